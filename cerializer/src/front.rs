@@ -25,7 +25,7 @@ pub mod metrics;
 mod read;
 mod representation;
 pub mod service;
+mod sub_batch;
 mod tracked_socket;
 mod watch;
-mod wave;
 mod write;

@@ -26,16 +26,16 @@ impl Commands {
         self.length(b'*', args.len());
         for arg in args {
             self.length(b'$', arg.as_ref().len());
-            self.line(arg.as_ref());
+            self.push_line(arg.as_ref());
         }
     }
 
     fn length(&mut self, mark: u8, length: usize) {
         self.bytes.push(mark);
-        self.line(itoa::Buffer::new().format(length).as_bytes());
+        self.push_line(itoa::Buffer::new().format(length).as_bytes());
     }
 
-    fn line(&mut self, bytes: &[u8]) {
+    fn push_line(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         self.bytes.extend_from_slice(b"\r\n");
     }
@@ -49,14 +49,14 @@ pub struct Malformed;
 /// Finds the end of a pipeline's replies incrementally, as they arrive.
 #[derive(Debug)]
 pub struct Progress {
-    tokens_due: u64,
-    bytes_seen: usize,
+    tokens_missing: u64,
+    bytes_parsed: usize,
 }
 
 impl Progress {
     /// Starts waiting for the replies to `commands`.
     pub fn of(commands: &Commands) -> Self {
-        Self { tokens_due: commands.count as u64, bytes_seen: 0 }
+        Self { tokens_missing: commands.count as u64, bytes_parsed: 0 }
     }
 
     /// Whether `received`, all bytes received so far, holds every reply.
@@ -65,16 +65,16 @@ impl Progress {
     ///
     /// The input is not valid RESP2.
     pub fn is_whole(&mut self, received: &[u8]) -> Result<bool, Malformed> {
-        while self.tokens_due > 0 {
-            let first = value::first_token(&received[self.bytes_seen..]).or(Err(Malformed))?;
+        while self.tokens_missing > 0 {
+            let first = value::first_token(&received[self.bytes_parsed..]).or(Err(Malformed))?;
             let Some((token, length)) = first else { break };
-            self.bytes_seen += length;
-            self.tokens_due -= 1;
+            self.bytes_parsed += length;
+            self.tokens_missing -= 1;
             if let Token::Array(count) = token {
-                self.tokens_due += u64::from(count);
+                self.tokens_missing += u64::from(count);
             }
         }
-        Ok(self.tokens_due == 0)
+        Ok(self.tokens_missing == 0)
     }
 }
 

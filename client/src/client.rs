@@ -122,7 +122,7 @@ impl Client {
             unreachable: BTreeSet::new(),
             calls_until_refresh: RING_REFRESH_CALLS,
         };
-        client.any_link()?;
+        client.any_link_address()?;
         client.refresh_ring();
         Ok(client)
     }
@@ -279,7 +279,7 @@ impl Client {
             if todo.is_empty() {
                 break;
             }
-            match self.attempt(calls, &todo, &mut results) {
+            match self.attempt_calls(calls, &todo, &mut results) {
                 None => {}
                 Some(error) => {
                     last = error;
@@ -298,7 +298,7 @@ impl Client {
 
     /// Sends the calls at the indexes `todo` to their nodes. Returns the last retryable error, if
     /// any.
-    fn attempt(
+    fn attempt_calls(
         &mut self,
         calls: &[Call<'_>],
         todo: &[usize],
@@ -308,7 +308,7 @@ impl Client {
         self.fallback_address = None;
         self.links.values_mut().for_each(Link::invalidate_open_check);
         for index in todo.iter().rev() {
-            let address = match self.link_of(&calls[*index]) {
+            let address = match self.link_address_for(&calls[*index]) {
                 Ok(address) => address,
                 Err(error) => return Some(error),
             };
@@ -344,11 +344,11 @@ impl Client {
     }
 
     /// The address of an open link to the leader of the key of `call`, or else to any node.
-    fn link_of(&mut self, call: &Call<'_>) -> Result<String, Error> {
+    fn link_address_for(&mut self, call: &Call<'_>) -> Result<String, Error> {
         let index = self.ring.owner_at(self.database.home(call.key)).filter(|_| call.is_keyed());
         let owner = index.map(|index| self.ring.nodes()[index].client.clone());
         if let Some(address) = owner.filter(|address| !self.unreachable.contains(address)) {
-            if self.open(&address).is_ok() {
+            if self.ensure_link(&address).is_ok() {
                 return Ok(address);
             }
             self.calls_until_refresh =
@@ -363,21 +363,21 @@ impl Client {
         {
             return Ok(address.clone());
         }
-        let address = self.any_link()?;
+        let address = self.any_link_address()?;
         self.fallback_address = Some(address.clone());
         Ok(address)
     }
 
-    fn any_link(&mut self) -> Result<String, Error> {
+    fn any_link_address(&mut self) -> Result<String, Error> {
         // Each iteration returns an open link or removes one.
         while let Some(address) = self.links.keys().next().cloned() {
-            if self.open(&address).is_ok() {
+            if self.ensure_link(&address).is_ok() {
                 return Ok(address);
             }
         }
         let mut last = Error::Unreachable { detail: "no address was given".to_owned() };
         for address in self.addresses() {
-            match self.open(&address) {
+            match self.ensure_link(&address) {
                 Ok(()) => return Ok(address),
                 Err(error) => last = error,
             }
@@ -396,7 +396,7 @@ impl Client {
     }
 
     /// Ensures that there is a link to `address` which the node has not closed.
-    fn open(&mut self, address: &str) -> Result<(), Error> {
+    fn ensure_link(&mut self, address: &str) -> Result<(), Error> {
         if let Some(link) = self.links.get_mut(address)
             && link.is_open()
             && link.select(self.database).is_ok()
@@ -415,7 +415,7 @@ impl Client {
         self.calls_until_refresh = RING_REFRESH_CALLS;
         self.unreachable.clear();
         let mut results = [None];
-        self.attempt(&[Call::topology()], &[0], &mut results);
+        self.attempt_calls(&[Call::topology()], &[0], &mut results);
         if let [Some(Ok(Outcome::Topology(topology)))] = results
             && !topology.nodes.is_empty()
         {
@@ -481,7 +481,7 @@ impl NodeCalls {
             LinkError::Socket(error) => {
                 Error::Unreachable { detail: format!("{}: {error}", link.address()) }
             }
-            LinkError::Broken(broken) => Error::of_broken(link.address(), broken),
+            LinkError::Protocol(broken) => Error::from_connection_error(link.address(), broken),
         };
         for (id, executed) in link.lost() {
             if let Some(index) = self.in_flight.remove(&id)

@@ -24,7 +24,7 @@ pub const UNANSWERED_MAX: usize = 4096;
 pub const UNANSWERED_BYTES_MAX: usize = 16 << 20;
 
 /// Bytes of an emptied buffer that stay allocated.
-const BUFFER_BYTES_KEPT: usize = 64 << 10;
+const RETAINED_BUFFER_BYTES: usize = 64 << 10;
 
 /// What a node reports about itself in the handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -132,9 +132,9 @@ pub struct Conversation {
     batch: RequestBatch,
     outbox: Vec<u8>,
     /// Bytes of the outbox that are sent.
-    outbox_sent: usize,
+    outbox_sent_bytes: usize,
     /// The total number of bytes sent on the connection.
-    sent_total: u64,
+    total_sent_bytes: u64,
     /// The unsent bytes of a value that the caller sends itself.
     value_bytes_unsent: u64,
     inbox: Vec<u8>,
@@ -144,7 +144,7 @@ pub struct Conversation {
     /// The request id and the missing bytes of the value that is being received in chunks.
     incoming_value: Option<(u64, usize)>,
     /// The node has sent a refusal, and executes nothing more.
-    refused: bool,
+    was_refused: bool,
 }
 
 /// Omits the buffers, because the handshake in the outbox holds the password.
@@ -153,7 +153,7 @@ impl std::fmt::Debug for Conversation {
         f.debug_struct("Conversation")
             .field("host", &self.host)
             .field("in_flight", &self.in_flight)
-            .field("refused", &self.refused)
+            .field("refused", &self.was_refused)
             .finish_non_exhaustive()
     }
 }
@@ -176,15 +176,15 @@ impl Conversation {
             has_databases: false,
             batch: RequestBatch::default(),
             outbox,
-            outbox_sent: 0,
-            sent_total: 0,
+            outbox_sent_bytes: 0,
+            total_sent_bytes: 0,
             value_bytes_unsent: 0,
             inbox: Vec::new(),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             last_id: 0,
             incoming_value: None,
-            refused: false,
+            was_refused: false,
         }
     }
 
@@ -237,7 +237,8 @@ impl Conversation {
         }
         let id = self.last_id + 1;
         let request = Request { id, key, op };
-        let start_offset = self.sent_total + (self.outbox.len() - self.outbox_sent) as u64;
+        let start_offset =
+            self.total_sent_bytes + (self.outbox.len() - self.outbox_sent_bytes) as u64;
         self.batch.push(&request, &mut self.outbox);
         if let Op::Set(Set { value: Value::Behind(bytes), .. }) = op {
             self.value_bytes_unsent = u64::from(bytes);
@@ -276,18 +277,18 @@ impl Conversation {
     /// all available requests first.
     pub fn output(&mut self) -> &[u8] {
         self.batch.write(&mut self.outbox);
-        &self.outbox[self.outbox_sent..]
+        &self.outbox[self.outbox_sent_bytes..]
     }
 
     /// Reports that `bytes` bytes of the output were sent.
     pub fn sent(&mut self, bytes: usize) {
-        self.outbox_sent += bytes;
-        self.sent_total += bytes as u64;
-        assert!(self.outbox_sent <= self.outbox.len(), "more bytes sent than were queued");
-        if self.outbox_sent == self.outbox.len() {
-            self.outbox_sent = 0;
+        self.outbox_sent_bytes += bytes;
+        self.total_sent_bytes += bytes as u64;
+        assert!(self.outbox_sent_bytes <= self.outbox.len(), "more bytes sent than were queued");
+        if self.outbox_sent_bytes == self.outbox.len() {
+            self.outbox_sent_bytes = 0;
             self.outbox.clear();
-            self.outbox.shrink_to(BUFFER_BYTES_KEPT);
+            self.outbox.shrink_to(RETAINED_BUFFER_BYTES);
         }
     }
 
@@ -300,7 +301,7 @@ impl Conversation {
     pub fn value_sent(&mut self, bytes: u64) {
         assert!(bytes <= self.value_bytes_unsent, "more bytes sent than were announced");
         self.value_bytes_unsent -= bytes;
-        self.sent_total += bytes;
+        self.total_sent_bytes += bytes;
     }
 
     /// Consumes received bytes, and passes each completed event to `take`, in order.
@@ -330,17 +331,17 @@ impl Conversation {
     ) -> Result<(), Broken> {
         if self.inbox.is_empty() {
             // Most frames arrive whole, and are decoded in place.
-            let used = self.consume(bytes, take)?;
+            let used = self.decode_frames(bytes, take)?;
             bytes = &bytes[used..];
             self.inbox.extend_from_slice(bytes);
             return Ok(());
         }
         self.inbox.extend_from_slice(bytes);
         let mut inbox = std::mem::take(&mut self.inbox);
-        let used = self.consume(&inbox, take)?;
+        let used = self.decode_frames(&inbox, take)?;
         inbox.drain(..used);
         if inbox.is_empty() {
-            inbox.shrink_to(BUFFER_BYTES_KEPT);
+            inbox.shrink_to(RETAINED_BUFFER_BYTES);
         }
         self.inbox = inbox;
         Ok(())
@@ -350,13 +351,14 @@ impl Conversation {
     /// have executed it. It has not if no byte of the request was sent, or if the node closed with
     /// a refusal, before which it answers everything that it accepted.
     pub fn lost(&self) -> impl Iterator<Item = (u64, bool)> + '_ {
-        let executed =
-            |in_flight: &InFlight| !self.refused && self.sent_total > in_flight.start_offset;
+        let executed = |in_flight: &InFlight| {
+            !self.was_refused && self.total_sent_bytes > in_flight.start_offset
+        };
         self.in_flight.iter().map(move |in_flight| (in_flight.id, executed(in_flight)))
     }
 
     /// Decodes the complete frames at the start of `buffer`, and returns their length.
-    fn consume(
+    fn decode_frames(
         &mut self,
         buffer: &[u8],
         take: &mut impl FnMut(Event<'_>),
@@ -379,7 +381,7 @@ impl Conversation {
             }
             if self.host.is_none() && rest.first() == Some(&b'-') {
                 let refusal = parse_resp_refusal(rest);
-                self.refused |= refusal.is_some();
+                self.was_refused |= refusal.is_some();
                 return refusal.map_or(Ok(at), Err);
             }
             let max = if self.host.is_some() { FRAME_BYTES_MAX } else { HELLO_BYTES_MAX };
@@ -421,7 +423,7 @@ impl Conversation {
         match item {
             Item::Refuse(refusal) => {
                 let (reason, detail) = (refusal.reason, refusal.detail.to_owned());
-                self.refused = true;
+                self.was_refused = true;
                 Err(Broken::Refused { reason, detail })
             }
             Item::Welcome(welcome) if self.host.is_none() => {

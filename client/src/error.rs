@@ -52,7 +52,7 @@ pub enum Error {
 impl Error {
     /// The error for calls that the node at `address` cannot have executed when its connection
     /// failed.
-    pub(crate) fn of_broken(address: &str, broken: Broken) -> Self {
+    pub(crate) fn from_connection_error(address: &str, broken: Broken) -> Self {
         match broken {
             Broken::Refused { reason, detail } => Self::Refused { reason, detail },
             Broken::Malformed(_) | Broken::OutOfPlace(_) => {

@@ -17,16 +17,16 @@ const READ_BYTES: usize = 64 << 10;
 
 /// The maximum bytes of requests in flight. A node keeps reading this much even while its replies
 /// are blocked, so the two sides cannot deadlock.
-const WINDOW_BYTES: usize = 512 << 10;
+const IN_FLIGHT_BYTES_MAX: usize = 512 << 10;
 
 /// The maximum number of requests in flight.
-const WINDOW_REQUESTS: usize = 1024;
+const IN_FLIGHT_REQUESTS_MAX: usize = 1024;
 
 /// A fatal error of a link.
 #[derive(Debug)]
 pub(crate) enum LinkError {
     Socket(io::Error),
-    Broken(Broken),
+    Protocol(Broken),
 }
 
 impl From<io::Error> for LinkError {
@@ -37,7 +37,7 @@ impl From<io::Error> for LinkError {
 
 impl From<Broken> for LinkError {
     fn from(error: Broken) -> Self {
-        Self::Broken(error)
+        Self::Protocol(error)
     }
 }
 
@@ -49,7 +49,7 @@ pub(crate) struct Link {
     conversation: Conversation,
     buffer: Vec<u8>,
     /// Bytes of the requests that are unanswered.
-    window_bytes: usize,
+    in_flight_bytes: usize,
     /// The connection was checked and found open during the current attempt.
     is_known_open: bool,
 }
@@ -69,14 +69,16 @@ impl Link {
             stream,
             conversation: Conversation::new(greeting),
             buffer: vec![0; READ_BYTES],
-            window_bytes: 0,
+            in_flight_bytes: 0,
             is_known_open: true,
         };
         while link.conversation.host().is_none() {
             match link.send().and_then(|()| link.receive(|_| ())) {
                 Ok(()) => {}
                 Err(LinkError::Socket(error)) => return Err(unreachable(&error)),
-                Err(LinkError::Broken(broken)) => return Err(Error::of_broken(address, broken)),
+                Err(LinkError::Protocol(broken)) => {
+                    return Err(Error::from_connection_error(address, broken));
+                }
             }
         }
         Ok(link)
@@ -122,17 +124,17 @@ impl Link {
     /// Whether the window allows pipelining this call behind the unanswered ones.
     pub(crate) fn has_capacity(&self, call: &Call<'_>) -> bool {
         let requests = self.conversation.unanswered();
-        let small = self.window_bytes + call.bytes() <= WINDOW_BYTES;
-        requests == 0 || (requests < WINDOW_REQUESTS && small)
+        let small = self.in_flight_bytes + call.bytes() <= IN_FLIGHT_BYTES_MAX;
+        requests == 0 || (requests < IN_FLIGHT_REQUESTS_MAX && small)
     }
 
     /// Queues a call for [`Self::send`].
     pub(crate) fn enqueue(&mut self, call: &Call<'_>) -> Result<u64, Unasked> {
         let id = self.conversation.ask(call.key, call.op)?;
         if self.conversation.unanswered() == 1 {
-            self.window_bytes = 0;
+            self.in_flight_bytes = 0;
         }
-        self.window_bytes += call.bytes();
+        self.in_flight_bytes += call.bytes();
         Ok(id)
     }
 

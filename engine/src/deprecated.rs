@@ -392,7 +392,7 @@ pub(crate) mod cli {
 
         #[deprecated = "renamed to `TIMEOUT`"]
         #[doc(hidden)]
-        pub const PATIENCE: std::time::Duration = TIMEOUT;
+        pub const PATIENCE: std::time::Duration = REQUEST_TIMEOUT;
     }
 
     #[deprecated = "moved to `piccolo_cli::terminal`"]

@@ -11,7 +11,6 @@
 mod clock;
 mod cluster_keys;
 mod data_directory;
-mod doorbell;
 mod error;
 mod fd_budget;
 mod fs_directory;
@@ -23,6 +22,7 @@ mod shard_factory;
 mod shards;
 mod signals;
 pub mod sleep_flag;
+mod thread_waker;
 mod wal_thread;
 mod worker;
 
@@ -44,11 +44,11 @@ use crate::config::{Config, Start};
 use clock::Clock;
 use cluster_keys::ClusterKeys;
 use data_directory::DataDirectory;
-use doorbell::Doorbell;
 use fd_budget::FdBudget;
 use listeners::Sockets;
 use reactor::{Reactor, ReactorResources};
 use shard_factory::{ShardFactory, Threads};
+use thread_waker::ThreadWaker;
 use wal_thread::WalThread;
 
 /// Runs a node until it is told to stop.
@@ -67,20 +67,25 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     }
     let clients_max = fd_budget.clients_max(config.clients_max);
     let directory = DataDirectory::open(config)?;
-    let name =
-        directory.as_ref().map_or(&config.name, |directory| &directory.opening.node.name).clone();
+    let name = directory
+        .as_ref()
+        .map_or(&config.name, |directory| &directory.wal_loader.node.name)
+        .clone();
     let config = &Config { name, clients_max, ..config.clone() };
-    let resumes = directory.as_ref().is_some_and(|found| found.opening.roster().cluster.is_some());
+    let resumes =
+        directory.as_ref().is_some_and(|found| found.wal_loader.roster().cluster.is_some());
     let (sockets, listener) = Sockets::bind(config)?;
     let random = NodeId(clock::random_u128());
-    let me = directory.as_ref().map_or(random, |directory| directory.opening.next_id(random));
+    let me = directory
+        .as_ref()
+        .map_or(random, |directory| directory.wal_loader.next_instance_id(random));
     let shards = config.shards.get();
     let shared: Arc<[SharedCounters]> = (0..shards).map(|_| SharedCounters::default()).collect();
     let poll = mio::Poll::new().map_err(ServeError::System)?;
-    let bell = Doorbell::new(poll.registry()).map_err(ServeError::System)?;
+    let reactor_waker = ThreadWaker::new(poll.registry()).map_err(ServeError::System)?;
     let requests = {
-        let bell = bell.clone();
-        Arc::new(Requests::new(move || bell.ring()))
+        let reactor_waker = reactor_waker.clone();
+        Arc::new(Requests::new(move || reactor_waker.wake()))
     };
     let view = Arc::new(View::new(starting_status(config, me)));
     let connections_max = fd_budget.admin_connections_max();
@@ -94,12 +99,12 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     .map_err(ServeError::System)?;
     let factory = ShardFactory { config, me, keys: keys.as_ref(), shared: &shared, clock };
     let Threads { shards: workers, queues, pinning, wal } =
-        factory.start(directory, &bell, &requests)?;
+        factory.start(directory, &reactor_waker, &requests)?;
     let node = new_node(config, me, keys, wal.as_ref(), clock.now())?;
     let resources = ReactorResources {
         clock,
         poll,
-        bell,
+        waker: reactor_waker,
         sockets,
         fd_budget,
         keys: cluster_keys,
@@ -185,11 +190,11 @@ fn new_node(
 ) -> Result<Node, ServeError> {
     let mut gossip = new_gossip(config, me, now)?;
     gossip.set_keys(keys);
-    let keeps = wal.map_or(Persistence::Nothing, |wal| wal.keeps);
+    let keeps = wal.map_or(Persistence::Nothing, |wal| wal.persistence);
     let node_config = NodeConfig { down_grace: config.down_grace, keeps };
     let mut node = Node::new(node_config, gossip, now.moment);
     if let Some(wal) = wal {
-        node.resume(&wal.roster, wal.had_entries, now.moment);
+        node.resume(&wal.roster, wal.had_entries_at_start, now.moment);
     }
     Ok(node)
 }

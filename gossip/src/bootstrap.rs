@@ -24,7 +24,7 @@ pub(crate) const BOOTSTRAP_NODES_MAX: usize = 256;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bootstrap {
     /// Number of nodes needed to bootstrap a cluster; zero if this node never takes part.
-    pub(crate) expect: u16,
+    pub(crate) expected_nodes: u16,
     /// No lower ballot is accepted.
     promised: Ballot,
     /// The cluster id last accepted, and in which ballot.
@@ -35,7 +35,7 @@ pub(crate) struct Bootstrap {
     backoff_until: Moment,
     nodes: BTreeMap<String, BootstrapNode>,
     /// Addresses learned from other nodes' joins and contacted since the last join attempt.
-    contacted: BTreeSet<SocketAddr>,
+    contacted_addresses: BTreeSet<SocketAddr>,
 }
 
 /// Another node without a cluster.
@@ -48,20 +48,20 @@ struct BootstrapNode {
 
 impl BootstrapNode {
     /// Whether it takes part in the bootstrap, which it does only until it finds a cluster.
-    fn takes_part(&self) -> bool {
-        self.join.expect > 0 && !self.join.wanted_cluster.is_some()
+    fn is_participant(&self) -> bool {
+        self.join.expected_nodes > 0 && !self.join.wanted_cluster.is_some()
     }
 }
 
 impl Bootstrap {
-    pub(crate) fn new(expect: u16) -> Self {
-        Self { expect, ..Self::default() }
+    pub(crate) fn new(expected_nodes: u16) -> Self {
+        Self { expected_nodes, ..Self::default() }
     }
 
     /// Builds a join with our Paxos state.
     pub(crate) const fn join(&self, is_reply: bool, wanted_cluster: ClusterId) -> Join {
-        let Self { expect, promised, accepted, proposed, .. } = *self;
-        Join { expect, is_reply, promised, accepted, proposed, wanted_cluster }
+        let Self { expected_nodes, promised, accepted, proposed, .. } = *self;
+        Join { expected_nodes, is_reply, promised, accepted, proposed, wanted_cluster }
     }
 
     /// The addresses of the other bootstrap nodes.
@@ -71,7 +71,10 @@ impl Bootstrap {
 
     /// The names of the other nodes that take part.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.nodes.values().filter(|node| node.takes_part()).map(|node| node.member.name.as_str())
+        self.nodes
+            .values()
+            .filter(|node| node.is_participant())
+            .map(|node| node.member.name.as_str())
     }
 
     /// The other bootstrap nodes' updates about themselves.
@@ -107,20 +110,22 @@ impl Bootstrap {
 
     /// Notes a node that is listed in another node's join. Returns whether to contact it, which
     /// happens once per join attempt while it is unknown.
-    pub(crate) fn note_listed(&mut self, listed: &Member) -> bool {
+    pub(crate) fn record_listed_node(&mut self, listed: &Member) -> bool {
         !self.nodes.contains_key(&listed.name)
-            && self.contacted.len() < BOOTSTRAP_NODES_MAX
-            && self.contacted.insert(listed.peer)
+            && self.contacted_addresses.len() < BOOTSTRAP_NODES_MAX
+            && self.contacted_addresses.insert(listed.peer)
     }
 
     /// Starts a new join attempt, in which listed nodes are contacted again.
     pub(crate) fn forget_contacted(&mut self) {
-        self.contacted.clear();
+        self.contacted_addresses.clear();
     }
 
     /// Whether a node that restarted with a roster is about to resume its cluster by itself.
     pub(crate) fn knows_rejoining_node(&self) -> bool {
-        self.nodes.values().any(|node| node.join.expect == 0 && node.join.wanted_cluster.is_some())
+        self.nodes
+            .values()
+            .any(|node| node.join.expected_nodes == 0 && node.join.wanted_cluster.is_some())
     }
 
     /// Paxos phase 1: opens a ballot if enough nodes take part and this one has the lowest name.
@@ -200,9 +205,10 @@ impl Bootstrap {
 
     /// The other nodes that take part, and the quorum size.
     fn acceptors(&self) -> (Vec<&BootstrapNode>, usize) {
-        let participants: Vec<_> = self.nodes.values().filter(|node| node.takes_part()).collect();
-        let most = participants.iter().map(|node| node.join.expect).max().unwrap_or(0);
-        (participants, usize::from(most.max(self.expect)))
+        let participants: Vec<_> =
+            self.nodes.values().filter(|node| node.is_participant()).collect();
+        let most = participants.iter().map(|node| node.join.expected_nodes).max().unwrap_or(0);
+        (participants, usize::from(most.max(self.expected_nodes)))
     }
 }
 

@@ -28,7 +28,7 @@ const SIGHTING_TTL: Duration = Duration::from_mins(1);
 
 /// A member that stays live this long after its name was seen in another cluster is a different
 /// node that merely has the same name.
-const NAMESAKE_AFTER: Duration = Duration::from_mins(1);
+const NAMESAKE_CONFIRMATION_TIME: Duration = Duration::from_mins(1);
 
 /// Maximum number of namesakes remembered per member; the newest are kept.
 const NAMESAKES_MAX: usize = 8;
@@ -36,19 +36,19 @@ const NAMESAKES_MAX: usize = 8;
 /// The minimum time between two claims that both count, and how many claims stop this node. Less
 /// than a second proves nothing: our own members may not have replied yet after a join or a pause,
 /// and the other cluster may not have noticed its own pause.
-const CLAIM_SPACING: Duration = Duration::from_millis(300);
-const CLAIMS_TO_STOP: u32 = 6;
+const CLAIM_INTERVAL_MIN: Duration = Duration::from_millis(300);
+const CLAIMS_BEFORE_EXIT: u32 = 6;
 
 /// For how many consecutive probe intervals our cluster must look defunct. After a pause, a node
 /// reaches no member for the 100 ms until its next heartbeat.
-const PROBES_TO_STOP: u32 = 3;
+const DEFUNCT_PROBES_BEFORE_EXIT: u32 = 3;
 
 /// After a pause this long, the other members may have abandoned this node and its cluster. With
 /// the defaults, no shorter pause gets a node declared dead.
-const PAUSE_LONG: Duration = Duration::from_secs(3);
+const LONG_PAUSE_MIN: Duration = Duration::from_secs(3);
 
 /// Time after a long pause in which other nodes make contact and this node learns what it missed.
-const TIES_LOST_FOR: Duration = Duration::from_secs(10);
+const STRICT_MAJORITY_PERIOD: Duration = Duration::from_secs(10);
 
 /// A claim expires if it is not repeated for this long.
 const CLAIM_TTL: Duration = Duration::from_secs(5);
@@ -57,7 +57,7 @@ const CLAIM_TTL: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterConflicts {
     /// Our members whose names now run in another cluster.
-    moved: BTreeMap<String, Sighting>,
+    moved: BTreeMap<String, OtherClusterSighting>,
     /// By the name of a live member: the addresses of other clusters' nodes that have the same
     /// name, and when each was first seen.
     namesakes: BTreeMap<String, Vec<(SocketAddr, Moment)>>,
@@ -65,16 +65,16 @@ pub(crate) struct ClusterConflicts {
     outranking_claim: Option<OutrankingClaim>,
     /// While this node has no quorum: the cluster in which most of our members now run, a member of
     /// it, and for how many consecutive probes that has been so.
-    defunct: Option<(ClusterId, SocketAddr, u32)>,
+    defunct_evidence: Option<(ClusterId, SocketAddr, u32)>,
     /// For each other member, until when it is known to be reachable.
     pub(crate) reachable_until: Vec<Moment>,
     /// Until then, exactly half is no quorum: the other half may have restarted into a new cluster
     /// while this node was paused.
-    ties_lost_until: Moment,
+    strict_majority_until: Moment,
 }
 
 #[derive(Clone, Debug)]
-struct Sighting {
+struct OtherClusterSighting {
     cluster: ClusterId,
     seen_at: Moment,
     /// The id of the dead instance in our cluster.
@@ -86,15 +86,16 @@ struct Sighting {
 #[derive(Clone, Copy, Debug)]
 struct OutrankingClaim {
     cluster: ClusterId,
-    by: (SocketAddr, NodeId),
-    /// How many times the claim was made, counting only those at least [`CLAIM_SPACING`] apart.
-    times: u32,
-    last: Moment,
+    sender: (SocketAddr, NodeId),
+    /// How many times the claim was made, counting only those at least [`CLAIM_INTERVAL_MIN`]
+    /// apart.
+    claim_count: u32,
+    last_claimed_at: Moment,
 }
 
 impl OutrankingClaim {
     fn is_expired(&self, now: Moment) -> bool {
-        now.since(self.last) > CLAIM_TTL
+        now.since(self.last_claimed_at) > CLAIM_TTL
     }
 }
 
@@ -106,14 +107,14 @@ pub(crate) enum ClaimOutcome {
     /// The other cluster outranks ours, but not yet for long enough.
     Pending,
     /// This node is in the wrong cluster.
-    Upheld,
+    WrongCluster,
 }
 
 impl ClusterConflicts {
     /// Records a pause of this node. After a long one, it loses ties for a while.
     pub(crate) fn record_pause(&mut self, now: Moment, pause: Duration) {
-        if pause >= PAUSE_LONG {
-            self.ties_lost_until = now + TIES_LOST_FOR;
+        if pause >= LONG_PAUSE_MIN {
+            self.strict_majority_until = now + STRICT_MAJORITY_PERIOD;
         }
     }
 
@@ -122,7 +123,7 @@ impl ClusterConflicts {
         let reachable_until = &self.reachable_until;
         let quorum_size = 1 + reachable_until.iter().filter(|until| now < **until).count();
         let members = 1 + reachable_until.len();
-        let tied = 2 * quorum_size == members && now >= self.ties_lost_until;
+        let tied = 2 * quorum_size == members && now >= self.strict_majority_until;
         if 2 * quorum_size > members || tied { quorum_size as u32 } else { 0 }
     }
 
@@ -156,7 +157,7 @@ impl ClusterConflicts {
     fn is_namesake(&self, listed: &Member, update: &Member) -> bool {
         let known = self.namesakes.get(&update.name);
         known.into_iter().flatten().any(|(peer, since)| {
-            *peer == update.peer && listed.since.since(*since) >= NAMESAKE_AFTER
+            *peer == update.peer && listed.since.since(*since) >= NAMESAKE_CONFIRMATION_TIME
         })
     }
 
@@ -169,11 +170,19 @@ impl ClusterConflicts {
         cluster: ClusterId,
     ) {
         self.moved.retain(|name, _| table.get(name).is_some());
-        self.moved.insert(listed.name.clone(), Sighting { cluster, seen_at: now, id: listed.id });
+        self.moved.insert(
+            listed.name.clone(),
+            OtherClusterSighting { cluster, seen_at: now, id: listed.id },
+        );
     }
 
     /// Returns how many members now run only in `cluster`, and how many members there are.
-    fn count_moved(&self, now: Moment, table: &Table, cluster: ClusterId) -> (usize, usize) {
+    fn count_members_moved_to(
+        &self,
+        now: Moment,
+        table: &Table,
+        cluster: ClusterId,
+    ) -> (usize, usize) {
         let members = || table.iter().filter(|member| member.state != State::Left);
         let runs_there = |member: &&Member| {
             self.moved.get(&member.name).is_some_and(|moved| {
@@ -189,8 +198,8 @@ impl ClusterConflicts {
     /// A cluster with a quorum is not defunct, since it may lead slots recovered from those
     /// members.
     fn is_defunct(&self, now: Moment, table: &Table, cluster: ClusterId) -> bool {
-        let (moved, members) = self.count_moved(now, table, cluster);
-        let tied = 2 * moved == members && now < self.ties_lost_until;
+        let (moved, members) = self.count_members_moved_to(now, table, cluster);
+        let tied = 2 * moved == members && now < self.strict_majority_until;
         self.quorum_size(now) == 0 && (2 * moved > members || tied)
     }
 
@@ -204,8 +213,8 @@ impl ClusterConflicts {
         by: SocketAddr,
     ) -> bool {
         let is_defunct = self.is_defunct(now, table, cluster);
-        if is_defunct && self.defunct.is_none_or(|(other, ..)| other != cluster) {
-            self.defunct = Some((cluster, by, 0));
+        if is_defunct && self.defunct_evidence.is_none_or(|(other, ..)| other != cluster) {
+            self.defunct_evidence = Some((cluster, by, 0));
         }
         is_defunct
     }
@@ -213,13 +222,13 @@ impl ClusterConflicts {
     /// Runs with each probe. Returns the error that stops this node once its cluster has looked
     /// defunct for several consecutive probes.
     pub(crate) fn confirm_defunct(&mut self, now: Moment, table: &Table) -> Option<Fatal> {
-        let (cluster, by, times) = self.defunct?;
+        let (cluster, by, times) = self.defunct_evidence?;
         if !self.is_defunct(now, table, cluster) {
-            self.defunct = None;
-        } else if times + 1 < PROBES_TO_STOP {
-            self.defunct = Some((cluster, by, times + 1));
+            self.defunct_evidence = None;
+        } else if times + 1 < DEFUNCT_PROBES_BEFORE_EXIT {
+            self.defunct_evidence = Some((cluster, by, times + 1));
         } else {
-            let (moved, members) = self.count_moved(now, table, cluster);
+            let (moved, members) = self.count_members_moved_to(now, table, cluster);
             return Some(Fatal::Over { cluster, by, moved, members });
         }
         None
@@ -230,25 +239,32 @@ impl ClusterConflicts {
         &mut self,
         now: Moment,
         cluster: ClusterId,
-        by: (SocketAddr, NodeId),
+        sender: (SocketAddr, NodeId),
         quorum_size: u32,
     ) -> ClaimOutcome {
         let before = self.outranking_claim.take_if(|claim| claim.cluster == cluster);
         if quorum_size == 0 || quorum_size < self.quorum_size(now) {
             return ClaimOutcome::Disputed;
         }
-        let (times, last) = match before.filter(|claim| !claim.is_expired(now)) {
-            Some(before) if now.since(before.last) < CLAIM_SPACING => (before.times, before.last),
-            Some(before) => (before.times + 1, now),
+        let (claim_count, last_claimed_at) = match before.filter(|claim| !claim.is_expired(now)) {
+            Some(before) if now.since(before.last_claimed_at) < CLAIM_INTERVAL_MIN => {
+                (before.claim_count, before.last_claimed_at)
+            }
+            Some(before) => (before.claim_count + 1, now),
             None => (1, now),
         };
-        self.outranking_claim = Some(OutrankingClaim { cluster, by, times, last });
-        if times >= CLAIMS_TO_STOP { ClaimOutcome::Upheld } else { ClaimOutcome::Pending }
+        self.outranking_claim =
+            Some(OutrankingClaim { cluster, sender, claim_count, last_claimed_at });
+        if claim_count >= CLAIMS_BEFORE_EXIT {
+            ClaimOutcome::WrongCluster
+        } else {
+            ClaimOutcome::Pending
+        }
     }
 
     /// The sender of the claim that outranks our cluster. Drops the claim if it has expired.
     pub(crate) fn claimant(&mut self, now: Moment) -> Option<(SocketAddr, NodeId)> {
         self.outranking_claim.take_if(|claim| claim.is_expired(now));
-        self.outranking_claim.map(|claim| claim.by)
+        self.outranking_claim.map(|claim| claim.sender)
     }
 }

@@ -36,7 +36,7 @@ pub(crate) enum AckedPing {
     /// A ping on behalf of another member.
     Relayed(Requester),
     /// A ping outside the probe round.
-    Extra { began: Moment },
+    OutOfRound { began: Moment },
 }
 
 impl FailureDetector {
@@ -64,12 +64,14 @@ impl FailureDetector {
             if is_first_ack {
                 self.health.improve();
             }
-            return Some(AckedPing::Probe { to: probe.to, began: probe.began, is_first_ack });
+            return Some(AckedPing::Probe { to: probe.to, began: probe.started_at, is_first_ack });
         }
         if let Some(requester) = self.relays.take_requester(sequence, by) {
             return Some(AckedPing::Relayed(requester));
         }
-        self.probes.take_extra_ping(sequence, by).map(|began| AckedPing::Extra { began })
+        self.probes
+            .take_out_of_round_ping(sequence, by)
+            .map(|began| AckedPing::OutOfRound { began })
     }
 
     /// Ends the current probe, and returns it if it has failed.
@@ -77,7 +79,11 @@ impl FailureDetector {
         let probe = self.probes.current.take().filter(|probe| !probe.is_acked)?;
         // A nack shows that this node's network works. Each missed nack suggests that this node is
         // the slow one.
-        self.health.degrade(if probe.helpers > 0 { probe.helpers - probe.nacks } else { 1 });
+        self.health.degrade(if probe.ping_requests_sent > 0 {
+            probe.ping_requests_sent - probe.nacks
+        } else {
+            1
+        });
         Some(probe)
     }
 

@@ -122,11 +122,11 @@ pub struct Gossip {
     peer: SocketAddr,
     cluster: ClusterId,
     /// The cluster id that this node chose. Entering that cluster makes this node its only creator.
-    own_cluster: ClusterId,
+    own_proposed_cluster: ClusterId,
     phase: Phase,
     seeds: Vec<SocketAddr>,
     /// Whether the caller has seed names to resolve.
-    seeds_wanted: bool,
+    has_seed_names: bool,
 
     table: Table,
     detector: FailureDetector,
@@ -167,14 +167,14 @@ impl Gossip {
     ) -> Result<Self, ConfigError> {
         config.check()?;
         check_me(&me)?;
-        let (phase, timer, expect, own_cluster) = match start {
+        let (phase, timer, expect, own_proposed_cluster) = match start {
             Start::Create(cluster) => (Phase::Creating { until: None }, Timer::Create, 0, cluster),
             Start::Join { expect, cluster_if_created } => {
                 (Phase::Seeking { since: now }, Timer::Join, expect, cluster_if_created)
             }
         };
         let creates = matches!(start, Start::Create(_)) || expect > 0;
-        if creates && !own_cluster.is_some() {
+        if creates && !own_proposed_cluster.is_some() {
             return Err(ConfigError::NoId { what: "cluster" });
         }
         let mut timers = Timers::new();
@@ -190,10 +190,10 @@ impl Gossip {
             id,
             peer,
             cluster: ClusterId::NONE,
-            own_cluster,
+            own_proposed_cluster,
             phase,
             seeds: Vec::new(),
-            seeds_wanted: matches!(start, Start::Join { .. }),
+            has_seed_names: matches!(start, Start::Join { .. }),
             table,
             detector,
             retransmits: RetransmitQueue::default(),
@@ -218,7 +218,7 @@ impl Gossip {
         let known = std::mem::take(&mut self.seeds);
         let usable = seeds.iter().copied().filter(|seed| *seed != own && is_reachable(*seed));
         self.seeds = usable.take(SEEDS_MAX).collect();
-        self.seeds_wanted |= !self.seeds.is_empty();
+        self.has_seed_names |= !self.seeds.is_empty();
         if matches!(self.phase, Phase::Seeking { .. }) {
             for seed in self.seeds.clone() {
                 if !known.contains(&seed) {
@@ -227,7 +227,7 @@ impl Gossip {
             }
         } else if self.seeks_former_members() {
             for seed in self.silent_seeds() {
-                self.introduce(seed, NodeId::NONE);
+                self.send_introduction(seed, NodeId::NONE);
             }
         }
     }
@@ -258,7 +258,7 @@ impl Gossip {
             self.check_replay(now, from, &message, number)?;
             self.dispatch(now, from, message)
         });
-        result.inspect_err(|reject| self.stats.count(reject))
+        result.inspect_err(|reject| self.stats.count_reject(reject))
     }
 
     /// Runs every timer due at `now`. Calling early is harmless. Calling late only delays the work,
@@ -294,7 +294,7 @@ impl Gossip {
         if self.phase == Phase::Stopped {
             return Moment::NEVER;
         }
-        self.timers.next().min(self.detector.suspicions.next_deadline())
+        self.timers.next_deadline().min(self.detector.suspicions.next_deadline())
     }
 
     /// Takes the oldest pending action.
@@ -327,7 +327,7 @@ impl Gossip {
 
     /// Number of nodes needed to bootstrap a cluster; zero if this node never takes part.
     pub fn expect(&self) -> u16 {
-        self.bootstrap.expect
+        self.bootstrap.expected_nodes
     }
 
     /// Names of the other bootstrap nodes that sent a join in the last few seconds, sorted.
@@ -337,7 +337,10 @@ impl Gossip {
 
     /// The counters so far.
     pub fn stats(&self) -> Stats {
-        Stats { local_health: self.detector.health.score(), ..self.outbox.fill_in(&self.stats) }
+        Stats {
+            local_health: self.detector.health.score(),
+            ..self.outbox.with_send_counters(&self.stats)
+        }
     }
 
     /// Oldest and newest protocol version that every live member supports. The cluster as a whole
@@ -363,31 +366,31 @@ impl Gossip {
         }
     }
 
-    fn is_us(&self, name: &str) -> bool {
+    fn is_own_name(&self, name: &str) -> bool {
         self.name == name
     }
 
     /// Stops permanently with a fatal error.
-    fn fatal(&mut self, fatal: Fatal) {
-        self.stop(Event::Fatal(fatal));
+    fn stop_with_fatal(&mut self, stop_with_fatal: Fatal) {
+        self.stop(Event::Fatal(stop_with_fatal));
     }
 
     fn stop(&mut self, event: Event) {
         if self.phase != Phase::Stopped {
             self.phase = Phase::Stopped;
-            self.outbox.event(event);
+            self.outbox.push_event(event);
         }
     }
 
     /// Requests that the caller resolve the seeds, unless there are none or a request is pending.
     fn request_seed_resolution(&mut self) {
-        if self.seeds_wanted {
+        if self.has_seed_names {
             self.outbox.request_seed_resolution();
         }
     }
 
     /// Enters a cluster; as its creator if this node chose the cluster's id.
-    fn enter(&mut self, now: Moment, cluster: ClusterId) {
+    fn enter_cluster(&mut self, now: Moment, cluster: ClusterId) {
         self.cluster = cluster;
         self.phase = Phase::Member;
         self.timers = Timers::new();
@@ -396,8 +399,8 @@ impl Gossip {
         self.unsettled_digest = Some(0);
         self.timers.set(Timer::AntiEntropy, now + self.config.exchange_retry);
         self.timers.set(Timer::Reconnect, now + self.config.dead_retry);
-        let created = cluster == self.own_cluster;
-        self.outbox.event(Event::Entered { cluster, created });
+        let created = cluster == self.own_proposed_cluster;
+        self.outbox.push_event(Event::Entered { cluster, created });
         if let Some(rejoin) = std::mem::take(&mut self.join).rejoin {
             self.load_roster_members(now, rejoin.roster);
         }

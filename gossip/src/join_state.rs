@@ -34,7 +34,7 @@ pub(crate) struct JoinState {
 pub(crate) struct Rejoin {
     pub(crate) roster: Roster,
     /// When it first tried to contact the members.
-    pub(crate) since: Option<Moment>,
+    pub(crate) first_attempt_at: Option<Moment>,
 }
 
 /// The cluster that this node wants to join.
@@ -42,12 +42,12 @@ pub(crate) struct Rejoin {
 pub(crate) struct ClusterChoice {
     pub(crate) cluster: ClusterId,
     /// The member that last advertised it, and when.
-    pub(crate) by: SocketAddr,
-    pub(crate) id: NodeId,
+    pub(crate) advertised_by: SocketAddr,
+    pub(crate) advertiser_id: NodeId,
     seen_at: Moment,
     /// When it was chosen.
-    since: Moment,
-    rank: Rank,
+    chosen_at: Moment,
+    rank: ClusterRank,
     /// Another cluster of the same rank that is also among the seeds.
     rival: Option<Rival>,
 }
@@ -55,7 +55,7 @@ pub(crate) struct ClusterChoice {
 /// The preference between clusters: first whether a seed is in the cluster, then whether it has a
 /// quorum. Next to a cluster with a quorum, one without is the remnant of a former cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Rank {
+pub(crate) struct ClusterRank {
     pub(crate) is_seed: bool,
     pub(crate) has_quorum: bool,
 }
@@ -66,19 +66,19 @@ pub(crate) struct Rank {
 #[derive(Clone, Copy, Debug)]
 struct Rival {
     cluster: ClusterId,
-    by: SocketAddr,
+    advertised_by: SocketAddr,
     seen_at: Moment,
 }
 
 /// The outcome of [`JoinState::consider`].
 #[derive(Clone, Debug)]
-pub(crate) enum Decision {
+pub(crate) enum JoinDecision {
     /// This node wants to join the cluster.
     Chosen,
     /// The cluster is chosen, and outranks this earlier choice, whose join must be withdrawn.
     Replaces(ClusterChoice),
     /// The cluster is a rival of the chosen one. This node joins neither for now.
-    Rival,
+    TiesWithChoice,
     /// The chosen cluster has replied again after a rival, so the seeds are in two live clusters.
     SeedsConflict(ClusterChoice, Fatal),
     /// Nothing changes.
@@ -92,16 +92,16 @@ impl JoinState {
         if let Some(rejoin) = &self.rejoin {
             return rejoin.roster.cluster;
         }
-        let choice = self.chosen(now, config).filter(|choice| {
+        let choice = self.current_choice(now, config).filter(|choice| {
             let has_waited =
-                choice.rank.has_quorum || now.since(choice.since) >= config.create_wait;
+                choice.rank.has_quorum || now.since(choice.chosen_at) >= config.create_wait;
             choice.rival.is_none() && has_waited
         });
         choice.map_or(ClusterId::NONE, |choice| choice.cluster)
     }
 
     /// The chosen cluster, unless it has been silent for too long.
-    pub(crate) fn chosen(&self, now: Moment, config: &Config) -> Option<ClusterChoice> {
+    pub(crate) fn current_choice(&self, now: Moment, config: &Config) -> Option<ClusterChoice> {
         self.choice.filter(|choice| now.since(choice.seen_at) < config.founder_silence)
     }
 
@@ -110,37 +110,46 @@ impl JoinState {
     }
 
     /// Considers the cluster that a member advertises. The first cluster of the highest rank wins.
-    pub(crate) fn consider(
+    pub(crate) fn consider_cluster(
         &mut self,
         now: Moment,
-        (by, id): (SocketAddr, NodeId),
+        (advertised_by, advertiser_id): (SocketAddr, NodeId),
         cluster: ClusterId,
-        rank: Rank,
+        rank: ClusterRank,
         config: &Config,
-    ) -> Decision {
-        let new = ClusterChoice { cluster, by, id, seen_at: now, since: now, rank, rival: None };
-        let (choice, decision) = match self.chosen(now, config) {
-            None => (new, Decision::Chosen),
+    ) -> JoinDecision {
+        let new = ClusterChoice {
+            cluster,
+            advertised_by,
+            advertiser_id,
+            seen_at: now,
+            chosen_at: now,
+            rank,
+            rival: None,
+        };
+        let (choice, decision) = match self.current_choice(now, config) {
+            None => (new, JoinDecision::Chosen),
             Some(same) if same.cluster == cluster => {
                 if let Some(rival) = same.rival.filter(|_| same.rank >= rank) {
                     // This message may already have been in flight when the rival sent its own.
                     if now.since(rival.seen_at) < choice_wait(config) {
-                        return Decision::Ignored;
+                        return JoinDecision::Ignored;
                     }
-                    let (clusters, by) = ([cluster, rival.cluster], [same.by, rival.by]);
-                    return Decision::SeedsConflict(same, Fatal::TwoClusters { clusters, by });
+                    let (clusters, by) =
+                        ([cluster, rival.cluster], [same.advertised_by, rival.advertised_by]);
+                    return JoinDecision::SeedsConflict(same, Fatal::TwoClusters { clusters, by });
                 }
-                let (since, rank) = (same.since, same.rank.max(rank));
-                (ClusterChoice { since, rank, ..new }, Decision::Chosen)
+                let (chosen_at, rank) = (same.chosen_at, same.rank.max(rank));
+                (ClusterChoice { chosen_at, rank, ..new }, JoinDecision::Chosen)
             }
             // The same address now advertises another cluster, so the first one is gone.
-            Some(other) if other.by == by => (new, Decision::Chosen),
-            Some(other) if other.rank < rank => (new, Decision::Replaces(other)),
+            Some(other) if other.advertised_by == advertised_by => (new, JoinDecision::Chosen),
+            Some(other) if other.rank < rank => (new, JoinDecision::Replaces(other)),
             Some(other) if other.rank == rank && rank.is_seed && other.rival.is_none() => {
-                let rival = Some(Rival { cluster, by, seen_at: now });
-                (ClusterChoice { rival, ..other }, Decision::Rival)
+                let rival = Some(Rival { cluster, advertised_by, seen_at: now });
+                (ClusterChoice { rival, ..other }, JoinDecision::TiesWithChoice)
             }
-            Some(_) => return Decision::Ignored,
+            Some(_) => return JoinDecision::Ignored,
         };
         self.choice = Some(choice);
         decision

@@ -22,19 +22,19 @@ const PROBES_PER_CHECK: u32 = 5;
 /// The checks in progress, by the newcomer's id.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NameChecks {
-    running: BTreeMap<NodeId, NameCheck>,
+    by_newcomer: BTreeMap<NodeId, NameCheck>,
 }
 
 #[derive(Clone, Debug)]
 struct NameCheck {
     newcomer: Member,
     from: SocketAddr,
-    holder: NodeId,
-    began: Moment,
+    name_holder: NodeId,
+    started_at: Moment,
     /// When the newcomer last sent a join. It keeps retrying as long as it runs.
     last_join: Moment,
     /// When to probe the holder again, or to declare it dead.
-    next: Moment,
+    next_step_at: Moment,
     probes_sent: u32,
 }
 
@@ -50,7 +50,7 @@ pub(crate) enum CheckStep {
 impl NameChecks {
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
-        self.running.len()
+        self.by_newcomer.len()
     }
 
     /// Starts a check of the name's holder, unless one is in progress for this newcomer or there
@@ -58,30 +58,38 @@ impl NameChecks {
     pub(crate) fn start(
         &mut self,
         now: Moment,
-        holder: NodeId,
+        name_holder: NodeId,
         newcomer: Member,
         from: SocketAddr,
     ) -> bool {
         let id = newcomer.id;
-        if let Some(check) = self.running.get_mut(&id) {
+        if let Some(check) = self.by_newcomer.get_mut(&id) {
             check.last_join = now;
             return false;
         }
-        if self.running.len() >= NAME_CHECKS_MAX {
+        if self.by_newcomer.len() >= NAME_CHECKS_MAX {
             return false;
         }
-        let (began, last_join, next) = (now, now, now);
-        let check = NameCheck { newcomer, from, holder, began, last_join, next, probes_sent: 0 };
-        self.running.insert(id, check);
+        let (started_at, last_join, next_step_at) = (now, now, now);
+        let check = NameCheck {
+            newcomer,
+            from,
+            name_holder,
+            started_at,
+            last_join,
+            next_step_at,
+            probes_sent: 0,
+        };
+        self.by_newcomer.insert(id, check);
         true
     }
 
     pub(crate) fn end(&mut self, newcomer: NodeId) {
-        self.running.remove(&newcomer);
+        self.by_newcomer.remove(&newcomer);
     }
 
     pub(crate) fn next_deadline(&self) -> Moment {
-        self.running.values().map(|check| check.next).min().unwrap_or(Moment::NEVER)
+        self.by_newcomer.values().map(|check| check.next_step_at).min().unwrap_or(Moment::NEVER)
     }
 
     /// Advances a check that is due, and returns its step. Ends the checks that have lost their
@@ -93,20 +101,20 @@ impl NameChecks {
         config: &Config,
     ) -> Option<CheckStep> {
         loop {
-            let check = self.running.values_mut().find(|check| check.next <= now)?;
+            let check = self.by_newcomer.values_mut().find(|check| check.next_step_at <= now)?;
             // The holder may have died in the meantime, or another instance may have the name.
             let holder = table.get(&check.newcomer.name);
             let holder =
-                holder.filter(|holder| holder.id == check.holder && holder.state.is_live());
+                holder.filter(|holder| holder.id == check.name_holder && holder.state.is_live());
             if let Some(holder) = holder
                 && check.probes_sent < PROBES_PER_CHECK
             {
                 check.probes_sent += 1;
-                check.next = now + config.name_trial / PROBES_PER_CHECK;
+                check.next_step_at = now + config.name_trial / PROBES_PER_CHECK;
                 return Some(CheckStep::Probe(holder.peer, holder.id));
             }
             let id = check.newcomer.id;
-            let NameCheck { newcomer, from, last_join, .. } = self.running.remove(&id)?;
+            let NameCheck { newcomer, from, last_join, .. } = self.by_newcomer.remove(&id)?;
             // A newcomer that has stopped retrying is gone, and gets no name. A running one retries
             // every `join_retry` with 10 % of jitter, and its datagrams may be delayed.
             if let Some(holder) = holder
@@ -120,14 +128,14 @@ impl NameChecks {
 
     /// Ends the checks of `holder` that had started when it was sent a ping that it acknowledged.
     /// An ack to an earlier ping may predate the holder's death. Returns the newcomers to refuse.
-    pub(crate) fn take_refused(
+    pub(crate) fn take_refused_newcomers(
         &mut self,
         holder: NodeId,
         pinged_at: Moment,
     ) -> Vec<(SocketAddr, NodeId)> {
         let mut refused = Vec::new();
-        self.running.retain(|newcomer, check| {
-            let is_refused = check.holder == holder && check.began <= pinged_at;
+        self.by_newcomer.retain(|newcomer, check| {
+            let is_refused = check.name_holder == holder && check.started_at <= pinged_at;
             refused.extend(is_refused.then_some((check.from, *newcomer)));
             !is_refused
         });

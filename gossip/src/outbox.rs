@@ -33,7 +33,7 @@ impl Outbox {
             self.datagrams_dropped += 1;
             return 0;
         }
-        let bytes_max = config.datagram_bytes_max - authenticator.bytes();
+        let bytes_max = config.datagram_bytes_max - authenticator.overhead_bytes();
         let (mut datagram, count) = encode_fitting(message, bytes_max);
         authenticator.sign(&mut datagram);
         self.datagrams_out += 1;
@@ -43,8 +43,8 @@ impl Outbox {
     }
 
     /// Queues an event, even if the queue is full.
-    pub(crate) fn event(&mut self, event: Event) {
-        self.actions.push_back(Action::Event(event));
+    pub(crate) fn push_event(&mut self, push_event: Event) {
+        self.actions.push_back(Action::Event(push_event));
     }
 
     /// Requests that the caller resolve the seeds, unless a request is pending.
@@ -59,7 +59,7 @@ impl Outbox {
     }
 
     /// `stats` with the counters of outgoing datagrams filled in.
-    pub(crate) const fn fill_in(&self, stats: &Stats) -> Stats {
+    pub(crate) const fn with_send_counters(&self, stats: &Stats) -> Stats {
         let Self { datagrams_out, bytes_out, datagrams_dropped, .. } = *self;
         Stats { datagrams_out, bytes_out, datagrams_dropped, ..*stats }
     }

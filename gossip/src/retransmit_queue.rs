@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use piccolo_schema::ids::NodeId;
 
 /// Updates considered for one datagram: more than can fit.
-const CANDIDATES_MAX: usize = 24;
+const UPDATES_PER_DATAGRAM_MAX: usize = 24;
 
 /// Maximum number of recipients remembered per update. Beyond that, some may get it twice.
 const RECIPIENTS_MAX: usize = 64;
@@ -76,7 +76,7 @@ impl RetransmitQueue {
             self.queue.iter().filter(|(key, _)| first.is_none_or(|(first, _)| first != *key));
         let pending =
             first.into_iter().chain(others).filter(|(_, queued)| queued.is_pending_for(id));
-        pending.take(CANDIDATES_MAX).map(|((_, name), _)| name.clone()).collect()
+        pending.take(UPDATES_PER_DATAGRAM_MAX).map(|((_, name), _)| name.clone()).collect()
     }
 
     /// Records a send, and drops the update once it has been sent `sends_max` times.

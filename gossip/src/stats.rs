@@ -77,7 +77,7 @@ impl ProbeTimes {
     pub const BOUNDS_MICROS: [u64; 10] =
         [100, 250, 500, 1000, 2500, 5000, 10_000, 50_000, 200_000, 1_000_000];
 
-    pub(crate) fn count(&mut self, time: Duration) {
+    pub(crate) fn record(&mut self, time: Duration) {
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let bucket = Self::BOUNDS_MICROS.partition_point(|bound| *bound < micros);
         self.counts[bucket] += 1;
@@ -86,7 +86,7 @@ impl ProbeTimes {
 }
 
 impl Stats {
-    pub(crate) fn count(&mut self, reject: &Reject) {
+    pub(crate) fn count_reject(&mut self, reject: &Reject) {
         *match reject {
             Reject::TooLong { .. } | Reject::Malformed(_) => &mut self.rejects_malformed,
             Reject::ForeignCluster { .. } => &mut self.rejects_foreign,

@@ -9,23 +9,23 @@ use crate::member::{Member, State};
 
 /// Number of hash ranges that are compared separately when two tables differ. With 1000 members
 /// each range holds 16, which fit into one datagram.
-pub(crate) const RANGES: usize = 64;
+pub(crate) const DIGEST_RANGES: usize = 64;
 
 /// The members by name.
 #[derive(Clone, Debug)]
 pub(crate) struct Table {
     members: BTreeMap<String, Member>,
     /// The name of each member, by id.
-    names: BTreeMap<NodeId, String>,
-    live: usize,
-    left: usize,
-    digests: [u64; RANGES],
+    names_by_id: BTreeMap<NodeId, String>,
+    live_count: usize,
+    left_count: usize,
+    digests: [u64; DIGEST_RANGES],
 }
 
 impl Default for Table {
     fn default() -> Self {
-        let (members, names) = (BTreeMap::new(), BTreeMap::new());
-        Self { members, names, live: 0, left: 0, digests: [0; RANGES] }
+        let (members, names_by_id) = (BTreeMap::new(), BTreeMap::new());
+        Self { members, names_by_id, live_count: 0, left_count: 0, digests: [0; DIGEST_RANGES] }
     }
 }
 
@@ -35,14 +35,14 @@ impl Table {
     }
 
     pub(crate) fn with_id(&self, id: NodeId) -> Option<&Member> {
-        self.members.get(self.names.get(&id)?)
+        self.members.get(self.names_by_id.get(&id)?)
     }
 
     /// The member whose id has these upper 64 bits.
     pub(crate) fn with_id_prefix(&self, id_prefix: u64) -> Option<&Member> {
         let lowest = u128::from(id_prefix) << 64;
         let ids = NodeId(lowest)..=NodeId(lowest | u128::from(u64::MAX));
-        self.names.range(ids).next().and_then(|(_, name)| self.members.get(name))
+        self.names_by_id.range(ids).next().and_then(|(_, name)| self.members.get(name))
     }
 
     /// Inserts a member, replacing any entry with its name.
@@ -54,19 +54,19 @@ impl Table {
             if old.id == id {
                 return;
             }
-            self.names.remove(&old.id);
+            self.names_by_id.remove(&old.id);
         }
-        self.names.insert(id, name);
+        self.names_by_id.insert(id, name);
     }
 
     /// Removes the unwanted members, among those that the digests do not cover.
     pub(crate) fn forget(&mut self, mut unwanted: impl FnMut(&Member) -> bool) {
-        let Self { names, left, .. } = self;
+        let Self { names_by_id, left_count, .. } = self;
         self.members.retain(|_, member| {
             let stays = is_in_digest(member) || !unwanted(member);
             if !stays {
-                names.remove(&member.id);
-                *left -= 1;
+                names_by_id.remove(&member.id);
+                *left_count -= 1;
             }
             stays
         });
@@ -85,12 +85,12 @@ impl Table {
     /// Whether another member fits. Members that left do not count toward `members_max`, but have a
     /// separate limit of the same size.
     pub(crate) fn has_room(&self, members_max: usize) -> bool {
-        self.members.len() - self.left < members_max && self.left <= members_max
+        self.members.len() - self.left_count < members_max && self.left_count <= members_max
     }
 
     /// Number of members that are neither dead nor left.
-    pub(crate) const fn live(&self) -> usize {
-        self.live
+    pub(crate) const fn live_count(&self) -> usize {
+        self.live_count
     }
 
     /// Equal for equal tables. Omits members that left, which nodes forget at different times.
@@ -99,16 +99,16 @@ impl Table {
     }
 
     /// The digest of each range.
-    pub(crate) const fn digests(&self) -> &[u64; RANGES] {
+    pub(crate) const fn digests(&self) -> &[u64; DIGEST_RANGES] {
         &self.digests
     }
 
     fn update_totals(&mut self, member: &Member, is_added: bool) {
         if member.state.is_live() {
-            self.live = if is_added { self.live + 1 } else { self.live - 1 };
+            self.live_count = if is_added { self.live_count + 1 } else { self.live_count - 1 };
         }
         if member.state == State::Left {
-            self.left = if is_added { self.left + 1 } else { self.left - 1 };
+            self.left_count = if is_added { self.left_count + 1 } else { self.left_count - 1 };
         }
         if is_in_digest(member) {
             self.digests[range(&member.name)] ^= digest(member);
@@ -126,7 +126,7 @@ fn is_in_digest(member: &Member) -> bool {
 pub(crate) fn range(name: &str) -> usize {
     let mut hash = Fnv::default();
     hash.update(name.as_bytes());
-    hash.finish() as usize % RANGES
+    hash.finish() as usize % DIGEST_RANGES
 }
 
 /// Hashes the fields that decide an update's precedence. Detects loss, not tampering.
@@ -202,20 +202,20 @@ mod tests {
             table.put(member(&format!("n{id}"), id + 1));
         }
         let (all, ranges) = (table.digest(), *table.digests());
-        assert_eq!(table.live(), 200);
+        assert_eq!(table.live_count(), 200);
         table.put(Member { state: State::Dead, ..member("n7", 8) });
         let differ = |(a, b): &(&u64, &u64)| a != b;
         let changed = ranges.iter().zip(table.digests()).filter(differ).count();
-        assert_eq!((table.live(), changed), (199, 1));
+        assert_eq!((table.live_count(), changed), (199, 1));
         table.put(member("n7", 8));
-        assert_eq!((table.live(), table.digest(), table.digests()), (200, all, &ranges));
+        assert_eq!((table.live_count(), table.digest(), table.digests()), (200, all, &ranges));
         table.forget(|_| true);
         assert_eq!(table.len(), 200, "only members that left are forgotten");
     }
 
     #[test]
     fn names_are_spread_over_all_ranges() {
-        let mut counts = [0; RANGES];
+        let mut counts = [0; DIGEST_RANGES];
         for number in 0..6400 {
             counts[range(&format!("node-{number}:7380"))] += 1;
         }

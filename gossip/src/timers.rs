@@ -25,7 +25,7 @@ pub(crate) enum Timer {
     Reconnect,
 }
 
-const ALL: [Timer; 9] = [
+const ALL_TIMERS: [Timer; 9] = [
     Timer::Create,
     Timer::Join,
     Timer::ProbeTimeout,
@@ -40,12 +40,12 @@ const ALL: [Timer; 9] = [
 /// The deadline of each timer; [`Moment::NEVER`] if it is not set.
 #[derive(Clone, Debug)]
 pub(crate) struct Timers {
-    due: [Moment; ALL.len()],
+    due: [Moment; ALL_TIMERS.len()],
 }
 
 impl Timers {
     pub(crate) const fn new() -> Self {
-        Self { due: [Moment::NEVER; ALL.len()] }
+        Self { due: [Moment::NEVER; ALL_TIMERS.len()] }
     }
 
     pub(crate) fn set(&mut self, timer: Timer, at: Moment) {
@@ -62,13 +62,13 @@ impl Timers {
         self.set(timer, Moment::NEVER);
     }
 
-    pub(crate) fn next(&self) -> Moment {
+    pub(crate) fn next_deadline(&self) -> Moment {
         self.due.iter().copied().min().unwrap_or(Moment::NEVER)
     }
 
     /// Returns a timer that is due, and clears it.
     pub(crate) fn take_due(&mut self, now: Moment) -> Option<Timer> {
-        let timer = ALL.into_iter().find(|timer| self.due[*timer as usize] <= now)?;
+        let timer = ALL_TIMERS.into_iter().find(|timer| self.due[*timer as usize] <= now)?;
         self.clear(timer);
         Some(timer)
     }
@@ -83,8 +83,8 @@ mod tests {
         let mut timers = Timers::new();
         timers.set(Timer::Probe, Moment(10));
         timers.set_at_latest(Timer::Probe, Moment(20));
-        assert_eq!((timers.next(), timers.take_due(Moment(9))), (Moment(10), None));
+        assert_eq!((timers.next_deadline(), timers.take_due(Moment(9))), (Moment(10), None));
         assert_eq!(timers.take_due(Moment(10)), Some(Timer::Probe));
-        assert_eq!((timers.next(), timers.take_due(Moment(10))), (Moment::NEVER, None));
+        assert_eq!((timers.next_deadline(), timers.take_due(Moment(10))), (Moment::NEVER, None));
     }
 }

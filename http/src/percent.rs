@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 
 /// All but the unreserved characters, `/` and `:`.
-const ESCAPED: &AsciiSet =
+const PERCENT_ENCODED_CHARS: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/').remove(b':');
 
 /// Invalid percent-encoding: a `%` that is not followed by two hex digits.
@@ -37,7 +37,7 @@ pub fn decode(text: &[u8]) -> Result<Cow<'_, [u8]>, BadPercent> {
 
 /// Encodes `bytes` for use in a path, or as the value of a parameter.
 pub fn encode(bytes: &[u8]) -> String {
-    percent_encode(bytes, ESCAPED).to_string()
+    percent_encode(bytes, PERCENT_ENCODED_CHARS).to_string()
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use crate::error::LoadError;
 use crate::protocol::{Http, Native, Protocol, Resp};
 use crate::slot_map::SlotMap;
 use crate::target::Kind;
-use plan::{Length, Plan};
+use plan::{Plan, RunLength};
 use report::Report;
 use tally::{Tally, Window};
 use worker::Worker;
@@ -31,7 +31,7 @@ use worker::Worker;
 /// The target is unreachable or uses another protocol, or a process of `--pid` does not exist.
 pub(crate) fn run(plan: &Plan, progress: &mut dyn FnMut(u64)) -> Result<Report, LoadError> {
     plan.check().map_err(LoadError::Usage)?;
-    cpu::total_nanos(&plan.pids).map_err(LoadError::Usage)?;
+    cpu::total_nanos(&plan.server_pids).map_err(LoadError::Usage)?;
     let address = plan.target.resolve().map_err(LoadError::Runtime)?;
     let slots = plan.slots(address).map_err(LoadError::Runtime)?;
     let measured = match plan.target.kind {
@@ -44,38 +44,41 @@ pub(crate) fn run(plan: &Plan, progress: &mut dyn FnMut(u64)) -> Result<Report, 
 
 /// The raw results of a run.
 #[derive(Debug)]
-pub(super) struct Measured {
+pub(super) struct Measurements {
     tally: Tally,
     window: Window,
     /// CPU nanoseconds within the measurement window.
-    own_cpu: u64,
-    server_cpu: u64,
+    own_cpu_nanos: u64,
+    server_cpu_nanos: u64,
     /// CPU nanoseconds of the busiest thread, and the wall nanoseconds that they were counted over.
-    busiest: (u64, u64),
+    busiest_thread_nanos: (u64, u64),
 }
 
 /// A message from a worker to the coordinating thread.
 enum WorkerMessage {
     Ready,
-    Done(Result<Box<Outcome>, String>),
+    Done(Result<Box<WorkerResult>, String>),
 }
 
-struct Outcome {
+struct WorkerResult {
     tally: Tally,
-    cpu: u64,
-    nanos: u64,
+    cpu_nanos: u64,
+    wall_nanos: u64,
 }
 
 /// CPU used so far: this process's, and the server's.
 #[derive(Clone, Copy)]
 struct CpuUsage {
-    own: u64,
-    server: u64,
+    own_nanos: u64,
+    server_nanos: u64,
 }
 
 impl CpuUsage {
     fn now(plan: &Plan) -> Result<Self, String> {
-        Ok(Self { own: clock::process_cpu(), server: cpu::total_nanos(&plan.pids)? })
+        Ok(Self {
+            own_nanos: clock::process_cpu_nanos(),
+            server_nanos: cpu::total_nanos(&plan.server_pids)?,
+        })
     }
 }
 
@@ -83,7 +86,7 @@ fn measure<P: Protocol>(
     plan: &Plan,
     slots: &SlotMap,
     progress: &mut dyn FnMut(u64),
-) -> Result<Measured, String> {
+) -> Result<Measurements, String> {
     let answer_count: Vec<AtomicU64> = (0..plan.threads).map(|_| AtomicU64::new(0)).collect();
     thread::scope(|scope| {
         let (sender, messages) = channel();
@@ -93,7 +96,7 @@ fn measure<P: Protocol>(
             starts.push(start);
             let (sender, slots) = (sender.clone(), slots.clone());
             scope.spawn(move || {
-                let outcome = work::<P>(plan, number, slots, &sender, &begin, answer_count);
+                let outcome = run_worker::<P>(plan, number, slots, &sender, &begin, answer_count);
                 // The receiver is gone if another worker failed first.
                 drop(sender.send(WorkerMessage::Done(outcome.map(Box::new))));
             });
@@ -105,20 +108,24 @@ fn measure<P: Protocol>(
     })
 }
 
-fn work<P: Protocol>(
+fn run_worker<P: Protocol>(
     plan: &Plan,
     number: usize,
     slots: SlotMap,
     sender: &Sender<WorkerMessage>,
     begin: &Receiver<(u64, Window)>,
     answer_count: &AtomicU64,
-) -> Result<Outcome, String> {
+) -> Result<WorkerResult, String> {
     let worker = Worker::<P>::connect(plan, number, slots)?;
     drop(sender.send(WorkerMessage::Ready));
-    let (start, window) = begin.recv().map_err(|_| STOPPED.to_owned())?;
-    let (cpu, from) = (clock::thread_cpu(), clock::now());
+    let (start, window) = begin.recv().map_err(|_| WORKER_EXITED_MESSAGE.to_owned())?;
+    let (cpu, from) = (clock::thread_cpu_nanos(), clock::now());
     let tally = worker.run(start, window, &|count| answer_count.store(count, Ordering::Relaxed))?;
-    Ok(Outcome { tally, cpu: clock::thread_cpu() - cpu, nanos: clock::now() - from })
+    Ok(WorkerResult {
+        tally,
+        cpu_nanos: clock::thread_cpu_nanos() - cpu,
+        wall_nanos: clock::now() - from,
+    })
 }
 
 /// Starts the workers together, samples CPU at both ends of the window, and collects the results.
@@ -127,49 +134,50 @@ fn coordinate(
     messages: &Receiver<WorkerMessage>,
     starts: &[Sender<(u64, Window)>],
     progress: &mut dyn FnMut(),
-) -> Result<Measured, String> {
+) -> Result<Measurements, String> {
     for _ in starts {
         match messages.recv() {
             Ok(WorkerMessage::Ready) => {}
             Ok(WorkerMessage::Done(Err(error))) => return Err(error),
-            _ => return Err(STOPPED.to_owned()),
+            _ => return Err(WORKER_EXITED_MESSAGE.to_owned()),
         }
     }
     let start = clock::now();
-    let from = start + plan.warmup;
+    let from = start + plan.warmup_nanos;
     let end = match plan.length {
-        Length::Time(nanos) => from + nanos,
-        Length::Requests(_) => u64::MAX,
+        RunLength::Time(nanos) => from + nanos,
+        RunLength::Requests(_) => u64::MAX,
     };
     let window = Window { start: from, end };
     for begin in starts {
         // A worker that exited early has reported that in its outcome.
         begin.send((start, window)).unwrap_or_default();
     }
-    let mut collector = OutcomeCollector { outcomes: Vec::new(), expected: starts.len() };
+    let mut collector = ResultCollector { results: Vec::new(), worker_count: starts.len() };
     collector.collect_until(from, messages, progress)?;
     let before = CpuUsage::now(plan)?;
     collector.collect_until(end, messages, progress)?;
     let after = CpuUsage::now(plan)?;
     collector.collect_until(u64::MAX, messages, progress)?;
-    let mut tally = Tally::new(window, plan.rate.is_some());
-    collector.outcomes.iter().for_each(|outcome| tally.add(&outcome.tally));
-    let busiest = collector.outcomes.iter().map(|outcome| (outcome.cpu, outcome.nanos)).max();
-    Ok(Measured {
+    let mut tally = Tally::new(window, plan.requests_per_second.is_some());
+    collector.results.iter().for_each(|outcome| tally.add(&outcome.tally));
+    let busiest_thread_nanos =
+        collector.results.iter().map(|outcome| (outcome.cpu_nanos, outcome.wall_nanos)).max();
+    Ok(Measurements {
         tally,
         window,
-        own_cpu: after.own - before.own,
-        server_cpu: after.server.saturating_sub(before.server),
-        busiest: busiest.unwrap_or((0, 1)),
+        own_cpu_nanos: after.own_nanos - before.own_nanos,
+        server_cpu_nanos: after.server_nanos.saturating_sub(before.server_nanos),
+        busiest_thread_nanos: busiest_thread_nanos.unwrap_or((0, 1)),
     })
 }
 
-struct OutcomeCollector {
-    outcomes: Vec<Outcome>,
-    expected: usize,
+struct ResultCollector {
+    results: Vec<WorkerResult>,
+    worker_count: usize,
 }
 
-impl OutcomeCollector {
+impl ResultCollector {
     /// Collects outcomes until `deadline`, or until all have arrived.
     fn collect_until(
         &mut self,
@@ -177,13 +185,13 @@ impl OutcomeCollector {
         messages: &Receiver<WorkerMessage>,
         progress: &mut dyn FnMut(),
     ) -> Result<(), String> {
-        while self.outcomes.len() < self.expected {
+        while self.results.len() < self.worker_count {
             let left = deadline.saturating_sub(clock::now());
             if left == 0 {
                 break;
             }
             match messages.recv_timeout(Duration::from_nanos(left.min(SECOND))) {
-                Ok(WorkerMessage::Done(outcome)) => self.outcomes.push(*outcome?),
+                Ok(WorkerMessage::Done(outcome)) => self.results.push(*outcome?),
                 Ok(WorkerMessage::Ready) => {}
                 Err(_) => progress(),
             }
@@ -192,7 +200,7 @@ impl OutcomeCollector {
     }
 }
 
-const STOPPED: &str = "a worker thread exited without a result";
+const WORKER_EXITED_MESSAGE: &str = "a worker thread exited without a result";
 
 #[cfg(test)]
 mod tests {
@@ -237,8 +245,8 @@ mod tests {
         flags.load.plan(&flags.aim.target(), Vec::new())
     }
 
-    fn report(target: &str, more: &str, answer_timeout: u64) -> Report {
-        run(&Plan { answer_timeout, ..plan(target, more) }, &mut |_| ()).unwrap()
+    fn report(target: &str, more: &str, answer_timeout_nanos: u64) -> Report {
+        run(&Plan { answer_timeout_nanos, ..plan(target, more) }, &mut |_| ()).unwrap()
     }
 
     /// On a busy machine a timer can expire before a run reaches the state under test. The run is
@@ -315,12 +323,20 @@ mod tests {
             (1000, 0, 1, false),
         ] {
             let mut tally = Tally::new(window, true);
-            for due in (0..100 - unsent).map(|send| send * 10 * MILLISECOND) {
-                let request = tally::InFlight { due, sent: due, key: 0, op: Op::Set };
+            for scheduled_at in (0..100 - unsent).map(|send| send * 10 * MILLISECOND) {
+                let request =
+                    tally::InFlight { scheduled_at, sent_at: scheduled_at, key: 0, op: Op::Set };
                 tally.record(&request, Answer::Done, millis * MILLISECOND);
             }
-            (tally.queued_sends, tally.unsent, tally.open_connections) = (crowded, unsent, 1);
-            let measured = Measured { tally, window, own_cpu: 0, server_cpu: 0, busiest: (0, 1) };
+            (tally.sends_delayed_by_full_pipelines, tally.unsent, tally.open_connections) =
+                (crowded, unsent, 1);
+            let measured = Measurements {
+                tally,
+                window,
+                own_cpu_nanos: 0,
+                server_cpu_nanos: 0,
+                busiest_thread_nanos: (0, 1),
+            };
             let report = Report::new(&plan, &measured);
             match report.outcome(&plan) {
                 Ok(()) => assert!(is_kept && report.valid, "{report:?}"),

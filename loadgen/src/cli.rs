@@ -5,14 +5,14 @@ use std::str::FromStr;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use piccolo_program::manual::Manual;
 
-use crate::bench::plan::{ANSWER_TIMEOUT, Length, Plan};
+use crate::bench::plan::{ANSWER_TIMEOUT_NANOS, Plan, RunLength};
 use crate::clock::{MILLISECOND, SECOND};
-use crate::keys::Dist;
+use crate::keys::KeyDistribution;
 use crate::mix::{Mix, Op};
 use crate::protocol::HandshakeSettings;
 use crate::redis_benchmark::{HostAndPort, threads};
 use crate::target::Target;
-use crate::values::Sizes;
+use crate::values::ValueSizeRange;
 
 /// Benchmarks key:value servers, and checks them for lost writes.
 #[derive(Debug, Parser)]
@@ -82,7 +82,7 @@ pub(crate) struct Load {
     pub(crate) ratio: Mix,
     /// Key distribution: uniform, zipf:EXPONENT or seq
     #[arg(long, default_value = "uniform")]
-    pub(crate) dist: Dist,
+    pub(crate) dist: KeyDistribution,
     /// Length of the measurement, e.g. 500ms, 30s, 2m [default: 10s]
     #[arg(long, value_name = "TIME", conflicts_with = "requests")]
     pub(crate) duration: Option<Nanos>,
@@ -125,7 +125,7 @@ pub(crate) struct Data {
     pub(crate) key_size: u32,
     /// Value size, or a range such as 64..4096
     #[arg(short = 'd', long, default_value = "100", value_name = "BYTES")]
-    pub(crate) value_size: Sizes,
+    pub(crate) value_size: ValueSizeRange,
     /// TTL of written keys; 0 for none
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     pub(crate) ttl: u32,
@@ -219,18 +219,18 @@ impl Clients {
 
 impl Load {
     /// The plan for one target.
-    pub(crate) fn plan(&self, target: &Target, pids: Vec<u32>) -> Plan {
+    pub(crate) fn plan(&self, target: &Target, server_pids: Vec<u32>) -> Plan {
         let length = match self.requests {
-            Some(count) => Length::Requests(count),
-            None => Length::Time(self.duration.unwrap_or(Nanos(10 * SECOND)).0),
+            Some(count) => RunLength::Requests(count),
+            None => RunLength::Time(self.duration.unwrap_or(Nanos(10 * SECOND)).0),
         };
         Plan {
             mix: self.ratio.clone(),
             dist: self.dist,
             length,
-            warmup: self.warmup.0,
-            rate: self.rate,
-            pids,
+            warmup_nanos: self.warmup.0,
+            requests_per_second: self.rate,
+            server_pids,
             ..plan(target, &self.clients, &self.data)
         }
     }
@@ -254,22 +254,22 @@ impl LoadFlags {
 fn plan(target: &Target, clients: &Clients, data: &Data) -> Plan {
     Plan {
         target: target.clone(),
-        setup: clients.setup(target),
+        handshake: clients.setup(target),
         connections: clients.connections as usize,
         pipeline: clients.pipeline,
         threads: clients.threads as usize,
         mix: Mix::only(Op::Set),
         keys: data.keys,
         key_size: data.key_size as usize,
-        dist: Dist::Sequence,
+        dist: KeyDistribution::Sequence,
         value_size: data.value_size,
-        ttl: data.ttl,
+        ttl_seconds: data.ttl,
         seed: data.seed,
-        length: Length::Requests(data.keys),
-        warmup: 0,
-        rate: None,
-        pids: Vec::new(),
-        answer_timeout: ANSWER_TIMEOUT,
+        length: RunLength::Requests(data.keys),
+        warmup_nanos: 0,
+        requests_per_second: None,
+        server_pids: Vec::new(),
+        answer_timeout_nanos: ANSWER_TIMEOUT_NANOS,
     }
 }
 
@@ -292,13 +292,13 @@ impl FromStr for Nanos {
         let number: u64 = digits
             .parse()
             .map_err(|_| format!("{text:?} is not a duration: use e.g. 500ms or 30s"))?;
-        let most = u64::from(DAYS_MAX) * 24 * 3600 * SECOND;
+        let most = u64::from(DURATION_DAYS_MAX) * 24 * 3600 * SECOND;
         let nanos = number.checked_mul(unit).filter(|nanos| *nanos <= most);
-        nanos.map(Self).ok_or_else(|| format!("{text:?} is longer than {DAYS_MAX} days"))
+        nanos.map(Self).ok_or_else(|| format!("{text:?} is longer than {DURATION_DAYS_MAX} days"))
     }
 }
 
-const DAYS_MAX: u32 = 365;
+const DURATION_DAYS_MAX: u32 = 365;
 
 /// Parses a positive integer, with the suffix k for a thousand or m for a million.
 fn number(text: &str) -> Result<u64, String> {

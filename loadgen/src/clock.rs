@@ -8,17 +8,17 @@ pub(crate) fn now() -> u64 {
 }
 
 /// Nanoseconds of CPU that the calling thread has used so far.
-pub(crate) fn thread_cpu() -> u64 {
+pub(crate) fn thread_cpu_nanos() -> u64 {
     read(ClockId::ThreadCPUTime)
 }
 
 /// Nanoseconds of CPU that the process has used so far.
-pub(crate) fn process_cpu() -> u64 {
+pub(crate) fn process_cpu_nanos() -> u64 {
     read(ClockId::ProcessCPUTime)
 }
 
 /// Unix time in nanoseconds, for names and seeds that are unique to a run.
-pub(crate) fn wall() -> u64 {
+pub(crate) fn unix_nanos() -> u64 {
     read(ClockId::Realtime)
 }
 

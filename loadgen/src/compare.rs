@@ -59,35 +59,35 @@ fn order(targets: usize, repeat: usize, interleave: bool) -> Vec<usize> {
 #[derive(Debug, Serialize)]
 struct Comparison {
     interleaved: bool,
-    targets: Vec<Row>,
+    targets: Vec<TargetResults>,
 }
 
 /// One target.
 #[derive(Debug, Serialize)]
-struct Row {
+struct TargetResults {
     name: String,
-    figures: Vec<Figure>,
+    figures: Vec<Metric>,
     runs: Vec<Report>,
 }
 
 /// One figure over all runs of a target.
 #[derive(Debug, Serialize)]
-struct Figure {
+struct Metric {
     name: String,
-    value: Spread,
+    value: MedianAndRange,
     /// Relative to the first target's run of the same round.
-    ratio: Spread,
+    ratio: MedianAndRange,
 }
 
 /// Median, minimum and maximum.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-struct Spread {
+struct MedianAndRange {
     median: f64,
     least: f64,
     most: f64,
 }
 
-impl Spread {
+impl MedianAndRange {
     /// All three are NaN if `values` is empty.
     fn of(mut values: Vec<f64>) -> Self {
         values.sort_by(f64::total_cmp);
@@ -108,7 +108,7 @@ impl Comparison {
             runs.first().map(|(_, runs)| runs.iter().map(figures).collect()).unwrap_or_default();
         let row = |(name, runs): (String, Vec<Report>)| {
             let mine: Vec<_> = runs.iter().map(figures).collect();
-            Row { name, figures: spreads(&mine, &first), runs }
+            TargetResults { name, figures: summarize_metrics(&mine, &first), runs }
         };
         Self { interleaved, targets: runs.into_iter().map(row).collect() }
     }
@@ -126,7 +126,7 @@ impl Comparison {
         let labels = [&[""], &names[..], &["errors", "INVALID runs"]].concat();
         let mut columns = vec![labels.into_iter().map(str::to_owned).collect()];
         for (at, row) in self.targets.iter().enumerate() {
-            columns.push(row.values(&names));
+            columns.push(row.value_column(&names));
             if at > 0 {
                 let head = format!("{}/{}", row.name, self.targets[0].name);
                 columns.push(row.column(head, &names, |figure| figure.ratio));
@@ -144,8 +144,8 @@ impl Comparison {
     }
 }
 
-impl Row {
-    fn values(&self, names: &[&str]) -> Vec<String> {
+impl TargetResults {
+    fn value_column(&self, names: &[&str]) -> Vec<String> {
         let errors: u64 = self.runs.iter().map(|run| run.errors.total).sum();
         let invalid = self.runs.iter().filter(|run| !run.valid).count();
         let mut column = self.column(self.name.clone(), names, |figure| figure.value);
@@ -153,9 +153,14 @@ impl Row {
         column
     }
 
-    fn column(&self, head: String, names: &[&str], of: fn(&Figure) -> Spread) -> Vec<String> {
+    fn column(
+        &self,
+        head: String,
+        names: &[&str],
+        of: fn(&Metric) -> MedianAndRange,
+    ) -> Vec<String> {
         let cell = |name: &&str| match self.figures.iter().find(|one| one.name == *name).map(of) {
-            Some(Spread { median, least, most }) if median.is_finite() => {
+            Some(MedianAndRange { median, least, most }) if median.is_finite() => {
                 let digits = if median < 100.0 { 2 } else { 0 };
                 format!("{median:.digits$} [{least:.digits$}..{most:.digits$}]")
             }
@@ -189,7 +194,7 @@ fn figures(run: &Report) -> Vec<(String, f64)> {
     figures
 }
 
-fn spreads(mine: &[Vec<(String, f64)>], first: &[Vec<(String, f64)>]) -> Vec<Figure> {
+fn summarize_metrics(mine: &[Vec<(String, f64)>], first: &[Vec<(String, f64)>]) -> Vec<Metric> {
     let names = mine.first().into_iter().flatten().map(|(name, _)| name);
     let value = |run: &[(String, f64)], name: &str| {
         run.iter().find(|(figure, _)| figure == name).map(|(_, value)| *value)
@@ -199,10 +204,10 @@ fn spreads(mine: &[Vec<(String, f64)>], first: &[Vec<(String, f64)>]) -> Vec<Fig
             .iter()
             .zip(first)
             .filter_map(|(mine, first)| Some(value(mine, name)? / value(first, name)?));
-        Figure {
+        Metric {
             name: name.clone(),
-            value: Spread::of(mine.iter().filter_map(|run| value(run, name)).collect()),
-            ratio: Spread::of(pairs.collect()),
+            value: MedianAndRange::of(mine.iter().filter_map(|run| value(run, name)).collect()),
+            ratio: MedianAndRange::of(pairs.collect()),
         }
     };
     names.map(figure).collect()
@@ -220,16 +225,19 @@ mod tests {
 
     #[test]
     fn spread_is_median_least_and_most() {
-        let spread = Spread::of(vec![5.0, 1.0, 3.0]);
-        assert_eq!(spread, Spread { median: 3.0, least: 1.0, most: 5.0 });
-        assert_eq!(Spread::of(vec![4.0, 2.0]), Spread { median: 3.0, least: 2.0, most: 4.0 });
+        let spread = MedianAndRange::of(vec![5.0, 1.0, 3.0]);
+        assert_eq!(spread, MedianAndRange { median: 3.0, least: 1.0, most: 5.0 });
+        assert_eq!(
+            MedianAndRange::of(vec![4.0, 2.0]),
+            MedianAndRange { median: 3.0, least: 2.0, most: 4.0 }
+        );
     }
 
     #[test]
     fn ratios_pair_runs_of_the_same_round() {
         let run = |value| vec![("ops".to_owned(), value)];
         // Both slow down together in the second round, so the ratio stays the same.
-        let figures = spreads(&[run(20.0), run(2.0)], &[run(10.0), run(1.0)]);
-        assert_eq!(figures[0].ratio, Spread { median: 2.0, least: 2.0, most: 2.0 });
+        let figures = summarize_metrics(&[run(20.0), run(2.0)], &[run(10.0), run(1.0)]);
+        assert_eq!(figures[0].ratio, MedianAndRange { median: 2.0, least: 2.0, most: 2.0 });
     }
 }

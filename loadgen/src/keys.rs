@@ -9,7 +9,7 @@ use rand_distr::{Distribution as _, Zipf};
 
 /// The distribution of keys.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Dist {
+pub(crate) enum KeyDistribution {
     /// All equally often.
     Uniform,
     /// The k-th most popular key in proportion to `k^-exponent`.
@@ -18,7 +18,7 @@ pub(crate) enum Dist {
     Sequence,
 }
 
-impl FromStr for Dist {
+impl FromStr for KeyDistribution {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -29,14 +29,14 @@ impl FromStr for Dist {
             _ => {
                 let exponent = text.strip_prefix("zipf:").ok_or_else(wrong)?;
                 let exponent: f64 = exponent.parse().map_err(|_| wrong())?;
-                let fits = (EXPONENT_MIN..=EXPONENT_MAX).contains(&exponent);
+                let fits = (ZIPF_EXPONENT_MIN..=ZIPF_EXPONENT_MAX).contains(&exponent);
                 if fits { Ok(Self::Zipf(exponent)) } else { Err(wrong()) }
             }
         }
     }
 }
 
-impl fmt::Display for Dist {
+impl fmt::Display for KeyDistribution {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Uniform => f.write_str("uniform"),
@@ -46,8 +46,8 @@ impl fmt::Display for Dist {
     }
 }
 
-const EXPONENT_MIN: f64 = 0.01;
-const EXPONENT_MAX: f64 = 10.0;
+const ZIPF_EXPONENT_MIN: f64 = 0.01;
+const ZIPF_EXPONENT_MAX: f64 = 10.0;
 
 /// Picks key numbers, from 0 to the number of keys minus 1.
 #[derive(Debug)]
@@ -60,12 +60,12 @@ pub(crate) enum KeyPicker {
 impl KeyPicker {
     /// The picker of `worker` out of `workers`. In a sequential run, the workers partition the
     /// keys.
-    pub(crate) fn new(dist: Dist, keys: u64, worker: u64, workers: u64) -> Self {
+    pub(crate) fn new(dist: KeyDistribution, keys: u64, worker: u64, workers: u64) -> Self {
         let sequence = Self::Sequence { next: worker % keys, step: workers, keys };
         match dist {
-            Dist::Uniform => Self::Uniform { keys },
-            Dist::Sequence => sequence,
-            Dist::Zipf(exponent) => match Zipf::new(keys as f64, exponent) {
+            KeyDistribution::Uniform => Self::Uniform { keys },
+            KeyDistribution::Sequence => sequence,
+            KeyDistribution::Zipf(exponent) => match Zipf::new(keys as f64, exponent) {
                 Ok(ranks) => Self::Zipf { ranks, keys, scatter_factor: scatter_factor(keys) },
                 // Only for zero keys or a negative exponent, which the command line rejects.
                 Err(_) => Self::Uniform { keys },
@@ -152,7 +152,7 @@ mod tests {
     use rand::SeedableRng as _;
     use std::collections::BTreeSet;
 
-    fn counts(dist: Dist, keys: u64, draws: usize) -> Vec<usize> {
+    fn counts(dist: KeyDistribution, keys: u64, draws: usize) -> Vec<usize> {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(7);
         let mut picker = KeyPicker::new(dist, keys, 0, 1);
         let mut counts = vec![0; keys as usize];
@@ -164,13 +164,13 @@ mod tests {
 
     #[test]
     fn uniform_draws_all_about_equally_often() {
-        let counts = counts(Dist::Uniform, 100, 100_000);
+        let counts = counts(KeyDistribution::Uniform, 100, 100_000);
         assert!(counts.iter().all(|count| (850..1150).contains(count)), "{counts:?}");
     }
 
     #[test]
     fn zipf_follows_its_law_and_scatters_the_popular() {
-        let counts = counts(Dist::Zipf(1.0), 1000, 200_000);
+        let counts = counts(KeyDistribution::Zipf(1.0), 1000, 200_000);
         let mut order: Vec<usize> = (0..1000).collect();
         order.sort_by_key(|key| std::cmp::Reverse(counts[*key]));
         // 1 / H(1000) of the draws fall on the first, half as many on the second.
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn seeds_repeat_what_is_drawn() {
-        let dist = Dist::Zipf(0.99);
+        let dist = KeyDistribution::Zipf(0.99);
         assert_eq!(counts(dist, 50, 1000), counts(dist, 50, 1000));
     }
 
@@ -192,7 +192,7 @@ mod tests {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(1);
         let mut seen = BTreeSet::new();
         for (worker, share) in [(0, 4), (1, 3), (2, 3)] {
-            let mut picker = KeyPicker::new(Dist::Sequence, 10, worker, 3);
+            let mut picker = KeyPicker::new(KeyDistribution::Sequence, 10, worker, 3);
             seen.extend((0..share).map(|_| picker.draw(&mut random)));
         }
         assert_eq!(seen, (0..10).collect());
@@ -210,10 +210,10 @@ mod tests {
     #[test]
     fn distributions_are_read_and_printed_alike() {
         for text in ["uniform", "seq", "zipf:0.99"] {
-            assert_eq!(text.parse::<Dist>().unwrap().to_string(), text);
+            assert_eq!(text.parse::<KeyDistribution>().unwrap().to_string(), text);
         }
         for text in ["", "zipf", "zipf:", "zipf:0", "zipf:-1", "zipf:NaN", "zipf:11", "gauss"] {
-            assert!(text.parse::<Dist>().is_err(), "{text:?} was taken");
+            assert!(text.parse::<KeyDistribution>().is_err(), "{text:?} was taken");
         }
     }
 
@@ -221,7 +221,8 @@ mod tests {
         #[test]
         fn no_key_is_out_of_range(keys in 1_u64..1 << 40, exponent in 0.01_f64..3.0, seed: u64) {
             let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-            for dist in [Dist::Uniform, Dist::Zipf(exponent), Dist::Sequence] {
+            let zipf = KeyDistribution::Zipf(exponent);
+            for dist in [KeyDistribution::Uniform, zipf, KeyDistribution::Sequence] {
                 let mut picker = KeyPicker::new(dist, keys, seed % 5, 5);
                 for _ in 0..20 {
                     prop_assert!(picker.draw(&mut random) < keys);

@@ -15,12 +15,12 @@ pub(crate) struct Link<P, F> {
     pub(crate) address: SocketAddr,
     protocol: P,
     stream: Option<TcpStream>,
-    open: bool,
+    is_connected: bool,
     out: Vec<u8>,
     /// Bytes of `out` that are sent.
-    sent: usize,
+    out_sent_bytes: usize,
     /// The start of an incomplete reply.
-    partial: Vec<u8>,
+    partial_reply: Vec<u8>,
     in_flight: VecDeque<F>,
 }
 
@@ -44,10 +44,10 @@ impl<P: Protocol, F> Link<P, F> {
             address,
             protocol,
             stream: None,
-            open: false,
+            is_connected: false,
             out: Vec::new(),
-            sent: 0,
-            partial: Vec::new(),
+            out_sent_bytes: 0,
+            partial_reply: Vec::new(),
             in_flight: VecDeque::new(),
         }
     }
@@ -58,17 +58,17 @@ impl<P: Protocol, F> Link<P, F> {
         registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
         self.stream = Some(stream);
         let queued = std::mem::take(&mut self.out);
-        self.protocol.greet(&mut self.out);
+        self.protocol.write_handshake(&mut self.out);
         self.out.extend_from_slice(&queued);
         Ok(())
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.open
+        self.is_connected
     }
 
     /// Whether it is connected or connecting.
-    pub(crate) fn is_up(&self) -> bool {
+    pub(crate) fn is_open_or_connecting(&self) -> bool {
         self.stream.is_some()
     }
 
@@ -78,7 +78,7 @@ impl<P: Protocol, F> Link<P, F> {
     }
 
     /// The oldest request without an answer.
-    pub(crate) fn oldest(&self) -> Option<&F> {
+    pub(crate) fn oldest_in_flight(&self) -> Option<&F> {
         self.in_flight.front()
     }
 
@@ -91,27 +91,27 @@ impl<P: Protocol, F> Link<P, F> {
 
     /// Writes as much as the socket accepts; the rest follows when it is writable again.
     pub(crate) fn flush(&mut self) -> Result<(), LinkError> {
-        if !self.open {
+        if !self.is_connected {
             return Ok(());
         }
-        self.protocol.finish(&mut self.out);
+        self.protocol.flush_requests(&mut self.out);
         let Some(stream) = &mut self.stream else { return Ok(()) };
-        while self.sent < self.out.len() {
-            match stream.write(&self.out[self.sent..]) {
-                Ok(bytes) => self.sent += bytes,
+        while self.out_sent_bytes < self.out.len() {
+            match stream.write(&self.out[self.out_sent_bytes..]) {
+                Ok(bytes) => self.out_sent_bytes += bytes,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error.into()),
             }
         }
         self.out.clear();
-        self.sent = 0;
+        self.out_sent_bytes = 0;
         Ok(())
     }
 
     /// Handles a writable event, which may complete the connect.
     pub(crate) fn on_writable(&mut self) -> Result<(), LinkError> {
-        if !self.open
+        if !self.is_connected
             && let Some(stream) = &self.stream
         {
             if let Some(error) = stream.take_error()? {
@@ -123,7 +123,7 @@ impl<P: Protocol, F> Link<P, F> {
                 Err(error) => return Err(error.into()),
             }
             stream.set_nodelay(true)?;
-            self.open = true;
+            self.is_connected = true;
         }
         self.flush()
     }
@@ -136,7 +136,7 @@ impl<P: Protocol, F> Link<P, F> {
         sink: &mut S,
     ) -> Result<(), LinkError> {
         loop {
-            let held = self.partial.len();
+            let held = self.partial_reply.len();
             if scratch.len() < held + READ_BYTES_MIN {
                 scratch.resize((held * 2).max(SCRATCH_BYTES), 0);
             }
@@ -148,8 +148,8 @@ impl<P: Protocol, F> Link<P, F> {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error.into()),
             };
-            scratch[..held].copy_from_slice(&self.partial);
-            self.partial.clear();
+            scratch[..held].copy_from_slice(&self.partial_reply);
+            self.partial_reply.clear();
             self.decode_replies(&scratch[..held + bytes], sink)?;
             // A short read has drained the socket (source: epoll(7)).
             if held + bytes < scratch.len() {
@@ -174,7 +174,7 @@ impl<P: Protocol, F> Link<P, F> {
         if excess || rest.len() > REPLY_BYTES_MAX {
             return Err(LinkError::UnexpectedReply);
         }
-        self.partial.extend_from_slice(rest);
+        self.partial_reply.extend_from_slice(rest);
         Ok(())
     }
 
@@ -184,11 +184,11 @@ impl<P: Protocol, F> Link<P, F> {
             // Closing also removes it from epoll, so an error here does not matter.
             drop(registry.deregister(&mut stream));
         }
-        self.open = false;
+        self.is_connected = false;
         self.protocol.reset();
         self.out.clear();
-        self.sent = 0;
-        self.partial.clear();
+        self.out_sent_bytes = 0;
+        self.partial_reply.clear();
         while let Some(context) = self.in_flight.pop_front() {
             sink(context, Answer::Lost);
         }

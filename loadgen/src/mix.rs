@@ -13,7 +13,8 @@ pub(crate) enum Op {
 }
 
 impl Op {
-    pub(crate) const ALL: [Self; OPS] = [Self::Get, Self::Set, Self::Increment, Self::Delete];
+    pub(crate) const ALL: [Self; OP_KIND_COUNT] =
+        [Self::Get, Self::Set, Self::Increment, Self::Delete];
 
     /// Its name in `--ratio` and in reports.
     pub(crate) fn name(self) -> &'static str {
@@ -22,33 +23,33 @@ impl Op {
 }
 
 /// Number of kinds.
-pub(crate) const OPS: usize = 4;
+pub(crate) const OP_KIND_COUNT: usize = 4;
 
 /// A ratio such as `get=9,set=1`, as a table to sample from, with one entry per part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Mix {
-    parts: Vec<Op>,
+    sample_table: Vec<Op>,
 }
 
 impl Mix {
     /// A mix of only `op`.
     pub(crate) fn only(op: Op) -> Self {
-        Self { parts: vec![op] }
+        Self { sample_table: vec![op] }
     }
 
     /// Picks an operation by the upper 32 bits of `random`.
     #[inline]
     pub(crate) fn pick(&self, random: u64) -> Op {
-        self.parts[(((random >> 32) * self.parts.len() as u64) >> 32) as usize]
+        self.sample_table[(((random >> 32) * self.sample_table.len() as u64) >> 32) as usize]
     }
 
     pub(crate) fn has(&self, op: Op) -> bool {
-        self.parts.contains(&op)
+        self.sample_table.contains(&op)
     }
 
     /// The mix in the syntax of `--ratio`.
     pub(crate) fn text(&self) -> String {
-        let count = |op| self.parts.iter().filter(|part| **part == op).count();
+        let count = |op| self.sample_table.iter().filter(|part| **part == op).count();
         let used = Op::ALL.into_iter().filter(|op| self.has(*op));
         used.map(|op| format!("{}={}", op.name(), count(op))).collect::<Vec<_>>().join(",")
     }
@@ -61,22 +62,22 @@ impl FromStr for Mix {
         let shape = |part: &str| {
             format!("{part:?} is not OP=N: use e.g. get=9,set=1 (get, set, incr, del)")
         };
-        let mut parts = Vec::new();
+        let mut sample_table = Vec::new();
         for part in text.split(',') {
             let (name, count) = part.split_once('=').ok_or_else(|| shape(part))?;
             let op = Op::ALL.into_iter().find(|op| op.name() == name).ok_or_else(|| shape(part))?;
             let count: usize = count.parse().map_err(|_| shape(part))?;
-            if parts.len() + count > PARTS_MAX {
-                return Err(format!("the weights must add up to at most {PARTS_MAX}"));
+            if sample_table.len() + count > RATIO_SUM_MAX {
+                return Err(format!("the weights must add up to at most {RATIO_SUM_MAX}"));
             }
-            parts.extend(std::iter::repeat_n(op, count));
+            sample_table.extend(std::iter::repeat_n(op, count));
         }
-        if parts.is_empty() { Err(shape(text)) } else { Ok(Self { parts }) }
+        if sample_table.is_empty() { Err(shape(text)) } else { Ok(Self { sample_table }) }
     }
 }
 
 /// Maximum sum of a ratio's parts. Each takes one byte, so the table fits the L1 cache.
-const PARTS_MAX: usize = 1000;
+const RATIO_SUM_MAX: usize = 1000;
 
 #[cfg(test)]
 mod tests {

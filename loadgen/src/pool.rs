@@ -13,7 +13,7 @@ use crate::protocol::{Answer, HandshakeSettings, Protocol};
 use crate::slot_map::SlotMap;
 
 /// The delay before a link reconnects, in nanoseconds.
-pub(crate) const RETRY_AFTER: u64 = 100 * MILLISECOND;
+pub(crate) const RECONNECT_DELAY_NANOS: u64 = 100 * MILLISECOND;
 /// Maximum events per poll; the others wait for the next.
 pub(crate) const EVENTS_MAX: usize = 1024;
 
@@ -25,11 +25,11 @@ pub(crate) struct LinkPool<P, F> {
     /// Requests that got MOVED, each with the `SLOT HOST:PORT`, for the worker to resend.
     pub(crate) redirected: Vec<(F, Vec<u8>)>,
     /// For each link, its client.
-    owners: Vec<usize>,
+    client_by_link: Vec<usize>,
     /// For each client, its links, indexed like the nodes of the slot map.
-    by_client: Vec<Vec<Option<usize>>>,
+    links_by_client: Vec<Vec<Option<usize>>>,
     poll: Poll,
-    setup: HandshakeSettings,
+    handshake: HandshakeSettings,
     scratch: Vec<u8>,
     /// The earliest time of the next slot map refresh.
     next_refresh_at: u64,
@@ -39,16 +39,16 @@ impl<P: Protocol, F> LinkPool<P, F> {
     pub(crate) fn new(
         clients: usize,
         slots: SlotMap,
-        setup: HandshakeSettings,
+        handshake: HandshakeSettings,
     ) -> Result<Self, String> {
         Ok(Self {
             links: Vec::new(),
             slots,
             redirected: Vec::new(),
-            owners: Vec::new(),
-            by_client: vec![Vec::new(); clients],
+            client_by_link: Vec::new(),
+            links_by_client: vec![Vec::new(); clients],
             poll: Poll::new().map_err(|error| format!("epoll: {error}"))?,
-            setup,
+            handshake,
             scratch: Vec::new(),
             next_refresh_at: 0,
         })
@@ -61,22 +61,22 @@ impl<P: Protocol, F> LinkPool<P, F> {
     /// The client's link to a node, if it has one.
     #[inline]
     pub(crate) fn find(&self, client: usize, node: usize) -> Option<usize> {
-        *self.by_client[client].get(node)?
+        *self.links_by_client[client].get(node)?
     }
 
     /// Creates the client's link to a node, without connecting it.
     pub(crate) fn add(&mut self, client: usize, node: usize) -> usize {
         let link = self.links.len();
-        self.links.push(Link::new(self.slots.nodes()[node], P::new(&self.setup)));
-        self.owners.push(client);
-        let links = &mut self.by_client[client];
+        self.links.push(Link::new(self.slots.nodes()[node], P::new(&self.handshake)));
+        self.client_by_link.push(client);
+        let links = &mut self.links_by_client[client];
         links.resize(links.len().max(node + 1), None);
         links[node] = Some(link);
         link
     }
 
     pub(crate) fn client_of(&self, link: usize) -> usize {
-        self.owners[link]
+        self.client_by_link[link]
     }
 
     pub(crate) fn connect(&mut self, link: usize) -> io::Result<()> {
@@ -85,7 +85,7 @@ impl<P: Protocol, F> LinkPool<P, F> {
 
     /// Flushes all links of `client`, and returns the first error.
     pub(crate) fn flush_client(&mut self, client: usize) -> Result<(), LinkError> {
-        let links = self.by_client[client].iter().flatten();
+        let links = self.links_by_client[client].iter().flatten();
         links.map(|link| self.links[*link].flush()).fold(Ok(()), Result::and)
     }
 
@@ -116,7 +116,7 @@ impl<P: Protocol, F> LinkPool<P, F> {
         self.next_refresh_at = now + SECOND;
         let nodes = self.slots.nodes().to_vec();
         for other in nodes.into_iter().filter(|node| *node != failed_node) {
-            if self.slots.refresh(other, &self.setup).is_ok() {
+            if self.slots.refresh(other, &self.handshake).is_ok() {
                 break;
             }
         }
@@ -140,7 +140,7 @@ pub(crate) trait LinkOwner {
     fn on_readable(&mut self, link: usize) -> Result<(), LinkError>;
 
     /// The link has failed. Returning an error aborts the run.
-    fn on_broken(&mut self, link: usize, error: &LinkError) -> Result<(), String>;
+    fn on_link_error(&mut self, link: usize, error: &LinkError) -> Result<(), String>;
 
     /// Handles link events. Writability comes first, since it completes a pending connect.
     fn handle_events<'a>(&mut self, events: impl Iterator<Item = &'a Event>) -> Result<(), String> {
@@ -150,7 +150,7 @@ pub(crate) trait LinkOwner {
             if result.is_ok() && (event.is_readable() || event.is_read_closed()) {
                 result = self.on_readable(link);
             }
-            result.or_else(|error| self.on_broken(link, &error))?;
+            result.or_else(|error| self.on_link_error(link, &error))?;
         }
         Ok(())
     }

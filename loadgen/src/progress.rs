@@ -7,26 +7,26 @@ use crate::clock::{self, SECOND};
 /// Overwrites one line on standard error; does nothing if that is not a terminal.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    shown: bool,
+    is_shown: bool,
     start: u64,
-    last: (u64, u64),
+    last_time_and_count: (u64, u64),
 }
 
 impl Progress {
     pub(crate) fn new() -> Self {
         let now = clock::now();
-        Self { shown: stderr().is_terminal(), start: now, last: (now, 0) }
+        Self { is_shown: stderr().is_terminal(), start: now, last_time_and_count: (now, 0) }
     }
 
     /// Shows the total `count` so far, and its current rate.
     pub(crate) fn show(&mut self, count: u64, what: &str) {
         let now = clock::now();
-        let (before, done) = self.last;
+        let (before, done) = self.last_time_and_count;
         // A new run begins at zero.
         let fresh = count.checked_sub(done).unwrap_or(count);
         let rate = fresh as f64 * SECOND as f64 / now.saturating_sub(before).max(1) as f64;
-        self.last = (now, count);
-        if self.shown {
+        self.last_time_and_count = (now, count);
+        if self.is_shown {
             let seconds = (now - self.start) / SECOND;
             write(&format!("\r{seconds:4} s {rate:11.0} {what}/s {count:14} total\x1b[K"));
         }
@@ -34,7 +34,7 @@ impl Progress {
 
     /// Erases the line.
     pub(crate) fn clear(&self) {
-        if self.shown {
+        if self.is_shown {
             write("\r\x1b[K");
         }
     }

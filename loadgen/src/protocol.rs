@@ -22,7 +22,7 @@ pub(crate) enum Action<'a> {
     Set {
         value: &'a [u8],
         /// The TTL in seconds; 0 for none.
-        ttl: u32,
+        ttl_seconds: u32,
     },
     Increment,
     Delete,
@@ -54,23 +54,23 @@ pub(crate) enum ProtocolError {
     Malformed(String),
     /// The target rejected the handshake.
     #[error("the target rejected the handshake: {0}")]
-    Greeting(String),
+    HandshakeRejected(String),
     /// The node is shutting down; another node can serve.
     #[error("the target accepts no more connections: it is shutting down")]
-    Leaving,
+    ShuttingDown,
     /// The node is at its connection limit; another node may not be.
     #[error("the target accepts no more connections: {0}")]
-    Full(String),
+    TooManyConnections(String),
 }
 
 impl ProtocolError {
     /// Whether reconnecting cannot help.
     pub(crate) fn is_permanent(&self) -> bool {
-        !matches!(self, Self::Leaving | Self::Full(_))
+        !matches!(self, Self::ShuttingDown | Self::TooManyConnections(_))
     }
 
     /// An error that quotes the start of the received bytes.
-    fn of_bytes(what: &str, bytes: &[u8]) -> Self {
+    fn malformed_quoting(what: &str, bytes: &[u8]) -> Self {
         let shown = &bytes[..bytes.len().min(SHOWN_BYTES_MAX)];
         Self::Malformed(format!("{what}: {:?}", shown.escape_ascii().to_string()))
     }
@@ -95,13 +95,13 @@ pub(crate) trait Protocol {
     fn new(setup: &HandshakeSettings) -> Self;
 
     /// Writes the handshake, which precedes the first request.
-    fn greet(&mut self, out: &mut Vec<u8>);
+    fn write_handshake(&mut self, out: &mut Vec<u8>);
 
     /// Appends one request to `out`, or buffers it until [`Self::finish`].
     fn encode(&mut self, request: &Request<'_>, out: &mut Vec<u8>);
 
     /// Appends the buffered requests to `out`, which is about to be sent.
-    fn finish(&mut self, _out: &mut Vec<u8>) {}
+    fn flush_requests(&mut self, _out: &mut Vec<u8>) {}
 
     /// Drops all buffered state after the connection has closed.
     fn reset(&mut self) {}

@@ -7,33 +7,34 @@ use crate::clock::SECOND;
 pub(crate) struct Schedule {
     start: u64,
     rate: u64,
-    next: u64,
+    next_request_index: u64,
     workers: u64,
 }
 
 impl Schedule {
     /// The share of `worker` in a total of `rate` requests per second, from `start` in nanoseconds.
     pub(crate) fn new(rate: u64, start: u64, worker: u64, workers: u64) -> Self {
-        Self { start, rate: rate.max(1), next: worker, workers }
+        Self { start, rate: rate.max(1), next_request_index: worker, workers }
     }
 
     /// When the next send is due, in nanoseconds.
     pub(crate) fn due(&self) -> u64 {
         // Computed from the start each time, so that rounding errors do not accumulate.
-        let after = u128::from(self.next) * u128::from(SECOND) / u128::from(self.rate);
+        let after =
+            u128::from(self.next_request_index) * u128::from(SECOND) / u128::from(self.rate);
         self.start + after as u64
     }
 
     /// How many of the remaining requests are due before `deadline`.
-    pub(crate) fn due_before(&self, deadline: u64) -> u64 {
+    pub(crate) fn count_scheduled_before(&self, deadline: u64) -> u64 {
         let nanos = u128::from(deadline.saturating_sub(self.start));
         let total_due = (nanos * u128::from(self.rate)).div_ceil(SECOND.into()) as u64;
-        total_due.saturating_sub(self.next).div_ceil(self.workers)
+        total_due.saturating_sub(self.next_request_index).div_ceil(self.workers)
     }
 
     /// Advances to this worker's next request.
     pub(crate) fn advance(&mut self) {
-        self.next += self.workers;
+        self.next_request_index += self.workers;
     }
 }
 
@@ -46,7 +47,10 @@ mod tests {
     fn sends_before_a_moment_are_counted_without_going_through_them() {
         let schedule = Schedule::new(7, 100, 1, 3);
         for (count, due) in (0..).zip(dues(schedule.clone(), 20)) {
-            assert_eq!([due, due + 1].map(|at| schedule.due_before(at)), [count, count + 1]);
+            assert_eq!(
+                [due, due + 1].map(|at| schedule.count_scheduled_before(at)),
+                [count, count + 1]
+            );
         }
     }
 

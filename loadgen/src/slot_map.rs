@@ -41,7 +41,8 @@ impl SlotMap {
         address: SocketAddr,
         setup: &HandshakeSettings,
     ) -> Result<(), String> {
-        let reply = fetch(address, setup).map_err(|error| format!("{address}: {error}"))?;
+        let reply =
+            fetch_cluster_slots(address, setup).map_err(|error| format!("{address}: {error}"))?;
         self.apply_reply(&reply, address)
             .map_err(|error| format!("CLUSTER SLOTS of {address}: {error}"))
     }
@@ -75,11 +76,12 @@ impl SlotMap {
         index as u16
     }
 
-    fn apply_reply(&mut self, reply: &Value, queried: SocketAddr) -> Result<(), String> {
-        let Value::Array(ranges) = reply else { return Err(format!("answered {reply:?}")) };
+    fn apply_reply(&mut self, reply: &RespValue, queried: SocketAddr) -> Result<(), String> {
+        let RespValue::Array(ranges) = reply else { return Err(format!("answered {reply:?}")) };
         let mut covered = 0;
         for range in ranges {
-            let (first, last, leader) = range_of(range, queried).ok_or("a range is malformed")?;
+            let (first, last, leader) =
+                parse_slot_range(range, queried).ok_or("a range is malformed")?;
             let index = self.index_of(leader);
             self.leaders[first..=last].fill(index);
             covered += last + 1 - first;
@@ -97,12 +99,14 @@ impl SlotMap {
 const SLOTS: usize = 16384;
 
 /// First slot, last slot and leader of one range.
-fn range_of(range: &Value, queried: SocketAddr) -> Option<(usize, usize, SocketAddr)> {
-    let Value::Array(parts) = range else { return None };
-    let [Value::Number(first), Value::Number(last), Value::Array(node), ..] = &parts[..] else {
+fn parse_slot_range(range: &RespValue, queried: SocketAddr) -> Option<(usize, usize, SocketAddr)> {
+    let RespValue::Array(parts) = range else { return None };
+    let [RespValue::Number(first), RespValue::Number(last), RespValue::Array(node), ..] =
+        &parts[..]
+    else {
         return None;
     };
-    let [Value::Text(host), Value::Number(port), ..] = &node[..] else { return None };
+    let [RespValue::Text(host), RespValue::Number(port), ..] = &node[..] else { return None };
     let (first, last) = (usize::try_from(*first).ok()?, usize::try_from(*last).ok()?);
     let port = u16::try_from(*port).ok()?;
     // An empty host means the node that was queried.
@@ -116,14 +120,17 @@ fn range_of(range: &Value, queried: SocketAddr) -> Option<(usize, usize, SocketA
 
 /// Any reply, as far as CLUSTER SLOTS needs it.
 #[derive(Debug, PartialEq)]
-enum Value {
+enum RespValue {
     Number(i64),
     Text(String),
-    Array(Vec<Value>),
+    Array(Vec<RespValue>),
     Null,
 }
 
-fn fetch(address: SocketAddr, setup: &HandshakeSettings) -> Result<Value, String> {
+fn fetch_cluster_slots(
+    address: SocketAddr,
+    setup: &HandshakeSettings,
+) -> Result<RespValue, String> {
     let text = |error: std::io::Error| format!("{error}; is the target running there?");
     let mut stream = TcpStream::connect_timeout(&address, QUERY_TIMEOUT).map_err(text)?;
     stream.set_read_timeout(Some(QUERY_TIMEOUT)).map_err(text)?;
@@ -162,10 +169,10 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum length of a reply to CLUSTER SLOTS.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 /// Maximum nesting depth of arrays.
-const DEPTH_MAX: u32 = 8;
+const ARRAY_DEPTH_MAX: u32 = 8;
 
 /// Consumes one value from the start of `rest`; `None` if it is incomplete.
-fn parse(rest: &mut &[u8], depth: u32) -> Result<Option<Value>, String> {
+fn parse(rest: &mut &[u8], depth: u32) -> Result<Option<RespValue>, String> {
     let input = *rest;
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let invalid = || {
@@ -175,17 +182,17 @@ fn parse(rest: &mut &[u8], depth: u32) -> Result<Option<Value>, String> {
     let Some((token, length)) = first_token(input).map_err(|_| invalid())? else { return Ok(None) };
     *rest = &input[length..];
     match token {
-        Token::Status(bytes) | Token::Bulk(bytes) => Ok(Some(Value::Text(text(bytes)))),
-        Token::Integer(number) => Ok(Some(Value::Number(number))),
-        Token::Null => Ok(Some(Value::Null)),
+        Token::Status(bytes) | Token::Bulk(bytes) => Ok(Some(RespValue::Text(text(bytes)))),
+        Token::Integer(number) => Ok(Some(RespValue::Number(number))),
+        Token::Null => Ok(Some(RespValue::Null)),
         Token::Error(why) => Err(format!(
             "answered {:?}; connect to the port for cluster clients (piccolo --cluster-client), \
              or use resp:// for a standalone server",
             text(why)
         )),
-        Token::Array(count) if depth < DEPTH_MAX => {
+        Token::Array(count) if depth < ARRAY_DEPTH_MAX => {
             let items = (0..count).map(|_| parse(rest, depth + 1));
-            Ok(items.collect::<Result<Option<_>, _>>()?.map(Value::Array))
+            Ok(items.collect::<Result<Option<_>, _>>()?.map(RespValue::Array))
         }
         Token::Array(_) => Err(invalid()),
     }

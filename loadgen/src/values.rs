@@ -9,32 +9,32 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 /// The range of value lengths in bytes, inclusive and uniformly distributed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Sizes {
-    pub(crate) least: usize,
-    pub(crate) most: usize,
+pub(crate) struct ValueSizeRange {
+    pub(crate) bytes_min: usize,
+    pub(crate) bytes_max: usize,
 }
 
-impl FromStr for Sizes {
+impl FromStr for ValueSizeRange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let wrong = || {
             format!("{text:?} is not a value size: use BYTES or MIN..MAX, up to {VALUE_BYTES_MAX}")
         };
-        let (least, most) = text.split_once("..").unwrap_or((text, text));
+        let (bytes_min, bytes_max) = text.split_once("..").unwrap_or((text, text));
         let number = |text: &str| text.parse::<usize>().map_err(|_| wrong());
-        let (least, most) = (number(least)?, number(most)?);
-        let fits = least <= most && most <= VALUE_BYTES_MAX;
-        if fits { Ok(Self { least, most }) } else { Err(wrong()) }
+        let (bytes_min, bytes_max) = (number(bytes_min)?, number(bytes_max)?);
+        let fits = bytes_min <= bytes_max && bytes_max <= VALUE_BYTES_MAX;
+        if fits { Ok(Self { bytes_min, bytes_max }) } else { Err(wrong()) }
     }
 }
 
-impl fmt::Display for Sizes {
+impl fmt::Display for ValueSizeRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.least == self.most {
-            return write!(f, "{}", self.least);
+        if self.bytes_min == self.bytes_max {
+            return write!(f, "{}", self.bytes_min);
         }
-        write!(f, "{}..{}", self.least, self.most)
+        write!(f, "{}..{}", self.bytes_min, self.bytes_max)
     }
 }
 
@@ -43,16 +43,16 @@ pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 
 /// A pool of random letters and digits. Every value is a slice of it.
 #[derive(Debug)]
-pub(crate) struct Values {
+pub(crate) struct ValuePool {
     pool: Vec<u8>,
-    sizes: Sizes,
+    sizes: ValueSizeRange,
 }
 
-impl Values {
-    pub(crate) fn new(sizes: Sizes, seed: u64) -> Self {
+impl ValuePool {
+    pub(crate) fn new(sizes: ValueSizeRange, seed: u64) -> Self {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let letters = b"abcdefghijklmnopqrstuvwxyz0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ-_";
-        let count = sizes.most + OFFSETS as usize;
+        let count = sizes.bytes_max + START_OFFSET_COUNT as usize;
         let pool = (0..count).map(|_| letters[random.random_range(0..letters.len())]).collect();
         Self { pool, sizes }
     }
@@ -60,15 +60,15 @@ impl Values {
     /// Picks a value by the bits of `random`.
     #[inline]
     pub(crate) fn pick(&self, random: u64) -> &[u8] {
-        let from = (random & (OFFSETS - 1)) as usize;
-        let choices = (self.sizes.most - self.sizes.least + 1) as u64;
+        let from = (random & (START_OFFSET_COUNT - 1)) as usize;
+        let choices = (self.sizes.bytes_max - self.sizes.bytes_min + 1) as u64;
         let more = (((random >> 32) * choices) >> 32) as usize;
-        &self.pool[from..from + self.sizes.least + more]
+        &self.pool[from..from + self.sizes.bytes_min + more]
     }
 }
 
 /// The number of start offsets: enough for varied values, and few enough to stay in the cache.
-const OFFSETS: u64 = 4096;
+const START_OFFSET_COUNT: u64 = 4096;
 
 #[cfg(test)]
 mod tests {
@@ -76,17 +76,17 @@ mod tests {
 
     #[test]
     fn values_keep_within_their_sizes_and_reach_both_ends() {
-        let values = Values::new("3..5".parse().unwrap(), 1);
+        let values = ValuePool::new("3..5".parse().unwrap(), 1);
         let random = (0..3000_u64).map(|at| at * (u64::MAX / 3000) + at);
         let mut counts = [0; 6];
         random.for_each(|random| counts[values.pick(random).len()] += 1);
         assert!(counts[3..].iter().all(|count| (900..1100).contains(count)), "{counts:?}");
-        assert_eq!(Values::new("0".parse().unwrap(), 1).pick(u64::MAX), b"");
+        assert_eq!(ValuePool::new("0".parse().unwrap(), 1).pick(u64::MAX), b"");
     }
 
     #[test]
     fn one_seed_gives_one_set_of_values() {
-        let values = |seed| Values::new("64".parse().unwrap(), seed).pick(99).to_vec();
+        let values = |seed| ValuePool::new("64".parse().unwrap(), seed).pick(99).to_vec();
         assert_eq!(values(5), values(5));
         assert_ne!(values(5), values(6));
     }
@@ -94,8 +94,8 @@ mod tests {
     #[test]
     fn an_invalid_size_is_refused() {
         for text in ["", "a", "5..3", "1..", "-1", "67108865"] {
-            assert!(text.parse::<Sizes>().is_err(), "{text:?} was taken");
+            assert!(text.parse::<ValueSizeRange>().is_err(), "{text:?} was taken");
         }
-        assert_eq!("64..4096".parse::<Sizes>().unwrap().to_string(), "64..4096");
+        assert_eq!("64..4096".parse::<ValueSizeRange>().unwrap().to_string(), "64..4096");
     }
 }

@@ -28,8 +28,8 @@ use crate::protocol::{Http, Native, Protocol, Resp};
 use crate::slot_map::SlotMap;
 use crate::target::Kind;
 use findings::Findings;
-use stamp::STAMP_BYTES_MIN;
-use worker::{Plan, READ_BACK_TIMEOUT, Worker};
+use stamp::VALUE_BYTES_MIN;
+use worker::{Plan, READ_BACK_TIMEOUT_NANOS, Worker};
 
 /// Runs the test and prints its findings.
 ///
@@ -72,9 +72,9 @@ fn check(flags: &VerifyFlags) -> Result<(), LoadError> {
     if flags.targets.iter().any(|target| target.kind != flags.targets[0].kind) {
         return wrong("all targets of verify must use one protocol".to_owned());
     }
-    if (flags.value_size as usize) < STAMP_BYTES_MIN {
+    if (flags.value_size as usize) < VALUE_BYTES_MIN {
         return wrong(format!(
-            "--value-size must be at least {STAMP_BYTES_MIN} to identify writes"
+            "--value-size must be at least {VALUE_BYTES_MIN} to identify writes"
         ));
     }
     let (clients, target) = (&flags.clients, &flags.targets[0]);
@@ -83,26 +83,28 @@ fn check(flags: &VerifyFlags) -> Result<(), LoadError> {
     }
     check_in_flight_limits(target, clients.pipeline, 64 + flags.value_size as usize)
         .or_else(wrong)?;
-    if flags.keys * u64::from(clients.connections) > SEEN_MAX {
-        return wrong(format!("--keys times -c is more than {SEEN_MAX}: give fewer keys"));
+    if flags.keys * u64::from(clients.connections) > KEY_CLIENT_PAIRS_MAX {
+        return wrong(format!(
+            "--keys times -c is more than {KEY_CLIENT_PAIRS_MAX}: give fewer keys"
+        ));
     }
     Ok(())
 }
 
 /// Maximum keys times clients: each client remembers 8 bytes per key.
-const SEEN_MAX: u64 = 64 << 20;
+const KEY_CLIENT_PAIRS_MAX: u64 = 64 << 20;
 
 /// The plan of all workers together.
 fn plan(flags: &VerifyFlags) -> Result<Plan, String> {
     let target = &flags.targets[0];
-    let setup = flags.clients.setup(target);
+    let handshake = flags.clients.setup(target);
     let mut addresses: Vec<SocketAddr> = Vec::new();
     for target in &flags.targets {
         addresses.push(target.resolve()?);
     }
-    let clustered = target.kind == Kind::RespCluster;
-    let slots = if clustered {
-        let mut fetched = addresses.iter().map(|address| SlotMap::query(*address, &setup));
+    let routes_by_slot = target.kind == Kind::RespCluster;
+    let slots = if routes_by_slot {
+        let mut fetched = addresses.iter().map(|address| SlotMap::query(*address, &handshake));
         let first = fetched.next().unwrap_or_else(|| Err("no target".to_owned()));
         // Use the first target that answers; if none does, report the first error.
         fetched.fold(first, |best, next| best.or_else(|error| next.map_err(|_| error)))?
@@ -110,24 +112,24 @@ fn plan(flags: &VerifyFlags) -> Result<Plan, String> {
         SlotMap::of(addresses)
     };
     Ok(Plan {
-        setup,
-        clustered,
+        handshake,
+        routes_by_slot,
         slots,
         clients: flags.clients.connections as usize,
         keys: flags.keys,
         pipeline: flags.clients.pipeline as usize,
         value_bytes: flags.value_size as usize,
-        nonce: clock::wall() ^ (u64::from(std::process::id()) << 44),
+        run_id: clock::unix_nanos() ^ (u64::from(std::process::id()) << 44),
         seed: flags.seed,
-        end: clock::now() + flags.duration.0,
-        stop: stopped_by_signals()?,
-        timeout: flags.timeout.0,
-        read_back: READ_BACK_TIMEOUT,
+        writes_end_at: clock::now() + flags.duration.0,
+        stop: stop_flag_on_signals()?,
+        answer_timeout_nanos: flags.timeout.0,
+        read_back: READ_BACK_TIMEOUT_NANOS,
     })
 }
 
 /// A flag that SIGINT and SIGTERM set. Writing then stops, and the read-back runs as usual.
-fn stopped_by_signals() -> Result<Arc<AtomicBool>, String> {
+fn stop_flag_on_signals() -> Result<Arc<AtomicBool>, String> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         // A second signal terminates the process at once.

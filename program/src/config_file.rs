@@ -18,7 +18,7 @@ pub use crate::deprecated::config_file::*;
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Settings of `redis.conf` that have another name here.
-const REDIS_NAMES: [(&str, &str); 7] = [
+const RENAMED_REDIS_SETTINGS: [(&str, &str); 7] = [
     ("appendfsync", "sync"),
     ("appendonly", "data-dir"),
     ("bind", "client"),
@@ -173,8 +173,10 @@ pub fn scalar(value: &Value) -> Option<String> {
 
 fn unknown_key_error(file: &Path, key: &str, known: &[String], program: &str) -> FileError {
     let normalized = key.replace('_', "-").to_lowercase();
-    let renamed =
-        REDIS_NAMES.iter().find(|(theirs, _)| *theirs == normalized).map(|(_, ours)| *ours);
+    let renamed = RENAMED_REDIS_SETTINGS
+        .iter()
+        .find(|(theirs, _)| *theirs == normalized)
+        .map(|(_, ours)| *ours);
     let joined = normalized.replace('-', "");
     let is_same =
         |name: &&String| Some(name.as_str()) == renamed || name.replace('-', "") == joined;

@@ -29,10 +29,10 @@ pub(crate) fn assign(members: &[Member<'_>], replicas: usize) -> Vec<u16> {
     // Assign all primaries first: a primary is a replica too, and must not find its node's replica
     // cap used up. A node's replica cap is never below its primary cap.
     let pick_primary = |slot| {
-        let node = primary_load.pick(ring.walk(ring_position(slot)), |_| true);
+        let node = primary_load.first_below_cap(ring.walk(ring_position(slot)), |_| true);
         let node = node.expect("the caps add up to more than all slots");
-        primary_load.held[usize::from(node)] += 1;
-        replica_load.held[usize::from(node)] += 1;
+        primary_load.slots_held[usize::from(node)] += 1;
+        replica_load.slots_held[usize::from(node)] += 1;
         node
     };
     let slot_primaries: Vec<u16> = Slot::all().map(pick_primary).collect();
@@ -62,21 +62,21 @@ struct Assignment<'a> {
     /// `replicas` entries per slot, in slot order.
     owners: Vec<u16>,
     /// The search for a swap resumes below this index into `owners`.
-    swap_below: usize,
+    swap_search_end: usize,
     /// How many more times that search may restart from the end.
-    sweeps_left: u32,
+    swap_passes_left: u32,
 }
 
 /// The maximum number of passes over all slots in search of swaps, a few milliseconds each. Of 4000
 /// random sets of zones, 19 still had a node above its cap, by 3 % at worst. Without zones none
 /// had.
-const SWEEPS_MAX: u32 = 4;
+const SWAP_PASSES_MAX: u32 = 4;
 
 impl<'a> Assignment<'a> {
     fn new(nodes: &'a [WeightedNode], zones: usize, replicas: usize, replica_load: Load) -> Self {
         let owners = Vec::with_capacity(usize::from(Slot::COUNT) * replicas);
-        let (swap_below, sweeps_left) = (usize::MAX, SWEEPS_MAX);
-        Self { nodes, zones, replicas, replica_load, owners, swap_below, sweeps_left }
+        let (swap_search_end, swap_passes_left) = (usize::MAX, SWAP_PASSES_MAX);
+        Self { nodes, zones, replicas, replica_load, owners, swap_search_end, swap_passes_left }
     }
 
     /// Assigns the next slot to the primary `first` and to as many nodes along `walk` as it needs.
@@ -87,17 +87,17 @@ impl<'a> Assignment<'a> {
             let owners = &self.owners[begin..];
             let node = self
                 .replica_load
-                .pick(walk.clone(), |node| self.fits(owners, node))
-                .or_else(|| self.swap(begin))
+                .first_below_cap(walk.clone(), |node| self.can_add_owner(owners, node))
+                .or_else(|| self.free_capacity_by_swap(begin))
                 .unwrap_or_else(|| self.least_loaded(begin));
-            self.replica_load.held[usize::from(node)] += 1;
+            self.replica_load.slots_held[usize::from(node)] += 1;
             self.owners.push(node);
         }
     }
 
     /// Whether `node` may join `owners` of a slot. It must be in a new zone, as long as one is
     /// left.
-    fn fits(&self, owners: &[u16], node: u16) -> bool {
+    fn can_add_owner(&self, owners: &[u16], node: u16) -> bool {
         !owners.contains(&node)
             && (!self.shares_zone(owners, node) || self.count_zones(owners) == self.zones)
     }
@@ -118,14 +118,14 @@ impl<'a> Assignment<'a> {
     /// Frees capacity when every node that fits the slot at `begin` is full, as happens near the
     /// end. A node below its cap takes over a replica of the latest possible earlier slot from a
     /// full node that fits this slot. Returns that formerly full node.
-    fn swap(&mut self, begin: usize) -> Option<u16> {
+    fn free_capacity_by_swap(&mut self, begin: usize) -> Option<u16> {
         let replica_load = &self.replica_load;
         let below_cap: Vec<u16> =
             replica_load.nodes().filter(|&node| replica_load.is_below_cap(node)).collect();
-        let fits = |node| self.fits(&self.owners[begin..], node);
-        let fits_here: Vec<bool> = replica_load.nodes().map(fits).collect();
-        while self.sweeps_left > 0 {
-            let owner_index = (0..self.swap_below.min(begin)).rev().find_map(|owner_index| {
+        let can_add_owner = |node| self.can_add_owner(&self.owners[begin..], node);
+        let fits_here: Vec<bool> = replica_load.nodes().map(can_add_owner).collect();
+        while self.swap_passes_left > 0 {
+            let owner_index = (0..self.swap_search_end.min(begin)).rev().find_map(|owner_index| {
                 let full = self.owners[owner_index];
                 let movable = fits_here[usize::from(full)] && owner_index % self.replicas > 0;
                 let mut takers =
@@ -133,14 +133,14 @@ impl<'a> Assignment<'a> {
                 movable.then(|| takers.next())?.map(|&taker| (owner_index, full, taker))
             });
             let Some((owner_index, full, taker)) = owner_index else {
-                self.sweeps_left -= 1;
-                self.swap_below = usize::MAX;
+                self.swap_passes_left -= 1;
+                self.swap_search_end = usize::MAX;
                 continue;
             };
-            self.swap_below = owner_index;
+            self.swap_search_end = owner_index;
             self.owners[owner_index] = taker;
-            self.replica_load.held[usize::from(taker)] += 1;
-            self.replica_load.held[usize::from(full)] -= 1;
+            self.replica_load.slots_held[usize::from(taker)] += 1;
+            self.replica_load.slots_held[usize::from(full)] -= 1;
             return Some(full);
         }
         None
@@ -159,9 +159,12 @@ impl<'a> Assignment<'a> {
 
     /// The node with the least load relative to its cap, among those that fit the slot at `begin`.
     fn least_loaded(&self, begin: usize) -> u16 {
-        let fits = |node: &u16| self.fits(&self.owners[begin..], *node);
-        let least_loaded =
-            self.replica_load.nodes().filter(fits).min_by(|&a, &b| self.replica_load.compare(a, b));
+        let can_add_owner = |node: &u16| self.can_add_owner(&self.owners[begin..], *node);
+        let least_loaded = self
+            .replica_load
+            .nodes()
+            .filter(can_add_owner)
+            .min_by(|&a, &b| self.replica_load.compare(a, b));
         least_loaded.expect("a slot has at most as many replicas as there are nodes")
     }
 }
@@ -174,13 +177,13 @@ fn ring_position(slot: Slot) -> u64 {
 
 /// How many slots each node holds, and its cap.
 struct Load {
-    held: Vec<u64>,
+    slots_held: Vec<u64>,
     caps: Vec<u64>,
 }
 
 impl Load {
     fn new(caps: Vec<u64>) -> Self {
-        Self { held: vec![0; caps.len()], caps }
+        Self { slots_held: vec![0; caps.len()], caps }
     }
 
     fn nodes(&self) -> Range<u16> {
@@ -188,12 +191,16 @@ impl Load {
     }
 
     fn is_below_cap(&self, node: u16) -> bool {
-        self.held[usize::from(node)] < self.caps[usize::from(node)]
+        self.slots_held[usize::from(node)] < self.caps[usize::from(node)]
     }
 
     /// The first node of `walk` that is `fit` and below its cap. Checks first that such a node
     /// exists, since a failed walk visits every token.
-    fn pick(&self, mut walk: impl Iterator<Item = u16>, fit: impl Fn(u16) -> bool) -> Option<u16> {
+    fn first_below_cap(
+        &self,
+        mut walk: impl Iterator<Item = u16>,
+        fit: impl Fn(u16) -> bool,
+    ) -> Option<u16> {
         let takes = |node| self.is_below_cap(node) && fit(node);
         self.nodes().any(takes).then(|| walk.find(|&node| takes(node)))?
     }
@@ -201,7 +208,7 @@ impl Load {
     /// Compares loads relative to their caps, without dividing.
     fn compare(&self, a: u16, b: u16) -> Ordering {
         let (a, b) = (usize::from(a), usize::from(b));
-        (self.held[a] * self.caps[b]).cmp(&(self.held[b] * self.caps[a]))
+        (self.slots_held[a] * self.caps[b]).cmp(&(self.slots_held[b] * self.caps[a]))
     }
 }
 
@@ -228,9 +235,9 @@ mod tests {
     #[test]
     fn a_full_node_is_passed_by() {
         let mut load = Load::new(vec![1, 2]);
-        load.held = vec![1, 1];
-        assert_eq!(load.pick([0, 1].into_iter(), |_| true), Some(1));
-        assert_eq!(load.pick([0, 1].into_iter(), |node| node == 0), None);
+        load.slots_held = vec![1, 1];
+        assert_eq!(load.first_below_cap([0, 1].into_iter(), |_| true), Some(1));
+        assert_eq!(load.first_below_cap([0, 1].into_iter(), |node| node == 0), None);
     }
 
     /// Only node 2 has capacity, but it holds the slot already. It takes an earlier slot from node
@@ -244,14 +251,14 @@ mod tests {
         assignment.replica_load.caps[0] = 0;
         assignment.assign_slot(2, &[2, 1, 0].into_iter());
         assert_eq!(assignment.owners, [0, 2, 2, 1]);
-        assert_eq!(assignment.replica_load.held, [0, 1, 1]);
+        assert_eq!(assignment.replica_load.slots_held, [0, 1, 1]);
     }
 
     #[test]
     fn the_least_loaded_node_exceeds_its_cap_when_no_swap_helps() {
         let nodes = nodes(&[0; 3]);
         let mut assignment = assignment(&nodes, 1, vec![2, 1, 3]);
-        assignment.replica_load.held = vec![2, 1, 4];
+        assignment.replica_load.slots_held = vec![2, 1, 4];
         assignment.assign_slot(0, &[1, 2].into_iter());
         assert_eq!(assignment.owners, [0, 1]);
     }

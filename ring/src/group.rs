@@ -49,8 +49,8 @@ use lease::AcknowledgedLeader;
 use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Config, Route, SlotMessage};
 use piccolo_schema::time::Moment;
-use placeholder::Reservation;
-use transfer::Resigned;
+use placeholder::VoteReservation;
+use transfer::ResignedTerm;
 
 /// A wildcard ring digest: the receiver accepts the snapshot whatever its own ring is. A leaving
 /// node uses it to send its slots to any available node.
@@ -62,7 +62,7 @@ const NEW_ERA_SKIPPED_TERMS: u32 = 256;
 
 /// Once the sequence number reaches this, the next term restarts it at one. It is a quarter of the
 /// range of sequence numbers.
-const SEQ_KEPT_MAX: u64 = 1 << 38;
+const SEQ_RESET_THRESHOLD: u64 = 1 << 38;
 
 /// One replica of one slot. A node has thousands, too many for the CPU cache, so the field order
 /// matters: the first cache line has what every command reads, and what every message reads is
@@ -75,7 +75,7 @@ pub struct Group {
     term: Term,
     slot: Slot,
     /// This replica is a serving leader without followers. Cached because every command checks it.
-    alone: bool,
+    is_alone: bool,
     /// When the leader's lease expires, as last computed. Zero forces a recomputation.
     cached_lease_end: Moment,
     role: Role,
@@ -86,21 +86,21 @@ pub struct Group {
     config: Config,
     /// The leader to which this replica last acknowledged a change. Kept when the term rises,
     /// because that leader's lease may still rely on this replica.
-    acknowledged: Option<AcknowledgedLeader>,
+    acknowledged_leader: Option<AcknowledgedLeader>,
     me: NodeId,
     /// The candidate that this replica voted for in `term`.
     voted_for: NodeId,
     /// Set from the moment this replica resigns in a leader transfer until it knows the next
     /// leader.
-    resigned: Option<Resigned>,
+    resigned: Option<ResignedTerm>,
     /// The entries up to `last` were discarded: see [`Self::discard_entries`].
     entries_discarded: bool,
     /// The backlog of a large slot while this replica does not lead. A leader's backlog is in its
     /// `LeaderState`.
     follower_backlog: Option<Box<Backlog>>,
     /// No replica on this node has ever held the slot: this one may vote while it is empty.
-    never_held: bool,
-    reservation: Reservation,
+    is_new_to_slot: bool,
+    reservation: VoteReservation,
     safeguards: Safeguards,
 }
 
@@ -154,19 +154,19 @@ impl Group {
             era,
             term,
             voted_for: NodeId::NONE,
-            acknowledged: None,
+            acknowledged_leader: None,
             resigned: None,
             last: Version::ZERO,
             committed: Version::ZERO,
             config: Config::default(),
             config_at: Version::ZERO,
             role: Role::Follower { leader: NodeId::NONE, staged_snapshot: None },
-            alone: false,
+            is_alone: false,
             cached_lease_end: Moment(0),
             entries_discarded: false,
             follower_backlog: None,
-            never_held: false,
-            reservation: Reservation::Replicated,
+            is_new_to_slot: false,
+            reservation: VoteReservation::Replicated,
             safeguards: Safeguards::default(),
         }
     }
@@ -205,7 +205,7 @@ impl Group {
     /// once.
     #[inline]
     pub fn is_alone(&self) -> bool {
-        self.alone
+        self.is_alone
     }
 
     /// The version of the change that carried the latest known config.
@@ -286,7 +286,7 @@ impl Group {
     /// or after the slot is recreated empty. It restarts only if it could run out.
     #[inline]
     fn last_seq(&self) -> u64 {
-        let runs_out = self.last.seq >= SEQ_KEPT_MAX && self.last.term != self.term;
+        let runs_out = self.last.seq >= SEQ_RESET_THRESHOLD && self.last.term != self.term;
         if runs_out { 0 } else { self.last.seq }
     }
 
@@ -297,7 +297,7 @@ impl Group {
     /// The replica is not alone, or `version` is not a new version of a term it has reached.
     #[inline]
     pub fn advance_alone(&mut self, version: Version) {
-        assert!(self.alone, "a commit needs a quorum");
+        assert!(self.is_alone, "a commit needs a quorum");
         self.advance_last_and_commit(version);
     }
 
@@ -307,19 +307,19 @@ impl Group {
             self.voted_for = NodeId::NONE;
         }
         self.advance_term(term);
-        self.alone = false;
+        self.is_alone = false;
         self.cached_lease_end = Moment(0);
-        self.demote_backlog();
+        self.shrink_backlog_for_follower();
         self.role = Role::Follower { leader, staged_snapshot: None };
     }
 
     /// Sends an acknowledgement with this replica's position and lease epoch.
     fn send_ack(&mut self, to: NodeId, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) {
         let epoch = grants.epoch(to);
-        if let Some(acknowledged) = &mut self.acknowledged
-            && acknowledged.leader == to
+        if let Some(acknowledged_leader) = &mut self.acknowledged_leader
+            && acknowledged_leader.leader == to
         {
-            acknowledged.epoch = acknowledged.epoch.max(epoch);
+            acknowledged_leader.epoch = acknowledged_leader.epoch.max(epoch);
         }
         let config = self.config.version;
         let body = Body::Ack { last: self.last(), member: true, epoch, config };
@@ -368,7 +368,7 @@ impl Group {
         self.config = Config { version, voters: vec![self.me], learners: Vec::new() };
         self.config_at = Version::ZERO;
         self.entries_discarded = false;
-        self.reservation = Reservation::Replicated;
+        self.reservation = VoteReservation::Replicated;
         self.abandon_unreplicated(out);
         self.become_leader(NodeId::NONE, out);
     }
@@ -378,15 +378,17 @@ impl Group {
     fn become_leader(&mut self, transferred_from: NodeId, out: &mut Vec<Effect>) {
         self.drop_staged_snapshot(out);
         self.voted_for = self.me;
-        self.acknowledged = None;
+        self.acknowledged_leader = None;
         self.resigned = None;
         self.cached_lease_end = Moment(0);
         let others: Vec<NodeId> = self.other_members().collect();
         let leader_state = LeaderState::new(&others, transferred_from, self.last);
-        self.role =
-            Role::Leader(Box::new(LeaderState { backlog: self.promote_backlog(), ..leader_state }));
+        self.role = Role::Leader(Box::new(LeaderState {
+            backlog: self.take_backlog_for_leader(),
+            ..leader_state
+        }));
         out.push(Effect::Leads);
-        if self.reservation == Reservation::Passed {
+        if self.reservation == VoteReservation::PassedToSuccessor {
             self.replicate_config(out);
         } else {
             self.append_change(ChangeKind::Empty, None, out);
@@ -401,7 +403,7 @@ impl Group {
     fn append_change(
         &mut self,
         kind: ChangeKind,
-        behind_cursor: leader::BehindCursor<'_>,
+        behind_cursor: leader::SnapshotCursorFilter<'_>,
         out: &mut Vec<Effect>,
     ) {
         let change = Change { version: self.next_version(), kind };

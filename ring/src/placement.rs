@@ -40,7 +40,7 @@ pub struct Placement {
     replicas: usize,
     digest: u64,
     /// Which range each slot lies in.
-    range_of: Vec<u16>,
+    range_by_slot: Vec<u16>,
     /// The first slot of each range.
     range_starts: Vec<Slot>,
     /// The owners of each range, one range after the other.
@@ -118,7 +118,7 @@ impl Placement {
         digest: u64,
         owners_of: impl Fn(Slot, &mut Vec<NodeId>),
     ) -> Self {
-        let (mut range_of, mut range_starts) =
+        let (mut range_by_slot, mut range_starts) =
             (Vec::with_capacity(usize::from(Slot::COUNT)), Vec::new());
         let (mut owners, mut owner_ends) = (Vec::new(), Vec::new());
         let (mut before, mut now) = (Vec::new(), Vec::new());
@@ -131,15 +131,15 @@ impl Placement {
                 owner_ends.push(owners.len() as u32);
                 before.clone_from(&now);
             }
-            range_of.push((range_starts.len() - 1) as u16);
+            range_by_slot.push((range_starts.len() - 1) as u16);
         }
-        Self { candidates, replicas, digest, range_of, range_starts, owners, owner_ends }
+        Self { candidates, replicas, digest, range_by_slot, range_starts, owners, owner_ends }
     }
 
     /// The `min(replicas, nodes)` distinct nodes that should hold `slot`. The first should lead it.
     #[inline]
     pub fn owners(&self, slot: Slot) -> &[NodeId] {
-        self.owners_of_range(usize::from(self.range_of[slot.index()]))
+        self.owners_of_range(usize::from(self.range_by_slot[slot.index()]))
     }
 
     /// The node that should lead `slot`, if there is any node.

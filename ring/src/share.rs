@@ -17,8 +17,8 @@ pub(crate) struct WeightedNode {
 
 /// The most slots that each node may be the primary of: ceil(1.10 x its share by weight).
 pub(crate) fn primary_caps(nodes: &[WeightedNode]) -> Vec<u64> {
-    let parts: Vec<_> = nodes.iter().map(|node| Part::of(node.weight, 0, SLOTS)).collect();
-    divide(Share::whole(SLOTS), &parts).into_iter().map(Share::cap).collect()
+    let parts: Vec<_> = nodes.iter().map(|node| WeightedPart::of(node.weight, 0, SLOTS)).collect();
+    divide_by_weight(Share::whole(SLOTS), &parts).into_iter().map(Share::cap).collect()
 }
 
 /// The most slots that each node may hold a replica of: ceil(1.10 x its share). Each slot has
@@ -35,14 +35,15 @@ pub(crate) fn replica_caps(nodes: &[WeightedNode], zones: usize, replicas: usize
     let parts: Vec<_> = (0..zones)
         .map(|zone| {
             let weight = of_zone(zone).map(|node| node.weight).sum();
-            Part::of(weight, low, SLOTS * of_zone(zone).count().min(repeats_max) as u64)
+            WeightedPart::of(weight, low, SLOTS * of_zone(zone).count().min(repeats_max) as u64)
         })
         .collect();
     let mut caps = vec![0; nodes.len()];
-    for (zone, share) in divide(total, &parts).into_iter().enumerate() {
-        let parts: Vec<_> = of_zone(zone).map(|node| Part::of(node.weight, 0, SLOTS)).collect();
+    for (zone, share) in divide_by_weight(total, &parts).into_iter().enumerate() {
+        let parts: Vec<_> =
+            of_zone(zone).map(|node| WeightedPart::of(node.weight, 0, SLOTS)).collect();
         let zone_nodes = (0..nodes.len()).filter(|&node| nodes[node].zone == zone);
-        for (node, share) in zone_nodes.zip(divide(share, &parts)) {
+        for (node, share) in zone_nodes.zip(divide_by_weight(share, &parts)) {
             caps[node] = share.cap();
         }
     }
@@ -73,15 +74,19 @@ impl Share {
 
 /// A zone or node in a division by weight. It gets `low ..= high` slots.
 #[derive(Clone, Copy, Debug)]
-struct Part {
+struct WeightedPart {
     weight: u128,
-    low: u128,
-    high: u128,
+    slots_min: u128,
+    slots_max: u128,
 }
 
-impl Part {
-    fn of(weight: u64, low: u64, high: u64) -> Self {
-        Self { weight: u128::from(weight), low: u128::from(low), high: u128::from(high) }
+impl WeightedPart {
+    fn of(weight: u64, slots_min: u64, slots_max: u64) -> Self {
+        Self {
+            weight: u128::from(weight),
+            slots_min: u128::from(slots_min),
+            slots_max: u128::from(slots_max),
+        }
     }
 }
 
@@ -91,7 +96,7 @@ impl Part {
 /// A part that would leave its bounds is clamped, and the rest is divided again. Each round clamps
 /// only the side with the larger total error, since parts on the other side may return within
 /// bounds.
-fn divide(total: Share, parts: &[Part]) -> Vec<Share> {
+fn divide_by_weight(total: Share, parts: &[WeightedPart]) -> Vec<Share> {
     let mut clamped: Vec<Option<u128>> = vec![None; parts.len()];
     loop {
         let taken: u128 = clamped.iter().flatten().sum();
@@ -100,12 +105,16 @@ fn divide(total: Share, parts: &[Part]) -> Vec<Share> {
         let weights: u128 = free().map(|(part, _)| part.weight).sum();
         // Everything below is in units of 1/of.
         let denominator = total.denominator * weights;
-        let over = |part: &Part| (slots * part.weight).saturating_sub(part.high * denominator);
-        let under = |part: &Part| (part.low * denominator).saturating_sub(slots * part.weight);
+        let over = |part: &WeightedPart| {
+            (slots * part.weight).saturating_sub(part.slots_max * denominator)
+        };
+        let under = |part: &WeightedPart| {
+            (part.slots_min * denominator).saturating_sub(slots * part.weight)
+        };
         let over_sum: u128 = free().map(|(part, _)| over(part)).sum();
         let under_sum: u128 = free().map(|(part, _)| under(part)).sum();
         if over_sum == 0 && under_sum == 0 {
-            let share = |(part, clamped): (&Part, &Option<u128>)| match *clamped {
+            let share = |(part, clamped): (&WeightedPart, &Option<u128>)| match *clamped {
                 Some(slots) => Share { slots, denominator: 1 },
                 None => Share { slots: slots * part.weight, denominator },
             };
@@ -115,9 +124,9 @@ fn divide(total: Share, parts: &[Part]) -> Vec<Share> {
             parts.iter().zip(&mut clamped).filter(|(_, clamped)| clamped.is_none())
         {
             if over_sum >= under_sum && over(part) > 0 {
-                *clamped = Some(part.high);
+                *clamped = Some(part.slots_max);
             } else if over_sum < under_sum && under(part) > 0 {
-                *clamped = Some(part.low);
+                *clamped = Some(part.slots_min);
             }
         }
     }
@@ -167,8 +176,9 @@ mod tests {
 
     #[test]
     fn a_division_gives_out_the_total() {
-        let parts = [Part::of(5, 0, 4), Part::of(1, 9, 9), Part::of(4, 0, 100)];
-        let shares = divide(Share::whole(20), &parts);
+        let parts =
+            [WeightedPart::of(5, 0, 4), WeightedPart::of(1, 9, 9), WeightedPart::of(4, 0, 100)];
+        let shares = divide_by_weight(Share::whole(20), &parts);
         let whole = |slots| Share { slots, denominator: 1 };
         assert_eq!(shares[..2], [whole(4), whole(9)]);
         assert_eq!(shares[2].slots, 7 * shares[2].denominator);

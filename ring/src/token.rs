@@ -25,9 +25,9 @@ pub(crate) struct Token {
 /// The tokens of all members, in a circle.
 pub(crate) struct Ring {
     /// In ring order, no two at one position.
-    order: Vec<Token>,
+    sorted_tokens: Vec<Token>,
     /// Finds the index in `order` at which a walk begins.
-    lookup: HashRing<LookupEntry, Identity>,
+    lookup: HashRing<LookupEntry, BuildIdentityHasher>,
 }
 
 impl Ring {
@@ -42,21 +42,21 @@ impl Ring {
 
     /// Among equal tokens, keeps the one whose node's name sorts first. `hashring` would return
     /// whichever its binary search finds.
-    fn of(mut order: Vec<Token>) -> Self {
-        order.sort_unstable_by_key(|token| (token.position, token.node));
-        order.dedup_by_key(|token| token.position);
+    fn of(mut sorted_tokens: Vec<Token>) -> Self {
+        sorted_tokens.sort_unstable_by_key(|token| (token.position, token.node));
+        sorted_tokens.dedup_by_key(|token| token.position);
         let entry =
             |(index, token): (usize, &Token)| LookupEntry { position: token.position, index };
-        let mut lookup = HashRing::with_hasher(Identity);
+        let mut lookup = HashRing::with_hasher(BuildIdentityHasher);
         // One sort for all; `add` sorts for each.
-        lookup.batch_add(order.iter().enumerate().map(entry).collect());
-        Self { order, lookup }
+        lookup.batch_add(sorted_tokens.iter().enumerate().map(entry).collect());
+        Self { sorted_tokens, lookup }
     }
 
     /// The nodes of all tokens, once around the ring, from the first token at or after `position`.
     pub(crate) fn walk(&self, position: u64) -> impl Iterator<Item = u16> + Clone {
         let start = self.lookup.get(&position).map_or(0, |entry| entry.index);
-        let (before, from) = self.order.split_at(start);
+        let (before, from) = self.sorted_tokens.split_at(start);
         from.iter().chain(before).map(|token| token.node)
     }
 }
@@ -77,13 +77,13 @@ impl Hash for LookupEntry {
 
 /// An identity hash, so that `hashring` uses the position that the token already has.
 #[derive(Clone, Copy, Debug)]
-struct Identity;
+struct BuildIdentityHasher;
 
-/// The hasher of [`Identity`]: it returns the last number written.
+/// The hasher of [`BuildIdentityHasher`]: it returns the last number written.
 #[derive(Clone, Copy, Debug)]
 struct IdentityHasher(u64);
 
-impl BuildHasher for Identity {
+impl BuildHasher for BuildIdentityHasher {
     type Hasher = IdentityHasher;
 
     fn build_hasher(&self) -> IdentityHasher {

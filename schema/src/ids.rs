@@ -167,10 +167,10 @@ pub struct Version {
 const YEAR_2026: UnixMillis = UnixMillis(1_767_225_600_000);
 
 /// Origins wrap around after this many milliseconds: 69 years.
-const ORIGIN_MILLIS: u64 = 1 << 41;
+const ORIGIN_WRAP_MILLIS: u64 = 1 << 41;
 
 /// Milliseconds after which the origin is in the next term.
-const TERM_MILLIS: u64 = 1 << 19;
+const ORIGIN_MILLIS_PER_TERM: u64 = 1 << 19;
 
 impl Version {
     /// Before the first change.
@@ -184,8 +184,8 @@ impl Version {
     /// and so are most sequence numbers.
     pub const fn origin(wall: UnixMillis) -> Self {
         let since = if wall.0 < YEAR_2026.0 { wall.0 } else { wall.0 - YEAR_2026.0 };
-        let term = Term((since % ORIGIN_MILLIS / TERM_MILLIS) as u32 + 1);
-        Self { term, seq: (since % TERM_MILLIS) << 17 }
+        let term = Term((since % ORIGIN_WRAP_MILLIS / ORIGIN_MILLIS_PER_TERM) as u32 + 1);
+        Self { term, seq: (since % ORIGIN_MILLIS_PER_TERM) << 17 }
     }
 
     /// The change after this one in the same term.

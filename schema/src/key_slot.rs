@@ -45,7 +45,7 @@ fn has_open_brace(key: &[u8]) -> bool {
 /// CRC16-XMODEM: polynomial 0x1021, initial value 0, no reflection, no final inversion.
 #[inline(never)]
 pub fn crc16(bytes: &[u8]) -> u16 {
-    let (chunks, tail) = bytes.as_chunks::<STRIDE>();
+    let (chunks, tail) = bytes.as_chunks::<CRC_BYTES_PER_STEP>();
     let mut crc = 0_u16;
     for chunk in chunks {
         let [high, low] = crc.to_be_bytes();
@@ -65,22 +65,22 @@ pub fn crc16(bytes: &[u8]) -> u16 {
 /// The CRC of `byte` followed by `zeros` zero bytes.
 #[inline]
 fn crc_with_zeros(zeros: usize, byte: u8) -> u16 {
-    TABLES[zeros][usize::from(byte)]
+    CRC_TABLES[zeros][usize::from(byte)]
 }
 
 /// Bytes processed per step. Each needs a table of 512 bytes.
-const STRIDE: usize = 8;
+const CRC_BYTES_PER_STEP: usize = 8;
 
 /// The results of [`crc_with_zeros`], computed at compile time.
-static TABLES: [[u16; 256]; STRIDE] = tables();
+static CRC_TABLES: [[u16; 256]; CRC_BYTES_PER_STEP] = tables();
 
-const fn tables() -> [[u16; 256]; STRIDE] {
-    let mut tables = [[0; 256]; STRIDE];
+const fn tables() -> [[u16; 256]; CRC_BYTES_PER_STEP] {
+    let mut tables = [[0; 256]; CRC_BYTES_PER_STEP];
     let mut byte = 0;
     while byte < 256 {
         let mut crc = (byte as u16) << 8;
         let mut zeros = 0;
-        while zeros < STRIDE {
+        while zeros < CRC_BYTES_PER_STEP {
             crc = shift_byte(crc);
             tables[zeros][byte] = crc;
             zeros += 1;

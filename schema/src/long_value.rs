@@ -13,7 +13,7 @@ use bytes::{Buf, Bytes};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LongValue {
     bytes: Bytes,
-    holders: Arc<()>,
+    holder_count: Arc<()>,
 }
 
 impl LongValue {
@@ -21,8 +21,8 @@ impl LongValue {
     /// share. So readers of a stored value cost nothing, and an overwritten value is counted once,
     /// however many readers it has.
     pub fn charged_bytes(&self) -> usize {
-        match Arc::weak_count(&self.holders) {
-            0 => self.bytes.len().div_ceil(Arc::strong_count(&self.holders)),
+        match Arc::weak_count(&self.holder_count) {
+            0 => self.bytes.len().div_ceil(Arc::strong_count(&self.holder_count)),
             _ => 0,
         }
     }
@@ -35,7 +35,7 @@ impl LongValue {
 
 impl From<Bytes> for LongValue {
     fn from(bytes: Bytes) -> Self {
-        Self { bytes, holders: Arc::new(()) }
+        Self { bytes, holder_count: Arc::new(()) }
     }
 }
 
@@ -99,7 +99,7 @@ impl StoredValue {
 
 impl From<LongValue> for StoredValue {
     fn from(value: LongValue) -> Self {
-        Self { _stored_marker: Arc::downgrade(&value.holders), capacity: value.len(), value }
+        Self { _stored_marker: Arc::downgrade(&value.holder_count), capacity: value.len(), value }
     }
 }
 

@@ -15,9 +15,9 @@ pub(crate) use base::compile;
 use crate::luau::{Embedder, RegistryRef, Stack, State, Value};
 use crate::run::{NativeError, Run};
 use adapters::ADAPTERS;
-use arguments::Results;
+use arguments::ResultCount;
 
-type Function = fn(&mut Stack, &mut Run<'_>) -> Results;
+type Function = fn(&mut Stack, &mut Run<'_>) -> ResultCount;
 
 /// Every native function, by its path in Lua. The first is the error handler.
 const FUNCTIONS: &[(&str, Function)] = &[
@@ -41,12 +41,14 @@ const FUNCTIONS: &[(&str, Function)] = &[
     ("cjson.encode_max_depth", |stack, run| cjson::depth(stack, &mut run.json.encode_depth)),
     ("cjson.decode_max_depth", |stack, run| cjson::depth(stack, &mut run.json.decode_depth)),
     ("cjson.encode_number_precision", cjson::precision),
-    ("cjson.encode_keep_buffer", |stack, run| cjson::switch(stack, &mut run.json.keeps_buffer)),
+    ("cjson.encode_keep_buffer", |stack, run| {
+        cjson::switch_setting(stack, &mut run.json.keeps_buffer)
+    }),
     ("cjson.encode_invalid_numbers", |stack, run| {
-        cjson::switch(stack, &mut run.json.encodes_invalid)
+        cjson::switch_setting(stack, &mut run.json.encode_invalid_numbers)
     }),
     ("cjson.decode_invalid_numbers", |stack, run| {
-        cjson::switch(stack, &mut run.json.decodes_invalid)
+        cjson::switch_setting(stack, &mut run.json.decode_invalid_numbers)
     }),
     ("prelude.swap_json_settings", cjson::swap_settings),
     ("cmsgpack.pack", cmsgpack::pack),
@@ -80,7 +82,7 @@ pub(crate) fn install(state: &mut State) -> RegistryRef {
     }
     state.stack().set_global(c"natives");
     for (number, (library, name, _)) in (FUNCTIONS.len()..).zip(ADAPTERS) {
-        state.adapt(library, name, number);
+        state.wrap_with_adapter(library, name, number);
     }
     state.push_function(0);
     let compiled = state.stack().push_code(None, include_bytes!("libraries/prelude.lua"), true);
@@ -110,7 +112,7 @@ impl Embedder for Run<'_> {
 
 #[cold]
 fn push_error(stack: &mut Stack, path: &str, error: NativeError) {
-    let line = stack.line(1);
+    let line = stack.caller_line(1);
     let text = match error {
         NativeError::TopOfStack => return,
         NativeError::Abort => return stack.push(Value::Nil),

@@ -24,7 +24,7 @@ const CACHE_BYTES_MAX: usize = 4 << 20;
 const SCRIPT_OVERHEAD_BYTES: usize = 512;
 /// Heap bytes that a run may leave behind, which count against the next run's limit. Beyond that
 /// the VM is recreated.
-const LEFTOVER_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
+const LEFTOVER_HEAP_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
 /// The stack index of a run's result, above the error handler.
 const RESULT_INDEX: usize = 2;
 
@@ -35,7 +35,7 @@ pub struct Machine {
     error_handler: RegistryRef,
     compiled: BTreeMap<Box<[u8]>, (RegistryRef, Header)>,
     compiled_bytes: usize,
-    random: u64,
+    random_state: u64,
 }
 
 /// A script that is ready to run.
@@ -64,7 +64,13 @@ impl Machine {
     pub fn new(seed: u64) -> Self {
         let mut state = State::new();
         let error_handler = libraries::install(&mut state);
-        Self { state, error_handler, compiled: BTreeMap::new(), compiled_bytes: 0, random: seed }
+        Self {
+            state,
+            error_handler,
+            compiled: BTreeMap::new(),
+            compiled_bytes: 0,
+            random_state: seed,
+        }
     }
 
     /// Bytes that the VM has allocated.
@@ -85,8 +91,8 @@ impl Machine {
 
     fn compile(&mut self, text: &[u8]) -> Result<(RegistryRef, Header), String> {
         let (header, code) = Header::split(text)?;
-        if self.compiled_bytes > CACHE_BYTES_MAX || self.bytes() > LEFTOVER_BYTES_MAX {
-            *self = Self::new(self.random);
+        if self.compiled_bytes > CACHE_BYTES_MAX || self.bytes() > LEFTOVER_HEAP_BYTES_MAX {
+            *self = Self::new(self.random_state);
         }
         // Luau binds a global's current value when it loads the code, unless the value is nil.
         for name in [c"KEYS", c"ARGV"] {
@@ -125,8 +131,8 @@ impl Script<'_> {
     }
 
     fn call_and_reply(self, host: &mut dyn Host, resp3: bool, out: &mut Vec<u8>) -> bool {
-        let Machine { state, error_handler, random, .. } = self.machine;
-        let (mut run, start) = (Run::new(host, random), out.len());
+        let Machine { state, error_handler, random_state, .. } = self.machine;
+        let (mut run, start) = (Run::new(host, random_state), out.len());
         state.stack().push_from_registry(*error_handler);
         state.stack().push_from_registry(self.function);
         let returned = state.call(Some(&mut run));
@@ -139,14 +145,15 @@ impl Script<'_> {
         let is_aborted = has_failed && run.abort_reason.is_some();
         if has_failed {
             let mut error = run.abort_reason.map_or_else(|| error_text(stack), String::into_bytes);
-            let (name, line) = (sha1_smol::Sha1::from(self.text).digest(), run.line.unwrap_or(1));
+            let (name, line) =
+                (sha1_smol::Sha1::from(self.text).digest(), run.error_line.unwrap_or(1));
             error.extend(format!(" script: {name}, on @user_script:{line}.").bytes());
             out.truncate(start);
             write_line(b'-', &error, out);
         }
         stack.truncate(0);
-        if state.bytes() > LEFTOVER_BYTES_MAX {
-            *self.machine = Machine::new(*random);
+        if state.bytes() > LEFTOVER_HEAP_BYTES_MAX {
+            *self.machine = Machine::new(*random_state);
         }
         is_aborted
     }

@@ -89,16 +89,16 @@ fn push_items<'a>(stack: &mut Stack, kind: u8, count: i64, mut rest: &'a [u8]) -
 /// Appends a single-line RESP value. It is cut off at a NUL byte, like a C string.
 pub(crate) fn write_line(kind: u8, text: &[u8], out: &mut Vec<u8>) {
     out.push(kind);
-    out.extend(on_one_line(text).take_while(|byte| *byte != 0));
+    out.extend(replace_line_breaks(text).take_while(|byte| *byte != 0));
     out.extend_from_slice(b"\r\n");
 }
 
-fn on_one_line(text: &[u8]) -> impl Iterator<Item = u8> {
+fn replace_line_breaks(text: &[u8]) -> impl Iterator<Item = u8> {
     text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte })
 }
 
 /// Fields that give a table a RESP type other than array, in order of precedence.
-const TAGS: [&CStr; 7] =
+const REPLY_TYPE_FIELDS: [&CStr; 7] =
     [c"err", c"ok", c"double", c"big_number", c"verbatim_string", c"map", c"set"];
 
 /// Writes a script's result as RESP.
@@ -130,7 +130,7 @@ impl ReplyWriter<'_, '_> {
                 write_line(b'-', b"ERR reached lua stack limit", self.out);
             }
             Value::Table => {
-                let top = stack.top();
+                let top = stack.top_index();
                 self.table(stack, index, depth + 1)?;
                 stack.truncate(top);
             }
@@ -141,10 +141,10 @@ impl ReplyWriter<'_, '_> {
     }
 
     fn table(&mut self, stack: &mut Stack, table: usize, depth: usize) -> Result<(), NativeError> {
-        let top = stack.top();
-        for tag in TAGS {
+        let top = stack.top_index();
+        for tag in REPLY_TYPE_FIELDS {
             let is_there = stack.push_field(table, tag) != Value::Nil;
-            if is_there && self.tagged(stack, tag.to_bytes(), depth)? {
+            if is_there && self.write_tagged(stack, tag.to_bytes(), depth)? {
                 return Ok(());
             }
             stack.truncate(top);
@@ -165,8 +165,13 @@ impl ReplyWriter<'_, '_> {
 
     /// Writes the top value as the RESP type of its tag. Returns false if its Lua type does not
     /// match.
-    fn tagged(&mut self, stack: &mut Stack, tag: &[u8], depth: usize) -> Result<bool, NativeError> {
-        match (tag, stack.last()) {
+    fn write_tagged(
+        &mut self,
+        stack: &mut Stack,
+        tag: &[u8],
+        depth: usize,
+    ) -> Result<bool, NativeError> {
+        match (tag, stack.top_value()) {
             (b"err", Value::Text(text)) => {
                 let ends = text.iter().rev().take_while(|byte| b"\r\n".contains(byte)).count();
                 write_line(b'-', &text[..text.len() - ends], self.out);
@@ -182,7 +187,7 @@ impl ReplyWriter<'_, '_> {
     }
 
     fn pairs(&mut self, stack: &mut Stack, is_map: bool, depth: usize) -> Result<(), NativeError> {
-        let (table, mut pairs, each) = (stack.top(), 0, 1 + usize::from(is_map));
+        let (table, mut pairs, each) = (stack.top_index(), 0, 1 + usize::from(is_map));
         stack.for_pairs(table, |stack, _| {
             pairs += 1;
             self.run.check_limits(stack, 0)
@@ -198,10 +203,11 @@ impl ReplyWriter<'_, '_> {
     }
 
     fn verbatim(&mut self, stack: &mut Stack) -> bool {
-        let table = stack.top();
+        let table = stack.top_index();
         stack.push_field(table, c"format");
         stack.push_field(table, c"string");
-        let (Value::Text(format), Value::Text(text)) = (stack.at(table + 1), stack.last()) else {
+        let (Value::Text(format), Value::Text(text)) = (stack.at(table + 1), stack.top_value())
+        else {
             return false;
         };
         if self.resp3 {
@@ -217,7 +223,7 @@ impl ReplyWriter<'_, '_> {
         if self.resp3 {
             write_line(kind, text, self.out);
         } else {
-            self.write_bulk(b'$', &on_one_line(text).collect::<Vec<u8>>());
+            self.write_bulk(b'$', &replace_line_breaks(text).collect::<Vec<u8>>());
         }
     }
 

@@ -44,13 +44,13 @@ impl From<&str> for NativeError {
 pub(crate) struct JsonSettings {
     /// The arguments of `encode_sparse_array`: whether a sparse array becomes an object, the
     /// maximum length per item, and the length that is always allowed.
-    pub(crate) sparse: [usize; 3],
+    pub(crate) sparse_array_options: [usize; 3],
     pub(crate) encode_depth: usize,
     pub(crate) decode_depth: usize,
     pub(crate) precision: usize,
     /// Off, on, or as `null`.
-    pub(crate) encodes_invalid: usize,
-    pub(crate) decodes_invalid: usize,
+    pub(crate) encode_invalid_numbers: usize,
+    pub(crate) decode_invalid_numbers: usize,
     /// Has no effect.
     pub(crate) keeps_buffer: usize,
 }
@@ -58,12 +58,12 @@ pub(crate) struct JsonSettings {
 impl Default for JsonSettings {
     fn default() -> Self {
         Self {
-            sparse: [0, 2, 10],
+            sparse_array_options: [0, 2, 10],
             encode_depth: DEPTH_MAX,
             decode_depth: DEPTH_MAX,
             precision: 14,
-            encodes_invalid: 0,
-            decodes_invalid: 1,
+            encode_invalid_numbers: 0,
+            decode_invalid_numbers: 1,
             keeps_buffer: 1,
         }
     }
@@ -78,24 +78,24 @@ pub(crate) struct Run<'a> {
     /// Whether commands reply to the script in RESP3.
     pub(crate) resp3: bool,
     pub(crate) json: JsonSettings,
-    pub(crate) random: &'a mut u64,
+    pub(crate) random_state: &'a mut u64,
     pub(crate) lines_logged: usize,
     /// The line at which an uncaught error was raised.
-    pub(crate) line: Option<u32>,
+    pub(crate) error_line: Option<u32>,
     pub(crate) abort_reason: Option<String>,
     steps: u32,
 }
 
 impl<'a> Run<'a> {
-    pub(crate) fn new(host: &'a mut dyn Host, random: &'a mut u64) -> Self {
+    pub(crate) fn new(host: &'a mut dyn Host, random_state: &'a mut u64) -> Self {
         let json = JsonSettings::default();
         Self {
             host,
             resp3: false,
             json,
-            random,
+            random_state,
             lines_logged: 0,
-            line: None,
+            error_line: None,
             abort_reason: None,
             steps: 0,
         }
@@ -103,7 +103,7 @@ impl<'a> Run<'a> {
 
     /// Counts a step of native code, and returns whether the run is aborted.
     #[inline]
-    fn step(&mut self) -> bool {
+    fn count_step(&mut self) -> bool {
         self.steps = self.steps.wrapping_add(1);
         if self.steps.is_multiple_of(STEPS_PER_CHECK as u32) {
             self.poll_abort();
@@ -123,6 +123,6 @@ impl<'a> Run<'a> {
         if bytes > MEMORY_BYTES_MAX || stack.memory_bytes() > HEAP_BYTES_MAX {
             self.abort_reason = Some(OUT_OF_MEMORY.to_owned());
         }
-        if self.step() { Err(NativeError::Abort) } else { Ok(()) }
+        if self.count_step() { Err(NativeError::Abort) } else { Ok(()) }
     }
 }

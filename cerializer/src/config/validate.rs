@@ -13,7 +13,7 @@ use super::flags::Settings;
 use crate::http::cors;
 
 /// Upper bound of every timeout; a longer one is a typo.
-const SECONDS_MAX: u64 = 3600;
+const TIMEOUT_SECONDS_MAX: u64 = 3600;
 
 /// A `--body-bytes-max` below this must be missing its suffix.
 const BODY_LIMIT_BYTES_MIN: u64 = 1 << 10;
@@ -32,7 +32,7 @@ const REQUESTS_MAX: u64 = piccolo_client::UNANSWERED_MAX as u64;
 const NODE_TIMEOUT_SECONDS_MIN: u64 = 6;
 
 /// Maximum addresses in `--nodes`; they are only seeds.
-const NODES_MAX: usize = 256;
+const SEEDS_MAX: usize = 256;
 
 impl Config {
     /// Checks `settings` and fills in what they leave out.
@@ -122,7 +122,7 @@ fn password(given: Option<String>) -> Result<Option<String>, ConfigError> {
 fn nodes(given: Option<Vec<String>>) -> Result<Vec<String>, ConfigError> {
     let given = given.unwrap_or_else(|| vec!["127.0.0.1:7379".to_owned()]);
     let nodes: Vec<String> = given.iter().map(|node| node.trim().to_owned()).collect();
-    if nodes.is_empty() || nodes.len() > NODES_MAX {
+    if nodes.is_empty() || nodes.len() > SEEDS_MAX {
         return Err(ConfigError::BadNode { given: given.join(",") });
     }
     match nodes.iter().find(|node| !is_host_and_port(node)) {
@@ -138,6 +138,6 @@ fn seconds(
     lowest: u64,
 ) -> Result<Duration, ConfigError> {
     let seconds = given.unwrap_or(default);
-    within(flag, seconds, lowest, SECONDS_MAX, "seconds")?;
+    within(flag, seconds, lowest, TIMEOUT_SECONDS_MAX, "seconds")?;
     Ok(Duration::from_secs(seconds))
 }

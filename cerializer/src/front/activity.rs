@@ -22,21 +22,22 @@ const LINGER_MAX: Duration = Duration::from_secs(10);
 
 /// The inactivity timeouts.
 #[derive(Clone, Copy, Debug)]
+#[expect(clippy::struct_field_names, reason = "each field says that it is a timeout")]
 pub struct Limits {
-    first_byte: Duration,
-    head: Duration,
-    idle: Duration,
-    body: Duration,
+    first_byte_timeout: Duration,
+    head_timeout: Duration,
+    idle_timeout: Duration,
+    body_timeout: Duration,
 }
 
 impl Limits {
     /// The timeouts of `config`.
     pub fn of(config: &Config) -> Self {
         Self {
-            first_byte: config.first_byte_timeout,
-            head: config.head_timeout,
-            idle: config.idle_timeout,
-            body: config.body_timeout,
+            first_byte_timeout: config.first_byte_timeout,
+            head_timeout: config.head_timeout,
+            idle_timeout: config.idle_timeout,
+            body_timeout: config.body_timeout,
         }
     }
 }
@@ -63,9 +64,9 @@ enum Phase {
 pub struct Activity {
     clock: Clock,
     phase: Cell<Phase>,
-    last_active: Cell<u64>,
+    last_active_at_ms: Cell<u64>,
     /// Output is waiting, and the client does not read it.
-    blocked: Cell<bool>,
+    is_write_blocked: Cell<bool>,
     /// The response body is streamed, and more chunks are to come.
     streaming: Cell<bool>,
     /// A request was accepted, and its response is not fully written yet.
@@ -82,10 +83,10 @@ pub struct Activity {
 impl Activity {
     fn new(clock: Clock) -> Self {
         Self {
-            last_active: Cell::new(clock.millis()),
+            last_active_at_ms: Cell::new(clock.millis()),
             clock,
             phase: Cell::new(Phase::New),
-            blocked: Cell::new(false),
+            is_write_blocked: Cell::new(false),
             streaming: Cell::new(false),
             response_pending: Cell::new(false),
             unread: Cell::new(false),
@@ -108,7 +109,7 @@ impl Activity {
 
     /// Records that the handler has produced the response.
     pub fn answered(&self) {
-        self.last_active.set(self.clock.millis());
+        self.last_active_at_ms.set(self.clock.millis());
         self.phase.set(Phase::Answered);
     }
 
@@ -143,22 +144,24 @@ impl Activity {
 
     /// Whether the timeout of the current phase has passed.
     fn is_timed_out(&self, limits: &Limits) -> bool {
-        let has_elapsed = |limit| self.clock.passed(self.last_active.get(), limit);
+        let has_elapsed = |limit| self.clock.passed(self.last_active_at_ms.get(), limit);
         match self.phase.get() {
             Phase::Lingering(since) => self.clock.passed(since, LINGER_MAX),
-            _ if self.blocked.get() || self.streaming.get() => has_elapsed(limits.body),
-            Phase::New => has_elapsed(limits.first_byte),
-            Phase::Idle => has_elapsed(limits.idle),
-            Phase::Head(since) => self.clock.passed(since, limits.head),
+            _ if self.is_write_blocked.get() || self.streaming.get() => {
+                has_elapsed(limits.body_timeout)
+            }
+            Phase::New => has_elapsed(limits.first_byte_timeout),
+            Phase::Idle => has_elapsed(limits.idle_timeout),
+            Phase::Head(since) => self.clock.passed(since, limits.head_timeout),
             Phase::Serving => false,
-            Phase::Answered => has_elapsed(limits.idle.max(limits.body)),
+            Phase::Answered => has_elapsed(limits.idle_timeout.max(limits.body_timeout)),
         }
     }
 
     /// Records that bytes were read.
     pub fn on_read(&self) {
         let now = self.clock.millis();
-        self.last_active.set(now);
+        self.last_active_at_ms.set(now);
         // Input during a pending response is the request's body, or at most the next head.
         let answering = self.streaming.get();
         if !answering && !matches!(self.phase.get(), Phase::Head(_) | Phase::Serving) {
@@ -168,20 +171,20 @@ impl Activity {
 
     /// Records that a write completed or failed.
     pub fn on_write(&self) {
-        self.blocked.set(false);
-        self.last_active.set(self.clock.millis());
+        self.is_write_blocked.set(false);
+        self.last_active_at_ms.set(self.clock.millis());
     }
 
     /// Records progress on a streamed response, even if there is no output yet.
     pub fn on_progress(&self) {
-        if !self.blocked.get() {
-            self.last_active.set(self.clock.millis());
+        if !self.is_write_blocked.get() {
+            self.last_active_at_ms.set(self.clock.millis());
         }
     }
 
     /// Records that a write would block, because the client does not read.
     pub fn on_write_blocked(&self) {
-        self.blocked.set(true);
+        self.is_write_blocked.set(true);
     }
 
     /// Records that no output is left to write.
@@ -211,34 +214,34 @@ impl Drop for Streaming {
 pub struct Connections {
     clock: Clock,
     limits: Limits,
-    all: RefCell<BTreeMap<u64, Rc<Activity>>>,
-    last: Cell<u64>,
+    by_id: RefCell<BTreeMap<u64, Rc<Activity>>>,
+    last_id: Cell<u64>,
 }
 
 impl Connections {
     /// An empty registry.
     pub fn new(clock: Clock, limits: Limits) -> Rc<Self> {
-        Rc::new(Self { clock, limits, all: RefCell::default(), last: Cell::new(0) })
+        Rc::new(Self { clock, limits, by_id: RefCell::default(), last_id: Cell::new(0) })
     }
 
     /// The number of open connections.
     pub fn count(&self) -> usize {
-        self.all.borrow().len()
+        self.by_id.borrow().len()
     }
 
     /// Registers a connection until the guard is dropped.
     pub fn add(self: &Rc<Self>) -> ConnectionGuard {
-        let number = self.last.get() + 1;
-        self.last.set(number);
+        let id = self.last_id.get() + 1;
+        self.last_id.set(id);
         let activity = Rc::new(Activity::new(self.clock.clone()));
-        self.all.borrow_mut().insert(number, Rc::clone(&activity));
-        ConnectionGuard { number, activity, connections: Rc::clone(self) }
+        self.by_id.borrow_mut().insert(id, Rc::clone(&activity));
+        ConnectionGuard { id, activity, connections: Rc::clone(self) }
     }
 
     /// Closes the connections that have timed out.
     pub fn sweep(&self) {
         for activity in
-            self.all.borrow().values().filter(|activity| activity.is_timed_out(&self.limits))
+            self.by_id.borrow().values().filter(|activity| activity.is_timed_out(&self.limits))
         {
             activity.killed.set(true);
             activity.wake();
@@ -247,7 +250,7 @@ impl Connections {
 
     /// Starts a graceful shutdown: each connection closes after its current response.
     pub fn stop(&self) {
-        for activity in self.all.borrow().values() {
+        for activity in self.by_id.borrow().values() {
             activity.stopping.set(true);
             activity.killed.set(activity.phase.get() == Phase::New);
             if activity.phase.get() == Phase::Idle {
@@ -262,7 +265,7 @@ impl Connections {
 /// A guard that keeps a connection in the registry.
 #[derive(Debug)]
 pub struct ConnectionGuard {
-    number: u64,
+    id: u64,
     /// The connection's state.
     pub activity: Rc<Activity>,
     connections: Rc<Connections>,
@@ -270,7 +273,7 @@ pub struct ConnectionGuard {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.connections.all.borrow_mut().remove(&self.number);
+        self.connections.by_id.borrow_mut().remove(&self.id);
     }
 }
 
@@ -279,10 +282,10 @@ mod tests {
     use super::*;
 
     const LIMITS: Limits = Limits {
-        first_byte: Duration::ZERO,
-        head: Duration::from_hours(1),
-        idle: Duration::from_hours(1),
-        body: Duration::ZERO,
+        first_byte_timeout: Duration::ZERO,
+        head_timeout: Duration::from_hours(1),
+        idle_timeout: Duration::from_hours(1),
+        body_timeout: Duration::ZERO,
     };
 
     #[test]
@@ -291,10 +294,10 @@ mod tests {
         assert!(activity.is_timed_out(&LIMITS), "no first byte");
         activity.on_read();
         assert!(!activity.is_timed_out(&LIMITS), "a head has begun");
-        assert!(activity.is_timed_out(&Limits { head: Duration::ZERO, ..LIMITS }));
+        assert!(activity.is_timed_out(&Limits { head_timeout: Duration::ZERO, ..LIMITS }));
         assert!(!activity.is_response_pending());
         activity.serving();
-        assert!(!activity.is_timed_out(&Limits { idle: Duration::ZERO, ..LIMITS }));
+        assert!(!activity.is_timed_out(&Limits { idle_timeout: Duration::ZERO, ..LIMITS }));
         activity.on_write_blocked();
         assert!(activity.is_timed_out(&LIMITS), "the client takes no bytes");
         activity.on_write();
@@ -302,13 +305,17 @@ mod tests {
         assert!(!activity.is_timed_out(&LIMITS) && activity.is_response_pending());
         activity.on_flush();
         assert!(!activity.is_response_pending());
-        assert!(activity.is_timed_out(&Limits { idle: Duration::ZERO, ..LIMITS }));
+        assert!(activity.is_timed_out(&Limits { idle_timeout: Duration::ZERO, ..LIMITS }));
     }
 
     #[test]
     fn a_streamed_body_has_the_body_timeout_until_it_is_complete() {
         let activity = Rc::new(Activity::new(Clock::start()));
-        let hour = Limits { body: Duration::from_hours(1), idle: Duration::ZERO, ..LIMITS };
+        let hour = Limits {
+            body_timeout: Duration::from_hours(1),
+            idle_timeout: Duration::ZERO,
+            ..LIMITS
+        };
         activity.serving();
         let streaming = activity.streaming();
         activity.answered();
@@ -316,7 +323,7 @@ mod tests {
         activity.on_flush();
         activity.on_read();
         assert!(activity.is_timed_out(&LIMITS), "the node stalls");
-        assert!(!activity.is_timed_out(&Limits { head: Duration::ZERO, ..hour }));
+        assert!(!activity.is_timed_out(&Limits { head_timeout: Duration::ZERO, ..hour }));
         drop(streaming);
         assert!(activity.is_response_pending(), "the last piece");
         activity.on_flush();

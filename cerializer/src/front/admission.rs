@@ -6,46 +6,47 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
-use super::body::SMALL_BYTES_MAX;
+use super::body::SMALL_BODY_BYTES_MAX;
 use crate::config::Config;
 use crate::http::problem::{Kind, Problem};
 
 /// Maximum length of one batch or pipeline, and of its response.
-pub(super) const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+pub(super) const BATCH_JSON_BYTES_MAX: usize = 16 << 20;
 
 /// The total budget: enough for the longest import line plus the longest batch.
-const BUDGET_BYTES: usize = 128 << 20;
+const JSON_BUDGET_BYTES: usize = 128 << 20;
 
-/// Maximum concurrent imports and exports; each may hold a wave in memory.
-const BULKS_MAX: usize = 16;
+/// Maximum concurrent imports and exports; each may hold a sub-batch in memory.
+const BULK_TRANSFERS_MAX: usize = 16;
 
-/// Maximum weight of a wave. With the longest values that share a frame, its answers are 8 MiB.
-const WAVE_WEIGHT_MAX: usize = 128;
+/// Maximum weight of a sub-batch. With the longest values that share a frame, its answers are 8
+/// MiB.
+const SUB_BATCH_WEIGHT_MAX: usize = 128;
 
 /// The permits that a request needs before it may hold much memory or many node requests.
 #[derive(Debug)]
 pub(super) struct Admission {
-    pub(super) wave_weight_max: usize,
-    /// Limits the total weight of waves in flight to half of a connection's capacity, which leaves
-    /// the other half for single requests.
-    waves: Semaphore,
-    bodies: Arc<Semaphore>,
-    bulks: Arc<Semaphore>,
-    budget: Budget,
+    pub(super) sub_batch_weight_max: usize,
+    /// Limits the total weight of sub-batches in flight to half of a connection's capacity, which
+    /// leaves the other half for single requests.
+    sub_batch_permits: Semaphore,
+    body_permits: Arc<Semaphore>,
+    bulk_permits: Arc<Semaphore>,
+    budget: MemoryBudget,
     /// How long a request may wait for a permit.
-    timeout: Duration,
+    permit_timeout: Duration,
 }
 
 impl Admission {
     pub(super) fn of(config: &Config) -> Self {
         let waves_weight = config.requests_max.div_ceil(2) as usize;
         Self {
-            wave_weight_max: WAVE_WEIGHT_MAX.min(waves_weight),
-            waves: Semaphore::new(waves_weight),
-            bodies: Arc::new(Semaphore::new(config.bodies_max as usize)),
-            bulks: Arc::new(Semaphore::new(BULKS_MAX)),
-            budget: Budget::new(),
-            timeout: config.body_timeout,
+            sub_batch_weight_max: SUB_BATCH_WEIGHT_MAX.min(waves_weight),
+            sub_batch_permits: Semaphore::new(waves_weight),
+            body_permits: Arc::new(Semaphore::new(config.bodies_max as usize)),
+            bulk_permits: Arc::new(Semaphore::new(BULK_TRANSFERS_MAX)),
+            budget: MemoryBudget::new(),
+            permit_timeout: config.body_timeout,
         }
     }
 
@@ -56,22 +57,26 @@ impl Admission {
 
     /// A permit for one more import or export.
     pub(super) fn try_bulk_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        let busy =
-            |_| Problem::new(Kind::Busy, format!("{BULKS_MAX} imports and exports are running"));
-        Arc::clone(&self.bulks).try_acquire_owned().map_err(busy)
+        let busy = |_| {
+            Problem::new(
+                Kind::Busy,
+                format!("{BULK_TRANSFERS_MAX} imports and exports are running"),
+            )
+        };
+        Arc::clone(&self.bulk_permits).try_acquire_owned().map_err(busy)
     }
 
     /// Waits for a permit for one more large body (`--bodies-max`).
     pub(super) async fn acquire_body_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        let permit = Arc::clone(&self.bodies).acquire_owned();
-        match tokio::time::timeout(self.timeout, permit).await {
+        let permit = Arc::clone(&self.body_permits).acquire_owned();
+        match tokio::time::timeout(self.permit_timeout, permit).await {
             Ok(Ok(permit)) => Ok(permit),
             _ => Err(Problem::new(Kind::Busy, "too many large bodies are in flight")),
         }
     }
 
-    /// Waits for capacity for a wave. A single operation skips the wait, as a GET does.
-    pub(super) async fn acquire_wave_permit(
+    /// Waits for capacity for a sub-batch. A single operation skips the wait, as a GET does.
+    pub(super) async fn acquire_sub_batch_permit(
         &self,
         operation_count: usize,
         weight: usize,
@@ -79,21 +84,24 @@ impl Admission {
         if operation_count == 1 {
             return Ok(None);
         }
-        tokio::time::timeout(self.timeout, self.waves.acquire_many(weight as u32))
-            .await
-            .map(Result::ok)
-            .map_err(|_| Problem::new(Kind::Busy, "too many batches are queued"))
+        tokio::time::timeout(
+            self.permit_timeout,
+            self.sub_batch_permits.acquire_many(weight as u32),
+        )
+        .await
+        .map(Result::ok)
+        .map_err(|_| Problem::new(Kind::Busy, "too many batches are queued"))
     }
 }
 
 /// The memory budget for JSON that must be buffered: batches, commands, their responses, and import
 /// lines.
 #[derive(Debug)]
-struct Budget(Arc<Semaphore>);
+struct MemoryBudget(Arc<Semaphore>);
 
-impl Budget {
+impl MemoryBudget {
     fn new() -> Self {
-        Self(Arc::new(Semaphore::new(BUDGET_BYTES)))
+        Self(Arc::new(Semaphore::new(JSON_BUDGET_BYTES)))
     }
 
     fn reservation(&self) -> Reservation<'_> {
@@ -104,7 +112,7 @@ impl Budget {
 /// One buffer's part of the budget, which is released on drop.
 #[derive(Debug)]
 pub(super) struct Reservation<'a> {
-    budget: &'a Budget,
+    budget: &'a MemoryBudget,
     permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -114,7 +122,7 @@ impl Reservation<'_> {
     #[inline]
     pub(super) fn grow_to(&mut self, bytes: usize) -> Result<(), Problem> {
         let permit = self.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        let missing = bytes.saturating_sub(SMALL_BYTES_MAX as usize + permit);
+        let missing = bytes.saturating_sub(SMALL_BODY_BYTES_MAX as usize + permit);
         if missing == 0 { Ok(()) } else { self.acquire(missing) }
     }
 
@@ -169,14 +177,14 @@ mod tests {
 
     #[test]
     fn an_exhausted_budget_refuses_long_buffers_until_one_is_freed() {
-        let budget = Budget::new();
+        let budget = MemoryBudget::new();
         let mut first = budget.reservation();
-        first.grow_to(BUDGET_BYTES / 2).unwrap();
-        first.grow_to(BUDGET_BYTES).unwrap();
+        first.grow_to(JSON_BUDGET_BYTES / 2).unwrap();
+        first.grow_to(JSON_BUDGET_BYTES).unwrap();
         let text = first.attach_to(vec![0]);
         assert_eq!(budget.reservation().grow_to(1 << 20).unwrap_err().kind, Kind::Busy);
         assert_eq!(budget.reservation().grow_to(1 << 10), Ok(()));
         drop(text);
-        assert_eq!(budget.reservation().grow_to(BUDGET_BYTES), Ok(()));
+        assert_eq!(budget.reservation().grow_to(JSON_BUDGET_BYTES), Ok(()));
     }
 }

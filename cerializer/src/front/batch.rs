@@ -5,12 +5,12 @@ use hyper::{Request, StatusCode};
 use piccolo_schema::kv::{self, Value};
 use serde::Serialize;
 
-use super::admission::{DOCUMENT_BYTES_MAX, Reservation};
-use super::body::{Inbound, SMALL_BYTES_MAX, WHOLE_BYTES_MAX};
+use super::admission::{BATCH_JSON_BYTES_MAX, Reservation};
+use super::body::{BUFFERED_BODY_BYTES_MAX, Inbound, SMALL_BODY_BYTES_MAX};
 use super::errors::problem_from_answer;
 use super::representation::entry_meta;
 use super::service::Service;
-use super::wave::Wave;
+use super::sub_batch::SubBatch;
 use crate::clock::{stopwatch, wall_ms};
 use crate::http::envelope::{self, EntryMeta, OVERHEAD_BYTES, append};
 use crate::http::operation::{Action, Operation};
@@ -33,7 +33,7 @@ struct Written {
 }
 
 /// A response body that is being built.
-struct Results<'a> {
+struct BatchResponse<'a> {
     text: Vec<u8>,
     reservation: Reservation<'a>,
 }
@@ -42,23 +42,23 @@ impl Service {
     pub(super) async fn batch(&self, mut request: Request<Inbound>) -> Result<Reply, Problem> {
         let database = route::database(request.uri().path())?;
         let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
-        let body = self.buffer_body(request.body_mut(), DOCUMENT_BYTES_MAX).await?;
+        let body = self.buffer_body(request.body_mut(), BATCH_JSON_BYTES_MAX).await?;
         let operations = item::batch(database, &body)?;
-        let mut results = Results {
+        let mut results = BatchResponse {
             text: br#"{"results":["#.to_vec(),
             reservation: self.admission.reservation(),
         };
         let deadline = stopwatch() + self.body_timeout;
         let mut remaining = operations.as_slice();
         while !remaining.is_empty() {
-            let wave = if stopwatch() < deadline {
-                self.send_wave(remaining).await
+            let sub_batch = if stopwatch() < deadline {
+                self.send_sub_batch(remaining).await
             } else {
                 let late = Problem::new(Kind::Busy, "not executed: the batch took too long");
-                Wave::uniform(remaining, Err(late))
+                SubBatch::with_same_result(remaining, Err(late))
             };
-            remaining = &remaining[wave.operations.len()..];
-            self.complete_wave(wave, &mut results).await;
+            remaining = &remaining[sub_batch.operations.len()..];
+            self.complete_sub_batch(sub_batch, &mut results).await;
         }
         results.text.pop_if(|last| *last == b',');
         results.text.extend_from_slice(b"]}");
@@ -69,25 +69,30 @@ impl Service {
         &self,
         mut request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
-        let body = self.buffer_body(request.body_mut(), WHOLE_BYTES_MAX as usize).await?;
+        let body = self.buffer_body(request.body_mut(), BUFFERED_BODY_BYTES_MAX as usize).await?;
         let operation = Operation::of(&request, &body)?;
-        let answer = self.wave(std::slice::from_ref(&operation)).await.remove(0);
-        let mut results = Results { text: Vec::new(), reservation: self.admission.reservation() };
+        let answer = self.sub_batch(std::slice::from_ref(&operation)).await.remove(0);
+        let mut results =
+            BatchResponse { text: Vec::new(), reservation: self.admission.reservation() };
         let version = self.complete_operation(&operation, answer, &mut results).await?;
         let mut reply = results.reply();
         reply.headers_mut().extend(version.map(|version| (ETAG, tag::value(version))));
         Ok(reply)
     }
 
-    async fn complete_wave(&self, mut wave: Wave<'_>, results: &mut Results<'_>) {
-        let expected =
-            wave.answers().map_or(0, Answers::short_bytes) + wave.operations.len() * OVERHEAD_BYTES;
-        results.text.reserve(expected.min(SMALL_BYTES_MAX as usize));
-        for (at, operation) in wave.operations.iter().enumerate() {
-            let short = wave.answers().and_then(|answers| answers.short(at));
-            if !short.is_some_and(|entry| results.add_short(operation, &entry))
+    async fn complete_sub_batch(
+        &self,
+        mut sub_batch: SubBatch<'_>,
+        results: &mut BatchResponse<'_>,
+    ) {
+        let expected = sub_batch.answers().map_or(0, Answers::short_bytes)
+            + sub_batch.operations.len() * OVERHEAD_BYTES;
+        results.text.reserve(expected.min(SMALL_BODY_BYTES_MAX as usize));
+        for (at, operation) in sub_batch.operations.iter().enumerate() {
+            let short = sub_batch.answers().and_then(|answers| answers.short(at));
+            if !short.is_some_and(|entry| results.try_add_short_value(operation, &entry))
                 && let Err(problem) =
-                    self.complete_operation(operation, wave.take(at), results).await
+                    self.complete_operation(operation, sub_batch.take(at), results).await
             {
                 problem.append(&mut results.text);
             }
@@ -95,13 +100,13 @@ impl Service {
         }
     }
 
-    /// Completes `operation` after its wave (a long read, or the delete of `getdel`), and appends
-    /// the result. Returns the version that it wrote.
+    /// Completes `operation` after its sub-batch (a long read, or the delete of `getdel`), and
+    /// appends the result. Returns the version that it wrote.
     async fn complete_operation(
         &self,
         operation: &Operation<'_>,
         answer: Result<Answer, Problem>,
-        results: &mut Results<'_>,
+        results: &mut BatchResponse<'_>,
     ) -> Result<Option<u64>, Problem> {
         let key = &operation.key;
         let (entry, value) = match (answer?, &operation.action) {
@@ -110,26 +115,26 @@ impl Service {
                 Box::pin(self.get_and_delete(operation.target(), entry, condition, fits)).await?
             }
             (Answer::Entry(entry), _) => {
-                let (entry, value) = self.with_value(operation.target(), entry).await?;
+                let (entry, value) = self.entry_with_value(operation.target(), entry).await?;
                 results.reserve_for(key, &entry, &value)?;
                 (entry, value)
             }
-            (answer, action) => return results.add_written(action, answer),
+            (answer, action) => return results.add_write_result(action, answer),
         };
         results.add_value(key, &value, &entry_meta(&entry));
         Ok(None)
     }
 }
 
-impl Results<'_> {
+impl BatchResponse<'_> {
     /// Fast path: appends the result of a `get` without measuring it, if its worst-case length
     /// fits. Returns whether it did.
-    fn add_short(&mut self, operation: &Operation<'_>, entry: &kv::Entry<'_>) -> bool {
+    fn try_add_short_value(&mut self, operation: &Operation<'_>, entry: &kv::Entry<'_>) -> bool {
         let (Action::Get, Some(Value::Here(value))) = (&operation.action, entry.value) else {
             return false;
         };
         let bytes = self.text.len() + envelope::bytes_worst(&operation.key, value, entry.meta);
-        let fits = bytes <= DOCUMENT_BYTES_MAX && self.reservation.grow_to(bytes).is_ok();
+        let fits = bytes <= BATCH_JSON_BYTES_MAX && self.reservation.grow_to(bytes).is_ok();
         if fits {
             let entry_meta =
                 EntryMeta::new(entry.version, entry.expires_at_ms, entry.meta, wall_ms);
@@ -146,14 +151,18 @@ impl Results<'_> {
 
     fn reserve_for(&mut self, key: &[u8], entry: &Entry, value: &[u8]) -> Result<(), Problem> {
         let bytes = self.text.len() + envelope::bytes_max(key, value, &entry.meta);
-        if bytes > DOCUMENT_BYTES_MAX {
+        if bytes > BATCH_JSON_BYTES_MAX {
             let detail = "the response would exceed 16 MiB: request this key in another batch";
             return Err(Problem::new(Kind::NotAcceptable, detail));
         }
         self.reservation.grow_to(bytes)
     }
 
-    fn add_written(&mut self, action: &Action<'_>, answer: Answer) -> Result<Option<u64>, Problem> {
+    fn add_write_result(
+        &mut self,
+        action: &Action<'_>,
+        answer: Answer,
+    ) -> Result<Option<u64>, Problem> {
         let with_status = |status| Written { status, ..Written::default() };
         let (written, version) = match (answer, action) {
             (Answer::Number { value, version }, Action::Append(_)) => {

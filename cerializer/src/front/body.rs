@@ -15,10 +15,10 @@ use super::activity::Activity;
 use crate::http::problem::{Kind, Problem};
 
 /// Maximum length of a body that uses a connection shared with other small requests.
-pub(super) const SMALL_BYTES_MAX: u64 = 64 << 10;
+pub(super) const SMALL_BODY_BYTES_MAX: u64 = 64 << 10;
 
 /// Maximum length of a body or value that is buffered completely in memory.
-pub(super) const WHOLE_BYTES_MAX: u64 = 1 << 20;
+pub(super) const BUFFERED_BODY_BYTES_MAX: u64 = 1 << 20;
 
 /// The body of a request. It records whether it was read to its end.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ where
 }
 
 /// Reads all of `body`; `None` if it is longer than `bytes_max`. A body that grows past
-/// [`SMALL_BYTES_MAX`] first waits for `acquire_permit`, and is returned with the permit. That
+/// [`SMALL_BODY_BYTES_MAX`] first waits for `acquire_permit`, and is returned with the permit. That
 /// bounds the number of large bodies in memory, whatever length they announced.
 pub(super) async fn collect<B>(
     body: &mut B,
@@ -97,7 +97,7 @@ where
     B: Body<Data = Bytes, Error: Display> + Unpin,
 {
     let Some(first) = next_chunk(body, limit).await? else { return Ok(Some((Bytes::new(), None))) };
-    if body.is_end_stream() && first.len() as u64 <= SMALL_BYTES_MAX.min(bytes_max) {
+    if body.is_end_stream() && first.len() as u64 <= SMALL_BODY_BYTES_MAX.min(bytes_max) {
         return Ok(Some((first, None)));
     }
     let (mut permit, mut acquire_permit) = (None, pin!(acquire_permit));
@@ -107,7 +107,7 @@ where
         if (all.len() + chunk.len()) as u64 > bytes_max {
             return Ok(None);
         }
-        if permit.is_none() && (all.len() + chunk.len()) as u64 > SMALL_BYTES_MAX {
+        if permit.is_none() && (all.len() + chunk.len()) as u64 > SMALL_BODY_BYTES_MAX {
             permit = Some(acquire_permit.as_mut().await?);
         }
         all.extend_from_slice(&chunk);
@@ -153,7 +153,8 @@ mod tests {
     fn a_body_of_unknown_length_waits_for_a_permit_once_it_is_long() {
         run(async {
             let mut body = ChunkedBody(20);
-            let collected = collect(&mut body, WHOLE_BYTES_MAX, HOUR, std::future::pending());
+            let collected =
+                collect(&mut body, BUFFERED_BODY_BYTES_MAX, HOUR, std::future::pending());
             let mut collected = Box::pin(collected);
             let waits = poll_fn(|cx| Poll::Ready(collected.as_mut().poll(cx).is_pending())).await;
             drop(collected);
@@ -167,9 +168,9 @@ mod tests {
         run(async {
             let semaphore = Arc::new(Semaphore::new(1));
             let permit = || async { Ok(Arc::clone(&semaphore).acquire_owned().await.unwrap()) };
-            let short = collect(&mut ChunkedBody(6), WHOLE_BYTES_MAX, HOUR, permit()).await;
+            let short = collect(&mut ChunkedBody(6), BUFFERED_BODY_BYTES_MAX, HOUR, permit()).await;
             assert!(short.unwrap().unwrap().1.is_none());
-            let long = collect(&mut ChunkedBody(7), WHOLE_BYTES_MAX, HOUR, permit()).await;
+            let long = collect(&mut ChunkedBody(7), BUFFERED_BODY_BYTES_MAX, HOUR, permit()).await;
             let (bytes, permit) = long.unwrap().unwrap();
             assert_eq!((bytes.len(), semaphore.available_permits()), (70 << 10, 0));
             drop(permit);

@@ -2,7 +2,7 @@
 
 use hyper::Request;
 
-use super::admission::{DOCUMENT_BYTES_MAX, Reservation};
+use super::admission::{BATCH_JSON_BYTES_MAX, Reservation};
 use super::body::Inbound;
 use super::errors::{check_replies, problem_from_failure};
 use super::service::Service;
@@ -24,7 +24,7 @@ impl Service {
     ) -> Result<Reply, Problem> {
         let database = route::database(request.uri().path())?;
         let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
-        let bytes_max = DOCUMENT_BYTES_MAX.min(self.body_bytes_max as usize);
+        let bytes_max = BATCH_JSON_BYTES_MAX.min(self.body_bytes_max as usize);
         let body = self.buffer_body(request.body_mut(), bytes_max).await?;
         let call = Call::of(shape, request.headers(), &body)?;
         let mut reservation = self.admission.reservation();
@@ -84,7 +84,7 @@ impl Service {
         commands: &Commands,
         reservation: &mut Reservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
-        let fits = |bytes| bytes <= DOCUMENT_BYTES_MAX && reservation.grow_to(bytes).is_ok();
+        let fits = |bytes| bytes <= BATCH_JSON_BYTES_MAX && reservation.grow_to(bytes).is_ok();
         let replies = tokio::time::timeout(self.node_timeout, connection.exchange(commands, fits));
         let failure = match replies.await {
             Ok(Ok(Some(replies))) => return Ok(replies),

@@ -5,12 +5,12 @@ use piccolo_program::open_files;
 
 /// Descriptors reserved for everything but HTTP connections and bodies: the shared connections to a
 /// dozen nodes, and the process's own.
-const RESERVE: u64 = 256;
+const RESERVED_DESCRIPTORS: u64 = 256;
 
 /// Raises the limit to what `connections_max` clients and `bodies_max` bodies in flight need.
 /// Returns how many clients fit within the resulting limit.
 pub(super) fn raise_limit(connections_max: u32, bodies_max: u32) -> u32 {
-    let reserve = RESERVE + u64::from(bodies_max);
+    let reserve = RESERVED_DESCRIPTORS + u64::from(bodies_max);
     let needed = u64::from(connections_max) + reserve;
     let allowed = open_files::raise(needed).unwrap_or_else(|refused| refused.allowed);
     let fitting = fitting(connections_max, reserve, allowed);

@@ -28,7 +28,7 @@ pub(super) struct Download {
     /// `None` once the whole value is received.
     source: Option<(Rc<Node>, BodyConnection)>,
     /// The byte range still to return, relative to the next byte that arrives.
-    pub(super) range: Range<u64>,
+    pub(super) remaining_range: Range<u64>,
     pub(super) permit: OwnedSemaphorePermit,
 }
 
@@ -48,8 +48,11 @@ impl Service {
             Answer::Entry(entry) => entry,
             other => return Err(problem_from_answer(other)),
         };
-        let (inline_value, range) = (entry.value.take(), 0..entry.value_bytes.into());
-        Ok((entry, Download { inline_value, source: Some((node, connection)), range, permit }))
+        let (inline_value, remaining_range) = (entry.value.take(), 0..entry.value_bytes.into());
+        Ok((
+            entry,
+            Download { inline_value, source: Some((node, connection)), remaining_range, permit },
+        ))
     }
 }
 
@@ -64,7 +67,7 @@ impl Download {
 
     /// Reads the whole value into memory.
     pub(super) async fn read_all(&mut self, limit: Duration) -> Result<Bytes, Problem> {
-        let mut all = BytesMut::with_capacity(self.range.end as usize);
+        let mut all = BytesMut::with_capacity(self.remaining_range.end as usize);
         while let Some(chunk) = self.next(limit).await? {
             all.extend_from_slice(&chunk);
         }
@@ -94,10 +97,10 @@ impl ChunkSource for Download {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Bytes>>> {
-        while !self.range.is_empty() {
+        while !self.remaining_range.is_empty() {
             let Some(chunk) = ready!(self.poll_node(cx)?) else { break };
-            let (bytes, Range { start, end }) = (chunk.len() as u64, self.range.clone());
-            self.range = start.saturating_sub(bytes)..end.saturating_sub(bytes);
+            let (bytes, Range { start, end }) = (chunk.len() as u64, self.remaining_range.clone());
+            self.remaining_range = start.saturating_sub(bytes)..end.saturating_sub(bytes);
             if start < bytes {
                 return Poll::Ready(Some(Ok(chunk.slice(start as usize..end.min(bytes) as usize))));
             }
@@ -106,6 +109,6 @@ impl ChunkSource for Download {
     }
 
     fn bytes_left(&self) -> Option<u64> {
-        Some(self.range.end - self.range.start)
+        Some(self.remaining_range.end - self.remaining_range.start)
     }
 }

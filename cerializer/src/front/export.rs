@@ -12,7 +12,7 @@ use piccolo_schema::kv::{Op, Reason, Scan};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::activity::Activity;
-use super::body::{Inbound, SMALL_BYTES_MAX, WHOLE_BYTES_MAX};
+use super::body::{BUFFERED_BODY_BYTES_MAX, Inbound, SMALL_BODY_BYTES_MAX};
 use super::errors::{problem_from_answer, problem_from_failure};
 use super::representation::entry_meta;
 use super::service::Service;
@@ -36,7 +36,7 @@ struct Export {
     prefix: Vec<u8>,
     /// Output that is not yet sent to the client.
     text: Vec<u8>,
-    client: mpsc::Sender<io::Result<Bytes>>,
+    chunk_sender: mpsc::Sender<io::Result<Bytes>>,
     activity: Rc<Activity>,
     _permit: OwnedSemaphorePermit,
 }
@@ -49,18 +49,18 @@ impl Service {
         let database = route::database(request.uri().path())?;
         let [prefix] =
             query::parse(request.uri().query(), ["prefix"]).map_err(Problem::bad_request)?;
-        let (client, lines) = mpsc::channel(1);
+        let (chunk_sender, lines) = mpsc::channel(1);
         let export = Export {
             service: Rc::clone(self),
             database,
             prefix: prefix.unwrap_or_default().into_owned(),
             text: Vec::new(),
-            client,
+            chunk_sender,
             activity: request.body().activity(),
             _permit: self.admission.try_bulk_permit()?,
         };
         // Scan before the head is sent, while a failure can still set the status.
-        let first = export.page(0).await?;
+        let first = export.scan_page(0).await?;
         tokio::task::spawn_local(export.run(first));
         Ok(whole(StatusCode::OK, "application/x-ndjson", "").map(|_| Body::streamed(lines)))
     }
@@ -69,7 +69,7 @@ impl Service {
 impl Export {
     async fn run(mut self, first: Page) {
         if let Err(problem) = self.write_pages(first).await
-            && self.client.send(Err(io::Error::other(problem.detail.clone()))).await.is_ok()
+            && self.chunk_sender.send(Err(io::Error::other(problem.detail.clone()))).await.is_ok()
         {
             tracing::warn!("export aborted: {}", problem.detail);
         }
@@ -82,13 +82,13 @@ impl Export {
             if cursor == 0 {
                 return Ok(());
             }
-            (keys, cursor) = self.page(cursor).await?;
+            (keys, cursor) = self.scan_page(cursor).await?;
             // A rare prefix can produce no output for long, which must not count as a timeout.
             self.activity.on_progress();
         }
     }
 
-    async fn page(&self, cursor: u64) -> Result<Page, Problem> {
+    async fn scan_page(&self, cursor: u64) -> Result<Page, Problem> {
         let scan = Scan { cursor, count: PAGE_KEYS, prefix: &self.prefix, pattern: b"" };
         match self.service.cluster.call(Key::none_of(self.database), Op::Scan(scan)).await {
             Ok(Answer::Page { cursor, keys }) => Ok((keys, cursor)),
@@ -103,12 +103,12 @@ impl Export {
         let reads: Vec<_> = keys.into_iter().map(read).collect();
         let mut done = 0;
         while done < reads.len() {
-            for answer in self.service.wave(&reads[done..]).await {
+            for answer in self.service.sub_batch(&reads[done..]).await {
                 let key = &reads[done].key;
                 match answer? {
                     Answer::Entry(entry) => match &entry.value {
-                        Some(value) => self.write_short(key, &entry, value).await?,
-                        None => self.write_long(key).await?,
+                        Some(value) => self.write_short_value(key, &entry, value).await?,
+                        None => self.write_long_value(key).await?,
                     },
                     Answer::Refused { reason: Reason::WrongType, .. } => {
                         self.write_collection(key).await?;
@@ -122,7 +122,7 @@ impl Export {
         Ok(())
     }
 
-    async fn write_short(
+    async fn write_short_value(
         &mut self,
         key: &[u8],
         entry: &Entry,
@@ -134,15 +134,15 @@ impl Export {
     }
 
     /// A value above 1 MiB is always written in base64, since only its end shows if it is UTF-8.
-    async fn write_long(&mut self, key: &[u8]) -> Result<(), Problem> {
+    async fn write_long_value(&mut self, key: &[u8]) -> Result<(), Problem> {
         let target = Key { database: self.database, name: key };
         let (entry, mut download) = match self.service.download(target).await {
             Err(problem) if problem.kind == Kind::NoSuchKey => return Ok(()),
             other => other?,
         };
         let limit = self.service.body_timeout;
-        if u64::from(entry.value_bytes) <= WHOLE_BYTES_MAX {
-            return self.write_short(key, &entry, &download.read_all(limit).await?).await;
+        if u64::from(entry.value_bytes) <= BUFFERED_BODY_BYTES_MAX {
+            return self.write_short_value(key, &entry, &download.read_all(limit).await?).await;
         }
         let (before, after) = envelope::around_base64(key, &entry_meta(&entry));
         let mut encoder = base64::Encoder::default();
@@ -156,11 +156,11 @@ impl Export {
 
     async fn write(&mut self, text: &[u8]) -> Result<(), Problem> {
         self.text.extend_from_slice(text);
-        if self.text.len() as u64 >= SMALL_BYTES_MAX { self.flush().await } else { Ok(()) }
+        if self.text.len() as u64 >= SMALL_BODY_BYTES_MAX { self.flush().await } else { Ok(()) }
     }
 
     async fn flush(&mut self) -> Result<(), Problem> {
-        let permit = self.client.reserve().await;
+        let permit = self.chunk_sender.reserve().await;
         let permit = permit.map_err(|_| Problem::new(Kind::BodyTimeout, "client disconnected"))?;
         if !self.text.is_empty() {
             permit.send(Ok(std::mem::take(&mut self.text).into()));

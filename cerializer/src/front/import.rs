@@ -9,7 +9,7 @@ use piccolo_schema::kv::Expiry;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use serde::Serialize;
 
-use super::body::{Inbound, WHOLE_BYTES_MAX, next_chunk};
+use super::body::{BUFFERED_BODY_BYTES_MAX, Inbound, next_chunk};
 use super::errors::problem_from_answer;
 use super::service::Service;
 use crate::clock::wall_ms;
@@ -124,7 +124,7 @@ impl Import<'_> {
 
     async fn store(&mut self, mut operations: &[Operation<'_>]) -> Result<(), Problem> {
         while !operations.is_empty() {
-            let answers = self.service.wave(operations).await;
+            let answers = self.service.sub_batch(operations).await;
             let (done, now_ms) = (operations, wall_ms());
             operations = &operations[answers.len()..];
             for (operation, answer) in done.iter().zip(answers) {
@@ -153,7 +153,7 @@ fn append_bounded(text: &mut Vec<u8>, more: &[u8]) -> Result<(), Problem> {
         return Err(Problem::new(Kind::BodyTooLarge, "the line exceeds 86 MiB"));
     }
     // Growing in steps would copy the buffer each time; untouched pages cost nothing.
-    if bytes as u64 > WHOLE_BYTES_MAX {
+    if bytes as u64 > BUFFERED_BODY_BYTES_MAX {
         text.reserve_exact(LINE_BYTES_MAX - text.len());
     }
     text.extend_from_slice(more);

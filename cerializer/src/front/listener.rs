@@ -30,7 +30,7 @@ use crate::http::problem::{Kind, Problem};
 use crate::upstream::cluster::Cluster;
 
 /// Pause after a failed accept, as when the process is out of descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Minimum interval between log lines about refused connections.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -83,8 +83,15 @@ async fn run(config: &Config) -> Result<(), ServeError> {
     tokio::task::spawn_local(tick(clock.clone(), cluster, Rc::clone(&connections)));
     tracing::info!("listening on {}", config.listen);
     let connections_max = connections_max as usize;
-    let (refused, last_logged_at) = (Cell::new(0), Cell::new(None));
-    let server = Server { connections, service, connections_max, clock, refused, last_logged_at };
+    let (refused_since_log, refusal_logged_at_ms) = (Cell::new(0), Cell::new(None));
+    let server = Server {
+        connections,
+        service,
+        connections_max,
+        clock,
+        refused_since_log,
+        refusal_logged_at_ms,
+    };
     server.accept(&listener, &mut terminate, &mut interrupt).await;
     drop(listener);
     tracing::info!("stopping: draining {} connections", server.connections.count());
@@ -120,9 +127,9 @@ struct Server {
     connections_max: usize,
     clock: Clock,
     /// Connections refused since the last log line.
-    refused: Cell<u32>,
+    refused_since_log: Cell<u32>,
     /// When that line was logged, in milliseconds.
-    last_logged_at: Cell<Option<u64>>,
+    refusal_logged_at_ms: Cell<Option<u64>>,
 }
 
 impl Server {
@@ -147,7 +154,7 @@ impl Server {
                 }
                 Some(Err(error)) => {
                     tracing::warn!("cannot accept a connection: {error}");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -160,16 +167,16 @@ impl Server {
         if let Err(error) = stream.try_write(&response) {
             tracing::debug!("cannot send 503 to a refused connection: {error}");
         }
-        self.refused.set(self.refused.get() + 1);
-        if self
-            .last_logged_at
-            .get()
-            .is_none_or(|last_logged_at| self.clock.passed(last_logged_at, REFUSAL_LOG_INTERVAL))
-        {
-            self.last_logged_at.set(Some(self.clock.millis()));
-            let (refused, open) = (self.refused.take(), self.connections.count());
+        self.refused_since_log.set(self.refused_since_log.get() + 1);
+        if self.refusal_logged_at_ms.get().is_none_or(|refusal_logged_at_ms| {
+            self.clock.passed(refusal_logged_at_ms, REFUSAL_LOG_INTERVAL)
+        }) {
+            self.refusal_logged_at_ms.set(Some(self.clock.millis()));
+            let (refused_since_log, open) =
+                (self.refused_since_log.take(), self.connections.count());
             tracing::warn!(
-                "connections refused: {refused}, since {open} are open (--connections-max)"
+                "connections refused: {refused_since_log}, since {open} are open \
+                 (--connections-max)"
             );
         }
     }

@@ -7,7 +7,7 @@ use piccolo_schema::kv::{Op, Scan};
 use serde::Serialize;
 
 use super::admission::with_permit;
-use super::body::SMALL_BYTES_MAX;
+use super::body::SMALL_BODY_BYTES_MAX;
 use super::errors::{problem_from_answer, problem_from_failure};
 use super::service::Service;
 use crate::clock::stopwatch;
@@ -20,19 +20,19 @@ use crate::key::Key;
 use crate::upstream::answer::Answer;
 
 /// The default and the maximum number of keys per page.
-const LIMIT: u64 = 100;
-const LIMIT_MAX: u64 = 1000;
+const PAGE_KEYS_DEFAULT: u64 = 100;
+const PAGE_KEYS_MAX: u64 = 1000;
 
 /// A page is cut short once its keys total this many bytes.
-const PAGE_BYTES: usize = 256 << 10;
+const PAGE_BYTES_TARGET: usize = 256 << 10;
 
 /// The key length assumed before any key has arrived, which keeps the first answer within 1 MiB;
 /// and the minimum length assumed afterwards.
 const KEY_BYTES_GUESS: usize = 16 << 10;
-const KEY_BYTES_MIN: usize = 64;
+const KEY_BYTES_GUESS_MIN: usize = 64;
 
 /// The time limit for filling one page.
-const SEARCH_TIME_MAX: Duration = Duration::from_millis(250);
+const PAGE_FILL_TIME_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Serialize)]
 struct Page<'a> {
@@ -59,27 +59,29 @@ struct Member {
 impl Service {
     pub(super) async fn keys(&self, uri: &Uri) -> Result<Reply, Problem> {
         let database = route::database(uri.path())?;
-        let (prefix, limit, mut cursor) = parse_page_query(uri.query()).map_err(bad)?;
+        let (prefix, limit, mut cursor) =
+            parse_page_query(uri.query()).map_err(bad_query_problem)?;
         let started_at = stopwatch();
         let (mut found, mut bytes, mut longest) = (Vec::new(), 0, KEY_BYTES_GUESS);
         // One scan covers only some of the slots, and those may have no matching key.
         loop {
             let left = limit.saturating_sub(found.len() as u64).max(1);
-            let count = (((PAGE_BYTES - bytes) / longest) as u64).clamp(1, left) as u32;
+            let count = (((PAGE_BYTES_TARGET - bytes) / longest) as u64).clamp(1, left) as u32;
             let scan = Scan { cursor, count, prefix: &prefix, pattern: b"" };
             match self.cluster.call(Key::none_of(database), Op::Scan(scan)).await {
                 Ok(Answer::Page { cursor: next, keys }) => {
                     cursor = next;
                     bytes += keys.iter().map(Vec::len).sum::<usize>();
                     let lengths = keys.iter().chain(&found).map(Vec::len);
-                    longest = lengths.max().unwrap_or(0).max(KEY_BYTES_MIN);
+                    longest = lengths.max().unwrap_or(0).max(KEY_BYTES_GUESS_MIN);
                     found.extend(keys);
                 }
                 Ok(other) => return Err(problem_from_answer(other)),
                 Err(failure) => return Err(problem_from_failure(&failure, false)),
             }
-            let enough = found.len() as u64 >= limit || bytes >= PAGE_BYTES;
-            if cursor == 0 || enough || stopwatch().saturating_sub(started_at) > SEARCH_TIME_MAX {
+            let enough = found.len() as u64 >= limit || bytes >= PAGE_BYTES_TARGET;
+            if cursor == 0 || enough || stopwatch().saturating_sub(started_at) > PAGE_FILL_TIME_MAX
+            {
                 break;
             }
         }
@@ -87,7 +89,7 @@ impl Service {
             keys: found.iter().map(|key| Text::of(key)).collect(),
             cursor: (cursor != 0).then(|| cursor.to_string()),
         };
-        if bytes as u64 <= SMALL_BYTES_MAX {
+        if bytes as u64 <= SMALL_BODY_BYTES_MAX {
             return Ok(whole(StatusCode::OK, "application/json", json(&page)));
         }
         let permit = self.admission.acquire_body_permit().await?;
@@ -95,7 +97,7 @@ impl Service {
     }
 
     pub(super) fn members(&self, query: Option<&str>) -> Result<Reply, Problem> {
-        let [] = query::parse(query, []).map_err(bad)?;
+        let [] = query::parse(query, []).map_err(bad_query_problem)?;
         if !self.cluster.is_ready() {
             return Err(Problem::new(Kind::NoNode, "no node answers: check --nodes and the log"));
         }
@@ -116,8 +118,8 @@ impl Service {
 fn parse_page_query(query: Option<&str>) -> Result<(Vec<u8>, u64, u64), BadQuery> {
     let [prefix, limit, cursor] = query::parse(query, ["prefix", "limit", "cursor"])?;
     let hint = "write a number from 1 to 1000";
-    let count = query::number("limit", limit.as_deref(), LIMIT, hint)?;
-    if !(1..=LIMIT_MAX).contains(&count) {
+    let count = query::number("limit", limit.as_deref(), PAGE_KEYS_DEFAULT, hint)?;
+    if !(1..=PAGE_KEYS_MAX).contains(&count) {
         return Err(BadQuery::Value { name: "limit", given: count.to_string(), wanted: hint });
     }
     let hint = "use the cursor of the previous page, or omit it";
@@ -125,6 +127,6 @@ fn parse_page_query(query: Option<&str>) -> Result<(Vec<u8>, u64, u64), BadQuery
     Ok((prefix.unwrap_or_default().into_owned(), count, cursor))
 }
 
-fn bad(error: BadQuery) -> Problem {
+fn bad_query_problem(error: BadQuery) -> Problem {
     Problem::new(Kind::BadRequest, error)
 }

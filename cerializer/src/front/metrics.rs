@@ -18,7 +18,7 @@ use crate::upstream::cluster::Cluster;
 pub use crate::deprecated::front_metrics::*;
 
 /// In seconds. They start at 10 us, since in-memory reads are fast; the default is from 5 ms.
-const BUCKETS: [f64; 16] = [
+const DURATION_BUCKETS_SECONDS: [f64; 16] = [
     0.000_01, 0.000_025, 0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025,
     0.05, 0.1, 0.25, 1.0, 5.0,
 ];
@@ -33,13 +33,13 @@ pub struct Metrics {
     registry: Registry,
     requests: IntCounterVec,
     durations: HistogramVec,
-    inflight: IntGauge,
+    in_flight_gauge: IntGauge,
     connections: IntGauge,
     upstream_connections: IntGauge,
     upstream_errors: IntCounterVec,
     /// Cached counters: looking one up by its labels costs more than incrementing it.
-    counters: RefCell<BTreeMap<(usize, Route, u16), IntCounter>>,
-    histograms: RefCell<BTreeMap<(usize, Route), Histogram>>,
+    cached_counters: RefCell<BTreeMap<(usize, Route, u16), IntCounter>>,
+    cached_histograms: RefCell<BTreeMap<(usize, Route), Histogram>>,
     in_flight_count: Cell<i64>,
 }
 
@@ -59,10 +59,11 @@ impl Metrics {
                 "cerializer_http_request_duration_seconds",
                 "Time from request headers to response headers.",
             )
-            .buckets(BUCKETS.to_vec()),
+            .buckets(DURATION_BUCKETS_SECONDS.to_vec()),
             &["method", "route"],
         )?;
-        let inflight = IntGauge::with_opts(opts("inflight_requests", "Requests in flight."))?;
+        let in_flight_gauge =
+            IntGauge::with_opts(opts("inflight_requests", "Requests in flight."))?;
         let connections = IntGauge::with_opts(opts("http_connections", "Open HTTP connections."))?;
         let upstream_connections = IntGauge::with_opts(opts(
             "upstream_connections",
@@ -78,7 +79,7 @@ impl Metrics {
         let registry = Registry::new();
         registry.register(Box::new(requests.clone()))?;
         registry.register(Box::new(durations.clone()))?;
-        registry.register(Box::new(inflight.clone()))?;
+        registry.register(Box::new(in_flight_gauge.clone()))?;
         registry.register(Box::new(connections.clone()))?;
         registry.register(Box::new(upstream_connections.clone()))?;
         registry.register(Box::new(upstream_errors.clone()))?;
@@ -87,12 +88,12 @@ impl Metrics {
             registry,
             requests,
             durations,
-            inflight,
+            in_flight_gauge,
             connections,
             upstream_connections,
             upstream_errors,
-            counters: RefCell::default(),
-            histograms: RefCell::default(),
+            cached_counters: RefCell::default(),
+            cached_histograms: RefCell::default(),
             in_flight_count: Cell::new(0),
         })
     }
@@ -107,14 +108,15 @@ impl Metrics {
     pub fn count(&self, method: &Method, route: Route, status: StatusCode, took: Duration) {
         let method = METHODS.iter().position(|name| *name == method.as_str());
         let method = method.unwrap_or(METHODS.len() - 1);
-        let mut counters = self.counters.borrow_mut();
-        let counter = counters.entry((method, route, status.as_u16())).or_insert_with(|| {
-            let name = METHODS.get(method).copied().unwrap_or_default();
-            self.requests.with_label_values(&[name, route.template(), status.as_str()])
-        });
+        let mut cached_counters = self.cached_counters.borrow_mut();
+        let counter =
+            cached_counters.entry((method, route, status.as_u16())).or_insert_with(|| {
+                let name = METHODS.get(method).copied().unwrap_or_default();
+                self.requests.with_label_values(&[name, route.template(), status.as_str()])
+            });
         counter.inc();
-        let mut histograms = self.histograms.borrow_mut();
-        let histogram = histograms.entry((method, route)).or_insert_with(|| {
+        let mut cached_histograms = self.cached_histograms.borrow_mut();
+        let histogram = cached_histograms.entry((method, route)).or_insert_with(|| {
             let name = METHODS.get(method).copied().unwrap_or_default();
             self.durations.with_label_values(&[name, route.template()])
         });
@@ -123,7 +125,7 @@ impl Metrics {
 
     /// All metrics in the Prometheus text format.
     pub fn text(&self, cluster: &Cluster, connections: usize) -> Vec<u8> {
-        self.inflight.set(self.in_flight_count.get());
+        self.in_flight_gauge.set(self.in_flight_count.get());
         self.connections.set(connections as i64);
         self.upstream_connections.set(cluster.connections() as i64);
         for (kind, total) in cluster.failures() {

@@ -8,7 +8,7 @@ use piccolo_schema::kv::{GetKind, Op};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::admission::with_permit;
-use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX};
+use super::body::{BUFFERED_BODY_BYTES_MAX, SMALL_BODY_BYTES_MAX};
 use super::errors::{problem_from_answer, problem_from_failure};
 use super::representation::Representation;
 use super::service::Service;
@@ -25,7 +25,7 @@ use crate::upstream::answer::{Answer, Entry};
 struct ReadRequest {
     key: OwnedKey,
     conditions: Conditions,
-    json: bool,
+    is_json_wanted: bool,
     range: Option<RequestedRange>,
 }
 
@@ -37,10 +37,10 @@ impl ReadRequest {
         let [] = query::parse(request.uri().query(), []).map_err(|error| bad(&error))?;
         let conditions = Conditions::of(request.headers())
             .map_err(|(name, error)| bad(&format!("{name}: {error}")))?;
-        let json = accept::wants_json(request.headers());
+        let is_json_wanted = accept::wants_json(request.headers());
         let range = RequestedRange::of(request.headers())
-            .filter(|_| !json && request.method() == Method::GET);
-        Ok(Self { key, conditions, json, range })
+            .filter(|_| !is_json_wanted && request.method() == Method::GET);
+        Ok(Self { key, conditions, is_json_wanted, range })
     }
 
     /// The requested byte range of `entry`; `None` for the whole value.
@@ -51,16 +51,16 @@ impl ReadRequest {
 
     /// The representation to serve, or in the inner `Err` the 304 if the client has it cached.
     fn representation(&self, entry: &Entry) -> Result<Result<Representation, Reply>, Problem> {
-        if self.json && u64::from(entry.value_bytes) > WHOLE_BYTES_MAX {
+        if self.is_json_wanted && u64::from(entry.value_bytes) > BUFFERED_BODY_BYTES_MAX {
             let detail = "values above 1 MiB are not available as JSON: omit Accept";
             return Err(Problem::new(Kind::NotAcceptable, detail));
         }
         if !self.conditions.match_holds(Some(entry.version)) {
             return Err(Problem::version_mismatch(Some(entry.version)));
         }
-        let representation = Representation::of(entry, self.json);
+        let representation = Representation::of(entry, self.is_json_wanted);
         Ok(if self.conditions.is_cached(representation.tag()) {
-            Err(representation.not_modified())
+            Err(representation.not_modified_reply())
         } else {
             Ok(representation)
         })
@@ -72,31 +72,34 @@ impl Service {
     pub(super) async fn read<B>(&self, request: &Request<B>) -> Result<Reply, Problem> {
         let read_request = ReadRequest::of(request)?;
         // The length of the JSON envelope is known only after writing it, which needs the value.
-        let needs_only_length = request.method() == Method::HEAD && !read_request.json;
-        let kind =
-            if needs_only_length { GetKind::Head } else { GetKind::UpTo(SMALL_BYTES_MAX as u32) };
+        let needs_only_length = request.method() == Method::HEAD && !read_request.is_json_wanted;
+        let kind = if needs_only_length {
+            GetKind::Head
+        } else {
+            GetKind::UpTo(SMALL_BODY_BYTES_MAX as u32)
+        };
         let mut entry = self.entry(read_request.key.borrowed(), kind).await?;
         let representation = match read_request.representation(&entry)? {
             Ok(representation) => representation,
             Err(reply) => return Ok(reply),
         };
         match (entry.value.take(), read_request.part(&entry)?) {
-            _ if needs_only_length => Ok(representation.without_value(&entry)),
+            _ if needs_only_length => Ok(representation.head_reply(&entry)),
             (Some(value), None) => {
                 self.reply_with_value(&read_request, &representation, &entry, value, None).await
             }
             (Some(value), Some(part)) => {
                 let bytes = value.slice(part.start as usize..part.end as usize);
-                Ok(representation.partial(&entry, &part, Body::whole(bytes)))
+                Ok(representation.partial_reply(&entry, &part, Body::whole(bytes)))
             }
             (None, Some(part))
                 if let Some(bytes) =
                     Box::pin(self.fetch_range(read_request.key.borrowed(), &entry, &part))
                         .await =>
             {
-                Ok(representation.partial(&entry, &part, Body::whole(bytes)))
+                Ok(representation.partial_reply(&entry, &part, Body::whole(bytes)))
             }
-            (None, _) => Box::pin(self.read_long(&read_request)).await,
+            (None, _) => Box::pin(self.read_long_value(&read_request)).await,
         }
     }
 
@@ -113,7 +116,7 @@ impl Service {
     /// GETRANGE returns no version, so the result counts only if the version of `entry` is still
     /// current afterwards.
     async fn fetch_range(&self, key: Key<'_>, entry: &Entry, part: &Range<u64>) -> Option<Bytes> {
-        if part.end - part.start > WHOLE_BYTES_MAX {
+        if part.end - part.start > BUFFERED_BODY_BYTES_MAX {
             return None;
         }
         let (first, last) = (part.start.to_string(), (part.end - 1).to_string());
@@ -127,13 +130,13 @@ impl Service {
     }
 
     /// Serves a value that is too long for a shared connection.
-    async fn read_long(&self, read_request: &ReadRequest) -> Result<Reply, Problem> {
+    async fn read_long_value(&self, read_request: &ReadRequest) -> Result<Reply, Problem> {
         let (entry, mut download) = self.download(read_request.key.borrowed()).await?;
         let representation = match read_request.representation(&entry)? {
             Ok(representation) => representation,
             Err(reply) => return Ok(reply),
         };
-        if read_request.json {
+        if read_request.is_json_wanted {
             let value = download.read_all(self.body_timeout).await?;
             return self
                 .reply_with_value(
@@ -148,8 +151,8 @@ impl Service {
         let Some(part) = read_request.part(&entry)? else {
             return Ok(representation.reply(&entry.meta, Body::streamed(download)));
         };
-        download.range = part.clone();
-        Ok(representation.partial(&entry, &part, Body::streamed(download)))
+        download.remaining_range = part.clone();
+        Ok(representation.partial_reply(&entry, &part, Body::streamed(download)))
     }
 
     /// The response for a value that is in memory. A long JSON envelope needs a body permit, and
@@ -163,12 +166,12 @@ impl Service {
         permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Reply, Problem> {
         let meta = &entry.meta;
-        if !read_request.json {
+        if !read_request.is_json_wanted {
             return Ok(representation.reply(meta, Body::whole(value)));
         }
         let permit = match permit {
             None if envelope::bytes_max(&read_request.key.name, &value, meta) as u64
-                > SMALL_BYTES_MAX =>
+                > SMALL_BODY_BYTES_MAX =>
             {
                 Some(self.admission.acquire_body_permit().await?)
             }

@@ -81,7 +81,7 @@ impl Representation {
     }
 
     /// The 206 response with `body`, which is that `part` of the value.
-    pub(super) fn partial(&self, entry: &Entry, part: &Range<u64>, body: Body) -> Reply {
+    pub(super) fn partial_reply(&self, entry: &Entry, part: &Range<u64>, body: Body) -> Reply {
         let mut reply = self.reply(&entry.meta, body);
         *reply.status_mut() = StatusCode::PARTIAL_CONTENT;
         let content_range = format!("bytes {}-{}/{}", part.start, part.end - 1, entry.value_bytes);
@@ -92,14 +92,14 @@ impl Representation {
     }
 
     /// The response to HEAD for the raw representation; `entry` has no value.
-    pub(super) fn without_value(&self, entry: &Entry) -> Reply {
+    pub(super) fn head_reply(&self, entry: &Entry) -> Reply {
         let mut reply = self.reply(&entry.meta, Body::whole(""));
         reply.headers_mut().insert(CONTENT_LENGTH, entry.value_bytes.into());
         reply
     }
 
     /// The 304 response, with the cache headers of the full response (RFC 9110, 15.4.5).
-    pub(super) fn not_modified(&self) -> Reply {
+    pub(super) fn not_modified_reply(&self) -> Reply {
         let mut reply = reply::empty(StatusCode::NOT_MODIFIED);
         self.add_cache_headers(&mut reply);
         reply

@@ -116,7 +116,9 @@ impl Service {
             (route, Method::POST) => Box::pin(self.post(route, request)).await,
             (Route::Bulk, Method::GET | Method::HEAD) => Box::pin(self.export(&request)).await,
             (Route::Watch, Method::GET | Method::HEAD) => Box::pin(self.watch(&request)).await,
-            (Route::Discovery, Method::GET | Method::HEAD) => Ok(discovery(&request)),
+            (Route::Discovery, Method::GET | Method::HEAD) => {
+                Ok(prometheus_discovery_reply(&request))
+            }
             (route, Method::GET | Method::HEAD) => self.get(route, request.uri()).await,
             (route, _) => Err(Problem::method_not_allowed(route.allow())),
         }
@@ -178,7 +180,7 @@ impl Service {
 
 /// Prometheus service discovery: lists this process under the request's host, which is known to be
 /// reachable.
-fn discovery<B>(request: &Request<B>) -> Reply {
+fn prometheus_discovery_reply<B>(request: &Request<B>) -> Reply {
     let targets: Vec<&str> = host::of(request).into_iter().collect();
     let groups = serde_json::json!([{ "targets": targets, "labels": { "part": "cerializer" } }]);
     whole(StatusCode::OK, "application/json", groups.to_string())

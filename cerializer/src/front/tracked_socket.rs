@@ -25,13 +25,13 @@ pub(super) struct TrackedSocket {
     stream: TcpStream,
     activity: Rc<Activity>,
     /// The unwritten rest of the problem that replaces hyper's response.
-    refusal: Bytes,
+    unsent_problem: Bytes,
 }
 
 impl TrackedSocket {
     /// Records the I/O of `stream` in `activity`.
     pub(super) fn new(stream: TcpStream, activity: Rc<Activity>) -> Self {
-        Self { stream, activity, refusal: Bytes::new() }
+        Self { stream, activity, unsent_problem: Bytes::new() }
     }
 
     fn record_write<T>(&self, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
@@ -44,22 +44,22 @@ impl TrackedSocket {
 
     /// Writes a problem instead of `hyper_response`. Any write while no response is pending must be
     /// hyper's own empty response to an unparsable request.
-    fn poll_refuse(
+    fn poll_write_problem(
         &mut self,
         cx: &mut Context<'_>,
         hyper_response: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.refusal.is_empty() {
-            self.refusal = parse_problem(hyper_response).to_closing_response().into();
+        if self.unsent_problem.is_empty() {
+            self.unsent_problem = parse_problem(hyper_response).to_closing_response().into();
             self.activity.unread.set(true);
         }
-        while self.refusal.has_remaining() {
-            let written = Pin::new(&mut self.stream).poll_write(cx, &self.refusal);
+        while self.unsent_problem.has_remaining() {
+            let written = Pin::new(&mut self.stream).poll_write(cx, &self.unsent_problem);
             let count = ready!(self.record_write(written))?;
             if count == 0 {
                 return Poll::Ready(Ok(0));
             }
-            self.refusal.advance(count);
+            self.unsent_problem.advance(count);
         }
         Poll::Ready(Ok(hyper_response.len()))
     }
@@ -119,7 +119,7 @@ impl AsyncWrite for TrackedSocket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         if !self.activity.is_response_pending() {
-            return self.poll_refuse(cx, bytes);
+            return self.poll_write_problem(cx, bytes);
         }
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.record_write(written)
@@ -131,7 +131,7 @@ impl AsyncWrite for TrackedSocket {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         if !self.activity.is_response_pending() {
-            return self.poll_refuse(cx, slices.first().map_or(&[][..], |slice| slice));
+            return self.poll_write_problem(cx, slices.first().map_or(&[][..], |slice| slice));
         }
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
         self.record_write(written)

@@ -39,7 +39,7 @@ impl Service {
         let duration = duration.map_err(|error| Problem::bad_request(format!("for: {error}")))?;
         let last_id = request.headers().get("last-event-id").map(HeaderValue::as_bytes);
         let wants_events = request.headers().get(ACCEPT).is_some_and(|kind| kind == EVENT_STREAM);
-        let backlog = match self.feeds.join(database, &self.cluster).await {
+        let backlog = match self.feeds.add_subscriber(database, &self.cluster).await {
             // A browser's EventSource never reconnects after an error status.
             Err(problem) if wants_events || last_id.is_some() => {
                 return Ok(whole(StatusCode::OK, EVENT_STREAM, event::problem(&problem)));
@@ -48,12 +48,12 @@ impl Service {
         };
         let prefix = prefix.unwrap_or_default().into_owned();
         let export = request.uri().path().replace("/watch", "/bulk");
-        let read_path = format!("{export}?prefix={}", percent::encode(&prefix));
+        let export_path = format!("{export}?prefix={}", percent::encode(&prefix));
         let mut subscriber = Subscriber {
             feeds: Rc::clone(&self.feeds),
             backlog,
             prefix,
-            read_path,
+            export_path,
             position: 0,
             keepalive_interval: KEEPALIVE_INTERVAL.min(self.body_timeout / 2),
         };

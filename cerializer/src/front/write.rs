@@ -7,7 +7,7 @@ use hyper::{Request, StatusCode};
 use piccolo_schema::kv::{Condition, Expiry, GetKind, Op, Reason, Set, Value};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::body::{Inbound, SMALL_BYTES_MAX, WHOLE_BYTES_MAX, collect, next_chunk};
+use super::body::{BUFFERED_BODY_BYTES_MAX, Inbound, SMALL_BODY_BYTES_MAX, collect, next_chunk};
 use super::errors::{problem_from_answer, problem_from_failure};
 use super::service::Service;
 use crate::http::condition::{Conditions, unchanged};
@@ -62,25 +62,27 @@ impl Service {
             let detail = format!("the body has {bytes} bytes: the limit is {max}");
             return Err(Problem::new(Kind::BodyTooLarge, detail));
         }
-        if let Some(bytes) = length.filter(|bytes| *bytes > SMALL_BYTES_MAX) {
-            let source = Source::Client(body);
-            return Box::pin(self.put_long(&write_request, &put, bytes as u32, source, None)).await;
+        if let Some(bytes) = length.filter(|bytes| *bytes > SMALL_BODY_BYTES_MAX) {
+            let source = BodySource::Client(body);
+            return Box::pin(self.put_long_value(&write_request, &put, bytes as u32, source, None))
+                .await;
         }
-        let whole_max = WHOLE_BYTES_MAX.min(self.body_bytes_max);
+        let whole_max = BUFFERED_BODY_BYTES_MAX.min(self.body_bytes_max);
         let collected =
             collect(&mut body, whole_max, self.body_timeout, self.admission.acquire_body_permit())
                 .await?;
         let Some((value, permit)) = collected else {
-            if whole_max < WHOLE_BYTES_MAX {
+            if whole_max < BUFFERED_BODY_BYTES_MAX {
                 let detail = format!("the body exceeds the limit of {whole_max} bytes");
                 return Err(Problem::new(Kind::BodyTooLarge, detail));
             }
             let detail = "a body above 1 MiB needs a Content-Length";
             return Err(Problem::new(Kind::LengthRequired, detail));
         };
-        if value.len() as u64 > SMALL_BYTES_MAX {
-            let (bytes, source) = (value.len() as u32, Source::Memory(value));
-            return Box::pin(self.put_long(&write_request, &put, bytes, source, permit)).await;
+        if value.len() as u64 > SMALL_BODY_BYTES_MAX {
+            let (bytes, source) = (value.len() as u32, BodySource::Memory(value));
+            return Box::pin(self.put_long_value(&write_request, &put, bytes, source, permit))
+                .await;
         }
         let write = |condition| Op::Set(put.set(Value::Here(&value), condition));
         Self::written_reply(self.write_conditionally(&write_request, write).await?)
@@ -170,12 +172,12 @@ impl Service {
     }
 
     /// Writes a long value under the request's preconditions.
-    async fn put_long(
+    async fn put_long_value(
         &self,
         write_request: &WriteRequest,
         put: &Put,
         bytes: u32,
-        source: Source<'_>,
+        source: BodySource<'_>,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Reply, Problem> {
         let condition = match write_request.conditions.single() {
@@ -209,7 +211,7 @@ impl Service {
         &self,
         key: Key<'_>,
         set: Set<'_>,
-        mut source: Source<'_>,
+        mut source: BodySource<'_>,
     ) -> Result<Answer, Problem> {
         let failed = |failure: Failure| {
             self.cluster.record_failure(&failure);
@@ -236,14 +238,14 @@ impl Service {
     /// Sends a whole body. The outer error is the client's fault, the inner error the node's.
     async fn send_body(
         &self,
-        source: &mut Source<'_>,
+        source: &mut BodySource<'_>,
         connection: &mut BodyConnection,
     ) -> Result<Result<(), Failure>, Problem> {
         loop {
             let next = match source {
-                Source::Client(body) => next_chunk(body, self.body_timeout).await?,
-                Source::Json(value) => value.next().map(Bytes::from),
-                Source::Memory(value) => {
+                BodySource::Client(body) => next_chunk(body, self.body_timeout).await?,
+                BodySource::Json(value) => value.next().map(Bytes::from),
+                BodySource::Memory(value) => {
                     Some(std::mem::take(value)).filter(|value| !value.is_empty())
                 }
             };
@@ -258,7 +260,7 @@ impl Service {
 }
 
 /// Where a long body comes from.
-pub(super) enum Source<'a> {
+pub(super) enum BodySource<'a> {
     Client(Inbound),
     Memory(Bytes),
     Json(Box<LongValue<'a>>),

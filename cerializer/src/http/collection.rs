@@ -23,7 +23,7 @@ const ELEMENTS_MAX: usize = 100_000;
 /// six times as long.
 const ESCAPED_BYTES_MAX: usize = 2 << 20;
 
-const EXAMPLE: &str = r#"{"key":"k","type":"hash","elements":[["field","value"]]}"#;
+const EXAMPLE_LINE: &str = r#"{"key":"k","type":"hash","elements":[["field","value"]]}"#;
 
 /// A parsed import line that holds a chunk of a collection.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl<'a> Line<'a> {
     /// Anything that a node would reject. It is checked here, since the node would have deleted the
     /// old key by then.
     pub fn parse(text: &'a [u8], now_ms: u64) -> Result<Self, Problem> {
-        Self::of(json::parse(text, EXAMPLE)?, now_ms).map_err(Problem::bad_request)
+        Self::of(json::parse(text, EXAMPLE_LINE)?, now_ms).map_err(Problem::bad_request)
     }
 
     /// The key, type, offset and expiry of this chunk.

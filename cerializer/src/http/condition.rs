@@ -14,8 +14,8 @@ pub fn unchanged(current: Option<u64>) -> Condition {
 /// The `If-Match` and `If-None-Match` headers of a request.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Conditions {
-    matches: Option<Tags>,
-    none_match: Option<Tags>,
+    if_match: Option<Tags>,
+    if_none_match: Option<Tags>,
 }
 
 impl Conditions {
@@ -29,15 +29,15 @@ impl Conditions {
             parse(headers.get_all(header), compare).map_err(|error| (name, error))
         };
         Ok(Self {
-            matches: read("If-Match", IF_MATCH, Compare::Strong)?,
-            none_match: read("If-None-Match", IF_NONE_MATCH, Compare::Weak)?,
+            if_match: read("If-Match", IF_MATCH, Compare::Strong)?,
+            if_none_match: read("If-None-Match", IF_NONE_MATCH, Compare::Weak)?,
         })
     }
 
     /// Both headers as one condition that a node can check. `None` if the current version must be
     /// read first: for a list of versions, both headers together, or `If-None-Match` with versions.
     pub fn single(&self) -> Option<Condition> {
-        match (&self.matches, &self.none_match) {
+        match (&self.if_match, &self.if_none_match) {
             (None, None) => Some(Condition::Always),
             (Some(Tags::Any), None) => Some(Condition::Present),
             (None, Some(Tags::Any)) => Some(Condition::Absent),
@@ -51,18 +51,18 @@ impl Conditions {
 
     /// Whether `If-Match` holds for the `current` version, which is `None` for a missing key.
     pub fn match_holds(&self, current: Option<u64>) -> bool {
-        self.matches.as_ref().is_none_or(|tags| tags.matches_version(current))
+        self.if_match.as_ref().is_none_or(|tags| tags.matches_version(current))
     }
 
     /// Whether `If-None-Match` holds for the `current` version, which is `None` for a missing key.
     pub fn none_match_holds(&self, current: Option<u64>) -> bool {
-        !self.none_match.as_ref().is_some_and(|tags| tags.matches_version(current))
+        !self.if_none_match.as_ref().is_some_and(|tags| tags.matches_version(current))
     }
 
     /// Whether `If-None-Match` shows that the client has cached this exact representation. The tag
     /// of the raw value does not match that of its JSON envelope.
     pub fn is_cached(&self, tag: Tag) -> bool {
-        self.none_match.as_ref().is_some_and(|tags| match tags {
+        self.if_none_match.as_ref().is_some_and(|tags| match tags {
             Tags::Any => true,
             Tags::Listed(listed) => listed.contains(&tag),
         })
@@ -161,9 +161,9 @@ mod tests {
     proptest! {
         #[test]
         fn one_condition_means_what_the_headers_mean(
-            matches in tags(), none_match in tags(), current in prop::option::of(1_u64..5),
+            if_match in tags(), if_none_match in tags(), current in prop::option::of(1_u64..5),
         ) {
-            let conditions = Conditions { matches, none_match };
+            let conditions = Conditions { if_match, if_none_match };
             let holds = conditions.match_holds(current) && conditions.none_match_holds(current);
             if let Some(single) = conditions.single() {
                 prop_assert_eq!(met(single, current), holds);

@@ -62,13 +62,13 @@ pub fn write(key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>) -> Vec<u8> {
 
 /// Appends the fields of an envelope, without its braces.
 pub fn append_fields(key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>, to: &mut Vec<u8>) {
-    text_field(r#""key":"#, key, to);
+    append_text_field(r#""key":"#, key, to);
     let value = Text::of(value);
     let (value, encoding) = match &value {
         Text::Plain(text) => (*text, r#","encoding":"utf-8""#),
         Text::Bytes { base64 } => (base64.as_str(), r#","encoding":"base64""#),
     };
-    field(r#","value":"#, &value, to);
+    append_field(r#","value":"#, &value, to);
     to.extend_from_slice(encoding.as_bytes());
     append_entry_meta(entry_meta, to);
 }
@@ -76,7 +76,7 @@ pub fn append_fields(key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>, to: &
 /// The text before and after the base64 value in an envelope, for streaming a long value.
 pub fn around_base64(key: &[u8], entry_meta: &EntryMeta<'_>) -> (Vec<u8>, Vec<u8>) {
     let (mut before, mut after) = (Vec::new(), br#"","encoding":"base64""#.to_vec());
-    text_field(r#"{"key":"#, key, &mut before);
+    append_text_field(r#"{"key":"#, key, &mut before);
     before.extend_from_slice(br#","value":""#);
     append_entry_meta(entry_meta, &mut after);
     after.extend_from_slice(b"}\n");
@@ -92,32 +92,32 @@ fn append_entry_meta(entry_meta: &EntryMeta<'_>, to: &mut Vec<u8>) {
         None => to.extend_from_slice(b"null"),
     }
     if let Some(at) = entry_meta.expires_at_ms {
-        field(r#","expires_at_ms":"#, &at, to);
+        append_field(r#","expires_at_ms":"#, &at, to);
     }
     let (kind, encoding) = meta::split(entry_meta.meta);
     if !kind.is_empty() {
-        text_field(r#","content_type":"#, kind, to);
+        append_text_field(r#","content_type":"#, kind, to);
     }
     if let Some(encoding) = encoding {
-        text_field(r#","content_encoding":"#, encoding, to);
+        append_text_field(r#","content_encoding":"#, encoding, to);
     }
 }
 
 #[inline]
-fn field(prefix: &str, value: &impl Serialize, to: &mut Vec<u8>) {
+fn append_field(prefix: &str, value: &impl Serialize, to: &mut Vec<u8>) {
     to.extend_from_slice(prefix.as_bytes());
     append(value, to);
 }
 
 #[inline]
-fn text_field(prefix: &str, bytes: &[u8], to: &mut Vec<u8>) {
-    field(prefix, &Text::of(bytes), to);
+fn append_text_field(prefix: &str, bytes: &[u8], to: &mut Vec<u8>) {
+    append_field(prefix, &Text::of(bytes), to);
 }
 
 /// An upper bound on the length of what [`write()`] returns.
 pub fn bytes_max(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
     let meta_bytes = if meta.is_empty() { 0 } else { 6 * meta.len() + OVERHEAD_BYTES };
-    text_bytes(key) + text_bytes(value) + meta_bytes + OVERHEAD_BYTES
+    json_text_bytes(key) + json_text_bytes(value) + meta_bytes + OVERHEAD_BYTES
 }
 
 /// An upper bound on [`bytes_max`] that uses only the lengths, without scanning the contents.
@@ -126,7 +126,7 @@ pub fn bytes_worst(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
 }
 
 /// The length of `bytes` as a JSON string, or in base64 if they are not UTF-8.
-fn text_bytes(bytes: &[u8]) -> usize {
+fn json_text_bytes(bytes: &[u8]) -> usize {
     if std::str::from_utf8(bytes).is_err() {
         return bytes.len().div_ceil(3) * 4;
     }
@@ -185,7 +185,7 @@ mod tests {
     fn each_byte_amid_text_is_written_as_serde_writes_it() {
         for bytes in (0..=u8::MAX).map(|byte| [b'a', byte, b'z']) {
             let mut ours = Vec::new();
-            text_field("", &bytes, &mut ours);
+            append_text_field("", &bytes, &mut ours);
             assert_eq!(ours, serde_json::to_vec(&Text::of(&bytes)).unwrap());
         }
     }

@@ -19,7 +19,7 @@ use super::{base64, meta, tag};
 pub const BATCH_ITEMS_MAX: usize = 1000;
 
 /// A value with more bytes of JSON than this is decoded in chunks.
-const LONG_BYTES: usize = 1 << 20;
+const LONG_VALUE_JSON_BYTES: usize = 1 << 20;
 
 /// Parses the operations of a batch.
 ///
@@ -169,7 +169,8 @@ impl<'a> Item<'a> {
             Verb::Get => Action::Get,
             Verb::Getdel => Action::GetDelete(self.condition()?),
             Verb::Put
-                if let Some(json) = self.value.take_if(|json| json.get().len() > LONG_BYTES) =>
+                if let Some(json) =
+                    self.value.take_if(|json| json.get().len() > LONG_VALUE_JSON_BYTES) =>
             {
                 let value = LongValue::of(json.get(), self.is_base64());
                 let value = value.ok_or("value is not a string in the given encoding")?;

@@ -20,7 +20,7 @@ pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 const MESSAGE_CHARS_MAX: usize = 300;
 
 /// The prefix of the error message of [`AtMost`].
-const TOO_MANY: &str = "more than";
+const TOO_MANY_MESSAGE_PREFIX: &str = "more than";
 
 /// Parses `text`, with error messages for common mistakes.
 ///
@@ -36,13 +36,13 @@ pub fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], example: &str) -> Result<T,
         (_, Err(error)) => format!("byte {} is not UTF-8", error.valid_up_to()),
         (_, Ok(text)) => match serde_json::from_str(text) {
             Ok(parsed) => return Ok(parsed),
-            Err(error) => explain(text, error, example),
+            Err(error) => explain_parse_error(text, error, example),
         },
     };
     Err(Problem::new(Kind::BadRequest, detail))
 }
 
-fn explain(text: &str, error: serde_json::Error, example: &str) -> String {
+fn explain_parse_error(text: &str, error: serde_json::Error, example: &str) -> String {
     // The parser stops at the first unexpected field, but broken syntax is the cause to name.
     let syntax = error.is_data().then(|| serde_json::from_str::<IgnoredAny>(text).err());
     let error = syntax.flatten().unwrap_or(error);
@@ -51,7 +51,9 @@ fn explain(text: &str, error: serde_json::Error, example: &str) -> String {
     } else {
         error.to_string()
     };
-    if let Some((limit, _)) = why.split_once(" at line ").filter(|_| why.starts_with(TOO_MANY)) {
+    if let Some((limit, _)) =
+        why.split_once(" at line ").filter(|_| why.starts_with(TOO_MANY_MESSAGE_PREFIX))
+    {
         return format!("{limit}: split the batch, command or line into smaller ones");
     }
     // An import counts lines itself; the parser sees each of them as line 1.
@@ -186,7 +188,7 @@ impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for AtMostVisitor<T,
         let mut all = Vec::new();
         while let Some(item) = items.next_element()? {
             if all.len() == N {
-                return Err(A::Error::custom(format!("{TOO_MANY} {N} items")));
+                return Err(A::Error::custom(format!("{TOO_MANY_MESSAGE_PREFIX} {N} items")));
             }
             all.push(item);
         }

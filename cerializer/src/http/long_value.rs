@@ -13,7 +13,7 @@ const CHARACTER_BYTES_MAX: usize = 12;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LongValue<'a> {
     /// Without the quotes.
-    escaped: &'a str,
+    escaped_rest: &'a str,
     /// For base64: the digits that do not yet fill a group of four.
     digits: Option<String>,
     bytes: usize,
@@ -22,11 +22,11 @@ pub struct LongValue<'a> {
 impl<'a> LongValue<'a> {
     /// Validates `json`. `None` if it is not a string, or not base64 although `is_base64` is set.
     pub fn of(json: &'a str, is_base64: bool) -> Option<Self> {
-        let escaped = json.strip_prefix('"')?.strip_suffix('"')?;
-        let mut value = Self { escaped, digits: is_base64.then(String::new), bytes: 0 };
+        let escaped_rest = json.strip_prefix('"')?.strip_suffix('"')?;
+        let mut value = Self { escaped_rest, digits: is_base64.then(String::new), bytes: 0 };
         // The node needs the length before the value, so decode once just to measure.
         let mut trial = value.clone();
-        while !trial.escaped.is_empty() {
+        while !trial.escaped_rest.is_empty() {
             value.bytes += trial.next()?.len();
         }
         trial.digits.is_none_or(|digits| digits.is_empty()).then_some(value)
@@ -39,12 +39,11 @@ impl<'a> LongValue<'a> {
 
     /// Unescapes the next chunk. A cut inside a character does not parse, so it is moved earlier.
     fn unescape(&mut self) -> Option<String> {
-        let cuts = (1..=CHUNK_BYTES.min(self.escaped.len())).rev().take(CHARACTER_BYTES_MAX);
-        let (text, rest) =
-            cuts.filter_map(|at| self.escaped.split_at_checked(at)).find_map(|(chunk, rest)| {
-                Some((serde_json::from_str(&format!("\"{chunk}\"")).ok()?, rest))
-            })?;
-        self.escaped = rest;
+        let cuts = (1..=CHUNK_BYTES.min(self.escaped_rest.len())).rev().take(CHARACTER_BYTES_MAX);
+        let (text, rest) = cuts.filter_map(|at| self.escaped_rest.split_at_checked(at)).find_map(
+            |(chunk, rest)| Some((serde_json::from_str(&format!("\"{chunk}\"")).ok()?, rest)),
+        )?;
+        self.escaped_rest = rest;
         Some(text)
     }
 }

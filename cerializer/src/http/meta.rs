@@ -6,7 +6,7 @@ use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
 use piccolo_schema::limits::META_BYTES_MAX;
 
 /// The content type served for a value that has none.
-const UNKNOWN_TYPE: HeaderValue = HeaderValue::from_static("application/octet-stream");
+const DEFAULT_CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/octet-stream");
 
 /// The content type that `curl --data`, `wget --body-data` and jQuery send by default. A value is
 /// not a form, so this type is ignored.
@@ -78,7 +78,7 @@ pub fn headers(meta: &[u8]) -> (HeaderValue, Option<HeaderValue>) {
         let line = lines.next().filter(|line| !line.is_empty())?;
         HeaderValue::from_bytes(line).ok()
     };
-    let content_type = next().unwrap_or(UNKNOWN_TYPE);
+    let content_type = next().unwrap_or(DEFAULT_CONTENT_TYPE);
     (content_type, next())
 }
 
@@ -107,9 +107,12 @@ mod tests {
         );
         let (content_type, encoding) =
             headers(&stored_meta(&[("content-encoding", "br")]).unwrap());
-        assert_eq!((content_type, encoding.unwrap().to_str().unwrap()), (UNKNOWN_TYPE, "br"));
+        assert_eq!(
+            (content_type, encoding.unwrap().to_str().unwrap()),
+            (DEFAULT_CONTENT_TYPE, "br")
+        );
         assert_eq!(stored_meta(&[]).unwrap(), "");
-        assert_eq!(headers(b""), (UNKNOWN_TYPE, None));
+        assert_eq!(headers(b""), (DEFAULT_CONTENT_TYPE, None));
     }
 
     #[test]

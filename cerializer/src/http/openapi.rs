@@ -15,13 +15,13 @@ use super::problem::Kind;
 use super::reply::{Reply, whole};
 use super::route::{self, Route};
 
-const SOURCE: &str =
+const SPEC_TOML: &str =
     concat!(include_str!("../../api/paths.toml"), include_str!("../../api/components.toml"));
 
-const PAGE: &str = include_str!("../../api/docs.html");
+const DOCS_PAGE_HTML: &str = include_str!("../../api/docs.html");
 
 /// The part of the page's content security policy that a `<meta>` tag cannot set.
-const POLICY: &str = "frame-ancestors 'none'";
+const FRAME_ANCESTORS_POLICY: &str = "frame-ancestors 'none'";
 
 /// Error statuses that any request may get, before routing.
 const COMMON_PROBLEM_STATUSES: [u16; 5] = [400, 414, 431, 501, 503];
@@ -31,41 +31,43 @@ const AUTH_PROBLEM_STATUSES: [u16; 2] = [401, 403];
 
 /// `/openapi.json`
 pub fn document() -> Reply {
-    static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| envelope::json(&description()));
+    static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| envelope::json(&build_spec()));
     whole(StatusCode::OK, "application/json", TEXT.as_slice())
 }
 
 /// `/docs`
 pub fn page() -> Reply {
-    let mut reply = whole(StatusCode::OK, "text/html; charset=utf-8", PAGE);
-    reply.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    let mut reply = whole(StatusCode::OK, "text/html; charset=utf-8", DOCS_PAGE_HTML);
+    reply
+        .headers_mut()
+        .insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(FRAME_ANCESTORS_POLICY));
     reply
 }
 
-fn description() -> Value {
-    let mut spec: Value = toml::from_str(SOURCE).expect("a test parses this constant");
+fn build_spec() -> Value {
+    let mut spec: Value = toml::from_str(SPEC_TOML).expect("a test parses this constant");
     spec["info"]["version"] = env!("CARGO_PKG_VERSION").into();
     for route in Route::OF_DATABASES {
         let path = route::in_database(route);
-        spec["paths"][path] = in_database(spec["paths"][route.template()].clone());
+        spec["paths"][path] = with_database_parameter(spec["paths"][route.template()].clone());
     }
     let command = json!({ "post": spec["paths"][Route::Root.template()]["post"] });
-    spec["paths"][Route::Command.template()] = in_database(command);
-    for path in members(&mut spec["paths"]) {
-        members(path).filter_map(Value::as_object_mut).for_each(add_problems);
+    spec["paths"][Route::Command.template()] = with_database_parameter(command);
+    for path in object_values(&mut spec["paths"]) {
+        object_values(path).filter_map(Value::as_object_mut).for_each(add_problems);
         if let Some(get) = path.get("get") {
-            path["head"] = head_of(get.clone());
+            path["head"] = head_operation_from_get(get.clone());
         }
     }
     spec
 }
 
 /// The variant of a path's operations that has a database parameter.
-fn in_database(mut path: Value) -> Value {
+fn with_database_parameter(mut path: Value) -> Value {
     if path["parameters"].is_null() {
         path["parameters"] = json!([]);
     }
-    for member in members(&mut path) {
+    for member in object_values(&mut path) {
         if let Some(parameters) = member.as_array_mut() {
             parameters.insert(0, json!({ "$ref": "#/components/parameters/Database" }));
         } else if let Value::String(name) = &mut member["operationId"] {
@@ -97,19 +99,19 @@ fn add_problems(operation: &mut Map<String, Value>) {
 }
 
 /// HEAD is GET without response bodies, and so without range responses.
-fn head_of(mut get: Value) -> Value {
+fn head_operation_from_get(mut get: Value) -> Value {
     get["operationId"] = format!("{}Head", get["operationId"].as_str().unwrap_or_default()).into();
     get["summary"] = "Like GET, without the body".into();
     if let Some(responses) = get["responses"].as_object_mut() {
         responses.retain(|status, _| status != "206" && status != "416");
     }
-    for response in members(&mut get["responses"]).filter_map(Value::as_object_mut) {
+    for response in object_values(&mut get["responses"]).filter_map(Value::as_object_mut) {
         response.remove("content");
     }
     get
 }
 
-fn members(object: &mut Value) -> impl Iterator<Item = &mut Value> {
+fn object_values(object: &mut Value) -> impl Iterator<Item = &mut Value> {
     object.as_object_mut().into_iter().flat_map(Map::values_mut)
 }
 
@@ -121,7 +123,7 @@ mod tests {
 
     #[test]
     fn every_route_is_described_with_its_methods() {
-        let paths = &description()["paths"];
+        let paths = &build_spec()["paths"];
         let routes = paths.as_object().unwrap().keys().map(|path| Route::of(path));
         assert!(routes.collect::<BTreeSet<_>>().iter().eq(&Route::ALL[..Route::ALL.len() - 1]));
         for (path, item) in paths.as_object().unwrap() {

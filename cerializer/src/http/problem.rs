@@ -25,7 +25,7 @@ pub struct Problem {
     /// The line at which an import has stopped.
     line: Option<u64>,
     /// Whether the detail is repeated in the member `error`.
-    as_error: bool,
+    has_error_member: bool,
 }
 
 impl Problem {
@@ -39,7 +39,7 @@ impl Problem {
             allow: "",
             value_bytes: 0,
             line: None,
-            as_error: false,
+            has_error_member: false,
         }
     }
 
@@ -65,7 +65,7 @@ impl Problem {
     /// Adds the member `error`, the only one that Upstash's clients read.
     #[must_use]
     pub fn with_error(self) -> Self {
-        Self { as_error: true, ..self }
+        Self { has_error_member: true, ..self }
     }
 
     /// There is no such key.
@@ -147,7 +147,7 @@ impl Problem {
             outcome: (self.kind == Kind::OutcomeUnknown).then_some("unknown"),
             current_version: self.current.map(tag::text),
             line: self.line,
-            error: self.as_error.then_some(&self.detail),
+            error: self.has_error_member.then_some(&self.detail),
         }
     }
 }

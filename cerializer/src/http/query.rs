@@ -55,7 +55,10 @@ pub fn parse<'a, const N: usize>(
     for part in query.split('&').filter(|part| !part.is_empty()) {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));
         let Some(at) = known.iter().position(|&word| word == name) else {
-            return Err(BadQuery::Unknown { name: shown(name.as_bytes()), known: listed(&known) });
+            return Err(BadQuery::Unknown {
+                name: shown(name.as_bytes()),
+                known: format_name_list(&known),
+            });
         };
         let (Some(value_slot), Some(&name)) = (found.get_mut(at), known.get(at)) else { continue };
         let value = decode(value).map_err(|error| BadQuery::Percent { name, error })?;
@@ -87,8 +90,8 @@ pub fn number(
 
 /// Truncates untrusted bytes for use in a message.
 pub fn shown(bytes: &[u8]) -> String {
-    const SHOWN_MAX: usize = 60;
-    let cut = bytes.get(..SHOWN_MAX).unwrap_or(bytes);
+    const SHOWN_BYTES_MAX: usize = 60;
+    let cut = bytes.get(..SHOWN_BYTES_MAX).unwrap_or(bytes);
     String::from_utf8_lossy(cut).into_owned()
 }
 
@@ -101,7 +104,7 @@ fn decode(value: &str) -> Result<Cow<'_, [u8]>, BadPercent> {
     percent::decode(spaced.as_bytes()).map(|bytes| Cow::Owned(bytes.into_owned()))
 }
 
-fn listed(known: &[&str]) -> String {
+fn format_name_list(known: &[&str]) -> String {
     if known.is_empty() { "none".to_owned() } else { known.join(", ") }
 }
 

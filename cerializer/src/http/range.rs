@@ -22,7 +22,7 @@ enum Span {
     /// First and last byte.
     Between(u64, u64),
     /// This many bytes at the end.
-    Last(u64),
+    Suffix(u64),
 }
 
 impl RequestedRange {
@@ -31,7 +31,7 @@ impl RequestedRange {
     pub fn of(headers: &HeaderMap) -> Option<Self> {
         let (unit, span) = headers.get(RANGE)?.to_str().ok()?.split_once('=')?;
         let span = match span.trim().split_once('-')? {
-            ("", count) => Span::Last(number(count)?),
+            ("", count) => Span::Suffix(number(count)?),
             (first, "") => Span::Between(number(first)?, u64::MAX),
             (first, last) => Span::Between(number(first)?, number(last)?),
         };
@@ -49,8 +49,8 @@ impl RequestedRange {
             return Ok(None);
         }
         let part = match self.span {
-            Span::Last(1..) if bytes == 0 => return Ok(None),
-            Span::Last(count) => bytes.saturating_sub(count)..bytes,
+            Span::Suffix(1..) if bytes == 0 => return Ok(None),
+            Span::Suffix(count) => bytes.saturating_sub(count)..bytes,
             Span::Between(first, last) => first..last.saturating_add(1).min(bytes),
         };
         if part.is_empty() { Err(Problem::out_of_range(bytes)) } else { Ok(Some(part)) }

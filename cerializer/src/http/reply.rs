@@ -16,13 +16,13 @@ pub type Reply = Response<Body>;
 /// A response body: in memory, or streamed in chunks.
 #[derive(Debug)]
 pub struct Body {
-    inner: Inner,
+    inner: BodyContent,
     /// A guard that is dropped with the body.
     _guard: Option<Box<dyn std::fmt::Debug>>,
 }
 
 #[derive(Debug)]
-enum Inner {
+enum BodyContent {
     Whole(Bytes),
     Streamed(Pin<Box<dyn ChunkSource>>),
 }
@@ -60,17 +60,17 @@ impl ChunkSource for tokio::sync::mpsc::Receiver<std::io::Result<Bytes>> {
 impl Body {
     /// A body of these bytes.
     pub fn whole(bytes: impl Into<Bytes>) -> Self {
-        Self { inner: Inner::Whole(bytes.into()), _guard: None }
+        Self { inner: BodyContent::Whole(bytes.into()), _guard: None }
     }
 
     /// A streamed body.
     pub fn streamed(source: impl ChunkSource + 'static) -> Self {
-        Self { inner: Inner::Streamed(Box::pin(source)), _guard: None }
+        Self { inner: BodyContent::Streamed(Box::pin(source)), _guard: None }
     }
 
     /// Whether the body is streamed.
     pub fn is_streamed(&self) -> bool {
-        matches!(self.inner, Inner::Streamed(_))
+        matches!(self.inner, BodyContent::Streamed(_))
     }
 
     /// Attaches a guard that lives as long as the body.
@@ -89,9 +89,9 @@ impl hyper::body::Body for Body {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         match &mut self.inner {
-            Inner::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
-            Inner::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            Inner::Streamed(source) => source
+            BodyContent::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
+            BodyContent::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+            BodyContent::Streamed(source) => source
                 .as_mut()
                 .poll_piece(cx)
                 .map(|chunk| chunk.map(|chunk| chunk.map(Frame::data))),
@@ -100,15 +100,15 @@ impl hyper::body::Body for Body {
 
     fn is_end_stream(&self) -> bool {
         match &self.inner {
-            Inner::Whole(bytes) => bytes.is_empty(),
-            Inner::Streamed(source) => source.bytes_left() == Some(0),
+            BodyContent::Whole(bytes) => bytes.is_empty(),
+            BodyContent::Streamed(source) => source.bytes_left() == Some(0),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         let left = match &self.inner {
-            Inner::Whole(bytes) => Some(bytes.len() as u64),
-            Inner::Streamed(source) => source.bytes_left(),
+            BodyContent::Whole(bytes) => Some(bytes.len() as u64),
+            BodyContent::Streamed(source) => source.bytes_left(),
         };
         left.map(SizeHint::with_exact).unwrap_or_default()
     }

@@ -12,7 +12,7 @@ const TAG_BYTES: usize = 18;
 pub const TAGS_MAX: usize = 64;
 
 /// The suffix after the version in the tag of a JSON envelope.
-const JSON: &str = "-json";
+const JSON_SUFFIX: &str = "-json";
 
 /// The two digits of each byte.
 static HEX: [[u8; 2]; 256] = {
@@ -47,8 +47,8 @@ impl Tag {
     pub fn value(self) -> HeaderValue {
         let text = match self.form {
             Form::AsIs => return value(self.version),
-            Form::Json(None) => format!("\"{}{JSON}\"", text(self.version)),
-            Form::Json(Some(ttl_ms)) => format!("\"{}{JSON}-{ttl_ms}\"", text(self.version)),
+            Form::Json(None) => format!("\"{}{JSON_SUFFIX}\"", text(self.version)),
+            Form::Json(Some(ttl_ms)) => format!("\"{}{JSON_SUFFIX}-{ttl_ms}\"", text(self.version)),
         };
         // As in `value`: always legal.
         HeaderValue::try_from(text).unwrap_or(const { HeaderValue::from_static("") })
@@ -60,9 +60,9 @@ impl Tag {
         let version = version(digits)?;
         let form = match std::str::from_utf8(after).ok()? {
             "" => Form::AsIs,
-            JSON => Form::Json(None),
+            JSON_SUFFIX => Form::Json(None),
             other => {
-                let ttl_ms = other.strip_prefix(JSON)?.strip_prefix('-')?;
+                let ttl_ms = other.strip_prefix(JSON_SUFFIX)?.strip_prefix('-')?;
                 Form::Json(Some(ttl_ms.parse().ok()?))
             }
         };

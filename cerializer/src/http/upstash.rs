@@ -18,7 +18,7 @@ const COMMANDS_MAX: usize = 100_000;
 /// Maximum arguments per command, its name included.
 const ARGS_MAX: usize = 1_000_000;
 
-const EXAMPLE: &str = r#"["SET","k","v"]"#;
+const EXAMPLE_COMMAND: &str = r#"["SET","k","v"]"#;
 
 /// Rejected: they change the state of a pooled connection, which the next request would inherit.
 const CONNECTION_COMMANDS: &str = "AUTH CLIENT DISCARD EXEC HELLO MONITOR MULTI PSUBSCRIBE PSYNC \
@@ -80,7 +80,7 @@ impl Call {
     }
 
     fn push(&mut self, text: &[u8]) -> Result<(), Problem> {
-        let args: AtMost<&RawValue, ARGS_MAX> = json::parse(text, EXAMPLE)?;
+        let args: AtMost<&RawValue, ARGS_MAX> = json::parse(text, EXAMPLE_COMMAND)?;
         let args = args.0.into_iter().map(arg).collect::<Result<Vec<_>, _>>()?;
         let name = args.first().ok_or_else(|| Problem::bad_request("a command is empty"))?;
         let refusal = refusal(name);
@@ -154,7 +154,7 @@ impl Call {
                 Token::Null => to.extend_from_slice(b"null"),
                 Token::Integer(number) => append(&number, to),
                 Token::Status(bytes) | Token::Error(bytes) | Token::Bulk(bytes) => {
-                    append(&self.string(bytes), to);
+                    append(&self.encode_string(bytes), to);
                 }
             }
             while open.pop_if(|left| *left == 1).is_some() {
@@ -166,7 +166,7 @@ impl Call {
         }
     }
 
-    fn string<'a>(&self, bytes: &'a [u8]) -> Cow<'a, str> {
+    fn encode_string<'a>(&self, bytes: &'a [u8]) -> Cow<'a, str> {
         if self.base64 { base64::encode(bytes).into() } else { String::from_utf8_lossy(bytes) }
     }
 }
@@ -185,7 +185,7 @@ fn wants_base64(headers: &HeaderMap) -> Result<bool, Problem> {
 /// A non-string argument is passed on as its JSON text, so that a number loses no digits.
 fn arg(raw: &RawValue) -> Result<Cow<'_, [u8]>, Problem> {
     match raw.get().as_bytes() {
-        text @ [b'"', ..] => json::parse(text, EXAMPLE).map(|LossyString(arg)| arg),
+        text @ [b'"', ..] => json::parse(text, EXAMPLE_COMMAND).map(|LossyString(arg)| arg),
         text => Ok(text.into()),
     }
 }

@@ -52,7 +52,7 @@ impl Cluster {
     /// Like [`Cluster::call`] for each of `calls`. All calls are sent before any is awaited, so
     /// that the calls for one node share a frame. They are executed in any order.
     pub async fn call_all(&self, calls: &[impl Call]) -> Answers {
-        let mut answers = Answers::missing(calls.len());
+        let mut answers = Answers::all_missing(calls.len());
         let mut unanswered: Vec<usize> = (0..calls.len()).collect();
         let mut failed = Vec::new();
         for _ in 0..NODES_TRIED_MAX {

@@ -52,7 +52,7 @@ impl BodyConnection {
     pub async fn begin(&mut self, key: Key<'_>, set: Set<'_>, bytes: u32) -> Result<(), Failure> {
         let set = Set { value: Value::Behind(bytes), ..set };
         self.queue_request(key, Op::Set(set))?;
-        self.socket.flush().await.map_err(|error| unsent(&error))
+        self.socket.flush().await.map_err(|error| failure_before_send(&error))
     }
 
     /// Sends the next chunk, which must not exceed the rest of the value.
@@ -61,7 +61,7 @@ impl BodyConnection {
     ///
     /// The connection broke. Nothing was executed, since the value is incomplete.
     pub async fn send(&mut self, chunk: &[u8]) -> Result<(), Failure> {
-        self.socket.stream.write_all(chunk).await.map_err(|error| unsent(&error))?;
+        self.socket.stream.write_all(chunk).await.map_err(|error| failure_before_send(&error))?;
         self.socket.conversation.value_sent(chunk.len() as u64);
         Ok(())
     }
@@ -83,7 +83,7 @@ impl BodyConnection {
     /// The connection broke.
     pub async fn get(&mut self, key: Key<'_>) -> Result<Answer, Failure> {
         self.queue_request(key, Op::Get(GetKind::Whole))?;
-        self.socket.flush().await.map_err(|error| lost(&error))?;
+        self.socket.flush().await.map_err(|error| failure_after_send(&error))?;
         self.answer().await
     }
 
@@ -105,8 +105,10 @@ impl BodyConnection {
             let read = pin!(self.socket.read()).poll(cx);
             match read {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(Ok(0)) => return Poll::Ready(Some(Err(closed()))),
-                Poll::Ready(Err(error)) => return Poll::Ready(Some(Err(lost(&error)))),
+                Poll::Ready(Ok(0)) => return Poll::Ready(Some(Err(closed_by_node_failure()))),
+                Poll::Ready(Err(error)) => {
+                    return Poll::Ready(Some(Err(failure_after_send(&error))));
+                }
                 Poll::Ready(Ok(_)) => {}
             }
             if let Err(failure) = self.receive() {
@@ -131,8 +133,8 @@ impl BodyConnection {
     /// Reads one answer, without waiting for the value that follows it.
     async fn answer(&mut self) -> Result<Answer, Failure> {
         loop {
-            if self.socket.read().await.map_err(|error| lost(&error))? == 0 {
-                return Err(closed());
+            if self.socket.read().await.map_err(|error| failure_after_send(&error))? == 0 {
+                return Err(closed_by_node_failure());
             }
             if let Some(answer) = self.receive()? {
                 return Ok(answer);
@@ -165,14 +167,14 @@ impl BodyConnection {
     }
 }
 
-fn unsent(error: &std::io::Error) -> Failure {
+fn failure_before_send(error: &std::io::Error) -> Failure {
     Failure::Lost { sent: false, why: error.to_string() }
 }
 
-fn lost(error: &std::io::Error) -> Failure {
+fn failure_after_send(error: &std::io::Error) -> Failure {
     Failure::Lost { sent: true, why: error.to_string() }
 }
 
-fn closed() -> Failure {
+fn closed_by_node_failure() -> Failure {
     Failure::Lost { sent: true, why: "the node closed the connection".to_owned() }
 }

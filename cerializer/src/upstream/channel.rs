@@ -22,7 +22,7 @@ use crate::clock::Clock;
 use crate::key::Key;
 
 /// Maximum socket reads per turn, so that a fast node does not starve the HTTP side.
-const READS_MAX: usize = 8;
+const READS_PER_TURN_MAX: usize = 8;
 
 /// A connection counts as stalled, and gets no new requests, once its oldest request is this old.
 /// Far above a healthy node's latency, and far below the 5 s for which a node holds a request that
@@ -57,14 +57,14 @@ struct State {
     /// The sans-IO protocol state; `None` once the connection has failed.
     conversation: Option<Conversation>,
     waiting: VecDeque<InFlight>,
-    failed: Option<Failure>,
-    retired: bool,
+    failure: Option<Failure>,
+    closes_when_drained: bool,
     waker: Option<Waker>,
 }
 
 #[derive(Debug)]
 struct InFlight {
-    since: u64,
+    queued_at_ms: u64,
     requester: Requester,
 }
 
@@ -114,8 +114,8 @@ impl Channel {
             endpoint,
             conversation: Some(conversation),
             waiting: VecDeque::new(),
-            failed: None,
-            retired: false,
+            failure: None,
+            closes_when_drained: false,
             waker: None,
         };
         let channel = Self(Rc::new(RefCell::new(state)));
@@ -156,7 +156,7 @@ impl Channel {
 
     /// Whether the channel still accepts requests.
     pub fn is_open(&self) -> bool {
-        self.0.borrow().failed.is_none()
+        self.0.borrow().failure.is_none()
     }
 
     /// Detects head-of-line blocking: `Some` if the oldest request has waited so long that new ones
@@ -167,7 +167,7 @@ impl Channel {
         state
             .endpoint
             .clock
-            .passed(oldest.since, STALL_THRESHOLD)
+            .passed(oldest.queued_at_ms, STALL_THRESHOLD)
             .then(|| oldest.requester.next_slot())
     }
 
@@ -176,10 +176,9 @@ impl Channel {
     pub fn check(&self) {
         let mut state = self.0.borrow_mut();
         let endpoint = &state.endpoint;
-        let timed_out = state
-            .waiting
-            .front()
-            .is_some_and(|oldest| endpoint.clock.passed(oldest.since, endpoint.node_timeout));
+        let timed_out = state.waiting.front().is_some_and(|oldest| {
+            endpoint.clock.passed(oldest.queued_at_ms, endpoint.node_timeout)
+        });
         if timed_out {
             state.fail(&Failure::Timeout);
         }
@@ -194,14 +193,14 @@ impl Channel {
     /// Closes the connection once no request is in flight.
     pub fn retire(&self) {
         let mut state = self.0.borrow_mut();
-        state.retired = true;
+        state.closes_when_drained = true;
         state.wake();
     }
 
     /// Moves bytes between the socket and the state until the connection closes.
     async fn drive(self, stream: tokio::net::TcpStream) {
-        let mut driver = Driver { stream, buffer: bytes::BytesMut::new(), state: self.0 };
-        let why = poll_fn(|cx| driver.turn(cx)).await;
+        let mut driver = SocketDriver { stream, buffer: bytes::BytesMut::new(), state: self.0 };
+        let why = poll_fn(|cx| driver.poll_io(cx)).await;
         let mut state = driver.state.borrow_mut();
         if let Some(why) = &why {
             tracing::warn!("{}: {why}", state.endpoint.address);
@@ -215,7 +214,7 @@ impl State {
     #[expect(clippy::inline_always, reason = "moving the request costs more than encoding it")]
     #[inline(always)]
     fn send(&mut self, key: Key<'_>, op: Op<'_>) -> Result<(), Failure> {
-        let (Some(conversation), None) = (&mut self.conversation, &self.failed) else {
+        let (Some(conversation), None) = (&mut self.conversation, &self.failure) else {
             return Err(self.closed_failure());
         };
         let waiting = conversation.unanswered();
@@ -236,7 +235,7 @@ impl State {
     }
 
     fn push_in_flight(&mut self, requester: Requester) {
-        self.waiting.push_back(InFlight { since: self.endpoint.clock.millis(), requester });
+        self.waiting.push_back(InFlight { queued_at_ms: self.endpoint.clock.millis(), requester });
         self.wake();
     }
 
@@ -248,16 +247,16 @@ impl State {
 
     /// The failure for a new request on a connection that has failed.
     fn closed_failure(&self) -> Failure {
-        let why = self.failed.as_ref().map_or_else(String::new, Failure::why);
+        let why = self.failure.as_ref().map_or_else(String::new, Failure::why);
         Failure::Lost { sent: false, why }
     }
 
     /// Marks the connection as failed, and fails every request in flight.
     fn fail(&mut self, failure: &Failure) {
-        if self.failed.is_some() {
+        if self.failure.is_some() {
             return;
         }
-        self.failed = Some(failure.clone());
+        self.failure = Some(failure.clone());
         let Some(conversation) = self.conversation.take() else { return };
         for (_, sent) in conversation.lost() {
             let result = match failure {
@@ -284,16 +283,16 @@ impl State {
     }
 }
 
-struct Driver {
+struct SocketDriver {
     stream: tokio::net::TcpStream,
     buffer: bytes::BytesMut,
     state: Rc<RefCell<State>>,
 }
 
-impl Driver {
+impl SocketDriver {
     /// Reads and writes once. Ready when the connection closes, with the reason unless it was
     /// retired.
-    fn turn(&mut self, cx: &mut Context<'_>) -> Poll<Option<String>> {
+    fn poll_io(&mut self, cx: &mut Context<'_>) -> Poll<Option<String>> {
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         let read = receive(&mut self.stream, &mut self.buffer, state, cx);
@@ -301,7 +300,7 @@ impl Driver {
             return Poll::Ready(Some(why));
         }
         let Some(conversation) = &mut state.conversation else {
-            return Poll::Ready(state.failed.as_ref().map(ToString::to_string));
+            return Poll::Ready(state.failure.as_ref().map(ToString::to_string));
         };
         loop {
             let output = conversation.output();
@@ -314,7 +313,7 @@ impl Driver {
                 Poll::Pending => break,
             }
         }
-        if state.retired && state.waiting.is_empty() {
+        if state.closes_when_drained && state.waiting.is_empty() {
             return Poll::Ready(None);
         }
         state.waker = Some(cx.waker().clone());
@@ -329,7 +328,7 @@ fn receive(
     cx: &mut Context<'_>,
 ) -> Result<(), String> {
     use tokio::io::AsyncReadExt as _;
-    for _ in 0..READS_MAX {
+    for _ in 0..READS_PER_TURN_MAX {
         buffer.reserve(super::socket::READ_BYTES);
         let read = pin!(stream.read_buf(buffer)).poll(cx);
         match read {

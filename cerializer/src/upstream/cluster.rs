@@ -45,7 +45,7 @@ pub struct Cluster {
     suspect_slots: RefCell<BTreeSet<Slot>>,
     refresh_needed: Notify,
     /// When the topology was last received; `None` if the last refresh failed.
-    refreshed_at: Cell<Option<u64>>,
+    refreshed_at_ms: Cell<Option<u64>>,
     failures: RefCell<BTreeMap<&'static str, u64>>,
 }
 
@@ -65,7 +65,7 @@ impl Cluster {
             routing: RefCell::new(RoutingTable::new(config.nodes.clone(), endpoint)),
             suspect_slots: RefCell::default(),
             refresh_needed: Notify::new(),
-            refreshed_at: Cell::new(None),
+            refreshed_at_ms: Cell::new(None),
             failures: RefCell::default(),
         })
     }
@@ -148,16 +148,16 @@ impl Cluster {
         loop {
             if let Ok(Answer::Topology(topology)) = self.fetch_topology().await {
                 self.routing.borrow_mut().apply_topology(&topology);
-                self.refreshed_at.set(Some(self.clock.millis()));
+                self.refreshed_at_ms.set(Some(self.clock.millis()));
             } else {
-                self.refreshed_at.set(None);
+                self.refreshed_at_ms.set(None);
             }
             let early_refresh = async {
                 self.refresh_needed.notified().await;
                 tokio::time::sleep(REFRESH_RETRY_DELAY).await;
             };
             let pause =
-                if self.refreshed_at.get().is_some() { REFRESH } else { REFRESH_RETRY_DELAY };
+                if self.refreshed_at_ms.get().is_some() { REFRESH } else { REFRESH_RETRY_DELAY };
             // The notification and the timeout both trigger a refresh.
             drop(tokio::time::timeout(pause, early_refresh).await);
         }
@@ -188,7 +188,7 @@ impl Cluster {
 
     /// Whether the topology is recent and at least one node is connected.
     pub fn is_ready(&self) -> bool {
-        self.refreshed_at.get().is_some_and(|at| !self.clock.passed(at, REFRESH * 2))
+        self.refreshed_at_ms.get().is_some_and(|at| !self.clock.passed(at, REFRESH * 2))
             && self.routing.borrow().nodes().any(|node| node.is_open())
     }
 

@@ -13,7 +13,7 @@ use super::body_connection::BodyConnection;
 use super::channel::{Channel, Endpoint};
 use super::lane::Lane;
 use super::redis;
-use super::socket::NO_GREETING;
+use super::socket::HANDSHAKE_TIMEOUT_MESSAGE;
 use crate::key::Key;
 
 /// Maximum distinct errors of a node that are logged until it answers again.
@@ -37,11 +37,11 @@ pub struct Node {
     lanes: [LaneConnection; Lane::ALL.len()],
     /// Stalled connections: they get no new requests, and close once drained.
     stalled: RefCell<Vec<Channel>>,
-    failed: RefCell<Option<(u64, Failure)>>,
+    last_connect_failure: RefCell<Option<(u64, Failure)>>,
     idle: RefCell<Vec<BodyConnection>>,
     retired: Cell<bool>,
     /// Whether a handshake ever succeeded, which proves that the address is right.
-    has_greeted: Cell<bool>,
+    has_completed_handshake: Cell<bool>,
     /// The errors logged since the node last answered.
     logged_errors: RefCell<Vec<String>>,
 }
@@ -51,11 +51,11 @@ pub struct Node {
 struct LaneConnection {
     channel: RefCell<Option<Channel>>,
     /// Held while connecting, so that there is only one attempt at a time.
-    connecting: Mutex<()>,
+    connect_lock: Mutex<()>,
 }
 
 impl LaneConnection {
-    fn open(&self) -> Option<Channel> {
+    fn channel_if_open(&self) -> Option<Channel> {
         self.channel.borrow().as_ref().filter(|channel| channel.is_open()).cloned()
     }
 }
@@ -67,10 +67,10 @@ impl Node {
             endpoint,
             lanes: Default::default(),
             stalled: RefCell::new(Vec::new()),
-            failed: RefCell::new(None),
+            last_connect_failure: RefCell::new(None),
             idle: RefCell::new(Vec::new()),
             retired: Cell::new(false),
-            has_greeted: Cell::new(false),
+            has_completed_handshake: Cell::new(false),
             logged_errors: RefCell::default(),
         })
     }
@@ -82,18 +82,18 @@ impl Node {
 
     /// Whether the main lane is connected, so that a request can be sent at once.
     pub fn is_open(&self) -> bool {
-        self.lanes[Lane::Led as usize].open().is_some()
+        self.lanes[Lane::Led as usize].channel_if_open().is_some()
     }
 
     /// The number of open connections: shared, stalled, and idle ones for bodies.
     pub fn connections(&self) -> usize {
-        let shared = self.lanes.iter().filter(|lane| lane.open().is_some()).count();
+        let shared = self.lanes.iter().filter(|lane| lane.channel_if_open().is_some()).count();
         shared + self.stalled.borrow().len() + self.idle.borrow().len()
     }
 
     /// The shared connection of a lane, if it is open.
     pub(super) fn channel(&self, lane: Lane) -> Option<Channel> {
-        self.lanes[lane as usize].open()
+        self.lanes[lane as usize].channel_if_open()
     }
 
     /// Sends a small request on the shared connection of `lane`, and waits for the answer.
@@ -120,8 +120,8 @@ impl Node {
     /// The shared connection of a lane; connects if there is none.
     pub(super) async fn open(&self, lane: Lane) -> Result<Channel, Failure> {
         let lane = &self.lanes[lane as usize];
-        let _connecting = lane.connecting.lock().await;
-        if let Some(channel) = lane.open() {
+        let _connecting = lane.connect_lock.lock().await;
+        if let Some(channel) = lane.channel_if_open() {
             return Ok(channel);
         }
         self.check_backoff()?;
@@ -135,8 +135,8 @@ impl Node {
                 if self.retired.get() {
                     channel.retire();
                 }
-                self.has_greeted.set(true);
-                *self.failed.borrow_mut() = None;
+                self.has_completed_handshake.set(true);
+                *self.last_connect_failure.borrow_mut() = None;
                 *lane.channel.borrow_mut() = Some(channel.clone());
                 Ok(channel)
             }
@@ -192,7 +192,7 @@ impl Node {
             channel.is_open()
         });
         for lane in Lane::ALL {
-            let Some(channel) = self.lanes[lane as usize].open() else { continue };
+            let Some(channel) = self.lanes[lane as usize].channel_if_open() else { continue };
             channel.check();
             // Requests for suspect slots may block each other: that is what their lane is for.
             if let (Some(slot), true) = (channel.stalled(), lane != Lane::Doubted) {
@@ -229,13 +229,16 @@ impl Node {
     pub fn retire(&self) {
         self.retired.set(true);
         self.idle.borrow_mut().clear();
-        self.lanes.iter().filter_map(LaneConnection::open).for_each(|channel| channel.retire());
+        self.lanes
+            .iter()
+            .filter_map(LaneConnection::channel_if_open)
+            .for_each(|channel| channel.retire());
     }
 
     /// Returns the last connection failure while its backoff lasts.
     fn check_backoff(&self) -> Result<(), Failure> {
-        let failed = self.failed.borrow();
-        match failed.as_ref() {
+        let last_connect_failure = self.last_connect_failure.borrow();
+        match last_connect_failure.as_ref() {
             Some((at, failure)) if !self.endpoint.clock.passed(*at, RECONNECT_BACKOFF) => {
                 Err(failure.clone())
             }
@@ -255,11 +258,11 @@ impl Node {
 
     /// Logs a timeout with its likely cause.
     pub(super) fn log_timeout(&self, what: &str) {
-        self.log_error(&self.with_cause(what));
+        self.log_error(&self.with_likely_cause(what));
     }
 
-    fn with_cause(&self, timeout: &str) -> String {
-        if self.has_greeted.get() {
+    fn with_likely_cause(&self, timeout: &str) -> String {
+        if self.has_completed_handshake.get() {
             format!("{timeout}: the node is busy, paused or unreachable")
         } else {
             format!("{timeout}: is it the client port of a node (--client)?")
@@ -268,11 +271,14 @@ impl Node {
 
     fn record_connect_failure(&self, failure: Failure) -> Failure {
         let failure = match failure {
-            Failure::Connect(why) if why == NO_GREETING => Failure::Connect(self.with_cause(&why)),
+            Failure::Connect(why) if why == HANDSHAKE_TIMEOUT_MESSAGE => {
+                Failure::Connect(self.with_likely_cause(&why))
+            }
             other => other,
         };
         self.log_error(&failure.to_string());
-        *self.failed.borrow_mut() = Some((self.endpoint.clock.millis(), failure.clone()));
+        *self.last_connect_failure.borrow_mut() =
+            Some((self.endpoint.clock.millis(), failure.clone()));
         failure
     }
 }
@@ -284,7 +290,7 @@ mod tests {
 
     #[test]
     fn only_a_node_that_never_greeted_is_suspected_of_a_wrong_port() {
-        for has_greeted in [false, true] {
+        for has_completed_handshake in [false, true] {
             let node = Node::new(Endpoint {
                 address: "127.0.0.1:1".to_owned(),
                 password: None,
@@ -292,13 +298,13 @@ mod tests {
                 node_timeout: RECONNECT_BACKOFF,
                 clock: Clock::start(),
             });
-            node.has_greeted.set(has_greeted);
+            node.has_completed_handshake.set(has_completed_handshake);
             node.log_timeout("topology request timed out");
-            node.record_connect_failure(Failure::Connect(NO_GREETING.to_owned()));
+            node.record_connect_failure(Failure::Connect(HANDSHAKE_TIMEOUT_MESSAGE.to_owned()));
             let logged_errors = node.logged_errors.take();
             let suspects: Vec<_> =
                 logged_errors.iter().map(|text| text.contains("client port")).collect();
-            assert_eq!(suspects, [!has_greeted; 2], "{logged_errors:?}");
+            assert_eq!(suspects, [!has_completed_handshake; 2], "{logged_errors:?}");
         }
     }
 }

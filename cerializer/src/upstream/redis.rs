@@ -34,14 +34,15 @@ impl Connection {
     ///
     /// The node cannot be reached in time, or refuses.
     pub async fn open(endpoint: &Endpoint) -> Result<Self, Failure> {
-        let (connection, replies) = with_connect_timeout(Self::greet(endpoint)).await?;
+        let (connection, replies) =
+            with_connect_timeout(Self::connect_and_authenticate(endpoint)).await?;
         // The reply to PING decides: a node without a password rejects AUTH but still serves.
         let Some(Token::Error(why)) = resp::tokens(&replies).last() else { return Ok(connection) };
         let reason = if why.starts_with(b"NOAUTH") { Reason::Unauthorised } else { Reason::Busy };
         Err(Failure::Refused { reason, detail: String::from_utf8_lossy(why).into_owned() })
     }
 
-    async fn greet(endpoint: &Endpoint) -> io::Result<(Self, Vec<u8>)> {
+    async fn connect_and_authenticate(endpoint: &Endpoint) -> io::Result<(Self, Vec<u8>)> {
         let stream = TcpStream::connect(&endpoint.address).await?;
         stream.set_nodelay(true)?;
         let connection =
@@ -132,7 +133,7 @@ pub struct IdlePool(RefCell<Vec<Connection>>);
 
 impl IdlePool {
     /// The pool size: as many as can be in use at once by default (`--bodies-max`).
-    const MAX: usize = 64;
+    const CONNECTIONS_MAX: usize = 64;
 
     /// Takes a connection to `address` that is still open.
     pub fn take(&self, address: &str) -> Option<Connection> {
@@ -149,7 +150,7 @@ impl IdlePool {
     /// Returns a connection to the pool. All its replies must have arrived.
     pub fn put_back(&self, connection: Connection) {
         let mut idle = self.0.borrow_mut();
-        if idle.len() == Self::MAX {
+        if idle.len() == Self::CONNECTIONS_MAX {
             idle.remove(0);
         }
         idle.push(connection);

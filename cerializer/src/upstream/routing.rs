@@ -12,7 +12,7 @@ use super::channel::Endpoint;
 use super::node::Node;
 
 /// The topology's state of a member that does not answer the other members.
-const DEAD: &str = "dead";
+const DEAD_STATE: &str = "dead";
 
 #[derive(Debug)]
 pub(super) struct RoutingTable {
@@ -66,7 +66,7 @@ impl RoutingTable {
     /// Whether the cluster reports `node` as dead.
     pub(super) fn is_dead(&self, node: &Node) -> bool {
         let members = self.ring.nodes();
-        members.iter().any(|member| member.client == node.address() && member.state == DEAD)
+        members.iter().any(|member| member.client == node.address() && member.state == DEAD_STATE)
     }
 
     /// The leader of `slot`, unless the cluster reports it as dead.
@@ -112,7 +112,7 @@ impl RoutingTable {
             self.by_address.insert(address.clone(), node);
         }
         let leader = |node: &kv::Node| {
-            self.by_address.get(&node.client).filter(|_| node.state != DEAD).cloned()
+            self.by_address.get(&node.client).filter(|_| node.state != DEAD_STATE).cloned()
         };
         self.leaders = topology.nodes.iter().map(leader).collect();
         for node in before.values() {

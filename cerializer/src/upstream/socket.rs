@@ -31,7 +31,7 @@ pub struct Socket {
 }
 
 /// The error text when the handshake does not complete within [`CONNECT_TIMEOUT`].
-pub(super) const NO_GREETING: &str = "handshake timed out";
+pub(super) const HANDSHAKE_TIMEOUT_MESSAGE: &str = "handshake timed out";
 
 impl Socket {
     /// Connects and completes the handshake. With `chunked`, long values are delivered in chunks.
@@ -46,12 +46,15 @@ impl Socket {
     ) -> Result<Self, Failure> {
         let password = password.unwrap_or_default().as_bytes().to_vec();
         let greeting = Greeting { password, name: "cerializer".to_owned(), pieces: chunked };
-        let greeted = Self::greet(address, Conversation::new(greeting));
+        let greeted = Self::connect_and_handshake(address, Conversation::new(greeting));
         let greeted = tokio::time::timeout(CONNECT_TIMEOUT, greeted).await;
-        greeted.unwrap_or_else(|_| Err(Failure::Connect(NO_GREETING.to_owned())))
+        greeted.unwrap_or_else(|_| Err(Failure::Connect(HANDSHAKE_TIMEOUT_MESSAGE.to_owned())))
     }
 
-    async fn greet(address: &str, conversation: Conversation) -> Result<Self, Failure> {
+    async fn connect_and_handshake(
+        address: &str,
+        conversation: Conversation,
+    ) -> Result<Self, Failure> {
         let stream = TcpStream::connect(address).await.map_err(|error| connect_failure(&error))?;
         stream.set_nodelay(true).map_err(|error| connect_failure(&error))?;
         let mut socket = Self { stream, conversation, buffer: BytesMut::new() };

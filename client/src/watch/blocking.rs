@@ -13,10 +13,10 @@ use crate::error::Error;
 use crate::link::connect;
 
 /// How long connecting may take.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of bytes read from one node in a round.
-const ROUND_BYTES_MAX: u64 = 4 << 20;
+const READ_BYTES_PER_ROUND_MAX: u64 = 4 << 20;
 
 /// A blocking change feed. It delivers each committed change once and in order per key, or else a
 /// reset. It polls the nodes only while the caller waits on it. Each node keeps changes for 30 s,
@@ -95,7 +95,7 @@ impl Watch {
         for (address, socket) in &self.sockets {
             let Socket::Open(stream) = socket else { continue };
             let mut bytes = Vec::new();
-            let read = stream.take(ROUND_BYTES_MAX).read_to_end(&mut bytes);
+            let read = stream.take(READ_BYTES_PER_ROUND_MAX).read_to_end(&mut bytes);
             if !bytes.is_empty() {
                 self.watcher.received(address, &bytes);
             }
@@ -128,7 +128,7 @@ impl Socket {
     fn connect(address: &str) -> io::Result<Self> {
         let address = address.to_owned();
         let connecting = thread::Builder::new().spawn(move || {
-            let stream = connect(&address, CONNECT_LIMIT)?;
+            let stream = connect(&address, CONNECT_TIMEOUT)?;
             stream.set_nonblocking(true).map(|()| stream)
         });
         connecting.map(Self::Connecting)

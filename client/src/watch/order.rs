@@ -13,14 +13,14 @@ use piccolo_schema::watch::{EditKind, Step};
 use super::notice::{Cause, Change, Notice};
 
 /// The ticks that a round counts for if every node is caught up. Any other round counts one.
-const ROUND_TICKS: u64 = 10;
+const TICKS_PER_CAUGHT_UP_ROUND: u64 = 10;
 /// How many ticks to wait for a missing step, or for the end of a resync.
-const TIMEOUT_TICKS: u64 = 300 * ROUND_TICKS;
+const TIMEOUT_TICKS: u64 = 300 * TICKS_PER_CAUGHT_UP_ROUND;
 /// A resync ends after this many ticks without a skip, so that an event in thousands of slots
 /// causes a single reset.
-const SETTLE_TICKS: u64 = 10 * ROUND_TICKS;
+const RESYNC_QUIET_TICKS: u64 = 10 * TICKS_PER_CAUGHT_UP_ROUND;
 /// The maximum bytes of steps that wait for their predecessors.
-const EARLY_BYTES_MAX: usize = 32 << 20;
+const OUT_OF_ORDER_BYTES_MAX: usize = 32 << 20;
 
 /// The position of a slot that no node has reported yet.
 const UNKNOWN_POSITION: (Era, Version) = (Era(0), Version::ZERO);
@@ -31,8 +31,8 @@ pub(super) struct ReorderBuffer {
     database: Database,
     positions: Vec<(Era, Version)>,
     /// The waiting steps, keyed by slot, `from` and `to`, each with its arrival tick.
-    early: BTreeMap<(Slot, Version, Version), (Step, u64)>,
-    early_bytes: usize,
+    out_of_order_steps: BTreeMap<(Slot, Version, Version), (Step, u64)>,
+    out_of_order_bytes: usize,
     ticks: u64,
     resync: Option<Resync>,
     pub(super) notices: VecDeque<Notice>,
@@ -43,8 +43,8 @@ pub(super) struct ReorderBuffer {
 struct Resync {
     /// `None` for the initial resync.
     cause: Option<Cause>,
-    began: u64,
-    last_skip: u64,
+    started_at_tick: u64,
+    last_skip_at_tick: u64,
 }
 
 impl ReorderBuffer {
@@ -52,10 +52,10 @@ impl ReorderBuffer {
         Self {
             database,
             positions: vec![UNKNOWN_POSITION; usize::from(Slot::COUNT)],
-            early: BTreeMap::new(),
-            early_bytes: 0,
+            out_of_order_steps: BTreeMap::new(),
+            out_of_order_bytes: 0,
             ticks: 0,
-            resync: Some(Resync { cause: None, began: 0, last_skip: 0 }),
+            resync: Some(Resync { cause: None, started_at_tick: 0, last_skip_at_tick: 0 }),
             notices: VecDeque::new(),
         }
     }
@@ -66,7 +66,7 @@ impl ReorderBuffer {
     }
 
     /// Forgets all positions: further steps may come from another cluster, with unrelated versions.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn reset_positions(&mut self) {
         self.start_resync(Cause::Gap);
         self.positions.fill(UNKNOWN_POSITION);
     }
@@ -74,10 +74,10 @@ impl ReorderBuffer {
     pub(super) fn receive(&mut self, step: Step) {
         let (slot, (era, version)) = (step.slot, self.positions[step.slot.index()]);
         if step.era == era && step.from > version && self.resync.is_none() {
-            return self.hold(step);
+            return self.buffer_out_of_order(step);
         }
         self.apply(step);
-        while let Some(step) = self.take_due(slot) {
+        while let Some(step) = self.take_next_in_order(slot) {
             self.apply(step);
         }
     }
@@ -105,23 +105,24 @@ impl ReorderBuffer {
         }
     }
 
-    fn hold(&mut self, step: Step) {
-        self.early.entry((step.slot, step.from, step.to)).or_insert_with(|| {
-            self.early_bytes += step.bytes();
+    fn buffer_out_of_order(&mut self, step: Step) {
+        self.out_of_order_steps.entry((step.slot, step.from, step.to)).or_insert_with(|| {
+            self.out_of_order_bytes += step.bytes();
             (step, self.ticks)
         });
-        if self.early_bytes > EARLY_BYTES_MAX {
+        if self.out_of_order_bytes > OUT_OF_ORDER_BYTES_MAX {
             self.start_resync(Cause::Gap);
         }
     }
 
-    fn take_due(&mut self, slot: Slot) -> Option<Step> {
-        let (&key, (first, _)) = self.early.range((slot, Version::ZERO, Version::ZERO)..).next()?;
+    fn take_next_in_order(&mut self, slot: Slot) -> Option<Step> {
+        let (&key, (first, _)) =
+            self.out_of_order_steps.range((slot, Version::ZERO, Version::ZERO)..).next()?;
         if first.slot != slot || first.from > self.positions[slot.index()].1 {
             return None;
         }
-        let (step, _) = self.early.remove(&key)?;
-        self.early_bytes -= step.bytes();
+        let (step, _) = self.out_of_order_steps.remove(&key)?;
+        self.out_of_order_bytes -= step.bytes();
         Some(step)
     }
 
@@ -129,10 +130,14 @@ impl ReorderBuffer {
     fn start_resync(&mut self, cause: Cause) {
         let now = self.ticks;
         self.resync
-            .get_or_insert(Resync { cause: Some(cause), began: now, last_skip: now })
-            .last_skip = now;
-        self.early_bytes = 0;
-        for (step, _) in std::mem::take(&mut self.early).into_values() {
+            .get_or_insert(Resync {
+                cause: Some(cause),
+                started_at_tick: now,
+                last_skip_at_tick: now,
+            })
+            .last_skip_at_tick = now;
+        self.out_of_order_bytes = 0;
+        for (step, _) in std::mem::take(&mut self.out_of_order_steps).into_values() {
             let position = &mut self.positions[step.slot.index()];
             *position = (step.era, step.to).max(*position);
         }
@@ -147,15 +152,16 @@ impl ReorderBuffer {
 
     /// Ends a round. `is_behind` means that some node has more steps to send.
     pub(super) fn end_round(&mut self, is_behind: bool) {
-        self.ticks += if is_behind { 1 } else { ROUND_TICKS };
+        self.ticks += if is_behind { 1 } else { TICKS_PER_CAUGHT_UP_ROUND };
         let is_late = |since: u64| self.ticks - since >= TIMEOUT_TICKS;
-        if let Some(Resync { cause, began, last_skip }) = self.resync {
-            let is_settled = self.ticks - last_skip >= SETTLE_TICKS && self.knows_all_slots();
-            if is_settled || is_late(began) {
+        if let Some(Resync { cause, started_at_tick, last_skip_at_tick }) = self.resync {
+            let is_settled =
+                self.ticks - last_skip_at_tick >= RESYNC_QUIET_TICKS && self.knows_all_slots();
+            if is_settled || is_late(started_at_tick) {
                 self.resync = None;
                 self.notices.push_back(cause.map_or(Notice::Ready, Notice::Reset));
             }
-        } else if self.early.values().any(|(_, arrived)| is_late(*arrived)) {
+        } else if self.out_of_order_steps.values().any(|(_, arrived)| is_late(*arrived)) {
             self.start_resync(Cause::Gap);
         }
     }
@@ -176,7 +182,7 @@ mod tests {
     }
 
     fn final_notices(order: &mut ReorderBuffer) -> Vec<Notice> {
-        (0..2 * TIMEOUT_TICKS / ROUND_TICKS).for_each(|_| order.end_round(false));
+        (0..2 * TIMEOUT_TICKS / TICKS_PER_CAUGHT_UP_ROUND).for_each(|_| order.end_round(false));
         order.notices.drain(..).collect()
     }
 
@@ -216,7 +222,7 @@ mod tests {
         let database = Database::new(16).unwrap();
         let mut order = ReorderBuffer::new(database);
         order.receive(step(database.home(b""), 1));
-        (0..SETTLE_TICKS / ROUND_TICKS).for_each(|_| order.end_round(false));
+        (0..RESYNC_QUIET_TICKS / TICKS_PER_CAUGHT_UP_ROUND).for_each(|_| order.end_round(false));
         assert_eq!(order.notices, [Notice::Ready]);
     }
 

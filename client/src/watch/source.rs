@@ -10,7 +10,7 @@ use crate::conversation::{Broken, parse_resp_refusal};
 use crate::greeting::Greeting;
 
 /// The number of rounds within which a healthy node replies.
-const PROMPT_ROUNDS: u32 = 5;
+const HEALTHY_REPLY_ROUNDS_MAX: u32 = 5;
 
 /// A node that is polled.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub(super) struct Source {
     /// The number of rounds since it last sent anything.
     pub(super) silent_rounds: u32,
     poll: Poll,
-    is_due: bool,
+    is_poll_due: bool,
     /// Shards that have answered the last poll.
     answered_shards: u16,
     has_more: bool,
@@ -36,13 +36,13 @@ impl Source {
 
     /// Whether the node may have many unsent steps.
     pub(super) fn is_behind(&self) -> bool {
-        self.has_more || self.silent_rounds > PROMPT_ROUNDS
+        self.has_more || self.silent_rounds > HEALTHY_REPLY_ROUNDS_MAX
     }
 
     /// Polls, if the last poll is answered.
     pub(super) fn end_round(&mut self) {
         self.silent_rounds += 1;
-        if std::mem::take(&mut self.is_due) {
+        if std::mem::take(&mut self.is_poll_due) {
             self.answered_shards = 0;
             self.poll.write(&mut self.outbox);
         }
@@ -63,7 +63,7 @@ impl Source {
                 return Ok(Some(reply));
             }
             read_welcome(&frame)?;
-            self.is_due = true;
+            self.is_poll_due = true;
         }
         Ok(None)
     }
@@ -77,7 +77,7 @@ impl Source {
         }
         self.has_more = reply.has_more || self.has_more && self.answered_shards > 0;
         self.answered_shards = self.answered_shards.saturating_add(1);
-        self.is_due = self.answered_shards == reply.shards;
+        self.is_poll_due = self.answered_shards == reply.shards;
     }
 }
 

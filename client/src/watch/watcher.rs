@@ -24,7 +24,7 @@ const RETRY_DELAY_ROUNDS: u32 = 10;
 const SILENT_ROUNDS_MAX: u32 = 1000;
 /// Rounds without a connection to a member after which the watch fails, since it would miss that
 /// member's changes. The cluster declares a crashed member dead much sooner.
-const MISSED_ROUNDS_MAX: u32 = 1000;
+const UNREACHABLE_ROUNDS_MAX: u32 = 1000;
 
 /// A watch without sockets or a clock. Once per [`ROUND`], its caller passes in the
 /// [received](Self::received) bytes, [ends the round](Self::end_round), keeps connections to
@@ -41,7 +41,7 @@ pub struct Watcher {
     /// The members that any source has reported.
     members: BTreeMap<NodeId, Member>,
     are_members_stale: bool,
-    order: ReorderBuffer,
+    reorder_buffer: ReorderBuffer,
     /// The last connection error.
     last_error: String,
     failure: Option<Error>,
@@ -50,7 +50,7 @@ pub struct Watcher {
 #[derive(Debug)]
 struct Member {
     address: String,
-    missed_rounds: u32,
+    unreachable_rounds: u32,
 }
 
 impl Watcher {
@@ -64,11 +64,11 @@ impl Watcher {
             retry_delays: BTreeMap::new(),
             members: BTreeMap::new(),
             are_members_stale: false,
-            order: ReorderBuffer::new(database),
+            reorder_buffer: ReorderBuffer::new(database),
             last_error: "no address was given".to_owned(),
             failure: None,
         };
-        watcher.open(seeds.to_vec());
+        watcher.add_sources(seeds.to_vec());
         watcher
     }
 
@@ -87,9 +87,9 @@ impl Watcher {
             let is_new = source.node.is_none();
             match source.next_reply() {
                 Ok(None) => return,
-                Ok(Some(reply)) if is_new && !self.admit(address, reply.node) => {}
+                Ok(Some(reply)) if is_new && !self.admit_source(address, reply.node) => {}
                 Ok(Some(reply)) => self.apply_reply(reply),
-                Err(broken) => self.handle_broken(address, broken),
+                Err(broken) => self.on_connection_error(address, broken),
             }
         }
     }
@@ -113,12 +113,12 @@ impl Watcher {
         self.retry_delays.values_mut().for_each(|rounds| *rounds -= 1);
         self.retry_delays.retain(|_, rounds| *rounds > 0);
         if std::mem::take(&mut self.are_members_stale) {
-            self.gather_members();
+            self.rebuild_members();
         }
-        let has_all = self.reach_members();
-        if has_all || !self.order.is_starting() {
-            let mut responding = self.sources.values().filter(|source| source.node.is_some());
-            self.order.end_round(responding.any(Source::is_behind));
+        let has_all = self.connect_to_members();
+        if has_all || !self.reorder_buffer.is_starting() {
+            let mut responding_nodes = self.sources.values().filter(|source| source.node.is_some());
+            self.reorder_buffer.end_round(responding_nodes.any(Source::is_behind));
         }
     }
 
@@ -128,59 +128,62 @@ impl Watcher {
     ///
     /// The watch has failed: a member refuses, cannot be watched, or was unreachable for 10 s.
     pub fn next_notice(&mut self) -> Result<Option<Notice>, Error> {
-        match (self.order.notices.pop_front(), &self.failure) {
+        match (self.reorder_buffer.notices.pop_front(), &self.failure) {
             (None, Some(failure)) => Err(failure.clone()),
             (notice, _) => Ok(notice),
         }
     }
 
-    fn open(&mut self, addresses: Vec<String>) {
+    fn add_sources(&mut self, addresses: Vec<String>) {
         for address in addresses.into_iter().filter(|one| !self.retry_delays.contains_key(one)) {
             self.sources.entry(address).or_insert_with(|| {
-                let poll = Poll { from_now: self.order.is_starting(), ..self.poll.clone() };
+                let poll =
+                    Poll { from_now: self.reorder_buffer.is_starting(), ..self.poll.clone() };
                 Source::new(self.greeting.clone(), poll)
             });
         }
     }
 
-    fn responding(&self) -> BTreeSet<NodeId> {
+    fn responding_nodes(&self) -> BTreeSet<NodeId> {
         self.sources.values().filter_map(|source| source.node).collect()
     }
 
     /// Whether to accept `node` as a source. A node that no member list names may belong to another
     /// cluster. It is accepted only if no other node answers, and then the watch starts over.
-    fn admit(&mut self, address: &str, node: NodeId) -> bool {
-        self.gather_members();
-        let (responding, is_member) = (self.responding(), self.members.contains_key(&node));
-        if responding.contains(&node) || !is_member && !responding.is_empty() {
+    fn admit_source(&mut self, address: &str, node: NodeId) -> bool {
+        self.rebuild_members();
+        let (responding_nodes, is_member) =
+            (self.responding_nodes(), self.members.contains_key(&node));
+        if responding_nodes.contains(&node) || !is_member && !responding_nodes.is_empty() {
             self.lost(address, "a different node has this address");
             return false;
         }
         if !is_member {
             self.members.clear();
-            self.order.forget();
+            self.reorder_buffer.reset_positions();
         }
         self.sources.get_mut(address).map(|source| source.node = Some(node)).is_some()
     }
 
     fn apply_reply(&mut self, reply: PollReply) {
         self.are_members_stale |= !reply.members.is_empty();
-        reply.steps.into_iter().for_each(|step| self.order.receive(step));
+        reply.steps.into_iter().for_each(|step| self.reorder_buffer.receive(step));
     }
 
-    fn handle_broken(&mut self, address: &str, broken: Broken) {
+    fn on_connection_error(&mut self, address: &str, broken: Broken) {
         self.lost(address, &broken.to_string());
         if let Broken::Refused { reason: Reason::Unauthorised | Reason::Malformed, .. } = broken {
-            self.failure.get_or_insert(Error::of_broken(address, broken));
+            self.failure.get_or_insert(Error::from_connection_error(address, broken));
         }
     }
 
     /// Rebuilds the members from the sources' lists. While there is no list, the last members stay.
-    fn gather_members(&mut self) {
+    fn rebuild_members(&mut self) {
         let named = self.sources.values().filter(|source| source.node.is_some());
         let named = named.flat_map(|source| &source.members).map(|(node, address)| {
-            let missed_rounds = self.members.get(node).map_or(0, |known| known.missed_rounds);
-            (*node, Member { address: address.clone(), missed_rounds })
+            let unreachable_rounds =
+                self.members.get(node).map_or(0, |known| known.unreachable_rounds);
+            (*node, Member { address: address.clone(), unreachable_rounds })
         });
         let named: BTreeMap<_, _> = named.collect();
         if !named.is_empty() {
@@ -189,25 +192,26 @@ impl Watcher {
     }
 
     /// Opens the missing connections. Returns whether every member has replied.
-    fn reach_members(&mut self) -> bool {
+    fn connect_to_members(&mut self) -> bool {
         if self.members.is_empty() {
             if self.sources.is_empty() {
                 self.failure.get_or_insert(Error::Unreachable { detail: self.last_error.clone() });
             }
             return false;
         }
-        let responding = self.responding();
-        let mut missing = if responding.is_empty() { self.seeds.clone() } else { Vec::new() };
-        for (node, Member { address, missed_rounds }) in &mut self.members {
-            *missed_rounds = if responding.contains(node) { 0 } else { *missed_rounds + 1 };
-            missing.extend((*missed_rounds > 0).then(|| address.clone()));
-            if *missed_rounds > MISSED_ROUNDS_MAX {
+        let responding_nodes = self.responding_nodes();
+        let mut missing = if responding_nodes.is_empty() { self.seeds.clone() } else { Vec::new() };
+        for (node, Member { address, unreachable_rounds }) in &mut self.members {
+            *unreachable_rounds =
+                if responding_nodes.contains(node) { 0 } else { *unreachable_rounds + 1 };
+            missing.extend((*unreachable_rounds > 0).then(|| address.clone()));
+            if *unreachable_rounds > UNREACHABLE_ROUNDS_MAX {
                 let detail = format!("keys may change at {address}, which the watch cannot reach");
                 self.failure.get_or_insert(Error::Unreachable { detail });
             }
         }
         let has_all = missing.is_empty();
-        self.open(missing);
+        self.add_sources(missing);
         has_all
     }
 }
@@ -234,7 +238,7 @@ mod tests {
     /// A ready watcher that has just learned of a new member at "b".
     fn joined() -> Watcher {
         let mut watcher = Watcher::new(&["a".into()], Greeting::default(), Database::FIRST, b"");
-        receive_members(&mut watcher, 1, MISSED_ROUNDS_MAX);
+        receive_members(&mut watcher, 1, UNREACHABLE_ROUNDS_MAX);
         assert_eq!(watcher.next_notice(), Ok(Some(Notice::Ready)));
         receive_members(&mut watcher, 2, 1);
         assert!(watcher.outputs().map(|(address, _)| address).eq(["a", "b"]));
@@ -245,7 +249,7 @@ mod tests {
     fn an_unreachable_member_fails_the_watch_unless_the_cluster_drops_it() {
         for (members, fails) in [(2, true), (1, false)] {
             let mut watcher = joined();
-            receive_members(&mut watcher, members, MISSED_ROUNDS_MAX);
+            receive_members(&mut watcher, members, UNREACHABLE_ROUNDS_MAX);
             assert_eq!(watcher.next_notice().is_err(), fails);
         }
     }

@@ -6,13 +6,13 @@ use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 /// Minimum length: a shorter token could be guessed.
-const BYTES_MIN: usize = 16;
+const TOKEN_BYTES_MIN: usize = 16;
 const FILE_BYTES_MAX: usize = 1 << 10;
 
 const GENERATE_TOKEN_ADVICE: &str = "`(umask 077; openssl rand -hex 16 >FILE)` makes one";
 
-const NO_FILE: &str = "--admin-token and PICCOLO_ADMIN_TOKEN take the name of a file, not the \
-                       token itself, and there is no such file";
+const NOT_A_FILE_MESSAGE: &str = "--admin-token and PICCOLO_ADMIN_TOKEN take the name of a file, \
+                       not the token itself, and there is no such file";
 
 /// One word of printable ASCII, which any header can carry.
 #[derive(Clone, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Token {
         let token = match read {
             Ok(_) => Self::parse(&bytes),
             Err(error) if error.kind() == ErrorKind::NotFound && may_be_token(path) => {
-                return Err(NO_FILE.to_owned());
+                return Err(NOT_A_FILE_MESSAGE.to_owned());
             }
             Err(error) => {
                 Err(format!("{error}: name the file that holds the token; {GENERATE_TOKEN_ADVICE}"))
@@ -51,9 +51,9 @@ impl Token {
         }
         let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
         let word = text.ok_or("the file must be UTF-8")?.trim_start_matches('\u{feff}').trim();
-        if word.len() < BYTES_MIN || !word.bytes().all(|byte| byte.is_ascii_graphic()) {
+        if word.len() < TOKEN_BYTES_MIN || !word.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(format!(
-                "a token is one word of {BYTES_MIN} or more ASCII characters; \
+                "a token is one word of {TOKEN_BYTES_MIN} or more ASCII characters; \
                  {GENERATE_TOKEN_ADVICE}"
             ));
         }
@@ -90,7 +90,10 @@ mod tests {
 
     #[test]
     fn a_token_in_place_of_its_file_is_not_shown() {
-        assert_eq!(Token::read(Path::new("0123456789abcdef0123")), Err(NO_FILE.to_owned()));
+        assert_eq!(
+            Token::read(Path::new("0123456789abcdef0123")),
+            Err(NOT_A_FILE_MESSAGE.to_owned())
+        );
         let message = Token::read(Path::new("/no/such/admin.token")).unwrap_err();
         assert!(message.starts_with("--admin-token /no/such/admin.token: "), "{message}");
     }

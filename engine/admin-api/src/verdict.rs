@@ -19,7 +19,7 @@ const MEMORY_PERCENT_HIGH: u64 = 90;
 const MIGRATING_SLOTS_MAX: u32 = 128;
 
 /// Maximum number of links that one finding names.
-const LINKS_NAMED_MAX: usize = 8;
+const LINKS_PER_FINDING_MAX: usize = 8;
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -62,25 +62,26 @@ impl Verdict {
     pub fn of(cluster: &ClusterReply, members: &[MemberStatus]) -> Self {
         let (past_grace, members): &(Vec<_>, Vec<_>) =
             &members.iter().map(|of| with_effective_state(cluster, of)).partition(|of| of.lapsed);
-        let outage = outage(cluster, members);
+        let outage_finding = outage_finding(cluster, members);
         // In an outage no node is ready, so readiness is worth showing only during WAL replay.
         let is_readiness_implied =
-            outage.is_some() && !cluster.nodes.iter().any(|node| node.loading);
-        let mut findings = Vec::from_iter(outage);
+            outage_finding.is_some() && !cluster.nodes.iter().any(|node| node.loading);
+        let mut findings = Vec::from_iter(outage_finding);
         findings.extend(describe_links(cluster).map(|text| Grade::Degraded.finding(text)));
-        findings.extend(two_clusters(cluster));
+        findings.extend(two_clusters_finding(cluster));
         findings.extend(cluster.nodes.iter().filter_map(disk));
-        findings.extend(cluster.nodes.iter().filter_map(stall));
-        findings.extend(diskless(cluster));
-        findings.extend(absences(cluster, members));
-        findings.extend(cluster.nodes.iter().filter_map(memory));
+        findings.extend(cluster.nodes.iter().filter_map(stall_finding));
+        findings.extend(mixed_persistence_finding(cluster));
+        findings.extend(absent_member_findings(cluster, members));
+        findings.extend(cluster.nodes.iter().filter_map(memory_finding));
         let caches = cluster.nodes.iter().filter(|node| node.evicts);
-        findings.extend(caches.flat_map(|node| &node.databases).filter_map(database_capacity));
+        findings
+            .extend(caches.flat_map(|node| &node.databases).filter_map(database_capacity_finding));
         findings.extend(replicas(cluster, members));
         if !is_readiness_implied {
-            findings.extend(readiness(cluster));
+            findings.extend(readiness_findings(cluster));
         }
-        findings.extend(stopped_past_grace(past_grace));
+        findings.extend(past_grace_finding(past_grace));
         if cluster.moves.paused {
             findings.push(Grade::Ok.finding("rebalancing is paused until `piccolo moves resume`"));
         }
@@ -89,33 +90,37 @@ impl Verdict {
     }
 }
 
-fn slots_have(count: u32) -> String {
+fn slots_have_phrase(count: u32) -> String {
     count_phrase(count as usize, "slot has", "slots have")
 }
 
-fn unserved(cluster: &ClusterReply) -> u32 {
+fn unserved_slots(cluster: &ClusterReply) -> u32 {
     u32::from(Slot::COUNT) - cluster.slots_served()
 }
 
-fn outage(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
+fn outage_finding(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     let lost = cluster.slots_without_majority;
-    let unserved = unserved(cluster);
+    let unserved_slots = unserved_slots(cluster);
     let loading = cluster.nodes.iter().filter(|node| node.loading).count();
-    let text = if loading > 0 && (unserved > 0 || loading == cluster.nodes.len()) {
+    let text = if loading > 0 && (unserved_slots > 0 || loading == cluster.nodes.len()) {
         "keys are still being read from disk: wait".to_owned()
     } else if cluster.cluster.is_none() {
         format!("{} {}", cluster.seen_by, describe_cluster_search(cluster, members))
-    } else if unserved > 0 && !cluster.links_down.is_empty() && absent_members(members).is_empty() {
-        let (slots, name) = (count_phrase(unserved as usize, "slot", "slots"), &cluster.seen_by);
+    } else if unserved_slots > 0
+        && !cluster.links_down.is_empty()
+        && absent_members(members).is_empty()
+    {
+        let (slots, name) =
+            (count_phrase(unserved_slots as usize, "slot", "slots"), &cluster.seen_by);
         format!("{name} cannot serve {slots} until the links between the nodes are repaired")
     } else if lost > 0 && cluster.disk.is_some() {
         describe_recovery_poll(cluster, members)
     } else if lost > 0 {
-        let (slots, remedy) = (slots_have(unserved), remedy(members));
-        format!("{slots} no quorum, and commands for their keys fail: {remedy}")
-    } else if unserved > 0 {
-        let (slots, remedy) = (slots_have(unserved), remedy(members));
-        format!("{slots} no leader, and commands for their keys wait: {remedy}")
+        let (slots, outage_advice) = (slots_have_phrase(unserved_slots), outage_advice(members));
+        format!("{slots} no quorum, and commands for their keys fail: {outage_advice}")
+    } else if unserved_slots > 0 {
+        let (slots, outage_advice) = (slots_have_phrase(unserved_slots), outage_advice(members));
+        format!("{slots} no leader, and commands for their keys wait: {outage_advice}")
     } else {
         return None;
     };
@@ -143,7 +148,7 @@ fn describe_cluster_search(cluster: &ClusterReply, members: &[MemberStatus]) -> 
 
 /// Describes a recovery poll: with disks, slots resume once every member has reported its replicas.
 fn describe_recovery_poll(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
-    let (lost, absent_members) = (unserved(cluster) as usize, absent_members(members));
+    let (lost, absent_members) = (unserved_slots(cluster) as usize, absent_members(members));
     if absent_members.is_empty() {
         let slots = count_phrase(lost, "slot is", "slots are");
         return format!("{slots} not served yet: all members are up, so wait up to about 15 s");
@@ -154,7 +159,7 @@ fn describe_recovery_poll(cluster: &ClusterReply, members: &[MemberStatus]) -> S
         count_phrase(lost, "slot waits", "slots wait"),
         join_names(&absent_members),
         count_phrase(keys as usize, "key", "keys"),
-        remedy(members)
+        outage_advice(members)
     )
 }
 
@@ -164,19 +169,19 @@ fn absent_members(members: &[MemberStatus]) -> Vec<String> {
     states.map(|state| state.names(members)).concat()
 }
 
-fn count_without_left(members: &[MemberStatus]) -> usize {
+fn count_members_not_left(members: &[MemberStatus]) -> usize {
     members.iter().filter(|member| member.state != MemberState::Left).count()
 }
 
 /// Advice on how to make unavailable slots available again.
-fn remedy(members: &[MemberStatus]) -> String {
+fn outage_advice(members: &[MemberStatus]) -> String {
     let absent_members = absent_members(members);
     if absent_members.is_empty() {
         return "service resumes within about 15 s if all nodes run under their old names"
             .to_owned();
     }
     let subject = names_phrase(&absent_members, "again under its name", "again under their names");
-    let is_outnumbered = 2 * absent_members.len() > count_without_left(members);
+    let is_outnumbered = 2 * absent_members.len() > count_members_not_left(members);
     let doubt = if is_outnumbered {
         " (if they are running, this node is partitioned: query them instead)"
     } else {
@@ -203,9 +208,11 @@ fn with_effective_state(cluster: &ClusterReply, member: &MemberStatus) -> Member
 /// The links that are down, and what to do; none if all are up.
 fn describe_links(cluster: &ClusterReply) -> Option<String> {
     let links = &cluster.links_down;
-    let mut named: Vec<String> = links.iter().take(LINKS_NAMED_MAX).map(describe_link).collect();
+    let mut named: Vec<String> =
+        links.iter().take(LINKS_PER_FINDING_MAX).map(describe_link).collect();
     named.extend(
-        (links.len() > LINKS_NAMED_MAX).then(|| format!("{} more", links.len() - LINKS_NAMED_MAX)),
+        (links.len() > LINKS_PER_FINDING_MAX)
+            .then(|| format!("{} more", links.len() - LINKS_PER_FINDING_MAX)),
     );
     let subject = if links.len() == 1 { "a link is" } else { "links are" };
     (!links.is_empty()).then(|| {
@@ -226,7 +233,7 @@ fn describe_link(link: &LinkDown) -> String {
     format!("{} to {} ({protocols})", link.from, link.to)
 }
 
-fn two_clusters(cluster: &ClusterReply) -> Option<Finding> {
+fn two_clusters_finding(cluster: &ClusterReply) -> Option<Finding> {
     let (name, seed) = (&cluster.seen_by, cluster.foreign_seed.as_ref()?);
     Some(Grade::Degraded.finding(format!(
         "the --join list of {name} has {seed}, which is in another cluster with its own data: \
@@ -235,11 +242,11 @@ fn two_clusters(cluster: &ClusterReply) -> Option<Finding> {
     )))
 }
 
-fn absences(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
+fn absent_member_findings(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
     let (dead, silent) = (MemberState::Dead.names(members), MemberState::Suspect.names(members));
     let (stopped, mut findings) = (MemberState::Stopped.names(members), Vec::new());
     // In an outage, its own finding names the absent members, with different advice.
-    let is_served = unserved(cluster) == 0;
+    let is_served = unserved_slots(cluster) == 0;
     if !dead.is_empty() && is_served {
         findings.push(format!(
             "{} again under the same name, or remove it with {}",
@@ -269,7 +276,7 @@ fn remove_commands(names: &[String]) -> String {
     join_names(&commands)
 }
 
-fn stopped_past_grace(past_grace: &[MemberStatus]) -> Option<Finding> {
+fn past_grace_finding(past_grace: &[MemberStatus]) -> Option<Finding> {
     (!past_grace.is_empty()).then(|| {
         let names = MemberState::Stopped.names(past_grace);
         let (subject, remove_commands) =
@@ -282,7 +289,7 @@ fn stopped_past_grace(past_grace: &[MemberStatus]) -> Option<Finding> {
 }
 
 /// A finding if only some of the nodes have a data directory.
-fn diskless(cluster: &ClusterReply) -> Option<Finding> {
+fn mixed_persistence_finding(cluster: &ClusterReply) -> Option<Finding> {
     let without = cluster.nodes.iter().filter(|node| !node.has_data_dir);
     let names: Vec<String> = without.map(|node| node.name.clone()).collect();
     (1..cluster.nodes.len()).contains(&names.len()).then(|| {
@@ -300,7 +307,7 @@ fn disk(node: &NodeHealth) -> Option<Finding> {
 }
 
 /// The node answers heartbeats and keeps its leases, so nothing else shows it.
-fn stall(node: &NodeHealth) -> Option<Finding> {
+fn stall_finding(node: &NodeHealth) -> Option<Finding> {
     node.stalled.then(|| {
         Grade::Degraded.finding(format!(
             "a shard of {} has not run for seconds, and commands for its keys wait: see the \
@@ -325,7 +332,7 @@ pub fn describe_disk(name: &str, state: DiskState) -> String {
     format!("the disk of {name} {how}")
 }
 
-fn memory(node: &NodeHealth) -> Option<Finding> {
+fn memory_finding(node: &NodeHealth) -> Option<Finding> {
     let NodeHealth { name, memory_used_bytes: used, memory_limit_bytes: limit, .. } = node;
     let percent = used.saturating_mul(100).checked_div(*limit)?;
     // A cache is meant to be full.
@@ -337,7 +344,7 @@ fn memory(node: &NodeHealth) -> Option<Finding> {
     })
 }
 
-fn database_capacity(database: &WholeDatabase) -> Option<Finding> {
+fn database_capacity_finding(database: &WholeDatabase) -> Option<Finding> {
     let WholeDatabase { number, bytes, room_bytes, .. } = *database;
     let percent = bytes.saturating_mul(100).checked_div(bytes.saturating_add(room_bytes?))?;
     (percent >= MEMORY_PERCENT_HIGH).then(|| {
@@ -353,7 +360,7 @@ fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding>
     if count == 0 {
         return None;
     }
-    if count_without_left(members) == 1 && cluster.founding.is_none() {
+    if count_members_not_left(members) == 1 && cluster.founding.is_none() {
         let text = "a single node without --data-dir: its keys are lost when it exits";
         return cluster.disk.is_none().then(|| Grade::Ok.finding(text));
     }
@@ -367,9 +374,9 @@ fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding>
             "more are created once the WAL is replayed".into()
         }
         nodes if nodes + stopped.len() < replicas as usize => {
-            let remedy =
+            let outage_advice =
                 if absent_members.is_empty() { "; add a node, or lower --replicas" } else { "" };
-            format!("only {} available{remedy}", count_phrase(nodes, "node is", "nodes are"))
+            format!("only {} available{outage_advice}", count_phrase(nodes, "node is", "nodes are"))
         }
         nodes if nodes < replicas as usize => {
             format!(
@@ -387,7 +394,8 @@ fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding>
             format!("more are created once {subject} back, or after --down-grace (default 30 s)")
         }
     };
-    let text = format!("{} fewer live replicas than the {replicas} configured", slots_have(count));
+    let text =
+        format!("{} fewer live replicas than the {replicas} configured", slots_have_phrase(count));
     let grade = if are_only_migrating(cluster) { Grade::Ok } else { Grade::Degraded };
     Some(grade.finding(format!("{text}: {why}")))
 }
@@ -402,7 +410,7 @@ fn are_only_migrating(cluster: &ClusterReply) -> bool {
 }
 
 /// Nodes that are not ready. That is OK: a node that waits for its slots still serves every key.
-fn readiness(cluster: &ClusterReply) -> Vec<Finding> {
+fn readiness_findings(cluster: &ClusterReply) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !cluster.ready {
         let why = cluster.not_ready_because.as_deref().unwrap_or("it has only just started");

@@ -19,10 +19,11 @@ use super::nodes::Nodes;
 const REPLY_BYTES_MAX: u64 = 16 << 20;
 
 /// All but the unreserved characters of RFC 3986.
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const PERCENT_ENCODED_CHARS: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The default timeout of a whole request and its reply.
-pub const TIMEOUT: Duration = Duration::from_secs(5);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait for one of several nodes before trying the next, so that an unresponsive node
 /// causes little delay. If none replies that fast, each is tried again with the full timeout.
@@ -55,7 +56,7 @@ pub fn get<T: DeserializeOwned>(
         }
     }
     nodes.try_each(|address| {
-        let response = exchange_with(nodes.token(), "GET", address, path, timeout)?;
+        let response = resolve_and_send(nodes.token(), "GET", address, path, timeout)?;
         let body = expect_status(address, response, 200)?;
         serde_json::from_slice(&body)
             .map_err(|error| not_a_node(address, format!("unexpected JSON: {error}")))
@@ -68,7 +69,7 @@ pub fn get<T: DeserializeOwned>(
 ///
 /// As [`get`].
 pub fn post(nodes: &Nodes, path: &str, timeout: Duration) -> Result<(), CliError> {
-    send_change("POST", nodes, path, timeout)
+    send_mutating_request("POST", nodes, path, timeout)
 }
 
 /// Sends DELETE `path`, and expects status 202.
@@ -77,15 +78,20 @@ pub fn post(nodes: &Nodes, path: &str, timeout: Duration) -> Result<(), CliError
 ///
 /// As [`get`].
 pub fn delete(nodes: &Nodes, path: &str, timeout: Duration) -> Result<(), CliError> {
-    send_change("DELETE", nodes, path, timeout)
+    send_mutating_request("DELETE", nodes, path, timeout)
 }
 
 /// Sends the request to one node, without retry: a node that did not reply may have applied it.
-fn send_change(method: &str, nodes: &Nodes, path: &str, timeout: Duration) -> Result<(), CliError> {
+fn send_mutating_request(
+    method: &str,
+    nodes: &Nodes,
+    path: &str,
+    timeout: Duration,
+) -> Result<(), CliError> {
     if nodes.are_several() {
         get::<IgnoredAny>(nodes, "/version", timeout)?;
     }
-    let response = exchange_with(nodes.token(), method, nodes.current(), path, timeout)?;
+    let response = resolve_and_send(nodes.token(), method, nodes.current(), path, timeout)?;
     expect_status(nodes.current(), response, 202).map(drop)
 }
 
@@ -100,10 +106,10 @@ pub fn exchange(
     path: &str,
     timeout: Duration,
 ) -> Result<HttpResponse, CliError> {
-    exchange_with(None, method, address, path, timeout)
+    resolve_and_send(None, method, address, path, timeout)
 }
 
-fn exchange_with(
+fn resolve_and_send(
     token: Option<&Token>,
     method: &str,
     address: &str,
@@ -112,7 +118,8 @@ fn exchange_with(
 ) -> Result<HttpResponse, CliError> {
     let deadline = Deadline::after(timeout);
     // Resolved here, so that `Host` is an IP address, which a node accepts whatever its name is.
-    let resolved = address.to_socket_addrs().map_err(|error| failure(address, error.into()))?;
+    let resolved =
+        address.to_socket_addrs().map_err(|error| to_cli_error(address, error.into()))?;
     let mut outcome = Err(Error::HostNotFound);
     for socket_address in resolved {
         outcome = send(token, method, socket_address, path, deadline);
@@ -120,7 +127,7 @@ fn exchange_with(
             break;
         }
     }
-    outcome.map_err(|error| failure(address, error))
+    outcome.map_err(|error| to_cli_error(address, error))
 }
 
 fn send(
@@ -179,7 +186,7 @@ fn not_a_node(address: &str, what: String) -> CliError {
     CliError::NotANode { address: address.into(), what }
 }
 
-fn failure(address: &str, error: Error) -> CliError {
+fn to_cli_error(address: &str, error: Error) -> CliError {
     let not_http = || not_a_node(address, "the reply is not valid HTTP".into());
     let (reason, closed) = match error {
         Error::Io(error) => match error.kind() {
@@ -212,7 +219,7 @@ fn is_uri_too_long(error: &ureq::http::Error) -> bool {
 
 /// Percent-encodes `key` for a path or a query.
 pub fn percent_encoded(key: &[u8]) -> String {
-    percent_encode(key, ESCAPED).to_string()
+    percent_encode(key, PERCENT_ENCODED_CHARS).to_string()
 }
 
 #[cfg(test)]

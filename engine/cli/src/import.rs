@@ -86,10 +86,10 @@ pub fn run(flags: &ImportFlags, out: &mut dyn Write) -> Result<(), ImportError> 
     let summary = if let Some(from) = from {
         let server = Server::open(from, timeout)?;
         Target::open(to, database, timeout)?
-            .fill(|target| server.copy(target, flags.allow_stale))?
+            .run_import(|target| server.copy(target, flags.allow_stale))?
     } else {
         let file = RdbFile::open(flags.source.as_ref())?;
-        Target::open(to, database, timeout)?.fill(|target| file.copy(target))?
+        Target::open(to, database, timeout)?.run_import(|target| file.copy(target))?
     };
     // Ignore output errors: the keys are imported either way, and the exit code is about them.
     write!(out, "{summary}").unwrap_or_default();

@@ -20,7 +20,7 @@ use progress::Progress;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Time without an answer after which the node counts as gone: a failed machine closes no port.
-const SILENCE_MAX: Duration = Duration::from_mins(1);
+const NO_REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Replaces the usual help of `--admin`, which offers several addresses.
 const ADMIN_HELP: &str = "Admin address of the node that should leave [default: 127.0.0.1:7381]";
@@ -51,13 +51,13 @@ pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     if admin.are_several() {
         return Err(CliError::SeveralToLeave);
     }
-    let mut status: Status = http::get(admin, "/v1/node", http::TIMEOUT)?;
+    let mut status: Status = http::get(admin, "/v1/node", http::REQUEST_TIMEOUT)?;
     if !flags.yes && !admin.are_on_command_line() && terminal::is_interactive(flags.ask.output) {
         let (name, address) = (&status.name, admin.current());
         let question = format!("Permanently remove {name} (at {address}) from its cluster?");
         terminal::confirm(&question, &mut std::io::stdin().lock(), out)?;
     }
-    http::post(admin, "/v1/node/leave", http::TIMEOUT)?;
+    http::post(admin, "/v1/node/leave", http::REQUEST_TIMEOUT)?;
     watch(flags, &mut status, out)?;
     outcome(&status)?;
     match flags.ask.output {
@@ -71,11 +71,11 @@ fn watch(flags: &LeaveFlags, status: &mut Status, out: &mut dyn Write) -> Result
     let mut progress = Progress::new(&status.name, progress_bar::target(Term::buffered_stdout()));
     let path = format!("/v1/node?{WATCH_LEAVE}");
     let deadline = Deadline::after(Duration::from_secs(flags.wait));
-    let mut silence = Deadline::after(SILENCE_MAX);
+    let mut silence = Deadline::after(NO_REPLY_TIMEOUT);
     while deadline.remaining().is_some() {
-        match http::get::<Status>(&flags.ask.admin, &path, http::TIMEOUT) {
+        match http::get::<Status>(&flags.ask.admin, &path, http::REQUEST_TIMEOUT) {
             Ok(now) if now.id != status.id => return Ok(()),
-            Ok(now) => (*status, silence) = (now, Deadline::after(SILENCE_MAX)),
+            Ok(now) => (*status, silence) = (now, Deadline::after(NO_REPLY_TIMEOUT)),
             Err(CliError::Unreachable { closed: true, .. }) => return Ok(()),
             // The node may be busy migrating, and reply next time. Or it accepted the connection
             // and exited before reading: then the next poll finds the port closed.
@@ -86,7 +86,7 @@ fn watch(flags: &LeaveFlags, status: &mut Status, out: &mut dyn Write) -> Result
             return Ok(());
         }
         if silence.remaining().is_none() {
-            return Err(unconfirmed(status));
+            return Err(unconfirmed_leave_error(status));
         }
         if flags.ask.output == Output::Table {
             progress.show(status, out).map_err(CliError::Output)?;
@@ -113,7 +113,7 @@ fn has_finished(status: &Status) -> bool {
     }
 }
 
-fn unconfirmed(status: &Status) -> CliError {
+fn unconfirmed_leave_error(status: &Status) -> CliError {
     CliError::LeaveUnconfirmed { name: status.name.clone(), slots: slots_left(status) }
 }
 
@@ -121,7 +121,7 @@ fn unconfirmed(status: &Status) -> CliError {
 fn outcome(status: &Status) -> Result<(), CliError> {
     let (name, slots) = (status.name.clone(), slots_left(status));
     Err(match &status.departure {
-        Some(departure) if !departure.finished => unconfirmed(status),
+        Some(departure) if !departure.finished => unconfirmed_leave_error(status),
         Some(departure) if departure.stays_member => CliError::StaysMember { name, slots },
         Some(_) if slots == 0 => return Ok(()),
         Some(departure) => match departure.slots_without_other_replica {
@@ -133,7 +133,7 @@ fn outcome(status: &Status) -> Result<(), CliError> {
             CliError::StaysMember { name, slots }
         }
         None if slots == 0 => return Ok(()),
-        None if status.disk.is_some() => unconfirmed(status),
+        None if status.disk.is_some() => unconfirmed_leave_error(status),
         None => CliError::NotHandedOver { name, slots },
     })
 }

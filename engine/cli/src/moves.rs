@@ -10,7 +10,7 @@ use piccolo_text::plural::count_phrase;
 
 use super::deadline::{Deadline, pause};
 use super::error::CliError;
-use super::output::{Table, bytes, time, write_json};
+use super::output::{Table, bytes, format_duration, write_json};
 use super::{Output, QueryFlags, http};
 
 /// How often the node is polled until it has applied the change.
@@ -46,7 +46,7 @@ pub enum MovesChange {
 /// If the request fails, the node does not apply it in time, or the output cannot be written.
 pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let QueryFlags { admin, output } = &flags.ask;
-    let fetch = || http::get::<MovesReply>(admin, "/v1/cluster/moves", http::TIMEOUT);
+    let fetch = || http::get::<MovesReply>(admin, "/v1/cluster/moves", http::REQUEST_TIMEOUT);
     let moves = match flags.change {
         None => fetch()?,
         Some(change) => {
@@ -54,7 +54,7 @@ pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
                 MovesChange::Pause => ("pause", true),
                 MovesChange::Resume => ("resume", false),
             };
-            http::post(admin, &format!("/v1/cluster/moves/{word}"), http::TIMEOUT)?;
+            http::post(admin, &format!("/v1/cluster/moves/{word}"), http::REQUEST_TIMEOUT)?;
             let deadline = Deadline::after(Duration::from_secs(WAIT_SECONDS));
             loop {
                 let moves = fetch()?;
@@ -93,7 +93,7 @@ fn draw(moves: &MovesReply, out: &mut dyn Write) -> std::io::Result<()> {
             slots_left.to_string(),
             slots_done.to_string(),
             bytes(bytes_done),
-            seconds_left.map_or_else(String::new, time),
+            seconds_left.map_or_else(String::new, format_duration),
         ]);
     }
     table.write(out)
@@ -110,7 +110,7 @@ pub(super) fn describe_progress(moves: &MovesReply) -> String {
     };
     match seconds_left {
         _ if moves.paused => text + "; paused (`piccolo moves resume`)",
-        Some(seconds) => format!("{text}, about {} left", time(seconds)),
+        Some(seconds) => format!("{text}, about {} left", format_duration(seconds)),
         None => text,
     }
 }

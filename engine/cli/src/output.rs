@@ -73,7 +73,7 @@ pub fn bytes(count: u64) -> String {
 }
 
 /// Formats seconds in the two largest units that apply, of hours, minutes and seconds.
-pub(super) fn time(seconds: u32) -> String {
+pub(super) fn format_duration(seconds: u32) -> String {
     match (seconds / 3600, seconds / 60 % 60, seconds % 60) {
         (0, 0, seconds) => format!("{seconds} s"),
         (0, minutes, seconds) => format!("{minutes} min {seconds} s"),
@@ -82,7 +82,7 @@ pub(super) fn time(seconds: u32) -> String {
 }
 
 /// Formats a latency; empty for 0, which means that there were no commands.
-pub(super) fn latency(micros: u32) -> String {
+pub(super) fn format_latency(micros: u32) -> String {
     match micros {
         0 => String::new(),
         1..1000 => format!("{micros} us"),
@@ -101,6 +101,6 @@ mod tests {
             formatted,
             ["0 B", "1023 B", "1.0 KiB", "1.5 MiB", "5.0 GiB", "1.0 TiB", "3072.0 TiB"]
         );
-        assert_eq!([5, 65, 7300].map(time), ["5 s", "1 min 5 s", "2 h 1 min"]);
+        assert_eq!([5, 65, 7300].map(format_duration), ["5 s", "1 min 5 s", "2 h 1 min"]);
     }
 }

@@ -25,8 +25,9 @@ pub(super) struct ClusterOverview {
 impl ClusterOverview {
     /// Fetches the state and grades it locally, so that it works with a node of any version.
     pub(super) fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
-        let cluster = http::get(&flags.admin, "/v1/cluster", http::TIMEOUT)?;
-        let members: Vec<_> = http::get(&flags.admin, "/v1/cluster/members", http::TIMEOUT)?;
+        let cluster = http::get(&flags.admin, "/v1/cluster", http::REQUEST_TIMEOUT)?;
+        let members: Vec<_> =
+            http::get(&flags.admin, "/v1/cluster/members", http::REQUEST_TIMEOUT)?;
         let verdict = Verdict::of(&cluster, &members);
         Ok(Self { verdict, cluster, members, flags: flags.admin.flags() })
     }

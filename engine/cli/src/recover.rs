@@ -59,7 +59,7 @@ pub fn recover(
     out: &mut dyn Write,
 ) -> Result<(), CliError> {
     let QueryFlags { admin, output } = &flags.ask;
-    let fetch = || http::get::<RecoveryReply>(admin, "/v1/cluster/recovery", http::TIMEOUT);
+    let fetch = || http::get::<RecoveryReply>(admin, "/v1/cluster/recovery", http::REQUEST_TIMEOUT);
     let preview = preview(&fetch, flags.yes, WAIT_SECONDS)?;
     let table = *output == Output::Table;
     if table {
@@ -72,7 +72,11 @@ pub fn recover(
         }
         let names = preview.dead.iter().map(|name| http::percent_encoded(name.as_bytes()));
         let named: Vec<String> = names.map(|name| format!("dead={name}")).collect();
-        http::post(admin, &format!("/v1/cluster/recover?{}", named.join("&")), http::TIMEOUT)?;
+        http::post(
+            admin,
+            &format!("/v1/cluster/recover?{}", named.join("&")),
+            http::REQUEST_TIMEOUT,
+        )?;
         wait_until_served(&fetch)?;
         if table {
             return writeln!(out, "all slots are served").map_err(CliError::Output);

@@ -44,13 +44,14 @@ pub struct RemoveFlags {
 /// output cannot be written.
 pub fn run(flags: &RemoveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let RemoveFlags { name, force, ask: QueryFlags { admin, output } } = flags;
-    let members = || http::get::<Vec<MemberStatus>>(admin, "/v1/cluster/members", http::TIMEOUT);
+    let members =
+        || http::get::<Vec<MemberStatus>>(admin, "/v1/cluster/members", http::REQUEST_TIMEOUT);
     let id = members()?.into_iter().find(|member| member.name == *name).map(|member| member.id);
     let mut path = format!("/v1/cluster/members/{}", http::percent_encoded(name.as_bytes()));
     if *force {
         path.extend(["?", FORCE]);
     }
-    http::delete(admin, &path, http::TIMEOUT)?;
+    http::delete(admin, &path, http::REQUEST_TIMEOUT)?;
     let deadline = Deadline::after(Duration::from_secs(WAIT_SECONDS));
     loop {
         // Match by id: a new instance may have the name by now.

@@ -23,7 +23,7 @@ pub use picture::{Picture, letter};
 const COLUMNS_DEFAULT: usize = 80;
 
 /// Timeout of the request for each member's key count.
-const KEYS_TIMEOUT: Duration = Duration::from_millis(500);
+const KEY_COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What `piccolo ring -o json` shows.
 #[derive(Debug, Serialize)]
@@ -53,13 +53,15 @@ struct NodeShare {
 ///
 /// If a request fails, or the output cannot be written.
 pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
-    let ring: RingReply = http::get(&flags.admin, "/v1/cluster/ring", http::TIMEOUT)?;
-    let slots: Vec<SlotRangeStatus> = http::get(&flags.admin, "/v1/cluster/slots", http::TIMEOUT)?;
-    let members: Vec<MemberStatus> = http::get(&flags.admin, "/v1/cluster/members", http::TIMEOUT)?;
-    let cluster: ClusterReply = http::get(&flags.admin, "/v1/cluster", http::TIMEOUT)?;
+    let ring: RingReply = http::get(&flags.admin, "/v1/cluster/ring", http::REQUEST_TIMEOUT)?;
+    let slots: Vec<SlotRangeStatus> =
+        http::get(&flags.admin, "/v1/cluster/slots", http::REQUEST_TIMEOUT)?;
+    let members: Vec<MemberStatus> =
+        http::get(&flags.admin, "/v1/cluster/members", http::REQUEST_TIMEOUT)?;
+    let cluster: ClusterReply = http::get(&flags.admin, "/v1/cluster", http::REQUEST_TIMEOUT)?;
     let reported =
         |name: &str| cluster.nodes.iter().find(|node| node.name == name).map(|node| node.keys);
-    let keys = |member: &MemberStatus| keys_of(member).or_else(|| reported(&member.name));
+    let keys = |member: &MemberStatus| fetch_key_count(member).or_else(|| reported(&member.name));
     let view = RingView { nodes: shares(&ring, &slots, &members, keys), ring, slots };
     match flags.output {
         Output::Json => write_json(out, &view),
@@ -72,8 +74,9 @@ pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
 
 /// A member's key count, if its admin port is reachable from here. On another machine the same
 /// address may be another node's, so the id must match, and no token is sent.
-fn keys_of(member: &MemberStatus) -> Option<u64> {
-    let status: Status = http::get(&Nodes::at(&member.admin), "/v1/node", KEYS_TIMEOUT).ok()?;
+fn fetch_key_count(member: &MemberStatus) -> Option<u64> {
+    let status: Status =
+        http::get(&Nodes::at(&member.admin), "/v1/node", KEY_COUNT_TIMEOUT).ok()?;
     (status.id == member.id).then(|| status.keys())
 }
 
@@ -86,13 +89,13 @@ fn shares(
     let mut desired: BTreeMap<&str, u32> = BTreeMap::new();
     for range in &ring.ranges {
         if let Some(owner) = range.owners.first() {
-            *desired.entry(owner).or_default() += count(range.first, range.last);
+            *desired.entry(owner).or_default() += slot_count(range.first, range.last);
         }
     }
     let mut led: BTreeMap<&str, u32> = BTreeMap::new();
     for range in slots {
         if let Some(leader) = &range.leader {
-            *led.entry(leader).or_default() += count(range.first, range.last);
+            *led.entry(leader).or_default() += slot_count(range.first, range.last);
         }
     }
     let share = |member: &MemberStatus| NodeShare {
@@ -105,7 +108,7 @@ fn shares(
     members.iter().map(share).collect()
 }
 
-fn count(first: u16, last: u16) -> u32 {
+fn slot_count(first: u16, last: u16) -> u32 {
     u32::from(last.saturating_sub(first)) + 1
 }
 

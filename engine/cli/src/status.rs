@@ -50,7 +50,7 @@ fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::
     writeln!(out, "{}\n", overview.headlines(colored))?;
     let id = cluster.cluster.as_deref().unwrap_or("none yet");
     writeln!(out, "cluster  {id}, as {} sees it", cluster.seen_by)?;
-    writeln!(out, "members  {}", states(cluster))?;
+    writeln!(out, "members  {}", describe_state_counts(cluster))?;
     writeln!(out, "slots    {} of {} led", cluster.slots_served(), Slot::COUNT)?;
     if cluster.cluster.is_some() {
         writeln!(out, "replicas {} configured", cluster.copies)?;
@@ -107,7 +107,7 @@ fn row(member: &MemberStatus, node: Option<&NodeHealth>) -> [String; 7] {
     ]
 }
 
-fn states(cluster: &ClusterReply) -> String {
+fn describe_state_counts(cluster: &ClusterReply) -> String {
     let count = |state: &MemberState| cluster.members.get(state.as_str()).copied().unwrap_or(0);
     let present = MemberState::ALL.iter().filter(|state| count(state) > 0);
     let counts: Vec<String> = present.map(|s| format!("{} {}", count(s), s.as_str())).collect();

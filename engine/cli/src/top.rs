@@ -13,13 +13,13 @@ use self::keyboard::Keyboard;
 use super::deadline::pause;
 use super::error::CliError;
 use super::moves::describe_progress;
-use super::output::{Table, bytes, latency};
+use super::output::{Table, bytes, format_latency};
 use super::overview::ClusterOverview;
 use super::{Output, QueryFlags, terminal};
 
 // ANSI escape sequences. None changes a mode of the terminal, so none has to be undone.
 const CLEAR_SCREEN: &str = "\x1b[2J";
-const HOME: &str = "\x1b[H";
+const CURSOR_HOME: &str = "\x1b[H";
 const END_LINE: &str = "\x1b[K\n";
 const CLEAR_BELOW: &str = "\x1b[J";
 
@@ -87,7 +87,7 @@ fn redraw(
     draw(overview, terminal::is_colored(), &mut screen)?;
     let lines = String::from_utf8_lossy(&screen).replace('\n', END_LINE);
     let clear = if first { CLEAR_SCREEN } else { "" };
-    write!(out, "{clear}{HOME}{lines}Press {keys} to quit.{END_LINE}{CLEAR_BELOW}")
+    write!(out, "{clear}{CURSOR_HOME}{lines}Press {keys} to quit.{END_LINE}{CLEAR_BELOW}")
 }
 
 fn draw(
@@ -120,7 +120,7 @@ fn draw(
 }
 
 fn load_cells(load: NodeLoad) -> [String; 4] {
-    let (p50, p99) = (latency(load.p50_micros), latency(load.p99_micros));
+    let (p50, p99) = (format_latency(load.p50_micros), format_latency(load.p99_micros));
     [load.commands_per_second.to_string(), p50, p99, load.connections.to_string()]
 }
 

@@ -16,7 +16,7 @@ pub(crate) enum End {
 
 impl End {
     /// `LEFT | RIGHT`
-    pub(crate) fn of_list(word: &[u8]) -> Result<Self, BadArgument> {
+    pub(crate) fn parse_left_or_right(word: &[u8]) -> Result<Self, BadArgument> {
         match_keyword(word, [("left", Self::Head), ("right", Self::Tail)])
     }
 
@@ -52,18 +52,20 @@ impl Indices {
 
     /// The range that the indices select in a collection of `len` elements.
     pub(super) fn to_range(self, len: usize) -> Range<usize> {
-        let start = from_head(self.0, len).clamp(0, len as i64);
-        let end = from_head(self.1, len).saturating_add(1).clamp(start, len as i64);
+        let start = resolve_negative_index(self.0, len).clamp(0, len as i64);
+        let end = resolve_negative_index(self.1, len).saturating_add(1).clamp(start, len as i64);
         start as usize..end as usize
     }
 }
 
 /// Parses an index into `len` elements; `None` if it is out of range.
 pub(super) fn index(word: &[u8], len: usize) -> Result<Option<usize>, BadArgument> {
-    Ok(usize::try_from(from_head(integer(word)?, len)).ok().filter(|index| *index < len))
+    Ok(usize::try_from(resolve_negative_index(integer(word)?, len))
+        .ok()
+        .filter(|index| *index < len))
 }
 
-fn from_head(index: i64, len: usize) -> i64 {
+fn resolve_negative_index(index: i64, len: usize) -> i64 {
     if index < 0 { index + len as i64 } else { index }
 }
 
@@ -78,10 +80,10 @@ pub(super) fn parse_negatable(word: &[u8]) -> Result<i64, BadArgument> {
 }
 
 /// `key [count]`
-pub(super) fn optional_count(args: &Args<'_>) -> Result<Option<usize>, BadArgument> {
+pub(super) fn parse_optional_count(args: &Args<'_>) -> Result<Option<usize>, BadArgument> {
     match args.len() {
         2 => Ok(None),
-        3 => parse_non_negative(args.get(2)).map(Some).ok_or(BadArgument::Count),
+        3 => parse_non_negative(args.get(2)).map(Some).ok_or(BadArgument::CountOutOfRange),
         _ => Err(BadArgument::Syntax),
     }
 }

@@ -4,21 +4,21 @@ pub(super) mod streams;
 
 use piccolo_resp::{Reply, number};
 use piccolo_store::collection::CollectionError;
-use streams::BadStream;
+use streams::BadStreamArgument;
 
 /// A client error. The command has changed nothing.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum BadArgument {
     #[error(transparent)]
-    Unfit(#[from] CollectionError),
+    Collection(#[from] CollectionError),
     #[error(transparent)]
-    Stream(Box<BadStream>),
+    Stream(Box<BadStreamArgument>),
     #[error("ERR syntax error")]
     Syntax,
     #[error("ERR value is not an integer or out of range")]
-    Integer,
+    NotAnInteger,
     #[error("ERR value is not a valid float")]
-    Float,
+    NotAFloat,
     #[error("ERR increment or decrement would overflow")]
     Overflow,
     #[error("ERR decrement would overflow")]
@@ -26,11 +26,11 @@ pub(super) enum BadArgument {
     #[error("ERR increment would produce NaN or Infinity")]
     NotFinite,
     #[error("ERR offset is out of range")]
-    Offset,
+    OffsetOutOfRange,
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
-    TooLong,
+    StringTooLong,
     #[error("ERR bit offset is not an integer or out of range")]
-    BitOffset,
+    InvalidBitOffset,
     /// Holds the maximum length of a value, in bytes.
     #[error(
         "ERR bit offset is not an integer or out of range: strings are limited to {0} bytes, so \
@@ -38,18 +38,18 @@ pub(super) enum BadArgument {
          several keys",
         bits = 8 * .0
     )]
-    BitLimit(usize),
+    BitOffsetTooLarge(usize),
     #[error("ERR bit is not an integer or out of range")]
-    Bit,
+    InvalidBit,
     #[error("ERR The bit argument must be 1 or 0.")]
     BitNotZeroOrOne,
     #[error(
         "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but \
          i64 is."
     )]
-    BitFieldType,
+    InvalidBitFieldType,
     #[error("ERR Invalid OVERFLOW type specified")]
-    OverflowType,
+    InvalidOverflowType,
     #[error("ERR BITFIELD_RO only supports the GET subcommand")]
     BitFieldReadOnly,
     #[error("ERR BITOP NOT must be called with a single source key.")]
@@ -60,20 +60,20 @@ pub(super) enum BadArgument {
     SameKey,
 
     #[error("ERR Invalid condition. Use IFEQ or IFNE: digests of values are not supported")]
-    Condition,
+    InvalidCondition,
     #[error(
         "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note \
          that when switching between policies at runtime LRU and LFU data will take some time to \
          adjust."
     )]
-    NoFrequency,
+    FrequencyNotTracked,
     #[error("ERR idle time not tracked: key accesses are counted, not timed.")]
-    NoIdleTime,
+    IdleTimeNotTracked,
     /// Holds the command's name.
     #[error("ERR invalid expire time in '{0}' command")]
-    ExpireTime(&'static str),
+    InvalidExpireTime(&'static str),
     #[error("ERR Unsupported option {0}")]
-    Option(String),
+    UnsupportedOption(String),
     #[error("ERR NX and XX, GT or LT options at the same time are not compatible")]
     NxWithOthers,
     #[error("ERR GT and LT options at the same time are not compatible")]
@@ -82,13 +82,13 @@ pub(super) enum BadArgument {
     Arity(&'static str),
 
     #[error("ERR invalid cursor")]
-    Cursor,
+    InvalidCursor,
     #[error("ERR index out of range")]
-    Index,
+    IndexOutOfRange,
     #[error("ERR value is out of range")]
     OutOfRange,
     #[error("ERR value is out of range, must be positive")]
-    Count,
+    CountOutOfRange,
     #[error("ERR value is out of range, value must between {} and {}", -i64::MAX, i64::MAX)]
     NotNegatable,
     /// Holds the option's name.
@@ -100,17 +100,17 @@ pub(super) enum BadArgument {
     )]
     RankZero,
     #[error("ERR hash value is not an integer")]
-    FieldInteger,
+    HashValueNotAnInteger,
     #[error("ERR hash value is not a float")]
-    FieldFloat,
+    HashValueNotAFloat,
     #[error("ERR value is NaN or Infinity")]
     Infinite,
     #[error("ERR resulting score is not a number (NaN)")]
     ScoreNotANumber,
     #[error("ERR min or max is not a float")]
-    ScoreRange,
+    InvalidScoreRange,
     #[error("ERR min or max not valid string range item")]
-    LexRange,
+    InvalidLexRange,
     #[error("ERR XX and NX options at the same time are not compatible")]
     XxWithNx,
     #[error("ERR GT, LT, and/or NX options at the same time are not compatible")]
@@ -143,14 +143,14 @@ pub(super) enum BadArgument {
     #[error("ERR Number of keys can't be greater than number of args")]
     TooFewKeys,
     #[error("ERR weight value is not a float")]
-    Weight,
+    WeightNotAFloat,
     #[error("ERR One or more scores can't be converted into double")]
     ScoreNotADouble,
     #[error(
         "CROSSSLOT A BY or GET pattern refers to keys outside the slot of the sorted key: give \
          them its {{hashtag}}, or use a single-slot database (16 to 31)"
     )]
-    Pattern,
+    CrossSlotPattern,
     #[error("ERR the GET patterns return more than 64 MiB: request fewer elements with LIMIT")]
     GetResultTooLarge,
     #[error(
@@ -163,9 +163,9 @@ pub(super) enum BadArgument {
     Malformed,
 }
 
-impl From<BadStream> for BadArgument {
+impl From<BadStreamArgument> for BadArgument {
     #[cold]
-    fn from(bad: BadStream) -> Self {
+    fn from(bad: BadStreamArgument) -> Self {
         Self::Stream(Box::new(bad))
     }
 }
@@ -181,13 +181,13 @@ impl BadArgument {
 /// Writes the WRONGTYPE error reply.
 #[cold]
 pub(super) fn write_wrong_type(reply: &mut Reply<'_>) {
-    BadArgument::Unfit(CollectionError::WrongType).write(reply);
+    BadArgument::Collection(CollectionError::WrongType).write(reply);
 }
 
 /// Parses an argument or a stored value as an integer.
 #[inline]
 pub(super) fn integer(text: &[u8]) -> Result<i64, BadArgument> {
-    number::parse_i64(text).ok_or(BadArgument::Integer)
+    number::parse_i64(text).ok_or(BadArgument::NotAnInteger)
 }
 
 /// Writes the integer or the error as the reply.

@@ -43,7 +43,7 @@ fn getbit(call: &mut Call<'_, '_, '_>) -> Outcome {
 
 fn setbit(call: &mut Call<'_, '_, '_>) -> Outcome {
     let field = Field::bit(call.args.get(2))?.check_writable(call.keyspace.value_bytes_max())?;
-    let Ok(bit @ (0 | 1)) = integer(call.args.get(3)) else { return Err(BadArgument::Bit) };
+    let Ok(bit @ (0 | 1)) = integer(call.args.get(3)) else { return Err(BadArgument::InvalidBit) };
     let old = field.read(string_of(call)?);
     call.reply.integer(old);
     write(call, field, bit)

@@ -11,15 +11,15 @@ use super::spec::{Command, Place};
 pub const SCRIPT_FEATURES: u64 = DATABASES | SCRIPT_TEXTS;
 
 /// The error while a member lacks [`SCRIPT_FEATURES`].
-pub const UPGRADE_NEEDED: &str = "ERR a member of the cluster runs a version without scripts or \
-     databases other than 0. Nothing was changed; upgrade every node first.";
+pub const UPGRADE_NEEDED_ERROR: &str = "ERR a member of the cluster runs a version without scripts \
+     or databases other than 0. Nothing was changed; upgrade every node first.";
 
 /// The error for a command whose keys must share a slot, but do not.
-pub const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in request don't hash to the same slot: \
+pub const CROSS_SLOT_ERROR: &str = "CROSSSLOT Keys in request don't hash to the same slot: \
      give them the same {hashtag}, or use a single-slot database (16 to 31)";
 
-const OTHER_SLOT_DATABASE: &str = "CROSSSLOT Each single-slot database (16 to 31) has its own \
-     slot: MOVE, COPY and a script's SELECT work only among databases 0 to 15";
+const CROSS_SLOT_DATABASE_ERROR: &str = "CROSSSLOT Each single-slot database (16 to 31) has its \
+     own slot: MOVE, COPY and a script's SELECT work only among databases 0 to 15";
 
 /// Parses a database number.
 ///
@@ -33,7 +33,9 @@ pub fn parse(text: &[u8]) -> Result<Database, &'static str> {
 
 /// Like [`parse`], but fails unless keys map to the same slots there as in `other`.
 pub(super) fn parse_in_same_slot(other: Database, text: &[u8]) -> Result<Database, &'static str> {
-    Some(parse(text)?).filter(|database| database.slot() == other.slot()).ok_or(OTHER_SLOT_DATABASE)
+    Some(parse(text)?)
+        .filter(|database| database.slot() == other.slot())
+        .ok_or(CROSS_SLOT_DATABASE_ERROR)
 }
 
 /// Whether a command requires [`SCRIPT_FEATURES`], or names a database other than 0.

@@ -6,20 +6,20 @@ use std::sync::LazyLock;
 use super::bad_argument::BadArgument;
 
 /// The error when a member lacks a feature that a command [requires](super::Command::requires).
-pub const UNKNOWN_TO_A_MEMBER: &str = "ERR a member of the cluster runs a version without this \
+pub const MEMBER_TOO_OLD_ERROR: &str = "ERR a member of the cluster runs a version without this \
      command. Nothing was changed; upgrade every node first.";
 
 /// The start of each error about an old member. Releases differ in the rest of the text.
 const OLD_MEMBER: &str = "ERR a member of the cluster runs a version";
 
 /// The start of the error for a request that does not fit in a frame between nodes.
-pub const REQUEST_TOO_LONG: &str = "ERR a request of";
+pub const REQUEST_TOO_LONG_PREFIX: &str = "ERR a request of";
 
 /// The kinds of error reply that callers distinguish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReplyErrorKind {
     /// The outcome is unknown: a write may have been executed.
-    Unknown,
+    OutcomeUnknown,
     /// No leader of the slot replied in time, and nothing was changed.
     ClusterDown,
     /// Too much work is waiting for the slot.
@@ -29,7 +29,7 @@ pub enum ReplyErrorKind {
     /// Memory is full.
     OutOfMemory,
     /// The transaction was discarded and has changed nothing.
-    Discarded,
+    TransactionDiscarded,
     /// The key holds another type.
     WrongType,
     /// An argument or a value is not an integer.
@@ -49,16 +49,16 @@ impl ReplyErrorKind {
     pub fn of(reply: &[u8]) -> Option<Self> {
         let text = reply.strip_prefix(b"-")?.trim_ascii_end();
         Some(match text.split(|byte| *byte == b' ').next()? {
-            b"UNKNOWN" => Self::Unknown,
+            b"UNKNOWN" => Self::OutcomeUnknown,
             b"CLUSTERDOWN" => Self::ClusterDown,
             b"BUSY" => Self::Busy,
             b"MISCONF" => Self::Disk,
             b"OOM" => Self::OutOfMemory,
-            b"EXECABORT" => Self::Discarded,
+            b"EXECABORT" => Self::TransactionDiscarded,
             b"WRONGTYPE" => Self::WrongType,
-            _ if text.starts_with(REQUEST_TOO_LONG.as_bytes()) => Self::RequestTooLong,
+            _ if text.starts_with(REQUEST_TOO_LONG_PREFIX.as_bytes()) => Self::RequestTooLong,
             _ if text.starts_with(OLD_MEMBER.as_bytes()) => Self::UpgradeNeeded,
-            _ => WITHOUT_CODE
+            _ => GENERIC_ERROR_KINDS
                 .iter()
                 .find(|(known, _)| known.as_bytes() == text)
                 .map_or(Self::Other, |(_, kind)| *kind),
@@ -73,12 +73,12 @@ impl ReplyErrorKind {
 }
 
 /// The errors that have only the generic code `ERR`. They are matched by their full text.
-static WITHOUT_CODE: LazyLock<[(String, ReplyErrorKind); 4]> = LazyLock::new(|| {
+static GENERIC_ERROR_KINDS: LazyLock<[(String, ReplyErrorKind); 4]> = LazyLock::new(|| {
     [
-        (BadArgument::Integer.to_string(), ReplyErrorKind::NotAnInteger),
+        (BadArgument::NotAnInteger.to_string(), ReplyErrorKind::NotAnInteger),
         (BadArgument::Overflow.to_string(), ReplyErrorKind::TooLarge),
         (BadArgument::DecrementOverflow.to_string(), ReplyErrorKind::TooLarge),
-        (BadArgument::TooLong.to_string(), ReplyErrorKind::TooLarge),
+        (BadArgument::StringTooLong.to_string(), ReplyErrorKind::TooLarge),
     ]
 });
 
@@ -87,14 +87,14 @@ mod tests {
     use piccolo_store::collection::CollectionError;
 
     use super::*;
-    use crate::databases::UPGRADE_NEEDED;
+    use crate::databases::UPGRADE_NEEDED_ERROR;
 
     #[test]
     fn an_old_member_is_recognized_in_the_wording_of_every_release() {
         let of_0_2_0 = "ERR a member of the cluster runs a version that has no scripts, and \
              database 0 alone. Nothing was changed; upgrade every node first.";
         let collections = CollectionError::OldMember.to_string();
-        for text in [UPGRADE_NEEDED, UNKNOWN_TO_A_MEMBER, &collections, of_0_2_0] {
+        for text in [UPGRADE_NEEDED_ERROR, MEMBER_TOO_OLD_ERROR, &collections, of_0_2_0] {
             let kind = ReplyErrorKind::of(format!("-{text}\r\n").as_bytes());
             assert_eq!(kind, Some(ReplyErrorKind::UpgradeNeeded), "{text}");
         }
@@ -103,8 +103,11 @@ mod tests {
     #[test]
     fn client_text_quoted_in_an_error_does_not_change_its_kind() {
         let of = |error: BadArgument| ReplyErrorKind::of(format!("-{error}\r\n").as_bytes());
-        assert_eq!(of(BadArgument::TooLong), Some(ReplyErrorKind::TooLarge));
-        assert_eq!(of(BadArgument::Option("overflow".into())), Some(ReplyErrorKind::Other));
+        assert_eq!(of(BadArgument::StringTooLong), Some(ReplyErrorKind::TooLarge));
+        assert_eq!(
+            of(BadArgument::UnsupportedOption("overflow".into())),
+            Some(ReplyErrorKind::Other)
+        );
         assert_eq!(ReplyErrorKind::of(b"+UNKNOWN \r\n"), None);
     }
 }

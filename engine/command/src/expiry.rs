@@ -9,10 +9,10 @@ use super::key_at;
 use super::options::Unit;
 
 /// The reply for a key without an expiry.
-const NO_EXPIRY: i64 = -1;
+const NO_EXPIRY_REPLY: i64 = -1;
 
 /// The reply for a missing key.
-const MISSING: i64 = -2;
+const MISSING_KEY_REPLY: i64 = -2;
 
 pub(super) fn expire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     write_integer(set_expiry(Unit::Seconds, "expire", args, keyspace), reply);
@@ -75,7 +75,11 @@ impl Conditions {
                 b"xx" => &mut given.xx,
                 b"gt" => &mut given.gt,
                 b"lt" => &mut given.lt,
-                _ => return Err(BadArgument::Option(String::from_utf8_lossy(word).into_owned())),
+                _ => {
+                    return Err(BadArgument::UnsupportedOption(
+                        String::from_utf8_lossy(word).into_owned(),
+                    ));
+                }
             };
             *flag = true;
         }
@@ -106,7 +110,8 @@ fn set_expiry(
     let key = key_at(args, keyspace, 1);
     let conditions = Conditions::parse(args)?;
     let number = integer(args.get(2))?;
-    let at = unit.unix_millis(number, keyspace.now()).ok_or(BadArgument::ExpireTime(name))?;
+    let at =
+        unit.unix_millis(number, keyspace.now()).ok_or(BadArgument::InvalidExpireTime(name))?;
     Ok(i64::from(expire_at(key, at, conditions, keyspace)))
 }
 
@@ -132,8 +137,8 @@ fn write_expiry(
 ) {
     let key = key_at(args, keyspace, 1);
     reply.integer(match keyspace.get_no_touch(key) {
-        None => MISSING,
-        Some(entry) => entry.expires.map_or(NO_EXPIRY, as_number),
+        None => MISSING_KEY_REPLY,
+        Some(entry) => entry.expires.map_or(NO_EXPIRY_REPLY, as_number),
     });
 }
 

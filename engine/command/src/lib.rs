@@ -41,7 +41,7 @@ mod tests;
 mod time;
 mod transaction;
 
-pub use error_kind::{REQUEST_TOO_LONG, ReplyErrorKind, UNKNOWN_TO_A_MEMBER};
+pub use error_kind::{MEMBER_TOO_OLD_ERROR, REQUEST_TOO_LONG_PREFIX, ReplyErrorKind};
 pub use missing::missing;
 pub use registry::{
     all, check_key_length, find, find_full, find_internal, is_resolved_by_name, resolve,

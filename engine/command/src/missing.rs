@@ -1,19 +1,19 @@
 //! The Redis commands that Piccolo does not support, and the hints that their error replies give.
 
 /// The hint for commands of unsupported data types.
-const OTHER_TYPE: &str =
+const UNSUPPORTED_TYPE_HINT: &str =
     "The supported types are strings, hashes, lists, sets, sorted sets and streams";
 
-const SEE_LIST: &str = "COMMAND LIST shows the supported commands";
+const COMMAND_LIST_HINT: &str = "COMMAND LIST shows the supported commands";
 
 /// The unsupported commands of Redis 8.8 and Valkey 9.1, as (command group, space-separated names,
 /// hint for the client).
-pub(super) const MISSING: &[(&str, &str, &str)] = &[
+pub(super) const UNSUPPORTED_COMMANDS: &[(&str, &str, &str)] = &[
     (
         "array",
         "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
          armset arnext arop arring arscan arseek arset",
-        OTHER_TYPE,
+        UNSUPPORTED_TYPE_HINT,
     ),
     ("cluster", "clusterscan", "Use SCAN, which covers the whole cluster at the client port"),
     ("generic", "dump migrate restore", "See `piccolo import` and `piccolo backup`"),
@@ -21,7 +21,7 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
         "geo",
         "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
          georadiusbymember_ro geosearch geosearchstore",
-        OTHER_TYPE,
+        UNSUPPORTED_TYPE_HINT,
     ),
     ("hash", "hgetdel", "Use HMGET and HDEL inside MULTI"),
     (
@@ -30,7 +30,7 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
          hsetex httl",
         "Hash field expiry is not supported: use EXPIRE on the hash, or a key for each field",
     ),
-    ("hyperloglog", "pfadd pfcount pfdebug pfmerge pfselftest", OTHER_TYPE),
+    ("hyperloglog", "pfadd pfcount pfdebug pfmerge pfselftest", UNSUPPORTED_TYPE_HINT),
     (
         "list",
         "blmove blmpop blpop brpop brpoplpush",
@@ -51,7 +51,7 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
         "server",
         "acl debug failover hotkeys lolwut module monitor psync replconf replicaof restore-asking \
          role slaveof sync trimslots",
-        SEE_LIST,
+        COMMAND_LIST_HINT,
     ),
     ("server, logs", "commandlog", "Use SLOWLOG"),
     ("server, saving", "bgrewriteaof bgsave save", "See --data-dir and `piccolo backup`"),
@@ -60,26 +60,26 @@ pub(super) const MISSING: &[(&str, &str, &str)] = &[
         "bzmpop bzpopmax bzpopmin",
         "Blocking commands are not supported: poll with ZPOPMIN or ZPOPMAX",
     ),
-    ("stream", "xcfgset xidmprecord xnack", SEE_LIST),
+    ("stream", "xcfgset xidmprecord xnack", COMMAND_LIST_HINT),
     ("stream, deleting", "xackdel xdelex", "Use XACK and XDEL, inside MULTI if both are needed"),
-    ("string", "digest lcs", SEE_LIST),
+    ("string", "digest lcs", COMMAND_LIST_HINT),
     ("string, with expiry", "increx msetex", "Use INCRBY or MSET, and EXPIRE, inside MULTI"),
     (
         "vector set",
         "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem \
          vsetattr vsim",
-        OTHER_TYPE,
+        UNSUPPORTED_TYPE_HINT,
     ),
 ];
 
 /// The names of the Redis and Valkey commands that Piccolo does not support.
 pub fn missing() -> impl Iterator<Item = &'static str> {
-    MISSING.iter().flat_map(|(_, names, _)| names.split(' '))
+    UNSUPPORTED_COMMANDS.iter().flat_map(|(_, names, _)| names.split(' '))
 }
 
 /// The hint for an unsupported Redis command; `None` for any other name.
 pub(super) fn hint(name: &[u8]) -> Option<&'static str> {
     let has = |names: &&str| names.split(' ').any(|one| name.eq_ignore_ascii_case(one.as_bytes()));
-    let group = MISSING.iter().find(|(_, names, _)| has(names));
+    let group = UNSUPPORTED_COMMANDS.iter().find(|(_, names, _)| has(names));
     group.map(|(_, _, hint)| *hint)
 }

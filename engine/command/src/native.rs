@@ -113,7 +113,7 @@ fn expires(
     };
     let at = number::parse_u64(text).and_then(|ms| ms.checked_add(base));
     let at = at.filter(|at| *at > 0 && i64::try_from(*at).is_ok());
-    at.map(|at| Some(UnixMillis(at))).ok_or(BadArgument::ExpireTime(name))
+    at.map(|at| Some(UnixMillis(at))).ok_or(BadArgument::InvalidExpireTime(name))
 }
 
 fn condition_holds(condition: Condition, entry: Option<&Entry<'_>>) -> bool {
@@ -160,13 +160,13 @@ fn try_set(
     let (key, value, meta) = (checked_key(args, keyspace)?, args.get(2), args.get(5));
     let condition = condition(args.get(3))?;
     if value.len() > keyspace.value_bytes_max() || meta.len() > META_BYTES_MAX {
-        return Err(BadArgument::TooLong);
+        return Err(BadArgument::StringTooLong);
     }
     let now = keyspace.now();
     let old = keyspace.get(key);
     let expires = expires(args.get(4), old.and_then(|entry| entry.expires), now, "set")?;
     if !condition_holds(condition, old.as_ref()) {
-        write_unmet(old.as_ref(), reply);
+        write_condition_failed(old.as_ref(), reply);
         return Ok(());
     }
     let created = old.is_none();
@@ -175,7 +175,7 @@ fn try_set(
     } else {
         keyspace.put_meta(key, value, meta, expires);
     }
-    write_pair(keyspace.version().packed() as i64, i64::from(created), reply);
+    write_integer_pair(keyspace.version().packed() as i64, i64::from(created), reply);
     Ok(())
 }
 
@@ -186,12 +186,12 @@ pub(super) fn delete(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     };
     let old = keyspace.get(key);
     if !condition_holds(condition, old.as_ref()) {
-        return write_unmet(old.as_ref(), reply);
+        return write_condition_failed(old.as_ref(), reply);
     }
     let Some(old) = old else { return reply.null() };
     let version = old.version.packed() as i64;
     keyspace.remove(key);
-    write_pair(version, 0, reply);
+    write_integer_pair(version, 0, reply);
 }
 
 pub(super) fn incr(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
@@ -199,13 +199,13 @@ pub(super) fn incr(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
         let by = number::parse_i64(args.get(2)).ok_or(BadArgument::Syntax)?;
         Ok((key, strings::add(key, by, keyspace)?))
     });
-    write_number(result, keyspace, reply);
+    write_number_and_version(result, keyspace, reply);
 }
 
 pub(super) fn append(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let result = checked_key(args, keyspace)
         .and_then(|key| Ok((key, strings::write_at(key, None, args.get(2), keyspace)?)));
-    write_number(result, keyspace, reply);
+    write_number_and_version(result, keyspace, reply);
 }
 
 pub(super) fn expire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
@@ -225,7 +225,7 @@ fn try_expire(
     let old_expires = old.and_then(|entry| entry.expires);
     let expires = expires(args.get(2), old_expires, now, "expire")?;
     if !condition_holds(condition, old.as_ref()) {
-        write_unmet(old.as_ref(), reply);
+        write_condition_failed(old.as_ref(), reply);
         return Ok(());
     }
     let Some(old) = old else {
@@ -233,7 +233,7 @@ fn try_expire(
         return Ok(());
     };
     if expires == old_expires {
-        write_pair(old.version.packed() as i64, 0, reply);
+        write_integer_pair(old.version.packed() as i64, 0, reply);
         return Ok(());
     }
     if expires.is_some_and(|at| at <= now) {
@@ -241,28 +241,28 @@ fn try_expire(
     } else {
         keyspace.set_expires(key, expires);
     }
-    write_pair(keyspace.version().packed() as i64, 0, reply);
+    write_integer_pair(keyspace.version().packed() as i64, 0, reply);
     Ok(())
 }
 
 /// The key, if it is short enough to be stored. The requester has checked that, but is not trusted.
 fn checked_key<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>) -> Result<Key<'a>, BadArgument> {
     let key = key_at(args, keyspace, 1);
-    if key.bytes.len() > KEY_BYTES_MAX { Err(BadArgument::TooLong) } else { Ok(key) }
+    if key.bytes.len() > KEY_BYTES_MAX { Err(BadArgument::StringTooLong) } else { Ok(key) }
 }
 
-fn write_unmet(entry: Option<&Entry<'_>>, reply: &mut Reply<'_>) {
+fn write_condition_failed(entry: Option<&Entry<'_>>, reply: &mut Reply<'_>) {
     reply.integer(entry.map_or(0, |entry| entry.version.packed() as i64));
 }
 
-fn write_pair(first: i64, second: i64, reply: &mut Reply<'_>) {
+fn write_integer_pair(first: i64, second: i64, reply: &mut Reply<'_>) {
     reply.array(2);
     reply.integer(first);
     reply.integer(second);
 }
 
 /// Replies with a number and the version of the entry that holds it, or with the error.
-fn write_number(
+fn write_number_and_version(
     result: Result<(Key<'_>, i64), BadArgument>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
@@ -270,7 +270,7 @@ fn write_number(
     match result {
         Ok((key, value)) => {
             let version = keyspace.get(key).map_or(0, |entry| entry.version.packed());
-            write_pair(value, version as i64, reply);
+            write_integer_pair(value, version as i64, reply);
         }
         Err(error) => error.write(reply),
     }

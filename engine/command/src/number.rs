@@ -7,16 +7,16 @@ use super::table::ROW_COUNT;
 pub type CommandNumber = u16;
 
 /// The commands of the table have numbers below this.
-pub const RESERVED: CommandNumber = ROW_COUNT as CommandNumber;
+pub const FIRST_RESERVED_NUMBER: CommandNumber = ROW_COUNT as CommandNumber;
 
 /// The command number for a topology query in the native protocol.
-pub const NATIVE_TOPOLOGY: CommandNumber = RESERVED;
+pub const NATIVE_TOPOLOGY: CommandNumber = FIRST_RESERVED_NUMBER;
 
 /// The command number for a scan in the native protocol, which is not a command on one slot.
-pub const NATIVE_SCAN: CommandNumber = RESERVED + 1;
+pub const NATIVE_SCAN: CommandNumber = FIRST_RESERVED_NUMBER + 1;
 
 /// The command number for unknown or malformed commands, and the highest of all.
-pub const OTHER: CommandNumber = RESERVED + 2;
+pub const OTHER: CommandNumber = FIRST_RESERVED_NUMBER + 2;
 
 /// The size of the range of command numbers.
-pub const COMMAND_NUMBERS: usize = OTHER as usize + 1;
+pub const COMMAND_NUMBER_COUNT: usize = OTHER as usize + 1;

@@ -56,7 +56,7 @@ pub(super) fn refcount(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
 /// OBJECT FREQ: the number of accesses since the eviction clock hand passed the key, at most 3.
 pub(super) fn freq(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     if !keyspace.policy().is_lfu() {
-        return write_error_or_null(&BadArgument::NoFrequency, args, keyspace, reply);
+        return write_error_or_null(&BadArgument::FrequencyNotTracked, args, keyspace, reply);
     }
     match keyspace.use_count(key_at(args, keyspace, 2)) {
         Some(uses) => reply.integer(i64::from(uses)),
@@ -66,7 +66,7 @@ pub(super) fn freq(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
 
 /// OBJECT IDLETIME: not supported, since entries store no access time.
 pub(super) fn idletime(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    write_error_or_null(&BadArgument::NoIdleTime, args, keyspace, reply);
+    write_error_or_null(&BadArgument::IdleTimeNotTracked, args, keyspace, reply);
 }
 
 /// MEMORY USAGE key [SAMPLES count]: the entry's bytes as `used_memory` counts them, without the 8

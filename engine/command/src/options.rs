@@ -161,7 +161,7 @@ pub(super) fn parse_expire_time(
     let number = integer(text)?;
     match unit.unix_millis(number, now) {
         Some(at) if number > 0 => Ok(UnixMillis(at as u64)),
-        _ => Err(BadArgument::ExpireTime(command)),
+        _ => Err(BadArgument::InvalidExpireTime(command)),
     }
 }
 

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use super::combine::gathering::CrossSlotStrategy;
-use super::missing::MISSING;
+use super::missing::UNSUPPORTED_COMMANDS;
 use super::registry::all;
 use super::spec::{Command, Flags, Group, Place, SessionCommand};
 
-const HEAD: &str = "\
+const PAGE_INTRO: &str = "\
 # Commands
 
 Generated from the command table by `cargo run -p piccolo-command --example command_page`. A test
@@ -34,7 +34,7 @@ In a single-slot database (16 to 31), all keys are in one slot.
 
 /// The page as Markdown.
 pub fn page() -> String {
-    let mut text = HEAD.to_owned();
+    let mut text = PAGE_INTRO.to_owned();
     let groups = [
         ("Strings", Group::String),
         ("Bitmaps", Group::Bitmap),
@@ -61,7 +61,7 @@ pub fn page() -> String {
         }
     }
     text.push_str("\n## Not supported\n\nCommands of Redis 8.8 and Valkey 9.1, by group:\n\n");
-    for (group, names, _) in MISSING {
+    for (group, names, _) in UNSUPPORTED_COMMANDS {
         let names = names.to_uppercase().replace(' ', ", ");
         line(&mut text, format_args!("* {group}: {names}"));
     }

@@ -11,11 +11,11 @@ use super::table::{CLIENT, CLIENT_COUNT, INTERNAL};
 const BUCKETS: usize = (2 * CLIENT_COUNT).next_power_of_two();
 
 /// The longest name, in bytes, of which a [`LowercaseName`] holds every byte.
-const PACKED_BYTES_MAX: usize = 16;
+const PACKED_NAME_BYTES_MAX: usize = 16;
 
 /// How many bytes of an unknown command's name, and of its arguments, the error quotes (source:
 /// redis).
-const ECHO_BYTES_MAX: usize = 128;
+const QUOTED_BYTES_MAX: usize = 128;
 
 static CLIENT_INDEX: Index = Index::new(&CLIENT);
 static INTERNAL_INDEX: Index = Index::new(&INTERNAL);
@@ -49,16 +49,18 @@ pub fn all() -> &'static [Command] {
 pub fn resolve(args: &Args<'_>) -> Result<&'static Command, ResolveError> {
     // Fast path: nearly every name fits in one `u64`.
     let found = match args.word(0) {
-        Some((word, bytes)) => CLIENT_INDEX.find_lowercase(LowercaseName {
+        Some((word, name_bytes)) => CLIENT_INDEX.find_lowercase(LowercaseName {
             head: ascii_lowercase_u64(word),
             tail: 0,
-            bytes,
+            name_bytes,
         }),
         None => find(args.get(0)),
     };
-    let mut command = found.ok_or_else(|| unknown(args))?;
+    let mut command = found.ok_or_else(|| unknown_command_error(args))?;
     if matches!(command.place, Place::Container(_)) && args.len() > 1 {
-        command = command.subcommand(args.get(1)).ok_or_else(|| no_subcommand(command, args))?;
+        command = command
+            .subcommand(args.get(1))
+            .ok_or_else(|| unknown_subcommand_error(command, args))?;
     }
     if !command.arity_ok(args.len()) {
         return Err(ResolveError::Arity(command.name));
@@ -114,8 +116,9 @@ pub fn find_full(name: &[u8]) -> Option<&'static Command> {
 }
 
 #[cold]
-fn no_subcommand(container: &Command, args: &Args<'_>) -> ResolveError {
-    let (name, container) = (truncate(args.get(1), ECHO_BYTES_MAX), container.name.to_uppercase());
+fn unknown_subcommand_error(container: &Command, args: &Args<'_>) -> ResolveError {
+    let (name, container) =
+        (truncate(args.get(1), QUOTED_BYTES_MAX), container.name.to_uppercase());
     ResolveError::Subcommand { name, container }
 }
 
@@ -124,14 +127,14 @@ fn truncate(bytes: &[u8], bytes_max: usize) -> String {
 }
 
 #[cold]
-fn unknown(args: &Args<'_>) -> ResolveError {
-    let name = truncate(args.get(0), ECHO_BYTES_MAX);
+fn unknown_command_error(args: &Args<'_>) -> ResolveError {
+    let name = truncate(args.get(0), QUOTED_BYTES_MAX);
     if let Some(hint) = missing::hint(args.get(0)) {
         return ResolveError::Unsupported { name, hint };
     }
     let mut arguments = String::new();
     for argument in args.iter().skip(1) {
-        let Some(bytes_left @ 1..) = ECHO_BYTES_MAX.checked_sub(arguments.len()) else { break };
+        let Some(bytes_left @ 1..) = QUOTED_BYTES_MAX.checked_sub(arguments.len()) else { break };
         arguments.extend(["'", &truncate(argument, bytes_left), "' "]);
     }
     ResolveError::Unknown { name, arguments }
@@ -161,7 +164,8 @@ impl Index {
 
     fn find(&self, name: &[u8]) -> Option<&'static Command> {
         self.find_lowercase(LowercaseName::new(name)).filter(|command| {
-            name.len() <= PACKED_BYTES_MAX || command.name.as_bytes().eq_ignore_ascii_case(name)
+            name.len() <= PACKED_NAME_BYTES_MAX
+                || command.name.as_bytes().eq_ignore_ascii_case(name)
         })
     }
 
@@ -184,7 +188,7 @@ impl Index {
 struct LowercaseName {
     head: u64,
     tail: u64,
-    bytes: usize,
+    name_bytes: usize,
 }
 
 impl LowercaseName {
@@ -198,28 +202,32 @@ impl LowercaseName {
             Some(tail) if name.len() > 8 => u64::from_le_bytes(*tail),
             _ => 0,
         };
-        Self { head: ascii_lowercase_u64(head), tail: ascii_lowercase_u64(tail), bytes: name.len() }
+        Self {
+            head: ascii_lowercase_u64(head),
+            tail: ascii_lowercase_u64(tail),
+            name_bytes: name.len(),
+        }
     }
 
     /// The bucket at which probing starts.
     #[inline]
     const fn first_bucket(self) -> usize {
-        const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
-        ((self.head ^ self.tail.rotate_left(32)).wrapping_mul(ODD) >> (u64::BITS - BUCKETS.ilog2()))
-            as usize
+        const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+        ((self.head ^ self.tail.rotate_left(32)).wrapping_mul(HASH_MULTIPLIER)
+            >> (u64::BITS - BUCKETS.ilog2())) as usize
     }
 }
 
 /// Lowercases the ASCII letters among eight bytes at once.
 #[inline]
 const fn ascii_lowercase_u64(word: u64) -> u64 {
-    const ONES: u64 = u64::from_ne_bytes([1; 8]);
-    const HIGH: u64 = ONES << 7;
+    const LOW_BITS: u64 = u64::from_ne_bytes([1; 8]);
+    const HIGH_BITS: u64 = LOW_BITS << 7;
     // The high bit of each byte shows whether its low seven bits are at least `A`, or above `Z`.
-    let low_bits = word & !HIGH;
-    let from_a = low_bits + (0x80 - b'A' as u64) * ONES;
-    let above_z = low_bits + (0x7f - b'Z' as u64) * ONES;
-    let uppercase_bits = from_a & !above_z & !word & HIGH;
+    let low_bits = word & !HIGH_BITS;
+    let from_a = low_bits + (0x80 - b'A' as u64) * LOW_BITS;
+    let above_z = low_bits + (0x7f - b'Z' as u64) * LOW_BITS;
+    let uppercase_bits = from_a & !above_z & !word & HIGH_BITS;
     word | uppercase_bits >> 2
 }
 

@@ -33,7 +33,7 @@ pub(super) fn renamenx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
 
 pub(super) fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let (from, to) = source_and_destination(args, keyspace);
-    match copy_options(args, keyspace.database()) {
+    match parse_copy_options(args, keyspace.database()) {
         Ok((database, replace)) => {
             transfer_if_free(from, (database, to), Transfer::Copy { replace }, keyspace, reply);
         }
@@ -87,7 +87,10 @@ fn source_and_destination<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>) -> (Key<
 }
 
 /// Parses `[DB number] [REPLACE]`: the destination database, and whether to overwrite.
-fn copy_options(args: &Args<'_>, current: Database) -> Result<(Database, bool), &'static str> {
+fn parse_copy_options(
+    args: &Args<'_>,
+    current: Database,
+) -> Result<(Database, bool), &'static str> {
     let (mut database, mut replace, mut index) = (current, false, 3);
     while index < args.len() {
         let word = args.get(index);

@@ -143,7 +143,7 @@ pub(super) const fn flatten<const N: usize>(mut tables: &[&[Row]]) -> [Row; N] {
 
 /// The commands of `N` rows from index `first` on, each with its index as its number. The
 /// containers among them take their subcommands, in order, from `subcommands`.
-pub(super) const fn numbered<const N: usize>(
+pub(super) const fn numbered_commands<const N: usize>(
     rows: &[Row],
     first: usize,
     mut subcommands: &'static [Command],

@@ -17,7 +17,7 @@ pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'max
      Raise 'maxmemory', or enable eviction: CONFIG SET maxmemory-policy allkeys-lru, on every node";
 
 /// The error when a write is too large to ever fit in memory.
-pub const NEVER_FITS: &str =
+pub const WRITE_NEVER_FITS_ERROR: &str =
     "OOM this write exceeds the memory limit of the smallest node: raise its --max-memory";
 
 /// The encoded starts of EXPECT and IN, which a shard inserts into a transaction and whose replies
@@ -181,7 +181,7 @@ impl Execution<'_> {
             (Some(command), _)
                 if !has_databases && databases::needs_databases_feature(command, &args) =>
             {
-                reply.error(databases::UPGRADE_NEEDED);
+                reply.error(databases::UPGRADE_NEEDED_ERROR);
             }
             (Some(command @ Command { place: Place::Script(ScriptGivenBy::Text), .. }), _) => {
                 let limits =

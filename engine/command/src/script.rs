@@ -23,7 +23,7 @@ use piccolo_text::log_limiter::LogLimiter;
 
 use super::time::TimeSource;
 use cache::{ScriptCache, ScriptSha};
-use calls::{Buffers, KEPT_BYTES, KILLED, ScriptHost, ScriptRun};
+use calls::{BUFFER_BYTES_KEPT, CallBuffers, KILLED, ScriptHost, ScriptRun};
 use execution::ScriptExecution;
 use gauges::ScriptGauges;
 use timer::Timer;
@@ -48,12 +48,12 @@ pub struct Scripts {
     /// Seeds random choices, and is incremented for each. Its start value differs between shards.
     pub(super) random_counter: u64,
     /// The Lua VM, created for the first script.
-    machine: Option<Machine>,
+    vm: Option<Machine>,
     gauges: Arc<ScriptGauges>,
     /// The warning to log for the last script that was aborted after it had written.
     abort_warning: Option<String>,
-    warnings: LogLimiter,
-    buffers: Buffers,
+    warning_limiter: LogLimiter,
+    buffers: CallBuffers,
     reply: Vec<u8>,
 }
 
@@ -84,27 +84,25 @@ impl Scripts {
     ///
     /// The error reply if scripts are turned off, or the source does not compile.
     pub fn check(&mut self, text: &[u8]) -> Result<(), String> {
-        get_or_start_machine(&mut self.machine, &mut self.random_counter, &self.timer)?
-            .load(text)
-            .map(drop)
+        get_or_start_vm(&mut self.vm, &mut self.random_counter, &self.timer)?.load(text).map(drop)
     }
 
     /// Adds a source to the script cache.
     pub fn cache_script(&mut self, name: ScriptSha, text: &Arc<[u8]>) {
         self.cache.insert(name, text);
-        self.gauges.set_cached(self.cache.len());
+        self.gauges.set_cached_scripts(self.cache.len());
     }
 
     /// Empties the script cache and frees the Lua VM.
     pub fn flush_cache(&mut self) {
-        (self.cache, self.machine) = (ScriptCache::default(), None);
-        self.gauges.set_cached(0);
+        (self.cache, self.vm) = (ScriptCache::default(), None);
+        self.gauges.set_cached_scripts(0);
         self.gauges.set_bytes(0);
     }
 
     /// Returns a rate-limited warning if a script's writes were rolled back since the last warning.
     pub fn take_warning(&mut self, now: Moment) -> Option<String> {
-        self.abort_warning.take_if(|_| self.warnings.allow(now))
+        self.abort_warning.take_if(|_| self.warning_limiter.allow(now))
     }
 
     /// Ends an execution, whose scripts share their limits. Returns how long the scripts ran.
@@ -138,7 +136,7 @@ impl Scripts {
         self.gauges.set_running(true);
         let outcome = self.write_reply(text, args, limits, keyspace, reply.resp3());
         self.gauges.set_running(false);
-        self.gauges.set_bytes(self.machine.as_ref().map_or(0, Machine::bytes));
+        self.gauges.set_bytes(self.vm.as_ref().map_or(0, Machine::bytes));
         keyspace.select(database);
         if !is_in_transaction {
             self.execution.finish(keyspace);
@@ -149,7 +147,7 @@ impl Scripts {
             Err(text) => reply.error(text),
         }
         self.reply.clear();
-        self.reply.shrink_to(KEPT_BYTES);
+        self.reply.shrink_to(BUFFER_BYTES_KEPT);
         self.buffers.shrink();
         outcome.ok().flatten()
     }
@@ -162,11 +160,9 @@ impl Scripts {
         keyspace: &mut Keyspace<'_>,
         resp3: bool,
     ) -> Result<Option<Slot>, String> {
-        let Self {
-            timer, time, random_counter, machine, gauges, buffers, execution, reply, ..
-        } = self;
+        let Self { timer, time, random_counter, vm, gauges, buffers, execution, reply, .. } = self;
         let keys = declared_keys(args.get(2), args.len())?;
-        let script = get_or_start_machine(machine, random_counter, timer)?.load(text)?;
+        let script = get_or_start_vm(vm, random_counter, timer)?.load(text)?;
         let (limits, word) = (limits.with_header(script.header)?, |index| args.get(index));
         let has_key_in_slot = !keys.is_empty();
         let input =
@@ -179,10 +175,10 @@ impl Scripts {
             last_save: self.last_save,
             random_counter,
             gauges,
-            bytes_before: &mut execution.bytes_before,
+            slot_bytes_before_writes: &mut execution.slot_bytes_before_writes,
             has_written: false,
             has_hit_limit: false,
-            exceeded: None,
+            limit_error: None,
             has_key_in_slot,
             first_key_slot: None,
         };
@@ -190,7 +186,7 @@ impl Scripts {
             script.run(input, &mut ScriptHost { script_run: &mut script_run, buffers }, reply);
         execution.is_aborted = was_stopped || script_run.has_failed_at_limit(reply);
         let ScriptRun { has_written, first_key_slot, .. } = script_run;
-        if has_written && !execution.is_aborted && !gauges.commit() {
+        if has_written && !execution.is_aborted && !gauges.finish_unless_killed() {
             execution.is_aborted = true;
             return Err(KILLED.to_owned());
         }
@@ -210,7 +206,7 @@ fn abort_warning_text(text: &[u8], database: Database) -> String {
     )
 }
 
-fn get_or_start_machine<'a>(
+fn get_or_start_vm<'a>(
     machine: &'a mut Option<Machine>,
     random_counter: &mut u64,
     timer: &Timer,

@@ -22,7 +22,7 @@ pub(super) fn set(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Repl
         return reply.ok();
     }
     match Options::parse_set(args, keyspace.now()) {
-        Ok(options) => set_with(key, args.get(2), &options, keyspace, reply),
+        Ok(options) => set_with_options(key, args.get(2), &options, keyspace, reply),
         Err(error) => error.write(reply),
     }
 }
@@ -46,7 +46,7 @@ pub(super) fn psetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 
 pub(super) fn getset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let options = Options { condition: Condition::Always, get: true, expiry: Expiry::Unspecified };
-    set_with(key_at(args, keyspace, 1), args.get(2), &options, keyspace, reply);
+    set_with_options(key_at(args, keyspace, 1), args.get(2), &options, keyspace, reply);
 }
 
 pub(super) fn getdel(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
@@ -94,7 +94,7 @@ pub(super) fn delex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
         2 => Condition::Always,
         4 if args.get(2).eq_ignore_ascii_case(b"ifeq") => Condition::Equals(args.get(3)),
         4 if args.get(2).eq_ignore_ascii_case(b"ifne") => Condition::Differs(args.get(3)),
-        4 => return BadArgument::Condition.write(reply),
+        4 => return BadArgument::InvalidCondition.write(reply),
         _ => return BadArgument::Arity("delex").write(reply),
     };
     write_integer(remove_if(condition, key, keyspace), reply);
@@ -127,7 +127,7 @@ pub(super) fn append(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 pub(super) fn setrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let (key, patch) = (key_at(args, keyspace, 1), args.get(3));
     let result = integer(args.get(2))
-        .and_then(|offset| usize::try_from(offset).map_err(|_| BadArgument::Offset))
+        .and_then(|offset| usize::try_from(offset).map_err(|_| BadArgument::OffsetOutOfRange))
         .and_then(|offset| write_at(key, Some(offset), patch, keyspace));
     write_integer(result, reply);
 }
@@ -181,7 +181,7 @@ fn holds(condition: Condition<'_>, entry: Option<Entry<'_>>) -> Result<bool, Col
     }
 }
 
-fn set_with(
+fn set_with_options(
     key: Key<'_>,
     value: &[u8],
     options: &Options<'_>,
@@ -254,7 +254,7 @@ pub(super) fn write_at(
     }
     let start = offset.unwrap_or(old_bytes);
     let end = start.checked_add(patch.len()).filter(|end| *end <= bytes_max);
-    let end = end.ok_or(BadArgument::TooLong)?;
+    let end = end.ok_or(BadArgument::StringTooLong)?;
     keyspace.patch(key, start, patch);
     Ok(end.max(old_bytes) as i64)
 }
@@ -308,7 +308,7 @@ pub(super) fn add(key: Key<'_>, by: i64, keyspace: &mut Keyspace<'_>) -> Result<
 }
 
 fn add_float(key: Key<'_>, by: &[u8], keyspace: &mut Keyspace<'_>) -> Result<String, BadArgument> {
-    let parse = |text| LongDouble::parse(text).ok_or(BadArgument::Float);
+    let parse = |text| LongDouble::parse(text).ok_or(BadArgument::NotAFloat);
     let (value, expires) = match keyspace.string(key)? {
         Some(entry) => (parse(entry.value)?, entry.expires),
         None => (LongDouble::ZERO, None),

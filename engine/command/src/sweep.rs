@@ -70,7 +70,7 @@ pub(super) fn keys(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
 /// there is none.
 pub(super) fn random(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let Some(seed) = number::parse_u64(args.get(1)) else {
-        return BadArgument::Integer.write(reply);
+        return BadArgument::NotAnInteger.write(reply);
     };
     write_key_after(seed, keyspace, reply);
 }
@@ -147,7 +147,7 @@ impl<'a> ScanStep<'a> {
             {
                 found.push(key);
             }
-            found.bulks.len() < SCAN_BYTES_MAX
+            found.encoded_keys.len() < SCAN_BYTES_MAX
         });
         (next, found)
     }
@@ -156,19 +156,19 @@ impl<'a> ScanStep<'a> {
 /// Buffers the keys of a reply, since the array's length is known only after the last key.
 #[derive(Default)]
 struct FoundKeys {
-    keys: usize,
-    bulks: Vec<u8>,
+    key_count: usize,
+    encoded_keys: Vec<u8>,
 }
 
 impl FoundKeys {
     fn push(&mut self, key: &[u8]) {
-        self.keys += 1;
-        Reply::new(&mut self.bulks, false).bulk(key);
+        self.key_count += 1;
+        Reply::new(&mut self.encoded_keys, false).bulk(key);
     }
 
     fn write(&self, reply: &mut Reply<'_>) {
-        reply.array(self.keys);
-        reply.raw(&self.bulks);
+        reply.array(self.key_count);
+        reply.raw(&self.encoded_keys);
     }
 }
 

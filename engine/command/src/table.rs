@@ -44,10 +44,11 @@ pub(super) const ROW_COUNT: usize = TOP_LEVEL_COUNT + SUBCOMMAND_COUNT;
 static ROWS: [Row; ROW_COUNT] = row::flatten(TABLES);
 
 /// The commands that clients can call.
-pub(super) static CLIENT: [Command; CLIENT_COUNT] = row::numbered(&ROWS, 0, &SUBCOMMANDS);
+pub(super) static CLIENT: [Command; CLIENT_COUNT] = row::numbered_commands(&ROWS, 0, &SUBCOMMANDS);
 pub(super) static INTERNAL: [Command; INTERNAL_ROWS.len()] =
-    row::numbered(&ROWS, CLIENT_COUNT, &[]);
-static SUBCOMMANDS: [Command; SUBCOMMAND_COUNT] = row::numbered(&ROWS, TOP_LEVEL_COUNT, &[]);
+    row::numbered_commands(&ROWS, CLIENT_COUNT, &[]);
+static SUBCOMMANDS: [Command; SUBCOMMAND_COUNT] =
+    row::numbered_commands(&ROWS, TOP_LEVEL_COUNT, &[]);
 
 impl Command {
     /// The command's row, with the columns that `Command` has no field for.

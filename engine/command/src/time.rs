@@ -12,7 +12,7 @@ use piccolo_schema::time::UnixMillis;
 /// Microseconds by which the wall clock may go back without TIME following it.
 const STEP_BACK_MICROS_MAX: u64 = 1_000_000;
 /// How often the clock is read at most while waiting for the next microsecond.
-const READINGS_MAX: usize = 64;
+const CLOCK_READS_MAX: usize = 64;
 
 /// Returns strictly increasing microseconds since 1970, unless the wall clock is set back.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub struct TimeSource {
     pub clock: Option<fn() -> Duration>,
     last: Cell<u64>,
     /// The earliest millisecond in which the next value can lie.
-    reached: Cell<UnixMillis>,
+    next_millis_min: Cell<UnixMillis>,
 }
 
 impl TimeSource {
@@ -33,25 +33,25 @@ impl TimeSource {
     /// The time that later commands should use to agree with TIME; zero if TIME was not called
     /// since the previous call of this method.
     pub(crate) fn take_reached_time(&self) -> UnixMillis {
-        self.reached.take()
+        self.next_millis_min.take()
     }
 
     fn next(&self, UnixMillis(now): UnixMillis) -> u64 {
         let last = self.last.get();
-        let real = self.clock.map_or(now * 1000, |clock| read_after(clock, last));
+        let real = self.clock.map_or(now * 1000, |clock| read_clock_after(clock, last));
         let lowest_allowed = if last > real + STEP_BACK_MICROS_MAX { 0 } else { last + 1 };
         // Stay in the millisecond of `now` if possible: a script's XADD must not precede its TIME.
         let end = now * 1000 + 999;
         let time = if lowest_allowed <= end { real.min(end) } else { real }.max(lowest_allowed);
         self.last.set(time);
-        self.reached.set(UnixMillis(real.max(time + 1) / 1000));
+        self.next_millis_min.set(UnixMillis(real.max(time + 1) / 1000));
         time
     }
 }
 
 /// Waits out the microsecond `last`, so that a fast pipeline cannot push TIME ahead of the clock.
-fn read_after(clock: fn() -> Duration, last: u64) -> u64 {
-    let mut readings = std::iter::repeat_with(|| clock().as_micros() as u64).take(READINGS_MAX);
+fn read_clock_after(clock: fn() -> Duration, last: u64) -> u64 {
+    let mut readings = std::iter::repeat_with(|| clock().as_micros() as u64).take(CLOCK_READS_MAX);
     readings.find(|micros| *micros != last).unwrap_or(last)
 }
 

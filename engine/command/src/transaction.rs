@@ -9,7 +9,7 @@ use super::{databases, key_at};
 /// `EXPECT key token`: 1 if the key is unmodified since `VERSION` returned this token; else 0.
 pub(super) fn expect(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let Some(token) = number::parse_u64(args.get(2)) else {
-        return BadArgument::Integer.write(reply);
+        return BadArgument::NotAnInteger.write(reply);
     };
     reply.integer(keyspace.is_unmodified(key_at(args, keyspace, 1), token).into());
 }

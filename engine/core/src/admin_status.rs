@@ -23,19 +23,22 @@ use crate::shard::{Gauge, SharedCounters};
 pub struct RouteTable {
     leaders: Vec<NodeId>,
     /// The first and last slot of each run with one leader; cached, since it rarely changes.
-    runs: OnceCell<Vec<(u16, u16)>>,
+    leader_ranges: OnceCell<Vec<(u16, u16)>>,
 }
 
 impl Default for RouteTable {
     fn default() -> Self {
-        Self { leaders: vec![NodeId::NONE; usize::from(Slot::COUNT)], runs: OnceCell::new() }
+        Self {
+            leaders: vec![NodeId::NONE; usize::from(Slot::COUNT)],
+            leader_ranges: OnceCell::new(),
+        }
     }
 }
 
 impl RouteTable {
     /// Records a route and returns the previous leader. Shards report their own slots, in order.
     pub fn learn(&mut self, route: &Route) -> NodeId {
-        self.runs.take();
+        self.leader_ranges.take();
         std::mem::replace(&mut self.leaders[route.slot.index()], route.leader)
     }
 
@@ -45,10 +48,10 @@ impl RouteTable {
             let name = || names.get(&leader).cloned().unwrap_or_else(|| leader.to_string());
             SlotRangeStatus { first, last, leader: leader.is_some().then(name) }
         };
-        self.runs.get_or_init(|| self.find_runs()).iter().map(range).collect()
+        self.leader_ranges.get_or_init(|| self.find_leader_ranges()).iter().map(range).collect()
     }
 
-    fn find_runs(&self) -> Vec<(u16, u16)> {
+    fn find_leader_ranges(&self) -> Vec<(u16, u16)> {
         let mut end = 0;
         let bounds = |run: &[NodeId]| {
             end += run.len() as u16;
@@ -123,7 +126,7 @@ pub fn report(
     }
 }
 
-fn health(
+fn node_health(
     member: &Member,
     report: &Report,
     free_bytes: impl Fn(Database) -> Option<u64>,
@@ -173,7 +176,7 @@ fn nodes(node: &Node) -> Vec<NodeHealth> {
     let health_of = |member: &Member| {
         let last = reports.get(&member.id).copied().filter(|_| member.state.is_live());
         let report = if node.is_replaying(member) { &replay } else { last? };
-        Some(health(member, report, free_bytes))
+        Some(node_health(member, report, free_bytes))
     };
     node.members().filter_map(health_of).collect()
 }

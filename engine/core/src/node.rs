@@ -28,23 +28,23 @@ use piccolo_schema::time::Moment;
 use crate::lease::{Heartbeat, Heartbeats, PeerLeases};
 use crate::shard::{Control, Members, PollMode, TargetPlacement};
 
-use departure::Leave;
+use departure::DepartureState;
 use links::Links;
 use operator_log::warnings::Warnings;
-use operator_log::{Failovers, ReplicationLog, advice};
+use operator_log::{Failovers, LoggedReplicationState, advice};
 use roster::RosterState;
 use status::{DiskHealth, Reports};
 use view::instances::Instances;
 use view::majority::Majority;
 use view::ring::RingTracker;
-use wal_replay::Replays;
+use wal_replay::WalReplayAnnouncements;
 
 pub use progress::{MigrationTotals, PendingMigrations, Progress};
 pub use roster::Persistence;
 pub use status::Observed;
 
 /// Interval of the periodic check for state that changes with time alone.
-const TICK: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Membership settings beyond those of gossip.
 #[derive(Clone, Copy, Debug)]
@@ -112,27 +112,27 @@ pub struct Node {
     majority: Majority,
     warnings: Warnings,
     /// When this node entered its cluster.
-    entered: Option<Moment>,
+    entered_cluster_at: Option<Moment>,
     /// This node has bootstrapped a cluster of three or more, and does not know three members yet.
     awaits_bootstrap_nodes: bool,
     /// This node has been ready at least once since it started.
     was_ready: bool,
     /// Since when no member has been serving, though this node is in a cluster.
-    unserved_since: Option<Moment>,
+    none_serving_since: Option<Moment>,
     members: Arc<Members>,
     target: Arc<TargetPlacement>,
     ring: RingTracker,
     last_tick: Moment,
-    needs_refresh: bool,
-    leave: Leave,
+    needs_view_refresh: bool,
+    leave: DepartureState,
     observed: Observed,
     reports: Reports,
     roster_state: RosterState,
     disk_health: DiskHealth,
     links: Links,
-    replays: Replays,
+    replays: WalReplayAnnouncements,
     failovers: Failovers,
-    replication_log: ReplicationLog,
+    replication_log: LoggedReplicationState,
     /// Since when the leader of some slot that this node follows has been unreachable.
     leaderless_since: Option<Moment>,
 }
@@ -149,24 +149,24 @@ impl Node {
             heartbeats,
             majority: Majority::default(),
             warnings: Warnings::new(now),
-            entered: None,
+            entered_cluster_at: None,
             awaits_bootstrap_nodes: false,
             was_ready: false,
-            unserved_since: None,
+            none_serving_since: None,
             members: Arc::default(),
             target: Arc::default(),
             ring: RingTracker::new(now),
             last_tick: now,
-            needs_refresh: true,
-            leave: Leave::default(),
+            needs_view_refresh: true,
+            leave: DepartureState::default(),
             observed: Observed::default(),
             reports: Reports::default(),
             roster_state: RosterState::default(),
             disk_health: DiskHealth::default(),
             links: Links::default(),
-            replays: Replays::default(),
+            replays: WalReplayAnnouncements::default(),
             failovers: Failovers::default(),
-            replication_log: ReplicationLog::default(),
+            replication_log: LoggedReplicationState::default(),
             leaderless_since: None,
         }
     }
@@ -184,8 +184,8 @@ impl Node {
 
     /// Reports that the roster with this number is durable.
     pub fn roster_written(&mut self, now: Moment, number: u64) {
-        self.needs_refresh |= self.roster_state.confirm(number);
-        self.drain_gossip(now);
+        self.needs_view_refresh |= self.roster_state.on_durable(number);
+        self.drain_gossip_actions(now);
     }
 
     /// This node's id.
@@ -236,7 +236,7 @@ impl Node {
     /// Sets the resolved seed addresses.
     pub fn set_seeds(&mut self, seeds: &[SocketAddr], now: Moment) {
         self.gossip.set_seeds(seeds);
-        self.drain_gossip(now);
+        self.drain_gossip_actions(now);
     }
 
     /// Handles a gossip datagram.
@@ -251,7 +251,7 @@ impl Node {
         datagram: &[u8],
     ) -> Result<(), Reject> {
         let result = self.gossip.receive(now, from, datagram);
-        self.drain_gossip(now);
+        self.drain_gossip_actions(now);
         result
     }
 
@@ -269,8 +269,8 @@ impl Node {
     pub fn remove(&mut self, now: Moment, name: &str) -> Result<(), RemoveError> {
         self.gossip.remove(now, name)?;
         self.majority.skip_hold_down();
-        self.needs_refresh = true;
-        self.drain_gossip(now);
+        self.needs_view_refresh = true;
+        self.drain_gossip_actions(now);
         Ok(())
     }
 
@@ -284,27 +284,27 @@ impl Node {
         let inside = self.gossip.cluster().is_some() && !self.leave.is_requested;
         if inside && self.gossip.me().said == State::Joining {
             let knows_all = observed.unrouted == 0;
-            if knows_all || self.is_creator_lost(now) {
+            if knows_all || self.is_slot_creator_lost(now) {
                 self.gossip.ready(now);
-                self.drain_gossip(now);
+                self.drain_gossip_actions(now);
             }
         }
-        self.note_readiness();
+        self.log_first_readiness();
     }
 
     /// Whether no member has served for a whole grace period, though a majority is present. Then
     /// the cluster's creator died before it migrated any slot, and the others must start without
     /// it.
-    fn is_creator_lost(&mut self, now: Moment) -> bool {
+    fn is_slot_creator_lost(&mut self, now: Moment) -> bool {
         let serves = |m: &Member| m.state.is_live() && m.said != State::Joining;
         if self.gossip.members().any(serves)
             || !self.members.majority
             || self.members.roll.calls != PollMode::Never
         {
-            self.unserved_since = None;
+            self.none_serving_since = None;
             return false;
         }
-        let since = *self.unserved_since.get_or_insert(now);
+        let since = *self.none_serving_since.get_or_insert(now);
         now.since(since) >= self.config.down_grace
     }
 
@@ -318,20 +318,22 @@ impl Node {
             let question = Some(self.heartbeat_request(request));
             self.gossip.send_heartbeat(address, to, HeartbeatMessage { question, answer: None });
         }
-        if now.since(self.last_tick) >= TICK {
+        if now.since(self.last_tick) >= TICK_INTERVAL {
             self.last_tick = now;
-            self.needs_refresh = true;
+            self.needs_view_refresh = true;
         }
-        self.drain_gossip(now);
+        self.drain_gossip_actions(now);
         if !self.leave.is_finished {
-            self.actions.extend(self.warnings.no_cluster(now, &self.gossip).map(NodeAction::Warn));
+            self.actions.extend(
+                self.warnings.take_no_cluster_warning(now, &self.gossip).map(NodeAction::Warn),
+            );
         }
         self.depart_if_done(now);
     }
 
     /// When [`Self::advance`] next has work.
     pub fn deadline(&self) -> Moment {
-        self.gossip.deadline().min(self.last_tick + TICK).min(self.heartbeats.deadline())
+        self.gossip.deadline().min(self.last_tick + TICK_INTERVAL).min(self.heartbeats.deadline())
     }
 
     /// Takes the oldest pending action.
@@ -340,29 +342,29 @@ impl Node {
     }
 
     /// Drains gossip's actions, and then refreshes the shards' view if it may have changed.
-    fn drain_gossip(&mut self, now: Moment) {
+    fn drain_gossip_actions(&mut self, now: Moment) {
         while let Some(action) = self.gossip.next_action() {
             match action {
                 GossipAction::Send { to, datagram } => {
                     self.actions.push_back(NodeAction::Send { to, datagram });
                 }
                 GossipAction::Resolve => self.actions.push_back(NodeAction::Resolve),
-                GossipAction::Event(event) => self.handle_event(now, event),
+                GossipAction::Event(event) => self.on_gossip_event(now, event),
             }
         }
-        if std::mem::take(&mut self.needs_refresh) {
+        if std::mem::take(&mut self.needs_view_refresh) {
             self.refresh_view(now);
         }
     }
 
-    fn handle_event(&mut self, now: Moment, event: Event) {
+    fn on_gossip_event(&mut self, now: Moment, event: Event) {
         match event {
-            Event::Entered { cluster, created } => self.on_entered(now, cluster, created),
+            Event::Entered { cluster, created } => self.on_cluster_entered(now, cluster, created),
             Event::Changed { member, was } => self.on_member_changed(&member, was),
             Event::Heartbeat { from, address, question } => {
                 if let Some(epoch) = self.heartbeats.receive_heartbeat(from, question.asks, now) {
                     if let Some(report) = question.report {
-                        self.handle_report(from, report);
+                        self.on_peer_report(from, report);
                     }
                     let answer = Some(HeartbeatReply { sent: question.sent, epoch });
                     let question = self
@@ -382,37 +384,39 @@ impl Node {
                     self.actions.push_back(NodeAction::Control(control));
                 }
             }
-            Event::Replaying { former } => self.handle_replay_announcement(now, former),
+            Event::Replaying { former } => self.on_replay_announcement(now, former),
             Event::CreateRefused { by } => {
                 self.actions.push_back(NodeAction::Stop(Stop::CreateRefused { by }));
             }
-            Event::Full { by, members_max } => self.warnings.note_full(by, members_max),
+            Event::Full { by, members_max } => self.warnings.record_cluster_full(by, members_max),
             Event::Disputed { cluster, by } => {
                 let member = self.gossip.members().find(|member| member.peer == by);
                 let name = member.map(|member| member.name.clone());
                 self.warn_of_cluster_conflict(now, || {
-                    advice::cluster_conflict(cluster, by, name.as_deref())
+                    advice::cluster_conflict_warning(cluster, by, name.as_deref())
                 });
             }
             Event::ForeignSeed { cluster, by } => {
                 let keeps = self.config.keeps;
-                self.warnings.note_foreign_seed(now, by);
-                self.warn_of_cluster_conflict(now, || advice::foreign_seed(cluster, by, keeps));
+                self.warnings.record_foreign_seed(now, by);
+                self.warn_of_cluster_conflict(now, || {
+                    advice::foreign_seed_warning(cluster, by, keeps)
+                });
             }
             Event::Fatal(fatal) => self.actions.push_back(NodeAction::Stop(Stop::Fatal(fatal))),
         }
     }
 
-    fn on_entered(&mut self, now: Moment, cluster: ClusterId, created: bool) {
+    fn on_cluster_entered(&mut self, now: Moment, cluster: ClusterId, created: bool) {
         let how = if created && !self.roster_state.is_resuming { "created" } else { "entered" };
-        self.entered = Some(now);
+        self.entered_cluster_at = Some(now);
         self.actions.push_back(NodeAction::Say(format!("{how} {cluster:?}")));
         let is_bootstrap = created && self.gossip.expect() > 1 && self.gossip.me().copies > 1;
         self.awaits_bootstrap_nodes = is_bootstrap && self.gossip.expect() >= 3;
         let enter = Control::Enter { cluster, create: created };
         let control = if is_bootstrap { Control::Found(cluster) } else { enter };
         self.actions.push_back(NodeAction::Control(control));
-        self.needs_refresh = true;
+        self.needs_view_refresh = true;
     }
 
     fn on_member_changed(&mut self, member: &Member, was: Option<State>) {
@@ -428,11 +432,11 @@ impl Node {
             let level = if has_died { NodeAction::Warn } else { NodeAction::Say };
             self.actions.push_back(level(text));
         }
-        self.needs_refresh = true;
+        self.needs_view_refresh = true;
     }
 
     fn warn_of_cluster_conflict(&mut self, now: Moment, what: impl FnOnce() -> String) {
-        if self.warnings.cluster_conflict_is_due(now) {
+        if self.warnings.should_warn_of_cluster_conflict(now) {
             self.actions.push_back(NodeAction::Warn(what()));
         }
     }

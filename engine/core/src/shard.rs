@@ -52,7 +52,7 @@ pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};
 pub use piccolo_command::script::timer::ScriptTime;
 pub use probe::{Probe, SlotProbe};
 pub use slots::change_feed::{ChangeListener, Delta, SlotChange};
-pub(crate) use slots::eviction::RELIEVED_PERCENT;
+pub(crate) use slots::eviction::FULL_UNTIL_PERCENT;
 pub use slots::fast_path::{NoSiblings, Sibling, Siblings};
 pub use transport::ConnectionId;
 
@@ -76,7 +76,7 @@ use inbound::{Inbound, InboundBuffers};
 use maintenance::Maintenance;
 use server_commands::ServerCommands;
 use slots::Slots;
-use slots::wal::Durability;
+use slots::wal::WalState;
 use transport::RemoteKind;
 
 /// A sample of the statistics of the process, for INFO and defragmentation.
@@ -182,33 +182,33 @@ impl Shard {
         let Self { server_commands, clients, maintenance, slots, env, .. } = self;
         match control {
             Control::Enter { cluster, create } => {
-                env.context.enter(cluster);
-                slots.end_replay(&mut env.context);
+                env.context.enter_cluster(cluster);
+                slots.finish_wal_replay(&mut env.context);
                 if create {
-                    slots.create_all(env);
+                    slots.create_all_slots(env);
                 }
             }
             Control::Found(cluster) => {
                 self.control(Control::Enter { cluster, create: true });
-                self.slots.await_second_voters(&self.env.context);
+                self.slots.await_second_voter_in_all_slots(&self.env.context);
             }
             Control::Keys(keys) => env.peers.handshake.keys = Some(keys),
             Control::Members(members) => {
                 let before = env.context.replace_members(members);
-                maintenance.members_changed(slots, &env.context, &before);
+                maintenance.on_members_changed(slots, &env.context, &before);
                 slots.eviction.evict_for_full_peers(&env.context, &slots.local_slots, &before);
                 env.peers.sync_with_members(&mut env.context);
                 slots.update_rename_support(&env.context);
                 slots.update_safeguards(&env.context);
-                server_commands.members_changed();
+                server_commands.on_members_changed();
             }
-            Control::Supported { by, epoch } => slots.epoch_changed(env, by, epoch),
+            Control::Supported { by, epoch } => slots.on_lease_epoch_changed(env, by, epoch),
             Control::Wish(target) => {
                 env.context.target = target;
                 slots.update_safeguards(&env.context);
-                maintenance.target_changed(slots, env);
+                maintenance.on_target_changed(slots, env);
             }
-            Control::PauseMoves(paused) => maintenance.migrations.queue.paused = paused,
+            Control::PauseMoves(paused) => maintenance.migrations.queue.is_paused = paused,
             Control::EndClients => clients.drain_all(slots, env),
         }
         self.dispatch_events();
@@ -243,7 +243,7 @@ impl Shard {
         let (context, hasher) = (&mut self.env.context, KeyHasher::new(cluster));
         let wal = WalBuffer::new(context.index, settings.sync, hasher, unsynced_bytes_max);
         let replay = Replay::new(hasher, |slot| self.slots.shard_of(slot) == context.index);
-        self.slots.feed.enable_wal(Durability::new(wal, replay));
+        self.slots.feed.enable_wal(WalState::new(wal, replay));
         context.settings.disk = Some(settings.clone());
     }
 

@@ -63,7 +63,7 @@ pub(super) struct Elements {
     /// expiry.
     expiry_base: Option<i64>,
     /// The number of elements, or of packed strings, that are still to be read from the file.
-    left: u64,
+    items_left: u64,
     packed: Option<Packed>,
 }
 
@@ -92,7 +92,13 @@ impl Elements {
             23 | 25 => (Hash, Encoding::ListpackWithExpiry),
             _ => return None,
         };
-        Some(Self { kind, encoding, expiry_base: (code >= 24).then_some(0), left: 1, packed: None })
+        Some(Self {
+            kind,
+            encoding,
+            expiry_base: (code >= 24).then_some(0),
+            items_left: 1,
+            packed: None,
+        })
     }
 
     /// Reads the header between the key and the first element.
@@ -102,7 +108,7 @@ impl Elements {
             *expiry_base = i64::from_le_bytes(input.array()?).saturating_sub(1);
         }
         if !matches!(self.encoding, Encoding::Packed(_) | Encoding::ListpackWithExpiry) {
-            self.left = input.number()?;
+            self.items_left = input.number()?;
         }
         Ok(())
     }
@@ -113,11 +119,11 @@ impl Elements {
         input: &mut Input<impl BufRead>,
     ) -> Result<Option<Element>, RdbError> {
         loop {
-            let element = self.unpack().map_err(|Corrupt| input.damaged(CORRUPT_PACKED))?;
-            if element.is_some() || self.left == 0 {
+            let element = self.unpack().map_err(|Corrupt| input.damage_error(CORRUPT_PACKED))?;
+            if element.is_some() || self.items_left == 0 {
                 return Ok(element);
             }
-            self.left -= 1;
+            self.items_left -= 1;
             let Some(packing) = self.next_packing(input)? else {
                 return self.read_plain(input).map(Some);
             };
@@ -125,7 +131,7 @@ impl Elements {
                 return Ok(Some(Element::TooLong));
             };
             let packed = Packed::open(packing, bytes);
-            self.packed = Some(packed.map_err(|Corrupt| input.damaged(CORRUPT_PACKED))?);
+            self.packed = Some(packed.map_err(|Corrupt| input.damage_error(CORRUPT_PACKED))?);
         }
     }
 
@@ -137,7 +143,7 @@ impl Elements {
             Encoding::QuicklistNodes => match input.number()? {
                 1 => None,
                 2 => Some(Listpack),
-                _ => return Err(input.damaged("expected a list node")),
+                _ => return Err(input.damage_error("expected a list node")),
             },
             _ => None,
         })
@@ -171,7 +177,7 @@ impl Elements {
                 digits => number(&input.read_up_to(digits.into())?),
             },
         };
-        score.and_then(score_text).map_err(|Corrupt| input.damaged("a score is not a number"))
+        score.and_then(score_text).map_err(|Corrupt| input.damage_error("a score is not a number"))
     }
 
     fn unpack(&mut self) -> Result<Option<Element>, Corrupt> {

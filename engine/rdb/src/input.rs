@@ -25,7 +25,7 @@ impl<R: BufRead> Input<R> {
         self.checksum
     }
 
-    pub(super) fn damaged(&self, what: &'static str) -> RdbError {
+    pub(super) fn damage_error(&self, what: &'static str) -> RdbError {
         RdbError::Damaged { at: self.position, what }
     }
 
@@ -58,7 +58,7 @@ impl<R: BufRead> Input<R> {
     /// Reads a number in RDB's length encoding, of 1, 2, 5 or 9 bytes.
     pub(super) fn number(&mut self) -> Result<u64, RdbError> {
         let first = self.byte()?;
-        self.number_from(first)
+        self.read_number_after(first)
     }
 
     /// Reads a string in any encoding. Skips it and returns `None` if it exceeds `bytes_max`.
@@ -69,7 +69,7 @@ impl<R: BufRead> Input<R> {
             0xc2 => i32::from_le_bytes(self.array()?),
             0xc3 => return self.compressed(bytes_max),
             first => {
-                let count = self.number_from(first)?;
+                let count = self.read_number_after(first)?;
                 return self.read_or_skip(count <= bytes_max as u64, count);
             }
         };
@@ -80,23 +80,23 @@ impl<R: BufRead> Input<R> {
         let (compressed, uncompressed) = (self.number()?, self.number()?);
         // At worst, LZF adds one control byte for each literal byte.
         if compressed / 2 > uncompressed {
-            return Err(self.damaged("a compressed string is too long"));
+            return Err(self.damage_error("a compressed string is too long"));
         }
         let Some(compressed) = self.read_or_skip(uncompressed <= bytes_max as u64, compressed)?
         else {
             return Ok(None);
         };
         let uncompressed = lzf::decompress(&compressed, uncompressed as usize);
-        uncompressed.map(Some).ok_or_else(|| self.damaged("a string cannot be decompressed"))
+        uncompressed.map(Some).ok_or_else(|| self.damage_error("a string cannot be decompressed"))
     }
 
-    fn number_from(&mut self, first: u8) -> Result<u64, RdbError> {
+    fn read_number_after(&mut self, first: u8) -> Result<u64, RdbError> {
         Ok(match first {
             0..0x40 => first.into(),
             0x40..0x80 => u16::from_be_bytes([first & 0x3f, self.byte()?]).into(),
             0x80 => u32::from_be_bytes(self.array()?).into(),
             0x81 => u64::from_be_bytes(self.array()?),
-            _ => return Err(self.damaged("expected a length")),
+            _ => return Err(self.damage_error("expected a length")),
         })
     }
 

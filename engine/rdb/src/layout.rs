@@ -14,12 +14,12 @@ const PAIRS: Part = Repeated(&[Text, Text]);
 // A stream consists of its nodes, some counters, and its groups. Each RDB version added fields.
 const IDS: Part = Repeated(&[Bytes(16)]);
 const PENDING: Part = Repeated(&[Bytes(16), TIME, Numbers(1)]);
-const CONSUMERS_1: Part = Repeated(&[Text, TIME, IDS]);
-const CONSUMERS_3: Part = Repeated(&[Text, TIME, TIME, IDS]);
-const GROUPS_1: Part = Repeated(&[Text, Numbers(2), PENDING, CONSUMERS_1]);
-const GROUPS_2: Part = Repeated(&[Text, Numbers(3), PENDING, CONSUMERS_1]);
-const GROUPS_3: Part = Repeated(&[Text, Numbers(3), PENDING, CONSUMERS_3]);
-const GROUPS_5: Part = Repeated(&[Text, Numbers(3), PENDING, CONSUMERS_3, IDS]);
+const CONSUMERS_V1: Part = Repeated(&[Text, TIME, IDS]);
+const CONSUMERS_V3: Part = Repeated(&[Text, TIME, TIME, IDS]);
+const GROUPS_V1: Part = Repeated(&[Text, Numbers(2), PENDING, CONSUMERS_V1]);
+const GROUPS_V2: Part = Repeated(&[Text, Numbers(3), PENDING, CONSUMERS_V1]);
+const GROUPS_V3: Part = Repeated(&[Text, Numbers(3), PENDING, CONSUMERS_V3]);
+const GROUPS_V5: Part = Repeated(&[Text, Numbers(3), PENDING, CONSUMERS_V3, IDS]);
 const PRODUCERS: Part = Repeated(&[Text, Repeated(&[Text, Numbers(2)])]);
 
 /// A part of a record. Each takes at least one byte, so the end of the file bounds a corrupt count.
@@ -40,15 +40,15 @@ pub(super) enum Part {
 }
 
 /// The name and the layout of the RDB type `code`.
-pub(super) fn of_type(code: u8, format: Format) -> Option<(&'static str, &'static [Part])> {
+pub(super) fn layout_of_type(code: u8, format: Format) -> Option<(&'static str, &'static [Part])> {
     Some(match code {
         7 => ("module", &[Numbers(1), Module]),
-        15 => ("stream", &[PAIRS, Numbers(3), GROUPS_1]),
-        19 => ("stream", &[PAIRS, Numbers(8), GROUPS_2]),
-        21 => ("stream", &[PAIRS, Numbers(8), GROUPS_3]),
+        15 => ("stream", &[PAIRS, Numbers(3), GROUPS_V1]),
+        19 => ("stream", &[PAIRS, Numbers(8), GROUPS_V2]),
+        21 => ("stream", &[PAIRS, Numbers(8), GROUPS_V3]),
         _ if format == Format::Valkey => return None,
-        26 => ("stream", &[PAIRS, Numbers(8), GROUPS_3, Numbers(2), PRODUCERS, Numbers(2)]),
-        27 => ("stream", &[PAIRS, Numbers(8), GROUPS_5, Numbers(2), PRODUCERS, Numbers(2)]),
+        26 => ("stream", &[PAIRS, Numbers(8), GROUPS_V3, Numbers(2), PRODUCERS, Numbers(2)]),
+        27 => ("stream", &[PAIRS, Numbers(8), GROUPS_V5, Numbers(2), PRODUCERS, Numbers(2)]),
         28 => ("array", &[ArrayElements]),
         _ => return None,
     })
@@ -70,7 +70,7 @@ pub(super) fn skip(input: &mut Input<impl BufRead>, parts: &[Part]) -> Result<()
         Element => match input.number()? {
             0 | 3 => skip(input, &[Text]),
             1 | 2 => input.skip(8),
-            _ => Err(input.damaged("expected an array element")),
+            _ => Err(input.damage_error("expected an array element")),
         },
     })
 }
@@ -83,7 +83,7 @@ fn skip_module(input: &mut Input<impl BufRead>) -> Result<(), RdbError> {
             3 => Bytes(4),
             4 => Bytes(8),
             5 => Text,
-            _ => return Err(input.damaged("expected a module field")),
+            _ => return Err(input.damage_error("expected a module field")),
         };
         skip(input, &[field])?;
     }

@@ -1,8 +1,8 @@
 //! Decodes Redis' compact encodings of small collections: zipmap, ziplist, listpack and intset.
 
-const END: u8 = 0xff;
+const END_MARKER: u8 = 0xff;
 /// In a zipmap or ziplist: marks that a four-byte length follows.
-const LONG: u8 = 0xfe;
+const LONG_LENGTH_MARKER: u8 = 0xfe;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Packing {
@@ -38,7 +38,7 @@ impl Packed {
 
     /// The next string, with an integer as decimal text; `None` at the end.
     pub(super) fn string(&mut self) -> Result<Option<Vec<u8>>, Corrupt> {
-        let end: &[u8] = if self.packing == Packing::Intset { &[] } else { &[END] };
+        let end: &[u8] = if self.packing == Packing::Intset { &[] } else { &[END_MARKER] };
         if self.bytes[self.at..] == *end {
             return ensure(self.count.is_none_or(|count| count == self.strings_read))
                 .map(|()| None);
@@ -48,59 +48,59 @@ impl Packed {
             Packing::Zipmap => self.read_zipmap_string()?,
             Packing::Ziplist => self.read_ziplist_string()?,
             Packing::Listpack => self.read_listpack_string()?,
-            Packing::Intset => self.integer(self.bytes[0].into())?,
+            Packing::Intset => self.read_integer_as_text(self.bytes[0].into())?,
         }))
     }
 
     fn read_header(&mut self) -> Result<Option<usize>, Corrupt> {
         match self.packing {
             Packing::Zipmap => {
-                self.byte().map(|pairs| (pairs < LONG).then_some(2 * pairs as usize))
+                self.byte().map(|pairs| (pairs < LONG_LENGTH_MARKER).then_some(2 * pairs as usize))
             }
             Packing::Intset => {
-                ensure(matches!(self.unsigned(4)?, 2 | 4 | 8))?;
-                self.unsigned(4).map(Some)
+                ensure(matches!(self.read_unsigned(4)?, 2 | 4 | 8))?;
+                self.read_unsigned(4).map(Some)
             }
             Packing::Ziplist | Packing::Listpack => {
-                ensure(self.unsigned(4)? == self.bytes.len())?;
+                ensure(self.read_unsigned(4)? == self.bytes.len())?;
                 if self.packing == Packing::Ziplist {
-                    let last_entry_at = self.unsigned(4)?;
+                    let last_entry_at = self.read_unsigned(4)?;
                     ensure(last_entry_at < self.bytes.len())?;
                 }
-                self.unsigned(2).map(|count| (count < 0xffff).then_some(count))
+                self.read_unsigned(2).map(|count| (count < 0xffff).then_some(count))
             }
         }
     }
 
     fn read_zipmap_string(&mut self) -> Result<Vec<u8>, Corrupt> {
-        let (length, is_value) = (self.zip_length()?, self.strings_read.is_multiple_of(2));
-        let unused = if is_value { self.unsigned(1)? } else { 0 };
+        let (length, is_value) = (self.read_zip_length()?, self.strings_read.is_multiple_of(2));
+        let unused = if is_value { self.read_unsigned(1)? } else { 0 };
         Ok(self.take(length + unused)?[..length].to_vec())
     }
 
     fn read_ziplist_string(&mut self) -> Result<Vec<u8>, Corrupt> {
-        let previous_entry_length = self.zip_length()?;
+        let previous_entry_length = self.read_zip_length()?;
         ensure(previous_entry_length < self.at)?;
         let code = self.byte()?;
         let length = match code {
             0..0x40 => code.into(),
-            0x40..0x80 => usize::from(code & 0x3f) << 8 | self.unsigned(1)?,
-            0x80 => (self.unsigned(4)? as u32).swap_bytes() as usize,
-            0xfe => return self.integer(1),
-            0xc0 => return self.integer(2),
-            0xf0 => return self.integer(3),
-            0xd0 => return self.integer(4),
-            0xe0 => return self.integer(8),
-            0xf1..=0xfd => return Ok(digits((code - 0xf1).into(), 8)),
+            0x40..0x80 => usize::from(code & 0x3f) << 8 | self.read_unsigned(1)?,
+            0x80 => (self.read_unsigned(4)? as u32).swap_bytes() as usize,
+            0xfe => return self.read_integer_as_text(1),
+            0xc0 => return self.read_integer_as_text(2),
+            0xf0 => return self.read_integer_as_text(3),
+            0xd0 => return self.read_integer_as_text(4),
+            0xe0 => return self.read_integer_as_text(8),
+            0xf1..=0xfd => return Ok(signed_decimal_text((code - 0xf1).into(), 8)),
             _ => return Err(Corrupt),
         };
         self.take(length).map(Vec::from)
     }
 
-    fn zip_length(&mut self) -> Result<usize, Corrupt> {
+    fn read_zip_length(&mut self) -> Result<usize, Corrupt> {
         match self.byte()? {
-            END => Err(Corrupt),
-            LONG => self.unsigned(4),
+            END_MARKER => Err(Corrupt),
+            LONG_LENGTH_MARKER => self.read_unsigned(4),
             short => Ok(short.into()),
         }
     }
@@ -119,25 +119,30 @@ impl Packed {
     fn listpack_entry(&mut self) -> Result<Vec<u8>, Corrupt> {
         let code = self.byte()?;
         let length = match code {
-            0..0x80 => return Ok(digits(code.into(), 8)),
+            0..0x80 => return Ok(signed_decimal_text(code.into(), 8)),
             0x80..0xc0 => usize::from(code & 0x3f),
-            0xc0..0xe0 => return Ok(digits(u16::from_be_bytes([code, self.byte()?]).into(), 13)),
-            0xe0..0xf0 => usize::from(code & 0x0f) << 8 | self.unsigned(1)?,
-            0xf0 => self.unsigned(4)?,
-            0xf1 => return self.integer(2),
-            0xf2 => return self.integer(3),
-            0xf3 => return self.integer(4),
-            0xf4 => return self.integer(8),
+            0xc0..0xe0 => {
+                return Ok(signed_decimal_text(
+                    u16::from_be_bytes([code, self.byte()?]).into(),
+                    13,
+                ));
+            }
+            0xe0..0xf0 => usize::from(code & 0x0f) << 8 | self.read_unsigned(1)?,
+            0xf0 => self.read_unsigned(4)?,
+            0xf1 => return self.read_integer_as_text(2),
+            0xf2 => return self.read_integer_as_text(3),
+            0xf3 => return self.read_integer_as_text(4),
+            0xf4 => return self.read_integer_as_text(8),
             _ => return Err(Corrupt),
         };
         self.take(length).map(Vec::from)
     }
 
-    fn integer(&mut self, width: usize) -> Result<Vec<u8>, Corrupt> {
-        self.take(width).map(|bytes| digits(little_endian(bytes), 8 * width))
+    fn read_integer_as_text(&mut self, width: usize) -> Result<Vec<u8>, Corrupt> {
+        self.take(width).map(|bytes| signed_decimal_text(little_endian(bytes), 8 * width))
     }
 
-    fn unsigned(&mut self, width: usize) -> Result<usize, Corrupt> {
+    fn read_unsigned(&mut self, width: usize) -> Result<usize, Corrupt> {
         self.take(width).map(|bytes| little_endian(bytes) as usize)
     }
 
@@ -161,6 +166,6 @@ fn little_endian(bytes: &[u8]) -> u64 {
 }
 
 /// The decimal text of the signed integer in the lowest `bits` bits of `number`.
-fn digits(number: u64, bits: usize) -> Vec<u8> {
+fn signed_decimal_text(number: u64, bits: usize) -> Vec<u8> {
     ((number << (64 - bits)) as i64 >> (64 - bits)).to_string().into_bytes()
 }

@@ -10,7 +10,7 @@ use super::error::RdbError;
 use super::header::{Format, HEADER_BYTES, is_append_only};
 use super::input::Input;
 use super::layout::Part::{self, Bytes, Module, Numbers, Repeated, Text};
-use super::layout::{of_type, skip};
+use super::layout::{layout_of_type, skip};
 
 const STRING: u8 = 0;
 const VALKEY_SLOT_IMPORT: u8 = 243;
@@ -129,11 +129,11 @@ impl<R: BufRead> Reader<R> {
                 SLOT_INFO => return self.skip(&[Numbers(3)]).map(|()| Record::OfCluster),
                 FUNCTIONS => return self.skip(&[Text]).map(|()| Record::Functions),
                 AUX_FIELD => {
-                    if let Some(record) = self.aux_field()? {
+                    if let Some(record) = self.read_aux_field()? {
                         return Ok(record);
                     }
                 }
-                END => return self.end(),
+                END => return self.read_trailer(),
                 code => {
                     let content = self.content(code)?;
                     return Ok(Record::Entry(Entry { database: self.database, expiry, content }));
@@ -165,12 +165,13 @@ impl<R: BufRead> Reader<R> {
             return Ok(pair.map_or(Content::TooLong, |(key, value)| Content::String(key, value)));
         }
         let at = self.position() - 1;
-        let (name, parts) = of_type(code, self.format).ok_or(RdbError::UnknownType { at, code })?;
+        let (name, parts) =
+            layout_of_type(code, self.format).ok_or(RdbError::UnknownType { at, code })?;
         self.skip(&[Text])?;
         self.skip(parts).map(|()| Content::Other(name))
     }
 
-    fn aux_field(&mut self) -> Result<Option<Record>, RdbError> {
+    fn read_aux_field(&mut self) -> Result<Option<Record>, RdbError> {
         let name = self.input.string(AUX_FIELD_BYTES_MAX)?;
         let value = self.input.string(AUX_FIELD_BYTES_MAX)?;
         Ok(match (name.as_deref(), value.as_deref()) {
@@ -180,7 +181,7 @@ impl<R: BufRead> Reader<R> {
         })
     }
 
-    fn end(&mut self) -> Result<Record, RdbError> {
+    fn read_trailer(&mut self) -> Result<Record, RdbError> {
         let found = self.input.checksum();
         // A server with `rdbchecksum no` writes zero.
         let written =
@@ -195,7 +196,7 @@ impl<R: BufRead> Reader<R> {
         } else if is_append_only(&rest) {
             Err(RdbError::AppendOnly)
         } else {
-            Err(self.input.damaged("data follows the end marker"))
+            Err(self.input.damage_error("data follows the end marker"))
         }
     }
 

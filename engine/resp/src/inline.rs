@@ -20,7 +20,7 @@ impl Words {
     }
 
     /// The length of the longest word.
-    pub(super) fn longest(&self) -> usize {
+    pub(super) fn longest_word_bytes(&self) -> usize {
         let bytes = match self {
             Self::InPlace(words) => words.iter().map(|word| word.bytes as usize).max(),
             Self::Owned(words) => words.iter().map(Vec::len).max(),

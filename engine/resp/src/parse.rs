@@ -112,16 +112,16 @@ pub struct Parser {
     /// Bytes of the incomplete command already parsed; for an inline command, already searched.
     read: usize,
     /// Arguments of the incomplete command not yet read.
-    missing: usize,
+    arguments_missing: usize,
     /// Arguments already read.
-    partial: Vec<Span>,
+    partial_spans: Vec<Span>,
 }
 
 impl Parser {
     /// A parser for a new connection.
     pub fn new(limits: Limits) -> Self {
         assert!(limits.command_bytes_max < u32::MAX as usize, "spans are 32 bits wide");
-        Self { limits, read: 0, missing: 0, partial: Vec::new() }
+        Self { limits, read: 0, arguments_missing: 0, partial_spans: Vec::new() }
     }
 
     /// Changes the limits for further input.
@@ -143,17 +143,17 @@ impl Parser {
         from: usize,
         spans: &mut Vec<Span>,
     ) -> Result<Parsed, ProtocolError> {
-        if self.missing > 0 {
-            return self.resume(buffer, from, spans);
+        if self.arguments_missing > 0 {
+            return self.resume_array(buffer, from, spans);
         }
         match buffer.get(from) {
             None => Ok(Parsed::Incomplete { bytes_wanted: 1 }),
-            Some(b'*') => self.array(buffer, from, spans),
+            Some(b'*') => self.parse_array(buffer, from, spans),
             Some(_) => self.line(buffer, from, spans),
         }
     }
 
-    fn array(
+    fn parse_array(
         &mut self,
         buffer: &[u8],
         from: usize,
@@ -171,10 +171,12 @@ impl Parser {
         }
         let before = spans.len();
         match arguments(&self.limits, buffer, 0, from, at, count, spans) {
-            Ok(Extent::Complete { end }) => Ok(Parsed::Command { end, arguments: count }),
-            Ok(Extent::Incomplete { at, missing, bytes_wanted }) => {
-                (self.read, self.missing) = (at - from, missing);
-                self.partial.extend(
+            Ok(ArgumentsProgress::Complete { end }) => {
+                Ok(Parsed::Command { end, arguments: count })
+            }
+            Ok(ArgumentsProgress::Incomplete { at, missing, bytes_wanted }) => {
+                (self.read, self.arguments_missing) = (at - from, missing);
+                self.partial_spans.extend(
                     spans.drain(before..).map(|s| Span { start: s.start - from as u32, ..s }),
                 );
                 Ok(Parsed::Incomplete { bytes_wanted })
@@ -198,39 +200,39 @@ impl Parser {
         count: usize,
         spans: &mut Vec<Span>,
     ) -> Option<usize> {
-        if self.missing > 0 || count > self.limits.arguments_max {
+        if self.arguments_missing > 0 || count > self.limits.arguments_max {
             return None;
         }
         let (before, at) = (spans.len(), (name.start + name.bytes) as usize + 2);
         spans.push(name);
         let read = arguments(&self.limits, buffer, 0, from, at, count - 1, spans);
-        if let Ok(Extent::Complete { end }) = read {
+        if let Ok(ArgumentsProgress::Complete { end }) = read {
             return Some(end);
         }
         spans.truncate(before);
         None
     }
 
-    fn resume(
+    fn resume_array(
         &mut self,
         buffer: &[u8],
         from: usize,
         spans: &mut Vec<Span>,
     ) -> Result<Parsed, ProtocolError> {
-        let (at, count) = (from + self.read, self.missing);
-        match arguments(&self.limits, buffer, from, from, at, count, &mut self.partial)? {
-            Extent::Complete { end } => {
-                let arguments = self.partial.len();
+        let (at, count) = (from + self.read, self.arguments_missing);
+        match arguments(&self.limits, buffer, from, from, at, count, &mut self.partial_spans)? {
+            ArgumentsProgress::Complete { end } => {
+                let arguments = self.partial_spans.len();
                 let moved =
-                    self.partial.iter().map(|s| Span { start: s.start + from as u32, ..*s });
+                    self.partial_spans.iter().map(|s| Span { start: s.start + from as u32, ..*s });
                 spans.extend(moved);
-                self.partial.clear();
-                self.partial.shrink_to(PARTIAL_SPANS_KEPT);
-                (self.read, self.missing) = (0, 0);
+                self.partial_spans.clear();
+                self.partial_spans.shrink_to(PARTIAL_SPANS_KEPT);
+                (self.read, self.arguments_missing) = (0, 0);
                 Ok(Parsed::Command { end, arguments })
             }
-            Extent::Incomplete { at, missing, bytes_wanted } => {
-                (self.read, self.missing) = (at - from, missing);
+            ArgumentsProgress::Incomplete { at, missing, bytes_wanted } => {
+                (self.read, self.arguments_missing) = (at - from, missing);
                 Ok(Parsed::Incomplete { bytes_wanted })
             }
         }
@@ -260,7 +262,7 @@ impl Parser {
         if words.len() > self.limits.arguments_max {
             return Err(ProtocolError::Count);
         }
-        if words.longest() > self.limits.bulk_bytes_max {
+        if words.longest_word_bytes() > self.limits.bulk_bytes_max {
             return Err(ProtocolError::Length);
         }
         match words {
@@ -280,7 +282,7 @@ impl Parser {
     }
 }
 
-enum Extent {
+enum ArgumentsProgress {
     Complete { end: usize },
     Incomplete { at: usize, missing: usize, bytes_wanted: usize },
 }
@@ -297,16 +299,16 @@ fn arguments(
     mut at: usize,
     mut missing: usize,
     spans: &mut Vec<Span>,
-) -> Result<Extent, ProtocolError> {
+) -> Result<ArgumentsProgress, ProtocolError> {
     while missing > 0 {
         let Some(first) = buffer.get(at) else {
-            return Ok(Extent::Incomplete { at, missing, bytes_wanted: 1 });
+            return Ok(ArgumentsProgress::Incomplete { at, missing, bytes_wanted: 1 });
         };
         if *first != b'$' {
             return Err(ProtocolError::NotBulk(*first));
         }
         let Some((length, start)) = header(buffer, at, ProtocolError::Length)? else {
-            return Ok(Extent::Incomplete { at, missing, bytes_wanted: 1 });
+            return Ok(ArgumentsProgress::Incomplete { at, missing, bytes_wanted: 1 });
         };
         let bytes = usize::try_from(length).map_err(|_| ProtocolError::Length)?;
         if bytes > limits.bulk_bytes_max {
@@ -318,13 +320,17 @@ fn arguments(
             return Err(ProtocolError::Command(limits.command_bytes_max));
         }
         if end > buffer.len() {
-            return Ok(Extent::Incomplete { at, missing, bytes_wanted: end - buffer.len() });
+            return Ok(ArgumentsProgress::Incomplete {
+                at,
+                missing,
+                bytes_wanted: end - buffer.len(),
+            });
         }
         spans.push(Span { start: (start - base) as u32, bytes: bytes as u32 });
         at = end;
         missing -= 1;
     }
-    Ok(Extent::Complete { end: at })
+    Ok(ArgumentsProgress::Complete { end: at })
 }
 
 /// Parses the line at `buffer[at..]`: a type byte and an integer. Returns the integer and the

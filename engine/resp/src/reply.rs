@@ -25,7 +25,7 @@ pub struct Reply<'a> {
     resp3: bool,
     is_for_script: bool,
     /// The size of earlier replies that are sent together with this one.
-    bytes_before: u32,
+    earlier_reply_bytes: u32,
     chunks: Option<&'a mut Vec<ValueChunk>>,
 }
 
@@ -42,7 +42,7 @@ impl<'a> Reply<'a> {
     /// A writer that appends to `out`.
     #[inline]
     pub fn new(out: &'a mut Vec<u8>, resp3: bool) -> Self {
-        Self { out, resp3, is_for_script: false, bytes_before: 0, chunks: None }
+        Self { out, resp3, is_for_script: false, earlier_reply_bytes: 0, chunks: None }
     }
 
     /// Collects long values in the given list instead of copying them.
@@ -67,14 +67,14 @@ impl<'a> Reply<'a> {
     /// Charges `bytes` of earlier replies to the [budget](Self::budget), as in a transaction.
     #[must_use]
     pub fn after(self, bytes: usize) -> Self {
-        Self { bytes_before: bytes.try_into().unwrap_or(u32::MAX), ..self }
+        Self { earlier_reply_bytes: bytes.try_into().unwrap_or(u32::MAX), ..self }
     }
 
     /// How much of `bytes_max` this reply may use. A command checks it before writing a large
     /// reply.
     pub fn budget(&self, bytes_max: usize) -> usize {
         let taken = if self.is_for_script { SCRIPT_REPLY_BYTES_MAX } else { usize::MAX };
-        bytes_max.min(taken).saturating_sub(self.bytes_before as usize)
+        bytes_max.min(taken).saturating_sub(self.earlier_reply_bytes as usize)
     }
 
     /// Whether the connection uses RESP3.
@@ -86,7 +86,7 @@ impl<'a> Reply<'a> {
     pub fn status(&mut self, text: &str) {
         self.out.push(b'+');
         self.out.extend_from_slice(text.as_bytes());
-        self.end();
+        self.write_crlf();
     }
 
     /// Writes `+OK`.
@@ -99,7 +99,7 @@ impl<'a> Reply<'a> {
     pub fn error(&mut self, text: &str) {
         self.out.push(b'-');
         self.out.extend(text.bytes().map(|b| if matches!(b, b'\r' | b'\n') { b' ' } else { b }));
-        self.end();
+        self.write_crlf();
     }
 
     /// The length of the output buffer, including earlier replies.
@@ -125,7 +125,7 @@ impl<'a> Reply<'a> {
         self.out.reserve(bytes.len() + HEADER_BYTES_MAX + 2);
         self.header(b'$', bytes.len() as i64);
         self.out.extend_from_slice(bytes);
-        self.end();
+        self.write_crlf();
     }
 
     /// Writes a bulk string, or null.
@@ -145,7 +145,7 @@ impl<'a> Reply<'a> {
         self.out.extend_from_slice(digits.format(value.len()).as_bytes());
         self.out.extend_from_slice(b"\r\n");
         chunks.push(ValueChunk { at: self.out.len(), value: value.clone() });
-        self.end();
+        self.write_crlf();
     }
 
     /// Writes null; the null bulk string in RESP2.
@@ -204,7 +204,7 @@ impl<'a> Reply<'a> {
         if self.resp3 {
             self.out.push(b',');
             self.out.extend_from_slice(&Shortest::of(value));
-            self.end();
+            self.write_crlf();
         } else {
             self.double_as_text(value);
         }
@@ -230,7 +230,7 @@ impl<'a> Reply<'a> {
             self.out.extend_from_slice(&kind);
             self.out.push(b':');
             self.out.extend_from_slice(text.as_bytes());
-            self.end();
+            self.write_crlf();
         } else {
             self.bulk(text.as_bytes());
         }
@@ -261,7 +261,7 @@ impl<'a> Reply<'a> {
         let mut digits = itoa::Buffer::new();
         self.out.push(kind);
         self.out.extend_from_slice(digits.format(value).as_bytes());
-        self.end();
+        self.write_crlf();
     }
 
     /// Writes eight bytes and truncates the excess, which is faster than a variable-length copy.
@@ -279,7 +279,7 @@ impl<'a> Reply<'a> {
     }
 
     #[inline]
-    fn end(&mut self) {
+    fn write_crlf(&mut self) {
         self.out.extend_from_slice(b"\r\n");
     }
 }

@@ -16,14 +16,14 @@ use super::reply::{Reply, problem};
 
 /// Paths that are served under any `Host`. They expose only counts, for health checks and for
 /// Prometheus behind a proxy that forwards the original host name.
-const PROBES: [&str; 3] = ["/livez", "/readyz", "/metrics"];
+const PROBE_PATHS: [&str; 3] = ["/livez", "/readyz", "/metrics"];
 
 /// Headers that identify a browser. A page can change some, but cannot omit `Accept-Language`.
 const BROWSER_HEADERS: [HeaderName; 4] = [ACCEPT_LANGUAGE, ORIGIN, REFERER, FETCH_SITE];
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// What `/etc/hosts` calls 127.0.0.1 and ::1 on usual systems. These names cannot be registered.
-const LOOPBACK: [&str; 6] = [
+const LOOPBACK_NAMES: [&str; 6] = [
     "localhost",
     "localhost.localdomain",
     "localhost4",
@@ -54,7 +54,7 @@ impl Access {
             return Some(refusal);
         }
         match &self.token {
-            _ if self.open_probes && PROBES.contains(&path) => None,
+            _ if self.open_probes && PROBE_PATHS.contains(&path) => None,
             // The page holds no data, and must load in order to prompt for the token.
             Some(_) if path == "/" => None,
             // Any `Host` is fine: a DNS rebinding page does not have the token.
@@ -102,7 +102,7 @@ pub(super) fn is_cross_origin(headers: &HeaderMap) -> bool {
 /// name and the members' names are known.
 fn refuse_unknown_host<B>(request: &Request<B>, members: &[MemberStatus]) -> Option<Reply> {
     let host = request.headers().get(HOST).and(host::of(request))?;
-    let open = PROBES.contains(&request.uri().path()) || !is_from_browser(request.headers());
+    let open = PROBE_PATHS.contains(&request.uri().path()) || !is_from_browser(request.headers());
     if open || is_known(host, members) {
         return None;
     }
@@ -120,7 +120,7 @@ fn is_known(host: &str, members: &[MemberStatus]) -> bool {
     let name = host::without_port(host);
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
     host::is_literal(&name)
-        || LOOPBACK.contains(&name.as_str())
+        || LOOPBACK_NAMES.contains(&name.as_str())
         || name.ends_with(".localhost")
         || members.iter().any(|member| member.name.eq_ignore_ascii_case(&name))
         || is_this_machine(&name)
@@ -221,7 +221,7 @@ mod tests {
             for path in [members, "/version", "/v1/node", "/v1/cluster/prometheus-sd"] {
                 assert_eq!(get(path, host), 403, "{host} {path}");
             }
-            for path in PROBES {
+            for path in PROBE_PATHS {
                 assert_eq!(get(path, host), 200, "{host} {path}");
             }
         }

@@ -38,9 +38,9 @@ impl Events {
         self.0.truncate(EVENTS_MAX);
     }
 
-    pub(super) fn at(&self, uptime_seconds: u64) -> Vec<Event> {
-        let event = |(at, text): &(u64, String)| Event {
-            seconds_ago: uptime_seconds.saturating_sub(*at),
+    pub(super) fn with_ages(&self, uptime_seconds: u64) -> Vec<Event> {
+        let event = |(with_ages, text): &(u64, String)| Event {
+            seconds_ago: uptime_seconds.saturating_sub(*with_ages),
             text: text.clone(),
         };
         self.0.iter().map(event).collect()
@@ -89,7 +89,7 @@ mod tests {
         after.moves_paused = true;
         events.record_changes(&status(), &after);
         events.record_changes(&after, &after);
-        let recorded = events.at(after.uptime_seconds + 3);
+        let recorded = events.with_ages(after.uptime_seconds + 3);
         let texts: Vec<&str> = recorded.iter().map(|event| event.text.as_str()).collect();
         let restarted = "anna restarted and is alive";
         assert_eq!(texts, ["rebalancing is paused", "ben is dead", restarted]);

@@ -27,14 +27,14 @@ use super::metrics::Metrics;
 use super::reply::{Reply, encode_problem};
 use super::requests::Requests;
 use super::routes;
-use super::timeouts::{IdleStream, Limits, RequestState};
+use super::timeouts::{IdleTimeoutStream, Limits, RequestState};
 use super::view::View;
 
 /// Maximum size of a request head. It fits a key of 10 KiB with every byte percent-encoded.
 const HEAD_BYTES_MAX: usize = 32 << 10;
 
 /// Pause after a failed `accept`, for example when out of descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The socket of the admin port, and its access policy.
 #[derive(Debug)]
@@ -148,7 +148,7 @@ impl Context {
                 }
                 Some(Err(error)) => {
                     warnings.warn(format_args!("cannot accept: {error}"));
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
@@ -167,13 +167,13 @@ impl Context {
 
     async fn serve(self, stream: TcpStream, from: IpAddr) {
         let request_state = Arc::new(RequestState::default());
-        let stream = IdleStream::new(stream, self.limits, Arc::clone(&request_state));
+        let stream = IdleTimeoutStream::new(stream, self.limits, Arc::clone(&request_state));
         let answer = service_fn(|request: Request<Incoming>| {
-            request_state.begin();
+            request_state.on_head_complete();
             let reply = self.answer(&request, from);
             std::future::ready(Ok::<_, std::convert::Infallible>(reply))
         });
-        // `IdleStream` has the head timeout: hyper's own would also close idle keep-alive
+        // `IdleTimeoutStream` has the head timeout: hyper's own would also close idle keep-alive
         // connections. A client that has half-closed its connection still gets its reply.
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -213,17 +213,17 @@ fn refuse(stream: &TcpStream) {
 
 /// Rate-limited warnings about connections, since clients control how often they occur.
 struct RateLimitedLog {
-    begun: Instant,
+    started_at: Instant,
     limiter: LogLimiter,
 }
 
 impl RateLimitedLog {
     fn new() -> Self {
-        Self { begun: Instant::now(), limiter: LogLimiter::default() }
+        Self { started_at: Instant::now(), limiter: LogLimiter::default() }
     }
 
     fn warn(&mut self, what: fmt::Arguments<'_>) {
-        if self.limiter.allow(Moment(self.begun.elapsed().as_micros() as u64)) {
+        if self.limiter.allow(Moment(self.started_at.elapsed().as_micros() as u64)) {
             tracing::warn!("admin: {what}");
         }
     }

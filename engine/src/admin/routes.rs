@@ -101,7 +101,7 @@ fn handle_read(path: &str, query: Option<&str>, view: &View, metrics: &Metrics) 
         "/v1/cluster/slots" => json(ok, &status.slots),
         "/v1/node" => {
             if query == Some(WATCH_LEAVE) {
-                view.note_watcher(status);
+                view.record_departure_watcher(status);
             }
             node(status)
         }
@@ -155,10 +155,10 @@ fn locate(query: Option<&str>, status: &Status) -> Reply {
 fn leave(status: &Status, requests: &Requests) -> Reply {
     if !status.leaving {
         if status.cluster.is_none() {
-            return problem(StatusCode::CONFLICT, NO_CLUSTER);
+            return problem(StatusCode::CONFLICT, NO_CLUSTER_MESSAGE);
         }
         if !status.has_live_peer() {
-            return problem(StatusCode::CONFLICT, NO_LIVE_PEER);
+            return problem(StatusCode::CONFLICT, NO_LIVE_PEER_MESSAGE);
         }
         if requests.push(AdminRequest::Leave).is_err() {
             return busy();
@@ -178,30 +178,30 @@ fn pause_moves(paused: bool, status: &Status, requests: &Requests) -> Reply {
     json(StatusCode::ACCEPTED, &json!({ "paused": paused }))
 }
 
-const NO_CLUSTER: &str = "this node is in no cluster yet, and holds no data: to stop it, send \
-                          SIGTERM";
+const NO_CLUSTER_MESSAGE: &str = "this node is in no cluster yet, and holds no data: to stop it, \
+                          send SIGTERM";
 
-const NO_LIVE_PEER: &str = "no other live member can take over the keys: retry once one is alive \
-                            (see `piccolo members`); to stop this node anyway, send SIGTERM, \
+const NO_LIVE_PEER_MESSAGE: &str = "no other live member can take over the keys: retry once one is \
+                            alive (see `piccolo members`); to stop this node anyway, send SIGTERM, \
                             which loses its keys unless it has a --data-dir";
 
-const NO_MAJORITY: &str = "may only be partitioned from this node, which sees no majority of the \
-                           members: retry on a node that does, or, if the member is permanently \
-                           down, use --force (HTTP: ?force=true)";
+const NO_MAJORITY_MESSAGE: &str = "may only be partitioned from this node, which sees no majority \
+                           of the members: retry on a node that does, or, if the member is \
+                           permanently down, use --force (HTTP: ?force=true)";
 
-const AWAITED: &str = "may have writes on its disk that no other node has, and slots wait for it: \
-                       start it, or see what `piccolo recover` would keep";
+const DISK_AWAITED_MESSAGE: &str = "may have writes on its disk that no other node has, and slots \
+                       wait for it: start it, or see what `piccolo recover` would keep";
 
-const NOT_DEAD: &str = "is not dead: run `piccolo leave` on that node, or, if it has failed, retry \
-                        when `piccolo members` shows it dead, after about 5 s, or up to about 25 s \
-                        if several nodes failed at once";
+const NOT_DEAD_MESSAGE: &str = "is not dead: run `piccolo leave` on that node, or, if it has \
+                        failed, retry when `piccolo members` shows it dead, after about 5 s, or up \
+                        to about 25 s if several nodes failed at once";
 
-const STOPPED: &str = "is stopped and expected to restart: it can be removed once it has been \
-                       down for --down-grace (default 30 s)";
+const STOPPED_MESSAGE: &str = "is stopped and expected to restart: it can be removed once it has \
+                       been down for --down-grace (default 30 s)";
 
-const NOT_DEAD_YET: &str = "is not dead yet, but suspect: retry when `piccolo members` shows it \
-                            dead, within about 5 s, or up to about 25 s if several nodes failed \
-                            at once";
+const NOT_DEAD_YET_MESSAGE: &str = "is not dead yet, but suspect: retry when `piccolo members` \
+                            shows it dead, within about 5 s, or up to about 25 s if several nodes \
+                            failed at once";
 
 fn remove(encoded: &str, query: Option<&str>, status: &Status, requests: &Requests) -> Reply {
     let name = percent::decode(encoded.as_bytes()).ok();
@@ -209,21 +209,21 @@ fn remove(encoded: &str, query: Option<&str>, status: &Status, requests: &Reques
     let member = status.members.iter().find(|member| Some(&member.name) == name.as_ref());
     let refusal = match member.map(|member| member.state) {
         Some(MemberState::Dead) if !status.majority && query != Some(FORCE) => {
-            Some((StatusCode::CONFLICT, NO_MAJORITY))
+            Some((StatusCode::CONFLICT, NO_MAJORITY_MESSAGE))
         }
         Some(MemberState::Dead)
             if query != Some(FORCE)
                 && status.disk.is_some()
                 && RecoveryReply::of(status).is_needed() =>
         {
-            Some((StatusCode::CONFLICT, AWAITED))
+            Some((StatusCode::CONFLICT, DISK_AWAITED_MESSAGE))
         }
         Some(MemberState::Dead) => None,
         Some(MemberState::Left) => Some((StatusCode::CONFLICT, "has left already")),
         Some(MemberState::Stopped) if member.is_some_and(|member| member.lapsed) => None,
-        Some(MemberState::Stopped) => Some((StatusCode::CONFLICT, STOPPED)),
-        Some(MemberState::Suspect) => Some((StatusCode::CONFLICT, NOT_DEAD_YET)),
-        Some(_) => Some((StatusCode::CONFLICT, NOT_DEAD)),
+        Some(MemberState::Stopped) => Some((StatusCode::CONFLICT, STOPPED_MESSAGE)),
+        Some(MemberState::Suspect) => Some((StatusCode::CONFLICT, NOT_DEAD_YET_MESSAGE)),
+        Some(_) => Some((StatusCode::CONFLICT, NOT_DEAD_MESSAGE)),
         None => Some((StatusCode::NOT_FOUND, "is not a member: see `piccolo members`")),
     };
     let name = name.unwrap_or_else(|| encoded.to_owned());

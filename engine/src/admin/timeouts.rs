@@ -60,7 +60,7 @@ pub(super) struct RequestState {
 
 impl RequestState {
     /// Records that a complete request head was read.
-    pub(super) fn begin(&self) {
+    pub(super) fn on_head_complete(&self) {
         self.is_head_complete.store(true, Ordering::Relaxed);
         self.is_reply_pending.store(true, Ordering::Relaxed);
     }
@@ -68,7 +68,7 @@ impl RequestState {
 
 /// A connection with idle timeouts.
 #[derive(Debug)]
-pub(super) struct IdleStream {
+pub(super) struct IdleTimeoutStream {
     stream: TcpStream,
     limits: Limits,
     /// When a read or write last made progress.
@@ -77,11 +77,11 @@ pub(super) struct IdleStream {
     head_started: Option<Instant>,
     request_state: Arc<RequestState>,
     /// The unwritten rest of the reply that replaces hyper's own error reply.
-    refusal: Bytes,
+    unwritten_error_reply: Bytes,
     deadline: Pin<Box<Sleep>>,
 }
 
-impl IdleStream {
+impl IdleTimeoutStream {
     /// Wraps `stream`. The handler must call [`RequestState::begin`] for each request.
     pub(super) fn new(stream: TcpStream, limits: Limits, request_state: Arc<RequestState>) -> Self {
         let (activity, deadline) = (Instant::now(), Box::pin(sleep(limits.first_byte)));
@@ -91,7 +91,7 @@ impl IdleStream {
             activity,
             head_started: None,
             request_state,
-            refusal: Bytes::new(),
+            unwritten_error_reply: Bytes::new(),
             deadline,
         }
     }
@@ -127,22 +127,23 @@ impl IdleStream {
     /// Writes a problem+json reply instead of `hyper_reply`. Any write without a pending request is
     /// hyper's own empty reply to a malformed request.
     fn poll_refuse(&mut self, cx: &mut Context<'_>, hyper_reply: &[u8]) -> Poll<io::Result<usize>> {
-        if self.refusal.is_empty() {
+        if self.unwritten_error_reply.is_empty() {
             let detail = "the request is not valid HTTP/1.1, or its headers are too long";
-            self.refusal = encode_problem(problem::status_of(hyper_reply), detail).into();
+            self.unwritten_error_reply =
+                encode_problem(problem::status_of(hyper_reply), detail).into();
         }
-        while self.refusal.has_remaining() {
-            let written = Pin::new(&mut self.stream).poll_write(cx, &self.refusal);
+        while self.unwritten_error_reply.has_remaining() {
+            let written = Pin::new(&mut self.stream).poll_write(cx, &self.unwritten_error_reply);
             match ready!(self.check_timeout(cx, written))? {
                 0 => return Poll::Ready(Ok(0)),
-                count => self.refusal.advance(count),
+                count => self.unwritten_error_reply.advance(count),
             }
         }
         Poll::Ready(Ok(hyper_reply.len()))
     }
 }
 
-impl AsyncRead for IdleStream {
+impl AsyncRead for IdleTimeoutStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -159,7 +160,7 @@ impl AsyncRead for IdleStream {
     }
 }
 
-impl AsyncWrite for IdleStream {
+impl AsyncWrite for IdleTimeoutStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

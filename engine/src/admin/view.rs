@@ -51,7 +51,7 @@ impl View {
     }
 
     /// Records that `piccolo leave` is being sent `status`.
-    pub(super) fn note_watcher(&self, status: &Status) {
+    pub(super) fn record_departure_watcher(&self, status: &Status) {
         let is_final = status.departure.as_ref().is_some_and(|departure| departure.finished);
         self.is_departure_watched.store(!is_final, Relaxed);
     }
@@ -59,7 +59,7 @@ impl View {
     /// The recent events, newest first.
     pub(super) fn events(&self) -> Vec<Event> {
         let published = self.published();
-        published.events.at(published.status.uptime_seconds)
+        published.events.with_ages(published.status.uptime_seconds)
     }
 
     fn published(&self) -> RwLockReadGuard<'_, Published> {

@@ -29,8 +29,8 @@ use piccolo_text::plural::names_phrase;
 
 use self::events::{Event, Events};
 use self::node::{Node, State};
-use self::plan::{Plan, Planner};
-use self::process::{Child, Group};
+use self::plan::{Planner, ProcessPlan};
+use self::process::{Child, ProcessGroup};
 use self::startup::Interruption;
 use self::supervisor::Supervisor;
 use crate::config::Pin;
@@ -80,7 +80,7 @@ pub struct DevFlags {
 pub struct Cluster {
     planner: Planner,
     events: Events,
-    group: Group,
+    group: ProcessGroup,
     /// The nodes, in the order of their ports.
     nodes: Vec<Node>,
     /// The REST gateway, while it runs.
@@ -95,7 +95,13 @@ impl Cluster {
     /// If signal handlers cannot be installed, or this program's file cannot be found.
     pub fn of(flags: DevFlags) -> Result<Self, CliError> {
         let (planner, events) = (Planner::new(flags)?, Events::new()?);
-        Ok(Self { planner, events, group: Group::new(), nodes: Vec::new(), cerializer: None })
+        Ok(Self {
+            planner,
+            events,
+            group: ProcessGroup::new(),
+            nodes: Vec::new(),
+            cerializer: None,
+        })
     }
 
     /// Starts the nodes and supervises them until a signal arrives or no node is left. Nodes may
@@ -154,7 +160,7 @@ impl Cluster {
         }
     }
 
-    fn spawn(&self, plan: Plan) -> Result<Child, CliError> {
+    fn spawn(&self, plan: ProcessPlan) -> Result<Child, CliError> {
         Child::start(plan, &self.group, self.events.sender())
     }
 
@@ -164,7 +170,7 @@ impl Cluster {
     }
 
     /// Admin addresses of the nodes that are up.
-    fn admins(&self) -> Vec<SocketAddr> {
+    fn admin_addresses(&self) -> Vec<SocketAddr> {
         self.nodes.iter().filter(|node| node.is_up()).map(|node| node.ports.admin()).collect()
     }
 

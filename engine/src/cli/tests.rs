@@ -127,7 +127,7 @@ fn of_several_nodes_one_that_answers_is_asked_but_none_is_picked_to_leave() {
     assert!(shown(|out| members::run(&after_closed_address(&address), out)).contains("anna"));
     let flags = LeaveFlags { ask: after_closed_address(&address), wait: 0, yes: false };
     assert_eq!(piccolo_cli::leave::run(&flags, &mut Vec::new()).unwrap_err().exit_code(), 2);
-    http::post(&flags.ask.admin, "/v1/cluster/moves/pause", http::TIMEOUT).unwrap();
+    http::post(&flags.ask.admin, "/v1/cluster/moves/pause", http::REQUEST_TIMEOUT).unwrap();
     assert_eq!([requests.pop(), requests.pop()], [Some(AdminRequest::PauseMoves(true)), None]);
     let error =
         members::run(&after_closed_address(&closed_address()), &mut Vec::new()).unwrap_err();
@@ -153,7 +153,8 @@ fn a_silent_node_is_not_waited_for_while_another_answers() {
 #[test]
 fn a_refusal_shows_the_message_of_the_node() {
     let (address, _handle, _requests) = node(status());
-    let error = http::get::<Status>(&Nodes::at(&address), "/nowhere", http::TIMEOUT).unwrap_err();
+    let error =
+        http::get::<Status>(&Nodes::at(&address), "/nowhere", http::REQUEST_TIMEOUT).unwrap_err();
     assert_eq!(
         error.to_string(),
         format!("{address} refused with status 404: no such path: /nowhere")

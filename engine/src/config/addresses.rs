@@ -28,7 +28,7 @@ impl Addresses {
     /// Resolves the addresses of `settings`, for which [`missing_flags`] must be empty.
     pub(super) fn resolve(settings: &Settings, lookup: &Lookup<'_>) -> Result<Self, ConfigError> {
         let host = match &settings.host {
-            Some(host) => lookup.local("host", &host.with_port(PEER_PORT))?.ip(),
+            Some(host) => lookup.resolve_listen_address("host", &host.with_port(PEER_PORT))?.ip(),
             None => LOOPBACK,
         };
         // Listen on the wildcard address, so that local clients can still use localhost.
@@ -36,7 +36,7 @@ impl Addresses {
         let admin_ip =
             if is_admin_guarded(settings) || host.is_loopback() { client_ip } else { LOOPBACK };
         let listen = |flag, given: &Option<Address>, default: SocketAddr| {
-            given.as_ref().map_or(Ok(default), |given| lookup.local(flag, given))
+            given.as_ref().map_or(Ok(default), |given| lookup.resolve_listen_address(flag, given))
         };
         let client = listen("client", &settings.client, (client_ip, CLIENT_PORT).into())?;
         let cluster_client =

@@ -22,7 +22,7 @@ const ACCESS: &str = "Access";
 const DATA: &str = "Memory and disk";
 const ADDRESSES: &str = "Addresses, as HOST:PORT (--host sets them all)";
 const LIMITS: &str = "Limits";
-const MOVES: &str = "Rebalancing";
+const REBALANCING: &str = "Rebalancing";
 const PROCESS: &str = "Process";
 
 /// The flags of `piccolo serve`, from its command line and its environment.
@@ -39,7 +39,7 @@ pub struct ServeFlags {
     pub print_config: bool,
 }
 
-/// Settings as given, before anything is checked. `docs/guide/configuration.md` has the unit, the
+/// Settings as given, before anything is checked. `docs/guide/configuration.md` has the value, the
 /// default and the reason of each.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
 #[command(arg = LogFormat::flag("PICCOLO_LOG_FORMAT").help_heading(PROCESS))]
@@ -48,7 +48,7 @@ pub struct Settings {
     #[command(flatten)]
     pub start: StartFlags,
     /// This machine's host name or IP address; makes the node reachable from other machines
-    #[arg(long, help_heading = CLUSTER, env = unless_empty("PICCOLO_HOST"))]
+    #[arg(long, help_heading = CLUSTER, env = env_unless_empty("PICCOLO_HOST"))]
     pub host: Option<Host>,
     /// Stable name, which determines the ring position [default: --host, or the peer address]
     #[arg(long, help_heading = CLUSTER, env = "PICCOLO_NAME")]
@@ -145,14 +145,15 @@ pub struct Settings {
     pub script_time_max: Option<u64>,
 
     /// Maximum number of slots that the node migrates at once [default: 64 per shard]
-    #[arg(long, help_heading = MOVES, env = "PICCOLO_MOVE_SLOTS_MAX", value_name = "N",
+    #[arg(long, help_heading = REBALANCING, env = "PICCOLO_MOVE_SLOTS_MAX", value_name = "N",
           value_parser = whole::<u32>("slots, from 1 to 16384, such as 64"))]
     pub move_slots_max: Option<u32>,
     /// Bytes per second that rebalancing may send, such as 50m; 0 for no limit [default: 0]
-    #[arg(long, help_heading = MOVES, env = "PICCOLO_MOVE_BYTES_PER_SECOND", value_name = "BYTES")]
+    #[arg(long, help_heading = REBALANCING, env = "PICCOLO_MOVE_BYTES_PER_SECOND",
+          value_name = "BYTES")]
     pub move_bytes_per_second: Option<ByteCount>,
     /// Rebalancing steps per second per shard; 0 for no limit [default: 4000]
-    #[arg(long, help_heading = MOVES, env = "PICCOLO_MOVE_STEPS_PER_SECOND", value_name = "N",
+    #[arg(long, help_heading = REBALANCING, env = "PICCOLO_MOVE_STEPS_PER_SECOND", value_name = "N",
           value_parser = whole::<u32>("steps, such as 4000, or 0 for no limit"))]
     pub move_steps_per_second: Option<u32>,
 
@@ -264,7 +265,7 @@ impl fmt::Display for Pin {
 }
 
 /// Ignores an empty variable: systemd and container templates leave it empty to mean unset.
-fn unless_empty(variable: &'static str) -> Option<&'static str> {
+fn env_unless_empty(variable: &'static str) -> Option<&'static str> {
     std::env::var_os(variable).is_none_or(|value| !value.is_empty()).then_some(variable)
 }
 

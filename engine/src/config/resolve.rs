@@ -21,9 +21,9 @@ pub(super) trait Network {
     /// The addresses of a `HOST:PORT`; empty if the name is unknown.
     fn addresses(&self, host_and_port: &str) -> Vec<IpAddr>;
     /// Whether this machine has that address.
-    fn is_own(&self, ip: IpAddr) -> bool;
+    fn is_local_ip(&self, ip: IpAddr) -> bool;
     /// The source address that this machine would use to reach `other`.
-    fn source_towards(&self, other: IpAddr) -> Option<IpAddr>;
+    fn source_ip_for(&self, other: IpAddr) -> Option<IpAddr>;
     /// The gateway of the default route.
     fn gateway(&self) -> Option<IpAddr>;
 }
@@ -36,11 +36,11 @@ impl Network for SystemNetwork {
         host_and_port.to_socket_addrs().into_iter().flatten().map(|found| found.ip()).collect()
     }
 
-    fn is_own(&self, ip: IpAddr) -> bool {
+    fn is_local_ip(&self, ip: IpAddr) -> bool {
         UdpSocket::bind((ip, 0)).is_ok()
     }
 
-    fn source_towards(&self, other: IpAddr) -> Option<IpAddr> {
+    fn source_ip_for(&self, other: IpAddr) -> Option<IpAddr> {
         let socket = UdpSocket::bind((wildcard(other), 0)).ok()?;
         // This chooses a route, and sends nothing.
         socket.connect((other, 1)).ok()?;
@@ -66,14 +66,14 @@ pub(super) struct Lookup<'a> {
 impl Lookup<'_> {
     /// Resolves an address to listen on, which must be this machine's: a container's name may still
     /// resolve to its previous address.
-    pub(super) fn local(
+    pub(super) fn resolve_listen_address(
         &self,
         flag: &'static str,
         address: &Address,
     ) -> Result<SocketAddr, ConfigError> {
         let found = self.resolve(flag, address)?;
         match address {
-            Address::Named(name, _) if !self.network.is_own(found.ip()) => {
+            Address::Named(name, _) if !self.network.is_local_ip(found.ip()) => {
                 Err(ConfigError::OtherMachine { flag, name: name.clone(), ip: found.ip() })
             }
             _ => Ok(found),
@@ -107,15 +107,17 @@ impl Lookup<'_> {
     /// address always count as a possible match: a container's name resolves only after a while.
     pub(super) fn may_be_seed(&self, host: &Host, advertised: IpAddr) -> bool {
         let may_mean_host = |seed: &String| match (host, seed.parse()) {
-            (Host::Name(local), Ok(Address::Named(name, _))) => {
-                without_domain(local).eq_ignore_ascii_case(without_domain(&name))
+            (Host::Name(resolve_listen_address), Ok(Address::Named(name, _))) => {
+                without_domain(resolve_listen_address).eq_ignore_ascii_case(without_domain(&name))
             }
-            (Host::Ip(local), Ok(Address::Known(address))) => *local == address.ip(),
+            (Host::Ip(resolve_listen_address), Ok(Address::Known(address))) => {
+                *resolve_listen_address == address.ip()
+            }
             _ => true,
         };
         let mut addresses = self.seeds.iter().flat_map(|seed| self.network.addresses(seed));
         self.seeds.iter().any(may_mean_host)
-            || addresses.any(|ip| ip == advertised || self.network.is_own(ip))
+            || addresses.any(|ip| ip == advertised || self.network.is_local_ip(ip))
     }
 
     /// Picks one address of a name: prefers non-loopback, then this machine's, then IPv4, so that
@@ -124,7 +126,7 @@ impl Lookup<'_> {
         let needs_scope = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
         let all = self.network.addresses(host_and_port).into_iter();
         all.filter(|ip| !needs_scope(ip) && !ip.is_unspecified())
-            .min_by_key(|ip| (ip.is_loopback(), !self.network.is_own(*ip), ip.is_ipv6()))
+            .min_by_key(|ip| (ip.is_loopback(), !self.network.is_local_ip(*ip), ip.is_ipv6()))
     }
 
     /// The address under which other nodes see a name that resolves to `loopback` here.
@@ -133,9 +135,9 @@ impl Lookup<'_> {
         let all_are_local = seeds.iter().all(|seed| seed.is_some_and(|ip| ip.is_loopback()));
         if !all_are_local {
             let mut elsewhere = seeds.into_iter().flatten().filter(|ip| !ip.is_loopback());
-            elsewhere.find_map(|seed| self.network.source_towards(seed))
+            elsewhere.find_map(|seed| self.network.source_ip_for(seed))
         } else if loopback == DEBIAN_HOSTNAME_IP {
-            self.network.source_towards(self.network.gateway()?)
+            self.network.source_ip_for(self.network.gateway()?)
         } else {
             Some(loopback)
         }
@@ -182,11 +184,11 @@ mod tests {
             self.0.split(' ').filter_map(|pair| pair.strip_prefix(&start)?.parse().ok()).collect()
         }
 
-        fn is_own(&self, ip: IpAddr) -> bool {
+        fn is_local_ip(&self, ip: IpAddr) -> bool {
             ip.to_string().ends_with('1')
         }
 
-        fn source_towards(&self, other: IpAddr) -> Option<IpAddr> {
+        fn source_ip_for(&self, other: IpAddr) -> Option<IpAddr> {
             other.to_string().replace('2', "1").parse().ok()
         }
 
@@ -197,7 +199,7 @@ mod tests {
 
     fn own(hosts: &'static str) -> Result<String, ConfigError> {
         let lookup = Lookup { network: &Hosts(hosts), seeds: &["a:1".into(), "b:1".into()] };
-        Ok(lookup.local("host", &"a:1".parse().unwrap())?.ip().to_string())
+        Ok(lookup.resolve_listen_address("host", &"a:1".parse().unwrap())?.ip().to_string())
     }
 
     #[test]
@@ -217,7 +219,7 @@ mod tests {
     #[test]
     fn localhost_is_loopback_whatever_the_system_says() {
         let lookup = Lookup { network: &Hosts("localhost=10.0.0.1"), seeds: &[] };
-        let found = lookup.local("host", &"localhost:1".parse().unwrap()).unwrap();
+        let found = lookup.resolve_listen_address("host", &"localhost:1".parse().unwrap()).unwrap();
         assert_eq!(found.to_string(), "127.0.0.1:1");
     }
 

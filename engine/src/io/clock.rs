@@ -44,15 +44,15 @@ pub(super) fn wall_time() -> Duration {
 pub(super) fn thread_cpu_time() -> Duration {
     thread_local! {
         /// The monotonic clock and the CPU clock at the last reading of the latter.
-        static READING: Cell<[Duration; 2]> = const { Cell::new([Duration::ZERO; 2]) };
+        static LAST_CPU_READING: Cell<[Duration; 2]> = const { Cell::new([Duration::ZERO; 2]) };
     }
-    let (now, [read_at, cpu]) = (read(ClockId::Monotonic), READING.get());
+    let (now, [read_at, cpu]) = (read(ClockId::Monotonic), LAST_CPU_READING.get());
     let age = now.saturating_sub(read_at);
     if age < CPU_READING_AGE_MAX {
         return cpu + age;
     }
     let cpu = read(ClockId::ThreadCPUTime);
-    READING.set([now, cpu]);
+    LAST_CPU_READING.set([now, cpu]);
     cpu
 }
 

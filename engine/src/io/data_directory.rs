@@ -13,27 +13,28 @@ use crate::config::Config;
 #[derive(Debug)]
 pub(super) struct DataDirectory {
     pub(super) settings: DiskSettings,
-    pub(super) keeps: Persistence,
-    pub(super) opening: WalLoader<FsDirectory>,
+    pub(super) persistence: Persistence,
+    pub(super) wal_loader: WalLoader<FsDirectory>,
 }
 
 impl DataDirectory {
     /// Locks the directory of `--data-dir` or `--members-dir`, if either is configured.
     pub(super) fn open(config: &Config) -> Result<Option<Self>, ServeError> {
-        let (path, keeps) = match (&config.disk, &config.members_dir) {
+        let (path, persistence) = match (&config.disk, &config.members_dir) {
             (Some(disk), _) => (&disk.path, Persistence::Keys),
             (None, Some(path)) => (path, Persistence::Members),
             (None, None) => return Ok(None),
         };
-        let failed =
-            |error| ServeError::from_disk_error(keeps, path, explain_permission_error(path, error));
-        Self::lock_and_verify(config, path, keeps).map(Some).map_err(failed)
+        let failed = |error| {
+            ServeError::from_disk_error(persistence, path, explain_permission_error(path, error))
+        };
+        Self::lock_and_verify(config, path, persistence).map(Some).map_err(failed)
     }
 
     fn lock_and_verify(
         config: &Config,
         path: &Path,
-        keeps: Persistence,
+        persistence: Persistence,
     ) -> Result<Self, DiskError> {
         let path = std::path::absolute(path)?;
         let mut folder = FsDirectory::lock(&path)?;
@@ -41,17 +42,17 @@ impl DataDirectory {
             tracing::warn!("{} {caveat}", path.display());
         }
         let names = folder.names()?;
-        let opening = WalLoader::new(folder, &config.name)?;
-        if !config.can_adopt_name(&opening.node.name) {
-            return Err(DiskError::OtherNode(opening.node.name));
+        let wal_loader = WalLoader::new(folder, &config.name)?;
+        if !config.can_adopt_name(&wal_loader.node.name) {
+            return Err(DiskError::OtherNode(wal_loader.node.name));
         }
-        match (keeps, opening.reader.bytes()) {
+        match (persistence, wal_loader.reader.bytes()) {
             (Persistence::Keys, 0) => log_empty_start(&path, &names),
             (Persistence::Members, 1..) => return Err(DiskError::HasKeys),
             _ => {}
         }
         let sync = config.disk.as_ref().map(|disk| disk.sync).unwrap_or_default();
-        Ok(Self { settings: DiskSettings { path, sync }, keeps, opening })
+        Ok(Self { settings: DiskSettings { path, sync }, persistence, wal_loader })
     }
 }
 

@@ -14,7 +14,7 @@ const RESERVED_FDS_MAX: u64 = 1024;
 const RESERVED_FDS_DIVISOR: u64 = 8;
 
 /// Descriptors of the node itself: listeners, signals, standard streams, and each thread's event
-/// queue and doorbell.
+/// queue and waker.
 const BASE_FDS: u64 = 24;
 const FDS_PER_SHARD: u64 = 2;
 
@@ -24,7 +24,7 @@ pub(super) struct FdBudget {
     /// The soft limit on open files.
     limit: u64,
     /// Descriptors that clients may not use.
-    reserved: u64,
+    reserved_fds: u64,
     /// Descriptors that the node itself keeps open.
     internal_fds: u64,
 }
@@ -43,30 +43,30 @@ impl FdBudget {
     fn new(limit: u64, shards: u16) -> Self {
         Self {
             limit,
-            reserved: RESERVED_FDS_MAX.min(limit / RESERVED_FDS_DIVISOR),
+            reserved_fds: RESERVED_FDS_MAX.min(limit / RESERVED_FDS_DIVISOR),
             internal_fds: internal_fds(shards),
         }
     }
 
     /// `wanted`, lowered to the number of clients that there are descriptors for, at least one.
     pub(super) fn clients_max(self, wanted: u32) -> u32 {
-        let available = self.limit.saturating_sub(self.reserved + self.internal_fds).max(1);
+        let available = self.limit.saturating_sub(self.reserved_fds + self.internal_fds).max(1);
         u32::try_from(available).map_or(wanted, |available| available.min(wanted))
     }
 
     /// Maximum number of connections to the admin port.
     pub(super) fn admin_connections_max(self) -> usize {
-        (self.reserved / 4).max(2) as usize
+        (self.reserved_fds / 4).max(2) as usize
     }
 
     /// Whether a newly accepted client leaves the reserve intact. The OS assigns the lowest free
     /// descriptor, so all numbers below the client's are in use.
     pub(super) fn has_room_for(self, client: &TcpStream) -> bool {
-        self.has_room_at(u64::from(client.as_raw_fd().unsigned_abs()))
+        self.has_room_for_fd(u64::from(client.as_raw_fd().unsigned_abs()))
     }
 
-    fn has_room_at(self, fd: u64) -> bool {
-        fd < self.limit - self.reserved
+    fn has_room_for_fd(self, fd: u64) -> bool {
+        fd < self.limit - self.reserved_fds
     }
 
     /// The warning to log if there are descriptors for fewer clients than `wanted`.
@@ -116,8 +116,8 @@ mod tests {
         for (hard, clients) in [(1024, 868), (256, 196), (64, 28), (20, 1)] {
             let files = budget_under(Some(hard), 10_000);
             assert_eq!(files.clients_max(10_000), clients, "{hard}");
-            assert!(files.has_room_at(hard - hard / 8 - 1), "{hard}");
-            assert!(!files.has_room_at(hard - hard / 8), "{hard}");
+            assert!(files.has_room_for_fd(hard - hard / 8 - 1), "{hard}");
+            assert!(!files.has_room_for_fd(hard - hard / 8), "{hard}");
         }
     }
 

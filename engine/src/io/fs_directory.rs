@@ -21,9 +21,9 @@ use super::signals::ignore_sigxfsz;
 
 /// Lock attempts, and the pause between them: the previous process may still be exiting.
 const LOCK_TRIES: u32 = 200;
-const LOCK_PAUSE: Duration = Duration::from_millis(50);
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The last partial chunk of this size stays in the page cache, since more is appended there.
-const CACHED_BYTES: u64 = 1 << 20;
+const PAGE_CACHE_TAIL_BYTES: u64 = 1 << 20;
 /// Risky file systems by magic number (source: statfs(2)), and the warning for each.
 const FILE_SYSTEM_WARNINGS: [(i128, &str); 3] = [
     (0x0102_1994, "is in memory (tmpfs): its data is lost when the machine or the container stops"),
@@ -91,7 +91,7 @@ impl FsDirectory {
                 Err(TryLockError::WouldBlock) if tried == 0 => {
                     tracing::info!("{} is in use: waiting 10 s for it", path.display());
                 }
-                Err(TryLockError::WouldBlock) => thread::park_timeout(LOCK_PAUSE),
+                Err(TryLockError::WouldBlock) => thread::park_timeout(LOCK_RETRY_DELAY),
             }
         }
         let holder = fs::read_to_string(path.join("lock")).unwrap_or_default();
@@ -236,7 +236,7 @@ fn sync(file: &File) -> io::Result<u64> {
     let began = clock.now().moment;
     file.sync_data()?;
     let took = clock.now().moment.0 - began.0;
-    if let Some(done) = NonZeroU64::new(bytes - bytes % CACHED_BYTES) {
+    if let Some(done) = NonZeroU64::new(bytes - bytes % PAGE_CACHE_TAIL_BYTES) {
         fadvise(file, 0, Some(done), Advice::DontNeed).unwrap_or_default();
     }
     Ok(took)

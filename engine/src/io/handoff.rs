@@ -9,19 +9,19 @@ use mio::net::TcpStream;
 use piccolo_core::shard::{Control, ListenerKind, MeshBatch};
 use piccolo_schema::slot_message::Route;
 
-use super::doorbell::Doorbell;
+use super::thread_waker::ThreadWaker;
 use super::wal_thread::{WalEndpoint, WalThread};
 use crate::admin::Requests;
 
 /// Capacity of the queue from the reactor to a shard; further items wait in the reactor.
-const HANDOFFS_MAX: usize = 1024;
+const QUEUED_HANDOFFS_MAX: usize = 1024;
 
 /// Capacity of the queue from one shard to another; later messages join one batch that waits in the
 /// sender.
-const BATCHES_MAX: usize = 256;
+const QUEUED_BATCHES_MAX: usize = 256;
 
 /// Capacity of the queue from a shard to the reactor, in batches of routes.
-const ROUTES_MAX: usize = 256;
+const QUEUED_ROUTE_BATCHES_MAX: usize = 256;
 
 /// A message from the reactor to a shard.
 #[derive(Debug)]
@@ -38,17 +38,17 @@ pub(super) struct ReactorQueues {
     handoffs: Vec<Arc<ArrayQueue<Handoff>>>,
     /// The messages that are not in their queue yet, for example because it was full.
     pending: Vec<VecDeque<Handoff>>,
-    bells: Vec<Arc<Doorbell>>,
+    shard_wakers: Vec<Arc<ThreadWaker>>,
     routes: Vec<Arc<ArrayQueue<Vec<Route>>>>,
     /// The shard that got the last connection.
-    last_assigned: usize,
+    last_assigned_shard: usize,
 }
 
 impl ReactorQueues {
     /// Assigns a connection to the next shard, round-robin. It stays there until it closes.
     pub(super) fn assign(&mut self, connection: Handoff) {
-        self.last_assigned = (self.last_assigned + 1) % self.pending.len();
-        self.pending[self.last_assigned].push_back(connection);
+        self.last_assigned_shard = (self.last_assigned_shard + 1) % self.pending.len();
+        self.pending[self.last_assigned_shard].push_back(connection);
     }
 
     pub(super) fn broadcast(&mut self, control: &Control) {
@@ -59,7 +59,8 @@ impl ReactorQueues {
 
     /// Sends the pending messages, as far as the queues have room.
     pub(super) fn flush(&mut self) {
-        for ((pending, queue), bell) in self.pending.iter_mut().zip(&self.handoffs).zip(&self.bells)
+        for ((pending, queue), waker) in
+            self.pending.iter_mut().zip(&self.handoffs).zip(&self.shard_wakers)
         {
             let has_pending = !pending.is_empty();
             while let Some(handoff) = pending.pop_front() {
@@ -69,19 +70,19 @@ impl ReactorQueues {
                 }
             }
             if has_pending {
-                bell.ring();
+                waker.wake();
             }
         }
     }
 
     /// Sends [`Handoff::Stop`] to each shard, and waits for room if its queue is full.
     pub(super) fn stop(&self) {
-        for (queue, bell) in self.handoffs.iter().zip(&self.bells) {
+        for (queue, waker) in self.handoffs.iter().zip(&self.shard_wakers) {
             while queue.push(Handoff::Stop).is_err() {
-                bell.ring();
+                waker.wake();
                 std::thread::yield_now();
             }
-            bell.ring();
+            waker.wake();
         }
     }
 
@@ -99,16 +100,16 @@ impl ReactorQueues {
 /// A shard's ends of the queues.
 #[derive(Debug)]
 pub(super) struct ShardQueues {
-    pub(super) bell: Arc<Doorbell>,
+    pub(super) own_waker: Arc<ThreadWaker>,
     pub(super) handoffs: Arc<ArrayQueue<Handoff>>,
     pub(super) routes: Arc<ArrayQueue<Vec<Route>>>,
-    pub(super) reactor: Arc<Doorbell>,
+    pub(super) reactor_waker: Arc<ThreadWaker>,
     /// Requests to the reactor: client commands that affect the whole node (SHUTDOWN).
     pub(super) requests: Arc<Requests>,
     /// One queue from each sibling; the queue at the shard's own index is never used.
     pub(super) inbound: Vec<Arc<ArrayQueue<MeshBatch>>>,
     pub(super) outbound: Vec<Arc<ArrayQueue<MeshBatch>>>,
-    pub(super) bells: Vec<Arc<Doorbell>>,
+    pub(super) sibling_wakers: Vec<Arc<ThreadWaker>>,
     pub(super) wal: Option<WalEndpoint>,
 }
 
@@ -121,35 +122,43 @@ impl ShardQueues {
     }
 }
 
-/// Creates the queues between the reactor and the shards (one per bell), and among the shards.
+/// Creates the queues between the reactor and the shards (one per waker), and among the shards.
 pub(super) fn create_queues(
-    bells: &[Arc<Doorbell>],
-    reactor: &Arc<Doorbell>,
+    shard_wakers: &[Arc<ThreadWaker>],
+    reactor: &Arc<ThreadWaker>,
     requests: &Arc<Requests>,
     wal: Option<&WalThread>,
 ) -> (ReactorQueues, Vec<ShardQueues>) {
-    let count = bells.len();
-    let handoffs: Vec<_> = bells.iter().map(|_| Arc::new(ArrayQueue::new(HANDOFFS_MAX))).collect();
-    let routes: Vec<_> = bells.iter().map(|_| Arc::new(ArrayQueue::new(ROUTES_MAX))).collect();
+    let count = shard_wakers.len();
+    let handoffs: Vec<_> =
+        shard_wakers.iter().map(|_| Arc::new(ArrayQueue::new(QUEUED_HANDOFFS_MAX))).collect();
+    let routes: Vec<_> =
+        shard_wakers.iter().map(|_| Arc::new(ArrayQueue::new(QUEUED_ROUTE_BATCHES_MAX))).collect();
     let mesh: Vec<Vec<_>> = (0..count)
-        .map(|_| (0..count).map(|_| Arc::new(ArrayQueue::new(BATCHES_MAX))).collect())
+        .map(|_| (0..count).map(|_| Arc::new(ArrayQueue::new(QUEUED_BATCHES_MAX))).collect())
         .collect();
     let shard_queues = (0..count)
         .map(|index| ShardQueues {
-            bell: bells[index].clone(),
+            own_waker: shard_wakers[index].clone(),
             handoffs: handoffs[index].clone(),
             routes: routes[index].clone(),
-            reactor: reactor.clone(),
+            reactor_waker: reactor.clone(),
             requests: requests.clone(),
             inbound: mesh.iter().map(|row| row[index].clone()).collect(),
             outbound: mesh[index].clone(),
             wal: wal.and_then(|wal| wal.endpoint_for(index as u16)),
-            bells: bells.to_vec(),
+            sibling_wakers: shard_wakers.to_vec(),
         })
         .collect();
-    let pending = bells.iter().map(|_| VecDeque::new()).collect();
+    let pending = shard_wakers.iter().map(|_| VecDeque::new()).collect();
     (
-        ReactorQueues { handoffs, pending, bells: bells.to_vec(), routes, last_assigned: 0 },
+        ReactorQueues {
+            handoffs,
+            pending,
+            shard_wakers: shard_wakers.to_vec(),
+            routes,
+            last_assigned_shard: 0,
+        },
         shard_queues,
     )
 }

@@ -15,7 +15,7 @@ pub(super) const LISTENER_COUNT: usize = 3;
 
 /// The listen backlog. It is large because all clients reconnect at once after a network outage.
 /// The kernel caps it at `net.core.somaxconn`.
-const BACKLOG: i32 = 65_535;
+const LISTEN_BACKLOG: i32 = 65_535;
 
 /// The kind of connection that a listener accepts.
 #[derive(Clone, Copy, Debug)]
@@ -72,7 +72,7 @@ fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
-    socket.listen(BACKLOG)?;
+    socket.listen(LISTEN_BACKLOG)?;
     Ok(socket.into())
 }
 

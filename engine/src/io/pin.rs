@@ -81,8 +81,8 @@ impl AutoPinning {
             return self.threads.clear();
         };
         let delta = SchedTimes {
-            ran: sched_times.ran.saturating_sub(self.sched_times.ran),
-            waited: sched_times.waited.saturating_sub(self.sched_times.waited),
+            run_time: sched_times.run_time.saturating_sub(self.sched_times.run_time),
+            wait_time: sched_times.wait_time.saturating_sub(self.sched_times.wait_time),
         };
         self.sched_times = sched_times;
         match self.policy.observe(delta) {
@@ -140,7 +140,7 @@ fn sched_times(thread: Pid) -> Option<SchedTimes> {
     let text = read_task_file(thread, "schedstat")?;
     let mut numbers = text.split_whitespace().map(|number| number.parse().ok());
     let mut next = || numbers.next().flatten().map(Duration::from_nanos);
-    Some(SchedTimes { ran: next()?, waited: next()? })
+    Some(SchedTimes { run_time: next()?, wait_time: next()? })
 }
 
 /// The core on which a thread of this process ran last.
@@ -183,7 +183,7 @@ mod tests {
         sched_setaffinity(Some(thread), &only).unwrap();
         assert!(only.is_set(core_of(thread).unwrap()));
         let before = sched_times(thread).unwrap();
-        while sched_times(thread).unwrap().ran == before.ran {}
+        while sched_times(thread).unwrap().run_time == before.run_time {}
     }
 
     #[test]

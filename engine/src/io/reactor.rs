@@ -18,13 +18,13 @@ use piccolo_schema::time::Moment;
 
 use super::clock::Clock;
 use super::cluster_keys::ClusterKeys;
-use super::doorbell::Doorbell;
 use super::error::ServeError;
 use super::fd_budget::FdBudget;
 use super::handoff::ReactorQueues;
 use super::listeners::{LISTENER_COUNT, Sockets};
 use super::pin::AutoPinning;
 use super::signals::Signals;
+use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
 use crate::admin::{AdminRequest, Requests, View};
 use crate::config::Config;
@@ -35,18 +35,18 @@ use shutdown::Shutdown;
 use status_publisher::StatusPublisher;
 
 /// A listener's poll token is its index; these tokens follow.
-const GOSSIP: Token = Token(LISTENER_COUNT);
-const SIGNALS: Token = Token(LISTENER_COUNT + 1);
-const HANGUPS: Token = Token(LISTENER_COUNT + 2);
+const GOSSIP_TOKEN: Token = Token(LISTENER_COUNT);
+const STOP_SIGNAL_TOKEN: Token = Token(LISTENER_COUNT + 1);
+const SIGHUP_TOKEN: Token = Token(LISTENER_COUNT + 2);
 
 /// Interval at which the shards' gauges are read and the admin view is published.
-const TICK: Duration = Duration::from_millis(50);
+const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The reactor of a node. It runs on the main thread.
 #[derive(Debug)]
 pub(super) struct Reactor {
     poll: Poll,
-    bell: Arc<Doorbell>,
+    waker: Arc<ThreadWaker>,
     clock: Clock,
     last_tick: Moment,
     node: Node,
@@ -69,7 +69,7 @@ pub(super) struct Reactor {
 pub(super) struct ReactorResources {
     pub(super) clock: Clock,
     pub(super) poll: Poll,
-    pub(super) bell: Arc<Doorbell>,
+    pub(super) waker: Arc<ThreadWaker>,
     pub(super) sockets: Sockets,
     pub(super) fd_budget: FdBudget,
     pub(super) keys: ClusterKeys,
@@ -87,21 +87,21 @@ impl Reactor {
         let mut acceptor =
             Acceptor::new(listeners, with.fd_budget, config.clients_max, with.shared.clone());
         acceptor.register(registry)?;
-        let resolver = Resolver::new(config.start.seeds().to_vec(), with.bell.clone());
+        let resolver = Resolver::new(config.start.seeds().to_vec(), with.waker.clone());
         node.set_seeds(&resolver.literal_addresses(), with.clock.now().moment);
         Ok(Self {
-            gossip: GossipSocket::new(gossip, registry, GOSSIP)?,
+            gossip: GossipSocket::new(gossip, registry, GOSSIP_TOKEN)?,
             // Handle SIGHUP even without a key file: a closing terminal must not kill a node and
             // lose its data.
-            signals: Signals::watch(registry, SIGNALS, HANGUPS)?,
+            signals: Signals::watch(registry, STOP_SIGNAL_TOKEN, SIGHUP_TOKEN)?,
             publisher: StatusPublisher::new(with.view, with.shared.clone()),
-            shutdown: Shutdown::new(config.drain, TICK),
+            shutdown: Shutdown::new(config.drain, TICK_INTERVAL),
             last_tick: Moment(0),
             node,
             acceptor,
             resolver,
             poll: with.poll,
-            bell: with.bell,
+            waker: with.waker,
             clock: with.clock,
             keys: with.keys,
             requests: with.requests,
@@ -122,7 +122,7 @@ impl Reactor {
             let now = self.clock.now().moment;
             self.acceptor.accept(now, &self.shutdown, &mut self.shards);
             self.receive_messages(now);
-            if now.since(self.last_tick) >= TICK {
+            if now.since(self.last_tick) >= TICK_INTERVAL {
                 self.tick(now);
             }
             if !is_replaying(self.wal.as_ref()) {
@@ -150,8 +150,8 @@ impl Reactor {
         let now = self.clock.now().moment;
         let node =
             if is_replaying(self.wal.as_ref()) { Moment::NEVER } else { self.node.deadline() };
-        let due = node.min(self.last_tick + TICK).since(now);
-        self.bell.announce_sleep();
+        let due = node.min(self.last_tick + TICK_INTERVAL).since(now);
+        self.waker.announce_sleep();
         let is_idle = !self.gossip.is_readable && self.shards.is_idle() && self.acceptor.is_idle();
         let timeout = if is_idle { due } else { Duration::ZERO };
         if let Err(error) = self.poll.poll(events, Some(timeout))
@@ -159,20 +159,20 @@ impl Reactor {
         {
             panic!("the system's event queue failed: {error}");
         }
-        self.bell.mark_awake();
+        self.waker.mark_awake();
     }
 
     fn handle_events(&mut self, events: &Events) {
         let now = self.clock.now().moment;
         for event in events {
             match event.token() {
-                GOSSIP => self.gossip.is_readable = true,
-                SIGNALS => {
+                GOSSIP_TOKEN => self.gossip.is_readable = true,
+                STOP_SIGNAL_TOKEN => {
                     if self.signals.stops() > 0 && self.shutdown.on_signal(now) {
                         self.stop(now);
                     }
                 }
-                HANGUPS => {
+                SIGHUP_TOKEN => {
                     self.signals.clear_hangups();
                     if let Some(keys) = self.keys.reload() {
                         self.node.set_keys(keys);
@@ -229,7 +229,7 @@ impl Reactor {
         piccolo_store::allocator::age_spares();
         let wal = self.wal.as_ref();
         if let Some(wal) = wal {
-            self.node.roster_written(now, wal.roster_written());
+            self.node.roster_written(now, wal.written_roster_number());
         }
         self.node.observe(now, Observed::of(&self.shared, self.acceptor.cluster_clients()));
         self.node.observe_links(now, &self.shared);
@@ -287,7 +287,7 @@ impl Reactor {
         if self.shutdown.start_drain(now) {
             let others = self.node.members().filter(|member| member.id != self.node.me());
             let states = others.map(|member| member.state);
-            let keeps = self.wal.as_ref().map_or(Persistence::Nothing, |wal| wal.keeps);
+            let keeps = self.wal.as_ref().map_or(Persistence::Nothing, |wal| wal.persistence);
             tracing::info!("{}", self.shutdown.drain_message(states, keeps, was_leaving));
         } else {
             tracing::warn!("stopping at once");

@@ -14,11 +14,11 @@ use rustix::thread::gettid;
 
 use super::clock::{self, Clock};
 use super::data_directory::DataDirectory;
-use super::doorbell::Doorbell;
 use super::error::ServeError;
 use super::handoff::{self, ReactorQueues};
 use super::pin::{self, AutoPinning};
 use super::shards::{OwnShard, Shards};
+use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
 use super::worker::Worker;
 use crate::admin::Requests;
@@ -72,11 +72,13 @@ impl ShardFactory<'_> {
         if let Some(keys) = keys {
             shard.control(Control::Keys(keys.clone()));
         }
-        if let Some(DataDirectory { settings, opening, keeps: Persistence::Keys }) = directory {
+        if let Some(DataDirectory { settings, wal_loader, persistence: Persistence::Keys }) =
+            directory
+        {
             shard.enable_wal(
                 settings,
-                opening.roster().cluster,
-                opening.segment_bytes as usize / shared.len(),
+                wal_loader.roster().cluster,
+                wal_loader.segment_bytes as usize / shared.len(),
             );
         }
         shard
@@ -86,7 +88,7 @@ impl ShardFactory<'_> {
     pub(super) fn start(
         self,
         directory: Option<DataDirectory>,
-        reactor: &Arc<Doorbell>,
+        reactor: &Arc<ThreadWaker>,
         requests: &Arc<Requests>,
     ) -> Result<Threads, ServeError> {
         let Self { config, me, shared, clock, .. } = self;
@@ -95,19 +97,19 @@ impl ShardFactory<'_> {
             .map(|_| mio::Poll::new())
             .collect::<Result<_, _>>()
             .map_err(ServeError::System)?;
-        let bells = polls
+        let shard_wakers = polls
             .iter()
-            .map(|poll| Doorbell::new(poll.registry()))
+            .map(|poll| ThreadWaker::new(poll.registry()))
             .collect::<Result<Vec<_>, _>>()
             .map_err(ServeError::System)?;
         let cores = pin::listed_cores(&config.pin)?;
         let all =
             Shards::leak((0..shards).map(|index| self.build_shard(index, directory.as_ref())));
         let wal = directory
-            .map(|directory| WalThread::start(directory, me, &bells, shared.clone(), clock));
+            .map(|directory| WalThread::start(directory, me, &shard_wakers, shared.clone(), clock));
         let wal = wal.transpose().map_err(ServeError::System)?;
         let (queues, shard_queues) =
-            handoff::create_queues(&bells, reactor, requests, wal.as_ref());
+            handoff::create_queues(&shard_wakers, reactor, requests, wal.as_ref());
         let (mut threads, (tid_sender, tid_receiver)) = (Vec::new(), mpsc::channel());
         for (index, (poll, own_queues)) in (0..shards).zip(polls.into_iter().zip(shard_queues)) {
             let (core, tid_sender) = (cores.get(usize::from(index)).copied(), tid_sender.clone());

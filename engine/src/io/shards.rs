@@ -10,18 +10,18 @@ use piccolo_core::shard::{Shard, Sibling, Siblings};
 
 /// All shards of a node, by number.
 #[derive(Debug)]
-pub(super) struct Shards(Box<[Padded]>);
+pub(super) struct Shards(Box<[CachePaddedShard]>);
 
 /// Aligned so that adjacent shards do not share a cache line (false sharing).
 #[derive(Debug)]
 #[repr(align(128))]
-struct Padded(Mutex<Shard>);
+struct CachePaddedShard(Mutex<Shard>);
 
 impl Shards {
     /// Leaks the shards: freeing millions of entries one by one at exit would take seconds.
     pub(super) fn leak(shards: impl IntoIterator<Item = Shard>) -> &'static Self {
         Box::leak(Box::new(Self(
-            shards.into_iter().map(|shard| Padded(Mutex::new(shard))).collect(),
+            shards.into_iter().map(|shard| CachePaddedShard(Mutex::new(shard))).collect(),
         )))
     }
 
@@ -66,7 +66,7 @@ impl OwnShard {
 
     /// Runs one turn of the shard.
     pub(super) fn turn(&mut self) {
-        let mut siblings = UnlockedSiblings { shards: self.shards, taken: None };
+        let mut siblings = UnlockedSiblings { shards: self.shards, locked_sibling: None };
         self.lock().turn_with_siblings(&mut siblings);
     }
 }
@@ -74,19 +74,19 @@ impl OwnShard {
 /// Access to siblings that are not locked at the moment, one at a time.
 struct UnlockedSiblings<'a> {
     shards: &'a Shards,
-    taken: Option<MutexGuard<'a, Shard>>,
+    locked_sibling: Option<MutexGuard<'a, Shard>>,
 }
 
 impl Siblings for UnlockedSiblings<'_> {
     #[inline]
     fn take(&mut self, index: u16) -> Option<Sibling<'_>> {
-        self.taken = None;
-        self.taken = self.shards.try_lock(index);
-        self.taken.as_deref_mut().map(Shard::as_sibling)
+        self.locked_sibling = None;
+        self.locked_sibling = self.shards.try_lock(index);
+        self.locked_sibling.as_deref_mut().map(Shard::as_sibling)
     }
 
     #[inline]
     fn release(&mut self) {
-        self.taken = None;
+        self.locked_sibling = None;
     }
 }

@@ -17,23 +17,23 @@ use piccolo_wal::{DiskError, Writer};
 
 use super::clock::Clock;
 use super::data_directory::DataDirectory;
-use super::doorbell::Doorbell;
 use super::error::ServeError;
 use super::fs_directory::FsDirectory;
+use super::thread_waker::ThreadWaker;
 
 /// Interval between two log lines on the progress of replay.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maximum number of batches of WAL items that replay reads ahead of a shard.
-const READ_AHEAD: usize = 4;
+const READ_AHEAD_BATCHES_MAX: usize = 4;
 
 /// The reactor's handle to the WAL thread.
 #[derive(Debug)]
 pub(super) struct WalThread {
     /// The roster that was on disk at startup.
     pub(super) roster: Roster,
-    pub(super) had_entries: bool,
-    pub(super) keeps: Persistence,
+    pub(super) had_entries_at_start: bool,
+    pub(super) persistence: Persistence,
     pub(super) path: PathBuf,
     worker: Arc<WalWorker>,
     thread: JoinHandle<Result<(), DiskError>>,
@@ -46,33 +46,36 @@ struct WalWorker {
     shared: Arc<[SharedCounters]>,
     clock: Clock,
     /// The latest roster to write, with its number; and the number of the last one on disk.
-    rosters: ArrayQueue<(u64, Roster)>,
-    roster_written: AtomicU64,
+    pending_roster: ArrayQueue<(u64, Roster)>,
+    written_roster_number: AtomicU64,
     is_replayed: AtomicBool,
     should_stop: AtomicBool,
 }
 
 impl WalThread {
-    /// Starts the thread. `bells` has the doorbell of each shard.
+    /// Starts the thread. `wakers` has the waker of each shard.
     pub(super) fn start(
         directory: DataDirectory,
         me: NodeId,
-        bells: &[Arc<Doorbell>],
+        shard_wakers: &[Arc<ThreadWaker>],
         shared: Arc<[SharedCounters]>,
         clock: Clock,
     ) -> std::io::Result<Self> {
-        let (keeps, roster) = (directory.keeps, directory.opening.roster().clone());
-        let (path, had_entries) =
-            (directory.settings.path.clone(), directory.opening.has_entries());
-        let bells = if keeps == Persistence::Keys { bells } else { &[] };
-        shared[0].wal_writer.bytes_to_read.set(directory.opening.reader.bytes());
-        let channels = bells.iter().map(|bell| Arc::new(WalChannel::new(bell.clone()))).collect();
+        let (persistence, roster) = (directory.persistence, directory.wal_loader.roster().clone());
+        let (path, had_entries_at_start) =
+            (directory.settings.path.clone(), directory.wal_loader.has_entries());
+        let shard_wakers = if persistence == Persistence::Keys { shard_wakers } else { &[] };
+        shared[0].wal_writer.bytes_to_read.set(directory.wal_loader.reader.bytes());
+        let channels = shard_wakers
+            .iter()
+            .map(|shard_waker| Arc::new(WalChannel::new(shard_waker.clone())))
+            .collect();
         let worker = Arc::new(WalWorker {
             channels,
             shared,
             clock,
-            rosters: ArrayQueue::new(1),
-            roster_written: 0.into(),
+            pending_roster: ArrayQueue::new(1),
+            written_roster_number: 0.into(),
             is_replayed: false.into(),
             should_stop: false.into(),
         });
@@ -80,7 +83,7 @@ impl WalThread {
         let thread = thread::Builder::new()
             .name("log-write".into())
             .spawn(move || thread_worker.run(directory, me))?;
-        Ok(Self { roster, had_entries, keeps, path, worker, thread })
+        Ok(Self { roster, had_entries_at_start, persistence, path, worker, thread })
     }
 
     /// A shard's end of its channel; `None` if the node keeps no keys on disk.
@@ -90,13 +93,13 @@ impl WalThread {
     }
 
     pub(super) fn write_roster(&self, number: u64, roster: Roster) {
-        self.worker.rosters.force_push((number, roster));
+        self.worker.pending_roster.force_push((number, roster));
         self.thread.thread().unpark();
     }
 
     /// The number of the last roster that is on disk.
-    pub(super) fn roster_written(&self) -> u64 {
-        self.worker.roster_written.load(SeqCst)
+    pub(super) fn written_roster_number(&self) -> u64 {
+        self.worker.written_roster_number.load(SeqCst)
     }
 
     /// Whether the shards have replayed the whole WAL.
@@ -117,19 +120,19 @@ impl WalThread {
         self.thread
             .join()
             .unwrap_or(Ok(()))
-            .map_err(|error| ServeError::from_disk_error(self.keeps, &self.path, error))
+            .map_err(|error| ServeError::from_disk_error(self.persistence, &self.path, error))
     }
 }
 
 /// The queues between one shard and the WAL thread.
 #[derive(Debug)]
 struct WalChannel {
-    bell: Arc<Doorbell>,
+    shard_waker: Arc<ThreadWaker>,
     /// For replay at startup: batches of WAL items, the number of batches applied, and whether the
     /// shard rejected any.
-    items: ArrayQueue<ReplayBatch>,
-    applied: AtomicUsize,
-    refused: AtomicBool,
+    replay_batches: ArrayQueue<ReplayBatch>,
+    batches_applied: AtomicUsize,
+    has_replay_failed: AtomicBool,
     /// Holds only the latest disk status.
     disk_status: ArrayQueue<DiskStatus>,
     /// Bounded by backpressure in the shard, whose writes wait while too much is not on disk.
@@ -137,12 +140,12 @@ struct WalChannel {
 }
 
 impl WalChannel {
-    fn new(bell: Arc<Doorbell>) -> Self {
+    fn new(shard_waker: Arc<ThreadWaker>) -> Self {
         Self {
-            bell,
-            items: ArrayQueue::new(READ_AHEAD),
-            applied: AtomicUsize::new(0),
-            refused: AtomicBool::new(false),
+            shard_waker,
+            replay_batches: ArrayQueue::new(READ_AHEAD_BATCHES_MAX),
+            batches_applied: AtomicUsize::new(0),
+            has_replay_failed: AtomicBool::new(false),
             disk_status: ArrayQueue::new(1),
             blocks: SegQueue::new(),
         }
@@ -159,15 +162,15 @@ pub(super) struct WalEndpoint {
 impl WalEndpoint {
     /// Whether both queues to the shard are empty.
     pub(super) fn is_idle(&self) -> bool {
-        self.channel.items.is_empty() && self.channel.disk_status.is_empty()
+        self.channel.replay_batches.is_empty() && self.channel.disk_status.is_empty()
     }
 
     /// Passes replayed items and the disk status to the shard. Replays only one batch per turn, so
     /// that clients still get replies during replay.
     pub(super) fn receive(&self, shard: &mut Shard) {
-        if let Some(items) = self.channel.items.pop() {
-            self.channel.refused.fetch_or(shard.replay(&items).is_err(), SeqCst);
-            self.channel.applied.fetch_add(1, SeqCst);
+        if let Some(items) = self.channel.replay_batches.pop() {
+            self.channel.has_replay_failed.fetch_or(shard.replay(&items).is_err(), SeqCst);
+            self.channel.batches_applied.fetch_add(1, SeqCst);
             self.writer.unpark();
         }
         if let Some(disk_status) = self.channel.disk_status.pop() {
@@ -186,13 +189,13 @@ impl WalEndpoint {
 
 impl WalWorker {
     fn run(&self, mut directory: DataDirectory, me: NodeId) -> Result<(), DiskError> {
-        if directory.keeps == Persistence::Keys {
+        if directory.persistence == Persistence::Keys {
             self.replay(&mut directory)?;
         }
         if self.should_stop.load(SeqCst) {
             return Ok(());
         }
-        let writer = directory.opening.into_writer(
+        let writer = directory.wal_loader.into_writer(
             me,
             directory.settings.sync,
             self.channels.len() as u16,
@@ -203,18 +206,18 @@ impl WalWorker {
 
     /// Sends every item to every shard, which applies those of its slots, and waits for all shards.
     fn replay(&self, directory: &mut DataDirectory) -> Result<(), DiskError> {
-        let DataDirectory { settings, opening, .. } = directory;
+        let DataDirectory { settings, wal_loader, .. } = directory;
         let (gauges, began) = (&self.shared[0].wal_writer, self.clock.now().moment);
         let (mut last_logged, mut batches) = (began, 0);
         while !self.should_stop.load(SeqCst)
-            && let Some(batch) = opening.next_batch()?
+            && let Some(batch) = wal_loader.next_batch()?
         {
             for channel in &self.channels {
-                self.wait_until(|| channel.items.push(batch.clone()).is_ok());
-                channel.bell.ring();
+                self.wait_until(|| channel.replay_batches.push(batch.clone()).is_ok());
+                channel.shard_waker.wake();
             }
             batches += 1;
-            gauges.bytes_read.set(opening.reader.bytes() - opening.reader.bytes_left());
+            gauges.bytes_read.set(wal_loader.reader.bytes() - wal_loader.reader.bytes_left());
             let now = self.clock.now().moment;
             if now.since(last_logged) >= PROGRESS_LOG_INTERVAL {
                 last_logged = now;
@@ -222,20 +225,20 @@ impl WalWorker {
             }
         }
         self.wait_until(|| {
-            self.channels.iter().all(|channel| channel.applied.load(SeqCst) == batches)
+            self.channels.iter().all(|channel| channel.batches_applied.load(SeqCst) == batches)
         });
-        if self.channels.iter().any(|channel| channel.refused.load(SeqCst)) {
+        if self.channels.iter().any(|channel| channel.has_replay_failed.load(SeqCst)) {
             return Err(DiskError::Senseless);
         }
         if !self.should_stop.load(SeqCst) {
             let (bytes, seconds) =
-                (opening.reader.bytes(), self.clock.now().moment.since(began).as_secs_f64());
+                (wal_loader.reader.bytes(), self.clock.now().moment.since(began).as_secs_f64());
             let (path, sync) = (settings.path.display(), settings.sync);
             gauges.bytes_read.set(bytes);
             tracing::info!(
                 "{path}: replayed {bytes} bytes of WAL in {seconds:.1} s; --sync {sync}"
             );
-            if let torn @ 1.. = opening.reader.bytes_left() {
+            if let torn @ 1.. = wal_loader.reader.bytes_left() {
                 tracing::warn!(
                     "ignored the last {torn} bytes of the WAL: the node stopped while writing them"
                 );
@@ -259,7 +262,7 @@ impl WalWorker {
             for channel in &self.channels {
                 std::iter::from_fn(|| channel.blocks.pop()).for_each(|block| writer.push(block));
             }
-            if let Some((number, roster)) = self.rosters.pop() {
+            if let Some((number, roster)) = self.pending_roster.pop() {
                 writer.push_roster(number, roster);
             }
             if should_stop {
@@ -277,7 +280,7 @@ impl WalWorker {
             {
                 if std::mem::replace(last_sent, writer.status(shard)) != *last_sent {
                     channel.disk_status.force_push(*last_sent);
-                    channel.bell.ring();
+                    channel.shard_waker.wake();
                 }
             }
             self.publish(&writer, previous_fault);
@@ -295,7 +298,7 @@ impl WalWorker {
         gauges.change_bytes.set(report.change_bytes);
         gauges.checkpoint_bytes.set(report.checkpoint_bytes);
         gauges.syncs.publish(&writer.directory().fsync_durations);
-        self.roster_written.store(writer.roster_written(), SeqCst);
+        self.written_roster_number.store(writer.roster_written(), SeqCst);
         gauges.failures.set(report.failures);
         gauges.rewriting.set(writer.is_rewriting().into());
         match (previous_fault, writer.fault()) {

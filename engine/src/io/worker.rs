@@ -25,7 +25,7 @@ use socket::Socket;
 const EVENTS_MAX: usize = 1024;
 
 /// Delay before retrying a push to a full queue.
-const QUEUE_FULL_RETRY: Duration = Duration::from_millis(1);
+const QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_millis(1);
 
 /// Drives one shard.
 #[derive(Debug)]
@@ -37,11 +37,11 @@ pub(super) struct Worker {
     /// Per sibling, the batch that did not fit into its queue.
     pending_batches: Vec<Option<MeshBatch>>,
     /// Route updates that are not yet sent to the reactor.
-    routes: Vec<Route>,
+    pending_routes: Vec<Route>,
     /// Start of the turn whose duration is not yet recorded.
     busy_since: Option<Moment>,
     process_sampler: ProcessSampler,
-    stopped: bool,
+    is_stopped: bool,
 }
 
 impl Worker {
@@ -53,17 +53,17 @@ impl Worker {
             queues,
             clock,
             pending_batches,
-            routes: Vec::new(),
+            pending_routes: Vec::new(),
             busy_since: None,
             process_sampler: ProcessSampler::default(),
-            stopped: false,
+            is_stopped: false,
         }
     }
 
     /// Runs until the reactor sends [`Handoff::Stop`].
     pub(super) fn run(mut self) {
         let mut events = Events::with_capacity(EVENTS_MAX);
-        while !self.stopped {
+        while !self.is_stopped {
             self.wait(&mut events);
             // Lock before reading the clock: waiting for a sibling does not count as busy time.
             self.shard.lock();
@@ -84,7 +84,7 @@ impl Worker {
             self.refresh_clock();
             self.shard.turn();
             if let Some(wal) = &self.queues.wal {
-                wal.send_blocks(self.shard.lock(), self.stopped);
+                wal.send_blocks(self.shard.lock(), self.is_stopped);
             }
             self.run_actions();
             self.connections.flush(self.shard.lock());
@@ -94,11 +94,11 @@ impl Worker {
 
     fn wait(&mut self, events: &mut Events) {
         let timeout = self.timeout();
-        self.queues.bell.announce_sleep();
+        self.queues.own_waker.announce_sleep();
         let timeout = if self.queues.is_idle() { timeout } else { Duration::ZERO };
         self.shard.unlock();
         self.connections.poll(events, timeout);
-        self.queues.bell.mark_awake();
+        self.queues.own_waker.mark_awake();
     }
 
     /// Records how long the last turn took. Before a sleep the clock is read anyway. Without a
@@ -116,8 +116,9 @@ impl Worker {
         let now = self.clock.now().moment;
         self.record_busy_time(now);
         let due = self.shard.lock().deadline().since(now);
-        let full = self.pending_batches.iter().any(Option::is_some) || !self.routes.is_empty();
-        if full { due.min(QUEUE_FULL_RETRY) } else { due }
+        let full =
+            self.pending_batches.iter().any(Option::is_some) || !self.pending_routes.is_empty();
+        if full { due.min(QUEUE_FULL_RETRY_DELAY) } else { due }
     }
 
     fn receive_handoffs(&mut self) {
@@ -135,7 +136,7 @@ impl Worker {
                     self.register(Socket::new(connection_id, stream, false, true));
                 }
                 Handoff::Control(control) => self.shard.lock().control(control),
-                Handoff::Stop => self.stopped = true,
+                Handoff::Stop => self.is_stopped = true,
             }
         }
     }
@@ -181,13 +182,13 @@ impl Worker {
                 Action::Warn(text) => tracing::warn!("{text}"),
             }
         }
-        self.routes.append(&mut self.shard.lock().take_routes());
-        if !self.routes.is_empty() {
-            let routes = std::mem::take(&mut self.routes);
-            if let Err(rejected) = self.queues.routes.push(routes) {
-                self.routes = rejected;
+        self.pending_routes.append(&mut self.shard.lock().take_routes());
+        if !self.pending_routes.is_empty() {
+            let pending_routes = std::mem::take(&mut self.pending_routes);
+            if let Err(rejected) = self.queues.routes.push(pending_routes) {
+                self.pending_routes = rejected;
             }
-            self.queues.reactor.ring();
+            self.queues.reactor_waker.wake();
         }
     }
 
@@ -204,7 +205,7 @@ impl Worker {
             if let Err(rejected) = self.queues.outbound[to].push(batch) {
                 self.pending_batches[to] = Some(rejected);
             }
-            self.queues.bells[to].ring();
+            self.queues.sibling_wakers[to].wake();
         }
     }
 }

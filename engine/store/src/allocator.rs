@@ -18,7 +18,7 @@ use mimalloc::MiMalloc;
 use rustix::mm::{Advice, MapFlags, MremapFlags, ProtFlags};
 use rustix::mm::{madvise, mmap_anonymous, mremap, munmap};
 
-use spares::{Mapping, Spares};
+use spares::{Mapping, SpareMappings};
 
 /// Allocations of at least this size get their own mapping: from four huge pages on, they are
 /// faster to fill and free than small pages. 64 MiB take 22 ms instead of 74 ms.
@@ -68,8 +68,8 @@ pub fn age_spares() {
     }
 }
 
-fn spares() -> MutexGuard<'static, Spares> {
-    static SPARES: Mutex<Spares> = Mutex::new(Spares::NONE);
+fn spares() -> MutexGuard<'static, SpareMappings> {
+    static SPARES: Mutex<SpareMappings> = Mutex::new(SpareMappings::NONE);
     SPARES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -158,7 +158,7 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
         if is_mapped(layout.size(), layout) {
             // SAFETY: it came from `map` with the same layout, and the caller no longer uses it.
-            unsafe { keep_or_unmap(start.cast(), layout.size()) }
+            unsafe { keep_spare_or_unmap(start.cast(), layout.size()) }
         } else {
             // SAFETY: as above; it came from mimalloc, with the same layout.
             unsafe { MiMalloc.dealloc(start, layout) }
@@ -205,7 +205,7 @@ impl Allocator {
 ///
 /// As for [`unmap`].
 #[cold]
-unsafe fn keep_or_unmap(start: *mut c_void, bytes: usize) {
+unsafe fn keep_spare_or_unmap(start: *mut c_void, bytes: usize) {
     let mapping = Mapping { address: start.expose_provenance(), bytes: mapped_bytes(bytes) };
     if !spares().keep(mapping) {
         // SAFETY: same contract.

@@ -7,7 +7,7 @@ use std::ptr::{self, NonNull};
 use std::slice;
 
 use super::prefetch::prefetch_line;
-use super::raw::Handle;
+use super::raw::EntryHandle;
 
 /// An owned array of buckets. It takes 12 bytes, which leaves its owner 4 for other fields.
 ///
@@ -15,7 +15,7 @@ use super::raw::Handle;
 /// is zero.
 #[repr(C, packed(4))]
 pub(super) struct Buckets {
-    first: NonNull<Option<Handle>>,
+    first: NonNull<Option<EntryHandle>>,
     count: u32,
 }
 
@@ -34,7 +34,7 @@ impl Buckets {
             return Self::NONE;
         }
         let layout = Self::layout(count);
-        // SAFETY: the size is not zero. Zeros are `None`, since `Handle` is a transparent
+        // SAFETY: the size is not zero. Zeros are `None`, since `EntryHandle` is a transparent
         // `NonNull`, so the array is initialized.
         let first = unsafe { alloc_zeroed(layout) };
         let Some(first) = NonNull::new(first.cast()) else { handle_alloc_error(layout) };
@@ -43,7 +43,7 @@ impl Buckets {
 
     /// The size of `count` buckets.
     pub(super) const fn bytes(count: usize) -> usize {
-        count * size_of::<Option<Handle>>()
+        count * size_of::<Option<EntryHandle>>()
     }
 
     /// Prefetches the bucket at `index`.
@@ -54,14 +54,14 @@ impl Buckets {
     }
 
     fn layout(count: u32) -> Layout {
-        let align = align_of::<Option<Handle>>();
+        let align = align_of::<Option<EntryHandle>>();
         // SAFETY: the alignment is that of a type, and 8 * 2^32 is below `isize::MAX`.
         unsafe { Layout::from_size_align_unchecked(Self::bytes(count as usize), align) }
     }
 }
 
 impl Deref for Buckets {
-    type Target = [Option<Handle>];
+    type Target = [Option<EntryHandle>];
 
     #[inline]
     fn deref(&self) -> &Self::Target {

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use piccolo_schema::time::UnixMillis;
 
-use super::raw::Handle;
+use super::raw::EntryHandle;
 use super::{KeyHasher, Policy, SlotTable};
 
 /// `volatile-ttl` samples this many entries with a TTL, and evicts the one that expires first.
@@ -19,14 +19,14 @@ const TTL_SAMPLE_SIZE: u32 = 16;
 pub struct ClockHand {
     cursor: u64,
     /// The entry of the current sample that expires first.
-    earliest: Option<TtlCandidate>,
-    sampled: u32,
-    group: Vec<usize>,
+    earliest_expiring: Option<TtlCandidate>,
+    sampled_entries: u32,
+    bucket_scratch: Vec<usize>,
 }
 
 #[derive(Debug)]
 struct TtlCandidate {
-    table: usize,
+    table_number: usize,
     hash: u64,
     expiry: UnixMillis,
     bytes: usize,
@@ -88,16 +88,16 @@ impl ClockHand {
             self.cursor = 0;
             return true;
         }
-        let mut group = std::mem::take(&mut self.group);
+        let mut bucket_scratch = std::mem::take(&mut self.bucket_scratch);
         // Only a single pass over the whole table can show that no entry has a TTL.
         let mut may_expire = !policy.is_volatile() || self.cursor != 0;
-        let next = table.scan_mut(self.cursor, &mut group, |handle| {
+        let next = table.scan_mut(self.cursor, &mut bucket_scratch, |handle| {
             *visits_left = visits_left.saturating_sub(1);
             may_expire = may_expire || handle.entry().expires.is_some();
             self.visit(policy, hasher, number, handle, victims);
             *visits_left > 0 && victims.bytes < bytes_wanted
         });
-        self.group = group;
+        self.bucket_scratch = bucket_scratch;
         self.cursor = next.unwrap_or(0);
         if next.is_none() && !may_expire {
             table.clear_first_expiry();
@@ -112,9 +112,11 @@ impl ClockHand {
 
     /// Selects the entry that expires first of the sample, even if the sample is incomplete.
     pub fn finish_sample(&mut self, victims: &mut Victims) {
-        self.sampled = 0;
-        if let Some(TtlCandidate { table, hash, bytes, key, .. }) = self.earliest.take() {
-            victims.push(table, hash, &key, bytes);
+        self.sampled_entries = 0;
+        if let Some(TtlCandidate { table_number, hash, bytes, key, .. }) =
+            self.earliest_expiring.take()
+        {
+            victims.push(table_number, hash, &key, bytes);
         }
     }
 
@@ -122,8 +124,8 @@ impl ClockHand {
         &mut self,
         policy: Policy,
         hasher: &KeyHasher,
-        table: usize,
-        handle: &mut Handle,
+        table_number: usize,
+        handle: &mut EntryHandle,
         victims: &mut Victims,
     ) {
         if policy.counts_uses() && handle.use_count() > 0 {
@@ -133,16 +135,21 @@ impl ClockHand {
         match entry.expires {
             None if policy.is_volatile() => {}
             Some(expiry) if policy == Policy::VolatileTtl => {
-                self.sampled += 1;
-                if self.earliest.as_ref().is_none_or(|earliest| expiry < earliest.expiry) {
+                self.sampled_entries += 1;
+                if self
+                    .earliest_expiring
+                    .as_ref()
+                    .is_none_or(|earliest_expiring| expiry < earliest_expiring.expiry)
+                {
                     let (hash, key) = (hasher.hash(entry.key), entry.key.to_vec());
-                    self.earliest = Some(TtlCandidate { table, hash, expiry, bytes, key });
+                    self.earliest_expiring =
+                        Some(TtlCandidate { table_number, hash, expiry, bytes, key });
                 }
-                if self.sampled == TTL_SAMPLE_SIZE {
+                if self.sampled_entries == TTL_SAMPLE_SIZE {
                     self.finish_sample(victims);
                 }
             }
-            _ => victims.push(table, hasher.hash(entry.key), entry.key, bytes),
+            _ => victims.push(table_number, hasher.hash(entry.key), entry.key, bytes),
         }
     }
 }

@@ -23,7 +23,7 @@ mod view;
 
 pub use editor::Editor;
 pub use element::{Element, PackedElements};
-pub(crate) use inverse::Inverse;
+pub(crate) use inverse::InverseOperations;
 pub use kind::{CollectionError, Kind};
 pub(super) use large::LargeCollection;
 pub use owned::OwnedCollection;

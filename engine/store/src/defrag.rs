@@ -12,7 +12,7 @@ const VISIT_COST_BYTES: usize = 256;
 #[derive(Debug, Default)]
 pub struct Defragmenter {
     cursor: u64,
-    group: Vec<usize>,
+    bucket_scratch: Vec<usize>,
     /// Bytes moved since the caller last reset this field.
     pub moved: usize,
 }
@@ -21,14 +21,14 @@ impl Defragmenter {
     /// Continues over a table until the `work` budget, in bytes moved, is used up, and subtracts
     /// what it uses. Returns whether it has reached the end of the table.
     pub fn advance(&mut self, table: &mut SlotTable, work: &mut usize) -> bool {
-        let mut group = std::mem::take(&mut self.group);
-        let next = table.scan_mut(self.cursor, &mut group, |handle| {
-            let bytes = handle.move_from_sparse();
+        let mut bucket_scratch = std::mem::take(&mut self.bucket_scratch);
+        let next = table.scan_mut(self.cursor, &mut bucket_scratch, |handle| {
+            let bytes = handle.reallocate_if_sparse();
             self.moved += bytes;
             *work = work.saturating_sub(VISIT_COST_BYTES + bytes);
             *work > 0
         });
-        self.group = group;
+        self.bucket_scratch = bucket_scratch;
         self.cursor = next.unwrap_or(0);
         next.is_none()
     }

@@ -58,21 +58,21 @@ impl Directory {
     /// The part of a hash.
     #[inline]
     pub(super) fn part(&self, hash: u64) -> &Part {
-        &self.cells[self.cell(hash)]
+        &self.cells[self.cell_index(hash)]
     }
 
     /// The part of a hash, for changes that leave its buckets and number of entries as they are.
     #[inline]
     pub(super) fn part_mut(&mut self, hash: u64) -> &mut Part {
-        let cell = self.cell(hash);
-        &mut self.cells[cell]
+        let cell_index = self.cell_index(hash);
+        &mut self.cells[cell_index]
     }
 
     /// Runs `change` on the part of a hash, and updates the totals of entries and bucket bytes.
     #[inline]
     pub(super) fn change<R>(&mut self, hash: u64, change: impl FnOnce(&mut Part) -> R) -> R {
-        let cell = self.cell(hash);
-        let part = &mut self.cells[cell];
+        let cell_index = self.cell_index(hash);
+        let part = &mut self.cells[cell_index];
         let (len, bytes) = (part.len(), part.bucket_bytes());
         let result = change(part);
         self.len = self.len - len + part.len();
@@ -81,12 +81,13 @@ impl Directory {
     }
 
     /// The first hash of the part of `hash`, and the first hash of the next part.
-    pub(super) fn bounds(&self, hash: u64) -> (u64, Option<u64>) {
-        let cell = self.cell(hash);
-        let width = 1 << (self.depth - self.cells[cell].depth());
-        let hash_of = |cell: usize| (cell as u64) << (u64::BITS - u32::from(self.depth));
-        let next_cell = cell + width;
-        (hash_of(cell), (next_cell < self.cells.len()).then(|| hash_of(next_cell)))
+    pub(super) fn hash_range_of_part(&self, hash: u64) -> (u64, Option<u64>) {
+        let cell_index = self.cell_index(hash);
+        let width = 1 << (self.depth - self.cells[cell_index].depth());
+        let hash_of =
+            |cell_index: usize| (cell_index as u64) << (u64::BITS - u32::from(self.depth));
+        let next_cell = cell_index + width;
+        (hash_of(cell_index), (next_cell < self.cells.len()).then(|| hash_of(next_cell)))
     }
 
     /// Makes room in the full part of a hash. It does at most one split and one resize, so that
@@ -124,13 +125,13 @@ impl Directory {
         if self.part(hash).depth() == self.depth {
             self.double();
         }
-        let first = self.cell(hash);
+        let first = self.cell_index(hash);
         let depth = self.cells[first].depth();
         let cells = &mut self.cells[first..][..1 << (self.depth - depth)];
         let part = std::mem::replace(&mut cells[0], Part::new(depth));
         self.bucket_bytes -= part.bucket_bytes();
-        for cell in &mut *cells {
-            cell.set_depth(depth + 1);
+        for cell_index in &mut *cells {
+            cell_index.set_depth(depth + 1);
         }
         let (lower, upper) = part.split();
         self.bucket_bytes += lower.bucket_bytes() + upper.bucket_bytes();
@@ -149,9 +150,9 @@ impl Directory {
     }
 
     #[inline]
-    fn cell(&self, hash: u64) -> usize {
-        let cell = (hash >> (u64::BITS - u32::from(self.depth))) as usize;
-        let width = 1 << (self.depth - self.cells[cell].depth());
-        cell & !(width - 1)
+    fn cell_index(&self, hash: u64) -> usize {
+        let cell_index = (hash >> (u64::BITS - u32::from(self.depth))) as usize;
+        let width = 1 << (self.depth - self.cells[cell_index].depth());
+        cell_index & !(width - 1)
     }
 }

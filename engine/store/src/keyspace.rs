@@ -47,7 +47,7 @@ pub struct Keyspace<'a> {
     /// Counts the lookups of the current command.
     lookups: Option<&'a mut Lookups>,
     /// Holds `lookups` while a command runs that is not read-only.
-    lookups_paused: Option<&'a mut Lookups>,
+    paused_lookups: Option<&'a mut Lookups>,
     value_bytes_max: usize,
     /// While the undo log records, this is a use-counting policy; [`Self::policy`] has the real
     /// one.
@@ -79,7 +79,7 @@ impl<'a> Keyspace<'a> {
             expired: 0,
             seeds_drawn: 0,
             lookups: None,
-            lookups_paused: None,
+            paused_lookups: None,
             value_bytes_max: VALUE_BYTES_MAX,
             policy: Policy::Refuse,
             allows_collections: true,
@@ -126,8 +126,8 @@ impl<'a> Keyspace<'a> {
 
     /// Sets whether the next commands are read-only. Only their lookups are counted.
     pub fn set_reading(&mut self, reading: bool) {
-        let lookups = self.lookups.take().or(self.lookups_paused.take());
-        *(if reading { &mut self.lookups } else { &mut self.lookups_paused }) = lookups;
+        let lookups = self.lookups.take().or(self.paused_lookups.take());
+        *(if reading { &mut self.lookups } else { &mut self.paused_lookups }) = lookups;
     }
 
     /// The selected database.
@@ -252,7 +252,7 @@ impl<'a> Keyspace<'a> {
         expires: Option<UnixMillis>,
     ) {
         if self.policy.counts_uses() {
-            self.prepare_put(key);
+            self.count_use_and_save_for_undo(key);
         }
         let entry = Entry {
             key: key.bytes,
@@ -279,9 +279,9 @@ impl<'a> Keyspace<'a> {
     }
 
     #[inline(never)]
-    fn prepare_put(&mut self, key: Key<'_>) {
+    fn count_use_and_save_for_undo(&mut self, key: Key<'_>) {
         self.count_use(key);
-        self.save(key);
+        self.save_for_undo(key);
     }
 
     #[cold]
@@ -299,7 +299,7 @@ impl<'a> Keyspace<'a> {
     /// Writes an entry, keeping the metadata of the live entry under `key` if there is one.
     pub fn put_value(&mut self, key: Key<'_>, value: &[u8], expires: Option<UnixMillis>) {
         self.expire(key);
-        self.save(key);
+        self.save_for_undo(key);
         self.tables.selected.put_value(key.hash, key.bytes, value, expires, self.version);
         self.record_stored_entry(key);
     }
@@ -357,12 +357,12 @@ impl<'a> Keyspace<'a> {
     }
 
     fn remove_stored(&mut self, key: Key<'_>) {
-        self.save(key);
-        self.remove_saved(key);
+        self.save_for_undo(key);
+        self.remove_without_undo(key);
     }
 
     /// Removes an entry that is already saved in the undo log.
-    fn remove_saved(&mut self, key: Key<'_>) {
+    fn remove_without_undo(&mut self, key: Key<'_>) {
         if self.tables.selected.remove(key.hash, key.bytes) {
             self.invalidate_watch(key.hash);
         }

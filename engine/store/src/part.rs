@@ -9,7 +9,7 @@
 use super::Entry;
 use super::buckets::Buckets;
 use super::content::Content;
-use super::raw::Handle;
+use super::raw::EntryHandle;
 use super::use_count::USES_MAX;
 
 /// Bits of a tag.
@@ -31,7 +31,7 @@ pub(super) const DROPPED_BYTES_TARGET: usize = 8 << 20;
 /// Entries whose hashes share their top bits.
 pub(super) struct Part {
     buckets: Buckets,
-    used: u16,
+    entry_count: u16,
     depth: u8,
     /// A lower bound on the earliest expiry; `u64::MAX` if no entry expires.
     first_expiry: u64,
@@ -44,12 +44,12 @@ pub(super) struct Vacant(usize);
 impl Part {
     /// No entries; allocates nothing.
     pub(super) const fn new(depth: u8) -> Self {
-        Self { buckets: Buckets::NONE, used: 0, depth, first_expiry: u64::MAX }
+        Self { buckets: Buckets::NONE, entry_count: 0, depth, first_expiry: u64::MAX }
     }
 
     /// Number of entries.
     pub(super) fn len(&self) -> usize {
-        usize::from(self.used)
+        usize::from(self.entry_count)
     }
 
     /// Number of top bits of the hash that its entries share.
@@ -59,7 +59,7 @@ impl Part {
 
     /// Sets the depth of an empty part.
     pub(super) fn set_depth(&mut self, depth: u8) {
-        assert!(self.used == 0, "the tags of entries depend on the depth");
+        assert!(self.entry_count == 0, "the tags of entries depend on the depth");
         self.depth = depth;
     }
 
@@ -81,7 +81,7 @@ impl Part {
     /// The entry in a bucket that [`Self::collect_run`] found.
     #[inline]
     pub(super) fn entry(&self, index: usize) -> Option<Entry<'_>> {
-        self.buckets[index].as_ref().map(Handle::entry)
+        self.buckets[index].as_ref().map(EntryHandle::entry)
     }
 
     /// Prefetches the bucket where probing starts.
@@ -107,35 +107,35 @@ impl Part {
             .take(buckets.end)
             .skip(buckets.start)
             .flatten()
-            .for_each(Handle::prefetch);
+            .for_each(EntryHandle::prefetch);
     }
 
     /// The entry under `key`.
     #[inline]
     pub(super) fn get(&self, hash: u64, key: &[u8]) -> Option<Entry<'_>> {
-        let at = self.seek(hash, key).ok()?;
+        let at = self.probe_key(hash, key).ok()?;
         self.entry(at)
     }
 
     /// The recent use count of the entry under `key`.
     pub(super) fn use_count(&self, hash: u64, key: &[u8]) -> Option<u8> {
-        self.handle(hash, key).map(Handle::use_count)
+        self.handle(hash, key).map(EntryHandle::use_count)
     }
 
     /// The handle in a bucket that [`Self::collect_run`] found.
-    pub(super) fn handle_mut(&mut self, index: usize) -> Option<&mut Handle> {
+    pub(super) fn handle_mut(&mut self, index: usize) -> Option<&mut EntryHandle> {
         self.buckets[index].as_mut()
     }
 
     /// The handle of the entry under `key`.
     #[inline]
-    pub(super) fn handle(&self, hash: u64, key: &[u8]) -> Option<&Handle> {
-        self.buckets[self.seek(hash, key).ok()?].as_ref()
+    pub(super) fn handle(&self, hash: u64, key: &[u8]) -> Option<&EntryHandle> {
+        self.buckets[self.probe_key(hash, key).ok()?].as_ref()
     }
 
     /// Bytes of the entry under `key`.
     pub(super) fn entry_bytes_of(&self, hash: u64, key: &[u8]) -> Option<usize> {
-        self.handle(hash, key).map(Handle::bytes)
+        self.handle(hash, key).map(EntryHandle::bytes)
     }
 
     /// The handle of the entry under `key`, or else the bucket for it, which is valid until the
@@ -145,8 +145,12 @@ impl Part {
         reason = "a call would add a tenth to this step of every write"
     )]
     #[inline(always)]
-    pub(super) fn find(&mut self, hash: u64, key: &[u8]) -> Result<&mut Handle, Option<Vacant>> {
-        match self.seek(hash, key) {
+    pub(super) fn find(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+    ) -> Result<&mut EntryHandle, Option<Vacant>> {
+        match self.probe_key(hash, key) {
             Ok(at) => self.buckets[at].as_mut().ok_or(None),
             Err(vacant) => Err((!self.is_full()).then_some(vacant)),
         }
@@ -160,7 +164,7 @@ impl Part {
     /// Whether one more entry needs [`Self::grow`] or [`Self::split`] first.
     #[inline]
     pub(super) fn is_full(&self) -> bool {
-        (usize::from(self.used) + 1) * 4 > self.buckets.len() * 3
+        (usize::from(self.entry_count) + 1) * 4 > self.buckets.len() * 3
     }
 
     /// Puts a new entry into the bucket found for it.
@@ -174,23 +178,23 @@ impl Part {
     ) -> usize {
         // A new entry has no uses yet.
         let hash_bits = (hash >> 32) as u16 & !u16::from(USES_MAX);
-        let handle = Handle::new(self.tag(hash), hash_bits, key, content);
+        let handle = EntryHandle::new(self.tag(hash), hash_bits, key, content);
         let bytes = handle.bytes();
         self.buckets[vacant.0] = Some(handle);
-        self.used += 1;
+        self.entry_count += 1;
         bytes
     }
 
     /// Removes an entry and returns it for the caller to drop. Shrinks the part if it is sparse.
-    pub(super) fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Handle> {
-        let at = self.seek(hash, key).ok()?;
+    pub(super) fn remove(&mut self, hash: u64, key: &[u8]) -> Option<EntryHandle> {
+        let at = self.probe_key(hash, key).ok()?;
         let handle = self.buckets[at].take()?;
         self.close_gap(at);
-        self.used -= 1;
+        self.entry_count -= 1;
         let count = self.buckets.len() as u32;
-        if self.used == 0 {
+        if self.entry_count == 0 {
             (self.buckets, self.first_expiry) = (Buckets::NONE, u64::MAX);
-        } else if u32::from(self.used) * 8 < count && count > 2 * BUCKETS_MIN {
+        } else if u32::from(self.entry_count) * 8 < count && count > 2 * BUCKETS_MIN {
             self.resize(count / 2);
         }
         Some(handle)
@@ -208,8 +212,8 @@ impl Part {
                 break;
             }
         }
-        self.used -= dropped as u16;
-        if self.used == 0 {
+        self.entry_count -= dropped as u16;
+        if self.entry_count == 0 {
             (self.buckets, self.first_expiry) = (Buckets::NONE, u64::MAX);
         }
         (dropped, bytes)
@@ -231,10 +235,10 @@ impl Part {
             handle.prefetch();
         }
         let upper_count = self.handles().filter(|handle| handle.tag() >> 15 == 1).count();
-        let lower_count = usize::from(self.used) - upper_count;
+        let lower_count = usize::from(self.entry_count) - upper_count;
         let mut halves = [lower_count, upper_count].map(|count| Self {
             buckets: Buckets::new(buckets_for(count)),
-            used: count as u16,
+            entry_count: count as u16,
             depth: self.depth + 1,
             first_expiry: if count == 0 { u64::MAX } else { self.first_expiry },
         });
@@ -278,21 +282,27 @@ impl Part {
         let count = self.buckets.len();
         let mut index = position;
         while index < count && (group.is_empty() || self.buckets[index].is_some()) {
-            self.collect_bucket(index, position, false, group);
+            self.collect_if_in_run(index, position, false, group);
             index += 1;
         }
         let next_position = index;
         if index == count && count > 0 && self.buckets[count - 1].is_some() {
             index = 0;
             while self.buckets[index].is_some() {
-                self.collect_bucket(index, position, true, group);
+                self.collect_if_in_run(index, position, true, group);
                 index += 1;
             }
         }
         if group.is_empty() { None } else { Some(next_position) }
     }
 
-    fn collect_bucket(&self, index: usize, position: usize, wrapped: bool, group: &mut Vec<usize>) {
+    fn collect_if_in_run(
+        &self,
+        index: usize,
+        position: usize,
+        wrapped: bool,
+        group: &mut Vec<usize>,
+    ) {
         if let Some(handle) = &self.buckets[index] {
             let home = self.home(handle.tag());
             if home >= position && (home > index) == wrapped {
@@ -316,7 +326,7 @@ impl Part {
 
     /// Probes for an entry with this tag that matches. Returns its bucket, or the first empty one.
     #[inline]
-    fn probe(&self, tag: u16, is_match: impl Fn(&Handle) -> bool) -> Result<usize, Vacant> {
+    fn probe(&self, tag: u16, is_match: impl Fn(&EntryHandle) -> bool) -> Result<usize, Vacant> {
         let buckets = &*self.buckets;
         let mut index = self.home(tag);
         if buckets.is_empty() {
@@ -336,7 +346,7 @@ impl Part {
     }
 
     #[inline]
-    fn seek(&self, hash: u64, key: &[u8]) -> Result<usize, Vacant> {
+    fn probe_key(&self, hash: u64, key: &[u8]) -> Result<usize, Vacant> {
         self.probe(self.tag(hash), |handle| handle.key() == key)
     }
 
@@ -367,7 +377,7 @@ impl Part {
         }
     }
 
-    fn reinsert(&mut self, handle: Handle) {
+    fn reinsert(&mut self, handle: EntryHandle) {
         let at = self.first_empty_bucket(handle.tag());
         self.buckets[at] = Some(handle);
     }
@@ -378,7 +388,7 @@ impl Part {
         }
     }
 
-    pub(super) fn handles(&self) -> impl Iterator<Item = &Handle> {
+    pub(super) fn handles(&self) -> impl Iterator<Item = &EntryHandle> {
         self.buckets.iter().flatten()
     }
 }

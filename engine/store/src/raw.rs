@@ -26,19 +26,19 @@ const _: () = assert!(usize::BITS == 64);
 /// An owning pointer to an entry, with the bucket's tag in its upper 16 bits.
 ///
 /// Without the tag, the pointer is the start of a live, fully initialized allocation of
-/// [`Self::allocated`] bytes that nothing else points to. The entry's lengths, including that of
-/// the metadata, never change. If its shape says that the value is out of line, a unique pointer
-/// from [`Box::into_raw`] is stored in place of the value.
+/// [`Self::allocation_bytes`] bytes that nothing else points to. The entry's lengths, including
+/// that of the metadata, never change. If its shape says that the value is out of line, a unique
+/// pointer from [`Box::into_raw`] is stored in place of the value.
 #[repr(transparent)]
-pub(super) struct Handle(NonNull<u8>);
+pub(super) struct EntryHandle(NonNull<u8>);
 
 // SAFETY: the allocation is owned and has no interior mutability, like a `Box<[u8]>`. An
 // out-of-line value is one more `Box`, of an `OutOfLine`, which is `Send` and `Sync`.
-unsafe impl Send for Handle {}
+unsafe impl Send for EntryHandle {}
 // SAFETY: as above.
-unsafe impl Sync for Handle {}
+unsafe impl Sync for EntryHandle {}
 
-impl Handle {
+impl EntryHandle {
     /// Allocates an entry. `hash_bits` is stored for [`Self::hash_bits`].
     #[inline]
     pub(super) fn new(tag: u16, hash_bits: u16, key: &[u8], content: Content<'_>) -> Self {
@@ -47,13 +47,13 @@ impl Handle {
         assert!(meta.len() <= META_BYTES_MAX, "the metadata is too long");
         let shape = Shape::new(key.len(), value.len(), expires.is_some(), !meta.is_empty());
         let shape = if value.is_collection() { shape.for_collection() } else { shape };
-        let word = shape.pack() | (u64::from(hash_bits) << (8 * shape.width));
+        let word = shape.pack() | (u64::from(hash_bits) << (8 * shape.lengths_bytes));
         let (value, out_of_line) = if shape.is_out_of_line() {
             (Value::Copy(&[]), Some(Box::new(value.into_out_of_line())))
         } else {
             (value, None)
         };
-        let layout = layout_of(shape.value_end() + if shape.meta { 1 + meta.len() } else { 0 });
+        let layout = layout_of(shape.value_end() + if shape.has_meta { 1 + meta.len() } else { 0 });
         // SAFETY: the layout is never of size zero: there is a header.
         let start = unsafe { alloc(layout) };
         let Some(start) = NonNull::new(start) else { handle_alloc_error(layout) };
@@ -66,18 +66,18 @@ impl Handle {
         unsafe {
             let at = start.as_ptr();
             at.cast::<u64>().write_unaligned(word.to_le());
-            at.add(shape.key_at()).copy_from_nonoverlapping(key.as_ptr(), key.len());
+            at.add(shape.key_offset()).copy_from_nonoverlapping(key.as_ptr(), key.len());
             let bytes = value.bytes();
-            at.add(shape.value_at()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
+            at.add(shape.value_offset()).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len());
             if let Some(out_of_line) = out_of_line {
                 let out_of_line = Box::into_raw(out_of_line);
-                at.add(shape.value_at()).cast::<*mut OutOfLine>().write_unaligned(out_of_line);
+                at.add(shape.value_offset()).cast::<*mut OutOfLine>().write_unaligned(out_of_line);
             }
-            at.add(shape.version_at()).cast::<u64>().write_unaligned(version.packed());
+            at.add(shape.version_offset()).cast::<u64>().write_unaligned(version.packed());
             if let Some(UnixMillis(expiry)) = expires {
-                at.add(shape.expires_at()).cast::<u64>().write_unaligned(expiry);
+                at.add(shape.expiry_offset()).cast::<u64>().write_unaligned(expiry);
             }
-            if shape.meta {
+            if shape.has_meta {
                 let at = at.add(shape.value_end());
                 at.write(meta.len() as u8);
                 at.add(1).copy_from_nonoverlapping(meta.as_ptr(), meta.len());
@@ -113,13 +113,13 @@ impl Handle {
     /// The 14 further hash bits stored in the entry, above the 2 bits of the use count.
     pub(super) fn hash_bits(&self) -> u16 {
         let word = self.word();
-        (word >> (8 * Shape::unpack(word).width)) as u16
+        (word >> (8 * Shape::unpack(word).lengths_bytes)) as u16
     }
 
     /// Sets the low byte of [`Self::hash_bits`].
     pub(super) fn set_hash_bits_low(&mut self, low: u8) {
         // SAFETY: the byte directly follows the lengths, within the allocation, which `self` owns.
-        unsafe { self.start().add(self.shape().width).write(low) };
+        unsafe { self.start().add(self.shape().lengths_bytes).write(low) };
     }
 
     /// The key.
@@ -127,7 +127,7 @@ impl Handle {
     pub(super) fn key(&self) -> &[u8] {
         let shape = self.shape();
         // SAFETY: the key lies within the allocation, which lives as long as `self`.
-        unsafe { slice::from_raw_parts(self.start().add(shape.key_at()), shape.key_bytes) }
+        unsafe { slice::from_raw_parts(self.start().add(shape.key_offset()), shape.key_bytes) }
     }
 
     /// A view of the whole entry.
@@ -138,13 +138,13 @@ impl Handle {
         // SAFETY: fields and slices lie within the allocation, which is initialized, lives as
         // long as `self` and is not written to while `self` is borrowed.
         unsafe {
-            let version = at.add(shape.version_at()).cast::<u64>().read_unaligned();
+            let version = at.add(shape.version_offset()).cast::<u64>().read_unaligned();
             Entry {
-                key: slice::from_raw_parts(at.add(shape.key_at()), shape.key_bytes),
+                key: slice::from_raw_parts(at.add(shape.key_offset()), shape.key_bytes),
                 value: if shape.is_out_of_line() {
                     self.out_of_line_at(shape).value()
                 } else {
-                    slice::from_raw_parts(at.add(shape.value_at()), shape.value_bytes)
+                    slice::from_raw_parts(at.add(shape.value_offset()), shape.value_bytes)
                 },
                 is_collection: shape.is_collection,
                 meta: self.meta(),
@@ -168,31 +168,33 @@ impl Handle {
     unsafe fn out_of_line_at(&self, shape: Shape) -> &OutOfLine {
         // SAFETY: `new` stored a pointer here to a value that this entry owns, which is read only
         // while `self` is borrowed.
-        unsafe { &*self.start().add(shape.value_at()).cast::<*mut OutOfLine>().read_unaligned() }
+        unsafe {
+            &*self.start().add(shape.value_offset()).cast::<*mut OutOfLine>().read_unaligned()
+        }
     }
 
     /// The total bytes requested from the allocator, including an out-of-line value.
     #[inline]
     pub(super) fn bytes(&self) -> usize {
-        self.allocated() + self.out_of_line().map_or(0, OutOfLine::bytes)
+        self.allocation_bytes() + self.out_of_line().map_or(0, OutOfLine::bytes)
     }
 
     /// Whether it has a time to live.
     #[inline]
-    pub(super) fn is_expiring(&self) -> bool {
-        self.shape().expires
+    pub(super) fn has_ttl(&self) -> bool {
+        self.shape().has_expiry
     }
 
     /// The size of the entry's own allocation.
     #[inline]
-    fn allocated(&self) -> usize {
+    fn allocation_bytes(&self) -> usize {
         let shape = self.shape();
-        shape.value_end() + if shape.meta { 1 + self.meta().len() } else { 0 }
+        shape.value_end() + if shape.has_meta { 1 + self.meta().len() } else { 0 }
     }
 
     /// Whether [`Self::set_expiry_and_version`] and [`Self::overwrite`] can write this in place.
     #[inline]
-    pub(super) fn fits(&self, content: &Content<'_>) -> bool {
+    pub(super) fn fits_in_place(&self, content: &Content<'_>) -> bool {
         let shape = self.shape();
         let (bytes, is_collection) = match &content.value {
             Value::Copy(bytes) => (bytes.len(), false),
@@ -201,7 +203,7 @@ impl Handle {
             other => (other.len(), other.is_collection()),
         };
         (shape.value_bytes, shape.is_collection) == (bytes, is_collection)
-            && shape.expires == content.expires.is_some()
+            && shape.has_expiry == content.expires.is_some()
             && match content.meta {
                 Meta::Keep => true,
                 Meta::Set(meta) => self.meta().len() == meta.len(),
@@ -216,14 +218,14 @@ impl Handle {
     #[inline]
     pub(super) fn set_expiry_and_version(&mut self, expires: Option<UnixMillis>, version: Version) {
         let shape = self.shape();
-        assert!(shape.expires == expires.is_some(), "room for an expiry");
+        assert!(shape.has_expiry == expires.is_some(), "room for an expiry");
         let at = self.start();
         // SAFETY: both fields lie within the allocation, which `self` owns: the shape has an
         // expiry if there is one to write.
         unsafe {
-            at.add(shape.version_at()).cast::<u64>().write_unaligned(version.packed());
+            at.add(shape.version_offset()).cast::<u64>().write_unaligned(version.packed());
             if let Some(UnixMillis(expiry)) = expires {
-                at.add(shape.expires_at()).cast::<u64>().write_unaligned(expiry);
+                at.add(shape.expiry_offset()).cast::<u64>().write_unaligned(expiry);
             }
         }
     }
@@ -265,15 +267,17 @@ impl Handle {
     #[inline]
     unsafe fn value_mut(&mut self, shape: Shape) -> &mut [u8] {
         // SAFETY: the value lies within the allocation, which is initialized, and `self` owns.
-        unsafe { slice::from_raw_parts_mut(self.start().add(shape.value_at()), shape.value_bytes) }
+        unsafe {
+            slice::from_raw_parts_mut(self.start().add(shape.value_offset()), shape.value_bytes)
+        }
     }
 
     /// Reallocates the entry if it is in a sparse allocator page. Returns the bytes moved.
-    pub(super) fn move_from_sparse(&mut self) -> usize {
+    pub(super) fn reallocate_if_sparse(&mut self) -> usize {
         if !allocator::is_sparse(self.start()) {
             return 0;
         }
-        let (bytes, tag) = (self.allocated(), tag_bits(self.tag()));
+        let (bytes, tag) = (self.allocation_bytes(), tag_bits(self.tag()));
         // SAFETY: an entry has at least 12 bytes.
         let Some(new) = NonNull::new(unsafe { alloc(layout_of(bytes)) }) else { return 0 };
         assert!(new.addr().get() >> ADDRESS_BITS == 0, "an address of more than 48 bits");
@@ -309,14 +313,14 @@ impl Handle {
         // SAFETY: the shape says that the value is out of line, so there is a pointer to it. `self`
         // owns the value and is borrowed mutably.
         shape.is_out_of_line().then(|| unsafe {
-            &mut *at.add(shape.value_at()).cast::<*mut OutOfLine>().read_unaligned()
+            &mut *at.add(shape.value_offset()).cast::<*mut OutOfLine>().read_unaligned()
         })
     }
 
     #[inline]
     fn meta(&self) -> &[u8] {
         let shape = self.shape();
-        if !shape.meta {
+        if !shape.has_meta {
             return &[];
         }
         // SAFETY: the shape says that there is metadata, so its length and bytes follow the value,
@@ -340,11 +344,12 @@ impl Handle {
 
     #[inline]
     fn expires_of(&self, shape: Shape) -> Option<UnixMillis> {
-        if !shape.expires {
+        if !shape.has_expiry {
             return None;
         }
         // SAFETY: the shape says that there is an expiry, so it lies within the allocation.
-        let expiry = unsafe { self.start().add(shape.expires_at()).cast::<u64>().read_unaligned() };
+        let expiry =
+            unsafe { self.start().add(shape.expiry_offset()).cast::<u64>().read_unaligned() };
         Some(UnixMillis(expiry))
     }
 
@@ -365,20 +370,23 @@ impl Handle {
     }
 }
 
-impl Drop for Handle {
+impl Drop for EntryHandle {
     fn drop(&mut self) {
         let shape = self.shape();
         if shape.is_out_of_line() {
             // SAFETY: the pointer in place of the value is from `Box::into_raw`, and owned.
             drop(unsafe {
                 Box::from_raw(
-                    self.start().add(shape.value_at()).cast::<*mut OutOfLine>().read_unaligned(),
+                    self.start()
+                        .add(shape.value_offset())
+                        .cast::<*mut OutOfLine>()
+                        .read_unaligned(),
                 )
             });
         }
         // SAFETY: `new` allocated it with the layout of these lengths, which never change. It is
         // uniquely owned, so it is not freed twice.
-        unsafe { dealloc(self.start(), layout_of(self.allocated())) }
+        unsafe { dealloc(self.start(), layout_of(self.allocation_bytes())) }
     }
 }
 
@@ -418,7 +426,7 @@ mod tests {
                     let (key, value) = (vec![b'k'; key_bytes], vec![b'v'; value_bytes]);
                     let meta = vec![b'm'; meta_bytes];
                     let made = content(&value, &meta, expires);
-                    let handle = Handle::new(0xfedc, 0xba98, &key, made);
+                    let handle = EntryHandle::new(0xfedc, 0xba98, &key, made);
                     let entry = Entry {
                         key: &key,
                         value: &value,
@@ -438,10 +446,10 @@ mod tests {
     #[test]
     fn a_moved_entry_reads_as_before() {
         for (meta, expires) in [(&b""[..], None), (b"text/plain", Some(UnixMillis(3)))] {
-            let new = || Handle::new(1, 2, b"key", content(b"value", meta, expires));
+            let new = || EntryHandle::new(1, 2, b"key", content(b"value", meta, expires));
             let (mut moved, original) = (new(), new());
             assert!(
-                moved.move_from_sparse() == moved.bytes() || !allocator::memcheck::is_enabled()
+                moved.reallocate_if_sparse() == moved.bytes() || !allocator::memcheck::is_enabled()
             );
             assert_eq!((moved.entry(), moved.tag(), moved.hash_bits()), (original.entry(), 1, 2));
         }
@@ -457,7 +465,8 @@ mod tests {
             return;
         }
         for value_bytes in 0..64 {
-            let handle = Handle::new(1, 2, b"key", content(&[0; 64][..value_bytes], b"", None));
+            let handle =
+                EntryHandle::new(1, 2, b"key", content(&[0; 64][..value_bytes], b"", None));
             let end = handle.entry().value.as_ptr_range().end.addr();
             // SAFETY: none, on purpose. The byte lies in valgrind's red zone.
             unsafe { handle.start().with_addr(end).write_volatile(0) };
@@ -466,7 +475,7 @@ mod tests {
 
     #[test]
     fn a_small_entry_has_twelve_bytes_of_header() {
-        let handle = Handle::new(1, 2, &[0; 16], content(&[1; 100], b"", None));
+        let handle = EntryHandle::new(1, 2, &[0; 16], content(&[1; 100], b"", None));
         assert_eq!(handle.bytes(), 128);
     }
 
@@ -474,7 +483,7 @@ mod tests {
     fn metadata_costs_its_bytes_one_of_length_and_the_widest_lengths() {
         for (meta_bytes, bytes) in [(0, 128), (1, 128 + 4 + 2), (255, 128 + 4 + 256)] {
             let handle =
-                Handle::new(1, 2, &[0; 16], content(&[1; 100], &[2; 255][..meta_bytes], None));
+                EntryHandle::new(1, 2, &[0; 16], content(&[1; 100], &[2; 255][..meta_bytes], None));
             assert_eq!(handle.bytes(), bytes);
         }
     }
@@ -482,14 +491,14 @@ mod tests {
     #[test]
     #[should_panic(expected = "the metadata is too long")]
     fn longer_metadata_is_refused() {
-        Handle::new(1, 2, b"key", content(b"", &[0; META_BYTES_MAX + 1], None));
+        EntryHandle::new(1, 2, b"key", content(b"", &[0; META_BYTES_MAX + 1], None));
     }
 
     #[test]
     fn overwriting_keeps_key_and_address() {
-        let mut handle = Handle::new(1, 2, b"key", content(b"old", b"text", None));
+        let mut handle = EntryHandle::new(1, 2, b"key", content(b"old", b"text", None));
         let address = handle.start();
-        let fits = |value, meta, expires| handle.fits(&content(value, meta, expires));
+        let fits = |value, meta, expires| handle.fits_in_place(&content(value, meta, expires));
         assert!(fits(b"new", b"html", None) && !fits(b"four", b"html", None));
         assert!(!fits(b"new", b"html", Some(UnixMillis(3))));
         assert!(!fits(b"new", b"", None) && !fits(b"new", b"plain", None));
@@ -514,7 +523,7 @@ mod tests {
     #[test]
     fn a_replacement_keeps_metadata_on_request() {
         for meta in [&b""[..], b"m", &[7; META_BYTES_MAX]] {
-            let old = Handle::new(1, 2, b"key", content(b"old", meta, None));
+            let old = EntryHandle::new(1, 2, b"key", content(b"old", meta, None));
             let kept =
                 old.replacement(Content { meta: Meta::Keep, ..content(b"longer", b"", None) });
             assert_eq!((kept.entry().value, kept.entry().meta), (&b"longer"[..], meta));

@@ -36,7 +36,7 @@ const _: () = assert!(KEY_BYTES_MAX < 1 << 17 && VALUE_BYTES_MAX + 1 < 1 << 27);
 const _: () = assert!(META_BYTES_MAX == u8::MAX as usize);
 
 /// The width code of an entry with metadata.
-const META_CODE: u64 = 3;
+const META_WIDTH_CODE: u64 = 3;
 
 /// All of these bits are set in the lengths of a collection, and never all in other lengths.
 const COLLECTION_BITS: u64 = 1 << 47 | 2;
@@ -46,11 +46,11 @@ const COLLECTION_BITS: u64 = 1 << 47 | 2;
 pub(super) struct Shape {
     pub(super) key_bytes: usize,
     pub(super) value_bytes: usize,
-    pub(super) expires: bool,
+    pub(super) has_expiry: bool,
     /// The size of the lengths word: 2, 4 or 6 bytes.
-    pub(super) width: usize,
+    pub(super) lengths_bytes: usize,
     /// Whether metadata follows the value. Its length is stored there.
-    pub(super) meta: bool,
+    pub(super) has_meta: bool,
     pub(super) is_collection: bool,
 }
 
@@ -58,31 +58,37 @@ impl Shape {
     /// # Panics
     ///
     /// If the key or value exceeds the protocol limits, which are validated on input.
-    pub(super) fn new(key_bytes: usize, value_bytes: usize, expires: bool, meta: bool) -> Self {
+    pub(super) fn new(
+        key_bytes: usize,
+        value_bytes: usize,
+        has_expiry: bool,
+        has_meta: bool,
+    ) -> Self {
         assert!(key_bytes < 1 << 17 && value_bytes < 1 << 27, "the key or value is too long");
-        let width = match (key_bytes, value_bytes) {
-            (..0x40, ..0x80) if !meta => 2,
-            (..0x800, ..0x4_0000) if !meta => 4,
+        let lengths_bytes = match (key_bytes, value_bytes) {
+            (..0x40, ..0x80) if !has_meta => 2,
+            (..0x800, ..0x4_0000) if !has_meta => 4,
             _ => 6,
         };
-        Self { key_bytes, value_bytes, expires, width, meta, is_collection: false }
+        Self { key_bytes, value_bytes, has_expiry, lengths_bytes, has_meta, is_collection: false }
     }
 
     /// The same lengths for a collection.
     pub(super) fn for_collection(self) -> Self {
-        Self { width: 6, is_collection: true, ..self }
+        Self { lengths_bytes: 6, is_collection: true, ..self }
     }
 
     #[inline]
     pub(super) fn pack(self) -> u64 {
-        let key_bits = match self.width {
+        let key_bits = match self.lengths_bytes {
             2 => 6,
             4 => 11,
             _ => 17,
         };
-        let code = if self.meta { META_CODE } else { (self.width as u64) / 2 - 1 };
+        let code =
+            if self.has_meta { META_WIDTH_CODE } else { (self.lengths_bytes as u64) / 2 - 1 };
         let code = if self.is_collection { code | COLLECTION_BITS } else { code };
-        code | (u64::from(self.expires) << 2)
+        code | (u64::from(self.has_expiry) << 2)
             | ((self.key_bytes as u64) << 3)
             | ((self.value_bytes as u64) << (3 + key_bits))
     }
@@ -91,42 +97,46 @@ impl Shape {
     pub(super) fn unpack(word: u64) -> Self {
         // Most entries are short, and for them each shift and mask is a constant.
         if word.trailing_zeros() >= 2 {
-            return Self { meta: false, is_collection: false, ..Self::unpack_as(word, (2, 6, 7)) };
+            return Self {
+                has_meta: false,
+                is_collection: false,
+                ..Self::unpack_as(word, (2, 6, 7))
+            };
         }
         Self::unpack_as(word, if word & 3 == 1 { (4, 11, 18) } else { (6, 17, 27) })
     }
 
     #[inline]
-    fn unpack_as(word: u64, (width, key_bits, value_bits): (usize, u32, u32)) -> Self {
+    fn unpack_as(word: u64, (lengths_bytes, key_bits, value_bits): (usize, u32, u32)) -> Self {
         let field = |at: u32, bits: u32| ((word >> at) & ((1 << bits) - 1)) as usize;
         Self {
             key_bytes: field(3, key_bits),
             value_bytes: field(3 + key_bits, value_bits),
-            expires: word & 4 != 0,
-            width,
-            meta: word & 3 == META_CODE,
+            has_expiry: word & 4 != 0,
+            lengths_bytes,
+            has_meta: word & 3 == META_WIDTH_CODE,
             is_collection: word & COLLECTION_BITS == COLLECTION_BITS,
         }
     }
 
     #[inline]
-    pub(super) fn version_at(self) -> usize {
-        self.width + HASH_BYTES
+    pub(super) fn version_offset(self) -> usize {
+        self.lengths_bytes + HASH_BYTES
     }
 
     #[inline]
-    pub(super) fn expires_at(self) -> usize {
-        self.version_at() + VERSION_BYTES
+    pub(super) fn expiry_offset(self) -> usize {
+        self.version_offset() + VERSION_BYTES
     }
 
     #[inline]
-    pub(super) fn key_at(self) -> usize {
-        self.expires_at() + if self.expires { EXPIRES_BYTES } else { 0 }
+    pub(super) fn key_offset(self) -> usize {
+        self.expiry_offset() + if self.has_expiry { EXPIRES_BYTES } else { 0 }
     }
 
     #[inline]
-    pub(super) fn value_at(self) -> usize {
-        self.key_at() + self.key_bytes
+    pub(super) fn value_offset(self) -> usize {
+        self.key_offset() + self.key_bytes
     }
 
     /// Whether the value is stored out of line, with a pointer in its place.
@@ -138,6 +148,7 @@ impl Shape {
     /// The end of the entry or, if there is metadata, the offset of its length.
     #[inline]
     pub(super) fn value_end(self) -> usize {
-        self.value_at() + if self.is_out_of_line() { size_of::<usize>() } else { self.value_bytes }
+        self.value_offset()
+            + if self.is_out_of_line() { size_of::<usize>() } else { self.value_bytes }
     }
 }

@@ -48,7 +48,7 @@ pub struct SlotTable {
     /// The state of an expiry sweep in progress.
     sweep: Option<Box<Sweep>>,
     /// Entries with a time to live.
-    expiring: usize,
+    entries_with_ttl: usize,
 }
 
 const _: () = assert!(size_of::<SlotTable>() == 48);
@@ -61,7 +61,7 @@ enum Parts {
 impl SlotTable {
     /// No entries; allocates nothing.
     pub const fn new() -> Self {
-        Self { parts: Parts::One(Part::new(0)), entry_bytes: 0, sweep: None, expiring: 0 }
+        Self { parts: Parts::One(Part::new(0)), entry_bytes: 0, sweep: None, entries_with_ttl: 0 }
     }
 
     /// Number of entries, expired ones included.
@@ -185,7 +185,7 @@ impl SlotTable {
             self.put_collection(hash, key, collection, expires, version);
             return true;
         }
-        let (entry_bytes, expiring) = (&mut self.entry_bytes, &mut self.expiring);
+        let (entry_bytes, entries_with_ttl) = (&mut self.entry_bytes, &mut self.entries_with_ttl);
         let exists = self.parts.change(hash, |part| {
             let Ok(handle) = part.find(hash, key) else { return false };
             if handle.entry().expires.is_some() == expires.is_some() {
@@ -198,8 +198,8 @@ impl SlotTable {
             };
             let new = handle.replacement(Content { expires, version, meta: Meta::Keep, value });
             *entry_bytes = *entry_bytes - handle.bytes() + new.bytes();
-            *expiring += usize::from(new.is_expiring());
-            *expiring -= usize::from(handle.is_expiring());
+            *entries_with_ttl += usize::from(new.has_ttl());
+            *entries_with_ttl -= usize::from(handle.has_ttl());
             *handle = new;
             true
         });
@@ -215,7 +215,7 @@ impl SlotTable {
             return false;
         };
         self.entry_bytes -= handle.bytes();
-        self.expiring -= usize::from(handle.is_expiring());
+        self.entries_with_ttl -= usize::from(handle.has_ttl());
         if self.is_empty() {
             *self = Self::new();
         }
@@ -242,12 +242,12 @@ impl SlotTable {
     fn write(&mut self, hash: u64, key: &[u8], content: Content<'_>) -> bool {
         self.lower_first_expiry(hash, content.expires);
         match self.parts.part_mut(hash).find(hash, key) {
-            Ok(handle) if handle.fits(&content) => handle.overwrite(content),
+            Ok(handle) if handle.fits_in_place(&content) => handle.overwrite(content),
             Ok(handle) => {
                 let new = handle.replacement(content);
                 self.entry_bytes = self.entry_bytes - handle.bytes() + new.bytes();
-                self.expiring += usize::from(new.is_expiring());
-                self.expiring -= usize::from(handle.is_expiring());
+                self.entries_with_ttl += usize::from(new.has_ttl());
+                self.entries_with_ttl -= usize::from(handle.has_ttl());
                 *handle = new;
             }
             Err(vacant) => {
@@ -263,7 +263,7 @@ impl SlotTable {
             self.parts.make_room(hash);
             self.parts.part(hash).vacant(hash)
         });
-        self.expiring += usize::from(content.expires.is_some());
+        self.entries_with_ttl += usize::from(content.expires.is_some());
         self.entry_bytes += self.parts.change(hash, |part| part.put(vacant, hash, key, content));
     }
 
@@ -307,10 +307,10 @@ impl Parts {
     }
 
     /// The first hash of the part of `hash`, and the first hash of the next part.
-    fn bounds(&self, hash: u64) -> (u64, Option<u64>) {
+    fn hash_range_of_part(&self, hash: u64) -> (u64, Option<u64>) {
         match self {
             Self::One(_) => (0, None),
-            Self::Many(directory) => directory.bounds(hash),
+            Self::Many(directory) => directory.hash_range_of_part(hash),
         }
     }
 

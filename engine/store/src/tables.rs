@@ -43,14 +43,14 @@ impl Tables {
     #[inline]
     pub fn select(&mut self, database: Database) -> &mut SlotTable {
         if self.database != database {
-            self.switch(database);
+            self.switch_database(database);
         }
         &mut self.selected
     }
 
     #[cold]
     #[inline(never)]
-    fn switch(&mut self, to: Database) {
+    fn switch_database(&mut self, to: Database) {
         let wanted = self.unselected.as_mut().and_then(|unselected| {
             let at = unselected.iter().position(|(database, _)| *database == to)?;
             Some(unselected.swap_remove(at).1)
@@ -81,7 +81,7 @@ impl Tables {
     }
 
     /// The lowest non-empty database whose number is at least `number`.
-    pub fn next_from(&self, number: u8) -> Option<Database> {
+    pub fn first_database_from(&self, number: u8) -> Option<Database> {
         self.iter().map(|(database, _)| database).filter(|next| next.number() >= number).min()
     }
 
@@ -121,7 +121,7 @@ impl Tables {
     /// One [step of lazy freeing](SlotTable::drop_step). Returns whether all tables are now empty.
     pub fn drop_step(&mut self, entries_max: usize) -> bool {
         if self.selected.drop_step(entries_max)
-            && let Some(next) = self.next_from(0)
+            && let Some(next) = self.first_database_from(0)
         {
             self.select(next);
         }

@@ -16,22 +16,22 @@ use crate::{SlotTable, Tables};
 
 /// Entries and bytes of all tables of a shard.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub struct ShardTotals {
     /// The size of the slots that are led here.
     led: Size,
     /// The size of the slots that other nodes lead.
     followed: Size,
     /// The size of slots when this shard gained their leadership, minus their size when it lost it.
-    transferred_bytes: usize,
+    leader_transfer_bytes: usize,
     /// Slots that are led here.
     leads: SlotSet,
     /// Counts every change of a table: equal counts mean equal tables.
-    changes: u64,
+    change_count: u64,
     /// The sizes by database.
     pub databases: DatabaseSizes,
 }
 
-impl Tally {
+impl ShardTotals {
     /// Entries in slots that are led here, including expired entries that are not yet deleted.
     #[inline]
     pub fn led(&self) -> usize {
@@ -46,7 +46,7 @@ impl Tally {
     /// The net bytes that changes have added to slots while they were led here. It wraps around, so
     /// only the difference between two readings is meaningful.
     pub fn grown_bytes(&self) -> usize {
-        self.led.bytes.wrapping_sub(self.transferred_bytes)
+        self.led.bytes.wrapping_sub(self.leader_transfer_bytes)
     }
 
     /// Bytes requested from the allocator for entries and tables, including followed slots.
@@ -56,8 +56,8 @@ impl Tally {
     }
 
     /// A change counter: two readings are equal if no table has changed between them.
-    pub fn changes(&self) -> u64 {
-        self.changes
+    pub fn change_count(&self) -> u64 {
+        self.change_count
     }
 
     /// Slots that are led here.
@@ -67,15 +67,15 @@ impl Tally {
     }
 
     /// Records that this shard has gained or lost the leadership of a slot with these tables.
-    pub fn set_leads(&mut self, slot: Slot, leads: bool, table: &CountedTable) {
+    pub fn set_leadership(&mut self, slot: Slot, leads: bool, table: &CountedTable) {
         let (before, was_led) = (self.led.bytes, self.leads.contains(slot));
         for (database, table) in table.iter() {
             self.count(database, was_led, measure(table), Size::default());
             self.count(database, leads, Size::default(), measure(table));
         }
         self.leads.set(slot, leads);
-        let transferred_bytes = self.led.bytes.wrapping_sub(before);
-        self.transferred_bytes = self.transferred_bytes.wrapping_add(transferred_bytes);
+        let leader_transfer_bytes = self.led.bytes.wrapping_sub(before);
+        self.leader_transfer_bytes = self.leader_transfer_bytes.wrapping_add(leader_transfer_bytes);
     }
 
     /// Accounts for a change in a table's size.
@@ -94,7 +94,7 @@ impl Tally {
 
     /// Accounts for a change of any of a slot's tables, whose sizes were `before`.
     #[cold]
-    fn count_all(&mut self, is_led: bool, mut before: Measured, tables: &Tables) {
+    fn count_all(&mut self, is_led: bool, mut before: TableSizes, tables: &Tables) {
         for (database, table) in tables.iter() {
             let at = before.iter().position(|(table_database, _)| *table_database == database);
             let was = at.map(|at| before.swap_remove(at).1).unwrap_or_default();
@@ -106,7 +106,7 @@ impl Tally {
     }
 }
 
-type Measured = SmallVec<[(Database, Size); 4]>;
+type TableSizes = SmallVec<[(Database, Size); 4]>;
 
 #[expect(clippy::inline_always, reason = "a call costs every command 13 instructions")]
 #[inline(always)]
@@ -123,13 +123,13 @@ impl CountedTable {
     #[inline]
     pub fn change<R>(
         &mut self,
-        tally: &mut Tally,
+        tally: &mut ShardTotals,
         slot: Slot,
         change: impl FnOnce(&mut Tables) -> R,
     ) -> R {
         let (is_led, selected_size) = (tally.leads.contains(slot), measure(&self.0.selected));
         let all = || self.0.iter().map(|(database, table)| (database, measure(table))).collect();
-        let before: Option<Measured> = (!self.0.has_only_first_database()).then(all);
+        let before: Option<TableSizes> = (!self.0.has_only_first_database()).then(all);
         let result = change(&mut self.0);
         match before {
             None if self.0.has_only_first_database() => {
@@ -138,13 +138,13 @@ impl CountedTable {
             None => {
                 tally.count_all(
                     is_led,
-                    Measured::from_elem((Database::FIRST, selected_size), 1),
+                    TableSizes::from_elem((Database::FIRST, selected_size), 1),
                     &self.0,
                 );
             }
             Some(before) => tally.count_all(is_led, before, &self.0),
         }
-        tally.changes += 1;
+        tally.change_count += 1;
         result
     }
 
@@ -154,7 +154,7 @@ impl CountedTable {
     #[inline(always)]
     pub fn run_fast_path(
         &mut self,
-        tally: &mut Tally,
+        tally: &mut ShardTotals,
         slot: Slot,
         run: impl FnOnce(&mut Tables) -> bool,
     ) -> bool {
@@ -167,7 +167,7 @@ impl CountedTable {
         debug_assert!(tally.leads.contains(slot), "the slot is counted as followed, not as led");
         if changed {
             tally.count(self.0.database(), true, before, measure(&self.0.selected));
-            tally.changes += 1;
+            tally.change_count += 1;
         }
         changed
     }
@@ -198,7 +198,7 @@ impl CountedTable {
     }
 
     /// Replaces the tables, and returns the old ones.
-    pub fn replace(&mut self, tally: &mut Tally, slot: Slot, with: Tables) -> Tables {
+    pub fn replace(&mut self, tally: &mut ShardTotals, slot: Slot, with: Tables) -> Tables {
         self.change(tally, slot, |table| std::mem::replace(table, with))
     }
 }

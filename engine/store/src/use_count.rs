@@ -1,11 +1,11 @@
 //! The 2-bit use count in each entry, for LRU and LFU eviction.
 
-use super::raw::Handle;
+use super::raw::EntryHandle;
 
 /// The maximum use count. It takes the two lowest stored hash bits, which no split reads.
 pub(super) const USES_MAX: u8 = 3;
 
-impl Handle {
+impl EntryHandle {
     /// The recent use count, up to [`USES_MAX`].
     #[inline]
     pub(super) fn use_count(&self) -> u8 {
@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn uses_are_counted_to_three_in_entries_of_any_width_and_change_nothing_else() {
         for value in [9, 900, 300_000].map(|bytes| vec![b'v'; bytes]) {
-            let mut handle = Handle::new(5, 0xba98, b"key", content(&value));
+            let mut handle = EntryHandle::new(5, 0xba98, b"key", content(&value));
             let counted = [(); 5].map(|()| {
                 handle.count_use();
                 handle.use_count()

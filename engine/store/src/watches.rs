@@ -14,8 +14,8 @@ pub struct Watches {
     /// Records of another term are invalid: another leader may have modified their keys.
     term: Term,
     records: BTreeMap<(Database, u64), Record>,
-    /// Records that became recent since [`Self::take_renewed`].
-    renewed: usize,
+    /// Records that became recent since [`Self::take_renewed_count`].
+    renewed_count: usize,
 }
 
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl Watches {
             self.records.clear();
         }
         let record = self.records.entry(key).or_insert(Record { token, is_recent: false });
-        self.renewed += usize::from(!std::mem::replace(&mut record.is_recent, true));
+        self.renewed_count += usize::from(!std::mem::replace(&mut record.is_recent, true));
         record.token
     }
 
@@ -58,12 +58,12 @@ impl Watches {
     }
 
     /// Number of records that were added or watched again since the last call.
-    pub fn take_renewed(&mut self) -> usize {
-        std::mem::take(&mut self.renewed)
+    pub fn take_renewed_count(&mut self) -> usize {
+        std::mem::take(&mut self.renewed_count)
     }
 
     /// Drops the records of keys that were not watched since the last call.
-    pub fn age(&mut self) {
+    pub fn drop_stale_records(&mut self) {
         self.records.retain(|_, record| std::mem::take(&mut record.is_recent));
     }
 }

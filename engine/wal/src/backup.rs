@@ -12,7 +12,7 @@ use super::reader::Reader;
 use super::segment::{SEGMENT_HEADER_BYTES, segment_name};
 
 /// Size of the copy buffer.
-const COPY_BYTES: u64 = 1 << 20;
+const COPY_BUFFER_BYTES: u64 = 1 << 20;
 
 /// A verified WAL, held open to be copied.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct Backup {
     pub node: NodeFile,
     reader: Reader,
     /// For each segment that will be copied: the offset at which its verified blocks end.
-    ends: Vec<u64>,
+    verified_ends: Vec<u64>,
     /// The damage that stopped verification before the end of the WAL.
     pub damage: Option<DiskError>,
 }
@@ -46,11 +46,11 @@ impl Backup {
             return Err(DiskError::Unused);
         }
         let has_any = !reader.segments.is_empty();
-        let mut ends = Vec::new();
+        let mut verified_ends = Vec::new();
         let damage = loop {
             let has_more = reader.next(source).map(|items| items.is_some());
-            ends.resize(reader.segment_index + 1, SEGMENT_HEADER_BYTES as u64);
-            ends[reader.segment_index] = reader.at;
+            verified_ends.resize(reader.segment_index + 1, SEGMENT_HEADER_BYTES as u64);
+            verified_ends[reader.segment_index] = reader.at;
             match has_more {
                 Ok(true) => {}
                 Ok(false) => break None,
@@ -58,7 +58,7 @@ impl Backup {
                 Err(error) => return Err(error),
             }
         };
-        Ok(Self { node, reader, ends, damage })
+        Ok(Self { node, reader, verified_ends, damage })
     }
 
     /// Copies all verified blocks and fsyncs them. Returns the number of bytes copied.
@@ -71,11 +71,11 @@ impl Backup {
         source: &mut impl Directory,
         target: &mut impl Directory,
     ) -> Result<u64, DiskError> {
-        let (mut buffer, mut copied) = (vec![0; COPY_BYTES as usize], 0);
-        for (segment, &bytes) in self.reader.segments.iter().zip(&self.ends) {
+        let (mut buffer, mut copied) = (vec![0; COPY_BUFFER_BYTES as usize], 0);
+        for (segment, &bytes) in self.reader.segments.iter().zip(&self.verified_ends) {
             let name = segment_name(segment.header.number);
             for at in (0..bytes).step_by(buffer.len()) {
-                let part = &mut buffer[..COPY_BYTES.min(bytes - at) as usize];
+                let part = &mut buffer[..COPY_BUFFER_BYTES.min(bytes - at) as usize];
                 source
                     .read(&name, at, part)
                     .map_err(|error| DiskError::from_read_error(error, name.clone(), at))?;
@@ -88,9 +88,9 @@ impl Backup {
         }
         // The `node` file is written last, so that no node starts on an incomplete backup.
         target.sync_names()?;
-        self.node.durable_block = self.reader.next_block - 1;
+        self.node.last_durable_block = self.reader.next_block - 1;
         // The source may be used again before the backup is.
-        self.node.process = Some(NodeId::NONE);
+        self.node.last_instance = Some(NodeId::NONE);
         self.node.write(target)?;
         Ok(copied)
     }

@@ -12,7 +12,7 @@ const CHECKPOINT_END: u8 = 4;
 const POSITION: u8 = 5;
 const DROPPED: u8 = 6;
 /// The database byte of an item is always 0: records name their own database.
-const DATABASE: u8 = 0;
+const UNUSED_DATABASE_BYTE: u8 = 0;
 
 /// One WAL item, which concerns one slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,7 +24,7 @@ pub(super) enum WalItem<'a> {
     /// Starts a checkpoint. If `replaces` is false, it only repeats the slot's state, so that old
     /// segments can be deleted.
     CheckpointBegin {
-        replaces: bool,
+        replaces_state: bool,
     },
     /// The next entries of a checkpoint. From here on, changes to keys whose hash is below `cursor`
     /// apply to the checkpoint.
@@ -43,16 +43,16 @@ impl<'a> WalItem<'a> {
     #[inline]
     pub(super) fn write(&self, slot: Slot, to: &mut Vec<u8>) {
         let [low, high] = slot.number().to_le_bytes();
-        let mut begin = |kind| to.extend([kind, low, high, DATABASE]);
+        let mut begin = |kind| to.extend([kind, low, high, UNUSED_DATABASE_BYTE]);
         match *self {
             Self::Change { version, records } => {
                 begin(CHANGE);
                 to.extend(version.packed().to_le_bytes());
                 write_length_prefixed(records, to);
             }
-            Self::CheckpointBegin { replaces } => {
+            Self::CheckpointBegin { replaces_state } => {
                 begin(CHECKPOINT_BEGIN);
-                to.push(replaces.into());
+                to.push(replaces_state.into());
             }
             Self::Chunk { cursor, records } => {
                 begin(CHUNK);
@@ -74,13 +74,13 @@ impl<'a> WalItem<'a> {
     #[inline]
     pub(super) fn read(from: &mut FieldReader<'a>) -> Option<(Slot, Self)> {
         let (kind, slot) = (from.u8()?, Slot::new(from.u16()?)?);
-        from.u8().filter(|database| *database == DATABASE)?;
+        from.u8().filter(|database| *database == UNUSED_DATABASE_BYTE)?;
         let item = match kind {
             CHANGE => Self::Change {
                 version: Version::unpacked(from.u64()?),
                 records: from.length_prefixed()?,
             },
-            CHECKPOINT_BEGIN => Self::CheckpointBegin { replaces: from.u8()? != 0 },
+            CHECKPOINT_BEGIN => Self::CheckpointBegin { replaces_state: from.u8()? != 0 },
             CHUNK => Self::Chunk {
                 cursor: from.u128()?.try_into().ok()?,
                 records: from.length_prefixed()?,

@@ -45,9 +45,9 @@ impl<D: Directory> WalLoader<D> {
 
     /// The id for a process that opens this directory: `random`, with a reference to the last
     /// process that started on it.
-    pub fn next_id(&self, random: NodeId) -> NodeId {
+    pub fn next_instance_id(&self, random: NodeId) -> NodeId {
         let last_writer = self.reader.segments.last().map(|last| last.header.instance);
-        let last = self.node.process.or(last_writer).filter(|last| last.is_some());
+        let last = self.node.last_instance.or(last_writer).filter(|last| last.is_some());
         last.map_or(random, |last| random.following(last))
     }
 

@@ -13,7 +13,7 @@ pub struct Block {
     pub(super) item_bytes: usize,
     /// How many of the item bytes belong to checkpoints.
     pub(super) checkpoint_bytes: usize,
-    pub(super) wall: UnixMillis,
+    pub(super) wall_time: UnixMillis,
     pub(super) shard: u16,
     /// The block sequence number within the shard, starting at 1.
     #[expect(clippy::struct_field_names, reason = "a bare `seq` is the number of a change")]
@@ -35,7 +35,7 @@ impl Block {
             bytes,
             item_bytes: 0,
             checkpoint_bytes: 0,
-            wall: UnixMillis(0),
+            wall_time: UnixMillis(0),
             shard,
             block_seq,
             ends_rewrite: false,

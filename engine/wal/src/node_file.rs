@@ -16,7 +16,7 @@ use super::error::{DiskError, FORMAT};
 use super::segment;
 
 const MAGIC: &[u8] = b"PICONODE";
-pub(super) const COPIES: [&str; 2] = ["node", "node.copy"];
+pub(super) const FILE_NAMES: [&str; 2] = ["node", "node.copy"];
 /// The format written until the WAL needs a newer one, so that a downgrade to release 0.2.0 can
 /// still open the directory.
 const WRITTEN_FORMAT_MIN: u16 = 3;
@@ -34,37 +34,37 @@ pub struct NodeFile {
     pub(super) segments: Range<u64>,
     /// The first segment of the latest rewrite, which is unfinished only if older segments are
     /// live.
-    pub(super) rewrite: u64,
+    pub(super) rewrite_first_segment: u64,
     /// All blocks up to this number are durable: a WAL that ends earlier has been truncated.
-    pub(super) durable_block: u64,
+    pub(super) last_durable_block: u64,
     /// The last process that started on the directory; [`NodeId::NONE`] in a backup. It follows
     /// the frame, where release 0.2.0 neither reads nor writes it.
-    pub(super) process: Option<NodeId>,
+    pub(super) last_instance: Option<NodeId>,
     /// The copy that is written first: while it may be broken, the other one must stay whole.
-    first_to_write: usize,
+    first_copy_to_write: usize,
 }
 
 impl NodeFile {
     /// The file of a node that has never been in a cluster.
     pub(crate) fn blank(name: &str) -> Self {
         let (roster, name) = (Roster::default(), name.to_owned());
-        let (format, process) = (WRITTEN_FORMAT_MIN, None);
+        let (format, last_instance) = (WRITTEN_FORMAT_MIN, None);
         Self {
             format,
             roster,
             name,
             segments: 1..1,
-            rewrite: 0,
-            durable_block: 0,
-            process,
-            first_to_write: 0,
+            rewrite_first_segment: 0,
+            last_durable_block: 0,
+            last_instance,
+            first_copy_to_write: 0,
         }
     }
 
     /// Reads the file; `None` if no node has used the directory.
     pub(crate) fn read(directory: &mut impl Directory) -> Result<Option<Self>, DiskError> {
         let mut has_unreadable = false;
-        for (copy, name) in COPIES.into_iter().enumerate() {
+        for (copy, name) in FILE_NAMES.into_iter().enumerate() {
             let bytes = match read_copy(directory, name) {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) if is_unreadable(&error) => {
@@ -74,13 +74,13 @@ impl NodeFile {
                 bytes => bytes?,
             };
             match content(&bytes) {
-                Some((format @ 1..=FORMAT, fields, process)) => {
+                Some((format @ 1..=FORMAT, fields, last_instance)) => {
                     let node = Self::parse(format.max(WRITTEN_FORMAT_MIN), fields, 1 - copy);
                     let node = node.ok_or(DiskError::NodeFile)?;
                     // A torn write can leave the frame whole, and the id behind it damaged.
-                    let process = process
-                        .or_else(|| content(&read_copy(directory, COPIES[1 - copy]).ok()?)?.2);
-                    return Ok(Some(Self { process, ..node }));
+                    let last_instance = last_instance
+                        .or_else(|| content(&read_copy(directory, FILE_NAMES[1 - copy]).ok()?)?.2);
+                    return Ok(Some(Self { last_instance, ..node }));
                 }
                 Some((format, ..)) => return Err(DiskError::Newer(format)),
                 None => {}
@@ -90,9 +90,9 @@ impl NodeFile {
         if is_used || has_unreadable { Err(DiskError::NodeFile) } else { Ok(None) }
     }
 
-    fn parse(format: u16, mut fields: FieldReader<'_>, first_to_write: usize) -> Option<Self> {
+    fn parse(format: u16, mut fields: FieldReader<'_>, first_copy_to_write: usize) -> Option<Self> {
         let (cluster, segments) = (ClusterId(fields.u128()?), fields.u64()?..fields.u64()?);
-        let (rewrite, durable_block) = (fields.u64()?, fields.u64()?);
+        let (rewrite_first_segment, last_durable_block) = (fields.u64()?, fields.u64()?);
         let name = fields.text()?.to_owned();
         let roster = Roster { cluster, members: read_members(fields)? };
         Some(Self {
@@ -100,26 +100,26 @@ impl NodeFile {
             roster,
             name,
             segments,
-            rewrite,
-            durable_block,
-            process: None,
-            first_to_write,
+            rewrite_first_segment,
+            last_durable_block,
+            last_instance: None,
+            first_copy_to_write,
         })
     }
 
     /// The first segment of the rewrite in progress, if any.
     pub(super) fn unfinished_rewrite(&self) -> Option<u64> {
-        Some(self.rewrite)
+        Some(self.rewrite_first_segment)
             .filter(|first| (self.segments.start + 1..self.segments.end).contains(first))
     }
 
     /// Fsyncs the copy that was read: its writer may have been killed before the fsync.
     pub(super) fn sync_after_read(&self, directory: &mut impl Directory) -> io::Result<()> {
-        directory.sync(COPIES[1 - self.first_to_write])?;
+        directory.sync(FILE_NAMES[1 - self.first_copy_to_write])?;
         directory.sync_names()?;
         // A write in place would have to read the bad sector first, so the file is recreated. If it
         // cannot be removed, that write reports the failure.
-        let other = COPIES[self.first_to_write];
+        let other = FILE_NAMES[self.first_copy_to_write];
         if read_copy(directory, other).is_err_and(|error| is_unreadable(&error)) {
             drop(directory.remove(other));
         }
@@ -129,22 +129,23 @@ impl NodeFile {
     /// Writes and fsyncs both copies, one after the other.
     pub(crate) fn write(&mut self, directory: &mut impl Directory) -> io::Result<()> {
         let Range { start, end } = self.segments;
-        let numbers = [start, end, self.rewrite, self.durable_block].map(u64::to_le_bytes);
+        let numbers =
+            [start, end, self.rewrite_first_segment, self.last_durable_block].map(u64::to_le_bytes);
         let mut content = [&self.roster.cluster.0.to_le_bytes(), numbers.as_flattened()].concat();
         write_length_prefixed(self.name.as_bytes(), &mut content);
         write_members(&self.roster.members, &mut content);
         let mut bytes = framed(self.format, &content);
-        if let Some(process) = self.process {
-            bytes.extend(process.0.to_le_bytes());
+        if let Some(last_instance) = self.last_instance {
+            bytes.extend(last_instance.0.to_le_bytes());
             bytes.extend(checksum(&bytes, 0).to_le_bytes());
         }
-        for _ in COPIES {
+        for _ in FILE_NAMES {
             // Reopen by name: the open file may have been deleted.
-            directory.close(COPIES[self.first_to_write]);
-            directory.write(COPIES[self.first_to_write], 0, &bytes)?;
-            directory.sync(COPIES[self.first_to_write])?;
+            directory.close(FILE_NAMES[self.first_copy_to_write]);
+            directory.write(FILE_NAMES[self.first_copy_to_write], 0, &bytes)?;
+            directory.sync(FILE_NAMES[self.first_copy_to_write])?;
             directory.sync_names()?;
-            self.first_to_write = 1 - self.first_to_write;
+            self.first_copy_to_write = 1 - self.first_copy_to_write;
         }
         Ok(())
     }

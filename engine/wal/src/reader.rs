@@ -19,7 +19,7 @@ use super::segment::{
 /// Bytes of items per batch for the shards: a few milliseconds of work.
 const BATCH_BYTES: usize = 1 << 20;
 /// Size of the read-ahead buffer, unless a block is larger.
-const WINDOW_BYTES: u64 = 1 << 20;
+const READ_AHEAD_BYTES: u64 = 1 << 20;
 
 /// The header and size of a segment found on disk.
 #[derive(Clone, Copy, Debug)]
@@ -35,16 +35,16 @@ pub struct Reader {
     pub(super) segments: Vec<SegmentInfo>,
     /// The error for that first bad segment.
     segment_error: Option<DiskError>,
-    rewrite: Option<u64>,
-    durable_block: u64,
+    rewrite_first_segment: Option<u64>,
+    last_durable_block: u64,
     /// The index of the current segment, and the offset of the next block in it.
     pub(super) segment_index: usize,
     pub(super) at: u64,
     pub(super) next_block: u64,
-    seed: u64,
+    checksum_seed: u64,
     /// Buffered bytes of the current segment, and their offset.
     window: Vec<u8>,
-    window_at: u64,
+    window_offset: u64,
     /// Read-ahead is off below this offset, because a read-ahead has hit an unreadable sector.
     no_read_ahead_until: u64,
 }
@@ -63,21 +63,21 @@ impl Reader {
                 Err(error) => return Err(error),
             }
         }
-        let (next_block, seed) = segments
+        let (next_block, checksum_seed) = segments
             .first()
             .map_or((1, 0), |first| (first.header.first_block, first.header.seed()));
         let at = SEGMENT_HEADER_BYTES as u64;
         Ok(Self {
             segments,
             segment_error,
-            rewrite: node.unfinished_rewrite(),
-            durable_block: node.durable_block,
+            rewrite_first_segment: node.unfinished_rewrite(),
+            last_durable_block: node.last_durable_block,
             segment_index: 0,
             at,
             next_block,
-            seed,
+            checksum_seed,
             window: Vec::new(),
-            window_at: 0,
+            window_offset: 0,
             no_read_ahead_until: 0,
         })
     }
@@ -114,7 +114,7 @@ impl Reader {
             items.extend_from_slice(more);
         }
         let of_rewrite = self
-            .rewrite
+            .rewrite_first_segment
             .is_some_and(|first| first <= self.segments[self.segment_index].header.number);
         Ok(Some(ReplayBatch { items: items.into(), of_rewrite }))
     }
@@ -133,7 +133,7 @@ impl Reader {
         directory: &mut impl Directory,
     ) -> Result<Option<&[u8]>, DiskError> {
         while let Some(next) = self.next_segment() {
-            (self.segment_index, self.at, self.seed) =
+            (self.segment_index, self.at, self.checksum_seed) =
                 (self.segment_index + 1, SEGMENT_HEADER_BYTES as u64, next.header.seed());
             self.window.clear();
             self.no_read_ahead_until = 0;
@@ -150,7 +150,7 @@ impl Reader {
                 self.read_bytes(directory, at + BLOCK_HEADER_BYTES as u64, header.item_bytes);
             return items.map_err(failed);
         }
-        let is_truncated = wanted <= self.durable_block
+        let is_truncated = wanted <= self.last_durable_block
             && self.segment_error.is_none()
             && !self.segments.is_empty();
         let is_last = self.segment_index + 1 >= self.segments.len();
@@ -164,7 +164,8 @@ impl Reader {
     fn is_known_durable(&mut self, directory: &mut impl Directory) -> io::Result<bool> {
         let (bad, left) = (self.next_block, self.bytes_left());
         let proves_durable = |header: &BlockHeader| {
-            header.synced >= bad && header.number - bad <= left / BLOCK_HEADER_BYTES as u64
+            header.last_durable_block >= bad
+                && header.number - bad <= left / BLOCK_HEADER_BYTES as u64
         };
         for at in (self.at..self.at + left).step_by(ALIGNMENT) {
             if self.block_at(directory, at, proves_durable)?.is_some() {
@@ -184,9 +185,9 @@ impl Reader {
         let header =
             self.read_bytes(directory, at, BLOCK_HEADER_BYTES)?.and_then(BlockHeader::read);
         let Some(header) = header.filter(wanted) else { return Ok(None) };
-        let seed = self.seed;
+        let checksum_seed = self.checksum_seed;
         let block = self.read_bytes(directory, at, header.block_bytes())?;
-        Ok(block.is_some_and(|block| has_valid_checksum(block, seed)).then_some(header))
+        Ok(block.is_some_and(|block| has_valid_checksum(block, checksum_seed)).then_some(header))
     }
 
     /// Reads `bytes` bytes at offset `at` of the current segment; `None` if it is too short.
@@ -202,12 +203,12 @@ impl Reader {
         else {
             return Ok(None);
         };
-        if at < self.window_at || end > self.window_at + self.window.len() as u64 {
+        if at < self.window_offset || end > self.window_offset + self.window.len() as u64 {
             let name = segment_name(segment.header.number);
             let ahead = if at < self.no_read_ahead_until {
                 0
             } else {
-                WINDOW_BYTES.min(segment.bytes - at)
+                READ_AHEAD_BYTES.min(segment.bytes - at)
             };
             match self.fill_window(directory, &name, at, bytes.max(ahead as usize)) {
                 // The bad sector may lie after valid blocks.
@@ -218,7 +219,7 @@ impl Reader {
                 result => result?,
             }
         }
-        Ok(Some(&self.window[(at - self.window_at) as usize..][..bytes]))
+        Ok(Some(&self.window[(at - self.window_offset) as usize..][..bytes]))
     }
 
     fn fill_window(
@@ -229,7 +230,7 @@ impl Reader {
         bytes: usize,
     ) -> io::Result<()> {
         self.window.resize(bytes, 0);
-        self.window_at = at;
+        self.window_offset = at;
         directory.read(name, at, &mut self.window).inspect_err(|_| self.window.clear())
     }
 }

@@ -41,7 +41,7 @@ pub struct ReplayedSlot {
 struct Checkpoint {
     table: Tables,
     cursor: u64,
-    replaces: bool,
+    replaces_state: bool,
     /// A change with a rename was skipped: the next chunk carries its effect on the checkpoint.
     awaits_chunk: bool,
 }
@@ -108,7 +108,7 @@ impl ReplayedSlot {
                 // A change item within a replacing checkpoint, or in place of an expected chunk,
                 // means that the checkpoint was abandoned.
                 self.checkpoint
-                    .take_if(|checkpoint| checkpoint.replaces || checkpoint.awaits_chunk);
+                    .take_if(|checkpoint| checkpoint.replaces_state || checkpoint.awaits_chunk);
                 if let Some(table) = &mut self.table {
                     apply(table, hasher, records, None)?;
                 } else if let Some(checkpoint) = &mut self.checkpoint {
@@ -119,9 +119,9 @@ impl ReplayedSlot {
                 }
             }
             // A checkpoint that only repeats a loaded slot is skipped: no slot is in memory twice.
-            WalItem::CheckpointBegin { replaces } => {
-                self.checkpoint = (replaces || self.table.is_none())
-                    .then(|| Box::new(Checkpoint { replaces, ..Checkpoint::default() }));
+            WalItem::CheckpointBegin { replaces_state } => {
+                self.checkpoint = (replaces_state || self.table.is_none())
+                    .then(|| Box::new(Checkpoint { replaces_state, ..Checkpoint::default() }));
                 self.began_in_rewrite = of_rewrite;
             }
             WalItem::Chunk { cursor, records } => {

@@ -71,8 +71,8 @@ pub(super) struct BlockHeader {
     /// Counts from 1, across all segments.
     pub(super) number: u64,
     /// The number of the last block that was durable when this one was written.
-    pub(super) synced: u64,
-    pub(super) wall: UnixMillis,
+    pub(super) last_durable_block: u64,
+    pub(super) wall_time: UnixMillis,
 }
 
 impl BlockHeader {
@@ -85,7 +85,8 @@ impl BlockHeader {
     pub(super) fn seal(&self, block: &mut Vec<u8>, seed: u64) {
         block.resize(self.block_bytes(), 0);
         let sizes = self.item_bytes as u64 | u64::from(self.shard) << 32;
-        let words = [sizes, self.number, self.synced, self.wall.0].map(u64::to_le_bytes);
+        let words =
+            [sizes, self.number, self.last_durable_block, self.wall_time.0].map(u64::to_le_bytes);
         block[8..BLOCK_HEADER_BYTES].copy_from_slice(words.as_flattened());
         let checksum = checksum(&block[8..], seed);
         block[..8].copy_from_slice(&checksum.to_le_bytes());
@@ -95,8 +96,15 @@ impl BlockHeader {
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader(bytes.get(8..)?);
         let (item_bytes, shard, zeros) = (fields.u32()? as usize, fields.u16()?, fields.u16()?);
-        let (number, synced, wall) = (fields.u64()?, fields.u64()?, UnixMillis(fields.u64()?));
-        (zeros == 0 && synced < number).then_some(Self { item_bytes, shard, number, synced, wall })
+        let (number, last_durable_block, wall_time) =
+            (fields.u64()?, fields.u64()?, UnixMillis(fields.u64()?));
+        (zeros == 0 && last_durable_block < number).then_some(Self {
+            item_bytes,
+            shard,
+            number,
+            last_durable_block,
+            wall_time,
+        })
     }
 }
 

@@ -10,7 +10,7 @@ const SHORT_SEGMENTS_MAX: u64 = 256;
 
 /// Largest ratio of WAL size to data size when space is plentiful: twice what a rewrite under load
 /// leaves.
-const GROWTH_MAX: u64 = 3;
+const WAL_TO_DATA_RATIO_MAX: u64 = 3;
 
 /// The segment size for a WAL that may use this many bytes of disk.
 pub(crate) fn segment_bytes(disk_bytes: u64) -> u64 {
@@ -20,13 +20,13 @@ pub(crate) fn segment_bytes(disk_bytes: u64) -> u64 {
 /// The sizes that the policy depends on, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
-    pub(super) segment: u64,
+    pub(super) segment_bytes: u64,
     /// The most that a single change may add.
-    pub(super) burst: u64,
-    pub(super) wal: u64,
-    pub(super) free: u64,
+    pub(super) change_bytes_max: u64,
+    pub(super) wal_bytes: u64,
+    pub(super) free_bytes: u64,
     /// The approximate size of a checkpoint of every slot.
-    pub(super) data: u64,
+    pub(super) data_bytes: u64,
 }
 
 impl Space {
@@ -34,18 +34,22 @@ impl Space {
     /// checkpoints, and half as much again for concurrent changes, so it starts early on a tight
     /// disk.
     pub(super) fn wants_rewrite(&self, files: u64) -> bool {
-        let Self { segment, burst, wal, free, data } = *self;
-        let is_long =
-            wal > GROWTH_MAX * data.max(segment) || files > wal / segment + SHORT_SEGMENTS_MAX;
-        let is_space_low =
-            free < data + data / 2 + 6 * segment + 3 * burst && wal > data + data / 4 + segment;
-        (is_long || is_space_low) && free > data + SEGMENT_BYTES_MIN / 2
+        let Self { segment_bytes, change_bytes_max, wal_bytes, free_bytes, data_bytes } = *self;
+        let is_long = wal_bytes > WAL_TO_DATA_RATIO_MAX * data_bytes.max(segment_bytes)
+            || files > wal_bytes / segment_bytes + SHORT_SEGMENTS_MAX;
+        let is_space_low = free_bytes
+            < data_bytes + data_bytes / 2 + 6 * segment_bytes + 3 * change_bytes_max
+            && wal_bytes > data_bytes + data_bytes / 4 + segment_bytes;
+        (is_long || is_space_low) && free_bytes > data_bytes + SEGMENT_BYTES_MIN / 2
     }
 
     /// Whether the free space is needed for changes in flight and for the rest of a rewrite, of
     /// which this many checkpoint bytes are already written.
     pub(super) fn is_full(&self, checkpointed: u64) -> bool {
-        self.free < self.data.saturating_sub(checkpointed) + 3 * self.segment + 2 * self.burst
+        self.free_bytes
+            < self.data_bytes.saturating_sub(checkpointed)
+                + 3 * self.segment_bytes
+                + 2 * self.change_bytes_max
     }
 }
 
@@ -55,20 +59,26 @@ mod tests {
 
     /// Overwrites ten times the disk's capacity. Returns the peak WAL size; `None` if the disk
     /// fills.
-    fn overwrite(data: u64, disk: u64) -> Option<u64> {
-        let (segment, step) = (segment_bytes(disk), data / 1000);
-        let (mut wal, mut longest, mut checkpointed) = (data, 0, None);
+    fn overwrite(data_bytes: u64, disk: u64) -> Option<u64> {
+        let (segment, step) = (segment_bytes(disk), data_bytes / 1000);
+        let (mut wal_bytes, mut longest, mut checkpointed) = (data_bytes, 0, None);
         for _ in 0..10 * disk / step {
-            let space = Space { segment, burst: 0, wal, free: disk - wal, data };
+            let space = Space {
+                segment_bytes: segment,
+                change_bytes_max: 0,
+                wal_bytes,
+                free_bytes: disk - wal_bytes,
+                data_bytes,
+            };
             if space.is_full(checkpointed.unwrap_or(0)) {
                 return None;
             }
             checkpointed =
                 checkpointed.map(|bytes| bytes + 2 * step).or(space.wants_rewrite(1).then_some(0));
-            wal += if checkpointed.is_some() { 3 * step } else { step };
-            longest = longest.max(wal);
-            if checkpointed.take_if(|bytes| *bytes >= data).is_some() {
-                wal = data + data / 2;
+            wal_bytes += if checkpointed.is_some() { 3 * step } else { step };
+            longest = longest.max(wal_bytes);
+            if checkpointed.take_if(|bytes| *bytes >= data_bytes).is_some() {
+                wal_bytes = data_bytes + data_bytes / 2;
             }
         }
         Some(longest)

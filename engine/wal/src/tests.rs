@@ -125,7 +125,7 @@ proptest! {
 fn an_abandoned_checkpoint_is_dropped_before_it_misses_a_renamed_key() {
     let (database, expires, version) = (Database::FIRST, None, Version::ZERO);
     let (slot, mut items) = (Slot::default(), Vec::new());
-    WalItem::CheckpointBegin { replaces: false }.write(slot, &mut items);
+    WalItem::CheckpointBegin { replaces_state: false }.write(slot, &mut items);
     WalItem::Chunk { cursor: u64::MAX, records: &[] }.write(slot, &mut items);
     for record in [
         Record::Rename(Rename { key: b"a", database, target: b"b", expires, version }),
@@ -224,7 +224,7 @@ fn an_id_follows_the_last_start_on_the_directory_even_if_the_disk_was_full() {
     let (mut disk, mut backup) = (short_wal().0, Disk::default());
     let start = |disk: &Disk, random| {
         let opening = WalLoader::new(disk.clone(), "node").unwrap();
-        let id = opening.next_id(NodeId(u128::wrapping_pow(random, 90)));
+        let id = opening.next_instance_id(NodeId(u128::wrapping_pow(random, 90)));
         drop(opening.into_writer(id, SyncPolicy::Never, 1).unwrap());
         disk.cut_power();
         id
@@ -310,7 +310,7 @@ fn a_rewrite_resumes_after_a_restart_with_the_remaining_slots() {
     instance.turn(5);
     assert!(instance.writer.is_rewriting());
     let mut next = start(&disk).unwrap();
-    assert!(next.writer.is_rewriting() && !next.wals[1].rewritten.is_empty());
+    assert!(next.writer.is_rewriting() && !next.wals[1].rewritten_slots.is_empty());
     assert!(next.settle() && !next.writer.is_rewriting() && next.writer.stats.rewrites == 1);
     assert!(start(&disk).unwrap().recovered_from(&instance));
 }

@@ -13,25 +13,25 @@ pub(crate) struct UnsyncedBlocks {
     bytes: usize,
     bytes_max: usize,
     /// Size of the largest block.
-    longest_bytes: usize,
+    largest_block_bytes: usize,
 }
 
 #[derive(Debug)]
 struct UnsyncedBlock {
     block_seq: u64,
     bytes: usize,
-    sealed: Now,
+    sealed_at: Now,
 }
 
 impl UnsyncedBlocks {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { blocks: VecDeque::new(), bytes: 0, bytes_max, longest_bytes: 0 }
+        Self { blocks: VecDeque::new(), bytes: 0, bytes_max, largest_block_bytes: 0 }
     }
 
-    pub(crate) fn push(&mut self, block_seq: u64, bytes: usize, sealed: Now) {
-        self.blocks.push_back(UnsyncedBlock { block_seq, bytes, sealed });
+    pub(crate) fn push(&mut self, block_seq: u64, bytes: usize, sealed_at: Now) {
+        self.blocks.push_back(UnsyncedBlock { block_seq, bytes, sealed_at });
         self.bytes += bytes;
-        self.longest_bytes = self.longest_bytes.max(bytes);
+        self.largest_block_bytes = self.largest_block_bytes.max(bytes);
     }
 
     /// Removes the blocks up to this sequence number. Returns whether there were any.
@@ -40,7 +40,7 @@ impl UnsyncedBlocks {
         while let Some(block) = self.blocks.pop_front_if(|block| block.block_seq <= block_seq) {
             self.bytes -= block.bytes;
         }
-        self.longest_bytes = self.blocks.iter().map(|block| block.bytes).max().unwrap_or(0);
+        self.largest_block_bytes = self.blocks.iter().map(|block| block.bytes).max().unwrap_or(0);
         self.blocks.len() < before
     }
 
@@ -57,12 +57,12 @@ impl UnsyncedBlocks {
     /// Bytes above the limit, without the largest block: one large block does not indicate a slow
     /// disk.
     pub(crate) fn excess_bytes(&self) -> usize {
-        self.bytes.saturating_sub(self.bytes_max).saturating_sub(self.longest_bytes)
+        self.bytes.saturating_sub(self.bytes_max).saturating_sub(self.largest_block_bytes)
     }
 
     /// When the oldest block was sealed.
-    pub(crate) fn oldest(&self) -> Option<Now> {
-        self.blocks.front().map(|block| block.sealed)
+    pub(crate) fn oldest_sealed_at(&self) -> Option<Now> {
+        self.blocks.front().map(|block| block.sealed_at)
     }
 }
 
@@ -95,7 +95,7 @@ impl UnsyncedChanges {
 
     /// The last durable version of a slot, or `None` if all of it is durable.
     #[inline]
-    pub(super) fn synced_until(&self, slot: Slot) -> Option<Version> {
+    pub(super) fn last_durable_version(&self, slot: Slot) -> Option<Version> {
         self.slots.get(&slot).map(|(_, durable)| *durable)
     }
 }

@@ -45,7 +45,7 @@ pub struct WalBuffer {
     pub hasher: KeyHasher,
     open_block: Block,
     /// When the open block must be sealed. Set at the end of the first turn that adds to it.
-    due: Option<Moment>,
+    seal_deadline: Option<Moment>,
     sealed: VecDeque<Block>,
     unsynced: UnsyncedBlocks,
     /// Since when writes have been waiting without any progress by the disk.
@@ -57,16 +57,16 @@ pub struct WalBuffer {
     /// *Unlogged* slots: their changes are not written to the WAL, because the disk fell behind
     /// their leader or a large snapshot arrived. The WAL keeps their older state until a new
     /// checkpoint completes.
-    unlogged: SlotSet,
+    unlogged_slots: SlotSet,
     /// Since when there have been unlogged slots.
     unlogged_since: UnixMillis,
     /// The unlogged slots that are too large to checkpoint in one turn.
     incremental_checkpoints: BTreeMap<Slot, IncrementalCheckpoint>,
     backoff: Backoff,
     /// Slots that already have a checkpoint in the current rewrite.
-    pub rewritten: SlotSet,
+    pub rewritten_slots: SlotSet,
     /// Scratch buffer for the records of one chunk.
-    chunk: Vec<u8>,
+    chunk_scratch: Vec<u8>,
     now: Now,
 }
 
@@ -82,19 +82,19 @@ impl WalBuffer {
             policy,
             hasher,
             open_block: Block::new(shard, 1, 0),
-            due: None,
+            seal_deadline: None,
             sealed: VecDeque::new(),
             unsynced: UnsyncedBlocks::new(unsynced_bytes_max),
             stalled_since: None,
             status: DiskStatus::default(),
             rewrite: None,
-            rewritten: SlotSet::default(),
+            rewritten_slots: SlotSet::default(),
             unsynced_changes: UnsyncedChanges::default(),
-            unlogged: SlotSet::default(),
+            unlogged_slots: SlotSet::default(),
             unlogged_since: UnixMillis(0),
             incremental_checkpoints: BTreeMap::new(),
             backoff: Backoff::default(),
-            chunk: Vec::new(),
+            chunk_scratch: Vec::new(),
             now: Now::default(),
         }
     }
@@ -106,14 +106,14 @@ impl WalBuffer {
             self.add_change_to_checkpoint(slot, records);
         } else {
             WalItem::Change { version, records }.write(slot, &mut self.open_block.bytes);
-            self.account(slot, version, records.len());
+            self.track_logged_change(slot, version, records.len());
         }
     }
 
     /// Records that a slot has entered a new era or term.
     pub fn log_new_position(&mut self, slot: Slot, position: SlotPosition) {
         self.log_resumed_position(slot, position);
-        self.account(slot, position.last, 0);
+        self.track_logged_change(slot, position.last, 0);
     }
 
     /// Records the position of a slot that resumes from the WAL. Nothing waits for this item.
@@ -125,9 +125,9 @@ impl WalBuffer {
 
     /// Accounts for `bytes` of items that have brought a slot to `version`.
     #[inline]
-    fn account(&mut self, slot: Slot, version: Version, bytes: usize) {
+    fn track_logged_change(&mut self, slot: Slot, version: Version, bytes: usize) {
         if let Some(rewrite) = &mut self.rewrite {
-            rewrite.keep_up_with(bytes);
+            rewrite.on_wal_growth(bytes);
         }
         if self.policy == SyncPolicy::Always && !self.is_unlogged(slot) {
             self.unsynced_changes.push(self.open_block.block_seq, slot, version);
@@ -136,38 +136,38 @@ impl WalBuffer {
     }
 
     /// Makes a slot unlogged because the disk cannot keep up: its changes are skipped from now on.
-    pub fn fall_behind(&mut self, slot: Slot, slot_bytes: usize) {
+    pub fn suspend_logging(&mut self, slot: Slot, slot_bytes: usize) {
         self.mark_unlogged(slot);
         self.postpone_checkpoint(slot, slot_bytes);
     }
 
     fn mark_unlogged(&mut self, slot: Slot) {
-        self.unlogged_since = self.durable_until();
-        self.unlogged.insert(slot);
+        self.unlogged_since = self.durable_until_time();
+        self.unlogged_slots.insert(slot);
     }
 
     /// Whether the slot's changes are skipped until its next checkpoint.
     #[inline]
     pub fn is_unlogged(&self, slot: Slot) -> bool {
-        self.has_unlogged_slots() && self.unlogged.contains(slot)
+        self.has_unlogged_slots() && self.unlogged_slots.contains(slot)
     }
 
     /// Whether the changes of any slot are skipped.
     #[inline]
     pub fn has_unlogged_slots(&self) -> bool {
-        !self.unlogged.is_empty()
+        !self.unlogged_slots.is_empty()
     }
 
     /// Under `always`: the last durable version of a slot, or `None` if all of it is durable.
     #[inline]
-    pub fn synced_until(&self, slot: Slot) -> Option<Version> {
+    pub fn last_durable_version(&self, slot: Slot) -> Option<Version> {
         if self.policy != SyncPolicy::Always {
             return None;
         }
         if self.is_unlogged(slot) {
             Some(Version::ZERO)
         } else {
-            self.unsynced_changes.synced_until(slot)
+            self.unsynced_changes.last_durable_version(slot)
         }
     }
 
@@ -192,16 +192,16 @@ impl WalBuffer {
     #[inline]
     pub fn end_turn(&mut self, now: Now, slots: &impl SlotSource) {
         self.now = now;
-        if self.may_catch_up() {
-            self.catch_up(slots);
+        if self.may_checkpoint_unlogged() {
+            self.checkpoint_unlogged_slots(slots);
         }
         if self.rewrite.is_some() {
             self.continue_rewrite(slots);
         }
         if self.has_items() {
-            let due = *self.due.get_or_insert(now.moment + BATCH_DELAY);
+            let seal_deadline = *self.seal_deadline.get_or_insert(now.moment + BATCH_DELAY);
             if self.policy == SyncPolicy::Always
-                || due <= now.moment
+                || seal_deadline <= now.moment
                 || self.open_block.bytes.len() >= BLOCK_BYTES_TARGET
             {
                 self.seal();
@@ -233,10 +233,10 @@ impl WalBuffer {
         let bytes = self.open_block.bytes.len();
         let next = Block::new(shard, block_seq + 1, bytes.min(BLOCK_BYTES_TARGET) / 8 * 9);
         let block = std::mem::replace(&mut self.open_block, next);
-        let (item_bytes, wall) = (bytes - BLOCK_HEADER_BYTES, self.now.wall);
-        self.sealed.push_back(Block { item_bytes, wall, ..block });
+        let (item_bytes, wall_time) = (bytes - BLOCK_HEADER_BYTES, self.now.wall);
+        self.sealed.push_back(Block { item_bytes, wall_time, ..block });
         self.unsynced.push(block_seq, bytes, self.now);
-        self.due = None;
+        self.seal_deadline = None;
     }
 
     /// The next block for the writer.
@@ -246,7 +246,7 @@ impl WalBuffer {
     }
 
     /// Handles a status from the writer. Returns the sequence number of the last durable block.
-    pub fn handle_status(&mut self, status: DiskStatus) -> u64 {
+    pub fn on_disk_status(&mut self, status: DiskStatus) -> u64 {
         if self.unsynced.remove_through(status.synced) {
             self.stalled_since = None;
         }
@@ -262,7 +262,7 @@ impl WalBuffer {
     pub fn begin_turn(&mut self, now: Now) -> bool {
         self.now = now;
         let is_late = self.policy != SyncPolicy::Never && self.lag() >= LAG_MAX;
-        let is_behind = is_late || self.is_over_limit();
+        let is_behind = is_late || self.is_over_unsynced_limit();
         self.stalled_since = is_behind.then(|| self.stalled_since.unwrap_or(now.moment));
         is_behind && matches!(self.fault(), None | Some(DiskFault::Full))
     }
@@ -274,7 +274,7 @@ impl WalBuffer {
 
     /// Whether the unsynced bytes exceed their limit.
     #[inline]
-    pub fn is_over_limit(&self) -> bool {
+    pub fn is_over_unsynced_limit(&self) -> bool {
         self.unsynced.bytes() > self.unsynced.bytes_max()
     }
 
@@ -285,8 +285,8 @@ impl WalBuffer {
 
     /// Whether the disk keeps up and has no fault.
     #[inline]
-    pub fn keeps_up(&self) -> bool {
-        !self.is_over_limit() && self.fault().is_none()
+    pub fn is_disk_keeping_up(&self) -> bool {
+        !self.is_over_unsynced_limit() && self.fault().is_none()
     }
 
     /// The fault for which writes are refused, if any.
@@ -308,26 +308,32 @@ impl WalBuffer {
     /// Whether a turn is already scheduled to seal the open block, including anything added later.
     #[inline]
     pub fn is_batching(&self) -> bool {
-        self.due.is_some()
+        self.seal_deadline.is_some()
     }
 
     /// Age of the oldest block that is not yet durable.
     pub fn lag(&self) -> Duration {
-        self.unsynced.oldest().map_or(Duration::ZERO, |sealed| self.now.moment.since(sealed.moment))
+        self.unsynced
+            .oldest_sealed_at()
+            .map_or(Duration::ZERO, |sealed| self.now.moment.since(sealed.moment))
     }
 
     /// The wall-clock time up to which all changes are durable.
-    pub fn durable_until(&self) -> UnixMillis {
+    pub fn durable_until_time(&self) -> UnixMillis {
         if self.has_unlogged_slots() {
             return self.unlogged_since;
         }
-        self.unsynced.oldest().unwrap_or(self.now).wall
+        self.unsynced.oldest_sealed_at().unwrap_or(self.now).wall
     }
 
     /// When the buffer needs the next turn.
     pub fn deadline(&self) -> Moment {
-        let catch_up_due = if self.may_catch_up() { self.catch_up_due() } else { Moment::NEVER };
+        let catch_up_due = if self.may_checkpoint_unlogged() {
+            self.unlogged_checkpoint_deadline()
+        } else {
+            Moment::NEVER
+        };
         let rewrite = self.rewrite.map_or(Moment::NEVER, |it| it.deadline(self.now.moment));
-        catch_up_due.min(rewrite).min(self.due.unwrap_or(Moment::NEVER))
+        catch_up_due.min(rewrite).min(self.seal_deadline.unwrap_or(Moment::NEVER))
     }
 }

@@ -37,21 +37,21 @@ pub struct Writer<D> {
     policy: SyncPolicy,
     segment_bytes: u64,
     /// Size of the largest block so far: as much may arrive again before writes can be refused.
-    longest_block: u64,
+    largest_block_bytes: u64,
     /// Blocks not known to be durable. After a failure they are written again, to a new segment.
     blocks: VecDeque<Block>,
     /// How many of these blocks are written, and how many the running fsync covers.
-    written: usize,
-    syncing: Option<usize>,
-    sync_due: Moment,
+    written_blocks: usize,
+    syncing_blocks: Option<usize>,
+    next_sync_at: Moment,
     /// When an empty block is due, which records that the previous block was durable.
-    sync_marker_due: Moment,
+    next_sync_marker_at: Moment,
     /// For each shard: the sequence number of its last durable block.
     synced: Vec<u64>,
     rewrite: Option<Rewrite>,
-    space_check_due: Moment,
+    next_space_check_at: Moment,
     /// When to retry after a disk failure.
-    retry_due: Option<Moment>,
+    retry_at: Option<Moment>,
     failure: Option<DiskFault>,
     /// What the metrics and INFO report.
     pub stats: WalStats,
@@ -103,18 +103,18 @@ impl<D: Directory> Writer<D> {
             chain,
             roster: None,
             roster_written: 0,
-            longest_block: 0,
+            largest_block_bytes: 0,
             policy,
             segment_bytes,
             blocks: VecDeque::new(),
-            written: 0,
-            syncing: None,
-            sync_due: Moment(0),
-            sync_marker_due: Moment::NEVER,
+            written_blocks: 0,
+            syncing_blocks: None,
+            next_sync_at: Moment(0),
+            next_sync_marker_at: Moment::NEVER,
             synced: vec![0; shards.into()],
             rewrite,
-            space_check_due: Moment(0),
-            retry_due: None,
+            next_space_check_at: Moment(0),
+            retry_at: None,
             failure: None,
             stats,
         }
@@ -133,14 +133,14 @@ impl<D: Directory> Writer<D> {
     /// Queues a block for writing.
     pub fn push(&mut self, block: Block) {
         if block.is_urgent {
-            self.sync_due = Moment(0);
+            self.next_sync_at = Moment(0);
         }
         self.stats.checkpoint_bytes += block.checkpoint_bytes as u64;
         self.stats.change_bytes += (block.item_bytes - block.checkpoint_bytes) as u64;
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.checkpoint_bytes += block.checkpoint_bytes as u64;
         }
-        self.longest_block = self.longest_block.max(block.item_bytes as u64);
+        self.largest_block_bytes = self.largest_block_bytes.max(block.item_bytes as u64);
         self.blocks.push_back(block);
     }
 
@@ -171,11 +171,11 @@ impl<D: Directory> Writer<D> {
 
     /// When the writer next has work, even if no block arrives and no fsync completes.
     pub fn deadline(&self) -> Moment {
-        let waits = self.written > 0 && self.syncing.is_none();
-        self.retry_due.unwrap_or(if waits {
-            self.sync_due.min(self.space_check_due)
+        let waits = self.written_blocks > 0 && self.syncing_blocks.is_none();
+        self.retry_at.unwrap_or(if waits {
+            self.next_sync_at.min(self.next_space_check_at)
         } else {
-            self.space_check_due
+            self.next_space_check_at
         })
     }
 
@@ -186,11 +186,11 @@ impl<D: Directory> Writer<D> {
     ///
     /// A disk operation failed. It is retried later.
     pub fn work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
-        if self.retry_due.is_some_and(|due| now.moment < due) {
+        if self.retry_at.is_some_and(|due| now.moment < due) {
             return Ok(());
         }
         let result = self.try_work(now, data_bytes);
-        self.retry_due = result.is_err().then(|| now.moment + RETRY_INTERVAL);
+        self.retry_at = result.is_err().then(|| now.moment + RETRY_INTERVAL);
         self.failure = result.as_ref().err().map(|error| {
             if is_out_of_space(error) { DiskFault::Exhausted } else { DiskFault::Failed }
         });
@@ -204,41 +204,43 @@ impl<D: Directory> Writer<D> {
     fn try_work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
         self.write_roster()?;
         if !self.has_wal() {
-            self.space_check_due = now.moment + SPACE_CHECK_INTERVAL;
+            self.next_space_check_at = now.moment + SPACE_CHECK_INTERVAL;
             self.stats.free_bytes = self.chain.directory.free_bytes()?;
             return Ok(());
         }
         self.end_sync(false)?;
-        if self.blocks.iter().skip(self.written).any(|block| block.item_bytes > 0) {
-            self.sync_marker_due = now.moment + SYNC_INTERVAL_EVERYSEC;
-        } else if self.blocks.is_empty() && self.sync_marker_due <= now.moment {
+        if self.blocks.iter().skip(self.written_blocks).any(|block| block.item_bytes > 0) {
+            self.next_sync_marker_at = now.moment + SYNC_INTERVAL_EVERYSEC;
+        } else if self.blocks.is_empty() && self.next_sync_marker_at <= now.moment {
             self.push_sync_marker(now);
         }
-        self.write()?;
+        self.write_queued_blocks()?;
         let is_sync_early = self.chain.unsynced_bytes()
             >= self.segment_bytes / self.synced.len() as u64 / EARLY_SYNC_DIVISOR;
-        if self.policy == SyncPolicy::Always || self.retry_due.is_some() {
+        if self.policy == SyncPolicy::Always || self.retry_at.is_some() {
             self.sync()?;
-        } else if self.written > 0
-            && self.syncing.is_none()
-            && (is_sync_early || self.sync_due <= now.moment)
+        } else if self.written_blocks > 0
+            && self.syncing_blocks.is_none()
+            && (is_sync_early || self.next_sync_at <= now.moment)
         {
             self.chain.begin_sync()?;
-            self.syncing = Some(self.written);
+            self.syncing_blocks = Some(self.written_blocks);
             let pause = if self.policy == SyncPolicy::Never {
                 SYNC_INTERVAL_NEVER
             } else {
                 SYNC_INTERVAL_EVERYSEC
             };
-            self.sync_due = now.moment + pause;
+            self.next_sync_at = now.moment + pause;
         }
         if let Some(rewrite) = self.rewrite.filter(|rewrite| rewrite.shards_left == 0) {
             self.chain.delete_before(rewrite.first_segment)?;
-            (self.rewrite, self.space_check_due) = (None, now.moment);
+            (self.rewrite, self.next_space_check_at) = (None, now.moment);
         }
         let grown = self.chain.bytes().saturating_sub(self.stats.wal_bytes);
-        if self.space_check_due <= now.moment || grown >= self.segment_bytes / EARLY_SYNC_DIVISOR {
-            self.space_check_due = now.moment + SPACE_CHECK_INTERVAL;
+        if self.next_space_check_at <= now.moment
+            || grown >= self.segment_bytes / EARLY_SYNC_DIVISOR
+        {
+            self.next_space_check_at = now.moment + SPACE_CHECK_INTERVAL;
             match data_bytes {
                 Some(data) => self.check_space(data)?,
                 None => self.stats.free_bytes = self.chain.directory.free_bytes()?,
@@ -269,34 +271,37 @@ impl<D: Directory> Writer<D> {
         if !self.has_wal() {
             return Ok(());
         }
-        if !self.blocks.is_empty() || self.sync_marker_due != Moment::NEVER {
-            self.write()?;
+        if !self.blocks.is_empty() || self.next_sync_marker_at != Moment::NEVER {
+            self.write_queued_blocks()?;
             self.sync()?;
             self.push_sync_marker(now);
-            self.write()?;
+            self.write_queued_blocks()?;
             self.sync()?;
         }
         // The WAL is valid without the seal, for which a full disk may have no space.
-        drop(self.chain.seal());
-        self.chain.is_complete()?.then_some(()).ok_or(io::Error::other("WAL segments were deleted"))
+        drop(self.chain.record_wal_end());
+        self.chain
+            .has_all_segments()?
+            .then_some(())
+            .ok_or(io::Error::other("WAL segments were deleted"))
     }
 
     fn push_sync_marker(&mut self, now: Now) {
-        self.blocks.push_back(Block { wall: now.wall, ..Block::new(0, 0, 0) });
-        self.sync_marker_due = Moment::NEVER;
+        self.blocks.push_back(Block { wall_time: now.wall, ..Block::new(0, 0, 0) });
+        self.next_sync_marker_at = Moment::NEVER;
     }
 
-    fn write(&mut self) -> io::Result<()> {
-        if self.chain.open_bytes().is_none() {
+    fn write_queued_blocks(&mut self) -> io::Result<()> {
+        if self.chain.open_segment_bytes().is_none() {
             self.chain.begin_segment()?;
         }
-        while self.written < self.blocks.len() {
-            if self.chain.open_bytes() >= Some(self.segment_bytes) {
+        while self.written_blocks < self.blocks.len() {
+            if self.chain.open_segment_bytes() >= Some(self.segment_bytes) {
                 self.sync()?;
                 self.chain.begin_segment()?;
             }
-            self.chain.append(&mut self.blocks[self.written])?;
-            self.written += 1;
+            self.chain.append(&mut self.blocks[self.written_blocks])?;
+            self.written_blocks += 1;
         }
         Ok(())
     }
@@ -306,18 +311,18 @@ impl<D: Directory> Writer<D> {
         // The kernel reports a write error only once, possibly to the other of two concurrent
         // fsyncs.
         self.end_sync(true)?;
-        if self.written > 0 {
+        if self.written_blocks > 0 {
             self.chain.sync()?;
-            self.mark_synced(self.written);
+            self.mark_synced(self.written_blocks);
         }
         Ok(())
     }
 
     fn end_sync(&mut self, wait: bool) -> io::Result<()> {
-        if let Some(count) = self.syncing
+        if let Some(count) = self.syncing_blocks
             && let Some(result) = self.chain.directory.end_sync(wait)
         {
-            self.syncing = None;
+            self.syncing_blocks = None;
             result?;
             self.mark_synced(count);
         }
@@ -325,9 +330,9 @@ impl<D: Directory> Writer<D> {
     }
 
     fn mark_synced(&mut self, count: usize) {
-        self.written -= count;
+        self.written_blocks -= count;
         for block in self.blocks.drain(..count) {
-            self.chain.note_synced(&block);
+            self.chain.on_block_synced(&block);
             let synced = &mut self.synced[usize::from(block.shard)];
             *synced = block.block_seq.max(*synced);
             if let Some(rewrite) = &mut self.rewrite {
@@ -342,18 +347,24 @@ impl<D: Directory> Writer<D> {
         // Whatever the result, blocks that are not known to be durable are written again.
         drop(self.end_sync(true));
         self.chain.abandon_segment();
-        self.written = 0;
+        self.written_blocks = 0;
     }
 
-    fn check_space(&mut self, data: u64) -> io::Result<()> {
-        let (wal, free) = (self.chain.bytes(), self.chain.directory.free_bytes()?);
-        let burst = self.longest_block.min(data);
-        let space = Space { segment: self.segment_bytes, burst, wal, free, data };
-        (self.stats.wal_bytes, self.stats.free_bytes) = (wal, free);
+    fn check_space(&mut self, data_bytes: u64) -> io::Result<()> {
+        let (wal_bytes, free_bytes) = (self.chain.bytes(), self.chain.directory.free_bytes()?);
+        let change_bytes_max = self.largest_block_bytes.min(data_bytes);
+        let space = Space {
+            segment_bytes: self.segment_bytes,
+            change_bytes_max,
+            wal_bytes,
+            free_bytes,
+            data_bytes,
+        };
+        (self.stats.wal_bytes, self.stats.free_bytes) = (wal_bytes, free_bytes);
         self.stats.is_full =
             space.is_full(self.rewrite.map_or(0, |rewrite| rewrite.checkpoint_bytes));
-        self.stats.lacks_segments = !self.chain.is_complete()?;
-        let is_due = self.stats.lacks_segments || space.wants_rewrite(self.chain.files());
+        self.stats.lacks_segments = !self.chain.has_all_segments()?;
+        let is_due = self.stats.lacks_segments || space.wants_rewrite(self.chain.segment_count());
         if self.rewrite.is_none() && is_due {
             self.sync()?;
             let (first_segment, shards_left) = (self.chain.begin_rewrite()?, self.synced.len());

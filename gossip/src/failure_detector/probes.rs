@@ -14,7 +14,7 @@ use crate::table::Table;
 
 /// Maximum number of unacknowledged extra pings, sent outside the probe round. The oldest is
 /// dropped first.
-pub(crate) const EXTRA_PINGS_MAX: usize = 256;
+pub(crate) const OUT_OF_ROUND_PINGS_MAX: usize = 256;
 
 /// The probe in progress, the next targets, and the extra pings that await an ack.
 #[derive(Clone, Debug)]
@@ -22,9 +22,9 @@ pub(crate) struct Probes {
     /// Members still to be probed in this round, the next one last.
     round: Vec<String>,
     /// Members to probe before the rest of the round.
-    urgent: BTreeSet<String>,
+    urgent_targets: BTreeSet<String>,
     pub(crate) current: Option<Probe>,
-    extra_pings: VecDeque<ExtraPing>,
+    out_of_round_pings: VecDeque<OutOfRoundPing>,
     sequence: u32,
 }
 
@@ -35,23 +35,23 @@ pub(crate) struct Probe {
     pub(crate) name: String,
     pub(crate) id: NodeId,
     pub(crate) to: SocketAddr,
-    pub(super) began: Moment,
+    pub(super) started_at: Moment,
     pub(crate) is_acked: bool,
     /// Number of ping-reqs sent, and of nacks received for them.
-    pub(crate) helpers: u32,
+    pub(crate) ping_requests_sent: u32,
     pub(super) nacks: u32,
 }
 
 /// A ping outside the probe round.
 #[derive(Clone, Debug)]
-struct ExtraPing {
+struct OutOfRoundPing {
     sequence: u32,
     /// The target's id, if known.
     to: NodeId,
-    began: Moment,
+    started_at: Moment,
 }
 
-impl ExtraPing {
+impl OutOfRoundPing {
     fn is_acked_by(&self, sequence: u32, by: NodeId) -> bool {
         self.sequence == sequence && (self.to == by || !self.to.is_some())
     }
@@ -63,16 +63,16 @@ impl Probes {
     pub(super) const fn new(sequence: u32) -> Self {
         Self {
             round: Vec::new(),
-            urgent: BTreeSet::new(),
+            urgent_targets: BTreeSet::new(),
             current: None,
-            extra_pings: VecDeque::new(),
+            out_of_round_pings: VecDeque::new(),
             sequence,
         }
     }
 
     #[cfg(test)]
-    pub(crate) fn extra_pings(&self) -> usize {
-        self.extra_pings.len()
+    pub(crate) fn out_of_round_pings(&self) -> usize {
+        self.out_of_round_pings.len()
     }
 
     #[cfg(test)]
@@ -95,8 +95,16 @@ impl Probes {
     ) -> Option<&Probe> {
         let Member { ref name, id, peer: to, .. } = *self.next_target(table, own_name, rng)?;
         let (sequence, name) = (self.next_sequence(), name.clone());
-        let probe =
-            Probe { sequence, name, id, to, began: now, is_acked: false, helpers: 0, nacks: 0 };
+        let probe = Probe {
+            sequence,
+            name,
+            id,
+            to,
+            started_at: now,
+            is_acked: false,
+            ping_requests_sent: 0,
+            nacks: 0,
+        };
         Some(self.current.insert(probe))
     }
 
@@ -110,7 +118,8 @@ impl Probes {
         let target = |name: String| {
             table.get(&name).filter(|member| member.state.is_live() && name != own_name)
         };
-        let mut queued = iter::from_fn(|| self.urgent.pop_first().or_else(|| self.round.pop()));
+        let mut queued =
+            iter::from_fn(|| self.urgent_targets.pop_first().or_else(|| self.round.pop()));
         queued.find_map(target).or_else(|| {
             let live = table.iter().filter(|member| member.state.is_live());
             self.round = live.map(|member| member.name.clone()).collect();
@@ -122,13 +131,13 @@ impl Probes {
     /// Whether this ack from `by` is expected.
     pub(super) fn expects_ack(&self, sequence: u32, by: NodeId) -> bool {
         self.current.as_ref().is_some_and(|probe| (probe.sequence, probe.id) == (sequence, by))
-            || self.extra_pings.iter().any(|ping| ping.is_acked_by(sequence, by))
+            || self.out_of_round_pings.iter().any(|ping| ping.is_acked_by(sequence, by))
     }
 
     /// Whether a nack with this sequence number is expected.
     pub(crate) fn expects_nack(&self, sequence: u32) -> bool {
         self.current.as_ref().is_some_and(|probe| {
-            probe.sequence == sequence && !probe.is_acked && probe.nacks < probe.helpers
+            probe.sequence == sequence && !probe.is_acked && probe.nacks < probe.ping_requests_sent
         })
     }
 
@@ -141,7 +150,7 @@ impl Probes {
 
     /// Probes a member before the rest of the round.
     pub(crate) fn probe_next(&mut self, name: &str) {
-        self.urgent.insert(name.to_owned());
+        self.urgent_targets.insert(name.to_owned());
     }
 
     /// Inserts a new member at a random position of this round (source: SWIM, section 4.3). If it
@@ -158,18 +167,19 @@ impl Probes {
     }
 
     /// Registers a ping outside the round, and returns its sequence number.
-    pub(crate) fn register_extra_ping(&mut self, now: Moment, to: NodeId) -> u32 {
+    pub(crate) fn register_out_of_round_ping(&mut self, now: Moment, to: NodeId) -> u32 {
         let sequence = self.next_sequence();
-        if self.extra_pings.len() >= EXTRA_PINGS_MAX {
-            self.extra_pings.pop_front();
+        if self.out_of_round_pings.len() >= OUT_OF_ROUND_PINGS_MAX {
+            self.out_of_round_pings.pop_front();
         }
-        self.extra_pings.push_back(ExtraPing { sequence, to, began: now });
+        self.out_of_round_pings.push_back(OutOfRoundPing { sequence, to, started_at: now });
         sequence
     }
 
     /// Removes the extra ping that this ack answers, and returns when it was sent.
-    pub(super) fn take_extra_ping(&mut self, sequence: u32, by: NodeId) -> Option<Moment> {
-        let index = self.extra_pings.iter().position(|ping| ping.is_acked_by(sequence, by))?;
-        self.extra_pings.remove(index).map(|ping| ping.began)
+    pub(super) fn take_out_of_round_ping(&mut self, sequence: u32, by: NodeId) -> Option<Moment> {
+        let index =
+            self.out_of_round_pings.iter().position(|ping| ping.is_acked_by(sequence, by))?;
+        self.out_of_round_pings.remove(index).map(|ping| ping.started_at)
     }
 }

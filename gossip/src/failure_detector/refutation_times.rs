@@ -29,8 +29,8 @@ pub(super) struct RefutationTimes {
 
 #[derive(Clone, Copy, Debug)]
 struct LearnedTimeout {
-    time: Duration,
-    at: Moment,
+    timeout: Duration,
+    learned_at: Moment,
 }
 
 impl RefutationTimes {
@@ -62,15 +62,20 @@ impl RefutationTimes {
     fn learn(&mut self, now: Moment, name: &str, took: Duration, max: Duration) {
         let (time, known) = ((took * TIMEOUT_MULTIPLIER).min(max), self.timeout_min(now, name));
         if time >= known || took >= known / SLOW_REFUTATION_DIVISOR {
-            self.learned.insert(name.to_owned(), LearnedTimeout { time: time.max(known), at: now });
+            self.learned.insert(
+                name.to_owned(),
+                LearnedTimeout { timeout: time.max(known), learned_at: now },
+            );
         }
     }
 
     /// The minimum suspicion timeout learned for a member; zero if there is none.
     pub(super) fn timeout_min(&self, now: Moment, name: &str) -> Duration {
-        let learned =
-            self.learned.get(name).filter(|learned| now.since(learned.at) < LEARNED_TIMEOUT_TTL);
-        learned.map_or(Duration::ZERO, |learned| learned.time)
+        let learned = self
+            .learned
+            .get(name)
+            .filter(|learned| now.since(learned.learned_at) < LEARNED_TIMEOUT_TTL);
+        learned.map_or(Duration::ZERO, |learned| learned.timeout)
     }
 }
 

@@ -16,7 +16,7 @@ pub(crate) type Requester = (SocketAddr, NodeId, u32);
 /// Pings sent on behalf of other members, oldest first.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Relays {
-    waiting: VecDeque<Relay>,
+    awaiting_ack: VecDeque<Relay>,
 }
 
 #[derive(Clone, Debug)]
@@ -31,18 +31,19 @@ struct Relay {
 impl Relays {
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
-        self.waiting.len()
+        self.awaiting_ack.len()
     }
 
     /// Whether this ack from `by` is expected.
     pub(super) fn expects_ack(&self, sequence: u32, by: NodeId) -> bool {
-        self.waiting.iter().any(|relay| (relay.sequence, relay.target) == (sequence, by))
+        self.awaiting_ack.iter().any(|relay| (relay.sequence, relay.target) == (sequence, by))
     }
 
     /// Removes the relayed ping that this ack answers, and returns its requester.
     pub(super) fn take_requester(&mut self, sequence: u32, by: NodeId) -> Option<Requester> {
-        let found = self.waiting.iter().position(|r| (r.sequence, r.target) == (sequence, by))?;
-        self.waiting.remove(found).map(|relay| relay.requester)
+        let found =
+            self.awaiting_ack.iter().position(|r| (r.sequence, r.target) == (sequence, by))?;
+        self.awaiting_ack.remove(found).map(|relay| relay.requester)
     }
 
     pub(crate) fn add(
@@ -52,20 +53,20 @@ impl Relays {
         requester: Requester,
         nack_at: Moment,
     ) {
-        if self.waiting.len() >= RELAYS_MAX {
-            self.waiting.pop_front();
+        if self.awaiting_ack.len() >= RELAYS_MAX {
+            self.awaiting_ack.pop_front();
         }
-        self.waiting.push_back(Relay { sequence, target, requester, nack_at });
+        self.awaiting_ack.push_back(Relay { sequence, target, requester, nack_at });
     }
 
     /// Returns a requester whose nack is due, and marks the nack as sent.
     pub(crate) fn take_due_nack(&mut self, now: Moment) -> Option<Requester> {
-        let relay = self.waiting.iter_mut().find(|relay| relay.nack_at <= now)?;
+        let relay = self.awaiting_ack.iter_mut().find(|relay| relay.nack_at <= now)?;
         relay.nack_at = Moment::NEVER;
         Some(relay.requester)
     }
 
     pub(crate) fn next_deadline(&self) -> Moment {
-        self.waiting.iter().map(|relay| relay.nack_at).min().unwrap_or(Moment::NEVER)
+        self.awaiting_ack.iter().map(|relay| relay.nack_at).min().unwrap_or(Moment::NEVER)
     }
 }

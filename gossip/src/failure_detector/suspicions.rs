@@ -23,7 +23,7 @@ struct Suspicion {
     /// The suspected instance and incarnation. A refutation has a higher incarnation.
     id: NodeId,
     incarnation: u32,
-    began: Moment,
+    started_at: Moment,
     /// The timeout, given the confirmations so far.
     timeout: Duration,
     /// When to ping the suspect once more; never once that is done.
@@ -32,7 +32,7 @@ struct Suspicion {
 
 impl Suspicion {
     fn deadline(&self) -> Moment {
-        self.began + self.timeout
+        self.started_at + self.timeout
     }
 }
 
@@ -56,7 +56,7 @@ impl Suspicions {
             return;
         }
         let ping_at = now + min / 2;
-        let suspicion = Suspicion { id, incarnation, began: now, timeout, ping_at };
+        let suspicion = Suspicion { id, incarnation, started_at: now, timeout, ping_at };
         running.insert(update.name.clone(), suspicion);
     }
 
@@ -82,7 +82,7 @@ impl Suspicions {
 
     pub(super) fn extend_timeouts(&mut self, by: Duration) {
         for running in self.running.values_mut() {
-            running.began = running.began + by;
+            running.started_at = running.started_at + by;
             running.ping_at = running.ping_at + by;
         }
     }

@@ -8,7 +8,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::Gossip;
-use super::merge::Source;
+use super::merge::UpdateSource;
 use crate::member::{Member, State, common_versions};
 use crate::name_checks::CheckStep;
 use crate::protocol::message::{Body, Refusal};
@@ -24,7 +24,7 @@ impl Gossip {
         update: Member,
     ) -> Result<(), Reject> {
         let id = update.id;
-        if self.is_us(&update.name) {
+        if self.is_own_name(&update.name) {
             self.refuse(from, id, Refusal::NameTaken(self.peer));
             return Ok(());
         }
@@ -53,14 +53,14 @@ impl Gossip {
             }
             Some(known) if update.cmp_instance(known) != Ordering::Greater => {
                 let generation = known.generation;
-                self.refuse(from, id, Refusal::Stale(generation));
+                self.refuse(from, id, Refusal::StaleGeneration(generation));
                 return Ok(());
             }
             Some(_) | None => {}
         }
         self.name_checks.end(id);
         self.resumed_alone = false;
-        self.merge(now, id, vec![update], Source::Gossip);
+        self.merge(now, id, vec![update], UpdateSource::Gossip);
         self.send_table((from, id), &Body::Welcome);
         Ok(())
     }
@@ -68,7 +68,7 @@ impl Gossip {
     /// Advertises this cluster to a newcomer, with the number of reachable members.
     pub(super) fn advertise_cluster(&mut self, now: Moment, to: SocketAddr, id: NodeId) {
         let me = vec![self.me().clone()];
-        self.send(to, id, Body::Claim(self.conflicts.quorum_size(now)), me);
+        self.send(to, id, Body::MembershipClaim(self.conflicts.quorum_size(now)), me);
     }
 
     pub(super) fn refuse(&mut self, to: SocketAddr, id: NodeId, why: Refusal) {
@@ -92,7 +92,7 @@ impl Gossip {
     pub(super) fn advance_name_checks(&mut self, now: Moment) {
         while let Some(step) = self.name_checks.take_due_step(now, &self.table, &self.config) {
             match step {
-                CheckStep::Probe(to, id) => self.ping_with_helpers(now, to, id),
+                CheckStep::Probe(to, id) => self.ping_directly_and_indirectly(now, to, id),
                 CheckStep::Replace { holder, newcomer, from } => {
                     self.stats.deaths += 1;
                     self.apply_update(now, Member { state: State::Dead, ..*holder });
@@ -108,7 +108,7 @@ impl Gossip {
     /// name.
     pub(super) fn refuse_name_conflicts(&mut self, holder: NodeId, pinged_at: Moment) {
         let Some(by) = self.table.with_id(holder).map(|member| member.peer) else { return };
-        for (to, newcomer) in self.name_checks.take_refused(holder, pinged_at) {
+        for (to, newcomer) in self.name_checks.take_refused_newcomers(holder, pinged_at) {
             self.refuse(to, newcomer, Refusal::NameTaken(by));
         }
     }

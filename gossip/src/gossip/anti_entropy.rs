@@ -13,7 +13,7 @@ use super::Gossip;
 use crate::config::Config;
 use crate::member::{Member, State};
 use crate::protocol::message::Body;
-use crate::table::{RANGES, range};
+use crate::table::{DIGEST_RANGES, range};
 use crate::timers::Timer;
 
 /// Members offered to the encoder for one datagram: more than can fit.
@@ -55,7 +55,7 @@ impl Gossip {
 
     fn send_ranges(&mut self, (to, id): (SocketAddr, NodeId), is_reply: bool) {
         let digests = Box::new(*self.table.digests());
-        self.send(to, id, Body::Ranges { digests, is_reply }, Vec::new());
+        self.send(to, id, Body::RangeDigests { digests, is_reply }, Vec::new());
     }
 
     /// Sends our members of the ranges that differ, and requests the sender's.
@@ -63,7 +63,7 @@ impl Gossip {
         &mut self,
         now: Moment,
         from: (SocketAddr, NodeId),
-        digests: &[u64; RANGES],
+        digests: &[u64; DIGEST_RANGES],
         is_reply: bool,
     ) {
         let ours = self.table.digests();
@@ -85,7 +85,7 @@ impl Gossip {
 
     /// Sends the whole table to a newcomer, our own entry first.
     pub(super) fn send_table(&mut self, to: (SocketAddr, NodeId), body: &Body) {
-        let members = self.table.iter().filter(|m| !self.is_us(&m.name)).cloned().collect();
+        let members = self.table.iter().filter(|m| !self.is_own_name(&m.name)).cloned().collect();
         self.send(to.0, to.1, body.clone(), vec![self.me().clone()]);
         self.send_members(to, body, members);
     }

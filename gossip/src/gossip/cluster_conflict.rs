@@ -31,7 +31,7 @@ impl Gossip {
     ) -> Result<(), Reject> {
         let Message { cluster, to, ref updates, .. } = *message;
         match (&message.body, message.sender_update()) {
-            (Body::Claim(quorum_size), _) if to == self.id => {
+            (Body::MembershipClaim(quorum_size), _) if to == self.id => {
                 self.handle_claim(now, cluster, (from, message.from), updates, *quorum_size);
             }
             (Body::Ping(_), Some(update)) if to == self.id => {
@@ -42,7 +42,7 @@ impl Gossip {
             // Any other message, including a claim or introduction meant for an earlier instance. A
             // ping without a target id means that this node is one of the sender's seeds.
             (body, _) if matches!(body, Body::Ping(_)) || self.is_listed_by_sender(to, updates) => {
-                self.introduce(from, message.from);
+                self.send_introduction(from, message.from);
             }
             _ => {}
         }
@@ -51,7 +51,8 @@ impl Gossip {
 
     /// Whether the sender lists this node, or the previous node at our address, as its member.
     fn is_listed_by_sender(&self, to: NodeId, updates: &[Member]) -> bool {
-        let counts = |update: &Member| update.state != State::Left && self.is_us(&update.name);
+        let counts =
+            |update: &Member| update.state != State::Left && self.is_own_name(&update.name);
         to.is_some() || updates.iter().any(counts)
     }
 
@@ -70,7 +71,7 @@ impl Gossip {
             listed.filter(|listed| self.conflicts.is_same_node(listed, update)).cloned()
         else {
             if self.seeds.contains(&from) {
-                self.outbox.event(Event::ForeignSeed { cluster, by: from });
+                self.outbox.push_event(Event::ForeignSeed { cluster, by: from });
             }
             return;
         };
@@ -87,8 +88,13 @@ impl Gossip {
         if self.conflicts.detect_defunct(now, &self.table, cluster, from) {
             return;
         }
-        self.outbox.event(Event::Disputed { cluster, by: from });
-        self.send(from, update.id, Body::Claim(self.conflicts.quorum_size(now)), vec![listed]);
+        self.outbox.push_event(Event::Disputed { cluster, by: from });
+        self.send(
+            from,
+            update.id,
+            Body::MembershipClaim(self.conflicts.quorum_size(now)),
+            vec![listed],
+        );
     }
 
     /// Handles a claim: a member of another cluster lists this node. If that cluster keeps having a
@@ -102,13 +108,15 @@ impl Gossip {
         listed: &[Member],
         quorum_size: u32,
     ) {
-        if !listed.first().is_some_and(|listed| self.is_us(&listed.name)) {
+        if !listed.first().is_some_and(|listed| self.is_own_name(&listed.name)) {
             return;
         }
         match self.conflicts.record_claim(now, cluster, by, quorum_size) {
-            ClaimOutcome::Disputed => self.outbox.event(Event::Disputed { cluster, by: by.0 }),
+            ClaimOutcome::Disputed => self.outbox.push_event(Event::Disputed { cluster, by: by.0 }),
             ClaimOutcome::Pending => {}
-            ClaimOutcome::Upheld => self.fatal(Fatal::ForeignCluster { cluster, by: by.0 }),
+            ClaimOutcome::WrongCluster => {
+                self.stop_with_fatal(Fatal::ForeignCluster { cluster, by: by.0 });
+            }
         }
     }
 
@@ -116,10 +124,10 @@ impl Gossip {
     /// cluster, queries the claimant again.
     pub(super) fn check_cluster_conflicts(&mut self, now: Moment) {
         if let Some(fatal) = self.conflicts.confirm_defunct(now, &self.table) {
-            self.fatal(fatal);
+            self.stop_with_fatal(fatal);
         }
         if let Some((to, id)) = self.conflicts.claimant(now) {
-            self.introduce(to, id);
+            self.send_introduction(to, id);
         }
     }
 }

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use super::join::ATTEMPTS_PER_WAIT;
-use super::merge::Source;
+use super::join::ATTEMPTS_PER_CREATE_WAIT;
+use super::merge::UpdateSource;
 use super::{Gossip, Phase};
 use crate::member::{Member, common_versions};
 use crate::protocol::message::{Body, Join};
@@ -21,13 +21,13 @@ impl Gossip {
         let Phase::Creating { until } = self.phase else { return };
         let until = until.unwrap_or(now + self.config.create_wait);
         if self.seeds.is_empty() || now >= until {
-            return self.enter(now, self.own_cluster);
+            return self.enter_cluster(now, self.own_proposed_cluster);
         }
         self.phase = Phase::Creating { until: Some(until) };
         for seed in self.seeds.clone() {
             self.ping(now, seed, NodeId::NONE);
         }
-        let next = now + self.config.create_wait / ATTEMPTS_PER_WAIT;
+        let next = now + self.config.create_wait / ATTEMPTS_PER_CREATE_WAIT;
         self.timers.set(Timer::Create, next.min(until));
     }
 
@@ -40,7 +40,7 @@ impl Gossip {
         others: &[Member],
         join: Join,
     ) -> Result<(), Reject> {
-        if self.is_us(&member.name) {
+        if self.is_own_name(&member.name) {
             return Err(Reject::NoCluster);
         }
         let (theirs, ours) = (member.protocol, self.me().protocol);
@@ -54,7 +54,9 @@ impl Gossip {
         let to = member.id;
         let backoff =
             self.random_duration_up_to(self.config.founder_silence) + self.config.join_retry;
-        let takes_part = self.bootstrap.expect > 0 && join.expect > 0 && !self.has_chosen(now);
+        let takes_part = self.bootstrap.expected_nodes > 0
+            && join.expected_nodes > 0
+            && !self.has_chosen_cluster(now);
         let changed = takes_part && self.bootstrap.promise_and_accept(now, to, &join, backoff);
         self.bootstrap.record(now, member, join);
         self.contact_new_nodes(others);
@@ -76,10 +78,10 @@ impl Gossip {
     /// Sends joins to the nodes that another node has found and this node has not.
     fn contact_new_nodes(&mut self, others: &[Member]) {
         for other in others {
-            let known = self.is_us(&other.name)
+            let known = self.is_own_name(&other.name)
                 || other.peer == self.peer
                 || self.seeds.contains(&other.peer);
-            if !known && self.bootstrap.note_listed(other) {
+            if !known && self.bootstrap.record_listed_node(other) {
                 self.send_join(other.peer, NodeId::NONE, ClusterId::NONE);
             }
         }
@@ -90,13 +92,14 @@ impl Gossip {
         let Phase::Seeking { since } = self.phase else { return false };
         // Give an existing cluster time to reply before creating a new one.
         let has_waited = now.since(since) >= self.config.create_wait;
-        let may_have_cluster = self.has_chosen(now) || self.bootstrap.knows_rejoining_node();
-        if self.bootstrap.expect == 0 || !has_waited || may_have_cluster {
+        let may_have_cluster =
+            self.has_chosen_cluster(now) || self.bootstrap.knows_rejoining_node();
+        if self.bootstrap.expected_nodes == 0 || !has_waited || may_have_cluster {
             return false;
         }
         let me = self.me().clone();
         let opened = self.bootstrap.open_ballot(now, &me);
-        let proposed = self.bootstrap.propose(&me, self.own_cluster);
+        let proposed = self.bootstrap.propose(&me, self.own_proposed_cluster);
         if let Some(cluster) = self.bootstrap.decided_cluster(&me) {
             self.enter_and_admit(now, cluster);
         }
@@ -106,8 +109,8 @@ impl Gossip {
     /// Enters the decided cluster, and admits the other bootstrap nodes at once.
     pub(super) fn enter_and_admit(&mut self, now: Moment, cluster: ClusterId) {
         let nodes = self.bootstrap.candidates_for(cluster);
-        self.enter(now, cluster);
-        self.merge(now, self.id, nodes.clone(), Source::Gossip);
+        self.enter_cluster(now, cluster);
+        self.merge(now, self.id, nodes.clone(), UpdateSource::Gossip);
         for node in nodes {
             self.send_table((node.peer, node.id), &Body::Welcome);
         }
@@ -165,8 +168,12 @@ mod tests {
         let mut gossip = bootstrap_node("me");
         let update = member("a", 1);
         let foreign = Ballot { round: 7, node: NodeId(2) };
-        let join =
-            Join { expect: 3, promised: foreign, proposed: Some(ClusterId(9)), ..Join::default() };
+        let join = Join {
+            expected_nodes: 3,
+            promised: foreign,
+            proposed: Some(ClusterId(9)),
+            ..Join::default()
+        };
         let from = update.peer;
         assert_eq!(gossip.handle_bootstrap_join(Moment(1), from, update, &[], join), Ok(()));
         assert_eq!(gossip.bootstrap.join(false, ClusterId::NONE).accepted, None);

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use super::merge::Source;
+use super::merge::UpdateSource;
 use super::{Gossip, Phase};
 use crate::member::State;
 use crate::protocol::auth::AuthFault;
@@ -52,27 +52,27 @@ impl Gossip {
             .drop_stale_windows(self.config.members_max, |id| self.table.with_id(id).is_some());
         let fault = self.authenticator.check_replay(message.from, sequence, message.to == self.id);
         if fault == Err(AuthFault::Undated) {
-            self.challenge(now, from, message);
+            self.challenge_unknown_sender(now, from, message);
         }
         Ok(fault?)
     }
 
     /// Sends an unknown sender a message that it will reply to, addressed to our id: a node without
     /// a cluster sends another join, and a member sends an ack.
-    fn challenge(&mut self, now: Moment, from: SocketAddr, message: &Message) {
+    fn challenge_unknown_sender(&mut self, now: Moment, from: SocketAddr, message: &Message) {
         let is_member = message.cluster.is_some();
         match self.phase {
             Phase::Stopped => {}
             // Meant for the previous node at our address. A reply would draw us into that cluster.
             Phase::Seeking { .. } | Phase::Creating { .. }
-                if is_member && !self.concerns_us(message.to, &message.updates) => {}
+                if is_member && !self.is_about_this_node(message.to, &message.updates) => {}
             Phase::Seeking { .. } => self.send_join(from, message.from, ClusterId::NONE),
             // By the time the sender replies it may be in a cluster, which would make `--create`
             // fail.
             Phase::Creating { .. } if !is_member => {}
             Phase::Member if !is_member => self.advertise_cluster(now, from, message.from),
             // A sender that still addresses our previous instance learns of this one.
-            Phase::Creating { .. } | Phase::Member => self.introduce(from, message.from),
+            Phase::Creating { .. } | Phase::Member => self.send_introduction(from, message.from),
         }
     }
 
@@ -137,13 +137,18 @@ impl Gossip {
                 Ok(())
             }
             Body::Ping(_) | Body::Ack { .. } | Body::Gossip | Body::Digest(_)
-                if self.concerns_us(message.to, &message.updates) =>
+                if self.is_about_this_node(message.to, &message.updates) =>
             {
-                self.discover_cluster(now, (from, message.from), message.cluster, false);
+                self.on_cluster_discovered(now, (from, message.from), message.cluster, false);
                 Err(Reject::NoCluster)
             }
-            Body::Claim(reachable) if message.to == self.id => {
-                self.discover_cluster(now, (from, message.from), message.cluster, reachable > 0);
+            Body::MembershipClaim(reachable) if message.to == self.id => {
+                self.on_cluster_discovered(
+                    now,
+                    (from, message.from),
+                    message.cluster,
+                    reachable > 0,
+                );
                 Ok(())
             }
             _ => Err(Reject::NoCluster),
@@ -190,7 +195,7 @@ impl Gossip {
             if !matches!(message.body, Body::Ping(_)) {
                 return Err(reject);
             }
-            self.merge(now, message.from, message.updates, Source::Gossip);
+            self.merge(now, message.from, message.updates, UpdateSource::Gossip);
             let me = self.me().clone();
             self.send(from, message.from, Body::WrongId, vec![me]);
             return Ok(());
@@ -203,13 +208,15 @@ impl Gossip {
             Body::Nack(sequence) if !self.detector.probes.expects_nack(sequence) => {
                 return Err(Reject::Unsolicited { from });
             }
-            Body::Join(_) | Body::Refuse(_) | Body::Claim(_) => return Err(Reject::NoCluster),
+            Body::Join(_) | Body::Refuse(_) | Body::MembershipClaim(_) => {
+                return Err(Reject::NoCluster);
+            }
             _ => {}
         }
         self.detect_replay_announcement(&message);
         let source = match message.body {
-            Body::Table | Body::Welcome => Source::Table,
-            _ => Source::Gossip,
+            Body::Table | Body::Welcome => UpdateSource::Table,
+            _ => UpdateSource::Gossip,
         };
         let sender = (from, message.from);
         let was_dead = self.is_considered_dead(&message.from_name, message.from);
@@ -230,10 +237,10 @@ impl Gossip {
             Body::Ack { sequence, by } => self.handle_ack(now, from, sequence, by),
             Body::Nack(_) => self.detector.probes.count_nack(),
             Body::PingRequest { sequence, target, address } => {
-                self.relay(now, (from, id, sequence), target, address);
+                self.relay_ping(now, (from, id, sequence), target, address);
             }
             Body::Digest(digest) => self.handle_digest((from, id), digest),
-            Body::Ranges { ref digests, is_reply } => {
+            Body::RangeDigests { ref digests, is_reply } => {
                 self.handle_range_digests(now, (from, id), digests, is_reply);
             }
             Body::LongHeartbeat { sent, requests_lease, report } => {
@@ -252,7 +259,7 @@ impl Gossip {
             | Body::Table
             | Body::Join(_)
             | Body::Refuse(_)
-            | Body::Claim(_) => {}
+            | Body::MembershipClaim(_) => {}
         }
     }
 
@@ -308,7 +315,7 @@ mod tests {
     /// Such a message carries updates too, and the updates of a rejected message must not apply.
     #[test]
     fn a_join_or_refusal_between_members_changes_nothing() {
-        for body in [Body::Join(Join::default()), Body::Refuse(Refusal::Stale(1))] {
+        for body in [Body::Join(Join::default()), Body::Refuse(Refusal::StaleGeneration(1))] {
             let mut gossip = single_node_cluster("me");
             let message = Message {
                 cluster: gossip.cluster(),
@@ -329,7 +336,7 @@ mod tests {
     fn an_introduction_that_marks_a_member_dead_is_not_rejected() {
         let mut gossip = single_node_cluster("me");
         let (listed, now) = (member("x", 9), Moment(1));
-        gossip.merge(now, listed.id, vec![listed.clone()], Source::Gossip);
+        gossip.merge(now, listed.id, vec![listed.clone()], UpdateSource::Gossip);
         let message = Message {
             cluster: ClusterId(7),
             from: NodeId(10),

@@ -37,7 +37,7 @@ impl Gossip {
         names.retain(|name| updates.first().is_none_or(|suspected| suspected.name != *name));
         updates.extend(names.iter().filter_map(|name| self.table.get(name).cloned()));
         let count = self.send(to, to_id, body, updates);
-        let sends_max = sends_max(self.config.retransmit_multiplier, self.table.live());
+        let sends_max = sends_max(self.config.retransmit_multiplier, self.table.live_count());
         for name in names.iter().take(count.saturating_sub(extra)) {
             self.retransmits.record_send(name, to_id, sends_max);
         }
@@ -90,7 +90,7 @@ impl Gossip {
 mod tests {
     use super::*;
     use crate::action::Action;
-    use crate::gossip::merge::Source;
+    use crate::gossip::merge::UpdateSource;
     use crate::gossip::tests::single_node_cluster;
     use crate::member::tests::member;
     use crate::protocol::wire::decode;
@@ -102,7 +102,7 @@ mod tests {
         let (mut gossip, sender) = (single_node_cluster("z"), member("m100", 100));
         let mut updates: Vec<_> = (100..300).map(|id| member(&format!("m{id}"), id)).collect();
         updates.push(Member { state: State::Suspect, ..gossip.me().clone() });
-        gossip.merge(Moment(1), sender.id, updates, Source::Gossip);
+        gossip.merge(Moment(1), sender.id, updates, UpdateSource::Gossip);
         gossip.send_piggybacked(sender.peer, sender.id, Body::Gossip);
         let sent = std::iter::from_fn(|| gossip.next_action()).find_map(|action| match action {
             Action::Send { datagram, .. } => decode(&datagram).ok(),

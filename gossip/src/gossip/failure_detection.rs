@@ -41,7 +41,7 @@ impl Gossip {
         self.send_piggybacked(address, target, Body::Ping(sequence));
         let helpers = self.send_ping_requests(sequence, target, address);
         if let Some(probe) = &mut self.detector.probes.current {
-            probe.helpers = helpers;
+            probe.ping_requests_sent = helpers;
         }
     }
 
@@ -60,7 +60,7 @@ impl Gossip {
     }
 
     /// Pings `target` on behalf of the requester.
-    pub(super) fn relay(
+    pub(super) fn relay_ping(
         &mut self,
         now: Moment,
         requester: Requester,
@@ -85,19 +85,24 @@ impl Gossip {
 
     /// Sends a ping outside the round.
     pub(super) fn ping(&mut self, now: Moment, to: SocketAddr, to_id: NodeId) {
-        let sequence = self.detector.probes.register_extra_ping(now, to_id);
+        let sequence = self.detector.probes.register_out_of_round_ping(now, to_id);
         self.send_piggybacked(to, to_id, Body::Ping(sequence));
     }
 
     /// Sends a ping outside the round, and ping-reqs at the same time.
-    pub(super) fn ping_with_helpers(&mut self, now: Moment, to: SocketAddr, to_id: NodeId) {
-        let sequence = self.detector.probes.register_extra_ping(now, to_id);
+    pub(super) fn ping_directly_and_indirectly(
+        &mut self,
+        now: Moment,
+        to: SocketAddr,
+        to_id: NodeId,
+    ) {
+        let sequence = self.detector.probes.register_out_of_round_ping(now, to_id);
         self.send_piggybacked(to, to_id, Body::Ping(sequence));
         self.send_ping_requests(sequence, to_id, to);
     }
 
     /// Sends a ping with our own entry as its only update.
-    pub(super) fn introduce(&mut self, to: SocketAddr, id: NodeId) {
+    pub(super) fn send_introduction(&mut self, to: SocketAddr, id: NodeId) {
         let sequence = self.detector.probes.next_sequence();
         let me = vec![self.me().clone()];
         self.send(to, id, Body::Ping(sequence), me);
@@ -108,14 +113,14 @@ impl Gossip {
         match self.detector.record_ack(sequence, by) {
             Some(AckedPing::Probe { to, began, is_first_ack }) => {
                 if is_first_ack && from == to {
-                    self.stats.probe_times.count(now.since(began));
+                    self.stats.probe_times.record(now.since(began));
                 }
                 self.refuse_name_conflicts(by, began);
             }
             Some(AckedPing::Relayed((to, id, sequence))) => {
                 self.send_piggybacked(to, id, Body::Ack { sequence, by });
             }
-            Some(AckedPing::Extra { began }) => self.refuse_name_conflicts(by, began),
+            Some(AckedPing::OutOfRound { began }) => self.refuse_name_conflicts(by, began),
             None => {}
         }
     }
@@ -157,7 +162,7 @@ impl Gossip {
         }
         self.stats.suspicions_confirmed += 1;
         self.table.put(update.clone());
-        self.detector.suspicions.update(now, &update, self.table.live(), &self.config);
+        self.detector.suspicions.update(now, &update, self.table.live_count(), &self.config);
         self.retransmits.add(name, sender);
         self.schedule_gossip(now);
     }
@@ -192,9 +197,9 @@ impl Gossip {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failure_detector::probes::EXTRA_PINGS_MAX;
+    use crate::failure_detector::probes::OUT_OF_ROUND_PINGS_MAX;
     use crate::failure_detector::relays::RELAYS_MAX;
-    use crate::gossip::merge::Source;
+    use crate::gossip::merge::UpdateSource;
     use crate::gossip::tests::single_node_cluster;
     use crate::member::tests::member;
 
@@ -202,12 +207,12 @@ mod tests {
     fn relayed_and_extra_pings_drop_the_oldest_at_the_limit() {
         let mut gossip = single_node_cluster("me");
         let address = member("x", 1).peer;
-        for number in 0..RELAYS_MAX.max(EXTRA_PINGS_MAX) as u32 + 50 {
-            gossip.relay(Moment(1), (address, NodeId(2), number), NodeId(3), address);
+        for number in 0..RELAYS_MAX.max(OUT_OF_ROUND_PINGS_MAX) as u32 + 50 {
+            gossip.relay_ping(Moment(1), (address, NodeId(2), number), NodeId(3), address);
             gossip.ping(Moment(1), address, NodeId(3));
         }
         assert_eq!(gossip.detector.relays.len(), RELAYS_MAX);
-        assert_eq!(gossip.detector.probes.extra_pings(), EXTRA_PINGS_MAX);
+        assert_eq!(gossip.detector.probes.out_of_round_pings(), OUT_OF_ROUND_PINGS_MAX);
     }
 
     /// Otherwise a flapping member gets one entry per return, and delays the probes of the others.
@@ -217,7 +222,7 @@ mod tests {
         for number in 0..=200 {
             let state = if number % 2 == 0 { State::Alive } else { State::Dead };
             let update = Member { incarnation: number / 2, state, ..member("x", 1) };
-            gossip.merge(Moment(1), NodeId(9), vec![update], Source::Gossip);
+            gossip.merge(Moment(1), NodeId(9), vec![update], UpdateSource::Gossip);
         }
         assert_eq!(gossip.detector.probes.round(), ["x"]);
     }

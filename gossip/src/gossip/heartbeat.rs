@@ -55,10 +55,10 @@ impl Gossip {
     ) {
         // The reply first: it may make a request of our own unnecessary.
         if let Some(HeartbeatReply { sent, epoch }) = beat.answer {
-            self.outbox.event(Event::Supported { by: from, sent, epoch });
+            self.outbox.push_event(Event::Supported { by: from, sent, epoch });
         }
         if let Some(question) = beat.question {
-            self.outbox.event(Event::Heartbeat { from, address, question });
+            self.outbox.push_event(Event::Heartbeat { from, address, question });
         }
     }
 
@@ -92,7 +92,7 @@ mod tests {
 
     use super::*;
     use crate::action::Action;
-    use crate::gossip::merge::Source;
+    use crate::gossip::merge::UpdateSource;
     use crate::gossip::tests::single_node_cluster;
     use crate::member::Member;
     use crate::member::tests::member;
@@ -112,8 +112,8 @@ mod tests {
         let (mut us, mut other) = (single_node_cluster("us"), single_node_cluster("other"));
         (us.id, other.id) = (US, OTHER);
         let theirs = Member { features, ..member("other", OTHER.0) };
-        us.merge(Moment(1), OTHER, vec![theirs], Source::Gossip);
-        other.merge(Moment(1), US, vec![member("us", US.0)], Source::Gossip);
+        us.merge(Moment(1), OTHER, vec![theirs], UpdateSource::Gossip);
+        other.merge(Moment(1), US, vec![member("us", US.0)], UpdateSource::Gossip);
         [us, other].map(|mut gossip| {
             while gossip.next_action().is_some() {}
             gossip

@@ -8,10 +8,10 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 use rand::seq::SliceRandom;
 
-use super::merge::Source;
+use super::merge::UpdateSource;
 use super::{Gossip, Phase};
 use crate::action::{Event, Fatal};
-use crate::join_state::{ClusterChoice, Decision, Rank, choice_wait};
+use crate::join_state::{ClusterChoice, ClusterRank, JoinDecision, choice_wait};
 use crate::member::{Member, State};
 use crate::protocol::message::{Body, Refusal};
 use crate::timers::Timer;
@@ -21,10 +21,10 @@ const JOINS_PER_ATTEMPT_MAX: usize = 24;
 
 /// Maximum number of other bootstrap nodes listed in a join. They are listed so that nodes that
 /// share only one seed find each other.
-const LISTED_NODES_MAX: usize = 8;
+const NODES_LISTED_PER_JOIN_MAX: usize = 8;
 
 /// How many attempts a starting node makes within `create_wait`.
-pub(super) const ATTEMPTS_PER_WAIT: u32 = 5;
+pub(super) const ATTEMPTS_PER_CREATE_WAIT: u32 = 5;
 
 impl Gossip {
     /// `--join`: sends joins to the seeds and to other nodes without a cluster. Retries forever.
@@ -40,7 +40,7 @@ impl Gossip {
         self.bootstrap.forget_contacted();
         self.send_joins(now);
         let is_starting = now.since(since) < self.config.create_wait;
-        let wait = self.config.create_wait / ATTEMPTS_PER_WAIT;
+        let wait = self.config.create_wait / ATTEMPTS_PER_CREATE_WAIT;
         let next = if is_starting { wait } else { self.config.join_retry };
         let next = self.with_jitter(next);
         self.timers.set(Timer::Join, now + next);
@@ -59,9 +59,9 @@ impl Gossip {
     pub(super) fn send_joins(&mut self, now: Moment) {
         let mut addresses = self.join_addresses();
         let wanted = self.join.wanted_cluster(now, &self.config);
-        if let Some(choice) = self.join.chosen(now, &self.config) {
-            addresses.retain(|address| *address != choice.by);
-            self.send_join(choice.by, choice.id, wanted);
+        if let Some(choice) = self.join.current_choice(now, &self.config) {
+            addresses.retain(|address| *address != choice.advertised_by);
+            self.send_join(choice.advertised_by, choice.advertiser_id, wanted);
         }
         let (drawn, _) = addresses.partial_shuffle(&mut self.rng, JOINS_PER_ATTEMPT_MAX);
         for to in drawn.iter().copied() {
@@ -80,7 +80,7 @@ impl Gossip {
     /// The updates for a join: this node, and a few of the bootstrap nodes that it has found.
     pub(super) fn join_updates(&mut self) -> Vec<Member> {
         let mut bootstrap_nodes: Vec<Member> = self.bootstrap.members().collect();
-        let (drawn, _) = bootstrap_nodes.partial_shuffle(&mut self.rng, LISTED_NODES_MAX);
+        let (drawn, _) = bootstrap_nodes.partial_shuffle(&mut self.rng, NODES_LISTED_PER_JOIN_MAX);
         let mut updates = vec![self.me().clone()];
         updates.extend(drawn.iter().cloned());
         updates
@@ -89,14 +89,16 @@ impl Gossip {
     /// Whether a cluster's datagram concerns this node: it is addressed to this instance, or is
     /// about a previous one. Pings to a previous node at our address do not, nor do updates about a
     /// node elsewhere with our name.
-    pub(super) fn concerns_us(&self, to: NodeId, updates: &[Member]) -> bool {
+    pub(super) fn is_about_this_node(&self, to: NodeId, updates: &[Member]) -> bool {
         to == self.id
-            || updates.iter().any(|update| self.is_us(&update.name) && update.peer == self.peer)
+            || updates
+                .iter()
+                .any(|update| self.is_own_name(&update.name) && update.peer == self.peer)
     }
 
     /// Handles a message that reveals a cluster while this node is in none. Delays the join
     /// briefly, so that the other contacted nodes can advertise their clusters.
-    pub(super) fn discover_cluster(
+    pub(super) fn on_cluster_discovered(
         &mut self,
         now: Moment,
         by: (SocketAddr, NodeId),
@@ -108,7 +110,7 @@ impl Gossip {
             Phase::Seeking { .. } => {
                 let known = self
                     .join
-                    .chosen(now, &self.config)
+                    .current_choice(now, &self.config)
                     .is_some_and(|choice| choice.cluster == cluster);
                 if self.choose_cluster(now, by, cluster, has_quorum) && !known {
                     self.schedule_join(now);
@@ -129,26 +131,26 @@ impl Gossip {
         if self.rejects_cluster(cluster, by.0) {
             return false;
         }
-        let rank = Rank { is_seed: self.seeds.contains(&by.0), has_quorum };
-        match self.join.consider(now, by, cluster, rank, &self.config) {
-            Decision::Chosen => return true,
-            Decision::Replaces(earlier) => {
+        let rank = ClusterRank { is_seed: self.seeds.contains(&by.0), has_quorum };
+        match self.join.consider_cluster(now, by, cluster, rank, &self.config) {
+            JoinDecision::Chosen => return true,
+            JoinDecision::Replaces(earlier) => {
                 self.withdraw_join(earlier);
                 return true;
             }
-            Decision::Rival => self.schedule_join(now),
-            Decision::SeedsConflict(choice, fatal) => {
+            JoinDecision::TiesWithChoice => self.schedule_join(now),
+            JoinDecision::SeedsConflict(choice, fatal) => {
                 self.withdraw_join(choice);
-                self.fatal(fatal);
+                self.stop_with_fatal(fatal);
             }
-            Decision::Ignored => {}
+            JoinDecision::Ignored => {}
         }
         false
     }
 
     /// Whether there is a cluster to join, in which case this node must not bootstrap one.
-    pub(super) fn has_chosen(&self, now: Moment) -> bool {
-        self.join.chosen(now, &self.config).is_some()
+    pub(super) fn has_chosen_cluster(&self, now: Moment) -> bool {
+        self.join.current_choice(now, &self.config).is_some()
     }
 
     /// Schedules a join attempt for as soon as other seeds have had time to reply.
@@ -162,9 +164,9 @@ impl Gossip {
         let me = self.me();
         let incarnation = me.incarnation.saturating_add(1);
         let left = Member { incarnation, said: State::Left, state: State::Left, ..me.clone() };
-        let seeds = self.seeds.iter().filter(|seed| **seed != choice.by);
+        let seeds = self.seeds.iter().filter(|seed| **seed != choice.advertised_by);
         let seeds: Vec<_> = seeds.map(|seed| (*seed, NodeId::NONE)).collect();
-        for (to, id) in iter::once((choice.by, choice.id)).chain(seeds) {
+        for (to, id) in iter::once((choice.advertised_by, choice.advertiser_id)).chain(seeds) {
             self.send_as_member_of(choice.cluster, to, id, Body::Gossip, vec![left.clone()]);
         }
     }
@@ -182,8 +184,8 @@ impl Gossip {
         let Some(members) = self.join.collect_welcome(by, members, self.config.members_max) else {
             return self.schedule_join(now);
         };
-        self.enter(now, cluster);
-        self.merge(now, by, members, Source::Table);
+        self.enter_cluster(now, cluster);
+        self.merge(now, by, members, UpdateSource::Table);
         self.requeue_own_update(now);
     }
 
@@ -200,20 +202,22 @@ impl Gossip {
             Refusal::NameTaken(_) | Refusal::Version(_) if !is_join_address => {
                 self.join.take_choice();
             }
-            Refusal::NameTaken(by) => self.fatal(Fatal::NameTaken { by }),
+            Refusal::NameTaken(by) => self.stop_with_fatal(Fatal::NameTaken { by }),
             Refusal::Version(theirs) => {
                 let ours = self.me().protocol;
-                self.fatal(Fatal::Version { theirs, ours });
+                self.stop_with_fatal(Fatal::Version { theirs, ours });
             }
-            Refusal::NotInRoster => self.fatal(Fatal::Unlisted { by: from }),
-            Refusal::Stale(generation) => {
+            Refusal::NotInRoster => self.stop_with_fatal(Fatal::Unlisted { by: from }),
+            Refusal::StaleGeneration(generation) => {
                 let mut update = self.me().clone();
                 update.generation = update.generation.max(generation.saturating_add(1));
                 self.apply_update(now, update);
                 self.send_join(from, id, self.join.wanted_cluster(now, &self.config));
             }
             // Keep retrying: removing dead members makes room.
-            Refusal::Full(members_max) => self.outbox.event(Event::Full { by: from, members_max }),
+            Refusal::Full(members_max) => {
+                self.outbox.push_event(Event::Full { by: from, members_max });
+            }
         }
     }
 }
@@ -232,9 +236,9 @@ mod tests {
     #[test]
     fn no_bootstrap_happens_while_a_cluster_is_known() {
         let mut gossip = bootstrap_node("me");
-        gossip.bootstrap.expect = 1;
+        gossip.bootstrap.expected_nodes = 1;
         let by = (SocketAddr::from(BY), NodeId(9));
-        gossip.discover_cluster(Moment(1), by, ClusterId(7), true);
+        gossip.on_cluster_discovered(Moment(1), by, ClusterId(7), true);
         let end = Moment(1) + gossip.config.founder_silence;
         let mut now = Moment(1);
         while now < end {
@@ -287,7 +291,10 @@ mod tests {
         assert!(gossip.choose_cluster(Moment(1), old, ClusterId(7), true));
         let end = Moment(1) + gossip.config.founder_silence;
         assert!(!gossip.choose_cluster(Moment(2), new, ClusterId(8), true));
-        assert!(gossip.has_chosen(Moment(2)), "the node must not bootstrap a third cluster");
+        assert!(
+            gossip.has_chosen_cluster(Moment(2)),
+            "the node must not bootstrap a third cluster"
+        );
         assert!(gossip.choose_cluster(end, new, ClusterId(8), true));
         assert_eq!(gossip.join.wanted_cluster(end, &gossip.config), ClusterId(8));
     }

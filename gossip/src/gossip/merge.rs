@@ -13,7 +13,7 @@ use crate::protocol::message::Body;
 
 /// How an update arrived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Source {
+pub(crate) enum UpdateSource {
     /// By gossip: piggybacked, or in a gossip round.
     Gossip,
     /// As part of a table, which may be stale. After a partition each side lists the other as dead,
@@ -28,13 +28,13 @@ impl Gossip {
         now: Moment,
         sender: NodeId,
         updates: Vec<Member>,
-        source: Source,
+        source: UpdateSource,
     ) {
         for update in updates {
             if self.is_leave_of_non_member(sender, &update) {
                 self.name_checks.end(update.id);
                 self.stats.claims_ignored += 1;
-            } else if self.is_us(&update.name) {
+            } else if self.is_own_name(&update.name) {
                 self.merge_update_about_us(now, &update);
             } else {
                 self.merge_update(now, sender, update, source);
@@ -53,7 +53,13 @@ impl Gossip {
             })
     }
 
-    fn merge_update(&mut self, now: Moment, sender: NodeId, mut update: Member, source: Source) {
+    fn merge_update(
+        &mut self,
+        now: Moment,
+        sender: NodeId,
+        mut update: Member,
+        source: UpdateSource,
+    ) {
         let Some(known) = self.table.get(&update.name) else {
             return self.add_member(now, sender, update);
         };
@@ -65,7 +71,7 @@ impl Gossip {
             Ordering::Greater => {}
         }
         let is_live = known.id == update.id && known.state.is_live();
-        if source == Source::Table && update.state == State::Dead && is_live {
+        if source == UpdateSource::Table && update.state == State::Dead && is_live {
             return self.verify_reported_death(update);
         }
         let accusers = std::mem::take(&mut update.accusers);
@@ -106,7 +112,9 @@ impl Gossip {
         }
         if update.id == me.id {
             match update.cmp_precedence(me) {
-                Ordering::Greater if update.state == State::Left => self.fatal(Fatal::Removed),
+                Ordering::Greater if update.state == State::Left => {
+                    self.stop_with_fatal(Fatal::Removed);
+                }
                 Ordering::Greater => {
                     self.stats.refutations += 1;
                     self.detector.health.degrade(1);
@@ -124,7 +132,7 @@ impl Gossip {
             if update.peer == me.peer || is_new {
                 self.refute(now, update.generation.saturating_add(1), 0);
             } else {
-                self.fatal(Fatal::Superseded { by: update.peer });
+                self.stop_with_fatal(Fatal::Superseded { by: update.peer });
             }
         } else {
             self.requeue_own_update(now);
@@ -178,14 +186,14 @@ impl Gossip {
         if let Some(old) = superseded {
             let was = Some(old.state);
             let member = Box::new(Member { state: State::Dead, since: now, ..old });
-            self.outbox.event(Event::Changed { member, was });
+            self.outbox.push_event(Event::Changed { member, was });
         }
         self.table.put(update.clone());
-        self.detector.suspicions.update(now, &update, self.table.live(), &self.config);
+        self.detector.suspicions.update(now, &update, self.table.live_count(), &self.config);
         self.retransmits.add(&update.name, update.id);
         self.schedule_gossip(now);
         if changed {
-            self.outbox.event(Event::Changed { member: Box::new(update), was });
+            self.outbox.push_event(Event::Changed { member: Box::new(update), was });
         }
     }
 }
@@ -215,7 +223,7 @@ mod tests {
     fn final_entry(updates: Vec<Member>) -> Option<Member> {
         let mut gossip = single_node_cluster("me");
         for (time, update) in updates.into_iter().enumerate() {
-            gossip.merge(Moment(time as u64), NodeId(9), vec![update], Source::Gossip);
+            gossip.merge(Moment(time as u64), NodeId(9), vec![update], UpdateSource::Gossip);
         }
         gossip.table.get("x").map(|x| Member { since: Moment(0), ..x.clone() })
     }
@@ -235,9 +243,11 @@ mod tests {
     #[test]
     fn a_gossiped_death_applies_but_one_from_a_table_does_not() {
         let dead = Member { state: State::Dead, ..member("x", 1) };
-        for (source, state) in [(Source::Table, State::Alive), (Source::Gossip, State::Dead)] {
+        for (source, state) in
+            [(UpdateSource::Table, State::Alive), (UpdateSource::Gossip, State::Dead)]
+        {
             let mut gossip = single_node_cluster("me");
-            gossip.merge(Moment(1), NodeId(9), vec![member("x", 1)], Source::Gossip);
+            gossip.merge(Moment(1), NodeId(9), vec![member("x", 1)], UpdateSource::Gossip);
             while gossip.next_action().is_some() {}
             gossip.merge(Moment(2), NodeId(9), vec![dead.clone()], source);
             assert_eq!(gossip.table.get("x").map(|x| x.state), Some(state));
@@ -248,7 +258,7 @@ mod tests {
             });
             assert_eq!(
                 sent.count(),
-                usize::from(source == Source::Table),
+                usize::from(source == UpdateSource::Table),
                 "the member gets a chance to refute"
             );
         }
@@ -257,13 +267,13 @@ mod tests {
     #[test]
     fn accusers_are_deduplicated_and_capped() {
         let mut gossip = single_node_cluster("me");
-        gossip.merge(Moment(1), NodeId(9), vec![member("x", 1)], Source::Gossip);
+        gossip.merge(Moment(1), NodeId(9), vec![member("x", 1)], UpdateSource::Gossip);
         for (accusers, expected) in
             [(vec![2], 1), (vec![2, 3], 2), (vec![3, 1], 2), (vec![4, 5, 6, 7], 4)]
         {
             let accusers = accusers.into_iter().map(NodeId).collect();
             let update = Member { state: State::Suspect, accusers, ..member("x", 1) };
-            gossip.merge(Moment(2), NodeId(9), vec![update], Source::Gossip);
+            gossip.merge(Moment(2), NodeId(9), vec![update], UpdateSource::Gossip);
             assert_eq!(gossip.table.get("x").map(|x| x.accusers.len()), Some(expected));
         }
     }
@@ -272,20 +282,20 @@ mod tests {
     fn a_removal_is_final_and_stops_the_removed_node() {
         let mut gossip = single_node_cluster("me");
         let removed = Member { state: State::Left, ..gossip.me().clone() };
-        gossip.merge(Moment(1), NodeId(9), vec![removed], Source::Gossip);
+        gossip.merge(Moment(1), NodeId(9), vec![removed], UpdateSource::Gossip);
         assert!(
             std::iter::from_fn(|| gossip.next_action())
                 .any(|action| action == Action::Event(Event::Fatal(Fatal::Removed)))
         );
         let mut gossip = single_node_cluster("me");
-        gossip.merge(Moment(1), NodeId(9), vec![member("x", 1)], Source::Gossip);
+        gossip.merge(Moment(1), NodeId(9), vec![member("x", 1)], UpdateSource::Gossip);
         assert_eq!(gossip.remove(Moment(2), "x"), Err(RemoveError::Live));
         assert_eq!(gossip.remove(Moment(2), "y"), Err(RemoveError::Unknown));
         let dead = Member { state: State::Dead, ..member("x", 1) };
-        gossip.merge(Moment(2), NodeId(9), vec![dead], Source::Gossip);
+        gossip.merge(Moment(2), NodeId(9), vec![dead], UpdateSource::Gossip);
         assert_eq!(gossip.remove(Moment(3), "x"), Ok(()));
         let back = Member { incarnation: 7, ..member("x", 1) };
-        gossip.merge(Moment(4), NodeId(9), vec![back], Source::Gossip);
+        gossip.merge(Moment(4), NodeId(9), vec![back], UpdateSource::Gossip);
         assert_eq!(gossip.table.get("x").map(|x| x.state), Some(State::Left));
     }
 
@@ -297,7 +307,7 @@ mod tests {
             [(State::Alive, 0, 1), (State::Suspect, 1, 2), (State::Dead, 7, 8), (State::Dead, 3, 8)]
         {
             let update = Member { incarnation, state, ..initial.clone() };
-            gossip.merge(Moment(1), NodeId(9), vec![update], Source::Gossip);
+            gossip.merge(Moment(1), NodeId(9), vec![update], UpdateSource::Gossip);
             let me = gossip.me();
             assert_eq!(
                 (me.incarnation, me.state, me.said),
@@ -310,11 +320,11 @@ mod tests {
     fn no_member_is_added_if_it_left_or_the_table_is_full() {
         let mut gossip = single_node_cluster("me");
         let left = Member { state: State::Left, said: State::Left, ..member("x", 1) };
-        gossip.merge(Moment(1), NodeId(9), vec![left], Source::Table);
+        gossip.merge(Moment(1), NodeId(9), vec![left], UpdateSource::Table);
         assert!(gossip.table.get("x").is_none());
         gossip.config.members_max = 2;
         let updates = vec![member("x", 1), member("y", 2)];
-        gossip.merge(Moment(1), NodeId(9), updates, Source::Gossip);
+        gossip.merge(Moment(1), NodeId(9), updates, UpdateSource::Gossip);
         assert!(gossip.table.get("x").is_some() && gossip.table.get("y").is_none());
         assert_eq!(gossip.stats.claims_ignored, 1);
     }

@@ -20,7 +20,7 @@ use crate::timers::{Timer, Timers};
 impl Gossip {
     /// The roster as it is now.
     pub fn roster(&self) -> Roster {
-        let others = self.table.iter().filter(|member| !self.is_us(&member.name));
+        let others = self.table.iter().filter(|member| !self.is_own_name(&member.name));
         let members = others.map(|member| RosterEntry {
             name: member.name.clone(),
             id: member.id,
@@ -44,11 +44,11 @@ impl Gossip {
         let entries = if brings_entries { RESTARTED_WITH_WAL } else { 0 };
         let features = self.me().features | KEPT_DIRECTORY | entries;
         self.table.put(Member { features, ..self.me().clone() });
-        (self.bootstrap.expect, self.own_cluster) = (0, ClusterId::NONE);
+        (self.bootstrap.expected_nodes, self.own_proposed_cluster) = (0, ClusterId::NONE);
         self.phase = Phase::Seeking { since: now };
         self.timers = Timers::new();
         self.timers.set(Timer::Join, now);
-        self.join.rejoin = Some(Rejoin { roster, since: None });
+        self.join.rejoin = Some(Rejoin { roster, first_attempt_at: None });
     }
 
     /// Notifies the roster's members that this node is replaying its WAL, during which it must not
@@ -87,7 +87,7 @@ impl Gossip {
             && known.id != message.from
             && known.is_expected()
         {
-            self.outbox.event(Event::Replaying { former: known.id });
+            self.outbox.push_event(Event::Replaying { former: known.id });
         }
     }
 
@@ -99,24 +99,24 @@ impl Gossip {
 
     /// Enters the roster's cluster once its members have had time to reply.
     pub(super) fn advance_rejoin(&mut self, now: Moment) {
-        let has_found_cluster = self.has_chosen(now);
-        let Some(Rejoin { roster, since }) =
+        let has_found_cluster = self.has_chosen_cluster(now);
+        let Some(Rejoin { roster, first_attempt_at }) =
             self.join.rejoin.as_mut().filter(|_| !has_found_cluster)
         else {
             return;
         };
         let (cluster, was_alone) = (roster.cluster, roster.expected().next().is_none());
-        let has_waited = now.since(*since.get_or_insert(now)) >= self.config.create_wait;
+        let has_waited = now.since(*first_attempt_at.get_or_insert(now)) >= self.config.create_wait;
         let addresses = self.join_addresses();
-        if has_waited || was_alone && !self.seeds_wanted {
+        if has_waited || was_alone && !self.has_seed_names {
             self.resumed_alone = was_alone;
-            self.own_cluster = if was_alone { cluster } else { ClusterId::NONE };
+            self.own_proposed_cluster = if was_alone { cluster } else { ClusterId::NONE };
             self.enter_and_admit(now, cluster);
         }
         // Members reply to this even during a name conflict check. It also reaches members that
         // have just entered the cluster by themselves.
         for address in addresses {
-            self.introduce(address, NodeId::NONE);
+            self.send_introduction(address, NodeId::NONE);
         }
     }
 
@@ -172,7 +172,7 @@ impl Gossip {
         let rejects_cluster =
             self.join.rejoin.as_ref().is_some_and(|rejoin| rejoin.roster.cluster != cluster);
         if rejects_cluster && self.seeds.contains(&by) {
-            self.outbox.event(Event::ForeignSeed { cluster, by });
+            self.outbox.push_event(Event::ForeignSeed { cluster, by });
         }
         rejects_cluster
     }
@@ -192,10 +192,10 @@ impl Gossip {
         let is_unknown = |name| self.table.get(name).is_none();
         let mut updates = message.updates.iter();
         if self.resumed_alone
-            && self.table.live() == 1
+            && self.table.live_count() == 1
             && updates.clone().any(|update| update.said == State::Alive && is_unknown(&update.name))
         {
-            self.fatal(Fatal::Outdated { by });
+            self.stop_with_fatal(Fatal::Outdated { by });
         } else if updates.any(|update| self.has_resumed_without(update))
             && is_unknown(&message.from_name)
         {
@@ -204,7 +204,7 @@ impl Gossip {
             && message.to == self.id
             && self.me().said == State::Joining
         {
-            self.fatal(Fatal::Unlisted { by });
+            self.stop_with_fatal(Fatal::Unlisted { by });
         } else {
             return false;
         }

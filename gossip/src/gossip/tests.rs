@@ -1,6 +1,6 @@
 //! Fixtures for the tests of the protocol steps, and tests of the state machine as a whole.
 
-use super::merge::Source;
+use super::merge::UpdateSource;
 use super::*;
 use crate::member::tests::member;
 
@@ -55,7 +55,7 @@ fn datagrams_beyond_the_limit_of_actions_are_dropped_and_counted() {
 #[test]
 fn a_node_that_has_stopped_runs_no_timer() {
     let mut gossip = single_node_cluster("me");
-    gossip.merge(Moment(0), NodeId(9), vec![member("x", 1)], Source::Gossip);
+    gossip.merge(Moment(0), NodeId(9), vec![member("x", 1)], UpdateSource::Gossip);
     gossip.finish_leave(Moment(0));
     while gossip.next_action().is_some() {}
     gossip.advance(Moment(0) + Duration::from_mins(1));

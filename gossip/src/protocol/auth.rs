@@ -161,7 +161,7 @@ pub(crate) struct Authenticator {
 /// A sliding anti-replay window: the sequence numbers received from one sender.
 #[derive(Clone, Debug)]
 struct ReplayWindow {
-    highest: u64,
+    highest_sequence: u64,
     /// Bit `n % WINDOW_BITS` for each number `n` of the window.
     seen: [u64; WINDOW_WORDS],
 }
@@ -172,7 +172,7 @@ impl Authenticator {
     }
 
     /// Bytes that authentication currently adds to each datagram.
-    pub(crate) const fn bytes(&self) -> usize {
+    pub(crate) const fn overhead_bytes(&self) -> usize {
         if self.keys.is_some() { AUTH_BYTES } else { 0 }
     }
 
@@ -193,8 +193,11 @@ impl Authenticator {
     /// The datagram was not signed with one of our keys.
     pub(crate) fn verify<'a>(&self, datagram: &'a [u8]) -> Result<(&'a [u8], u64), AuthFault> {
         let Some(keys) = &self.keys else { return Ok((datagram, 0)) };
-        let split = |bytes: &'a [u8], from_end: usize| {
-            bytes.len().checked_sub(from_end).and_then(|at| bytes.split_at_checked(at))
+        let split = |overhead_bytes: &'a [u8], from_end: usize| {
+            overhead_bytes
+                .len()
+                .checked_sub(from_end)
+                .and_then(|at| overhead_bytes.split_at_checked(at))
         };
         let (signed, mac) = split(datagram, MAC_BYTES).ok_or(AuthFault::Key)?;
         let (message, number) = split(signed, 8).ok_or(AuthFault::Key)?;
@@ -225,7 +228,7 @@ impl Authenticator {
             Entry::Vacant(_) if !addressed => return Err(AuthFault::Undated),
             // Treat all lower numbers as seen: they may be recordings.
             Entry::Vacant(new) => new.insert(ReplayWindow {
-                highest: number.saturating_sub(1),
+                highest_sequence: number.saturating_sub(1),
                 seen: [u64::MAX; WINDOW_WORDS],
             }),
         };
@@ -247,16 +250,16 @@ impl Authenticator {
 impl ReplayWindow {
     /// Records a sequence number. Returns whether it is new.
     fn insert(&mut self, number: u64) -> bool {
-        if number > self.highest {
-            if number - self.highest >= WINDOW_BITS {
+        if number > self.highest_sequence {
+            if number - self.highest_sequence >= WINDOW_BITS {
                 self.seen = [0; WINDOW_WORDS];
             } else {
-                for passed in self.highest + 1..number {
+                for passed in self.highest_sequence + 1..number {
                     self.set(passed, false);
                 }
             }
-            self.highest = number;
-        } else if self.highest - number >= WINDOW_BITS || self.has(number) {
+            self.highest_sequence = number;
+        } else if self.highest_sequence - number >= WINDOW_BITS || self.has(number) {
             return false;
         }
         self.set(number, true);

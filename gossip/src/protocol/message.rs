@@ -7,7 +7,7 @@ use piccolo_schema::time::Moment;
 
 use super::report::Report;
 use crate::member::{Member, State};
-use crate::table::RANGES;
+use crate::table::DIGEST_RANGES;
 
 /// One datagram.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -59,7 +59,7 @@ pub(crate) enum Body {
     /// Starts anti-entropy: the digest of the sender's whole table.
     Digest(u64),
     /// The digests differ: the digest of each range of the sender's table.
-    Ranges { digests: Box<[u64; RANGES]>, is_reply: bool },
+    RangeDigests { digests: Box<[u64; DIGEST_RANGES]>, is_reply: bool },
     /// The updates are part of the member table, for anti-entropy.
     Table,
     /// A heartbeat request in the long form, optionally with a lease request. `sent` is the
@@ -75,14 +75,14 @@ pub(crate) enum Body {
     /// update. To a node without a cluster: advertises the sender's cluster, and the first update
     /// describes the sender. The number is how many members the sender reaches, including itself;
     /// zero without a quorum.
-    Claim(u32),
+    MembershipClaim(u32),
 }
 
 /// A join request, with the sender's Paxos state for the bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Join {
     /// Number of nodes needed to bootstrap a cluster; 0 if the sender does not take part.
-    pub(crate) expect: u16,
+    pub(crate) expected_nodes: u16,
     /// This is a reply to a join.
     pub(crate) is_reply: bool,
     /// The sender accepts no lower ballot.
@@ -108,7 +108,7 @@ pub(crate) enum Refusal {
     /// A live node has the name.
     NameTaken(SocketAddr),
     /// The name had this generation before; the newcomer's must be higher.
-    Stale(u64),
+    StaleGeneration(u64),
     /// The protocol versions that all members support. The newcomer supports none of them.
     Version((u16, u16)),
     /// The cluster has reached this member limit.

@@ -6,7 +6,7 @@ use piccolo_schema::gossip_capnp::report;
 use piccolo_schema::ids::NodeId;
 
 /// Maximum number of members in a [`ShortIds`].
-const IDS_MAX: usize = 8;
+const SHORT_IDS_MAX: usize = 8;
 
 /// A node's status, shared so that an operator can query any node about all of them. Gossip only
 /// transports it.
@@ -174,7 +174,7 @@ impl Report {
 /// Up to eight members; further ones are left out. Each id is truncated to four bytes, so that a
 /// report fits into a datagram. Ids are random, so 31 bits tell members apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct ShortIds([u32; IDS_MAX]);
+pub struct ShortIds([u32; SHORT_IDS_MAX]);
 
 impl ShortIds {
     /// Whether the list contains this member.
@@ -201,7 +201,7 @@ impl ShortIds {
     }
 
     fn from_short(mut ids: impl Iterator<Item = u32>) -> Self {
-        Self([(); IDS_MAX].map(|()| ids.next().unwrap_or(0)))
+        Self([(); SHORT_IDS_MAX].map(|()| ids.next().unwrap_or(0)))
     }
 }
 

@@ -16,7 +16,7 @@ use super::message::{
 use super::reject::Malformed;
 use super::report::Report;
 use crate::member::{ACCUSERS_MAX, Member, State, TextFault, check_name, check_zone, is_reachable};
-use crate::table::RANGES;
+use crate::table::DIGEST_RANGES;
 
 /// Maximum number of updates in a datagram: more of the shortest than 1400 bytes can hold.
 const UPDATES_MAX: u32 = 64;
@@ -29,7 +29,7 @@ const UPDATE_WORDS: u32 = 40;
 
 /// Traversal limit for one datagram, in words. Packed zeros expand up to a thousandfold, and no
 /// valid message needs as much.
-const WORDS_MAX: usize = 8 << 10;
+const TRAVERSAL_WORDS_MAX: usize = 8 << 10;
 
 /// Encodes a message with as many of its updates, in order, as fit into `bytes_max`. Returns the
 /// datagram and the number of updates in it.
@@ -109,7 +109,9 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
         Body::Refuse(Refusal::NameTaken(by)) => {
             write_address(to.init_refuse().init_name_taken(), by);
         }
-        Body::Refuse(Refusal::Stale(generation)) => to.init_refuse().set_stale(generation),
+        Body::Refuse(Refusal::StaleGeneration(generation)) => {
+            to.init_refuse().set_stale(generation);
+        }
         Body::Refuse(Refusal::Version((oldest, newest))) => {
             let mut versions = to.init_refuse().init_version();
             versions.set_oldest(oldest);
@@ -120,7 +122,7 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
         Body::Gossip => to.set_gossip(()),
         Body::WrongId => to.set_mismatch(()),
         Body::Digest(digest) => to.set_digest(digest),
-        Body::Ranges { ref digests, is_reply } => {
+        Body::RangeDigests { ref digests, is_reply } => {
             let mut ranges = to.init_ranges();
             ranges.set_answer(is_reply);
             let mut list = ranges.init_digests(digests.len() as u32);
@@ -140,7 +142,7 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
             support.set_sent(sent.0);
             support.set_epoch(epoch);
         }
-        Body::Claim(reachable) => to.set_claimed(reachable),
+        Body::MembershipClaim(reachable) => to.set_claimed(reachable),
         Body::ShortHeartbeat { pair_tag, ref beat } => {
             write_short_heartbeat(to.init_beat(), pair_tag, beat);
         }
@@ -148,7 +150,7 @@ fn write_body(mut to: wire::datagram::Builder<'_>, body: &Body) {
 }
 
 fn write_join(mut to: wire::join::Builder<'_>, join: &Join) {
-    to.set_expect(join.expect);
+    to.set_expect(join.expected_nodes);
     to.set_answer(join.is_reply);
     write_ballot(to.reborrow().init_promised(), join.promised);
     if let Some((ballot, cluster)) = join.accepted {
@@ -224,14 +226,14 @@ fn write_id(mut to: id::Builder<'_>, id: u128) {
 /// What is wrong with it.
 pub(crate) fn decode(mut datagram: &[u8]) -> Result<Message, Malformed> {
     let mut options = ReaderOptions::new();
-    options.traversal_limit_in_words(Some(WORDS_MAX)).nesting_limit(8);
+    options.traversal_limit_in_words(Some(TRAVERSAL_WORDS_MAX)).nesting_limit(8);
     let reader = serialize_packed::read_message(&mut datagram, options)?;
     if !datagram.is_empty() {
         return Err(Malformed::Encoding);
     }
     let message = reader.get_root::<wire::datagram::Reader<'_>>()?;
     if matches!(message.which(), Ok(wire::datagram::Which::Beat(_))) {
-        return Ok(nameless(read_body(message)?));
+        return Ok(message_without_ids(read_body(message)?));
     }
     let from = NodeId(read_id(message.get_from()?));
     if !from.is_some() {
@@ -248,7 +250,7 @@ pub(crate) fn decode(mut datagram: &[u8]) -> Result<Message, Malformed> {
 }
 
 /// A message without ids or name, which `Gossip::resolve_short_heartbeat` fills in.
-const fn nameless(body: Body) -> Message {
+const fn message_without_ids(body: Body) -> Message {
     let (cluster, from, to) = (ClusterId::NONE, NodeId::NONE, NodeId::NONE);
     Message { cluster, from, from_name: String::new(), to, updates: Vec::new(), body }
 }
@@ -289,7 +291,7 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
         Which::Welcome(()) => Body::Welcome,
         Which::Refuse(refuse) => Body::Refuse(match refuse?.which()? {
             wire::refuse::NameTaken(by) => Refusal::NameTaken(read_peer(by?)?),
-            wire::refuse::Stale(generation) => Refusal::Stale(generation),
+            wire::refuse::Stale(generation) => Refusal::StaleGeneration(generation),
             wire::refuse::Version(versions) => {
                 let versions = versions?;
                 Refusal::Version((versions.get_oldest(), versions.get_newest()))
@@ -318,21 +320,21 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
                 epoch: support.get_epoch(),
             }
         }
-        Which::Claimed(reachable) => Body::Claim(reachable),
+        Which::Claimed(reachable) => Body::MembershipClaim(reachable),
         Which::Beat(beat) => read_short_heartbeat(beat?)?,
     })
 }
 
 fn read_ranges(ranges: wire::ranges::Reader<'_>) -> Result<Body, Malformed> {
     let list = ranges.get_digests()?;
-    let mut digests = Box::new([0; RANGES]);
+    let mut digests = Box::new([0; DIGEST_RANGES]);
     if list.len() as usize != digests.len() {
         return Err(Malformed::Ranges { count: list.len() });
     }
     for (index, digest) in digests.iter_mut().enumerate() {
         *digest = list.get(index as u32);
     }
-    Ok(Body::Ranges { digests, is_reply: ranges.get_answer() })
+    Ok(Body::RangeDigests { digests, is_reply: ranges.get_answer() })
 }
 
 fn read_join(join: wire::join::Reader<'_>) -> Result<Join, Malformed> {
@@ -340,7 +342,7 @@ fn read_join(join: wire::join::Reader<'_>) -> Result<Join, Malformed> {
     let cluster = ClusterId(read_id(join.get_cluster()?));
     let proposed = ClusterId(read_id(join.get_proposed()?));
     Ok(Join {
-        expect: join.get_expect(),
+        expected_nodes: join.get_expect(),
         is_reply: join.get_answer(),
         promised: read_ballot(join.get_promised()?)?,
         accepted: (accepted.round > 0 && cluster.is_some()).then_some((accepted, cluster)),

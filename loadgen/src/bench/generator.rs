@@ -7,17 +7,17 @@ use super::plan::Plan;
 use crate::keys::{KeyFormatter, KeyPicker};
 use crate::mix::{Mix, Op};
 use crate::protocol::{Action, Request};
-use crate::values::Values;
+use crate::values::ValuePool;
 
 /// Picks operations, keys and values at random; the same seed gives the same sequence.
 #[derive(Debug)]
 pub(super) struct RequestGenerator {
     mix: Mix,
     picker: KeyPicker,
-    values: Values,
+    values: ValuePool,
     random: Xoshiro256PlusPlus,
     key_formatters: [KeyFormatter; 2],
-    ttl: u32,
+    ttl_seconds: u32,
 }
 
 impl RequestGenerator {
@@ -26,10 +26,10 @@ impl RequestGenerator {
         Ok(Self {
             mix: plan.mix.clone(),
             picker: KeyPicker::new(plan.dist, plan.keys, worker as u64, plan.threads as u64),
-            values: Values::new(plan.value_size, seed),
+            values: ValuePool::new(plan.value_size, seed),
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
             key_formatters: plan.key_formatters()?,
-            ttl: plan.ttl,
+            ttl_seconds: plan.ttl_seconds,
         })
     }
 
@@ -53,9 +53,10 @@ impl RequestGenerator {
             Op::Get => Action::Get,
             Op::Increment => Action::Increment,
             Op::Delete => Action::Delete,
-            Op::Set => {
-                Action::Set { value: self.values.pick(self.random.next_u64()), ttl: self.ttl }
-            }
+            Op::Set => Action::Set {
+                value: self.values.pick(self.random.next_u64()),
+                ttl_seconds: self.ttl_seconds,
+            },
         };
         Request { key: self.key_formatters[usize::from(op == Op::Increment)].render(key), action }
     }

@@ -5,18 +5,18 @@ use std::net::SocketAddr;
 use piccolo_client::{UNANSWERED_BYTES_MAX, UNANSWERED_MAX};
 
 use crate::clock::SECOND;
-use crate::keys::{Dist, KeyFormatter};
+use crate::keys::{KeyDistribution, KeyFormatter};
 use crate::mix::{Mix, Op};
 use crate::protocol::HandshakeSettings;
 use crate::slot_map::SlotMap;
 use crate::target::{Kind, Target};
-use crate::values::Sizes;
+use crate::values::ValueSizeRange;
 
 /// One run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) target: Target,
-    pub(crate) setup: HandshakeSettings,
+    pub(crate) handshake: HandshakeSettings,
     /// The number of clients; in a cluster, each has a connection to every node.
     pub(crate) connections: usize,
     /// Maximum requests in flight per client.
@@ -25,26 +25,26 @@ pub(crate) struct Plan {
     pub(crate) mix: Mix,
     pub(crate) keys: u64,
     pub(crate) key_size: usize,
-    pub(crate) dist: Dist,
-    pub(crate) value_size: Sizes,
+    pub(crate) dist: KeyDistribution,
+    pub(crate) value_size: ValueSizeRange,
     /// The TTL of written keys in seconds; 0 for none.
-    pub(crate) ttl: u32,
+    pub(crate) ttl_seconds: u32,
     pub(crate) seed: u64,
-    pub(crate) length: Length,
+    pub(crate) length: RunLength,
     /// Nanoseconds before the measurement window.
-    pub(crate) warmup: u64,
+    pub(crate) warmup_nanos: u64,
     /// Requests per second of an open loop. `None` is a closed loop: a client sends after an
     /// answer.
-    pub(crate) rate: Option<u64>,
+    pub(crate) requests_per_second: Option<u64>,
     /// Processes whose CPU is the server's.
-    pub(crate) pids: Vec<u32>,
+    pub(crate) server_pids: Vec<u32>,
     /// A run that would otherwise wait forever stops after this many nanoseconds without an answer.
-    pub(crate) answer_timeout: u64,
+    pub(crate) answer_timeout_nanos: u64,
 }
 
 /// The length of the measurement window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Length {
+pub(crate) enum RunLength {
     /// Nanoseconds.
     Time(u64),
     Requests(u64),
@@ -68,7 +68,11 @@ impl Plan {
         if in_flight > IN_FLIGHT_MAX {
             return Err(format!("-c times -P is {in_flight}; the limit is {IN_FLIGHT_MAX}"));
         }
-        check_in_flight_limits(&self.target, self.pipeline, self.key_size + self.value_size.most)
+        check_in_flight_limits(
+            &self.target,
+            self.pipeline,
+            self.key_size + self.value_size.bytes_max,
+        )
     }
 
     /// The key formats for values and for counters.
@@ -82,7 +86,7 @@ impl Plan {
     /// The slot map. Only a cluster target is queried for it.
     pub(crate) fn slots(&self, address: SocketAddr) -> Result<SlotMap, String> {
         match self.target.kind {
-            Kind::RespCluster => SlotMap::query(address, &self.setup),
+            Kind::RespCluster => SlotMap::query(address, &self.handshake),
             _ => Ok(SlotMap::of(vec![address])),
         }
     }
@@ -109,4 +113,4 @@ pub(crate) fn check_in_flight_limits(
 /// Maximum requests in flight in total; each takes 32 bytes of bookkeeping.
 const IN_FLIGHT_MAX: usize = 4 << 20;
 /// Nanoseconds without any answer after which a run stops waiting.
-pub(crate) const ANSWER_TIMEOUT: u64 = 10 * SECOND;
+pub(crate) const ANSWER_TIMEOUT_NANOS: u64 = 10 * SECOND;

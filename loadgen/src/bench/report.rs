@@ -5,12 +5,12 @@ use std::io::{self, Write};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use super::Measured;
-use super::plan::{Length, Plan};
+use super::Measurements;
+use super::plan::{Plan, RunLength};
 use super::tally::Tally;
 use crate::clock::SECOND;
 use crate::error::LoadError;
-use crate::keys::Dist;
+use crate::keys::KeyDistribution;
 use crate::mix::Op;
 
 /// What one run measured. Times are microseconds unless the name says otherwise.
@@ -125,24 +125,25 @@ impl Percentiles {
 }
 
 impl Report {
-    pub(super) fn new(plan: &Plan, measured: &Measured) -> Self {
+    pub(super) fn new(plan: &Plan, measured: &Measurements) -> Self {
         let tally = &measured.tally;
         let operations = tally.operations();
         let seconds = seconds(plan, measured);
         let micros_per_operation = |nanos: u64| nanos as f64 / 1000.0 / operations.max(1) as f64;
-        let (cpu, nanos) = measured.busiest;
+        let (cpu, nanos) = measured.busiest_thread_nanos;
         let generator = Generator {
             busiest_thread_cpu_percent: 100.0 * cpu as f64 / nanos.max(1) as f64,
-            lag_p99_us: tally.lag.value_at_quantile(0.99),
-            lag_max_us: tally.lag.max(),
-            crowded: tally.queued_sends,
+            lag_p99_us: tally.send_lag.value_at_quantile(0.99),
+            lag_max_us: tally.send_lag.max(),
+            crowded: tally.sends_delayed_by_full_pipelines,
         };
-        let reasons = if plan.rate.is_some() { reasons(&generator) } else { Vec::new() };
+        let reasons =
+            if plan.requests_per_second.is_some() { reasons(&generator) } else { Vec::new() };
         let mut report = Self {
             target: plan.target.to_string(),
             ratio: plan.mix.text(),
-            model: if plan.rate.is_some() { "open" } else { "closed" },
-            rate: plan.rate,
+            model: if plan.requests_per_second.is_some() { "open" } else { "closed" },
+            rate: plan.requests_per_second,
             connections: plan.connections,
             pipeline: plan.pipeline,
             threads: plan.threads,
@@ -154,12 +155,12 @@ impl Report {
             operations,
             operations_per_second: operations as f64 / seconds,
             misses: tally.misses,
-            moved: tally.moved,
+            moved: tally.moved_redirects,
             errors: errors(tally),
             by_operation: by_operation(plan, tally),
-            own_cpu_us_per_operation: micros_per_operation(measured.own_cpu),
-            server_cpu_us_per_operation: (!plan.pids.is_empty())
-                .then(|| micros_per_operation(measured.server_cpu)),
+            own_cpu_us_per_operation: micros_per_operation(measured.own_cpu_nanos),
+            server_cpu_us_per_operation: (!plan.server_pids.is_empty())
+                .then(|| micros_per_operation(measured.server_cpu_nanos)),
             generator,
             valid: false,
             reasons,
@@ -176,7 +177,10 @@ impl Report {
         // A stall delays some sends; a rate that is too high delays most.
         let is_saturated = self.generator.crowded > self.operations / 2;
         match self.rate {
-            Some(rate) if unsent > 0 || is_saturated && reached < RATE_SHARE_MIN * rate as f64 => {
+            Some(rate)
+                if unsent > 0
+                    || is_saturated && reached < ACHIEVED_RATE_FRACTION_MIN * rate as f64 =>
+            {
                 Some(format!(
                     "{reached:.0} of {rate} requests a second were answered, {unsent} were never \
                      sent: lower --rate, or raise -c or -P"
@@ -189,8 +193,8 @@ impl Report {
     /// Whether the run of `plan` has failed, for the exit code.
     pub(crate) fn outcome(&self, plan: &Plan) -> Result<(), LoadError> {
         let errors = &self.errors;
-        let has_gaps = plan.dist == Dist::Sequence && errors.total > 0;
-        let is_cut_short = matches!(plan.length, Length::Requests(_)) && errors.unsent > 0;
+        let has_gaps = plan.dist == KeyDistribution::Sequence && errors.total > 0;
+        let is_cut_short = matches!(plan.length, RunLength::Requests(_)) && errors.unsent > 0;
         if self.operations == 0 || has_gaps || is_cut_short || errors.target_gone {
             return Err(LoadError::Runtime(errors.summary()));
         }
@@ -206,7 +210,7 @@ impl Report {
             "load         {connections} connection{}, pipeline {pipeline}, {threads} thread{}, {}",
             plural_suffix(*connections),
             plural_suffix(*threads),
-            self.load()
+            self.describe_load()
         )?;
         writeln!(
             out,
@@ -239,7 +243,7 @@ impl Report {
         Ok(())
     }
 
-    fn load(&self) -> String {
+    fn describe_load(&self) -> String {
         match self.rate {
             None => "closed loop: a slow answer delays the next request".to_owned(),
             Some(rate) => format!(
@@ -293,11 +297,11 @@ fn print_row(out: &mut dyn Write, name: &str, p: &Percentiles) -> io::Result<()>
 
 /// The length of the measurement: until the last answer, and at least as planned. A `--requests`
 /// run whose answers stopped lasts until it timed out.
-fn seconds(plan: &Plan, measured: &Measured) -> f64 {
+fn seconds(plan: &Plan, measured: &Measurements) -> f64 {
     let until_last = measured.tally.last_answer_at.saturating_sub(measured.window.start);
     let nanos = match plan.length {
-        Length::Time(nanos) => nanos.max(until_last),
-        Length::Requests(_) => {
+        RunLength::Time(nanos) => nanos.max(until_last),
+        RunLength::Requests(_) => {
             until_last.max(measured.tally.timed_out_at.saturating_sub(measured.window.start))
         }
     };
@@ -307,10 +311,14 @@ fn seconds(plan: &Plan, measured: &Measured) -> f64 {
 fn errors(tally: &Tally) -> Errors {
     let unanswered = tally.unanswered.iter().sum();
     Errors {
-        total: tally.refused + tally.unknown + tally.lost + unanswered + tally.unsent,
+        total: tally.refused
+            + tally.unknown_outcomes
+            + tally.lost_to_disconnect
+            + unanswered
+            + tally.unsent,
         refused: tally.refused,
-        unknown: tally.unknown,
-        lost: tally.lost,
+        unknown: tally.unknown_outcomes,
+        lost: tally.lost_to_disconnect,
         unanswered,
         unsent: tally.unsent,
         disconnects: tally.disconnects,
@@ -324,7 +332,9 @@ fn by_operation(plan: &Plan, tally: &Tally) -> Vec<ByOperation> {
         operation: op.name(),
         count: tally.operations_of(op as usize),
         latency_us: Percentiles::of(&tally.latency[op as usize]),
-        service_us: plan.rate.map(|_| Percentiles::of(&tally.service[op as usize])),
+        service_us: plan
+            .requests_per_second
+            .map(|_| Percentiles::of(&tally.service_time[op as usize])),
     };
     Op::ALL.into_iter().filter(|op| plan.mix.has(*op)).map(row).collect()
 }
@@ -332,11 +342,11 @@ fn by_operation(plan: &Plan, tally: &Tally) -> Vec<ByOperation> {
 /// The reasons why an open loop measured the generator rather than the target.
 fn reasons(generator: &Generator) -> Vec<String> {
     let mut reasons = Vec::new();
-    if generator.lag_p99_us > LAG_MAX_US {
+    if generator.lag_p99_us > SEND_LAG_P99_US_MAX {
         let lag = generator.lag_p99_us;
         reasons.push(format!(
             "1 % of the sends were {lag} us late or more because loadgen lagged \
-             (limit {LAG_MAX_US} us): lower --rate, or give -t more threads and cores"
+             (limit {SEND_LAG_P99_US_MAX} us): lower --rate, or give -t more threads and cores"
         ));
     }
     if generator.busiest_thread_cpu_percent > CPU_PERCENT_MAX {
@@ -350,9 +360,9 @@ fn reasons(generator: &Generator) -> Vec<String> {
 }
 
 /// The fraction of `--rate` below which the rate counts as missed.
-const RATE_SHARE_MIN: f64 = 0.9;
+const ACHIEVED_RATE_FRACTION_MIN: f64 = 0.9;
 /// Maximum p99 of the generator's own send lag.
-const LAG_MAX_US: u64 = 1000;
+const SEND_LAG_P99_US_MAX: u64 = 1000;
 /// Above this CPU use, a thread may have been too busy to send on time.
 const CPU_PERCENT_MAX: f64 = 90.0;
 

@@ -2,16 +2,16 @@
 
 use hdrhistogram::Histogram;
 
-use crate::mix::{OPS, Op};
+use crate::mix::{OP_KIND_COUNT, Op};
 use crate::protocol::Answer;
 
 /// A request in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlight {
     /// When it should have been sent: latency counts from here.
-    pub(super) due: u64,
+    pub(super) scheduled_at: u64,
     /// When it was sent: service time counts from here.
-    pub(super) sent: u64,
+    pub(super) sent_at: u64,
     pub(super) key: u64,
     pub(super) op: Op,
 }
@@ -29,19 +29,19 @@ pub(super) struct Window {
 pub(super) struct Tally {
     window: Window,
     open_loop: bool,
-    pub(super) latency: [Histogram<u64>; OPS],
-    pub(super) service: [Histogram<u64>; OPS],
+    pub(super) latency: [Histogram<u64>; OP_KIND_COUNT],
+    pub(super) service_time: [Histogram<u64>; OP_KIND_COUNT],
     /// How late requests were sent although a connection was free.
-    pub(super) lag: Histogram<u64>,
+    pub(super) send_lag: Histogram<u64>,
     /// Requests that waited because every pipeline was full.
-    pub(super) queued_sends: u64,
+    pub(super) sends_delayed_by_full_pipelines: u64,
     pub(super) misses: u64,
-    pub(super) moved: u64,
+    pub(super) moved_redirects: u64,
     pub(super) refused: u64,
-    pub(super) unknown: u64,
-    pub(super) lost: u64,
+    pub(super) unknown_outcomes: u64,
+    pub(super) lost_to_disconnect: u64,
     /// Requests without an answer; their age at the end is among the latencies.
-    pub(super) unanswered: [u64; OPS],
+    pub(super) unanswered: [u64; OP_KIND_COUNT],
     /// When waiting for the unanswered requests timed out.
     pub(super) timed_out_at: u64,
     /// In an open loop, requests never sent because every pipeline was full until long after the
@@ -57,13 +57,13 @@ pub(super) struct Tally {
     /// Answers so far, for the progress line; includes those outside the window.
     pub(super) answer_count: u64,
     /// Answers with the same due time and arrival time, which are not yet in a histogram.
-    group: Group,
+    group: AnswerGroup,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Group {
-    due: u64,
-    counts: [u32; OPS],
+struct AnswerGroup {
+    scheduled_at: u64,
+    counts: [u32; OP_KIND_COUNT],
 }
 
 impl Tally {
@@ -72,15 +72,15 @@ impl Tally {
             window,
             open_loop,
             latency: std::array::from_fn(|_| histogram()),
-            service: std::array::from_fn(|_| histogram()),
-            lag: histogram(),
-            queued_sends: 0,
+            service_time: std::array::from_fn(|_| histogram()),
+            send_lag: histogram(),
+            sends_delayed_by_full_pipelines: 0,
             misses: 0,
-            moved: 0,
+            moved_redirects: 0,
             refused: 0,
-            unknown: 0,
-            lost: 0,
-            unanswered: [0; OPS],
+            unknown_outcomes: 0,
+            lost_to_disconnect: 0,
+            unanswered: [0; OP_KIND_COUNT],
             timed_out_at: 0,
             unsent: 0,
             disconnects: 0,
@@ -88,7 +88,7 @@ impl Tally {
             error: None,
             last_answer_at: 0,
             answer_count: 0,
-            group: Group::default(),
+            group: AnswerGroup::default(),
         }
     }
 
@@ -101,7 +101,7 @@ impl Tally {
     #[inline]
     pub(super) fn record(&mut self, request: &InFlight, answer: Answer<'_>, now: u64) {
         self.answer_count += 1;
-        if !self.is_measured(request.due) {
+        if !self.is_measured(request.scheduled_at) {
             return;
         }
         match answer {
@@ -116,14 +116,14 @@ impl Tally {
         self.last_answer_at = now;
         if self.open_loop {
             let op = request.op as usize;
-            self.latency[op].saturating_record(micros(now, request.due));
-            self.service[op].saturating_record(micros(now, request.sent));
+            self.latency[op].saturating_record(elapsed_micros(now, request.scheduled_at));
+            self.service_time[op].saturating_record(elapsed_micros(now, request.sent_at));
             return;
         }
         // Pipelined requests share their timestamps, so they are recorded together.
-        if request.due != self.group.due {
+        if request.scheduled_at != self.group.scheduled_at {
             self.flush_group(now);
-            self.group.due = request.due;
+            self.group.scheduled_at = request.scheduled_at;
         }
         self.group.counts[request.op as usize] += 1;
     }
@@ -131,22 +131,22 @@ impl Tally {
     /// Records a request that timed out at `now`. Its age counts as its latency, since omitting it
     /// would hide the slowest requests.
     pub(super) fn record_timeout(&mut self, request: &InFlight, now: u64) {
-        if !self.is_measured(request.due) {
+        if !self.is_measured(request.scheduled_at) {
             return;
         }
         let op = request.op as usize;
         self.unanswered[op] += 1;
         self.timed_out_at = now;
-        self.latency[op].saturating_record(micros(now, request.due));
+        self.latency[op].saturating_record(elapsed_micros(now, request.scheduled_at));
         if self.open_loop {
-            self.service[op].saturating_record(micros(now, request.sent));
+            self.service_time[op].saturating_record(elapsed_micros(now, request.sent_at));
         }
     }
 
     /// Moves the group of answers that arrived at `now` into the histograms.
     #[inline]
     pub(super) fn flush_group(&mut self, now: u64) {
-        let value = micros(now, self.group.due);
+        let value = elapsed_micros(now, self.group.scheduled_at);
         for (count, histogram) in self.group.counts.iter_mut().zip(&mut self.latency) {
             if *count > 0 {
                 histogram.saturating_record_n(value, u64::from(*count));
@@ -159,7 +159,7 @@ impl Tally {
     fn record_failure(&mut self, answer: Answer<'_>) {
         let text = match answer {
             Answer::Unknown(text) => {
-                self.unknown += 1;
+                self.unknown_outcomes += 1;
                 text
             }
             Answer::Refused(text) => {
@@ -167,7 +167,7 @@ impl Tally {
                 text
             }
             _ => {
-                self.lost += 1;
+                self.lost_to_disconnect += 1;
                 b"the connection closed before the reply"
             }
         };
@@ -181,7 +181,7 @@ impl Tally {
 
     /// Requests that succeeded.
     pub(super) fn operations(&self) -> u64 {
-        (0..OPS).map(|op| self.operations_of(op)).sum()
+        (0..OP_KIND_COUNT).map(|op| self.operations_of(op)).sum()
     }
 
     /// Requests of one kind that succeeded.
@@ -191,17 +191,17 @@ impl Tally {
 
     pub(super) fn add(&mut self, other: &Self) {
         let pairs = self.latency.iter_mut().zip(&other.latency);
-        let pairs = pairs.chain(self.service.iter_mut().zip(&other.service));
-        for (mine, theirs) in pairs.chain([(&mut self.lag, &other.lag)]) {
+        let pairs = pairs.chain(self.service_time.iter_mut().zip(&other.service_time));
+        for (mine, theirs) in pairs.chain([(&mut self.send_lag, &other.send_lag)]) {
             // Cannot fail: all histograms have the same bounds.
             mine.add(theirs).unwrap_or_default();
         }
-        self.queued_sends += other.queued_sends;
+        self.sends_delayed_by_full_pipelines += other.sends_delayed_by_full_pipelines;
         self.misses += other.misses;
-        self.moved += other.moved;
+        self.moved_redirects += other.moved_redirects;
         self.refused += other.refused;
-        self.unknown += other.unknown;
-        self.lost += other.lost;
+        self.unknown_outcomes += other.unknown_outcomes;
+        self.lost_to_disconnect += other.lost_to_disconnect;
         for (mine, theirs) in self.unanswered.iter_mut().zip(other.unanswered) {
             *mine += theirs;
         }
@@ -216,7 +216,7 @@ impl Tally {
 
 /// Elapsed microseconds, at least 1, which is the histogram's resolution.
 #[inline]
-fn micros(now: u64, then: u64) -> u64 {
+fn elapsed_micros(now: u64, then: u64) -> u64 {
     (now.saturating_sub(then) / 1000).max(1)
 }
 
@@ -229,8 +229,8 @@ fn histogram() -> Histogram<u64> {
 mod tests {
     use super::*;
 
-    fn request(due: u64, sent: u64, op: Op) -> InFlight {
-        InFlight { due, sent, key: 0, op }
+    fn request(scheduled_at: u64, sent_at: u64, op: Op) -> InFlight {
+        InFlight { scheduled_at, sent_at, key: 0, op }
     }
 
     #[test]
@@ -260,7 +260,7 @@ mod tests {
     fn open_loop_counts_latency_from_when_it_was_due_and_service_from_when_it_was_sent() {
         let mut tally = Tally::new(Window { start: 0, end: u64::MAX }, true);
         tally.record(&request(1_000_000, 3_000_000, Op::Set), Answer::Done, 4_000_000);
-        assert_eq!((tally.latency[1].max(), tally.service[1].max()), (3001, 1000));
+        assert_eq!((tally.latency[1].max(), tally.service_time[1].max()), (3001, 1000));
     }
 
     #[test]
@@ -276,7 +276,8 @@ mod tests {
         for answer in [Answer::Refused(b"ERR one"), Answer::Unknown(b"two"), Answer::Lost] {
             tally.record(&request(1, 1, Op::Get), answer, 2);
         }
-        let counts = (tally.operations(), tally.refused, tally.unknown, tally.lost);
+        let counts =
+            (tally.operations(), tally.refused, tally.unknown_outcomes, tally.lost_to_disconnect);
         assert_eq!(counts, (0, 1, 1, 1));
         assert_eq!(tally.error.as_deref(), Some("ERR one"));
     }

@@ -16,23 +16,23 @@ use crate::clock::SECOND;
 #[derive(Debug)]
 pub(super) struct Timer {
     file: OwnedFd,
-    armed: u64,
+    armed_deadline: u64,
 }
 
 impl Timer {
     pub(super) fn new(registry: &Registry, token: Token) -> io::Result<Self> {
         let file = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK)?;
         registry.register(&mut SourceFd(&file.as_raw_fd()), token, Interest::READABLE)?;
-        Ok(Self { file, armed: 0 })
+        Ok(Self { file, armed_deadline: 0 })
     }
 
     /// Fires at `deadline`, on the clock of [`crate::clock::now`]. Rearming clears an earlier
     /// expiration, so the descriptor never has to be read.
     pub(super) fn arm(&mut self, deadline: u64) -> io::Result<()> {
-        if self.armed == deadline {
+        if self.armed_deadline == deadline {
             return Ok(());
         }
-        self.armed = deadline;
+        self.armed_deadline = deadline;
         let deadline = deadline.max(1);
         let value = Timespec {
             tv_sec: (deadline / SECOND) as i64,

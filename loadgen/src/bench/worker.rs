@@ -4,12 +4,12 @@ use mio::event::Event;
 use mio::{Events, Token};
 
 use super::generator::RequestGenerator;
-use super::plan::{Length, Plan};
+use super::plan::{Plan, RunLength};
 use super::tally::{InFlight, Tally, Window};
 use super::timer::Timer;
 use crate::clock::{self, MILLISECOND, SECOND};
 use crate::link::LinkError;
-use crate::pool::{EVENTS_MAX, LinkOwner, LinkPool, RETRY_AFTER};
+use crate::pool::{EVENTS_MAX, LinkOwner, LinkPool, RECONNECT_DELAY_NANOS};
 use crate::protocol::{Answer, Protocol};
 use crate::schedule::Schedule;
 use crate::slot_map::SlotMap;
@@ -29,22 +29,22 @@ pub(super) struct Worker<'a, P> {
     window: Window,
     schedule: Option<Schedule>,
     /// Requests that may still be sent in the measurement window.
-    budget: u64,
+    requests_left: u64,
     /// Requests without an answer, of all clients.
     in_flight: usize,
     /// The round-robin position among the clients, in an open loop.
     next_client: usize,
     /// Whether every pipeline is full, or else since when one has had capacity.
-    saturation: Saturation,
+    saturation: PipelineCapacity,
     /// Clients with scheduled requests to flush.
-    dirty: Vec<usize>,
+    clients_to_flush: Vec<usize>,
     /// When to reconnect, and which link.
-    retries: Vec<(u64, usize)>,
+    pending_reconnects: Vec<(u64, usize)>,
 }
 
 /// Whether every client's pipeline is full.
 #[derive(Clone, Copy, Debug)]
-enum Saturation {
+enum PipelineCapacity {
     Full,
     FreeSince(u64),
 }
@@ -53,8 +53,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
     /// Creates the clients and waits until all their links are open.
     pub(super) fn connect(plan: &'a Plan, number: usize, slots: SlotMap) -> Result<Self, String> {
         let share = (plan.connections + number) / plan.threads;
-        let pool = LinkPool::new(share, slots, plan.setup.clone())?;
-        let timer = Timer::new(pool.registry(), TIMER).map_err(|error| error.to_string())?;
+        let pool = LinkPool::new(share, slots, plan.handshake.clone())?;
+        let timer = Timer::new(pool.registry(), TIMER_TOKEN).map_err(|error| error.to_string())?;
         let window = Window { start: u64::MAX, end: u64::MAX };
         let mut worker = Self {
             plan,
@@ -66,29 +66,29 @@ impl<'a, P: Protocol> Worker<'a, P> {
             tally: Tally::new(window, false),
             window,
             schedule: None,
-            budget: 0,
+            requests_left: 0,
             in_flight: 0,
             next_client: 0,
-            saturation: Saturation::FreeSince(0),
-            dirty: Vec::new(),
-            retries: Vec::new(),
+            saturation: PipelineCapacity::FreeSince(0),
+            clients_to_flush: Vec::new(),
+            pending_reconnects: Vec::new(),
         };
         for client in 0..share {
             for node in 0..worker.pool.slots.nodes().len() {
                 worker.link_of(client, node);
             }
         }
-        worker.open_all()?;
+        worker.wait_until_links_open()?;
         Ok(worker)
     }
 
-    fn open_all(&mut self) -> Result<(), String> {
-        let until = clock::now() + CONNECT_TIMEOUT;
+    fn wait_until_links_open(&mut self) -> Result<(), String> {
+        let until = clock::now() + CONNECT_TIMEOUT_NANOS;
         let mut events = Events::with_capacity(EVENTS_MAX);
         while self.pool.links.iter().any(|link| !link.is_open()) {
             let failed =
                 |what: &str| format!("cannot connect to {what}; is the target running there?");
-            if !self.retries.is_empty() {
+            if !self.pending_reconnects.is_empty() {
                 // The recorded error includes the link's address.
                 return Err(failed(self.tally.error.as_deref().unwrap_or("it")));
             }
@@ -111,13 +111,13 @@ impl<'a, P: Protocol> Worker<'a, P> {
     ) -> Result<Tally, String> {
         let workers = self.plan.threads as u64;
         self.window = window;
-        self.tally = Tally::new(window, self.plan.rate.is_some());
+        self.tally = Tally::new(window, self.plan.requests_per_second.is_some());
         let schedule = |rate| Schedule::new(rate, start, self.number as u64, workers);
-        self.schedule = self.plan.rate.map(schedule);
-        self.budget = match self.plan.length {
-            Length::Time(_) => u64::MAX,
+        self.schedule = self.plan.requests_per_second.map(schedule);
+        self.requests_left = match self.plan.length {
+            RunLength::Time(_) => u64::MAX,
             // Split like the keys of a sequential run, so that each key is used once.
-            Length::Requests(all) => (all + workers - 1 - self.number as u64) / workers,
+            RunLength::Requests(all) => (all + workers - 1 - self.number as u64) / workers,
         };
         self.begin();
         let mut events = Events::with_capacity(EVENTS_MAX);
@@ -134,7 +134,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
                 break;
             }
             if self.has_more_to_send(now) {
-                self.send_due(now)?;
+                self.send_scheduled_requests(now)?;
             }
             self.reconnect(now)?;
             self.pool
@@ -155,10 +155,10 @@ impl<'a, P: Protocol> Worker<'a, P> {
     /// end time, so it would wait forever.
     fn has_timed_out(&self, now: u64, last_answer_at: u64) -> bool {
         let from = match self.plan.length {
-            Length::Time(_) => last_answer_at.max(self.window.end),
-            Length::Requests(_) => last_answer_at,
+            RunLength::Time(_) => last_answer_at.max(self.window.end),
+            RunLength::Requests(_) => last_answer_at,
         };
-        self.in_flight > 0 && now > from.saturating_add(self.plan.answer_timeout)
+        self.in_flight > 0 && now > from.saturating_add(self.plan.answer_timeout_nanos)
     }
 
     /// Starts sending. In a closed loop, every client fills its pipeline.
@@ -173,21 +173,21 @@ impl<'a, P: Protocol> Worker<'a, P> {
     fn on_completed(&mut self, client: usize, count: u32, now: u64) {
         self.client_in_flight[client] -= count;
         self.in_flight -= count as usize;
-        if count > 0 && matches!(self.saturation, Saturation::Full) {
-            self.saturation = Saturation::FreeSince(now);
+        if count > 0 && matches!(self.saturation, PipelineCapacity::Full) {
+            self.saturation = PipelineCapacity::FreeSince(now);
         }
     }
 
     /// Resends the requests that were redirected with MOVED.
     fn follow_redirects(&mut self, client: usize) {
         for (request, to) in std::mem::take(&mut self.pool.redirected) {
-            self.tally.moved += 1;
+            self.tally.moved_redirects += 1;
             let node = self.pool.slots.apply_moved(&to);
             let text = || String::from_utf8_lossy(&to).into_owned();
             if node.is_none() || self.plan.target.kind != Kind::RespCluster {
                 let text = format!("MOVED {}; use resp+cluster:// for a cluster", text());
-                self.tally.record(&request, Answer::Refused(text.as_bytes()), request.due);
-                self.on_completed(client, 1, request.due);
+                self.tally.record(&request, Answer::Refused(text.as_bytes()), request.scheduled_at);
+                self.on_completed(client, 1, request.scheduled_at);
                 continue;
             }
             self.route(client, request);
@@ -197,7 +197,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
     /// Closed loop: sends until the client's pipeline is full.
     fn fill_pipeline(&mut self, client: usize, now: u64) {
         while self.client_in_flight[client] < self.plan.pipeline && self.may_send(now) {
-            self.issue(client, now, now);
+            self.queue_next_request(client, now, now);
         }
     }
 
@@ -208,27 +208,27 @@ impl<'a, P: Protocol> Worker<'a, P> {
             Some(schedule) if schedule.due() >= self.window.end => return false,
             Some(_) => {
                 let Window { start, end } = self.window;
-                end.saturating_add((end - start).min(self.plan.answer_timeout))
+                end.saturating_add((end - start).min(self.plan.answer_timeout_nanos))
             }
             None => self.window.end,
         };
-        now < end && self.budget > 0
+        now < end && self.requests_left > 0
     }
 
     #[inline]
     fn may_send(&self, due: u64) -> bool {
-        due < self.window.end && (self.budget > 0 || due < self.window.start)
+        due < self.window.end && (self.requests_left > 0 || due < self.window.start)
     }
 
     #[inline]
-    fn issue(&mut self, client: usize, due: u64, sent: u64) {
-        if due >= self.window.start {
-            self.budget -= 1;
+    fn queue_next_request(&mut self, client: usize, scheduled_at: u64, sent_at: u64) {
+        if scheduled_at >= self.window.start {
+            self.requests_left -= 1;
         }
         let (op, key) = self.generator.next();
         self.client_in_flight[client] += 1;
         self.in_flight += 1;
-        self.route(client, InFlight { due, sent, key, op });
+        self.route(client, InFlight { scheduled_at, sent_at, key, op });
     }
 
     /// Queues a request on the link to the leader of its key.
@@ -255,36 +255,36 @@ impl<'a, P: Protocol> Worker<'a, P> {
         let link = self.pool.add(client, node);
         if let Err(error) = self.pool.connect(link) {
             self.tally.keep_first_error(&error.to_string());
-            self.retries.push((clock::now() + RETRY_AFTER, link));
+            self.pending_reconnects.push((clock::now() + RECONNECT_DELAY_NANOS, link));
         }
         link
     }
 
     /// Open loop: sends the requests that are due.
-    fn send_due(&mut self, now: u64) -> Result<(), String> {
+    fn send_scheduled_requests(&mut self, now: u64) -> Result<(), String> {
         let Some(mut schedule) = self.schedule.take() else { return Ok(()) };
         let mut due = schedule.due();
         while due <= now && self.may_send(due) {
             let Some(client) = self.next_free_client() else {
-                self.saturation = Saturation::Full;
+                self.saturation = PipelineCapacity::Full;
                 break;
             };
-            let Saturation::FreeSince(free) = self.saturation else { break };
+            let PipelineCapacity::FreeSince(free) = self.saturation else { break };
             if self.tally.is_measured(due) {
                 let lag = now.saturating_sub(due.max(free)) / 1000;
-                self.tally.lag.saturating_record(lag.max(1));
-                self.tally.queued_sends += u64::from(free > due);
+                self.tally.send_lag.saturating_record(lag.max(1));
+                self.tally.sends_delayed_by_full_pipelines += u64::from(free > due);
             }
-            self.issue(client, due, now);
-            self.dirty.push(client);
+            self.queue_next_request(client, due, now);
+            self.clients_to_flush.push(client);
             schedule.advance();
             due = schedule.due();
         }
-        while let Some(client) = self.dirty.pop() {
+        while let Some(client) = self.clients_to_flush.pop() {
             self.flush_client(client);
         }
         self.schedule = Some(schedule);
-        if !matches!(self.saturation, Saturation::Full) && self.may_send(due) {
+        if !matches!(self.saturation, PipelineCapacity::Full) && self.may_send(due) {
             self.timer.arm(due).map_err(|error| format!("timerfd: {error}"))?;
         }
         Ok(())
@@ -317,10 +317,10 @@ impl<'a, P: Protocol> Worker<'a, P> {
     }
 
     fn reconnect(&mut self, now: u64) -> Result<(), String> {
-        while let Some(at) = self.retries.iter().position(|(due, _)| *due <= now) {
-            let (_, link) = self.retries.swap_remove(at);
+        while let Some(at) = self.pending_reconnects.iter().position(|(due, _)| *due <= now) {
+            let (_, link) = self.pending_reconnects.swap_remove(at);
             if let Err(error) = self.pool.connect(link) {
-                self.on_broken(link, &error.into())?;
+                self.on_link_error(link, &error.into())?;
                 continue;
             }
             if self.schedule.is_none() {
@@ -336,12 +336,13 @@ impl<'a, P: Protocol> Worker<'a, P> {
         for link in 0..self.pool.links.len() {
             self.pool.close(link, |request, _| self.tally.record_timeout(&request, now));
         }
-        if matches!(self.plan.length, Length::Requests(_)) {
-            self.tally.unsent = self.budget;
+        if matches!(self.plan.length, RunLength::Requests(_)) {
+            self.tally.unsent = self.requests_left;
         }
-        if let (Some(schedule), Length::Time(_)) = (&self.schedule, &self.plan.length) {
+        if let (Some(schedule), RunLength::Time(_)) = (&self.schedule, &self.plan.length) {
             let Window { start, end } = self.window;
-            self.tally.unsent = schedule.due_before(end) - schedule.due_before(start);
+            self.tally.unsent =
+                schedule.count_scheduled_before(end) - schedule.count_scheduled_before(start);
         }
     }
 }
@@ -383,7 +384,7 @@ impl<P: Protocol> LinkOwner for Worker<'_, P> {
 
     /// Closes a broken link, and schedules its reconnect.
     #[cold]
-    fn on_broken(&mut self, link: usize, broken: &LinkError) -> Result<(), String> {
+    fn on_link_error(&mut self, link: usize, broken: &LinkError) -> Result<(), String> {
         let address = self.pool.links[link].address;
         if broken.is_permanent() {
             return Err(format!("{address}: {broken}"));
@@ -397,7 +398,7 @@ impl<P: Protocol> LinkOwner for Worker<'_, P> {
             completed += 1;
         });
         self.on_completed(self.pool.client_of(link), completed, now);
-        self.retries.push((now + RETRY_AFTER, link));
+        self.pending_reconnects.push((now + RECONNECT_DELAY_NANOS, link));
         if self.plan.target.kind == Kind::RespCluster {
             self.pool.refresh_slot_map(address, now);
         }
@@ -407,10 +408,10 @@ impl<P: Protocol> LinkOwner for Worker<'_, P> {
 
 /// Filters out the timer's events, which only wake the poll.
 fn link_events(events: &Events) -> impl Iterator<Item = &Event> {
-    events.iter().filter(|event| event.token() != TIMER)
+    events.iter().filter(|event| event.token() != TIMER_TOKEN)
 }
 
 /// The timer's token. A link's token is its index.
-const TIMER: Token = Token(usize::MAX);
+const TIMER_TOKEN: Token = Token(usize::MAX);
 /// How long connecting may take, in nanoseconds.
-const CONNECT_TIMEOUT: u64 = 10 * SECOND;
+const CONNECT_TIMEOUT_NANOS: u64 = 10 * SECOND;

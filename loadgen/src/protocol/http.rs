@@ -21,13 +21,13 @@ impl Protocol for Http {
         Self { common_headers: common_headers.into_bytes() }
     }
 
-    fn greet(&mut self, _out: &mut Vec<u8>) {}
+    fn write_handshake(&mut self, _out: &mut Vec<u8>) {}
 
     fn encode(&mut self, request: &Request<'_>, out: &mut Vec<u8>) {
         let (verb, query) = match request.action {
             Action::Get => ("GET", String::new()),
-            Action::Set { ttl: 0, .. } => ("PUT", String::new()),
-            Action::Set { ttl, .. } => ("PUT", format!("?ttl={ttl}s")),
+            Action::Set { ttl_seconds: 0, .. } => ("PUT", String::new()),
+            Action::Set { ttl_seconds, .. } => ("PUT", format!("?ttl={ttl_seconds}s")),
             Action::Increment => ("POST", "?op=incr&by=1".to_owned()),
             Action::Delete => ("DELETE", String::new()),
         };
@@ -53,7 +53,7 @@ impl Protocol for Http {
         sink: &mut S,
     ) -> Result<usize, ProtocolError> {
         let mut consumed = 0;
-        while let Some((bytes, answer)) = reply(&input[consumed..])? {
+        while let Some((bytes, answer)) = parse_reply(&input[consumed..])? {
             consumed += bytes;
             sink(answer);
         }
@@ -61,7 +61,7 @@ impl Protocol for Http {
     }
 }
 
-fn reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
+fn parse_reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
     if input.is_empty() {
         return Ok(None);
     }
@@ -70,13 +70,15 @@ fn reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
     let head = match response.parse(input) {
         Ok(Status::Complete(head)) => head,
         Ok(Status::Partial) if input.len() < HEAD_BYTES_MAX => return Ok(None),
-        Ok(Status::Partial) => return Err(ProtocolError::of_bytes("headers too long", input)),
-        Err(error) => return Err(ProtocolError::of_bytes(&error.to_string(), input)),
+        Ok(Status::Partial) => {
+            return Err(ProtocolError::malformed_quoting("headers too long", input));
+        }
+        Err(error) => return Err(ProtocolError::malformed_quoting(&error.to_string(), input)),
     };
     let status = response.code.unwrap_or(0);
     // Interim responses are unexpected, since loadgen never sends `Expect`.
     if (100..200).contains(&status) {
-        return Err(ProtocolError::of_bytes("unexpected 1xx response", input));
+        return Err(ProtocolError::malformed_quoting("unexpected 1xx response", input));
     }
     let length = body_length(status, response.headers, input)?;
     let Some(body) = input.get(head..head + length) else { return Ok(None) };
@@ -95,7 +97,7 @@ fn body_length(
     let length = length.and_then(|header| str::from_utf8(header.value).ok()?.trim().parse().ok());
     length
         .filter(|length| *length <= super::REPLY_BYTES_MAX)
-        .ok_or_else(|| ProtocolError::of_bytes("missing or invalid Content-Length", input))
+        .ok_or_else(|| ProtocolError::malformed_quoting("missing or invalid Content-Length", input))
 }
 
 fn answer(status: u16, body: &[u8]) -> Answer<'_> {
@@ -161,7 +163,10 @@ mod tests {
         let mut http = Http::new(&setup);
         let mut out = Vec::new();
         http.encode(&Request { key: b"k:1", action: Action::Get }, &mut out);
-        http.encode(&Request { key: b"k", action: Action::Set { value: b"v", ttl: 9 } }, &mut out);
+        http.encode(
+            &Request { key: b"k", action: Action::Set { value: b"v", ttl_seconds: 9 } },
+            &mut out,
+        );
         let wanted = "GET /v1/kv/k:1 HTTP/1.1\r\nHost: h:80\r\nAuthorization: Bearer p\r\n\r\n\
             PUT /v1/kv/k?ttl=9s HTTP/1.1\r\nHost: h:80\r\nAuthorization: Bearer p\r\n\
             Content-Length: 1\r\n\r\nv";

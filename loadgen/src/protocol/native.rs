@@ -23,16 +23,16 @@ impl Protocol for Native {
     }
 
     /// A new `Conversation` has already queued its handshake.
-    fn greet(&mut self, _out: &mut Vec<u8>) {}
+    fn write_handshake(&mut self, _out: &mut Vec<u8>) {}
 
     fn encode(&mut self, request: &Request<'_>, _out: &mut Vec<u8>) {
         let op = match request.action {
             Action::Get => Op::Get(GetKind::Whole),
             Action::Increment => Op::Increment(1),
             Action::Delete => Op::Delete(Condition::Always),
-            Action::Set { value, ttl } => {
-                let in_ms = Expiry::InMs(u64::from(ttl) * 1000);
-                let expiry = if ttl == 0 { Expiry::Never } else { in_ms };
+            Action::Set { value, ttl_seconds } => {
+                let in_ms = Expiry::InMs(u64::from(ttl_seconds) * 1000);
+                let expiry = if ttl_seconds == 0 { Expiry::Never } else { in_ms };
                 let (value, condition) = (Value::Here(value), Condition::Always);
                 Op::Set(Set { value, condition, expiry, meta: b"" })
             }
@@ -42,7 +42,7 @@ impl Protocol for Native {
         }
     }
 
-    fn finish(&mut self, out: &mut Vec<u8>) {
+    fn flush_requests(&mut self, out: &mut Vec<u8>) {
         let bytes = self.conversation.output();
         out.extend_from_slice(bytes);
         let count = bytes.len();
@@ -68,11 +68,13 @@ impl Protocol for Native {
         });
         match done {
             Ok(()) => Ok(input.len()),
-            Err(Broken::Refused { reason: Reason::Leaving, .. }) => Err(ProtocolError::Leaving),
-            Err(Broken::Refused { reason: Reason::Busy, detail }) => {
-                Err(ProtocolError::Full(detail))
+            Err(Broken::Refused { reason: Reason::Leaving, .. }) => {
+                Err(ProtocolError::ShuttingDown)
             }
-            Err(Broken::Refused { detail, .. }) => Err(ProtocolError::Greeting(detail)),
+            Err(Broken::Refused { reason: Reason::Busy, detail }) => {
+                Err(ProtocolError::TooManyConnections(detail))
+            }
+            Err(Broken::Refused { detail, .. }) => Err(ProtocolError::HandshakeRejected(detail)),
             Err(other) => Err(ProtocolError::Malformed(other.to_string())),
         }
     }
@@ -125,7 +127,7 @@ mod tests {
             };
             kv::write_reply(&Reply { id, answer }, &mut stream);
         }
-        native.finish(&mut Vec::new());
+        native.flush_requests(&mut Vec::new());
         (native, stream)
     }
 
@@ -148,12 +150,14 @@ mod tests {
     fn requests_of_one_turn_share_a_frame_after_the_handshake() {
         let mut native = Native::new(&HandshakeSettings::default());
         let mut out = Vec::new();
-        native.greet(&mut out);
-        native
-            .encode(&Request { key: b"a", action: Action::Set { value: b"v", ttl: 9 } }, &mut out);
+        native.write_handshake(&mut out);
+        native.encode(
+            &Request { key: b"a", action: Action::Set { value: b"v", ttl_seconds: 9 } },
+            &mut out,
+        );
         native.encode(&Request { key: b"a", action: Action::Get }, &mut out);
         assert!(out.is_empty());
-        native.finish(&mut out);
+        native.flush_requests(&mut out);
         let mut rest = out.strip_prefix(&PREFACE[..]).unwrap();
         let mut frames = Vec::new();
         while let Some(extent) = kv::extent(rest, 1 << 16).unwrap() {
@@ -166,15 +170,15 @@ mod tests {
         assert_eq!(frames, [vec![false], vec![true, true]]);
         native.reset();
         out.clear();
-        native.finish(&mut out);
+        native.flush_requests(&mut out);
         assert!(out.starts_with(&PREFACE), "a new connection is greeted again");
     }
 
     #[test]
     fn a_leaving_node_is_distinguished_from_a_refusing_node() {
         for (reason, fault) in [
-            (Reason::Leaving, ProtocolError::Leaving),
-            (Reason::Unauthorised, ProtocolError::Greeting("no".to_owned())),
+            (Reason::Leaving, ProtocolError::ShuttingDown),
+            (Reason::Unauthorised, ProtocolError::HandshakeRejected("no".to_owned())),
         ] {
             let mut stream = Vec::new();
             kv::write_refusal(&Refusal { reason, detail: "no" }, &mut stream);

@@ -18,7 +18,7 @@ impl Protocol for Resp {
         Self { password: setup.password.clone(), pending_handshake_replies: 0 }
     }
 
-    fn greet(&mut self, out: &mut Vec<u8>) {
+    fn write_handshake(&mut self, out: &mut Vec<u8>) {
         self.pending_handshake_replies = 0;
         if let Some(password) = &self.password {
             encode_command(&[b"AUTH", password.as_bytes()], out);
@@ -32,15 +32,15 @@ impl Protocol for Resp {
             Action::Get => out.extend_from_slice(b"*2\r\n$3\r\nGET\r\n"),
             Action::Increment => out.extend_from_slice(b"*2\r\n$4\r\nINCR\r\n"),
             Action::Delete => out.extend_from_slice(b"*2\r\n$3\r\nDEL\r\n"),
-            Action::Set { ttl: 0, .. } => out.extend_from_slice(b"*3\r\n$3\r\nSET\r\n"),
+            Action::Set { ttl_seconds: 0, .. } => out.extend_from_slice(b"*3\r\n$3\r\nSET\r\n"),
             Action::Set { .. } => out.extend_from_slice(b"*5\r\n$3\r\nSET\r\n"),
         }
-        bulk(request.key, out);
-        if let Action::Set { value, ttl } = request.action {
-            bulk(value, out);
-            if ttl > 0 {
-                bulk(b"EX", out);
-                bulk(ttl.to_string().as_bytes(), out);
+        write_bulk_string(request.key, out);
+        if let Action::Set { value, ttl_seconds } = request.action {
+            write_bulk_string(value, out);
+            if ttl_seconds > 0 {
+                write_bulk_string(b"EX", out);
+                write_bulk_string(ttl_seconds.to_string().as_bytes(), out);
             }
         }
     }
@@ -60,7 +60,9 @@ impl Protocol for Resp {
             }
             self.pending_handshake_replies -= 1;
             if let Answer::Refused(text) = answer {
-                return Err(ProtocolError::Greeting(String::from_utf8_lossy(text).into_owned()));
+                return Err(ProtocolError::HandshakeRejected(
+                    String::from_utf8_lossy(text).into_owned(),
+                ));
             }
         }
         Ok(consumed)
@@ -72,12 +74,12 @@ pub(crate) fn encode_command(args: &[&[u8]], out: &mut Vec<u8>) {
     out.push(b'*');
     number(args.len(), out);
     for arg in args {
-        bulk(arg, out);
+        write_bulk_string(arg, out);
     }
 }
 
 #[inline]
-fn bulk(bytes: &[u8], out: &mut Vec<u8>) {
+fn write_bulk_string(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'$');
     number(bytes.len(), out);
     out.extend_from_slice(bytes);
@@ -109,7 +111,7 @@ fn reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
     if input.starts_with(b"+OK\r\n") {
         return Ok(Some((5, Answer::Done)));
     }
-    let invalid = |_| ProtocolError::of_bytes("invalid RESP reply", input);
+    let invalid = |_| ProtocolError::malformed_quoting("invalid RESP reply", input);
     let Some((token, bytes)) = first_token(input).map_err(invalid)? else {
         return check_incomplete(input).map(|()| None);
     };
@@ -118,7 +120,9 @@ fn reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
         Token::Null => Answer::Absent,
         Token::Status(_) | Token::Integer(_) => Answer::Done,
         Token::Error(text) => error(text),
-        Token::Array(_) => return Err(ProtocolError::of_bytes("unexpected RESP type", input)),
+        Token::Array(_) => {
+            return Err(ProtocolError::malformed_quoting("unexpected RESP type", input));
+        }
     };
     Ok(Some((bytes, answer)))
 }
@@ -133,7 +137,7 @@ fn check_incomplete(input: &[u8]) -> Result<(), ProtocolError> {
         None if input.len() < LINE_BYTES_MAX => return Ok(()),
         _ => "invalid RESP line",
     };
-    Err(ProtocolError::of_bytes(what, input))
+    Err(ProtocolError::malformed_quoting(what, input))
 }
 
 /// Maximum length of a line, as in Redis.
@@ -226,23 +230,25 @@ mod tests {
         };
         let mut resp = Resp::new(&setup);
         let mut out = Vec::new();
-        resp.greet(&mut out);
+        resp.write_handshake(&mut out);
         assert_eq!(out, b"*2\r\n$4\r\nAUTH\r\n$6\r\nsecret\r\n");
         let mut count = 0;
         assert_eq!(resp.decode(b"+OK\r\n:1\r\n", &mut |_| count += 1), Ok(9));
         assert_eq!(count, 1);
-        resp.greet(&mut out);
+        resp.write_handshake(&mut out);
         let refused = resp.decode(b"-WRONGPASS no\r\n", &mut |_| ());
-        assert_eq!(refused, Err(ProtocolError::Greeting("WRONGPASS no".to_owned())));
+        assert_eq!(refused, Err(ProtocolError::HandshakeRejected("WRONGPASS no".to_owned())));
     }
 
     #[test]
     fn requests_are_written_as_redis_reads_them() {
         let mut resp = Resp::new(&HandshakeSettings::default());
         let mut out = Vec::new();
-        for action in
-            [Action::Get, Action::Set { value: b"v", ttl: 0 }, Action::Set { value: b"", ttl: 60 }]
-        {
+        for action in [
+            Action::Get,
+            Action::Set { value: b"v", ttl_seconds: 0 },
+            Action::Set { value: b"", ttl_seconds: 60 },
+        ] {
             resp.encode(&Request { key: b"k", action }, &mut out);
         }
         resp.encode(&Request { key: b"1234567890", action: Action::Increment }, &mut out);

@@ -5,20 +5,20 @@ use std::net::SocketAddr;
 
 use super::findings::Findings;
 use super::register::{ReadBounds, Register, Verdict};
-use super::stamp::Stamp;
+use super::stamp::ValueHeader;
 use crate::protocol::Answer;
 
 /// A request in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlight {
     pub(super) key: usize,
-    pub(super) kind: Access,
-    pub(super) sent: u64,
+    pub(super) kind: RequestKind,
+    pub(super) sent_at: u64,
 }
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Access {
+pub(super) enum RequestKind {
     /// Writes this number.
     Write(u64),
     /// A read, with the lower bounds on its result at the time it was sent.
@@ -28,29 +28,29 @@ pub(super) enum Access {
 /// The checker for all keys of one worker.
 #[derive(Debug)]
 pub(super) struct Checker {
-    nonce: u64,
+    run_id: u64,
     /// The global number of this worker's first key.
     first_key: u64,
     registers: Vec<Register>,
     key_names: Vec<Vec<u8>>,
     /// For each client and key, the newest write number that the client has seen.
-    seen: Vec<u64>,
+    newest_write_seen: Vec<u64>,
     pub(super) findings: Findings,
     /// Whether the final read-back has started.
-    reading_back: bool,
+    is_reading_back: bool,
 }
 
 impl Checker {
-    pub(super) fn new(nonce: u64, first_key: u64, keys: u64, clients: usize) -> Self {
-        let format_key = |key| Stamp::key_text(nonce, first_key + key).into_bytes();
+    pub(super) fn new(run_id: u64, first_key: u64, keys: u64, clients: usize) -> Self {
+        let format_key = |key| ValueHeader::key_text(run_id, first_key + key).into_bytes();
         Self {
-            nonce,
+            run_id,
             first_key,
             registers: vec![Register::default(); keys as usize],
             key_names: (0..keys).map(format_key).collect(),
-            seen: vec![0; keys as usize * clients],
+            newest_write_seen: vec![0; keys as usize * clients],
             findings: Findings::default(),
-            reading_back: false,
+            is_reading_back: false,
         }
     }
 
@@ -58,26 +58,29 @@ impl Checker {
         &self.key_names[key]
     }
 
-    pub(super) fn stamp(&self, key: usize, number: u64) -> Stamp {
-        Stamp { nonce: self.nonce, key: self.first_key + key as u64, number }
+    pub(super) fn stamp(&self, key: usize, write_number: u64) -> ValueHeader {
+        ValueHeader { run_id: self.run_id, key: self.first_key + key as u64, write_number }
     }
 
     /// Starts the final read-back: later reads are counted as part of it.
     pub(super) fn start_read_back(&mut self) {
-        self.reading_back = true;
+        self.is_reading_back = true;
     }
 
     /// Begins a write, if the key's register allows one now.
-    pub(super) fn begin_write(&mut self, key: usize) -> Option<Access> {
-        let number = self.registers[key].begin()?;
+    pub(super) fn begin_write(&mut self, key: usize) -> Option<RequestKind> {
+        let number = self.registers[key].begin_write()?;
         self.findings.attempted += 1;
-        Some(Access::Write(number))
+        Some(RequestKind::Write(number))
     }
 
     /// Begins a read by a client.
-    pub(super) fn begin_read(&self, key: usize, client: usize) -> Access {
-        let seen = self.seen[client * self.registers.len() + key];
-        Access::Read(ReadBounds { floor: self.registers[key].floor(), seen })
+    pub(super) fn begin_read(&self, key: usize, client: usize) -> RequestKind {
+        let newest_write_seen = self.newest_write_seen[client * self.registers.len() + key];
+        RequestKind::Read(ReadBounds {
+            newest_executed: self.registers[key].newest_executed(),
+            newest_seen_by_reader: newest_write_seen,
+        })
     }
 
     /// Checks and counts an answer that `client` received from `address`.
@@ -89,13 +92,13 @@ impl Checker {
         answer: Answer<'_>,
     ) {
         match (request.kind, answer) {
-            (Access::Write(_), Answer::Done | Answer::Value(_)) => {
-                self.registers[request.key].acknowledge();
+            (RequestKind::Write(_), Answer::Done | Answer::Value(_)) => {
+                self.registers[request.key].mark_acknowledged();
                 self.findings.acknowledged += 1;
             }
-            (Access::Write(number), Answer::Refused(_)) => {
+            (RequestKind::Write(number), Answer::Refused(_)) => {
                 self.findings.refused += 1;
-                if self.registers[request.key].refuse() {
+                if self.registers[request.key].mark_refused() {
                     self.findings.corrupt += 1;
                     let name = String::from_utf8_lossy(&self.key_names[request.key]);
                     self.findings.add_violation(format!(
@@ -103,19 +106,22 @@ impl Checker {
                     ));
                 }
             }
-            (Access::Write(_), _) => {
+            (RequestKind::Write(_), _) => {
                 self.registers[request.key].mark_unknown();
                 self.findings.unknown += 1;
             }
-            (Access::Read(bounds), Answer::Value(value)) => {
-                let number =
-                    Stamp::number_of(self.nonce, self.first_key + request.key as u64, value);
+            (RequestKind::Read(bounds), Answer::Value(value)) => {
+                let number = ValueHeader::parse_write_number(
+                    self.run_id,
+                    self.first_key + request.key as u64,
+                    value,
+                );
                 self.check_read(request.key, client, address, bounds, number);
             }
-            (Access::Read(bounds), Answer::Absent) => {
+            (RequestKind::Read(bounds), Answer::Absent) => {
                 self.check_read(request.key, client, address, bounds, Some(0));
             }
-            (Access::Read(_), _) => {}
+            (RequestKind::Read(_), _) => {}
         }
         self.record_error(request, address, answer);
     }
@@ -127,14 +133,16 @@ impl Checker {
         };
         match (request.kind, answer) {
             // An unknown outcome is a legitimate answer to a write, not an error.
-            (Access::Write(_), Answer::Unknown(message)) => self.findings.add_note(shown(message)),
+            (RequestKind::Write(_), Answer::Unknown(message)) => {
+                self.findings.add_error_message(shown(message));
+            }
             (_, Answer::Refused(message) | Answer::Unknown(message) | Answer::Moved(message)) => {
                 self.findings.errors += 1;
-                self.findings.add_note(shown(message));
+                self.findings.add_error_message(shown(message));
             }
-            (Access::Write(_), Answer::Absent) | (Access::Read(_), Answer::Done) => {
+            (RequestKind::Write(_), Answer::Absent) | (RequestKind::Read(_), Answer::Done) => {
                 self.findings.errors += 1;
-                self.findings.add_note(shown(b"a reply of the wrong type"));
+                self.findings.add_error_message(shown(b"a reply of the wrong type"));
             }
             _ => {}
         }
@@ -150,11 +158,12 @@ impl Checker {
         number: Option<u64>,
     ) {
         self.findings.reads += 1;
-        self.findings.read_back += u64::from(self.reading_back);
+        self.findings.read_back += u64::from(self.is_reading_back);
         let verdict = number.map(|number| self.registers[key].check_read(bounds, number));
-        if let (Some(number), Some(Verdict::Fine)) = (number, verdict) {
-            let seen = &mut self.seen[client * self.registers.len() + key];
-            *seen = number.max(*seen);
+        if let (Some(number), Some(Verdict::Consistent)) = (number, verdict) {
+            let newest_write_seen =
+                &mut self.newest_write_seen[client * self.registers.len() + key];
+            *newest_write_seen = number.max(*newest_write_seen);
             return;
         }
         let findings = &mut self.findings;
@@ -166,9 +175,10 @@ impl Checker {
         *count += 1;
         let name = String::from_utf8_lossy(&self.key_names[key]);
         let number = number.map_or("a damaged value".to_owned(), |n| format!("write {n}"));
-        let ReadBounds { floor, seen } = bounds;
+        let ReadBounds { newest_executed, newest_seen_by_reader } = bounds;
         findings.add_violation(format!(
-            "{what}: {address} has {number} in {name}; {floor} was acknowledged, {seen} seen before"
+            "{what}: {address} has {number} in {name}; {newest_executed} was \
+             acknowledged, {newest_seen_by_reader} seen before"
         ));
     }
 }
@@ -184,14 +194,14 @@ mod tests {
         let mut checker = Checker::new(7, 0, 1, 2);
         for _ in 0..3 {
             let kind = checker.begin_write(0).unwrap();
-            checker.record(&InFlight { key: 0, kind, sent: 0 }, 0, AT, Answer::Done);
+            checker.record(&InFlight { key: 0, kind, sent_at: 0 }, 0, AT, Answer::Done);
         }
         checker
     }
 
     /// Lets `client` read `value`. Returns the counts of lost, stale and corrupt reads.
     fn receive_read(checker: &mut Checker, client: usize, value: &[u8]) -> [u64; 3] {
-        let request = InFlight { key: 0, kind: checker.begin_read(0, client), sent: 0 };
+        let request = InFlight { key: 0, kind: checker.begin_read(0, client), sent_at: 0 };
         let answer = if value.is_empty() { Answer::Absent } else { Answer::Value(value) };
         checker.record(&request, client, AT, answer);
         [checker.findings.lost, checker.findings.stale, checker.findings.corrupt]
@@ -228,11 +238,11 @@ mod tests {
         let kind = checker.begin_write(0).unwrap();
         // Client 0 sees write 4 before it is acknowledged; both have sent a read before that.
         let (new, old) = (value(&checker, 4), value(&checker, 3));
-        let early = InFlight { key: 0, kind: checker.begin_read(0, 1), sent: 0 };
+        let early = InFlight { key: 0, kind: checker.begin_read(0, 1), sent_at: 0 };
         assert_eq!(receive_read(&mut checker, 0, &new), [0, 0, 0]);
         checker.record(&early, 1, AT, Answer::Value(&old));
         assert!(!checker.findings.has_violations());
-        checker.record(&InFlight { key: 0, kind, sent: 0 }, 0, AT, Answer::Done);
+        checker.record(&InFlight { key: 0, kind, sent_at: 0 }, 0, AT, Answer::Done);
         assert_eq!(receive_read(&mut checker, 0, &old), [1, 0, 0]);
     }
 
@@ -251,14 +261,15 @@ mod tests {
         let mut checker = checker();
         for answer in [Answer::Refused(b"ERR no"), Answer::Unknown(b"UNKNOWN"), Answer::Lost] {
             let kind = checker.begin_write(0).unwrap();
-            checker.record(&InFlight { key: 0, kind, sent: 0 }, 0, AT, answer);
+            checker.record(&InFlight { key: 0, kind, sent_at: 0 }, 0, AT, answer);
         }
         let Findings { errors, refused, unknown, .. } = checker.findings;
         assert_eq!((errors, refused, unknown), (1, 1, 2));
         for (number, corrupt) in [(3, 0), (5, 0), (6, 0), (4, 1)] {
             let value = value(&checker, number);
-            let bounds = Access::Read(ReadBounds { floor: 3, seen: 0 });
-            let request = InFlight { key: 0, kind: bounds, sent: 0 };
+            let bounds =
+                RequestKind::Read(ReadBounds { newest_executed: 3, newest_seen_by_reader: 0 });
+            let request = InFlight { key: 0, kind: bounds, sent_at: 0 };
             checker.record(&request, 0, AT, Answer::Value(&value));
             assert_eq!(checker.findings.corrupt, corrupt, "{:?}", checker.findings.faults);
         }
@@ -270,7 +281,7 @@ mod tests {
         let kind = checker.begin_write(0).unwrap();
         let value = value(&checker, 4);
         assert_eq!(receive_read(&mut checker, 0, &value), [0, 0, 0]);
-        checker.record(&InFlight { key: 0, kind, sent: 0 }, 0, AT, Answer::Refused(b"ERR no"));
+        checker.record(&InFlight { key: 0, kind, sent_at: 0 }, 0, AT, Answer::Refused(b"ERR no"));
         assert_eq!(checker.findings.corrupt, 1);
     }
 }

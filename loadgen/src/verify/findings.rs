@@ -47,7 +47,7 @@ impl Findings {
         push_bounded(&mut self.faults, text);
     }
 
-    pub(crate) fn add_note(&mut self, text: String) {
+    pub(crate) fn add_error_message(&mut self, text: String) {
         push_bounded(&mut self.notes, text);
     }
 
@@ -67,7 +67,7 @@ impl Findings {
         self.closed += other.closed;
         self.moved += other.moved;
         other.faults.into_iter().for_each(|text| self.add_violation(text));
-        other.notes.into_iter().for_each(|text| self.add_note(text));
+        other.notes.into_iter().for_each(|text| self.add_error_message(text));
     }
 
     /// The verdict in one line.
@@ -95,10 +95,10 @@ impl Findings {
 }
 
 fn push_bounded(texts: &mut Vec<String>, text: String) {
-    if texts.len() < TEXTS_MAX && !texts.contains(&text) {
+    if texts.len() < MESSAGES_PER_KIND_MAX && !texts.contains(&text) {
         texts.push(text);
     }
 }
 
 /// Maximum messages kept of each kind.
-const TEXTS_MAX: usize = 20;
+const MESSAGES_PER_KIND_MAX: usize = 20;

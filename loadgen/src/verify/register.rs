@@ -11,13 +11,13 @@
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Register {
     /// The newest number known to be executed.
-    floor: u64,
-    attempted: u64,
+    newest_executed: u64,
+    last_attempted: u64,
     /// Writes with an unknown outcome, in order.
     unknown: Vec<UnknownWrite>,
     /// The refused numbers, as sorted inclusive ranges.
     refused: Vec<(u64, u64)>,
-    writing: bool,
+    is_write_in_flight: bool,
 }
 
 /// A write with an unknown outcome.
@@ -26,22 +26,22 @@ struct UnknownWrite {
     number: u64,
     /// The last attempted write at the time when a read first saw this write, executed after later
     /// ones. This write's value stays valid until a write that began after that time is executed.
-    seen: Option<u64>,
+    last_attempted_when_first_read: Option<u64>,
 }
 
 /// The lower bounds on a read's result, taken when the read was sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReadBounds {
     /// The newest number known to be executed.
-    pub(crate) floor: u64,
+    pub(crate) newest_executed: u64,
     /// The newest number that this reader had seen.
-    pub(crate) seen: u64,
+    pub(crate) newest_seen_by_reader: u64,
 }
 
 /// How a read is judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    Fine,
+    Consistent,
     /// Older than the last acknowledged write.
     Lost,
     /// Older than what this reader has seen.
@@ -52,80 +52,87 @@ pub(crate) enum Verdict {
 
 impl Register {
     /// Begins the next write. `None` while a write is in flight, or if too many are unknown.
-    pub(crate) fn begin(&mut self) -> Option<u64> {
-        if self.writing || self.unknown.len() + self.refused.len() >= UNKNOWN_MAX {
+    pub(crate) fn begin_write(&mut self) -> Option<u64> {
+        if self.is_write_in_flight
+            || self.unknown.len() + self.refused.len() >= UNACKNOWLEDGED_RECORDS_MAX
+        {
             return None;
         }
-        self.writing = true;
-        self.attempted += 1;
-        Some(self.attempted)
+        self.is_write_in_flight = true;
+        self.last_attempted += 1;
+        Some(self.last_attempted)
     }
 
     /// Records that the write in flight was acknowledged.
-    pub(crate) fn acknowledge(&mut self) {
-        self.writing = false;
-        self.floor = self.floor.max(self.attempted);
+    pub(crate) fn mark_acknowledged(&mut self) {
+        self.is_write_in_flight = false;
+        self.newest_executed = self.newest_executed.max(self.last_attempted);
     }
 
     /// Records that the write in flight has an unknown outcome.
     pub(crate) fn mark_unknown(&mut self) {
-        self.writing = false;
+        self.is_write_in_flight = false;
         // If a read has already seen the write, it is known to be executed.
-        if self.floor < self.attempted {
-            self.unknown.push(UnknownWrite { number: self.attempted, seen: None });
+        if self.newest_executed < self.last_attempted {
+            self.unknown.push(UnknownWrite {
+                number: self.last_attempted,
+                last_attempted_when_first_read: None,
+            });
         }
     }
 
     /// Records that the write in flight was refused. Returns whether a read saw it anyway.
-    pub(crate) fn refuse(&mut self) -> bool {
-        self.writing = false;
-        let number = self.attempted;
+    pub(crate) fn mark_refused(&mut self) -> bool {
+        self.is_write_in_flight = false;
+        let number = self.last_attempted;
         match self.refused.last_mut() {
             Some((_, last)) if *last + 1 == number => *last = number,
             _ => self.refused.push((number, number)),
         }
-        self.floor >= number
+        self.newest_executed >= number
     }
 
     /// The newest number known to be executed.
-    pub(crate) fn floor(&self) -> u64 {
-        self.floor
+    pub(crate) fn newest_executed(&self) -> u64 {
+        self.newest_executed
     }
 
     /// Checks a read that returned `number` (0 for a missing key) against its `bounds`.
     pub(crate) fn check_read(&mut self, bounds: ReadBounds, number: u64) -> Verdict {
         let refused = |(first, last): &(u64, u64)| (*first..=*last).contains(&number);
-        if number > self.attempted || self.refused.iter().any(refused) {
+        if number > self.last_attempted || self.refused.iter().any(refused) {
             return Verdict::Corrupt;
         }
         let unknown = self.unknown.binary_search_by_key(&number, |unknown| unknown.number);
         let mut excused = false;
         if let Ok(index) = unknown {
             // Once a write that began after the first sighting is executed, this value is invalid.
-            let seen = self.unknown[index].seen.get_or_insert(self.attempted);
-            excused = bounds.floor <= *seen;
+            let seen = self.unknown[index]
+                .last_attempted_when_first_read
+                .get_or_insert(self.last_attempted);
+            excused = bounds.newest_executed <= *seen;
         }
-        if number > self.floor {
+        if number > self.newest_executed {
             // Later reads must not return anything older, whatever answer the writer got.
-            self.floor = number;
+            self.newest_executed = number;
             if let Ok(index) = unknown {
                 self.unknown.remove(index);
             }
         }
         if excused {
-            Verdict::Fine
-        } else if number < bounds.floor {
+            Verdict::Consistent
+        } else if number < bounds.newest_executed {
             Verdict::Lost
-        } else if number < bounds.seen {
+        } else if number < bounds.newest_seen_by_reader {
             Verdict::Stale
         } else {
-            Verdict::Fine
+            Verdict::Consistent
         }
     }
 }
 
 /// Maximum unknown writes plus refused ranges of one key. Beyond it, the key is only read.
-const UNKNOWN_MAX: usize = 1000;
+const UNACKNOWLEDGED_RECORDS_MAX: usize = 1000;
 
 #[cfg(test)]
 mod tests {
@@ -136,31 +143,31 @@ mod tests {
     fn written(count: u64) -> Register {
         let mut register = Register::default();
         for number in 1..=count {
-            assert_eq!(register.begin(), Some(number));
-            register.acknowledge();
+            assert_eq!(register.begin_write(), Some(number));
+            register.mark_acknowledged();
         }
         register
     }
 
-    fn bounds(floor: u64, seen: u64) -> ReadBounds {
-        ReadBounds { floor, seen }
+    fn bounds(newest_executed: u64, newest_seen_by_reader: u64) -> ReadBounds {
+        ReadBounds { newest_executed, newest_seen_by_reader }
     }
 
     #[test]
     fn a_read_older_than_the_last_acknowledged_write_is_lost() {
         let mut register = written(5);
-        assert_eq!(register.check_read(bounds(5, 0), 5), Verdict::Fine);
+        assert_eq!(register.check_read(bounds(5, 0), 5), Verdict::Consistent);
         assert_eq!(register.check_read(bounds(5, 0), 4), Verdict::Lost);
         assert_eq!(register.check_read(bounds(5, 5), 0), Verdict::Lost);
         // The read was sent when only 3 was acknowledged, and may have been executed back then.
-        assert_eq!(register.check_read(bounds(3, 3), 4), Verdict::Fine);
+        assert_eq!(register.check_read(bounds(3, 3), 4), Verdict::Consistent);
     }
 
     #[test]
     fn a_reader_that_goes_back_is_stale() {
         let mut register = written(3);
-        assert_eq!(register.begin(), Some(4));
-        assert_eq!(register.check_read(bounds(3, 3), 4), Verdict::Fine);
+        assert_eq!(register.begin_write(), Some(4));
+        assert_eq!(register.check_read(bounds(3, 3), 4), Verdict::Consistent);
         assert_eq!(register.check_read(bounds(3, 4), 3), Verdict::Stale);
     }
 
@@ -173,31 +180,31 @@ mod tests {
     #[test]
     fn an_unknown_write_may_appear_late_or_never() {
         let mut register = written(3);
-        assert_eq!(register.begin(), Some(4));
+        assert_eq!(register.begin_write(), Some(4));
         register.mark_unknown();
-        assert_eq!(register.check_read(bounds(3, 3), 3), Verdict::Fine);
-        assert_eq!(register.begin(), Some(5));
-        register.acknowledge();
-        assert_eq!(register.check_read(bounds(5, 5), 4), Verdict::Fine, "executed late");
-        assert_eq!(register.check_read(bounds(5, 5), 4), Verdict::Fine, "and still there");
+        assert_eq!(register.check_read(bounds(3, 3), 3), Verdict::Consistent);
+        assert_eq!(register.begin_write(), Some(5));
+        register.mark_acknowledged();
+        assert_eq!(register.check_read(bounds(5, 5), 4), Verdict::Consistent, "executed late");
+        assert_eq!(register.check_read(bounds(5, 5), 4), Verdict::Consistent, "and still there");
         assert_eq!(register.check_read(bounds(5, 5), 3), Verdict::Lost);
     }
 
     #[test]
     fn an_unknown_write_that_was_seen_late_is_replaced_by_the_next_write() {
         let mut register = written(3);
-        assert_eq!(register.begin(), Some(4));
+        assert_eq!(register.begin_write(), Some(4));
         register.mark_unknown();
-        assert_eq!(register.begin(), Some(5));
-        register.acknowledge();
+        assert_eq!(register.begin_write(), Some(5));
+        register.mark_acknowledged();
         // Write 6 began before 4 was seen, so it may have been executed before 4.
-        assert_eq!(register.begin(), Some(6));
-        assert_eq!(register.check_read(bounds(5, 5), 4), Verdict::Fine);
-        register.acknowledge();
-        assert_eq!(register.check_read(bounds(6, 5), 4), Verdict::Fine);
-        assert_eq!(register.begin(), Some(7));
-        register.acknowledge();
-        assert_eq!(register.check_read(bounds(6, 5), 4), Verdict::Fine, "sent before that");
+        assert_eq!(register.begin_write(), Some(6));
+        assert_eq!(register.check_read(bounds(5, 5), 4), Verdict::Consistent);
+        register.mark_acknowledged();
+        assert_eq!(register.check_read(bounds(6, 5), 4), Verdict::Consistent);
+        assert_eq!(register.begin_write(), Some(7));
+        register.mark_acknowledged();
+        assert_eq!(register.check_read(bounds(6, 5), 4), Verdict::Consistent, "sent before that");
         assert_eq!(register.check_read(bounds(7, 5), 4), Verdict::Lost);
     }
 
@@ -205,35 +212,35 @@ mod tests {
     fn a_refused_write_that_appears_is_corrupt_whenever_it_does() {
         let mut register = written(3);
         for number in [4, 5] {
-            assert_eq!(register.begin(), Some(number));
-            assert!(!register.refuse());
+            assert_eq!(register.begin_write(), Some(number));
+            assert!(!register.mark_refused());
         }
-        assert_eq!(register.begin(), Some(6));
-        register.acknowledge();
+        assert_eq!(register.begin_write(), Some(6));
+        register.mark_acknowledged();
         for number in [4, 5] {
             assert_eq!(register.check_read(bounds(3, 3), number), Verdict::Corrupt);
         }
-        assert_eq!(register.check_read(bounds(3, 3), 6), Verdict::Fine);
+        assert_eq!(register.check_read(bounds(3, 3), 6), Verdict::Consistent);
     }
 
     #[test]
     fn an_unknown_write_that_was_seen_in_time_is_a_floor_like_any_other() {
         let mut register = written(3);
-        assert_eq!(register.begin(), Some(4));
+        assert_eq!(register.begin_write(), Some(4));
         register.mark_unknown();
-        assert_eq!(register.check_read(bounds(3, 3), 4), Verdict::Fine);
-        assert_eq!(register.floor(), 4);
+        assert_eq!(register.check_read(bounds(3, 3), 4), Verdict::Consistent);
+        assert_eq!(register.newest_executed(), 4);
         assert_eq!(register.check_read(bounds(4, 4), 3), Verdict::Lost);
-        assert_eq!(register.begin(), Some(5));
-        register.acknowledge();
+        assert_eq!(register.begin_write(), Some(5));
+        register.mark_acknowledged();
         assert_eq!(register.check_read(bounds(5, 4), 4), Verdict::Lost);
     }
 
     #[test]
     fn a_write_that_was_seen_before_its_connection_ended_is_not_unknown() {
         let mut register = written(1);
-        assert_eq!(register.begin(), Some(2));
-        assert_eq!(register.check_read(bounds(1, 1), 2), Verdict::Fine);
+        assert_eq!(register.begin_write(), Some(2));
+        assert_eq!(register.check_read(bounds(1, 1), 2), Verdict::Consistent);
         register.mark_unknown();
         assert_eq!(register.check_read(bounds(2, 2), 1), Verdict::Lost);
     }
@@ -241,12 +248,12 @@ mod tests {
     #[test]
     fn one_write_at_a_time_and_a_bound_on_the_unknown() {
         let mut register = Register::default();
-        assert_eq!((register.begin(), register.begin()), (Some(1), None));
+        assert_eq!((register.begin_write(), register.begin_write()), (Some(1), None));
         register.mark_unknown();
-        while register.begin().is_some() {
+        while register.begin_write().is_some() {
             register.mark_unknown();
         }
-        assert_eq!(register.unknown.len(), UNKNOWN_MAX);
+        assert_eq!(register.unknown.len(), UNACKNOWLEDGED_RECORDS_MAX);
     }
 
     /// One step in the history of a correct store.
@@ -278,25 +285,28 @@ mod tests {
     /// Plays a history. Returns each read's verdict, and the final register and stored number.
     fn play(steps: &[Step]) -> (Vec<Verdict>, Register, u64) {
         let (mut register, mut store, mut late) = (Register::default(), 0, Vec::new());
-        let (mut seen, mut verdicts) = (0, Vec::new());
+        let (mut newest_seen_by_reader, mut verdicts) = (0, Vec::new());
         for step in steps {
             match step {
                 Step::Arrive if !late.is_empty() => store = late.remove(0),
                 Step::Arrive => {}
                 Step::Read => {
-                    let bounds = ReadBounds { floor: register.floor(), seen };
+                    let bounds = ReadBounds {
+                        newest_executed: register.newest_executed(),
+                        newest_seen_by_reader,
+                    };
                     verdicts.push(register.check_read(bounds, store));
-                    seen = seen.max(store);
+                    newest_seen_by_reader = newest_seen_by_reader.max(store);
                 }
                 write => {
-                    let Some(number) = register.begin() else { continue };
+                    let Some(number) = register.begin_write() else { continue };
                     match write {
                         Step::Write | Step::LoseNow => store = number,
                         Step::LoseLater => late.push(number),
                         _ => {}
                     }
                     if matches!(write, Step::Write) {
-                        register.acknowledge();
+                        register.mark_acknowledged();
                     } else {
                         register.mark_unknown();
                     }
@@ -310,17 +320,19 @@ mod tests {
         #[test]
         fn a_correct_store_has_no_violations(steps in steps()) {
             let (verdicts, ..) = play(&steps);
-            prop_assert!(verdicts.iter().all(|verdict| *verdict == Verdict::Fine), "{verdicts:?}");
+            let is_consistent = verdicts.iter().all(|verdict| *verdict == Verdict::Consistent);
+            prop_assert!(is_consistent, "{verdicts:?}");
         }
 
         #[test]
         fn a_planted_loss_is_found_after_any_history(steps in steps()) {
             let (_, mut register, _) = play(&steps);
-            let Some(number) = register.begin() else { return Ok(()) };
-            register.acknowledge();
-            let bounds = ReadBounds { floor: number, seen: 0 };
+            let Some(number) = register.begin_write() else { return Ok(()) };
+            register.mark_acknowledged();
+            let bounds = ReadBounds { newest_executed: number, newest_seen_by_reader: 0 };
             let excused = |old| {
-                register.unknown.iter().any(|one| one.number == old && one.seen.is_none())
+                let mut writes = register.unknown.iter();
+                writes.any(|one| one.number == old && one.last_attempted_when_first_read.is_none())
             };
             let old = (0..number).rev().find(|old| !excused(*old));
             prop_assert_eq!(register.check_read(bounds, old.unwrap()), Verdict::Lost);

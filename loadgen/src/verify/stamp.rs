@@ -2,47 +2,50 @@
 
 /// The header of a value.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stamp {
+pub(crate) struct ValueHeader {
     /// Unique to this run, so that values of another run are never accepted.
-    pub(crate) nonce: u64,
+    pub(crate) run_id: u64,
     pub(crate) key: u64,
-    pub(crate) number: u64,
+    pub(crate) write_number: u64,
 }
 
 /// Minimum length of a value: the header and the checksum.
-pub(crate) const STAMP_BYTES_MIN: usize = HEAD_BYTES + CHECKSUM_BYTES;
+pub(crate) const VALUE_BYTES_MIN: usize = HEAD_BYTES + CHECKSUM_BYTES;
 
-impl Stamp {
+impl ValueHeader {
     /// The name of key number `key` in the store.
-    pub(crate) fn key_text(nonce: u64, key: u64) -> String {
-        format!("verify:{nonce:016x}:{key:08}")
+    pub(crate) fn key_text(run_id: u64, key: u64) -> String {
+        format!("verify:{run_id:016x}:{key:08}")
     }
 
-    /// A value of `length` bytes, at least [`STAMP_BYTES_MIN`].
+    /// A value of `length` bytes, at least [`VALUE_BYTES_MIN`].
     pub(crate) fn write(&self, length: usize, out: &mut Vec<u8>) {
         out.clear();
-        let head = format!("{MARK}{:016x}:{:016x}:{:016x}:", self.nonce, self.key, self.number);
+        let head = format!(
+            "{VALUE_PREFIX}{:016x}:{:016x}:{:016x}:",
+            self.run_id, self.key, self.write_number
+        );
         out.extend_from_slice(head.as_bytes());
         // The padding differs from write to write, so that a torn write is detected.
-        let letter = b'a' + (self.number % 26) as u8;
+        let letter = b'a' + (self.write_number % 26) as u8;
         out.resize(length.saturating_sub(CHECKSUM_BYTES).max(HEAD_BYTES), letter);
         let sum = checksum(out);
         out.extend_from_slice(format!("{sum:016x}").as_bytes());
     }
 
     /// The write number in `value`, if it is intact and belongs to this run and `key`.
-    pub(crate) fn number_of(nonce: u64, key: u64, value: &[u8]) -> Option<u64> {
+    pub(crate) fn parse_write_number(run_id: u64, key: u64, value: &[u8]) -> Option<u64> {
         let (body, sum) = value.split_at_checked(value.len().checked_sub(CHECKSUM_BYTES)?)?;
-        let head = body.get(MARK.len()..HEAD_BYTES)?;
+        let head = body.get(VALUE_PREFIX.len()..HEAD_BYTES)?;
         let mut parts = head.split(|byte| *byte == b':').map(hex);
-        let is_intact = body.starts_with(MARK.as_bytes()) && hex(sum)? == checksum(body);
-        let ours = parts.next()?? == nonce && parts.next()?? == key;
+        let is_intact = body.starts_with(VALUE_PREFIX.as_bytes()) && hex(sum)? == checksum(body);
+        let ours = parts.next()?? == run_id && parts.next()?? == key;
         (is_intact && ours).then(|| parts.next())??
     }
 }
 
-const MARK: &str = "v:";
-const HEAD_BYTES: usize = MARK.len() + 3 * 17;
+const VALUE_PREFIX: &str = "v:";
+const HEAD_BYTES: usize = VALUE_PREFIX.len() + 3 * 17;
 const CHECKSUM_BYTES: usize = 16;
 
 fn hex(text: &[u8]) -> Option<u64> {
@@ -60,27 +63,27 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn value(number: u64, length: usize) -> Vec<u8> {
+    fn value(write_number: u64, length: usize) -> Vec<u8> {
         let mut out = Vec::new();
-        Stamp { nonce: 7, key: 3, number }.write(length, &mut out);
+        ValueHeader { run_id: 7, key: 3, write_number }.write(length, &mut out);
         out
     }
 
     #[test]
     fn a_value_of_another_run_or_key_is_not_ours() {
         let value = value(9, 100);
-        assert_eq!(Stamp::number_of(7, 3, &value), Some(9));
-        assert_eq!(Stamp::number_of(8, 3, &value), None);
-        assert_eq!(Stamp::number_of(7, 4, &value), None);
-        assert_eq!(Stamp::number_of(7, 3, b""), None);
+        assert_eq!(ValueHeader::parse_write_number(7, 3, &value), Some(9));
+        assert_eq!(ValueHeader::parse_write_number(8, 3, &value), None);
+        assert_eq!(ValueHeader::parse_write_number(7, 4, &value), None);
+        assert_eq!(ValueHeader::parse_write_number(7, 3, b""), None);
     }
 
     proptest! {
         #[test]
-        fn what_was_written_is_read(number: u64, length in STAMP_BYTES_MIN..500) {
+        fn what_was_written_is_read(number: u64, length in VALUE_BYTES_MIN..500) {
             let value = value(number, length);
             prop_assert_eq!(value.len(), length);
-            prop_assert_eq!(Stamp::number_of(7, 3, &value), Some(number));
+            prop_assert_eq!(ValueHeader::parse_write_number(7, 3, &value), Some(number));
         }
 
         #[test]
@@ -89,12 +92,12 @@ mod tests {
             value[offset] ^= change;
             // The case of a letter in hexadecimal is no change.
             prop_assume!(!value[offset].is_ascii_uppercase());
-            prop_assert_eq!(Stamp::number_of(7, 3, &value), None);
+            prop_assert_eq!(ValueHeader::parse_write_number(7, 3, &value), None);
         }
 
         #[test]
         fn a_cut_value_is_seen(length in 0_usize..100) {
-            prop_assert_eq!(Stamp::number_of(7, 3, &value(12, 100)[..length]), None);
+            prop_assert_eq!(ValueHeader::parse_write_number(7, 3, &value(12, 100)[..length]), None);
         }
     }
 }

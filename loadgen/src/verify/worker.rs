@@ -8,34 +8,34 @@ use mio::Events;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::checker::{Access, Checker, InFlight};
+use super::checker::{Checker, InFlight, RequestKind};
 use super::findings::Findings;
 use crate::clock::{self, MILLISECOND, SECOND};
 use crate::link::LinkError;
-use crate::pool::{EVENTS_MAX, LinkOwner, LinkPool, RETRY_AFTER};
+use crate::pool::{EVENTS_MAX, LinkOwner, LinkPool, RECONNECT_DELAY_NANOS};
 use crate::protocol::{Action, Answer, HandshakeSettings, Protocol, Request};
 use crate::slot_map::SlotMap;
 
 /// The parameters of a verify run.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    pub(super) setup: HandshakeSettings,
+    pub(super) handshake: HandshakeSettings,
     /// Whether requests are routed by slot. Otherwise each client stays with one target.
-    pub(super) clustered: bool,
+    pub(super) routes_by_slot: bool,
     /// The targets, or in a cluster the nodes.
     pub(super) slots: SlotMap,
     pub(super) clients: usize,
     pub(super) keys: u64,
     pub(super) pipeline: usize,
     pub(super) value_bytes: usize,
-    pub(super) nonce: u64,
+    pub(super) run_id: u64,
     pub(super) seed: u64,
     /// When writing stops.
-    pub(super) end: u64,
+    pub(super) writes_end_at: u64,
     /// Set to stop writing early.
     pub(super) stop: Arc<AtomicBool>,
     /// Nanoseconds that an answer may take.
-    pub(super) timeout: u64,
+    pub(super) answer_timeout_nanos: u64,
     /// Nanoseconds that reading everything back may take.
     pub(super) read_back: u64,
 }
@@ -51,8 +51,8 @@ pub(super) struct Worker<P> {
     checker: Checker,
     random: Xoshiro256PlusPlus,
     value: Vec<u8>,
-    answers: u64,
-    reading_back: bool,
+    answer_count: u64,
+    is_reading_back: bool,
 }
 
 #[derive(Debug, Default)]
@@ -61,33 +61,33 @@ struct Client {
     target: usize,
     in_flight: usize,
     /// Keys that the client still has to read back.
-    backlog: Vec<usize>,
+    keys_to_read_back: Vec<usize>,
     /// Keys whose read-back failed, and is retried at the next tick.
     retry_keys: Vec<usize>,
 }
 
 impl Client {
     /// Read-back reads that are not yet complete.
-    fn unread(&self) -> usize {
-        self.backlog.len() + self.retry_keys.len() + self.in_flight
+    fn pending_read_backs(&self) -> usize {
+        self.keys_to_read_back.len() + self.retry_keys.len() + self.in_flight
     }
 }
 
 impl<P: Protocol> Worker<P> {
     /// Creates worker `number`, which has its own keys.
     pub(super) fn new(plan: Plan, number: usize) -> Result<Self, String> {
-        let pool = LinkPool::new(plan.clients, plan.slots.clone(), plan.setup.clone())?;
+        let pool = LinkPool::new(plan.clients, plan.slots.clone(), plan.handshake.clone())?;
         let targets = plan.slots.nodes().len();
         let client = |at| Client { target: (at + number) % targets, ..Client::default() };
         Ok(Self {
             pool,
             reconnect_at: Vec::new(),
             clients: (0..plan.clients).map(client).collect(),
-            checker: Checker::new(plan.nonce, (number as u64) << 32, plan.keys, plan.clients),
+            checker: Checker::new(plan.run_id, (number as u64) << 32, plan.keys, plan.clients),
             random: Xoshiro256PlusPlus::seed_from_u64(plan.seed.wrapping_add(number as u64)),
             value: Vec::new(),
-            answers: 0,
-            reading_back: false,
+            answer_count: 0,
+            is_reading_back: false,
             plan,
         })
     }
@@ -97,27 +97,30 @@ impl<P: Protocol> Worker<P> {
     pub(super) fn run(mut self, progress: &dyn Fn(u64)) -> Result<Findings, String> {
         let start = clock::now();
         self.run_until(progress, |worker, now| {
-            if worker.answers == 0 && now > start + START_TIMEOUT {
+            if worker.answer_count == 0 && now > start + FIRST_ANSWER_TIMEOUT_NANOS {
                 return Err("no target replied within 10 s: are they running?".to_owned());
             }
             Ok(worker.is_write_phase_over(now) && worker.in_flight() == 0)
         })?;
-        self.reading_back = true;
+        self.is_reading_back = true;
         self.checker.start_read_back();
         self.assign_read_back_keys();
         let until = clock::now() + self.plan.read_back;
-        self.run_until(progress, |worker, now| Ok(now > until || worker.unread() == 0))?;
-        self.checker.findings.unread = self.unread() as u64;
+        self.run_until(
+            progress,
+            |worker, now| Ok(now > until || worker.pending_read_backs() == 0),
+        )?;
+        self.checker.findings.unread = self.pending_read_backs() as u64;
         Ok(self.checker.findings)
     }
 
-    fn unread(&self) -> usize {
-        self.clients.iter().map(Client::unread).sum()
+    fn pending_read_backs(&self) -> usize {
+        self.clients.iter().map(Client::pending_read_backs).sum()
     }
 
     /// Whether the write phase is over.
     fn is_write_phase_over(&self, now: u64) -> bool {
-        now >= self.plan.end || self.plan.stop.load(Ordering::Relaxed)
+        now >= self.plan.writes_end_at || self.plan.stop.load(Ordering::Relaxed)
     }
 
     fn in_flight(&self) -> usize {
@@ -130,7 +133,7 @@ impl<P: Protocol> Worker<P> {
         let readers = (self.pool.slots.nodes().len() + 2).min(count);
         for key in 0..self.plan.keys as usize {
             for reader in 0..readers {
-                self.clients[(key + reader) % count].backlog.push(key);
+                self.clients[(key + reader) % count].keys_to_read_back.push(key);
             }
         }
     }
@@ -148,11 +151,11 @@ impl<P: Protocol> Worker<P> {
                 return Ok(());
             }
             if now >= next_tick {
-                next_tick = now + TICK;
+                next_tick = now + TIMEOUT_CHECK_INTERVAL_NANOS;
                 self.tick(now)?;
-                progress(self.answers);
+                progress(self.answer_count);
             }
-            self.pool.wait(&mut events, TICK)?;
+            self.pool.wait(&mut events, TIMEOUT_CHECK_INTERVAL_NANOS)?;
             self.handle_events(events.iter())?;
         }
     }
@@ -160,15 +163,16 @@ impl<P: Protocol> Worker<P> {
     /// Closes the connections that have timed out, and refills the clients' pipelines.
     fn tick(&mut self, now: u64) -> Result<(), String> {
         for link in 0..self.pool.links.len() {
-            let oldest = self.pool.links[link].oldest();
-            if oldest.is_some_and(|request| now > request.sent + self.plan.timeout) {
+            let oldest = self.pool.links[link].oldest_in_flight();
+            if oldest.is_some_and(|request| now > request.sent_at + self.plan.answer_timeout_nanos)
+            {
                 let late = std::io::Error::from(std::io::ErrorKind::TimedOut);
-                self.on_broken(link, &late.into())?;
+                self.on_link_error(link, &late.into())?;
             }
         }
         for client in 0..self.clients.len() {
-            let Client { backlog, retry_keys, .. } = &mut self.clients[client];
-            backlog.append(retry_keys);
+            let Client { keys_to_read_back, retry_keys, .. } = &mut self.clients[client];
+            keys_to_read_back.append(retry_keys);
             self.fill_pipeline(client, now);
         }
         Ok(())
@@ -178,7 +182,8 @@ impl<P: Protocol> Worker<P> {
     fn follow_redirects(&mut self, client: usize, from: SocketAddr) {
         for (request, to) in std::mem::take(&mut self.pool.redirected) {
             self.checker.findings.moved += 1;
-            let is_redirected = self.plan.clustered && self.pool.slots.apply_moved(&to).is_some();
+            let is_redirected =
+                self.plan.routes_by_slot && self.pool.slots.apply_moved(&to).is_some();
             let link =
                 is_redirected.then(|| self.link_for(client, request.key, clock::now())).flatten();
             if let Some(link) = link {
@@ -188,7 +193,7 @@ impl<P: Protocol> Worker<P> {
             let text = [b"MOVED ", &to[..]].concat();
             self.checker.record(&request, client, from, Answer::Refused(&text));
             self.clients[client].in_flight -= 1;
-            if self.reading_back {
+            if self.is_reading_back {
                 self.clients[client].retry_keys.push(request.key);
             }
         }
@@ -199,17 +204,17 @@ impl<P: Protocol> Worker<P> {
         while self.clients[client].in_flight < self.plan.pipeline {
             let Some(key) = self.next_key(client, now) else { break };
             let Some(link) = self.link_for(client, key, now) else {
-                if self.reading_back {
+                if self.is_reading_back {
                     self.clients[client].retry_keys.push(key);
                 }
                 break;
             };
             // A client writes the keys that are its own, and reads all.
-            let own = key % self.clients.len() == client && !self.reading_back;
+            let own = key % self.clients.len() == client && !self.is_reading_back;
             let kind = own.then(|| self.checker.begin_write(key)).flatten();
             let kind = kind.unwrap_or_else(|| self.checker.begin_read(key, client));
             self.clients[client].in_flight += 1;
-            self.send(link, InFlight { key, kind, sent: now });
+            self.send(link, InFlight { key, kind, sent_at: now });
         }
         // A write error is ignored here; the next read finds the link broken.
         self.pool.flush_client(client).unwrap_or_default();
@@ -217,8 +222,8 @@ impl<P: Protocol> Worker<P> {
 
     /// The client's next key: half the time, one that it writes.
     fn next_key(&mut self, client: usize, now: u64) -> Option<usize> {
-        if self.reading_back {
-            return self.clients[client].backlog.pop();
+        if self.is_reading_back {
+            return self.clients[client].keys_to_read_back.pop();
         }
         if self.is_write_phase_over(now) {
             return None;
@@ -234,12 +239,12 @@ impl<P: Protocol> Worker<P> {
     fn send(&mut self, link: usize, request: InFlight) {
         let key = self.checker.key_name(request.key);
         let action = match request.kind {
-            Access::Read(_) => Action::Get,
-            Access::Write(number) => {
+            RequestKind::Read(_) => Action::Get,
+            RequestKind::Write(number) => {
                 self.checker
                     .stamp(request.key, number)
                     .write(self.plan.value_bytes, &mut self.value);
-                Action::Set { value: &self.value, ttl: 0 }
+                Action::Set { value: &self.value, ttl_seconds: 0 }
             }
         };
         self.pool.links[link].enqueue(&Request { key, action }, request);
@@ -247,7 +252,7 @@ impl<P: Protocol> Worker<P> {
 
     /// The client's link to the node for `key`; `None` while that link cannot be connected.
     fn link_for(&mut self, client: usize, key: usize, now: u64) -> Option<usize> {
-        let node = if self.plan.clustered {
+        let node = if self.plan.routes_by_slot {
             self.pool.slots.leader_of(self.checker.key_name(key))
         } else {
             self.clients[client].target
@@ -256,13 +261,13 @@ impl<P: Protocol> Worker<P> {
             self.reconnect_at.push(0);
             self.pool.add(client, node)
         });
-        if self.pool.links[link].is_up() {
+        if self.pool.links[link].is_open_or_connecting() {
             return Some(link);
         }
         if now < self.reconnect_at[link] {
             return None;
         }
-        self.reconnect_at[link] = now + RETRY_AFTER;
+        self.reconnect_at[link] = now + RECONNECT_DELAY_NANOS;
         self.pool.connect(link).ok().map(|()| link)
     }
 }
@@ -274,18 +279,18 @@ impl<P: Protocol> LinkOwner for Worker<P> {
 
     fn on_readable(&mut self, link: usize) -> Result<(), LinkError> {
         let client = self.pool.client_of(link);
-        let Self { pool, checker, clients, reading_back, .. } = self;
+        let Self { pool, checker, clients, is_reading_back, .. } = self;
         let address = pool.links[link].address;
         let retry_keys = &mut clients[client].retry_keys;
         let mut completed = 0;
         let done = pool.read(link, |request, answer| {
             completed += 1;
-            if *reading_back && !matches!(answer, Answer::Value(_) | Answer::Absent) {
+            if *is_reading_back && !matches!(answer, Answer::Value(_) | Answer::Absent) {
                 retry_keys.push(request.key);
             }
             checker.record(&request, client, address, answer);
         });
-        self.answers += completed as u64;
+        self.answer_count += completed as u64;
         self.clients[client].in_flight -= completed;
         self.follow_redirects(client, address);
         if done.is_ok() {
@@ -295,7 +300,7 @@ impl<P: Protocol> LinkOwner for Worker<P> {
     }
 
     /// Closes a broken link. Its writes in flight become unknown, and the client fails over.
-    fn on_broken(&mut self, link: usize, broken: &LinkError) -> Result<(), String> {
+    fn on_link_error(&mut self, link: usize, broken: &LinkError) -> Result<(), String> {
         let (address, client) = (self.pool.links[link].address, self.pool.client_of(link));
         if broken.is_permanent() {
             return Err(format!("{address}: {broken}"));
@@ -308,20 +313,20 @@ impl<P: Protocol> LinkOwner for Worker<P> {
             (true, 0) => findings.closed += 1,
             (true, _) => {
                 findings.cut += 1;
-                findings.add_note(format!("{address}: {broken}, with requests in flight"));
+                findings.add_error_message(format!("{address}: {broken}, with requests in flight"));
             }
-            _ => findings.add_note(format!("{address}: {broken}")),
+            _ => findings.add_error_message(format!("{address}: {broken}")),
         }
-        let Self { pool, checker, clients, reading_back, .. } = self;
+        let Self { pool, checker, clients, is_reading_back, .. } = self;
         pool.close(link, |request, answer| {
-            if *reading_back {
+            if *is_reading_back {
                 clients[client].retry_keys.push(request.key);
             }
             clients[client].in_flight -= 1;
             checker.record(&request, client, address, answer);
         });
-        self.reconnect_at[link] = now + RETRY_AFTER;
-        if self.plan.clustered {
+        self.reconnect_at[link] = now + RECONNECT_DELAY_NANOS;
+        if self.plan.routes_by_slot {
             self.pool.refresh_slot_map(address, now);
         } else {
             let targets = self.pool.slots.nodes().len();
@@ -332,11 +337,11 @@ impl<P: Protocol> LinkOwner for Worker<P> {
 }
 
 /// The interval between timeout checks, in nanoseconds.
-const TICK: u64 = 20 * MILLISECOND;
+const TIMEOUT_CHECK_INTERVAL_NANOS: u64 = 20 * MILLISECOND;
 /// How long the first answer may take, in nanoseconds.
-const START_TIMEOUT: u64 = 10 * SECOND;
+const FIRST_ANSWER_TIMEOUT_NANOS: u64 = 10 * SECOND;
 /// How long reading everything back may take, in nanoseconds.
-pub(super) const READ_BACK_TIMEOUT: u64 = 60 * SECOND;
+pub(super) const READ_BACK_TIMEOUT_NANOS: u64 = 60 * SECOND;
 
 #[cfg(test)]
 mod tests {
@@ -374,18 +379,18 @@ mod tests {
             }
         });
         let plan = Plan {
-            setup: HandshakeSettings::default(),
-            clustered: false,
+            handshake: HandshakeSettings::default(),
+            routes_by_slot: false,
             slots: SlotMap::of(vec![address]),
             clients: 1,
             keys: 5,
             pipeline: 1,
             value_bytes: 100,
-            nonce: 1,
+            run_id: 1,
             seed: 1,
-            end: 0,
+            writes_end_at: 0,
             stop: Arc::default(),
-            timeout: READ_BACK_TIMEOUT,
+            answer_timeout_nanos: READ_BACK_TIMEOUT_NANOS,
             read_back: limit,
         };
         Worker::<Resp>::new(plan, 0).unwrap().run(&|_| ()).unwrap()
@@ -393,7 +398,7 @@ mod tests {
 
     #[test]
     fn a_read_that_is_refused_at_the_end_is_tried_again() {
-        let findings = read_back(3, READ_BACK_TIMEOUT);
+        let findings = read_back(3, READ_BACK_TIMEOUT_NANOS);
         assert_eq!((findings.read_back, findings.unread, findings.errors), (5, 0, 3));
     }
 

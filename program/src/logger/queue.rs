@@ -26,12 +26,12 @@ struct State {
     lines: VecDeque<String>,
     bytes: usize,
     /// Lines dropped and not reported yet.
-    dropped: u64,
+    unreported_drops: u64,
     /// Lines queued and written since the start.
-    queued: u64,
-    written: u64,
+    lines_queued: u64,
+    lines_written: u64,
     /// `written` when a flush last timed out.
-    blocked_at: Option<u64>,
+    written_at_flush_timeout: Option<u64>,
 }
 
 impl Queue {
@@ -44,8 +44,8 @@ impl Queue {
     /// again, so that the log has one gap instead of many.
     pub(super) fn push(&self, line: String) {
         let mut state = self.lock();
-        if state.dropped > 0 || state.bytes >= QUEUE_BYTES_MAX {
-            state.dropped += 1;
+        if state.unreported_drops > 0 || state.bytes >= QUEUE_BYTES_MAX {
+            state.unreported_drops += 1;
         } else {
             self.enqueue(&mut state, line);
         }
@@ -63,16 +63,17 @@ impl Queue {
     pub(super) fn flush(&self, timeout: Duration) -> bool {
         let mut state = self.lock();
         self.report_dropped(&mut state);
-        if state.blocked_at == Some(state.written) {
+        if state.written_at_flush_timeout == Some(state.lines_written) {
             return false;
         }
-        let target = state.queued;
-        let wait = self.line_written.wait_timeout_while(state, timeout, |now| now.written < target);
+        let target = state.lines_queued;
+        let wait =
+            self.line_written.wait_timeout_while(state, timeout, |now| now.lines_written < target);
         let (mut state, _) = wait.unwrap_or_else(PoisonError::into_inner);
-        if state.written < target {
-            state.blocked_at = Some(state.written);
+        if state.lines_written < target {
+            state.written_at_flush_timeout = Some(state.lines_written);
         }
-        state.written >= target
+        state.lines_written >= target
     }
 
     /// The writer thread. One write per line keeps lines whole on a pipe that processes share.
@@ -80,7 +81,7 @@ impl Queue {
         loop {
             // If the output fails, there is nowhere to report it.
             output.write_all(self.pop().as_bytes()).unwrap_or_default();
-            self.lock().written += 1;
+            self.lock().lines_written += 1;
             self.line_written.notify_all();
         }
     }
@@ -101,7 +102,7 @@ impl Queue {
     }
 
     fn report_dropped(&self, state: &mut State) {
-        let dropped = std::mem::take(&mut state.dropped);
+        let dropped = std::mem::take(&mut state.unreported_drops);
         if dropped > 0 {
             let message = format!("log lines dropped while standard error was blocked: {dropped}");
             self.enqueue(state, self.format.line(Level::WARN, module_path!(), &message));
@@ -110,7 +111,7 @@ impl Queue {
 
     fn enqueue(&self, state: &mut State, line: String) {
         state.bytes += line.len();
-        state.queued += 1;
+        state.lines_queued += 1;
         state.lines.push_back(line);
         self.line_queued.notify_one();
     }

@@ -16,15 +16,15 @@ mod tests;
 /// a node together keep 256 MiB, if each is written while a follower is unreachable.
 const BACKLOG_BYTES_MIN: usize = 16 << 10;
 /// A large slot keeps its size divided by this, up to the size of one frame.
-const LEADER_SLOT_DIVISOR: usize = 8;
+const LEADER_BACKLOG_DIVISOR: usize = 8;
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
 /// A follower keeps a backlog from this slot size on. A smaller snapshot takes milliseconds.
 const FOLLOWER_SLOT_BYTES_MIN: usize = 1 << 20;
 /// A follower cannot see what the other followers have, so its backlog is always full. It keeps a
 /// smaller fraction of the slot's size: enough for the changes in flight when a leader fails.
-const FOLLOWER_SLOT_DIVISOR: usize = 64;
-const FOLLOWER_BYTES_MAX: usize = 8 << 20;
+const FOLLOWER_BACKLOG_DIVISOR: usize = 64;
+const FOLLOWER_BACKLOG_BYTES_MAX: usize = 8 << 20;
 /// Shorter records may be a part of an arena's chunk, and would keep the whole chunk allocated.
 const UNSHARED_BYTES_MIN: usize = 8 << 10;
 
@@ -57,7 +57,7 @@ impl Group {
     }
 
     /// A leader that steps down keeps a follower's share of its backlog.
-    pub(super) fn demote_backlog(&mut self) {
+    pub(super) fn shrink_backlog_for_follower(&mut self) {
         if let Role::Leader(leader_state) = &mut self.role
             && leader_state.backlog.slot_bytes >= FOLLOWER_SLOT_BYTES_MIN
         {
@@ -69,7 +69,7 @@ impl Group {
     }
 
     /// The backlog with which a new leader starts.
-    pub(super) fn promote_backlog(&mut self) -> Backlog {
+    pub(super) fn take_backlog_for_leader(&mut self) -> Backlog {
         self.follower_backlog.take().map_or_else(Backlog::default, |backlog| *backlog)
     }
 }
@@ -78,7 +78,7 @@ impl Backlog {
     pub(super) fn push(&mut self, prev: Version, change: Change) {
         self.append(prev, change);
         self.limit_to(
-            (self.slot_bytes / LEADER_SLOT_DIVISOR).clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX),
+            (self.slot_bytes / LEADER_BACKLOG_DIVISOR).clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX),
         );
     }
 
@@ -91,12 +91,12 @@ impl Backlog {
         };
         self.append(prev, Change { version: change.version, kind });
         // One long change is the likeliest to reach only one of the followers.
-        let newest = change_bytes(change).min(self.slot_bytes / LEADER_SLOT_DIVISOR);
+        let newest = change_bytes(change).min(self.slot_bytes / LEADER_BACKLOG_DIVISOR);
         self.limit_to(self.follower_bytes_max().max(newest));
     }
 
     fn follower_bytes_max(&self) -> usize {
-        (self.slot_bytes / FOLLOWER_SLOT_DIVISOR).min(FOLLOWER_BYTES_MAX)
+        (self.slot_bytes / FOLLOWER_BACKLOG_DIVISOR).min(FOLLOWER_BACKLOG_BYTES_MAX)
     }
 
     #[inline]
@@ -132,7 +132,7 @@ impl Backlog {
 
     /// The changes that follow `last`, if all of them are here. The match must be exact: a version
     /// between two others may be an uncommitted change of a deposed leader.
-    pub(super) fn after(&self, last: Version) -> Option<Changes> {
+    pub(super) fn changes_after(&self, last: Version) -> Option<Changes> {
         let start = self.changes.binary_search_by_key(&last, |(prev, _)| *prev).ok()?;
         Some(self.changes.range(start..).map(|(_, change)| change.clone()).collect())
     }

@@ -46,7 +46,7 @@ impl Group {
         }) {
             self.request_vote(true, resignation, grants, out);
         } else {
-            self.request_release(out);
+            self.request_lease_release(out);
         }
     }
 
@@ -57,7 +57,7 @@ impl Group {
             grants.withdraw(leader, epoch)
         });
         if !is_withdrawn {
-            self.request_release(out);
+            self.request_lease_release(out);
         }
         is_withdrawn
     }
@@ -114,7 +114,7 @@ impl Group {
         resigned_term: Term,
         has_expired: impl Fn(NodeId, u64) -> bool,
     ) -> bool {
-        let Some(AcknowledgedLeader { leader, term, epoch }) = self.acknowledged else {
+        let Some(AcknowledgedLeader { leader, term, epoch }) = self.acknowledged_leader else {
             return true;
         };
         leader == candidate || term == resigned_term || has_expired(leader, epoch)
@@ -138,12 +138,12 @@ impl Group {
         };
         let has_vote_left = pre_vote || !self.voted_for.is_some() || self.voted_for == from;
         // An empty replica may replace a dropped one on this node that held more.
-        let may_have_forgotten = self.last == Version::ZERO && !self.never_held;
+        let may_have_forgotten = self.last == Version::ZERO && !self.is_new_to_slot;
         if !has_vote_left || may_have_forgotten || last < self.last {
             return self.send_ack(from, grants, out);
         }
         if !self.lease_allows_vote(from, resigned_term, has_expired) {
-            self.request_release(out);
+            self.request_lease_release(out);
             return self.send_ack(from, grants, out);
         }
         if !pre_vote {

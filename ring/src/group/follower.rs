@@ -44,9 +44,10 @@ impl Group {
 
     /// Takes `from` as the leader of the current term.
     pub(super) fn accept_leader(&mut self, from: NodeId, out: &mut Vec<Effect>) {
-        let same = self.acknowledged.filter(|acknowledged| acknowledged.leader == from);
+        let same = self.acknowledged_leader.filter(|acknowledged| acknowledged.leader == from);
         let epoch = same.map_or(0, |acknowledged| acknowledged.epoch);
-        self.acknowledged = Some(AcknowledgedLeader { leader: from, term: self.term, epoch });
+        self.acknowledged_leader =
+            Some(AcknowledgedLeader { leader: from, term: self.term, epoch });
         self.resigned = None;
         if self.leader() == from {
             return;

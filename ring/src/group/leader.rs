@@ -15,7 +15,7 @@ const CATCH_UP_CHANGES_MAX: usize = 256;
 
 /// Returns the records of a change that lie behind a snapshot's cursor. The snapshot has passed
 /// them, so its receiver must be sent them separately. `None` for changes without entries.
-pub(super) type BehindCursor<'a> = Option<&'a mut dyn FnMut(u64) -> Option<Records>>;
+pub(super) type SnapshotCursorFilter<'a> = Option<&'a mut dyn FnMut(u64) -> Option<Records>>;
 
 /// The state that only a leader has.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -27,7 +27,7 @@ pub(super) struct LeaderState {
     /// The last committed config before this leader's latest config change, for reverting it.
     pub(super) previous_config: Option<Config>,
     /// The voter that a placeholder replaces, as long as it is sent no changes.
-    pub(super) uninformed_voter: Option<NodeId>,
+    pub(super) replaced_voter: Option<NodeId>,
 }
 
 impl LeaderState {
@@ -44,7 +44,7 @@ impl LeaderState {
             backlog: Backlog::default(),
             transfer: None,
             previous_config: None,
-            uninformed_voter: None,
+            replaced_voter: None,
         }
     }
 
@@ -60,7 +60,7 @@ impl LeaderState {
         progress.map_or(Lane::Ordinary, |progress| progress.lane)
     }
 
-    pub(super) fn find(&mut self, node: NodeId) -> Option<&mut Progress> {
+    pub(super) fn progress_mut(&mut self, node: NodeId) -> Option<&mut Progress> {
         self.followers.iter_mut().find(|progress| progress.node == node)
     }
 }
@@ -95,7 +95,7 @@ impl Group {
     pub(super) fn replicate(
         &mut self,
         change: Change,
-        mut behind_cursor: BehindCursor<'_>,
+        mut behind_cursor: SnapshotCursorFilter<'_>,
         out: &mut Vec<Effect>,
     ) {
         let prev = self.last;
@@ -138,7 +138,7 @@ impl Group {
                 return self.last;
             }
             let progress = leader_state.followers.iter().find(|progress| progress.node == *voter);
-            let replaced = || self.held_by_replaced(*voter, &leader_state.followers);
+            let replaced = || self.replaced_voter_version(*voter, &leader_state.followers);
             progress.map_or_else(replaced, |progress| progress.acked)
         };
         let majority = nth_highest(self.config.majority(), &self.config.voters.iter().map(held));
@@ -207,9 +207,12 @@ impl Group {
     fn catch_up(&mut self, node: NodeId, last: Version, out: &mut Vec<Effect>) {
         let (current, committed) = (self.last, self.committed);
         let Role::Leader(leader_state) = &mut self.role else { return };
-        let from_backlog =
-            if last == current { Some(Changes::new()) } else { leader_state.backlog.after(last) };
-        let Some(progress) = leader_state.find(node) else { return };
+        let from_backlog = if last == current {
+            Some(Changes::new())
+        } else {
+            leader_state.backlog.changes_after(last)
+        };
+        let Some(progress) = leader_state.progress_mut(node) else { return };
         let Some(changes) = from_backlog else {
             progress.stage = Stage::Lacks;
             return;
@@ -260,7 +263,7 @@ impl Group {
     /// follower on that node, or restarts its snapshot.
     pub fn link_renewed(&mut self, node: NodeId, out: &mut Vec<Effect>) {
         let Role::Leader(leader_state) = &mut self.role else { return };
-        let Some(progress) = leader_state.find(node) else { return };
+        let Some(progress) = leader_state.progress_mut(node) else { return };
         progress.stage = match progress.stage {
             Stage::Snapshot { .. } | Stage::Lacks => Stage::Lacks,
             Stage::Asked | Stage::Follows => Stage::Asked,

@@ -80,7 +80,7 @@ impl Group {
     /// acknowledgement in flight may carry the old epoch.
     pub fn epoch_changed(&mut self, voter: NodeId, epoch: u64, out: &mut Vec<Effect>) {
         let Role::Leader(leader_state) = &mut self.role else { return };
-        let Some(progress) = leader_state.find(voter) else { return };
+        let Some(progress) = leader_state.progress_mut(voter) else { return };
         if progress.epoch != Some(epoch) {
             progress.epoch = None;
             self.probe(voter, out);
@@ -88,8 +88,8 @@ impl Group {
     }
 
     /// Asks the leader whose lease blocks a vote whether it still leads.
-    pub(super) fn request_release(&self, out: &mut Vec<Effect>) {
-        if let Some(AcknowledgedLeader { leader, term, .. }) = self.acknowledged {
+    pub(super) fn request_lease_release(&self, out: &mut Vec<Effect>) {
+        if let Some(AcknowledgedLeader { leader, term, .. }) = self.acknowledged_leader {
             self.send(leader, Lane::Ordinary, Body::Inquire(term), out);
         }
     }
@@ -107,7 +107,7 @@ impl Group {
 
     /// `from` no longer leads in `term` or any earlier term.
     pub(super) fn receive_release(&mut self, from: NodeId, term: Term) {
-        self.acknowledged
+        self.acknowledged_leader
             .take_if(|acknowledged| acknowledged.leader == from && acknowledged.term <= term);
     }
 

@@ -35,7 +35,9 @@ impl Group {
                 leader_state.previous_config = Some(self.config.clone());
             }
             for node in config.voters.iter().chain(&config.learners) {
-                if *node != self.me && !is_placeholder(*node) && leader_state.find(*node).is_none()
+                if *node != self.me
+                    && !is_placeholder(*node)
+                    && leader_state.progress_mut(*node).is_none()
                 {
                     let (stage, added_in_config) = (Stage::Lacks, config.version);
                     let new_follower =
@@ -44,7 +46,7 @@ impl Group {
                 }
             }
         }
-        self.alone = false;
+        self.is_alone = false;
         self.cached_lease_end = Moment(0);
         self.advance_config(config.clone(), self.next_version());
         self.abandon_unreplicated(out);
@@ -54,11 +56,11 @@ impl Group {
     /// Once the latest config is committed, dismisses the replicas that it no longer lists.
     pub(super) fn apply_committed_config(&mut self, out: &mut Vec<Effect>) {
         if !self.config_committed() {
-            self.alone = false;
+            self.is_alone = false;
             return;
         }
         let Role::Leader(leader_state) = &mut self.role else { return };
-        let mut removed: Vec<NodeId> = leader_state.uninformed_voter.take().into_iter().collect();
+        let mut removed: Vec<NodeId> = leader_state.replaced_voter.take().into_iter().collect();
         leader_state.followers.retain(|progress| {
             let stays = self.config.has(progress.node);
             if !stays {
@@ -73,7 +75,7 @@ impl Group {
         for node in removed {
             self.send(node, Lane::Ordinary, Body::Dismiss(self.config.version), out);
         }
-        self.alone = alone && self.serves();
+        self.is_alone = alone && self.serves();
     }
 
     /// Continues without the voters that have been silent for a whole lease, where this leader can
@@ -89,7 +91,7 @@ impl Group {
         is_silent: &dyn Fn(NodeId) -> bool,
         out: &mut Vec<Effect>,
     ) -> bool {
-        self.inform_replaced(is_silent, out);
+        self.notify_replaced_voter(is_silent, out);
         let Role::Leader(leader_state) = &self.role else { return false };
         let lacks_majority = |voters: &[NodeId]| {
             let is_responsive = |node: &&NodeId| **node == self.me || !is_silent(**node);

@@ -111,7 +111,7 @@ impl Group {
             return Some(Step::Resync(node));
         }
         if keeps_three {
-            return self.next_reservation(desired, presence);
+            return self.next_vote_reservation_step(desired, presence);
         }
         let leaver =
             *voters.iter().find(|node| extra(node) && has_presence(**node, Presence::Leaving))?;
@@ -124,7 +124,7 @@ impl Group {
     }
 
     /// Of three voters only two are `desired`: the step that reserves the vote of the third.
-    fn next_reservation(
+    fn next_vote_reservation_step(
         &self,
         desired: &[NodeId],
         presence: &dyn Fn(NodeId) -> Presence,

@@ -13,7 +13,7 @@ use piccolo_schema::ids::{Era, NodeId, Term, Version};
 use piccolo_schema::slot_message::Config;
 
 use super::Group;
-use super::placeholder::Reservation;
+use super::placeholder::VoteReservation;
 
 #[cfg(test)]
 mod tests;
@@ -28,14 +28,17 @@ impl Group {
     /// Blanks the replica for a higher era, whose term may be lower.
     pub(super) fn advance_era(&mut self, era: Era, term: Term) {
         assert!(era > self.era, "the era does not increase");
-        let Self { never_held, safeguards, .. } = *self;
-        *self = Self { never_held, safeguards, ..Self::blank(self.me, self.slot, era, term) };
+        let Self { is_new_to_slot, safeguards, .. } = *self;
+        *self = Self { is_new_to_slot, safeguards, ..Self::blank(self.me, self.slot, era, term) };
     }
 
     /// Versions strictly increase, and none belongs to a term that the replica has not reached.
     #[inline]
     pub(super) fn advance_last(&mut self, version: Version) {
-        assert!(rank(version) > rank(self.last), "the last version does not increase");
+        assert!(
+            version_sort_key(version) > version_sort_key(self.last),
+            "the last version does not increase"
+        );
         assert!(version.term <= self.term, "a change belongs to a future term");
         self.last = version;
     }
@@ -43,8 +46,14 @@ impl Group {
     /// The commit version never decreases, and never passes the last version.
     #[inline]
     pub(super) fn advance_commit(&mut self, version: Version) {
-        assert!(rank(version) >= rank(self.committed), "the commit version goes backwards");
-        assert!(rank(version) <= rank(self.last), "the commit version passes the last version");
+        assert!(
+            version_sort_key(version) >= version_sort_key(self.committed),
+            "the commit version goes backwards"
+        );
+        assert!(
+            version_sort_key(version) <= version_sort_key(self.last),
+            "the commit version passes the last version"
+        );
         self.committed = version;
     }
 
@@ -74,7 +83,7 @@ impl Group {
         assert!(at > self.config_at, "the config goes backwards");
         self.config_at = at;
         self.config = config;
-        self.reservation = Reservation::Replicated;
+        self.reservation = VoteReservation::Replicated;
     }
 
     /// A leader adds or removes at most one voter per config, so that majorities of consecutive
@@ -91,6 +100,6 @@ impl Group {
 /// An integer with the same order as versions. It compares in two instructions, where the derived
 /// order takes about ten.
 #[inline]
-fn rank(version: Version) -> u128 {
+fn version_sort_key(version: Version) -> u128 {
     (u128::from(version.term.0) << 64) | u128::from(version.seq)
 }

@@ -35,13 +35,13 @@ pub const fn is_placeholder(node: NodeId) -> bool {
 
 /// Whether other replicas know the voters of this replica's latest config.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Reservation {
+pub(super) enum VoteReservation {
     /// The voters are those of the change that carried the config.
     Replicated,
     /// This replica put a placeholder into the config, and may be the only one that holds it.
     Proposed,
     /// This replica passed the placeholder's vote on. Its first change as leader replicates that.
-    Passed,
+    PassedToSuccessor,
 }
 
 impl Group {
@@ -58,23 +58,23 @@ impl Group {
         // lacks the replacement. So it gets the change only if the remaining follower is silent.
         if !informs && let Role::Leader(leader_state) = &mut self.role {
             leader_state.followers.retain(|progress| progress.node != node);
-            leader_state.uninformed_voter = Some(node);
+            leader_state.replaced_voter = Some(node);
         }
         replace_voter(&mut self.config, node, placeholder_for(node));
         self.replicate_config(out);
-        self.reservation = Reservation::Proposed;
+        self.reservation = VoteReservation::Proposed;
     }
 
     /// If the remaining follower is silent, sends the replaced voter its replacement to
     /// acknowledge.
-    pub(super) fn inform_replaced(
+    pub(super) fn notify_replaced_voter(
         &mut self,
         is_silent: &dyn Fn(NodeId) -> bool,
         out: &mut Vec<Effect>,
     ) {
         let Role::Leader(leader_state) = &mut self.role else { return };
         let is_needed = |_: &mut NodeId| leader_state.followers.iter().any(|it| is_silent(it.node));
-        if let Some(node) = leader_state.uninformed_voter.take_if(is_needed) {
+        if let Some(node) = leader_state.replaced_voter.take_if(is_needed) {
             leader_state.followers.push(Progress::probing(node));
             self.probe(node, out);
         }
@@ -87,7 +87,7 @@ impl Group {
         let Some(placeholder) = self.placeholder() else { return false };
         let is_committed = self.config_committed();
         // A follower that holds the placeholder forms a majority of three with the sender.
-        let is_on_majority = is_committed || self.reservation != Reservation::Proposed;
+        let is_on_majority = is_committed || self.reservation != VoteReservation::Proposed;
         if !is_on_majority || !self.has_vote() || self.config.has_voter(successor) {
             return false;
         }
@@ -104,7 +104,7 @@ impl Group {
         if self.is_leader() {
             self.replicate_config(out);
         } else {
-            self.reservation = Reservation::Passed;
+            self.reservation = VoteReservation::PassedToSuccessor;
         }
         true
     }
@@ -124,7 +124,8 @@ impl Group {
     /// vote.
     pub fn has_diverged_from(&self, config: &Config) -> bool {
         // A vote that only this replica has passed on changes the voters, and not the version.
-        let differs = *config != self.config && self.reservation != Reservation::Passed;
+        let differs =
+            *config != self.config && self.reservation != VoteReservation::PassedToSuccessor;
         let is_other = config.version == self.config.version && differs;
         self.config_committed() && (config.version < self.config.version || is_other)
     }
@@ -137,9 +138,9 @@ impl Group {
     /// The version that a voter without a progress record counts for in a commit. A replaced voter
     /// still helps to commit its own replacement, and nothing after it.
     #[cold]
-    pub(super) fn held_by_replaced(&self, voter: NodeId, followers: &[Progress]) -> Version {
+    pub(super) fn replaced_voter_version(&self, voter: NodeId, followers: &[Progress]) -> Version {
         // A node that was only partitioned may return as a follower, and must not count twice.
-        if self.reservation != Reservation::Proposed {
+        if self.reservation != VoteReservation::Proposed {
             return Version::ZERO;
         }
         let replaced = followers.iter().find(|progress| placeholder_for(progress.node) == voter);
@@ -177,12 +178,12 @@ impl Group {
             }
             _ => Self::handle_without_replica(me, from, message, dropped_at),
         }?;
-        Ok(Self { never_held: true, ..group })
+        Ok(Self { is_new_to_slot: true, ..group })
     }
 
     /// Whether [`Self::handle_never_held`] created this replica and it has held no data since.
     pub fn has_never_held(&self) -> bool {
-        self.never_held
+        self.is_new_to_slot
     }
 }
 

@@ -4,7 +4,7 @@
 use piccolo_schema::ids::{NodeId, Version};
 use piccolo_schema::slot_message::{Body, Config, Records};
 
-use super::placeholder::Reservation;
+use super::placeholder::VoteReservation;
 use super::progress::{Cursor, Stage};
 use super::{Effect, Group, Lane, Role};
 
@@ -35,7 +35,7 @@ impl Group {
     /// holes, so it must restart. Lost changes need no handling: the follower detects the gap.
     pub fn abort_snapshot(&mut self, node: NodeId) {
         let Role::Leader(leader_state) = &mut self.role else { return };
-        if let Some(progress) = leader_state.find(node)
+        if let Some(progress) = leader_state.progress_mut(node)
             && matches!(progress.stage, Stage::Snapshot { .. })
         {
             progress.stage = Stage::Lacks;
@@ -45,7 +45,7 @@ impl Group {
     /// Starts a snapshot for a follower that needs one. The id `snapshot` must be new.
     pub fn open_snapshot(&mut self, node: NodeId, snapshot: u64, ring: u64, out: &mut Vec<Effect>) {
         let Role::Leader(leader_state) = &mut self.role else { return };
-        let Some(progress) = leader_state.find(node) else { return };
+        let Some(progress) = leader_state.progress_mut(node) else { return };
         progress.stage = Stage::Snapshot { snapshot, cursor: Cursor::START };
         progress.lane = Lane::Bulk;
         self.send(node, Lane::Bulk, Body::Open { snapshot, ring }, out);
@@ -62,7 +62,7 @@ impl Group {
     ) {
         let (last, committed) = (self.last, self.committed);
         let Role::Leader(leader_state) = &mut self.role else { return };
-        let Some(progress) = leader_state.find(node) else { return };
+        let Some(progress) = leader_state.progress_mut(node) else { return };
         let Stage::Snapshot { snapshot, cursor } = &mut progress.stage else { return };
         let snapshot = *snapshot;
         if let Some(next) = next {
@@ -131,8 +131,8 @@ impl Group {
             self.committed = committed.min(last);
             self.config_at = last;
             self.config = config;
-            self.reservation = Reservation::Replicated;
-            (self.entries_discarded, self.never_held) = (false, false);
+            self.reservation = VoteReservation::Replicated;
+            (self.entries_discarded, self.is_new_to_slot) = (false, false);
             self.follower_backlog = None;
             out.push(Effect::InstallAside);
         } else {

@@ -15,16 +15,16 @@ use super::{Effect, Group, Lane, LeaseGrants, Role};
 pub(super) struct Transfer {
     pub(super) to: NodeId,
     /// The transfer was already waiting at the last [`Group::tick`].
-    pub(super) overdue: bool,
+    pub(super) was_pending_last_tick: bool,
 }
 
 /// The term from which this replica resigned, kept until it knows the next leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Resigned {
+pub(super) struct ResignedTerm {
     to: NodeId,
     term: Term,
     /// `TimeoutNow` has been retransmitted once.
-    overdue: bool,
+    has_resent_timeout_now: bool,
 }
 
 impl Group {
@@ -32,8 +32,8 @@ impl Group {
     pub(super) fn begin_transfer(&mut self, to: NodeId, out: &mut Vec<Effect>) {
         debug_assert!(self.serves() && self.config.has_voter(to) && to != self.me);
         if let Role::Leader(leader_state) = &mut self.role {
-            leader_state.transfer = Some(Transfer { to, overdue: false });
-            self.alone = false;
+            leader_state.transfer = Some(Transfer { to, was_pending_last_tick: false });
+            self.is_alone = false;
         }
         self.send_timeout_now_if_ready(out);
     }
@@ -54,7 +54,7 @@ impl Group {
         let Role::Leader(leader_state) = &mut self.role else { return };
         let Some(Transfer { to, .. }) = leader_state.transfer else { return };
         let ready = leader_state
-            .find(to)
+            .progress_mut(to)
             .is_some_and(|target| target.stage == Stage::Follows && target.acked == self.last);
         if !ready || self.committed != self.last || self.config_at > self.committed {
             return;
@@ -62,7 +62,8 @@ impl Group {
         let resigned_term = self.term;
         self.become_follower(resigned_term.next(), NodeId::NONE, out);
         self.voted_for = to;
-        self.resigned = Some(Resigned { to, term: resigned_term, overdue: false });
+        self.resigned =
+            Some(ResignedTerm { to, term: resigned_term, has_resent_timeout_now: false });
         self.send_in_term(resigned_term, to, Lane::Ordinary, Body::Stand(self.last), out);
     }
 
@@ -71,7 +72,7 @@ impl Group {
     pub(super) fn abort_overdue_transfer(&mut self, out: &mut Vec<Effect>) {
         let Role::Leader(leader_state) = &mut self.role else { return };
         let Some(transfer) = &mut leader_state.transfer else { return };
-        if std::mem::replace(&mut transfer.overdue, true) {
+        if std::mem::replace(&mut transfer.was_pending_last_tick, true) {
             self.abort_transfer(out);
         }
     }
@@ -81,8 +82,11 @@ impl Group {
     /// term: no other replica has led since, so a replica that lacks what they saw is behind this
     /// one.
     pub(super) fn resend_timeout_now(&mut self, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) {
-        let Some(Resigned { to, term, overdue }) = &mut self.resigned else { return };
-        let (to, resigned_term, late) = (*to, *term, std::mem::replace(overdue, true));
+        let Some(ResignedTerm { to, term, has_resent_timeout_now }) = &mut self.resigned else {
+            return;
+        };
+        let (to, resigned_term, late) =
+            (*to, *term, std::mem::replace(has_resent_timeout_now, true));
         if late || self.term != resigned_term.next() {
             return self.campaign(grants, out);
         }

@@ -20,7 +20,7 @@ impl Chunk<'_> {
     /// Passes to `send` each command of the transaction that writes `strings`, [`Kind::width`] per
     /// element. The transaction's first result is the input of [`Self::has_earlier_chunks`].
     pub fn write(&self, strings: &[impl AsRef<[u8]>], mut send: impl FnMut(&[&[u8]])) {
-        let (count, add) = self.commands();
+        let (count, add) = self.count_and_add_commands();
         send(&[b"MULTI"]);
         send(&[if self.offset == 0 { b"DEL" } else { count }, self.key]);
         if let (Kind::List, Some(last)) = (self.kind, self.offset.checked_sub(1)) {
@@ -41,12 +41,12 @@ impl Chunk<'_> {
     /// As [`Self::write`] for a later chunk, with the same first result, but writes nothing.
     pub fn count_only(&self, mut send: impl FnMut(&[&[u8]])) {
         send(&[b"MULTI"]);
-        send(&[self.commands().0, self.key]);
+        send(&[self.count_and_add_commands().0, self.key]);
         send(&[b"EXEC"]);
     }
 
     /// The commands that count and add elements of this type.
-    fn commands(&self) -> (&'static [u8], &'static [u8]) {
+    fn count_and_add_commands(&self) -> (&'static [u8], &'static [u8]) {
         match self.kind {
             Kind::Hash => (b"HLEN", b"HSET"),
             Kind::List => (b"LLEN", b"RPUSH"),

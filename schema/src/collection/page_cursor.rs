@@ -3,7 +3,7 @@
 use super::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Kind};
 
 /// The maximum factor by which the element count grows from one page to the next.
-const GROWTH_MAX: usize = 8;
+const PAGE_GROWTH_FACTOR_MAX: usize = 8;
 
 /// A cursor over one collection of a type in [`Kind::PLAIN`]. Servers count elements, not bytes, so
 /// each page is sized from the previous one.
@@ -12,14 +12,14 @@ pub struct PageCursor {
     kind: Kind,
     /// The cursor of a scan, or the index in a list.
     position: u64,
-    count: usize,
+    page_elements: usize,
 }
 
 impl PageCursor {
     /// A cursor at the start of a collection of about `bytes` bytes, as reported by `MEMORY USAGE`.
     pub fn new(kind: Kind, bytes: usize) -> Self {
-        let count = if bytes <= CHUNK_BYTES_TARGET { CHUNK_ELEMENTS_TARGET } else { 1 };
-        Self { kind, position: 0, count }
+        let page_elements = if bytes <= CHUNK_BYTES_TARGET { CHUNK_ELEMENTS_TARGET } else { 1 };
+        Self { kind, position: 0, page_elements }
     }
 
     /// Passes the command for the next page to `send`, and returns its result.
@@ -31,25 +31,26 @@ impl PageCursor {
             Kind::SortedSet => b"ZSCAN",
             Kind::Stream => unreachable!("a stream is not in `Kind::PLAIN`"),
             Kind::List => {
-                let last = (self.position + self.count as u64 - 1).to_string();
+                let last = (self.position + self.page_elements as u64 - 1).to_string();
                 return send(&[b"LRANGE", key, position.as_bytes(), last.as_bytes()]);
             }
         };
-        send(&[scan, key, position.as_bytes(), b"COUNT", self.count.to_string().as_bytes()])
+        send(&[scan, key, position.as_bytes(), b"COUNT", self.page_elements.to_string().as_bytes()])
     }
 
     /// The cursor after a page of `strings`, given the scan's `cursor`. `None` after the last page.
     pub fn advance(self, cursor: Option<u64>, strings: &[&[u8]]) -> Option<Self> {
-        let is_last = cursor.map_or(strings.len() < self.count, |cursor| cursor == 0);
+        let is_last = cursor.map_or(strings.len() < self.page_elements, |cursor| cursor == 0);
         let bytes: usize = strings.iter().map(|string| string.len()).sum();
-        let fitting = self.count * CHUNK_BYTES_TARGET / bytes.max(1);
-        let count = fitting.clamp(1, CHUNK_ELEMENTS_TARGET.min(self.count * GROWTH_MAX));
+        let fitting = self.page_elements * CHUNK_BYTES_TARGET / bytes.max(1);
+        let page_elements = fitting
+            .clamp(1, CHUNK_ELEMENTS_TARGET.min(self.page_elements * PAGE_GROWTH_FACTOR_MAX));
         let position = cursor.unwrap_or_else(|| self.position + strings.len() as u64);
-        (!is_last).then_some(Self { position, count, ..self })
+        (!is_last).then_some(Self { position, page_elements, ..self })
     }
 
     /// The same position with a page of one element. `None` if that is the page size already.
     pub fn with_smallest_page(self) -> Option<Self> {
-        (self.count > 1).then_some(Self { count: 1, ..self })
+        (self.page_elements > 1).then_some(Self { page_elements: 1, ..self })
     }
 }

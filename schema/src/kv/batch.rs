@@ -19,7 +19,7 @@ pub struct RequestBatch {
     payloads: Payloads,
     heads: Vec<RequestHead>,
     /// The flat run that follows `heads`.
-    run: FlatRun<GetRow>,
+    flat_run: FlatRun<GetRow>,
     database: Database,
 }
 
@@ -29,14 +29,14 @@ pub struct ReplyBatch {
     payloads: Payloads,
     heads: Vec<ReplyHead>,
     /// The flat run that follows `heads`.
-    run: FlatRun<EntryRow>,
+    flat_run: FlatRun<EntryRow>,
 }
 
 impl RequestBatch {
     /// Enables flat frames for runs of gets. The reader must have advertised
     /// [`FLAT_READS`](crate::features::FLAT_READS).
     pub fn allow_flat(&mut self) {
-        self.run.is_allowed = true;
+        self.flat_run.peer_reads_flat = true;
     }
 
     /// Selects the database of the requests that are added from now on.
@@ -46,12 +46,12 @@ impl RequestBatch {
 
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.heads.is_empty() && self.run.is_empty()
+        self.heads.is_empty() && self.flat_run.is_empty()
     }
 
     /// The number of buffered requests.
     pub fn len(&self) -> usize {
-        self.heads.len() + self.run.len()
+        self.heads.len() + self.flat_run.len()
     }
 
     /// Adds a request and copies its bytes. A long request is written to `buffer` at once, after
@@ -59,20 +59,20 @@ impl RequestBatch {
     #[expect(clippy::inline_always, reason = "most of it is optimized out for a get")]
     #[inline(always)]
     pub fn push(&mut self, request: &Request<'_>, buffer: &mut Vec<u8>) {
-        let is_flat = self.run.should_be_flat(matches!(request.op, Op::Get(_)));
+        let is_flat = self.flat_run.should_be_flat(matches!(request.op, Op::Get(_)));
         let (true, Op::Get(kind)) = (is_flat, &request.op) else {
             return self.push_head(request, buffer);
         };
-        if self.run.is_full() {
+        if self.flat_run.is_full() {
             self.write(buffer);
         }
-        self.run.push(request.id, self.database, request.key, *kind);
+        self.flat_run.push(request.id, self.database, request.key, *kind);
     }
 
     #[inline(never)]
     fn push_head(&mut self, request: &Request<'_>, buffer: &mut Vec<u8>) {
         let bytes = request_bytes(request);
-        if !self.run.is_empty() || self.payloads.is_full(bytes, self.heads.len()) {
+        if !self.flat_run.is_empty() || self.payloads.is_full(bytes, self.heads.len()) {
             self.write(buffer);
         }
         let op = match request.op {
@@ -103,7 +103,7 @@ impl RequestBatch {
     /// batch writes nothing.
     pub fn write(&mut self, buffer: &mut Vec<u8>) {
         self.write_heads(buffer);
-        self.run.write(buffer);
+        self.flat_run.write(buffer);
     }
 
     fn write_heads(&mut self, buffer: &mut Vec<u8>) {
@@ -131,17 +131,17 @@ impl ReplyBatch {
     /// Enables flat frames for runs of entries. The reader must have advertised
     /// [`FLAT_READS`](crate::features::FLAT_READS).
     pub fn allow_flat(&mut self) {
-        self.run.is_allowed = true;
+        self.flat_run.peer_reads_flat = true;
     }
 
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.heads.is_empty() && self.run.is_empty()
+        self.heads.is_empty() && self.flat_run.is_empty()
     }
 
     /// The number of buffered replies.
     pub fn len(&self) -> usize {
-        self.heads.len() + self.run.len()
+        self.heads.len() + self.flat_run.len()
     }
 
     /// Adds a reply and copies its bytes. A long reply is written to `buffer` at once, after
@@ -149,19 +149,19 @@ impl ReplyBatch {
     #[expect(clippy::inline_always, reason = "most of it is optimized out for an entry")]
     #[inline(always)]
     pub fn push(&mut self, reply: &Reply<'_>, buffer: &mut Vec<u8>) {
-        if !self.run.should_be_flat(flat::fits(&reply.answer)) {
+        if !self.flat_run.should_be_flat(flat::fits_flat_row(&reply.answer)) {
             return self.push_head(reply, buffer);
         }
-        if self.run.is_full() {
+        if self.flat_run.is_full() {
             self.write(buffer);
         }
-        self.run.push(reply);
+        self.flat_run.push(reply);
     }
 
     #[inline(never)]
     fn push_head(&mut self, reply: &Reply<'_>, buffer: &mut Vec<u8>) {
         let bytes = reply_bytes(reply);
-        if !self.run.is_empty() || self.payloads.is_full(bytes, self.heads.len()) {
+        if !self.flat_run.is_empty() || self.payloads.is_full(bytes, self.heads.len()) {
             self.write(buffer);
         }
         let answer = match &reply.answer {
@@ -194,7 +194,7 @@ impl ReplyBatch {
     /// batch writes nothing.
     pub fn write(&mut self, buffer: &mut Vec<u8>) {
         self.write_heads(buffer);
-        self.run.write(buffer);
+        self.flat_run.write(buffer);
     }
 
     fn write_heads(&mut self, buffer: &mut Vec<u8>) {

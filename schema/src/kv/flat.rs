@@ -10,7 +10,7 @@ use crate::limits::INLINE_BYTES_MAX;
 
 /// After this many consecutive reads, further reads are flat. Each switch between the two encodings
 /// takes another frame, which costs as much as several flat reads save.
-pub(super) const RUN_MIN: usize = 16;
+pub(super) const READS_BEFORE_FLAT: usize = 16;
 
 /// The size at which a flat frame is full. It stays in the CPU cache from one copy to the next.
 const FLAT_FRAME_BYTES_TARGET: usize = 32 << 10;
@@ -19,9 +19,9 @@ const FLAT_FRAME_BYTES_TARGET: usize = 32 << 10;
 #[derive(Debug)]
 pub(super) struct FlatRun<R> {
     /// The other side reads flat frames.
-    pub(super) is_allowed: bool,
-    /// The number of consecutive reads, saturating at [`RUN_MIN`].
-    reads: usize,
+    pub(super) peer_reads_flat: bool,
+    /// The number of consecutive reads, saturating at [`READS_BEFORE_FLAT`].
+    consecutive_reads: usize,
     rows: Vec<R>,
     payloads: Vec<u8>,
 }
@@ -46,16 +46,22 @@ pub(super) struct EntryRow {
 
 impl<R> Default for FlatRun<R> {
     fn default() -> Self {
-        Self { is_allowed: false, reads: 0, rows: Vec::new(), payloads: Vec::new() }
+        Self {
+            peer_reads_flat: false,
+            consecutive_reads: 0,
+            rows: Vec::new(),
+            payloads: Vec::new(),
+        }
     }
 }
 
 impl<R> FlatRun<R> {
     /// Counts the next message, and returns whether to encode it flat.
     pub(super) fn should_be_flat(&mut self, is_read: bool) -> bool {
-        let is_long = self.reads == RUN_MIN;
-        self.reads = if is_read { RUN_MIN.min(self.reads + 1) } else { 0 };
-        is_read && is_long && self.is_allowed
+        let is_long = self.consecutive_reads == READS_BEFORE_FLAT;
+        self.consecutive_reads =
+            if is_read { READS_BEFORE_FLAT.min(self.consecutive_reads + 1) } else { 0 };
+        is_read && is_long && self.peer_reads_flat
     }
 
     pub(super) fn len(&self) -> usize {
@@ -151,7 +157,7 @@ impl FlatRun<EntryRow> {
 
 /// Whether a flat row can encode this answer.
 #[inline]
-pub(super) fn fits(answer: &Answer<'_>) -> bool {
+pub(super) fn fits_flat_row(answer: &Answer<'_>) -> bool {
     match answer {
         Answer::Entry(Entry { value: Some(Value::Here(value)), meta, .. }) => {
             value.len() <= INLINE_BYTES_MAX && u8::try_from(meta.len()).is_ok()

@@ -47,7 +47,7 @@ impl From<capnp::NotInSchema> for Malformed {
 
 /// Replaces a change of a kind that this version does not know. No record begins with this byte. A
 /// change must not be skipped, and a follower that cannot decode records gets a snapshot.
-const UNREADABLE: &[u8] = &[0];
+const UNKNOWN_CHANGE_RECORDS: &[u8] = &[0];
 
 /// Decodes one whole frame and passes each item to `take`, in order. Records are copied into
 /// `arena`. Items of an unknown kind are skipped: their sender is newer, and copes without a reply.
@@ -249,7 +249,7 @@ fn read_change(change: wire::change::Reader<'_>, arena: &mut Arena) -> Result<Ch
         Ok(wire::change::Empty(())) => ChangeKind::Empty,
         Ok(wire::change::Data(records)) => ChangeKind::Data(arena.keep(records?)),
         Ok(wire::change::Config(config)) => ChangeKind::Config(read_config(config?)?),
-        Err(_) => ChangeKind::Data(arena.keep(UNREADABLE)),
+        Err(_) => ChangeKind::Data(arena.keep(UNKNOWN_CHANGE_RECORDS)),
     };
     Ok(Change { version: read_version(change.get_version()?)?, kind })
 }

@@ -18,19 +18,19 @@ pub struct Batch {
     arena: Vec<u8>,
     requests: Vec<RequestHead>,
     replies: Vec<(u64, OutcomeHead)>,
-    slots: Vec<SlotMessage>,
-    slot_bytes: usize,
+    slot_messages: Vec<SlotMessage>,
+    slot_message_bytes: usize,
     routes: Vec<Route>,
-    digests: Option<Box<[u64; ROUTE_RANGES]>>,
-    offers: Vec<Offer>,
-    fetches: Vec<Fetch>,
-    parts: Vec<(u64, Range<usize>)>,
+    route_digests: Option<Box<[u64; ROUTE_RANGES]>>,
+    reply_offers: Vec<Offer>,
+    reply_fetches: Vec<Fetch>,
+    reply_chunks: Vec<(u64, Range<usize>)>,
     /// The memory in which frames are built. Reusing it saves allocating and zeroing it each time.
     scratch: Vec<u8>,
 }
 
 /// The most scratch memory that a link retains: enough for a busy turn.
-const SCRATCH_BYTES_KEPT: usize = 256 << 10;
+const RETAINED_SCRATCH_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
 struct RequestHead {
@@ -64,13 +64,13 @@ impl OutcomeHead {
 #[derive(Clone, Copy, Debug, Default)]
 struct FrameBoundary {
     routes: usize,
-    slots: usize,
+    slot_messages: usize,
     requests: usize,
     replies: usize,
     digests: usize,
     offers: usize,
     fetches: usize,
-    parts: usize,
+    reply_chunks: usize,
 }
 
 impl Batch {
@@ -78,18 +78,18 @@ impl Batch {
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
             && self.replies.is_empty()
-            && self.slots.is_empty()
+            && self.slot_messages.is_empty()
             && self.routes.is_empty()
-            && self.digests.is_none()
-            && self.offers.is_empty()
-            && self.fetches.is_empty()
-            && self.parts.is_empty()
+            && self.route_digests.is_none()
+            && self.reply_offers.is_empty()
+            && self.reply_fetches.is_empty()
+            && self.reply_chunks.is_empty()
     }
 
     /// The approximate size of the batch, for comparing with `FRAME_BYTES_TARGET`.
     pub fn bytes(&self) -> usize {
         self.arena.len()
-            + self.slot_bytes
+            + self.slot_message_bytes
             + 64 * (self.requests.len() + self.replies.len())
             + 40 * self.routes.len()
     }
@@ -122,24 +122,24 @@ impl Batch {
 
     /// Offers a reply.
     pub fn push_offer(&mut self, offer: Offer) {
-        self.offers.push(offer);
+        self.reply_offers.push(offer);
     }
 
     /// Fetches or declines an offered reply.
     pub fn push_fetch(&mut self, fetch: Fetch) {
-        self.fetches.push(fetch);
+        self.reply_fetches.push(fetch);
     }
 
     /// Adds the next chunk of a long reply; it is copied.
     pub fn push_part(&mut self, id: u64, bytes: &[u8]) {
         let bytes = self.copy_body(bytes);
-        self.parts.push((id, bytes));
+        self.reply_chunks.push((id, bytes));
     }
 
     /// Adds a message to a replica.
     pub fn push_slot(&mut self, message: SlotMessage) {
-        self.slot_bytes += slot_bytes(&message);
-        self.slots.push(message);
+        self.slot_message_bytes += slot_message_bytes(&message);
+        self.slot_messages.push(message);
     }
 
     /// Adds a route.
@@ -148,8 +148,8 @@ impl Batch {
     }
 
     /// Sets the digests of the sender's routes.
-    pub fn set_route_digests(&mut self, digests: [u64; ROUTE_RANGES]) {
-        self.digests = Some(Box::new(digests));
+    pub fn set_route_digests(&mut self, route_digests: [u64; ROUTE_RANGES]) {
+        self.route_digests = Some(Box::new(route_digests));
     }
 
     /// Appends the batch to `buffer` and clears it. It is one frame, or several if it exceeds
@@ -182,7 +182,10 @@ impl Batch {
             }
         };
         take(&mut to.routes, &mut self.routes[from.routes..].iter().map(|_| 40));
-        take(&mut to.slots, &mut self.slots[from.slots..].iter().map(slot_bytes));
+        take(
+            &mut to.slot_messages,
+            &mut self.slot_messages[from.slot_messages..].iter().map(slot_message_bytes),
+        );
         take(
             &mut to.requests,
             &mut self.requests[from.requests..].iter().map(|head| 64 + head.body.len()),
@@ -191,10 +194,13 @@ impl Batch {
             &mut to.replies,
             &mut self.replies[from.replies..].iter().map(|(_, head)| head.bytes()),
         );
-        take(&mut to.digests, &mut self.digests.iter().skip(from.digests).map(|_| 600));
-        take(&mut to.offers, &mut self.offers[from.offers..].iter().map(|_| 16));
-        take(&mut to.fetches, &mut self.fetches[from.fetches..].iter().map(|_| 16));
-        take(&mut to.parts, &mut self.parts[from.parts..].iter().map(|(_, part)| 32 + part.len()));
+        take(&mut to.digests, &mut self.route_digests.iter().skip(from.digests).map(|_| 600));
+        take(&mut to.offers, &mut self.reply_offers[from.offers..].iter().map(|_| 16));
+        take(&mut to.fetches, &mut self.reply_fetches[from.fetches..].iter().map(|_| 16));
+        take(
+            &mut to.reply_chunks,
+            &mut self.reply_chunks[from.reply_chunks..].iter().map(|(_, part)| 32 + part.len()),
+        );
         (bytes > 0).then_some(to)
     }
 
@@ -212,19 +218,21 @@ impl Batch {
         let mut batch = frame.init_batch();
         self.write_requests(&self.requests[from.requests..to.requests], &mut batch);
         self.write_replies(&self.replies[from.replies..to.replies], &mut batch);
-        let messages = &self.slots[from.slots..to.slots];
-        let mut slots = batch.reborrow().init_slots(messages.len() as u32);
+        let messages = &self.slot_messages[from.slot_messages..to.slot_messages];
+        let mut slot_messages = batch.reborrow().init_slots(messages.len() as u32);
         for (i, slot_message) in messages.iter().enumerate() {
-            write_slot_message(slots.reborrow().get(i as u32), slot_message);
+            write_slot_message(slot_messages.reborrow().get(i as u32), slot_message);
         }
         let known = &self.routes[from.routes..to.routes];
         let mut routes = batch.reborrow().init_routes(known.len() as u32);
         for (i, route) in known.iter().enumerate() {
             write_route(routes.reborrow().get(i as u32), route);
         }
-        if let Some(digests) = self.digests.as_ref().filter(|_| from.digests < to.digests) {
+        if let Some(route_digests) =
+            self.route_digests.as_ref().filter(|_| from.digests < to.digests)
+        {
             let mut list = batch.reborrow().init_route_digests(ROUTE_RANGES as u32);
-            for (i, digest) in digests.iter().enumerate() {
+            for (i, digest) in route_digests.iter().enumerate() {
                 list.set(i as u32, *digest);
             }
         }
@@ -239,28 +247,28 @@ impl Batch {
         to: &FrameBoundary,
         batch: &mut wire::batch::Builder<'_>,
     ) {
-        let offers = &self.offers[from.offers..to.offers];
-        if !offers.is_empty() {
-            let mut list = batch.reborrow().init_offers(offers.len() as u32);
-            for (i, offer) in offers.iter().enumerate() {
+        let reply_offers = &self.reply_offers[from.offers..to.offers];
+        if !reply_offers.is_empty() {
+            let mut list = batch.reborrow().init_offers(reply_offers.len() as u32);
+            for (i, offer) in reply_offers.iter().enumerate() {
                 let mut to = list.reborrow().get(i as u32);
                 to.set_id(offer.id);
                 to.set_bytes(offer.bytes);
             }
         }
-        let fetches = &self.fetches[from.fetches..to.fetches];
-        if !fetches.is_empty() {
-            let mut list = batch.reborrow().init_fetches(fetches.len() as u32);
-            for (i, fetch) in fetches.iter().enumerate() {
+        let reply_fetches = &self.reply_fetches[from.fetches..to.fetches];
+        if !reply_fetches.is_empty() {
+            let mut list = batch.reborrow().init_fetches(reply_fetches.len() as u32);
+            for (i, fetch) in reply_fetches.iter().enumerate() {
                 let mut to = list.reborrow().get(i as u32);
                 to.set_id(fetch.id);
                 to.set_wanted(fetch.wanted);
             }
         }
-        let parts = &self.parts[from.parts..to.parts];
-        if !parts.is_empty() {
-            let mut list = batch.reborrow().init_parts(parts.len() as u32);
-            for (i, (id, bytes)) in parts.iter().enumerate() {
+        let reply_chunks = &self.reply_chunks[from.reply_chunks..to.reply_chunks];
+        if !reply_chunks.is_empty() {
+            let mut list = batch.reborrow().init_parts(reply_chunks.len() as u32);
+            for (i, (id, bytes)) in reply_chunks.iter().enumerate() {
                 let mut to = list.reborrow().get(i as u32);
                 to.set_id(*id);
                 to.set_bytes(&self.arena[bytes.clone()]);
@@ -310,22 +318,22 @@ impl Batch {
         self.arena.clear();
         self.requests.clear();
         self.replies.clear();
-        self.slots.clear();
-        self.slot_bytes = 0;
+        self.slot_messages.clear();
+        self.slot_message_bytes = 0;
         self.routes.clear();
-        self.digests = None;
-        self.offers.clear();
-        self.fetches.clear();
-        self.parts.clear();
+        self.route_digests = None;
+        self.reply_offers.clear();
+        self.reply_fetches.clear();
+        self.reply_chunks.clear();
         // Do not retain the memory of one huge value forever.
         self.arena.shrink_to(4 * FRAME_BYTES_TARGET);
-        if self.scratch.len() > SCRATCH_BYTES_KEPT {
+        if self.scratch.len() > RETAINED_SCRATCH_BYTES {
             self.scratch = Vec::new();
         }
     }
 }
 
-fn slot_bytes(message: &SlotMessage) -> usize {
+fn slot_message_bytes(message: &SlotMessage) -> usize {
     64 + match &message.body {
         Body::Append { changes, .. } => changes.iter().map(change_bytes).sum(),
         Body::Piece { records, .. } => records.len(),

@@ -13,20 +13,20 @@ use crate::run::{NativeError, Run};
 
 type Adapter = fn(&mut Stack, &mut Run<'_>) -> Result<(), NativeError>;
 
-/// Limit of the string length times the pattern length beyond [`PATTERN_BYTES_FREE`]. A search
+/// Limit of the string length times the pattern length beyond [`UNCHARGED_PATTERN_BYTES`]. A search
 /// cannot be interrupted while it matches one item of the pattern.
 const SEARCH_COST_MAX: usize = 1 << 28;
-const PATTERN_BYTES_FREE: usize = 32;
+const UNCHARGED_PATTERN_BYTES: usize = 32;
 
 /// From this length on, `%s` does not pass a string through C's `sprintf` (source: Lua 5.1,
 /// `str_format`).
-const FORMATTED_BYTES_END: usize = 100;
+const VERBATIM_STRING_BYTES_MIN: usize = 100;
 
 /// Each adapter, with the library and the name of the function that it wraps.
 pub(super) const ADAPTERS: &[(&CStr, &CStr, Adapter)] = &[
     (c"_G", c"tostring", tostring),
     (c"_G", c"unpack", unpack),
-    (c"math", c"ldexp", |stack, _| wrap(stack, &[2])),
+    (c"math", c"ldexp", |stack, _| wrap_to_32_bits(stack, &[2])),
     (c"math", c"log", log),
     (c"string", c"byte", clamp_positions),
     (c"string", c"find", find),
@@ -34,17 +34,17 @@ pub(super) const ADAPTERS: &[(&CStr, &CStr, Adapter)] = &[
     (c"string", c"gmatch", |stack, _| pattern(stack)),
     (c"string", c"gsub", gsub),
     (c"string", c"match", |stack, _| clamp_start(stack).and_then(|()| pattern(stack))),
-    (c"string", c"rep", |stack, _| wrap(stack, &[2])),
+    (c"string", c"rep", |stack, _| wrap_to_32_bits(stack, &[2])),
     (c"string", c"sub", clamp_positions),
-    (c"table", c"concat", |stack, _| wrap(stack, &[3, 4])),
+    (c"table", c"concat", |stack, _| wrap_to_32_bits(stack, &[3, 4])),
     (c"table", c"insert", insert),
-    (c"table", c"remove", |stack, _| wrap(stack, &[2])),
+    (c"table", c"remove", |stack, _| wrap_to_32_bits(stack, &[2])),
 ];
 
 /// Lua 5.1 converts counts and indices to 64 bits, and keeps the lower 32.
-fn wrap(stack: &mut Stack, stack_indices: &[usize]) -> Result<(), NativeError> {
+fn wrap_to_32_bits(stack: &mut Stack, stack_indices: &[usize]) -> Result<(), NativeError> {
     for &stack_index in stack_indices {
-        convert(stack, stack_index, |integer| integer as i32);
+        narrow_argument(stack, stack_index, |integer| integer as i32);
     }
     Ok(())
 }
@@ -52,7 +52,7 @@ fn wrap(stack: &mut Stack, stack_indices: &[usize]) -> Result<(), NativeError> {
 /// Lua 5.1 keeps all 64 bits of a position in a string, so these are clamped, not wrapped.
 fn clamp_positions(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
     for stack_index in [2, 3] {
-        convert(stack, stack_index, |position| {
+        narrow_argument(stack, stack_index, |position| {
             position.clamp(i32::MIN.into(), i32::MAX.into()) as i32
         });
     }
@@ -62,12 +62,16 @@ fn clamp_positions(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError
 /// A search that starts beyond the end starts at the end.
 fn clamp_start(stack: &mut Stack) -> Result<(), NativeError> {
     let end = text(stack, 1).map_or(0, |text| text.len()) as i64 + 1;
-    convert(stack, 3, |position| position.clamp(i32::MIN.into(), end) as i32);
+    narrow_argument(stack, 3, |position| position.clamp(i32::MIN.into(), end) as i32);
     Ok(())
 }
 
 /// Returns the new argument, if it is a number.
-fn convert(stack: &mut Stack, stack_index: usize, narrow: impl FnOnce(i64) -> i32) -> Option<i32> {
+fn narrow_argument(
+    stack: &mut Stack,
+    stack_index: usize,
+    narrow: impl FnOnce(i64) -> i32,
+) -> Option<i32> {
     let integer = truncated(stack.number(stack_index)?);
     let narrowed = narrow(integer);
     if i64::from(narrowed) != integer {
@@ -91,7 +95,8 @@ fn log(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
 
 /// Luau returns up to a million values, Redis 7999. Dramatiq probes for this limit at each start.
 fn unpack(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
-    let [first, last] = [2, 3].map(|stack_index| convert(stack, stack_index, |index| index as i32));
+    let [first, last] =
+        [2, 3].map(|stack_index| narrow_argument(stack, stack_index, |index| index as i32));
     if stack.at(1) != Value::Table {
         return Ok(());
     }
@@ -104,8 +109,8 @@ fn unpack(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
 
 /// Below position 1, Luau does not move the other items up.
 fn insert(stack: &mut Stack, run: &mut Run<'_>) -> Result<(), NativeError> {
-    if (stack.top(), stack.at(1)) == (3, Value::Table)
-        && let Some(position @ ..1) = convert(stack, 2, |position| position as i32)
+    if (stack.top_index(), stack.at(1)) == (3, Value::Table)
+        && let Some(position @ ..1) = narrow_argument(stack, 2, |position| position as i32)
     {
         for from in (position..=stack.length(1) as i32).rev() {
             run.check_limits(stack, 0)?;
@@ -123,7 +128,7 @@ fn find(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
         return pattern(stack);
     }
     check_search_cost(stack)?;
-    while stack.top() < 4 {
+    while stack.top_index() < 4 {
         stack.push(Value::Nil);
     }
     stack.replace(4, Value::Boolean(true));
@@ -133,7 +138,7 @@ fn find(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
 /// In a Lua 5.1 replacement, `%` before anything but a digit stands for that byte. At the end it
 /// stands for NUL.
 fn gsub(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
-    wrap(stack, &[4])?;
+    wrap_to_32_bits(stack, &[4])?;
     if let Value::Text(replacement) = stack.at(3)
         && replacement.contains(&b'%')
     {
@@ -193,7 +198,7 @@ fn without_graph_class(mut rest: &[u8]) -> Vec<u8> {
 
 fn check_search_cost(stack: &Stack) -> Result<(), NativeError> {
     if let (Value::Text(text), Value::Text(pattern)) = (stack.at(1), stack.at(2))
-        && text.len() * pattern.len().saturating_sub(PATTERN_BYTES_FREE) > SEARCH_COST_MAX
+        && text.len() * pattern.len().saturating_sub(UNCHARGED_PATTERN_BYTES) > SEARCH_COST_MAX
     {
         return Err("the pattern is too long for a string of this length".into());
     }
@@ -203,11 +208,11 @@ fn check_search_cost(stack: &Stack) -> Result<(), NativeError> {
 /// In Lua 5.1 the output of `%s` and `%c` ends at a NUL byte, like a C string.
 fn format(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
     let has_zero = |stack_index| match stack.at(stack_index) {
-        Value::Text(text) => text.len() < FORMATTED_BYTES_END && text.contains(&0),
+        Value::Text(text) => text.len() < VERBATIM_STRING_BYTES_MIN && text.contains(&0),
         _ => false,
     };
     let Value::Text(form) = stack.at(1) else { return Ok(()) };
-    if !(2..=stack.top()).any(has_zero) && !form.windows(2).any(|pair| pair == b"%c") {
+    if !(2..=stack.top_index()).any(has_zero) && !form.windows(2).any(|pair| pair == b"%c") {
         return Ok(());
     }
     let (mut form, mut at, mut stack_index) = (form.to_vec(), 0, 1);
@@ -215,7 +220,7 @@ fn format(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
         at += skipped + 2;
         stack_index += usize::from(form[at - 1] != b'%');
         match (form[at - 1], stack.at(stack_index)) {
-            (b's', Value::Text(text)) if text.len() < FORMATTED_BYTES_END => {
+            (b's', Value::Text(text)) if text.len() < VERBATIM_STRING_BYTES_MIN => {
                 let head = before_nul(text).to_vec();
                 stack.replace(stack_index, Value::Text(&head));
             }

@@ -7,20 +7,20 @@ use crate::number::{exact_integer, format_g, truncated};
 use crate::run::{NativeError, Run};
 
 /// How many of the top stack values a function returns.
-pub(super) type Results = Result<usize, NativeError>;
+pub(super) type ResultCount = Result<usize, NativeError>;
 
 /// Maximum number of results of one call (source: Lua 5.1, `LUAI_MAXCSTACK`).
 pub(super) const RESULTS_MAX: usize = 8000;
 
 /// Returns one value.
 #[expect(clippy::unnecessary_wraps, reason = "library functions return its result")]
-pub(super) fn result(stack: &mut Stack, value: Value<'_>) -> Results {
+pub(super) fn result(stack: &mut Stack, value: Value<'_>) -> ResultCount {
     stack.push(value);
     Ok(1)
 }
 
 pub(super) fn number(stack: &Stack, index: usize) -> Result<f64, NativeError> {
-    stack.number(index).ok_or_else(|| expected(stack, index, "number"))
+    stack.number(index).ok_or_else(|| type_error(stack, index, "number"))
 }
 
 pub(super) fn integer(stack: &Stack, index: usize) -> Result<i64, NativeError> {
@@ -36,7 +36,7 @@ pub(super) fn text(stack: &Stack, index: usize) -> Result<Cow<'_, [u8]>, NativeE
     match stack.at(index) {
         Value::Text(text) => Ok(text.into()),
         Value::Number(number) => Ok(format_g(number, 14).into_bytes().into()),
-        _ => Err(expected(stack, index, "string")),
+        _ => Err(type_error(stack, index, "string")),
     }
 }
 
@@ -65,7 +65,7 @@ pub(super) fn count_keys(
     Ok((keys, highest))
 }
 
-fn expected(stack: &Stack, index: usize, wanted: &str) -> NativeError {
-    let got = if index > stack.top() { "no value" } else { stack.at(index).type_name() };
+fn type_error(stack: &Stack, index: usize, wanted: &str) -> NativeError {
+    let got = if index > stack.top_index() { "no value" } else { stack.at(index).type_name() };
     NativeError::Argument(index, format!("{wanted} expected, got {got}"))
 }

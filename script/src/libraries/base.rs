@@ -2,7 +2,7 @@
 
 use std::ffi::CStr;
 
-use super::arguments::{Results, integer, require, result, text};
+use super::arguments::{ResultCount, integer, require, result, text};
 use crate::luau::{Stack, Value};
 use crate::preprocess::{dialect, nesting};
 use crate::run::{NativeError, Run};
@@ -32,12 +32,12 @@ pub(crate) fn compile(stack: &mut Stack, name: &CStr, code: &[u8]) -> Result<(),
 
 /// The error handler: records the line of an uncaught error before the stack unwinds.
 #[expect(clippy::unnecessary_wraps, reason = "library functions share one signature")]
-pub(super) fn record_error_line(stack: &mut Stack, run: &mut Run<'_>) -> Results {
-    run.line = (1..8).find_map(|level| stack.line(level));
+pub(super) fn record_error_line(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+    run.error_line = (1..8).find_map(|level| stack.caller_line(level));
     Ok(1)
 }
 
-pub(super) fn loadstring(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+pub(super) fn loadstring(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     let code = text(stack, 1)?.into_owned();
     run.poll_abort();
     run.check_limits(stack, 0)?;
@@ -48,7 +48,7 @@ pub(super) fn loadstring(stack: &mut Stack, run: &mut Run<'_>) -> Results {
 }
 
 /// Supports counting and collecting. A script cannot tune the collector, which all scripts share.
-pub(super) fn collectgarbage(stack: &mut Stack, _: &mut Run<'_>) -> Results {
+pub(super) fn collectgarbage(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
     let mut kibibytes = 0.0;
     match stack.at(1) {
         Value::Text(b"count") => kibibytes = stack.memory_bytes() as f64 / 1024.0,
@@ -63,21 +63,21 @@ pub(super) fn collectgarbage(stack: &mut Stack, _: &mut Run<'_>) -> Results {
 }
 
 /// Uses POSIX `lrand48`, so that a seed gives the same numbers as in Redis.
-pub(super) fn random(stack: &mut Stack, run: &mut Run<'_>) -> Results {
-    *run.random = run.random.wrapping_mul(0x5_deec_e66d).wrapping_add(11) % (1 << 48);
-    let fraction = f64::from((*run.random >> 17) as i32 % i32::MAX) / f64::from(i32::MAX);
+pub(super) fn random(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+    *run.random_state = run.random_state.wrapping_mul(0x5_deec_e66d).wrapping_add(11) % (1 << 48);
+    let fraction = f64::from((*run.random_state >> 17) as i32 % i32::MAX) / f64::from(i32::MAX);
     let int = |stack: &Stack, index| integer(stack, index).map(|integer| f64::from(integer as i32));
-    let (least, most) = match stack.top() {
+    let (least, most) = match stack.top_index() {
         0 => return result(stack, Value::Number(fraction)),
         1 => (1.0, int(stack, 1)?),
         2 => (int(stack, 1)?, int(stack, 2)?),
         _ => return Err("wrong number of arguments".into()),
     };
-    require(least <= most, stack.top(), "interval is empty")?;
+    require(least <= most, stack.top_index(), "interval is empty")?;
     result(stack, Value::Number((fraction * (most - least + 1.0)).floor() + least))
 }
 
-pub(super) fn randomseed(stack: &mut Stack, run: &mut Run<'_>) -> Results {
-    *run.random = u64::from(integer(stack, 1)? as u32) << 16 | 0x330e;
+pub(super) fn randomseed(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+    *run.random_state = u64::from(integer(stack, 1)? as u32) << 16 | 0x330e;
     Ok(0)
 }

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::arguments::{Results, count_keys, integer_or, require, result, text};
+use super::arguments::{ResultCount, count_keys, integer_or, require, result, text};
 use crate::luau::{Stack, Value};
 use crate::number::{format_g, parse_leading_number};
 use crate::run::{DEPTH_MAX, JsonSettings, NativeError, Run};
@@ -10,14 +10,14 @@ use crate::run::{DEPTH_MAX, JsonSettings, NativeError, Run};
 /// Bytes of a string that are encoded per step.
 const STEP_BYTES: usize = 4096;
 
-const WORDS: [(&[u8], Value<'static>); 3] =
+const LITERALS: [(&[u8], Value<'static>); 3] =
     [(b"true", Value::Boolean(true)), (b"false", Value::Boolean(false)), (b"null", Value::Null)];
 
 /// The highest value of a numeric setting.
 const SETTING_MAX: i64 = i32::MAX as i64;
 
-pub(super) fn encode(stack: &mut Stack, run: &mut Run<'_>) -> Results {
-    require(stack.top() == 1, 1, "expected 1 argument")?;
+pub(super) fn encode(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+    require(stack.top_index() == 1, 1, "expected 1 argument")?;
     let mut encoder = Encoder { run, out: Vec::new() };
     encoder.encode_top(stack, 1)?;
     result(stack, Value::Text(&encoder.out))
@@ -32,7 +32,7 @@ impl Encoder<'_, '_> {
     /// Writes the top value of the stack.
     fn encode_top(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
         self.run.check_limits(stack, self.out.len())?;
-        match stack.last() {
+        match stack.top_value() {
             Value::Nil | Value::Null => self.out.extend(b"null"),
             Value::Boolean(true) => self.out.extend(b"true"),
             Value::Boolean(false) => self.out.extend(b"false"),
@@ -45,7 +45,7 @@ impl Encoder<'_, '_> {
     }
 
     fn number(&self, number: f64) -> Result<String, NativeError> {
-        match (number.is_finite(), self.run.json.encodes_invalid) {
+        match (number.is_finite(), self.run.json.encode_invalid_numbers) {
             (false, 0) => Err(cannot_serialize("number", "must not be NaN or Inf")),
             (false, 2) => Ok("null".to_owned()),
             _ if number.is_nan() => Ok("nan".to_owned()),
@@ -76,8 +76,8 @@ impl Encoder<'_, '_> {
                 "Cannot serialise, excessive nesting ({depth})"
             )));
         }
-        let [converts, ratio, safe] = self.run.json.sparse;
-        match count_keys(stack, stack.top(), self.run)? {
+        let [converts, ratio, safe] = self.run.json.sparse_array_options;
+        match count_keys(stack, stack.top_index(), self.run)? {
             (keys @ 1.., Some(length)) if ratio == 0 || length <= safe.max(keys * ratio) => {
                 self.array(stack, length, depth + 1)
             }
@@ -89,7 +89,7 @@ impl Encoder<'_, '_> {
     }
 
     fn array(&mut self, stack: &mut Stack, length: usize, depth: usize) -> Result<(), NativeError> {
-        let table = stack.top();
+        let table = stack.top_index();
         for number in 1..=length {
             self.out.push(if number == 1 { b'[' } else { b',' });
             stack.push_item(table, number);
@@ -103,7 +103,7 @@ impl Encoder<'_, '_> {
     fn object(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
         self.out.push(b'{');
         let mut comma = None;
-        stack.for_pairs(stack.top(), |stack, key| {
+        stack.for_pairs(stack.top_index(), |stack, key| {
             self.out.extend(comma.replace(b','));
             match stack.at(key) {
                 Value::Text(name) => self.string(stack, name)?,
@@ -128,8 +128,8 @@ fn cannot_serialize(what: &str, why: &str) -> NativeError {
 }
 
 /// Unlike a strict JSON parser, it accepts any bytes in strings and any number that `strtod` reads.
-pub(super) fn decode(stack: &mut Stack, run: &mut Run<'_>) -> Results {
-    require(stack.top() == 1, 1, "expected 1 argument")?;
+pub(super) fn decode(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+    require(stack.top_index() == 1, 1, "expected 1 argument")?;
     let json = text(stack, 1)?.into_owned();
     if matches!(json[..], [0, _, ..] | [_, 0, ..]) {
         return Err("JSON parser does not support UTF-16 or UTF-32".into());
@@ -168,7 +168,7 @@ impl Decoder<'_, '_> {
             }
             items += 1;
             if is_object {
-                self.push_name(stack)?;
+                self.push_object_key(stack)?;
             } else {
                 stack.push(Value::Number(items.into()));
             }
@@ -178,7 +178,7 @@ impl Decoder<'_, '_> {
         Ok(())
     }
 
-    fn push_name(&mut self, stack: &mut Stack) -> Result<(), NativeError> {
+    fn push_object_key(&mut self, stack: &mut Stack) -> Result<(), NativeError> {
         if self.peek() != b'"' {
             return Err(self.unexpected("object key string"));
         }
@@ -195,7 +195,7 @@ impl Decoder<'_, '_> {
     /// errors.
     fn scalar(&mut self) -> Result<Value<'_>, &'static str> {
         let (first, rest) = (self.peek(), &self.json[self.at..]);
-        if let Some((word, value)) = WORDS.iter().find(|(word, _)| rest.starts_with(word)) {
+        if let Some((word, value)) = LITERALS.iter().find(|(word, _)| rest.starts_with(word)) {
             self.at += word.len();
             return Ok(*value);
         }
@@ -220,7 +220,7 @@ impl Decoder<'_, '_> {
         let is_invalid =
             matches!(size, [b'+' | b'A'..=b'z', ..] | [b'0', b'0'..=b'9' | b'x' | b'X', ..]);
         let (number, bytes) = parse_leading_number(rest)
-            .filter(|_| !is_invalid || self.run.json.decodes_invalid > 0)?;
+            .filter(|_| !is_invalid || self.run.json.decode_invalid_numbers > 0)?;
         self.at += bytes;
         Some(Value::Number(number))
     }
@@ -233,7 +233,7 @@ impl Decoder<'_, '_> {
                 [] | [0, ..] => return Err("unexpected end of string"),
                 [b'"', ..] => break,
                 [b'\\', b'u', ..] => {
-                    self.unicode().ok_or("invalid unicode escape code")?;
+                    self.decode_unicode_escape().ok_or("invalid unicode escape code")?;
                     continue;
                 }
                 [b'\\', byte @ (b'"' | b'\\' | b'/'), ..] => (byte, 2),
@@ -253,7 +253,7 @@ impl Decoder<'_, '_> {
     }
 
     /// Decodes a character written as one `\uXXXX` escape, or as a surrogate pair of two.
-    fn unicode(&mut self) -> Option<()> {
+    fn decode_unicode_escape(&mut self) -> Option<()> {
         let units = self.json[self.at..].as_chunks::<6>().0.iter().map_while(|escape| {
             let mut digits = escape.strip_prefix(b"\\u")?.iter();
             digits.try_fold(0, |unit, digit| {
@@ -302,19 +302,22 @@ fn mismatch(wanted: &str, found: &str, at: usize) -> NativeError {
 
 /// For the instances of `cjson.new`: returns the settings as a string, and replaces them with those
 /// of such a string, or with the defaults.
-pub(super) fn swap_settings(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+pub(super) fn swap_settings(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     let mut new = JsonSettings::default();
     if let Value::Text(packed) = stack.at(1) {
-        for (field, bytes) in fields(&mut new).into_iter().zip(packed.as_chunks().0) {
+        for (field, bytes) in settings_fields(&mut new).into_iter().zip(packed.as_chunks().0) {
             *field = usize::from_le_bytes(*bytes);
         }
     }
     let mut old = std::mem::replace(&mut run.json, new);
-    result(stack, Value::Text(fields(&mut old).map(|field| field.to_le_bytes()).as_flattened()))
+    result(
+        stack,
+        Value::Text(settings_fields(&mut old).map(|field| field.to_le_bytes()).as_flattened()),
+    )
 }
 
-fn fields(settings: &mut JsonSettings) -> [&mut usize; 9] {
-    let [converts, ratio, safe] = &mut settings.sparse;
+fn settings_fields(settings: &mut JsonSettings) -> [&mut usize; 9] {
+    let [converts, ratio, safe] = &mut settings.sparse_array_options;
     [
         converts,
         ratio,
@@ -322,30 +325,30 @@ fn fields(settings: &mut JsonSettings) -> [&mut usize; 9] {
         &mut settings.encode_depth,
         &mut settings.decode_depth,
         &mut settings.precision,
-        &mut settings.encodes_invalid,
-        &mut settings.decodes_invalid,
+        &mut settings.encode_invalid_numbers,
+        &mut settings.decode_invalid_numbers,
         &mut settings.keeps_buffer,
     ]
 }
 
-pub(super) fn sparse_array(stack: &mut Stack, run: &mut Run<'_>) -> Results {
-    let [converts, ratio, safe] = &mut run.json.sparse;
+pub(super) fn sparse_array(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+    let [converts, ratio, safe] = &mut run.json.sparse_array_options;
     // Pad with nils, so that a pushed result is not mistaken for an argument.
     (0..3).for_each(|_| stack.push(Value::Nil));
-    Ok(switch(stack, converts)?
-        + count(stack, 2, 0..=SETTING_MAX, ratio)?
-        + count(stack, 3, 0..=SETTING_MAX, safe)?)
+    Ok(switch_setting(stack, converts)?
+        + integer_setting(stack, 2, 0..=SETTING_MAX, ratio)?
+        + integer_setting(stack, 3, 0..=SETTING_MAX, safe)?)
 }
 
-pub(super) fn depth(stack: &mut Stack, setting: &mut usize) -> Results {
-    count(stack, 1, 1..=SETTING_MAX, setting)
+pub(super) fn depth(stack: &mut Stack, setting: &mut usize) -> ResultCount {
+    integer_setting(stack, 1, 1..=SETTING_MAX, setting)
 }
 
-pub(super) fn precision(stack: &mut Stack, run: &mut Run<'_>) -> Results {
-    count(stack, 1, 1..=14, &mut run.json.precision)
+pub(super) fn precision(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+    integer_setting(stack, 1, 1..=14, &mut run.json.precision)
 }
 
-pub(super) fn switch(stack: &mut Stack, setting: &mut usize) -> Results {
+pub(super) fn switch_setting(stack: &mut Stack, setting: &mut usize) -> ResultCount {
     *setting = match stack.at(1) {
         Value::Nil => *setting,
         Value::Boolean(false) | Value::Text(b"off") => 0,
@@ -356,12 +359,12 @@ pub(super) fn switch(stack: &mut Stack, setting: &mut usize) -> Results {
     result(stack, [Value::Boolean(false), Value::Boolean(true), Value::Text(b"null")][*setting])
 }
 
-fn count(
+fn integer_setting(
     stack: &mut Stack,
     index: usize,
     range: RangeInclusive<i64>,
     setting: &mut usize,
-) -> Results {
+) -> ResultCount {
     let given = integer_or(stack, index, *setting as i64)?;
     let why = format!("expected integer between {} and {}", range.start(), range.end());
     require(range.contains(&given), index, &why)?;

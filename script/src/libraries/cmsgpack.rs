@@ -1,7 +1,7 @@
 //! The `cmsgpack` library: MessagePack encoding and decoding.
 
 use super::arguments::{
-    RESULTS_MAX, Results, count_keys, integer, integer_or, require, result, text,
+    RESULTS_MAX, ResultCount, count_keys, integer, integer_or, require, result, text,
 };
 use crate::luau::{Stack, Value};
 use crate::number::exact_integer;
@@ -11,10 +11,10 @@ use crate::run::{DEPTH_MAX, NativeError, Run};
 const PACK_DEPTH_MAX: usize = 16;
 
 /// Writes each value in the shortest form that MessagePack has for it.
-pub(super) fn pack(stack: &mut Stack, run: &mut Run<'_>) -> Results {
-    require(stack.top() > 0, 0, "MessagePack pack needs input.")?;
+pub(super) fn pack(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+    require(stack.top_index() > 0, 0, "MessagePack pack needs input.")?;
     let mut packer = Packer { run, out: Vec::new() };
-    (1..=stack.top()).try_for_each(|index| packer.value(stack, index, 0))?;
+    (1..=stack.top_index()).try_for_each(|index| packer.value(stack, index, 0))?;
     result(stack, Value::Text(&packer.out))
 }
 
@@ -32,7 +32,7 @@ impl Packer<'_, '_> {
             Value::Text(text) => {
                 match text.len() {
                     bytes @ ..32 => self.out.push(0xa0 + bytes as u8),
-                    bytes => self.shortest(0xd9, &[1, 2, 4], bytes as i64),
+                    bytes => self.write_narrowest(0xd9, &[1, 2, 4], bytes as i64),
                 }
                 self.out.extend_from_slice(text);
             }
@@ -46,7 +46,7 @@ impl Packer<'_, '_> {
         match exact_integer(number) {
             Some(small @ -32..128) => self.out.push(small as u8),
             Some(integer) => {
-                self.shortest(if integer < 0 { 0xd0 } else { 0xcc }, &[1, 2, 4, 8], integer);
+                self.write_narrowest(if integer < 0 { 0xd0 } else { 0xcc }, &[1, 2, 4, 8], integer);
             }
             None if !number.is_nan() && f64::from(number as f32).to_bits() == number.to_bits() => {
                 self.out.push(0xca);
@@ -60,12 +60,12 @@ impl Packer<'_, '_> {
     }
 
     fn table(&mut self, stack: &mut Stack, table: usize, depth: usize) -> Result<(), NativeError> {
-        let (top, (keys, highest)) = (stack.top(), count_keys(stack, table, self.run)?);
+        let (top, (keys, highest)) = (stack.top_index(), count_keys(stack, table, self.run)?);
         let is_array = highest == Some(keys);
         let (short, long) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
         match keys {
             ..16 => self.out.push(short + keys as u8),
-            _ => self.shortest(long, &[2, 4], keys as i64),
+            _ => self.write_narrowest(long, &[2, 4], keys as i64),
         }
         if !is_array {
             return stack.for_pairs(table, |stack, key| {
@@ -83,7 +83,7 @@ impl Packer<'_, '_> {
 
     /// Writes a number in the smallest of these widths that holds it. Their tags count up from
     /// `first`.
-    fn shortest(&mut self, first: u8, widths: &[usize], number: i64) {
+    fn write_narrowest(&mut self, first: u8, widths: &[usize], number: i64) {
         let bits =
             if number < 0 { 65 - number.leading_ones() } else { 64 - number.leading_zeros() };
         let chosen = widths.partition_point(|bytes| 8 * bytes < bits as usize);
@@ -92,21 +92,21 @@ impl Packer<'_, '_> {
     }
 }
 
-pub(super) fn unpack(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+pub(super) fn unpack(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     unpack_values(0, 0, stack, run)
 }
 
-pub(super) fn unpack_one(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+pub(super) fn unpack_one(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     unpack_values(1, integer_or(stack, 2, 0)?, stack, run)
 }
 
-pub(super) fn unpack_limit(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+pub(super) fn unpack_limit(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     unpack_values(integer(stack, 2)?, integer_or(stack, 3, 0)?, stack, run)
 }
 
 /// A limit and an offset of zero unpack everything. Otherwise the first result is the next offset,
 /// or -1 at the end.
-fn unpack_values(limit: i64, offset: i64, stack: &mut Stack, run: &mut Run<'_>) -> Results {
+fn unpack_values(limit: i64, offset: i64, stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     let packed = text(stack, 1)?.into_owned();
     let (bytes, wants_all) = (packed.len(), (limit, offset) == (0, 0));
     if offset < 0 || limit < 0 {
@@ -119,12 +119,12 @@ fn unpack_values(limit: i64, offset: i64, stack: &mut Stack, run: &mut Run<'_>) 
         || NativeError::Text(format!("Start offset {offset} greater than input length {bytes}."));
     let mut unpacker = Unpacker { run, rest: packed.get(offset as usize..).ok_or_else(beyond)? };
     stack.truncate(1);
-    while !unpacker.rest.is_empty() && (wants_all || stack.top() <= limit as usize) {
+    while !unpacker.rest.is_empty() && (wants_all || stack.top_index() <= limit as usize) {
         unpacker.value(stack, 0)?;
     }
     let next = if unpacker.rest.is_empty() { -1.0 } else { (bytes - unpacker.rest.len()) as f64 };
     stack.replace(1, Value::Number(next));
-    Ok(stack.top() - usize::from(wants_all))
+    Ok(stack.top_index() - usize::from(wants_all))
 }
 
 struct Unpacker<'a, 'r> {
@@ -135,7 +135,7 @@ struct Unpacker<'a, 'r> {
 impl<'a> Unpacker<'a, '_> {
     fn value(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
         self.run.check_limits(stack, 0)?;
-        if depth > DEPTH_MAX || stack.top() > RESULTS_MAX {
+        if depth > DEPTH_MAX || stack.top_index() > RESULTS_MAX {
             return Err("stack overflow (too many values at once, or too deep)".into());
         }
         let tag = self.take(1)?[0];
@@ -151,7 +151,7 @@ impl<'a> Unpacker<'a, '_> {
             } else {
                 stack.push(Value::Number(number as f64));
             }
-            let why = if stack.last() == Value::Nil {
+            let why = if stack.top_value() == Value::Nil {
                 "table index is nil"
             } else {
                 "table index is NaN"

@@ -4,7 +4,7 @@ use piccolo_resp::double::Shortest;
 use tracing::Level;
 use tracing::level_filters::LevelFilter;
 
-use super::arguments::{Results, integer, result, text};
+use super::arguments::{ResultCount, integer, result, text};
 use crate::luau::{Stack, Value};
 use crate::reply::{push_reply, push_tagged};
 use crate::run::{NativeError, OUT_OF_MEMORY, Run};
@@ -13,9 +13,9 @@ use crate::run::{NativeError, OUT_OF_MEMORY, Run};
 const LOG_LINES_MAX: usize = 100;
 const LOG_BYTES_MAX: usize = 1024;
 
-const NOT_ONE_STRING: &[u8] = b"ERR wrong number or type of arguments";
+const WRONG_ARGUMENTS_ERROR: &[u8] = b"ERR wrong number or type of arguments";
 
-pub(super) fn call(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+pub(super) fn call(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     let bytes = stringify_arguments(stack)?;
     run.check_limits(stack, bytes)?;
     let word = |index| if let Value::Text(word) = stack.at(index) { Some(word) } else { None };
@@ -32,7 +32,7 @@ pub(super) fn call(stack: &mut Stack, run: &mut Run<'_>) -> Results {
     Ok(1)
 }
 
-pub(super) fn pcall(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+pub(super) fn pcall(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     match call(stack, run) {
         Err(NativeError::Reply(text)) => push_error_reply(stack, text),
         Err(NativeError::TopOfStack) => {}
@@ -45,11 +45,11 @@ pub(super) fn pcall(stack: &mut Stack, run: &mut Run<'_>) -> Results {
 fn stringify_arguments(stack: &mut Stack) -> Result<usize, NativeError> {
     const NONE: &str = "Please specify at least one argument for this redis lib call";
     const OTHER: &str = "Lua redis lib command arguments must be strings or integers";
-    if stack.top() == 0 {
+    if stack.top_index() == 0 {
         return Err(NativeError::Reply(NONE));
     }
     let mut bytes = 0;
-    for index in 1..=stack.top() {
+    for index in 1..=stack.top_index() {
         match stack.at(index) {
             Value::Text(word) => bytes += word.len(),
             // Adding 0.0 turns -0 into 0: no command accepts -0 as an integer.
@@ -65,38 +65,38 @@ pub(super) fn push_error_reply(stack: &mut Stack, text: &str) {
 }
 
 /// A message of a single word gets the error code `ERR`.
-pub(super) fn error_reply(stack: &mut Stack, _: &mut Run<'_>) -> Results {
-    tagged(stack, "err", |text| {
+pub(super) fn error_reply(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
+    return_tagged_table(stack, "err", |text| {
         let text = text.strip_prefix(b"-").unwrap_or(text);
         if text.contains(&b' ') { text.to_vec() } else { [b"ERR ", text].concat() }
     })
 }
 
-pub(super) fn status_reply(stack: &mut Stack, _: &mut Run<'_>) -> Results {
-    tagged(stack, "ok", <[u8]>::to_vec)
+pub(super) fn status_reply(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
+    return_tagged_table(stack, "ok", <[u8]>::to_vec)
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "library functions return its result")]
-fn tagged(stack: &mut Stack, tag: &str, make: fn(&[u8]) -> Vec<u8>) -> Results {
-    let (tag, text) = match (stack.top(), stack.at(1)) {
+fn return_tagged_table(stack: &mut Stack, tag: &str, make: fn(&[u8]) -> Vec<u8>) -> ResultCount {
+    let (tag, text) = match (stack.top_index(), stack.at(1)) {
         (1, Value::Text(text)) => (tag, make(text)),
-        _ => ("err", NOT_ONE_STRING.to_vec()),
+        _ => ("err", WRONG_ARGUMENTS_ERROR.to_vec()),
     };
     push_tagged(stack, tag, Value::Text(&text));
     Ok(1)
 }
 
-pub(super) fn sha1hex(stack: &mut Stack, _: &mut Run<'_>) -> Results {
-    if stack.top() != 1 {
+pub(super) fn sha1hex(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
+    if stack.top_index() != 1 {
         return Err(NativeError::Reply("wrong number of arguments"));
     }
     let digest = sha1_smol::Sha1::from(text(stack, 1).unwrap_or_default()).digest();
     result(stack, Value::Text(digest.to_string().as_bytes()))
 }
 
-pub(super) fn log(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+pub(super) fn log(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     let level = match integer(stack, 1) {
-        _ if stack.top() < 2 => Err("redis.log() requires two arguments or more."),
+        _ if stack.top_index() < 2 => Err("redis.log() requires two arguments or more."),
         Ok(level @ 0..4) => {
             Ok([Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN][level as usize])
         }
@@ -106,7 +106,7 @@ pub(super) fn log(stack: &mut Stack, run: &mut Run<'_>) -> Results {
     let level = level.map_err(NativeError::Reply)?;
     if level <= LevelFilter::current() && run.lines_logged < LOG_LINES_MAX {
         let mut line = Vec::new();
-        for word in (2..=stack.top()).filter_map(|index| text(stack, index).ok()) {
+        for word in (2..=stack.top_index()).filter_map(|index| text(stack, index).ok()) {
             line.extend(b" ".iter().chain(&*word).take(LOG_BYTES_MAX - line.len()));
         }
         run.lines_logged += 1;
@@ -127,8 +127,8 @@ pub(super) fn log(stack: &mut Stack, run: &mut Run<'_>) -> Results {
     Ok(0)
 }
 
-pub(super) fn setresp(stack: &mut Stack, run: &mut Run<'_>) -> Results {
-    run.resp3 = match (stack.top(), integer(stack, 1)) {
+pub(super) fn setresp(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+    run.resp3 = match (stack.top_index(), integer(stack, 1)) {
         (1, Ok(version @ (2 | 3))) => version == 3,
         (1, _) => return Err(NativeError::Reply("RESP version must be 2 or 3.")),
         _ => return Err(NativeError::Reply("redis.setresp() requires one argument.")),
@@ -137,8 +137,8 @@ pub(super) fn setresp(stack: &mut Stack, run: &mut Run<'_>) -> Results {
 }
 
 /// Has no effect: every write goes to every replica.
-pub(super) fn set_repl(stack: &mut Stack, _: &mut Run<'_>) -> Results {
-    match (stack.top(), integer(stack, 1).unwrap_or(0)) {
+pub(super) fn set_repl(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
+    match (stack.top_index(), integer(stack, 1).unwrap_or(0)) {
         (1, 0..4) => Ok(0),
         (1, _) => Err(NativeError::Reply(
             "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
@@ -148,7 +148,7 @@ pub(super) fn set_repl(stack: &mut Stack, _: &mut Run<'_>) -> Results {
 }
 
 /// There is only one user, which may run every command.
-pub(super) fn acl_check_cmd(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+pub(super) fn acl_check_cmd(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     stringify_arguments(stack)?;
     if !run.host.knows(&text(stack, 1)?) {
         return Err(NativeError::Reply("Invalid command passed to redis.acl_check_cmd()"));

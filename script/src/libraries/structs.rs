@@ -1,6 +1,6 @@
 //! The `struct` library: packs values with the C layout of a 64-bit little-endian machine.
 
-use super::arguments::{RESULTS_MAX, Results, integer_or, number, require, result, text};
+use super::arguments::{RESULTS_MAX, ResultCount, integer_or, number, require, result, text};
 use crate::luau::{Stack, Value};
 use crate::number::truncated;
 use crate::run::{NativeError, Run};
@@ -8,7 +8,7 @@ use crate::run::{NativeError, Run};
 /// Maximum size of an integer field.
 const INTEGER_BYTES_MAX: usize = 32;
 
-pub(super) fn pack(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+pub(super) fn pack(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     let (mut format, mut out, mut index) = (Format::of(stack)?, Vec::new(), 1);
     while let Some(Field { letter, start, bytes }) = format.next_field(out.len())? {
         run.check_limits(stack, out.len())?;
@@ -35,7 +35,7 @@ pub(super) fn pack(stack: &mut Stack, run: &mut Run<'_>) -> Results {
 }
 
 /// Returns the values, and the position after them.
-pub(super) fn unpack(stack: &mut Stack, run: &mut Run<'_>) -> Results {
+pub(super) fn unpack(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     let (mut format, data) = (Format::of(stack)?, text(stack, 2)?.into_owned());
     let position = integer_or(stack, 3, 1)?;
     require(position > 0, 3, "offset must be 1 or greater")?;
@@ -43,11 +43,12 @@ pub(super) fn unpack(stack: &mut Stack, run: &mut Run<'_>) -> Results {
     stack.truncate(0);
     while let Some(Field { letter, start, mut bytes }) = format.next_field(at)? {
         run.check_limits(stack, 0)?;
-        require(stack.top() < RESULTS_MAX, 1, "too many results")?;
+        require(stack.top_index() < RESULTS_MAX, 1, "too many results")?;
         if (letter, bytes) == (b'c', 0) {
-            bytes = truncated(stack.number(stack.top()).ok_or("format 'c0' needs a previous size")?)
-                as usize;
-            stack.truncate(stack.top() - 1);
+            bytes = truncated(
+                stack.number(stack.top_index()).ok_or("format 'c0' needs a previous size")?,
+            ) as usize;
+            stack.truncate(stack.top_index() - 1);
         }
         require(start.saturating_add(bytes) <= data.len(), 2, "data string too short")?;
         if letter == b's' {
@@ -65,11 +66,11 @@ pub(super) fn unpack(stack: &mut Stack, run: &mut Run<'_>) -> Results {
         at = start + bytes + usize::from(letter == b's');
     }
     stack.push(Value::Number(at as f64 + 1.0));
-    Ok(stack.top())
+    Ok(stack.top_index())
 }
 
-pub(super) fn size(stack: &mut Stack, _: &mut Run<'_>) -> Results {
-    let (mut format, mut end) = (Format { is_lenient: true, ..Format::of(stack)? }, 0);
+pub(super) fn size(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
+    let (mut format, mut end) = (Format { skips_unknown_letters: true, ..Format::of(stack)? }, 0);
     while let Some(Field { letter, start, bytes }) = format.next_field(end)? {
         require(letter != b's', 1, "option 's' has no fixed size")?;
         require((letter, bytes) != (b'c', 0), 1, "option 'c0' has no fixed size")?;
@@ -106,7 +107,7 @@ struct Format {
     is_big_endian: bool,
     alignment: usize,
     /// Whether unknown letters are skipped.
-    is_lenient: bool,
+    skips_unknown_letters: bool,
 }
 
 struct Field {
@@ -119,7 +120,7 @@ struct Field {
 impl Format {
     fn of(stack: &Stack) -> Result<Self, NativeError> {
         let letters = text(stack, 1)?.into_owned().into_iter().peekable();
-        Ok(Self { letters, is_big_endian: false, alignment: 1, is_lenient: false })
+        Ok(Self { letters, is_big_endian: false, alignment: 1, skips_unknown_letters: false })
     }
 
     /// Parses the next field, which starts at or after `offset`.
@@ -134,7 +135,7 @@ impl Format {
                 b'i' | b'I' => self.count(4)?,
                 b'c' => return Ok(Some(Field { letter, start: offset, bytes: self.count(1)? })),
                 _ => {
-                    self.set(letter)?;
+                    self.apply_option(letter)?;
                     continue;
                 }
             };
@@ -150,12 +151,12 @@ impl Format {
         Ok(None)
     }
 
-    fn set(&mut self, letter: u8) -> Result<(), NativeError> {
+    fn apply_option(&mut self, letter: u8) -> Result<(), NativeError> {
         match letter {
             b' ' => {}
             b'<' | b'>' => self.is_big_endian = letter == b'>',
             b'!' => self.alignment = self.count(8)?,
-            _ if self.is_lenient && letter.is_ascii_alphanumeric() => {}
+            _ if self.skips_unknown_letters && letter.is_ascii_alphanumeric() => {}
             _ => {
                 return Err(NativeError::Argument(
                     1,

@@ -86,7 +86,7 @@ impl Stack {
     }
 
     /// The index of the top value.
-    pub(crate) fn top(&self) -> usize {
+    pub(crate) fn top_index(&self) -> usize {
         // SAFETY: the type's invariants.
         unsafe { ffi::lua_gettop(self.0) as usize }
     }
@@ -94,7 +94,7 @@ impl Stack {
     /// Pops all but the lowest `values` values.
     pub(crate) fn truncate(&mut self, values: usize) {
         // SAFETY: the stack does not grow.
-        unsafe { ffi::lua_settop(self.0, values.min(self.top()) as c_int) }
+        unsafe { ffi::lua_settop(self.0, values.min(self.top_index()) as c_int) }
     }
 
     pub(crate) fn at(&self, stack_index: usize) -> Value<'_> {
@@ -120,8 +120,8 @@ impl Stack {
         }
     }
 
-    pub(crate) fn last(&self) -> Value<'_> {
-        self.at(self.top())
+    pub(crate) fn top_value(&self) -> Value<'_> {
+        self.at(self.top_index())
     }
 
     /// The number at an index, converting a numeric string.
@@ -176,14 +176,14 @@ impl Stack {
     pub(crate) fn push_field(&mut self, table: usize, name: &CStr) -> Value<'_> {
         // SAFETY: it is a table.
         unsafe { ffi::lua_rawgetfield(self.0, self.table(table), name.as_ptr()) };
-        self.last()
+        self.top_value()
     }
 
     /// Pushes `table[number]`, without metamethods.
     pub(crate) fn push_item(&mut self, table: usize, number: usize) -> Value<'_> {
         // SAFETY: it is a table.
         unsafe { ffi::lua_rawgeti_(self.0, self.table(table), number as c_int) };
-        self.last()
+        self.top_value()
     }
 
     /// The length of a table, without metamethods.
@@ -210,15 +210,15 @@ impl Stack {
         table: usize,
         mut visit: impl FnMut(&mut Self, usize) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (top, mut next) = (self.top(), 0);
+        let (top_index, mut next) = (self.top_index(), 0);
         loop {
             // SAFETY: it is a table, and any non-negative iterator position is valid.
             next = unsafe { ffi::lua_rawiter(self.0, self.table(table), next) };
             if next < 0 {
                 return Ok(());
             }
-            let result = visit(self, top + 1);
-            self.truncate(top);
+            let result = visit(self, top_index + 1);
+            self.truncate(top_index);
             result?;
         }
     }
@@ -226,7 +226,7 @@ impl Stack {
     /// Pops a key and a value, and stores them in the table below them. Returns false, and pops
     /// nothing, if the key is invalid or the table is read-only.
     pub(crate) fn raw_set(&mut self) -> bool {
-        let table = self.top().saturating_sub(2);
+        let table = self.top_index().saturating_sub(2);
         let (index, key) = (self.table(table), self.at(table + 1));
         let is_key = !matches!(key, Value::Nil | Value::Other(_))
             && !matches!(key, Value::Number(number) if number.is_nan());
@@ -242,7 +242,7 @@ impl Stack {
 
     /// Pops the top value into a global. Scripts cannot set globals themselves.
     pub(crate) fn set_global(&mut self, name: &CStr) {
-        assert!(self.top() > 0, "no value");
+        assert!(self.top_index() > 0, "no value");
         // SAFETY: there is a value, and the globals table is writable during the store.
         unsafe {
             let was_frozen = ffi::lua_getreadonly(self.0, ffi::LUA_GLOBALSINDEX);
@@ -254,10 +254,10 @@ impl Stack {
 
     /// Pops the top value into the registry.
     pub(crate) fn pop_into_registry(&mut self) -> RegistryRef {
-        assert!(self.top() > 0, "no value");
+        assert!(self.top_index() > 0, "no value");
         // SAFETY: there is a value.
         let reference = RegistryRef(unsafe { ffi::lua_ref(self.0, -1) });
-        self.truncate(self.top() - 1);
+        self.truncate(self.top_index() - 1);
         reference
     }
 
@@ -292,21 +292,21 @@ impl Stack {
         if status == ffi::LUA_OK {
             return Ok(());
         }
-        let why = if let Value::Text(why) = self.last() { why } else { b"" };
+        let why = if let Value::Text(why) = self.top_value() { why } else { b"" };
         let why = String::from_utf8_lossy(why).into_owned();
-        self.truncate(self.top() - 1);
+        self.truncate(self.top_index() - 1);
         Err(why)
     }
 
     /// The current line of the caller `level` frames up, if it has line information.
-    pub(crate) fn line(&self, level: u8) -> Option<u32> {
+    pub(crate) fn caller_line(&self, level: u8) -> Option<u32> {
         // SAFETY: the struct holds only numbers and pointers, for which zero is valid.
-        let line = unsafe {
+        let caller_line = unsafe {
             let mut debug_info: ffi::lua_Debug = std::mem::zeroed();
             ffi::lua_getinfo(self.0, level.into(), c"l".as_ptr(), &raw mut debug_info);
             debug_info.currentline
         };
-        u32::try_from(line).ok().filter(|line| *line > 0)
+        u32::try_from(caller_line).ok().filter(|caller_line| *caller_line > 0)
     }
 
     /// The size of the Lua heap in bytes, including garbage.
@@ -322,7 +322,7 @@ impl Stack {
     }
 
     fn index(&self, stack_index: usize) -> Option<c_int> {
-        (1..=self.top()).contains(&stack_index).then_some(stack_index as c_int)
+        (1..=self.top_index()).contains(&stack_index).then_some(stack_index as c_int)
     }
 
     fn table(&self, stack_index: usize) -> c_int {

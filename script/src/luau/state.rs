@@ -133,8 +133,8 @@ impl State {
 
     /// Wraps a Luau library function so that the native function with this number first rewrites
     /// its arguments. The wrapped function must not have upvalues or yield.
-    pub(crate) fn adapt(&mut self, library: &CStr, name: &CStr, number: usize) {
-        let (thread, top) = (self.stack.thread(), self.stack.top());
+    pub(crate) fn wrap_with_adapter(&mut self, library: &CStr, name: &CStr, number: usize) {
+        let (thread, top) = (self.stack.thread(), self.stack.top_index());
         // SAFETY: the globals are a table.
         unsafe { ffi::lua_rawgetfield(thread, ffi::LUA_GLOBALSINDEX, library.as_ptr()) };
         self.stack.push(Value::Number(number as f64));
@@ -161,7 +161,7 @@ impl State {
     /// Calls the function at index 2, with the error handler at index 1. The result replaces the
     /// function. On an error this returns false, and the handler's result is there instead.
     pub(crate) fn call(&mut self, mut embedder: Option<&mut dyn Embedder>) -> bool {
-        assert_eq!(self.stack.top(), 2, "expected an error handler and a function");
+        assert_eq!(self.stack.top_index(), 2, "expected an error handler and a function");
         let control = self.control();
         control.is_out_of_memory.set(false);
         control.steps_left.set(STEPS_PER_CHECK);
@@ -221,13 +221,13 @@ unsafe extern "C" fn call(thread: *mut ffi::lua_State) -> c_int {
         // function has its number as an upvalue.
         let (mut stack, function) =
             unsafe { (Stack::of(thread), ffi::lua_tonumber(thread, ffi::lua_upvalueindex(1))) };
-        if stack.top() > ARGUMENTS_MAX {
+        if stack.top_index() > ARGUMENTS_MAX {
             stack.truncate(0);
             stack.push(Value::Text(b"too many arguments"));
             return -1;
         }
         let results = embedder.call(function as usize, &mut stack);
-        assert!(results.unwrap_or(1) <= stack.top(), "more results than values on the stack");
+        assert!(results.unwrap_or(1) <= stack.top_index(), "more results than values on the stack");
         if results.is_none() {
             // Check at once: the error may be an abort, which the script must not catch.
             control.steps_left.set(0);

@@ -36,7 +36,7 @@ proptest! {
                     model.push(value);
                 }
             }
-            prop_assert_eq!(stack.top(), model.len());
+            prop_assert_eq!(stack.top_index(), model.len());
             let expected = model.get(index).copied().unwrap_or(Value::Nil);
             prop_assert_eq!(stack.at(*stack_index), expected);
         }

@@ -31,11 +31,11 @@ struct Edit {
 #[derive(Default)]
 struct Function {
     /// Open blocks outside it.
-    blocks: usize,
+    outer_blocks: usize,
     /// The offset after its parameters, once they are read.
-    body: Option<usize>,
+    body_offset: Option<usize>,
     is_vararg: bool,
-    uses_dots: bool,
+    uses_ellipsis: bool,
     mentions_arg: bool,
 }
 
@@ -43,8 +43,8 @@ struct Function {
 struct Rewriter {
     edits: Vec<Edit>,
     open_functions: Vec<Function>,
-    blocks: usize,
-    functions: usize,
+    open_blocks: usize,
+    function_count: usize,
 }
 
 /// Returns code that means in Luau what `code` means in Lua 5.1.
@@ -71,7 +71,7 @@ pub(crate) fn translate(code: &[u8]) -> Source<'_> {
     }
     // The optimizer turns `x^3` into two multiplications, which round twice.
     let may_optimize = code.len() <= OPTIMIZED_BYTES_MAX
-        && rewriter.functions <= OPTIMIZED_FUNCTIONS_MAX
+        && rewriter.function_count <= OPTIMIZED_FUNCTIONS_MAX
         && !(has_three && has_exponent);
     Source { code: rewriter.apply(code), may_optimize }
 }
@@ -95,19 +95,20 @@ impl Rewriter {
     fn track_functions(&mut self, text: &[u8], at: usize, rest: &[u8]) {
         match (text, self.open_functions.last_mut()) {
             (b"function", _) => {
-                self.open_functions.push(Function { blocks: self.blocks, ..Function::default() });
-                self.functions += 1;
-                self.blocks += 1;
+                self.open_functions
+                    .push(Function { outer_blocks: self.open_blocks, ..Function::default() });
+                self.function_count += 1;
+                self.open_blocks += 1;
             }
-            (b"do" | b"if" | b"repeat", _) => self.blocks += 1,
+            (b"do" | b"if" | b"repeat", _) => self.open_blocks += 1,
             (b"end" | b"until", _) => self.end_block(),
             (b"arg", Some(function)) => function.mentions_arg = true,
-            (b"..", Some(function)) if rest.starts_with(b".") => match function.body {
-                Some(_) => function.uses_dots = true,
+            (b"..", Some(function)) if rest.starts_with(b".") => match function.body_offset {
+                Some(_) => function.uses_ellipsis = true,
                 None => function.is_vararg = true,
             },
-            (b")", Some(function @ Function { body: None, .. })) => {
-                function.body = Some(at + 1);
+            (b")", Some(function @ Function { body_offset: None, .. })) => {
+                function.body_offset = Some(at + 1);
                 // Nothing can be inserted before one of Luau's return types.
                 function.is_vararg &= !rest.trim_ascii_start().starts_with(b":");
             }
@@ -117,16 +118,19 @@ impl Rewriter {
 
     /// In Lua 5.1 a vararg function has a local `arg`: its arguments, or nil if it uses `...`.
     fn end_block(&mut self) {
-        self.blocks = self.blocks.saturating_sub(1);
-        let blocks = self.blocks;
-        let Some(function) = self.open_functions.pop_if(|open| open.blocks == blocks) else {
+        self.open_blocks = self.open_blocks.saturating_sub(1);
+        let open_blocks = self.open_blocks;
+        let Some(function) = self.open_functions.pop_if(|open| open.outer_blocks == open_blocks)
+        else {
             return;
         };
         if let Some(outer) = self.open_functions.last_mut() {
             outer.mentions_arg |= function.mentions_arg;
         }
-        if let Function { body: Some(at), is_vararg: true, mentions_arg: true, .. } = function {
-            let text = if function.uses_dots { "local arg;" } else { "local arg=__pack(...);" };
+        if let Function { body_offset: Some(at), is_vararg: true, mentions_arg: true, .. } =
+            function
+        {
+            let text = if function.uses_ellipsis { "local arg;" } else { "local arg=__pack(...);" };
             self.edit(at, 0, text);
         }
     }

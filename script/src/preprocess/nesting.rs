@@ -13,7 +13,7 @@ pub(crate) const LINKS_MAX: usize = 3000;
 
 /// The code between a pair of brackets, or outside all brackets.
 #[derive(Default)]
-struct Level {
+struct BracketLevel {
     /// Links of the expression that is being read.
     links: usize,
     /// The maximum of `links` so far.
@@ -25,7 +25,8 @@ struct Level {
 
 /// Refuses code that could overflow the compiler's stack.
 pub(crate) fn check(mut code: &[u8]) -> Result<(), String> {
-    let (mut level, mut outer, mut previous) = (Level::default(), Vec::new(), Token::Separator);
+    let (mut level, mut outer, mut previous) =
+        (BracketLevel::default(), Vec::new(), Token::Separator);
     while let Some((token, _)) = next_token(&mut code, level.is_interpolation) {
         let follows_operand =
             matches!(previous, Token::Word | Token::String | Token::End | Token::Close);
@@ -43,7 +44,7 @@ pub(crate) fn check(mut code: &[u8]) -> Result<(), String> {
             }
             Token::Open | Token::Interpolation => {
                 let is_interpolation = token == Token::Interpolation;
-                let inner = Level { is_interpolation, ..Level::default() };
+                let inner = BracketLevel { is_interpolation, ..BracketLevel::default() };
                 outer.push(std::mem::replace(&mut level, inner));
             }
             Token::Close => {

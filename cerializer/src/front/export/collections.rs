@@ -15,12 +15,14 @@ use crate::resp::{self, Commands, Token};
 impl Export {
     /// Writes one line per page of the collection.
     pub(super) async fn write_collection(&mut self, key: &[u8]) -> Result<(), Problem> {
-        let Some((mut chunk, mut walk)) = self.inspect(key).await? else { return Ok(()) };
+        let Some((mut chunk, mut walk)) = self.inspect_collection(key).await? else {
+            return Ok(());
+        };
         let service = std::rc::Rc::clone(&self.service);
         loop {
             let mut reservation = service.admission.reservation();
             let reply = self
-                .read(
+                .run_read_commands(
                     key,
                     &walk.next_page_command(key, |args| Commands::of(args)),
                     &mut reservation,
@@ -47,14 +49,16 @@ impl Export {
 
     /// The header of the first chunk, and the paging state. `None` if the key is gone, or is a
     /// stream, for which only a marker line is written.
-    async fn inspect<'a>(
+    async fn inspect_collection<'a>(
         &mut self,
         key: &'a [u8],
     ) -> Result<Option<(Chunk<'a>, PageCursor)>, Problem> {
         let mut commands = Commands::of(&[b"TYPE", key]);
         commands.push(&[b"PEXPIRETIME", key]);
         commands.push(&[b"MEMORY".as_slice(), b"USAGE", key]);
-        let replies = self.read(key, &commands, &mut self.service.admission.reservation()).await?;
+        let replies = self
+            .run_read_commands(key, &commands, &mut self.service.admission.reservation())
+            .await?;
         let tokens: Vec<_> = resp::tokens(&replies).collect();
         let [Token::Status(name), Token::Integer(expires_at_ms @ -1..), Token::Integer(bytes)] =
             tokens[..]
@@ -66,13 +70,13 @@ impl Export {
             return self.write(b"").await.map(|()| None);
         }
         let kind = collection::Kind::plain_named(name)
-            .ok_or_else(|| read_problem(key, "its type changed"))?;
+            .ok_or_else(|| unreadable_key_problem(key, "its type changed"))?;
         let chunk = Chunk { key, kind, offset: 0, expires_at_ms: expires_at_ms.try_into().ok() };
         Ok(Some((chunk, PageCursor::new(kind, bytes as usize))))
     }
 
     /// Runs read commands; an error reply is a problem. Retries once, in case a node just left.
-    async fn read(
+    async fn run_read_commands(
         &self,
         name: &[u8],
         commands: &Commands,
@@ -83,7 +87,9 @@ impl Export {
             Err(_) => self.service.execute(key, commands, reservation).await,
             replies => replies,
         };
-        replies.and_then(check_replies).map_err(|problem| read_problem(name, &problem.detail))
+        replies
+            .and_then(check_replies)
+            .map_err(|problem| unreadable_key_problem(name, &problem.detail))
     }
 }
 
@@ -97,6 +103,6 @@ fn parse_page(kind: collection::Kind, reply: &[u8]) -> (Option<u64>, Vec<&[u8]>)
     (cursor.flatten(), strings.collect())
 }
 
-fn read_problem(key: &[u8], why: &str) -> Problem {
+fn unreadable_key_problem(key: &[u8], why: &str) -> Problem {
     Problem::new(Kind::BadGateway, format!("cannot read collection {:?}: {why}", query::shown(key)))
 }

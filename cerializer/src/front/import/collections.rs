@@ -5,7 +5,7 @@ use piccolo_schema::collection::Chunk;
 use super::Import;
 use crate::clock::wall_ms;
 use crate::front::errors::check_replies;
-use crate::front::wave::check_value_bytes;
+use crate::front::sub_batch::check_value_bytes;
 use crate::http::collection::{LINE_BYTES_MAX, Line};
 use crate::http::problem::{Kind, Problem};
 use crate::key::Key;
@@ -14,7 +14,7 @@ use crate::resp::{self, Commands, Token};
 /// The collection whose first chunk was seen most recently.
 pub(super) struct CurrentCollection {
     key: Vec<u8>,
-    is_kept: bool,
+    is_existing_kept: bool,
 }
 
 impl Import<'_> {
@@ -44,18 +44,19 @@ impl Import<'_> {
         chunk: &Chunk<'_>,
         transaction: &Commands,
     ) -> Result<(), Problem> {
-        let is_kept = if self.keep_existing {
+        let is_existing_kept = if self.keep_existing {
             let key = Key { database: self.database, name: chunk.key };
             !self.service.execute_if_absent(key, transaction).await?
         } else {
-            self.run(chunk, transaction).await.map(|_| false)?
+            self.run_transaction(chunk, transaction).await.map(|_| false)?
         };
-        if is_kept {
+        if is_existing_kept {
             self.counts.kept += 1;
         } else {
             self.counts.add(chunk.has_expired(wall_ms()));
         }
-        self.current_collection = Some(CurrentCollection { key: chunk.key.to_vec(), is_kept });
+        self.current_collection =
+            Some(CurrentCollection { key: chunk.key.to_vec(), is_existing_kept });
         Ok(())
     }
 
@@ -66,7 +67,7 @@ impl Import<'_> {
     ) -> Result<(), Problem> {
         let is_contiguous =
             match self.current_collection.as_ref().filter(|current| current.key == chunk.key) {
-                Some(current) if current.is_kept => true,
+                Some(current) if current.is_existing_kept => true,
                 None if self.keep_existing => false,
                 _ => {
                     self.append_if_contiguous(chunk, transaction).await?
@@ -85,12 +86,16 @@ impl Import<'_> {
     ) -> Result<bool, Problem> {
         let mut probe = Commands::default();
         chunk.count_only(|args| probe.push(args));
-        Ok(chunk.has_earlier_chunks(self.run(chunk, &probe).await?)
-            && chunk.has_earlier_chunks(self.run(chunk, transaction).await?))
+        Ok(chunk.has_earlier_chunks(self.run_transaction(chunk, &probe).await?)
+            && chunk.has_earlier_chunks(self.run_transaction(chunk, transaction).await?))
     }
 
     /// Runs `transaction` and returns its first result.
-    async fn run(&self, chunk: &Chunk<'_>, transaction: &Commands) -> Result<u64, Problem> {
+    async fn run_transaction(
+        &self,
+        chunk: &Chunk<'_>,
+        transaction: &Commands,
+    ) -> Result<u64, Problem> {
         let (service, key) = (self.service, Key { database: self.database, name: chunk.key });
         let replies = check_replies(
             service.execute(key, transaction, &mut service.admission.reservation()).await?,

@@ -12,15 +12,15 @@ use crate::http::problem::Problem;
 /// A bounded queue of events; the oldest are dropped first.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    feed: u64,
+    feed_id: u64,
     events: VecDeque<BacklogEvent>,
     /// The number of events dropped from the front.
-    dropped: u64,
+    dropped_events: u64,
     bytes: usize,
     pub(super) waiters: RefCell<Waiters>,
     pub(super) is_ready: bool,
     /// Why the feed has closed.
-    pub(super) problem: Option<Problem>,
+    pub(super) close_reason: Option<Problem>,
 }
 
 /// One event.
@@ -47,22 +47,22 @@ impl BacklogEvent {
 }
 
 impl Backlog {
-    pub(super) fn new(feed: u64) -> Self {
-        Self { feed, ..Self::default() }
+    pub(super) fn new(feed_id: u64) -> Self {
+        Self { feed_id, ..Self::default() }
     }
 
     pub(super) fn id(&self, number: u64) -> EventId {
-        EventId { feed: self.feed, number }
+        EventId { feed: self.feed_id, number }
     }
 
     /// The number of the latest event.
-    pub(super) fn end(&self) -> u64 {
-        self.dropped + self.events.len() as u64
+    pub(super) fn last_event_number(&self) -> u64 {
+        self.dropped_events + self.events.len() as u64
     }
 
     /// The events after event `number`; `None` if some of them were dropped.
-    pub(super) fn after(&self, number: u64) -> Option<impl Iterator<Item = &BacklogEvent>> {
-        Some(self.events.range(number.checked_sub(self.dropped)? as usize..))
+    pub(super) fn events_after(&self, number: u64) -> Option<impl Iterator<Item = &BacklogEvent>> {
+        Some(self.events.range(number.checked_sub(self.dropped_events)? as usize..))
     }
 
     pub(super) fn push(&mut self, notice: Notice, now_ms: u64) {
@@ -71,29 +71,29 @@ impl Backlog {
             Notice::Reset(Cause::Flushed) => BacklogEvent::Reset(Reset::Flushed),
             Notice::Reset(_) => BacklogEvent::Reset(Reset::Gap),
             Notice::Change(change) => {
-                let text = event::change(self.id(self.end() + 1), &change, now_ms);
+                let text = event::change(self.id(self.last_event_number() + 1), &change, now_ms);
                 BacklogEvent::Change { key: change.key.into(), text: text.into() }
             }
         };
         match &backlog_event {
             BacklogEvent::Change { key, .. } => {
-                self.waiters.borrow_mut().wake_matching(key, self.end());
+                self.waiters.borrow_mut().wake_matching(key, self.last_event_number());
             }
-            BacklogEvent::Reset(_) => self.waiters.borrow_mut().wake_all(self.end()),
+            BacklogEvent::Reset(_) => self.waiters.borrow_mut().wake_all(self.last_event_number()),
         }
         self.bytes += backlog_event.bytes();
         self.events.push_back(backlog_event);
     }
 
     pub(super) fn close(&mut self, why: Problem) {
-        self.problem = Some(why);
-        self.waiters.borrow_mut().wake_all(self.end());
+        self.close_reason = Some(why);
+        self.waiters.borrow_mut().wake_all(self.last_event_number());
     }
 
     pub(super) fn trim(&mut self, bytes_max: usize) {
         while let Some(oldest) = self.events.pop_front_if(|_| self.bytes > bytes_max) {
             self.bytes -= oldest.bytes();
-            self.dropped += 1;
+            self.dropped_events += 1;
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::upstream::cluster::Cluster;
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
 
 /// How long a feed keeps running without clients, in case one reconnects.
-const UNUSED_MAX: Duration = Duration::from_mins(1);
+const UNUSED_FEED_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Maximum notices that a feed's thread sends in one batch.
 const BATCH_NOTICES_MAX: usize = 512;
@@ -71,7 +71,7 @@ impl Feeds {
 
     /// Subscribes a client to a database's backlog. Returns once every later change is certain to
     /// reach the backlog.
-    pub(super) async fn join(
+    pub(super) async fn add_subscriber(
         self: &Rc<Self>,
         database: Database,
         cluster: &Cluster,
@@ -84,9 +84,9 @@ impl Feeds {
         let running = self.backlogs.borrow().get(&database).map(watch::Sender::subscribe);
         let mut backlog = running.map_or_else(|| self.start_feed(database, cluster), Ok)?;
         let started_or_failed =
-            backlog.wait_for(|backlog| backlog.is_ready || backlog.problem.is_some());
+            backlog.wait_for(|backlog| backlog.is_ready || backlog.close_reason.is_some());
         let problem = match tokio::time::timeout(START_TIMEOUT, started_or_failed).await {
-            Ok(Ok(backlog)) => backlog.problem.clone(),
+            Ok(Ok(backlog)) => backlog.close_reason.clone(),
             _ => Some(Problem::new(Kind::NoNode, "timed out starting the watch on a live node")),
         };
         problem.map_or(Ok(backlog), Err)
@@ -111,7 +111,7 @@ impl Feeds {
         self.backlogs.borrow_mut().insert(database, backlog.clone());
         let feeds = Rc::clone(self);
         tokio::task::spawn_local(async move {
-            let problem = feeds.fill(&backlog, batches).await;
+            let problem = feeds.fill_backlog(&backlog, batches).await;
             backlog.send_modify(|backlog| backlog.close(problem));
             feeds.backlogs.borrow_mut().remove(&database);
         });
@@ -119,13 +119,13 @@ impl Feeds {
     }
 
     /// Moves notices into the backlog until the feed closes. Returns why it closed.
-    async fn fill(
+    async fn fill_backlog(
         &self,
         backlog: &watch::Sender<Backlog>,
         mut batches: mpsc::Receiver<NoticeBatch>,
     ) -> Problem {
         let mut last_used = stopwatch();
-        while stopwatch() < last_used + UNUSED_MAX
+        while stopwatch() < last_used + UNUSED_FEED_TIMEOUT
             && let Some(batch) = batches.recv().await
         {
             let notices = match batch {

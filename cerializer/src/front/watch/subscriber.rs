@@ -21,7 +21,7 @@ pub(super) struct Subscriber {
     pub(super) backlog: watch::Receiver<Backlog>,
     pub(super) prefix: Vec<u8>,
     /// The export path at which the client reads its keys.
-    pub(super) read_path: String,
+    pub(super) export_path: String,
     /// The number of the last event that was sent to the client or skipped.
     pub(super) position: u64,
     pub(super) keepalive_interval: Duration,
@@ -30,10 +30,10 @@ pub(super) struct Subscriber {
 impl Subscriber {
     /// Sets the position: after `last_id`, or else at the end. Returns the first message.
     pub(super) fn begin(&mut self, last_id: Option<&[u8]>) -> Vec<u8> {
-        self.position = self.backlog.borrow().end();
+        self.position = self.backlog.borrow().last_event_number();
         let end = self.id();
         match last_id.map(EventId::parse) {
-            None => event::read_now(end, None, &self.read_path),
+            None => event::read_now(end, None, &self.export_path),
             Some(Some(id)) if id.feed == end.feed && id.number <= end.number => {
                 self.position = id.number;
                 event::progress(id)
@@ -64,11 +64,11 @@ impl Subscriber {
     async fn wait_for_events(&mut self, limit: Duration) {
         let mut waiter = {
             let backlog = self.backlog.borrow();
-            let Some(events) = backlog.after(self.position) else { return };
+            let Some(events) = backlog.events_after(self.position) else { return };
             self.position += events
                 .take_while(|backlog_event| !backlog_event.matches_prefix(&self.prefix))
                 .count() as u64;
-            if self.position < backlog.end() || backlog.problem.is_some() {
+            if self.position < backlog.last_event_number() || backlog.close_reason.is_some() {
                 return;
             }
             backlog.waiters.borrow_mut().register(&self.prefix)
@@ -76,13 +76,13 @@ impl Subscriber {
         let _fired_or_timed_out = tokio::time::timeout(limit, waiter.changed()).await;
         let backlog = self.backlog.borrow();
         let fired_at = backlog.waiters.borrow_mut().unregister(&self.prefix, waiter);
-        self.position = fired_at.unwrap_or_else(|| backlog.end());
+        self.position = fired_at.unwrap_or_else(|| backlog.last_event_number());
     }
 
     /// The next events, or else a keepalive with the position. `Err` is the final problem event.
     fn next_chunk(&mut self) -> Result<Vec<u8>, Vec<u8>> {
         let events = self.take_events();
-        match &self.backlog.borrow().problem {
+        match &self.backlog.borrow().close_reason {
             _ if !events.is_empty() => Ok(events),
             Some(problem) => Err(event::problem(problem)),
             None => Ok(event::progress(self.id())),
@@ -91,8 +91,8 @@ impl Subscriber {
 
     fn take_events(&mut self) -> Vec<u8> {
         let backlog = self.backlog.borrow();
-        let Some(mut events) = backlog.after(self.position) else {
-            self.position = backlog.end();
+        let Some(mut events) = backlog.events_after(self.position) else {
+            self.position = backlog.last_event_number();
             return self.reset(Reset::TooSlow);
         };
         let mut chunk = Vec::new();
@@ -114,7 +114,7 @@ impl Subscriber {
 
     fn reset(&self, reset: Reset) -> Vec<u8> {
         self.feeds.metrics.resets.with_label_values(&[reset.label()]).inc();
-        event::read_now(self.id(), Some(reset), &self.read_path)
+        event::read_now(self.id(), Some(reset), &self.export_path)
     }
 
     fn id(&self) -> EventId {

@@ -8,11 +8,11 @@ use tokio::sync::watch;
 /// Fires once, with the number of the last event that did not match its prefix.
 pub(super) type Waiter = watch::Receiver<Option<u64>>;
 
-type ByPrefix = BTreeMap<Vec<u8>, watch::Sender<Option<u64>>>;
+type SendersByPrefix = BTreeMap<Vec<u8>, watch::Sender<Option<u64>>>;
 
 /// The waiters that have not fired, by the length of their prefix.
 #[derive(Debug, Default)]
-pub(super) struct Waiters(BTreeMap<usize, ByPrefix>);
+pub(super) struct Waiters(BTreeMap<usize, SendersByPrefix>);
 
 impl Waiters {
     /// Adds a waiter, which must be [unregistered](Self::unregister) later.

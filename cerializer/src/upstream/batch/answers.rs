@@ -13,7 +13,7 @@ use crate::upstream::answer::{Answer, Failure};
 
 /// Maximum length of a short value. A longer value costs more to move, when the shared buffer
 /// grows, than to allocate separately.
-const SHORT_BYTES_MAX: usize = 1 << 10;
+const SHORT_VALUE_BYTES_MAX: usize = 1 << 10;
 
 /// An answer for each request, in the order of the requests.
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ impl Answers {
     fn store(&mut self, index: usize, answer: &kv::Answer<'_>) {
         self.by_request[index] = match answer {
             kv::Answer::Entry(entry @ kv::Entry { value: Some(Value::Here(value)), .. })
-                if value.len() <= SHORT_BYTES_MAX =>
+                if value.len() <= SHORT_VALUE_BYTES_MAX =>
             {
                 let start = self.short_buffer.len();
                 if start == 0 {
@@ -100,7 +100,7 @@ impl Answers {
     }
 
     /// Placeholders for `count` unanswered requests.
-    pub(crate) fn missing(count: usize) -> Self {
+    pub(crate) fn all_missing(count: usize) -> Self {
         Self {
             by_request: (0..count).map(|_| StoredAnswer::Missing).collect(),
             short_buffer: Vec::new(),
@@ -110,10 +110,10 @@ impl Answers {
 
 /// Collects answers as they arrive. Dropping it discards the answers but cancels no request.
 #[derive(Debug)]
-pub(crate) struct AnswerCollector(Rc<RefCell<State>>);
+pub(crate) struct AnswerCollector(Rc<RefCell<CollectorState>>);
 
 #[derive(Debug)]
-struct State {
+struct CollectorState {
     answers: Answers,
     pending_count: usize,
     waker: Option<Waker>,
@@ -122,7 +122,7 @@ struct State {
 impl AnswerCollector {
     /// Each answer that arrives overwrites the one at its index in `answers`.
     pub(crate) fn new(answers: Answers) -> Self {
-        Self(Rc::new(RefCell::new(State { answers, pending_count: 0, waker: None })))
+        Self(Rc::new(RefCell::new(CollectorState { answers, pending_count: 0, waker: None })))
     }
 
     /// Registers requests whose answers will arrive in this order.
@@ -172,7 +172,7 @@ impl RequestRef {
 #[derive(Debug)]
 #[must_use = "the batch waits until these requests are completed"]
 pub(crate) struct PendingRequests {
-    state: Weak<RefCell<State>>,
+    state: Weak<RefCell<CollectorState>>,
     remaining: std::vec::IntoIter<RequestRef>,
 }
 
@@ -231,11 +231,11 @@ mod tests {
         let result = [
             Ok(entry(b"short")),
             Err(Failure::Full { waiting: 1 }),
-            Ok(entry(&[7; SHORT_BYTES_MAX + 1])),
+            Ok(entry(&[7; SHORT_VALUE_BYTES_MAX + 1])),
             Ok(kv::Answer::Absent),
             Ok(entry(b"")),
         ];
-        let collector = AnswerCollector::new(Answers::missing(result.len()));
+        let collector = AnswerCollector::new(Answers::all_missing(result.len()));
         let mut requests = collector
             .register((0..result.len()).rev().map(|index| RequestRef::new(index, None)).collect());
         let mut complete = pin!(collector.wait_for_all());

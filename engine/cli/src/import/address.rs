@@ -11,7 +11,8 @@ use super::error::ImportError;
 
 const SOURCE_PORT: u16 = 6379;
 const TARGET_PORT: u16 = 7379;
-const MALFORMED: &str = "is not a valid address: write redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]";
+const MALFORMED_ADDRESS_MESSAGE: &str =
+    "is not a valid address: write redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]";
 
 /// Not `Debug`, so that the password is never printed.
 #[derive(Clone)]
@@ -40,24 +41,26 @@ impl Address {
     pub(super) fn parse_target(text: &str) -> Result<Self, ImportError> {
         let address = Self::parse("the target", text, TARGET_PORT)?;
         match address.database.map(Database::new) {
-            Some(None) => Err(address.unusable("has only databases 0 to 31")),
+            Some(None) => Err(address.unusable_error("has only databases 0 to 31")),
             _ => Ok(address),
         }
     }
 
-    pub(super) fn unusable(&self, why: &'static str) -> ImportError {
+    pub(super) fn unusable_error(&self, why: &'static str) -> ImportError {
         ImportError::Unfit(self.to_string(), why)
     }
 
     fn parse(role: &'static str, text: &str, port: u16) -> Result<Self, ImportError> {
-        let unusable = |why| ImportError::Unfit(role.to_owned(), why);
+        let unusable_error = |why| ImportError::Unfit(role.to_owned(), why);
         let (scheme, rest) = text.split_once("://").unwrap_or(("redis", text));
         match scheme.to_ascii_lowercase().as_str() {
             "redis" | "valkey" => {}
             "rediss" | "valkeys" => {
-                return Err(unusable("needs TLS, which is unsupported: use a tunnel and redis://"));
+                return Err(unusable_error(
+                    "needs TLS, which is unsupported: use a tunnel and redis://",
+                ));
             }
-            _ => return Err(unusable(MALFORMED)),
+            _ => return Err(unusable_error(MALFORMED_ADDRESS_MESSAGE)),
         }
         // Split at the last `@`, so that a password may contain any URL delimiter.
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
@@ -66,9 +69,10 @@ impl Address {
         let endpoint = candidates.into_iter().find(|endpoint| is_host_and_port(endpoint));
         let database = (!database.is_empty()).then(|| database.parse()).transpose();
         let (Some(host_and_port), Ok(database)) = (endpoint, database) else {
-            return Err(unusable(MALFORMED));
+            return Err(unusable_error(MALFORMED_ADDRESS_MESSAGE));
         };
-        let credentials = login.splitn(2, ':').skip_while(|word| word.is_empty()).map(decoded);
+        let credentials =
+            login.splitn(2, ':').skip_while(|word| word.is_empty()).map(percent_decode);
         Ok(Self { role, host_and_port, credentials: credentials.collect(), database })
     }
 }
@@ -81,7 +85,7 @@ impl fmt::Display for Address {
 
 /// Lenient percent-decoding, since passwords are also pasted unescaped: a `%` without two hex
 /// digits is literal.
-fn decoded(text: &str) -> Vec<u8> {
+fn percent_decode(text: &str) -> Vec<u8> {
     percent_decode_str(text).collect()
 }
 

@@ -40,8 +40,8 @@ impl<'a> Collection<'a> {
         if bytes > ELEMENT_BYTES_MAX || lengths().any(|one| one > self.target.string_bytes_max) {
             self.skip_as_too_long();
         }
-        let is_full =
-            self.elements() >= CHUNK_ELEMENTS_TARGET || self.bytes + bytes > CHUNK_BYTES_TARGET;
+        let is_full = self.element_count() >= CHUNK_ELEMENTS_TARGET
+            || self.bytes + bytes > CHUNK_BYTES_TARGET;
         if is_full && self.is_wanted() && !self.strings.is_empty() {
             self.write_chunk()?;
         }
@@ -77,8 +77,8 @@ impl<'a> Collection<'a> {
             self.write_chunk()?;
         }
         let Some(reason) = self.skip_reason else {
-            self.target.summary.imported += 1;
-            self.target.summary.expiring += usize::from(expires);
+            self.target.summary.keys_imported += 1;
+            self.target.summary.keys_with_ttl += usize::from(expires);
             return Ok(());
         };
         if self.chunk.offset > 0 {
@@ -96,9 +96,9 @@ impl<'a> Collection<'a> {
         } else if !self.target.is_dry_run
             && !self.chunk.has_earlier_chunks(found.unwrap_or(0) as u64)
         {
-            self.skip(SkipReason::Dropped);
+            self.skip(SkipReason::LostByTarget);
         }
-        self.chunk.offset += self.elements() as u64;
+        self.chunk.offset += self.element_count() as u64;
         self.target.summary.bytes += std::mem::take(&mut self.bytes) as u64;
         self.strings.clear();
         Ok(())
@@ -110,7 +110,7 @@ impl<'a> Collection<'a> {
         request
     }
 
-    fn elements(&self) -> usize {
+    fn element_count(&self) -> usize {
         self.strings.len() / self.chunk.kind.width()
     }
 }

@@ -80,7 +80,7 @@ impl Connection {
             let Err(failure) = self.attempt(requests, &mut pending, &mut each) else {
                 return Ok(());
             };
-            let (reason, seconds) = (self.reason_to_wait(failure)?, self.timeout.as_secs());
+            let (reason, seconds) = (self.retry_reason(failure)?, self.timeout.as_secs());
             if pending.len() < before {
                 deadline = Deadline::after(self.timeout);
             }
@@ -95,12 +95,12 @@ impl Connection {
     }
 
     /// The error for an unexpected reply.
-    pub(super) fn unexpected(&self, reply: &[u8]) -> ImportError {
+    pub(super) fn unexpected_reply_error(&self, reply: &[u8]) -> ImportError {
         let server = self.address.to_string();
         match error_code(reply) {
-            Some("NOAUTH") => {
-                self.address.unusable("requires a password: write redis://:PASSWORD@HOST:PORT")
-            }
+            Some("NOAUTH") => self
+                .address
+                .unusable_error("requires a password: write redis://:PASSWORD@HOST:PORT"),
             Some("MOVED" | "ASK") => ImportError::Changed(server, "migrated slots"),
             Some(_) => ImportError::Refused(server, words(reply)),
             None => ImportError::NotRedis(server),
@@ -138,21 +138,21 @@ impl Connection {
             words.extend(credentials.iter().map(Vec::as_slice));
             socket.send([&command(&words)])?;
             if let Some(why) = login_refusal(socket.receive()?) {
-                return Err(AttemptError::Permanent(self.address.unusable(why)));
+                return Err(AttemptError::Permanent(self.address.unusable_error(why)));
             }
         }
         if let Some(database @ 1..) = database {
             socket.send([&command(&[b"SELECT", database.to_string().as_bytes()])])?;
             let reply = socket.receive()?;
             if error_code(reply).is_some() {
-                let permanent = || AttemptError::Permanent(self.unexpected(reply));
+                let permanent = || AttemptError::Permanent(self.unexpected_reply_error(reply));
                 return Err(transient_error(reply).unwrap_or_else(permanent));
             }
         }
         Ok(socket)
     }
 
-    fn reason_to_wait(&self, failure: AttemptError) -> Result<String, ImportError> {
+    fn retry_reason(&self, failure: AttemptError) -> Result<String, ImportError> {
         let error = match failure {
             AttemptError::Socket(error) => error,
             AttemptError::Transient(reason) => return Ok(reason),

@@ -58,11 +58,15 @@ impl RdbFile {
         }
     }
 
-    fn pass(&self, verb: &'static str, target: &Target) -> Result<Pass<'_>, ImportError> {
+    fn pass(&self, verb: &'static str, target: &Target) -> Result<FilePass<'_>, ImportError> {
         let source = BufReader::with_capacity(BUFFER_BYTES, &self.file);
         let reader =
             Reader::new(source, target.string_bytes_max).map_err(|error| self.error(error))?;
-        Ok(Pass { file: self, reader, progress: Progress::start(verb, self.bytes.unwrap_or(0)) })
+        Ok(FilePass {
+            file: self,
+            reader,
+            progress: Progress::start(verb, self.bytes.unwrap_or(0)),
+        })
     }
 
     fn error(&self, error: RdbError) -> ImportError {
@@ -71,13 +75,13 @@ impl RdbFile {
 }
 
 /// One sequential pass over a file.
-struct Pass<'a> {
+struct FilePass<'a> {
     file: &'a RdbFile,
     reader: Reader<BufReader<&'a File>>,
     progress: Progress,
 }
 
-impl Pass<'_> {
+impl FilePass<'_> {
     fn record(&mut self) -> Result<Record, ImportError> {
         let before = self.reader.position();
         let record = self.reader.record().map_err(|error| self.file.error(error))?;
@@ -114,9 +118,10 @@ impl Pass<'_> {
             _ if !target.select_source_database(entry.database)? => {
                 SkipReason::Database(entry.database)
             }
-            Content::String(key, value) => return target.put(&key, &value, entry.expiry),
+            Content::String(key, value) => return target.queue_string(&key, &value, entry.expiry),
             Content::Collection(key, kind) => {
-                let has_field_ttl = self.fill(Collection::new(target, &key, kind, entry.expiry))?;
+                let has_field_ttl =
+                    self.copy_elements(Collection::new(target, &key, kind, entry.expiry))?;
                 target.summary.hashes_with_field_ttl += usize::from(has_field_ttl);
                 return Ok(());
             }
@@ -128,7 +133,7 @@ impl Pass<'_> {
     }
 
     /// Copies a collection's elements. Returns whether it has an unexpired field with a TTL.
-    fn fill(&mut self, mut collection: Collection<'_>) -> Result<bool, ImportError> {
+    fn copy_elements(&mut self, mut collection: Collection<'_>) -> Result<bool, ImportError> {
         let mut has_field_ttl = false;
         while let Some(element) = self.element()? {
             match element {

@@ -13,7 +13,7 @@ impl Info {
     pub(super) fn fetch(connection: &mut Connection) -> Result<Self, ImportError> {
         connection.call(&[b"PING"])?;
         let reply = connection.call(&[b"INFO"])?;
-        let text = value::bulk(&reply).ok_or_else(|| connection.unexpected(&reply))?;
+        let text = value::bulk(&reply).ok_or_else(|| connection.unexpected_reply_error(&reply))?;
         Ok(Self(String::from_utf8_lossy(text).into_owned()))
     }
 

@@ -11,9 +11,9 @@ use piccolo_text::plural::count_phrase;
 use crate::deadline::Deadline;
 use crate::{output, progress_bar};
 
-const BAR_EVERY: Duration = Duration::from_millis(100);
+const BAR_REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 const FIRST_LINE_AFTER: Duration = Duration::from_secs(1);
-const LINE_EVERY: Duration = Duration::from_secs(5);
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// With the text around it, the bar fits 80 columns.
 const BAR_COLUMNS: usize = 24;
 
@@ -30,7 +30,7 @@ pub(super) struct Progress {
     done: u64,
     keys: usize,
     start_millis: i64,
-    next: Deadline,
+    next_output_at: Deadline,
     /// Hidden unless stderr is a terminal.
     bar: ProgressBar,
 }
@@ -42,24 +42,25 @@ impl Progress {
 
     fn with_bar(verb: &'static str, total: u64, bar: ProgressBar) -> Self {
         let bar = progress_bar::styled(bar, verb, if total == 0 { 0 } else { BAR_COLUMNS });
-        let next = Deadline::after(if bar.is_hidden() { FIRST_LINE_AFTER } else { Duration::ZERO });
-        Self { verb, total, done: 0, keys: 0, start_millis: unix_millis(), next, bar }
+        let next_output_at =
+            Deadline::after(if bar.is_hidden() { FIRST_LINE_AFTER } else { Duration::ZERO });
+        Self { verb, total, done: 0, keys: 0, start_millis: unix_millis(), next_output_at, bar }
     }
 
     /// Records `keys` more keys, which add `share` to the amount done, in the unit of `total`.
     pub(super) fn advance(&mut self, keys: usize, share: u64) {
         self.keys += keys;
         self.done += share;
-        if self.next.remaining().is_some() {
+        if self.next_output_at.remaining().is_some() {
             return;
         }
         let passed_millis = unix_millis() - self.start_millis;
         if self.bar.is_hidden() {
             print_line(&self.line(passed_millis));
-            self.next = Deadline::after(LINE_EVERY);
+            self.next_output_at = Deadline::after(LINE_INTERVAL);
         } else {
             progress_bar::draw(&self.bar, self.done, self.total, self.text(passed_millis));
-            self.next = Deadline::after(BAR_EVERY);
+            self.next_output_at = Deadline::after(BAR_REDRAW_INTERVAL);
         }
     }
 
@@ -78,7 +79,7 @@ impl Progress {
             return text;
         }
         let seconds = passed_millis as f64 / 1000.0 * (1.0 - part) / part;
-        format!("{text}, {} left", output::time(seconds.ceil() as u32))
+        format!("{text}, {} left", output::format_duration(seconds.ceil() as u32))
     }
 }
 

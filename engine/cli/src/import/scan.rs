@@ -52,7 +52,8 @@ impl<'a> Scan<'a> {
                 b"COUNT",
                 PAGE_KEYS_TARGET,
             ])?;
-            let (next, keys) = page(&reply).ok_or_else(|| self.source.unexpected(&reply))?;
+            let (next, keys) =
+                page(&reply).ok_or_else(|| self.source.unexpected_reply_error(&reply))?;
             self.copy_page(&keys)?;
             progress.advance(keys.len(), keys.len() as u64);
             if next == 0 {
@@ -67,13 +68,13 @@ impl<'a> Scan<'a> {
         let (mut strings, mut others, mut bytes) = (Vec::new(), Vec::new(), 0);
         for (&key, reply) in keys.iter().zip(self.call_for_each_key(&[b"STRLEN"], keys)?) {
             match value::integer(&reply).map(|length| length as usize) {
-                Some(length) if self.fits(key, length) => {
+                Some(length) if self.fits_target(key, length) => {
                     strings.push(key);
                     bytes += length;
                 }
                 Some(_) => self.target.skip(SkipReason::TooLong(self.target.string_bytes_max)),
                 None if error_code(&reply) == Some("WRONGTYPE") => others.push(key),
-                None => return Err(self.source.unexpected(&reply)),
+                None => return Err(self.source.unexpected_reply_error(&reply)),
             }
             if bytes >= BATCH_BYTES_TARGET {
                 self.copy_strings(&std::mem::take(&mut strings))?;
@@ -81,7 +82,7 @@ impl<'a> Scan<'a> {
             }
         }
         self.copy_strings(&strings)?;
-        self.copy_others(&others)
+        self.copy_non_strings(&others)
     }
 
     fn copy_strings(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
@@ -93,27 +94,27 @@ impl<'a> Scan<'a> {
                 continue;
             };
             match value::bulk(&got) {
-                Some(value) if self.fits(key, value.len()) => {
+                Some(value) if self.fits_target(key, value.len()) => {
                     let identity = self.identity(key, expiry);
                     self.digest.add((identity, value), expiry);
-                    self.target.put(key, value, expiry)?;
+                    self.target.queue_string(key, value, expiry)?;
                 }
                 Some(_) => self.target.skip(SkipReason::TooLong(self.target.string_bytes_max)),
-                None if error_code(&got) == Some("WRONGTYPE") => self.copy_others(&[key])?,
-                None => return Err(self.source.unexpected(&got)),
+                None if error_code(&got) == Some("WRONGTYPE") => self.copy_non_strings(&[key])?,
+                None => return Err(self.source.unexpected_reply_error(&got)),
             }
         }
         Ok(())
     }
 
-    fn copy_others(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
+    fn copy_non_strings(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
         let types = self.call_for_each_key(&[b"TYPE"], keys)?;
         let sizes = self.call_for_each_key(&[b"MEMORY", b"USAGE"], keys)?;
         let (mut collections, mut bytes) = (Vec::new(), 0);
         for ((&key, reply), size) in keys.iter().zip(types).zip(sizes) {
             let size = value::integer(&size).map_or(COLLECTION_BYTES_GUESS, |size| size as usize);
-            match (kind_of(&reply), reply.as_slice()) {
-                (Some(kind), _) if self.fits(key, 0) => {
+            match (parse_collection_kind(&reply), reply.as_slice()) {
+                (Some(kind), _) if self.fits_target(key, 0) => {
                     collections.push((key, kind, PageCursor::new(kind, size)));
                     bytes += size.min(BATCH_BYTES_TARGET);
                 }
@@ -123,7 +124,7 @@ impl<'a> Scan<'a> {
                 // If it is a string now, it was recreated, and SCAN need not return new keys.
                 (_, b"+none\r\n" | b"+string\r\n") => self.target.skip(SkipReason::Expired),
                 (_, [b'+', ..]) => self.target.skip(SkipReason::Type(words(&reply))),
-                _ => return Err(self.source.unexpected(&reply)),
+                _ => return Err(self.source.unexpected_reply_error(&reply)),
             }
             if bytes >= BATCH_BYTES_TARGET {
                 self.copy_collections(&std::mem::take(&mut collections))?;
@@ -155,10 +156,12 @@ impl<'a> Scan<'a> {
         let (mut content, mut position) = (0_u64, 0_usize);
         let mut collection = Collection::new(self.target, key, kind, expiry);
         while collection.is_wanted() && error_code(&reply) != Some("WRONGTYPE") {
-            let (cursor, strings) =
-                elements(kind, &reply).ok_or_else(|| self.source.unexpected(&reply))?;
+            let (cursor, strings) = parse_collection_page(kind, &reply)
+                .ok_or_else(|| self.source.unexpected_reply_error(&reply))?;
             // A key that is deleted during the scan looks like one with no more elements.
-            if strings.is_empty() && kind_of(&self.source.call(&[b"TYPE", key])?) != Some(kind) {
+            if strings.is_empty()
+                && parse_collection_kind(&self.source.call(&[b"TYPE", key])?) != Some(kind)
+            {
                 break;
             }
             for element in strings.chunks(kind.width()) {
@@ -189,7 +192,8 @@ impl<'a> Scan<'a> {
             reads.flat_map(|(key, read)| [read, command(&[time, key])]).collect();
         let mut replies = self.source.call_all(&requests)?;
         let timed = replies.as_chunks_mut().0.iter_mut().map(|[got, time]| {
-            let millis = value::integer(time).ok_or_else(|| self.source.unexpected(time))?;
+            let millis =
+                value::integer(time).ok_or_else(|| self.source.unexpected_reply_error(time))?;
             let expiry = (millis != TTL_NONE).then(|| millis.saturating_add(since));
             Ok((millis != TTL_KEY_MISSING).then(|| (std::mem::take(got), expiry)))
         });
@@ -211,18 +215,18 @@ impl<'a> Scan<'a> {
         hash((self.source.database(), key, expiry.map(|at| self.has_pexpiretime.then_some(at))))
     }
 
-    fn fits(&self, key: &[u8], value_bytes: usize) -> bool {
+    fn fits_target(&self, key: &[u8], value_bytes: usize) -> bool {
         key.len() <= KEY_BYTES_MAX && key.len().max(value_bytes) <= self.target.string_bytes_max
     }
 }
 
 /// The collection type in a reply to `TYPE`.
-fn kind_of(reply: &[u8]) -> Option<Kind> {
+fn parse_collection_kind(reply: &[u8]) -> Option<Kind> {
     Kind::plain_named(reply.strip_prefix(b"+")?.trim_ascii_end())
 }
 
 /// Parses a page of a collection. A page of a list has no cursor.
-fn elements(kind: Kind, reply: &[u8]) -> Option<(Option<u64>, Vec<&[u8]>)> {
+fn parse_collection_page(kind: Kind, reply: &[u8]) -> Option<(Option<u64>, Vec<&[u8]>)> {
     match kind {
         Kind::List => Some((None, strings(reply)?)),
         _ => page(reply).map(|(cursor, strings)| (Some(cursor), strings)),

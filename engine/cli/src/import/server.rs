@@ -18,7 +18,7 @@ use super::summary::SkipReason;
 use super::target::Target;
 
 /// Fields of a line of `CLUSTER NODES` in front of its slots.
-const NODE_FIELDS: usize = 8;
+const FIELDS_BEFORE_SLOTS: usize = 8;
 
 pub(super) struct Server {
     /// Each server that has keys, and its `INFO` at the start.
@@ -48,7 +48,7 @@ impl Server {
         }
         let masters = masters(&mut first)?;
         if masters.is_empty() {
-            return Err(first.address.unusable("is in a cluster that has no slots assigned"));
+            return Err(first.address.unusable_error("is in a cluster that has no slots assigned"));
         }
         let count = count_phrase(masters.len(), "master", "masters");
         print_line(&format!("{} is a node of a cluster: reading its {count}", first.address));
@@ -76,8 +76,8 @@ impl Server {
         for (connection, info) in &self.nodes {
             check_replica(connection, info, target, allows_stale)?;
         }
-        let sizes = self.sizes()?;
-        for (&database, &keys) in &sizes {
+        let key_counts = self.key_counts()?;
+        for (&database, &keys) in &key_counts {
             if target.target_database(database).is_some() {
                 let timed = self.nodes.iter().map(|(_, info)| info.hashes_with_field_ttl(database));
                 target.summary.hashes_with_field_ttl += timed.sum::<usize>();
@@ -86,7 +86,7 @@ impl Server {
             }
         }
         let start = unix_millis();
-        let copied = self.read("importing", &sizes, target, start)?;
+        let copied = self.read("importing", &key_counts, target, start)?;
         target.flush()?;
         let count = self.verify(target, allows_stale)?;
         if count == Some(0) {
@@ -99,8 +99,9 @@ impl Server {
             target.summary.notes.insert(note);
             return Ok(());
         }
-        let sizes = self.sizes()?;
-        let present = target.dry_run(|target| self.read("verifying", &sizes, target, start))?;
+        let key_counts = self.key_counts()?;
+        let present =
+            target.dry_run(|target| self.read("verifying", &key_counts, target, start))?;
         if !copied.matches(&present, unix_millis()) {
             return Err(ImportError::Written(count));
         }
@@ -112,30 +113,30 @@ impl Server {
 
     /// The number of keys in each database that has any. The first is always listed, since not
     /// every server counts its keys.
-    fn sizes(&mut self) -> Result<BTreeMap<u64, usize>, ImportError> {
-        let mut sizes = BTreeMap::from([(self.database, 0)]);
+    fn key_counts(&mut self) -> Result<BTreeMap<u64, usize>, ImportError> {
+        let mut key_counts = BTreeMap::from([(self.database, 0)]);
         for (connection, _) in &mut self.nodes {
             let info = Info::fetch(connection)?;
             let mut own: BTreeMap<u64, usize> = info.databases().collect();
             if info.is_piccolo() && !info.is_cluster() {
-                own.extend(piccolo_sizes(connection)?);
+                own.extend(piccolo_key_counts(connection)?);
             }
             for (database, keys) in own {
-                *sizes.entry(database).or_default() += keys;
+                *key_counts.entry(database).or_default() += keys;
             }
         }
-        Ok(sizes)
+        Ok(key_counts)
     }
 
     /// Makes one pass over the databases that are imported.
     fn read(
         &mut self,
         verb: &'static str,
-        sizes: &BTreeMap<u64, usize>,
+        key_counts: &BTreeMap<u64, usize>,
         target: &mut Target,
         start: i64,
     ) -> Result<Digest, ImportError> {
-        let taken: Vec<_> = sizes
+        let taken: Vec<_> = key_counts
             .iter()
             .filter(|(database, _)| target.target_database(**database).is_some())
             .collect();
@@ -193,7 +194,7 @@ fn check_replica(
 
 /// Counts keys with `DBSIZE`: Piccolo's INFO omits the keys of other nodes up to release 0.2.0, and
 /// in later releases the keys of nodes that do not respond.
-fn piccolo_sizes(connection: &mut Connection) -> Result<Vec<(u64, usize)>, ImportError> {
+fn piccolo_key_counts(connection: &mut Connection) -> Result<Vec<(u64, usize)>, ImportError> {
     let (mut sizes, selected) = (Vec::new(), connection.database());
     for database in 0..Database::COUNT as u64 {
         connection.select(database);
@@ -202,7 +203,8 @@ fn piccolo_sizes(connection: &mut Connection) -> Result<Vec<(u64, usize)>, Impor
             Err(ImportError::Refused(..)) if database == 1 => break,
             reply => reply?,
         };
-        let keys = value::integer(&reply).ok_or_else(|| connection.unexpected(&reply))?;
+        let keys =
+            value::integer(&reply).ok_or_else(|| connection.unexpected_reply_error(&reply))?;
         sizes.extend((keys > 0).then_some((database, keys as usize)));
     }
     connection.select(selected);
@@ -211,13 +213,17 @@ fn piccolo_sizes(connection: &mut Connection) -> Result<Vec<(u64, usize)>, Impor
 
 fn masters(connection: &mut Connection) -> Result<Vec<Master>, ImportError> {
     let reply = connection.call(&[b"CLUSTER", b"NODES"])?;
-    let text = value::bulk(&reply).ok_or_else(|| connection.unexpected(&reply))?;
-    Ok(masters_in(&String::from_utf8_lossy(text)))
+    let text = value::bulk(&reply).ok_or_else(|| connection.unexpected_reply_error(&reply))?;
+    Ok(parse_masters(&String::from_utf8_lossy(text)))
 }
 
-fn masters_in(nodes: &str) -> Vec<Master> {
+fn parse_masters(nodes: &str) -> Vec<Master> {
     let master = |line: &str| {
-        let slots = line.trim_end().splitn(NODE_FIELDS + 1, ' ').nth(NODE_FIELDS)?.to_owned();
+        let slots = line
+            .trim_end()
+            .splitn(FIELDS_BEFORE_SLOTS + 1, ' ')
+            .nth(FIELDS_BEFORE_SLOTS)?
+            .to_owned();
         Some(Master { slots, host_and_port: line.split([' ', '@']).nth(1)?.to_owned() })
     };
     let mut masters: Vec<Master> = nodes.lines().filter_map(master).collect();
@@ -244,13 +250,13 @@ mod tests {
     #[test]
     fn only_nodes_with_slots_are_read() {
         let master = Master { slots: "0-5 9".into(), host_and_port: "one:1".into() };
-        assert_eq!(masters_in(NODES), [master]);
+        assert_eq!(parse_masters(NODES), [master]);
     }
 
     #[test]
     fn slots_that_move_or_have_moved_are_noticed() {
         let [same, moved, moving] =
-            [" 9", "", " 9 [9->-c]"].map(|slots| masters_in(&NODES.replace(" 9", slots)));
+            [" 9", "", " 9 [9->-c]"].map(|slots| parse_masters(&NODES.replace(" 9", slots)));
         assert!(are_slots_stable(&same, &same));
         assert!(!are_slots_stable(&same, &moved) && !are_slots_stable(&moving, &moving));
     }

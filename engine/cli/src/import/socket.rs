@@ -21,7 +21,7 @@ pub(super) struct RespSocket {
     stream: TcpStream,
     received: Vec<u8>,
     /// Bytes of `received` that were already returned as replies.
-    taken: usize,
+    consumed_bytes: usize,
 }
 
 impl RespSocket {
@@ -34,7 +34,7 @@ impl RespSocket {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(IO_TIMEOUT))?;
         stream.set_write_timeout(Some(IO_TIMEOUT))?;
-        Ok(Self { stream, received: Vec::new(), taken: 0 })
+        Ok(Self { stream, received: Vec::new(), consumed_bytes: 0 })
     }
 
     pub(super) fn send<'a>(
@@ -50,11 +50,11 @@ impl RespSocket {
     pub(super) fn receive_result(&mut self, request: &Request) -> io::Result<Cow<'_, [u8]>> {
         let is_error = |reply: &&[u8]| reply.starts_with(b"-");
         let mut refusal = None;
-        for _ in 1..request.commands {
+        for _ in 1..request.command_count {
             refusal = refusal.or(Some(self.receive()?).filter(is_error).map(Vec::from));
         }
         let last = self.receive()?;
-        let results = value::array_items(last).filter(|_| request.commands > 1);
+        let results = value::array_items(last).filter(|_| request.command_count > 1);
         let failure = results.and_then(|mut results| results.find(is_error));
         Ok(refusal.map_or(failure.unwrap_or(last).into(), Cow::Owned))
     }
@@ -62,11 +62,11 @@ impl RespSocket {
     pub(super) fn receive(&mut self) -> io::Result<&[u8]> {
         let mut scanner = ReplyScanner::default();
         loop {
-            let start = self.taken;
+            let start = self.consumed_bytes;
             match scanner.reply_length(&self.received[start..]) {
                 Ok(Some(bytes)) => {
-                    self.taken += bytes;
-                    return Ok(&self.received[start..self.taken]);
+                    self.consumed_bytes += bytes;
+                    return Ok(&self.received[start..self.consumed_bytes]);
                 }
                 Ok(None) if self.received.len() - start < REPLY_BYTES_MAX => self.read()?,
                 _ => return Err(io::ErrorKind::InvalidData.into()),
@@ -75,7 +75,7 @@ impl RespSocket {
     }
 
     fn read(&mut self) -> io::Result<()> {
-        self.received.drain(..std::mem::take(&mut self.taken));
+        self.received.drain(..std::mem::take(&mut self.consumed_bytes));
         let mut chunk = vec![0; CHUNK_BYTES];
         let bytes = self.stream.read(&mut chunk)?;
         self.received.extend_from_slice(&chunk[..bytes]);
@@ -113,13 +113,13 @@ impl ReplyScanner {
 #[derive(Default)]
 pub(super) struct Request {
     bytes: Vec<u8>,
-    pub(super) commands: usize,
+    pub(super) command_count: usize,
 }
 
 impl Request {
     /// Appends a command. It is encoded like a reply that is an array of bulk strings.
     pub(super) fn push(&mut self, words: &[&[u8]]) {
-        self.commands += 1;
+        self.command_count += 1;
         self.bytes.reserve(words.iter().map(|word| word.len() + 16).sum());
         let mut array = Reply::new(&mut self.bytes, false);
         array.array(words.len());

@@ -9,13 +9,13 @@ use piccolo_text::plural::count_phrase;
 use crate::output;
 
 /// Maximum number of skip reasons with their own line; a file may name any number of databases.
-const REASONS_MAX: usize = 256;
+const SKIP_REASONS_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Summary {
     /// Keys that the target has acknowledged.
-    pub(super) imported: usize,
-    pub(super) expiring: usize,
+    pub(super) keys_imported: usize,
+    pub(super) keys_with_ttl: usize,
     /// Hashes of which a field has a time to live.
     pub(super) hashes_with_field_ttl: usize,
     pub(super) bytes: u64,
@@ -31,14 +31,14 @@ pub(super) enum SkipReason {
     Type(String),
     /// Too long for the target, which accepts strings of up to this many bytes.
     TooLong(usize),
-    Dropped,
+    LostByTarget,
     Database(u64),
     Other,
 }
 
 impl Summary {
     pub(super) fn skip(&mut self, reason: SkipReason, keys: usize) {
-        let has_line = self.skipped.len() < REASONS_MAX
+        let has_line = self.skipped.len() < SKIP_REASONS_MAX
             || self.skipped.contains_key(&reason)
             || reason == SkipReason::Expired;
         *self.skipped.entry(if has_line { reason } else { SkipReason::Other }).or_default() += keys;
@@ -58,9 +58,9 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let keys = count_phrase(self.imported, "key", "keys");
-        let (bytes, time) = (output::bytes(self.bytes), output::time(self.seconds));
-        writeln!(out, "imported {keys} ({bytes}) in {time}, {} with a TTL", self.expiring)?;
+        let keys = count_phrase(self.keys_imported, "key", "keys");
+        let (bytes, time) = (output::bytes(self.bytes), output::format_duration(self.seconds));
+        writeln!(out, "imported {keys} ({bytes}) in {time}, {} with a TTL", self.keys_with_ttl)?;
         for (reason, keys) in &self.skipped {
             writeln!(out, "skipped {} {reason}", count_phrase(*keys, "key", "keys"))?;
         }
@@ -82,7 +82,7 @@ impl fmt::Display for SkipReason {
             Self::Type(name) => {
                 write!(out, "of type {name}: the import does not support that type")
             }
-            Self::Dropped => write!(out, "that the target evicted or lost while half written"),
+            Self::LostByTarget => write!(out, "that the target evicted or lost while half written"),
             Self::TooLong(bytes) => write!(
                 out,
                 "too long for the target: it accepts keys up to {} and values up to {}",

@@ -28,9 +28,9 @@ pub(super) struct Target {
     /// The number of databases; a Redis has 16 unless configured otherwise.
     databases: usize,
     connection: Connection,
-    at_start: Info,
+    info_at_start: Info,
     /// The only source database to import. If `None`, each database keeps its number.
-    chosen: Option<u64>,
+    only_source_database: Option<u64>,
     batch: Vec<Request>,
     batch_commands: usize,
     batch_bytes: usize,
@@ -39,22 +39,23 @@ pub(super) struct Target {
 impl Target {
     pub(super) fn open(
         address: Address,
-        chosen: Option<u64>,
+        only_source_database: Option<u64>,
         timeout: Duration,
     ) -> Result<Self, ImportError> {
-        let chosen = chosen.or(address.database.map(|_| 0));
+        let only_source_database = only_source_database.or(address.database.map(|_| 0));
         let mut connection = Connection::new(address, timeout);
-        let at_start = Info::fetch(&mut connection)?;
-        if at_start.is_cluster() {
+        let info_at_start = Info::fetch(&mut connection)?;
+        if info_at_start.is_cluster() {
             let why = "is a cluster port: give --to the client port, which accepts all keys";
-            return Err(connection.address.unusable(why));
+            return Err(connection.address.unusable_error(why));
         }
-        let limit = setting(&connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?);
+        let limit =
+            parse_config_number(&connection.call(&[b"CONFIG", b"GET", b"proto-max-bulk-len"])?);
         let string_bytes_max = limit.unwrap_or(usize::MAX).min(VALUE_BYTES_MAX);
         let mut databases = Database::COUNT;
-        if !at_start.is_piccolo() {
+        if !info_at_start.is_piccolo() {
             let reply = connection.call(&[b"CONFIG", b"GET", b"databases"])?;
-            databases = setting(&reply).unwrap_or(databases);
+            databases = parse_config_number(&reply).unwrap_or(databases);
         }
         let (summary, batch, batch_commands, batch_bytes) = Default::default();
         Ok(Self {
@@ -63,8 +64,8 @@ impl Target {
             is_dry_run: false,
             databases,
             connection,
-            at_start,
-            chosen,
+            info_at_start,
+            only_source_database,
             batch,
             batch_commands,
             batch_bytes,
@@ -72,13 +73,14 @@ impl Target {
     }
 
     /// Runs `copy`, then flushes and verifies. An error includes the number of keys imported.
-    pub(super) fn fill(
+    pub(super) fn run_import(
         mut self,
         copy: impl FnOnce(&mut Self) -> Result<(), ImportError>,
     ) -> Result<Summary, ImportError> {
         let start = unix_millis();
         let outcome = copy(&mut self).and_then(|()| self.flush()).and_then(|()| self.verify());
-        outcome.map_err(|cause| ImportError::Stopped(Box::new(cause), self.summary.imported))?;
+        outcome
+            .map_err(|cause| ImportError::Stopped(Box::new(cause), self.summary.keys_imported))?;
         self.summary.seconds = ((unix_millis() - start).max(1) as u64).div_ceil(1000) as u32;
         Ok(self.summary)
     }
@@ -97,13 +99,15 @@ impl Target {
     }
 
     pub(super) fn is_same_as(&self, server: &Info) -> bool {
-        server.shares_keys_with(&self.at_start)
+        server.shares_keys_with(&self.info_at_start)
     }
 
     /// The target database for a source database; `None` if it is not imported.
     pub(super) fn target_database(&self, database: u64) -> Option<u64> {
-        match self.chosen {
-            Some(chosen) => (chosen == database).then(|| self.connection.database()),
+        match self.only_source_database {
+            Some(only_source_database) => {
+                (only_source_database == database).then(|| self.connection.database())
+            }
             None => (database < self.databases as u64).then_some(database),
         }
     }
@@ -120,7 +124,7 @@ impl Target {
 
     /// Counts the keys in all databases that may have been written to.
     fn key_count(&mut self) -> Result<i64, ImportError> {
-        let databases: Vec<u64> = match self.chosen {
+        let databases: Vec<u64> = match self.only_source_database {
             Some(_) => vec![self.connection.database()],
             None => (0..self.databases as u64).collect(),
         };
@@ -131,7 +135,7 @@ impl Target {
     }
 
     /// Queues a string. `expiry` is absolute, in Unix milliseconds, so delays never extend a TTL.
-    pub(super) fn put(
+    pub(super) fn queue_string(
         &mut self,
         key: &[u8],
         value: &[u8],
@@ -154,10 +158,10 @@ impl Target {
         if self.is_dry_run {
             return Ok(());
         }
-        self.batch_commands += request.commands;
+        self.batch_commands += request.command_count;
         self.batch_bytes += bytes;
         self.batch.push(request);
-        self.summary.expiring += usize::from(expires);
+        self.summary.keys_with_ttl += usize::from(expires);
         let is_full =
             self.batch_commands >= BATCH_COMMANDS_TARGET || self.batch_bytes >= BATCH_BYTES_TARGET;
         if is_full { self.flush() } else { Ok(()) }
@@ -171,7 +175,7 @@ impl Target {
         self.flush()?;
         let reply = self.connection.call_all(&[request])?.concat();
         if error_code(&reply).is_some() {
-            Err(self.connection.unexpected(&reply))
+            Err(self.connection.unexpected_reply_error(&reply))
         } else {
             Ok(reply)
         }
@@ -184,25 +188,25 @@ impl Target {
     pub(super) fn flush(&mut self) -> Result<(), ImportError> {
         let mut refusal = None;
         self.connection.pipeline(&self.batch, |_, reply| match reply {
-            b"+OK\r\n" | [b'*', b'1'..=b'9', ..] => self.summary.imported += 1,
+            b"+OK\r\n" | [b'*', b'1'..=b'9', ..] => self.summary.keys_imported += 1,
             _ => refusal = Some(reply.to_vec()),
         })?;
         self.batch.clear();
         self.batch_commands = 0;
         self.summary.bytes += std::mem::take(&mut self.batch_bytes) as u64;
-        refusal.map_or(Ok(()), |reply| Err(self.connection.unexpected(&reply)))
+        refusal.map_or(Ok(()), |reply| Err(self.connection.unexpected_reply_error(&reply)))
     }
 
     /// Checks whether the target has lost acknowledged keys by a restart or by eviction.
     fn verify(&mut self) -> Result<(), ImportError> {
         let now = Info::fetch(&mut self.connection)?;
-        if now.run_id() != self.at_start.run_id() {
-            if self.key_count()? < self.summary.imported as i64 {
+        if now.run_id() != self.info_at_start.run_id() {
+            if self.key_count()? < self.summary.keys_imported as i64 {
                 let target = self.connection.address.to_string();
                 return Err(ImportError::Changed(target, "was restarted"));
             }
             self.summary.notes.insert("the target was restarted during the import".into());
-        } else if now.evicted_keys() != self.at_start.evicted_keys() {
+        } else if now.evicted_keys() != self.info_at_start.evicted_keys() {
             self.summary
                 .notes
                 .insert("the target is full, and has evicted keys to make room".into());
@@ -212,6 +216,6 @@ impl Target {
 }
 
 /// The number in a reply to `CONFIG GET`.
-fn setting(reply: &[u8]) -> Option<usize> {
+fn parse_config_number(reply: &[u8]) -> Option<usize> {
     number::parse_i64(value::bulk(value::array_items(reply)?.nth(1)?)?)?.try_into().ok()
 }

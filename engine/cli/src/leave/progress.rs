@@ -10,7 +10,7 @@ use super::slots_left;
 use crate::{output, progress_bar};
 
 const BAR_COLUMNS: usize = 16;
-const LINE_EVERY_SECONDS: u64 = 5;
+const LINE_INTERVAL_SECONDS: u64 = 5;
 
 /// Seconds of progress that an estimate of the remaining time needs.
 const ESTIMATE_AFTER_SECONDS: u64 = 5;
@@ -21,7 +21,7 @@ pub(super) struct Progress {
     bar: ProgressBar,
     /// The highest number of remaining slots, and when it was first seen.
     start: (u32, u64),
-    next_line: u64,
+    next_line_at: u64,
     blocked_because: Option<String>,
 }
 
@@ -29,7 +29,7 @@ impl Progress {
     pub(super) fn new(name: &str, terminal: ProgressDrawTarget) -> Self {
         let bar = ProgressBar::with_draw_target(None, terminal);
         let bar = progress_bar::styled(bar, &format!("{name}:"), BAR_COLUMNS);
-        Self { bar, start: (0, 0), next_line: 0, blocked_because: None }
+        Self { bar, start: (0, 0), next_line_at: 0, blocked_because: None }
     }
 
     pub(super) fn show(&mut self, status: &Status, out: &mut dyn Write) -> io::Result<()> {
@@ -51,8 +51,8 @@ impl Progress {
         if !self.bar.is_hidden() {
             let (total, left) = (self.start.0, slots_left(status));
             progress_bar::draw(&self.bar, (total - left).into(), total.into(), self.text(status));
-        } else if status.uptime_seconds >= self.next_line {
-            self.next_line = status.uptime_seconds + LINE_EVERY_SECONDS;
+        } else if status.uptime_seconds >= self.next_line_at {
+            self.next_line_at = status.uptime_seconds + LINE_INTERVAL_SECONDS;
             writeln!(out, "{}: {}", status.name, self.text(status))?;
         }
         out.flush()
@@ -70,7 +70,10 @@ impl Progress {
         let passed = status.uptime_seconds.saturating_sub(since);
         if passed >= ESTIMATE_AFTER_SECONDS && done > 0 && left > 0 {
             let seconds = (passed * u64::from(left)).div_ceil(done);
-            parts.push(format!("{} left", output::time(seconds.try_into().unwrap_or(u32::MAX))));
+            parts.push(format!(
+                "{} left",
+                output::format_duration(seconds.try_into().unwrap_or(u32::MAX))
+            ));
         }
         parts.join(", ")
     }

@@ -10,7 +10,7 @@ const ROWS: usize = 16;
 const SLOTS_PER_ROW: usize = Slot::COUNT as usize / ROWS;
 
 /// Width of the slot number before each row.
-const MARGIN: usize = 8;
+const ROW_LABEL_COLUMNS: usize = 8;
 
 /// Candidate distances between scale marks, in slots; the first that leaves enough room is used.
 const SCALE_STEPS: [usize; 4] = [64, 128, 256, 512];
@@ -34,7 +34,7 @@ pub struct Picture {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 struct SlotCell {
     /// Index of the node that should lead; `None` if the ring assigns none.
-    desired: Option<usize>,
+    desired_leader: Option<usize>,
     leadership: Leadership,
 }
 
@@ -44,19 +44,19 @@ enum Leadership {
     #[default]
     Leaderless,
     /// The leader does not respond.
-    Silent,
+    LeaderUnresponsive,
     /// A node other than the desired one leads.
-    Other,
+    OtherLeader,
     /// The desired node leads.
-    Desired,
+    DesiredLeader,
 }
 
 impl SlotCell {
     fn letter(self) -> char {
-        match (self.desired, self.leadership) {
-            (Some(index), Leadership::Desired) => letter(index),
-            (Some(index), Leadership::Other) => letter(index).to_ascii_lowercase(),
-            (_, Leadership::Silent) => '!',
+        match (self.desired_leader, self.leadership) {
+            (Some(index), Leadership::DesiredLeader) => letter(index),
+            (Some(index), Leadership::OtherLeader) => letter(index).to_ascii_lowercase(),
+            (_, Leadership::LeaderUnresponsive) => '!',
             _ => '.',
         }
     }
@@ -75,7 +75,7 @@ impl Picture {
             let desired = range.owners.first().and_then(|owner| index(owner));
             for slot in slots.iter_mut().take(usize::from(range.last) + 1).skip(range.first.into())
             {
-                slot.desired = desired;
+                slot.desired_leader = desired;
             }
         }
         for range in leaders {
@@ -87,11 +87,11 @@ impl Picture {
             let silent = state.is_none_or(MemberState::is_silent);
             for slot in slots.iter_mut().take(usize::from(range.last) + 1).skip(range.first.into())
             {
-                let is_desired = leader.is_some() && slot.desired == leader;
+                let is_desired = leader.is_some() && slot.desired_leader == leader;
                 slot.leadership = match (silent, is_desired) {
-                    (true, _) => Leadership::Silent,
-                    (false, true) => Leadership::Desired,
-                    (false, false) => Leadership::Other,
+                    (true, _) => Leadership::LeaderUnresponsive,
+                    (false, true) => Leadership::DesiredLeader,
+                    (false, false) => Leadership::OtherLeader,
                 };
             }
         }
@@ -104,9 +104,9 @@ impl Picture {
     ///
     /// If writing to `out` fails.
     pub fn draw(&self, columns: usize, colored: bool, out: &mut dyn Write) -> io::Result<()> {
-        let cells = columns.saturating_sub(MARGIN).clamp(16, SLOTS_PER_ROW);
+        let cells = columns.saturating_sub(ROW_LABEL_COLUMNS).clamp(16, SLOTS_PER_ROW);
         self.draw_rows(cells, colored, out)?;
-        writeln!(out, "{:MARGIN$}{}", "", scale(cells))?;
+        writeln!(out, "{:ROW_LABEL_COLUMNS$}{}", "", scale(cells))?;
         let about = if SLOTS_PER_ROW.is_multiple_of(cells) { "" } else { "about " };
         let slots = SLOTS_PER_ROW / cells;
         write!(out, "  a letter is the node that should lead {about}{slots} slots, ")?;
@@ -121,8 +121,8 @@ impl Picture {
             for cell in 0..cells {
                 let (from, to) = (cell * slots.len() / cells, (cell + 1) * slots.len() / cells);
                 let painted = most_frequent(slots.get(from..to).unwrap_or_default());
-                if colored && painted.desired != color {
-                    color = painted.desired;
+                if colored && painted.desired_leader != color {
+                    color = painted.desired_leader;
                     let code = color.and_then(|index| COLORS.get(index % COLORS.len()));
                     match code {
                         Some(code) => write!(out, "\x1b[38;5;{code}m")?,

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Turns line editing and echo off, until this is dropped or a signal terminates the program.
 pub(super) struct Keyboard {
     /// The terminal's original settings.
-    saved: Termios,
+    original_settings: Termios,
     quit: Receiver<()>,
 }
 
@@ -27,12 +27,12 @@ impl Keyboard {
         if !is_foreground() {
             return None;
         }
-        let (saved, signal) = (tcgetattr(stdin()).ok()?, Arc::new(AtomicUsize::new(0)));
+        let (original_settings, signal) = (tcgetattr(stdin()).ok()?, Arc::new(AtomicUsize::new(0)));
         let (sender, quit) = sync_channel(1);
-        let (restored, caught) = (saved.clone(), Arc::clone(&signal));
+        let (restored, caught) = (original_settings.clone(), Arc::clone(&signal));
         let watch = move || {
             while caught.load(Relaxed) == 0 {
-                if typed_quit() {
+                if has_typed_quit() {
                     sender.try_send(()).unwrap_or_default();
                 }
                 pause(POLL_INTERVAL);
@@ -44,9 +44,9 @@ impl Keyboard {
         for number in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
             signal_hook::flag::register_usize(number, Arc::clone(&signal), number as usize).ok()?;
         }
-        let mut unbuffered = saved.clone();
+        let mut unbuffered = original_settings.clone();
         unbuffered.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
-        configure(&unbuffered).then(|| Self { saved, quit })
+        configure(&unbuffered).then(|| Self { original_settings, quit })
     }
 
     /// Waits up to `duration`. Returns whether the user has pressed `q`.
@@ -57,11 +57,11 @@ impl Keyboard {
 
 impl Drop for Keyboard {
     fn drop(&mut self) {
-        configure(&self.saved);
+        configure(&self.original_settings);
     }
 }
 
-fn typed_quit() -> bool {
+fn has_typed_quit() -> bool {
     let mut keys = [0; 64];
     rustix::io::ioctl_fionread(stdin()).is_ok_and(|bytes| bytes > 0)
         && is_foreground()

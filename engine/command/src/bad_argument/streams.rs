@@ -1,17 +1,17 @@
 //! Error replies of the stream commands, with the error texts of Redis where it has the error too.
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum BadStream {
+pub(crate) enum BadStreamArgument {
     #[error("ERR Invalid stream ID specified as stream command argument")]
-    Id,
+    InvalidId,
     #[error("ERR invalid {0} ID for the interval")]
-    Interval(&'static str),
+    InvalidInterval(&'static str),
     #[error("ERR The ID specified in XADD must be greater than 0-0")]
     ZeroId,
     #[error("ERR The ID specified in XADD is equal or smaller than the target stream top item")]
     IdNotIncreasing,
     #[error("ERR The stream has exhausted the last possible ID, unable to add more items")]
-    Exhausted,
+    IdsExhausted,
     #[error("ERR The {0} argument must be >= 0.")]
     Negative(&'static str),
     #[error("ERR syntax error, MAXLEN and MINID options at the same time are not compatible")]
@@ -21,9 +21,9 @@ pub(crate) enum BadStream {
     #[error("ERR syntax error, LIMIT cannot be used without {0}")]
     LimitWithout(&'static str),
     #[error("ERR entries_added must be positive")]
-    EntriesAdded,
+    NegativeEntriesAdded,
     #[error("ERR The ID specified in XSETID is smaller than {0}")]
-    IdBelow(&'static str),
+    SetIdTooSmall(&'static str),
     #[error("ERR The entries_added specified in XSETID is smaller than the target stream length")]
     EntriesAddedTooSmall,
 
@@ -31,7 +31,7 @@ pub(crate) enum BadStream {
         "ERR Unbalanced '{0}' list of streams: for each stream key an ID or '{1}' must be \
          specified."
     )]
-    Unbalanced(&'static str, char),
+    UnbalancedKeysAndIds(&'static str, char),
     #[error("ERR The {0} option is only supported by XREADGROUP. You called XREAD instead.")]
     OnlyInXreadgroup(&'static str),
     #[error("ERR Missing GROUP option for XREADGROUP")]
@@ -60,18 +60,18 @@ pub(crate) enum BadStream {
     )]
     NoStream,
     #[error("ERR value for ENTRIESREAD must be positive or -1")]
-    EntriesRead,
+    InvalidEntriesRead,
     #[error("ERR unknown subcommand or wrong number of arguments for '{0}'. Try {1} HELP.")]
-    Subcommand(String, &'static str),
+    UnknownSubcommand(String, &'static str),
     #[error("ERR Invalid {0} argument for {1}")]
-    Argument(&'static str, &'static str),
+    InvalidArgument(&'static str, &'static str),
     #[error("ERR Unrecognized XCLAIM option '{0}'")]
-    ClaimOption(String),
+    UnknownClaimOption(String),
     #[error("ERR COUNT must be > 0")]
-    Count,
+    CountNotPositive,
 
     #[error("ERR BLOCK is not supported: poll without it")]
-    Block,
+    BlockUnsupported,
     #[error("ERR group and consumer names are limited to {0} bytes")]
     NameTooLong(usize),
     #[error("ERR the fields of a stream entry are limited to {0} bytes in total")]

@@ -10,7 +10,7 @@ use crate::call::{Call, Outcome};
 /// zeros.
 const OFFSET_END: usize = 1 << 32;
 
-const OVERFLOWS: [(&str, Overflow); 3] =
+const OVERFLOW_KEYWORDS: [(&str, Overflow); 3] =
     [("wrap", Overflow::Wrap), ("sat", Overflow::Saturate), ("fail", Overflow::Fail)];
 
 #[derive(Clone, Copy)]
@@ -63,7 +63,8 @@ fn parse(mut words: &[&[u8]], bytes_max: usize) -> Result<Vec<(Field, Operation)
         words = match words {
             [] => return Ok(operations),
             [word, how, rest @ ..] if is_keyword(word, "overflow") => {
-                overflow = match_keyword(how, OVERFLOWS).or(Err(BadArgument::OverflowType))?;
+                overflow = match_keyword(how, OVERFLOW_KEYWORDS)
+                    .or(Err(BadArgument::InvalidOverflowType))?;
                 rest
             }
             [word, kind, offset, rest @ ..] if is_keyword(word, "get") => {
@@ -94,7 +95,7 @@ pub(super) fn string_of<'a>(call: &'a mut Call<'_, '_, '_>) -> Result<&'a [u8], 
 /// Sets `field` to `number`. Writes nothing if the string already has those bytes.
 pub(super) fn write(call: &mut Call<'_, '_, '_>, field: Field, number: i64) -> Outcome {
     let (string, part) = (string_of(call)?, field.bytes());
-    let bytes = &field.bytes_with(string, number)[..part.len()];
+    let bytes = &field.window_with_value(string, number)[..part.len()];
     if string.get(part.clone()) != Some(bytes) {
         call.keyspace.patch(call.key, part.start, bytes);
     }
@@ -129,7 +130,7 @@ impl Field {
             match kind.split_first().map(|(sign, bits)| (sign, parse_non_negative(bits))) {
                 Some((b'i', Some(bits @ 1..=64))) => (true, bits),
                 Some((b'u', Some(bits @ 1..=63))) => (false, bits),
-                _ => return Err(BadArgument::BitFieldType),
+                _ => return Err(BadArgument::InvalidBitFieldType),
             };
         let (offset, unit) = offset.strip_prefix(b"#").map_or((offset, 1), |index| (index, bits));
         Self::new(
@@ -141,12 +142,16 @@ impl Field {
 
     fn new(offset: Option<usize>, bits: usize, is_signed: bool) -> Result<Self, BadArgument> {
         let offset = offset.filter(|offset| *offset < OFFSET_END);
-        Ok(Self { offset: offset.ok_or(BadArgument::BitOffset)?, bits, is_signed })
+        Ok(Self { offset: offset.ok_or(BadArgument::InvalidBitOffset)?, bits, is_signed })
     }
 
     /// Returns the field if it lies within the first `bytes_max` bytes, the maximum string length.
     pub(super) fn check_writable(self, bytes_max: usize) -> Result<Self, BadArgument> {
-        if self.bytes().end > bytes_max { Err(BadArgument::BitLimit(bytes_max)) } else { Ok(self) }
+        if self.bytes().end > bytes_max {
+            Err(BadArgument::BitOffsetTooLarge(bytes_max))
+        } else {
+            Ok(self)
+        }
     }
 
     /// The range of bytes that the field overlaps.
@@ -155,13 +160,14 @@ impl Field {
     }
 
     pub(super) fn read(self, string: &[u8]) -> i64 {
-        self.wrap((self.window(string) >> self.shift()) as i128)
+        self.wrap((self.window(string) >> self.trailing_bits()) as i128)
     }
 
     /// The 16 bytes of `string` from the start of [`Self::bytes`], with the field set to `number`.
-    pub(super) fn bytes_with(self, string: &[u8], number: i64) -> [u8; 16] {
-        let mask = ((1 << self.bits) - 1) << self.shift();
-        (self.window(string) & !mask | (number as u128) << self.shift() & mask).to_be_bytes()
+    pub(super) fn window_with_value(self, string: &[u8], number: i64) -> [u8; 16] {
+        let mask = ((1 << self.bits) - 1) << self.trailing_bits();
+        (self.window(string) & !mask | (number as u128) << self.trailing_bits() & mask)
+            .to_be_bytes()
     }
 
     /// Interprets the argument of SET. As in Redis, an unsigned field takes a negative number as a
@@ -195,7 +201,7 @@ impl Field {
     }
 
     /// The number of bits that follow the field in [`Self::window`].
-    fn shift(self) -> usize {
+    fn trailing_bits(self) -> usize {
         128 - self.offset % 8 - self.bits
     }
 }

@@ -46,7 +46,7 @@ pub(crate) fn pop_many(
     reply: &mut Reply<'_>,
 ) -> Outcome {
     let indices = end.take_range(0..editor.read().len(), 0, count);
-    format.popped().write_range(editor.read(), indices.clone(), end, reply)?;
+    format.with_pop_limit().write_range(editor.read(), indices.clone(), end, reply)?;
     editor.cut(indices);
     Ok(())
 }
@@ -64,7 +64,7 @@ pub(super) fn pop_one(editor: &mut Editor<'_>, end: End, reply: &mut Reply<'_>) 
 
 /// `key cursor [MATCH pattern] [COUNT count]`
 pub(super) fn scan(call: &mut Call<'_, '_, '_>, kind: Kind, format: ReplyFormat) -> Outcome {
-    let cursor = sweep::cursor(call.args.get(2)).ok_or(BadArgument::Cursor)?;
+    let cursor = sweep::cursor(call.args.get(2)).ok_or(BadArgument::InvalidCursor)?;
     let collection = call.keyspace.collection(call.key, kind)?;
     let (mut found, mut next) = (Vec::new(), 0);
     // Redis parses the options only if the key exists.

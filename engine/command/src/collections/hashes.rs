@@ -117,7 +117,7 @@ fn hincrby(call: &mut Call<'_, '_, '_>) -> Outcome {
     let (field, by) = (call.args.get(2), integer(call.args.get(3))?);
     call.keyspace.alter(call.key, Hash, |hash| {
         let old = hash.read().get(field).map_or(Some(0), parse_i64);
-        let sum = old.ok_or(BadArgument::FieldInteger)?.checked_add(by);
+        let sum = old.ok_or(BadArgument::HashValueNotAnInteger)?.checked_add(by);
         let sum = sum.ok_or(BadArgument::Overflow)?;
         hash.set(field, itoa::Buffer::new().format(sum).as_bytes());
         call.reply.integer(sum);
@@ -127,13 +127,14 @@ fn hincrby(call: &mut Call<'_, '_, '_>) -> Outcome {
 
 fn hincrbyfloat(call: &mut Call<'_, '_, '_>) -> Outcome {
     let field = call.args.get(2);
-    let by = LongDouble::parse(call.args.get(3)).ok_or(BadArgument::Float)?;
+    let by = LongDouble::parse(call.args.get(3)).ok_or(BadArgument::NotAFloat)?;
     if by == LongDouble::Infinite {
         return Err(BadArgument::Infinite);
     }
     call.keyspace.alter(call.key, Hash, |hash| {
         let old = hash.read().get(field).map_or(Some(LongDouble::ZERO), LongDouble::parse);
-        let sum = old.ok_or(BadArgument::FieldFloat)?.add(by).ok_or(BadArgument::NotFinite)?;
+        let sum =
+            old.ok_or(BadArgument::HashValueNotAFloat)?.add(by).ok_or(BadArgument::NotFinite)?;
         let text = sum.to_decimal();
         hash.set(field, text.as_bytes());
         call.reply.bulk(text.as_bytes());

@@ -9,7 +9,8 @@ use super::common::{self, len};
 use super::reply_format::{ReplyFormat, count_fitting};
 use crate::arguments::End::{self, Head, Tail};
 use crate::arguments::{
-    Indices, index, is_keyword, match_keyword, optional_count, parse_negatable, parse_non_negative,
+    Indices, index, is_keyword, match_keyword, parse_negatable, parse_non_negative,
+    parse_optional_count,
 };
 use crate::bad_argument::{BadArgument, integer};
 use crate::call::{Call, Outcome, slot};
@@ -91,7 +92,7 @@ fn pop_elements(call: &mut Call<'_, '_, '_>, end: End, command: &'static str) ->
     if call.args.len() > 3 {
         return Err(BadArgument::Arity(command));
     }
-    let count = optional_count(call.args)?;
+    let count = parse_optional_count(call.args)?;
     call.keyspace.alter(call.key, List, |list| match count {
         Some(_) if list.read().is_empty() => {
             call.reply.null_array();
@@ -121,7 +122,8 @@ fn lset(call: &mut Call<'_, '_, '_>) -> Outcome {
         if list.read().is_empty() {
             return Err(BadArgument::NoSuchKey);
         }
-        let index = index(call.args.get(2), list.read().len())?.ok_or(BadArgument::Index)?;
+        let index =
+            index(call.args.get(2), list.read().len())?.ok_or(BadArgument::IndexOutOfRange)?;
         list.replace(index, call.args.get(3));
         call.reply.ok();
         Ok(())
@@ -144,7 +146,11 @@ fn ltrim(call: &mut Call<'_, '_, '_>) -> Outcome {
 
 /// `source destination LEFT | RIGHT LEFT | RIGHT`
 fn lmove(call: &mut Call<'_, '_, '_>) -> Outcome {
-    move_element(call, End::of_list(call.args.get(3))?, End::of_list(call.args.get(4))?)
+    move_element(
+        call,
+        End::parse_left_or_right(call.args.get(3))?,
+        End::parse_left_or_right(call.args.get(4))?,
+    )
 }
 
 /// Pushes before it pops. So an error at the destination changes nothing, and a list that is both
@@ -165,7 +171,7 @@ fn move_element(call: &mut Call<'_, '_, '_>, from: End, to: End) -> Outcome {
 
 /// `key element [RANK rank] [COUNT count] [MAXLEN len]`
 fn lpos(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let search = Search::parse(call.args)?;
+    let search = ElementSearch::parse(call.args)?;
     let found = search.indices(call.keyspace.collection(call.key, List)?);
     if search.count.is_some() {
         let bytes = |index: &usize| ":0\r\n".len() + index.max(&1).ilog10() as usize;
@@ -197,8 +203,11 @@ fn linsert(call: &mut Call<'_, '_, '_>) -> Outcome {
 /// `key count element`
 fn lrem(call: &mut Call<'_, '_, '_>) -> Outcome {
     let (from, count) = split_direction(integer(call.args.get(2))?);
-    let search =
-        Search { from, count: Some(all_if_zero(count)), ..Search::first(call.args.get(3)) };
+    let search = ElementSearch {
+        from,
+        count: Some(all_if_zero(count)),
+        ..ElementSearch::first(call.args.get(3))
+    };
     let removed = call.keyspace.alter(call.key, List, |list| {
         let mut found = search.indices(list.read());
         found.sort_unstable();
@@ -212,20 +221,20 @@ fn lrem(call: &mut Call<'_, '_, '_>) -> Outcome {
     Ok(())
 }
 
-struct Search<'a> {
+struct ElementSearch<'a> {
     wanted: &'a [u8],
     from: End,
     /// The number of matches to skip (RANK).
-    skipped: usize,
+    matches_to_skip: usize,
     /// The maximum number of matches to return (COUNT); one by default.
     count: Option<usize>,
     /// The maximum number of elements to compare (MAXLEN).
     max_len: usize,
 }
 
-impl<'a> Search<'a> {
+impl<'a> ElementSearch<'a> {
     fn first(wanted: &'a [u8]) -> Self {
-        Self { wanted, from: Head, skipped: 0, count: None, max_len: usize::MAX }
+        Self { wanted, from: Head, matches_to_skip: 0, count: None, max_len: usize::MAX }
     }
 
     fn parse(args: &Args<'a>) -> Result<Self, BadArgument> {
@@ -239,7 +248,7 @@ impl<'a> Search<'a> {
                 Some(word) if is_keyword(option, "rank") => {
                     let (from, rank) = split_direction(parse_negatable(word)?);
                     search.from = from;
-                    search.skipped = rank.checked_sub(1).ok_or(BadArgument::RankZero)?;
+                    search.matches_to_skip = rank.checked_sub(1).ok_or(BadArgument::RankZero)?;
                 }
                 Some(word) if is_keyword(option, "count") => {
                     search.count = Some(limit(word, "COUNT")?);
@@ -264,7 +273,7 @@ impl<'a> Search<'a> {
 
     fn find_matches<'e>(&self, elements: impl Iterator<Item = (Element<'e>, usize)>) -> Vec<usize> {
         let matches = elements.filter(|(it, _)| it.name == self.wanted).map(|(_, index)| index);
-        matches.skip(self.skipped).take(self.count.unwrap_or(1)).collect()
+        matches.skip(self.matches_to_skip).take(self.count.unwrap_or(1)).collect()
     }
 }
 

@@ -6,7 +6,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::reply_format::{ReplyFormat, write_popped};
-use crate::arguments::{has_trailing_option, optional_count, parse_negatable};
+use crate::arguments::{has_trailing_option, parse_negatable, parse_optional_count};
 use crate::bad_argument::BadArgument;
 use crate::call::{Call, Outcome};
 
@@ -51,7 +51,7 @@ fn parse_count_and_format(args: &Args<'_>, kind: Kind) -> Result<(i64, ReplyForm
 
 /// `key [count]`
 pub(super) fn spop(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let (count, mut sampler) = (optional_count(call.args)?, Sampler::of(call));
+    let (count, mut sampler) = (parse_optional_count(call.args)?, Sampler::of(call));
     call.keyspace.alter(call.key, Kind::Set, |set| match count {
         Some(count) => pop_several(set, count, &mut sampler, call.reply),
         None => pop_one(set, &mut sampler, call.reply),
@@ -75,7 +75,7 @@ fn pop_several(
     reply: &mut Reply<'_>,
 ) -> Outcome {
     let picked = sampler.pick_distinct(set.read(), count);
-    ReplyFormat::SET.popped().write(picked.iter().copied(), reply)?;
+    ReplyFormat::SET.with_pop_limit().write(picked.iter().copied(), reply)?;
     let members: Vec<_> = picked.iter().map(|member| member.name.to_vec()).collect();
     for member in members {
         set.remove(&member);

@@ -20,7 +20,7 @@ const POPPED_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 pub(crate) struct ReplyFormat {
     aggregate: Aggregate,
     parts: ElementParts,
-    is_popped: bool,
+    has_pop_limit: bool,
 }
 
 /// The RESP aggregate that holds the elements.
@@ -61,12 +61,12 @@ impl ReplyFormat {
     pub(super) const FIELDS_FLAT: Self = Self::new(Aggregate::Flat, ElementParts::NameAndValue);
 
     const fn new(aggregate: Aggregate, parts: ElementParts) -> Self {
-        Self { aggregate, parts, is_popped: false }
+        Self { aggregate, parts, has_pop_limit: false }
     }
 
     /// The same format with the size limit for popped elements.
-    pub(super) fn popped(self) -> Self {
-        Self { is_popped: true, ..self }
+    pub(super) fn with_pop_limit(self) -> Self {
+        Self { has_pop_limit: true, ..self }
     }
 
     /// Writes the elements at `indices`, starting at the end `from`.
@@ -90,7 +90,7 @@ impl ReplyFormat {
         reply: &mut Reply<'_>,
     ) -> Outcome {
         let lengths = elements.clone().map(|element| self.parts.bytes(element));
-        let count = if self.is_popped {
+        let count = if self.has_pop_limit {
             count_within(reply.budget(POPPED_BYTES_MAX), lengths, BadArgument::PopTooLong)?
         } else {
             count_fitting(lengths, reply)?

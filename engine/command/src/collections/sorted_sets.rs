@@ -11,7 +11,7 @@ use super::zrange::RangeBy::{self, Lex, Rank, Score};
 use super::zrange::RangeSyntax::{self, Fixed, Full};
 use super::zrange::{Interval, RangeQuery};
 use crate::arguments::End::{self, Head, Tail};
-use crate::arguments::{has_trailing_option, optional_count};
+use crate::arguments::{has_trailing_option, parse_optional_count};
 use crate::bad_argument::BadArgument;
 use crate::call::{Call, Outcome, slot};
 use crate::row::{Row, commands, tip};
@@ -136,7 +136,7 @@ fn remove_range(call: &mut Call<'_, '_, '_>, by: RangeBy) -> Outcome {
 
 /// `key [count]`
 fn pop_members(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {
-    let (count, format) = match optional_count(call.args)? {
+    let (count, format) = match parse_optional_count(call.args)? {
         Some(count) => (count, ReplyFormat::SCORED),
         None => (1, ReplyFormat::SCORED_FLAT),
     };

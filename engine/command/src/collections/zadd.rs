@@ -15,7 +15,7 @@ pub(super) fn zadd(call: &mut Call<'_, '_, '_>) -> Outcome {
 
 /// `key increment member`
 pub(super) fn zincrby(call: &mut Call<'_, '_, '_>) -> Outcome {
-    add_members(call, ZaddOptions { increments: true, ..ZaddOptions::default() })
+    add_members(call, ZaddOptions { is_increment: true, ..ZaddOptions::default() })
 }
 
 fn add_members(call: &mut Call<'_, '_, '_>, mut flags: ZaddOptions) -> Outcome {
@@ -26,9 +26,9 @@ fn add_members(call: &mut Call<'_, '_, '_>, mut flags: ZaddOptions) -> Outcome {
         .step_by(2)
         .map(|at| Some((score::parse(args.get(at))?, args.get(at + 1))))
         .collect::<Option<_>>()
-        .ok_or(BadArgument::Float)?;
+        .ok_or(BadArgument::NotAFloat)?;
     call.keyspace.alter(call.key, Kind::SortedSet, |set| {
-        if flags.increments {
+        if flags.is_increment {
             call.reply.double_or_null(flags.increment(set, pairs[0])?);
         } else {
             call.reply.count(pairs.iter().filter(|pair| flags.set_score(set, **pair)).count());
@@ -44,8 +44,8 @@ struct ZaddOptions {
     only_present: bool,
     only_greater: bool,
     only_less: bool,
-    counts_changed: bool,
-    increments: bool,
+    reports_changed_count: bool,
+    is_increment: bool,
 }
 
 impl ZaddOptions {
@@ -56,8 +56,8 @@ impl ZaddOptions {
             ("xx", &mut self.only_present),
             ("gt", &mut self.only_greater),
             ("lt", &mut self.only_less),
-            ("ch", &mut self.counts_changed),
-            ("incr", &mut self.increments),
+            ("ch", &mut self.reports_changed_count),
+            ("incr", &mut self.is_increment),
         ];
         match_keyword(word, options).map(|is_set| *is_set = true).is_ok()
     }
@@ -73,7 +73,7 @@ impl ZaddOptions {
             > 1
         {
             Err(BadArgument::GtLtNx)
-        } else if self.increments && argument_count > 2 {
+        } else if self.is_increment && argument_count > 2 {
             Err(BadArgument::SeveralIncrements)
         } else {
             Ok(())
@@ -94,7 +94,7 @@ impl ZaddOptions {
             return false;
         }
         let old = set.set_score(member, score);
-        old.is_none() || self.counts_changed && old != Some(score)
+        old.is_none() || self.reports_changed_count && old != Some(score)
     }
 
     /// Returns the new score, or `None` if the options forbid the update.

@@ -15,7 +15,7 @@ use crate::bad_argument::{BadArgument, integer};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RangeQuery<'a> {
     interval: Interval<'a>,
-    skipped: usize,
+    members_to_skip: usize,
     count: usize,
     pub(super) from: End,
     pub(super) format: ReplyFormat,
@@ -51,7 +51,7 @@ impl<'a> RangeQuery<'a> {
         let all_if_negative = |number| usize::try_from(number).unwrap_or(usize::MAX);
         Ok(Self {
             interval: Interval::parse(by, args.get(min), args.get(max))?,
-            skipped: all_if_negative(offset),
+            members_to_skip: all_if_negative(offset),
             count: all_if_negative(count),
             from,
             format: if with_scores { ReplyFormat::SCORED } else { ReplyFormat::NAMES },
@@ -63,7 +63,7 @@ impl<'a> RangeQuery<'a> {
         let ranks = self.interval.ranks(set);
         match self.interval {
             Interval::Ranks(_) => self.from.take_range(0..set.len(), ranks.start, ranks.len()),
-            Interval::Between(..) => self.from.take_range(ranks, self.skipped, self.count),
+            Interval::Between(..) => self.from.take_range(ranks, self.members_to_skip, self.count),
         }
     }
 }
@@ -140,8 +140,8 @@ impl<'a> Interval<'a> {
     pub(super) fn parse(by: RangeBy, min: &'a [u8], max: &'a [u8]) -> Result<Self, BadArgument> {
         let parse_boundary = match by {
             RangeBy::Rank => return Indices::parse(min, max).map(Self::Ranks),
-            RangeBy::Score => Boundary::of_score,
-            RangeBy::Lex => Boundary::of_name,
+            RangeBy::Score => Boundary::parse_score,
+            RangeBy::Lex => Boundary::parse_lex,
         };
         Ok(Self::Between(parse_boundary(min, Side::Below)?, parse_boundary(max, Side::Above)?))
     }
@@ -159,22 +159,22 @@ impl<'a> Interval<'a> {
 
 impl<'a> Boundary<'a> {
     /// `score | (score`
-    fn of_score(word: &'a [u8], inclusive_side: Side) -> Result<Self, BadArgument> {
+    fn parse_score(word: &'a [u8], inclusive_side: Side) -> Result<Self, BadArgument> {
         let (text, side) = match word {
             [b'(', text @ ..] => (text, inclusive_side.opposite()),
             text => (text, inclusive_side),
         };
-        Ok(Self::Score(score::parse_lenient(text).ok_or(BadArgument::ScoreRange)?, side))
+        Ok(Self::Score(score::parse_lenient(text).ok_or(BadArgument::InvalidScoreRange)?, side))
     }
 
     /// `- | + | [name | (name`
-    fn of_name(word: &'a [u8], inclusive_side: Side) -> Result<Self, BadArgument> {
+    fn parse_lex(word: &'a [u8], inclusive_side: Side) -> Result<Self, BadArgument> {
         match word {
             b"-" => Ok(Self::BelowAll),
             b"+" => Ok(Self::AboveAll),
             [b'[', name @ ..] => Ok(Self::Name(name, inclusive_side)),
             [b'(', name @ ..] => Ok(Self::Name(name, inclusive_side.opposite())),
-            _ => Err(BadArgument::LexRange),
+            _ => Err(BadArgument::InvalidLexRange),
         }
     }
 

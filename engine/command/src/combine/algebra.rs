@@ -116,14 +116,16 @@ impl<'a> SetOperation<'a> {
 
 impl<'a> WeightedSource<'a> {
     fn members(self) -> impl Iterator<Item = Member<'a>> {
-        self.source.iter().map(move |element| (element.name, nan_to_zero(self.weighted(element))))
+        self.source
+            .iter()
+            .map(move |element| (element.name, nan_to_zero(self.weighted_score(element))))
     }
 
     fn score(self, name: &[u8]) -> Option<f64> {
-        self.source.get(name).map(|value| self.weighted(Element { name, value }))
+        self.source.get(name).map(|value| self.weighted_score(Element { name, value }))
     }
 
-    fn weighted(self, element: Element<'_>) -> f64 {
+    fn weighted_score(self, element: Element<'_>) -> f64 {
         if self.source.kind() == Kind::Set { self.weight } else { self.weight * element.score() }
     }
 }

@@ -55,7 +55,7 @@ pub(crate) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Repl
         let packed_sources = sources.iter().map(|source| pack(*source, &mut budget));
         let Some(packed_sources) = packed_sources.collect::<Option<Vec<_>>>() else {
             let bytes = sources.iter().map(|source| source.bytes()).sum();
-            reply.integer(TransferSize { elements, bytes }.weight() as i64);
+            reply.integer(TransferSize { elements, bytes }.normalized_size() as i64);
             return Ok(());
         };
         reply.array(1 + 2 * packed_sources.len());
@@ -107,9 +107,12 @@ fn run(
         return Err(BadArgument::Malformed);
     }
     let opened = |index| Ok((args.get(index), PackedCollection::parse(args.get(index + 1))?));
-    let fetched = (2..name).step_by(2).map(opened).collect::<Result<_, BadArgument>>()?;
-    let budget = (!stores).then_some(TransferSize::MAX);
-    super::run(Operands { args: args.starting_at(name), keyspace, fetched, budget }, reply)
+    let fetched_sources = (2..name).step_by(2).map(opened).collect::<Result<_, BadArgument>>()?;
+    let result_budget = (!stores).then_some(TransferSize::MAX);
+    super::run(
+        Operands { args: args.starting_at(name), keyspace, fetched_sources, result_budget },
+        reply,
+    )
 }
 
 fn number(args: &Args<'_>, index: usize) -> Result<usize, BadArgument> {
@@ -153,11 +156,11 @@ mod tests {
                 (&format!("ZADD z 1 {}", 100 + number), ":1"),
             ]);
         }
-        let budget = Some(TransferSize { elements: 400, ..TransferSize::MAX });
+        let result_budget = Some(TransferSize { elements: 400, ..TransferSize::MAX });
         let mut run_with_budget = |line: &str| {
             with_args(format!("{line}\n").as_bytes(), |args| {
                 slot.keyspace(|keyspace| {
-                    let operands = Operands { budget, ..Operands::new(*args, keyspace) };
+                    let operands = Operands { result_budget, ..Operands::new(*args, keyspace) };
                     let mut out = Vec::new();
                     steps_of(|| crate::combine::run(operands, &mut Reply::new(&mut out, false)))
                 })

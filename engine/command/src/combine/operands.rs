@@ -20,15 +20,15 @@ pub(crate) struct Operands<'a, 'k> {
     pub(super) args: Args<'a>,
     pub(super) keyspace: &'a mut Keyspace<'k>,
     /// The sources fetched from other slots, by key.
-    pub(super) fetched: BTreeMap<&'a [u8], PackedCollection<'a>>,
+    pub(super) fetched_sources: BTreeMap<&'a [u8], PackedCollection<'a>>,
     /// The size limit of the result, if the destination is in another slot.
-    pub(super) budget: Option<TransferSize>,
+    pub(super) result_budget: Option<TransferSize>,
 }
 
 impl<'a, 'k> Operands<'a, 'k> {
     /// The operands of a command whose keys are all in this slot.
     pub(super) fn new(args: Args<'a>, keyspace: &'a mut Keyspace<'k>) -> Self {
-        Self { args, keyspace, fetched: BTreeMap::new(), budget: None }
+        Self { args, keyspace, fetched_sources: BTreeMap::new(), result_budget: None }
     }
 
     /// The collections at the keys with these argument indices. Each key must be missing or hold
@@ -39,13 +39,13 @@ impl<'a, 'k> Operands<'a, 'k> {
         kinds: &[Kind],
     ) -> Result<(Vec<Source<'_>>, &Keyspace<'k>), CollectionError> {
         let keys: Vec<_> = indices.map(|index| key_at(&self.args, self.keyspace, index)).collect();
-        for key in keys.iter().filter(|key| !self.fetched.contains_key(key.bytes)) {
+        for key in keys.iter().filter(|key| !self.fetched_sources.contains_key(key.bytes)) {
             self.keyspace.get(*key);
         }
-        let source = |key: Key<'_>| match self.fetched.get(key.bytes) {
+        let source = |key: Key<'_>| match self.fetched_sources.get(key.bytes) {
             Some(packed) if kinds.contains(&packed.kind) => Ok(Source::Fetched(packed)),
             Some(_) => Err(CollectionError::WrongType),
-            None => self.peek(key, kinds).map(Source::Local),
+            None => self.collection_of_kinds(key, kinds).map(Source::Local),
         };
         Ok((keys.into_iter().map(source).collect::<Result<_, _>>()?, self.keyspace))
     }
@@ -59,15 +59,19 @@ impl<'a, 'k> Operands<'a, 'k> {
     ) -> Result<(Collection<'_>, &Keyspace<'k>), CollectionError> {
         let key = key_at(&self.args, self.keyspace, index);
         self.keyspace.get(key);
-        Ok((self.peek(key, kinds)?, self.keyspace))
+        Ok((self.collection_of_kinds(key, kinds)?, self.keyspace))
     }
 
     /// Maximum number of elements in a stored result. Commands check it before doing the work.
-    pub(super) fn stored_max(&self) -> usize {
-        self.budget.map_or(usize::MAX, |budget| budget.elements)
+    pub(super) fn stored_elements_max(&self) -> usize {
+        self.result_budget.map_or(usize::MAX, |result_budget| result_budget.elements)
     }
 
-    fn peek(&self, key: Key<'_>, kinds: &[Kind]) -> Result<Collection<'_>, CollectionError> {
+    fn collection_of_kinds(
+        &self,
+        key: Key<'_>,
+        kinds: &[Kind],
+    ) -> Result<Collection<'_>, CollectionError> {
         let found = self.keyspace.peek(key)?.unwrap_or(Collection::empty(kinds[0]));
         if kinds.contains(&found.kind()) { Ok(found) } else { Err(CollectionError::WrongType) }
     }
@@ -80,8 +84,10 @@ impl<'a, 'k> Operands<'a, 'k> {
         result: OwnedCollection,
         reply: &mut Reply<'_>,
     ) -> Outcome {
-        if let Some(mut budget) = self.budget {
-            reply.bulk(&pack(result.read(), &mut budget).ok_or(BadArgument::TransferTooLarge)?);
+        if let Some(mut result_budget) = self.result_budget {
+            reply.bulk(
+                &pack(result.read(), &mut result_budget).ok_or(BadArgument::TransferTooLarge)?,
+            );
         } else {
             reply.integer(result.read().len() as i64);
             self.keyspace.store(self.keyspace.key(destination), result)?;

@@ -24,7 +24,7 @@ impl TransferSize {
     pub const MAX: Self = Self { elements: 250_000, bytes: 16 << 20 };
 
     /// A single number for comparing sizes, scaled so that both limits have about equal weight.
-    pub(super) fn weight(self) -> usize {
+    pub(super) fn normalized_size(self) -> usize {
         self.bytes.max(self.elements * (Self::MAX.bytes / Self::MAX.elements))
     }
 
@@ -59,7 +59,7 @@ pub(super) struct PackedCollection<'a> {
     pub(super) kind: Kind,
     pub(super) elements: Vec<Element<'a>>,
     /// The indices of the elements, sorted by name. Built at the first lookup.
-    by_name: OnceCell<Vec<usize>>,
+    indices_by_name: OnceCell<Vec<usize>>,
 }
 
 impl<'a> PackedCollection<'a> {
@@ -71,19 +71,19 @@ impl<'a> PackedCollection<'a> {
             let element = rest.next().filter(|element| !element.score().is_nan());
             elements.push(element.ok_or(BadArgument::Malformed)?);
         }
-        Ok(Self { kind, elements, by_name: OnceCell::new() })
+        Ok(Self { kind, elements, indices_by_name: OnceCell::new() })
     }
 
     /// The value of a member.
     pub(super) fn get(&self, name: &[u8]) -> Option<&'a [u8]> {
         let name_at = |index: &usize| self.elements[*index].name;
-        let by_name = self.by_name.get_or_init(|| {
+        let indices_by_name = self.indices_by_name.get_or_init(|| {
             let mut indices: Vec<_> = (0..self.elements.len()).collect();
             indices.sort_unstable_by_key(name_at);
             indices
         });
-        let found = by_name.binary_search_by_key(&name, name_at).ok()?;
-        Some(self.elements[by_name[found]].value)
+        let found = indices_by_name.binary_search_by_key(&name, name_at).ok()?;
+        Some(self.elements[indices_by_name[found]].value)
     }
 
     pub(super) fn to_collection(&self, keyspace: &Keyspace<'_>) -> OwnedCollection {

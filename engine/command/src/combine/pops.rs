@@ -13,14 +13,16 @@ use crate::key_at;
 use crate::key_spec::keys_after_count;
 
 pub(super) fn lmpop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    run_or_write_error(reply, |reply| pop_first(Kind::List, args, keyspace, reply));
+    run_or_write_error(reply, |reply| pop_from_first_nonempty(Kind::List, args, keyspace, reply));
 }
 
 pub(super) fn zmpop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    run_or_write_error(reply, |reply| pop_first(Kind::SortedSet, args, keyspace, reply));
+    run_or_write_error(reply, |reply| {
+        pop_from_first_nonempty(Kind::SortedSet, args, keyspace, reply)
+    });
 }
 
-fn pop_first(
+fn pop_from_first_nonempty(
     kind: Kind,
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
@@ -31,7 +33,7 @@ fn pop_first(
     let mut options = args.iter().skip(keys.end);
     let end = options.next().ok_or(BadArgument::Syntax)?;
     let (end, format) = match kind {
-        Kind::List => (End::of_list(end)?, ReplyFormat::NAMES),
+        Kind::List => (End::parse_left_or_right(end)?, ReplyFormat::NAMES),
         _ => (
             match_keyword(end, [("min", End::Head), ("max", End::Tail)])?,
             ReplyFormat::SCORED_PAIRS,

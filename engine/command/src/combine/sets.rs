@@ -32,7 +32,7 @@ pub(super) fn store(
     operands: &mut Operands<'_, '_>,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    let members_max = operands.stored_max();
+    let members_max = operands.stored_elements_max();
     let (sources, keyspace) = operands.sources(2..operands.args.len(), &[Kind::Set])?;
     let members = SetOperation::new(sources).members(operator, members_max)?;
     let (result, ()) = keyspace.build(Kind::Set, |editor| {

@@ -19,15 +19,15 @@ use crate::collections::score;
 
 /// Maximum total bytes that GET patterns may yield: a short command can refer to one long value
 /// many times.
-const FOUND_BYTES_MAX: usize = VALUE_BYTES_MAX;
+const GET_RESULT_BYTES_MAX: usize = VALUE_BYTES_MAX;
 
 /// `[BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`
 struct Options<'a> {
     /// `None` if the elements are not sorted (BY with a pattern that has no `*`).
-    by: Option<Pattern<'a>>,
+    by_pattern: Option<Pattern<'a>>,
     offset: usize,
     count: usize,
-    gets: Vec<Pattern<'a>>,
+    get_patterns: Vec<Pattern<'a>>,
     is_descending: bool,
     is_alpha: bool,
     destination: Option<&'a [u8]>,
@@ -48,7 +48,7 @@ pub(super) fn sort(
 ) -> Outcome {
     let mut options = Options::parse(&operands.args, may_store)?;
     let slot = operands.keyspace.database().home(operands.args.get(1));
-    let stored_max = options.destination.map_or(usize::MAX, |_| operands.stored_max());
+    let stored_max = options.destination.map_or(usize::MAX, |_| operands.stored_elements_max());
     let (source, _) = operands.local_source(1, &[Kind::List, Kind::Set, Kind::SortedSet])?;
     if options.limit_range(source.len()).len().saturating_mul(options.output_patterns().len())
         > stored_max
@@ -60,15 +60,15 @@ pub(super) fn sort(
     let copies = options.candidates(source);
     let (mut elements, keyspace): (Vec<_>, _) =
         (copies.iter().map(Vec::as_slice).collect(), &mut *operands.keyspace);
-    if let Some(by) = options.by {
-        by.prepare(elements.iter().copied(), slot, keyspace)?;
+    if let Some(by) = options.by_pattern {
+        by.check_and_expire_keys(elements.iter().copied(), slot, keyspace)?;
         elements = options.sorted(&elements, by, keyspace)?;
     }
     let mut bytes = 0;
-    for get in &options.gets {
-        get.prepare(elements.iter().copied(), slot, keyspace)?;
+    for get in &options.get_patterns {
+        get.check_and_expire_keys(elements.iter().copied(), slot, keyspace)?;
         bytes += elements.iter().map(|it| reply_bytes(get.find(it, keyspace))).sum::<usize>();
-        if bytes > FOUND_BYTES_MAX {
+        if bytes > GET_RESULT_BYTES_MAX {
             return Err(BadArgument::GetResultTooLarge);
         }
     }
@@ -100,10 +100,10 @@ fn reply_bytes(value: Option<&[u8]>) -> usize {
 
 impl<'a> Options<'a> {
     const NONE: Self = Self {
-        by: Some(Pattern::Itself),
+        by_pattern: Some(Pattern::Itself),
         offset: 0,
         count: usize::MAX,
-        gets: Vec::new(),
+        get_patterns: Vec::new(),
         is_descending: false,
         is_alpha: false,
         destination: None,
@@ -122,10 +122,12 @@ impl<'a> Options<'a> {
                 options.offset = integer(offset)?.try_into().unwrap_or(0);
                 options.count = integer(count)?.try_into().unwrap_or(usize::MAX);
             } else if is_keyword(option, "by") {
-                let by = Pattern::parse(next()?);
-                options.by = options.by.and(matches!(by, Pattern::Key { .. }).then_some(by));
+                let by_pattern = Pattern::parse(next()?);
+                options.by_pattern = options
+                    .by_pattern
+                    .and(matches!(by_pattern, Pattern::Key { .. }).then_some(by_pattern));
             } else if is_keyword(option, "get") {
-                options.gets.push(Pattern::parse(next()?));
+                options.get_patterns.push(Pattern::parse(next()?));
             } else if is_keyword(option, "store") && may_store {
                 options.destination = Some(next()?);
             } else {
@@ -138,8 +140,10 @@ impl<'a> Options<'a> {
     /// A set has no order to keep or to reverse, so for STORE and in scripts it is sorted as with
     /// ALPHA, which makes the result deterministic.
     fn adjust_for_set(&mut self, kind: Kind, is_for_script: bool) {
-        match (kind, self.by, self.destination.is_some() || is_for_script) {
-            (Kind::Set, None, true) => (self.by, self.is_alpha) = (Some(Pattern::Itself), true),
+        match (kind, self.by_pattern, self.destination.is_some() || is_for_script) {
+            (Kind::Set, None, true) => {
+                (self.by_pattern, self.is_alpha) = (Some(Pattern::Itself), true);
+            }
             (Kind::Set, None, false) => self.is_descending = false,
             _ => {}
         }
@@ -147,7 +151,7 @@ impl<'a> Options<'a> {
 
     /// The patterns to output for each element: those of GET, or the element itself.
     fn output_patterns(&self) -> &[Pattern<'a>] {
-        if self.gets.is_empty() { &[Pattern::Itself] } else { &self.gets }
+        if self.get_patterns.is_empty() { &[Pattern::Itself] } else { &self.get_patterns }
     }
 
     /// The range that LIMIT selects among `len` elements.
@@ -159,7 +163,7 @@ impl<'a> Options<'a> {
     fn candidates(&self, source: Collection<'_>) -> Vec<Vec<u8>> {
         let (len, copy) = (source.len(), |element: Element<'_>| element.name.to_vec());
         let Range { start, end } = self.limit_range(len);
-        match (self.by, self.is_descending) {
+        match (self.by_pattern, self.is_descending) {
             (Some(_), _) => source.iter().map(copy).collect(),
             (None, false) => source.range(start..end).map(copy).collect(),
             (None, true) => source.range_back(len - end..len - start).map(copy).collect(),
@@ -170,10 +174,11 @@ impl<'a> Options<'a> {
     fn sorted<'e>(
         &self,
         elements: &[&'e [u8]],
-        by: Pattern<'_>,
+        by_pattern: Pattern<'_>,
         keyspace: &Keyspace<'_>,
     ) -> Result<Vec<&'e [u8]>, BadArgument> {
-        let keyed = elements.iter().map(|it| Ok((self.sort_key(it, by.find(it, keyspace))?, *it)));
+        let keyed =
+            elements.iter().map(|it| Ok((self.sort_key(it, by_pattern.find(it, keyspace))?, *it)));
         let mut keyed = keyed.collect::<Result<Vec<_>, BadArgument>>()?;
         keyed.sort_by(|(one, _), (other, _)| {
             let order = one.partial_cmp(other).unwrap_or(Ordering::Equal);
@@ -204,7 +209,7 @@ enum Pattern<'a> {
     /// `#`
     Itself,
     /// Any other pattern without `*`.
-    Nothing,
+    NoWildcard,
     /// `prefix*suffix` or `prefix*suffix->field`
     Key { prefix: &'a [u8], suffix: &'a [u8], field: Option<&'a [u8]> },
 }
@@ -212,7 +217,7 @@ enum Pattern<'a> {
 impl<'a> Pattern<'a> {
     fn parse(word: &'a [u8]) -> Self {
         let Some(star) = word.iter().position(|byte| *byte == b'*') else {
-            return if word == b"#" { Self::Itself } else { Self::Nothing };
+            return if word == b"#" { Self::Itself } else { Self::NoWildcard };
         };
         let (prefix, rest) = (&word[..star], &word[star + 1..]);
         match rest.windows(3).position(|bytes| bytes.starts_with(b"->")) {
@@ -224,15 +229,16 @@ impl<'a> Pattern<'a> {
     }
 
     /// Checks that the keys for these elements are in `slot`, and deletes any that have expired.
-    fn prepare<'e>(
+    fn check_and_expire_keys<'e>(
         self,
         elements: impl Iterator<Item = &'e [u8]>,
         slot: Slot,
         keyspace: &mut Keyspace<'_>,
     ) -> Result<(), BadArgument> {
         let database = keyspace.database();
-        let check =
-            |key: &[u8]| (database.home(key) == slot).then_some(()).ok_or(BadArgument::Pattern);
+        let check = |key: &[u8]| {
+            (database.home(key) == slot).then_some(()).ok_or(BadArgument::CrossSlotPattern)
+        };
         // Reject a pattern without the hash tag even if there are no elements.
         self.key(b"*").map_or(Ok(()), |key| check(&key))?;
         for key in elements.filter_map(|element| self.key(element)) {

@@ -43,7 +43,7 @@ pub(super) fn store(
     let args = operands.args;
     let keys = keys(&args, 2)?;
     let options = args.iter().skip(keys.end);
-    let members_max = operands.stored_max();
+    let members_max = operands.stored_elements_max();
     let (sources, keyspace) = operands.sources(keys, SET_KINDS)?;
     let members = combine(operator, sources, options, None, members_max)?;
     let result = build_sorted_set(members.into_iter(), keyspace);
@@ -63,7 +63,7 @@ pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> O
 /// `destination source start stop [options]`
 pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
     let query = RangeQuery::for_store(&operands.args)?;
-    let members_max = operands.stored_max();
+    let members_max = operands.stored_elements_max();
     let (source, keyspace) = operands.local_source(2, &[Kind::SortedSet])?;
     let ranks = query.ranks(source);
     if ranks.len() > members_max {
@@ -96,7 +96,7 @@ fn combine<'a, 'w>(
     while let Some(option) = options.next() {
         if aggregates && is_keyword(option, "weights") && options.len() >= operation.inputs.len() {
             for (input, word) in operation.inputs.iter_mut().zip(&mut options) {
-                input.weight = score::parse(word).ok_or(BadArgument::Weight)?;
+                input.weight = score::parse(word).ok_or(BadArgument::WeightNotAFloat)?;
             }
         } else if aggregates && is_keyword(option, "aggregate") {
             let word = options.next().ok_or(BadArgument::Syntax)?;

@@ -21,28 +21,28 @@ use crate::time::TimeSource;
 use crate::{databases, docs, help, missing, registry};
 
 /// Bytes of each buffer that stay allocated between scripts.
-pub(super) const KEPT_BYTES: usize = 64 << 10;
+pub(super) const BUFFER_BYTES_KEPT: usize = 64 << 10;
 
 /// How many bytes the scripts of one execution may add to their slot: twice Lua's memory limit, so
 /// that a script can store all that it has read or built. Data that is only moved does not count.
 const GROWTH_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
-const GROWTH_EXCEEDED: &str =
+const GROWTH_LIMIT_ERROR: &str =
     "LIMIT Script aborted: it added more than 128 MiB. Nothing was changed.";
 
 /// Bytes of old values that the undo log may copy.
 const UNDO_BYTES_MAX: usize = 256 << 20;
-const UNDO_EXCEEDED: &str = "LIMIT Script aborted: it overwrote or deleted more than 256 MiB. \
+const UNDO_LIMIT_ERROR: &str = "LIMIT Script aborted: it overwrote or deleted more than 256 MiB. \
      Nothing was changed; do less in one script.";
 
 /// The error codes that Redis would not return. A script that fails with one is rolled back.
-const LIMIT_CODES: [&[u8]; 2] = [b"LIMIT ", b"CROSSSLOT "];
+const LIMIT_ERROR_CODES: [&[u8]; 2] = [b"LIMIT ", b"CROSSSLOT "];
 
 /// The start of the error of a command whose reply would not fit in Lua's memory.
-const TOO_LONG: &[u8] = b"-ERR the reply is longer";
+const REPLY_TOO_LONG_PREFIX: &[u8] = b"-ERR the reply is longer";
 
 pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
-const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not hash to the same \
-     slot: give them the same {hashtag}, or use a single-slot database (16 to 31)";
+const CROSS_SLOT_ERROR: &str = "CROSSSLOT Script attempted to access keys that do not hash to the \
+     same slot: give them the same {hashtag}, or use a single-slot database (16 to 31)";
 const NONDETERMINISTIC_KEY: &str = "CROSSSLOT Script declares no keys, and its first key depends \
      on randomness or time: declare the key, give it a fixed {hashtag}, or use a single-slot \
      database (16 to 31)";
@@ -75,15 +75,16 @@ impl ScriptLimits {
 
 /// Reusable buffers for one command and its reply.
 #[derive(Debug, Default)]
-pub(super) struct Buffers {
+pub(super) struct CallBuffers {
     words: Vec<u8>,
     spans: Vec<Span>,
     reply: Vec<u8>,
 }
 
-impl Buffers {
+impl CallBuffers {
     pub(super) fn shrink(&mut self) {
-        if self.words.capacity().max(self.spans.capacity()).max(self.reply.capacity()) > KEPT_BYTES
+        if self.words.capacity().max(self.spans.capacity()).max(self.reply.capacity())
+            > BUFFER_BYTES_KEPT
         {
             *self = Self::default();
         }
@@ -110,12 +111,13 @@ pub(super) struct ScriptRun<'a, 'k> {
     pub(super) random_counter: &'a mut u64,
     pub(super) gauges: &'a ScriptGauges,
     /// The slot's size before the first write of this script, or of any script in its transaction.
-    pub(super) bytes_before: &'a mut Option<usize>,
+    pub(super) slot_bytes_before_writes: &'a mut Option<usize>,
     pub(super) has_written: bool,
-    /// Whether a call failed with one of [`LIMIT_CODES`]; the script may have caught the error.
+    /// Whether a call failed with one of [`LIMIT_ERROR_CODES`]; the script may have caught the
+    /// error.
     pub(super) has_hit_limit: bool,
     /// The error of an exceeded limit, which aborts the script even if the script catches it.
-    pub(super) exceeded: Option<&'static str>,
+    pub(super) limit_error: Option<&'static str>,
     /// Whether the script has declared or used a key of its slot.
     pub(super) has_key_in_slot: bool,
     /// The slot of the script's first key, once a trial run has found it.
@@ -125,7 +127,7 @@ pub(super) struct ScriptRun<'a, 'k> {
 /// The [`Host`] through which a script calls commands.
 pub(super) struct ScriptHost<'r, 'a, 'k> {
     pub(super) script_run: &'r mut ScriptRun<'a, 'k>,
-    pub(super) buffers: &'r mut Buffers,
+    pub(super) buffers: &'r mut CallBuffers,
 }
 
 impl Host for ScriptHost<'_, '_, '_> {
@@ -135,11 +137,12 @@ impl Host for ScriptHost<'_, '_, '_> {
         let reply = &mut Reply::new(&mut buffers.reply, resp3).for_script();
         if let Err(text) = script_run.execute(&Args::new(&buffers.words, &buffers.spans), reply) {
             reply.error(&text);
-        } else if buffers.reply.starts_with(TOO_LONG) {
+        } else if buffers.reply.starts_with(REPLY_TOO_LONG_PREFIX) {
             buffers.reply.splice(.."-ERR".len(), *b"-LIMIT");
         }
         if let [b'-', error @ ..] = &buffers.reply[..] {
-            script_run.has_hit_limit |= LIMIT_CODES.iter().any(|code| error.starts_with(code));
+            script_run.has_hit_limit |=
+                LIMIT_ERROR_CODES.iter().any(|code| error.starts_with(code));
         }
         &buffers.reply
     }
@@ -157,17 +160,17 @@ impl ScriptRun<'_, '_> {
     /// Whether the script's reply passes on a limit error, possibly wrapped in its own text.
     pub(super) fn has_failed_at_limit(&self, reply: &[u8]) -> bool {
         let contains_code = |code: &&[u8]| reply.windows(code.len()).any(|part| part == *code);
-        self.has_hit_limit && reply.starts_with(b"-") && LIMIT_CODES.iter().any(contains_code)
+        self.has_hit_limit && reply.starts_with(b"-") && LIMIT_ERROR_CODES.iter().any(contains_code)
     }
 
     fn abort_reason(&mut self) -> Option<String> {
         if self.first_key_slot.is_some() || self.gauges.is_killed() {
             return Some(KILLED.to_owned());
         }
-        if let Some(text) = self.exceeded {
+        if let Some(text) = self.limit_error {
             return Some(text.to_owned());
         }
-        self.timer.is_up().then(|| {
+        self.timer.has_expired().then(|| {
             self.gauges.count_timeout();
             let millis = self.timer.time.max.as_millis();
             format!(
@@ -183,7 +186,7 @@ impl ScriptRun<'_, '_> {
             registry::resolve(args).map_err(|error| resolve_error_text(&error, args.get(0)))?;
         match (command.place, args.len()) {
             // Check the time limit first: after a slow command, the next check would come too late.
-            _ if may_take_long(command) && self.timer.is_up() => return Err(KILLED.into()),
+            _ if may_take_long(command) && self.timer.has_expired() => return Err(KILLED.into()),
             (Place::Slot(_) | Place::Split(..) | Place::Across(_) | Place::Sweep(_), _) => {
                 self.check_keys(command, args)?;
                 if command.is_write() {
@@ -217,7 +220,11 @@ impl ScriptRun<'_, '_> {
         for key_slot in command.keys(args).map(|index| database.home(args.get(index))) {
             if Some(key_slot) != self.limits.slot {
                 self.first_key_slot = self.limits.slot.is_none().then_some(key_slot);
-                return Err(if self.has_key_in_slot { OTHER_SLOT } else { NONDETERMINISTIC_KEY });
+                return Err(if self.has_key_in_slot {
+                    CROSS_SLOT_ERROR
+                } else {
+                    NONDETERMINISTIC_KEY
+                });
             }
             self.has_key_in_slot = true;
         }
@@ -241,18 +248,18 @@ impl ScriptRun<'_, '_> {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
         if args.iter().any(|word| word.len() > self.keyspace.value_bytes_max()) {
-            return Err(BadArgument::TooLong.to_string().into());
+            return Err(BadArgument::StringTooLong.to_string().into());
         }
         let bytes = self.keyspace.slot_bytes();
-        let before = *self.bytes_before.get_or_insert(bytes);
+        let before = *self.slot_bytes_before_writes.get_or_insert(bytes);
         if command.needs_memory() && bytes > before + GROWTH_BYTES_MAX {
-            self.exceeded = Some(GROWTH_EXCEEDED);
+            self.limit_error = Some(GROWTH_LIMIT_ERROR);
         } else if self.keyspace.undo_bytes() > UNDO_BYTES_MAX {
-            self.exceeded = Some(UNDO_EXCEEDED);
+            self.limit_error = Some(UNDO_LIMIT_ERROR);
         }
         let oom_error =
             self.limits.oom_error.filter(|_| !self.has_written && command.needs_memory());
-        if let Some(text) = self.exceeded.or(oom_error) {
+        if let Some(text) = self.limit_error.or(oom_error) {
             return Err(text.into());
         }
         self.has_written = true;

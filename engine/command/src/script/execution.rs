@@ -9,7 +9,7 @@ pub(crate) struct ScriptExecution {
     /// Whether a script was aborted since [`Self::begin`]: nothing more should be executed.
     pub(crate) is_aborted: bool,
     /// The slot's size before the first write of a script.
-    pub(super) bytes_before: Option<usize>,
+    pub(super) slot_bytes_before_writes: Option<usize>,
     /// Kept between executions to reuse its allocation.
     spare_undo_log: Option<Box<UndoLog>>,
 }
@@ -26,6 +26,6 @@ impl ScriptExecution {
             keyspace.undo();
         }
         self.spare_undo_log = keyspace.end_undo_log();
-        self.bytes_before = None;
+        self.slot_bytes_before_writes = None;
     }
 }

@@ -10,8 +10,8 @@ const KILLED: u8 = 2;
 #[derive(Debug, Default)]
 pub struct ScriptGauges {
     bytes: AtomicU64,
-    cached: AtomicU64,
-    timed_out: AtomicU64,
+    cached_scripts: AtomicU64,
+    timeout_count: AtomicU64,
     state: AtomicU8,
 }
 
@@ -22,25 +22,25 @@ impl ScriptGauges {
     }
 
     /// The number of cached scripts.
-    pub fn cached(&self) -> u64 {
-        self.cached.load(Relaxed)
+    pub fn cached_scripts(&self) -> u64 {
+        self.cached_scripts.load(Relaxed)
     }
 
     /// Runs that were aborted at the time limit.
-    pub fn timed_out(&self) -> u64 {
-        self.timed_out.load(Relaxed)
+    pub fn timeout_count(&self) -> u64 {
+        self.timeout_count.load(Relaxed)
     }
 
     pub(crate) fn set_bytes(&self, bytes: usize) {
         self.bytes.store(bytes as u64, Relaxed);
     }
 
-    pub(crate) fn set_cached(&self, scripts: usize) {
-        self.cached.store(scripts as u64, Relaxed);
+    pub(crate) fn set_cached_scripts(&self, scripts: usize) {
+        self.cached_scripts.store(scripts as u64, Relaxed);
     }
 
     pub(crate) fn count_timeout(&self) {
-        self.timed_out.fetch_add(1, Relaxed);
+        self.timeout_count.fetch_add(1, Relaxed);
     }
 
     pub(crate) fn set_running(&self, is_running: bool) {
@@ -48,7 +48,7 @@ impl ScriptGauges {
     }
 
     /// Marks the script as finished, so that it cannot be killed. Returns false if it already was.
-    pub(crate) fn commit(&self) -> bool {
+    pub(crate) fn finish_unless_killed(&self) -> bool {
         self.state.swap(IDLE, Relaxed) != KILLED
     }
 

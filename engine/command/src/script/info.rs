@@ -8,11 +8,11 @@ use piccolo_resp::{Args, Reply};
 use crate::REDIS_VERSION;
 
 /// An error, since an empty section would read as `nil` or 0 in a script that looks for a number.
-const OTHER_SECTION: &str = "LIMIT Script requested an INFO section other than server and \
-     replication: send that INFO from the client.";
+const UNSUPPORTED_SECTION_ERROR: &str = "LIMIT Script requested an INFO section other than server \
+     and replication: send that INFO from the client.";
 
 /// The names that stand for several sections.
-const GROUPS: [&str; 3] = ["default", "all", "everything"];
+const SECTION_GROUPS: [&str; 3] = ["default", "all", "everything"];
 
 /// Writes the requested sections.
 pub(super) fn write(args: &Args<'_>, reply: &mut Reply<'_>) -> Result<(), &'static str> {
@@ -22,8 +22,8 @@ pub(super) fn write(args: &Args<'_>, reply: &mut Reply<'_>) -> Result<(), &'stat
         match (is("server"), is("replication")) {
             (true, _) => has_server = true,
             (_, true) => has_replication = true,
-            _ if GROUPS.into_iter().any(is) => (has_server, has_replication) = (true, true),
-            _ => return Err(OTHER_SECTION),
+            _ if SECTION_GROUPS.into_iter().any(is) => (has_server, has_replication) = (true, true),
+            _ => return Err(UNSUPPORTED_SECTION_ERROR),
         }
     }
     let mut sections = Vec::new();

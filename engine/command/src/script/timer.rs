@@ -29,22 +29,22 @@ pub struct Timer {
     pub time: ScriptTime,
     /// The time of the first check. A short script finishes before any check.
     started_at: Option<Duration>,
-    spent: Duration,
+    elapsed: Duration,
 }
 
 impl Timer {
-    pub(super) fn is_up(&mut self) -> bool {
-        self.spent = match self.time.clock.map(|read| read()) {
-            Some(now) => now.saturating_sub(*self.started_at.get_or_insert(now)).max(self.spent),
-            None => self.spent + TIME_PER_CHECK,
+    pub(super) fn has_expired(&mut self) -> bool {
+        self.elapsed = match self.time.clock.map(|read| read()) {
+            Some(now) => now.saturating_sub(*self.started_at.get_or_insert(now)).max(self.elapsed),
+            None => self.elapsed + TIME_PER_CHECK,
         };
-        self.spent > self.time.max
+        self.elapsed > self.time.max
     }
 
     /// Resets the timer, and returns how long scripts have run since the previous reset.
     #[inline]
     pub(super) fn restart(&mut self) -> Duration {
         self.started_at = None;
-        std::mem::take(&mut self.spent)
+        std::mem::take(&mut self.elapsed)
     }
 }

@@ -4,11 +4,11 @@ use piccolo_resp::Reply;
 
 use super::groups::{self, CallingConsumer};
 use super::id::Id;
-use super::layout::{Group, Pending, Stream, Writer, alter_groups};
+use super::layout::{Group, Pending, Stream, Writer, edit_groups};
 use super::pending::idle_ms;
 use super::reply_budget::{ReplyBudget, write_delivered};
 use crate::arguments::{is_keyword, parse_non_negative};
-use crate::bad_argument::streams::{BadStream, truncate_for_error};
+use crate::bad_argument::streams::{BadStreamArgument, truncate_for_error};
 use crate::bad_argument::{BadArgument, integer};
 use crate::call::{Call, Outcome};
 
@@ -23,9 +23,9 @@ const ATTEMPTS_PER_CLAIM: usize = 10;
 struct Claim<'a> {
     caller: CallingConsumer<'a>,
     idle_ms_min: i64,
-    delivered_ms: i64,
+    delivered_at_ms: i64,
     /// RETRYCOUNT: sets the delivery count instead of incrementing it.
-    deliveries: Option<i64>,
+    delivery_count: Option<i64>,
     /// FORCE: also claims entries that are not pending.
     is_forced: bool,
     just_id: bool,
@@ -33,14 +33,16 @@ struct Claim<'a> {
 
 impl<'a> Claim<'a> {
     /// `key group consumer min-idle-time`
-    fn parse(call: &Call<'a, '_, '_>, command: &'static str) -> Result<Self, BadStream> {
-        let (caller, bad) =
-            (CallingConsumer::at(call, 2)?, BadStream::Argument("min-idle-time", command));
+    fn parse(call: &Call<'a, '_, '_>, command: &'static str) -> Result<Self, BadStreamArgument> {
+        let (caller, bad) = (
+            CallingConsumer::at(call, 2)?,
+            BadStreamArgument::InvalidArgument("min-idle-time", command),
+        );
         Ok(Self {
             caller,
             idle_ms_min: integer(call.args.get(4)).or(Err(bad))?,
-            delivered_ms: caller.now_ms,
-            deliveries: None,
+            delivered_at_ms: caller.now_ms,
+            delivery_count: None,
             is_forced: false,
             just_id: false,
         })
@@ -50,33 +52,34 @@ impl<'a> Claim<'a> {
     fn parse_options(
         &mut self,
         mut words: impl Iterator<Item = &'a [u8]>,
-    ) -> Result<Id, BadStream> {
+    ) -> Result<Id, BadStreamArgument> {
         let (mut last, now_ms) = (Id::ZERO, self.caller.now_ms);
         while let Some(option) = words.next() {
-            let unknown = || BadStream::ClaimOption(truncate_for_error(option));
+            let unknown = || BadStreamArgument::UnknownClaimOption(truncate_for_error(option));
             let mut operand = || words.next().ok_or_else(unknown);
-            let mut number =
-                |name| integer(operand()?).or(Err(BadStream::Argument(name, "XCLAIM")));
+            let mut number = |name| {
+                integer(operand()?).or(Err(BadStreamArgument::InvalidArgument(name, "XCLAIM")))
+            };
             match option.to_ascii_lowercase().as_slice() {
                 b"force" => self.is_forced = true,
                 b"justid" => self.just_id = true,
-                b"idle" => self.delivered_ms = now_ms.saturating_sub(number("IDLE option")?),
-                b"time" => self.delivered_ms = number("TIME option")?,
+                b"idle" => self.delivered_at_ms = now_ms.saturating_sub(number("IDLE option")?),
+                b"time" => self.delivered_at_ms = number("TIME option")?,
                 b"retrycount" => {
-                    self.deliveries = Some(number("RETRYCOUNT option")?).filter(|it| *it >= 0);
+                    self.delivery_count = Some(number("RETRYCOUNT option")?).filter(|it| *it >= 0);
                 }
                 b"lastid" => last = Id::parse(operand()?)?,
                 _ => return Err(unknown()),
             }
         }
-        if !(0..=now_ms).contains(&self.delivered_ms) {
-            self.delivered_ms = now_ms;
+        if !(0..=now_ms).contains(&self.delivered_at_ms) {
+            self.delivered_at_ms = now_ms;
         }
         Ok(last)
     }
 
     fn is_idle_enough(&self, pending: Pending<'_>) -> bool {
-        idle_ms(pending.delivered_ms, self.caller.now_ms) >= self.idle_ms_min
+        idle_ms(pending.delivered_at_ms, self.caller.now_ms) >= self.idle_ms_min
     }
 
     /// Claims the eligible entries among `ids` and writes them to the reply. Returns the other ids.
@@ -105,29 +108,30 @@ impl<'a> Claim<'a> {
 
     /// Returns whether the entry was claimed. A deleted entry is removed from the pending entries.
     fn claim_one(&self, stream: &mut Writer<'_, '_>, id: Id) -> bool {
-        let Self { caller: CallingConsumer { group, consumer, .. }, delivered_ms, .. } = *self;
+        let Self { caller: CallingConsumer { group, consumer, .. }, delivered_at_ms, .. } = *self;
         if stream.read().entry(id).is_none() {
             stream.remove_pending(group, id);
             return false;
         }
         let before = match stream.read().pending(group, id) {
-            Some(pending) if self.is_idle_enough(pending) => pending.deliveries,
+            Some(pending) if self.is_idle_enough(pending) => pending.delivery_count,
             None if self.is_forced => 1,
             _ => return false,
         };
-        let deliveries = self.deliveries.unwrap_or(before.saturating_add((!self.just_id).into()));
-        stream.set_pending(group, Pending { id, delivered_ms, deliveries, consumer });
+        let delivery_count =
+            self.delivery_count.unwrap_or(before.saturating_add((!self.just_id).into()));
+        stream.set_pending(group, Pending { id, delivered_at_ms, delivery_count, consumer });
         true
     }
 }
 
 /// `key group consumer min-idle-time id [id ...] [option ...]`
 pub(super) fn xclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let group = groups::of_command(Stream::at(call.keyspace, call.key)?, call.args)?;
+    let group = groups::group_of_command(Stream::at(call.keyspace, call.key)?, call.args)?;
     let mut claim = Claim::parse(call, "XCLAIM")?;
     let ids: Vec<_> = call.args.iter().skip(5).map_while(|word| Id::parse(word).ok()).collect();
     let last_delivered = claim.parse_options(call.args.iter().skip(5 + ids.len()))?;
-    alter_groups(call.keyspace, call.key, |stream| {
+    edit_groups(call.keyspace, call.key, |stream| {
         claim.claim_all(stream, &ids, call.reply)?;
         if last_delivered > group.last_delivered {
             stream.set_group(Group { last_delivered, ..group });
@@ -139,7 +143,7 @@ pub(super) fn xclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
 /// `key group consumer min-idle-time start [COUNT count] [JUSTID]`
 pub(super) fn xautoclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
     let mut claim = Claim::parse(call, "XAUTOCLAIM")?;
-    let ids = Id::between(call.args.get(5), b"+")?;
+    let ids = Id::parse_range(call.args.get(5), b"+")?;
     let (mut words, mut count) = (call.args.iter().skip(6), COUNT_DEFAULT);
     while let Some(option) = words.next() {
         if is_keyword(option, "justid") {
@@ -149,11 +153,12 @@ pub(super) fn xautoclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
                 words.next().filter(|_| is_keyword(option, "count")).ok_or(BadArgument::Syntax)?;
             count = parse_non_negative(word)
                 .filter(|it| (1..=COUNT_MAX).contains(it))
-                .ok_or(BadStream::Count)?;
+                .ok_or(BadStreamArgument::CountNotPositive)?;
         }
     }
     let stream = Stream::at(call.keyspace, call.key)?;
-    let mut rest = stream.pending_in_range(groups::of_command(stream, call.args)?.name, None, ids);
+    let mut rest =
+        stream.pending_in_range(groups::group_of_command(stream, call.args)?.name, None, ids);
     let scanned = rest.by_ref().take(count * ATTEMPTS_PER_CLAIM);
     let found = scanned.filter(|it| claim.is_idle_enough(*it) || stream.entry(it.id).is_none());
     let found: Vec<_> = found.take(count).map(|pending| pending.id).collect();
@@ -161,7 +166,7 @@ pub(super) fn xautoclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
     rest.next().map_or(Id::ZERO, |pending| pending.id).write(call.reply);
     drop(rest);
     let deleted =
-        alter_groups(call.keyspace, call.key, |it| claim.claim_all(it, &found, call.reply))??;
+        edit_groups(call.keyspace, call.key, |it| claim.claim_all(it, &found, call.reply))??;
     write_ids(&deleted, call.reply);
     Ok(())
 }

@@ -5,11 +5,11 @@ use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_store::collection::Element;
 
 use super::id::{Id, IdSpec};
-use super::layout::{Stream, StreamMetadata, alter};
+use super::layout::{Stream, StreamMetadata, edit_stream};
 use super::reply_budget::{ReplyBudget, fields_bytes};
 use super::trim::Trim;
 use crate::arguments::{End, is_keyword};
-use crate::bad_argument::streams::BadStream;
+use crate::bad_argument::streams::BadStreamArgument;
 use crate::bad_argument::{BadArgument, integer};
 use crate::call::{Call, Outcome};
 
@@ -24,18 +24,18 @@ pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> Outcome {
     trim.check(false)?;
     let fields = fields(args, at + 1)?;
     if id_spec == IdSpec::Exactly(Id::ZERO) {
-        return Err(BadStream::ZeroId.into());
+        return Err(BadStreamArgument::ZeroId.into());
     }
     let now = call.keyspace.now();
-    alter(call.keyspace, call.key, |stream| {
+    edit_stream(call.keyspace, call.key, |stream| {
         if !creates && !stream.read().exists() {
             call.reply.null();
             return Ok(());
         }
         let metadata = stream.read().metadata();
-        let id = id_spec.assign(metadata.last, now)?;
+        let id = id_spec.assign(metadata.last_id, now)?;
         stream.set_metadata(StreamMetadata {
-            last: id,
+            last_id: id,
             entries_added: metadata.entries_added.saturating_add(1),
             ..metadata
         });
@@ -59,7 +59,7 @@ fn fields<'a>(
     let fields =
         indices.step_by(2).map(|at| Element { name: args.get(at), value: args.get(at + 1) });
     if fields_bytes(fields.clone()) > VALUE_BYTES_MAX {
-        return Err(BadStream::EntryTooLong(VALUE_BYTES_MAX).into());
+        return Err(BadStreamArgument::EntryTooLong(VALUE_BYTES_MAX).into());
     }
     Ok(fields)
 }
@@ -72,8 +72,8 @@ pub(super) fn xlen(call: &mut Call<'_, '_, '_>) -> Outcome {
 /// `key start end [COUNT count]`; XREVRANGE has `end` before `start`.
 pub(super) fn xrange(call: &mut Call<'_, '_, '_>, from: End) -> Outcome {
     let ids = match from {
-        End::Head => Id::between(call.args.get(2), call.args.get(3))?,
-        End::Tail => Id::between(call.args.get(3), call.args.get(2))?,
+        End::Head => Id::parse_range(call.args.get(2), call.args.get(3))?,
+        End::Tail => Id::parse_range(call.args.get(3), call.args.get(2))?,
     };
     let (mut words, mut count) = (call.args.iter().skip(4), usize::MAX);
     while let Some(option) = words.next() {
@@ -93,7 +93,7 @@ pub(super) fn xrange(call: &mut Call<'_, '_, '_>, from: End) -> Outcome {
 
 /// `key id [id ...]`
 pub(super) fn xdel(call: &mut Call<'_, '_, '_>) -> Outcome {
-    alter(call.keyspace, call.key, |stream| {
+    edit_stream(call.keyspace, call.key, |stream| {
         let mut ids = if stream.read().exists() {
             Id::parse_all(call.args.iter().skip(2))?
         } else {
@@ -111,23 +111,26 @@ pub(super) fn xdel(call: &mut Call<'_, '_, '_>) -> Outcome {
 
 /// `key id [ENTRIESADDED count] [MAXDELETEDID id]`
 pub(super) fn xsetid(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let last = Id::parse(call.args.get(2))?;
-    let (added, deleted) = parse_xsetid_options(call.args, last)?;
+    let last_id = Id::parse(call.args.get(2))?;
+    let (added, deleted) = parse_xsetid_options(call.args, last_id)?;
     let stream = Stream::at(call.keyspace, call.key)?;
     let old = stream.metadata();
     if !stream.exists() {
         return Err(BadArgument::NoSuchKey);
-    } else if last < old.max_deleted_id {
-        return Err(BadStream::IdBelow("current max_deleted_entry_id").into());
-    } else if stream.entries(last.greater_ids()).next().is_some() {
-        return Err(BadStream::IdBelow("the target stream top item").into());
+    } else if last_id < old.max_deleted_id {
+        return Err(BadStreamArgument::SetIdTooSmall("current max_deleted_entry_id").into());
+    } else if stream.entries(last_id.greater_ids()).next().is_some() {
+        return Err(BadStreamArgument::SetIdTooSmall("the target stream top item").into());
     } else if added.is_some_and(|added| added < stream.len() as i64) {
-        return Err(BadStream::EntriesAddedTooSmall.into());
+        return Err(BadStreamArgument::EntriesAddedTooSmall.into());
     }
     let max_deleted_id = if deleted == Id::ZERO { old.max_deleted_id } else { deleted };
-    let metadata =
-        StreamMetadata { last, max_deleted_id, entries_added: added.unwrap_or(old.entries_added) };
-    alter(call.keyspace, call.key, |stream| stream.set_metadata(metadata))?;
+    let metadata = StreamMetadata {
+        last_id,
+        max_deleted_id,
+        entries_added: added.unwrap_or(old.entries_added),
+    };
+    edit_stream(call.keyspace, call.key, |stream| stream.set_metadata(metadata))?;
     call.reply.ok();
     Ok(())
 }
@@ -141,9 +144,11 @@ fn parse_xsetid_options(args: &Args<'_>, last: Id) -> Result<(Option<i64>, Id), 
             _ => return Err(BadArgument::Syntax),
         }
         if added.is_some_and(i64::is_negative) {
-            return Err(BadStream::EntriesAdded.into());
+            return Err(BadStreamArgument::NegativeEntriesAdded.into());
         } else if last < deleted {
-            return Err(BadStream::IdBelow("the provided max_deleted_entry_id").into());
+            return Err(
+                BadStreamArgument::SetIdTooSmall("the provided max_deleted_entry_id").into()
+            );
         }
     }
     Ok((added, deleted))

@@ -3,9 +3,9 @@
 use piccolo_resp::{Args, Reply};
 
 use super::id::Id;
-use super::layout::{Consumer, Group, NAME_BYTES_MAX, Stream, UNKNOWN, Writer, alter_groups};
+use super::layout::{Consumer, Group, NAME_BYTES_MAX, Stream, UNKNOWN, Writer, edit_groups};
 use crate::arguments::is_keyword;
-use crate::bad_argument::streams::{BadStream, truncate_for_error};
+use crate::bad_argument::streams::{BadStreamArgument, truncate_for_error};
 use crate::bad_argument::{BadArgument, integer};
 use crate::call::{Call, Outcome};
 use crate::key_at;
@@ -24,7 +24,7 @@ pub(super) struct CallingConsumer<'a> {
 
 impl<'a> CallingConsumer<'a> {
     /// Takes the group name from the argument at `index`, and the consumer name from the next.
-    pub(super) fn at(call: &Call<'a, '_, '_>, index: usize) -> Result<Self, BadStream> {
+    pub(super) fn at(call: &Call<'a, '_, '_>, index: usize) -> Result<Self, BadStreamArgument> {
         let (group, consumer) =
             (call.args.get(index), check_name_length(call.args.get(index + 1))?);
         Ok(Self { group, consumer, now_ms: call.keyspace.now().0 as i64 })
@@ -33,18 +33,21 @@ impl<'a> CallingConsumer<'a> {
     /// Updates the consumer's seen time and active time, and creates the consumer if necessary.
     pub(super) fn record_seen(self, stream: &mut Writer<'_, '_>, got_entries: bool) {
         let Self { group, consumer: name, now_ms } = self;
-        let active_ms = match stream.read().consumer(group, name) {
+        let active_at_ms = match stream.read().consumer(group, name) {
             _ if got_entries => now_ms,
-            Some(old) if old.seen_ms.abs_diff(now_ms) < SEEN_UPDATE_INTERVAL_MS => return,
-            Some(old) => old.active_ms,
+            Some(old) if old.seen_at_ms.abs_diff(now_ms) < SEEN_UPDATE_INTERVAL_MS => return,
+            Some(old) => old.active_at_ms,
             None => UNKNOWN,
         };
-        stream.set_consumer(group, Consumer { name, seen_ms: now_ms, active_ms });
+        stream.set_consumer(group, Consumer { name, seen_at_ms: now_ms, active_at_ms });
     }
 }
 
 /// The group of `COMMAND key group`.
-pub(super) fn of_command<'a>(stream: Stream<'_>, args: &Args<'a>) -> Result<Group<'a>, BadStream> {
+pub(super) fn group_of_command<'a>(
+    stream: Stream<'_>,
+    args: &Args<'a>,
+) -> Result<Group<'a>, BadStreamArgument> {
     find(stream, args.get(1), args.get(2), "")
 }
 
@@ -54,8 +57,8 @@ pub(super) fn find<'a>(
     key: &[u8],
     name: &'a [u8],
     context: &'static str,
-) -> Result<Group<'a>, BadStream> {
-    let missing = || BadStream::NoKeyOrGroup {
+) -> Result<Group<'a>, BadStreamArgument> {
+    let missing = || BadStreamArgument::NoKeyOrGroup {
         key: truncate_for_error(key),
         group: truncate_for_error(name),
         context,
@@ -64,11 +67,11 @@ pub(super) fn find<'a>(
 }
 
 /// The group of `CONTAINER SUBCOMMAND key group`.
-pub(super) fn of_subcommand<'a>(
+pub(super) fn group_of_subcommand<'a>(
     stream: Stream<'_>,
     args: &Args<'a>,
-) -> Result<Group<'a>, BadStream> {
-    let missing = || BadStream::NoGroup {
+) -> Result<Group<'a>, BadStreamArgument> {
+    let missing = || BadStreamArgument::NoGroup {
         key: truncate_for_error(args.get(2)),
         group: truncate_for_error(args.get(3)),
     };
@@ -81,9 +84,9 @@ pub(super) fn create(call: &mut Call<'_, '_, '_>) -> Outcome {
     edit(call, creates, |stream, args, reply| {
         let (name, metadata) = (check_name_length(args.get(3))?, stream.read().metadata());
         let last_delivered =
-            if args.get(4) == b"$" { metadata.last } else { Id::parse(args.get(4))? };
+            if args.get(4) == b"$" { metadata.last_id } else { Id::parse(args.get(4))? };
         if stream.read().group(name).is_some() {
-            return Err(BadStream::GroupExists.into());
+            return Err(BadStreamArgument::GroupExists.into());
         }
         stream.set_metadata(metadata);
         stream.set_group(Group { name, last_delivered, entries_read });
@@ -96,9 +99,9 @@ pub(super) fn create(call: &mut Call<'_, '_, '_>) -> Outcome {
 pub(super) fn set_id(call: &mut Call<'_, '_, '_>) -> Outcome {
     let (entries_read, _) = options(call.args, false)?;
     edit(call, false, |stream, args, reply| {
-        let (name, id) = (of_subcommand(stream.read(), args)?.name, args.get(4));
+        let (name, id) = (group_of_subcommand(stream.read(), args)?.name, args.get(4));
         let last_delivered =
-            if id == b"$" { stream.read().metadata().last } else { Id::bound(id, 0)? };
+            if id == b"$" { stream.read().metadata().last_id } else { Id::parse_bound(id, 0)? };
         stream.set_group(Group { name, last_delivered, entries_read });
         reply.ok();
         Ok(())
@@ -117,7 +120,7 @@ pub(super) fn destroy(call: &mut Call<'_, '_, '_>) -> Outcome {
 pub(super) fn add_consumer(call: &mut Call<'_, '_, '_>) -> Outcome {
     let caller = CallingConsumer::at(call, 3)?;
     edit(call, false, |stream, args, reply| {
-        of_subcommand(stream.read(), args)?;
+        group_of_subcommand(stream.read(), args)?;
         let is_new = stream.read().consumer(caller.group, caller.consumer).is_none();
         if is_new {
             caller.record_seen(stream, false);
@@ -130,7 +133,7 @@ pub(super) fn add_consumer(call: &mut Call<'_, '_, '_>) -> Outcome {
 /// `key group consumer`
 pub(super) fn remove_consumer(call: &mut Call<'_, '_, '_>) -> Outcome {
     edit(call, false, |stream, args, reply| {
-        let group = of_subcommand(stream.read(), args)?;
+        let group = group_of_subcommand(stream.read(), args)?;
         reply.count(stream.remove_consumer(group.name, args.get(4)));
         Ok(())
     })
@@ -143,9 +146,9 @@ fn edit(
     change: impl FnOnce(&mut Writer<'_, '_>, &Args<'_>, &mut Reply<'_>) -> Outcome,
 ) -> Outcome {
     let key = key_at(call.args, call.keyspace, 2);
-    alter_groups(call.keyspace, key, |stream| {
+    edit_groups(call.keyspace, key, |stream| {
         if !creates && !stream.read().exists() {
-            return Err(BadStream::NoStream.into());
+            return Err(BadStreamArgument::NoStream.into());
         }
         change(stream, call.args, call.reply)
     })?
@@ -158,15 +161,24 @@ fn options(args: &Args<'_>, may_create: bool) -> Result<(i64, bool), BadArgument
         if may_create && is_keyword(option, "mkstream") {
             creates = true;
         } else if let Some(word) = words.next().filter(|_| is_keyword(option, "entriesread")) {
-            read =
-                Some(integer(word)?).filter(|it| *it >= UNKNOWN).ok_or(BadStream::EntriesRead)?;
+            read = Some(integer(word)?)
+                .filter(|it| *it >= UNKNOWN)
+                .ok_or(BadStreamArgument::InvalidEntriesRead)?;
         } else {
-            return Err(BadStream::Subcommand(truncate_for_error(args.get(1)), "XGROUP").into());
+            return Err(BadStreamArgument::UnknownSubcommand(
+                truncate_for_error(args.get(1)),
+                "XGROUP",
+            )
+            .into());
         }
     }
     Ok((read, creates))
 }
 
-fn check_name_length(name: &[u8]) -> Result<&[u8], BadStream> {
-    if name.len() > NAME_BYTES_MAX { Err(BadStream::NameTooLong(NAME_BYTES_MAX)) } else { Ok(name) }
+fn check_name_length(name: &[u8]) -> Result<&[u8], BadStreamArgument> {
+    if name.len() > NAME_BYTES_MAX {
+        Err(BadStreamArgument::NameTooLong(NAME_BYTES_MAX))
+    } else {
+        Ok(name)
+    }
 }

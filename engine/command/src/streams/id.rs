@@ -6,7 +6,7 @@ use piccolo_resp::Reply;
 use piccolo_resp::number::parse_u64;
 use piccolo_schema::time::UnixMillis;
 
-use crate::bad_argument::streams::BadStream;
+use crate::bad_argument::streams::BadStreamArgument;
 
 /// Milliseconds in the upper half, a sequence number in the lower.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -38,42 +38,49 @@ impl Id {
     }
 
     /// `millis[-sequence]`
-    pub(super) fn parse(word: &[u8]) -> Result<Self, BadStream> {
-        Self::parse_or(word, 0)
+    pub(super) fn parse(word: &[u8]) -> Result<Self, BadStreamArgument> {
+        Self::parse_with_default_sequence(word, 0)
     }
 
     pub(super) fn parse_all<'a>(
         words: impl Iterator<Item = &'a [u8]>,
-    ) -> Result<Vec<Self>, BadStream> {
+    ) -> Result<Vec<Self>, BadStreamArgument> {
         words.map(Self::parse).collect()
     }
 
-    fn parse_or(word: &[u8], sequence: u64) -> Result<Self, BadStream> {
+    fn parse_with_default_sequence(word: &[u8], sequence: u64) -> Result<Self, BadStreamArgument> {
         let mut halves = word.splitn(2, |byte| *byte == b'-').map(parse_u64);
-        let millis = halves.next().flatten().ok_or(BadStream::Id)?;
-        Ok(Self::new(millis, halves.next().unwrap_or(Some(sequence)).ok_or(BadStream::Id)?))
+        let millis = halves.next().flatten().ok_or(BadStreamArgument::InvalidId)?;
+        Ok(Self::new(
+            millis,
+            halves.next().unwrap_or(Some(sequence)).ok_or(BadStreamArgument::InvalidId)?,
+        ))
     }
 
     /// `- | + | millis[-sequence]`; `sequence` is the default sequence number.
-    pub(super) fn bound(word: &[u8], sequence: u64) -> Result<Self, BadStream> {
+    pub(super) fn parse_bound(word: &[u8], sequence: u64) -> Result<Self, BadStreamArgument> {
         match word {
             b"-" => Ok(Self::ZERO),
             b"+" => Ok(Self::MAX),
-            _ => Self::parse_or(word, sequence),
+            _ => Self::parse_with_default_sequence(word, sequence),
         }
     }
 
     /// Parses an id range. A bound that starts with `(` is exclusive.
-    pub(super) fn between(start: &[u8], end: &[u8]) -> Result<Ids, BadStream> {
+    pub(super) fn parse_range(start: &[u8], end: &[u8]) -> Result<Ids, BadStreamArgument> {
         let first = match start.strip_prefix(b"(") {
-            Some(word) => Self::parse(word)?.next().ok_or(BadStream::Interval("start"))?,
-            None => Self::bound(start, 0)?,
+            Some(word) => {
+                Self::parse(word)?.next().ok_or(BadStreamArgument::InvalidInterval("start"))?
+            }
+            None => Self::parse_bound(start, 0)?,
         };
         let last = match end.strip_prefix(b"(") {
-            Some(word) => Self::parse_or(word, u64::MAX)?.0.checked_sub(1).map(Self),
-            None => Some(Self::bound(end, u64::MAX)?),
+            Some(word) => {
+                Self::parse_with_default_sequence(word, u64::MAX)?.0.checked_sub(1).map(Self)
+            }
+            None => Some(Self::parse_bound(end, u64::MAX)?),
         };
-        Ok(first..=last.ok_or(BadStream::Interval("end"))?)
+        Ok(first..=last.ok_or(BadStreamArgument::InvalidInterval("end"))?)
     }
 
     pub(super) fn write(self, reply: &mut Reply<'_>) {
@@ -92,24 +99,26 @@ pub(super) enum IdSpec {
 }
 
 impl IdSpec {
-    pub(super) fn parse(word: &[u8]) -> Result<Self, BadStream> {
+    pub(super) fn parse(word: &[u8]) -> Result<Self, BadStreamArgument> {
         match word {
             b"*" => Ok(Self::Auto),
-            [millis @ .., b'-', b'*'] => parse_u64(millis).map(Self::Millis).ok_or(BadStream::Id),
+            [millis @ .., b'-', b'*'] => {
+                parse_u64(millis).map(Self::Millis).ok_or(BadStreamArgument::InvalidId)
+            }
             _ => Id::parse(word).map(Self::Exactly),
         }
     }
 
     /// Assigns an id above `last`, even if this node's clock is behind that of an earlier leader.
-    pub(super) fn assign(self, last: Id, now: UnixMillis) -> Result<Id, BadStream> {
-        let lowest_allowed = last.next().ok_or(BadStream::Exhausted)?;
+    pub(super) fn assign(self, last: Id, now: UnixMillis) -> Result<Id, BadStreamArgument> {
+        let lowest_allowed = last.next().ok_or(BadStreamArgument::IdsExhausted)?;
         match self {
             Self::Auto => Ok(lowest_allowed.max(Id::new(now.0, 0))),
             Self::Millis(millis) if millis >= lowest_allowed.millis() => {
                 Ok(lowest_allowed.max(Id::new(millis, 0)))
             }
             Self::Exactly(id) if id >= lowest_allowed => Ok(id),
-            _ => Err(BadStream::IdNotIncreasing),
+            _ => Err(BadStreamArgument::IdNotIncreasing),
         }
     }
 }

@@ -2,20 +2,20 @@
 
 use piccolo_resp::{Args, Reply};
 
-use super::groups::of_subcommand;
+use super::groups::group_of_subcommand;
 use super::id::Id;
 use super::lag::StreamStats;
 use super::layout::{Group, Stream, UNKNOWN};
 use super::pending::idle_ms;
 use super::reply_budget::{ReplyBudget, write_entry};
 use crate::arguments::is_keyword;
-use crate::bad_argument::streams::{BadStream, truncate_for_error};
+use crate::bad_argument::streams::{BadStreamArgument, truncate_for_error};
 use crate::bad_argument::{BadArgument, integer};
 use crate::call::{Call, Outcome};
 use crate::key_at;
 
 /// The default COUNT of XINFO STREAM FULL, which limits each list (source: redis).
-const FULL_COUNT: usize = 10;
+const FULL_COUNT_DEFAULT: usize = 10;
 
 /// The usual number of entries per key of Redis' radix tree (`stream-node-max-entries`).
 const ENTRIES_PER_RADIX_KEY: usize = 100;
@@ -42,15 +42,15 @@ pub(super) fn groups(call: &mut Call<'_, '_, '_>) -> Outcome {
 pub(super) fn consumers(call: &mut Call<'_, '_, '_>) -> Outcome {
     let (args, now_ms) = (call.args, call.keyspace.now().0 as i64);
     let mut info = InfoWriter::of(call)?;
-    let (stream, group) = (info.stream, of_subcommand(info.stream, args)?.name);
+    let (stream, group) = (info.stream, group_of_subcommand(info.stream, args)?.name);
     let since = |then_ms| if then_ms == UNKNOWN { UNKNOWN } else { idle_ms(then_ms, now_ms) };
     info.write_list_header(stream.consumers(group).map(|consumer| consumer.name))?;
     for consumer in stream.consumers(group) {
         info.reply.map(4);
         info.field("name").bulk(consumer.name);
         info.field("pending").count(stream.pending_count(group, Some(consumer.name)));
-        info.field("idle").integer(since(consumer.seen_ms));
-        info.field("inactive").integer(since(consumer.active_ms));
+        info.field("idle").integer(since(consumer.seen_at_ms));
+        info.field("inactive").integer(since(consumer.active_at_ms));
     }
     Ok(())
 }
@@ -59,35 +59,41 @@ pub(super) fn consumers(call: &mut Call<'_, '_, '_>) -> Outcome {
 pub(super) fn stream(call: &mut Call<'_, '_, '_>) -> Outcome {
     let args = call.args;
     let mut info = InfoWriter::of(call)?;
-    let (full, StreamStats { metadata, first, len }) = (full_count(args)?, info.stats);
+    let (full, StreamStats { metadata, first_id, len }) = (parse_full_count(args)?, info.stats);
     info.reply.map(if full.is_some() { 9 } else { 10 });
     info.field("length").integer(len);
     // There is no radix tree, but clients expect these fields.
     let tree_keys = (len as usize).div_ceil(ENTRIES_PER_RADIX_KEY);
     info.field("radix-tree-keys").count(tree_keys);
     info.field("radix-tree-nodes").count(tree_keys + 1);
-    metadata.last.write(info.field("last-generated-id"));
+    metadata.last_id.write(info.field("last-generated-id"));
     metadata.max_deleted_id.write(info.field("max-deleted-entry-id"));
     info.field("entries-added").integer(metadata.entries_added);
-    first.write(info.field("recorded-first-entry-id"));
+    first_id.write(info.field("recorded-first-entry-id"));
     match full {
         Some(count) => info.write_full(count),
         None => info.write_summary(),
     }
 }
 
-fn full_count(args: &Args<'_>) -> Result<Option<usize>, BadArgument> {
+fn parse_full_count(args: &Args<'_>) -> Result<Option<usize>, BadArgument> {
     Ok(match args.len() {
         3 => None,
-        4 if is_keyword(args.get(3), "full") => Some(FULL_COUNT),
+        4 if is_keyword(args.get(3), "full") => Some(FULL_COUNT_DEFAULT),
         6 if is_keyword(args.get(3), "full") && is_keyword(args.get(4), "count") => {
             match integer(args.get(5))? {
-                ..0 => Some(FULL_COUNT),
+                ..0 => Some(FULL_COUNT_DEFAULT),
                 0 => Some(usize::MAX),
                 count => Some(count as usize),
             }
         }
-        _ => return Err(BadStream::Subcommand(truncate_for_error(args.get(1)), "XINFO").into()),
+        _ => {
+            return Err(BadStreamArgument::UnknownSubcommand(
+                truncate_for_error(args.get(1)),
+                "XINFO",
+            )
+            .into());
+        }
     })
 }
 
@@ -116,7 +122,7 @@ impl<'a, 'r> InfoWriter<'a, 'r> {
 
     /// Writes the array header for the groups or consumers with these names, if they fit the reply.
     fn write_list_header(&mut self, names: impl Iterator<Item = &'a [u8]>) -> Outcome {
-        self.budget.array(names.map(|name| LABELS_BYTES + name.len()), self.reply)
+        self.budget.charge_and_begin_array(names.map(|name| LABELS_BYTES + name.len()), self.reply)
     }
 
     fn write_progress(&mut self, group: Group<'_>) {
@@ -163,8 +169,8 @@ impl<'a, 'r> InfoWriter<'a, 'r> {
         for consumer in self.stream.consumers(group.name) {
             self.reply.map(5);
             self.field("name").bulk(consumer.name);
-            self.field("seen-time").integer(consumer.seen_ms);
-            self.field("active-time").integer(consumer.active_ms);
+            self.field("seen-time").integer(consumer.seen_at_ms);
+            self.field("active-time").integer(consumer.active_at_ms);
             self.pending(group.name, Some(consumer.name), count)?;
         }
         Ok(())
@@ -175,15 +181,18 @@ impl<'a, 'r> InfoWriter<'a, 'r> {
         self.field("pel-count").count(stream.pending_count(group, consumer));
         self.field("pending");
         let listed = stream.pending_in_range(group, consumer, Id::ALL).take(count);
-        self.budget.array(listed.clone().map(|pending| pending.consumer.len()), self.reply)?;
+        self.budget.charge_and_begin_array(
+            listed.clone().map(|pending| pending.consumer.len()),
+            self.reply,
+        )?;
         for pending in listed {
             self.reply.array(3 + usize::from(consumer.is_none()));
             pending.id.write(self.reply);
             if consumer.is_none() {
                 self.reply.bulk(pending.consumer);
             }
-            self.reply.integer(pending.delivered_ms);
-            self.reply.integer(pending.deliveries);
+            self.reply.integer(pending.delivered_at_ms);
+            self.reply.integer(pending.delivery_count);
         }
         Ok(())
     }

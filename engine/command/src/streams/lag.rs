@@ -9,14 +9,14 @@ use super::layout::{Group, Stream, StreamMetadata, UNKNOWN};
 pub(super) struct StreamStats {
     pub(super) metadata: StreamMetadata,
     /// The id of the first entry; zero if the stream is empty.
-    pub(super) first: Id,
+    pub(super) first_id: Id,
     pub(super) len: i64,
 }
 
 impl StreamStats {
     pub(super) fn of(stream: Stream<'_>) -> Self {
-        let first = stream.entries(Id::ALL).next().map_or(Id::ZERO, |entry| entry.id);
-        Self { metadata: stream.metadata(), first, len: stream.len() as i64 }
+        let first_id = stream.entries(Id::ALL).next().map_or(Id::ZERO, |entry| entry.id);
+        Self { metadata: stream.metadata(), first_id, len: stream.len() as i64 }
     }
 
     /// Returns `group` as it is after the delivery of its next entry, `id`.
@@ -24,17 +24,20 @@ impl StreamStats {
         let counted = self.counted(group).map(|read| read.saturating_add(1));
         Group {
             last_delivered: id,
-            entries_read: counted.or_else(|| self.added_up_to(id)).unwrap_or(UNKNOWN),
+            entries_read: counted.or_else(|| self.entries_added_up_to(id)).unwrap_or(UNKNOWN),
             ..group
         }
     }
 
     /// The number of entries that the group has not read yet; `None` if unknown.
     pub(super) fn lag(self, group: Group<'_>) -> Option<i64> {
-        if self.len == 0 || group.last_delivered < self.first && !self.has_gap_from(self.first) {
+        if self.len == 0
+            || group.last_delivered < self.first_id && !self.has_deletions_from(self.first_id)
+        {
             return Some(self.len);
         }
-        let read = self.counted(group).or_else(|| self.added_up_to(group.last_delivered))?;
+        let read =
+            self.counted(group).or_else(|| self.entries_added_up_to(group.last_delivered))?;
         Some(self.metadata.entries_added.saturating_sub(read))
     }
 
@@ -42,21 +45,21 @@ impl StreamStats {
     /// removed.
     fn counted(self, group: Group<'_>) -> Option<i64> {
         let is_valid =
-            group.last_delivered >= self.first && !self.has_gap_from(group.last_delivered);
+            group.last_delivered >= self.first_id && !self.has_deletions_from(group.last_delivered);
         Some(group.entries_read).filter(|read| is_valid && *read != UNKNOWN)
     }
 
-    fn has_gap_from(self, id: Id) -> bool {
+    fn has_deletions_from(self, id: Id) -> bool {
         self.metadata.max_deleted_id >= id
     }
 
-    fn added_up_to(self, id: Id) -> Option<i64> {
-        let Self { metadata: StreamMetadata { last, entries_added, .. }, first, len } = self;
-        if id == last {
+    fn entries_added_up_to(self, id: Id) -> Option<i64> {
+        let Self { metadata: StreamMetadata { last_id, entries_added, .. }, first_id, len } = self;
+        if id == last_id {
             return Some(entries_added);
         }
-        let entries_after = len - i64::from(id == first);
-        (id <= first && !self.has_gap_from(first))
+        let entries_after = len - i64::from(id == first_id);
+        (id <= first_id && !self.has_deletions_from(first_id))
             .then_some(entries_added.saturating_sub(entries_after))
     }
 }

@@ -33,17 +33,17 @@ pub(super) const NAME_BYTES_MAX: usize = 1024;
 /// Stands for an unknown count or time.
 pub(super) const UNKNOWN: i64 = -1;
 
-const METADATA: u8 = 0;
-const ENTRY: u8 = 1;
-const GROUP: u8 = 2;
-const CONSUMER: u8 = 3;
-const PENDING: u8 = 4;
-const CONSUMER_PENDING: u8 = 5;
+const METADATA_TAG: u8 = 0;
+const ENTRY_TAG: u8 = 1;
+const GROUP_TAG: u8 = 2;
+const CONSUMER_TAG: u8 = 3;
+const PENDING_TAG: u8 = 4;
+const CONSUMER_PENDING_TAG: u8 = 5;
 
 /// A stream's metadata, which outlives its entries. It also keeps an empty stream's key alive.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StreamMetadata {
-    pub(super) last: Id,
+    pub(super) last_id: Id,
     /// The greatest id deleted by XDEL; trimming does not count.
     pub(super) max_deleted_id: Id,
     pub(super) entries_added: i64,
@@ -68,17 +68,17 @@ pub(super) struct Group<'a> {
 pub(super) struct Consumer<'a> {
     pub(super) name: &'a [u8],
     /// When the consumer last tried to read or claim entries.
-    pub(super) seen_ms: i64,
+    pub(super) seen_at_ms: i64,
     /// When the consumer last got entries, or [`UNKNOWN`].
-    pub(super) active_ms: i64,
+    pub(super) active_at_ms: i64,
 }
 
 /// An entry that was delivered and not acknowledged. It may have been deleted since.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pending<'a> {
     pub(super) id: Id,
-    pub(super) delivered_ms: i64,
-    pub(super) deliveries: i64,
+    pub(super) delivered_at_ms: i64,
+    pub(super) delivery_count: i64,
     pub(super) consumer: &'a [u8],
 }
 
@@ -99,9 +99,9 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn metadata(self) -> StreamMetadata {
-        let mut value = Unpacker(self.0.get(&[METADATA]).unwrap_or_default());
+        let mut value = Unpacker(self.0.get(&[METADATA_TAG]).unwrap_or_default());
         StreamMetadata {
-            last: value.id(),
+            last_id: value.id(),
             max_deleted_id: value.id(),
             entries_added: value.number(),
         }
@@ -109,52 +109,56 @@ impl<'a> Stream<'a> {
 
     /// The number of entries.
     pub(super) fn len(self) -> usize {
-        self.prefix_range(&[ENTRY]).len()
+        self.prefix_range(&[ENTRY_TAG]).len()
     }
 
     pub(super) fn count_before(self, id: Id) -> usize {
-        self.id_range(Packer::name(ENTRY, &[]), id..=id).start - self.prefix_range(&[ENTRY]).start
+        self.id_range(Packer::name(ENTRY_TAG, &[]), id..=id).start
+            - self.prefix_range(&[ENTRY_TAG]).start
     }
 
     pub(super) fn entry(self, id: Id) -> Option<Entry<'a>> {
-        Some(Entry { id, fields: PackedElements(self.0.get(&Packer::name(ENTRY, &[]).id(id).0)?) })
+        Some(Entry {
+            id,
+            fields: PackedElements(self.0.get(&Packer::name(ENTRY_TAG, &[]).id(id).0)?),
+        })
     }
 
     pub(super) fn entries(self, ids: Ids) -> impl Iterator<Item = Entry<'a>> + Clone {
-        self.0.range(self.id_range(Packer::name(ENTRY, &[]), ids)).map(entry)
+        self.0.range(self.id_range(Packer::name(ENTRY_TAG, &[]), ids)).map(entry)
     }
 
     pub(super) fn entries_back(self, ids: Ids) -> impl Iterator<Item = Entry<'a>> + Clone {
-        self.0.range_back(self.id_range(Packer::name(ENTRY, &[]), ids)).map(entry)
+        self.0.range_back(self.id_range(Packer::name(ENTRY_TAG, &[]), ids)).map(entry)
     }
 
     pub(super) fn group(self, name: &[u8]) -> Option<Group<'_>> {
-        Some(group(name, self.0.get(&Packer::name(GROUP, &[]).rest(name).0)?))
+        Some(group(name, self.0.get(&Packer::name(GROUP_TAG, &[]).rest(name).0)?))
     }
 
     pub(super) fn groups(self) -> impl Iterator<Item = Group<'a>> + Clone {
-        self.0.range(self.prefix_range(&[GROUP])).map(|it| group(&it.name[1..], it.value))
+        self.0.range(self.prefix_range(&[GROUP_TAG])).map(|it| group(&it.name[1..], it.value))
     }
 
     pub(super) fn consumer<'n>(self, group: &[u8], name: &'n [u8]) -> Option<Consumer<'n>> {
-        Some(consumer(name, self.0.get(&Packer::name(CONSUMER, &[group]).rest(name).0)?))
+        Some(consumer(name, self.0.get(&Packer::name(CONSUMER_TAG, &[group]).rest(name).0)?))
     }
 
     pub(super) fn consumers(self, group: &[u8]) -> impl Iterator<Item = Consumer<'a>> + Clone {
-        let Packer(prefix) = Packer::name(CONSUMER, &[group]);
+        let Packer(prefix) = Packer::name(CONSUMER_TAG, &[group]);
         self.0
             .range(self.prefix_range(&prefix))
             .map(move |it| consumer(&it.name[prefix.len()..], it.value))
     }
 
     pub(super) fn consumer_count(self, group: &[u8]) -> usize {
-        self.prefix_range(&Packer::name(CONSUMER, &[group]).0).len()
+        self.prefix_range(&Packer::name(CONSUMER_TAG, &[group]).0).len()
     }
 
     /// The number of pending entries per consumer, sorted by name. Consumers without pending
     /// entries are omitted and cost no time.
     pub(super) fn pending_counts(self, group: &[u8]) -> Vec<(&'a [u8], usize)> {
-        let Packer(prefix) = Packer::name(CONSUMER_PENDING, &[group]);
+        let Packer(prefix) = Packer::name(CONSUMER_PENDING_TAG, &[group]);
         let (mut rest, mut counts) = (self.prefix_range(&prefix), Vec::new());
         while let Some(Element { name, .. }) = self.0.range(rest.clone()).next() {
             let owner = &name[..name.len().saturating_sub(size_of::<u128>())];
@@ -219,7 +223,7 @@ impl<'a> Stream<'a> {
 pub(super) struct Writer<'a, 'e>(&'a mut Editor<'e>);
 
 /// Runs `edit` on the stream at `key`. For a new stream, `edit` must set the metadata.
-pub(super) fn alter<R>(
+pub(super) fn edit_stream<R>(
     keyspace: &mut Keyspace<'_>,
     key: Key<'_>,
     edit: impl FnOnce(&mut Writer<'_, '_>) -> R,
@@ -228,12 +232,12 @@ pub(super) fn alter<R>(
 }
 
 /// Like [`alter`], for changes to consumer groups: as in Redis, WATCH ignores them.
-pub(super) fn alter_groups<R>(
+pub(super) fn edit_groups<R>(
     keyspace: &mut Keyspace<'_>,
     key: Key<'_>,
     edit: impl FnOnce(&mut Writer<'_, '_>) -> R,
 ) -> Result<R, CollectionError> {
-    keyspace.alter_unwatched(key, Kind::Stream, |editor| edit(&mut Writer(editor)))
+    keyspace.edit_unwatched(key, Kind::Stream, |editor| edit(&mut Writer(editor)))
 }
 
 impl Writer<'_, '_> {
@@ -243,49 +247,49 @@ impl Writer<'_, '_> {
 
     pub(super) fn set_metadata(&mut self, metadata: StreamMetadata) {
         let value = Packer::default()
-            .id(metadata.last)
+            .id(metadata.last_id)
             .id(metadata.max_deleted_id)
             .number(metadata.entries_added);
-        self.0.set(&[METADATA], &value.0);
+        self.0.set(&[METADATA_TAG], &value.0);
     }
 
     pub(super) fn add_entry<'f>(&mut self, id: Id, fields: impl Iterator<Item = Element<'f>>) {
         let mut packed = Vec::new();
         fields.for_each(|field| field.write(&mut packed));
-        self.0.set(&Packer::name(ENTRY, &[]).id(id).0, &packed);
+        self.0.set(&Packer::name(ENTRY_TAG, &[]).id(id).0, &packed);
     }
 
     /// Returns whether the entry existed.
     pub(super) fn remove_entry(&mut self, id: Id) -> bool {
-        self.0.remove(&Packer::name(ENTRY, &[]).id(id).0)
+        self.0.remove(&Packer::name(ENTRY_TAG, &[]).id(id).0)
     }
 
     pub(super) fn remove_oldest(&mut self, count: usize) {
-        let all = self.read().prefix_range(&[ENTRY]);
+        let all = self.read().prefix_range(&[ENTRY_TAG]);
         self.0.cut(all.start..all.start + count.min(all.len()));
     }
 
     pub(super) fn set_group(&mut self, group: Group<'_>) {
         let value = Packer::default().id(group.last_delivered).number(group.entries_read);
-        self.0.set(&Packer::name(GROUP, &[]).rest(group.name).0, &value.0);
+        self.0.set(&Packer::name(GROUP_TAG, &[]).rest(group.name).0, &value.0);
     }
 
     /// Returns whether the group existed.
     pub(super) fn remove_group(&mut self, group: &[u8]) -> bool {
-        for tag in [CONSUMER, PENDING, CONSUMER_PENDING] {
+        for tag in [CONSUMER_TAG, PENDING_TAG, CONSUMER_PENDING_TAG] {
             self.0.cut(self.read().prefix_range(&Packer::name(tag, &[group]).0));
         }
-        self.0.remove(&Packer::name(GROUP, &[]).rest(group).0)
+        self.0.remove(&Packer::name(GROUP_TAG, &[]).rest(group).0)
     }
 
     pub(super) fn set_consumer(&mut self, group: &[u8], consumer: Consumer<'_>) {
-        let value = Packer::default().number(consumer.seen_ms).number(consumer.active_ms);
-        self.0.set(&Packer::name(CONSUMER, &[group]).rest(consumer.name).0, &value.0);
+        let value = Packer::default().number(consumer.seen_at_ms).number(consumer.active_at_ms);
+        self.0.set(&Packer::name(CONSUMER_TAG, &[group]).rest(consumer.name).0, &value.0);
     }
 
     /// Returns how many pending entries the consumer had.
     pub(super) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
-        self.0.remove(&Packer::name(CONSUMER, &[group]).rest(name).0);
+        self.0.remove(&Packer::name(CONSUMER_TAG, &[group]).rest(name).0);
         let own = self.read().prefix_range(&Packer::pending(group, Some(name)).0);
         let ids: Vec<_> = self.0.read().range(own.clone()).map(id_of).collect();
         self.0.cut(own);
@@ -294,20 +298,20 @@ impl Writer<'_, '_> {
     }
 
     pub(super) fn set_pending(&mut self, group: &[u8], pending: Pending<'_>) {
-        let Pending { id, delivered_ms, deliveries, consumer } = pending;
-        self.remove_from_consumer(group, id);
-        let value = Packer::default().number(delivered_ms).number(deliveries).rest(consumer);
+        let Pending { id, delivered_at_ms, delivery_count, consumer } = pending;
+        self.remove_consumer_pending(group, id);
+        let value = Packer::default().number(delivered_at_ms).number(delivery_count).rest(consumer);
         self.0.set(&Packer::pending(group, None).id(id).0, &value.0);
         self.0.add(&Packer::pending(group, Some(consumer)).id(id).0);
     }
 
     /// Returns whether the entry was pending.
     pub(super) fn remove_pending(&mut self, group: &[u8], id: Id) -> bool {
-        self.remove_from_consumer(group, id);
+        self.remove_consumer_pending(group, id);
         self.0.remove(&Packer::pending(group, None).id(id).0)
     }
 
-    fn remove_from_consumer(&mut self, group: &[u8], id: Id) {
+    fn remove_consumer_pending(&mut self, group: &[u8], id: Id) {
         if let Some(pending) = self.read().pending(group, id) {
             self.0.remove(&Packer::pending(group, Some(pending.consumer)).id(id).0);
         }
@@ -329,12 +333,17 @@ fn group<'n>(name: &'n [u8], value: &[u8]) -> Group<'n> {
 
 fn consumer<'n>(name: &'n [u8], value: &[u8]) -> Consumer<'n> {
     let mut value = Unpacker(value);
-    Consumer { name, seen_ms: value.number(), active_ms: value.number() }
+    Consumer { name, seen_at_ms: value.number(), active_at_ms: value.number() }
 }
 
 fn pending(id: Id, value: &[u8]) -> Pending<'_> {
     let mut value = Unpacker(value);
-    Pending { id, delivered_ms: value.number(), deliveries: value.number(), consumer: value.0 }
+    Pending {
+        id,
+        delivered_at_ms: value.number(),
+        delivery_count: value.number(),
+        consumer: value.0,
+    }
 }
 
 /// Builds the name or the value of an element.
@@ -349,8 +358,8 @@ impl Packer {
 
     fn pending(group: &[u8], consumer: Option<&[u8]>) -> Self {
         match consumer {
-            Some(consumer) => Self::name(CONSUMER_PENDING, &[group, consumer]),
-            None => Self::name(PENDING, &[group]),
+            Some(consumer) => Self::name(CONSUMER_PENDING_TAG, &[group, consumer]),
+            None => Self::name(PENDING_TAG, &[group]),
         }
     }
 
@@ -401,13 +410,13 @@ mod tests {
         let mut writer = Writer(&mut editor);
         writer.set_pending(
             b"g",
-            Pending { id: Id(1), delivered_ms: 7, deliveries: 8, consumer: b"c" },
+            Pending { id: Id(1), delivered_at_ms: 7, delivery_count: 8, consumer: b"c" },
         );
-        writer.set_consumer(b"g", Consumer { name: b"c", seen_ms: 6, active_ms: 9 });
+        writer.set_consumer(b"g", Consumer { name: b"c", seen_at_ms: 6, active_at_ms: 9 });
         writer.set_group(Group { name: b"g", last_delivered: Id(1), entries_read: 5 });
         writer.add_entry(Id(1), [Element { name: b"f", value: b"v" }].into_iter());
         writer.set_metadata(StreamMetadata {
-            last: Id(3),
+            last_id: Id(3),
             max_deleted_id: Id(2),
             entries_added: 4,
         });
@@ -434,6 +443,6 @@ mod tests {
             (0, 0)
         );
         assert_eq!(stream.entry(Id(1)).unwrap().fields.count(), 0);
-        assert_eq!(stream.pending(b"g", Id(1)).unwrap().deliveries, 0);
+        assert_eq!(stream.pending(b"g", Id(1)).unwrap().delivery_count, 0);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::groups;
 use super::id::Id;
-use super::layout::{Stream, alter_groups};
+use super::layout::{Stream, edit_groups};
 use super::reply_budget::ReplyBudget;
 use crate::arguments::is_keyword;
 use crate::bad_argument::{BadArgument, integer};
@@ -16,7 +16,7 @@ pub(super) fn idle_ms(since_ms: i64, now_ms: i64) -> i64 {
 /// `key group id [id ...]`
 pub(super) fn xack(call: &mut Call<'_, '_, '_>) -> Outcome {
     let group = call.args.get(2);
-    alter_groups(call.keyspace, call.key, |stream| {
+    edit_groups(call.keyspace, call.key, |stream| {
         let ids = match stream.read().group(group) {
             Some(_) => Id::parse_all(call.args.iter().skip(3))?,
             None => Vec::new(),
@@ -39,7 +39,7 @@ pub(super) fn xpending(call: &mut Call<'_, '_, '_>) -> Outcome {
 
 fn summary(Call { args, key, keyspace, reply }: &mut Call<'_, '_, '_>) -> Outcome {
     let stream = Stream::at(keyspace, *key)?;
-    let group = groups::of_command(stream, args)?.name;
+    let group = groups::group_of_command(stream, args)?.name;
     reply.array(4);
     reply.count(stream.pending_count(group, None));
     let Some([least, greatest]) = stream.pending_bounds(group) else {
@@ -51,7 +51,8 @@ fn summary(Call { args, key, keyspace, reply }: &mut Call<'_, '_, '_>) -> Outcom
     least.write(reply);
     greatest.write(reply);
     let counts = stream.pending_counts(group);
-    ReplyBudget::for_read(reply).array(counts.iter().map(|(name, _)| name.len()), reply)?;
+    ReplyBudget::for_read(reply)
+        .charge_and_begin_array(counts.iter().map(|(name, _)| name.len()), reply)?;
     for (name, count) in counts {
         reply.array(2);
         reply.bulk(name);
@@ -62,20 +63,20 @@ fn summary(Call { args, key, keyspace, reply }: &mut Call<'_, '_, '_>) -> Outcom
 
 fn list(call: &mut Call<'_, '_, '_>, idle_ms_min: i64, words: &[&[u8]]) -> Outcome {
     let [start, end, count, consumer @ ..] = words else { return Err(BadArgument::Syntax) };
-    let (count, ids) = (integer(count)?.max(0) as usize, Id::between(start, end)?);
+    let (count, ids) = (integer(count)?.max(0) as usize, Id::parse_range(start, end)?);
     let now_ms = call.keyspace.now().0 as i64;
     let stream = Stream::at(call.keyspace, call.key)?;
-    let group = groups::of_command(stream, call.args)?.name;
+    let group = groups::group_of_command(stream, call.args)?.name;
     let all = stream.pending_in_range(group, consumer.first().copied(), ids);
-    let listed = all.filter(|it| idle_ms(it.delivered_ms, now_ms) >= idle_ms_min).take(count);
+    let listed = all.filter(|it| idle_ms(it.delivered_at_ms, now_ms) >= idle_ms_min).take(count);
     ReplyBudget::for_read(call.reply)
-        .array(listed.clone().map(|it| it.consumer.len()), call.reply)?;
+        .charge_and_begin_array(listed.clone().map(|it| it.consumer.len()), call.reply)?;
     for pending in listed {
         call.reply.array(4);
         pending.id.write(call.reply);
         call.reply.bulk(pending.consumer);
-        call.reply.integer(idle_ms(pending.delivered_ms, now_ms));
-        call.reply.integer(pending.deliveries);
+        call.reply.integer(idle_ms(pending.delivered_at_ms, now_ms));
+        call.reply.integer(pending.delivery_count);
     }
     Ok(())
 }

@@ -6,23 +6,23 @@ use piccolo_store::keyspace::Key;
 use super::groups::{self, CallingConsumer};
 use super::id::Id;
 use super::lag::StreamStats;
-use super::layout::{Group, Pending, Stream, Writer, alter_groups};
-use super::reply_budget::{ITEM_BYTES, ReplyBudget, write_delivered};
+use super::layout::{Group, Pending, Stream, Writer, edit_groups};
+use super::reply_budget::{ITEM_OVERHEAD_BYTES, ReplyBudget, write_delivered};
 use crate::arguments::is_keyword;
-use crate::bad_argument::streams::BadStream;
+use crate::bad_argument::streams::BadStreamArgument;
 use crate::bad_argument::{BadArgument, integer};
 use crate::call::{Call, Outcome};
 
 /// The id that stands for `>`, as in Redis: the entries never delivered to the group.
 const UNDELIVERED: Id = Id::MAX;
 
-const IN_XREADGROUP: &str = " in XREADGROUP with GROUP option";
+const XREADGROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
 
 /// `[GROUP group consumer] [COUNT count] [NOACK] STREAMS key [key ...] id [id ...]`
 struct Request<'a> {
     caller: Option<CallingConsumer<'a>>,
     count: usize,
-    keeps_pending: bool,
+    needs_ack: bool,
     /// Each stream's key, and the id after which to read.
     streams: Vec<(Key<'a>, Id)>,
 }
@@ -30,26 +30,26 @@ struct Request<'a> {
 impl<'a> Request<'a> {
     fn parse(call: &mut Call<'a, '_, '_>, in_group: bool) -> Result<Self, BadArgument> {
         let mut request =
-            Self { caller: None, count: usize::MAX, keeps_pending: true, streams: Vec::new() };
+            Self { caller: None, count: usize::MAX, needs_ack: true, streams: Vec::new() };
         let first = request.parse_options(call, in_group)?;
         let words = call.args.len() - first;
         match (words % 2, in_group) {
-            (1, true) => Err(BadStream::Unbalanced("xreadgroup", '>')),
-            (1, false) => Err(BadStream::Unbalanced("xread", '$')),
-            (_, true) if request.caller.is_none() => Err(BadStream::MissingGroupOption),
+            (1, true) => Err(BadStreamArgument::UnbalancedKeysAndIds("xreadgroup", '>')),
+            (1, false) => Err(BadStreamArgument::UnbalancedKeysAndIds("xread", '$')),
+            (_, true) if request.caller.is_none() => Err(BadStreamArgument::MissingGroupOption),
             _ => Ok(()),
         }?;
         for at in first..first + words / 2 {
             let key = call.keyspace.key(call.args.get(at));
             let stream = Stream::at(call.keyspace, key)?;
             if let Some(caller) = request.caller {
-                groups::find(stream, key.bytes, caller.group, IN_XREADGROUP)?;
+                groups::find(stream, key.bytes, caller.group, XREADGROUP_ERROR_SUFFIX)?;
             }
             let id = match (call.args.get(at + words / 2), in_group) {
-                (b"$", true) => Err(BadStream::LastIdInXreadgroup),
-                (b"$", false) => Ok(stream.metadata().last),
+                (b"$", true) => Err(BadStreamArgument::LastIdInXreadgroup),
+                (b"$", false) => Ok(stream.metadata().last_id),
                 (b">", true) => Ok(UNDELIVERED),
-                (b">", false) => Err(BadStream::NewIdInXread),
+                (b">", false) => Err(BadStreamArgument::NewIdInXread),
                 (word, _) => Id::parse(word),
             };
             request.streams.push((key, id?));
@@ -64,14 +64,15 @@ impl<'a> Request<'a> {
         in_group: bool,
     ) -> Result<usize, BadArgument> {
         let (args, mut at) = (call.args, 1);
-        let allow = |option| in_group.then_some(()).ok_or(BadStream::OnlyInXreadgroup(option));
+        let allow =
+            |option| in_group.then_some(()).ok_or(BadStreamArgument::OnlyInXreadgroup(option));
         loop {
             let has =
                 |option, operands| at + operands < args.len() && is_keyword(args.get(at), option);
             if has("streams", 1) {
                 return Ok(at + 1);
             } else if has("block", 1) {
-                return Err(BadStream::Block.into());
+                return Err(BadStreamArgument::BlockUnsupported.into());
             } else if has("count", 1) {
                 let count = integer(args.get(at + 1))?;
                 (self.count, at) = (if count > 0 { count as usize } else { usize::MAX }, at + 2);
@@ -80,7 +81,7 @@ impl<'a> Request<'a> {
                 (self.caller, at) = (Some(CallingConsumer::at(call, at + 1)?), at + 3);
             } else if has("noack", 0) {
                 allow("NOACK")?;
-                (self.keeps_pending, at) = (false, at + 1);
+                (self.needs_ack, at) = (false, at + 1);
             } else {
                 return Err(BadArgument::Syntax);
             }
@@ -96,7 +97,7 @@ pub(super) fn xread(call: &mut Call<'_, '_, '_>) -> Outcome {
     for (key, id) in request.streams {
         let entries = Stream::at(call.keyspace, key)?.entries(id.greater_ids()).take(request.count);
         if entries.clone().next().is_some() {
-            budget.charge(ITEM_BYTES + key.bytes.len())?;
+            budget.charge(ITEM_OVERHEAD_BYTES + key.bytes.len())?;
             budget.write_entries(entries, &mut replies.begin(key, call.reply))?;
         }
     }
@@ -106,16 +107,16 @@ pub(super) fn xread(call: &mut Call<'_, '_, '_>) -> Outcome {
 
 /// Delivers as many entries as fit in the reply, and fails only if not even one fits.
 pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let Request { caller, count, keeps_pending, streams } = Request::parse(call, true)?;
-    let caller = caller.ok_or(BadStream::MissingGroupOption)?;
+    let Request { caller, count, needs_ack, streams } = Request::parse(call, true)?;
+    let caller = caller.ok_or(BadStreamArgument::MissingGroupOption)?;
     let (mut replies, mut budget) =
         (StreamReplies::default(), ReplyBudget::for_delivery(call.reply, caller));
-    budget.charge(streams.iter().map(|(key, _)| ITEM_BYTES + key.bytes.len()).sum())?;
+    budget.charge(streams.iter().map(|(key, _)| ITEM_OVERHEAD_BYTES + key.bytes.len()).sum())?;
     // A later stream can still fail the command, which must then have changed nothing.
     let mut without_entries = Vec::new();
     for (key, id) in streams {
         let stream = Stream::at(call.keyspace, key)?;
-        let group = groups::find(stream, key.bytes, caller.group, IN_XREADGROUP)?;
+        let group = groups::find(stream, key.bytes, caller.group, XREADGROUP_ERROR_SUFFIX)?;
         let ids = if id == UNDELIVERED {
             ids_that_fit(
                 stream,
@@ -138,16 +139,16 @@ pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> Outcome {
             without_entries.push(key);
             continue;
         }
-        alter_groups(call.keyspace, key, |stream| match id {
+        edit_groups(call.keyspace, key, |stream| match id {
             UNDELIVERED => {
                 advance(stream, group, &ids);
-                deliver(stream, caller, if keeps_pending { &ids } else { &[] });
+                deliver(stream, caller, if needs_ack { &ids } else { &[] });
             }
             _ => deliver_again(stream, caller, &ids),
         })?;
     }
     for key in without_entries {
-        alter_groups(call.keyspace, key, |stream| caller.record_seen(stream, false))?;
+        edit_groups(call.keyspace, key, |stream| caller.record_seen(stream, false))?;
     }
     replies.write(call.reply);
     Ok(())
@@ -178,7 +179,10 @@ fn advance(stream: &mut Writer<'_, '_>, group: Group<'_>, ids: &[Id]) {
 fn deliver(stream: &mut Writer<'_, '_>, caller: CallingConsumer<'_>, ids: &[Id]) {
     let CallingConsumer { group, consumer, now_ms } = caller;
     for &id in ids {
-        stream.set_pending(group, Pending { id, delivered_ms: now_ms, deliveries: 1, consumer });
+        stream.set_pending(
+            group,
+            Pending { id, delivered_at_ms: now_ms, delivery_count: 1, consumer },
+        );
     }
     caller.record_seen(stream, !ids.is_empty());
 }
@@ -187,8 +191,11 @@ fn deliver_again(stream: &mut Writer<'_, '_>, caller: CallingConsumer<'_>, ids: 
     let CallingConsumer { group, consumer, now_ms } = caller;
     for &id in ids {
         if let Some(old) = stream.read().entry(id).and(stream.read().pending(group, id)) {
-            let deliveries = old.deliveries.saturating_add(1);
-            stream.set_pending(group, Pending { id, delivered_ms: now_ms, deliveries, consumer });
+            let delivery_count = old.delivery_count.saturating_add(1);
+            stream.set_pending(
+                group,
+                Pending { id, delivered_at_ms: now_ms, delivery_count, consumer },
+            );
         }
     }
     caller.record_seen(stream, false);

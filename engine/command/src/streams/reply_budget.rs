@@ -7,65 +7,70 @@ use piccolo_store::collection::Element;
 use super::groups::CallingConsumer;
 use super::id::Id;
 use super::layout::{Entry, Stream};
-use crate::bad_argument::streams::BadStream;
+use crate::bad_argument::streams::BadStreamArgument;
 use crate::call::Outcome;
 
 /// An upper bound on the reply bytes of one list item apart from its names or fields: an id and
 /// some numbers.
-pub(super) const ITEM_BYTES: usize = 112;
+pub(super) const ITEM_OVERHEAD_BYTES: usize = 112;
 
 /// The number of bytes that a reply may take.
 pub(super) struct ReplyBudget {
-    total: usize,
-    left: usize,
+    total_bytes: usize,
+    bytes_left: usize,
     /// The bytes charged for each delivered entry in addition to its fields.
-    delivery_bytes: usize,
+    overhead_bytes_per_delivery: usize,
 }
 
 impl ReplyBudget {
     pub(super) fn for_read(reply: &Reply<'_>) -> Self {
-        let total = reply.budget(REPLY_BYTES_MAX);
-        Self { total, left: total, delivery_bytes: 0 }
+        let total_bytes = reply.budget(REPLY_BYTES_MAX);
+        Self { total_bytes, bytes_left: total_bytes, overhead_bytes_per_delivery: 0 }
     }
 
     /// The budget of a command that delivers entries. The reply to a write must fit in one frame
     /// between nodes, or it would be lost. So must the change, in which each pending entry repeats
     /// the group and consumer names; and the command must not take seconds.
     pub(super) fn for_delivery(reply: &Reply<'_>, caller: CallingConsumer<'_>) -> Self {
-        let total = reply.budget(COMMAND_BYTES_MAX);
+        let total_bytes = reply.budget(COMMAND_BYTES_MAX);
         Self {
-            total,
-            left: total,
-            delivery_bytes: 8 * (ITEM_BYTES + caller.group.len() + caller.consumer.len()),
+            total_bytes,
+            bytes_left: total_bytes,
+            overhead_bytes_per_delivery: 8
+                * (ITEM_OVERHEAD_BYTES + caller.group.len() + caller.consumer.len()),
         }
     }
 
     pub(super) fn charge(&mut self, bytes: usize) -> Outcome {
-        self.left = self.left.checked_sub(bytes).ok_or(BadStream::ReplyTooLong(self.total))?;
+        self.bytes_left = self
+            .bytes_left
+            .checked_sub(bytes)
+            .ok_or(BadStreamArgument::ReplyTooLong(self.total_bytes))?;
         Ok(())
     }
 
     /// Charges for `count` entries that are delivered without their fields (JUSTID).
     pub(super) fn charge_ids(&mut self, count: usize) -> Outcome {
-        self.charge(self.delivery_bytes * count)
+        self.charge(self.overhead_bytes_per_delivery * count)
     }
 
     /// Charges for one entry that [`write_delivered`] will write.
     pub(super) fn charge_entry(&mut self, stream: Stream<'_>, id: Id) -> Outcome {
         self.charge(
-            self.delivery_bytes + stream.entry(id).map_or(0, |entry| fields_bytes(entry.fields)),
+            self.overhead_bytes_per_delivery
+                + stream.entry(id).map_or(0, |entry| fields_bytes(entry.fields)),
         )
     }
 
     /// Charges for items whose names or fields have these lengths, and writes their array header.
-    pub(super) fn array(
+    pub(super) fn charge_and_begin_array(
         &mut self,
         lengths: impl Iterator<Item = usize>,
         reply: &mut Reply<'_>,
     ) -> Outcome {
         let mut count = 0;
         for bytes in lengths {
-            self.charge(ITEM_BYTES + bytes)?;
+            self.charge(ITEM_OVERHEAD_BYTES + bytes)?;
             count += 1;
         }
         reply.array(count);
@@ -77,7 +82,10 @@ impl ReplyBudget {
         entries: impl Iterator<Item = Entry<'e>> + Clone,
         reply: &mut Reply<'_>,
     ) -> Outcome {
-        self.array(entries.clone().map(|entry| fields_bytes(entry.fields)), reply)?;
+        self.charge_and_begin_array(
+            entries.clone().map(|entry| fields_bytes(entry.fields)),
+            reply,
+        )?;
         entries.for_each(|entry| write_entry(entry, reply));
         Ok(())
     }

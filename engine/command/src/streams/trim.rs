@@ -3,9 +3,9 @@
 use piccolo_resp::Args;
 
 use super::id::Id;
-use super::layout::{Writer, alter};
+use super::layout::{Writer, edit_stream};
 use crate::arguments::is_keyword;
-use crate::bad_argument::streams::BadStream;
+use crate::bad_argument::streams::BadStreamArgument;
 use crate::bad_argument::{BadArgument, integer};
 use crate::call::{Call, Outcome};
 
@@ -40,7 +40,7 @@ impl Trim {
                 self.limit = Some(parse_non_negative(next, "LIMIT")?);
             } else if is_keyword(option, "maxlen") || is_keyword(option, "minid") {
                 if self.threshold.is_some() {
-                    return Err(BadStream::TwoThresholds.into());
+                    return Err(BadStreamArgument::TwoThresholds.into());
                 }
                 self.is_approximate = next == b"~";
                 at += usize::from(matches!(next, b"~" | b"=") && at + 2 < args.len());
@@ -58,12 +58,14 @@ impl Trim {
     }
 
     /// Checks that the options are compatible.
-    pub(super) fn check(self, needs_threshold: bool) -> Result<(), BadStream> {
+    pub(super) fn check(self, needs_threshold: bool) -> Result<(), BadStreamArgument> {
         match (self.threshold, self.limit) {
-            (None, Some(1..)) => Err(BadStream::LimitWithout("specifying a trimming strategy")),
-            (None, _) if needs_threshold => Err(BadStream::NoThreshold),
+            (None, Some(1..)) => {
+                Err(BadStreamArgument::LimitWithout("specifying a trimming strategy"))
+            }
+            (None, _) if needs_threshold => Err(BadStreamArgument::NoThreshold),
             (_, Some(_)) if !self.is_approximate => {
-                Err(BadStream::LimitWithout("the special ~ option"))
+                Err(BadStreamArgument::LimitWithout("the special ~ option"))
             }
             _ => Ok(()),
         }
@@ -86,7 +88,7 @@ impl Trim {
 }
 
 fn parse_non_negative(word: &[u8], option: &'static str) -> Result<usize, BadArgument> {
-    usize::try_from(integer(word)?).map_err(|_| BadStream::Negative(option).into())
+    usize::try_from(integer(word)?).map_err(|_| BadStreamArgument::Negative(option).into())
 }
 
 pub(super) fn xtrim(call: &mut Call<'_, '_, '_>) -> Outcome {
@@ -95,6 +97,6 @@ pub(super) fn xtrim(call: &mut Call<'_, '_, '_>) -> Outcome {
         return Err(BadArgument::Syntax);
     }
     trim.check(true)?;
-    call.reply.count(alter(call.keyspace, call.key, |stream| trim.apply(stream))?);
+    call.reply.count(edit_stream(call.keyspace, call.key, |stream| trim.apply(stream))?);
     Ok(())
 }

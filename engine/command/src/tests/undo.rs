@@ -150,7 +150,10 @@ impl Group {
             self.version = version;
         }
         receive(&mut self.follower, &changes.records);
-        receive(&mut self.snapshot, &changes.behind_cursor(&self.leader, &HASHER, self.cursor));
+        receive(
+            &mut self.snapshot,
+            &changes.records_behind_cursor(&self.leader, &HASHER, self.cursor),
+        );
         (String::from_utf8_lossy(&reply).into_owned(), is_dirty)
     }
 

@@ -7,12 +7,12 @@ use loom::sync::atomic::{AtomicU64, Ordering::AcqRel, Ordering::Acquire};
 use std::sync::atomic::{AtomicU64, Ordering::AcqRel, Ordering::Acquire};
 
 /// The bits that hold the expiry, in milliseconds: enough for 34 years of uptime.
-const UNTIL_BITS: u32 = 40;
-const UNTIL_MAX: u64 = (1 << UNTIL_BITS) - 1;
+const EXPIRY_BITS: u32 = 40;
+const EXPIRY_MILLIS_MAX: u64 = (1 << EXPIRY_BITS) - 1;
 
 /// The highest epoch. An epoch ends only after a grant has expired, which takes a second, so
 /// reaching it takes at least 194 days. The epoch then stays, and the grant cannot be withdrawn.
-const EPOCH_MAX: u64 = (1 << (64 - UNTIL_BITS)) - 1;
+const EPOCH_MAX: u64 = (1 << (64 - EXPIRY_BITS)) - 1;
 
 /// An epoch and its expiry, in milliseconds of the process's monotonic clock.
 #[derive(Debug)]
@@ -71,10 +71,10 @@ impl AtomicLease {
 }
 
 const fn pack((epoch, until): (u64, u64)) -> u64 {
-    let until = if until > UNTIL_MAX { UNTIL_MAX } else { until };
-    epoch << UNTIL_BITS | until
+    let until = if until > EXPIRY_MILLIS_MAX { EXPIRY_MILLIS_MAX } else { until };
+    epoch << EXPIRY_BITS | until
 }
 
 const fn unpack(word: u64) -> (u64, u64) {
-    (word >> UNTIL_BITS, word & UNTIL_MAX)
+    (word >> EXPIRY_BITS, word & EXPIRY_MILLIS_MAX)
 }

@@ -23,8 +23,8 @@ pub(crate) struct Heartbeats {
     /// No heartbeat is due before this time.
     next_due: Moment,
     /// The number of this node's current status report, and of the latest urgent one.
-    report: u64,
-    urgent_report: u64,
+    report_number: u64,
+    urgent_report_number: u64,
 }
 
 /// A heartbeat to be sent.
@@ -39,7 +39,14 @@ impl Heartbeats {
     /// The state of a node without peers.
     pub(crate) fn new(me: NodeId) -> Self {
         let (leases, peers) = (PeerLeases::default(), BTreeMap::new());
-        Self { me, leases, peers, next_due: Moment::NEVER, report: 0, urgent_report: 0 }
+        Self {
+            me,
+            leases,
+            peers,
+            next_due: Moment::NEVER,
+            report_number: 0,
+            urgent_report_number: 0,
+        }
     }
 
     /// Sets the peers that get heartbeats. A former peer's grants are dropped only if it is gone
@@ -55,7 +62,7 @@ impl Heartbeats {
             (node, known.unwrap_or_else(|| Peer::new(address, node < self.me)))
         };
         self.peers = peers.map(peer).collect();
-        self.next_due = self.first_due();
+        self.next_due = self.earliest_due_time();
         self.leases.0.retain(|node, _| self.peers.contains_key(node) || !is_gone(*node));
         for node in self.peers.keys() {
             self.leases.0.entry(*node).or_insert_with(|| Arc::new(PeerLease::new()));
@@ -69,24 +76,24 @@ impl Heartbeats {
 
     /// When the latest heartbeat that `node` answered was sent.
     pub(crate) fn answered_at(&self, node: NodeId) -> Option<Moment> {
-        self.peers.get(&node)?.answered()
+        self.peers.get(&node)?.last_answered_send()
     }
 
     /// Sets whether TCP to a peer is down. Changes cannot be replicated then, so the two nodes let
     /// their grants to each other expire, as in a full partition, even if only one of them notices.
-    pub(crate) fn set_unlinked(&mut self, node: NodeId, is_unlinked: bool) {
+    pub(crate) fn set_link_down(&mut self, node: NodeId, is_unlinked: bool) {
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.is_unlinked = is_unlinked;
+            peer.is_link_down = is_unlinked;
         }
     }
 
     /// Notes that this node has a new status report. An `urgent` report goes to all peers at the
     /// retry interval, without waiting for the regular heartbeats.
-    pub(crate) fn renew_report(&mut self, is_urgent: bool) {
-        self.report += 1;
+    pub(crate) fn on_new_report(&mut self, is_urgent: bool) {
+        self.report_number += 1;
         if is_urgent {
-            self.urgent_report = self.report;
-            self.next_due = self.first_due();
+            self.urgent_report_number = self.report_number;
+            self.next_due = self.earliest_due_time();
         }
     }
 
@@ -95,8 +102,8 @@ impl Heartbeats {
         self.next_due
     }
 
-    fn first_due(&self) -> Moment {
-        let due = self.peers.values().map(|peer| peer.due(self.urgent_report));
+    fn earliest_due_time(&self) -> Moment {
+        let due = self.peers.values().map(|peer| peer.next_due(self.urgent_report_number));
         due.min().unwrap_or(Moment::NEVER)
     }
 
@@ -105,14 +112,15 @@ impl Heartbeats {
         if now < self.next_due {
             return Vec::new();
         }
-        let (report, urgent_report) = (self.report, self.urgent_report);
-        let due = self.peers.iter_mut().filter(|(_, peer)| peer.due(urgent_report) <= now);
+        let (report_number, urgent_report_number) = (self.report_number, self.urgent_report_number);
+        let due =
+            self.peers.iter_mut().filter(|(_, peer)| peer.next_due(urgent_report_number) <= now);
         let heartbeat = |(to, peer): (&NodeId, &mut Peer)| {
-            let request = peer.next_request(now, report);
+            let request = peer.next_request(now, report_number);
             Heartbeat { to: *to, address: peer.address, request }
         };
         let heartbeats = due.map(heartbeat).collect();
-        self.next_due = self.first_due();
+        self.next_due = self.earliest_due_time();
         heartbeats
     }
 
@@ -125,7 +133,7 @@ impl Heartbeats {
         now: Moment,
     ) -> Option<u64> {
         let (lease, peer) = self.leases.get(from).zip(self.peers.get(&from))?;
-        Some(if requests_lease && !peer.is_unlinked { lease.renew_grant(now) } else { 0 })
+        Some(if requests_lease && !peer.is_link_down { lease.renew_grant(now) } else { 0 })
     }
 
     /// The heartbeat to piggyback on the reply that `node` is sent now, if one is due soon.
@@ -135,8 +143,8 @@ impl Heartbeats {
         now: Moment,
     ) -> Option<HeartbeatContent> {
         let peer = self.peers.get_mut(&node).filter(|peer| peer.is_due_soon(now))?;
-        let request = peer.next_request(now, self.report);
-        self.next_due = self.next_due.min(peer.due(self.urgent_report));
+        let request = peer.next_request(now, self.report_number);
+        self.next_due = self.next_due.min(peer.next_due(self.urgent_report_number));
         Some(request)
     }
 

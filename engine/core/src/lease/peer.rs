@@ -33,31 +33,31 @@ pub(crate) struct HeartbeatContent {
 pub(super) struct Peer {
     pub(super) address: SocketAddr,
     /// No TCP link to the peer can be opened, so no lease is requested or granted.
-    pub(super) is_unlinked: bool,
+    pub(super) is_link_down: bool,
     /// The peer sends its heartbeat first, and this node piggybacks on the reply.
-    sends_first: bool,
+    is_responder: bool,
     /// When the latest heartbeat was sent, and whether it requested a grant.
     last_sent: Option<(Moment, bool)>,
     /// When the first unanswered heartbeat was sent, or else the latest heartbeat.
     unanswered_since: Moment,
     /// When the latest answered heartbeat was sent.
-    answered: Option<Moment>,
+    last_answered_send: Option<Moment>,
     /// The number of the report last sent to the peer, and when it was first sent.
-    sent_report: (u64, Moment),
+    last_sent_report: (u64, Moment),
 }
 
 impl Peer {
     /// A peer that has not been sent a heartbeat yet.
-    pub(super) const fn new(address: SocketAddr, sends_first: bool) -> Self {
-        let (unanswered_since, sent_report) = (Moment(0), (0, Moment(0)));
+    pub(super) const fn new(address: SocketAddr, is_responder: bool) -> Self {
+        let (unanswered_since, last_sent_report) = (Moment(0), (0, Moment(0)));
         Self {
             address,
-            is_unlinked: false,
-            sends_first,
+            is_link_down: false,
+            is_responder,
             last_sent: None,
             unanswered_since,
-            answered: None,
-            sent_report,
+            last_answered_send: None,
+            last_sent_report,
         }
     }
 
@@ -67,27 +67,27 @@ impl Peer {
     }
 
     /// When the latest answered heartbeat was sent.
-    pub(super) const fn answered(&self) -> Option<Moment> {
-        self.answered
+    pub(super) const fn last_answered_send(&self) -> Option<Moment> {
+        self.last_answered_send
     }
 
     /// Records the reply to the heartbeat that was sent at `sent`.
     pub(super) fn record_reply(&mut self, sent: Moment) {
-        self.answered = self.answered.max(Some(sent));
+        self.last_answered_send = self.last_answered_send.max(Some(sent));
     }
 
     /// When the next heartbeat is due. It is due early while the peer lacks report number
     /// `urgent_report` or a later one.
-    pub(super) fn due(&self, urgent_report: u64) -> Moment {
+    pub(super) fn next_due(&self, urgent_report: u64) -> Moment {
         let Some((last_sent, requests_lease)) = self.last_sent else { return Moment(0) };
-        match self.answered {
+        match self.last_answered_send {
             Some(sent)
                 if sent >= self.unanswered_since
                     && requests_lease
-                    && self.confirmed_report() >= urgent_report =>
+                    && self.confirmed_report_number() >= urgent_report =>
             {
                 sent + HEARTBEAT_INTERVAL
-                    + if self.sends_first { PIGGYBACK_DELAY } else { Duration::ZERO }
+                    + if self.is_responder { PIGGYBACK_DELAY } else { Duration::ZERO }
             }
             _ => last_sent + RETRY_INTERVAL,
         }
@@ -102,22 +102,31 @@ impl Peer {
     pub(super) fn next_request(&mut self, now: Moment, report: u64) -> HeartbeatContent {
         // Truncate to whole milliseconds, as the reply echoes it.
         let sent = Moment(now.0 / 1000 * 1000);
-        if self.answered.is_some_and(|answered| answered >= self.unanswered_since) {
+        if self
+            .last_answered_send
+            .is_some_and(|last_answered_send| last_answered_send >= self.unanswered_since)
+        {
             self.unanswered_since = sent;
         }
-        let is_responsive = self.answered.is_some_and(|answered| now.since(answered) < LEASE_GRANT);
-        let requests_lease = is_responsive && !self.is_unlinked;
+        let is_responsive = self
+            .last_answered_send
+            .is_some_and(|last_answered_send| now.since(last_answered_send) < LEASE_GRANT);
+        let requests_lease = is_responsive && !self.is_link_down;
         self.last_sent = Some((sent, requests_lease));
-        let carries_report = !requests_lease || self.confirmed_report() != report;
-        if !requests_lease || self.sent_report.0 != report {
-            self.sent_report = (report, sent);
+        let carries_report = !requests_lease || self.confirmed_report_number() != report;
+        if !requests_lease || self.last_sent_report.0 != report {
+            self.last_sent_report = (report, sent);
         }
         HeartbeatContent { sent, requests_lease, carries_report }
     }
 
     /// The number of the report that the peer certainly has. Zero if it may have none, or may have
     /// forgotten it.
-    fn confirmed_report(&self) -> u64 {
-        if self.answered >= Some(self.sent_report.1) { self.sent_report.0 } else { 0 }
+    fn confirmed_report_number(&self) -> u64 {
+        if self.last_answered_send >= Some(self.last_sent_report.1) {
+            self.last_sent_report.0
+        } else {
+            0
+        }
     }
 }

@@ -24,7 +24,7 @@ const NO_OTHER_MEMBER: &str = "no other member is alive to take the slots: start
 
 /// The state of this node's leave or shutdown.
 #[derive(Debug, Default)]
-pub(super) struct Leave {
+pub(super) struct DepartureState {
     /// The node was asked to leave or to stop.
     pub(super) is_requested: bool,
     /// The process is to exit even if no other member can take its slots.
@@ -35,7 +35,7 @@ pub(super) struct Leave {
     pub(super) is_finished: bool,
 }
 
-impl Leave {
+impl DepartureState {
     /// Whether the node has been drained for long enough to redirect its `visitors`.
     fn has_lingered(&mut self, now: Moment, is_drained: bool, visitors: u64) -> bool {
         if !is_drained {
@@ -56,11 +56,11 @@ impl Node {
         self.leave.must_exit |= returns;
         self.gossip.leave(now, returns);
         if !std::mem::replace(&mut self.leave.is_requested, true) {
-            self.needs_refresh = true;
-            self.drain_gossip(now);
+            self.needs_view_refresh = true;
+            self.drain_gossip_actions(now);
             // A node in no cluster, or alone in one, has nowhere to migrate slots to.
             if !self.gossip.cluster().is_some() || (self.leave.must_exit && self.is_last_member()) {
-                self.depart_alone(now);
+                self.depart_as_last_member(now);
             }
         }
     }
@@ -93,12 +93,12 @@ impl Node {
     /// message, so that the other members need not detect a failure.
     pub fn abandon(&mut self, now: Moment) {
         if self.is_last_member() {
-            return self.depart_alone(now);
+            return self.depart_as_last_member(now);
         }
         let slots = self.observed.sole as usize;
         let left = count_phrase(slots, "slot has", "slots have");
         let warning = format!("{left} no other replica: the keys are lost with this node");
-        self.depart_with(now, (slots > 0).then_some(warning));
+        self.depart_holding_slots(now, (slots > 0).then_some(warning));
     }
 
     /// Departs if the node is leaving and has nothing left to wait for.
@@ -109,9 +109,9 @@ impl Node {
         if self.is_drained_and_lingered(now) {
             self.depart(now);
         } else if self.leave.must_exit && self.is_last_member() {
-            self.depart_alone(now);
+            self.depart_as_last_member(now);
         } else if let Some(reason) = self.leave_blocked_because()
-            && self.warnings.blocked_leave_is_due(now)
+            && self.warnings.should_warn_of_blocked_leave(now)
         {
             let text = format!("this node cannot leave yet, and keeps serving: {reason}");
             self.actions.push_back(NodeAction::Warn(text));
@@ -135,15 +135,15 @@ impl Node {
     }
 
     /// Departs because no member is there to take the remaining slots.
-    fn depart_alone(&mut self, now: Moment) {
+    fn depart_as_last_member(&mut self, now: Moment) {
         let Observed { replicas: held, sole, .. } = self.observed;
-        let warning = advice::last_member(sole as usize, held as usize);
-        self.depart_with(now, warning);
+        let warning = advice::last_member_warning(sole as usize, held as usize);
+        self.depart_holding_slots(now, warning);
     }
 
     /// Departs while still holding slots, and logs `warning` if their data is lost. With data on
     /// disk, the node stays a member instead.
-    fn depart_with(&mut self, now: Moment, warning: Option<String>) {
+    fn depart_holding_slots(&mut self, now: Moment, warning: Option<String>) {
         if self.leave.is_finished {
             return;
         }
@@ -152,7 +152,7 @@ impl Node {
             self.actions.extend(warning.map(NodeAction::Warn));
         } else if held > 0 && !self.gossip.me().returns {
             self.gossip.stay_expected(now);
-            self.actions.push_back(NodeAction::Warn(advice::stays_expected(held)));
+            self.actions.push_back(NodeAction::Warn(advice::unfinished_leave_warning(held)));
         }
         self.depart(now);
     }
@@ -160,7 +160,7 @@ impl Node {
     fn depart(&mut self, now: Moment) {
         if !std::mem::replace(&mut self.leave.is_finished, true) {
             self.gossip.finish_leave(now);
-            self.drain_gossip(now);
+            self.drain_gossip_actions(now);
             self.actions.push_back(NodeAction::Stop(Stop::Left));
         }
     }

@@ -13,25 +13,25 @@ use crate::shard::{PeerView, SharedCounters};
 
 /// Time for which a link is down before it is reported. After a full partition heartbeats pass at
 /// once, and the next connection attempt follows within about two seconds.
-const REPORT_AFTER: Duration = Duration::from_secs(3);
+const LINK_DOWN_REPORT_DELAY: Duration = Duration::from_secs(3);
 
 /// How long a route digest proves that a peer is running. A shard sends digests to its peers in
 /// turn, so half a second is added per peer.
-const DIGEST_TTL: Duration = Duration::from_secs(3);
-const DIGEST_TTL_PER_PEER: Duration = Duration::from_millis(500);
+const ROUTE_DIGEST_TTL: Duration = Duration::from_secs(3);
+const ROUTE_DIGEST_TTL_PER_PEER: Duration = Duration::from_millis(500);
 
 /// Time within which gossip suspects a member that no node can reach. A member that is silent for
 /// longer and still alive is reachable from other nodes.
-const SUSPECTED_WITHIN: Duration = Duration::from_secs(8);
+const GOSSIP_SUSPICION_DELAY_MAX: Duration = Duration::from_secs(8);
 
 /// Time without a check of its links after which a shard counts as stalled.
-const STALLED_AFTER: Duration = Duration::from_secs(2);
+const SHARD_STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Which protocols do not get through to a running peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Fault {
-    tcp: bool,
-    udp: bool,
+    is_tcp_down: bool,
+    is_udp_down: bool,
 }
 
 /// The connectivity to one peer.
@@ -45,7 +45,7 @@ struct Link {
     /// The fault has lasted long enough to report it.
     is_down: bool,
     /// A warning was logged, and the recovery has not been logged yet.
-    is_logged: bool,
+    is_warning_logged: bool,
 }
 
 /// The connectivity to all peers.
@@ -53,10 +53,10 @@ struct Link {
 pub(super) struct Links {
     peers: BTreeMap<NodeId, Link>,
     /// Peers whose link has been down for long enough to report it, as many as a report holds.
-    pub(super) no_tcp: ShortIds,
-    pub(super) no_udp: ShortIds,
+    pub(super) tcp_down_peers: ShortIds,
+    pub(super) udp_down_peers: ShortIds,
     /// A shard does not run, so it neither serves nor updates its links and counts.
-    pub(super) is_stalled: bool,
+    pub(super) has_stalled_shard: bool,
 }
 
 impl Links {
@@ -67,47 +67,59 @@ impl Links {
 
 impl Link {
     fn new(now: Moment) -> Self {
-        Self { known_since: now, is_reachable: true, fault: None, is_down: false, is_logged: false }
+        Self {
+            known_since: now,
+            is_reachable: true,
+            fault: None,
+            is_down: false,
+            is_warning_logged: false,
+        }
     }
 
     fn lasting_fault(&self, now: Moment) -> Option<Fault> {
-        self.fault.filter(|(_, since)| now.since(*since) >= REPORT_AFTER).map(|(fault, _)| fault)
+        self.fault
+            .filter(|(_, since)| now.since(*since) >= LINK_DOWN_REPORT_DELAY)
+            .map(|(fault, _)| fault)
     }
 }
 
 impl Node {
     /// Updates link health from the shards' link states. Call it at least ten times a second.
     pub fn observe_links(&mut self, now: Moment, shared: &[SharedCounters]) {
-        let checked = shared.iter().map(|shared| shared.links_checked.get()).filter(|at| *at > 0);
-        self.links.is_stalled =
-            checked.min().is_some_and(|at| now.since(Moment(at)) >= STALLED_AFTER);
+        let checked =
+            shared.iter().map(|shared| shared.links_checked_at_micros.get()).filter(|at| *at > 0);
+        self.links.has_stalled_shard =
+            checked.min().is_some_and(|at| now.since(Moment(at)) >= SHARD_STALL_TIMEOUT);
         let mut over_tcp: BTreeMap<NodeId, (bool, Moment)> = BTreeMap::new();
         for state in shared.iter().flat_map(|shared| shared.links.items()) {
             let (is_down, received_at) = over_tcp.entry(state.node).or_default();
             (*is_down, *received_at) =
-                (*is_down || state.is_down, state.last_received.max(*received_at));
+                (*is_down || state.is_down, state.last_digest_at.max(*received_at));
         }
-        let digest_ttl = DIGEST_TTL + DIGEST_TTL_PER_PEER * self.members.peers.len() as u32;
+        let digest_ttl =
+            ROUTE_DIGEST_TTL + ROUTE_DIGEST_TTL_PER_PEER * self.members.peers.len() as u32;
         let before = std::mem::take(&mut self.links.peers);
         let is_peer = |member: &&Member| self.members.peers.iter().any(|peer| peer.id == member.id);
         for member in self.gossip.members().filter(is_peer).filter(|_| !self.leave.is_finished) {
             let mut link = before.get(&member.id).copied().unwrap_or(Link::new(now));
-            let (tcp, digests_at) = over_tcp.get(&member.id).copied().unwrap_or_default();
-            self.heartbeats.set_unlinked(member.id, tcp);
+            let (is_tcp_down, digests_at) = over_tcp.get(&member.id).copied().unwrap_or_default();
+            self.heartbeats.set_link_down(member.id, is_tcp_down);
             let answered_at = self.heartbeats.answered_at(member.id).unwrap_or(link.known_since);
-            let udp = now.since(answered_at) >= LEASE_GRANT;
+            let is_udp_down = now.since(answered_at) >= LEASE_GRANT;
             // Only a running peer counts as a link fault; a crashed one does not.
-            let runs = !udp
+            let runs = !is_udp_down
                 || (digests_at > answered_at + LEASE_GRANT && now.since(digests_at) < digest_ttl)
-                || (member.state < State::Suspect && now.since(answered_at) >= SUSPECTED_WITHIN);
-            link.is_reachable = !tcp && !udp;
+                || (member.state < State::Suspect
+                    && now.since(answered_at) >= GOSSIP_SUSPICION_DELAY_MAX);
+            link.is_reachable = !is_tcp_down && !is_udp_down;
             let since = link.fault.map_or(now, |(_, since)| since);
-            link.fault = (runs && !link.is_reachable).then_some((Fault { tcp, udp }, since));
+            link.fault =
+                (runs && !link.is_reachable).then_some((Fault { is_tcp_down, is_udp_down }, since));
             link.is_down = link.lasting_fault(now).is_some();
-            if let Some(fault) = link.lasting_fault(now).filter(|_| !link.is_logged) {
-                link.is_logged = true;
+            if let Some(fault) = link.lasting_fault(now).filter(|_| !link.is_warning_logged) {
+                link.is_warning_logged = true;
                 self.actions.push_back(NodeAction::Warn(link_down_warning(member, fault)));
-            } else if link.is_reachable && std::mem::take(&mut link.is_logged) {
+            } else if link.is_reachable && std::mem::take(&mut link.is_warning_logged) {
                 let text = format!("the link to {} ({}) is up again", member.name, member.peer);
                 self.actions.push_back(NodeAction::Say(text));
             }
@@ -118,25 +130,28 @@ impl Node {
             let down = peers.filter(|(_, link)| link.lasting_fault(now).is_some_and(has_fault));
             down.map(|(node, _)| *node).collect()
         };
-        (self.links.no_tcp, self.links.no_udp) = (peers_with(|of| of.tcp), peers_with(|of| of.udp));
-        self.needs_refresh |= self.unlinked(&self.members.peers) != self.members.unlinked;
+        (self.links.tcp_down_peers, self.links.udp_down_peers) =
+            (peers_with(|of| of.is_tcp_down), peers_with(|of| of.is_udp_down));
+        self.needs_view_refresh |=
+            self.unlinked_peers(&self.members.peers) != self.members.unlinked;
         self.log_failovers(now);
     }
 
     /// The running `peers` whose link has been down for a while, in either direction.
-    pub(super) fn unlinked(&self, peers: &[PeerView]) -> BTreeSet<NodeId> {
-        let is_down = |node: &NodeId| self.links.is_down(*node) || self.reports_tcp_cut(*node);
+    pub(super) fn unlinked_peers(&self, peers: &[PeerView]) -> BTreeSet<NodeId> {
+        let is_down =
+            |node: &NodeId| self.links.is_down(*node) || self.peer_reports_tcp_down(*node);
         peers.iter().map(|peer| peer.id).filter(is_down).collect()
     }
 
     /// Whether a peer has answered no heartbeat for a second, or TCP to or from it is down.
     pub fn is_unreachable(&self, node: NodeId) -> bool {
         let link = self.links.peers.get(&node);
-        link.is_some_and(|link| !link.is_reachable || self.reports_tcp_cut(node))
+        link.is_some_and(|link| !link.is_reachable || self.peer_reports_tcp_down(node))
     }
 
     /// Whether a peer reports that it cannot open a link to this node.
-    fn reports_tcp_cut(&self, node: NodeId) -> bool {
+    fn peer_reports_tcp_down(&self, node: NodeId) -> bool {
         self.reports.of(node).is_some_and(|of| of.no_tcp.contains(self.me()))
     }
 
@@ -153,7 +168,7 @@ impl Node {
 }
 
 fn link_down_warning(Member { name, peer, .. }: &Member, fault: Fault) -> String {
-    let (protocols, evidence) = match (fault.tcp, fault.udp) {
+    let (protocols, evidence) = match (fault.is_tcp_down, fault.is_udp_down) {
         (true, true) => ("TCP and UDP", "other members reach it"),
         (true, false) => ("TCP", "it answers heartbeats"),
         (false, _) => ("UDP", "it is running"),

@@ -26,11 +26,11 @@ pub(super) type Failovers = BTreeMap<NodeId, LeaderChanges>;
 /// Slots that one node has stopped leading.
 #[derive(Debug, Default)]
 pub(super) struct LeaderChanges {
-    slots: usize,
+    slot_count: usize,
     /// How many of those slots this node leads now.
-    taken: usize,
-    has_failed: bool,
-    due: Moment,
+    slots_now_led_here: usize,
+    has_leader_failed: bool,
+    log_at: Moment,
 }
 
 impl Node {
@@ -38,14 +38,15 @@ impl Node {
     pub fn observe_leader(&mut self, now: Moment, before: NodeId, after: NodeId) {
         let me = self.me();
         // A node that has just joined learns stale routes first, and holds no lease yet.
-        let is_new = self.entered.is_none_or(|entered| now.since(entered) < FAILOVER_LOG_AFTER);
+        let is_new =
+            self.entered_cluster_at.is_none_or(|entered| now.since(entered) < FAILOVER_LOG_AFTER);
         if before.is_some() && before != after && before != me && !is_new {
             let changes = self.failovers.entry(before).or_default();
-            if changes.slots == 0 || changes.has_failed {
-                changes.due = now + FAILOVER_LOG_AFTER;
+            if changes.slot_count == 0 || changes.has_leader_failed {
+                changes.log_at = now + FAILOVER_LOG_AFTER;
             }
-            changes.slots += 1;
-            changes.taken += usize::from(after == me);
+            changes.slot_count += 1;
+            changes.slots_now_led_here += usize::from(after == me);
         }
     }
 
@@ -53,20 +54,21 @@ impl Node {
         for (node, mut changes) in std::mem::take(&mut self.failovers) {
             let member = self.members().find(|member| member.id == node);
             // It has transferred its slots, and a quick restart would make its id look lost.
-            if !changes.has_failed && member.is_some_and(|member| member.said == State::Left) {
+            if !changes.has_leader_failed && member.is_some_and(|member| member.said == State::Left)
+            {
                 continue;
             }
             // Leases expire in both directions, whatever has failed.
             let grants_lease = self.leases().get(node).is_some_and(|lease| lease.is_held(now));
-            changes.has_failed |= !grants_lease;
-            if now < changes.due {
+            changes.has_leader_failed |= !grants_lease;
+            if now < changes.log_at {
                 self.failovers.insert(node, changes);
-            } else if changes.has_failed {
+            } else if changes.has_leader_failed {
                 let name = member.map_or_else(|| format!("node {node}"), |of| of.name.clone());
-                let slots = count_phrase(changes.slots, "slot", "slots");
+                let slots = count_phrase(changes.slot_count, "slot", "slots");
                 self.actions.push_back(NodeAction::Say(format!(
                     "failover: {slots} of {name} got a new leader, {} of them on this node",
-                    changes.taken
+                    changes.slots_now_led_here
                 )));
             }
         }
@@ -75,22 +77,22 @@ impl Node {
 
 /// What has been logged since all slots last had their replicas.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum ReplicationLog {
+pub(super) enum LoggedReplicationState {
     #[default]
     Complete,
     MissingSince(Moment),
     Missing,
-    Copying,
+    Replicating,
 }
 
-impl ReplicationLog {
+impl LoggedReplicationState {
     /// The log line that this node's report calls for, if any. `replicas` is the replication
     /// factor.
     pub(super) fn line(&mut self, now: Moment, report: &Report, replicas: usize) -> Option<String> {
         let slots = || count_phrase(report.under_replicated.into(), "slot", "slots");
         let (next, line) = match (*self, report.under_replicated) {
             // Without a quorum no slot is counted.
-            (Self::Missing | Self::Copying, 0) if report.led > 0 && report.stranded == 0 => {
+            (Self::Missing | Self::Replicating, 0) if report.led > 0 && report.stranded == 0 => {
                 (Self::Complete, Some(format!("every slot led here has {replicas} replicas now")))
             }
             (Self::MissingSince(_), 0) => (Self::Complete, None),
@@ -100,7 +102,7 @@ impl ReplicationLog {
                 (Self::Missing, Some(line))
             }
             (Self::Missing, 1..) if report.moved_bytes > 0 || report.moved > 0 => {
-                (Self::Copying, Some(format!("creating new replicas of {} led here", slots())))
+                (Self::Replicating, Some(format!("creating new replicas of {} led here", slots())))
             }
             (same, _) => (same, None),
         };

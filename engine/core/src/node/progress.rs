@@ -30,7 +30,7 @@ pub struct PendingMigrations {
 pub struct Progress {
     /// The totals when the rebalancing began on any node, and the time that this node has spent
     /// migrating since.
-    began: Option<(MigrationTotals, Duration)>,
+    rebalancing_start: Option<(MigrationTotals, Duration)>,
     updated_at: Moment,
 }
 
@@ -48,11 +48,11 @@ impl Progress {
         let passed = now.since(std::mem::replace(&mut self.updated_at, now));
         let count = left.moving + left.waiting;
         if count == 0 && !left.elsewhere {
-            self.began = None;
+            self.rebalancing_start = None;
             return (MigrationTotals::default(), None);
         }
-        let Some((before, spent)) = &mut self.began else {
-            self.began = Some((moved, Duration::ZERO));
+        let Some((before, spent)) = &mut self.rebalancing_start else {
+            self.rebalancing_start = Some((moved, Duration::ZERO));
             return (MigrationTotals::default(), None);
         };
         if left.moving > 0 {

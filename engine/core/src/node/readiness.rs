@@ -7,22 +7,22 @@ use piccolo_gossip::{Member, State};
 use piccolo_schema::time::Moment;
 use piccolo_text::plural::{count_phrase, join_names, names_phrase};
 
-use super::{Node, NodeAction, Observed, TICK, advice};
+use super::{Node, NodeAction, Observed, TICK_INTERVAL, advice};
 use crate::shard::PollMode;
 
 /// A pause of this length is logged. It is about what may remain of a lease just before its
 /// renewal, so other nodes may have led this node's slots in the meantime.
-const PAUSE_WARNING_AFTER: Duration = Duration::from_millis(500);
+const PROCESS_PAUSE_WARNING_AFTER: Duration = Duration::from_millis(500);
 
 /// Why missing slots may never arrive.
-const PAUSED: &str = ", and rebalancing is paused: `piccolo moves resume`";
+const REBALANCING_PAUSED_HINT: &str = ", and rebalancing is paused: `piccolo moves resume`";
 
 /// Time in a cluster without a reply from any member, after which a warning is logged.
 const NO_REPLIES_WARNING_AFTER: Duration = Duration::from_secs(10);
 
 /// How long a leader may be unreachable before the node is not ready. An ordinary failover must not
 /// take all nodes out of a load balancer at once.
-const LEADERLESS_MAX: Duration = Duration::from_secs(5);
+const LEADERLESS_TIME_MAX: Duration = Duration::from_secs(5);
 
 impl Node {
     /// Why the node is not ready for its share of requests, if it is not.
@@ -32,10 +32,10 @@ impl Node {
             Some("no cluster found yet".into())
         } else if self.leave.is_requested {
             Some("leaving".into())
-        } else if self.links.is_stalled {
+        } else if self.links.has_stalled_shard {
             Some("a shard has not run for seconds: see `SLOWLOG GET` and the load".into())
-        } else if let Some(awaited_members) = self.awaited_members() {
-            Some(awaited_members)
+        } else if let Some(awaited_members_reason) = self.awaited_members_reason() {
+            Some(awaited_members_reason)
         } else if unrouted > 0 {
             Some(format!(
                 "{} without a known leader",
@@ -63,15 +63,15 @@ impl Node {
                 "slot has yet to migrate here",
                 "slots have yet to migrate here",
             );
-            let paused = if self.is_rebalancing_paused() { PAUSED } else { "" };
+            let paused = if self.is_rebalancing_paused() { REBALANCING_PAUSED_HINT } else { "" };
             Some(missing + paused)
         } else {
-            self.stale_replicas().or_else(|| self.missing_initial_replicas())
+            self.stale_replicas_reason().or_else(|| self.missing_initial_replicas_reason())
         }
     }
 
     /// A voting follower cannot tell that it has missed changes; its leaders report that.
-    fn stale_replicas(&self) -> Option<String> {
+    fn stale_replicas_reason(&self) -> Option<String> {
         let leads_ahead = |member: &&Member| {
             let report = self.reports.of(member.id);
             report.is_some_and(|report| report.behind.contains(self.me()))
@@ -82,17 +82,17 @@ impl Node {
         if !leaders.is_empty() {
             return Some(format!("replicas here are still behind {}", join_names(&leaders)));
         }
-        self.leaderless_since.filter(|since| self.last_tick.since(*since) >= LEADERLESS_MAX).map(
-            |_| {
+        self.leaderless_since
+            .filter(|since| self.last_tick.since(*since) >= LEADERLESS_TIME_MAX)
+            .map(|_| {
                 let slots = count_phrase(self.observed.leaderless as usize, "slot", "slots");
                 format!("this node reaches no leader of {slots}: see `piccolo status`")
-            },
-        )
+            })
     }
 
     /// The bootstrap node that creates all slots lacks none, but until they have a second replica,
     /// keys written now would be lost with it.
-    fn missing_initial_replicas(&self) -> Option<String> {
+    fn missing_initial_replicas_reason(&self) -> Option<String> {
         let is_bootstrapping = !self.was_ready && self.gossip.expect() > 1;
         let can_replicate = self.target.placement.replicas() > 1 && !self.members.peers.is_empty();
         (is_bootstrapping && can_replicate && self.observed.sole > 0).then(|| {
@@ -102,7 +102,7 @@ impl Node {
     }
 
     /// Describes the members that a recovery poll waits for, if slots are blocked on one.
-    fn awaited_members(&self) -> Option<String> {
+    fn awaited_members_reason(&self) -> Option<String> {
         let Observed { unrouted, stranded, .. } = self.observed;
         if self.members.roll.calls == PollMode::Never || unrouted + stranded == 0 {
             return None;
@@ -113,7 +113,7 @@ impl Node {
             such.map(|member| member.name.clone()).collect()
         };
         match (names(false), names(true)) {
-            (missing, _) if !missing.is_empty() => Some(advice::awaited_members(&missing)),
+            (missing, _) if !missing.is_empty() => Some(advice::awaited_members_warning(&missing)),
             (_, replaying) => (!replaying.is_empty()).then(|| {
                 names_phrase(&replaying, "replays its WAL: wait", "replay their WALs: wait")
             }),
@@ -130,7 +130,7 @@ impl Node {
     pub fn is_overdue(&self, member: &Member) -> bool {
         member.has_stopped()
             && member.may_hold_data()
-            && (self.is_past_grace(member) || self.awaited_members().is_some())
+            && (self.is_past_grace(member) || self.awaited_members_reason().is_some())
     }
 
     /// Whether a member has stopped without a disk and its grace period is over, so that nothing
@@ -163,7 +163,7 @@ impl Node {
     }
 
     /// Logs when the node is ready for the first time.
-    pub(super) fn note_readiness(&mut self) {
+    pub(super) fn log_first_readiness(&mut self) {
         if !self.was_ready && self.not_ready_because().is_none() {
             self.was_ready = true;
             let Member { name, client, .. } = self.gossip.me();
@@ -178,21 +178,25 @@ impl Node {
         if !self.gossip.cluster().is_some() || self.leave.is_finished {
             return;
         }
-        let late = now.since(self.last_tick + TICK);
-        if late >= PAUSE_WARNING_AFTER {
-            self.actions.push_back(NodeAction::Warn(advice::process_paused(late)));
+        let late = now.since(self.last_tick + TICK_INTERVAL);
+        if late >= PROCESS_PAUSE_WARNING_AFTER {
+            self.actions.push_back(NodeAction::Warn(advice::process_paused_warning(late)));
         }
-        if self.entered.is_none_or(|entered| now.since(entered) < NO_REPLIES_WARNING_AFTER) {
+        if self
+            .entered_cluster_at
+            .is_none_or(|entered| now.since(entered) < NO_REPLIES_WARNING_AFTER)
+        {
             return;
         }
         let me = self.gossip.me();
         let has_no_replies = me.said == State::Joining && self.lease_grant_count(now) == 0;
         let is_missing = self.absent_members().any(|member| !self.is_replaying(member));
         let is_waiting = !is_missing && self.absent_members().next().is_some();
-        if let Some(warning) =
-            self.awaited_members().or_else(|| has_no_replies.then(|| advice::no_replies(me.peer)))
+        if let Some(warning) = self
+            .awaited_members_reason()
+            .or_else(|| has_no_replies.then(|| advice::no_replies_warning(me.peer)))
             && !is_waiting
-            && self.warnings.no_replies_is_due(now)
+            && self.warnings.should_warn_of_no_replies(now)
         {
             self.actions.push_back(NodeAction::Warn(warning));
         }

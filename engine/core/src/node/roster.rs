@@ -26,9 +26,9 @@ pub enum Persistence {
 pub(super) struct RosterState {
     /// The last roster submitted for writing, and how many have been submitted.
     roster: Roster,
-    count: u64,
+    submitted_count: u64,
     /// Names that are on disk, whichever of the submitted rosters is there.
-    written: BTreeSet<String>,
+    durable_names: BTreeSet<String>,
     /// The node started with a roster, and has not yet known a leader for every slot.
     pub(super) is_resuming: bool,
 }
@@ -36,30 +36,30 @@ pub(super) struct RosterState {
 impl RosterState {
     /// The state of a node that found this roster on its disk.
     pub(super) fn resume(roster: Roster) -> Self {
-        Self { written: names(&roster), roster, count: 0, is_resuming: true }
+        Self { durable_names: names(&roster), roster, submitted_count: 0, is_resuming: true }
     }
 
     /// Returns the roster with its number if it differs from the last one, and so must be written.
     pub(super) fn update(&mut self, roster: Roster) -> Option<(u64, Roster)> {
         (roster != self.roster).then(|| {
-            self.written = &self.written & &names(&roster);
-            (self.count, self.roster) = (self.count + 1, roster);
-            (self.count, self.roster.clone())
+            self.durable_names = &self.durable_names & &names(&roster);
+            (self.submitted_count, self.roster) = (self.submitted_count + 1, roster);
+            (self.submitted_count, self.roster.clone())
         })
     }
 
     /// Records that the roster with this number is durable. Returns whether more names are now.
-    pub(super) fn confirm(&mut self, number: u64) -> bool {
-        let has_new_names =
-            number == self.count && self.written.len() < self.roster.expected().count();
+    pub(super) fn on_durable(&mut self, number: u64) -> bool {
+        let has_new_names = number == self.submitted_count
+            && self.durable_names.len() < self.roster.expected().count();
         if has_new_names {
-            self.written = names(&self.roster);
+            self.durable_names = names(&self.roster);
         }
         has_new_names
     }
 
     pub(super) fn is_durable(&self, name: &str) -> bool {
-        self.written.contains(name)
+        self.durable_names.contains(name)
     }
 
     /// The members that a recovery poll has to query before a leaderless slot can recover.
@@ -71,7 +71,7 @@ impl RosterState {
         let all = || gossip.members().filter(|member| member.may_hold_data());
         let others = || all().filter(|member| member.id != gossip.me().id);
         let unaware = others().filter(|member| member.features & features::RECOVERY_POLLS == 0);
-        let wiped = gossip.members().filter(|member| is_wiped(member, instances));
+        let wiped = gossip.members().filter(|member| has_lost_replicas(member, instances));
         let calls = match (all().any(Member::has_disk), self.is_resuming) {
             (true, _) => PollMode::Always,
             (false, true) => PollMode::UntilRouted,
@@ -89,7 +89,7 @@ impl RosterState {
 }
 
 /// Whether a member's replicas were lost without being handed over.
-fn is_wiped(member: &Member, instances: &Instances) -> bool {
+fn has_lost_replicas(member: &Member, instances: &Instances) -> bool {
     if member.state == State::Left {
         let was_removed = member.said != State::Left;
         return was_removed || member.has_stopped() && !member.has_disk();

@@ -15,10 +15,10 @@ use crate::shard::{Control, Gauge, SharedCounters};
 
 /// How long a disk fault must last before leadership is transferred. Writes that wait for the disk
 /// time out after 5 s.
-const UNHEALTHY_AFTER: Duration = Duration::from_secs(1);
+const DISK_UNHEALTHY_AFTER: Duration = Duration::from_secs(1);
 
 /// How long the disk must be healthy again before leadership returns.
-const HEALTHY_AFTER: Duration = Duration::from_secs(10);
+const DISK_HEALTHY_AFTER: Duration = Duration::from_secs(10);
 
 /// The shards' counts, summed over all shards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -68,16 +68,16 @@ impl Observed {
 pub(super) struct DiskHealth {
     pub(super) is_unhealthy: bool,
     /// Since when the observations have contradicted that state.
-    differs_since: Option<Moment>,
+    contradicted_since: Option<Moment>,
 }
 
 impl DiskHealth {
     pub(super) fn observe(&mut self, now: Moment, has_fault: bool) {
-        self.differs_since =
-            (has_fault != self.is_unhealthy).then(|| self.differs_since.unwrap_or(now));
-        let needed = if self.is_unhealthy { HEALTHY_AFTER } else { UNHEALTHY_AFTER };
+        self.contradicted_since =
+            (has_fault != self.is_unhealthy).then(|| self.contradicted_since.unwrap_or(now));
+        let needed = if self.is_unhealthy { DISK_HEALTHY_AFTER } else { DISK_UNHEALTHY_AFTER };
         self.is_unhealthy ^=
-            self.differs_since.take_if(|since| now.since(*since) >= needed).is_some();
+            self.contradicted_since.take_if(|since| now.since(*since) >= needed).is_some();
     }
 }
 
@@ -114,14 +114,14 @@ impl Node {
     /// health of its disk, links and shards.
     pub fn report(&mut self, report: Report) {
         let (pauses, ready) = (self.reports.own.pauses, self.not_ready_because().is_none());
-        let Links { no_tcp, no_udp, is_stalled: stalled, .. } = self.links;
+        let Links { tcp_down_peers, udp_down_peers, has_stalled_shard: stalled, .. } = self.links;
         let is_disk_unhealthy = self.disk_health.is_unhealthy;
         self.set_own_report(Report {
             pauses,
             ready,
             ails: is_disk_unhealthy,
-            no_tcp,
-            no_udp,
+            no_tcp: tcp_down_peers,
+            no_udp: udp_down_peers,
             stalled,
             ..report
         });
@@ -155,7 +155,7 @@ impl Node {
         let before = std::mem::replace(&mut self.reports.own, report);
         if report != before {
             self.gossip.set_report(report);
-            self.heartbeats.renew_report(is_urgent(&before, &report));
+            self.heartbeats.on_new_report(is_urgent(&before, &report));
         }
     }
 
@@ -192,24 +192,25 @@ impl Node {
     /// Pauses or resumes rebalancing in the whole cluster. The reports spread the change.
     pub fn pause_rebalancing(&mut self, paused: bool) {
         if paused != self.is_rebalancing_paused() {
-            self.set_pause_count(self.reports.own.pauses.wrapping_add(1));
+            self.set_rebalancing_pause_count(self.reports.own.pauses.wrapping_add(1));
         }
     }
 
     /// Stores a peer's report.
     #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
-    pub(super) fn handle_report(&mut self, from: NodeId, report: Report) {
+    pub(super) fn on_peer_report(&mut self, from: NodeId, report: Report) {
         let before = self.reports.others.insert(from, report);
         // Refresh at once: leaders here evict for a full peer, and writes keep arriving.
-        self.needs_refresh |= report.is_full() != before.is_some_and(|before| before.is_full());
+        self.needs_view_refresh |=
+            report.is_full() != before.is_some_and(|before| before.is_full());
         if report.pauses > self.reports.own.pauses {
-            self.set_pause_count(report.pauses);
+            self.set_rebalancing_pause_count(report.pauses);
         }
     }
 
     /// Adopts a pause counter. The highest value wins, since the node that raised it knew the
     /// previous one.
-    fn set_pause_count(&mut self, pauses: u32) {
+    fn set_rebalancing_pause_count(&mut self, pauses: u32) {
         let before = self.is_rebalancing_paused();
         self.set_own_report(Report { pauses, ..self.reports.own });
         let paused = self.is_rebalancing_paused();

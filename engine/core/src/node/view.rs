@@ -18,13 +18,13 @@ use super::roster::has_kept_wal;
 use super::{Node, NodeAction, Persistence, advice};
 use crate::lease::{LEASE, PeerLeases};
 use crate::shard::{
-    Control, Members, NodeView, PeerView, PollMode, RELIEVED_PERCENT, TargetPlacement,
+    Control, FULL_UNTIL_PERCENT, Members, NodeView, PeerView, PollMode, TargetPlacement,
 };
 
 /// A full node with less memory than this one counts as full until it is down to this percentage of
 /// its limit. Our own limit does not throttle the leaders here, so they would overfill that node
 /// before its next report.
-const SMALLER_RELIEVED_PERCENT: u64 = 75;
+const SMALLER_NODE_FULL_UNTIL_PERCENT: u64 = 75;
 
 impl Node {
     /// Recomputes the member view and the target placement, and sends the shards what has changed.
@@ -33,7 +33,7 @@ impl Node {
             return;
         }
         self.instances
-            .forget(self.gossip.members().map(|member| (member.name.as_str(), member.id)));
+            .retain_members(self.gossip.members().map(|member| (member.name.as_str(), member.id)));
         if self.config.keeps != Persistence::Nothing
             && let Some((number, roster)) = self.roster_state.update(self.gossip.roster())
         {
@@ -77,8 +77,10 @@ impl Node {
     /// For each other member that counts, until when it is known to be reachable.
     fn reachable_until(&self) -> Vec<Moment> {
         let me = self.gossip.me().id;
-        let others =
-            self.gossip.members().filter(|member| member.id != me && self.majority.counts(member));
+        let others = self
+            .gossip
+            .members()
+            .filter(|member| member.id != me && self.majority.is_counted(member));
         let answered = others.map(|member| self.heartbeats.answered_at(member.id));
         answered.map(|sent| sent.map_or(Moment(0), |sent| sent + LEASE)).collect()
     }
@@ -93,8 +95,8 @@ impl Node {
         });
         let absent = self.gossip.members().filter(|member| member.state == State::Dead).count();
         let is_minority = !members.majority && absent > 0 && !self.roster_state.is_resuming;
-        if self.warnings.minority_is_due(is_minority) {
-            self.actions.push_back(NodeAction::Warn(advice::minority(absent)));
+        if self.warnings.should_warn_of_minority(is_minority) {
+            self.actions.push_back(NodeAction::Warn(advice::minority_warning(absent)));
         }
     }
 
@@ -134,7 +136,7 @@ impl Node {
             self.reports().find(|(node, _)| *node == me).map_or(0, |(_, own)| own.memory_max);
         let full = others().filter_map(|(node, report)| {
             let was_full = self.members.full.contains_key(&node);
-            percent_if_full(report, was_full, own_max).map(|percent| (node, percent))
+            memory_percent_if_full(report, was_full, own_max).map(|percent| (node, percent))
         });
         let full = full.collect();
         let least_room = others().filter_map(|(_, report)| memory_limit(report)).min();
@@ -143,7 +145,7 @@ impl Node {
             |member: &&Member| member.state.is_live() && member.features & COLLECTIONS == 0;
         let old = self.gossip.members().filter(is_old).map(|member| member.id).collect();
         Members {
-            unlinked: self.unlinked(&peers),
+            unlinked: self.unlinked_peers(&peers),
             nodes,
             peers,
             gone,
@@ -173,11 +175,11 @@ impl Node {
 
 /// The percentage of its memory limit that a node uses, if it is full. A full node stays full until
 /// it is below a lower threshold, since other nodes evict for it in steps.
-fn percent_if_full(report: &Report, was_full: bool, own_max: u64) -> Option<u32> {
+fn memory_percent_if_full(report: &Report, was_full: bool, own_max: u64) -> Option<u32> {
     let &Report { memory, memory_max, .. } = report;
     let percent = (u128::from(memory) * 100).div_ceil(u128::from(memory_max).max(1));
     let is_smaller = own_max == 0 || memory_max < own_max;
-    let relieved = if is_smaller { SMALLER_RELIEVED_PERCENT } else { RELIEVED_PERCENT };
+    let relieved = if is_smaller { SMALLER_NODE_FULL_UNTIL_PERCENT } else { FULL_UNTIL_PERCENT };
     let full = report.is_full() || was_full && percent > u128::from(relieved);
     (memory_max > 0 && full).then(|| u32::try_from(percent).unwrap_or(u32::MAX))
 }
@@ -208,7 +210,8 @@ mod tests {
     #[test]
     fn a_full_node_stays_full_until_below_the_threshold() {
         let report = |memory, memory_max| Report { memory, memory_max, ..Report::default() };
-        let percent = |memory, was_full| percent_if_full(&report(memory, 1000), was_full, 1000);
+        let percent =
+            |memory, was_full| memory_percent_if_full(&report(memory, 1000), was_full, 1000);
         assert_eq!(
             [percent(1000, false), percent(1001, false), percent(12_000, false)],
             [None, Some(101), Some(1200)]
@@ -217,8 +220,8 @@ mod tests {
             [percent(981, true), percent(980, true), percent(0, true)],
             [Some(99), None, None]
         );
-        assert_eq!(percent_if_full(&report(5000, 0), true, 0), None, "there is no limit");
-        let smaller = |memory| percent_if_full(&report(memory, 1000), true, 2000);
+        assert_eq!(memory_percent_if_full(&report(5000, 0), true, 0), None, "there is no limit");
+        let smaller = |memory| memory_percent_if_full(&report(memory, 1000), true, 2000);
         assert_eq!([760, 750].map(smaller), [Some(76), None]);
     }
 

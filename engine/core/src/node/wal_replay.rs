@@ -18,33 +18,33 @@ const ANNOUNCEMENT_TTL: Duration = Duration::from_secs(5);
 
 /// Which nodes are replaying their WAL.
 #[derive(Debug, Default)]
-pub(super) struct Replays {
+pub(super) struct WalReplayAnnouncements {
     /// When this node next announces its own replay.
     announce_at: Moment,
     /// Until when the last announcement of a member counts, by its former id.
-    others: BTreeMap<NodeId, Moment>,
+    peers_replaying_until: BTreeMap<NodeId, Moment>,
 }
 
 impl Node {
     /// Replaces [`Self::advance`] while this node replays its WAL.
     pub fn advance_replay(&mut self, now: Moment) {
-        self.warnings.begin_search(now);
+        self.warnings.restart_no_cluster_timer(now);
         if now >= self.replays.announce_at && !self.leave.is_finished {
             self.replays.announce_at = now + ANNOUNCE_EVERY;
             self.gossip.announce_replay(now);
-            self.drain_gossip(now);
+            self.drain_gossip_actions(now);
         }
     }
 
     /// Replaces [`Self::receive`] while this node replays its WAL.
     pub fn receive_during_replay(&mut self, now: Moment, from: SocketAddr, datagram: &[u8]) {
         self.gossip.receive_during_replay(now, from, datagram);
-        self.drain_gossip(now);
+        self.drain_gossip_actions(now);
     }
 
-    pub(super) fn handle_replay_announcement(&mut self, now: Moment, former: NodeId) {
-        self.replays.others.retain(|_, until| now < *until);
-        if self.replays.others.insert(former, now + ANNOUNCEMENT_TTL).is_none() {
+    pub(super) fn on_replay_announcement(&mut self, now: Moment, former: NodeId) {
+        self.replays.peers_replaying_until.retain(|_, until| now < *until);
+        if self.replays.peers_replaying_until.insert(former, now + ANNOUNCEMENT_TTL).is_none() {
             let name = self.members().find(|member| member.id == former).map(|of| &of.name);
             let text = name.map(|name| format!("{name} was restarted, and replays its WAL"));
             self.actions.extend(text.map(NodeAction::Say));
@@ -53,7 +53,7 @@ impl Node {
 
     /// Whether a member was restarted, and joins once it has replayed its WAL.
     pub fn is_replaying(&self, member: &Member) -> bool {
-        let until = self.replays.others.get(&member.id);
+        let until = self.replays.peers_replaying_until.get(&member.id);
         until.is_some_and(|until| self.last_tick < *until) && !self.has_recent_reply(member.id)
     }
 }

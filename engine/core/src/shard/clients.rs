@@ -34,7 +34,7 @@ use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::stats::counters::SharedCounters;
 use backpressure::Backpressure;
-use backpressure::budget::Budget;
+use backpressure::budget::ClientMemoryBudget;
 use backpressure::slow_clients::{self, StalledReaders};
 use connection::Connections;
 use cork::Corks;
@@ -62,7 +62,10 @@ pub(crate) struct Clients {
 impl Clients {
     pub(crate) fn new(context: &Context) -> Self {
         Self {
-            connections: Connections::new(Budget::new(context.shared.clone(), context.index)),
+            connections: Connections::new(ClientMemoryBudget::new(
+                context.shared.clone(),
+                context.index,
+            )),
             backpressure: Backpressure::new(context.shards),
             forwarder: Forwarder::default(),
             tasks: TaskRunner::default(),
@@ -75,7 +78,7 @@ impl Clients {
     pub(crate) fn accept(&mut self, context: &mut Context, new_client: NewClient) -> ConnectionId {
         let port = &context.published().info().ports[new_client.door as usize];
         port.set(new_client.local.port().into());
-        context.counters.accepted += 1;
+        context.counters.connections_accepted += 1;
         context.counters.connections += 1;
         let id = SharedCounters::next_client_id(&context.shared);
         self.connections.open(Session::new(id, new_client, &context.settings, context.now.moment))
@@ -90,7 +93,7 @@ impl Clients {
         bytes: &[u8],
     ) {
         let Some(connection) = self.connections.get_mut(connection_id) else { return };
-        context.counters.received[connection.proto() as usize] += bytes.len() as u64;
+        context.counters.received_bytes[connection.proto() as usize] += bytes.len() as u64;
         if connection.cut_off_at.is_some() {
             return;
         }
@@ -117,7 +120,7 @@ impl Clients {
         let (was_full, whole) =
             (connection.outbox.is_full(), connection.outbox.unsent().len() == bytes);
         connection.on_sent(bytes, context.now.moment);
-        context.counters.sent[connection.proto() as usize] += bytes as u64;
+        context.counters.sent_bytes[connection.proto() as usize] += bytes as u64;
         if connection.is_fetch_due() {
             self.connections.fetches_due.push(connection_id);
         }
@@ -170,7 +173,7 @@ impl Clients {
         self.forwarder.decline_offers(env, &connection.session.replies);
         self.connections.task_queue.adopt_orphans(connection_id, &mut connection.session.replies);
         let Context { slowlog, counters, .. } = &mut env.context;
-        slowlog.closed(connection_id, || connection.last_command());
+        slowlog.on_client_closed(connection_id, || connection.last_command());
         counters.connections -= 1;
         counters.native_connections -= u64::from(connection.session.native.is_some());
     }
@@ -181,14 +184,14 @@ impl Clients {
     /// Resumes tasks that yielded, and ends corks and a pause whose time is up.
     #[inline]
     pub(crate) fn begin_turn(&mut self, context: &Context) {
-        self.tasks.wake(&mut self.connections.task_queue);
+        self.tasks.resume_yielded(&mut self.connections.task_queue);
         self.corks.expire(&mut self.connections, context.now.moment);
         self.backpressure.expire_pause(&mut self.connections, context);
     }
 
     /// Processes the input of a native client.
     #[inline]
-    pub(crate) fn run_native(
+    pub(crate) fn process_native_input(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -230,11 +233,12 @@ impl Clients {
     pub(crate) fn tick(&mut self, slots: &Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         self.cut_off_stalled_readers(env);
-        let blocked = self.connections.iter().filter(|connection| connection.is_blocked()).count();
-        env.context.published().info().blocked.set(blocked as u64);
+        let blocked =
+            self.connections.iter().filter(|connection| connection.awaits_unpause()).count();
+        env.context.published().info().paused_clients.set(blocked as u64);
         if let Some(connection_id) = self.backpressure.stalled_upload(&self.connections, now) {
             let why = "sends a large command too slowly while other clients wait";
-            self.cut_off(env, connection_id, why);
+            self.disconnect_slow_client(env, connection_id, why);
         }
         if now.since(self.shrunk_at) >= SHRINK_INTERVAL {
             self.shrunk_at = now;
@@ -248,17 +252,17 @@ impl Clients {
     /// pending requests.
     #[inline]
     pub(crate) fn end_turn(&mut self, slots: &Slots, env: &mut ShardEnv) {
-        if !self.connections.natives_to_write.is_empty() {
-            self.connections.write_natives();
+        if !self.connections.unwritten_native_clients.is_empty() {
+            self.connections.write_native_replies();
         }
         self.enforce_budget_if_overdrawn(slots, env);
-        env.context.published().asking.set(self.forwarder.pending() as u64);
+        env.context.published().asking.set(self.forwarder.pending_count() as u64);
     }
 
     /// When the next turn is due even if no input arrives.
     pub(crate) fn deadline(&self, now: Moment) -> Moment {
         let Self { connections, backpressure, forwarder, tasks, corks, .. } = self;
-        if connections.any_ready()
+        if connections.has_ready()
             || !tasks.is_idle(&connections.task_queue)
             || !connections.fetches_due.is_empty()
         {
@@ -279,7 +283,7 @@ impl Clients {
                 self.disconnect(env, connection_id);
             }
         }
-        for connection_id in readers.expired {
+        for connection_id in readers.to_disconnect {
             self.disconnect(env, connection_id);
         }
     }
@@ -297,9 +301,9 @@ impl Clients {
     fn enforce_budget(&mut self, slots: &Slots, env: &mut ShardEnv) {
         // Recount after each disconnect: shared values are then charged to the other clients.
         while let Some((connection_id, why)) =
-            slow_clients::largest_over_budget(&mut self.connections, &env.context)
+            slow_clients::client_to_disconnect_for_budget(&mut self.connections, &env.context)
         {
-            self.cut_off(env, connection_id, &why);
+            self.disconnect_slow_client(env, connection_id, &why);
         }
         // Flushed tables are freed lazily: wait for that before returning memory to the OS.
         let entry_bytes = env.context.counters.tally.bytes();
@@ -310,9 +314,14 @@ impl Clients {
         }
     }
 
-    fn cut_off(&mut self, env: &mut ShardEnv, connection_id: ConnectionId, why: &str) {
+    fn disconnect_slow_client(
+        &mut self,
+        env: &mut ShardEnv,
+        connection_id: ConnectionId,
+        why: &str,
+    ) {
         if let Some(connection) = self.connections.get(connection_id) {
-            slow_clients::report(&mut env.context, connection, why);
+            slow_clients::report_disconnect(&mut env.context, connection, why);
             self.disconnect(env, connection_id);
         }
     }

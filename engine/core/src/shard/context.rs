@@ -31,8 +31,8 @@ pub(crate) struct Context {
     pub(crate) cluster: ClusterId,
     pub(crate) hasher: KeyHasher,
     pub(crate) now: Now,
-    pub(crate) started: Moment,
-    pub(crate) started_wall: UnixMillis,
+    pub(crate) started_at: Moment,
+    pub(crate) started_at_wall: UnixMillis,
     pub(crate) members: Arc<Members>,
     pub(crate) target: Arc<TargetPlacement>,
     pub(crate) settings: Settings,
@@ -58,8 +58,8 @@ impl Context {
             cluster: ClusterId::NONE,
             hasher: KeyHasher::new(ClusterId::NONE),
             now,
-            started: now.moment,
-            started_wall: now.wall,
+            started_at: now.moment,
+            started_at_wall: now.wall,
             members: Arc::default(),
             target: Arc::default(),
             settings: Settings {
@@ -81,7 +81,7 @@ impl Context {
     }
 
     /// Enters `cluster`, whose id also seeds the key hasher.
-    pub(crate) fn enter(&mut self, cluster: ClusterId) {
+    pub(crate) fn enter_cluster(&mut self, cluster: ClusterId) {
         (self.cluster, self.hasher) = (cluster, KeyHasher::new(cluster));
     }
 
@@ -139,10 +139,10 @@ impl Context {
 
     /// Samples the command and byte rates, and the peak memory use.
     pub(crate) fn sample_rates(&mut self) {
-        let Counters { commands, received, sent, .. } = &self.counters;
+        let Counters { commands, received_bytes, sent_bytes, .. } = &self.counters;
         let client_bytes =
             |bytes: &[u64]| bytes[Proto::Resp as usize] + bytes[Proto::Native as usize];
-        let counts = [*commands, client_bytes(received), client_bytes(sent)];
+        let counts = [*commands, client_bytes(received_bytes), client_bytes(sent_bytes)];
         let rates = self.counters.calls.rate_meter.sample(self.now.moment, counts);
         let bytes: u64 = self.shared.iter().map(|shared| shared.bytes.get()).sum();
         let InfoGauges { rates: gauges, bytes_peak, .. } = self.published().info();

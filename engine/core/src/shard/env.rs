@@ -20,18 +20,18 @@ pub(crate) struct ShardEnv {
     pub(crate) peers: Peers,
     /// The buffers of the long commands being executed, so that values can share them without a
     /// copy.
-    pub(crate) lender: Lender,
+    pub(crate) shared_command_buffers: Lender,
 }
 
 impl ShardEnv {
     pub(crate) fn new(context: Context) -> Self {
         let mesh = Mesh::new(context.index, context.shards);
-        Self { context, mesh, peers: Peers::new(), lender: Lender::default() }
+        Self { context, mesh, peers: Peers::new(), shared_command_buffers: Lender::default() }
     }
 
     /// This shard as the source of a request.
     #[inline]
-    pub(crate) fn source(&self) -> Source {
+    pub(crate) fn request_source(&self) -> Source {
         Source { node: self.context.me, shard: self.context.index }
     }
 

@@ -67,11 +67,12 @@ impl Inbound<'_> {
                 inbox.reserve_frame(bytes);
                 break;
             }
-            self.buffers.records.source = inbox.is_long().then(|| inbox.lend()).flatten();
+            self.buffers.records.source =
+                inbox.has_long_command().then(|| inbox.share_buffer()).flatten();
             let read = self.read_frame(connection_id, &inbox.unread()[..bytes]);
             inbox.consume(bytes);
             if self.buffers.records.source.take().is_some() {
-                inbox.take_back();
+                inbox.unshare_buffer();
             }
             read?;
         }
@@ -98,7 +99,7 @@ impl Inbound<'_> {
         let Some(remote) = env.peers.remote(connection_id) else { return Ok(()) };
         match (remote, item) {
             (Remote::Requester(_), Item::Coming(slot, body)) => {
-                if slots.partition.sibling_of(slot).is_none() {
+                if slots.partition.sibling_shard_of(slot).is_none() {
                     slots.start_prefetch_for_request(&env.context, slot, body);
                 }
             }
@@ -107,22 +108,27 @@ impl Inbound<'_> {
                 let work = Work::from_request(&request, source, env.context.now.moment);
                 let (shard, address) =
                     (env.context.index, ReturnAddress::Link(connection_id, request.id));
-                match slots.partition.sibling_of(request.slot) {
+                match slots.partition.sibling_shard_of(request.slot) {
                     None => slots.serve(env, &work, Requester { shard, address }),
                     Some(sibling) => env.mesh.batch_for(sibling).push_work(address, &work),
                 }
             }
             (Remote::Requester(Source { node, .. }), Item::Slot(message)) => {
-                match slots.partition.sibling_of(message.slot) {
+                match slots.partition.sibling_shard_of(message.slot) {
                     None => self.buffers.messages.push((node, message)),
-                    Some(sibling) => env.mesh.batch_for(sibling).slots.push((node, message)),
+                    Some(sibling) => {
+                        env.mesh.batch_for(sibling).slot_messages.push((node, message));
+                    }
                 }
             }
             (Remote::Requester(_), Item::Fetch(fetch)) => env.peers.on_fetch(connection_id, fetch),
             (Remote::Requester(_), Item::Route(route)) => slots.learn_route(env, &route, true),
             (Remote::Requester(source), Item::RouteDigests(theirs)) => {
-                env.peers.note_digests(source.node, env.context.now.moment);
-                env.peers.send_routes(source.node, slots.routes.differing(&theirs).copied());
+                env.peers.on_route_digests(source.node, env.context.now.moment);
+                env.peers.send_routes(
+                    source.node,
+                    slots.routes.routes_in_differing_ranges(&theirs).copied(),
+                );
             }
             (Remote::Responder(..), Item::Reply(id, outcome)) => {
                 forwarder.on_answer(connections, slots, env, id, Answer::Outcome(outcome));
@@ -147,7 +153,7 @@ impl Inbound<'_> {
             let is_known = slots.feed.disk.is_none() || env.peers.contains(from);
             if is_known
                 && !env.context.members.gone.contains(&from)
-                && !maintenance.intercept(slots, env, from, &message)
+                && !maintenance.intercept_message(slots, env, from, &message)
             {
                 slots.receive_message(env, from, message);
             }
@@ -159,7 +165,7 @@ impl Inbound<'_> {
         for route in &batch.routes {
             self.slots.learn_route(self.env, route, false);
         }
-        self.buffers.messages.append(&mut batch.slots);
+        self.buffers.messages.append(&mut batch.slot_messages);
         self.deliver_messages();
         self.serve_batch(from, &batch);
         let Self { server_commands, clients, slots, env, .. } = self;
@@ -177,7 +183,7 @@ impl Inbound<'_> {
     fn serve_batch(&mut self, from: u16, batch: &MeshBatch) {
         let Self { slots, env, .. } = self;
         for body in batch.long_bodies() {
-            env.lender.open(body.clone());
+            env.shared_command_buffers.open(body.clone());
         }
         for part in batch.work(BATCH_COMMANDS_MAX) {
             for (_, work) in part.clone() {
@@ -188,6 +194,6 @@ impl Inbound<'_> {
                 slots.serve(env, &work, Requester { shard: from, address });
             }
         }
-        env.lender.close(0);
+        env.shared_command_buffers.close(0);
     }
 }

@@ -20,9 +20,9 @@ use crate::shard::context::members::Members;
 use crate::shard::env::ShardEnv;
 use crate::shard::peers::silence::LivenessChanges;
 use crate::shard::slots::Slots;
-use crate::shard::slots::marks::Event;
+use crate::shard::slots::pending_checks::ReplicaEvent;
 use census::Census;
-use census::slot_count::SlotCount;
+use census::slot_count::SlotCounter;
 use defrag::Defrag;
 use elections::Elections;
 use expiry::Expiry;
@@ -40,7 +40,7 @@ pub(crate) struct Maintenance {
     recovery: Recovery,
     digests: RouteDigestSender,
     census: Census,
-    pub(crate) slot_count: SlotCount,
+    pub(crate) slot_count: SlotCounter,
     expiry: Expiry,
     defrag: Defrag,
 }
@@ -54,34 +54,34 @@ impl Maintenance {
             recovery: Recovery::default(),
             digests: RouteDigestSender::new(now),
             census: Census::default(),
-            slot_count: SlotCount::default(),
+            slot_count: SlotCounter::default(),
             expiry: Expiry::default(),
             defrag: Defrag::new(),
         }
     }
 
     /// Handles a membership change. `before` is the previous membership.
-    pub(crate) fn members_changed(
+    pub(crate) fn on_members_changed(
         &mut self,
         slots: &mut Slots,
         context: &Context,
         before: &Members,
     ) {
-        self.recovery.members_changed(slots, context, before);
-        self.migrations.queue.recheck_non_urgent(&mut slots.marks.may_migrate);
+        self.recovery.on_members_changed(slots, context, before);
+        self.migrations.queue.recheck_non_urgent(&mut slots.pending_checks.may_migrate);
     }
 
     /// Handles a new target placement: all slots are checked again.
-    pub(crate) fn target_changed(&mut self, slots: &mut Slots, env: &ShardEnv) {
+    pub(crate) fn on_target_changed(&mut self, slots: &mut Slots, env: &ShardEnv) {
         self.migrations.queue.clear();
-        self.recovery.target_changed(slots, &env.context);
-        slots.mark_all(env);
+        self.recovery.on_target_changed(slots, &env.context);
+        slots.mark_all_for_check(env);
     }
 
     /// Inspects a replication message before the local replica gets it. Returns true if the message
     /// is consumed here, and must not reach the replica.
     #[inline]
-    pub(crate) fn intercept(
+    pub(crate) fn intercept_message(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -91,24 +91,24 @@ impl Maintenance {
         if matches!(message.body, Body::Stand(_)) {
             self.migrations.queue.record_transfer(message.slot, from, env.context.now.moment);
         }
-        self.recovery.intercept(slots, env, from, message)
+        self.recovery.intercept_message(slots, env, from, message)
     }
 
     /// Handles the queued events of replicas.
-    pub(crate) fn handle_events(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(crate) fn handle_replica_events(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
-        for (slot, event) in std::mem::take(&mut slots.marks.events) {
+        for (slot, event) in std::mem::take(&mut slots.pending_checks.events) {
             match event {
-                Event::Leaderless => self.elections.on_leader_lost(slots, env, slot),
-                Event::Voted => self.elections.postpone(&env.context, slot),
-                Event::Undecodable => self.recovery.on_undecodable(slot, now),
-                Event::UnverifiedSuccessor(node) => {
+                ReplicaEvent::Leaderless => self.elections.on_leader_lost(slots, env, slot),
+                ReplicaEvent::Voted => self.elections.postpone_campaign(&env.context, slot),
+                ReplicaEvent::UndecodableRecords => self.recovery.on_undecodable_records(slot, now),
+                ReplicaEvent::UnverifiedSuccessor(node) => {
                     self.recovery.on_unverified_successor(slots, &mut env.context, slot, node);
                 }
                 // A node that recovers from a lost quorum has polled this one first, and holds at
                 // least as much.
-                Event::TakenOver { .. } if self.recovery.is_recovering(slot) => {}
-                Event::TakenOver { keys } | Event::Overwritten { keys } => {
+                ReplicaEvent::TakenOver { .. } if self.recovery.is_recovering(slot) => {}
+                ReplicaEvent::TakenOver { keys } | ReplicaEvent::OverwrittenBySnapshot { keys } => {
                     self.recovery.on_taken_over(&mut env.context, slot, keys);
                 }
             }
@@ -131,7 +131,7 @@ impl Maintenance {
                 self.elections.on_node_silent(slots, env, slot_index, *node);
             }
         }
-        self.take_census(slots, env);
+        self.continue_census(slots, env);
         self.recovery.poll_next_part(slots, env);
         self.digests.send_if_due(slots, env);
         (self.elections.has_more_work, self.expiry.has_more_work) = (true, true);
@@ -145,7 +145,7 @@ impl Maintenance {
             self.elections.start_due_campaigns(slots, env);
         }
         if now >= self.census.deadline() {
-            self.take_census(slots, env);
+            self.continue_census(slots, env);
         }
         if self.expiry.has_more_work {
             self.expiry.sweep(slots, env);
@@ -159,12 +159,12 @@ impl Maintenance {
         if self.migrations.run(slots, env) {
             self.census.invalidate();
         }
-        if now >= self.defrag.due {
+        if now >= self.defrag.next_step_at {
             self.defrag.step(slots, &env.context);
         }
     }
 
-    fn take_census(&mut self, slots: &Slots, env: &ShardEnv) {
+    fn continue_census(&mut self, slots: &Slots, env: &ShardEnv) {
         self.census.scan_next_part(
             slots,
             env,
@@ -176,9 +176,9 @@ impl Maintenance {
     /// Retransmits messages that may have been lost, and recovers slots that cannot make progress.
     fn retransmit(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
-        self.handle_events(slots, env);
+        self.handle_replica_events(slots, env);
         if self.retransmits.is_idle() {
-            self.migrations.queue.retry_blocked(&mut slots.marks.may_migrate, now);
+            self.migrations.queue.retry_blocked(&mut slots.pending_checks.may_migrate, now);
         }
         self.retransmits.continue_round(slots, env, |slots, env, slot| {
             self.recovery.check_quorum(slots, &env.context, slot);
@@ -192,14 +192,14 @@ impl Maintenance {
 
     /// Publishes the slot statistics.
     #[inline]
-    pub(crate) fn publish(&mut self, slots: &mut Slots, context: &mut Context) {
-        if !slots.marks.needs_recount.is_empty() {
+    pub(crate) fn publish_slot_stats(&mut self, slots: &mut Slots, context: &mut Context) {
+        if !slots.pending_checks.needs_recount.is_empty() {
             self.census.invalidate();
-            self.slot_count.count(slots, context);
+            self.slot_count.recount_changed_slots(slots, context);
         }
         let published = context.published();
         published.slots_moving.set(self.migrations.in_progress() as u64);
-        published.slots_waiting.set(self.migrations.queue.waiting() as u64);
+        published.slots_waiting.set(self.migrations.queue.waiting_count() as u64);
     }
 
     /// When a job next needs a turn.
@@ -208,10 +208,13 @@ impl Maintenance {
         let has_more_work = self.elections.has_more_work
             || self.expiry.has_more_work
             || slots.eviction.has_more_work;
-        if has_more_work || !slots.marks.needs_recount.is_empty() || slots.has_dropped_tables() {
+        if has_more_work
+            || !slots.pending_checks.needs_recount.is_empty()
+            || slots.has_dropped_tables()
+        {
             return now;
         }
         let migrations = self.migrations.deadline(slots, context, self.retransmits.deadline(now));
-        migrations.min(self.defrag.due).min(self.census.deadline())
+        migrations.min(self.defrag.next_step_at).min(self.census.deadline())
     }
 }

@@ -19,7 +19,7 @@ pub(crate) struct Mesh {
     /// Indexed by the sibling's shard index.
     outbound: Vec<MeshBatch>,
     /// Processed batches from siblings, reused as outgoing batches to any sibling.
-    spare: Vec<MeshBatch>,
+    spare_batches: Vec<MeshBatch>,
     /// Answers to requests that this shard sent to its own slots.
     own: Answers,
 }
@@ -28,7 +28,7 @@ impl Mesh {
     /// The mesh of shard `index` in a node with `shards` shards.
     pub(crate) fn new(index: u16, shards: u16) -> Self {
         let outbound = (0..shards).map(|_| MeshBatch::default()).collect();
-        Self { index, outbound, spare: Vec::new(), own: Answers::default() }
+        Self { index, outbound, spare_batches: Vec::new(), own: Answers::default() }
     }
 
     /// The batch that is sent to a sibling at the end of the turn.
@@ -62,14 +62,15 @@ impl Mesh {
     /// Takes the batch for a sibling, unless it is empty.
     pub(crate) fn take_outbound(&mut self, to: u16) -> Option<MeshBatch> {
         let batch = &mut self.outbound[usize::from(to)];
-        let spare = &mut self.spare;
-        (!batch.is_empty()).then(|| std::mem::replace(batch, spare.pop().unwrap_or_default()))
+        let spare_batches = &mut self.spare_batches;
+        (!batch.is_empty())
+            .then(|| std::mem::replace(batch, spare_batches.pop().unwrap_or_default()))
     }
 
     /// Keeps the memory of a processed batch for reuse, unless enough is kept already.
     pub(crate) fn recycle(&mut self, batch: MeshBatch) {
-        if self.spare.len() < self.outbound.len() {
-            self.spare.extend(batch.into_spare(self.outbound.len()));
+        if self.spare_batches.len() < self.outbound.len() {
+            self.spare_batches.extend(batch.into_spare(self.outbound.len()));
         }
     }
 

@@ -24,9 +24,9 @@ use piccolo_schema::time::Moment;
 use crate::shard::context::Context;
 use crate::shard::transport::{ConnectionId, ConnectionTable, RemoteKind};
 use handshake::Handshake;
-use link::{BULK_BYTES_TARGET, Link};
-use peer::{LinkEnd, Peer};
-use silence::{LivenessChanges, Silence};
+use link::{BULK_QUEUED_BYTES_TARGET, Link};
+use peer::{OutboundLinkState, Peer};
+use silence::{LivenessChanges, PeerLiveness};
 use unauthenticated::UnauthenticatedLinks;
 
 /// Queued bytes above which a link is congested and gets no retransmissions: about a thousand
@@ -39,19 +39,19 @@ const CONGESTED_BYTES: usize = 32 << 10;
 pub(crate) struct Peers {
     nodes: Vec<Peer>,
     /// Peers whose welcome lacked the feature bit for renames.
-    pub(crate) without_renames: BTreeSet<NodeId>,
+    pub(crate) without_rename_support: BTreeSet<NodeId>,
     links: ConnectionTable<Link>,
     pub(crate) handshake: Handshake,
     unauthenticated: UnauthenticatedLinks,
-    pub(crate) silence: Silence,
+    pub(crate) silence: PeerLiveness,
     /// Inbound links with batched replies that are not written yet.
     links_with_replies: Vec<ConnectionId>,
     /// Inbound links on which more chunks of a long reply may be due.
-    chunks_due: Vec<ConnectionId>,
+    links_with_chunks_due: Vec<ConnectionId>,
     /// Events for `slots` and `clients`, queued until the shard passes them up.
     pub(crate) events: VecDeque<LinkEvent>,
     /// When reachability was last checked.
-    checked_at: Moment,
+    reachability_checked_at: Moment,
 }
 
 /// A change in the state of an outbound link.
@@ -66,15 +66,15 @@ impl Peers {
     pub(crate) fn new() -> Self {
         Self {
             nodes: Vec::new(),
-            without_renames: BTreeSet::new(),
+            without_rename_support: BTreeSet::new(),
             links: ConnectionTable::new(RemoteKind::Peer),
             handshake: Handshake::default(),
             unauthenticated: UnauthenticatedLinks::default(),
-            silence: Silence::default(),
+            silence: PeerLiveness::default(),
             links_with_replies: Vec::new(),
-            chunks_due: Vec::new(),
+            links_with_chunks_due: Vec::new(),
             events: VecDeque::new(),
-            checked_at: Moment(0),
+            reachability_checked_at: Moment(0),
         }
     }
 
@@ -89,13 +89,15 @@ impl Peers {
 
     /// The batch that is sent to a peer at the end of the turn, if the link is open.
     #[inline]
-    pub(crate) fn link(&mut self, id: NodeId, lane: Lane) -> Option<&mut Batch> {
-        self.end(id, lane).filter(|end| end.open).map(|end| &mut end.batch)
+    pub(crate) fn outbound_batch(&mut self, id: NodeId, lane: Lane) -> Option<&mut Batch> {
+        self.link_state(id, lane)
+            .filter(|link_state| link_state.is_open)
+            .map(|link_state| &mut link_state.batch)
     }
 
     #[inline]
-    fn end(&mut self, id: NodeId, lane: Lane) -> Option<&mut LinkEnd> {
-        self.nodes.iter_mut().find(|peer| peer.id == id).map(|peer| peer.end(lane))
+    fn link_state(&mut self, id: NodeId, lane: Lane) -> Option<&mut OutboundLinkState> {
+        self.nodes.iter_mut().find(|peer| peer.id == id).map(|peer| peer.link_state(lane))
     }
 
     /// Sends a replication message. Without an open link it is dropped; the replicas resynchronize
@@ -104,16 +106,16 @@ impl Peers {
     #[inline]
     pub(crate) fn send(&mut self, to: NodeId, lane: Lane, message: SlotMessage) {
         if !self.silence.drops_messages_to(to)
-            && let Some(link) = self.link(to, lane)
+            && let Some(outbound_batch) = self.outbound_batch(to, lane)
         {
-            link.push_slot(message);
+            outbound_batch.push_slot(message);
         }
     }
 
     /// Notifies every peer of the leader of one of this shard's slots.
     pub(crate) fn broadcast_route(&mut self, route: Route) {
         for peer in &mut self.nodes {
-            if peer.ordinary.open {
+            if peer.ordinary.is_open {
                 peer.ordinary.batch.push_route(route);
             }
         }
@@ -121,22 +123,22 @@ impl Peers {
 
     /// Notifies one peer of the leaders of these slots.
     pub(crate) fn send_routes(&mut self, to: NodeId, routes: impl Iterator<Item = Route>) {
-        if let Some(link) = self.link(to, Lane::Ordinary) {
-            routes.for_each(|route| link.push_route(route));
+        if let Some(outbound_batch) = self.outbound_batch(to, Lane::Ordinary) {
+            routes.for_each(|route| outbound_batch.push_route(route));
         }
     }
 
     /// Fetches or declines a reply that a peer has offered.
     pub(crate) fn send_fetch(&mut self, node: NodeId, lane: Lane, fetch: Fetch) {
         // If the link is closed, its offers are gone too.
-        if let Some(link) = self.link(node, lane) {
-            link.push_fetch(fetch);
+        if let Some(outbound_batch) = self.outbound_batch(node, lane) {
+            outbound_batch.push_fetch(fetch);
         }
     }
 
     /// Whether a node is not silent and both links to it are open.
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
-        let open = |peer: &Peer| peer.id == node && peer.ordinary.open && peer.bulk.open;
+        let open = |peer: &Peer| peer.id == node && peer.ordinary.is_open && peer.bulk.is_open;
         !self.silence.is_silent(node) && self.nodes.iter().any(open)
     }
 
@@ -160,14 +162,17 @@ impl Peers {
     /// Whether the bulk link to a node is open and accepts more. Nothing is sent to a silent node.
     pub(crate) fn has_bulk_capacity(&self, node: NodeId) -> bool {
         !self.silence.is_silent(node)
-            && self.queued_bytes(node, Lane::Bulk).is_some_and(|bytes| bytes <= BULK_BYTES_TARGET)
+            && self
+                .queued_bytes(node, Lane::Bulk)
+                .is_some_and(|bytes| bytes <= BULK_QUEUED_BYTES_TARGET)
     }
 
     /// Bytes queued on a link to a peer; `None` if the link is not open.
     fn queued_bytes(&self, id: NodeId, lane: Lane) -> Option<usize> {
         let peer = self.nodes.iter().find(|peer| peer.id == id)?;
-        let end = if lane == Lane::Bulk { &peer.bulk } else { &peer.ordinary };
-        let (batched, connection_id) = (end.batch.bytes(), end.connection_id.filter(|_| end.open)?);
+        let link_state = if lane == Lane::Bulk { &peer.bulk } else { &peer.ordinary };
+        let (batched, connection_id) =
+            (link_state.batch.bytes(), link_state.connection_id.filter(|_| link_state.is_open)?);
         Some(batched + self.links.get(connection_id)?.outbox.unsent_bytes())
     }
 }

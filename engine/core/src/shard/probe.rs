@@ -85,7 +85,9 @@ impl<'a> Probe<'a> {
     /// The number of slots that are migrating or waiting to migrate.
     pub fn migrations(&self) -> usize {
         let migrations = &self.maintenance.migrations;
-        migrations.in_progress() + migrations.queue.waiting() + self.slots.marks.may_migrate.len()
+        migrations.in_progress()
+            + migrations.queue.waiting_count()
+            + self.slots.pending_checks.may_migrate.len()
     }
 
     /// Bytes of requests that are still held in this shard's slots although their deadline has

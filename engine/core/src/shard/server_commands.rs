@@ -24,12 +24,12 @@ pub(crate) use persistence::last_save;
 pub(crate) struct ServerCommands {
     topology: TopologyCache,
     /// The values that INFO subtracts from the node's counters.
-    baseline: StatsBaseline,
+    stats_baseline: StatsBaseline,
 }
 
 impl ServerCommands {
     /// Invalidates the cached topology replies.
-    pub(crate) fn members_changed(&mut self) {
+    pub(crate) fn on_members_changed(&mut self) {
         self.topology = TopologyCache::default();
     }
 }

@@ -15,9 +15,9 @@ mod history;
 mod key_counts;
 mod lazy_free;
 pub(crate) mod local_slot;
-pub(crate) mod marks;
 mod mutation;
 pub(crate) mod partition;
+pub(crate) mod pending_checks;
 mod prefetch;
 mod replicas;
 pub(crate) mod routes;
@@ -43,8 +43,8 @@ use eviction::Eviction;
 use held_requests::HeldRequests;
 use lazy_free::LazyFree;
 use local_slot::LocalSlot;
-use marks::Marks;
 use partition::SlotPartition;
+use pending_checks::PendingChecks;
 use replicas::DroppedReplicas;
 use routes::Routes;
 use scratch::Scratch;
@@ -61,7 +61,7 @@ pub(crate) struct Slots {
     pub(crate) new_routes: Vec<Route>,
     pub(crate) feed: ChangeFeed,
     pub(crate) eviction: Eviction,
-    pub(crate) marks: Marks,
+    pub(crate) pending_checks: PendingChecks,
     pub(crate) scripts: Box<Scripts>,
     pending_replies: PendingReplies,
     held_requests: HeldRequests,
@@ -73,7 +73,7 @@ pub(crate) struct Slots {
     pub(crate) lazy_free: LazyFree,
     scratch: Scratch,
     /// Keys watched since the records of watched keys were last counted.
-    watches_renewed: usize,
+    keys_watched_since_count: usize,
 }
 
 impl Slots {
@@ -82,8 +82,8 @@ impl Slots {
         let partition = SlotPartition::new(context.index, context.shards);
         // Until the first count, the node must not assume that all routes are known.
         context.published().slots_unrouted.set(partition.len() as u64);
-        let mut marks = Marks::default();
-        marks.needs_recount.extend(partition.slots());
+        let mut pending_checks = PendingChecks::default();
+        pending_checks.needs_recount.extend(partition.slots());
         let seed = context.me.0 as u64 ^ u64::from(context.index) << 48;
         Self {
             partition,
@@ -92,10 +92,10 @@ impl Slots {
             new_routes: Vec::new(),
             feed: ChangeFeed::default(),
             eviction: Eviction::default(),
-            marks,
+            pending_checks,
             scripts: Box::new(Scripts::new(
                 seed,
-                context.started_wall,
+                context.started_at_wall,
                 context.published().scripts.clone(),
             )),
             pending_replies: PendingReplies::default(),
@@ -105,7 +105,7 @@ impl Slots {
             refuses_snapshots_until: BTreeMap::new(),
             lazy_free: LazyFree::default(),
             scratch: Scratch::default(),
-            watches_renewed: 0,
+            keys_watched_since_count: 0,
         }
     }
 

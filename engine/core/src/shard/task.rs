@@ -30,7 +30,8 @@ pub(crate) use slot_request::command;
 pub(crate) use split::Split;
 pub(crate) use sweep::{Scan, Sweep, SweepKind};
 pub(crate) use transaction::{
-    Queued, TRANSACTION_BYTES_MAX, Transaction, WATCHED_BYTES, Watch, WatchList, Watched,
+    QueuedCommand, TRANSACTION_BYTES_MAX, Transaction, WATCHED_KEY_OVERHEAD_BYTES, Watch,
+    WatchList, WatchedKey,
 };
 
 use piccolo_resp::Reply;

@@ -9,7 +9,7 @@ use piccolo_schema::time::Moment;
 
 use crate::shard::Shard;
 use crate::shard::clients::Clients;
-use crate::shard::clients::batch::{Batch, Item};
+use crate::shard::clients::batch::{Batch, ParsedCommand};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::fast_path::run_fast_path;
@@ -27,7 +27,7 @@ pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before writes that wait for the disk are tried again.
 const DISK_RETRY_DELAY: Duration = Duration::from_millis(5);
 /// Limit on the commands of one connection in one turn, for fairness.
-const TURN_COMMANDS_MAX: usize = 1024;
+const CONNECTION_COMMANDS_PER_TURN_MAX: usize = 1024;
 
 impl Shard {
     /// Runs one turn without direct access to sibling shards.
@@ -56,7 +56,7 @@ impl Shard {
         self.slots.write_wal(&self.env.context);
         self.slots.lazy_free.free_dropped_tables();
         let context = &mut self.env.context;
-        self.maintenance.publish(&mut self.slots, context);
+        self.maintenance.publish_slot_stats(&mut self.slots, context);
         context.published().publish(&context.counters);
     }
 
@@ -83,7 +83,7 @@ impl Shard {
         clients.tick(slots, env);
         let liveness_changes = env.peers.check_liveness(&env.context);
         for node in &liveness_changes.lost {
-            clients.forwarder.retry_reads_at(&clients.connections, env, *node);
+            clients.forwarder.retry_reads_sent_to(&clients.connections, env, *node);
         }
         maintenance.tick(slots, env, &liveness_changes);
         slots.drop_idle_history(env.context.now.moment);
@@ -98,7 +98,7 @@ impl Shard {
         env.context.sample_rates();
         let Context { slowlog, shared, index, .. } = &mut env.context;
         slowlog.publish(&shared[usize::from(*index)].slowlog);
-        env.context.published().publish_rest(&env.context.counters);
+        env.context.published().publish_remaining_counters(&env.context.counters);
     }
 
     /// Dispatches the events and answers that lower parts have queued to the parts that handle
@@ -110,8 +110,8 @@ impl Shard {
         }
         let Clients { forwarder, connections, .. } = &mut self.clients;
         forwarder.deliver_own_answers(connections, &mut self.slots, &mut self.env);
-        if !self.slots.marks.events.is_empty() {
-            self.maintenance.handle_events(&mut self.slots, &mut self.env);
+        if !self.slots.pending_checks.events.is_empty() {
+            self.maintenance.handle_replica_events(&mut self.slots, &mut self.env);
         }
     }
 
@@ -120,7 +120,7 @@ impl Shard {
         let Self { clients, slots, env, .. } = self;
         while let Some(event) = env.peers.events.pop_front() {
             match event {
-                LinkEvent::Opened(node, lane) => slots.link_opened(env, node, lane),
+                LinkEvent::Opened(node, lane) => slots.on_link_opened(env, node, lane),
                 LinkEvent::Lost(node, lane) => {
                     clients.forwarder.on_link_lost(&mut clients.connections, env, node, lane);
                 }
@@ -138,11 +138,11 @@ impl Shard {
             self.clients.connections.get(connection_id).map(Connection::last_command)
         };
         slowlog.end_turn(counters, now.wall, took, last_of);
-        counters.busy += took;
-        let local_commands = counters.commands.saturating_sub(counters.deferred);
-        let commands = local_commands.saturating_sub(counters.timed);
+        counters.busy_micros += took;
+        let local_commands = counters.commands.saturating_sub(counters.deferred_commands);
+        let commands = local_commands.saturating_sub(counters.commands_timed_by_turn);
         if commands > 0 {
-            counters.timed = local_commands;
+            counters.commands_timed_by_turn = local_commands;
             counters.durations[Path::Local as usize].add(took, commands);
         }
     }
@@ -168,7 +168,7 @@ impl Shard {
             let Some(client) = self.clients.connections.pop_ready() else { continue };
             let connection_id = client.id;
             if client.session.is_native(client.inbox.unread()) {
-                self.clients.run_native(&mut self.slots, &mut self.env, connection_id);
+                self.clients.process_native_input(&mut self.slots, &mut self.env, connection_id);
                 continue;
             }
             let mut taken = 0;
@@ -181,7 +181,8 @@ impl Shard {
                 // The batch is full: execute it, then read on.
                 self.run_batch(&mut batch, siblings);
                 taken += read;
-                if taken >= TURN_COMMANDS_MAX || self.clients.connections.must_yield(connection_id)
+                if taken >= CONNECTION_COMMANDS_PER_TURN_MAX
+                    || self.clients.connections.must_yield(connection_id)
                 {
                     self.clients.connections.mark_ready(connection_id);
                     break;
@@ -201,7 +202,12 @@ impl Shard {
         }
         let mut begin = 0;
         for (connection_id, end) in batch.connections.drain(..) {
-            self.run_items(connection_id, &batch.items[begin..end], &batch.spans, siblings);
+            self.run_connection_commands(
+                connection_id,
+                &batch.items[begin..end],
+                &batch.spans,
+                siblings,
+            );
             begin = end;
             self.clients.enforce_budget_if_overdrawn(&self.slots, &mut self.env);
         }
@@ -212,10 +218,10 @@ impl Shard {
 
     /// Executes the commands of one connection. If a command pauses the connection, the commands
     /// after it are parsed again later.
-    fn run_items(
+    fn run_connection_commands(
         &mut self,
         connection_id: ConnectionId,
-        items: &[Item],
+        items: &[ParsedCommand],
         spans: &[Span],
         siblings: &mut dyn Siblings,
     ) {
@@ -223,8 +229,8 @@ impl Shard {
             // A command of another connection is closing this one.
             return self.clients.restart_parser(&self.env.context, connection_id, 0);
         }
-        let lent =
-            Item::any_long(items).then(|| self.clients.lend_inbox(&mut self.env, connection_id));
+        let lent = ParsedCommand::has_long_command(items)
+            .then(|| self.clients.lend_inbox(&mut self.env, connection_id));
         // With eviction, only the slow path can decide whether a long value fits.
         let allows_fast_path = lent.is_none() || !self.env.context.memory.policy.evicts();
         let mut done = 0;
@@ -246,7 +252,7 @@ impl Shard {
             }
         }
         if let Some(last) = items[..done].last() {
-            self.clients.consume(&mut self.env.context, connection_id, last);
+            self.clients.consume_executed_commands(&mut self.env.context, connection_id, last);
         }
         if let Some(opened) = lent {
             self.clients.restore_inbox(&mut self.env, connection_id, opened);
@@ -256,7 +262,12 @@ impl Shard {
     /// Executes or forwards one command that cannot take the fast path. Returns false if the
     /// command has to wait; it is then parsed again later.
     #[inline(never)]
-    fn run_slow_path(&mut self, connection_id: ConnectionId, item: &Item, spans: &[Span]) -> bool {
+    fn run_slow_path(
+        &mut self,
+        connection_id: ConnectionId,
+        item: &ParsedCommand,
+        spans: &[Span],
+    ) -> bool {
         let Self { server_commands, clients, slots, env, .. } = self;
         let (command, inbox) = match clients.begin_command(&mut env.context, connection_id, item) {
             ControlFlow::Continue(begun) => begun,
@@ -267,9 +278,9 @@ impl Shard {
         let slot = item.key_location.map(|keyed| keyed.slot);
         let call = Invocation { connection_id, command, args, slot, body };
         let taken = match clients.dispatch(slots, env, &call) {
-            DispatchResult::Taken => true,
-            DispatchResult::Waits => false,
-            DispatchResult::ForServer(which) => {
+            DispatchResult::Accepted => true,
+            DispatchResult::MustWait => false,
+            DispatchResult::ServerCommand(which) => {
                 let mut server_call =
                     ServerCall { connection_id, server_commands, clients, slots, env };
                 server_call.answer(which, &call.args, body.len())

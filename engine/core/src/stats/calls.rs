@@ -1,7 +1,7 @@
 //! Per-command call counts, by result.
 
 use piccolo_command::ReplyErrorKind;
-use piccolo_command::number::{COMMAND_NUMBERS, CommandNumber};
+use piccolo_command::number::{COMMAND_NUMBER_COUNT, CommandNumber};
 
 use super::gauge::Gauge;
 use super::info::RateMeter;
@@ -39,7 +39,7 @@ impl CallResult {
     fn from_error_reply(reply: &[u8]) -> Self {
         let unserved = matches!(
             ReplyErrorKind::of(reply),
-            Some(ReplyErrorKind::ClusterDown | ReplyErrorKind::Unknown)
+            Some(ReplyErrorKind::ClusterDown | ReplyErrorKind::OutcomeUnknown)
         );
         if unserved { Self::Unserved } else { Self::Error }
     }
@@ -49,8 +49,8 @@ impl CallResult {
 #[derive(Debug)]
 pub(crate) struct Calls {
     /// A separate inline array, so that the fast path finds its counter without a pointer.
-    ok: [u64; COMMAND_NUMBERS],
-    others: Box<[[u64; CallResult::ALL.len()]; COMMAND_NUMBERS]>,
+    ok: [u64; COMMAND_NUMBER_COUNT],
+    others: Box<[[u64; CallResult::ALL.len()]; COMMAND_NUMBER_COUNT]>,
     /// The total of all results other than `Ok`.
     failures: u64,
     /// Samples for the per-second rates in INFO.
@@ -82,8 +82,13 @@ impl Calls {
 
 impl Default for Calls {
     fn default() -> Self {
-        let others = Box::new([[0; CallResult::ALL.len()]; COMMAND_NUMBERS]);
-        Self { ok: [0; COMMAND_NUMBERS], others, failures: 0, rate_meter: RateMeter::default() }
+        let others = Box::new([[0; CallResult::ALL.len()]; COMMAND_NUMBER_COUNT]);
+        Self {
+            ok: [0; COMMAND_NUMBER_COUNT],
+            others,
+            failures: 0,
+            rate_meter: RateMeter::default(),
+        }
     }
 }
 
@@ -119,7 +124,7 @@ impl SharedCalls {
 
 impl Default for SharedCalls {
     fn default() -> Self {
-        let counts = (0..COMMAND_NUMBERS).map(|_| Default::default()).collect();
+        let counts = (0..COMMAND_NUMBER_COUNT).map(|_| Default::default()).collect();
         Self { counts, failures: Gauge::default() }
     }
 }
@@ -140,7 +145,7 @@ mod tests {
         numbers.dedup();
         assert_eq!(numbers.len(), count);
         assert!(
-            numbers.iter().all(|number| *number < piccolo_command::number::RESERVED),
+            numbers.iter().all(|number| *number < piccolo_command::number::FIRST_RESERVED_NUMBER),
             "{numbers:?}"
         );
     }

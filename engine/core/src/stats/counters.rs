@@ -7,7 +7,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::NodeId;
 use piccolo_store::keyspace::Lookups;
 use piccolo_store::sizes::{DatabaseSizes, Size};
-use piccolo_store::tally::Tally;
+use piccolo_store::tally::ShardTotals;
 
 use super::calls::{Calls, SharedCalls};
 use super::disk::{WalBufferGauges, WalWriterGauges};
@@ -46,35 +46,35 @@ impl Proto {
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) commands: u64,
-    pub(crate) tally: Tally,
-    pub(crate) expired: u64,
-    pub(crate) evicted: u64,
-    pub(crate) accepted: u64,
+    pub(crate) tally: ShardTotals,
+    pub(crate) expired_keys: u64,
+    pub(crate) evicted_keys: u64,
+    pub(crate) connections_accepted: u64,
     pub(crate) connections: u64,
     /// How many of the accepted and of the open connections use the native protocol.
     pub(crate) native_accepted: u64,
     pub(crate) native_connections: u64,
     pub(crate) slow_clients_closed: u64,
-    pub(crate) forwarded: u64,
-    pub(crate) redirected: u64,
+    pub(crate) forwarded_commands: u64,
+    pub(crate) redirected_commands: u64,
     pub(crate) link_faults: u64,
     pub(crate) slots_led: u64,
     pub(crate) slots_lost: u64,
     /// Completed slot migrations.
-    pub(crate) migrations: u64,
-    pub(crate) snapshots: u64,
+    pub(crate) migrations_completed: u64,
+    pub(crate) snapshots_sent: u64,
     pub(crate) snapshot_bytes: u64,
     /// How many of `commands` could not be answered immediately.
-    pub(crate) deferred: u64,
+    pub(crate) deferred_commands: u64,
     /// Commands whose duration was recorded as the duration of their turn.
-    pub(crate) timed: u64,
+    pub(crate) commands_timed_by_turn: u64,
     /// Key lookups by read-only commands.
     pub(crate) lookups: Lookups,
     /// Bytes by [`Proto`].
-    pub(crate) received: [u64; Proto::ALL.len()],
-    pub(crate) sent: [u64; Proto::ALL.len()],
+    pub(crate) received_bytes: [u64; Proto::ALL.len()],
+    pub(crate) sent_bytes: [u64; Proto::ALL.len()],
     /// Microseconds spent in turns.
-    pub(crate) busy: u64,
+    pub(crate) busy_micros: u64,
     /// Turns that reached the threshold of the slow log.
     pub(crate) slow_turns: u64,
     pub(crate) calls: Calls,
@@ -87,8 +87,8 @@ impl Counters {
     pub(crate) fn reclassify_as_native(&mut self, bytes: usize) {
         self.native_accepted += 1;
         self.native_connections += 1;
-        self.received[Proto::Resp as usize] -= bytes as u64;
-        self.received[Proto::Native as usize] += bytes as u64;
+        self.received_bytes[Proto::Resp as usize] -= bytes as u64;
+        self.received_bytes[Proto::Native as usize] += bytes as u64;
     }
 }
 
@@ -198,7 +198,7 @@ pub struct SharedCounters {
     pub followers_behind: PeerList<NodeId>,
     pub(crate) links: PeerList<LinkState>,
     /// When the shard last checked its links, in microseconds; it does so every 50 ms.
-    pub(crate) links_checked: Gauge,
+    pub(crate) links_checked_at_micros: Gauge,
     /// How long commands took, by [`Path`].
     pub durations: [SharedDurations; Path::ALL.len()],
 }
@@ -221,23 +221,23 @@ impl SharedCounters {
     /// The approximate size of a checkpoint of all slots; `None` until all shards have replayed the
     /// WAL.
     pub fn checkpoint_bytes(all: &[Self]) -> Option<u64> {
-        all.iter().map(|shared| shared.wal.held_bytes()).sum()
+        all.iter().map(|shared| shared.wal.replica_bytes()).sum()
     }
 
     /// The worst disk fault that any shard reports; 0 if there is none.
     pub fn disk_fault(shared: &[Self]) -> u64 {
-        shared.iter().map(|shared| shared.wal.fault.get()).max().unwrap_or(0)
+        shared.iter().map(|shared| shared.wal.fault_code.get()).max().unwrap_or(0)
     }
 
     /// Allocates the id of a new client, greater than all earlier ids.
     pub(crate) fn next_client_id(shared: &[Self]) -> u64 {
-        shared.first().map_or(0, |first| first.info.count_client()) + 1
+        shared.first().map_or(0, |first| first.info.allocate_client_id()) + 1
     }
 
     /// Publishes the number of client connections rejected so far.
     pub fn publish_rejected(shared: &[Self], rejected: u64) {
         if let Some(first) = shared.first() {
-            first.info().rejected.set(rejected);
+            first.info().rejected_connections.set(rejected);
         }
     }
 
@@ -258,15 +258,15 @@ impl SharedCounters {
     pub(crate) fn publish(&self, counters: &Counters) {
         self.commands.set(counters.commands);
         self.publish_sizes(counters);
-        self.accepted.set(counters.accepted);
+        self.accepted.set(counters.connections_accepted);
         self.cut_off.set(counters.slow_clients_closed);
-        self.forwarded.set(counters.forwarded);
-        self.bounced.set(counters.redirected);
+        self.forwarded.set(counters.forwarded_commands);
+        self.bounced.set(counters.redirected_commands);
         self.link_faults.set(counters.link_faults);
         self.slots_led.set(counters.slots_led);
         self.slots_lost.set(counters.slots_lost);
-        self.slots_moved.set(counters.migrations);
-        self.snapshots.set(counters.snapshots);
+        self.slots_moved.set(counters.migrations_completed);
+        self.snapshots.set(counters.snapshots_sent);
         self.snapshot_bytes.set(counters.snapshot_bytes);
         self.connections.set(counters.connections);
         self.native_accepted.set(counters.native_accepted);
@@ -278,19 +278,19 @@ impl SharedCounters {
     pub(crate) fn publish_sizes(&self, counters: &Counters) {
         self.keys.set(counters.tally.led() as u64);
         self.bytes.set(counters.tally.bytes() as u64);
-        self.expired.set(counters.expired);
+        self.expired.set(counters.expired_keys);
     }
 
     /// Publishes the remaining counters. There are many, so this is done only periodically.
-    pub(crate) fn publish_rest(&self, counters: &Counters) {
+    pub(crate) fn publish_remaining_counters(&self, counters: &Counters) {
         self.hits.set(counters.lookups.hits);
         self.misses.set(counters.lookups.misses);
-        self.evicted.set(counters.evicted);
+        self.evicted.set(counters.evicted_keys);
         for proto in Proto::ALL {
-            self.received[proto as usize].set(counters.received[proto as usize]);
-            self.sent[proto as usize].set(counters.sent[proto as usize]);
+            self.received[proto as usize].set(counters.received_bytes[proto as usize]);
+            self.sent[proto as usize].set(counters.sent_bytes[proto as usize]);
         }
-        self.busy.set(counters.busy);
+        self.busy.set(counters.busy_micros);
         self.slow_turns.set(counters.slow_turns);
         self.calls.publish(&counters.calls);
         for (shared, durations) in self.durations.iter().zip(&counters.durations) {

@@ -33,31 +33,31 @@ impl WalWriterGauges {
 #[derive(Debug, Default)]
 pub struct WalBufferGauges {
     /// The number of the disk fault; 0 if there is none.
-    pub(crate) fault: Gauge,
+    pub(crate) fault_code: Gauge,
     /// Age of the oldest change that is not yet durable.
     pub lag_micros: Gauge,
     /// The recent peak of unsynced bytes: their memory returns to the kernel only slowly.
     pub(crate) backlog_bytes: Gauge,
     /// The Unix time in milliseconds up to which all changes are durable.
-    pub(crate) durable_until: Gauge,
+    pub(crate) durable_until_unix_millis: Gauge,
     /// 1 while writes wait for the disk (backpressure), and the number of times that began.
-    pub(crate) delays_writes: Gauge,
-    pub(crate) delays: Gauge,
+    pub(crate) is_delaying_writes: Gauge,
+    pub(crate) backpressure_count: Gauge,
     /// The number of inactive replicas.
     pub(crate) inactive_replicas: Gauge,
     /// The size of all the shard's replicas plus one; zero until the WAL is replayed.
-    held: Gauge,
+    replica_bytes_plus_one: Gauge,
 }
 
 impl WalBufferGauges {
     #[inline]
-    pub(crate) fn publish_held(&self, bytes: usize, inactive_replicas: usize) {
-        self.held.set(bytes as u64 + 1);
+    pub(crate) fn publish_replica_bytes(&self, bytes: usize, inactive_replicas: usize) {
+        self.replica_bytes_plus_one.set(bytes as u64 + 1);
         self.inactive_replicas.set(inactive_replicas as u64);
     }
 
     /// The size of all the shard's replicas; `None` until the WAL is replayed.
-    pub(super) fn held_bytes(&self) -> Option<u64> {
-        self.held.get().checked_sub(1)
+    pub(super) fn replica_bytes(&self) -> Option<u64> {
+        self.replica_bytes_plus_one.get().checked_sub(1)
     }
 }

@@ -12,30 +12,30 @@ use super::gauge::Gauge;
 #[derive(Debug, Default)]
 pub(crate) struct InfoGauges {
     /// The number of client ids allocated so far.
-    clients: AtomicU64,
+    client_ids_allocated: AtomicU64,
     /// Rejected connections.
-    pub(crate) rejected: Gauge,
-    pub(crate) process: Process,
+    pub(crate) rejected_connections: Gauge,
+    pub(crate) process: ProcessGauges,
     /// The node's client port and cluster port, as clients see them.
     pub(crate) ports: [Gauge; 2],
     /// Clients whose commands wait for the end of CLIENT PAUSE.
-    pub(crate) blocked: Gauge,
+    pub(crate) paused_clients: Gauge,
     /// The peak size of the whole node's entries, as seen by this shard.
     pub(crate) bytes_peak: Gauge,
     /// The recent per-second rates from the [`RateMeter`].
-    pub(crate) rates: [Gauge; RATES],
+    pub(crate) rates: [Gauge; RATE_COUNT],
 }
 
 impl InfoGauges {
     /// Counts a new client, and returns the previous count.
-    pub(super) fn count_client(&self) -> u64 {
-        self.clients.fetch_add(1, Relaxed)
+    pub(super) fn allocate_client_id(&self) -> u64 {
+        self.client_ids_allocated.fetch_add(1, Relaxed)
     }
 }
 
 /// The process id and resource usage, from the operating system.
 #[derive(Debug, Default)]
-pub(crate) struct Process {
+pub(crate) struct ProcessGauges {
     pub(crate) id: Gauge,
     pub(crate) resident_bytes: Gauge,
     pub(crate) user_micros: Gauge,
@@ -43,30 +43,34 @@ pub(crate) struct Process {
 }
 
 /// The number of per-second rates in INFO: commands, bytes received and bytes sent.
-pub(crate) const RATES: usize = 3;
+pub(crate) const RATE_COUNT: usize = 3;
 
 /// The time between samples, and the number kept: INFO reports the mean of the last 1.6 s (source:
 /// redis, `STATS_METRIC_SAMPLES`).
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
-const SAMPLES: usize = 17;
+const SAMPLES_KEPT: usize = 17;
 
 /// Computes per-second rates from a shard's recent counter samples.
 #[derive(Debug, Default)]
-pub(crate) struct RateMeter(VecDeque<(Moment, [u64; RATES])>);
+pub(crate) struct RateMeter(VecDeque<(Moment, [u64; RATE_COUNT])>);
 
 impl RateMeter {
     /// Takes a sample if one is due, and then returns the per-second rates.
-    pub(crate) fn sample(&mut self, now: Moment, counts: [u64; RATES]) -> Option<[u64; RATES]> {
+    pub(crate) fn sample(
+        &mut self,
+        now: Moment,
+        counts: [u64; RATE_COUNT],
+    ) -> Option<[u64; RATE_COUNT]> {
         if self.0.back().is_some_and(|(at, _)| now.since(*at) < SAMPLE_INTERVAL) {
             return None;
         }
         self.0.push_back((now, counts));
-        if self.0.len() > SAMPLES {
+        if self.0.len() > SAMPLES_KEPT {
             self.0.pop_front();
         }
         let (since, before) = self.0.front()?;
         let micros = now.since(*since).as_micros() as u64;
-        let mut rates = [0; RATES];
+        let mut rates = [0; RATE_COUNT];
         for (rate, (count, before)) in rates.iter_mut().zip(counts.iter().zip(before)) {
             *rate = (count.saturating_sub(*before) * 1_000_000).checked_div(micros).unwrap_or(0);
         }
@@ -85,7 +89,11 @@ mod tests {
             // 100 commands per tenth of a second for three seconds, then none.
             let (now, count) = (Moment(tenth * 100_000), tenth.min(30) * 100);
             rates.extend(meter.sample(now, [count, 2 * count, 0]));
-            assert_eq!(meter.sample(now + SAMPLE_INTERVAL / 2, [count; RATES]), None, "too soon");
+            assert_eq!(
+                meter.sample(now + SAMPLE_INTERVAL / 2, [count; RATE_COUNT]),
+                None,
+                "too soon"
+            );
         }
         assert_eq!((rates[0], rates[1], rates[30]), ([0; 3], [1000, 2000, 0], [1000, 2000, 0]));
         assert_eq!((rates[38][0], rates[59]), (500, [0; 3]));

@@ -16,7 +16,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// The counters at the start of the current window, and the load of the previous window.
 #[derive(Debug, Default)]
 pub struct LoadMeter {
-    since: Moment,
+    window_start: Moment,
     commands: u64,
     durations: [u64; BUCKETS],
     load: Load,
@@ -25,7 +25,7 @@ pub struct LoadMeter {
 impl LoadMeter {
     /// The load of the last complete window.
     pub fn measure(&mut self, now: Moment, shards: &[SharedCounters]) -> Load {
-        let window = now.since(self.since);
+        let window = now.since(self.window_start);
         if window < WINDOW {
             return self.load;
         }
@@ -44,7 +44,7 @@ impl LoadMeter {
             p99_micros: quantile_micros(&window_counts, 0.99),
             connections: shards.iter().map(|shard| shard.connections.get() as u32).sum(),
         };
-        *self = Self { since: now, commands, durations, load };
+        *self = Self { window_start: now, commands, durations, load };
         load
     }
 }

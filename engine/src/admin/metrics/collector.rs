@@ -62,14 +62,14 @@ impl NodeCollector {
                 let calls: u64 = self.shared.iter().map(|s| s.calls.get(number, result)).sum();
                 let labels =
                     [("command", name), ("proto", proto.label()), ("result", result.label())];
-                series = series.with(&labels, calls as f64);
+                series = series.with_sample(&labels, calls as f64);
             }
         }
         let help = "Time from receiving a command to replying.";
         let mut series = out.histogram("piccolo_command_duration_seconds", help);
         for path in Path::ALL {
             let shards = self.shared.iter().map(|shared| &shared.durations[path as usize]);
-            series = series.durations(&[("path", path.label())], shards);
+            series = series.add_duration_histogram(&[("path", path.label())], shards);
         }
         out.counter("piccolo_forwarded_commands_total", "Commands sent to other nodes.")
             .set(self.sum(|shared| &shared.forwarded));
@@ -108,17 +108,17 @@ impl NodeCollector {
         let open = self.sum(|shared| &shared.connections);
         let open_native = self.sum(|shared| &shared.native_connections);
         out.gauge("piccolo_connections", "Open client connections.")
-            .with(&[resp], open.saturating_sub(open_native) as f64)
-            .with(&[native], open_native as f64);
+            .with_sample(&[resp], open.saturating_sub(open_native) as f64)
+            .with_sample(&[native], open_native as f64);
         let accepted = self.sum(|shared| &shared.accepted);
         let accepted_native = self.sum(|shared| &shared.native_accepted);
         out.counter("piccolo_connections_accepted_total", "Client connections accepted.")
-            .with(&[resp], accepted.saturating_sub(accepted_native) as f64)
-            .with(&[native], accepted_native as f64);
+            .with_sample(&[resp], accepted.saturating_sub(accepted_native) as f64)
+            .with_sample(&[native], accepted_native as f64);
         let counts = &status.counts;
         out.counter("piccolo_connections_rejected_total", "Client connections rejected.")
-            .with(&[("reason", "full")], counts.clients_refused_full as f64)
-            .with(&[("reason", "leaving")], counts.clients_refused_leaving as f64);
+            .with_sample(&[("reason", "full")], counts.clients_refused_full as f64)
+            .with_sample(&[("reason", "leaving")], counts.clients_refused_leaving as f64);
         let help = "Clients disconnected for not reading replies or not finishing a large command.";
         out.counter("piccolo_connections_cut_off_total", help)
             .set(self.sum(|shared| &shared.cut_off));
@@ -127,15 +127,15 @@ impl NodeCollector {
         let help = "Bytes received.";
         let mut series = out.counter("piccolo_network_receive_bytes_total", help);
         for proto in Proto::ALL {
-            series = series.with(&[("proto", proto.label())], received(proto) as f64);
+            series = series.with_sample(&[("proto", proto.label())], received(proto) as f64);
         }
-        series.with(&[("proto", gossip.0)], gossip.1 as f64);
+        series.with_sample(&[("proto", gossip.0)], gossip.1 as f64);
         let sent = |proto: Proto| self.sum(|shared| &shared.sent[proto as usize]);
         let mut series = out.counter("piccolo_network_transmit_bytes_total", "Bytes sent.");
         for proto in Proto::ALL {
-            series = series.with(&[("proto", proto.label())], sent(proto) as f64);
+            series = series.with_sample(&[("proto", proto.label())], sent(proto) as f64);
         }
-        series.with(&[("proto", gossip.0)], gossip.2 as f64);
+        series.with_sample(&[("proto", gossip.0)], gossip.2 as f64);
         let help = "Links between nodes closed because the peer violated the protocol.";
         out.counter("piccolo_link_faults_total", help).set(self.sum(|shared| &shared.link_faults));
     }
@@ -179,7 +179,7 @@ impl NodeCollector {
             Kind::Gauge => out.gauge(name, help),
         };
         for (number, shared) in self.shared.iter().enumerate() {
-            series = series.with(&[("shard", &number.to_string())], value(shared));
+            series = series.with_sample(&[("shard", &number.to_string())], value(shared));
         }
     }
 
@@ -246,7 +246,7 @@ fn command_labels() -> impl Iterator<Item = (Proto, &'static str, u16)> {
 
 fn node(status: &Status, out: &mut Families) {
     out.gauge("piccolo_build_info", "Always 1; the version is in the label.")
-        .with(&[("version", &status.version)], 1.0);
+        .with_sample(&[("version", &status.version)], 1.0);
     out.gauge("piccolo_uptime_seconds", "Time since the node started.").set(status.uptime_seconds);
     let help = "1 if the node is ready (see /readyz), else 0.";
     out.gauge("piccolo_ready", help).set(u64::from(status.ready));
@@ -268,7 +268,7 @@ fn cluster(status: &Status, out: &mut Families) {
     let mut series = out.gauge("piccolo_cluster_members", help);
     for state in MemberState::ALL {
         let count = status.members.iter().filter(|member| member.state == state).count();
-        series = series.with(&[("state", state.as_str())], count as f64);
+        series = series.with_sample(&[("state", state.as_str())], count as f64);
     }
     let help = "A 48-bit hash of the ring; equal on nodes that agree on placement.";
     out.gauge("piccolo_cluster_ring_digest", help).set(short_digest(&status.ring_digest));
@@ -281,8 +281,8 @@ fn short_digest(digest: &str) -> u64 {
 
 fn gossip(stats: &Stats, out: &mut Families) {
     out.counter("piccolo_gossip_datagrams_total", "Gossip datagrams, including rejected ones.")
-        .with(&[("direction", "in")], stats.datagrams_in as f64)
-        .with(&[("direction", "out")], stats.datagrams_out as f64);
+        .with_sample(&[("direction", "in")], stats.datagrams_in as f64)
+        .with_sample(&[("direction", "out")], stats.datagrams_out as f64);
     let help = "Gossip datagrams dropped because the send queue was full.";
     out.counter("piccolo_gossip_datagrams_dropped_total", help).set(stats.datagrams_dropped);
     let help = "Gossip datagrams rejected, by reason.";
@@ -298,7 +298,7 @@ fn gossip(stats: &Stats, out: &mut Families) {
     ];
     let mut series = out.counter("piccolo_gossip_rejects_total", help);
     for (reason, count) in rejects {
-        series = series.with(&[("reason", reason)], count as f64);
+        series = series.with_sample(&[("reason", reason)], count as f64);
     }
     out.counter("piccolo_gossip_probes_total", "Probes of members started.").set(stats.probes);
     let help = "Probes with no direct or indirect ack.";
@@ -319,7 +319,7 @@ fn gossip(stats: &Stats, out: &mut Families) {
     out.gauge("piccolo_gossip_local_health", help).set(u64::from(stats.local_health));
     let help = "Round-trip time of direct probes.";
     let ProbeTimes { counts, micros } = stats.probe_times;
-    out.histogram("piccolo_gossip_probe_duration_seconds", help).distribution(
+    out.histogram("piccolo_gossip_probe_duration_seconds", help).add_histogram(
         &[],
         &ProbeTimes::BOUNDS_MICROS,
         &counts,
@@ -335,13 +335,13 @@ fn wal(shared: &[SharedCounters], out: &mut Families) {
     let wal_buffers = || shared.iter().map(|shared| &shared.wal);
     out.gauge("piccolo_log_bytes", "Size of the WAL on disk.").set(wal_writer.bytes.get());
     out.counter("piccolo_log_written_bytes_total", "Bytes written to the WAL, by kind.")
-        .with(&[("kind", "change")], wal_writer.change_bytes.get() as f64)
-        .with(&[("kind", "image")], wal_writer.checkpoint_bytes.get() as f64);
+        .with_sample(&[("kind", "change")], wal_writer.change_bytes.get() as f64)
+        .with_sample(&[("kind", "image")], wal_writer.checkpoint_bytes.get() as f64);
     let lag = wal_buffers().map(|buffer| buffer.lag_micros.get()).max().unwrap_or(0);
     out.gauge("piccolo_log_unsynced_seconds", "Age of the oldest change that is not durable.")
         .set_f64(lag as f64 / 1e6);
     out.histogram("piccolo_log_sync_seconds", "Duration of WAL fsync calls.")
-        .durations(&[], [&wal_writer.syncs].into_iter());
+        .add_duration_histogram(&[], [&wal_writer.syncs].into_iter());
     out.counter("piccolo_log_failures_total", "Failed WAL writes and fsyncs.")
         .set(wal_writer.failures.get());
     out.gauge("piccolo_log_state", "Disk state: 0 healthy, 1 slow, 2 full, 3 failing.")
@@ -361,18 +361,18 @@ fn databases(status: &Status, shared: &[SharedCounters], out: &mut Families) {
     };
     let mut series = out.gauge("piccolo_database_keys", "Keys that this node leads, by database.");
     for (database, size) in sizes() {
-        series = series.with(&[("database", &database.to_string())], size.entries as f64);
+        series = series.with_sample(&[("database", &database.to_string())], size.entries as f64);
     }
     let mut series = out.gauge("piccolo_database_bytes", "Memory of keys led here, by database.");
     for (database, size) in sizes() {
-        series = series.with(&[("database", &database.to_string())], size.bytes as f64);
+        series = series.with_sample(&[("database", &database.to_string())], size.bytes as f64);
     }
     let help = "Bytes by which a single-slot database that this node leads can grow.";
     let mut series = out.gauge("piccolo_database_room_bytes", help);
     let me = status.nodes.iter().filter(|node| node.name == status.name);
     for database in me.flat_map(|node| &node.databases) {
         let room = database.room_bytes.map_or(f64::INFINITY, |bytes| bytes as f64);
-        series = series.with(&[("database", &database.number.to_string())], room);
+        series = series.with_sample(&[("database", &database.number.to_string())], room);
     }
 }
 
@@ -381,5 +381,5 @@ fn scripts(shared: &[SharedCounters], out: &mut Families) {
     out.gauge("piccolo_script_bytes", "Memory used by Lua.")
         .set(gauges().map(|gauges| gauges.bytes()).sum());
     out.counter("piccolo_scripts_overdue_total", "Scripts aborted at the time limit.")
-        .set(gauges().map(|gauges| gauges.timed_out()).sum());
+        .set(gauges().map(|gauges| gauges.timeout_count()).sum());
 }

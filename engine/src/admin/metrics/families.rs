@@ -66,16 +66,16 @@ pub(super) struct Series<'f> {
 impl Series<'_> {
     /// Adds the family's only sample: an integer without labels.
     pub(super) fn set(self, value: u64) {
-        self.with(&[], value as f64);
+        self.with_sample(&[], value as f64);
     }
 
     /// Adds the family's only sample: a float without labels.
     pub(super) fn set_f64(self, value: f64) {
-        self.with(&[], value);
+        self.with_sample(&[], value);
     }
 
     /// Adds a sample with these labels.
-    pub(super) fn with(mut self, labels: Labels<'_>, value: f64) -> Self {
+    pub(super) fn with_sample(mut self, labels: Labels<'_>, value: f64) -> Self {
         let is_counter =
             self.family.as_ref().is_some_and(|f| f.get_field_type() == MetricType::COUNTER);
         let mut metric = Metric::from_label(pairs(labels));
@@ -93,7 +93,7 @@ impl Series<'_> {
     }
 
     /// Adds one histogram, in seconds, that merges the durations of all `shards`.
-    pub(super) fn durations<'s>(
+    pub(super) fn add_duration_histogram<'s>(
         self,
         labels: Labels<'_>,
         shards: impl Iterator<Item = &'s SharedDurations>,
@@ -105,12 +105,12 @@ impl Series<'_> {
             counts.iter_mut().zip(more).for_each(|(sum, more)| *sum += more);
             microseconds += shard.microseconds();
         }
-        self.distribution(labels, &BOUNDS_MICROSECONDS, &counts, microseconds)
+        self.add_histogram(labels, &BOUNDS_MICROSECONDS, &counts, microseconds)
     }
 
     /// Adds a histogram. `counts` has one non-cumulative count per bound, and a last one for times
     /// above all bounds. `microseconds` is the sum of all times.
-    pub(super) fn distribution(
+    pub(super) fn add_histogram(
         mut self,
         labels: &[(&str, &str)],
         bounds_microseconds: &[u64],

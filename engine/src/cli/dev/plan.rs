@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use piccolo_cli::CliError;
 use piccolo_text::shell::quoted;
 
-use super::ports::{Ports, local};
+use super::ports::{Ports, loopback_address};
 use super::{DevFlags, node};
 
 /// The program that serves REST.
@@ -15,7 +15,7 @@ pub(super) const CERIALIZER: &str = "cerializer";
 
 /// A process to start.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct ProcessPlan {
     /// The prefix of its output.
     pub(super) name: String,
     pub(super) program: PathBuf,
@@ -28,20 +28,20 @@ pub(super) struct Planner {
     /// This program. Looked up once: the kernel no longer names a file that a build has replaced.
     pub(super) program: PathBuf,
     /// This program as a word for a shell in any directory.
-    pub(super) piccolo: String,
+    pub(super) program_shell_word: String,
 }
 
 impl Planner {
     pub(super) fn new(flags: DevFlags) -> Result<Self, CliError> {
         let program = std::env::current_exe()
             .map_err(|error| CliError::System { what: "find this program", error })?;
-        let piccolo = shell_word(&program);
-        Ok(Self { flags, program, piccolo })
+        let program_shell_word = shell_word(&program);
+        Ok(Self { flags, program, program_shell_word })
     }
 
     /// The node of that index. Without `seeds` it creates the cluster.
-    pub(super) fn node(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> Plan {
-        let mut arguments = self.serve(index, ports, seeds);
+    pub(super) fn node(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> ProcessPlan {
+        let mut arguments = self.serve_arguments(index, ports, seeds);
         let more = [
             format!("--cluster-client={}", ports.cluster_client()),
             format!("--log-level={}", self.flags.log_level),
@@ -50,17 +50,22 @@ impl Planner {
             "--move-slots-max=1024".to_owned(),
         ];
         arguments.extend(more.map(OsString::from));
-        Plan { name: node::name(index), program: self.program.clone(), arguments }
+        ProcessPlan { name: node::name(index), program: self.program.clone(), arguments }
     }
 
     /// A line that starts the same node from a shell, with the defaults for logs and rebalancing.
-    pub(super) fn node_line(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> String {
-        let arguments = self.serve(index, ports, seeds);
+    pub(super) fn node_command_line(
+        &self,
+        index: usize,
+        ports: Ports,
+        seeds: &[SocketAddr],
+    ) -> String {
+        let arguments = self.serve_arguments(index, ports, seeds);
         let words: Vec<_> = arguments.iter().map(|word| quoted(&word.to_string_lossy())).collect();
-        format!("{} {}", self.piccolo, words.join(" "))
+        format!("{} {}", self.program_shell_word, words.join(" "))
     }
 
-    fn serve(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> Vec<OsString> {
+    fn serve_arguments(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> Vec<OsString> {
         let mut arguments = vec![OsString::from("serve")];
         let mut set = |flag: &str, value: String| arguments.extend([flag.into(), value.into()]);
         set("--name", node::name(index));
@@ -91,7 +96,7 @@ impl Planner {
 
     /// Where REST listens, unless it is turned off.
     pub(super) fn rest_address(&self) -> Option<SocketAddr> {
-        Some(self.flags.rest_port).filter(|port| *port != 0).map(local)
+        Some(self.flags.rest_port).filter(|port| *port != 0).map(loopback_address)
     }
 
     /// The plan for cerializer in front of these nodes; the error says how to get the program.
@@ -99,7 +104,7 @@ impl Planner {
         &self,
         listen: SocketAddr,
         nodes: &[node::Node],
-    ) -> Result<Plan, String> {
+    ) -> Result<ProcessPlan, String> {
         let program = self.program.with_file_name(CERIALIZER);
         if !program.is_file() {
             return Err(format!(
@@ -114,7 +119,7 @@ impl Planner {
             format!("--log-level={}", self.flags.log_level),
         ];
         let arguments = arguments.map(OsString::from).to_vec();
-        Ok(Plan { name: CERIALIZER.to_owned(), program, arguments })
+        Ok(ProcessPlan { name: CERIALIZER.to_owned(), program, arguments })
     }
 }
 

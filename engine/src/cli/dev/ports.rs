@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use piccolo_cli::CliError;
 
 /// The distance between the first ports of two nodes: room for more listeners, and easy to read.
-const STEP: u16 = 10;
+const PORTS_PER_NODE: u16 = 10;
 
 /// Four ports in a row on loopback: for clients, peers, admin and cluster clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,11 +17,13 @@ pub(super) struct Ports {
 impl Ports {
     /// The ports of each of `nodes` nodes.
     pub(super) fn of_nodes(base_port: u16, nodes: u16) -> Result<Vec<Self>, CliError> {
-        let last = u32::from(base_port) + u32::from(STEP) * u32::from(nodes.saturating_sub(1)) + 3;
+        let last = u32::from(base_port)
+            + u32::from(PORTS_PER_NODE) * u32::from(nodes.saturating_sub(1))
+            + 3;
         if last > u32::from(u16::MAX) {
             return Err(CliError::PortsEnd { base_port, nodes, last });
         }
-        Ok((0..nodes).map(|node| Self { first: base_port + node * STEP }).collect())
+        Ok((0..nodes).map(|node| Self { first: base_port + node * PORTS_PER_NODE }).collect())
     }
 
     /// The ports of the node with that index.
@@ -30,19 +32,19 @@ impl Ports {
     }
 
     pub(super) fn client(self) -> SocketAddr {
-        local(self.first)
+        loopback_address(self.first)
     }
 
     pub(super) fn peer(self) -> SocketAddr {
-        local(self.first + 1)
+        loopback_address(self.first + 1)
     }
 
     pub(super) fn admin(self) -> SocketAddr {
-        local(self.first + 2)
+        loopback_address(self.first + 2)
     }
 
     pub(super) fn cluster_client(self) -> SocketAddr {
-        local(self.first + 3)
+        loopback_address(self.first + 3)
     }
 
     /// Checks that none of the ports is in use.
@@ -52,20 +54,20 @@ impl Ports {
             check_free(address, FLAG)?;
         }
         let peer = self.peer();
-        UdpSocket::bind(peer).map(drop).map_err(|error| refused(peer, FLAG, &error))
+        UdpSocket::bind(peer).map(drop).map_err(|error| bind_error(peer, FLAG, &error))
     }
 }
 
 /// Checks that the TCP address is not in use; `flag` is the flag that changes it.
 pub(super) fn check_free(address: SocketAddr, flag: &'static str) -> Result<(), CliError> {
-    TcpListener::bind(address).map(drop).map_err(|error| refused(address, flag, &error))
+    TcpListener::bind(address).map(drop).map_err(|error| bind_error(address, flag, &error))
 }
 
-pub(super) fn local(port: u16) -> SocketAddr {
+pub(super) fn loopback_address(port: u16) -> SocketAddr {
     SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port)
 }
 
-fn refused(address: SocketAddr, flag: &'static str, error: &std::io::Error) -> CliError {
+fn bind_error(address: SocketAddr, flag: &'static str, error: &std::io::Error) -> CliError {
     if error.kind() == ErrorKind::AddrInUse {
         CliError::AddressInUse { flag, address }
     } else {

@@ -19,7 +19,7 @@ fn get<T: DeserializeOwned>(admin: SocketAddr, path: &str) -> Option<T> {
 }
 
 /// What a node or cerializer waits for, if it is not ready.
-pub(super) fn not_ready(address: SocketAddr) -> Option<String> {
+pub(super) fn not_ready_reason(address: SocketAddr) -> Option<String> {
     match http::exchange("GET", &address.to_string(), "/readyz", TIMEOUT) {
         Ok(answer) if answer.status == 200 => None,
         Ok(answer) => Some(http::detail(&answer.body).unwrap_or_default()),
@@ -29,7 +29,7 @@ pub(super) fn not_ready(address: SocketAddr) -> Option<String> {
 }
 
 /// Whether this node does not yet see `nodes` ready nodes and all slots fully replicated.
-pub(super) fn is_behind(admin: SocketAddr, nodes: usize) -> bool {
+pub(super) fn has_incomplete_view(admin: SocketAddr, nodes: usize) -> bool {
     get::<ClusterReply>(admin, "/v1/cluster").is_none_or(|cluster| {
         let has_room = cluster.nodes.len() >= cluster.copies as usize;
         let is_short = has_room && cluster.slots_short_of_copies > 0;
@@ -56,7 +56,7 @@ pub(super) fn has_exited(admin: SocketAddr) -> bool {
 
 /// Whether these nodes together lead every slot with a quorum, and each of them knows it. Only a
 /// node's own count is used: for some seconds it still repeats a crashed node's last report.
-pub(super) fn serve_all_slots(admins: &[SocketAddr]) -> bool {
+pub(super) fn are_all_slots_served(admins: &[SocketAddr]) -> bool {
     let all = u32::from(Slot::COUNT);
     let led = admins.iter().map(|admin| {
         let cluster: ClusterReply = get(*admin, "/v1/cluster")?;

@@ -11,14 +11,14 @@ use piccolo_cli::CliError;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::events::Event;
-use super::plan::Plan;
+use super::plan::ProcessPlan;
 
 /// Maximum length of a line of a child's output; longer lines are split.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
 /// `read` returns when `dev` exits and thereby closes the pipe. SIGTERM comes first so that nodes
 /// flush their WAL. A parent-death signal would need `pre_exec`, and would miss cargo's children.
-const WATCHDOG: &str = "trap '' HUP TERM; read -r line; kill -TERM 0; sleep 3; kill -KILL 0";
+const WATCHDOG_SCRIPT: &str = "trap '' HUP TERM; read -r line; kill -TERM 0; sleep 3; kill -KILL 0";
 
 /// A node, or cerializer.
 #[derive(Debug)]
@@ -30,12 +30,12 @@ pub(super) struct Child {
 impl Child {
     /// Starts the process and relays its output by line. [`Event::Exited`] follows the last line.
     pub(super) fn start(
-        plan: Plan,
-        group: &Group,
+        plan: ProcessPlan,
+        group: &ProcessGroup,
         events: SyncSender<Event>,
     ) -> Result<Self, CliError> {
         let failed = |error| CliError::System { what: "start a process", error };
-        let Plan { name, program, arguments } = plan;
+        let ProcessPlan { name, program, arguments } = plan;
         let (output, its_output) = std::io::pipe().map_err(failed)?;
         let mut command = Command::new(program);
         command
@@ -44,7 +44,7 @@ impl Child {
             .stdout(its_output.try_clone().map_err(failed)?)
             .stderr(its_output);
         for (variable, _) in std::env::vars_os() {
-            if is_withheld(&variable.to_string_lossy()) {
+            if is_hidden_from_children(&variable.to_string_lossy()) {
                 command.env_remove(&variable);
             }
         }
@@ -101,15 +101,15 @@ impl Child {
 /// The group is not the terminal's, so Ctrl-C reaches `dev` alone, which signals each child once.
 /// Its leader is a watchdog that stops the group if `dev` dies without doing so, as by SIGKILL.
 #[derive(Debug)]
-pub(super) struct Group {
+pub(super) struct ProcessGroup {
     /// `None` on a system without a shell: then each child has a group of its own.
     watchdog: Option<std::process::Child>,
 }
 
-impl Group {
+impl ProcessGroup {
     pub(super) fn new() -> Self {
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", WATCHDOG]).process_group(0);
+        shell.args(["-c", WATCHDOG_SCRIPT]).process_group(0);
         shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         Self { watchdog: shell.spawn().ok() }
     }
@@ -120,7 +120,7 @@ impl Group {
     }
 }
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         if let Some(watchdog) = &mut self.watchdog {
             // The id cannot be reused before the watchdog is waited for.
@@ -156,7 +156,7 @@ fn relay_output(output: impl Read, name: &str, is_muted: &AtomicBool) -> bool {
 
 /// Whether to hide a variable from the children. Settings would conflict with the planned flags;
 /// only the CORS origins are passed on.
-fn is_withheld(variable: &str) -> bool {
+fn is_hidden_from_children(variable: &str) -> bool {
     let is_setting = variable.starts_with("PICCOLO_") || variable.starts_with("CERIALIZER_");
     is_setting && variable != "CERIALIZER_CORS_ORIGINS"
 }
@@ -181,6 +181,6 @@ mod tests {
     #[test]
     fn of_all_settings_only_the_origins_are_passed_on() {
         let variables = ["PICCOLO_JOIN", "CERIALIZER_TOKEN", "CERIALIZER_CORS_ORIGINS", "PATH"];
-        assert_eq!(variables.map(is_withheld), [true, true, false, false]);
+        assert_eq!(variables.map(is_hidden_from_children), [true, true, false, false]);
     }
 }

@@ -52,7 +52,7 @@ struct Startup<'a> {
 
 impl Startup<'_> {
     fn run(&mut self) -> Result<(), Interruption> {
-        let ports = self.free_ports()?;
+        let ports = self.check_ports_free()?;
         let rest_address = self.cluster.planner.rest_address();
         let is_rest_port_free =
             rest_address.is_some_and(|listen| check_free(listen, "rest-port").is_ok());
@@ -72,7 +72,7 @@ impl Startup<'_> {
         self.print(&text::greeting(self.cluster))
     }
 
-    fn free_ports(&self) -> Result<Vec<Ports>, CliError> {
+    fn check_ports_free(&self) -> Result<Vec<Ports>, CliError> {
         let planner = &self.cluster.planner;
         // The other nodes would wait for one that has a data directory and is left out.
         let has_run = |index: &usize| planner.directory(*index).is_some_and(|path| path.is_dir());
@@ -121,9 +121,10 @@ impl Startup<'_> {
         self.quiet_until = Deadline::after(REPORT_INTERVAL);
         for (index, ports) in all.iter().enumerate() {
             // Otherwise `piccolo status` would contradict the greeting.
-            let is_behind = || index + 1 == all.len() && probe::is_behind(first.admin(), all.len());
+            let is_behind =
+                || index + 1 == all.len() && probe::has_incomplete_view(first.admin(), all.len());
             self.wait_for(&node::name(index), || {
-                probe::not_ready(ports.admin())
+                probe::not_ready_reason(ports.admin())
                     .or_else(|| is_behind().then(|| "replicas are being counted".to_owned()))
             })?;
         }
@@ -140,7 +141,7 @@ impl Startup<'_> {
             Err(failure) => return Ok(Some(failure)),
         }
         self.quiet_until = Deadline::after(REPORT_INTERVAL);
-        self.wait_for(CERIALIZER, || probe::not_ready(listen))?;
+        self.wait_for(CERIALIZER, || probe::not_ready_reason(listen))?;
         Ok(None)
     }
 

@@ -21,10 +21,10 @@ use super::process::Child;
 use super::{Cluster, NODES_MAX, probe, text};
 
 /// How often the nodes are polled during a failover or a join.
-const POLL_BUSY: Duration = Duration::from_millis(100);
+const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often they are polled otherwise, to notice nodes that were started outside `dev`.
-const POLL_IDLE: Duration = Duration::from_secs(1);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After how long the user is told that a failover or a join is still not complete.
 const OVERDUE_AFTER: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ pub(super) struct Supervisor<'a> {
     cluster: &'a mut Cluster,
     out: &'a mut dyn Write,
     /// The node whose web page URL was printed last.
-    page: usize,
+    web_page_node: usize,
     /// Processes that were signalled and have not exited yet.
     stopping: BTreeSet<Target>,
     /// The stopping processes that are to be restarted when they exit.
@@ -73,16 +73,16 @@ impl<'a> Supervisor<'a> {
     pub(super) fn new(cluster: &'a mut Cluster, out: &'a mut dyn Write) -> Self {
         let (stopping, restarting) = (BTreeSet::new(), BTreeSet::new());
         let starting = BTreeMap::new();
-        Self { cluster, out, page: 0, stopping, restarting, starting, outage: None }
+        Self { cluster, out, web_page_node: 0, stopping, restarting, starting, outage: None }
     }
 
     /// Returns at a signal, at `quit`, or when no node is left.
     pub(super) fn run(mut self) -> Result<(), CliError> {
-        let mut next_poll = Deadline::after(POLL_IDLE);
+        let mut next_poll = Deadline::after(IDLE_POLL_INTERVAL);
         while self.cluster.nodes.iter().any(Node::is_up) {
             match next_poll.remaining().and_then(|left| self.cluster.events.next(left)) {
                 Some(Event::Signal) => return Ok(()),
-                Some(Event::Exited { pid, .. }) => self.child_exited(pid),
+                Some(Event::Exited { pid, .. }) => self.on_child_exited(pid),
                 Some(Event::Line(line)) => match Command::parse(&line) {
                     Ok(Some(Command::Quit)) => return Ok(()),
                     Ok(Some(command)) => self.execute(command),
@@ -91,12 +91,12 @@ impl<'a> Supervisor<'a> {
                 },
                 None => {
                     self.poll();
-                    next_poll = Deadline::after(POLL_IDLE);
+                    next_poll = Deadline::after(IDLE_POLL_INTERVAL);
                 }
             }
             let is_busy = self.outage.is_some() || !self.starting.is_empty();
-            if is_busy && next_poll.remaining() > Some(POLL_BUSY) {
-                next_poll = Deadline::after(POLL_BUSY);
+            if is_busy && next_poll.remaining() > Some(BUSY_POLL_INTERVAL) {
+                next_poll = Deadline::after(BUSY_POLL_INTERVAL);
             }
         }
         let is_clean = |node: &Node| matches!(node.state, State::Down { is_clean: true });
@@ -187,7 +187,7 @@ impl<'a> Supervisor<'a> {
         };
         let (ports, child) = start().map_err(|error: CliError| error.to_string())?;
         let pid = child.pid();
-        self.put(Node { index, ports, state: State::Child(child) });
+        self.set_node(Node { index, ports, state: State::Child(child) });
         Ok(pid)
     }
 
@@ -201,14 +201,14 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Replaces the node of that index, or appends the next one.
-    fn put(&mut self, node: Node) {
+    fn set_node(&mut self, node: Node) {
         match self.cluster.nodes.get_mut(node.index) {
             Some(old) => *old = node,
             None => self.cluster.nodes.push(node),
         }
     }
 
-    fn child_exited(&mut self, pid: u32) {
+    fn on_child_exited(&mut self, pid: u32) {
         let target = self.cluster.index_of(pid).map_or(Target::Cerializer, Target::Node);
         let Ok(Some(child)) = self.child(target) else { return };
         let exit = child.wait();
@@ -219,7 +219,7 @@ impl<'a> Supervisor<'a> {
             Err(status) => self.print(&format!("\n{} has exited ({status}).", name(target))),
         }
         match target {
-            Target::Node(index) => self.node_exited(index, Some(exit.is_ok())),
+            Target::Node(index) => self.on_node_exited(index, Some(exit.is_ok())),
             Target::Cerializer => self.cluster.cerializer = None,
         }
         if self.restarting.remove(&target) && self.cluster.nodes.iter().any(Node::is_up) {
@@ -232,10 +232,10 @@ impl<'a> Supervisor<'a> {
     }
 
     /// `is_clean` is unknown for a node that was started outside `dev`.
-    fn node_exited(&mut self, index: usize, is_clean: Option<bool>) {
+    fn on_node_exited(&mut self, index: usize, is_clean: Option<bool>) {
         self.cluster.nodes[index].state = State::Down { is_clean: is_clean == Some(true) };
         let Some(survivor) = self.cluster.nodes.iter().position(Node::is_up) else { return };
-        let members = probe::members(&self.cluster.admins());
+        let members = probe::members(&self.cluster.admin_addresses());
         let is_crash = !is_clean.unwrap_or_else(|| {
             state_of(members.as_deref(), index).is_some_and(MemberState::has_gone)
         });
@@ -248,11 +248,11 @@ impl<'a> Supervisor<'a> {
             self.outage = Some(Outage { crashed: is_crash.then_some(index), wait: Wait::begin() });
             if is_crash {
                 let down = self.cluster.names(|node| !node.is_up() && is_member(node));
-                self.print(&text::consequence(&self.cluster.names(Node::is_up), &down));
+                self.print(&text::describe_crash_effect(&self.cluster.names(Node::is_up), &down));
             }
         }
-        if self.page == index {
-            self.page = survivor;
+        if self.web_page_node == index {
+            self.web_page_node = survivor;
             let admin = self.cluster.nodes[survivor].ports.admin();
             self.print(&format!("Its web page is gone. Watch the cluster at http://{admin}/"));
         }
@@ -273,7 +273,7 @@ impl<'a> Supervisor<'a> {
                 (Target::Cerializer, Some(listen)) => (listen, format!("http://{listen}/")),
                 (Target::Cerializer, None) => continue,
             };
-            let Some(reason) = probe::not_ready(health) else {
+            let Some(reason) = probe::not_ready_reason(health) else {
                 self.print(&format!("{} is ready: {addresses}", name(target)));
                 continue;
             };
@@ -286,8 +286,8 @@ impl<'a> Supervisor<'a> {
 
     fn poll_outage(&mut self) {
         let Some(mut outage) = self.outage.take() else { return };
-        let admins = self.cluster.admins();
-        if probe::serve_all_slots(&admins) {
+        let admins = self.cluster.admin_addresses();
+        if probe::are_all_slots_served(&admins) {
             let up = join_names(&self.cluster.names(Node::is_up));
             let served = format!("{} slots are served by {up}.", Slot::COUNT);
             let seconds = outage.wait.since.elapsed().as_secs_f64();
@@ -301,7 +301,8 @@ impl<'a> Supervisor<'a> {
         if let Some(admin) = admins.first()
             && outage.wait.becomes_overdue()
         {
-            let status = format!("{} status --admin {admin}", self.cluster.planner.piccolo);
+            let status =
+                format!("{} status --admin {admin}", self.cluster.planner.program_shell_word);
             self.print(&format!("Still waiting for all slots to be served. Details: {status}"));
         }
         self.outage = Some(outage);
@@ -314,10 +315,10 @@ impl<'a> Supervisor<'a> {
             if matches!(node.state, State::External) && probe::has_exited(node.ports.admin()) {
                 self.starting.remove(&Target::Node(index));
                 self.print(&format!("\n{} has exited.", node::name(index)));
-                self.node_exited(index, None);
+                self.on_node_exited(index, None);
             }
         }
-        let members = probe::members(&self.cluster.admins());
+        let members = probe::members(&self.cluster.admin_addresses());
         for index in 0..NODES_MAX as usize {
             let nodes = &self.cluster.nodes;
             let is_vacant = nodes.get(index).map_or(index == nodes.len(), |node| !node.is_up());
@@ -328,7 +329,7 @@ impl<'a> Supervisor<'a> {
                 && let Ok(ports) = Ports::of_node(self.cluster.planner.flags.base_port, index)
                 && probe::answers_as(ports.admin(), &node::name(index))
             {
-                self.put(Node { index, ports, state: State::External });
+                self.set_node(Node { index, ports, state: State::External });
                 self.starting.insert(Target::Node(index), Wait::begin());
                 let name = node::name(index);
                 self.print(&format!(

@@ -32,7 +32,7 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
         put!(text, "  curl http://{rest}/v1/kv/greeting");
     }
     for command in ["status", "top", "ring", "locate greeting"] {
-        put!(text, "  {} {command} --admin {}", cluster.planner.piccolo, first.admin());
+        put!(text, "  {} {command} --admin {}", cluster.planner.program_shell_word, first.admin());
     }
     put!(text, "\nMemory has no limit here. To make a cache that evicts, configure each node:\n");
     for node in nodes {
@@ -70,10 +70,10 @@ fn failover_demo(cluster: &Cluster) -> String {
     }
     if let Some((node, pid)) = victim {
         put!(text, "  kill -9 {pid}");
-        put!(text, "  {}", serve_line(cluster, node.index, node.ports));
+        put!(text, "  {}", serve_command_line(cluster, node.index, node.ports));
     }
     if let Some((index, ports)) = next {
-        put!(text, "  {}", serve_line(cluster, index, ports));
+        put!(text, "  {}", serve_command_line(cluster, index, ports));
     }
     text
 }
@@ -106,7 +106,7 @@ pub(super) fn help(cluster: &Cluster) -> String {
         put!(text, "\nTo start a node in another terminal:\n");
     }
     for (index, ports) in startable {
-        put!(text, "  {}", serve_line(cluster, index, ports));
+        put!(text, "  {}", serve_command_line(cluster, index, ports));
     }
     text
 }
@@ -117,13 +117,13 @@ pub(super) fn how_to_restart(cluster: &Cluster, node: &Node) -> String {
         "To start {} again, type `restart {}`, or run in another terminal:\n\n  {}\n",
         node.name(),
         node.index + 1,
-        serve_line(cluster, node.index, node.ports)
+        serve_command_line(cluster, node.index, node.ports)
     )
 }
 
 /// What a crash means for the keys. `down` are the members that are expected back, the crashed
 /// one included.
-pub(super) fn consequence(up: &[String], down: &[String]) -> String {
+pub(super) fn describe_crash_effect(up: &[String], down: &[String]) -> String {
     let (survivors, absent) = (join_names(up), names_phrase(down, "is", "are"));
     match (up.len(), down.len()) {
         (1, 0..=1) => format!(
@@ -147,8 +147,8 @@ pub(super) fn addresses(ports: Ports) -> String {
     format!("clients {client}  cluster clients {cluster_client}  admin {}", ports.admin())
 }
 
-fn serve_line(cluster: &Cluster, index: usize, ports: Ports) -> String {
-    cluster.planner.node_line(index, ports, &cluster.seeds(index))
+fn serve_command_line(cluster: &Cluster, index: usize, ports: Ports) -> String {
+    cluster.planner.node_command_line(index, ports, &cluster.seeds(index))
 }
 
 /// The node that `add` would start.
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn a_failover_is_promised_only_where_there_is_a_quorum() {
         let names: Vec<String> = (0..5).map(node::name).collect();
-        let message = |up: usize, all: usize| consequence(&names[..up], &names[up..all]);
+        let message = |up: usize, all: usize| describe_crash_effect(&names[..up], &names[up..all]);
         assert_eq!(message(2, 3), "node-1 and node-2 take over its slots.");
         assert!(message(1, 2).starts_with("Two nodes have no failover"));
         assert!(message(1, 3).starts_with("Quorum is lost: only node-1 is up."));

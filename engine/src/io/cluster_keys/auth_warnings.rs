@@ -10,13 +10,13 @@ use piccolo_text::log_limiter::{self, LogLimiter};
 
 /// Maximum senders logged per minute. Source addresses can be spoofed, so an attacker could flood
 /// the log; a cluster rarely has more nodes with a wrong key.
-const SENDERS_MAX: usize = 16;
+const LOGGED_SENDERS_MAX: usize = 16;
 
 /// The unauthenticated senders that were logged in the last minute.
 #[derive(Debug, Default)]
 pub(super) struct AuthWarnings {
     /// The oldest first.
-    logged: VecDeque<(SocketAddr, Moment)>,
+    logged_senders: VecDeque<(SocketAddr, Moment)>,
     overflow_limiter: LogLimiter,
 }
 
@@ -39,22 +39,25 @@ impl AuthWarnings {
         own_state: OwnState,
     ) -> Option<String> {
         let text = text(from, reject, own_state)?;
-        while self.logged.front().is_some_and(|&(_, at)| now.since(at) >= log_limiter::LOG_INTERVAL)
+        while self
+            .logged_senders
+            .front()
+            .is_some_and(|&(_, at)| now.since(at) >= log_limiter::LOG_INTERVAL)
         {
-            self.logged.pop_front();
+            self.logged_senders.pop_front();
         }
-        if self.logged.iter().any(|&(known, _)| is_same_sender(known, from)) {
+        if self.logged_senders.iter().any(|&(known, _)| is_same_sender(known, from)) {
             return None;
         }
-        if self.logged.len() >= SENDERS_MAX {
+        if self.logged_senders.len() >= LOGGED_SENDERS_MAX {
             return self.overflow_limiter.allow(now).then(|| {
                 format!(
-                    "more than {SENDERS_MAX} senders fail authentication: {from} and further \
-                     senders are not logged for up to a minute"
+                    "more than {LOGGED_SENDERS_MAX} senders fail authentication: {from} and \
+                     further senders are not logged for up to a minute"
                 )
             });
         }
-        self.logged.push_back((from, now));
+        self.logged_senders.push_back((from, now));
         Some(text)
     }
 }
@@ -137,10 +140,10 @@ mod tests {
             told.collect::<Vec<_>>()
         };
         let first = minute(Moment(0));
-        assert_eq!(first.len(), SENDERS_MAX + 1);
-        assert!(first[SENDERS_MAX].starts_with("more than 16 senders"), "{first:?}");
+        assert_eq!(first.len(), LOGGED_SENDERS_MAX + 1);
+        assert!(first[LOGGED_SENDERS_MAX].starts_with("more than 16 senders"), "{first:?}");
         assert_eq!(minute(Moment(0) + Duration::from_mins(2)), first, "again a minute later");
-        assert!(warnings.logged.len() <= SENDERS_MAX);
+        assert!(warnings.logged_senders.len() <= LOGGED_SENDERS_MAX);
     }
 
     #[test]

@@ -26,16 +26,16 @@ const UNPIN_WAIT_DIVISOR: u32 = 50;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct SchedTimes {
     /// Time on a core.
-    pub(super) ran: Duration,
+    pub(super) run_time: Duration,
     /// Time spent runnable, waiting for a core.
-    pub(super) waited: Duration,
+    pub(super) wait_time: Duration,
 }
 
 impl Sum for SchedTimes {
     fn sum<I: Iterator<Item = Self>>(each: I) -> Self {
         each.fold(Self::default(), |all, one| Self {
-            ran: all.ran + one.ran,
-            waited: all.waited + one.waited,
+            run_time: all.run_time + one.run_time,
+            wait_time: all.wait_time + one.wait_time,
         })
     }
 }
@@ -43,7 +43,7 @@ impl Sum for SchedTimes {
 impl SchedTimes {
     /// Whether the waiting time exceeds the normal wait plus `1 / parts` of the run time.
     fn waited_more_than_one_in(self, parts: u32) -> bool {
-        self.waited > BASELINE_WAIT + self.ran / parts
+        self.wait_time > BASELINE_WAIT + self.run_time / parts
     }
 }
 
@@ -63,7 +63,7 @@ pub(super) struct PinPolicy {
     /// Run time since the last contention.
     uncontended_time: Duration,
     /// Run time without contention that is required before pinning.
-    required_time: Duration,
+    uncontended_time_required: Duration,
 }
 
 /// Unpinned, until the cores are known to be uncontended.
@@ -72,7 +72,7 @@ impl Default for PinPolicy {
         Self {
             is_pinned: false,
             uncontended_time: Duration::ZERO,
-            required_time: UNCONTENDED_TIME_INITIAL,
+            uncontended_time_required: UNCONTENDED_TIME_INITIAL,
         }
     }
 }
@@ -85,16 +85,17 @@ impl PinPolicy {
                 *self = Self {
                     is_pinned: false,
                     uncontended_time: Duration::ZERO,
-                    required_time: (2 * self.required_time).min(UNCONTENDED_TIME_MAX),
+                    uncontended_time_required: (2 * self.uncontended_time_required)
+                        .min(UNCONTENDED_TIME_MAX),
                 };
                 PinAction::Unpin
             });
         }
-        self.uncontended_time += spent.ran;
+        self.uncontended_time += spent.run_time;
         if spent.waited_more_than_one_in(PIN_WAIT_DIVISOR) {
             self.uncontended_time = Duration::ZERO;
         }
-        self.is_pinned = self.uncontended_time >= self.required_time;
+        self.is_pinned = self.uncontended_time >= self.uncontended_time_required;
         self.is_pinned.then_some(PinAction::Pin)
     }
 }
@@ -107,7 +108,10 @@ mod tests {
     const CONTENDED: SchedTimes = spent(600, 300);
 
     const fn spent(ran: u64, waited: u64) -> SchedTimes {
-        SchedTimes { ran: Duration::from_millis(ran), waited: Duration::from_millis(waited) }
+        SchedTimes {
+            run_time: Duration::from_millis(ran),
+            wait_time: Duration::from_millis(waited),
+        }
     }
 
     /// Feeds `spent` until an action results, fewer than 10,000 times. Also returns the count.

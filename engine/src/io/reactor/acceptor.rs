@@ -16,7 +16,7 @@ use crate::io::handoff::{Handoff, ReactorQueues};
 use crate::io::listeners::{ConnectionKind, LISTENER_COUNT, Listener};
 
 /// Maximum connections accepted per listener in one pass, so that gossip is not starved.
-const ACCEPT_MAX: usize = 256;
+const ACCEPTS_PER_PASS_MAX: usize = 256;
 
 /// The listeners of the client, cluster and peer ports, and the admission of clients.
 #[derive(Debug)]
@@ -35,8 +35,8 @@ pub(super) struct Acceptor {
 /// The number of refused clients, by cause.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Refusals {
-    pub(super) full: u64,
-    pub(super) leaving: u64,
+    pub(super) at_connection_limit: u64,
+    pub(super) while_leaving: u64,
 }
 
 /// What is known about a listener, whose events are edge-triggered.
@@ -106,7 +106,7 @@ impl Acceptor {
     /// Accepts the pending connections of all listeners.
     pub(super) fn accept(&mut self, now: Moment, shutdown: &Shutdown, shards: &mut ReactorQueues) {
         for index in 0..LISTENER_COUNT {
-            for _ in 0..ACCEPT_MAX {
+            for _ in 0..ACCEPTS_PER_PASS_MAX {
                 if !self.readiness[index].may_have_pending {
                     break;
                 }
@@ -149,13 +149,13 @@ impl Acceptor {
             // Cluster clients connect lazily, possibly while this node still leads slots or can
             // redirect, so they are accepted during a drain. At the very end the connection is just
             // closed, which makes them reload the slot map; an error reply would reach the user.
-            ListenerKind::Cluster if shutdown.is_exiting() => self.refusals.leaving += 1,
+            ListenerKind::Cluster if shutdown.is_exiting() => self.refusals.while_leaving += 1,
             ListenerKind::Client if shutdown.is_requested() || shutdown.is_exiting() => {
-                self.refusals.leaving += 1;
+                self.refusals.while_leaving += 1;
                 refuse(stream, Reason::Leaving, "this node is leaving");
             }
             _ if self.clients() >= self.clients_max || !self.fd_budget.has_room_for(stream) => {
-                self.refusals.full += 1;
+                self.refusals.at_connection_limit += 1;
                 refuse(stream, Reason::Busy, "max number of clients reached");
             }
             _ => {

@@ -8,7 +8,7 @@ use mio::{Interest, Registry, Token};
 use piccolo_schema::limits::DATAGRAM_BYTES_MAX;
 
 /// Maximum datagrams received in one pass.
-const DATAGRAMS_MAX: usize = 1024;
+const DATAGRAMS_PER_PASS_MAX: usize = 1024;
 
 /// The socket with its readiness, which must be tracked because events are edge-triggered.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ impl GossipSocket {
             return;
         }
         let mut buffer = [0; DATAGRAM_BYTES_MAX + 1];
-        for _ in 0..DATAGRAMS_MAX {
+        for _ in 0..DATAGRAMS_PER_PASS_MAX {
             match self.socket.recv_from(&mut buffer) {
                 Ok((bytes, from)) => handle(from, &buffer[..bytes]),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {

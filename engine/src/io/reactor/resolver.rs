@@ -12,36 +12,43 @@ use piccolo_schema::time::Moment;
 use piccolo_text::log_limiter::LogLimiter;
 use tracing::Level;
 
-use crate::io::doorbell::Doorbell;
+use crate::io::thread_waker::ThreadWaker;
 
 /// Interval between two lookups while the node waits for its seeds.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of resolving one name.
-type Resolved = io::Result<Vec<SocketAddr>>;
+type LookupResult = io::Result<Vec<SocketAddr>>;
 
 /// Resolves a fixed list of names on demand.
 #[derive(Debug)]
 pub(super) struct Resolver {
     names: Arc<[String]>,
     /// One answer for each name, in order.
-    answers: Arc<ArrayQueue<Vec<Resolved>>>,
-    busy: Arc<AtomicBool>,
-    bell: Arc<Doorbell>,
-    unresolved: Unresolved,
+    answers: Arc<ArrayQueue<Vec<LookupResult>>>,
+    is_resolving: Arc<AtomicBool>,
+    reactor_waker: Arc<ThreadWaker>,
+    unresolved: UnresolvedNames,
     retry_at: Moment,
 }
 
 /// The names whose last lookup failed, each with a log rate limit: a node without a cluster retries
 /// every second, which is too often to log.
 #[derive(Debug, Default)]
-struct Unresolved(BTreeMap<String, LogLimiter>);
+struct UnresolvedNames(BTreeMap<String, LogLimiter>);
 
 impl Resolver {
-    pub(super) fn new(names: Vec<String>, bell: Arc<Doorbell>) -> Self {
+    pub(super) fn new(names: Vec<String>, reactor_waker: Arc<ThreadWaker>) -> Self {
         let answers = Arc::new(ArrayQueue::new(1));
-        let (busy, unresolved) = (Arc::default(), Unresolved::default());
-        Self { names: names.into(), answers, busy, bell, unresolved, retry_at: Moment(0) }
+        let (is_resolving, unresolved) = (Arc::default(), UnresolvedNames::default());
+        Self {
+            names: names.into(),
+            answers,
+            is_resolving,
+            reactor_waker,
+            unresolved,
+            retry_at: Moment(0),
+        }
     }
 
     /// The seeds that are IP addresses and need no lookup.
@@ -55,21 +62,21 @@ impl Resolver {
             let literal_addresses =
                 self.literal_addresses().into_iter().map(|address| Ok(vec![address]));
             drop(self.answers.force_push(literal_addresses.collect()));
-            return self.bell.ring();
+            return self.reactor_waker.wake();
         }
-        if self.busy.swap(true, Relaxed) {
+        if self.is_resolving.swap(true, Relaxed) {
             return;
         }
         let (names, answers) = (self.names.clone(), self.answers.clone());
-        let (busy, bell) = (self.busy.clone(), self.bell.clone());
+        let (is_resolving, reactor_waker) = (self.is_resolving.clone(), self.reactor_waker.clone());
         let spawned = std::thread::Builder::new().name("resolver".into()).spawn(move || {
             let resolve = |name: &String| name.to_socket_addrs().map(Iterator::collect);
             drop(answers.force_push(names.iter().map(resolve).collect()));
-            busy.store(false, Relaxed);
-            bell.ring();
+            is_resolving.store(false, Relaxed);
+            reactor_waker.wake();
         });
         if let Err(error) = spawned {
-            self.busy.store(false, Relaxed);
+            self.is_resolving.store(false, Relaxed);
             tracing::warn!("cannot start a thread to resolve the seeds: {error}");
         }
     }
@@ -96,9 +103,14 @@ impl Resolver {
     }
 }
 
-impl Unresolved {
+impl UnresolvedNames {
     /// Records a lookup result, and returns the line to log, if any.
-    fn record(&mut self, now: Moment, name: &str, answer: &Resolved) -> Option<(Level, String)> {
+    fn record(
+        &mut self,
+        now: Moment,
+        name: &str,
+        answer: &LookupResult,
+    ) -> Option<(Level, String)> {
         match answer {
             Ok(addresses) => self.0.remove(name).map(|_| {
                 let addresses: Vec<_> = addresses.iter().map(ToString::to_string).collect();
@@ -121,9 +133,9 @@ mod tests {
 
     #[test]
     fn a_failed_lookup_is_logged_at_once_then_every_minute_and_on_recovery() {
-        let (mut unresolved, start) = (Unresolved::default(), Moment(9));
-        let failed = || Resolved::Err(io::Error::other("no such host"));
-        let mut at = |second, answer: Resolved| {
+        let (mut unresolved, start) = (UnresolvedNames::default(), Moment(9));
+        let failed = || LookupResult::Err(io::Error::other("no such host"));
+        let mut at = |second, answer: LookupResult| {
             unresolved.record(start + Duration::from_secs(second), "a:1", &answer)
         };
         let logged: Vec<u64> = (0..130).filter(|second| at(*second, failed()).is_some()).collect();
@@ -141,7 +153,7 @@ mod tests {
 
     #[test]
     fn one_name_does_not_hide_another() {
-        let mut unresolved = Unresolved::default();
+        let mut unresolved = UnresolvedNames::default();
         let mut fails =
             |name| unresolved.record(Moment(0), name, &Err(io::Error::other("x"))).is_some();
         assert!(fails("a:1") && fails("b:1") && !fails("a:1"));

@@ -19,15 +19,15 @@ const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(300);
 const FINAL_REPLIES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Extra time that a node which has left waits for `piccolo leave` to read the outcome.
-const WATCHER_WAIT: Duration = Duration::from_secs(8);
+const LEAVE_WATCHER_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How far a node is in its shutdown.
 #[derive(Debug)]
 pub(super) struct Shutdown {
     /// `--drain`: the time allowed from the stop request to the exit.
-    drain: Duration,
+    drain_timeout: Duration,
     /// How far the shards' connection gauges may lag.
-    gauge_lag: Duration,
+    connection_count_lag: Duration,
     last_signal: Option<Moment>,
     /// The node departs then, even if slots are still to be migrated.
     drain_until: Option<Moment>,
@@ -36,8 +36,14 @@ pub(super) struct Shutdown {
 }
 
 impl Shutdown {
-    pub(super) fn new(drain: Duration, gauge_lag: Duration) -> Self {
-        Self { drain, gauge_lag, last_signal: None, drain_until: None, exit: None }
+    pub(super) fn new(drain_timeout: Duration, connection_count_lag: Duration) -> Self {
+        Self {
+            drain_timeout,
+            connection_count_lag,
+            last_signal: None,
+            drain_until: None,
+            exit: None,
+        }
     }
 
     /// Whether a signal or a client has requested a stop.
@@ -62,10 +68,10 @@ impl Shutdown {
     /// Starts the drain. Returns `false` if the node must stop at once instead: this is the second
     /// request, or `--drain` is 0.
     pub(super) fn start_drain(&mut self, now: Moment) -> bool {
-        let may_drain = !self.is_requested() && !self.drain.is_zero();
+        let may_drain = !self.is_requested() && !self.drain_timeout.is_zero();
         if may_drain {
-            let final_replies = FINAL_REPLIES_TIMEOUT.min(self.drain / 2);
-            self.drain_until = Some(now + self.drain.saturating_sub(final_replies));
+            let final_replies = FINAL_REPLIES_TIMEOUT.min(self.drain_timeout / 2);
+            self.drain_until = Some(now + self.drain_timeout.saturating_sub(final_replies));
         }
         may_drain
     }
@@ -89,11 +95,11 @@ impl Shutdown {
     /// the outcome.
     pub(super) fn poll_exit(&self, now: Moment, is_watched: bool, clients: u64) -> Option<Stop> {
         let &(ref stop, until) = self.exit.as_ref()?;
-        let extra = if self.is_requested() { Duration::ZERO } else { WATCHER_WAIT };
+        let extra = if self.is_requested() { Duration::ZERO } else { LEAVE_WATCHER_TIMEOUT };
         if is_watched && now < until + extra {
             return None;
         }
-        let is_gauge_current = until + self.gauge_lag <= now + FINAL_REPLIES_TIMEOUT;
+        let is_gauge_current = until + self.connection_count_lag <= now + FINAL_REPLIES_TIMEOUT;
         (until <= now || (clients == 0 && is_gauge_current)).then(|| stop.clone())
     }
 
@@ -104,7 +110,7 @@ impl Shutdown {
         keeps: Persistence,
         was_leaving: bool,
     ) -> String {
-        let seconds = self.drain.as_secs();
+        let seconds = self.drain_timeout.as_secs();
         let is_alone = others.all(|state| state == State::Left);
         if is_alone && keeps == Persistence::Keys {
             "stopping once all writes are on disk".into()

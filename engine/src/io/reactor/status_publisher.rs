@@ -51,13 +51,13 @@ impl StatusPublisher {
         let counts = ReactorCounts {
             gossip: node.gossip_stats(),
             supporters: node.lease_grant_count(now),
-            clients_refused_full: refusals.full,
-            clients_refused_leaving: refusals.leaving,
+            clients_refused_full: refusals.at_connection_limit,
+            clients_refused_leaving: refusals.while_leaving,
         };
         let uptime = now.since(Moment(0)).as_secs();
         let mut status = admin_status::status(node, &self.routes, &self.shared, uptime, &counts);
         status.cluster_keys = key_fingerprints.to_vec();
-        if let Some(wal) = wal.filter(|wal| wal.keeps == Persistence::Keys) {
+        if let Some(wal) = wal.filter(|wal| wal.persistence == Persistence::Keys) {
             self.add_disk_status(&mut status, wal);
         }
         self.view.publish(status);

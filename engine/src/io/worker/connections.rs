@@ -9,24 +9,24 @@ use piccolo_core::shard::{ConnectionId, Shard};
 
 use super::socket::{ReadResult, Socket};
 use crate::io::clock::Clock;
-use crate::io::doorbell::BELL;
+use crate::io::thread_waker::WAKER_TOKEN;
 
 /// Maximum bytes read from one connection per turn.
-const READ_BYTES_MAX: usize = 64 << 10;
+const CONNECTION_READ_BYTES_MAX: usize = 64 << 10;
 
 /// Read budget of all connections per turn: eight full reads may each need a new huge page, which
 /// takes some 0.5 ms.
-const TURN_READ_BYTES_MAX: usize = 512 << 10;
+const TOTAL_READ_BYTES_PER_TURN_MAX: usize = 512 << 10;
 
 /// Maximum bytes sent to one client per turn. It limits long values: writing 64 MiB takes some 20
 /// ms.
-const WRITE_BYTES_MAX: usize = 256 << 10;
+const CONNECTION_WRITE_BYTES_MAX: usize = 256 << 10;
 
-/// Write budget of all clients per turn, some 0.2 ms. [`WRITE_BYTES_MIN`] may exceed it.
-const TURN_WRITE_BYTES_MAX: usize = 1 << 20;
+/// Write budget of all clients per turn, some 0.2 ms. [`CONNECTION_WRITE_BYTES_MIN`] may exceed it.
+const TOTAL_WRITE_BYTES_PER_TURN_MAX: usize = 1 << 20;
 
 /// Bytes that each client is sent even after the budget is used up: enough for typical replies.
-const WRITE_BYTES_MIN: usize = 16 << 10;
+const CONNECTION_WRITE_BYTES_MIN: usize = 16 << 10;
 
 /// The sockets of a shard, and which of them have work.
 #[derive(Debug)]
@@ -36,26 +36,33 @@ pub(super) struct Connections {
     /// Indexed by the index of the connection id.
     sockets: Vec<Option<Socket>>,
     /// Connections that may have more to read.
-    unread: Vec<ConnectionId>,
+    read_queue: Vec<ConnectionId>,
     /// Connections to write to at the end of the turn: they used up their write budget, or became
     /// writable again.
-    unwritten: Vec<ConnectionId>,
+    write_queue: Vec<ConnectionId>,
     buffer: Box<[u8]>,
 }
 
 impl Connections {
     pub(super) fn new(poll: Poll, clock: Clock) -> Self {
-        let buffer = vec![0; READ_BYTES_MAX].into_boxed_slice();
-        Self { poll, clock, sockets: Vec::new(), unread: Vec::new(), unwritten: Vec::new(), buffer }
+        let buffer = vec![0; CONNECTION_READ_BYTES_MAX].into_boxed_slice();
+        Self {
+            poll,
+            clock,
+            sockets: Vec::new(),
+            read_queue: Vec::new(),
+            write_queue: Vec::new(),
+            buffer,
+        }
     }
 
     /// Whether a connection can be read or written without waiting for an event.
     pub(super) fn has_work(&self, shard: &mut Shard) -> bool {
-        !self.unwritten.is_empty()
-            || self.unread.iter().any(|connection_id| shard.read_capacity(*connection_id) > 0)
+        !self.write_queue.is_empty()
+            || self.read_queue.iter().any(|connection_id| shard.read_capacity(*connection_id) > 0)
     }
 
-    /// Waits for events of the sockets, or for the thread's doorbell.
+    /// Waits for events of the sockets, or for the thread's waker.
     pub(super) fn poll(&mut self, events: &mut Events, timeout: Duration) {
         if let Err(error) = self.poll.poll(events, Some(timeout))
             && error.kind() != ErrorKind::Interrupted
@@ -66,7 +73,7 @@ impl Connections {
 
     pub(super) fn handle_events(&mut self, shard: &mut Shard, events: &Events) {
         for event in events {
-            if event.token() == BELL {
+            if event.token() == WAKER_TOKEN {
                 continue;
             }
             let index = event.token().0;
@@ -87,15 +94,15 @@ impl Connections {
             }
             // Writability is reported again with every read event, so act only on a change.
             if event.is_writable() && !std::mem::replace(&mut socket.writable, true) {
-                self.unwritten.push(connection_id);
-                socket.queued = true;
+                self.write_queue.push(connection_id);
+                socket.is_write_queued = true;
             }
             socket.read_closed |= event.is_read_closed();
             if (event.is_readable() || event.is_read_closed() || event.is_error())
                 && !socket.readable
             {
                 socket.readable = true;
-                self.unread.push(connection_id);
+                self.read_queue.push(connection_id);
             }
         }
     }
@@ -119,9 +126,9 @@ impl Connections {
     /// Reads once from every readable connection that is not under backpressure. If the budget runs
     /// out, the next turn continues with the remaining connections.
     pub(super) fn read_all(&mut self, shard: &mut Shard) {
-        let mut unread = std::mem::take(&mut self.unread);
-        let (mut budget, mut still_readable) = (TURN_READ_BYTES_MAX, 0);
-        unread.retain(|connection_id| {
+        let mut read_queue = std::mem::take(&mut self.read_queue);
+        let (mut budget, mut still_readable) = (TOTAL_READ_BYTES_PER_TURN_MAX, 0);
+        read_queue.retain(|connection_id| {
             if budget == 0 {
                 return true;
             }
@@ -129,8 +136,8 @@ impl Connections {
             still_readable += usize::from(more);
             more
         });
-        unread.rotate_left(still_readable);
-        self.unread = unread;
+        read_queue.rotate_left(still_readable);
+        self.read_queue = read_queue;
     }
 
     /// Returns whether there may be more to read. Subtracts the bytes read from the budget.
@@ -141,7 +148,7 @@ impl Connections {
         if socket.id != connection_id || socket.at_eof {
             return false;
         }
-        let wanted = shard.read_capacity(connection_id).min(READ_BYTES_MAX);
+        let wanted = shard.read_capacity(connection_id).min(CONNECTION_READ_BYTES_MAX);
         if wanted == 0 {
             return true;
         }
@@ -173,21 +180,22 @@ impl Connections {
 
     /// Writes once to each connection that has output, starting with the queued connections.
     pub(super) fn flush(&mut self, shard: &mut Shard) {
-        let mut budget = TURN_WRITE_BYTES_MAX;
-        let mut queue = std::mem::take(&mut self.unwritten).into_iter();
+        let mut budget = TOTAL_WRITE_BYTES_PER_TURN_MAX;
+        let mut queue = std::mem::take(&mut self.write_queue).into_iter();
         while budget > 0
             && let Some(connection_id) = queue.next()
         {
             if let Some(Some(socket)) = self.sockets.get_mut(connection_id.index as usize) {
-                socket.queued &= socket.id != connection_id;
+                socket.is_write_queued &= socket.id != connection_id;
             }
-            budget = budget.saturating_sub(self.write(shard, connection_id, WRITE_BYTES_MAX));
+            budget =
+                budget.saturating_sub(self.write(shard, connection_id, CONNECTION_WRITE_BYTES_MAX));
         }
         // Connections that were just served go behind those that were not.
-        let requeued = std::mem::replace(&mut self.unwritten, queue.collect());
-        self.unwritten.extend(requeued);
+        let requeued = std::mem::replace(&mut self.write_queue, queue.collect());
+        self.write_queue.extend(requeued);
         while let Some(connection_id) = shard.next_with_output() {
-            let bytes_max = WRITE_BYTES_MAX.min(budget.max(WRITE_BYTES_MIN));
+            let bytes_max = CONNECTION_WRITE_BYTES_MAX.min(budget.max(CONNECTION_WRITE_BYTES_MIN));
             budget = budget.saturating_sub(self.write(shard, connection_id, bytes_max));
         }
     }
@@ -198,7 +206,7 @@ impl Connections {
         let Some(Some(socket)) = self.sockets.get_mut(connection_id.index as usize) else {
             return 0;
         };
-        if socket.id != connection_id || socket.connecting || socket.queued {
+        if socket.id != connection_id || socket.connecting || socket.is_write_queued {
             return 0;
         }
         let bytes_max = if socket.is_link { usize::MAX } else { bytes_max };
@@ -216,8 +224,8 @@ impl Connections {
                 return written;
             }
             if written == bytes_max {
-                socket.queued = true;
-                self.unwritten.push(connection_id);
+                socket.is_write_queued = true;
+                self.write_queue.push(connection_id);
                 return written;
             }
         }

@@ -12,7 +12,7 @@ use socket2::SockRef;
 use piccolo_core::shard::ConnectionId;
 
 /// Idle time before TCP keepalive probes start.
-const KEEPALIVE: Duration = Duration::from_mins(1);
+const KEEPALIVE_IDLE_TIME: Duration = Duration::from_mins(1);
 
 /// `TCP_USER_TIMEOUT` of a link. It is shorter than gossip takes to declare a peer dead, so that
 /// links reconnect as soon as the peer is back.
@@ -30,7 +30,7 @@ pub(super) struct Socket {
     /// The send buffer has room, as far as known.
     pub(super) writable: bool,
     /// It is queued for a write at the end of this turn or the next.
-    pub(super) queued: bool,
+    pub(super) is_write_queued: bool,
     /// The `connect` is still in progress.
     pub(super) connecting: bool,
     /// Got EPOLLRDHUP. No further event comes, so read until EOF.
@@ -65,7 +65,7 @@ impl Socket {
         if is_link {
             set = set.and(options.set_tcp_user_timeout(Some(LINK_TIMEOUT)));
         }
-        let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
+        let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE_IDLE_TIME);
         if let Err(error) = set.and(options.set_tcp_keepalive(&keepalive)) {
             tracing::debug!("cannot set a socket option: {error}");
         }
@@ -75,7 +75,7 @@ impl Socket {
             is_link,
             readable: false,
             writable: !connecting,
-            queued: false,
+            is_write_queued: false,
             connecting,
             read_closed: false,
             at_eof: false,

@@ -6,7 +6,7 @@
 /// The limit on the total size of the spares, and the resulting limit on their number.
 const BYTES_MAX: usize = 64 << 20;
 const SPARES_MAX: usize = BYTES_MAX / super::MAPPED_BYTES_MIN;
-/// The number of [`Spares::age`] calls that a spare survives.
+/// The number of [`SpareMappings::age`] calls that a spare survives.
 const AGE_MAX: u8 = 5;
 
 /// Mapped memory that is not in use.
@@ -18,9 +18,9 @@ pub(super) struct Mapping {
 
 /// Mappings, each with its age.
 #[derive(Debug)]
-pub(super) struct Spares([Option<(Mapping, u8)>; SPARES_MAX]);
+pub(super) struct SpareMappings([Option<(Mapping, u8)>; SPARES_MAX]);
 
-impl Spares {
+impl SpareMappings {
     pub(super) const NONE: Self = Self([None; SPARES_MAX]);
 
     /// Adds a mapping. Returns false if the cache is full.
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn spares_are_bounded_and_each_is_returned_once() {
         let (mut spares, mapping_of) =
-            (Spares::NONE, |mib| Mapping { address: mib, bytes: mib << 20 });
+            (SpareMappings::NONE, |mib| Mapping { address: mib, bytes: mib << 20 });
         assert_eq!(
             [30, 10, 20, 8].map(|mib| spares.keep(mapping_of(mib))),
             [true, true, true, false]

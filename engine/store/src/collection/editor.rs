@@ -5,7 +5,7 @@ use std::ops::Range;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 
 use super::element::{Element, PackedElements, PackedScore};
-use super::inverse::Inverse;
+use super::inverse::InverseOperations;
 use super::kind::Kind;
 use super::operation::Operation;
 use super::owned::OwnedCollection;
@@ -21,7 +21,7 @@ pub struct Editor<'a> {
     /// limit.
     operations: Option<&'a mut Vec<u8>>,
     /// Receives the inverse operations, if the edits may have to be undone.
-    inverse: Option<&'a mut Inverse>,
+    inverse: Option<&'a mut InverseOperations>,
     has_changed: bool,
 }
 
@@ -36,7 +36,7 @@ impl<'a> Editor<'a> {
     }
 
     /// Also records the inverse of each operation.
-    pub(crate) fn with_inverse(self, inverse: Option<&'a mut Inverse>) -> Self {
+    pub(crate) fn with_inverse(self, inverse: Option<&'a mut InverseOperations>) -> Self {
         Self { inverse, ..self }
     }
 
@@ -108,7 +108,7 @@ impl<'a> Editor<'a> {
             let all = std::mem::replace(self.collection, OwnedCollection::new(kind));
             all.read().iter().for_each(|removed| self.record(Operation::Remove(removed.name)));
             if let Some(inverse) = self.inverse.take() {
-                inverse.emptied = Some(all);
+                inverse.before_emptying = Some(all);
             }
             return;
         }

@@ -85,7 +85,7 @@ impl<'a> PackedElements<'a> {
     /// The offset of the first element that matches the predicate, and that element; or the end
     /// offset.
     #[inline]
-    pub(super) fn seek(
+    pub(super) fn find_with_offset(
         mut self,
         mut is_match: impl FnMut(Element<'a>) -> bool,
     ) -> (usize, Option<Element<'a>>) {
@@ -99,7 +99,7 @@ impl<'a> PackedElements<'a> {
     }
 
     /// The size of the first `count` elements.
-    pub(super) fn bytes_of(mut self, count: usize) -> usize {
+    pub(super) fn bytes_of_first(mut self, count: usize) -> usize {
         let all = self.0.len();
         self.by_ref().take(count).for_each(drop);
         all - self.0.len()

@@ -11,21 +11,26 @@ use crate::hash::KeyHasher;
 
 /// The inverse of all operations on one large collection since [`Self::begin`].
 #[derive(Debug)]
-pub(crate) struct Inverse {
+pub(crate) struct InverseOperations {
     kind: Kind,
     /// A snapshot's cursor depends on these, and the snapshot never learns of undone edits.
-    counters: PlaceCounters,
+    place_counters: PlaceCounters,
     /// Each operation is followed by its 4-byte length, since they are applied in reverse order.
     operations: Vec<u8>,
     /// The collection as it was when all its elements were dropped at once.
-    pub(super) emptied: Option<OwnedCollection>,
+    pub(super) before_emptying: Option<OwnedCollection>,
 }
 
-impl Inverse {
+impl InverseOperations {
     /// Starts recording; `None` if the collection is small.
     pub(crate) fn begin(collection: Collection<'_>) -> Option<Self> {
-        let counters = collection.large?.counters();
-        Some(Self { kind: collection.kind(), counters, operations: Vec::new(), emptied: None })
+        let place_counters = collection.large?.counters();
+        Some(Self {
+            kind: collection.kind(),
+            place_counters,
+            operations: Vec::new(),
+            before_emptying: None,
+        })
     }
 
     /// The size of the recorded operations.
@@ -35,7 +40,7 @@ impl Inverse {
 
     /// The size of the collection, if it was emptied at once. Later edits then need no inverse.
     pub(crate) fn emptied_bytes(&self) -> Option<usize> {
-        self.emptied.as_ref().map(|collection| collection.read().bytes())
+        self.before_emptying.as_ref().map(|collection| collection.read().bytes())
     }
 
     /// Records the inverse of an operation that is about to be applied to `collection`.
@@ -72,7 +77,7 @@ impl Inverse {
         edited: Option<OwnedCollection>,
         hasher: KeyHasher,
     ) -> OwnedCollection {
-        let mut large = match self.emptied.or(edited) {
+        let mut large = match self.before_emptying.or(edited) {
             Some(OwnedCollection(Representation::Large(large))) => large,
             _ => Box::new(LargeCollection::new(self.kind, hasher)),
         };
@@ -85,7 +90,7 @@ impl Inverse {
             );
             rest = front;
         }
-        large.set_counters(self.counters);
+        large.set_counters(self.place_counters);
         OwnedCollection(Representation::Large(large))
     }
 

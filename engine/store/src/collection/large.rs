@@ -12,12 +12,12 @@ use crate::hash::KeyHasher;
 const PLACE_BITS: u32 = 48;
 
 /// The place of the first element of a new list. No list grows or shrinks enough to overflow it.
-const FIRST_PLACE: u64 = 1 << 62;
+const NEW_LIST_HEAD_PLACE: u64 = 1 << 62;
 
 /// The number of places in each *section* of a stream: the elements whose names have the same first
 /// byte. Sections count separately, or each acknowledged entry would make a snapshot resend two
 /// entries.
-const SECTION_PLACES: u64 = 1 << 55;
+const PLACES_PER_SECTION: u64 = 1 << 55;
 
 /// The pages of a collection.
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct LargeCollection {
     /// For a sorted set: all elements again, by score.
     pub(super) by_score: Option<Sequence>,
     /// Place of the first element of a list.
-    head: u64,
+    head_place: u64,
     /// For each section of a stream: the number of elements removed so far.
     removed: Vec<u64>,
 }
@@ -36,7 +36,7 @@ pub(crate) struct LargeCollection {
 /// The counters on which the places in a list or stream depend, besides its elements.
 #[derive(Debug)]
 pub(super) struct PlaceCounters {
-    head: u64,
+    head_place: u64,
     removed: Vec<u64>,
 }
 
@@ -52,7 +52,7 @@ impl LargeCollection {
             kind,
             elements: Sequence::new(order),
             by_score,
-            head: FIRST_PLACE,
+            head_place: NEW_LIST_HEAD_PLACE,
             removed: Vec::new(),
         }
     }
@@ -66,15 +66,15 @@ impl LargeCollection {
     }
 
     pub(super) fn counters(&self) -> PlaceCounters {
-        PlaceCounters { head: self.head, removed: self.removed.clone() }
+        PlaceCounters { head_place: self.head_place, removed: self.removed.clone() }
     }
 
     pub(super) fn set_counters(&mut self, counters: PlaceCounters) {
-        PlaceCounters { head: self.head, removed: self.removed } = counters;
+        PlaceCounters { head_place: self.head_place, removed: self.removed } = counters;
     }
 
     /// The sequence whose order defines the indices of the elements.
-    pub(super) fn indexed(&self) -> &Sequence {
+    pub(super) fn indexing_sequence(&self) -> &Sequence {
         self.by_score.as_ref().unwrap_or(&self.elements)
     }
 
@@ -99,7 +99,8 @@ impl LargeCollection {
         let place_of =
             |element: Element<'_>| elements.order.sort_key(element) >> (u64::BITS - PLACE_BITS);
         let mut last = None;
-        for element in elements.after(elements.partition(|element| place_of(element) < from)) {
+        for element in elements.after(elements.partition_point(|element| place_of(element) < from))
+        {
             if last.is_some_and(|last| last != place_of(element)) {
                 return Some(place_of(element));
             }
@@ -113,24 +114,28 @@ impl LargeCollection {
     /// For a list or stream: the number of elements before a place.
     fn index_at(&self, place: u64) -> usize {
         if self.kind == Kind::List {
-            return place.saturating_sub(self.head) as usize;
+            return place.saturating_sub(self.head_place) as usize;
         }
-        let section = (place / SECTION_PLACES) as usize;
-        let ((start, first_place), (end, _)) = (self.start_of(section), self.start_of(section + 1));
+        let section = (place / PLACES_PER_SECTION) as usize;
+        let ((start, first_place), (end, _)) =
+            (self.section_start(section), self.section_start(section + 1));
         end.min(start + place.saturating_sub(first_place) as usize)
     }
 
     fn place_at(&self, index: usize, name: &[u8]) -> u64 {
-        let (start, first_place) =
-            if self.kind == Kind::List { (0, self.head) } else { self.start_of(section_of(name)) };
+        let (start, first_place) = if self.kind == Kind::List {
+            (0, self.head_place)
+        } else {
+            self.section_start(section_of(name))
+        };
         first_place + (index - start) as u64
     }
 
     /// Index and place of the first element of a section.
-    fn start_of(&self, section: usize) -> (usize, u64) {
-        let start = self.elements.partition(|element| section_of(element.name) < section);
+    fn section_start(&self, section: usize) -> (usize, u64) {
+        let start = self.elements.partition_point(|element| section_of(element.name) < section);
         let removed = self.removed.get(section).copied().unwrap_or(0);
-        (self.elements.index(start), section as u64 * SECTION_PLACES + removed)
+        (self.elements.index(start), section as u64 * PLACES_PER_SECTION + removed)
     }
 
     /// Applies an operation whose indices are within bounds.
@@ -140,7 +145,7 @@ impl LargeCollection {
             Operation::Set(element) => self.set(element.name, Some(element)),
             Operation::Remove(name) => self.set(name, None),
             Operation::Insert(index, name) => {
-                self.head -= u64::from(index == 0);
+                self.head_place -= u64::from(index == 0);
                 elements.put(elements.location(index), false, Element::named(name));
             }
             Operation::Replace(index, name) => {
@@ -155,7 +160,7 @@ impl LargeCollection {
             }
             Operation::Cut { index, count } => {
                 if index + count < elements.len() {
-                    self.head += count as u64;
+                    self.head_place += count as u64;
                 }
                 elements.cut_range(index, count);
             }
@@ -167,7 +172,7 @@ impl LargeCollection {
         while count > 0 {
             let first = self.elements.after(self.elements.location(index)).next();
             let Some(section) = first.map(|first| section_of(first.name)) else { return };
-            let in_section = count.min(self.start_of(section + 1).0 - index);
+            let in_section = count.min(self.section_start(section + 1).0 - index);
             self.elements.cut_range(index, in_section);
             self.count_removed(section, in_section);
             count -= in_section;

@@ -89,7 +89,7 @@ impl Page {
     }
 
     /// Whether both pages together fill at most `1 / parts` of a page.
-    pub(super) fn fits_with(&self, next: &Self, parts: usize) -> bool {
+    pub(super) fn can_merge_with(&self, next: &Self, parts: usize) -> bool {
         self.len + next.len <= elements_max() / parts
             && self.packed.len() + next.packed.len() <= BYTES_MAX / parts
     }

@@ -73,7 +73,7 @@ impl Sequence {
     }
 
     /// The location of the first element for which `is_before` is false, as in `partition_point`.
-    pub(super) fn partition(&self, is_before: impl Fn(Element<'_>) -> bool) -> Location {
+    pub(super) fn partition_point(&self, is_before: impl Fn(Element<'_>) -> bool) -> Location {
         self.seek(|page| is_before(page.first()), &is_before).0
     }
 
@@ -92,7 +92,8 @@ impl Sequence {
         let pages = &self.blocks[block].pages;
         let page = pages[1..].partition_point(begins_before);
         pages[page].prefetch();
-        let (offset, found) = pages[page].elements().seek(|element| !is_before(element));
+        let (offset, found) =
+            pages[page].elements().find_with_offset(|element| !is_before(element));
         (Location { block, page, offset }, found)
     }
 
@@ -109,7 +110,7 @@ impl Sequence {
             block,
             page,
             offset: if index < *len {
-                PackedElements(packed).bytes_of(index)
+                PackedElements(packed).bytes_of_first(index)
             } else {
                 packed.len()
             },
@@ -156,7 +157,7 @@ impl Sequence {
         let block = &mut self.blocks[location.block];
         let page = &mut block.pages[location.page];
         let replaced_bytes =
-            PackedElements(&page.packed[location.offset..]).bytes_of(replaces.into());
+            PackedElements(&page.packed[location.offset..]).bytes_of_first(replaces.into());
         let removed = location.offset..location.offset + replaced_bytes;
         block.len += usize::from(!replaces);
         self.len += usize::from(!replaces);
@@ -224,7 +225,7 @@ impl Sequence {
 
     fn merge_pages(&mut self, block: usize, at: usize, parts: usize) {
         if let Some(first) = find_mergeable_pair(&self.blocks[block].pages, at, |one, next| {
-            one.fits_with(next, parts)
+            one.can_merge_with(next, parts)
         }) {
             let next = self.take_page(block, first + 1);
             self.blocks[block].pages[first].append(&next);
@@ -298,7 +299,7 @@ mod tests {
                     (page.len, page.sort_key),
                     (page.elements().count(), self.order.sort_key(page.first()))
                 );
-                assert!(page.len == 1 || page.fits_with(&Page::default(), 1));
+                assert!(page.len == 1 || page.can_merge_with(&Page::default(), 1));
             }
             for Block { len, pages } in &self.blocks {
                 assert!((1..=pages_max()).contains(&pages.capacity()));

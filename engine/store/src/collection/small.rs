@@ -47,10 +47,10 @@ pub(super) fn read(packed: &[u8]) -> (Kind, usize, PackedElements<'_>) {
 pub(super) fn apply(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
     let (kind, len, elements) = read(packed);
     let named = |name| {
-        let (offset, found) = elements.clone().seek(|element| element.name == name);
+        let (offset, found) = elements.clone().find_with_offset(|element| element.name == name);
         (offset, usize::from(found.is_some()))
     };
-    let at = |index| elements.clone().bytes_of(index);
+    let at = |index| elements.clone().bytes_of_first(index);
     let ((offset, count), new) = match operation {
         Operation::Set(element) => (named(element.name), Some(element)),
         Operation::Remove(name) => (named(name), None),
@@ -65,7 +65,7 @@ pub(super) fn apply(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
         return true;
     }
     let start = HEADER_BYTES + offset;
-    let removed = start..start + PackedElements(&packed[start..]).bytes_of(count);
+    let removed = start..start + PackedElements(&packed[start..]).bytes_of_first(count);
     let len = len - count + usize::from(new.is_some());
     let bytes = packed.len() - removed.len() + new.map_or(0, Element::bytes);
     let is_short = |new: Element<'_>| new.name.len().max(new.value.len()) <= FIELD_BYTES_MAX;
@@ -90,11 +90,13 @@ fn sorted_offset(kind: Kind, elements: PackedElements<'_>, new: Element<'_>) -> 
     let integer = |element: Element<'_>| str::from_utf8(element.name).ok()?.parse::<i64>().ok();
     match kind {
         Kind::Hash | Kind::List => None,
-        Kind::Stream => Some(elements.seek(|other| other.name > new.name).0),
-        Kind::Set => integer(new).map(|new| elements.seek(|other| integer(other) > Some(new)).0),
+        Kind::Stream => Some(elements.find_with_offset(|other| other.name > new.name).0),
+        Kind::Set => {
+            integer(new).map(|new| elements.find_with_offset(|other| integer(other) > Some(new)).0)
+        }
         Kind::SortedSet => {
             let new = (new.score(), new.name);
-            Some(elements.seek(|other| (other.score(), other.name) > new).0)
+            Some(elements.find_with_offset(|other| (other.score(), other.name) > new).0)
         }
     }
 }

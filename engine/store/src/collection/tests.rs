@@ -69,7 +69,7 @@ fn edit_named((action, name, number): Step, editor: &mut Editor<'_>, model: &mut
 fn check(owned: &OwnedCollection, mut model: Vec<Pair>) {
     if let Representation::Large(large) = &owned.0 {
         large.elements.check();
-        large.indexed().check();
+        large.indexing_sequence().check();
     }
     let read = owned.read();
     let mut all = pairs(read.iter());

@@ -81,7 +81,7 @@ impl<'a> Collection<'a> {
 
     /// The index of a member of a sorted set.
     pub fn rank(self, name: &[u8]) -> Option<usize> {
-        match self.large.map(LargeCollection::indexed) {
+        match self.large.map(LargeCollection::indexing_sequence) {
             Some(sequence) => Some(sequence.index(sequence.find(self.find(name)?).0)),
             None => PackedElements(self.packed).position(|element| element.name == name),
         }
@@ -89,8 +89,8 @@ impl<'a> Collection<'a> {
 
     /// The number of leading elements for which `is_before` holds, as for a sorted slice.
     pub fn partition_point(self, is_before: impl Fn(Element<'_>) -> bool) -> usize {
-        match self.large.map(LargeCollection::indexed) {
-            Some(sequence) => sequence.index(sequence.partition(is_before)),
+        match self.large.map(LargeCollection::indexing_sequence) {
+            Some(sequence) => sequence.index(sequence.partition_point(is_before)),
             None => PackedElements(self.packed).take_while(|element| is_before(*element)).count(),
         }
     }
@@ -107,7 +107,7 @@ impl<'a> Collection<'a> {
 
     /// The elements in this index range, clamped to the collection.
     pub fn range(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
-        let sequence = self.large.map(LargeCollection::indexed);
+        let sequence = self.large.map(LargeCollection::indexing_sequence);
         let mut large = sequence.map(|sequence| sequence.after(sequence.location(indices.start)));
         let mut small = PackedElements(self.packed).skip(indices.start);
         indices.map_while(move |_| large.as_mut().map_or_else(|| small.next(), Iterator::next))
@@ -118,7 +118,7 @@ impl<'a> Collection<'a> {
         let end = indices.end.min(self.len);
         let large = self
             .large
-            .map(LargeCollection::indexed)
+            .map(LargeCollection::indexing_sequence)
             .map(|sequence| sequence.before(sequence.location(end)));
         let small = PackedElements(self.packed).backwards().skip(self.len - end);
         small.chain(large.into_iter().flatten()).take(end.saturating_sub(indices.start))

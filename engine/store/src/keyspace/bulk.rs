@@ -66,7 +66,7 @@ impl Keyspace<'_> {
     /// Like [`Self::clear_and_keep`], for every database except that of the scripts.
     pub fn clear_all(&mut self) {
         while let Some(database) =
-            self.tables.next_from(0).filter(|next| *next != Database::SCRIPTS)
+            self.tables.first_database_from(0).filter(|next| *next != Database::SCRIPTS)
         {
             self.select(database);
             self.clear_and_keep();
@@ -75,7 +75,7 @@ impl Keyspace<'_> {
 
     /// The tables cleared in this execution, one per clear, to be freed lazily.
     pub fn take_cleared(&mut self) -> Vec<Tables> {
-        self.undo.take().map(|log| log.cleared).unwrap_or_default()
+        self.undo.take().map(|log| log.cleared_tables).unwrap_or_default()
     }
 
     /// Visits live entries in hash order, starting at hash `from`, until `visit` returns false or

@@ -65,7 +65,7 @@ impl Changes {
 impl Keyspace<'_> {
     /// The size of the slot, plus that of the tables that this execution has cleared but not freed.
     pub fn slot_bytes(&self) -> usize {
-        let cleared = self.undo.iter().flat_map(|log| &log.cleared);
+        let cleared = self.undo.iter().flat_map(|log| &log.cleared_tables);
         self.tables.bytes() + cleared.map(Tables::bytes).sum::<usize>()
     }
 
@@ -83,7 +83,7 @@ impl Keyspace<'_> {
         let Some(changes) = &mut self.changes else { return };
         let Some(entry) = self.tables.selected.get(key.hash, key.bytes) else { return };
         if let Some(kind) = entry.kind() {
-            return self.record_alter(key, kind, entry.expires);
+            return self.record_collection_edit(key, kind, entry.expires);
         }
         if entry.value.len() < PATCHED_BYTES_MIN {
             return changes.push(self.tables.database(), key.hash, &Record::Put(entry));
@@ -98,7 +98,12 @@ impl Keyspace<'_> {
     }
 
     /// Records the buffered operations as a change of the collection under `key`.
-    pub(super) fn record_alter(&mut self, key: Key<'_>, kind: Kind, expires: Option<UnixMillis>) {
+    pub(super) fn record_collection_edit(
+        &mut self,
+        key: Key<'_>,
+        kind: Kind,
+        expires: Option<UnixMillis>,
+    ) {
         self.dirty = true;
         let Some(changes) = &mut self.changes else { return };
         let (operations, version) = (std::mem::take(&mut changes.operations), self.version);
@@ -120,7 +125,7 @@ impl Keyspace<'_> {
 #[cfg(any(test, feature = "testing"))]
 impl Changes {
     /// The records that a leader with these tables sends to a snapshot at `cursor`.
-    pub fn behind_cursor(
+    pub fn records_behind_cursor(
         &self,
         tables: &Tables,
         hasher: &crate::KeyHasher,
@@ -128,7 +133,7 @@ impl Changes {
     ) -> Vec<u8> {
         if self.has_rename {
             return tables
-                .records_behind(hasher, &self.records, cursor)
+                .records_behind_cursor(hasher, &self.records, cursor)
                 .expect("the records are valid");
         }
         let spans = self.spans.iter().filter(|(hash, _)| *hash < cursor.below);

@@ -44,7 +44,11 @@ impl Keyspace<'_> {
 
     /// Checks that [`Self::alter`] would accept new elements.
     pub fn may_alter(&mut self, key: Key<'_>, kind: Kind) -> Result<(), CollectionError> {
-        if self.collection(key, kind)?.is_empty() { self.may_create() } else { Ok(()) }
+        if self.collection(key, kind)?.is_empty() {
+            self.check_collections_allowed()
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs `edit` on the live collection under `key`, or on an empty one if the key is absent. The
@@ -78,10 +82,10 @@ impl Keyspace<'_> {
             self.end_edit(step, inverse_bytes, collection.read());
         } else if has_changed && was_small {
             // The editor has worked on a copy, so the entry still has the old contents.
-            self.save(key);
+            self.save_for_undo(key);
         }
         if has_changed {
-            self.put_altered(key, collection, expires);
+            self.put_edited(key, collection, expires);
         } else {
             self.tables.put_collection(key.hash, key.bytes, collection, expires, version);
         }
@@ -119,7 +123,7 @@ impl Keyspace<'_> {
         if collection.read().is_empty() {
             self.remove(key);
         } else {
-            self.may_create()?;
+            self.check_collections_allowed()?;
             self.put_collection(key, collection, None);
         }
         Ok(())
@@ -135,7 +139,7 @@ impl Keyspace<'_> {
         }
         let collection = self.tables.selected.take_collection(key.hash, key.bytes)?;
         if !stays {
-            self.remove_saved(key);
+            self.remove_without_undo(key);
             return Some(collection);
         }
         let copy = collection.clone();
@@ -151,12 +155,12 @@ impl Keyspace<'_> {
         expires: Option<UnixMillis>,
     ) {
         if !self.remove(key) {
-            self.save(key);
+            self.save_for_undo(key);
         }
         if let Some(changes) = self.changes.as_mut().filter(|changes| !changes.too_long) {
             collection.read().write(0, CHANGE_BYTES_MAX + 1, &mut changes.operations);
         }
-        self.put_altered(key, collection, expires);
+        self.put_edited(key, collection, expires);
         self.save_move_target(key);
     }
 
@@ -168,12 +172,12 @@ impl Keyspace<'_> {
         self.hasher.hash(words.map(u64::to_le_bytes).as_flattened())
     }
 
-    fn may_create(&self) -> Result<(), CollectionError> {
+    fn check_collections_allowed(&self) -> Result<(), CollectionError> {
         if self.allows_collections { Ok(()) } else { Err(CollectionError::OldMember) }
     }
 
     /// Stores an edited collection, and records the buffered operations.
-    fn put_altered(
+    fn put_edited(
         &mut self,
         key: Key<'_>,
         collection: OwnedCollection,
@@ -185,7 +189,7 @@ impl Keyspace<'_> {
         if is_empty {
             self.record_change(key.hash, &Record::Delete(key.bytes));
         } else {
-            self.record_alter(key, kind, expires);
+            self.record_collection_edit(key, kind, expires);
         }
         if let Some(changes) = &mut self.changes {
             changes.clear_operations();

@@ -69,7 +69,7 @@ impl Keyspace<'_> {
         let Some(string) = table.share_string(from.hash, from.bytes) else { return };
         self.remove_stored(from);
         self.select(database);
-        self.save(to);
+        self.save_for_undo(to);
         self.tables.selected.put_string(to.hash, to.bytes, string, expires, self.version);
         // As for any long value that is written: the next eviction must not take it first.
         self.count_use(to);

@@ -19,35 +19,35 @@ use piccolo_schema::long_value::LongValue;
 use piccolo_schema::time::UnixMillis;
 
 use super::{Key, Keyspace};
-use crate::collection::{Collection, Inverse, OwnedCollection};
+use crate::collection::{Collection, InverseOperations, OwnedCollection};
 use crate::{Entry, LONG_VALUE_BYTES_MIN, Policy, Tables};
 
 /// A partial write to a string of up to this size saves the whole string.
-const COPIED_BYTES_MAX: usize = 256;
+const WHOLE_COPY_BYTES_MAX: usize = 256;
 /// The capacity that each buffer keeps between executions.
-const KEPT_BYTES: usize = 64 << 10;
+const BUFFER_BYTES_KEPT: usize = 64 << 10;
 
 /// The old values that an execution has overwritten or removed, and not yet freed.
 #[derive(Debug, Default)]
 pub struct UndoLog {
     /// The cleared tables. They are kept even when not recording, to be freed lazily.
-    pub(super) cleared: Vec<Tables>,
+    pub(super) cleared_tables: Vec<Tables>,
     /// The real eviction policy while writes are recorded; otherwise `None`.
-    policy: Option<Policy>,
-    steps: Vec<Step>,
+    real_policy: Option<Policy>,
+    steps: Vec<UndoStep>,
     /// Keys, metadata and short strings of the steps.
     arena: Vec<u8>,
     /// Bytes that the steps own outside of the arena.
     owned_bytes: usize,
     /// For each open step, by database, hash and index: the original size of its entry.
-    open: BTreeMap<(Database, u64, usize), usize>,
+    open_steps: BTreeMap<(Database, u64, usize), usize>,
     /// A large collection was taken from its key, and must be the next collection that is stored.
-    is_moving: bool,
+    awaits_move_target: bool,
 }
 
 /// The state of one key before a write.
 #[derive(Debug)]
-struct Step {
+struct UndoStep {
     database: Database,
     hash: u64,
     key: Range<usize>,
@@ -75,7 +75,7 @@ enum OldValue {
         len: usize,
         parts: Vec<(usize, Box<[u8]>)>,
     },
-    Edited(Box<Inverse>),
+    Edited(Box<InverseOperations>),
     /// The large collection that was moved to the key of the next [`Self::MovedHere`].
     MovedAway,
     MovedHere,
@@ -89,16 +89,17 @@ impl UndoLog {
         self.arena.extend_from_slice(key.bytes);
         let (expires, version) = entry.map_or((None, Version::ZERO), |it| (it.expires, it.version));
         let (hash, key) = (key.hash, start..self.arena.len());
-        self.steps.push(Step { database, hash, key, expires, version, old });
+        self.steps.push(UndoStep { database, hash, key, expires, version, old });
     }
 
     /// The index of the key's open step.
     #[inline]
     fn open_step(&self, database: Database, key: Key<'_>) -> Option<usize> {
-        if self.open.is_empty() {
+        if self.open_steps.is_empty() {
             return None;
         }
-        let same_hash = self.open.range((database, key.hash, 0)..(database, key.hash, usize::MAX));
+        let same_hash =
+            self.open_steps.range((database, key.hash, 0)..(database, key.hash, usize::MAX));
         let mut indices = same_hash.map(|(&(.., index), _)| index);
         indices.find(|index| self.arena[self.steps[*index].key.clone()] == *key.bytes)
     }
@@ -106,26 +107,26 @@ impl UndoLog {
     /// Closes an open step. The undo log keeps its value, now of size `bytes`, and counts its
     /// growth.
     fn close(&mut self, index: usize, bytes: usize) {
-        let Step { database, hash, .. } = self.steps[index];
-        let before = self.open.remove(&(database, hash, index)).unwrap_or(bytes);
+        let UndoStep { database, hash, .. } = self.steps[index];
+        let before = self.open_steps.remove(&(database, hash, index)).unwrap_or(bytes);
         self.owned_bytes += bytes.saturating_sub(before);
     }
 
     /// The inverse operations that the editor records for the step at `index`.
-    pub(super) fn inverse(&mut self, index: usize) -> Option<&mut Inverse> {
+    pub(super) fn inverse(&mut self, index: usize) -> Option<&mut InverseOperations> {
         let OldValue::Edited(inverse) = &mut self.steps[index].old else { return None };
         Some(inverse)
     }
 
     fn reset(&mut self) {
         self.steps.clear();
-        self.steps.shrink_to(KEPT_BYTES / size_of::<Step>());
+        self.steps.shrink_to(BUFFER_BYTES_KEPT / size_of::<UndoStep>());
         self.arena.clear();
-        self.arena.shrink_to(KEPT_BYTES);
-        if !self.open.is_empty() {
-            self.open.clear();
+        self.arena.shrink_to(BUFFER_BYTES_KEPT);
+        if !self.open_steps.is_empty() {
+            self.open_steps.clear();
         }
-        (self.policy, self.owned_bytes, self.is_moving) = (None, 0, false);
+        (self.real_policy, self.owned_bytes, self.awaits_move_target) = (None, 0, false);
     }
 }
 
@@ -133,12 +134,12 @@ impl UndoLog {
 #[inline]
 #[expect(clippy::ref_option, reason = "it borrows one field of the keyspace")]
 fn recording(log: &Option<Box<UndoLog>>) -> Option<&UndoLog> {
-    log.as_deref().filter(|log| log.policy.is_some())
+    log.as_deref().filter(|log| log.real_policy.is_some())
 }
 
 #[inline]
 fn recording_mut(log: &mut Option<Box<UndoLog>>) -> Option<&mut UndoLog> {
-    log.as_deref_mut().filter(|log| log.policy.is_some())
+    log.as_deref_mut().filter(|log| log.real_policy.is_some())
 }
 
 impl Keyspace<'_> {
@@ -149,14 +150,14 @@ impl Keyspace<'_> {
         // Every write tests the policy anyway. A use-counting policy sends it down the slow path to
         // the undo log, so the fast path of SET needs no extra branch.
         let policy = std::mem::replace(&mut self.policy, Policy::AllLru);
-        self.undo.insert(spare.unwrap_or_default()).policy = Some(policy);
+        self.undo.insert(spare.unwrap_or_default()).real_policy = Some(policy);
     }
 
     /// Commits the writes. Returns the undo log for reuse, unless it still holds cleared tables.
     pub fn end_undo_log(&mut self) -> Option<Box<UndoLog>> {
         self.policy = self.policy();
         self.undo.as_mut()?.reset();
-        self.undo.take_if(|log| log.cleared.is_empty())
+        self.undo.take_if(|log| log.cleared_tables.is_empty())
     }
 
     /// Whether writes are recorded.
@@ -167,19 +168,19 @@ impl Keyspace<'_> {
     /// Bytes that the undo log has copied. Values that were only moved into it do not count.
     pub fn undo_bytes(&self) -> usize {
         recording(&self.undo).map_or(0, |log| {
-            log.steps.len() * size_of::<Step>() + log.arena.len() + log.owned_bytes
+            log.steps.len() * size_of::<UndoStep>() + log.arena.len() + log.owned_bytes
         })
     }
 
     /// The eviction policy.
     pub fn policy(&self) -> Policy {
-        self.undo.as_ref().and_then(|log| log.policy).unwrap_or(self.policy)
+        self.undo.as_ref().and_then(|log| log.real_policy).unwrap_or(self.policy)
     }
 
     /// Call before the entry under `key` is replaced or removed. A large collection is moved into
     /// the undo log, after which its entry must not be read.
     #[inline]
-    pub(super) fn save(&mut self, key: Key<'_>) {
+    pub(super) fn save_for_undo(&mut self, key: Key<'_>) {
         if self.undo.is_some() {
             self.save_entry(key);
         }
@@ -218,7 +219,7 @@ impl Keyspace<'_> {
     /// Call before this range of a string is overwritten. Call with an empty range before the
     /// expiry of any entry changes.
     pub(super) fn save_range(&mut self, key: Key<'_>, range: Range<usize>) {
-        let Some(index) = self.open_step(key) else { return self.save(key) };
+        let Some(index) = self.open_step(key) else { return self.save_for_undo(key) };
         if let Some(log) = &mut self.undo
             && let OldValue::Patched { len, parts } = &mut log.steps[index].old
             && range.start < range.end.min(*len)
@@ -245,12 +246,13 @@ impl Keyspace<'_> {
             return None;
         }
         let old = match table.collection(key.hash, key.bytes) {
-            Ok(collection) => OldValue::Edited(Box::new(Inverse::begin(collection?)?)),
-            Err(_) if entry.value.len() <= COPIED_BYTES_MAX => return None,
+            Ok(collection) => OldValue::Edited(Box::new(InverseOperations::begin(collection?)?)),
+            Err(_) if entry.value.len() <= WHOLE_COPY_BYTES_MAX => return None,
             Err(_) => OldValue::Patched { len: entry.value.len(), parts: Vec::new() },
         };
         let (database, index) = (self.tables.database(), log.steps.len());
-        log.open.insert((database, key.hash, index), table.entry_bytes_of(key.hash, key.bytes)?);
+        log.open_steps
+            .insert((database, key.hash, index), table.entry_bytes_of(key.hash, key.bytes)?);
         log.push(database, key, Some(entry), old);
         Some(index)
     }
@@ -268,10 +270,10 @@ impl Keyspace<'_> {
 
     /// Call before the collection under `key` is taken out, to be stored under another key.
     pub(super) fn save_move_source(&mut self, key: Key<'_>) {
-        let Some(index) = self.open_step(key) else { return self.save(key) };
+        let Some(index) = self.open_step(key) else { return self.save_for_undo(key) };
         let Some(log) = &mut self.undo else { return };
         log.close(index, 0);
-        log.is_moving = true;
+        log.awaits_move_target = true;
         let entry = self.tables.selected.get(key.hash, key.bytes);
         log.push(self.tables.database(), key, entry, OldValue::MovedAway);
     }
@@ -279,7 +281,7 @@ impl Keyspace<'_> {
     /// Call after a collection was stored under `key`, which was [saved](Self::save) before.
     pub(super) fn save_move_target(&mut self, key: Key<'_>) {
         if let Some(log) = recording_mut(&mut self.undo)
-            && std::mem::take(&mut log.is_moving)
+            && std::mem::take(&mut log.awaits_move_target)
         {
             log.push(self.tables.database(), key, None, OldValue::MovedHere);
             self.open_new_step(key, true);
@@ -289,9 +291,9 @@ impl Keyspace<'_> {
     /// Keeps the table that the selected database had before it was cleared.
     pub(super) fn save_cleared(&mut self, table: Tables) {
         let (database, log) = (self.tables.database(), self.undo.get_or_insert_default());
-        log.cleared.push(table);
-        if log.policy.is_some() {
-            log.open.retain(|(step_database, ..), _| *step_database != database);
+        log.cleared_tables.push(table);
+        if log.real_policy.is_some() {
+            log.open_steps.retain(|(step_database, ..), _| *step_database != database);
             log.push(database, Key { bytes: b"", hash: 0 }, None, OldValue::Cleared);
         }
     }

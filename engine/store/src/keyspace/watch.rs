@@ -10,7 +10,7 @@ use crate::collection::{CollectionError, Editor, Kind};
 
 /// Set in the token of an absent key, whose other bits are the slot's next version. Without this
 /// bit the token could equal the version that the key gets next.
-const ABSENT: u64 = 1 << 63;
+const ABSENT_KEY_FLAG: u64 = 1 << 63;
 
 impl Keyspace<'_> {
     /// Returns a token that [`Self::is_unmodified`] accepts until `key` is modified. Until then
@@ -37,7 +37,7 @@ impl Keyspace<'_> {
     /// # Errors
     ///
     /// As [`Self::alter`].
-    pub fn alter_unwatched<R>(
+    pub fn edit_unwatched<R>(
         &mut self,
         key: Key<'_>,
         kind: Kind,
@@ -81,7 +81,7 @@ impl Keyspace<'_> {
 
     /// The token that `key` gets without a record, and whether it needs a record.
     fn current_token(&mut self, key: Key<'_>) -> (u64, bool) {
-        let absent = (ABSENT | self.version.packed(), true);
+        let absent = (ABSENT_KEY_FLAG | self.version.packed(), true);
         let entry = self.get(key);
         entry.map_or(absent, |entry| (entry.version.packed(), entry.kind() == Some(Kind::Stream)))
     }

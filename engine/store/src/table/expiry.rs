@@ -16,8 +16,8 @@ pub(super) struct Sweep {
 
 impl SlotTable {
     /// Number of entries with a time to live, expired ones included.
-    pub fn expiring(&self) -> usize {
-        self.expiring
+    pub fn entries_with_ttl(&self) -> usize {
+        self.entries_with_ttl
     }
 
     /// A lower bound on the earliest expiry; `None` if no entry expires.
@@ -51,7 +51,7 @@ impl SlotTable {
         let entries_max = entries_max.max(1);
         let mut left = entries_max;
         loop {
-            let (first, next_part) = self.parts.bounds(sweep.cursor);
+            let (first, next_part) = self.parts.hash_range_of_part(sweep.cursor);
             let skip = sweep.cursor == first
                 && matches!(self.parts, Parts::Many(_))
                 && self.parts.part(first).first_expiry() > now.0;
@@ -105,7 +105,7 @@ impl SlotTable {
             position = next;
             *left = left.saturating_sub(group.len());
             if *left == 0 {
-                let (first, _) = self.parts.bounds(sweep.cursor);
+                let (first, _) = self.parts.hash_range_of_part(sweep.cursor);
                 return part.first_hash(position).map(|hash| first | hash);
             }
         }
@@ -128,7 +128,7 @@ impl SlotTable {
     pub(crate) fn clear_first_expiry(&mut self) {
         let mut at = Some(0);
         while let Some(hash) = at {
-            let (first, next_part) = self.parts.bounds(hash);
+            let (first, next_part) = self.parts.hash_range_of_part(hash);
             self.parts.change(first, |part| part.set_first_expiry(u64::MAX));
             at = next_part;
         }

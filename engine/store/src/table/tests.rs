@@ -101,7 +101,7 @@ struct TableAndModel {
 impl TableAndModel {
     fn new(mask: usize) -> Self {
         let hasher = HASHER.masked(MASKS[mask]);
-        let hasher = if mask == LAST_BUCKET { hasher.or(0xffff << 48) } else { hasher };
+        let hasher = if mask == LAST_BUCKET { hasher.with_bits_set(0xffff << 48) } else { hasher };
         let many_max = if mask == 0 { u16::MAX } else { 200 };
         let (table, model) = (SlotTable::new(), BTreeMap::new());
         Self { table, model, hasher, many_max, version: Version::ZERO }
@@ -230,7 +230,7 @@ impl TableAndModel {
 
     fn check(&self) {
         let expiring = self.model.values().filter(|modeled| modeled.expires.is_some());
-        assert_eq!(self.table.expiring(), expiring.count());
+        assert_eq!(self.table.entries_with_ttl(), expiring.count());
         assert_eq!(self.table.len(), self.model.len());
         assert_eq!(self.table.is_empty(), self.model.is_empty());
         let first = self.model.values().filter_map(|modeled| modeled.expires).min();
@@ -271,7 +271,7 @@ impl TableAndModel {
             let part = self.table.parts.part(at);
             assert!(part.len() * 8 <= part.bucket_bytes() * 3 / 4, "overloaded");
             table += part.bucket_bytes();
-            match self.table.parts.bounds(at).1 {
+            match self.table.parts.hash_range_of_part(at).1 {
                 Some(next_part) => at = next_part,
                 None => break,
             }

@@ -1,7 +1,7 @@
 //! Iteration over a table in hash order, for SCAN, snapshots, eviction and defragmentation.
 
 use super::SlotTable;
-use crate::raw::Handle;
+use crate::raw::EntryHandle;
 use crate::{Entry, KeyHasher};
 
 /// The top hash bits that a SCAN cursor holds. With 25 million entries in one slot, about 24
@@ -25,7 +25,7 @@ impl SlotTable {
         from: u64,
         visit: impl FnMut(u64, Entry<'_>) -> bool,
     ) -> Option<u64> {
-        self.walk_by(u64::MAX, hasher, from, visit)
+        self.walk_with_mask(u64::MAX, hasher, from, visit)
     }
 
     /// A [`Self::walk`] whose result fits into a cursor: entries that share the top [`WALK_BITS`]
@@ -36,20 +36,20 @@ impl SlotTable {
         from: u64,
         visit: impl FnMut(u64, Entry<'_>) -> bool,
     ) -> Option<u64> {
-        self.walk_by(WALK_MASK, hasher, from, visit)
+        self.walk_with_mask(WALK_MASK, hasher, from, visit)
     }
 
     /// Visits all entries in arbitrary order, which avoids hashing and sorting them. Meant for a
     /// table that fits into the CPU cache.
     pub(crate) fn visit_all(&self, mut visit: impl FnMut(Entry<'_>)) {
-        for at in std::iter::successors(Some(0), |at| self.parts.bounds(*at).1) {
+        for at in std::iter::successors(Some(0), |at| self.parts.hash_range_of_part(*at).1) {
             let part = self.parts.part(at);
-            part.handles().for_each(Handle::prefetch_for_copy);
-            part.handles().map(Handle::entry).for_each(&mut visit);
+            part.handles().for_each(EntryHandle::prefetch_for_copy);
+            part.handles().map(EntryHandle::entry).for_each(&mut visit);
         }
     }
 
-    fn walk_by(
+    fn walk_with_mask(
         &self,
         mask: u64,
         hasher: &KeyHasher,
@@ -80,7 +80,7 @@ impl SlotTable {
                     }
                 }
             }
-            at = self.parts.bounds(at).1?;
+            at = self.parts.hash_range_of_part(at).1?;
         }
     }
 
@@ -91,11 +91,11 @@ impl SlotTable {
         &mut self,
         from: u64,
         group: &mut Vec<usize>,
-        mut visit: impl FnMut(&mut Handle) -> bool,
+        mut visit: impl FnMut(&mut EntryHandle) -> bool,
     ) -> Option<u64> {
         let mut at = from;
         loop {
-            let (first, next_part) = self.parts.bounds(at);
+            let (first, next_part) = self.parts.hash_range_of_part(at);
             let part = self.parts.part_mut(at);
             let mut position = part.position(at);
             while let Some(next) = part.collect_run(position, group) {

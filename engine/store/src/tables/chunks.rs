@@ -23,7 +23,7 @@ impl Tables {
         to: &mut Vec<u8>,
     ) -> Option<Cursor> {
         let mut chunk =
-            Chunk { hasher, bytes_target, to, operations: Vec::new(), unfinished: None };
+            Chunk { hasher, bytes_target, to, operations: Vec::new(), resume_cursor: None };
         let end = if from.place > 0 {
             self.iter().for_each(|source| chunk.resume_collections(source, from));
             Some(from.below)
@@ -43,7 +43,7 @@ impl Tables {
         } else {
             self.write_all_tables(&mut chunk, from.below)
         };
-        chunk.unfinished.or(end.map(Cursor::from))
+        chunk.resume_cursor.or(end.map(Cursor::from))
     }
 
     /// Writes the entries of several tables up to a common hash, and returns that hash.
@@ -75,7 +75,8 @@ impl Tables {
                 match collection_of(table, hasher, entry) {
                     Some(collection) => {
                         let digest = collection.digest(hasher).to_le_bytes();
-                        alter_record(entry, collection, &digest).write_in(database, &mut bytes);
+                        collection_edit_record(entry, collection, &digest)
+                            .write_in(database, &mut bytes);
                     }
                     None => Record::Put(entry).write_in(database, &mut bytes),
                 }
@@ -98,7 +99,7 @@ struct Chunk<'a> {
     /// Where to resume the collections that did not fit. Their keys share one hash, as the same key
     /// does in several databases. The lowest place wins, since sending an element twice is
     /// harmless.
-    unfinished: Option<Cursor>,
+    resume_cursor: Option<Cursor>,
 }
 
 impl Chunk<'_> {
@@ -112,9 +113,9 @@ impl Chunk<'_> {
             inside.map_or((0, usize::MAX), |cursor| (cursor.place, self.bytes_target));
         self.operations.clear();
         let next = collection.write(from, bytes_target, &mut self.operations);
-        alter_record(entry, collection, &self.operations).write_in(database, self.to);
+        collection_edit_record(entry, collection, &self.operations).write_in(database, self.to);
         let next = inside.zip(next).map(|(cursor, place)| Cursor { place, ..cursor });
-        self.unfinished = self.unfinished.into_iter().chain(next).min();
+        self.resume_cursor = self.resume_cursor.into_iter().chain(next).min();
     }
 
     fn resume_collections(&mut self, source: Source<'_>, from: Cursor) {
@@ -130,7 +131,7 @@ impl Chunk<'_> {
     }
 }
 
-pub(super) fn alter_record<'a>(
+pub(super) fn collection_edit_record<'a>(
     entry: Entry<'a>,
     collection: Collection<'_>,
     operations: &'a [u8],

@@ -17,7 +17,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 
 use super::Tables;
-use super::chunks::{alter_record, collection_of};
+use super::chunks::{collection_edit_record, collection_of};
 use crate::KeyHasher;
 use crate::record::{self, Record};
 
@@ -25,7 +25,7 @@ impl Tables {
     /// The part of `records`, the latest change of these tables, that a receiver at `cursor` needs.
     /// `None` if it exceeds [`CHANGE_BYTES_MAX`] or a record is malformed: the transfer must
     /// restart.
-    pub fn records_behind(
+    pub fn records_behind_cursor(
         &self,
         hasher: &KeyHasher,
         mut records: &[u8],
@@ -59,7 +59,7 @@ impl Tables {
             }
         }
         for (database, key) in lacking {
-            self.write_whole(hasher, database, key, &mut behind);
+            self.write_whole_entry(hasher, database, key, &mut behind);
             if behind.len() > CHANGE_BYTES_MAX {
                 break;
             }
@@ -69,7 +69,13 @@ impl Tables {
 
     /// Appends the record that creates a key, if the key exists. The record is truncated only if it
     /// exceeds [`CHANGE_BYTES_MAX`].
-    fn write_whole(&self, hasher: &KeyHasher, database: Database, key: &[u8], to: &mut Vec<u8>) {
+    fn write_whole_entry(
+        &self,
+        hasher: &KeyHasher,
+        database: Database,
+        key: &[u8],
+        to: &mut Vec<u8>,
+    ) {
         let Some((_, table)) = self.iter().find(|(table_database, _)| *table_database == database)
         else {
             return;
@@ -80,6 +86,6 @@ impl Tables {
         };
         let mut operations = Vec::new();
         collection.write(0, CHANGE_BYTES_MAX + 1, &mut operations);
-        alter_record(entry, collection, &operations).write_in(database, to);
+        collection_edit_record(entry, collection, &operations).write_in(database, to);
     }
 }

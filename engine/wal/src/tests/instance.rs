@@ -115,7 +115,7 @@ impl Instance {
             );
             let mut history =
                 SlotHistory { table: read.table.unwrap_or_default(), last, states: Vec::new() };
-            wals[index % SHARDS].rewritten.set(history.state(index).slot, read.is_rewritten);
+            wals[index % SHARDS].rewritten_slots.set(history.state(index).slot, read.is_rewritten);
             if is_new {
                 wals[index % SHARDS].write_checkpoint(&history.state(index));
             }
@@ -169,7 +169,7 @@ impl Instance {
         let slot = history.state(index).slot;
         match self.rng.below(40) {
             0 => drop(wal.write_checkpoint(&history.state(index))),
-            1 => wal.fall_behind(slot, history.table.bytes()),
+            1 => wal.suspend_logging(slot, history.table.bytes()),
             2 if history.table.bytes() > SEGMENT_BYTES / 2 => {
                 wal.expect_snapshot(slot, history.table.bytes());
                 wal.restart_checkpoint(slot);
@@ -200,7 +200,7 @@ impl Instance {
                     .iter_mut()
                     .for_each(|(block_seq, _)| *block_seq = wal.block_seq().min(*block_seq));
             }
-            let synced = wal.handle_status(self.writer.status(index % SHARDS));
+            let synced = wal.on_disk_status(self.writer.status(index % SHARDS));
             let durable_count =
                 history.states.partition_point(|(block_seq, _)| *block_seq <= synced);
             history.states.drain(..durable_count - 1);

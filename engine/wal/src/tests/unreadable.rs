@@ -2,7 +2,7 @@
 
 use super::{short_wal, start};
 use crate::backup::Backup;
-use crate::node_file::{COPIES, NodeFile};
+use crate::node_file::{FILE_NAMES, NodeFile};
 use crate::segment::{BLOCK_HEADER_BYTES, segment_name};
 use crate::simulated::Disk;
 use crate::{Directory, DiskError};
@@ -68,7 +68,7 @@ fn a_sector_that_fails_between_the_check_and_the_copy_is_damage() {
 
 #[test]
 fn one_unreadable_copy_of_the_node_file_is_recreated_from_the_other() {
-    for name in COPIES {
+    for name in FILE_NAMES {
         let (mut disk, instance) = short_wal();
         disk.make_unreadable(name, 3);
         assert!(Backup::verify(&mut disk).unwrap().damage.is_none());
@@ -84,7 +84,7 @@ fn one_unreadable_copy_of_the_node_file_is_recreated_from_the_other() {
 fn a_directory_with_two_unreadable_copies_is_not_taken_for_a_new_one() {
     let mut disk = Disk::default();
     NodeFile::blank("a").write(&mut disk).unwrap();
-    for name in COPIES {
+    for name in FILE_NAMES {
         disk.make_unreadable(name, 3);
     }
     assert!(matches!(start(&disk), Err(DiskError::NodeFile)));

@@ -17,23 +17,23 @@ pub(super) struct Backoff {
     /// When the last checkpoint completed or was abandoned.
     last_checkpoint: Option<Moment>,
     pause: Duration,
-    until: Moment,
+    paused_until: Moment,
 }
 
 impl Backoff {
-    pub(super) fn note_checkpoint(&mut self, now: Moment) {
+    pub(super) fn on_checkpoint_ended(&mut self, now: Moment) {
         self.last_checkpoint = Some(now);
     }
 
     /// Call when another checkpoint is needed. Returns when it may start.
-    pub(super) fn next(&mut self, now: Moment) -> Moment {
-        if self.until <= now {
+    pub(super) fn next_start_time(&mut self, now: Moment) -> Moment {
+        if self.paused_until <= now {
             let is_recent = self.last_checkpoint.is_some_and(|last| now.since(last) < RESET_AFTER);
             let doubled = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
             self.pause = if is_recent { doubled } else { Duration::ZERO };
-            self.until = now + self.pause;
+            self.paused_until = now + self.pause;
         }
-        self.until
+        self.paused_until
     }
 }
 
@@ -46,9 +46,13 @@ mod tests {
         let (mut backoff, mut now) = (Backoff::default(), Moment(0));
         let pauses = [0, 0, 0, 0, 0, 0, 0, 59, 60].map(|quiet_seconds| {
             let needed = now + Duration::from_secs(quiet_seconds);
-            now = backoff.next(needed);
-            assert_eq!(backoff.next(needed), now, "slots that fall behind together share a pause");
-            backoff.note_checkpoint(now);
+            now = backoff.next_start_time(needed);
+            assert_eq!(
+                backoff.next_start_time(needed),
+                now,
+                "slots that fall behind together share a pause"
+            );
+            backoff.on_checkpoint_ended(now);
             now.since(needed).as_secs()
         });
         assert_eq!(pauses, [0, 1, 2, 4, 8, 16, 32, 32, 0]);

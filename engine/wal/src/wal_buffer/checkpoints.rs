@@ -23,21 +23,25 @@ pub(super) struct Rewrite {
     /// Index of the current slot among the shard's slots.
     slot_index: usize,
     /// That slot and its cursor, if its checkpoint has started.
-    in_progress: Option<(Slot, Cursor)>,
-    owed_bytes: usize,
+    current_checkpoint: Option<(Slot, Cursor)>,
+    pending_checkpoint_bytes: usize,
     /// When the next checkpoint bytes are owed even if nothing changes.
-    due: Moment,
+    next_idle_chunk_at: Moment,
 }
 
 impl Rewrite {
     /// Adds to the checkpoint bytes owed, for `bytes` of WAL growth outside of the rewrite.
     #[inline]
-    pub(super) fn keep_up_with(&mut self, bytes: usize) {
-        self.owed_bytes += CHECKPOINT_BYTES_PER_CHANGE_BYTE * bytes;
+    pub(super) fn on_wal_growth(&mut self, bytes: usize) {
+        self.pending_checkpoint_bytes += CHECKPOINT_BYTES_PER_CHANGE_BYTE * bytes;
     }
 
     pub(super) fn deadline(&self, now: Moment) -> Moment {
-        if self.owed_bytes >= CHUNK_BYTES_TARGET { now } else { self.due }
+        if self.pending_checkpoint_bytes >= CHUNK_BYTES_TARGET {
+            now
+        } else {
+            self.next_idle_chunk_at
+        }
     }
 }
 
@@ -46,16 +50,17 @@ impl WalBuffer {
     #[cold]
     pub fn write_checkpoint(&mut self, state: &SlotState<'_>) -> usize {
         self.reset_slot(state.slot);
-        WalItem::CheckpointBegin { replaces: true }.write(state.slot, &mut self.open_block.bytes);
+        WalItem::CheckpointBegin { replaces_state: true }
+            .write(state.slot, &mut self.open_block.bytes);
         let (mut cursor, mut written) = (Some(Cursor::START), 0);
         while let Some(from) = cursor {
             let (next, bytes) = self.write_chunk(state, from);
             (cursor, written) = (next, written + bytes);
         }
         if self.rewrite.is_some() {
-            self.rewritten.insert(state.slot);
+            self.rewritten_slots.insert(state.slot);
         }
-        self.account(state.slot, state.position.last, written);
+        self.track_logged_change(state.slot, state.position.last, written);
         written
     }
 
@@ -80,7 +85,7 @@ impl WalBuffer {
             self.open_block.has_rename |= !self.is_unlogged(slot);
             return self.log_change(slot, position.last, records);
         };
-        let Some(behind) = table.records_behind(&self.hasher, records, cursor) else {
+        let Some(behind) = table.records_behind_cursor(&self.hasher, records, cursor) else {
             return self.log_change_as_checkpoint(state);
         };
         self.open_block.has_rename = true;
@@ -92,7 +97,7 @@ impl WalBuffer {
         WalItem::Change { version: position.last, records }.write(slot, &mut self.open_block.bytes);
         WalItem::Chunk { cursor: cursor.below, records: &behind }
             .write(slot, &mut self.open_block.bytes);
-        self.account(slot, position.last, records.len() + behind.len());
+        self.track_logged_change(slot, position.last, records.len() + behind.len());
     }
 
     /// The cursor of the slot's checkpoint, if one is being written.
@@ -101,7 +106,7 @@ impl WalBuffer {
             return self.incremental_checkpoints.get(&slot)?.cursor();
         }
         self.rewrite?
-            .in_progress
+            .current_checkpoint
             .filter(|(in_progress, _)| *in_progress == slot)
             .map(|(_, cursor)| cursor)
     }
@@ -114,12 +119,12 @@ impl WalBuffer {
 
     /// Clears a slot's unlogged mark and checkpoint progress, when its WAL state is superseded.
     pub(super) fn reset_slot(&mut self, slot: Slot) {
-        self.unlogged.remove(slot);
+        self.unlogged_slots.remove(slot);
         if self.incremental_checkpoints.remove(&slot).is_some() {
-            self.backoff.note_checkpoint(self.now.moment);
+            self.backoff.on_checkpoint_ended(self.now.moment);
         }
         if let Some(rewrite) = &mut self.rewrite {
-            rewrite.in_progress.take_if(|(in_progress, _)| *in_progress == slot);
+            rewrite.current_checkpoint.take_if(|(in_progress, _)| *in_progress == slot);
         }
     }
 
@@ -132,7 +137,7 @@ impl WalBuffer {
     ) -> (Option<Cursor>, usize) {
         self.seal_if_full();
         let SlotState { slot, position, table } = *state;
-        let (before, records) = (self.open_block.bytes.len(), &mut self.chunk);
+        let (before, records) = (self.open_block.bytes.len(), &mut self.chunk_scratch);
         let next = table.write_chunk(&self.hasher, from, CHUNK_BYTES_TARGET, records);
         if !records.is_empty() {
             WalItem::Chunk { cursor: next.map_or(u64::MAX, |next| next.below), records }
@@ -150,10 +155,13 @@ impl WalBuffer {
 
     /// Whether there is an unlogged slot, and the disk has capacity for its checkpoint.
     #[inline]
-    pub(super) fn may_catch_up(&self) -> bool {
-        !self.unlogged.is_empty()
+    pub(super) fn may_checkpoint_unlogged(&self) -> bool {
+        !self.unlogged_slots.is_empty()
             && (self.has_spare_capacity()
-                || self.incremental_checkpoints.values().any(IncrementalCheckpoint::owes_chunk))
+                || self
+                    .incremental_checkpoints
+                    .values()
+                    .any(IncrementalCheckpoint::must_write_chunk))
             && self.fault().is_none()
     }
 
@@ -162,12 +170,12 @@ impl WalBuffer {
     }
 
     /// Writes checkpoints of the next unlogged slots.
-    pub(super) fn catch_up(&mut self, slots: &impl SlotSource) {
+    pub(super) fn checkpoint_unlogged_slots(&mut self, slots: &impl SlotSource) {
         let (mut written, mut from) = (0, 0);
         while written < BLOCK_BYTES_TARGET
             && self.has_small_unlogged_slots()
             && self.has_spare_capacity()
-            && let Some(slot) = self.unlogged.first_from(from)
+            && let Some(slot) = self.unlogged_slots.first_from(from)
         {
             from = slot.index() + 1;
             match slots.state(slot) {
@@ -178,7 +186,7 @@ impl WalBuffer {
                     self.prioritize_checkpoint(slot);
                 }
                 Some(state) => written += self.write_checkpoint(&state),
-                None => self.unlogged.remove(slot),
+                None => self.unlogged_slots.remove(slot),
             }
         }
         self.write_incremental_checkpoint(slots, BLOCK_BYTES_TARGET.saturating_sub(written));
@@ -186,44 +194,48 @@ impl WalBuffer {
 
     /// Whether any unlogged slot is small enough to checkpoint in one turn.
     pub(super) fn has_small_unlogged_slots(&self) -> bool {
-        self.unlogged.len() > self.incremental_checkpoints.len()
+        self.unlogged_slots.len() > self.incremental_checkpoints.len()
     }
 
     /// When [`Self::catch_up`] has work.
-    pub(super) fn catch_up_due(&self) -> Moment {
-        let large = self.incremental_checkpoints.values().map(IncrementalCheckpoint::due).min();
+    pub(super) fn unlogged_checkpoint_deadline(&self) -> Moment {
+        let large =
+            self.incremental_checkpoints.values().map(IncrementalCheckpoint::next_chunk_at).min();
         large.filter(|_| !self.has_small_unlogged_slots()).unwrap_or_default().max(self.now.moment)
     }
 
     /// Continues the WAL rewrite by the bytes that are owed.
     pub(super) fn continue_rewrite(&mut self, slots: &impl SlotSource) {
         let Some(mut rewrite) = self.rewrite else { return };
-        if rewrite.due <= self.now.moment {
-            rewrite.due = self.now.moment + BATCH_DELAY;
+        if rewrite.next_idle_chunk_at <= self.now.moment {
+            rewrite.next_idle_chunk_at = self.now.moment + BATCH_DELAY;
             if self.has_spare_capacity() {
-                rewrite.owed_bytes = rewrite.owed_bytes.max(IDLE_CHECKPOINT_BYTES);
+                rewrite.pending_checkpoint_bytes =
+                    rewrite.pending_checkpoint_bytes.max(IDLE_CHECKPOINT_BYTES);
             }
         }
         let mut written = 0;
-        while rewrite.owed_bytes >= CHUNK_BYTES_TARGET && written < BLOCK_BYTES_TARGET {
+        while rewrite.pending_checkpoint_bytes >= CHUNK_BYTES_TARGET && written < BLOCK_BYTES_TARGET
+        {
             let Some(slot) = slots.slot_at(rewrite.slot_index) else {
                 (self.open_block.ends_rewrite, self.rewrite) = (true, None);
-                self.rewritten.clear();
+                self.rewritten_slots.clear();
                 return self.seal();
             };
-            let state = slots.state(slot).filter(|_| !self.rewritten.contains(slot));
-            let from = rewrite.in_progress.take().map(|(_, cursor)| cursor);
-            let bytes = if let Some(state) = state.filter(|_| self.unlogged.contains(slot)) {
+            let state = slots.state(slot).filter(|_| !self.rewritten_slots.contains(slot));
+            let from = rewrite.current_checkpoint.take().map(|(_, cursor)| cursor);
+            let bytes = if let Some(state) = state.filter(|_| self.unlogged_slots.contains(slot)) {
                 // The rewrite stays at this slot until the slot has a checkpoint in this rewrite.
                 self.checkpoint_for_rewrite(&state)
             } else {
                 let (next, bytes) =
                     state.map_or((None, 0), |state| self.write_rewrite_chunk(&state, from));
-                rewrite.in_progress = next.map(|cursor| (slot, cursor));
+                rewrite.current_checkpoint = next.map(|cursor| (slot, cursor));
                 rewrite.slot_index += usize::from(next.is_none());
                 bytes
             };
-            rewrite.owed_bytes = rewrite.owed_bytes.saturating_sub(bytes);
+            rewrite.pending_checkpoint_bytes =
+                rewrite.pending_checkpoint_bytes.saturating_sub(bytes);
             written += bytes;
         }
         self.rewrite = Some(rewrite);
@@ -236,7 +248,7 @@ impl WalBuffer {
         from: Option<Cursor>,
     ) -> (Option<Cursor>, usize) {
         if from.is_none() {
-            WalItem::CheckpointBegin { replaces: false }
+            WalItem::CheckpointBegin { replaces_state: false }
                 .write(state.slot, &mut self.open_block.bytes);
         }
         self.write_chunk(state, from.unwrap_or(Cursor::START))

@@ -28,11 +28,11 @@ const CHANGE_BYTES_PER_CHECKPOINT_BYTE: usize = 4;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct IncrementalCheckpoint {
     /// When the slot became unlogged. Unused if the disk is behind.
-    since: Moment,
+    unlogged_since: Moment,
     /// When the backoff pause before the checkpoint ends.
     resumes_at: Moment,
     /// True if the disk fell behind the slot's changes; false if a snapshot arrived.
-    is_behind: bool,
+    is_due_to_disk_lag: bool,
     /// Clients or another node are waiting for the checkpoint.
     is_urgent: bool,
     progress: Option<Progress>,
@@ -42,19 +42,20 @@ pub(super) struct IncrementalCheckpoint {
 struct Progress {
     cursor: Cursor,
     /// The number of rewrites that had started before this checkpoint.
-    rewrites: u64,
+    rewrites_at_start: u64,
     /// Bytes that the checkpoint still has to write to keep pace with the changes.
-    owed_bytes: usize,
+    pending_checkpoint_bytes: usize,
 }
 
 impl IncrementalCheckpoint {
-    pub(super) fn due(&self) -> Moment {
+    pub(super) fn next_chunk_at(&self) -> Moment {
         if self.is_urgent || self.progress.is_some() { Moment(0) } else { self.resumes_at }
     }
 
     /// Whether the next chunk must be written even if the disk is busy.
-    pub(super) fn owes_chunk(&self) -> bool {
-        self.progress.is_some_and(|progress| progress.owed_bytes >= CHUNK_BYTES_TARGET)
+    pub(super) fn must_write_chunk(&self) -> bool {
+        self.progress
+            .is_some_and(|progress| progress.pending_checkpoint_bytes >= CHUNK_BYTES_TARGET)
     }
 
     pub(super) fn cursor(&self) -> Option<Cursor> {
@@ -63,7 +64,7 @@ impl IncrementalCheckpoint {
 
     /// Whether the slot has a non-durable change that is older than the sync policy allows.
     fn is_overdue(&self, now: Moment) -> bool {
-        self.is_behind || now.since(self.since) >= LAG_MAX
+        self.is_due_to_disk_lag || now.since(self.unlogged_since) >= LAG_MAX
     }
 }
 
@@ -76,9 +77,12 @@ impl WalBuffer {
     /// over the next turns.
     pub fn expect_snapshot(&mut self, slot: Slot, slot_bytes: usize) {
         if self.is_large(slot_bytes) {
-            let (since, is_behind) = (self.now.moment, self.is_unlogged(slot));
-            let planned =
-                IncrementalCheckpoint { since, is_behind, ..IncrementalCheckpoint::default() };
+            let (unlogged_since, is_due_to_disk_lag) = (self.now.moment, self.is_unlogged(slot));
+            let planned = IncrementalCheckpoint {
+                unlogged_since,
+                is_due_to_disk_lag,
+                ..IncrementalCheckpoint::default()
+            };
             self.incremental_checkpoints.entry(slot).or_insert(planned);
             self.mark_unlogged(slot);
         }
@@ -96,16 +100,16 @@ impl WalBuffer {
     pub(super) fn postpone_checkpoint(&mut self, slot: Slot, slot_bytes: usize) {
         match self.incremental_checkpoints.get(&slot) {
             None if !self.is_large(slot_bytes) => return,
-            Some(IncrementalCheckpoint { progress: None, is_behind: true, .. }) => return,
+            Some(IncrementalCheckpoint { progress: None, is_due_to_disk_lag: true, .. }) => return,
             Some(IncrementalCheckpoint { progress: Some(_), .. }) => {
-                self.backoff.note_checkpoint(self.now.moment);
+                self.backoff.on_checkpoint_ended(self.now.moment);
             }
             _ => {}
         }
-        let resumes_at = self.backoff.next(self.now.moment);
+        let resumes_at = self.backoff.next_start_time(self.now.moment);
         let postponed = IncrementalCheckpoint {
             resumes_at,
-            is_behind: true,
+            is_due_to_disk_lag: true,
             ..IncrementalCheckpoint::default()
         };
         self.incremental_checkpoints.insert(slot, postponed);
@@ -138,7 +142,7 @@ impl WalBuffer {
     /// may take as long as it needs if nothing waits for it.
     pub fn has_overdue_unlogged_slots(&self) -> bool {
         let counts = |it: &IncrementalCheckpoint| {
-            it.is_behind || it.is_urgent && it.is_overdue(self.now.moment)
+            it.is_due_to_disk_lag || it.is_urgent && it.is_overdue(self.now.moment)
         };
         self.has_small_unlogged_slots() || self.incremental_checkpoints.values().any(counts)
     }
@@ -168,10 +172,11 @@ impl WalBuffer {
             if let Some(progress) =
                 self.incremental_checkpoints.get_mut(&slot).and_then(|it| it.progress.as_mut())
             {
-                progress.owed_bytes += behind.len().div_ceil(CHANGE_BYTES_PER_CHECKPOINT_BYTE);
+                progress.pending_checkpoint_bytes +=
+                    behind.len().div_ceil(CHANGE_BYTES_PER_CHECKPOINT_BYTE);
             }
             if let Some(rewrite) = &mut self.rewrite {
-                rewrite.keep_up_with(behind.len());
+                rewrite.on_wal_growth(behind.len());
             }
             self.seal_if_full();
         }
@@ -183,26 +188,27 @@ impl WalBuffer {
         slots: &impl SlotSource,
         bytes_target: usize,
     ) {
-        let due = self.incremental_checkpoints.iter().filter(|(_, it)| self.may_write(it));
+        let due = self.incremental_checkpoints.iter().filter(|(_, it)| self.may_write_chunk(it));
         let first = due.min_by_key(|(_, it)| (!it.is_urgent, it.progress.is_none()));
         let Some((&slot, _)) = first else { return };
         let Some(state) = slots.state(slot) else { return self.reset_slot(slot) };
         let mut written = 0;
         while written < bytes_target
-            && self.incremental_checkpoints.get(&slot).is_some_and(|it| self.may_write(it))
+            && self.incremental_checkpoints.get(&slot).is_some_and(|it| self.may_write_chunk(it))
         {
             written += self.write_incremental_chunk(&state);
         }
     }
 
-    fn may_write(&self, checkpoint: &IncrementalCheckpoint) -> bool {
-        checkpoint.owes_chunk() || self.has_spare_capacity() && checkpoint.due() <= self.now.moment
+    fn may_write_chunk(&self, checkpoint: &IncrementalCheckpoint) -> bool {
+        checkpoint.must_write_chunk()
+            || self.has_spare_capacity() && checkpoint.next_chunk_at() <= self.now.moment
     }
 
     /// Completes the checkpoints of received snapshots at once, for a node that is stopping.
     pub fn finish_snapshot_checkpoints(&mut self, slots: &impl SlotSource) {
         while let Some((&slot, _)) =
-            self.incremental_checkpoints.iter().find(|(_, it)| !it.is_behind)
+            self.incremental_checkpoints.iter().find(|(_, it)| !it.is_due_to_disk_lag)
         {
             if let Some(state) = slots.state(slot) {
                 self.write_incremental_chunk(&state);
@@ -217,7 +223,9 @@ impl WalBuffer {
     /// abort every incremental checkpoint, so there the checkpoint is written in one turn.
     pub(super) fn checkpoint_for_rewrite(&mut self, state: &SlotState<'_>) -> usize {
         let checkpoint = self.incremental_checkpoints.get(&state.slot);
-        if self.fault().is_none() && checkpoint.is_some_and(|it| it.due() <= self.now.moment) {
+        if self.fault().is_none()
+            && checkpoint.is_some_and(|it| it.next_chunk_at() <= self.now.moment)
+        {
             self.write_incremental_chunk(state)
         } else {
             self.write_checkpoint(state)
@@ -230,14 +238,19 @@ impl WalBuffer {
         let progress =
             self.incremental_checkpoints.get(&slot).and_then(|checkpoint| checkpoint.progress);
         let progress = progress.unwrap_or_else(|| {
-            WalItem::CheckpointBegin { replaces: true }.write(slot, &mut self.open_block.bytes);
-            Progress { cursor: Cursor::START, rewrites: self.status.rewrites, owed_bytes: 0 }
+            WalItem::CheckpointBegin { replaces_state: true }
+                .write(slot, &mut self.open_block.bytes);
+            Progress {
+                cursor: Cursor::START,
+                rewrites_at_start: self.status.rewrites,
+                pending_checkpoint_bytes: 0,
+            }
         });
         let (next, bytes) = self.write_chunk(state, progress.cursor);
         if let Some(cursor) = next {
             let progress = Progress {
                 cursor,
-                owed_bytes: progress.owed_bytes.saturating_sub(bytes),
+                pending_checkpoint_bytes: progress.pending_checkpoint_bytes.saturating_sub(bytes),
                 ..progress
             };
             self.incremental_checkpoints.entry(slot).or_default().progress = Some(progress);
@@ -245,10 +258,10 @@ impl WalBuffer {
         }
         self.reset_slot(slot);
         // A checkpoint that predates the rewrite has chunks in segments that will be deleted.
-        if self.rewrite.is_some() && progress.rewrites == self.status.rewrites {
-            self.rewritten.insert(slot);
+        if self.rewrite.is_some() && progress.rewrites_at_start == self.status.rewrites {
+            self.rewritten_slots.insert(slot);
         }
-        self.account(slot, state.position.last, 0);
+        self.track_logged_change(slot, state.position.last, 0);
         bytes
     }
 }

@@ -10,7 +10,7 @@ use piccolo_schema::ids::NodeId;
 use crate::directory::{Directory, is_out_of_space};
 use crate::error::FORMAT;
 use crate::message::Block;
-use crate::node_file::{COPIES, NodeFile};
+use crate::node_file::{FILE_NAMES, NodeFile};
 use crate::reader::Reader;
 use crate::segment::{
     BlockHeader, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name, segment_number,
@@ -30,10 +30,10 @@ pub(crate) struct SegmentChain<D> {
     node: NodeFile,
     instance: NodeId,
     /// The size of each closed, non-empty segment, by number.
-    closed: BTreeMap<u64, u64>,
+    closed_segment_sizes: BTreeMap<u64, u64>,
     open: Option<OpenSegment>,
     /// The number of the last durable block.
-    synced_block: u64,
+    last_durable_block: u64,
 }
 
 /// The segment that blocks are appended to.
@@ -56,7 +56,7 @@ impl<D: Directory> SegmentChain<D> {
         instance: NodeId,
     ) -> io::Result<Self> {
         // The id must be durable before this process can vote: see `WalLoader::next_id`.
-        node.process = Some(instance);
+        node.last_instance = Some(instance);
         // A process that was killed may have left its last writes in the page cache only.
         if node.roster.cluster.is_some() {
             let is_alone = node.roster.expected().next().is_none();
@@ -73,12 +73,12 @@ impl<D: Directory> SegmentChain<D> {
                 written => written?,
             }
         }
-        let mut closed = BTreeMap::new();
+        let mut closed_segment_sizes = BTreeMap::new();
         for segment in &reader.segments {
             let (number, name) = (segment.header.number, segment_name(segment.header.number));
             directory.sync(&name)?;
             directory.close(&name);
-            closed.extend(
+            closed_segment_sizes.extend(
                 (segment.header.first_block < reader.next_block).then_some((number, segment.bytes)),
             );
         }
@@ -86,9 +86,9 @@ impl<D: Directory> SegmentChain<D> {
             directory,
             node,
             instance,
-            closed,
+            closed_segment_sizes,
             open: None,
-            synced_block: reader.next_block - 1,
+            last_durable_block: reader.next_block - 1,
         })
     }
 
@@ -105,15 +105,15 @@ impl<D: Directory> SegmentChain<D> {
 
     /// The total size of all segments.
     pub(super) fn bytes(&self) -> u64 {
-        self.closed.values().sum::<u64>() + self.open_bytes().unwrap_or(0)
+        self.closed_segment_sizes.values().sum::<u64>() + self.open_segment_bytes().unwrap_or(0)
     }
 
-    pub(super) fn files(&self) -> u64 {
-        self.closed.len() as u64 + 1
+    pub(super) fn segment_count(&self) -> u64 {
+        self.closed_segment_sizes.len() as u64 + 1
     }
 
     /// The size of the open segment, if there is one.
-    pub(super) fn open_bytes(&self) -> Option<u64> {
+    pub(super) fn open_segment_bytes(&self) -> Option<u64> {
         self.open.as_ref().map(|open| open.bytes)
     }
 
@@ -125,9 +125,11 @@ impl<D: Directory> SegmentChain<D> {
     /// last segment, so that repeated disk failures do not accumulate files.
     pub(super) fn begin_segment(&mut self) -> io::Result<u64> {
         self.close_segment();
-        let number =
-            self.closed.last_key_value().map_or(self.node.segments.start, |(last, _)| last + 1);
-        let (cluster, first_block) = (self.node.roster.cluster, self.synced_block + 1);
+        let number = self
+            .closed_segment_sizes
+            .last_key_value()
+            .map_or(self.node.segments.start, |(last, _)| last + 1);
+        let (cluster, first_block) = (self.node.roster.cluster, self.last_durable_block + 1);
         let (header, name) = (
             SegmentHeader { cluster, instance: self.instance, number, first_block },
             segment_name(number),
@@ -153,22 +155,22 @@ impl<D: Directory> SegmentChain<D> {
     /// Starts the first segment of a rewrite, and records it for the next instance. Returns its
     /// number.
     pub(super) fn begin_rewrite(&mut self) -> io::Result<u64> {
-        self.node.rewrite = self.begin_segment()?;
+        self.node.rewrite_first_segment = self.begin_segment()?;
         self.node.write(&mut self.directory)?;
-        Ok(self.node.rewrite)
+        Ok(self.node.rewrite_first_segment)
     }
 
     /// The first segment of a rewrite that the previous instance started, and the bytes since.
     pub(super) fn unfinished_rewrite(&self) -> Option<(u64, u64)> {
         let first = self.node.unfinished_rewrite()?;
-        Some((first, self.closed.range(first..).map(|(_, bytes)| bytes).sum()))
+        Some((first, self.closed_segment_sizes.range(first..).map(|(_, bytes)| bytes).sum()))
     }
 
     fn close_segment(&mut self) {
         let Some(open) = self.open.take() else { return };
         self.directory.close(&open.name);
         if open.synced_bytes > SEGMENT_HEADER_BYTES as u64 {
-            self.closed.insert(open.number, open.synced_bytes);
+            self.closed_segment_sizes.insert(open.number, open.synced_bytes);
         }
     }
 
@@ -190,13 +192,13 @@ impl<D: Directory> SegmentChain<D> {
             self.node.write(&mut self.directory)?;
         }
         let open = self.open.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        let Block { item_bytes, shard, wall, .. } = *block;
+        let Block { item_bytes, shard, wall_time, .. } = *block;
         let header = BlockHeader {
             item_bytes,
             shard,
             number: open.next_block,
-            synced: self.synced_block,
-            wall,
+            last_durable_block: self.last_durable_block,
+            wall_time,
         };
         header.seal(&mut block.bytes, open.seed);
         self.directory.write(&open.name, open.bytes, &block.bytes)?;
@@ -214,26 +216,29 @@ impl<D: Directory> SegmentChain<D> {
     }
 
     /// Records that the next block is durable.
-    pub(super) fn note_synced(&mut self, block: &Block) {
-        self.synced_block += 1;
+    pub(super) fn on_block_synced(&mut self, block: &Block) {
+        self.last_durable_block += 1;
         if let Some(open) = &mut self.open {
             open.synced_bytes += block.bytes.len() as u64;
         }
     }
 
     /// Whether all closed segments still exist. Fails if a file that is being written was deleted.
-    pub(super) fn is_complete(&mut self) -> io::Result<bool> {
+    pub(super) fn has_all_segments(&mut self) -> io::Result<bool> {
         let names = BTreeSet::from_iter(self.directory.names()?);
-        let mut written = self.open.iter().map(|open| open.name.as_str()).chain(COPIES);
+        let mut written = self.open.iter().map(|open| open.name.as_str()).chain(FILE_NAMES);
         match written.find(|name| !names.contains(*name)) {
             Some(name) => Err(io::Error::other(format!("{name} has been deleted"))),
-            None => Ok(self.closed.keys().all(|number| names.contains(&segment_name(*number)))),
+            None => Ok(self
+                .closed_segment_sizes
+                .keys()
+                .all(|number| names.contains(&segment_name(*number)))),
         }
     }
 
     /// Records the end of the WAL in the `node` file, so that a truncated copy is detected.
-    pub(super) fn seal(&mut self) -> io::Result<()> {
-        self.node.durable_block = self.synced_block;
+    pub(super) fn record_wal_end(&mut self) -> io::Result<()> {
+        self.node.last_durable_block = self.last_durable_block;
         self.node.write(&mut self.directory)
     }
 
@@ -241,7 +246,7 @@ impl<D: Directory> SegmentChain<D> {
     pub(super) fn delete_before(&mut self, number: u64) -> io::Result<()> {
         self.node.segments.start = number;
         self.node.write(&mut self.directory)?;
-        self.closed = self.closed.split_off(&number);
+        self.closed_segment_sizes = self.closed_segment_sizes.split_off(&number);
         for name in self.directory.names()? {
             if segment_number(&name).is_some_and(|old| old < number) {
                 self.directory.remove(&name)?;

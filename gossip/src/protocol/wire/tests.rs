@@ -44,7 +44,7 @@ fn bodies() -> Vec<Body> {
     let address = SocketAddr::from(([10, 1, 2, 3], 7380));
     let ballot = Ballot { round: 5, node: NodeId(9) };
     let join = Join {
-        expect: 3,
+        expected_nodes: 3,
         is_reply: true,
         promised: ballot,
         accepted: Some((ballot, ClusterId(8))),
@@ -59,7 +59,7 @@ fn bodies() -> Vec<Body> {
         Body::Join(join),
         Body::Welcome,
         Body::Refuse(Refusal::NameTaken(address)),
-        Body::Refuse(Refusal::Stale(u64::MAX)),
+        Body::Refuse(Refusal::StaleGeneration(u64::MAX)),
         Body::Gossip,
         Body::WrongId,
         Body::Digest(u64::MAX),
@@ -70,7 +70,7 @@ fn bodies() -> Vec<Body> {
         Body::Table,
         Body::LongHeartbeat { sent: Moment(u64::MAX), requests_lease: true, report: full_report() },
         Body::LongHeartbeatReply { sent: Moment(1), epoch: u64::MAX },
-        Body::Claim(u32::MAX),
+        Body::MembershipClaim(u32::MAX),
     ]
 }
 
@@ -81,8 +81,8 @@ fn every_message_round_trips() {
         let (datagram, count) = encode_fitting(&sent, DATAGRAM_BYTES_MAX);
         assert_eq!((count, decode(&datagram)), (2, Ok(sent)));
     }
-    let digests = Box::new([u64::MAX / 3; RANGES]);
-    let sent = message(Body::Ranges { digests, is_reply: true }, Vec::new());
+    let digests = Box::new([u64::MAX / 3; DIGEST_RANGES]);
+    let sent = message(Body::RangeDigests { digests, is_reply: true }, Vec::new());
     let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
     assert!(datagram.len() <= DATAGRAM_BYTES_MIN - AUTH_BYTES, "{}", datagram.len());
     assert_eq!(decode(&datagram), Ok(sent));

@@ -18,7 +18,7 @@ pub(super) fn read_gets(
     let mut keys = Payloads { all: gets.get_keys()?, start };
     for at in first..rows.len() {
         let row = rows.get(at);
-        let key = keys.up_to(row.get_key_end()).ok_or_else(out_of_bounds_error)?;
+        let key = keys.take_up_to(row.get_key_end()).ok_or_else(out_of_bounds_error)?;
         check_length("a key", key.len(), KEY_BYTES_MAX)?;
         let op = Op::Get(match row.which()? {
             wire::get_row::Whole(()) => GetKind::Whole,
@@ -44,7 +44,7 @@ pub(super) fn read_entries(
     let mut payloads = Payloads { all: entries.get_texts()?, start };
     for at in first..rows.len() {
         let row = rows.get(at);
-        let both = payloads.up_to(row.get_texts_end());
+        let both = payloads.take_up_to(row.get_texts_end());
         let split = both.and_then(|both| both.split_at_checked(row.get_meta_bytes().into()));
         let (meta, value) = split.ok_or_else(out_of_bounds_error)?;
         check_length("a value in a frame", value.len(), INLINE_BYTES_MAX)?;
@@ -70,7 +70,7 @@ struct Payloads<'a> {
 }
 
 impl<'a> Payloads<'a> {
-    fn up_to(&mut self, end: u32) -> Option<&'a [u8]> {
+    fn take_up_to(&mut self, end: u32) -> Option<&'a [u8]> {
         self.all.get(std::mem::replace(&mut self.start, end) as usize..end as usize)
     }
 }

@@ -149,13 +149,13 @@ fn a_report_is_resent_until_confirmed_and_again_after_an_outage() {
     let answer = |heartbeats: &mut Heartbeats, request: HeartbeatContent| {
         heartbeats.receive_reply(NodeId(1), request.sent, 1, request.sent);
     };
-    heartbeats.renew_report(false);
+    heartbeats.on_new_report(false);
     for carries_report in [true, false, false] {
         let heartbeat = next_heartbeat(&mut heartbeats);
         assert_eq!(heartbeat.carries_report, carries_report);
         answer(&mut heartbeats, heartbeat);
     }
-    heartbeats.renew_report(false);
+    heartbeats.on_new_report(false);
     assert!(next_heartbeat(&mut heartbeats).carries_report);
     let again = next_heartbeat(&mut heartbeats);
     assert!(again.carries_report, "the first one was lost");
@@ -178,7 +178,7 @@ fn an_urgent_report_is_sent_at_the_retry_interval() {
     }
     let heartbeat = next_heartbeat(&mut heartbeats);
     answer(&mut heartbeats, heartbeat);
-    heartbeats.renew_report(true);
+    heartbeats.on_new_report(true);
     let urgent_heartbeat = next_heartbeat(&mut heartbeats);
     assert!(
         urgent_heartbeat.carries_report

@@ -10,15 +10,15 @@ use piccolo_text::plural::{count_phrase, names_phrase};
 use crate::node::Persistence;
 
 /// Maximum number of names or addresses in one line.
-const NAMED_MAX: usize = 8;
+const NAMES_PER_LINE_MAX: usize = 8;
 
 /// Advises `--create` only if no node has `--expect`: next to a bootstrap it would create a second
 /// cluster.
-const WITHOUT_EXPECT: &str = "with --expect, list this node's --host in --join; if there is no \
-    cluster and no node has --expect, give each node --expect N, or one node --create";
+const NO_EXPECT_FLAG_ADVICE: &str = "with --expect, list this node's --host in --join; if there is \
+    no cluster and no node has --expect, give each node --expect N, or one node --create";
 
 /// No cluster was found for a while.
-pub(crate) fn no_cluster(gossip: &Gossip) -> String {
+pub(crate) fn no_cluster_warning(gossip: &Gossip) -> String {
     let found: Vec<&str> = gossip.bootstrap_nodes().collect();
     no_cluster_text(gossip.seeds(), usize::from(gossip.expect()), &found)
 }
@@ -29,15 +29,15 @@ fn no_cluster_text(seeds: &[SocketAddr], expect: usize, found: &[&str]) -> Strin
     let asked = if seeds.is_empty() {
         "--join gives no other address that resolves".to_owned()
     } else {
-        format!("no cluster member answers at {} (--join)", listed(&seeds))
+        format!("no cluster member answers at {} (--join)", format_names(&seeds))
     };
     let bootstrap = match (expect, found) {
-        (0, _) => WITHOUT_EXPECT.to_owned(),
+        (0, _) => NO_EXPECT_FLAG_ADVICE.to_owned(),
         (_, []) => format!("--expect needs {expect} nodes, and this node has found no other"),
         _ => format!(
             "--expect needs {expect} nodes, and {} have found each other: this node and {}",
             found.len() + 1,
-            listed(found)
+            format_names(found)
         ),
     };
     format!(
@@ -46,10 +46,10 @@ fn no_cluster_text(seeds: &[SocketAddr], expect: usize, found: &[&str]) -> Strin
     )
 }
 
-fn listed<T: AsRef<str>>(names: &[T]) -> String {
-    let mut named: Vec<&str> = names.iter().take(NAMED_MAX).map(AsRef::as_ref).collect();
+fn format_names<T: AsRef<str>>(names: &[T]) -> String {
+    let mut named: Vec<&str> = names.iter().take(NAMES_PER_LINE_MAX).map(AsRef::as_ref).collect();
     let more = format!("{} more", names.len() - named.len());
-    if names.len() > NAMED_MAX {
+    if names.len() > NAMES_PER_LINE_MAX {
         named.push(&more);
     }
     named.join(", ")
@@ -57,7 +57,7 @@ fn listed<T: AsRef<str>>(names: &[T]) -> String {
 
 /// This node exits, and no other member remains. It holds `held` slots, and the only replica of
 /// `sole` of them.
-pub(crate) fn last_member(sole: usize, held: usize) -> Option<String> {
+pub(crate) fn last_member_warning(sole: usize, held: usize) -> Option<String> {
     let slots = count_phrase(held, "slot", "slots");
     let with = if sole < held { "once all nodes with replicas are gone" } else { "with it" };
     (held > 0).then(|| {
@@ -66,7 +66,7 @@ pub(crate) fn last_member(sole: usize, held: usize) -> Option<String> {
 }
 
 /// So many members are gone that the rest are not a majority.
-pub(crate) fn minority(absent: usize) -> String {
+pub(crate) fn minority_warning(absent: usize) -> String {
     let gone = count_phrase(absent, "member is gone", "members are gone");
     let what_to_do = if absent == 1 {
         "restart it under the same name; only if it is permanently gone, not just partitioned, \
@@ -82,7 +82,7 @@ pub(crate) fn minority(absent: usize) -> String {
 }
 
 /// Leaderless slots cannot recover without these members.
-pub(crate) fn awaited_members(names: &[String]) -> String {
+pub(crate) fn awaited_members_warning(names: &[String]) -> String {
     format!(
         "{} missing, and may hold later writes or still be serving elsewhere: start each missing \
          node, or remove it with `piccolo recover`",
@@ -91,7 +91,7 @@ pub(crate) fn awaited_members(names: &[String]) -> String {
 }
 
 /// This node was to leave permanently, but still holds `held` slots.
-pub(crate) fn stays_expected(held: usize) -> String {
+pub(crate) fn unfinished_leave_warning(held: usize) -> String {
     format!(
         "{} not known to be on another disk, so this node stays a member: start it again, and \
          repeat `piccolo leave`",
@@ -100,7 +100,7 @@ pub(crate) fn stays_expected(held: usize) -> String {
 }
 
 /// The cluster has reached its member limit.
-pub(crate) fn full(by: SocketAddr, members_max: u32) -> String {
+pub(crate) fn cluster_full_warning(by: SocketAddr, members_max: u32) -> String {
     format!(
         "the cluster at {by} is at its limit of {members_max} members: remove dead members with \
          `piccolo remove NAME`; this node keeps retrying"
@@ -108,7 +108,11 @@ pub(crate) fn full(by: SocketAddr, members_max: u32) -> String {
 }
 
 /// Two clusters list the same node. `name` is set if the node at `by` is one of our members.
-pub(crate) fn cluster_conflict(cluster: ClusterId, by: SocketAddr, name: Option<&str>) -> String {
+pub(crate) fn cluster_conflict_warning(
+    cluster: ClusterId,
+    by: SocketAddr,
+    name: Option<&str>,
+) -> String {
     match name {
         Some(name) => format!(
             "{name} at {by}, a member here, runs in another cluster, {cluster:?}: if it belongs \
@@ -124,7 +128,7 @@ pub(crate) fn cluster_conflict(cluster: ClusterId, by: SocketAddr, name: Option<
 }
 
 /// This node was paused for `late`.
-pub(crate) fn process_paused(late: Duration) -> String {
+pub(crate) fn process_paused_warning(late: Duration) -> String {
     format!(
         "this node was paused for {:.1} s: the process was stopped, or the machine is overloaded; \
          other nodes may have led its slots meanwhile",
@@ -133,7 +137,7 @@ pub(crate) fn process_paused(late: Duration) -> String {
 }
 
 /// No member has replied since this node joined the cluster.
-pub(crate) fn no_replies(peer: SocketAddr) -> String {
+pub(crate) fn no_replies_warning(peer: SocketAddr) -> String {
     format!(
         "no member answers this node, which advertises {peer} (--advertise-peer): check that the \
          other nodes can reach that address over TCP and UDP"
@@ -141,7 +145,11 @@ pub(crate) fn no_replies(peer: SocketAddr) -> String {
 }
 
 /// A seed is in another cluster.
-pub(crate) fn foreign_seed(cluster: ClusterId, by: SocketAddr, keeps: Persistence) -> String {
+pub(crate) fn foreign_seed_warning(
+    cluster: ClusterId,
+    by: SocketAddr,
+    keeps: Persistence,
+) -> String {
     let own = if keeps == Persistence::Nothing {
         ""
     } else {
@@ -179,10 +187,10 @@ mod tests {
 
     #[test]
     fn the_last_member_warns_of_the_data_loss() {
-        assert_eq!(last_member(0, 0), None);
-        let alone = last_member(16384, 16384).unwrap();
+        assert_eq!(last_member_warning(0, 0), None);
+        let alone = last_member_warning(16384, 16384).unwrap();
         assert!(alone.ends_with(" 16384 slots: the keys are lost with it"), "{alone}");
-        let together = last_member(243, 16384).unwrap();
+        let together = last_member_warning(243, 16384).unwrap();
         assert!(together.contains("16384 slots: the keys are lost once all nodes"), "{together}");
     }
 
@@ -191,21 +199,23 @@ mod tests {
     #[test]
     fn a_member_that_runs_elsewhere_is_named() {
         let (cluster, by) = (ClusterId(7 << 96), SocketAddr::from(([10, 0, 0, 1], 7380)));
-        let warning = cluster_conflict(cluster, by, Some("f"));
+        let warning = cluster_conflict_warning(cluster, by, Some("f"));
         assert!(
             warning.starts_with("f at 10.0.0.1:7380, a member here, runs in another"),
             "{warning}"
         );
         assert!(warning.ends_with("`piccolo remove f`"), "{warning}");
-        assert!(cluster_conflict(cluster, by, None).contains("list the same node: find it"));
+        assert!(
+            cluster_conflict_warning(cluster, by, None).contains("list the same node: find it")
+        );
     }
 
     #[test]
     fn the_minority_warning_has_a_singular_and_a_plural_form() {
-        let one = minority(1);
+        let one = minority_warning(1);
         assert!(one.starts_with("1 member is gone, and the rest are not a majority"), "{one}");
         assert!(one.contains("restart it under the same name"), "{one}");
-        let two = minority(2);
+        let two = minority_warning(2);
         assert!(two.starts_with("2 members are gone"), "{two}");
         assert!(two.contains("under the same names"), "{two}");
         assert!(two.ends_with("with `piccolo recover`"), "{two}");

@@ -20,11 +20,11 @@ const FOREIGN_SEED_TTL: Duration = Duration::from_mins(1);
 #[derive(Debug)]
 pub(crate) struct Warnings {
     /// When to warn next that no cluster has been found.
-    no_cluster_at: Moment,
+    no_cluster_warning_at: Moment,
     /// The member that refused this node because its cluster is full, and the member limit.
-    full: Option<(SocketAddr, u32)>,
+    cluster_full_refusal: Option<(SocketAddr, u32)>,
     /// Whether the current loss of the majority has been logged.
-    minority: bool,
+    is_minority_logged: bool,
     /// The seed last seen in another cluster, and when.
     foreign_seed: Option<(SocketAddr, Moment)>,
     cluster_conflict: LogLimiter,
@@ -36,9 +36,9 @@ impl Warnings {
     /// The state for a node that starts now.
     pub(crate) fn new(now: Moment) -> Self {
         Self {
-            no_cluster_at: now + NO_CLUSTER_WARNING_AFTER,
-            full: None,
-            minority: false,
+            no_cluster_warning_at: now + NO_CLUSTER_WARNING_AFTER,
+            cluster_full_refusal: None,
+            is_minority_logged: false,
             foreign_seed: None,
             cluster_conflict: LogLimiter::default(),
             no_replies: LogLimiter::default(),
@@ -47,16 +47,16 @@ impl Warnings {
     }
 
     /// Restarts the timer of the warning that no cluster has been found.
-    pub(crate) fn begin_search(&mut self, now: Moment) {
-        self.no_cluster_at = now + NO_CLUSTER_WARNING_AFTER;
+    pub(crate) fn restart_no_cluster_timer(&mut self, now: Moment) {
+        self.no_cluster_warning_at = now + NO_CLUSTER_WARNING_AFTER;
     }
 
     /// Records that a cluster is full, as the reason for the next [`Self::no_cluster`].
-    pub(crate) fn note_full(&mut self, by: SocketAddr, members_max: u32) {
-        self.full = Some((by, members_max));
+    pub(crate) fn record_cluster_full(&mut self, by: SocketAddr, members_max: u32) {
+        self.cluster_full_refusal = Some((by, members_max));
     }
 
-    pub(crate) fn note_foreign_seed(&mut self, now: Moment, seed: SocketAddr) {
+    pub(crate) fn record_foreign_seed(&mut self, now: Moment, seed: SocketAddr) {
         self.foreign_seed = Some((seed, now));
     }
 
@@ -67,35 +67,39 @@ impl Warnings {
     }
 
     /// The warning that explains why this node is in no cluster, if that warning is due.
-    pub(crate) fn no_cluster(&mut self, now: Moment, gossip: &Gossip) -> Option<String> {
-        if now < self.no_cluster_at || gossip.cluster().is_some() {
+    pub(crate) fn take_no_cluster_warning(
+        &mut self,
+        now: Moment,
+        gossip: &Gossip,
+    ) -> Option<String> {
+        if now < self.no_cluster_warning_at || gossip.cluster().is_some() {
             return None;
         }
-        self.no_cluster_at = now + NO_CLUSTER_WARNING_EVERY;
-        Some(match self.full.take() {
-            Some((by, members_max)) => advice::full(by, members_max),
-            None => advice::no_cluster(gossip),
+        self.no_cluster_warning_at = now + NO_CLUSTER_WARNING_EVERY;
+        Some(match self.cluster_full_refusal.take() {
+            Some((by, members_max)) => advice::cluster_full_warning(by, members_max),
+            None => advice::no_cluster_warning(gossip),
         })
     }
 
     /// Whether to warn that a majority is `lacking`: once each time that it is lost.
-    pub(crate) fn minority_is_due(&mut self, lacking: bool) -> bool {
-        let was_logged = std::mem::replace(&mut self.minority, lacking);
+    pub(crate) fn should_warn_of_minority(&mut self, lacking: bool) -> bool {
+        let was_logged = std::mem::replace(&mut self.is_minority_logged, lacking);
         lacking && !was_logged
     }
 
     /// Whether to warn that a member or a seed is in another cluster.
-    pub(crate) fn cluster_conflict_is_due(&mut self, now: Moment) -> bool {
+    pub(crate) fn should_warn_of_cluster_conflict(&mut self, now: Moment) -> bool {
         self.cluster_conflict.allow(now)
     }
 
     /// Whether to warn that a leave makes no progress.
-    pub(crate) fn blocked_leave_is_due(&mut self, now: Moment) -> bool {
+    pub(crate) fn should_warn_of_blocked_leave(&mut self, now: Moment) -> bool {
         self.blocked_leave.allow(now)
     }
 
     /// Whether to warn that no member replies, or that slots wait for absent members.
-    pub(crate) fn no_replies_is_due(&mut self, now: Moment) -> bool {
+    pub(crate) fn should_warn_of_no_replies(&mut self, now: Moment) -> bool {
         self.no_replies.allow(now)
     }
 }
@@ -107,7 +111,8 @@ mod tests {
     #[test]
     fn each_loss_of_the_majority_is_logged_once() {
         let mut warnings = Warnings::new(Moment(0));
-        let due = [false, true, true, false, true].map(|lacking| warnings.minority_is_due(lacking));
+        let due = [false, true, true, false, true]
+            .map(|lacking| warnings.should_warn_of_minority(lacking));
         assert_eq!(due, [false, true, false, false, true]);
     }
 }

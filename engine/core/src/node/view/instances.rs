@@ -54,7 +54,10 @@ impl Instances {
     }
 
     /// Forgets the members that gossip has forgotten: keeps only these names and ids.
-    pub(crate) fn forget<'a>(&mut self, members: impl Iterator<Item = (&'a str, NodeId)> + Clone) {
+    pub(crate) fn retain_members<'a>(
+        &mut self,
+        members: impl Iterator<Item = (&'a str, NodeId)> + Clone,
+    ) {
         if self.latest.len() > members.clone().count() {
             let known: BTreeMap<_, _> = members.collect();
             self.latest.retain(|name, _| known.contains_key(name.as_str()));
@@ -91,7 +94,7 @@ mod tests {
         let stays = ("restarts", NodeId(5000));
         for id in 0..5000 {
             instances.observe(&format!("new{id}"), NodeId(10_000 + id), true);
-            instances.forget([stays].into_iter());
+            instances.retain_members([stays].into_iter());
         }
         assert!(instances.was_live(NodeId(5000)) && !instances.was_live(NodeId(10_000)));
         assert_eq!((instances.latest.len(), instances.seen_live.len()), (1, 1));

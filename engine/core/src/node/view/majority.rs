@@ -16,27 +16,28 @@ const HOLD_DOWN: Duration = Duration::from_secs(10);
 
 /// Whether a majority is seen, and from when it counts.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_field_names, reason = "`sees_majority` is the state, not the type")]
 pub(crate) struct Majority {
     /// A majority does not count before this time.
     hold_down_until: Moment,
     /// Whether a majority is seen now.
-    seen: bool,
+    sees_majority: bool,
     /// Dead ids whose slots were, or could be, recovered while a majority was seen. They do not
     /// count toward a later majority, or a cluster whose nodes are replaced one by one would lose
     /// it.
-    excluded: BTreeSet<NodeId>,
+    excluded_dead_nodes: BTreeSet<NodeId>,
 }
 
 impl Majority {
     /// Whether a member counts toward the majority.
-    pub(super) fn counts(&self, member: &Member) -> bool {
-        member.state != State::Left && !self.excluded.contains(&member.id)
+    pub(super) fn is_counted(&self, member: &Member) -> bool {
+        member.state != State::Left && !self.excluded_dead_nodes.contains(&member.id)
     }
 
     /// Whether most members that count are live. With exactly half, the lowest name decides.
     pub(super) fn is_live_in(&self, gossip: &Gossip) -> bool {
         let (mut live, mut all, mut lowest_is_live) = (0, 0, None);
-        for member in gossip.members().filter(|member| self.counts(member)) {
+        for member in gossip.members().filter(|member| self.is_counted(member)) {
             all += 1;
             live += usize::from(member.state.is_live());
             lowest_is_live.get_or_insert(member.state.is_live());
@@ -50,31 +51,31 @@ impl Majority {
         gossip: &Gossip,
         may_exclude: impl Fn(&Member) -> bool,
     ) {
-        if !self.excluded.is_empty() {
+        if !self.excluded_dead_nodes.is_empty() {
             let known: BTreeSet<_> = gossip.members().map(|member| member.id).collect();
-            self.excluded.retain(|id| known.contains(id));
+            self.excluded_dead_nodes.retain(|id| known.contains(id));
         }
         for member in gossip.members() {
             if member.state.is_live() {
-                self.excluded.remove(&member.id);
+                self.excluded_dead_nodes.remove(&member.id);
             } else if member.state == State::Dead && may_exclude(member) {
-                self.excluded.insert(member.id);
+                self.excluded_dead_nodes.insert(member.id);
             }
         }
     }
 
     /// Records whether a majority is seen now, and returns whether it counts.
-    pub(super) fn observe(&mut self, now: Moment, seen: bool) -> bool {
-        if !seen {
+    pub(super) fn observe(&mut self, now: Moment, sees_majority: bool) -> bool {
+        if !sees_majority {
             self.hold_down_until = now + HOLD_DOWN;
         }
-        self.seen = seen;
-        seen && now >= self.hold_down_until
+        self.sees_majority = sees_majority;
+        sees_majority && now >= self.hold_down_until
     }
 
     /// Whether a majority is seen now, even if not yet for long enough.
     pub(crate) fn is_seen(&self) -> bool {
-        self.seen
+        self.sees_majority
     }
 
     /// Skips the hold-down, for example because an operator has removed a member.

@@ -24,7 +24,7 @@ use input_limiter::InputLimiter;
 use pause::ClientPause;
 
 /// Bytes of input that are buffered for a waiting client, unless a single command is longer.
-const INPUT_BYTES_WAITING_MAX: usize = 1 << 20;
+const WAITING_CLIENT_INPUT_BYTES_MAX: usize = 1 << 20;
 
 /// Decides which clients are read, and which commands are paused.
 #[derive(Debug)]
@@ -56,10 +56,10 @@ impl Backpressure {
             return usize::MAX;
         }
         let wanted = connection.inbox.read_limit();
-        let waits = connection.inbox.len() >= INPUT_BYTES_WAITING_MAX
-            && (connection.ready || !connection.accepts_commands());
+        let waits = connection.inbox.len() >= WAITING_CLIENT_INPUT_BYTES_MAX
+            && (connection.is_in_ready_queue || !connection.accepts_commands());
         if waits
-            || connection.inbox.is_long()
+            || connection.inbox.has_long_command()
                 && !self.may_read_long_command(connections, context, connection_id)
         {
             0
@@ -77,7 +77,7 @@ impl Backpressure {
         connection_id: ConnectionId,
     ) -> bool {
         let paused = self.pause.is_some();
-        self.input_limiter.admits(connection_id, context.now.moment, |connection_id| {
+        self.input_limiter.may_read(connection_id, context.now.moment, |connection_id| {
             !paused && connections.can_be_read(connection_id)
         })
     }
@@ -110,10 +110,10 @@ impl Backpressure {
         }
         let connection_ids: Vec<ConnectionId> = connections
             .iter()
-            .filter(|connection| connection.is_blocked())
+            .filter(|connection| connection.awaits_unpause())
             .map(|connection| connection.id)
             .collect();
-        context.published().info().blocked.set(0);
+        context.published().info().paused_clients.set(0);
         for connection_id in connection_ids {
             if let Some(session) = connections.session(connection_id) {
                 session.pause = Pause::No;

@@ -18,22 +18,22 @@ use crate::shard::transport::ConnectionId;
 pub(crate) const BATCH_COMMANDS_MAX: usize = 128;
 
 /// Capacity for argument spans that stays allocated between batches.
-const SPANS_KEPT: usize = 64 << 10;
+const SPANS_CAPACITY_KEPT: usize = 64 << 10;
 
 /// The commands of a batch. Reused between batches to avoid allocations.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    pub(crate) items: Vec<Item>,
+    pub(crate) items: Vec<ParsedCommand>,
     pub(crate) spans: Vec<Span>,
     /// The connections in order, each with the end index of its commands in `items`.
     pub(crate) connections: Vec<(ConnectionId, usize)>,
     /// The prefix of the last command that was identified by its name alone.
-    pub(super) prefix: Option<CommandPrefix<&'static Command>>,
+    pub(super) last_command_prefix: Option<CommandPrefix<&'static Command>>,
 }
 
 /// A command that is parsed but not executed yet.
 #[derive(Debug)]
-pub(crate) struct Item {
+pub(crate) struct ParsedCommand {
     pub(crate) command: Result<&'static Command, Box<Rejection>>,
     /// The range of its arguments in the batch's spans.
     pub(super) spans: (u32, u32),
@@ -76,7 +76,7 @@ impl Batch {
 
     /// Frees memory after a command with very many arguments.
     pub(crate) fn shrink(&mut self) {
-        self.spans.shrink_to(SPANS_KEPT);
+        self.spans.shrink_to(SPANS_CAPACITY_KEPT);
     }
 
     /// Parses the command at `unread[at..]` if it has the same prefix as the last one.
@@ -87,9 +87,9 @@ impl Batch {
         unread: &[u8],
         at: usize,
     ) -> Option<(Parsed, &'static Command)> {
-        let prefix = self.prefix.as_ref()?;
-        let parsed = prefix.read(parser, unread, at, &mut self.spans)?;
-        Some((parsed, prefix.meaning))
+        let last_command_prefix = self.last_command_prefix.as_ref()?;
+        let parsed = last_command_prefix.read(parser, unread, at, &mut self.spans)?;
+        Some((parsed, last_command_prefix.meaning))
     }
 
     /// Slot index and hash of each key whose slot this shard leads.
@@ -133,11 +133,11 @@ pub(super) fn shared_slot(
     if may_use_fast_path && command.keys.is_single_key() {
         return Some((database.home(args.get(first)), first));
     }
-    slot_of_several(command, database, args)
+    shared_slot_of_several_keys(command, database, args)
 }
 
 #[inline(never)]
-fn slot_of_several(
+fn shared_slot_of_several_keys(
     command: &Command,
     database: Database,
     args: &Args<'_>,
@@ -164,7 +164,7 @@ pub(super) fn slot_of_all(
     keys.all(|index| database.home(args.get(index)) == slot).then_some((slot, first))
 }
 
-impl Item {
+impl ParsedCommand {
     /// An item from the lookup result, its range in the batch's spans, and its byte range.
     #[inline]
     pub(super) fn new(
@@ -185,7 +185,7 @@ impl Item {
     /// Whether any of a connection's commands is long enough for its value to be shared, not
     /// copied.
     #[inline]
-    pub(crate) fn any_long(items: &[Self]) -> bool {
+    pub(crate) fn has_long_command(items: &[Self]) -> bool {
         let is_long = |bytes: u32| bytes as usize >= LONG_VALUE_BYTES_MIN;
         items.last().is_some_and(|last| is_long(last.end))
             && items.iter().any(|item| is_long(item.end - item.start))

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use piccolo_schema::time::Moment;
 
-use super::backpressure::budget::{Budget, COUNTED_BYTES_MIN, Charge};
+use super::backpressure::budget::{BudgetCharge, CHARGED_CLIENT_BYTES_MIN, ClientMemoryBudget};
 use super::session::{Pause, Session};
 use super::task_runner::queue::TaskQueue;
 use crate::shard::context::slowlog::LoggedCommand;
-use crate::shard::peers::offers::AHEAD_BYTES_MAX;
+use crate::shard::peers::offers::LONG_REPLY_QUEUED_BYTES_MAX;
 use crate::shard::task::Transaction;
 use crate::shard::transport::inbox::Inbox;
 use crate::shard::transport::outbox::Outbox;
@@ -16,10 +16,10 @@ use crate::shard::transport::{ConnectionId, ConnectionTable, RemoteKind};
 use crate::stats::counters::Proto;
 
 /// Capacity that a client's empty buffer keeps: two pages, enough for a typical pipeline.
-const CLIENT_BYTES_KEPT: usize = 8 << 10;
+const CLIENT_BUFFER_BYTES_KEPT: usize = 8 << 10;
 
 /// Approximate limit on reply bytes per connection and turn, for fairness.
-const TURN_REPLY_BYTES_MAX: usize = 2 << 20;
+const CONNECTION_TURN_REPLY_BYTES_MAX: usize = 2 << 20;
 
 /// One client connection.
 #[derive(Debug)]
@@ -29,17 +29,17 @@ pub(crate) struct Connection {
     pub(crate) outbox: Outbox,
     pub(crate) session: Box<Session>,
     /// The client's share of the memory budget, if it is large enough to be counted.
-    pub(crate) charge: Option<Charge>,
+    pub(crate) charge: Option<BudgetCharge>,
     /// Bytes of the answers from which its next reply is being built.
-    pub(crate) gathered_bytes: usize,
+    pub(crate) task_answer_bytes: usize,
     /// The outbox length beyond which the connection yields for this turn.
     pub(super) turn_output_limit: usize,
     /// Since when its replies are corked, waiting for the following ones.
     pub(crate) corked_since: Option<Moment>,
     /// It is in the shard's queue of connections with input.
-    pub(crate) ready: bool,
+    pub(crate) is_in_ready_queue: bool,
     /// To be closed once everything is sent.
-    pub(crate) closing: bool,
+    pub(crate) is_closing: bool,
     /// When the client was cut off for not reading, or last read after that. Its input is
     /// discarded.
     pub(crate) cut_off_at: Option<Moment>,
@@ -66,14 +66,15 @@ impl Connection {
     }
 
     /// Whether it waits for the end of CLIENT PAUSE or of a write pause for the WAL.
-    pub(super) fn is_blocked(&self) -> bool {
+    pub(super) fn awaits_unpause(&self) -> bool {
         self.session.pause == Pause::UntilUnpaused
     }
 
     /// Whether its next reply is a long one that a peer has offered, and should be fetched now.
     #[inline]
     pub(super) fn is_fetch_due(&self) -> bool {
-        self.session.replies.next_offer().is_some() && self.outbox.unsent_bytes() < AHEAD_BYTES_MAX
+        self.session.replies.next_offer().is_some()
+            && self.outbox.unsent_bytes() < LONG_REPLY_QUEUED_BYTES_MAX
     }
 
     /// Records that `bytes` were written to the socket.
@@ -81,7 +82,7 @@ impl Connection {
     pub(super) fn on_sent(&mut self, bytes: usize, now: Moment) {
         self.outbox.on_sent(bytes);
         if bytes > 0 {
-            self.session.stuck_since = None;
+            self.session.not_reading_since = None;
             self.cut_off_at = self.cut_off_at.map(|_| now);
         }
     }
@@ -89,24 +90,26 @@ impl Connection {
     /// Whether it has nothing more to execute and its last reply is sent.
     #[inline]
     pub(super) fn is_finished(&self) -> bool {
-        (self.closing || self.eof_received && !self.ready)
+        (self.is_closing || self.eof_received && !self.is_in_ready_queue)
             && self.outbox.unsent_bytes() == 0
             && self.session.replies.is_empty()
-            && !self.is_blocked()
+            && !self.awaits_unpause()
             && self.session.native.as_ref().is_none_or(|native| native.is_idle())
     }
 
     /// Bytes of replies that its client has not read.
-    pub(super) fn unread_bytes(&self) -> usize {
-        self.outbox.own_bytes() + self.session.replies.ready_bytes() + self.gathered_bytes
+    pub(super) fn unread_reply_bytes(&self) -> usize {
+        self.outbox.attributed_memory_bytes()
+            + self.session.replies.ready_bytes()
+            + self.task_answer_bytes
     }
 
     /// Bytes of memory that the client uses; zero below the counting threshold.
-    fn kept_bytes(&self) -> usize {
+    fn memory_bytes(&self) -> usize {
         let session = &self.session;
-        let queued = session.transaction.as_ref().map_or(0, Transaction::kept_bytes);
-        let bytes = self.unread_bytes() + queued + session.watched.kept_bytes();
-        if bytes < COUNTED_BYTES_MIN { 0 } else { bytes }
+        let queued = session.transaction.as_ref().map_or(0, Transaction::memory_bytes);
+        let bytes = self.unread_reply_bytes() + queued + session.watched.memory_bytes();
+        if bytes < CHARGED_CLIENT_BYTES_MIN { 0 } else { bytes }
     }
 
     /// The client's last command, for the slow log.
@@ -122,25 +125,25 @@ impl Connection {
 #[derive(Debug)]
 pub(crate) struct Connections {
     pub(super) table: ConnectionTable<Connection>,
-    pub(crate) budget: Budget,
+    pub(crate) budget: ClientMemoryBudget,
     /// Connections with input, in order of arrival.
     ready: VecDeque<ConnectionId>,
     /// Connections whose next long reply may be due to be fetched.
     pub(super) fetches_due: Vec<ConnectionId>,
     /// Native connections with batched replies that are not written yet.
-    pub(super) natives_to_write: Vec<ConnectionId>,
+    pub(super) unwritten_native_clients: Vec<ConnectionId>,
     /// The answers for the tasks in the connections' reply orders.
     pub(super) task_queue: TaskQueue,
 }
 
 impl Connections {
-    pub(super) fn new(budget: Budget) -> Self {
+    pub(super) fn new(budget: ClientMemoryBudget) -> Self {
         Self {
             table: ConnectionTable::new(RemoteKind::Client),
             budget,
             ready: VecDeque::new(),
             fetches_due: Vec::new(),
-            natives_to_write: Vec::new(),
+            unwritten_native_clients: Vec::new(),
             task_queue: TaskQueue::default(),
         }
     }
@@ -148,15 +151,15 @@ impl Connections {
     pub(super) fn open(&mut self, session: Session) -> ConnectionId {
         self.table.open(|connection_id| Connection {
             id: connection_id,
-            inbox: Inbox::new(CLIENT_BYTES_KEPT),
-            outbox: Outbox::new(CLIENT_BYTES_KEPT),
+            inbox: Inbox::new(CLIENT_BUFFER_BYTES_KEPT),
+            outbox: Outbox::new(CLIENT_BUFFER_BYTES_KEPT),
             session: Box::new(session),
             charge: None,
-            gathered_bytes: 0,
+            task_answer_bytes: 0,
             turn_output_limit: 0,
             corked_since: None,
-            ready: false,
-            closing: false,
+            is_in_ready_queue: false,
+            is_closing: false,
             cut_off_at: None,
             eof_received: false,
         })
@@ -194,7 +197,7 @@ impl Connections {
     /// Stops executing a client's commands, and closes its connection after the last reply.
     pub(crate) fn close_after_replies(&mut self, connection_id: ConnectionId) {
         if let Some(connection) = self.get_mut(connection_id) {
-            connection.closing = true;
+            connection.is_closing = true;
         }
         self.mark_dirty(connection_id);
     }
@@ -220,7 +223,7 @@ impl Connections {
     #[cold]
     pub(crate) fn update_charge(&mut self, connection_id: ConnectionId) {
         if let Some(connection) = self.table.get_mut(connection_id) {
-            let bytes = connection.kept_bytes();
+            let bytes = connection.memory_bytes();
             self.budget.charge(&mut connection.charge, bytes);
         }
     }
@@ -228,7 +231,7 @@ impl Connections {
     /// Updates the charges of all clients. Only this counts replies that wait behind pending ones.
     pub(super) fn update_all_charges(&mut self) {
         for connection in self.table.iter_mut() {
-            let bytes = connection.kept_bytes();
+            let bytes = connection.memory_bytes();
             if bytes > 0 || connection.charge.is_some() {
                 self.budget.charge(&mut connection.charge, bytes);
             }
@@ -236,10 +239,10 @@ impl Connections {
     }
 
     /// Counts `bytes` of answers from which a client's next reply is being built.
-    pub(crate) fn add_gathered_bytes(&mut self, connection_id: ConnectionId, bytes: usize) {
+    pub(crate) fn add_task_answer_bytes(&mut self, connection_id: ConnectionId, bytes: usize) {
         if let Some(connection) = self.get_mut(connection_id) {
-            connection.gathered_bytes += bytes;
-            if connection.gathered_bytes >= COUNTED_BYTES_MIN {
+            connection.task_answer_bytes += bytes;
+            if connection.task_answer_bytes >= CHARGED_CLIENT_BYTES_MIN {
                 self.update_charge(connection_id);
             }
         }
@@ -266,14 +269,14 @@ impl Connections {
     #[inline]
     pub(crate) fn mark_ready(&mut self, connection_id: ConnectionId) {
         if let Some(connection) = self.table.get_mut(connection_id)
-            && !connection.ready
+            && !connection.is_in_ready_queue
         {
-            connection.ready = true;
+            connection.is_in_ready_queue = true;
             self.ready.push_back(connection_id);
         }
     }
 
-    pub(super) fn any_ready(&self) -> bool {
+    pub(super) fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }
 
@@ -287,8 +290,9 @@ impl Connections {
     #[inline]
     pub(crate) fn pop_ready(&mut self) -> Option<&mut Connection> {
         let connection = self.table.get_mut(self.ready.pop_front()?)?;
-        connection.ready = false;
-        connection.turn_output_limit = connection.outbox.bytes.len() + TURN_REPLY_BYTES_MAX;
+        connection.is_in_ready_queue = false;
+        connection.turn_output_limit =
+            connection.outbox.bytes.len() + CONNECTION_TURN_REPLY_BYTES_MAX;
         Some(connection)
     }
 }

@@ -18,7 +18,7 @@ use crate::shard::transport::ConnectionId;
 const CORK_TIME_MAX: Duration = Duration::from_millis(1);
 
 /// Output of this size is worth a write of its own.
-const BYTES_MAX: usize = 16 << 10;
+const CORKED_BYTES_MAX: usize = 16 << 10;
 
 /// The corked connections, in the order of their write deadlines.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl Corks {
             let Some(connection) = connection else { return Some(connection_id) };
             let in_time =
                 connection.corked_since.is_none_or(|since| now.since(since) < CORK_TIME_MAX);
-            if !in_time || !may_wait(connection) {
+            if !in_time || !may_cork(connection) {
                 connection.corked_since = None;
                 return Some(connection_id);
             }
@@ -78,11 +78,11 @@ impl Corks {
 
 /// Whether a connection's output may wait for the next reply.
 #[inline]
-fn may_wait(connection: &Connection) -> bool {
-    connection.session.replies.next_comes_soon()
-        && (1..BYTES_MAX).contains(&connection.outbox.unsent_bytes())
+fn may_cork(connection: &Connection) -> bool {
+    connection.session.replies.is_next_answered_within_node()
+        && (1..CORKED_BYTES_MAX).contains(&connection.outbox.unsent_bytes())
         && connection.session.native.is_none()
-        && !connection.closing
+        && !connection.is_closing
         && !connection.eof_received
 }
 

@@ -29,8 +29,8 @@ impl Connections {
         if let Some(number) = session.running_command.take()
             && let Some(pending) = session.replies.pending(reply_seq)
         {
-            pending.called = Some((number, context.now.moment));
-            context.counters.deferred += 1;
+            pending.uncounted_call = Some((number, context.now.moment));
+            context.counters.deferred_commands += 1;
         }
         reply_seq
     }
@@ -74,7 +74,7 @@ impl Connections {
         let Some(pending) = session.replies.pending(to.reply_seq) else { return };
         match pending.state {
             ReplyState::Waiting | ReplyState::Offered { .. } => {
-                pending.count(context, CallResult::from_reply(answer));
+                pending.record_call(context, CallResult::from_reply(answer));
                 if !session.is_next(to.reply_seq) {
                     session.replies.make_ready(to.reply_seq, answer.to_vec());
                 } else if session.replies.pop_next(answer.len()) {
@@ -120,7 +120,7 @@ impl Connections {
         let Some(pending) = session.replies.pending(reply_seq).filter(waiting) else {
             return false;
         };
-        pending.count(context, result);
+        pending.record_call(context, result);
         if session.replies.pop_next(bytes) {
             send_reply(outbox, session.resp3);
         }

@@ -11,7 +11,7 @@ use std::borrow::Cow;
 use std::ops::ControlFlow;
 
 use piccolo_command::combine::gathering::CrossSlotStrategy;
-use piccolo_command::databases::{self, SEVERAL_SLOTS};
+use piccolo_command::databases::{self, CROSS_SLOT_ERROR};
 use piccolo_command::number::OTHER;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Command, Place, SessionCommand, Sweep};
@@ -21,7 +21,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
 use super::Clients;
-use super::batch::{Item, Rejection};
+use super::batch::{ParsedCommand, Rejection};
 use super::connection::{Connection, Connections};
 use super::session::ListenerKind;
 use super::task_runner::begin_task;
@@ -55,16 +55,16 @@ pub(crate) struct Invocation<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum DispatchResult {
     /// It is answered, or has a position in the reply order.
-    Taken,
+    Accepted,
     /// It must wait for earlier commands, and is parsed again later.
-    Waits,
+    MustWait,
     /// It is about the connection, the node or the cluster.
-    ForServer(SessionCommand),
+    ServerCommand(SessionCommand),
 }
 
 impl DispatchResult {
     fn of(is_taken: bool) -> Self {
-        if is_taken { Self::Taken } else { Self::Waits }
+        if is_taken { Self::Accepted } else { Self::MustWait }
     }
 }
 
@@ -94,7 +94,7 @@ impl Clients {
         &mut self,
         context: &mut Context,
         connection_id: ConnectionId,
-        item: &Item,
+        item: &ParsedCommand,
     ) -> ControlFlow<bool, (&'static Command, Inbox)> {
         let Some(Connection { inbox, outbox, session, .. }) =
             self.connections.get_mut(connection_id)
@@ -105,8 +105,8 @@ impl Clients {
             // The command is parsed again once the client has read some replies.
             return ControlFlow::Break(false);
         }
-        session.info.active = context.now.moment;
-        session.read_ahead = session.read_ahead.saturating_mul(2);
+        session.info.last_active_at = context.now.moment;
+        session.read_ahead_commands = session.read_ahead_commands.saturating_mul(2);
         match &item.command {
             Ok(command) => {
                 session.info.last_command = command.name;
@@ -135,7 +135,7 @@ impl Clients {
         self.connections.send_error(connection_id, &text);
         context.counters.calls.count(OTHER, CallResult::Error);
         if let Some(session) = self.connections.session(connection_id) {
-            session.end_skip();
+            session.advance_reply_skip();
         }
         if matches!(rejection, Rejection::Protocol { .. }) {
             self.connections.close_after_replies(connection_id);
@@ -158,7 +158,7 @@ impl Clients {
             if let Some(number) = connection.session.running_command.take() {
                 context.counters.calls.count(number, connection.session.last_result);
             }
-            connection.session.end_skip();
+            connection.session.advance_reply_skip();
         }
     }
 
@@ -172,7 +172,7 @@ impl Clients {
         let Invocation { connection_id, command, .. } = *call;
         let Some(Connection { outbox, session, .. }) = self.connections.get_mut(connection_id)
         else {
-            return DispatchResult::Taken;
+            return DispatchResult::Accepted;
         };
         if !session.authenticated && !command.flags.contains(Flags::NO_AUTH) {
             return deny(&mut self.connections, connection_id, "NOAUTH Authentication required.");
@@ -181,8 +181,8 @@ impl Clients {
             let error = "LOADING this node is replaying its WAL or looking for its cluster";
             return deny(&mut self.connections, connection_id, error);
         }
-        if !session.admits(outbox.unsent_bytes(), self.forwarder.is_full()) {
-            return DispatchResult::Waits;
+        if !session.admit_or_pause(outbox.unsent_bytes(), self.forwarder.is_full()) {
+            return DispatchResult::MustWait;
         }
         let (listener_kind, database) = (session.listener_kind, session.next_database());
         let is_queued = session.transaction.is_some() && !ends_transaction(command);
@@ -227,9 +227,11 @@ impl Clients {
             return deny(connections, connection_id, &text);
         }
         let taken = match (command.place, slot) {
-            (Place::Session(which), _) => return DispatchResult::ForServer(which),
+            (Place::Session(which), _) => return DispatchResult::ServerCommand(which),
             // COMMAND is the only container that gets here without a subcommand.
-            (Place::Container(_), _) => return DispatchResult::ForServer(SessionCommand::Command),
+            (Place::Container(_), _) => {
+                return DispatchResult::ServerCommand(SessionCommand::Command);
+            }
             // Fetch the keys in pages: the slot may be large.
             (Place::Sweep(Sweep::Keys), Some(slot)) => {
                 let all_keys = SlotQueryKind::Keys(usize::MAX);
@@ -251,16 +253,25 @@ impl Clients {
                 forwarder.forward_in_order(connections, slots, env, connection_id, request)
             }
             (Place::Split(_, merge), None) => {
-                if let Some(text) = slots.early_refusal(context, command, None, args) {
+                if let Some(text) = slots.predicted_leader_refusal(context, command, None, args) {
                     return deny(connections, connection_id, text);
                 }
                 let bytes_max = connections.budget.bytes_max();
-                let split = || Split::new(command, merge, database, args, &env.lender, bytes_max);
+                let split = || {
+                    Split::new(
+                        command,
+                        merge,
+                        database,
+                        args,
+                        &env.shared_command_buffers,
+                        bytes_max,
+                    )
+                };
                 begin_task(connections, &mut env.context, connection_id, || Task::Split(split()))
             }
             (_, None) => {
                 let Some(how) = CrossSlotStrategy::of(command) else {
-                    return deny(connections, connection_id, SEVERAL_SLOTS);
+                    return deny(connections, connection_id, CROSS_SLOT_ERROR);
                 };
                 let cross_slot = || Task::CrossSlot(CrossSlot::new(command, how, database, args));
                 begin_task(connections, &mut env.context, connection_id, cross_slot)
@@ -276,7 +287,7 @@ fn deny(connections: &mut Connections, connection_id: ConnectionId, text: &str) 
         session.transaction.iter_mut().for_each(Transaction::fail);
     }
     connections.send_error(connection_id, text);
-    DispatchResult::Taken
+    DispatchResult::Accepted
 }
 
 /// Commands that MULTI does not queue.

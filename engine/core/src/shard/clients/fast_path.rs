@@ -7,11 +7,11 @@
 use piccolo_command::Place;
 use piccolo_resp::{Args, Span};
 
-use super::batch::Item;
+use super::batch::ParsedCommand;
 use super::connection::{Connection, Connections};
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
-use crate::shard::slots::fast_path::{Call, Siblings, run_at_sibling};
+use crate::shard::slots::fast_path::{FastPathCommand, Siblings, run_at_sibling};
 use crate::shard::transport::ConnectionId;
 
 /// Executes commands as long as each can take the fast path, in this shard or in an idle
@@ -22,7 +22,7 @@ pub(crate) fn run_fast_path(
     slots: &mut Slots,
     env: &mut ShardEnv,
     connection_id: ConnectionId,
-    items: &[Item],
+    items: &[ParsedCommand],
     spans: &[Span],
     siblings: &mut dyn Siblings,
 ) -> usize {
@@ -32,7 +32,7 @@ pub(crate) fn run_fast_path(
         return 0;
     }
     let (unread, mut last) = (inbox.unread(), None);
-    let (ShardEnv { context, lender, .. }, mut done) = (env, 0);
+    let (ShardEnv { context, shared_command_buffers, .. }, mut done) = (env, 0);
     for item in items {
         let (Some(key_location), Ok(command)) = (item.key_location, &item.command) else {
             break;
@@ -42,14 +42,19 @@ pub(crate) fn run_fast_path(
         }
         let args = Args::new(unread, item.spans_of(spans))
             .with_hash(u16::from(command.keys.first), key_location.hash);
-        let call =
-            Call { command, args, slot: key_location.slot, database: session.database, lender };
+        let call = FastPathCommand {
+            command,
+            args,
+            slot: key_location.slot,
+            database: session.database,
+            shared_command_buffers,
+        };
         let start = outbox.bytes.len();
         let mut reply = outbox.reply(session.resp3);
         let is_executed = if let Some(slot_index) = key_location.slot_index {
             slots.run_fast_path(context, slot_index as usize, context.now, &call, &mut reply)
         } else {
-            let sibling = slots.partition.sibling_of(key_location.slot);
+            let sibling = slots.partition.sibling_shard_of(key_location.slot);
             sibling.is_some_and(|at| run_at_sibling(siblings, at, context, &call, &mut reply))
         };
         if !is_executed {
@@ -66,7 +71,7 @@ pub(crate) fn run_fast_path(
     if let Some(command) = last {
         context.counters.commands += done as u64;
         session.info.last_command = command.name;
-        session.info.active = context.now.moment;
+        session.info.last_active_at = context.now.moment;
         session.grow_read_ahead();
     }
     done

@@ -30,14 +30,14 @@ use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 use crate::shard::task::{KEY_COUNT_WAIT, KeyCounts, SlotRequest};
 use crate::shard::transport::ConnectionId;
-use long_replies::Fetches;
-use requests::{LeaderWait, PendingRequest, RETRY, RequestPaths, Requests};
+use long_replies::LongReplyFetches;
+use requests::{LeaderWait, PARKED_RETRY_DELAY, PendingRequest, RequestPaths, Requests};
 
 /// Sends the commands of this shard's clients to slots, and delivers the answers.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarder {
     requests: Requests,
-    fetches: Fetches,
+    fetches: LongReplyFetches,
 }
 
 impl Forwarder {
@@ -47,7 +47,7 @@ impl Forwarder {
 
     /// Number of unanswered requests.
     #[inline]
-    pub(super) fn pending(&self) -> usize {
+    pub(super) fn pending_count(&self) -> usize {
         self.requests.len()
     }
 
@@ -88,18 +88,25 @@ impl Forwarder {
         let to = slots.destination(&env.context, slot, request.body.len());
         // A write waits for replicas on other nodes, if the target placement has any.
         let is_unreplicated = || env.context.target.placement.owners(Slot::default()).len() <= 1;
-        let is_quick = matches!(to, Destination::Sibling(_)) && (!write || is_unreplicated());
+        let is_answered_within_node =
+            matches!(to, Destination::Sibling(_)) && (!write || is_unreplicated());
         let fence = self.requests.rounds.of(slot);
-        let sent_command =
-            SentCommand { slot, to, fence, bytes: request.body.len(), is_quick, write };
-        let reroutings = slots.routes.destination_changes() + self.requests.rounds.ended;
+        let sent_command = SentCommand {
+            slot,
+            to,
+            fence,
+            bytes: request.body.len(),
+            is_answered_within_node,
+            write,
+        };
+        let reroutings = slots.routes.destination_change_count() + self.requests.rounds.ended_count;
         let Some(session) = connections.session(connection_id) else { return true };
         if session.replies.overtakes(&sent_command, reroutings) {
             session.pause = Pause::UntilAnswered;
             return false;
         }
         if session.replies.is_empty() {
-            session.replies.reroutings_seen = reroutings;
+            session.replies.reroutings_when_last_empty = reroutings;
         }
         let resp3 = session.resp3;
         let (context, state) = (&mut env.context, ReplyState::Waiting);
@@ -122,17 +129,25 @@ impl Forwarder {
     ) {
         let SlotRequest { slot, database, kind, write, body, .. } = request;
         let body = match body {
-            Cow::Borrowed(body) => {
-                env.lender.lend(body).unwrap_or_else(|| self.requests.bodies.keep(body))
-            }
+            Cow::Borrowed(body) => env
+                .shared_command_buffers
+                .lend(body)
+                .unwrap_or_else(|| self.requests.bodies.keep(body)),
             Cow::Owned(body) => body.into(),
         };
         let mut deadline = self.requests.leader_wait.deadline(env.context.now.moment, body.len());
         if kind == RequestKind::Sweep && KeyCounts::is_request(&body) {
             deadline = deadline.min(env.context.now.moment + KEY_COUNT_WAIT);
         }
-        let head =
-            WorkHeader { slot, database, kind, resp3, fence: 0, source: env.source(), deadline };
+        let head = WorkHeader {
+            slot,
+            database,
+            kind,
+            resp3,
+            fence: 0,
+            source: env.request_source(),
+            deadline,
+        };
         let id = self.requests.insert(PendingRequest::new(head, write, body, reply_to));
         self.send(connections, slots, env, id, None);
     }
@@ -159,22 +174,22 @@ impl Forwarder {
         let to = slots.destination(&env.context, slot, bytes);
         let fence = self.requests.rounds.of(slot);
         let is_unreachable = match to {
-            Destination::Nowhere => true,
+            Destination::Unknown => true,
             Destination::Peer(node, lane) => {
-                env.peers.silence.is_silent(node) || env.peers.link(node, lane).is_none()
+                env.peers.silence.is_silent(node) || env.peers.outbound_batch(node, lane).is_none()
             }
             Destination::Here | Destination::Sibling(_) => false,
         };
         let overtakes = self.requests.has_parked(slot)
             || paths.as_ref().is_some_and(|paths| paths.overtakes(slot, seq, (to, fence)));
         if is_unreachable || overtakes {
-            return self.requests.park(id, env.context.now.moment + RETRY);
+            return self.requests.park(id, env.context.now.moment + PARKED_RETRY_DELAY);
         }
         if let Some(paths) = paths {
-            paths.note(slot, seq, (to, fence));
+            paths.record(slot, seq, (to, fence));
             let ReplyTo { connection_id, reply_seq, .. } = request.reply_to;
             if let Some(session) = connections.session(connection_id) {
-                session.replies.note_resent(reply_seq, to);
+                session.replies.record_resent(reply_seq, to);
             }
         }
         if bytes > BODY_BYTES_MAX && matches!(to, Destination::Peer(..)) {
@@ -263,14 +278,14 @@ impl Forwarder {
     fn on_redirect(&mut self, slots: &mut Slots, env: &mut ShardEnv, id: u64, route: &Route) {
         let Some(request) = self.requests.get(id) else { return };
         let (head, previous, bytes) = (request.head, request.to, request.body.len());
-        env.context.counters.redirected += 1;
+        env.context.counters.redirected_commands += 1;
         self.requests.rounds.end(&head);
         slots.learn_route(env, route, true);
         // The redirect leads to the same destination: back off until routes update.
         let is_same_destination =
             Some(slots.destination(&env.context, head.slot, bytes)) == previous;
         let now = env.context.now.moment;
-        self.requests.park(id, if is_same_destination { now + RETRY } else { now });
+        self.requests.park(id, if is_same_destination { now + PARKED_RETRY_DELAY } else { now });
     }
 
     /// Fails a request whose answer will never arrive.
@@ -280,7 +295,7 @@ impl Forwarder {
             connections,
             context,
             id,
-            if write { ClusterError::Unknown } else { ClusterError::ReadLost },
+            if write { ClusterError::OutcomeUnknown } else { ClusterError::ReadLost },
         );
     }
 
@@ -306,9 +321,9 @@ impl Forwarder {
         lane: Lane,
     ) {
         let lost_link = Some(Destination::Peer(node, lane));
-        let last_reads = BTreeSet::from_iter(self.requests.last_reads_at(node));
+        let last_reads = BTreeSet::from_iter(self.requests.retryable_reads_sent_to(node));
         for id in self.requests.ids(|request| request.to == lost_link) {
-            if last_reads.contains(&id) && !self.has_client_moved_on(connections, id) {
+            if last_reads.contains(&id) && !self.is_read_retry_unsafe(connections, id) {
                 self.retry_read(env, id);
             } else {
                 self.fail_lost(connections, &mut env.context, id);
@@ -319,35 +334,39 @@ impl Forwarder {
     /// Retries the reads at a node that has become silent, since other nodes may now lead its
     /// slots. Writes keep waiting, because the node may recover and answer. So do reads that
     /// precede a write of the same client, or they could run after that write.
-    pub(crate) fn retry_reads_at(
+    pub(crate) fn retry_reads_sent_to(
         &mut self,
         connections: &Connections,
         env: &mut ShardEnv,
         node: NodeId,
     ) {
-        for id in self.requests.last_reads_at(node) {
-            if !self.has_client_moved_on(connections, id) {
+        for id in self.requests.retryable_reads_sent_to(node) {
+            if !self.is_read_retry_unsafe(connections, id) {
                 self.retry_read(env, id);
             }
         }
         // Replies that the node has offered now time out like other requests.
         let deadline = env.context.now.moment + DEADLINE;
-        for request in self.requests.at_peer(node).filter(|request| request.incoming.is_some()) {
+        for request in
+            self.requests.in_flight_to(node).filter(|request| request.incoming_reply.is_some())
+        {
             request.head.deadline = request.head.deadline.min(deadline);
         }
     }
 
     /// Whether a read was executed and its client has since moved on to another command on the
     /// slot. A retry might then see that command's effect.
-    fn has_client_moved_on(&self, connections: &Connections, id: u64) -> bool {
-        let Some(request) = self.requests.get(id).filter(|request| request.incoming.is_some())
+    fn is_read_retry_unsafe(&self, connections: &Connections, id: u64) -> bool {
+        let Some(request) =
+            self.requests.get(id).filter(|request| request.incoming_reply.is_some())
         else {
             return false;
         };
         let ReplyTo { connection_id, reply_seq, .. } = request.reply_to;
         let client = connections.get(connection_id);
-        client
-            .is_some_and(|client| client.session.replies.has_moved_on(reply_seq, request.head.slot))
+        client.is_some_and(|client| {
+            client.session.replies.has_later_write_or_executed_command(reply_seq, request.head.slot)
+        })
     }
 
     /// Retries a read under a new id. The first destination may still answer, and that answer could
@@ -361,7 +380,7 @@ impl Forwarder {
         // Start a new round, so that later requests do not count as being on this read's old path.
         let sent = request.head;
         self.requests.rounds.end(&sent);
-        self.requests.park(id, env.context.now.moment + RETRY);
+        self.requests.park(id, env.context.now.moment + PARKED_RETRY_DELAY);
     }
 
     /// Retries parked requests in their original order, and times out overdue requests.
@@ -417,10 +436,10 @@ fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingReq
     let long = (request.body.len() >= LONG_VALUE_BYTES_MIN).then(|| request.body.clone());
     match request.to {
         Some(Destination::Here) => {
-            let opened = long.map(|body| env.lender.open(body));
+            let opened = long.map(|body| env.shared_command_buffers.open(body));
             slots.serve(env, &work, Requester { shard: env.context.index, address });
             if let Some(opened) = opened {
-                env.lender.close(opened);
+                env.shared_command_buffers.close(opened);
             }
         }
         Some(Destination::Sibling(shard)) => match long {
@@ -428,13 +447,14 @@ fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingReq
             None => env.mesh.batch_for(shard).push_work(address, &work),
         },
         Some(Destination::Peer(node, lane)) => {
-            if let Some(link) = env.peers.link(node, lane) {
+            if let Some(link) = env.peers.outbound_batch(node, lane) {
                 link.push_request(&work.request(id, env.context.now.moment));
             }
             // A sweep over all slots is one command, not thousands.
-            env.context.counters.forwarded += u64::from(work.head.kind != RequestKind::Sweep);
+            env.context.counters.forwarded_commands +=
+                u64::from(work.head.kind != RequestKind::Sweep);
         }
-        Some(Destination::Nowhere) | None => {
+        Some(Destination::Unknown) | None => {
             debug_assert!(false, "a request without a destination must be parked");
         }
     }

@@ -15,7 +15,7 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct MemoryRelease {
     /// Bytes that clients have freed since memory was last returned to the OS.
-    freed: usize,
+    freed_bytes: usize,
     /// Peak bytes of entries since memory was last returned to the OS.
     entry_bytes_peak: usize,
     /// When memory was last returned to the OS.
@@ -25,17 +25,17 @@ pub(crate) struct MemoryRelease {
 impl MemoryRelease {
     /// Records that a client has freed `bytes`.
     pub(super) fn on_freed(&mut self, bytes: usize) {
-        self.freed += bytes;
+        self.freed_bytes += bytes;
     }
 
     /// Whether to return freed memory to the OS now, given that entries use `entry_bytes`. A true
     /// result resets the counts.
     pub(super) fn is_due(&mut self, entry_bytes: usize, now: Moment) -> bool {
         self.entry_bytes_peak = self.entry_bytes_peak.max(entry_bytes);
-        let freed = self.freed + self.entry_bytes_peak - entry_bytes;
-        let due = freed >= FREED_BYTES_MIN && now.since(self.released_at) >= RELEASE_INTERVAL;
+        let freed_bytes = self.freed_bytes + self.entry_bytes_peak - entry_bytes;
+        let due = freed_bytes >= FREED_BYTES_MIN && now.since(self.released_at) >= RELEASE_INTERVAL;
         if due {
-            (self.freed, self.entry_bytes_peak, self.released_at) = (0, entry_bytes, now);
+            (self.freed_bytes, self.entry_bytes_peak, self.released_at) = (0, entry_bytes, now);
         }
         due
     }

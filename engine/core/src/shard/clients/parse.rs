@@ -8,7 +8,9 @@ use piccolo_schema::database::Database;
 use piccolo_store::prefetch;
 
 use super::Clients;
-use super::batch::{BATCH_COMMANDS_MAX, Batch, Item, KeyLocation, Rejection, resolve, shared_slot};
+use super::batch::{
+    BATCH_COMMANDS_MAX, Batch, KeyLocation, ParsedCommand, Rejection, resolve, shared_slot,
+};
 use super::connection::Connection;
 use super::session::Pause;
 use crate::shard::context::Context;
@@ -28,7 +30,7 @@ impl Clients {
         batch: &mut Batch,
     ) -> (usize, bool) {
         let before = batch.items.len();
-        let is_exhausted = self.read_until_full(slots, context, connection_id, batch);
+        let is_exhausted = self.parse_until_batch_full(slots, context, connection_id, batch);
         let read = batch.items.len() - before;
         if read > 0 {
             batch.connections.push((connection_id, batch.items.len()));
@@ -38,7 +40,7 @@ impl Clients {
 
     /// Returns whether no more commands are available now.
     #[inline]
-    fn read_until_full(
+    fn parse_until_batch_full(
         &mut self,
         slots: &Slots,
         context: &Context,
@@ -47,13 +49,13 @@ impl Clients {
     ) -> bool {
         let (limits, paused) = (context.settings.limits, self.backpressure.pause);
         let Some(connection) = self.connections.get_mut(connection_id) else { return true };
-        let Connection { inbox, outbox, session, closing, .. } = connection;
-        if *closing || !session.try_resume() || outbox.is_full() {
+        let Connection { inbox, outbox, session, is_closing, .. } = connection;
+        if *is_closing || !session.try_resume() || outbox.is_full() {
             return true;
         }
         let limits = if session.authenticated { limits } else { Limits::BEFORE_AUTH };
         session.parser.set_limits(limits);
-        let (mut at, len_limit) = (0, batch.len_limit(session.read_ahead));
+        let (mut at, len_limit) = (0, batch.len_limit(session.read_ahead_commands));
         while batch.items.len() < len_limit {
             let (first, unread) = (batch.spans.len(), inbox.unread());
             let (parsed, known) = match batch.parse_same_prefix(&session.parser, unread, at) {
@@ -65,7 +67,7 @@ impl Clients {
                     let args = Args::new(unread, &batch.spans[first..first + arguments]);
                     let command = match known {
                         Some(command) => command::check_key_length(command, &args),
-                        None => resolve(&mut batch.prefix, unread, at, &args),
+                        None => resolve(&mut batch.last_command_prefix, unread, at, &args),
                     }
                     .map_err(|error| Box::new(Rejection::Command(error)));
                     if paused
@@ -78,13 +80,17 @@ impl Clients {
                     let key_location = command
                         .as_ref()
                         .ok()
-                        .and_then(|row| locate(slots, context, row, session.database, &args));
-                    let item = Item::new(command, first..first + arguments, at..end);
-                    batch.items.push(Item { key_location, ..item });
+                        .and_then(|row| locate_keys(slots, context, row, session.database, &args));
+                    let item = ParsedCommand::new(command, first..first + arguments, at..end);
+                    batch.items.push(ParsedCommand { key_location, ..item });
                     at = end;
                 }
                 Ok(Parsed::Nothing { end }) => {
-                    batch.items.push(Item::new(Err(Rejection::Blank.into()), 0..0, end..end));
+                    batch.items.push(ParsedCommand::new(
+                        Err(Rejection::Blank.into()),
+                        0..0,
+                        end..end,
+                    ));
                     at = end;
                 }
                 Ok(Parsed::Incomplete { .. }) if at > 0 => return true,
@@ -102,7 +108,7 @@ impl Clients {
                 Ok(Parsed::Rewritten { end, command }) => inbox.replace(end, &command),
                 Err(error) => {
                     let fatal = Rejection::Protocol { error, authenticated: session.authenticated };
-                    batch.items.push(Item::new(Err(fatal.into()), 0..0, at..inbox.len()));
+                    batch.items.push(ParsedCommand::new(Err(fatal.into()), 0..0, at..inbox.len()));
                     return true;
                 }
             }
@@ -114,9 +120,11 @@ impl Clients {
     /// the token for [`Self::restore_inbox`].
     #[cold]
     pub(crate) fn lend_inbox(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) -> usize {
-        let memory =
-            self.connections.get_mut(connection_id).and_then(|connection| connection.inbox.lend());
-        env.lender.open(memory.unwrap_or_default())
+        let memory = self
+            .connections
+            .get_mut(connection_id)
+            .and_then(|connection| connection.inbox.share_buffer());
+        env.shared_command_buffers.open(memory.unwrap_or_default())
     }
 
     #[cold]
@@ -126,24 +134,24 @@ impl Clients {
         connection_id: ConnectionId,
         opened: usize,
     ) {
-        env.lender.close(opened);
+        env.shared_command_buffers.close(opened);
         if let Some(connection) = self.connections.get_mut(connection_id) {
-            connection.inbox.take_back();
+            connection.inbox.unshare_buffer();
         }
     }
 
     /// Consumes a connection's executed commands, up to and including `last`.
     #[inline]
-    pub(crate) fn consume(
+    pub(crate) fn consume_executed_commands(
         &mut self,
         context: &mut Context,
         connection_id: ConnectionId,
-        last: &Item,
+        last: &ParsedCommand,
     ) {
         // The command may have closed its own connection.
         context.slowlog.record_client_command(connection_id);
         if let Some(connection) = self.connections.get_mut(connection_id) {
-            if connection.inbox.is_long() {
+            if connection.inbox.has_long_command() {
                 self.backpressure.input_limiter.remove(connection_id);
             }
             connection.inbox.consume_command(last.start as usize..last.end as usize);
@@ -162,7 +170,7 @@ impl Clients {
         let limits = context.settings.limits;
         if let Some(session) = self.connections.session(connection_id) {
             session.parser = Parser::new(limits);
-            session.read_ahead = done.clamp(1, BATCH_COMMANDS_MAX) as u8;
+            session.read_ahead_commands = done.clamp(1, BATCH_COMMANDS_MAX) as u8;
         }
     }
 
@@ -171,13 +179,13 @@ impl Clients {
         let Some(connection) = self.connections.get(connection_id) else { return true };
         // Commands after QUIT are not executed.
         let session = &connection.session;
-        connection.closing || session.pause != Pause::No
+        connection.is_closing || session.pause != Pause::No
     }
 }
 
 /// Locates a command's keys, and prefetches the slot's state or its route.
 #[inline]
-fn locate(
+fn locate_keys(
     slots: &Slots,
     context: &Context,
     command: &Command,

@@ -18,12 +18,12 @@ use crate::stats::calls::CallResult;
 use crate::stats::durations::Path;
 
 /// Maximum pending replies per connection. Further commands wait in the inbox.
-pub(super) const PENDING_MAX: usize = 4096;
+pub(super) const PENDING_REPLIES_MAX: usize = 4096;
 
 /// Initial and minimum estimate for the size of a pending reply. A new connection may have 64
 /// commands in flight, and one with short replies [`PENDING_MAX`].
-const REPLY_BYTES_INITIAL: usize = 1 << 20;
-const REPLY_BYTES_MIN: usize = OUTPUT_BYTES_MAX / PENDING_MAX;
+const REPLY_ESTIMATE_BYTES_INITIAL: usize = 1 << 20;
+const REPLY_ESTIMATE_BYTES_MIN: usize = OUTPUT_BYTES_MAX / PENDING_REPLIES_MAX;
 
 /// Maximum bytes of one connection's commands in flight to other shards and nodes, unless a single
 /// command is longer. Each command is kept until it is answered.
@@ -34,20 +34,20 @@ const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct ReplyOrder {
     pending: VecDeque<QueuedReply>,
     /// Sequence number of the first pending reply.
-    first: u64,
+    first_seq: u64,
     /// Bytes of the queued replies that are ready.
     ready_bytes: usize,
     /// Bytes of the commands in flight.
     in_flight_bytes: usize,
     /// The slot of each command in flight on a bulk link. Small commands use the other link and
     /// could overtake them.
-    bulk_slots: Vec<Slot>,
+    slots_on_bulk_link: Vec<Slot>,
     /// The size estimate for a pending reply: a decaying maximum of recent replies.
     reply_bytes_estimate: usize,
     /// The count of destination changes and finished redirect rounds when the queue was last empty.
     /// While it is unchanged, a command can overtake another on its slot only if one of the two
     /// uses a bulk link.
-    pub(crate) reroutings_seen: u64,
+    pub(crate) reroutings_when_last_empty: u64,
 }
 
 /// Identifies the reply to a client of this shard that an answer belongs to.
@@ -66,11 +66,11 @@ pub(crate) struct QueuedReply {
     /// Where the command was sent, if it was sent whole.
     pub(crate) sent: Option<SentCommand>,
     /// The command was parked, and then sent to another destination than `sent` names.
-    rerouted: bool,
+    is_rerouted: bool,
     /// The client does not want this reply (CLIENT REPLY).
     pub(crate) mute: bool,
     /// The command's number and start time, until the call is counted.
-    pub(crate) called: Option<(CommandNumber, Moment)>,
+    pub(crate) uncounted_call: Option<(CommandNumber, Moment)>,
 }
 
 impl QueuedReply {
@@ -84,12 +84,12 @@ impl QueuedReply {
     }
 
     /// Counts the command's result and duration, now that its reply is known.
-    pub(super) fn count(&mut self, context: &mut Context, result: CallResult) {
-        let Some((number, at)) = self.called.take() else { return };
+    pub(super) fn record_call(&mut self, context: &mut Context, result: CallResult) {
+        let Some((number, at)) = self.uncounted_call.take() else { return };
         let path = match self.sent.map(|sent| sent.to) {
             Some(Destination::Sibling(_)) => Path::Sibling,
             Some(Destination::Peer(..)) => Path::Forwarded,
-            Some(Destination::Here | Destination::Nowhere) => Path::Local,
+            Some(Destination::Here | Destination::Unknown) => Path::Local,
             None => Path::Gathered,
         };
         context.counters.calls.count(number, result);
@@ -107,7 +107,7 @@ pub(crate) struct SentCommand {
     /// The size of the command, which is kept until it is answered.
     pub(crate) bytes: usize,
     /// A sibling answers it without waiting for other nodes.
-    pub(crate) is_quick: bool,
+    pub(crate) is_answered_within_node: bool,
     pub(crate) write: bool,
 }
 
@@ -128,12 +128,12 @@ impl ReplyOrder {
     pub(super) fn new() -> Self {
         Self {
             pending: VecDeque::new(),
-            first: 0,
+            first_seq: 0,
             ready_bytes: 0,
             in_flight_bytes: 0,
-            bulk_slots: Vec::new(),
-            reply_bytes_estimate: REPLY_BYTES_INITIAL,
-            reroutings_seen: 0,
+            slots_on_bulk_link: Vec::new(),
+            reply_bytes_estimate: REPLY_ESTIMATE_BYTES_INITIAL,
+            reroutings_when_last_empty: 0,
         }
     }
 
@@ -148,14 +148,14 @@ impl ReplyOrder {
     }
 
     pub(super) fn is_first(&self, reply_seq: u64) -> bool {
-        reply_seq == self.first
+        reply_seq == self.first_seq
     }
 
     /// Whether a sibling will give the next reply without waiting for other nodes.
     #[inline]
-    pub(super) fn next_comes_soon(&self) -> bool {
+    pub(super) fn is_next_answered_within_node(&self) -> bool {
         let next = self.pending.front().filter(|next| matches!(next.state, ReplyState::Waiting));
-        next.is_some_and(|next| next.sent.is_some_and(|sent| sent.is_quick))
+        next.is_some_and(|next| next.sent.is_some_and(|sent| sent.is_answered_within_node))
     }
 
     /// The replies that peers have offered.
@@ -166,26 +166,32 @@ impl ReplyOrder {
     /// Appends a pending reply and returns its sequence number.
     pub(crate) fn push(&mut self, state: ReplyState, sent: Option<SentCommand>, mute: bool) -> u64 {
         self.in_flight_bytes += sent.map_or(0, |sent| sent.bytes);
-        self.bulk_slots.extend(sent.filter(|sent| sent.to.is_bulk()).map(|sent| sent.slot));
-        self.pending.push_back(QueuedReply { state, sent, rerouted: false, mute, called: None });
-        self.first + self.pending.len() as u64 - 1
+        self.slots_on_bulk_link.extend(sent.filter(|sent| sent.to.is_bulk()).map(|sent| sent.slot));
+        self.pending.push_back(QueuedReply {
+            state,
+            sent,
+            is_rerouted: false,
+            mute,
+            uncounted_call: None,
+        });
+        self.first_seq + self.pending.len() as u64 - 1
     }
 
     /// Removes all pending replies and returns them with their sequence numbers.
     pub(super) fn take_pending(&mut self) -> impl Iterator<Item = (u64, ReplyState)> + use<> {
         let pending = std::mem::take(&mut self.pending);
-        (self.first..).zip(pending.into_iter().map(|pending| pending.state))
+        (self.first_seq..).zip(pending.into_iter().map(|pending| pending.state))
     }
 
     pub(super) fn pending(&mut self, reply_seq: u64) -> Option<&mut QueuedReply> {
-        let index = reply_seq.checked_sub(self.first)?;
+        let index = reply_seq.checked_sub(self.first_seq)?;
         self.pending.get_mut(usize::try_from(index).ok()?)
     }
 
     /// Records that the command of a reply was parked and is now sent to `to`.
-    pub(super) fn note_resent(&mut self, reply_seq: u64, to: Destination) {
+    pub(super) fn record_resent(&mut self, reply_seq: u64, to: Destination) {
         if let Some(pending) = self.pending(reply_seq) {
-            pending.rerouted = pending.sent.is_some_and(|sent| sent.to != to);
+            pending.is_rerouted = pending.sent.is_some_and(|sent| sent.to != to);
         }
     }
 
@@ -197,7 +203,7 @@ impl ReplyOrder {
         let expected =
             unsent + self.ready_bytes + in_flight.saturating_mul(self.reply_bytes_estimate);
         let small = self.in_flight_bytes <= IN_FLIGHT_BYTES_MAX && expected <= OUTPUT_BYTES_MAX;
-        in_flight == 0 || (in_flight < PENDING_MAX && small && !shard_is_full)
+        in_flight == 0 || (in_flight < PENDING_REPLIES_MAX && small && !shard_is_full)
     }
 
     /// Bytes of ready replies that wait behind a pending one.
@@ -206,7 +212,7 @@ impl ReplyOrder {
     }
 
     /// Number of ready replies that wait behind a pending one.
-    pub(crate) fn replies_ready(&self) -> usize {
+    pub(crate) fn ready_count(&self) -> usize {
         self.pending.iter().filter(|pending| matches!(pending.state, ReplyState::Ready(_))).count()
     }
 
@@ -214,7 +220,7 @@ impl ReplyOrder {
     pub(super) fn pop_next(&mut self, bytes: usize) -> bool {
         self.update_estimate(bytes);
         let Some(QueuedReply { sent, mute, .. }) = self.pending.pop_front() else { return false };
-        self.first += 1;
+        self.first_seq += 1;
         self.remove_in_flight(sent);
         !mute
     }
@@ -233,7 +239,7 @@ impl ReplyOrder {
 
     /// Records that a peer has offered a reply. Returns whether the reply stays at the peer until
     /// it is next.
-    pub(crate) fn offered(&mut self, reply_seq: u64, offer: Offer) -> bool {
+    pub(crate) fn record_offer(&mut self, reply_seq: u64, offer: Offer) -> bool {
         self.update_estimate(offer.bytes as usize);
         let Some(pending) = self.pending(reply_seq).filter(|pending| pending.is_unanswered())
         else {
@@ -245,8 +251,8 @@ impl ReplyOrder {
     }
 
     /// Whether a later command on the slot is a write or has already been executed.
-    pub(crate) fn has_moved_on(&self, reply_seq: u64, slot: Slot) -> bool {
-        let mut later = self.pending.iter().skip((reply_seq + 1 - self.first) as usize);
+    pub(crate) fn has_later_write_or_executed_command(&self, reply_seq: u64, slot: Slot) -> bool {
+        let mut later = self.pending.iter().skip((reply_seq + 1 - self.first_seq) as usize);
         later.any(|pending| {
             let done = !matches!(pending.state, ReplyState::Waiting);
             pending.sent.is_some_and(|sent| sent.slot == slot && (sent.write || done))
@@ -279,16 +285,16 @@ impl ReplyOrder {
     /// A long reply raises the estimate at once, which then decays over a few hundred short ones.
     fn update_estimate(&mut self, bytes: usize) {
         let decayed = self.reply_bytes_estimate - self.reply_bytes_estimate / 64;
-        self.reply_bytes_estimate = decayed.max(bytes).max(REPLY_BYTES_MIN);
+        self.reply_bytes_estimate = decayed.max(bytes).max(REPLY_ESTIMATE_BYTES_MIN);
     }
 
     /// Removes an answered command from the in-flight accounting.
     fn remove_in_flight(&mut self, sent: Option<SentCommand>) {
         self.in_flight_bytes -= sent.map_or(0, |sent| sent.bytes);
         if let Some(SentCommand { slot, .. }) = sent.filter(|sent| sent.to.is_bulk())
-            && let Some(index) = self.bulk_slots.iter().position(|other| *other == slot)
+            && let Some(index) = self.slots_on_bulk_link.iter().position(|other| *other == slot)
         {
-            self.bulk_slots.swap_remove(index);
+            self.slots_on_bulk_link.swap_remove(index);
         }
     }
 
@@ -326,7 +332,7 @@ impl ReplyOrder {
             return None;
         };
         self.ready_bytes -= bytes.len();
-        self.first += 1;
+        self.first_seq += 1;
         Some((bytes, mute))
     }
 
@@ -336,13 +342,13 @@ impl ReplyOrder {
         if self.pending.is_empty() {
             return false;
         }
-        if self.reroutings_seen == reroutings && !sent.to.is_bulk() {
-            return self.bulk_slots.contains(&sent.slot);
+        if self.reroutings_when_last_empty == reroutings && !sent.to.is_bulk() {
+            return self.slots_on_bulk_link.contains(&sent.slot);
         }
         self.pending.iter().any(|pending| {
             pending.is_unanswered()
                 && pending.sent.is_some_and(|before| {
-                    let went_elsewhere = before.to != sent.to || pending.rerouted;
+                    let went_elsewhere = before.to != sent.to || pending.is_rerouted;
                     before.slot == sent.slot && (went_elsewhere || before.fence != sent.fence)
                 })
         })
@@ -363,7 +369,7 @@ mod tests {
             to,
             fence: 0,
             bytes: 1,
-            is_quick: false,
+            is_answered_within_node: false,
             write: false,
         }
     }
@@ -374,7 +380,7 @@ mod tests {
     fn neither_of_a_large_and_a_small_command_of_a_slot_overtakes_the_other() {
         for (first, second) in [(Lane::Bulk, Lane::Ordinary), (Lane::Ordinary, Lane::Bulk)] {
             let mut order = ReplyOrder::new();
-            let reroutings = order.reroutings_seen;
+            let reroutings = order.reroutings_when_last_empty;
             let reply_seq = order.push(ReplyState::Waiting, Some(sent(7, first)), false);
             assert!(order.overtakes(&sent(7, second), reroutings), "{second:?} after {first:?}");
             assert!(!order.overtakes(&sent(7, first), reroutings), "one link keeps its order");
@@ -392,16 +398,23 @@ mod tests {
         let mut send = |slot, write| {
             let sent = SentCommand { write, ..sent(slot, Lane::Ordinary) };
             let reply_seq = order.push(ReplyState::Waiting, Some(sent), false);
-            (reply_seq, [7, 8].map(|slot| order.has_moved_on(0, Slot::of_hash(slot))))
+            (
+                reply_seq,
+                [7, 8]
+                    .map(|slot| order.has_later_write_or_executed_command(0, Slot::of_hash(slot))),
+            )
         };
         assert_eq!(send(7, true), (0, [false; 2]), "itself");
         assert_eq!(send(7, false), (1, [false; 2]), "a read that waits");
         assert_eq!(send(8, true), (2, [false, true]));
         let offer = Offer { id: 5, bytes: 300_000 };
-        assert!(order.offered(1, offer));
-        assert!(order.has_moved_on(0, Slot::of_hash(7)), "a read that is done");
+        assert!(order.record_offer(1, offer));
+        assert!(
+            order.has_later_write_or_executed_command(0, Slot::of_hash(7)),
+            "a read that is done"
+        );
         assert_eq!((order.next_offer(), order.offered_bytes()), (None, 0), "it is not next");
-        assert!(order.offered(0, offer));
+        assert!(order.record_offer(0, offer));
         assert_eq!((order.next_offer(), order.offered_bytes()), (Some(5), 600_000));
         assert_eq!([order.take_offer(), order.take_offer()], [Some(5), None]);
     }

@@ -47,9 +47,9 @@ pub(crate) enum ReplyMode {
     On,
     Off,
     /// The next command gets no reply.
-    Skip,
+    SkipNext,
     /// The current command gets no reply; the next one does.
-    Skipping,
+    SkipCurrent,
 }
 
 /// Why a connection's commands are not being executed.
@@ -60,7 +60,7 @@ pub(crate) enum Pause {
     /// Until all pending replies have arrived.
     UntilAnswered,
     /// Until at most this many commands are unanswered.
-    UntilAtMost(usize),
+    UntilPendingAtMost(usize),
     /// Until CLIENT PAUSE, or a write pause for the WAL, is over.
     UntilUnpaused,
 }
@@ -71,15 +71,15 @@ pub(crate) struct ClientInfo {
     pub(crate) id: u64,
     pub(crate) address: SocketAddr,
     /// The local address that the client connected to.
-    pub(crate) local: SocketAddr,
+    pub(crate) local_address: SocketAddr,
     /// The socket's file descriptor.
     pub(crate) descriptor: i32,
     pub(crate) name: Vec<u8>,
     /// The name and version from CLIENT SETINFO.
     pub(crate) library: (Vec<u8>, Vec<u8>),
-    pub(crate) opened: Moment,
+    pub(crate) opened_at: Moment,
     /// When the client last sent a command.
-    pub(crate) active: Moment,
+    pub(crate) last_active_at: Moment,
     pub(crate) last_command: &'static str,
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct Session {
     pub(crate) parser: Parser,
     /// Maximum commands parsed at once. Commands after one that must wait are parsed again later,
     /// so this shrinks when that happens.
-    pub(crate) read_ahead: u8,
+    pub(crate) read_ahead_commands: u8,
     /// The first byte has arrived, so the protocol is known.
     is_protocol_known: bool,
     /// Set if the client speaks the native protocol.
@@ -112,22 +112,23 @@ pub(crate) struct Session {
     /// The result of the last immediate reply.
     pub(crate) last_result: CallResult,
     /// Since when the client has read nothing although its output is over the limit.
-    pub(crate) stuck_since: Option<Moment>,
+    pub(crate) not_reading_since: Option<Moment>,
     pub(crate) replies: ReplyOrder,
 }
 
 impl Session {
     pub(crate) fn new(id: u64, new_client: NewClient, settings: &Settings, now: Moment) -> Self {
-        let NewClient { address, local, door: listener_kind, descriptor } = new_client;
+        let NewClient { address, local: local_address, door: listener_kind, descriptor } =
+            new_client;
         let info = ClientInfo {
             id,
             address,
-            local,
+            local_address,
             descriptor,
             name: Vec::new(),
             library: (Vec::new(), Vec::new()),
-            opened: now,
-            active: now,
+            opened_at: now,
+            last_active_at: now,
             last_command: "",
         };
         Self {
@@ -138,7 +139,7 @@ impl Session {
             has_looked_up_script: false,
             authenticated: settings.password.is_none(),
             parser: Parser::new(settings.limits),
-            read_ahead: BATCH_COMMANDS_MAX as u8,
+            read_ahead_commands: BATCH_COMMANDS_MAX as u8,
             is_protocol_known: false,
             native: None,
             reply_mode: ReplyMode::On,
@@ -148,7 +149,7 @@ impl Session {
             server_command_bytes: 0,
             running_command: None,
             last_result: CallResult::Ok,
-            stuck_since: None,
+            not_reading_since: None,
             replies: ReplyOrder::new(),
         }
     }
@@ -156,8 +157,8 @@ impl Session {
     /// Doubles the read-ahead after a command that did not have to wait.
     #[inline]
     pub(super) fn grow_read_ahead(&mut self) {
-        if self.read_ahead < BATCH_COMMANDS_MAX as u8 {
-            self.read_ahead *= 2;
+        if self.read_ahead_commands < BATCH_COMMANDS_MAX as u8 {
+            self.read_ahead_commands *= 2;
         }
     }
 
@@ -183,7 +184,7 @@ impl Session {
         let over = match self.pause {
             Pause::No => true,
             Pause::UntilAnswered => self.replies.is_empty(),
-            Pause::UntilAtMost(count) => self.replies.len() <= count,
+            Pause::UntilPendingAtMost(count) => self.replies.len() <= count,
             Pause::UntilUnpaused => false,
         };
         if over {
@@ -194,7 +195,10 @@ impl Session {
 
     /// The database of its next command, which may be queued behind a SELECT.
     pub(super) fn next_database(&self) -> Database {
-        self.transaction.as_ref().and_then(|queued| queued.selected).unwrap_or(self.database)
+        self.transaction
+            .as_ref()
+            .and_then(|queued| queued.selected_database)
+            .unwrap_or(self.database)
     }
 
     /// Clears the state that RESET clears.
@@ -225,19 +229,19 @@ impl Session {
 
     /// Whether there is [capacity](ReplyOrder::has_capacity) for one more command. If not, the
     /// connection pauses until half of its pending replies have arrived.
-    pub(super) fn admits(&mut self, unsent: usize, shard_is_full: bool) -> bool {
+    pub(super) fn admit_or_pause(&mut self, unsent: usize, shard_is_full: bool) -> bool {
         let has_capacity = self.replies.has_capacity(unsent, shard_is_full);
         if !has_capacity {
-            self.pause = Pause::UntilAtMost(self.replies.len() / 2);
+            self.pause = Pause::UntilPendingAtMost(self.replies.len() / 2);
         }
         has_capacity
     }
 
     /// CLIENT REPLY SKIP covers exactly the next command, whatever its result.
-    pub(super) fn end_skip(&mut self) {
+    pub(super) fn advance_reply_skip(&mut self) {
         self.reply_mode = match self.reply_mode {
-            ReplyMode::Skip => ReplyMode::Skipping,
-            ReplyMode::Skipping => ReplyMode::On,
+            ReplyMode::SkipNext => ReplyMode::SkipCurrent,
+            ReplyMode::SkipCurrent => ReplyMode::On,
             mode => mode,
         };
     }

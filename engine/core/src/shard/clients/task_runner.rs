@@ -34,7 +34,7 @@ impl TaskRunner {
 
     /// Makes the tasks that yielded in the last turn runnable.
     #[inline]
-    pub(super) fn wake(&mut self, queue: &mut TaskQueue) {
+    pub(super) fn resume_yielded(&mut self, queue: &mut TaskQueue) {
         if !self.yielded.is_empty() {
             queue.events.extend(self.yielded.drain(..));
         }
@@ -103,7 +103,7 @@ impl TaskRunner {
             return;
         };
         if let Some((_, answer)) = &input {
-            connections.add_gathered_bytes(connection_id, answer.len());
+            connections.add_task_answer_bytes(connection_id, answer.len());
         }
         let Some((task, resp3)) = running_task(connections, connection_id, reply_seq) else {
             return;
@@ -124,7 +124,7 @@ impl TaskRunner {
         if !task.keeps_answers()
             && let Some(connection) = connections.get_mut(connection_id)
         {
-            connection.gathered_bytes = 0;
+            connection.task_answer_bytes = 0;
         }
         if needs_next_turn {
             self.yielded.push((connection_id, reply_seq, None));
@@ -166,20 +166,20 @@ fn finish_task(
 ) {
     connections.task_queue.orphans.remove(&(connection_id, reply_seq));
     let Some(connection) = connections.get_mut(connection_id) else { return };
-    connection.gathered_bytes = 0;
+    connection.task_answer_bytes = 0;
     let session = &mut connection.session;
     let resp3 = session.resp3;
     let Some(pending) = session.replies.pending(reply_seq) else { return };
     let ReplyState::Task(task) = &mut pending.state else { return };
     let bytes = task.take_reply(resp3);
     if let Task::Exec(exec) = &**task {
-        session.database = exec.selected().unwrap_or(session.database);
+        session.database = exec.selected_database().unwrap_or(session.database);
     }
     let watched = match &mut **task {
         Task::Watch(watch) if watch.error.is_none() => std::mem::take(&mut watch.keys),
         _ => Vec::new(),
     };
-    pending.count(context, CallResult::from_reply(&bytes));
+    pending.record_call(context, CallResult::from_reply(&bytes));
     session.replies.make_ready(reply_seq, bytes);
     if !watched.is_empty() {
         session.watched.add(watched);

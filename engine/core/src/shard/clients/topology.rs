@@ -8,17 +8,17 @@ use crate::shard::slots::routes::Routes;
 
 /// Consecutive slots that one node leads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct LedRange {
+pub(crate) struct LeaderSlotRange {
     pub(crate) first: u16,
     pub(crate) last: u16,
     /// The leader's index in the list of nodes.
-    pub(crate) node: usize,
+    pub(crate) leader_index: usize,
 }
 
 /// The ranges of all leaders, in slot order. Slots whose leader is unknown or not a member are
 /// omitted.
-pub(crate) fn led_ranges(members: &Members, routes: &Routes) -> Vec<LedRange> {
-    let mut ranges: Vec<LedRange> = Vec::new();
+pub(crate) fn leader_slot_ranges(members: &Members, routes: &Routes) -> Vec<LeaderSlotRange> {
+    let mut ranges: Vec<LeaderSlotRange> = Vec::new();
     let mut known: Option<(NodeId, Option<usize>)> = None;
     for slot in Slot::all() {
         let leader = routes.get(slot).leader;
@@ -27,13 +27,13 @@ pub(crate) fn led_ranges(members: &Members, routes: &Routes) -> Vec<LedRange> {
             _ => members.nodes.iter().position(|node| node.id == leader),
         };
         known = Some((leader, node));
-        let Some(node) = node else { continue };
+        let Some(leader_index) = node else { continue };
         let number = slot.number();
         match ranges.last_mut() {
-            Some(range) if range.node == node && range.last + 1 == number => {
+            Some(range) if range.leader_index == leader_index && range.last + 1 == number => {
                 range.last = number;
             }
-            _ => ranges.push(LedRange { first: number, last: number, node }),
+            _ => ranges.push(LeaderSlotRange { first: number, last: number, leader_index }),
         }
     }
     ranges
@@ -49,13 +49,13 @@ pub(super) fn native_topology(members: &Members, routes: &Routes) -> kv::Topolog
         weight: node.weight,
         shards: node.shards,
     };
-    let range = |range: LedRange| kv::Range {
+    let range = |range: LeaderSlotRange| kv::Range {
         first: range.first,
         last: range.last,
-        node: range.node as u16,
+        node: range.leader_index as u16,
     };
     kv::Topology {
         nodes: members.nodes.iter().map(node).collect(),
-        leaders: led_ranges(members, routes).into_iter().map(range).collect(),
+        leaders: leader_slot_ranges(members, routes).into_iter().map(range).collect(),
     }
 }

@@ -148,7 +148,7 @@ impl Members {
     }
 
     /// The node that holds the vote of `voter`; `None` for a placeholder without a successor.
-    pub(crate) fn holder_of(&self, voter: NodeId) -> Option<NodeId> {
+    pub(crate) fn vote_holder_of(&self, voter: NodeId) -> Option<NodeId> {
         if is_placeholder(voter) { self.successors.get(&voter).copied() } else { Some(voter) }
     }
 

@@ -10,7 +10,7 @@ use super::Context;
 use super::members::Members;
 
 /// Between measurements, all shards together grow by at most the limit divided by this.
-const UNMEASURED_DIVISOR: usize = 256;
+const UNMEASURED_GROWTH_DIVISOR: usize = 256;
 
 /// The node's memory limit, and the values derived from it.
 #[derive(Clone, Debug, Default)]
@@ -19,7 +19,7 @@ pub(crate) struct MemoryLimit {
     pub(crate) node_bytes_max: usize,
     pub(crate) policy: Policy,
     /// The smallest limit of any node in the cluster, since any node may have to take a replica.
-    pub(crate) smallest_node_bytes: usize,
+    pub(crate) smallest_node_limit_bytes: usize,
     /// The size limit for one value. With eviction a value must fit on every node, or all other
     /// entries would be evicted for it in vain.
     pub(crate) value_bytes_max: usize,
@@ -42,8 +42,9 @@ impl MemoryLimit {
     /// Recomputes the values that are derived from the limit and the policy.
     pub(super) fn update_derived(&mut self, members: &Members, limits: Limits) {
         let elsewhere = members.least_room.map_or(usize::MAX, |peer_limit| peer_limit as usize);
-        self.smallest_node_bytes = self.limit().min(elsewhere);
-        let fitting = if self.policy.evicts() { self.smallest_node_bytes } else { usize::MAX };
+        self.smallest_node_limit_bytes = self.limit().min(elsewhere);
+        let fitting =
+            if self.policy.evicts() { self.smallest_node_limit_bytes } else { usize::MAX };
         self.value_bytes_max = limits.bulk_bytes_max.min(fitting);
     }
 }
@@ -83,6 +84,6 @@ impl Context {
 
     /// Bytes by which this shard may grow between two measurements.
     pub(crate) fn measure_interval_bytes(&self) -> usize {
-        self.memory.limit() / UNMEASURED_DIVISOR / usize::from(self.shards)
+        self.memory.limit() / UNMEASURED_GROWTH_DIVISOR / usize::from(self.shards)
     }
 }

@@ -29,7 +29,7 @@ const WORDS_MAX: usize = 8;
 const REDACTED: &[u8] = b"(redacted)";
 
 /// INFO's query to other shards, which is not in the command table.
-const INFO_NAMES: (&str, &str) = ("info", "SHARD.KEYSPACE");
+const INFO_PUBLIC_AND_INTERNAL_NAMES: (&str, &str) = ("info", "SHARD.KEYSPACE");
 
 /// One entry of the slow log.
 #[derive(Debug)]
@@ -37,18 +37,18 @@ struct SlowTurn {
     id: u64,
     at: UnixMillis,
     micros: u64,
-    last: LoggedCommand,
+    last_command: LoggedCommand,
 }
 
 impl SlowTurn {
     fn to_entry(&self) -> SlowEntry {
-        let name = self.last.words.first().map(Vec::as_slice).map(public_name);
+        let name = self.last_command.words.first().map(Vec::as_slice).map(public_name);
         SlowEntry {
             id: self.id,
             unix_millis: self.at.0,
             micros: self.micros,
             command: name.unwrap_or_default(),
-            client: self.last.address.clone(),
+            client: self.last_command.address.clone(),
         }
     }
 }
@@ -90,9 +90,9 @@ pub(crate) struct Slowlog {
     /// Requests served for other shards and nodes in this turn.
     served: u64,
     /// The count of client commands before this turn.
-    commands_before: u64,
+    commands_before_turn: u64,
     /// The next id and the entry count at the last publication.
-    published: (u64, usize),
+    last_published: (u64, usize),
 }
 
 impl Slowlog {
@@ -108,8 +108,8 @@ impl Slowlog {
             client: None,
             closed_client: None,
             served: 0,
-            commands_before: 0,
-            published: (0, 0),
+            commands_before_turn: 0,
+            last_published: (0, 0),
         }
     }
 
@@ -133,9 +133,10 @@ impl Slowlog {
     /// Publishes the latest entries for the admin API, if they have changed.
     pub(crate) fn publish(&mut self, to: &SharedSlowlog) {
         let present = (self.next_id, self.entries.len());
-        if present != self.published && to.try_publish(self.entries.iter().map(SlowTurn::to_entry))
+        if present != self.last_published
+            && to.try_publish(self.entries.iter().map(SlowTurn::to_entry))
         {
-            self.published = present;
+            self.last_published = present;
         }
     }
 
@@ -146,7 +147,11 @@ impl Slowlog {
     }
 
     /// Keeps the last command of a client connection that has closed.
-    pub(crate) fn closed(&mut self, client: ConnectionId, last: impl FnOnce() -> LoggedCommand) {
+    pub(crate) fn on_client_closed(
+        &mut self,
+        client: ConnectionId,
+        last: impl FnOnce() -> LoggedCommand,
+    ) {
         let kept = self
             .closed_client
             .as_ref()
@@ -173,10 +178,10 @@ impl Slowlog {
             reply.integer(entry.id as i64);
             reply.integer((entry.at.0 / 1000) as i64);
             reply.integer(entry.micros as i64);
-            reply.array(entry.last.words.len());
-            entry.last.words.iter().for_each(|word| reply.bulk(word));
-            reply.bulk(entry.last.address.as_bytes());
-            reply.bulk(&entry.last.name);
+            reply.array(entry.last_command.words.len());
+            entry.last_command.words.iter().for_each(|word| reply.bulk(word));
+            reply.bulk(entry.last_command.address.as_bytes());
+            reply.bulk(&entry.last_command.name);
         }
     }
 
@@ -192,12 +197,12 @@ impl Slowlog {
     ) {
         if u64::try_from(self.slower_than_micros).is_ok_and(|least| micros >= least) {
             counters.slow_turns += 1;
-            let commands = counters.commands - self.commands_before + self.served;
+            let commands = counters.commands - self.commands_before_turn + self.served;
             if commands > 0 && self.entries_max > 0 {
                 self.add_entry(at, micros, commands, self.client.and_then(last_of));
             }
         }
-        (self.commands_before, self.served, self.client) = (counters.commands, 0, None);
+        (self.commands_before_turn, self.served, self.client) = (counters.commands, 0, None);
         if self.closed_client.is_some() {
             self.closed_client = None;
         }
@@ -212,23 +217,25 @@ impl Slowlog {
     ) {
         let closed_client =
             self.closed_client.take().filter(|closed_client| self.client == Some(closed_client.0));
-        let mut last =
+        let mut last_command =
             of_client.or(closed_client.map(|closed_client| closed_client.1)).unwrap_or_default();
         if self.client.is_none() && self.served > 0 {
-            last.words = words_of(&self.last);
+            last_command.words = words_of(&self.last);
         }
         if commands > 1 {
-            last.words.push(format!("(last of {commands} commands in this turn)").into_bytes());
+            last_command
+                .words
+                .push(format!("(last of {commands} commands in this turn)").into_bytes());
         }
         self.entries.truncate(self.entries_max - 1);
-        self.entries.push_front(SlowTurn { id: self.next_id, at, micros, last });
+        self.entries.push_front(SlowTurn { id: self.next_id, at, micros, last_command });
         self.next_id += u64::from(self.shards);
     }
 }
 
 /// The public name of a command. Nodes forward some commands under internal names.
 fn public_name(name: &[u8]) -> String {
-    let (info, internal_info) = INFO_NAMES;
+    let (info, internal_info) = INFO_PUBLIC_AND_INTERNAL_NAMES;
     let public = if name == internal_info.as_bytes() {
         Some(info)
     } else {
@@ -305,9 +312,9 @@ mod tests {
     #[test]
     fn internal_commands_are_shown_by_their_public_names() {
         let shown = |line: &str| {
-            let last =
+            let last_command =
                 LoggedCommand { words: words_of(line.as_bytes()), ..LoggedCommand::default() };
-            SlowTurn { id: 0, at: UnixMillis(0), micros: 0, last }.to_entry().command
+            SlowTurn { id: 0, at: UnixMillis(0), micros: 0, last_command }.to_entry().command
         };
         assert_eq!(["n.set k v", "SLOT.COUNT", "get k"].map(shown), ["SET", "DBSIZE", "get"]);
     }

@@ -15,10 +15,10 @@ use piccolo_store::slot_set::SlotSet;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
-use followers::Followers;
+use followers::LaggingFollowers;
 
 /// The number of parts in which a shard's slots are scanned, each about a millisecond.
-const PARTS: usize = 16;
+const PARTS_PER_SCAN: usize = 16;
 
 /// Time between two parts.
 const PART_INTERVAL: Duration = Duration::from_millis(5);
@@ -29,7 +29,7 @@ const CENSUS_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 /// The results of one census.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Counts {
+struct CensusCounts {
     with_quorum: u64,
     short_of_replicas: u64,
     under_replicated: u64,
@@ -44,23 +44,23 @@ struct Counts {
 #[derive(Debug, Default)]
 pub(crate) struct Census {
     /// The index of the next slot to scan.
-    next: usize,
-    counts: Counts,
-    followers: Followers,
+    next_slot_index: usize,
+    counts: CensusCounts,
+    followers: LaggingFollowers,
     /// The nodes that were reachable at the last check, including this node, sorted.
-    reachable: Vec<NodeId>,
+    reachable_nodes: Vec<NodeId>,
     /// Something has changed since the current census began.
-    stale: bool,
+    is_stale: bool,
     /// When the current census began.
-    began: Moment,
+    began_at: Moment,
     /// When its next part is due.
-    due: Moment,
+    next_part_at: Moment,
 }
 
 impl Census {
     /// Requests a new census, because slots or their leaders have changed.
     pub(super) fn invalidate(&mut self) {
-        self.stale = true;
+        self.is_stale = true;
     }
 
     /// Checks an unsettled slot for a lagging follower, which sets no mark by itself.
@@ -68,14 +68,14 @@ impl Census {
         let lags = |group: &Group, node: NodeId| {
             node != env.context.me && !group.is_synced(node) && env.peers.is_reachable(node)
         };
-        let led = slots.group(slot).filter(|group| !self.stale && group.is_leader());
-        self.stale |=
+        let led = slots.group(slot).filter(|group| !self.is_stale && group.is_leader());
+        self.is_stale |=
             led.is_some_and(|group| group.config().voters.iter().any(|node| lags(group, *node)));
     }
 
     /// When the census in progress continues.
     pub(crate) fn deadline(&self) -> Moment {
-        if self.next > 0 { self.due } else { Moment::NEVER }
+        if self.next_slot_index > 0 { self.next_part_at } else { Moment::NEVER }
     }
 
     /// Scans the next part of the slots, if the published counts may be out of date.
@@ -87,22 +87,25 @@ impl Census {
         stranded_inactive: &SlotSet,
         has_migrations: bool,
     ) {
-        let mut reachable: Vec<NodeId> = env.peers.ids().collect();
-        reachable.retain(|node| env.presence(*node) != Presence::Away);
-        reachable.push(env.context.me);
-        reachable.sort_unstable();
-        self.stale |= reachable != self.reachable || has_migrations;
+        let mut reachable_nodes: Vec<NodeId> = env.peers.ids().collect();
+        reachable_nodes.retain(|node| env.presence(*node) != Presence::Away);
+        reachable_nodes.push(env.context.me);
+        reachable_nodes.sort_unstable();
+        self.is_stale |= reachable_nodes != self.reachable_nodes || has_migrations;
         let now = env.context.now.moment;
-        let begins = self.stale && now >= self.began + CENSUS_INTERVAL_MIN;
-        if self.next > 0 || begins {
-            let begin = self.next;
+        let begins = self.is_stale && now >= self.began_at + CENSUS_INTERVAL_MIN;
+        if self.next_slot_index > 0 || begins {
+            let begin = self.next_slot_index;
             if begin == 0 {
-                (self.stale, self.began) = (false, now);
+                (self.is_stale, self.began_at) = (false, now);
             }
-            self.due = now + PART_INTERVAL;
-            let end = slots.local_slots.len().min(begin + slots.local_slots.len().div_ceil(PARTS));
+            self.next_part_at = now + PART_INTERVAL;
+            let end = slots
+                .local_slots
+                .len()
+                .min(begin + slots.local_slots.len().div_ceil(PARTS_PER_SCAN));
             for slot_index in begin..end {
-                self.count_replicas(slots, &env.context, slot_index, &reachable);
+                self.count_replicas(slots, &env.context, slot_index, &reachable_nodes);
                 let slot = slots.slot_at(slot_index);
                 if let Some(inactive) =
                     slots.inactive_replica(slot).filter(|_| stranded_inactive.contains(slot))
@@ -111,23 +114,23 @@ impl Census {
                     self.counts.stranded_keys += inactive.table.len() as u64;
                 }
             }
-            self.next = end;
+            self.next_slot_index = end;
             if end == slots.local_slots.len() {
                 self.publish(&env.context);
             }
         }
-        self.reachable = reachable;
+        self.reachable_nodes = reachable_nodes;
     }
 
     fn publish(&mut self, context: &Context) {
         let counts = std::mem::take(&mut self.counts);
-        self.next = 0;
+        self.next_slot_index = 0;
         let shared = context.published();
         let is_peer = |node: &NodeId| context.members.peers.iter().any(|peer| peer.id == *node);
         let behind = self.followers.behind().filter(is_peer);
         let is_published = shared.followers_behind.try_publish(behind);
         // A replica that catches up or finds its leader sets no mark.
-        self.stale |= !is_published || counts.catching_up + counts.leaderless > 0;
+        self.is_stale |= !is_published || counts.catching_up + counts.leaderless > 0;
         shared.slots_under_replicated.set(counts.under_replicated);
         shared.slots_leaderless.set(counts.leaderless);
         shared.slots_backed.set(counts.with_quorum);
@@ -142,18 +145,19 @@ impl Census {
         slots: &Slots,
         context: &Context,
         slot_index: usize,
-        reachable: &[NodeId],
+        reachable_nodes: &[NodeId],
     ) {
         let (slot, group) =
             (slots.slot_at(slot_index), slots.local_slots[slot_index].group.as_deref());
-        let is_reachable = |node: NodeId| reachable.binary_search(&node).is_ok();
+        let is_reachable = |node: NodeId| reachable_nodes.binary_search(&node).is_ok();
         let has_quorum = group.is_some_and(|group| has_majority(group, &is_reachable));
         let (counts, placement) = (&mut self.counts, &context.target.placement);
         if let Some(group) = group.filter(|group| has_quorum && group.is_leader()) {
-            let replicas = self.followers.count(group, &is_reachable);
+            let replicas = self.followers.count_replicas(group, &is_reachable);
             counts.with_quorum += 1;
-            counts.short_of_replicas += u64::from(replicas.current < placement.replicas());
-            counts.under_replicated += u64::from(replicas.complete < placement.replicas());
+            counts.short_of_replicas +=
+                u64::from(replicas.up_to_date_voters < placement.replicas());
+            counts.under_replicated += u64::from(replicas.complete_voters < placement.replicas());
             counts.catching_up += u64::from(replicas.is_catching_up);
             return;
         }

@@ -15,7 +15,7 @@ use crate::shard::slots::Slots;
 use crate::stats::counters::SharedCounters;
 
 /// The memory that a process needs besides its data: code, buffers and stacks.
-const PROGRAM_BYTES: u64 = 32 << 20;
+const PROCESS_OVERHEAD_BYTES: u64 = 32 << 20;
 
 /// Fragmentation up to the data size divided by this is tolerated.
 const FRAGMENTATION_DIVISOR: u64 = 10;
@@ -31,10 +31,10 @@ const STEP_BYTES_MAX: usize = 8 * STEP_BYTES;
 const STEP_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Skipping this many empty tables takes as long as moving [`STEP_BYTES`].
-const EMPTY_TABLES_MAX: usize = 512;
+const EMPTY_TABLES_PER_STEP_MAX: usize = 512;
 
 /// A round has moved little if it moved less than the data size divided by this.
-const MOVED_LITTLE_DIVISOR: usize = 64;
+const LOW_YIELD_ROUND_DIVISOR: usize = 64;
 
 /// The pause after a round that moved little, since the unused memory is elsewhere. It ends early
 /// if the process grows.
@@ -55,8 +55,8 @@ pub(crate) struct Defrag {
     slot_index: usize,
     database: u8,
     /// When the next step is due; never if no round is in progress.
-    pub(crate) due: Moment,
-    began: Moment,
+    pub(crate) next_step_at: Moment,
+    round_began_at: Moment,
     /// The work of each step, in bytes.
     step_bytes: usize,
     /// No round starts before this time, unless the process grows.
@@ -72,8 +72,8 @@ impl Defrag {
             defragmenter: Defragmenter::default(),
             slot_index: 0,
             database: 0,
-            due: Moment::NEVER,
-            began: Moment(0),
+            next_step_at: Moment::NEVER,
+            round_began_at: Moment(0),
             step_bytes: 0,
             paused_until: Moment(0),
             last_resident_bytes: 0,
@@ -84,12 +84,12 @@ impl Defrag {
     #[cold]
     pub(crate) fn start_if_fragmented(&mut self, context: &Context) {
         let resident = resident_bytes(context);
-        self.step_bytes = step_bytes(context.shared.iter().map(held_bytes).sum(), resident);
+        self.step_bytes = step_bytes(context.shared.iter().map(in_use_bytes).sum(), resident);
         let grows =
             resident > self.last_resident_bytes + self.last_resident_bytes / FRAGMENTATION_DIVISOR;
         let is_paused = context.now.moment < self.paused_until && !grows;
-        if self.due == Moment::NEVER && self.step_bytes > 0 && !is_paused {
-            (self.began, self.due) = (context.now.moment, context.now.moment);
+        if self.next_step_at == Moment::NEVER && self.step_bytes > 0 && !is_paused {
+            (self.round_began_at, self.next_step_at) = (context.now.moment, context.now.moment);
         }
     }
 
@@ -101,27 +101,27 @@ impl Defrag {
             defragmenter,
             slot_index,
             database,
-            due,
-            began,
+            next_step_at,
+            round_began_at,
             step_bytes,
             paused_until,
             last_resident_bytes,
         } = self;
         let (mut work, mut empty) = ((*step_bytes).max(STEP_BYTES), 0);
-        while work > 0 && empty < EMPTY_TABLES_MAX {
+        while work > 0 && empty < EMPTY_TABLES_PER_STEP_MAX {
             let Some(local_slot) = slots.local_slots.get_mut(*slot_index) else {
                 allocator::release_free_memory();
                 let moved_little =
-                    defragmenter.moved < context.counters.tally.bytes() / MOVED_LITTLE_DIVISOR;
+                    defragmenter.moved < context.counters.tally.bytes() / LOW_YIELD_ROUND_DIVISOR;
                 let long_pause =
-                    LONG_PAUSE.max(context.now.moment.since(*began) * LONG_PAUSE_FACTOR);
+                    LONG_PAUSE.max(context.now.moment.since(*round_began_at) * LONG_PAUSE_FACTOR);
                 *paused_until =
                     context.now.moment + if moved_little { long_pause } else { SHORT_PAUSE };
-                (*slot_index, *due, *last_resident_bytes, defragmenter.moved) =
+                (*slot_index, *next_step_at, *last_resident_bytes, defragmenter.moved) =
                     (0, Moment::NEVER, resident, 0);
                 return;
             };
-            if let Some(next) = local_slot.table.next_from(*database) {
+            if let Some(next) = local_slot.table.first_database_from(*database) {
                 let passed = local_slot
                     .table
                     .change_uncounted(next, |table| defragmenter.advance(table, &mut work));
@@ -131,21 +131,21 @@ impl Defrag {
                 (*slot_index, *database) = (*slot_index + 1, 0);
             }
         }
-        *due = context.now.moment + STEP_INTERVAL;
+        *next_step_at = context.now.moment + STEP_INTERVAL;
     }
 }
 
 /// The work of each step for `held` bytes of data in a process of `resident` bytes. It is zero
 /// unless much of the memory is unused.
 fn step_bytes(held: u64, resident: u64) -> usize {
-    let unused = resident.saturating_sub(PROGRAM_BYTES + held);
+    let unused = resident.saturating_sub(PROCESS_OVERHEAD_BYTES + held);
     let shares = (unused * FRAGMENTATION_DIVISOR).checked_div(held).unwrap_or(0) as usize;
     shares.saturating_mul(STEP_BYTES).min(STEP_BYTES_MAX)
 }
 
 /// A shard's bytes that defragmentation cannot return. WAL blocks count twice, because their
 /// buffers grow by doubling.
-fn held_bytes(shared: &SharedCounters) -> u64 {
+fn in_use_bytes(shared: &SharedCounters) -> u64 {
     shared.bytes.get() + shared.clients_bytes.get() + 2 * shared.wal.backlog_bytes.get()
 }
 
@@ -172,7 +172,7 @@ mod tests {
         let Now { moment, wall } = shard.env.context.now;
         shard.set_now(Now { moment: moment + TICK_INTERVAL, wall });
         shard.turn();
-        shard.maintenance.defrag.due != Moment::NEVER
+        shard.maintenance.defrag.next_step_at != Moment::NEVER
     }
 
     #[test]
@@ -186,14 +186,19 @@ mod tests {
             shard.sent(client, 5);
         }
         wait(&mut shard, 0);
-        assert!(!wait(&mut shard, PROGRAM_BYTES + 5_000_000), "it holds as much");
+        assert!(!wait(&mut shard, PROCESS_OVERHEAD_BYTES + 5_000_000), "it holds as much");
         shard.env.context.published().wal.backlog_bytes.set(1_000_000);
-        assert!(!wait(&mut shard, PROGRAM_BYTES + 7_000_000), "the rest waits for the disk");
+        assert!(
+            !wait(&mut shard, PROCESS_OVERHEAD_BYTES + 7_000_000),
+            "the rest waits for the disk"
+        );
         shard.env.context.published().wal.backlog_bytes.set(0);
-        assert!(wait(&mut shard, PROGRAM_BYTES + 7_000_000), "a million bytes are unused");
+        assert!(wait(&mut shard, PROCESS_OVERHEAD_BYTES + 7_000_000), "a million bytes are unused");
         assert!(shard.deadline() <= shard.env.context.now.moment + STEP_INTERVAL);
-        let steps = (0..10_000).take_while(|_| wait(&mut shard, PROGRAM_BYTES + 7_000_000)).count();
+        let steps = (0..10_000)
+            .take_while(|_| wait(&mut shard, PROCESS_OVERHEAD_BYTES + 7_000_000))
+            .count();
         assert!((20..2000).contains(&steps), "{steps} steps");
-        assert!(!wait(&mut shard, PROGRAM_BYTES + 7_000_000), "the next one begins later");
+        assert!(!wait(&mut shard, PROCESS_OVERHEAD_BYTES + 7_000_000), "the next one begins later");
     }
 }

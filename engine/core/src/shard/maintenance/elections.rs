@@ -17,7 +17,7 @@ use crate::shard::slots::Slots;
 use crate::shard::slots::successor::needs_successor;
 
 /// The delay between the campaigns of two voters in order: many times the length of an election.
-const RANK_DELAY: Duration = Duration::from_millis(150);
+const CAMPAIGN_DELAY_PER_RANK: Duration = Duration::from_millis(150);
 
 /// How long a slot may lack a known leader while no node is silent: an election may be in progress,
 /// or messages were lost.
@@ -37,7 +37,7 @@ const CONGESTION_WAIT_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Elections {
     /// For each leaderless slot: when the local replica campaigns, and its failed attempts so far.
-    due: BTreeMap<Slot, (Moment, u32)>,
+    planned_campaigns: BTreeMap<Slot, (Moment, u32)>,
     /// Some campaigns may be due.
     pub(super) has_more_work: bool,
 }
@@ -56,14 +56,15 @@ impl Elections {
                     || congested.is_empty()
                     || !is_congested(**slot))
         };
-        let due = self.due.iter().filter(is_due);
+        let planned_campaigns = self.planned_campaigns.iter().filter(is_due);
         // Earliest first, or the next voter in order would campaign in the same slots at the same
         // time.
-        let mut due: Vec<(Moment, Slot)> = due.map(|(slot, (at, _))| (*at, *slot)).collect();
-        due.sort_unstable();
-        self.has_more_work = due.len() > CAMPAIGNS_PER_TURN_MAX;
-        for (_, slot) in due.into_iter().take(CAMPAIGNS_PER_TURN_MAX) {
-            let tries = self.due.remove(&slot).map_or(0, |(_, tries)| tries);
+        let mut planned_campaigns: Vec<(Moment, Slot)> =
+            planned_campaigns.map(|(slot, (at, _))| (*at, *slot)).collect();
+        planned_campaigns.sort_unstable();
+        self.has_more_work = planned_campaigns.len() > CAMPAIGNS_PER_TURN_MAX;
+        for (_, slot) in planned_campaigns.into_iter().take(CAMPAIGNS_PER_TURN_MAX) {
+            let tries = self.planned_campaigns.remove(&slot).map_or(0, |(_, tries)| tries);
             let slot_index = slots.slot_index(slot);
             if slots.local_slots[slot_index]
                 .group
@@ -73,8 +74,8 @@ impl Elections {
                 // Answers may be delayed by the vote requests of all other slots.
                 let pause = (ELECTION_TIMEOUT + jitter(&env.context, slot))
                     * (1 << tries.min(BACKOFF_DOUBLINGS_MAX));
-                self.due.insert(slot, (now + pause, tries + 1));
-                slots.pass_vote(env, slot_index);
+                self.planned_campaigns.insert(slot, (now + pause, tries + 1));
+                slots.transfer_vote_to_successor(env, slot_index);
                 slots.with_group(env, slot_index, |group, grants, out| group.campaign(grants, out));
             }
         }
@@ -92,7 +93,7 @@ impl Elections {
         let Some(group) = &slots.local_slots[slot_index].group else { return };
         if group.is_leader() {
             if needs_successor(env, group) {
-                slots.marks.unsettled.insert(slot);
+                slots.pending_checks.may_retransmit.insert(slot);
             }
             let (alone, votes) = (group.is_alone(), group.config().has_voter(node));
             slots.with_group(env, slot_index, |group, _, _| group.abort_snapshot(node));
@@ -100,10 +101,10 @@ impl Elections {
                 drop_silent_voters(slots, env, slot_index);
             }
         } else if group.leader() == node {
-            slots.marks.unsettled.insert(slot);
+            slots.pending_checks.may_retransmit.insert(slot);
             if lacks_leader(env, group) {
-                let at = env.context.now.moment + RANK_DELAY * rank(env, group);
-                self.plan(slot, at);
+                let at = env.context.now.moment + CAMPAIGN_DELAY_PER_RANK * rank(env, group);
+                self.plan_campaign(slot, at);
             }
         }
     }
@@ -111,25 +112,27 @@ impl Elections {
     /// Plans a campaign in a slot whose replica has just lost its leader.
     pub(super) fn on_leader_lost(&mut self, slots: &Slots, env: &ShardEnv, slot: Slot) {
         let Some(group) = slots.group(slot) else { return };
-        if !self.due.contains_key(&slot) && lacks_leader(env, group) {
-            let at = env.context.now.moment + ELECTION_TIMEOUT + RANK_DELAY * rank(env, group);
-            self.plan(slot, at);
+        if !self.planned_campaigns.contains_key(&slot) && lacks_leader(env, group) {
+            let at = env.context.now.moment
+                + ELECTION_TIMEOUT
+                + CAMPAIGN_DELAY_PER_RANK * rank(env, group);
+            self.plan_campaign(slot, at);
         }
     }
 
     /// Postpones the campaign after the replica has voted, to give the candidate time to win.
     /// Otherwise both would campaign and split the votes if the network delay exceeds the delay
     /// between their ranks.
-    pub(super) fn postpone(&mut self, context: &Context, slot: Slot) {
+    pub(super) fn postpone_campaign(&mut self, context: &Context, slot: Slot) {
         let at = context.now.moment + ELECTION_TIMEOUT + jitter(context, slot);
-        if let Some((planned, _)) = self.due.get_mut(&slot) {
+        if let Some((planned, _)) = self.planned_campaigns.get_mut(&slot) {
             *planned = at.max(*planned);
         }
     }
 
     /// Plans a campaign at `at`, unless an earlier one is planned.
-    fn plan(&mut self, slot: Slot, at: Moment) {
-        let (planned, _) = self.due.entry(slot).or_insert((at, 0));
+    fn plan_campaign(&mut self, slot: Slot, at: Moment) {
+        let (planned, _) = self.planned_campaigns.entry(slot).or_insert((at, 0));
         *planned = at.min(*planned);
     }
 }
@@ -138,9 +141,9 @@ impl Elections {
 pub(super) fn drop_silent_voters(slots: &mut Slots, env: &mut ShardEnv, slot_index: usize) {
     if slots.local_slots[slot_index].group.as_ref().is_some_and(|group| needs_successor(env, group))
     {
-        slots.pass_vote(env, slot_index);
+        slots.transfer_vote_to_successor(env, slot_index);
     }
-    let newcomers = voters_before_first_heartbeat(slots, env, slot_index);
+    let newcomers = reachable_voters_without_lease(slots, env, slot_index);
     let lease_grantors = std::mem::take(&mut env.peers.silence.lease_grantors);
     let mut has_dropped_voter = false;
     slots.with_group(env, slot_index, |group, _, out| {
@@ -150,13 +153,13 @@ pub(super) fn drop_silent_voters(slots: &mut Slots, env: &mut ShardEnv, slot_ind
     env.peers.silence.lease_grantors = lease_grantors;
     if has_dropped_voter {
         // A node that lost its vote must get it back, however soon it answers again.
-        slots.marks.may_migrate.insert(slots.slot_at(slot_index));
+        slots.pending_checks.may_migrate.insert(slots.slot_at(slot_index));
     }
 }
 
 /// Voters that are reachable but grant this node no lease yet. Where two voters are required,
 /// demoting one of them would fail the writes in flight.
-fn voters_before_first_heartbeat(slots: &Slots, env: &ShardEnv, slot_index: usize) -> Vec<NodeId> {
+fn reachable_voters_without_lease(slots: &Slots, env: &ShardEnv, slot_index: usize) -> Vec<NodeId> {
     let group = slots.local_slots[slot_index].group.as_ref().filter(|_| slots.needs_two_voters());
     let is_new = |node: &NodeId| {
         !env.peers.silence.lease_grantors.contains(node)
@@ -188,5 +191,5 @@ fn rank(env: &ShardEnv, group: &Group) -> u32 {
 /// A pseudo-random delay of up to one rank, which differs by time, node and slot.
 fn jitter(context: &Context, slot: Slot) -> Duration {
     let seed = context.now.moment.0 ^ context.me.0 as u64 ^ u64::from(slot.number());
-    RANK_DELAY * (seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u32 / 256
+    CAMPAIGN_DELAY_PER_RANK * (seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u32 / 256
 }

@@ -27,7 +27,7 @@ pub(crate) struct Expiry {
 #[derive(Clone, Copy, Debug)]
 struct IdlePeriod {
     /// The tally's change counter at that sweep.
-    changes: u64,
+    change_count: u64,
     until: UnixMillis,
 }
 
@@ -35,8 +35,9 @@ impl Expiry {
     /// Deletes expired entries as changes of their slots, visiting a bounded number of slots and
     /// entries.
     pub(crate) fn sweep(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
-        let (wall, changes) = (env.context.now.wall, env.context.counters.tally.changes());
-        if self.idle.is_some_and(|idle| idle.changes == changes && wall < idle.until) {
+        let (wall, change_count) =
+            (env.context.now.wall, env.context.counters.tally.change_count());
+        if self.idle.is_some_and(|idle| idle.change_count == change_count && wall < idle.until) {
             self.has_more_work = false;
             return;
         }
@@ -49,19 +50,19 @@ impl Expiry {
             // table may always have expired entries.
             self.slot_index =
                 if slot_index + 1 < slots.local_slots.len() { slot_index + 1 } else { 0 };
-            let (seen, deleted) = expire_at(slots, env, slot_index, left);
+            let (seen, deleted) = expire_in_slot(slots, env, slot_index, left);
             (left, expired) = (left.saturating_sub(seen), expired + deleted);
             if left == 0 {
                 break;
             }
         }
         self.has_more_work = left == 0 && expired * EXPIRED_RATIO_DIVISOR >= SWEEP_ENTRIES_MAX;
-        self.idle = (wall < first).then_some(IdlePeriod { changes, until: first });
+        self.idle = (wall < first).then_some(IdlePeriod { change_count, until: first });
     }
 }
 
 /// Returns how many entries were visited, and how many of them were deleted.
-fn expire_at(
+fn expire_in_slot(
     slots: &mut Slots,
     env: &mut ShardEnv,
     slot_index: usize,

@@ -42,9 +42,9 @@ pub(crate) struct Migrations {
     pub(crate) queue: MigrationQueue,
     snapshots: SnapshotSender,
     /// When the migrating slots take their next steps.
-    due: Moment,
+    next_steps_at: Moment,
     /// The shard has had a turn since the last steps, so input may have arrived that enables more.
-    woken: bool,
+    had_turn_since_steps: bool,
 }
 
 impl Migrations {
@@ -66,14 +66,14 @@ impl Migrations {
         let is_misplaced =
             slots.next_migration_step(env, slot).is_some_and(|step| step != Step::Settled);
         if is_misplaced && !self.in_progress.contains(&slot) {
-            slots.marks.may_migrate.insert(slot);
+            slots.pending_checks.may_migrate.insert(slot);
         }
     }
 
     /// Does the work that is due. Returns whether a migration has ended.
     #[inline]
     pub(super) fn run(&mut self, slots: &mut Slots, env: &mut ShardEnv) -> bool {
-        if !slots.marks.may_migrate.is_empty() && env.context.target.settled {
+        if !slots.pending_checks.may_migrate.is_empty() && env.context.target.settled {
             self.queue_marked_slots(slots, env);
         }
         (self.is_busy(slots) || self.queue.has_next()) && self.take_steps(slots, env)
@@ -81,18 +81,18 @@ impl Migrations {
 
     #[inline]
     fn is_busy(&self, slots: &Slots) -> bool {
-        !self.in_progress.is_empty() || !slots.marks.awaiting_voter.is_empty()
+        !self.in_progress.is_empty() || !slots.pending_checks.awaiting_second_voter.is_empty()
     }
 
     /// Takes the next steps of the migrations in progress, and starts others within the limits.
     fn take_steps(&mut self, slots: &mut Slots, env: &mut ShardEnv) -> bool {
         let now = env.context.now.moment;
-        self.woken = now < self.due;
-        if self.woken {
+        self.had_turn_since_steps = now < self.next_steps_at;
+        if self.had_turn_since_steps {
             return false;
         }
-        self.due = now + STEP_INTERVAL;
-        self.expedite(slots, env);
+        self.next_steps_at = now + STEP_INTERVAL;
+        self.start_for_waiting_writes(slots, env);
         if env.context.target.settled {
             self.start_migrations(slots, env);
         }
@@ -101,7 +101,7 @@ impl Migrations {
             let slot = self.in_progress[index];
             if !self.advance_slot(slots, env, slot) {
                 self.in_progress.swap_remove(index);
-                env.context.counters.migrations += 1;
+                env.context.counters.migrations_completed += 1;
                 self.snapshots.forget(slot);
                 self.expedited.remove(slot);
             }
@@ -114,7 +114,7 @@ impl Migrations {
             self.snapshots.send(slots, env, slot, self.expedited.contains(slot));
         }
         if self.snapshots.is_turn_exhausted() {
-            self.due = now + STEP_INTERVAL / 2;
+            self.next_steps_at = now + STEP_INTERVAL / 2;
         }
         self.in_progress.len() < before
     }
@@ -122,7 +122,7 @@ impl Migrations {
     /// Checks which marked slots should migrate, and queues them by urgency.
     fn queue_marked_slots(&mut self, slots: &mut Slots, env: &ShardEnv) {
         for _ in 0..CHECKS_PER_TURN_MAX {
-            let Some(slot) = slots.marks.may_migrate.pop() else { return };
+            let Some(slot) = slots.pending_checks.may_migrate.pop() else { return };
             let step = slots.next_migration_step(env, slot).filter(|step| *step != Step::Settled);
             let Some(step) = step.filter(|_| !self.in_progress.contains(&slot)) else { continue };
             if self.is_blocked(slots, env, slot, step) {
@@ -137,13 +137,15 @@ impl Migrations {
     }
 
     /// Starts migrations of slots in which writes wait. These have their own concurrency limit.
-    fn expedite(&mut self, slots: &mut Slots, env: &ShardEnv) {
+    fn start_for_waiting_writes(&mut self, slots: &mut Slots, env: &ShardEnv) {
         for _ in 0..CHECKS_PER_TURN_MAX {
-            let awaiting_voter = &mut slots.marks.awaiting_voter;
+            let awaiting_voter = &mut slots.pending_checks.awaiting_second_voter;
             let next = awaiting_voter
                 .first_from(self.next_to_expedite)
                 .or_else(|| awaiting_voter.first_from(0));
-            let Some(slot) = next.filter(|_| self.expedited.len() < self.queue.slots_max) else {
+            let Some(slot) =
+                next.filter(|_| self.expedited.len() < self.queue.concurrent_slots_max)
+            else {
                 return;
             };
             awaiting_voter.remove(slot);
@@ -202,10 +204,10 @@ impl Migrations {
                     if matches!(step, Step::Learn(_)) {
                         self.queue.charge_new_replica(env.context.now.moment);
                     }
-                    slots.marks.unsettled.insert(slot);
+                    slots.pending_checks.may_retransmit.insert(slot);
                     let adds_successor =
                         slots.successor(env, slot_index).map(Step::Learn) == Some(step);
-                    if !(adds_successor && slots.pass_vote(env, slot_index)) {
+                    if !(adds_successor && slots.transfer_vote_to_successor(env, slot_index)) {
                         slots.with_group(env, slot_index, |group, _, out| {
                             group.take_step(step, out);
                         });
@@ -219,7 +221,7 @@ impl Migrations {
     fn is_blocked(&self, slots: &Slots, env: &ShardEnv, slot: Slot, step: Step) -> bool {
         match step {
             Step::Transfer(to) if self.queue.was_transferred_from(slot, to) => true,
-            Step::Learn(node) if slots.awaits_succession(env, slot, node) => true,
+            Step::Learn(node) if slots.awaits_vote_transfer(env, slot, node) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
                 env.presence(node) == Presence::Away
                     || slots.is_too_new_for(&env.context, slot, node)
@@ -239,15 +241,17 @@ impl Migrations {
         let now = context.now.moment;
         if self.is_busy(slots) {
             // Migrations that send little data are driven by the answers of other nodes.
-            let throttled_until = self.snapshots.throttled_until(now).filter(|_| !self.woken);
-            return throttled_until.map_or(self.due, |until| until.max(self.due).min(resume));
+            let throttled_until =
+                self.snapshots.throttled_until(now).filter(|_| !self.had_turn_since_steps);
+            return throttled_until
+                .map_or(self.next_steps_at, |until| until.max(self.next_steps_at).min(resume));
         }
         if !context.target.settled {
             resume
-        } else if !slots.marks.may_migrate.is_empty() {
+        } else if !slots.pending_checks.may_migrate.is_empty() {
             now
         } else if self.queue.has_next() {
-            self.queue.step_throttle.deadline().max(self.due).min(resume)
+            self.queue.step_throttle.deadline().max(self.next_steps_at).min(resume)
         } else {
             resume
         }

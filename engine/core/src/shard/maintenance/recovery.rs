@@ -15,7 +15,7 @@ use crate::shard::context::Context;
 use crate::shard::context::members::Members;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
-use losses::Losses;
+use losses::PendingLossWarnings;
 use poll::RecoveryPolls;
 use quorum_loss::QuorumLossRecovery;
 
@@ -24,15 +24,20 @@ use quorum_loss::QuorumLossRecovery;
 pub(super) struct Recovery {
     quorum_loss: QuorumLossRecovery,
     polls: RecoveryPolls,
-    losses: Losses,
+    losses: PendingLossWarnings,
 }
 
 impl Recovery {
     /// Handles a membership change. `before` is the previous membership.
-    pub(super) fn members_changed(&mut self, slots: &Slots, context: &Context, before: &Members) {
+    pub(super) fn on_members_changed(
+        &mut self,
+        slots: &Slots,
+        context: &Context,
+        before: &Members,
+    ) {
         let Members { majority, gone, over, .. } = &*context.members;
         if (&before.majority, &before.gone, &before.over) != (majority, gone, over) {
-            self.quorum_loss.record_all_lost(slots, context);
+            self.quorum_loss.record_all_quorum_losses(slots, context);
         }
         if before.roll != context.members.roll {
             self.polls.cancel_all();
@@ -40,13 +45,13 @@ impl Recovery {
     }
 
     /// Handles a new target placement.
-    pub(super) fn target_changed(&mut self, slots: &Slots, context: &Context) {
-        self.quorum_loss.record_all_lost(slots, context);
+    pub(super) fn on_target_changed(&mut self, slots: &Slots, context: &Context) {
+        self.quorum_loss.record_all_quorum_losses(slots, context);
     }
 
     /// Inspects a replication message. Returns true if it must not reach the local replica.
     #[inline]
-    pub(super) fn intercept(
+    pub(super) fn intercept_message(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -56,13 +61,13 @@ impl Recovery {
         if self.quorum_loss.awaits_answers() {
             self.quorum_loss.receive_message(slots, from, message);
         }
-        self.polls.may_concern(message)
+        self.polls.may_be_poll_message(message)
             && self.polls.receive_message(slots, env, from, message, &mut self.losses)
     }
 
     /// Whether this node knows that a slot needs recovery.
     pub(super) fn is_recovering(&self, slot: Slot) -> bool {
-        self.quorum_loss.has_survivors(slot) || self.polls.has_poll(slot)
+        self.quorum_loss.is_quorum_known_lost(slot) || self.polls.has_poll(slot)
     }
 
     /// Slots that this node would recover from an inactive replica if the unreachable members were
@@ -72,7 +77,7 @@ impl Recovery {
     }
 
     /// Handles records for a slot that its replica cannot decode.
-    pub(super) fn on_undecodable(&mut self, slot: Slot, now: Moment) {
+    pub(super) fn on_undecodable_records(&mut self, slot: Slot, now: Moment) {
         self.losses.record_undecodable(slot, now);
     }
 
@@ -85,7 +90,7 @@ impl Recovery {
         node: NodeId,
     ) {
         if let Some(group) = slots.group(slot) {
-            self.quorum_loss.record_unverified(group, node, context.now.moment);
+            self.quorum_loss.record_unverified_successor(group, node, context.now.moment);
         }
         self.losses.record_unverified(context, slot);
     }
@@ -98,7 +103,7 @@ impl Recovery {
 
     /// Checks whether an unsettled slot has permanently lost its quorum.
     pub(super) fn check_quorum(&mut self, slots: &Slots, context: &Context, slot: Slot) {
-        self.quorum_loss.record_if_lost(slots, context, slots.slot_index(slot));
+        self.quorum_loss.record_if_quorum_lost(slots, context, slots.slot_index(slot));
     }
 
     /// Starts or continues the recovery polls for the next part of the slots.

@@ -21,29 +21,33 @@ const VISITS_PER_TURN_MAX: usize = Slot::COUNT as usize / 16;
 pub(crate) struct Retransmits {
     /// When the last round ended. Timing from the end keeps a full interval between
     /// retransmissions.
-    ended: Moment,
+    last_round_ended_at: Moment,
     /// The slot number at which the current round continues.
-    next: Option<usize>,
+    next_slot_number: Option<usize>,
     /// Nodes whose links were congested when the round began, which get no retransmissions in it.
     /// This is determined once, or the round's own messages would hold back the same slots every
     /// time.
-    congested: Vec<NodeId>,
+    congested_nodes: Vec<NodeId>,
 }
 
 impl Retransmits {
     /// The first round starts one interval after `now`.
     pub(crate) fn new(now: Moment) -> Self {
-        Self { ended: now, next: None, congested: Vec::new() }
+        Self { last_round_ended_at: now, next_slot_number: None, congested_nodes: Vec::new() }
     }
 
     /// When the current round continues, or the next one starts.
     pub(crate) fn deadline(&self, now: Moment) -> Moment {
-        if self.next.is_some() { now } else { self.ended + RETRANSMIT_INTERVAL }
+        if self.next_slot_number.is_some() {
+            now
+        } else {
+            self.last_round_ended_at + RETRANSMIT_INTERVAL
+        }
     }
 
     /// Whether no round is in progress.
     pub(super) fn is_idle(&self) -> bool {
-        self.next.is_none()
+        self.next_slot_number.is_none()
     }
 
     /// Runs the next part of a round, and calls `visit` for each unsettled slot.
@@ -54,19 +58,21 @@ impl Retransmits {
         mut visit: impl FnMut(&mut Slots, &ShardEnv, Slot),
     ) {
         if self.is_idle() {
-            (self.next, self.congested) = (Some(0), env.peers.congested());
+            (self.next_slot_number, self.congested_nodes) = (Some(0), env.peers.congested());
         }
-        env.peers.silence.congested = std::mem::take(&mut self.congested);
+        env.peers.silence.congested = std::mem::take(&mut self.congested_nodes);
         for _ in 0..VISITS_PER_TURN_MAX {
-            let next = self.next.and_then(|from| slots.marks.unsettled.first_from(from));
-            self.next = next.map(|slot| slot.index() + 1);
-            let Some(slot) = next else {
-                self.ended = env.context.now.moment;
+            let next_slot_number = self
+                .next_slot_number
+                .and_then(|from| slots.pending_checks.may_retransmit.first_from(from));
+            self.next_slot_number = next_slot_number.map(|slot| slot.index() + 1);
+            let Some(slot) = next_slot_number else {
+                self.last_round_ended_at = env.context.now.moment;
                 break;
             };
             let slot_index = slots.slot_index(slot);
-            if slots.is_settled(env, slot_index) {
-                slots.marks.unsettled.remove(slot);
+            if slots.is_replica_idle(env, slot_index) {
+                slots.pending_checks.may_retransmit.remove(slot);
             } else {
                 drop_silent_voters(slots, env, slot_index);
                 slots.adopt_term_of_lost_leader(env, slot);
@@ -74,7 +80,7 @@ impl Retransmits {
                 retransmit(slots, env, slot);
             }
         }
-        self.congested = std::mem::take(&mut env.peers.silence.congested);
+        self.congested_nodes = std::mem::take(&mut env.peers.silence.congested);
     }
 }
 
@@ -107,13 +113,13 @@ mod tests {
     fn a_round_over_many_slots_takes_several_turns_at_once() {
         let mut shard = leader(Now::default());
         let many = Slot::COUNT / 32 * 5;
-        shard.slots.marks.unsettled.extend((0..many).filter_map(Slot::new));
+        shard.slots.pending_checks.may_retransmit.extend((0..many).filter_map(Slot::new));
         let now = Now { moment: Moment(0) + RETRANSMIT_INTERVAL, ..Now::default() };
         shard.set_now(now);
         let mut left = Vec::new();
         while shard.maintenance.retransmits.deadline(now.moment) <= now.moment {
             shard.maintenance.retransmit(&mut shard.slots, &mut shard.env);
-            left.push(shard.slots.marks.unsettled.len());
+            left.push(shard.slots.pending_checks.may_retransmit.len());
         }
         assert_eq!(left, [VISITS_PER_TURN_MAX * 3 / 2, VISITS_PER_TURN_MAX / 2, 0]);
         assert_eq!(

@@ -37,7 +37,7 @@ impl RouteDigestSender {
         }
         self.peer_index = (self.peer_index + 1).checked_rem(env.peers.ids().len()).unwrap_or(0);
         let node = env.peers.ids().nth(self.peer_index);
-        if let Some(link) = node.and_then(|node| env.peers.link(node, Lane::Ordinary)) {
+        if let Some(link) = node.and_then(|node| env.peers.outbound_batch(node, Lane::Ordinary)) {
             link.set_route_digests(*slots.routes.digests());
         }
     }

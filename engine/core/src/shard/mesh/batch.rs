@@ -21,7 +21,7 @@ pub struct MeshBatch {
     arena: Vec<u8>,
     work: Vec<(ReturnAddress, WorkHeader, Body)>,
     pub(crate) answers: Answers,
-    pub(crate) slots: Vec<(NodeId, SlotMessage)>,
+    pub(crate) slot_messages: Vec<(NodeId, SlotMessage)>,
     pub(crate) routes: Vec<Route>,
     /// Shard requests, each with an id that the sender chose and the reply repeats.
     pub(crate) shard_requests: Vec<(usize, ShardRequest)>,
@@ -41,7 +41,7 @@ impl MeshBatch {
     pub(crate) fn is_empty(&self) -> bool {
         self.work.is_empty()
             && self.answers.is_empty()
-            && self.slots.is_empty()
+            && self.slot_messages.is_empty()
             && self.routes.is_empty()
             && self.shard_requests.is_empty()
             && self.shard_replies.is_empty()
@@ -55,10 +55,10 @@ impl MeshBatch {
         self.arena.clear();
         self.work.clear();
         let (answers, reply_bytes) = self.answers.clear();
-        self.slots.clear();
+        self.slot_messages.clear();
         (self.routes, self.shard_requests, self.shard_replies) =
             (Vec::new(), Vec::new(), Vec::new());
-        let items = self.work.capacity() + answers + self.slots.capacity();
+        let items = self.work.capacity() + answers + self.slot_messages.capacity();
         let bytes = self.arena.capacity() + reply_bytes;
         (items <= SPARE_ITEMS_MAX / batches && bytes <= SPARE_BYTES_MAX / batches).then_some(self)
     }

@@ -1,7 +1,7 @@
 //! Errors that come from the cluster, not from a command. Redis clients know the codes, except
 //! UNKNOWN, which has no equivalent in Redis.
 
-use piccolo_command::REQUEST_TOO_LONG;
+use piccolo_command::REQUEST_TOO_LONG_PREFIX;
 use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_resp::Reply;
 use piccolo_schema::features::COLLECTIONS;
@@ -16,7 +16,7 @@ pub(crate) enum ClusterError {
         "UNKNOWN this write may or may not have been executed: the slot's leader changed, or the \
          link to it broke, before it replied. Read the key before you retry."
     )]
-    Unknown,
+    OutcomeUnknown,
     /// A write timed out, so its outcome is unknown.
     #[error(
         "UNKNOWN this write may or may not have been executed: no reply came in time \
@@ -46,18 +46,18 @@ pub(crate) enum ClusterError {
     )]
     NotServed(Slot),
     /// A member with an older version would misread the command.
-    #[error("{}", piccolo_command::databases::UPGRADE_NEEDED)]
+    #[error("{}", piccolo_command::databases::UPGRADE_NEEDED_ERROR)]
     OldMember,
     /// A member with an older version does not support collections.
     #[error("{}", piccolo_store::collection::CollectionError::OldMember)]
-    NoCollections,
+    MemberLacksCollections,
     /// A member with an older version lacks another feature that the command requires.
-    #[error("{}", piccolo_command::UNKNOWN_TO_A_MEMBER)]
-    UnknownToMember,
+    #[error("{}", piccolo_command::MEMBER_TOO_OLD_ERROR)]
+    MemberLacksFeature,
     /// A request of this many bytes does not fit into a frame.
     #[error(
-        "{REQUEST_TOO_LONG} {0} bytes exceeds the limit of {BODY_BYTES_MAX} between nodes. Nothing \
-         was changed; send less at once, or send it to the key's leader."
+        "{REQUEST_TOO_LONG_PREFIX} {0} bytes exceeds the limit of {BODY_BYTES_MAX} between nodes. \
+         Nothing was changed; send less at once, or send it to the key's leader."
     )]
     RequestTooLong(usize),
     /// A reply of this many bytes does not fit into a frame.
@@ -75,8 +75,8 @@ impl ClusterError {
     pub(crate) fn for_features(lacking: u64) -> Option<Self> {
         match lacking & !SCRIPT_FEATURES {
             0 => None,
-            COLLECTIONS => Some(Self::NoCollections),
-            _ => Some(Self::UnknownToMember),
+            COLLECTIONS => Some(Self::MemberLacksCollections),
+            _ => Some(Self::MemberLacksFeature),
         }
     }
 
@@ -94,7 +94,7 @@ mod tests {
     use piccolo_command::ReplyErrorKind;
     use piccolo_command::run::OUT_OF_MEMORY;
 
-    use super::ClusterError::{ReadLost, ReplyDropped, Unknown, WriteTimeout};
+    use super::ClusterError::{OutcomeUnknown, ReadLost, ReplyDropped, WriteTimeout};
     use super::*;
     use crate::stats::calls::CallResult;
 
@@ -102,17 +102,21 @@ mod tests {
     fn any_feature_that_a_command_may_require_has_an_error() {
         let error = ClusterError::for_features;
         assert_eq!((error(0), error(SCRIPT_FEATURES)), (None, None));
-        assert_eq!(error(COLLECTIONS | SCRIPT_FEATURES), Some(ClusterError::NoCollections));
+        assert_eq!(
+            error(COLLECTIONS | SCRIPT_FEATURES),
+            Some(ClusterError::MemberLacksCollections)
+        );
         for future in [1 << 40, 1 << 40 | COLLECTIONS] {
-            assert_eq!(error(future), Some(ClusterError::UnknownToMember));
+            assert_eq!(error(future), Some(ClusterError::MemberLacksFeature));
         }
     }
 
     #[test]
     fn an_error_is_a_refusal_exactly_if_it_says_that_nothing_was_changed() {
         use ClusterError as E;
-        let unserved = [Unknown, WriteTimeout, ReadLost, E::NotServed(Slot::default()), E::Busy];
-        let upgrades = [E::OldMember, E::NoCollections, E::UnknownToMember];
+        let unserved =
+            [OutcomeUnknown, WriteTimeout, ReadLost, E::NotServed(Slot::default()), E::Busy];
+        let upgrades = [E::OldMember, E::MemberLacksCollections, E::MemberLacksFeature];
         let lengths = [ReplyDropped, E::RequestTooLong(1), E::ReplyTooLong(1)];
         for error in [&unserved[..], &upgrades, &lengths].concat() {
             let is_refusal = ReplyErrorKind::of(&error.reply()).unwrap().is_refusal();
@@ -126,7 +130,7 @@ mod tests {
             assert_eq!(CallResult::from_reply(reply.as_bytes()), CallResult::Ok, "{reply}");
         }
         let unserved = ClusterError::NotServed(Slot::default());
-        for text in [Unknown, WriteTimeout, ReadLost, ReplyDropped, unserved] {
+        for text in [OutcomeUnknown, WriteTimeout, ReadLost, ReplyDropped, unserved] {
             assert_eq!(CallResult::from_reply(format!("-{text}").as_bytes()), CallResult::Unserved);
         }
         for text in [ClusterError::Busy.to_string().as_str(), OUT_OF_MEMORY, "ERR syntax error"] {

@@ -51,7 +51,7 @@ pub(crate) struct KillFilter {
     pub(crate) id: Option<u64>,
     /// The client's address; the next field is this node's address.
     pub(crate) address: Option<String>,
-    pub(crate) local: Option<String>,
+    pub(crate) local_address: Option<String>,
     /// The filter names a client type that does not exist here.
     pub(crate) matches_none: bool,
     /// The client id to skip (SKIPME).

@@ -60,7 +60,7 @@ impl<'a> Work<'a> {
     }
 
     /// Whether any of its commands may write in another way than by deleting.
-    pub(crate) fn may_create(&self) -> bool {
+    pub(crate) fn may_write_other_than_delete(&self) -> bool {
         any_command(self.head.kind, self.body, |one| one.is_write() && !one.only_deletes())
     }
 

@@ -16,14 +16,14 @@ use crate::shard::context::Context;
 use crate::shard::mesh::work::Source;
 
 /// Domain separation tags, so that a MAC for one purpose is invalid for another.
-const NONCE: u8 = b'n';
-const CHALLENGE: u8 = b'c';
-const PROOF: u8 = b'p';
+const NONCE_MAC_TAG: u8 = b'n';
+const CHALLENGE_MAC_TAG: u8 = b'c';
+const PROOF_MAC_TAG: u8 = b'p';
 
 /// Parts of refusal texts. They must be the same in all versions: the other side matches on them.
-const REFUSED: &str = "refused: ";
-const OTHER_NODE: &str = "this is node ";
-const GONE: &str = " is known to be gone";
+const REFUSAL_PREFIX: &str = "refused: ";
+const WRONG_NODE_REFUSAL_PREFIX: &str = "this is node ";
+const GONE_NODE_REFUSAL_SUFFIX: &str = " is known to be gone";
 
 /// A shard's keys, protocol versions and nonce counter for handshakes.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl Handshake {
         let out = &mut link.outbox.bytes;
         match (&mut link.direction, item) {
             (Direction::In(link), Item::Hello(hello))
-                if link.source.is_none() && link.challenged.is_none() =>
+                if link.source.is_none() && link.pending_challenge.is_none() =>
             {
                 self.on_hello(context, link, hello, out)
             }
@@ -83,7 +83,9 @@ impl Handshake {
             (Direction::Out(link), Item::Welcome(welcome)) if !link.is_welcomed => {
                 self.on_welcome(link, welcome)
             }
-            (Direction::Out(_), Item::Refuse(why)) => Err(format!("{REFUSED}{}", quoted(why))),
+            (Direction::Out(_), Item::Refuse(why)) => {
+                Err(format!("{REFUSAL_PREFIX}{}", quoted(why)))
+            }
             _ => Err("unexpected handshake message".into()),
         }
     }
@@ -100,17 +102,17 @@ impl Handshake {
             return Err(format!("this is {}, not {}", context.cluster, hello.cluster));
         }
         if hello.to != context.me {
-            return Err(format!("{OTHER_NODE}{}, not {}", context.me, hello.to));
+            return Err(format!("{WRONG_NODE_REFUSAL_PREFIX}{}, not {}", context.me, hello.to));
         }
         self.negotiate_version(hello.protocol)?;
         if context.members.gone.contains(&hello.from) {
-            return Err(format!("node {}{GONE}", hello.from));
+            return Err(format!("node {}{GONE_NODE_REFUSAL_SUFFIX}", hello.from));
         }
         let nonce = self.nonce(context.me, context.index);
         let Some(keys) = &self.keys else { return self.welcome(link, hello, out) };
-        let mac = u128::from_le_bytes(keys.mac(CHALLENGE, &transcript(hello, nonce)));
+        let mac = u128::from_le_bytes(keys.mac(CHALLENGE_MAC_TAG, &transcript(hello, nonce)));
         link::write_challenge(&Challenge { nonce, mac }, out);
-        link.challenged = Some(Box::new((*hello, nonce)));
+        link.pending_challenge = Some(Box::new((*hello, nonce)));
         Ok(())
     }
 
@@ -125,19 +127,24 @@ impl Handshake {
             return Err("the peer requires a cluster key: give this node --cluster-key".into());
         };
         let text = transcript(&link.hello, challenge.nonce);
-        if !keys.verify(CHALLENGE, &text, &challenge.mac.to_le_bytes()) {
+        if !keys.verify(CHALLENGE_MAC_TAG, &text, &challenge.mac.to_le_bytes()) {
             return Err("the peer has a different --cluster-key".into());
         }
         link.is_authenticated = true;
-        link::write_proof(u128::from_le_bytes(keys.mac(PROOF, &text)), out);
+        link::write_proof(u128::from_le_bytes(keys.mac(PROOF_MAC_TAG, &text)), out);
         Ok(())
     }
 
     /// Verifies a peer's proof and returns its hello.
     fn verify_proof(&self, link: &mut InboundLink, mac: u128) -> Result<Hello, String> {
-        let (hello, nonce) = *link.challenged.take().ok_or("a key proof without a challenge")?;
+        let (hello, nonce) =
+            *link.pending_challenge.take().ok_or("a key proof without a challenge")?;
         let text = transcript(&hello, nonce);
-        if self.keys.as_ref().is_none_or(|keys| !keys.verify(PROOF, &text, &mac.to_le_bytes())) {
+        if self
+            .keys
+            .as_ref()
+            .is_none_or(|keys| !keys.verify(PROOF_MAC_TAG, &text, &mac.to_le_bytes()))
+        {
             return Err(format!("node {} has a different --cluster-key", hello.from));
         }
         Ok(hello)
@@ -177,7 +184,7 @@ impl Handshake {
         let mut text = me.0.to_le_bytes().to_vec();
         text.extend(shard.to_le_bytes());
         text.extend(self.nonce_count.to_le_bytes());
-        u128::from_le_bytes(keys.mac(NONCE, &text))
+        u128::from_le_bytes(keys.mac(NONCE_MAC_TAG, &text))
     }
 
     /// The newest protocol version that both sides support.
@@ -198,7 +205,8 @@ impl Handshake {
 /// Whether either side refused a link because one of them has not yet learned of a restart by
 /// gossip. That happens on every restart and needs no warning.
 pub(super) fn is_about_former_instance(why: &str) -> bool {
-    why.strip_prefix(REFUSED).unwrap_or(why).starts_with(OTHER_NODE) || why.ends_with(GONE)
+    why.strip_prefix(REFUSAL_PREFIX).unwrap_or(why).starts_with(WRONG_NODE_REFUSAL_PREFIX)
+        || why.ends_with(GONE_NODE_REFUSAL_SUFFIX)
 }
 
 /// The handshake fields of both sides that the MACs cover.

@@ -12,7 +12,7 @@ use piccolo_schema::link::Item;
 
 use super::handshake::is_about_former_instance;
 use super::link::{Direction, InboundLink, Link, OutboundLink, Remote};
-use super::peer::{LANES, LinkEnd, Peer};
+use super::peer::{LANES, OutboundLinkState, Peer};
 use super::{LinkEvent, Peers};
 use crate::shard::context::Context;
 use crate::shard::context::control::Action;
@@ -21,7 +21,7 @@ use crate::shard::mesh::work::Source;
 use crate::shard::transport::ConnectionId;
 
 /// Delay between two attempts to open a link.
-const RETRY: Duration = Duration::from_millis(100);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// Time limit for an outbound link to get its welcome, and for an inbound link's handshake.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -40,7 +40,7 @@ impl Peers {
         {
             self.disconnect(context, connection_id);
         }
-        self.without_renames.retain(|id| self.nodes.iter().any(|peer| peer.id == *id));
+        self.without_rename_support.retain(|id| self.nodes.iter().any(|peer| peer.id == *id));
         for view in views {
             if !self.contains(view.id) {
                 self.nodes.push(Peer::new(view.id, view.address));
@@ -57,13 +57,13 @@ impl Peers {
         for index in 0..self.nodes.len() {
             let (node, address) = (self.nodes[index].id, self.nodes[index].address);
             for lane in LANES {
-                let end = self.nodes[index].end(lane);
+                let end = self.nodes[index].link_state(lane);
                 match end.connection_id {
                     None if end.retry_at <= now => {
-                        end.retry_at = now + RETRY;
+                        end.retry_at = now + RECONNECT_DELAY;
                         self.connect(context, node, address, lane);
                     }
-                    Some(connection_id) if !end.open => overdue.push(connection_id),
+                    Some(connection_id) if !end.is_open => overdue.push(connection_id),
                     _ => {}
                 }
             }
@@ -73,8 +73,8 @@ impl Peers {
             let Some(link) = self.links.get(key) else { continue };
             if now.since(link.created_at) > OPEN_TIMEOUT {
                 context.counters.link_faults += u64::from(link.is_inbound());
-                if let Some(end) = self.end_of(key) {
-                    end.note_timeout();
+                if let Some(end) = self.link_state_of(key) {
+                    end.on_hello_timeout();
                 }
                 self.disconnect(context, key);
             }
@@ -88,7 +88,7 @@ impl Peers {
         let mut link = Link::new(Direction::Out(outlink), context.now.moment);
         link::write_hello(&hello, &mut link.outbox.bytes);
         let connection_id = self.links.open(|_| link);
-        if let Some(end) = self.end(node, lane) {
+        if let Some(end) = self.link_state(node, lane) {
             end.connection_id = Some(connection_id);
         }
         context.actions.push_back(Action::Connect { stream: connection_id, address });
@@ -116,11 +116,11 @@ impl Peers {
         let Some(link) = self.links.mark_dirty(connection_id) else { return Ok(()) };
         self.handshake.handle_message(context, link, item)?;
         if let Remote::Responder(node, lane) = link.remote() {
-            if let Some(end) = self.end(node, lane) {
-                end.open = true;
+            if let Some(end) = self.link_state(node, lane) {
+                end.is_open = true;
             }
             if matches!(item, Item::Welcome(welcome) if welcome.features & RENAMES == 0) {
-                self.without_renames.insert(node);
+                self.without_rename_support.insert(node);
             }
             self.events.push_back(LinkEvent::Opened(node, lane));
         }
@@ -145,7 +145,7 @@ impl Peers {
         {
             Some(link) => {
                 link::write_refusal(why, &mut link.outbox.bytes);
-                link.closing = true;
+                link.is_closing = true;
                 self.links.mark_dirty(connection_id);
             }
             None => self.disconnect(context, connection_id),
@@ -186,11 +186,11 @@ impl Peers {
         else {
             return;
         };
-        if let Some(end) = self.end(link.node, link.lane) {
-            *end = LinkEnd {
+        if let Some(end) = self.link_state(link.node, link.lane) {
+            *end = OutboundLinkState {
                 retry_at: end.retry_at,
                 failing_for: end.failing_for,
-                ..LinkEnd::default()
+                ..OutboundLinkState::default()
             };
         }
         self.events.push_back(LinkEvent::Lost(link.node, link.lane));

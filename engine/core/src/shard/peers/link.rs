@@ -8,20 +8,20 @@ use piccolo_schema::limits::OFFERED_BYTES_MIN;
 use piccolo_schema::link::{Batch, Hello, Outcome};
 use piccolo_schema::time::Moment;
 
-use super::offers::{LongReply, Offers};
+use super::offers::{LongReply, PendingLongReplies};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::Source;
 use crate::shard::transport::inbox::Inbox;
 use crate::shard::transport::outbox::Outbox;
 
 /// Capacity that an empty buffer keeps: links are few, and carry much in each turn.
-const LINK_BYTES_KEPT: usize = 256 << 10;
+const LINK_BUFFER_BYTES_KEPT: usize = 256 << 10;
 
 /// Maximum bytes queued on a link.
-pub(super) const LINK_BYTES_MAX: usize = 1 << 30;
+pub(super) const LINK_QUEUED_BYTES_MAX: usize = 1 << 30;
 
 /// Maximum bytes queued on a link that makes no progress.
-const STALLED_BYTES_MAX: usize = 64 << 20;
+const STALLED_LINK_QUEUED_BYTES_MAX: usize = 64 << 20;
 
 /// Time without progress after which such a link is closed as stuck: the other side sends
 /// heartbeats but reads nothing.
@@ -32,11 +32,11 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKED_UP_BYTES: usize = 16 << 20;
 const BACKED_UP_OFFER_BYTES_MIN: usize = 1 << 10;
 /// The reason that is logged for a stuck link.
-pub(crate) const STUCK: &str =
+pub(crate) const STUCK_LINK_REASON: &str =
     "the peer does not read from it: check the peer's load and the network";
 
 /// Queued bytes on a bulk link above which snapshots pause.
-pub(super) const BULK_BYTES_TARGET: usize = 1 << 20;
+pub(super) const BULK_QUEUED_BYTES_TARGET: usize = 1 << 20;
 
 /// One connection with another node.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub(super) struct Link {
     /// When the other side last read something, or the outbox was last empty.
     last_progress: Moment,
     /// To be closed once everything is sent.
-    pub(super) closing: bool,
+    pub(super) is_closing: bool,
     /// The other side sends nothing more.
     pub(super) eof_received: bool,
 }
@@ -80,9 +80,9 @@ pub(crate) struct InboundLink {
     pub(crate) source: Option<Source>,
     /// The peer's hello and the nonce of the challenge, kept until the peer proves that it has the
     /// key.
-    pub(crate) challenged: Option<Box<(Hello, u128)>>,
+    pub(crate) pending_challenge: Option<Box<(Hello, u128)>>,
     pub(crate) batch: Batch,
-    pub(crate) offers: Box<Offers>,
+    pub(crate) long_replies: Box<PendingLongReplies>,
 }
 
 /// The identity and role of a link's remote end.
@@ -98,14 +98,15 @@ pub(crate) enum Remote {
 
 impl Link {
     pub(super) fn new(direction: Direction, now: Moment) -> Self {
-        let (inbox, outbox) = (Inbox::new(LINK_BYTES_KEPT), Outbox::new(LINK_BYTES_KEPT));
+        let (inbox, outbox) =
+            (Inbox::new(LINK_BUFFER_BYTES_KEPT), Outbox::new(LINK_BUFFER_BYTES_KEPT));
         Self {
             inbox,
             outbox,
             direction,
             created_at: now,
             last_progress: now,
-            closing: false,
+            is_closing: false,
             eof_received: false,
         }
     }
@@ -135,8 +136,9 @@ impl Link {
             batch.write(&mut self.outbox.bytes);
         }
         let unsent = self.outbox.unsent_bytes();
-        unsent > LINK_BYTES_MAX
-            || unsent > STALLED_BYTES_MAX && now.since(self.last_progress) > STALL_TIMEOUT
+        unsent > LINK_QUEUED_BYTES_MAX
+            || unsent > STALLED_LINK_QUEUED_BYTES_MAX
+                && now.since(self.last_progress) > STALL_TIMEOUT
     }
 
     /// Records that `bytes` were written to the socket.
@@ -146,16 +148,16 @@ impl Link {
             self.last_progress = now;
         }
         if let Direction::In(link) = &mut self.direction {
-            link.offers.on_sent(bytes);
+            link.long_replies.on_sent(bytes);
         }
     }
 
     /// Whether more chunks of fetched long replies are due.
     pub(super) fn has_chunks_due(&self) -> bool {
-        let Direction::In(InboundLink { offers, batch, .. }) = &self.direction else {
+        let Direction::In(InboundLink { long_replies, batch, .. }) = &self.direction else {
             return false;
         };
-        offers.are_due(batch.is_empty() && self.outbox.unsent_bytes() == 0)
+        long_replies.has_chunks_due(batch.is_empty() && self.outbox.unsent_bytes() == 0)
     }
 }
 
@@ -165,13 +167,13 @@ impl InboundLink {
         let queued = unsent + self.batch.bytes();
         let long = reply.len() >= OFFERED_BYTES_MIN
             || queued > BACKED_UP_BYTES && reply.len() >= BACKED_UP_OFFER_BYTES_MIN;
-        let waiting = if long { self.offers.copied_bytes() } else { queued };
-        let dropped =
-            (waiting + reply.len() > LINK_BYTES_MAX).then(|| ClusterError::ReplyDropped.reply());
+        let waiting = if long { self.long_replies.copied_bytes() } else { queued };
+        let dropped = (waiting + reply.len() > LINK_QUEUED_BYTES_MAX)
+            .then(|| ClusterError::ReplyDropped.reply());
         if let Some(error) = dropped.filter(|error| reply.len() > error.len()) {
             self.batch.push_reply(id, &Outcome::Done(&error));
         } else if long {
-            self.batch.push_offer(self.offers.insert(id, LongReply::copy(reply)));
+            self.batch.push_offer(self.long_replies.insert(id, LongReply::copy(reply)));
         } else {
             self.batch.push_reply(id, &Outcome::Done(reply));
         }

@@ -15,7 +15,7 @@ use crate::shard::transport::outbox::Outbox;
 
 /// Maximum unread bytes of a client when its next long reply is fetched. Also the bytes of long
 /// replies that are queued on a link at once.
-pub(crate) const AHEAD_BYTES_MAX: usize = 1 << 20;
+pub(crate) const LONG_REPLY_QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// Bytes in one chunk of a long reply: one frame's worth, so that other requests are answered in
 /// between.
@@ -23,59 +23,59 @@ const CHUNK_BYTES: usize = FRAME_BYTES_TARGET;
 
 /// The long replies of a link.
 #[derive(Debug, Default)]
-pub(crate) struct Offers {
+pub(crate) struct PendingLongReplies {
     /// Replies that are not fetched yet, by request id.
-    offered: BTreeMap<u64, LongReply>,
+    awaiting_fetch: BTreeMap<u64, LongReply>,
     /// Replies that were fetched. Their chunks are sent round-robin.
-    fetched: VecDeque<(u64, LongReply)>,
+    sending: VecDeque<(u64, LongReply)>,
     /// Total bytes of the replies that are copies, not shared values.
     bytes: usize,
     /// Total bytes sent on the link, and the total at which more chunks are due: when everything
     /// queued up to the previous chunks is sent.
     sent_bytes: u64,
-    due_at_bytes: u64,
+    chunks_due_at_sent_bytes: u64,
 }
 
 /// The unsent bytes of a long reply.
 #[derive(Debug)]
 pub(super) struct LongReply {
     unsent: Outbox,
-    copied: usize,
+    copied_bytes: usize,
 }
 
 impl LongReply {
     pub(super) fn copy(reply: &[u8]) -> Self {
         let mut unsent = Outbox::default();
         unsent.push_shared(Bytes::copy_from_slice(reply));
-        Self { unsent, copied: reply.len() }
+        Self { unsent, copied_bytes: reply.len() }
     }
 
     pub(super) fn value(value: &LongValue) -> Self {
         let mut unsent = Outbox::default();
         unsent.reply(false).shared(value);
-        Self { unsent, copied: 0 }
+        Self { unsent, copied_bytes: 0 }
     }
 }
 
-impl Offers {
+impl PendingLongReplies {
     pub(super) fn insert(&mut self, id: u64, long_reply: LongReply) -> Offer {
-        self.bytes += long_reply.copied;
+        self.bytes += long_reply.copied_bytes;
         let bytes = long_reply.unsent.unsent_bytes() as u32;
-        self.offered.insert(id, long_reply);
+        self.awaiting_fetch.insert(id, long_reply);
         Offer { id, bytes }
     }
 
     pub(super) fn on_fetch(&mut self, fetch: Fetch) {
-        let long_reply = if let Some(long_reply) = self.offered.remove(&fetch.id) {
+        let long_reply = if let Some(long_reply) = self.awaiting_fetch.remove(&fetch.id) {
             if fetch.wanted {
-                return self.fetched.push_back((fetch.id, long_reply));
+                return self.sending.push_back((fetch.id, long_reply));
             }
             Some(long_reply)
         } else {
-            let index = self.fetched.iter().position(|(id, _)| *id == fetch.id && !fetch.wanted);
-            index.and_then(|index| self.fetched.remove(index)).map(|(_, long_reply)| long_reply)
+            let index = self.sending.iter().position(|(id, _)| *id == fetch.id && !fetch.wanted);
+            index.and_then(|index| self.sending.remove(index)).map(|(_, long_reply)| long_reply)
         };
-        self.bytes -= long_reply.map_or(0, |long_reply| long_reply.copied);
+        self.bytes -= long_reply.map_or(0, |long_reply| long_reply.copied_bytes);
     }
 
     /// Records that `bytes` more were sent on the link.
@@ -89,28 +89,28 @@ impl Offers {
 
     /// Whether more chunks are due. A batch's size is only an estimate until it is encoded, and may
     /// be too high, so chunks are also due on a link that `is_drained`.
-    pub(super) fn are_due(&self, is_drained: bool) -> bool {
-        !self.fetched.is_empty() && (is_drained || self.sent_bytes >= self.due_at_bytes)
+    pub(super) fn has_chunks_due(&self, is_drained: bool) -> bool {
+        !self.sending.is_empty() && (is_drained || self.sent_bytes >= self.chunks_due_at_sent_bytes)
     }
 
     /// Adds chunks to `batch`, which is sent after `unsent` bytes.
     pub(super) fn send_chunks(&mut self, batch: &mut Batch, unsent: usize) {
         // Send at least one chunk, however much other traffic is queued.
-        while self.send_chunk(batch) && unsent + batch.bytes() < AHEAD_BYTES_MAX {}
-        self.due_at_bytes = self.sent_bytes + (unsent + batch.bytes()) as u64;
+        while self.send_chunk(batch) && unsent + batch.bytes() < LONG_REPLY_QUEUED_BYTES_MAX {}
+        self.chunks_due_at_sent_bytes = self.sent_bytes + (unsent + batch.bytes()) as u64;
     }
 
     /// Adds the next chunk of the next reply to `batch`. Returns false if there is none.
     fn send_chunk(&mut self, batch: &mut Batch) -> bool {
-        let Some((id, mut long_reply)) = self.fetched.pop_front() else { return false };
+        let Some((id, mut long_reply)) = self.sending.pop_front() else { return false };
         let chunk = long_reply.unsent.unsent();
         let chunk = &chunk[..chunk.len().min(CHUNK_BYTES)];
         batch.push_part(id, chunk);
         long_reply.unsent.on_sent(chunk.len());
         if long_reply.unsent.unsent_bytes() > 0 {
-            self.fetched.push_back((id, long_reply));
+            self.sending.push_back((id, long_reply));
         } else {
-            self.bytes -= long_reply.copied;
+            self.bytes -= long_reply.copied_bytes;
         }
         true
     }
@@ -123,7 +123,7 @@ mod tests {
 
     use super::*;
     use crate::shard::mesh::work::ReturnAddress;
-    use crate::shard::peers::link::{InboundLink, LINK_BYTES_MAX};
+    use crate::shard::peers::link::{InboundLink, LINK_QUEUED_BYTES_MAX};
     use crate::shard::testing::{LinkResponse, NO_REQUEST, leader, link_responses, serve, work};
     use crate::shard::{Shard, task};
 
@@ -154,7 +154,10 @@ mod tests {
             shard.env.peers.on_fetch(connection_id, Fetch { id, wanted });
         }
         shard.turn();
-        assert!(shard.output(connection_id).len() < 2 * AHEAD_BYTES_MAX, "few chunks are queued");
+        assert!(
+            shard.output(connection_id).len() < 2 * LONG_REPLY_QUEUED_BYTES_MAX,
+            "few chunks are queued"
+        );
         let messages = link_responses(&mut shard, connection_id);
         assert!(messages[1000..] == [7, 9, 5].map(|id| LinkResponse::Reply(id, whole.clone())));
     }
@@ -166,15 +169,18 @@ mod tests {
         let mut link = InboundLink::default();
         let long = vec![b'x'; 64 << 20];
         (0..16).for_each(|id| link.reply(0, id, &long));
-        assert_eq!((link.offers.offered.len(), link.offers.bytes), (16, LINK_BYTES_MAX));
+        assert_eq!(
+            (link.long_replies.awaiting_fetch.len(), link.long_replies.bytes),
+            (16, LINK_QUEUED_BYTES_MAX)
+        );
         link.reply(0, 16, &long);
         link.reply(0, 17, b"+OK\r\n");
-        assert_eq!(link.offers.offered.len(), 16, "an error is no long reply");
-        (0..16).for_each(|id| link.offers.on_fetch(Fetch { id, wanted: id == 3 }));
-        while link.offers.send_chunk(&mut link.batch) {}
-        assert_eq!((link.offers.offered.len(), link.offers.bytes), (0, 0));
+        assert_eq!(link.long_replies.awaiting_fetch.len(), 16, "an error is no long reply");
+        (0..16).for_each(|id| link.long_replies.on_fetch(Fetch { id, wanted: id == 3 }));
+        while link.long_replies.send_chunk(&mut link.batch) {}
+        assert_eq!((link.long_replies.awaiting_fetch.len(), link.long_replies.bytes), (0, 0));
         let before = link.batch.bytes();
-        link.reply(LINK_BYTES_MAX, 18, &long[..1000]);
+        link.reply(LINK_QUEUED_BYTES_MAX, 18, &long[..1000]);
         assert!(link.batch.bytes() < before + 1000, "a reply over the limit is an error");
     }
 
@@ -183,6 +189,6 @@ mod tests {
     fn a_backed_up_link_offers_shorter_replies_too() {
         let (mut link, reply) = (InboundLink::default(), vec![b'x'; 100_000]);
         (0..1000).for_each(|id| link.reply(0, id, &reply));
-        assert!(link.batch.bytes() < 17 << 20 && link.offers.offered.len() > 800);
+        assert!(link.batch.bytes() < 17 << 20 && link.long_replies.awaiting_fetch.len() > 800);
     }
 }

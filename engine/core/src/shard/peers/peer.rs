@@ -17,10 +17,10 @@ pub(super) const LANES: [Lane; 2] = [Lane::Ordinary, Lane::Bulk];
 pub(crate) struct Peer {
     pub(crate) id: NodeId,
     pub(crate) address: SocketAddr,
-    pub(crate) ordinary: LinkEnd,
-    pub(crate) bulk: LinkEnd,
+    pub(crate) ordinary: OutboundLinkState,
+    pub(crate) bulk: OutboundLinkState,
     /// When its route digests last arrived.
-    pub(super) digests_received_at: Moment,
+    pub(super) route_digests_received_at: Moment,
 }
 
 impl Peer {
@@ -28,13 +28,13 @@ impl Peer {
         Self {
             id,
             address,
-            ordinary: LinkEnd::default(),
-            bulk: LinkEnd::default(),
-            digests_received_at: Moment(0),
+            ordinary: OutboundLinkState::default(),
+            bulk: OutboundLinkState::default(),
+            route_digests_received_at: Moment(0),
         }
     }
 
-    pub(crate) fn end(&mut self, lane: Lane) -> &mut LinkEnd {
+    pub(crate) fn link_state(&mut self, lane: Lane) -> &mut OutboundLinkState {
         match lane {
             Lane::Ordinary => &mut self.ordinary,
             Lane::Bulk => &mut self.bulk,
@@ -44,13 +44,13 @@ impl Peer {
 
 /// One of the two links to a peer.
 #[derive(Debug, Default)]
-pub(crate) struct LinkEnd {
+pub(crate) struct OutboundLinkState {
     pub(crate) connection_id: Option<ConnectionId>,
-    pub(crate) open: bool,
+    pub(crate) is_open: bool,
     pub(crate) batch: Batch,
     pub(super) retry_at: Moment,
     /// The TCP handshake is complete; the link is `open` once the peer has answered the hello.
-    pub(super) connected: bool,
+    pub(super) is_tcp_connected: bool,
     /// Time without a connection since the link was last open.
     pub(super) failing_for: Duration,
 }

@@ -11,25 +11,25 @@ use piccolo_schema::time::Moment;
 
 use super::Peers;
 use super::link::{Direction, Link};
-use super::peer::{LANES, LinkEnd};
+use super::peer::{LANES, OutboundLinkState};
 use crate::shard::context::Context;
 use crate::shard::transport::ConnectionId;
 use crate::stats::peers::LinkState;
 
 /// Time of failed attempts after which a link is down. A lost SYN is repeated after one second.
-const DOWN_AFTER: Duration = Duration::from_millis(1500);
+const LINK_DOWN_AFTER: Duration = Duration::from_millis(1500);
 
 /// Time that one check adds at most: a stall of this shard says nothing about the network.
-const CHECK_MAX: Duration = Duration::from_millis(100);
+const FAILING_TIME_PER_CHECK_MAX: Duration = Duration::from_millis(100);
 
-impl LinkEnd {
+impl OutboundLinkState {
     fn is_down(&self) -> bool {
-        self.failing_for >= DOWN_AFTER
+        self.failing_for >= LINK_DOWN_AFTER
     }
 
     /// The peer has not answered the hello in time.
-    pub(super) fn note_timeout(&mut self) {
-        if self.connected && !self.is_down() {
+    pub(super) fn on_hello_timeout(&mut self) {
+        if self.is_tcp_connected && !self.is_down() {
             self.failing_for = Duration::ZERO;
         }
     }
@@ -38,37 +38,42 @@ impl LinkEnd {
 impl Peers {
     /// The TCP handshake of a link that this shard opens is complete.
     pub(crate) fn on_connected(&mut self, connection_id: ConnectionId) {
-        if let Some(end) = self.end_of(connection_id) {
-            end.connected = true;
+        if let Some(end) = self.link_state_of(connection_id) {
+            end.is_tcp_connected = true;
         }
     }
 
     /// The state that [`Peers`] keeps for an outbound link.
-    pub(super) fn end_of(&mut self, connection_id: ConnectionId) -> Option<&mut LinkEnd> {
+    pub(super) fn link_state_of(
+        &mut self,
+        connection_id: ConnectionId,
+    ) -> Option<&mut OutboundLinkState> {
         let Some(Link { direction: Direction::Out(link), .. }) = self.links.get(connection_id)
         else {
             return None;
         };
-        self.end(link.node, link.lane)
+        self.link_state(link.node, link.lane)
     }
 
     /// Route digests of a peer have arrived, so it runs and its TCP gets through.
-    pub(crate) fn note_digests(&mut self, node: NodeId, now: Moment) {
+    pub(crate) fn on_route_digests(&mut self, node: NodeId, now: Moment) {
         if let Some(peer) = self.nodes.iter_mut().find(|peer| peer.id == node) {
-            peer.digests_received_at = now;
+            peer.route_digests_received_at = now;
         }
     }
 
     /// Adds the time since the last check to the links that are not connected, and publishes them.
     pub(super) fn check_reachability(&mut self, context: &Context) {
         let now = context.now.moment;
-        let passed = now.since(std::mem::replace(&mut self.checked_at, now)).min(CHECK_MAX);
+        let passed = now
+            .since(std::mem::replace(&mut self.reachability_checked_at, now))
+            .min(FAILING_TIME_PER_CHECK_MAX);
         for peer in &mut self.nodes {
             for lane in LANES {
-                let end = peer.end(lane);
-                if end.open {
+                let end = peer.link_state(lane);
+                if end.is_open {
                     end.failing_for = Duration::ZERO;
-                } else if !end.connected {
+                } else if !end.is_tcp_connected {
                     end.failing_for += passed;
                 }
             }
@@ -76,9 +81,9 @@ impl Peers {
         let states = self.nodes.iter().map(|peer| LinkState {
             node: peer.id,
             is_down: peer.ordinary.is_down() || peer.bulk.is_down(),
-            last_received: peer.digests_received_at,
+            last_digest_at: peer.route_digests_received_at,
         });
-        context.published().links_checked.set(now.0);
+        context.published().links_checked_at_micros.set(now.0);
         // If the node is reading, the next check publishes.
         context.published().links.try_publish(states);
     }

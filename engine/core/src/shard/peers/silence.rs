@@ -13,12 +13,12 @@ use crate::lease::PeerLeases;
 
 /// The liveness of the peers at the shard's last check.
 #[derive(Debug, Default)]
-pub(crate) struct Silence {
+pub(crate) struct PeerLiveness {
     silent: BTreeSet<NodeId>,
     /// Nodes that currently grant a lease to this node.
     pub(crate) lease_grantors: BTreeSet<NodeId>,
     /// All peers at the last check, to detect nodes that are no longer members.
-    known: BTreeSet<NodeId>,
+    peers_at_last_check: BTreeSet<NodeId>,
     /// Congested nodes, which get no retransmissions. Only filled while messages are retransmitted.
     pub(crate) congested: Vec<NodeId>,
 }
@@ -32,7 +32,7 @@ pub(crate) struct LivenessChanges {
     pub(crate) recovered: Vec<NodeId>,
 }
 
-impl Silence {
+impl PeerLiveness {
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         self.silent.contains(&node)
     }
@@ -58,13 +58,14 @@ impl Silence {
         let is_silent =
             |node: &NodeId| leases.epoch(*node) > 0 && leases.has_lapsed(*node, u64::MAX);
         let silent: BTreeSet<NodeId> = peers.iter().copied().filter(is_silent).collect();
-        let lost = silent.difference(&self.silent).chain(self.known.difference(&peers));
+        let lost =
+            silent.difference(&self.silent).chain(self.peers_at_last_check.difference(&peers));
         let recovered = self.silent.difference(&silent);
         let changes = LivenessChanges {
             lost: lost.copied().collect(),
             recovered: recovered.copied().collect(),
         };
-        (self.silent, self.known) = (silent, peers);
+        (self.silent, self.peers_at_last_check) = (silent, peers);
         changes
     }
 }

@@ -3,7 +3,7 @@
 use piccolo_schema::link::{Fetch, Outcome};
 
 use super::Peers;
-use super::link::{Direction, InboundLink, Link, Remote, STUCK};
+use super::link::{Direction, InboundLink, Link, Remote, STUCK_LINK_REASON};
 use super::offers::LongReply;
 use super::peer::LANES;
 use crate::shard::context::Context;
@@ -36,8 +36,8 @@ impl Peers {
         bytes: &[u8],
     ) -> Option<Inbox> {
         let link = self.links.get_mut(connection_id)?;
-        context.counters.received[Proto::Peer as usize] += bytes.len() as u64;
-        (!link.closing).then(|| {
+        context.counters.received_bytes[Proto::Peer as usize] += bytes.len() as u64;
+        (!link.is_closing).then(|| {
             link.inbox.extend(bytes);
             std::mem::take(&mut link.inbox)
         })
@@ -55,7 +55,7 @@ impl Peers {
             Answer::Outcome(Outcome::Done(reply)) => link.reply(unsent, id, reply),
             Answer::Outcome(outcome) => link.batch.push_reply(id, &outcome),
             Answer::Value(value) => {
-                link.batch.push_offer(link.offers.insert(id, LongReply::value(value)));
+                link.batch.push_offer(link.long_replies.insert(id, LongReply::value(value)));
             }
         });
     }
@@ -64,8 +64,8 @@ impl Peers {
     pub(crate) fn on_fetch(&mut self, connection_id: ConnectionId, fetch: Fetch) {
         if let Some(Link { direction: Direction::In(link), .. }) = self.links.get_mut(connection_id)
         {
-            link.offers.on_fetch(fetch);
-            self.chunks_due.push(connection_id);
+            link.long_replies.on_fetch(fetch);
+            self.links_with_chunks_due.push(connection_id);
         }
     }
 
@@ -90,7 +90,7 @@ impl Peers {
     /// Whether there is something to write even if no input arrives.
     #[inline]
     pub(crate) fn has_pending_output(&self) -> bool {
-        !self.chunks_due.is_empty()
+        !self.links_with_chunks_due.is_empty()
     }
 
     /// Encodes each link's batch as frames.
@@ -106,21 +106,21 @@ impl Peers {
 
     fn write_requests(&mut self, context: &mut Context, peer_index: usize) {
         for lane in LANES {
-            let end = self.nodes[peer_index].end(lane);
+            let end = self.nodes[peer_index].link_state(lane);
             if let Some(connection_id) = end.connection_id.filter(|_| !end.batch.is_empty())
                 && let Some(link) = self.links.mark_dirty(connection_id)
                 && link.write(Some(&mut end.batch), context.now.moment)
             {
-                self.close_on_fault(context, connection_id, STUCK);
+                self.close_on_fault(context, connection_id, STUCK_LINK_REASON);
             }
         }
     }
 
     fn write_replies(&mut self, context: &mut Context) {
-        for connection_id in std::mem::take(&mut self.chunks_due) {
+        for connection_id in std::mem::take(&mut self.links_with_chunks_due) {
             if self.links.get(connection_id).is_some_and(Link::has_chunks_due) {
                 self.write_inbound(connection_id, |link, unsent| {
-                    link.offers.send_chunks(&mut link.batch, unsent);
+                    link.long_replies.send_chunks(&mut link.batch, unsent);
                 });
             }
         }
@@ -130,7 +130,7 @@ impl Peers {
                 .mark_dirty(connection_id)
                 .is_some_and(|link| link.write(None, context.now.moment))
             {
-                self.warn(context, connection_id, STUCK);
+                self.warn(context, connection_id, STUCK_LINK_REASON);
                 self.disconnect(context, connection_id);
             }
         }
@@ -156,10 +156,10 @@ impl Peers {
     ) -> bool {
         let Some(link) = self.links.get_mut(connection_id) else { return false };
         link.on_sent(bytes, context.now.moment);
-        context.counters.sent[Proto::Peer as usize] += bytes as u64;
+        context.counters.sent_bytes[Proto::Peer as usize] += bytes as u64;
         if link.has_chunks_due() {
-            self.chunks_due.push(connection_id);
+            self.links_with_chunks_due.push(connection_id);
         }
-        (link.closing || link.eof_received) && link.outbox.unsent_bytes() == 0
+        (link.is_closing || link.eof_received) && link.outbox.unsent_bytes() == 0
     }
 }

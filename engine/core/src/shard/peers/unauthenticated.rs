@@ -35,7 +35,7 @@ impl UnauthenticatedLinks {
         links: &ConnectionTable<Link>,
     ) -> Option<ConnectionId> {
         if self.links.len() >= UNAUTHENTICATED_LINKS_MAX {
-            self.drop_authenticated(links);
+            self.untrack_authenticated(links);
         }
         self.links.push_back(connection_id);
         if self.links.len() > UNAUTHENTICATED_LINKS_MAX { self.links.pop_front() } else { None }
@@ -46,11 +46,11 @@ impl UnauthenticatedLinks {
         &mut self,
         links: &ConnectionTable<Link>,
     ) -> impl Iterator<Item = ConnectionId> {
-        self.drop_authenticated(links);
+        self.untrack_authenticated(links);
         self.links.iter().copied()
     }
 
-    fn drop_authenticated(&mut self, links: &ConnectionTable<Link>) {
+    fn untrack_authenticated(&mut self, links: &ConnectionTable<Link>) {
         self.links.retain(|connection_id| {
             links.get(*connection_id).map(Link::remote) == Some(Remote::Unauthenticated)
         });

@@ -20,13 +20,13 @@ const BAD_TIMEOUT: &str = "ERR timeout is not an integer or out of range";
 /// A parsed CLIENT command.
 enum ClientCommand {
     /// About the calling connection.
-    Own(Own),
+    ThisConnection(ThisConnection),
     /// About all connections of the node.
     AllShards(ShardRequest, ReplyFormat),
 }
 
 /// A subcommand about the calling connection.
-enum Own {
+enum ThisConnection {
     Id,
     Name,
     SetName(Vec<u8>),
@@ -40,7 +40,7 @@ enum Own {
 impl ServerCall<'_> {
     pub(super) fn client(&mut self, args: &Args<'_>) -> bool {
         match parse(args, self.env.context.now.moment) {
-            Ok(ClientCommand::Own(own)) => self.client_own(own),
+            Ok(ClientCommand::ThisConnection(own)) => self.run_connection_subcommand(own),
             Ok(ClientCommand::AllShards(mut request, format)) => {
                 let own = self
                     .clients
@@ -61,40 +61,40 @@ impl ServerCall<'_> {
         true
     }
 
-    fn client_own(&mut self, own: Own) {
+    fn run_connection_subcommand(&mut self, own: ThisConnection) {
         let now = self.env.context.now.moment;
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         match own {
-            Own::FixedInteger(number) => self.send_reply(|reply| reply.integer(number)),
-            Own::FixedOk => self.send_ok(),
-            Own::Id => {
+            ThisConnection::FixedInteger(number) => self.send_reply(|reply| reply.integer(number)),
+            ThisConnection::FixedOk => self.send_ok(),
+            ThisConnection::Id => {
                 let id = session.info.id;
                 self.send_reply(|reply| reply.integer(id as i64));
             }
-            Own::Name => {
+            ThisConnection::Name => {
                 let name = session.info.name.clone();
                 self.send_reply(|reply| match &name[..] {
                     b"" => reply.null(),
                     name => reply.bulk(name),
                 });
             }
-            Own::SetName(name) => {
+            ThisConnection::SetName(name) => {
                 session.info.name = name;
                 self.send_ok();
             }
-            Own::SetLibrary(name, version) => {
+            ThisConnection::SetLibrary(name, version) => {
                 session.info.library.0 =
                     name.unwrap_or(std::mem::take(&mut session.info.library.0));
                 session.info.library.1 =
                     version.unwrap_or(std::mem::take(&mut session.info.library.1));
                 self.send_ok();
             }
-            Own::Info => {
-                let line = own_line(session, now);
+            ThisConnection::Info => {
+                let line = own_client_list_line(session, now);
                 self.send_reply(|reply| reply.verbatim(*b"txt", &line));
             }
-            Own::Reply(ReplyMode::Skip) if session.reply_mode == ReplyMode::Off => {}
-            Own::Reply(mode) => {
+            ThisConnection::Reply(ReplyMode::SkipNext) if session.reply_mode == ReplyMode::Off => {}
+            ThisConnection::Reply(mode) => {
                 session.reply_mode = mode;
                 if mode == ReplyMode::On {
                     self.send_ok();
@@ -108,26 +108,28 @@ fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
     let sub = args.get(1).to_ascii_lowercase();
     let value = |index: usize| args.get(index).to_vec();
     Ok(match (&sub[..], args.len()) {
-        (b"id", 2) => ClientCommand::Own(Own::Id),
-        (b"getname", 2) => ClientCommand::Own(Own::Name),
-        (b"info", 2) => ClientCommand::Own(Own::Info),
-        (b"setname", 3) if is_valid_name(args.get(2)) => ClientCommand::Own(Own::SetName(value(2))),
+        (b"id", 2) => ClientCommand::ThisConnection(ThisConnection::Id),
+        (b"getname", 2) => ClientCommand::ThisConnection(ThisConnection::Name),
+        (b"info", 2) => ClientCommand::ThisConnection(ThisConnection::Info),
+        (b"setname", 3) if is_valid_name(args.get(2)) => {
+            ClientCommand::ThisConnection(ThisConnection::SetName(value(2)))
+        }
         (b"setname", 3) => return Err(BAD_NAME.into()),
-        (b"setinfo", 4) => ClientCommand::Own(set_info(args.get(2), args.get(3))?),
-        (b"reply", 3) => {
-            ClientCommand::Own(Own::Reply(match &args.get(2).to_ascii_lowercase()[..] {
+        (b"setinfo", 4) => ClientCommand::ThisConnection(parse_set_info(args.get(2), args.get(3))?),
+        (b"reply", 3) => ClientCommand::ThisConnection(ThisConnection::Reply(
+            match &args.get(2).to_ascii_lowercase()[..] {
                 b"on" => ReplyMode::On,
                 b"off" => ReplyMode::Off,
-                b"skip" => ReplyMode::Skip,
+                b"skip" => ReplyMode::SkipNext,
                 _ => return Err("ERR syntax error".into()),
-            }))
-        }
+            },
+        )),
         (b"list", 2) => {
             ClientCommand::AllShards(ShardRequest::ListClients(None), ReplyFormat::Text)
         }
         (b"list", 4) if args.get(2).eq_ignore_ascii_case(b"type") => {
             let no_ids = Some(Vec::new());
-            let ids = if is_normal(args.get(3))? { None } else { no_ids };
+            let ids = if is_normal_client_type(args.get(3))? { None } else { no_ids };
             ClientCommand::AllShards(ShardRequest::ListClients(ids), ReplyFormat::Text)
         }
         (b"list", 4..) if args.get(2).eq_ignore_ascii_case(b"id") => {
@@ -141,25 +143,25 @@ fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
         (b"kill", 3) => {
             let address = Some(String::from_utf8_lossy(args.get(2)).into_owned());
             let filter = KillFilter { address, ..KillFilter::default() };
-            ClientCommand::AllShards(ShardRequest::KillClients(filter), ReplyFormat::AtLeastOne)
+            ClientCommand::AllShards(ShardRequest::KillClients(filter), ReplyFormat::OkIfAnyClient)
         }
         (b"kill", 4..) => {
             ClientCommand::AllShards(ShardRequest::KillClients(filter(args)?), ReplyFormat::Count)
         }
         // Tracking, client eviction, NO-TOUCH and blocking do not exist here: the replies are
         // fixed.
-        (b"getredir", _) => ClientCommand::Own(Own::FixedInteger(-1)),
+        (b"getredir", _) => ClientCommand::ThisConnection(ThisConnection::FixedInteger(-1)),
         (b"no-evict" | b"no-touch", _) => {
             if !matches!(&args.get(2).to_ascii_lowercase()[..], b"on" | b"off") {
                 return Err("ERR syntax error".into());
             }
-            ClientCommand::Own(Own::FixedOk)
+            ClientCommand::ThisConnection(ThisConnection::FixedOk)
         }
         (b"tracking", _) if args.get(2).eq_ignore_ascii_case(b"off") => {
-            ClientCommand::Own(Own::FixedOk)
+            ClientCommand::ThisConnection(ThisConnection::FixedOk)
         }
         (b"tracking", _) => return Err("ERR CLIENT TRACKING is not supported".into()),
-        (b"unblock", _) => unblock(args)?,
+        (b"unblock", _) => parse_unblock(args)?,
         (b"pause", 5..) => return Err(wrong_arguments(args, "CLIENT")),
         (b"pause", _) => ClientCommand::AllShards(pause(args, now)?, ReplyFormat::Ok),
         (b"unpause", _) => ClientCommand::AllShards(ShardRequest::UnpauseClients, ReplyFormat::Ok),
@@ -176,7 +178,7 @@ pub(super) fn wrong_arguments(args: &Args<'_>, container: &str) -> String {
 }
 
 /// Whether a client type is `normal`, the only type here: no client is a replica or a subscriber.
-fn is_normal(name: &[u8]) -> Result<bool, String> {
+fn is_normal_client_type(name: &[u8]) -> Result<bool, String> {
     match &name.to_ascii_lowercase()[..] {
         b"normal" => Ok(true),
         b"master" | b"pubsub" | b"replica" | b"slave" => Ok(false),
@@ -184,13 +186,13 @@ fn is_normal(name: &[u8]) -> Result<bool, String> {
     }
 }
 
-fn unblock(args: &Args<'_>) -> Result<ClientCommand, String> {
+fn parse_unblock(args: &Args<'_>) -> Result<ClientCommand, String> {
     let reason = args.iter().nth(3).map(<[u8]>::to_ascii_lowercase);
     if args.len() > 4 || !matches!(reason.as_deref(), None | Some(b"timeout" | b"error")) {
         return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into());
     }
     match number::parse_i64(args.get(2)) {
-        Some(_) => Ok(ClientCommand::Own(Own::FixedInteger(0))),
+        Some(_) => Ok(ClientCommand::ThisConnection(ThisConnection::FixedInteger(0))),
         None => Err("ERR value is not an integer or out of range".into()),
     }
 }
@@ -209,14 +211,14 @@ fn pause(args: &Args<'_>, now: Moment) -> Result<ShardRequest, String> {
     Ok(ShardRequest::PauseClients { until: now + Duration::from_millis(millis), all })
 }
 
-fn set_info(option: &[u8], value: &[u8]) -> Result<Own, String> {
+fn parse_set_info(option: &[u8], value: &[u8]) -> Result<ThisConnection, String> {
     let option = String::from_utf8_lossy(option).to_ascii_lowercase();
     if !is_valid_name(value) {
         return Err(format!("ERR {option} cannot contain spaces, newlines or special characters."));
     }
     match &option[..] {
-        "lib-name" => Ok(Own::SetLibrary(Some(value.to_vec()), None)),
-        "lib-ver" => Ok(Own::SetLibrary(None, Some(value.to_vec()))),
+        "lib-name" => Ok(ThisConnection::SetLibrary(Some(value.to_vec()), None)),
+        "lib-ver" => Ok(ThisConnection::SetLibrary(None, Some(value.to_vec()))),
         _ => Err(format!("ERR Unrecognized option '{option}'")),
     }
 }
@@ -233,10 +235,10 @@ fn filter(args: &Args<'_>) -> Result<KillFilter, String> {
                 filter.id = Some(id.ok_or("ERR client-id should be greater than 0")?);
             }
             b"addr" => filter.address = Some(value),
-            b"laddr" => filter.local = Some(value),
+            b"laddr" => filter.local_address = Some(value),
             b"skipme" if value.eq_ignore_ascii_case("yes") => {}
             b"skipme" if value.eq_ignore_ascii_case("no") => filter.skip_id = Some(0),
-            b"type" => filter.matches_none |= !is_normal(value.as_bytes())?,
+            b"type" => filter.matches_none |= !is_normal_client_type(value.as_bytes())?,
             b"user" if value == "default" => {}
             b"user" => return Err(format!("ERR No such user '{value}'")),
             _ => return Err("ERR syntax error".into()),
@@ -246,34 +248,35 @@ fn filter(args: &Args<'_>) -> Result<KillFilter, String> {
 }
 
 /// A line of CLIENT LIST.
-pub(super) fn line_of(connection: &Connection, now: Moment) -> String {
+pub(super) fn client_list_line(connection: &Connection, now: Moment) -> String {
     let Connection { inbox, outbox, session, .. } = connection;
     let unread = (inbox.len(), inbox.capacity());
     write_line(
         session,
-        &Buffers { unread, unsent: (outbox.unsent_bytes(), outbox.bytes.capacity()) },
+        &BufferSizes { unread, unsent: (outbox.unsent_bytes(), outbox.bytes.capacity()) },
         now,
     )
 }
 
 /// The line of the calling connection, whose buffers hold only this command.
-fn own_line(session: &Session, now: Moment) -> String {
-    write_line(session, &Buffers::default(), now)
+fn own_client_list_line(session: &Session, now: Moment) -> String {
+    write_line(session, &BufferSizes::default(), now)
 }
 
 /// Length and capacity of a connection's buffers.
 #[derive(Default)]
-struct Buffers {
+struct BufferSizes {
     unread: (usize, usize),
     unsent: (usize, usize),
 }
 
-fn write_line(session: &Session, buffers: &Buffers, now: Moment) -> String {
+fn write_line(session: &Session, buffers: &BufferSizes, now: Moment) -> String {
     let text = String::from_utf8_lossy;
     let transaction = session.transaction.as_ref();
     // The running command has been taken out of the inbox.
     let (command_bytes, waiting) = (session.server_command_bytes, session.replies.ready_bytes());
-    let Buffers { unread: (unread, input_capacity), unsent: (unsent, output_capacity) } = *buffers;
+    let BufferSizes { unread: (unread, input_capacity), unsent: (unsent, output_capacity) } =
+        *buffers;
     let queued = transaction.map_or(0, |queued| queued.bytes);
     let fixed = size_of::<Connection>() + size_of::<Session>();
     format!(
@@ -283,17 +286,17 @@ fn write_line(session: &Session, buffers: &Buffers, now: Moment) -> String {
          user=default redir=-1 resp={} lib-name={} lib-ver={} watch={}{}\n",
         session.info.id,
         session.info.address,
-        session.info.local,
+        session.info.local_address,
         session.info.descriptor,
         text(&session.info.name),
-        now.since(session.info.opened).as_secs(),
-        now.since(session.info.active).as_secs(),
+        now.since(session.info.opened_at).as_secs(),
+        now.since(session.info.last_active_at).as_secs(),
         flags(session),
         session.database,
         transaction.map_or(-1, |queued| queued.commands.len() as i64),
         command_bytes + unread,
         input_capacity - unread,
-        session.replies.replies_ready(),
+        session.replies.ready_count(),
         fixed + input_capacity + command_bytes + output_capacity + waiting + queued,
         if unsent > 0 { "rw" } else { "r" },
         if session.info.last_command.is_empty() { "NULL" } else { session.info.last_command },

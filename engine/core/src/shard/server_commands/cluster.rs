@@ -12,12 +12,12 @@ use super::dispatch::ServerCall;
 use super::info;
 use crate::shard::clients::dispatch::moved::redis_address;
 use crate::shard::clients::session::ListenerKind;
-use crate::shard::clients::topology::{LedRange, led_ranges};
+use crate::shard::clients::topology::{LeaderSlotRange, leader_slot_ranges};
 use crate::shard::context::members::{Members, NodeView};
 use crate::shard::slots::routes::{Destination, Routes};
 use crate::shard::task::{SlotQuery, SlotQueryKind, Task};
 
-pub(super) const DISABLED: &str = "ERR This instance has cluster support disabled";
+pub(super) const CLUSTER_DISABLED_ERROR: &str = "ERR This instance has cluster support disabled";
 const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
 
 /// Kinds of cached replies, times the versions of RESP.
@@ -25,7 +25,7 @@ const CACHED_REPLIES: usize = 6;
 
 /// The kind of a cached reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Listing {
+enum TopologyReplyKind {
     Slots,
     Shards,
     Nodes,
@@ -38,7 +38,7 @@ enum Listing {
 #[derive(Debug, Default)]
 pub(super) struct TopologyCache {
     /// The number of route changes when `cached` was encoded.
-    routes: u64,
+    route_changes_at_encoding: u64,
     cached: [Option<Arc<[u8]>>; CACHED_REPLIES],
 }
 
@@ -46,14 +46,14 @@ impl TopologyCache {
     /// The cached reply of a kind; on a miss, `encode` builds it.
     fn reply(
         &mut self,
-        kind: Listing,
+        kind: TopologyReplyKind,
         resp3: bool,
-        routes: &Routes,
+        route_changes_at_encoding: &Routes,
         encode: impl FnOnce() -> Vec<u8>,
     ) -> Arc<[u8]> {
-        if self.routes != routes.changes() {
+        if self.route_changes_at_encoding != route_changes_at_encoding.change_count() {
             self.cached = Default::default();
-            self.routes = routes.changes();
+            self.route_changes_at_encoding = route_changes_at_encoding.change_count();
         }
         let index = kind as usize * 2 + usize::from(resp3);
         if let Some(cached) = &self.cached[index] {
@@ -74,7 +74,7 @@ impl ServerCall<'_> {
         let (listener_kind, resp3, database) =
             (session.listener_kind, session.resp3, session.database);
         if listener_kind != ListenerKind::Cluster {
-            self.send_error(DISABLED);
+            self.send_error(CLUSTER_DISABLED_ERROR);
             return true;
         }
         let query = match parse_slot_query(args) {
@@ -106,18 +106,19 @@ impl ServerCall<'_> {
         let sub = args.get(1).to_ascii_lowercase();
         let (me, resp3) = (self.env.context.me, reply.resp3());
         let (members, routes) = (&*self.env.context.members, &self.slots.routes);
-        let mut cached = |kind, encode: fn(&Members, &[LedRange], NodeId, &mut Reply<'_>)| {
-            self.server_commands.topology.reply(kind, resp3, routes, || {
-                let mut bytes = Vec::new();
-                let ranges = led_ranges(members, routes);
-                encode(members, &ranges, me, &mut Reply::new(&mut bytes, resp3));
-                bytes
-            })
-        };
+        let mut cached =
+            |kind, encode: fn(&Members, &[LeaderSlotRange], NodeId, &mut Reply<'_>)| {
+                self.server_commands.topology.reply(kind, resp3, routes, || {
+                    let mut bytes = Vec::new();
+                    let ranges = leader_slot_ranges(members, routes);
+                    encode(members, &ranges, me, &mut Reply::new(&mut bytes, resp3));
+                    bytes
+                })
+            };
         match &sub[..] {
-            b"slots" => reply.raw(&cached(Listing::Slots, slots)),
-            b"shards" => reply.raw(&cached(Listing::Shards, shards)),
-            b"nodes" => reply.raw(&cached(Listing::Nodes, nodes)),
+            b"slots" => reply.raw(&cached(TopologyReplyKind::Slots, slots)),
+            b"shards" => reply.raw(&cached(TopologyReplyKind::Shards, shards)),
+            b"nodes" => reply.raw(&cached(TopologyReplyKind::Nodes, nodes)),
             b"info" => reply.verbatim(*b"txt", &self.cluster_info()),
             b"myid" | b"myshardid" => reply.bulk(node_id(me).as_bytes()),
             b"keyslot" => reply.integer(slot_of(args.get(2)).number().into()),
@@ -144,10 +145,10 @@ impl ServerCall<'_> {
     fn cluster_info(&self) -> String {
         let routed =
             Slot::all().filter(|slot| self.slots.routes.get(*slot).leader.is_some()).count();
-        let ranges = led_ranges(&self.env.context.members, &self.slots.routes);
+        let ranges = leader_slot_ranges(&self.env.context.members, &self.slots.routes);
         let led_by = |matches: fn(State) -> bool| -> u32 {
-            let state = |range: &LedRange| {
-                let NodeView { id, state, .. } = self.env.context.members.nodes[range.node];
+            let state = |range: &LeaderSlotRange| {
+                let NodeView { id, state, .. } = self.env.context.members.nodes[range.leader_index];
                 let is_silent = state.is_live() && self.env.peers.silence.is_silent(id);
                 if is_silent { State::Suspect } else { state }
             };
@@ -162,7 +163,7 @@ impl ServerCall<'_> {
             let nodes = self.env.context.members.nodes.iter();
             nodes.filter(|node| matches(node)).count()
         };
-        let mut leaders: Vec<usize> = ranges.iter().map(|range| range.node).collect();
+        let mut leaders: Vec<usize> = ranges.iter().map(|range| range.leader_index).collect();
         leaders.sort_unstable();
         leaders.dedup();
         // Commands wait inside the node for a slot that is unavailable, so the state is "ok" unless
@@ -177,8 +178,8 @@ impl ServerCall<'_> {
             ("cluster_slots_fail", (routed as u32 - ok - suspect).to_string()),
             ("cluster_known_nodes", self.env.context.members.nodes.len().to_string()),
             ("cluster_size", leaders.len().to_string()),
-            ("cluster_current_epoch", self.slots.routes.changes().to_string()),
-            ("cluster_my_epoch", self.slots.routes.changes().to_string()),
+            ("cluster_current_epoch", self.slots.routes.change_count().to_string()),
+            ("cluster_my_epoch", self.slots.routes.change_count().to_string()),
             ("piccolo_nodes_suspect", count(|node| node.state == State::Suspect).to_string()),
             ("piccolo_nodes_dead", count(|node| node.state == State::Dead).to_string()),
         ];
@@ -221,10 +222,10 @@ fn host(node: &NodeView) -> String {
     node.cluster_client.ip().to_string()
 }
 
-fn slots(members: &Members, ranges: &[LedRange], _: NodeId, reply: &mut Reply<'_>) {
+fn slots(members: &Members, ranges: &[LeaderSlotRange], _: NodeId, reply: &mut Reply<'_>) {
     reply.array(ranges.len());
     for range in ranges {
-        let node = &members.nodes[range.node];
+        let node = &members.nodes[range.leader_index];
         reply.array(3);
         reply.integer(range.first.into());
         reply.integer(range.last.into());
@@ -237,10 +238,11 @@ fn slots(members: &Members, ranges: &[LedRange], _: NodeId, reply: &mut Reply<'_
     }
 }
 
-fn shards(members: &Members, ranges: &[LedRange], _: NodeId, reply: &mut Reply<'_>) {
+fn shards(members: &Members, ranges: &[LeaderSlotRange], _: NodeId, reply: &mut Reply<'_>) {
     reply.array(members.nodes.len());
     for (node_index, node) in members.nodes.iter().enumerate() {
-        let own: Vec<&LedRange> = ranges.iter().filter(|range| range.node == node_index).collect();
+        let own: Vec<&LeaderSlotRange> =
+            ranges.iter().filter(|range| range.leader_index == node_index).collect();
         reply.map(2);
         reply.bulk(b"slots");
         reply.array(own.len() * 2);
@@ -273,7 +275,7 @@ fn shards(members: &Members, ranges: &[LedRange], _: NodeId, reply: &mut Reply<'
 }
 
 /// One line per node: id, address, flags, leader, pings, epoch, link, slots.
-fn nodes(members: &Members, ranges: &[LedRange], me: NodeId, reply: &mut Reply<'_>) {
+fn nodes(members: &Members, ranges: &[LeaderSlotRange], me: NodeId, reply: &mut Reply<'_>) {
     let mut text = String::new();
     for (node_index, node) in members.nodes.iter().enumerate() {
         let own = if node.id == me { "myself," } else { "" };
@@ -291,7 +293,7 @@ fn nodes(members: &Members, ranges: &[LedRange], me: NodeId, reply: &mut Reply<'
             format!("{own}master{fault}"),
             format!("- 0 0 {} {link}", node_index + 1),
         ];
-        for range in ranges.iter().filter(|range| range.node == node_index) {
+        for range in ranges.iter().filter(|range| range.leader_index == node_index) {
             words.push(match (range.first, range.last) {
                 (first, last) if first == last => first.to_string(),
                 (first, last) => format!("{first}-{last}"),

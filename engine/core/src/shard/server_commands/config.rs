@@ -25,7 +25,7 @@ const NO_INTEGER: &str = "argument couldn't be parsed into an integer";
 /// keep tuning tools working; CONFIG GET reports the actual limits.
 ///
 /// Each is listed under its current and its former Redis name.
-const PACKING: [(&str, usize); 14] = [
+const COMPACT_ENCODING_SETTINGS: [(&str, usize); 14] = [
     ("hash-max-listpack-entries", PACKED_FIELDS_MAX),
     ("hash-max-listpack-value", PACKED_BYTES_MAX),
     ("hash-max-ziplist-entries", PACKED_FIELDS_MAX),
@@ -83,7 +83,7 @@ fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec
         ("slowlog-max-len", text(&slowlog.entries_max().to_string())),
         ("timeout", text("0")),
     ];
-    all.extend(PACKING.map(|(name, limit)| (name, text(&limit.to_string()))));
+    all.extend(COMPACT_ENCODING_SETTINGS.map(|(name, limit)| (name, text(&limit.to_string()))));
     if let Some(disk) = &settings.disk {
         all.push(("appendfsync", text(disk.sync.redis_name())));
         all.push(("dir", disk.path.as_os_str().as_encoded_bytes().to_vec()));
@@ -147,7 +147,7 @@ fn settings(
         }
         match setting(&name, value) {
             Some(setting) => settings.push(setting.map_err(|why| failed(&why))?),
-            None if PACKING.iter().any(|(known, _)| known.as_bytes() == name) => {
+            None if COMPACT_ENCODING_SETTINGS.iter().any(|(known, _)| known.as_bytes() == name) => {
                 if number::parse_i64(value).is_none() && memory_bytes(value).is_none() {
                     return Err(failed(NO_INTEGER));
                 }

@@ -22,10 +22,10 @@ use crate::shard::slots::routes::Destination;
 use crate::shard::task::{KeyspaceInfo, Task};
 use crate::stats::calls::CallResult;
 use crate::stats::counters::SharedCounters;
-use crate::stats::info::Process;
+use crate::stats::info::ProcessGauges;
 
 /// Seconds of a day.
-const DAY: u64 = 86_400;
+const SECONDS_PER_DAY: u64 = 86_400;
 
 /// The inputs of INFO.
 struct InfoInput<'a> {
@@ -39,10 +39,10 @@ struct InfoInput<'a> {
 }
 
 /// Writes the lines of one section.
-type Section = fn(&InfoInput<'_>, &mut String);
+type SectionWriter = fn(&InfoInput<'_>, &mut String);
 
 /// Title, whether the section is included by default, and its writer.
-const SECTIONS: [(&str, bool, Section); 10] = [
+const SECTIONS: [(&str, bool, SectionWriter); 10] = [
     ("Server", true, server),
     ("Clients", true, clients),
     ("Memory", true, memory),
@@ -57,15 +57,15 @@ const SECTIONS: [(&str, bool, Section); 10] = [
 ];
 
 /// Reads one of the counters that shards publish.
-type Field = fn(&SharedCounters) -> u64;
+type CounterReader = fn(&SharedCounters) -> u64;
 
 /// The counters that INFO reports since startup or since CONFIG RESETSTAT.
-const COUNTS: [(&str, Field); 11] = [
+const RESETTABLE_COUNTERS: [(&str, CounterReader); 11] = [
     ("total_connections_received", |shared| shared.accepted.get()),
     ("total_commands_processed", |shared| shared.commands.get()),
     ("total_net_input_bytes", |shared| shared.client_bytes()[0]),
     ("total_net_output_bytes", |shared| shared.client_bytes()[1]),
-    ("rejected_connections", |shared| shared.info().rejected.get()),
+    ("rejected_connections", |shared| shared.info().rejected_connections.get()),
     ("expired_keys", |shared| shared.expired.get()),
     ("evicted_keys", |shared| shared.evicted.get()),
     ("keyspace_hits", |shared| shared.hits.get()),
@@ -77,7 +77,7 @@ const COUNTS: [(&str, Field); 11] = [
 impl ServerCall<'_> {
     /// The text of INFO, up to the title of the keyspace section.
     pub(super) fn info_text(&self, args: &Args<'_>, listener_kind: ListenerKind) -> String {
-        let (context, baseline) = (&self.env.context, &self.server_commands.baseline);
+        let (context, baseline) = (&self.env.context, &self.server_commands.stats_baseline);
         let client = self.clients.connections.get(self.connection_id);
         let is_cache = client.is_none_or(|client| client.session.database.is_cache());
         info(&InfoInput { context, baseline, listener_kind, is_cache }, args)
@@ -111,7 +111,7 @@ impl ServerCall<'_> {
                 _ if listener_kind == ListenerKind::Cluster => continue,
                 Destination::Peer(node, _) => Some(node)
                     .filter(|node| peers_count && !self.env.peers.silence.is_silent(*node)),
-                Destination::Nowhere => None,
+                Destination::Unknown => None,
             };
             match leader {
                 Some(node) => groups.entry(node).or_default().insert(slot),
@@ -128,20 +128,20 @@ impl ServerCall<'_> {
 
 /// The current values of the counters.
 pub(crate) fn counts(context: &Context) -> StatsBaseline {
-    publish(context);
+    publish_counters(context);
     let calls =
         |number| CallResult::ALL.map(|r| sum(context, |shared| shared.calls.get(number, r)));
     StatsBaseline {
-        counts: COUNTS.map(|(_, field)| sum(context, field)).into(),
+        counts: RESETTABLE_COUNTERS.map(|(_, field)| sum(context, field)).into(),
         calls: (0..=OTHER).map(calls).collect(),
     }
 }
 
 /// Publishes this shard's current counters. Those of other shards lag a moment behind.
-fn publish(context: &Context) {
+fn publish_counters(context: &Context) {
     let shared = context.published();
     shared.publish(&context.counters);
-    shared.publish_rest(&context.counters);
+    shared.publish_remaining_counters(&context.counters);
 }
 
 /// The text of INFO, for the requested sections.
@@ -186,7 +186,7 @@ fn sum(context: &Context, field: impl Fn(&SharedCounters) -> u64) -> u64 {
 fn server(&InfoInput { context, listener_kind, .. }: &InfoInput<'_>, text: &mut String) {
     let mode = if listener_kind == ListenerKind::Cluster { "cluster" } else { "standalone" };
     let system = if cfg!(target_os = "linux") { "Linux" } else { "other" };
-    let uptime = context.now.moment.since(context.started).as_secs();
+    let uptime = context.now.moment.since(context.started_at).as_secs();
     line(text, format_args!("redis_version:{REDIS_VERSION}"));
     line(text, format_args!("redis_mode:{mode}"));
     line(text, format_args!("piccolo_version:{}", env!("CARGO_PKG_VERSION")));
@@ -203,17 +203,17 @@ fn server(&InfoInput { context, listener_kind, .. }: &InfoInput<'_>, text: &mut 
     );
     line(text, format_args!("server_time_usec:{}", context.now.wall.0 * 1000));
     line(text, format_args!("uptime_in_seconds:{uptime}"));
-    line(text, format_args!("uptime_in_days:{}", uptime / DAY));
+    line(text, format_args!("uptime_in_days:{}", uptime / SECONDS_PER_DAY));
 }
 
-fn process(context: &Context) -> &Process {
+fn process(context: &Context) -> &ProcessGauges {
     &context.published().info().process
 }
 
 fn clients(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
     line(text, format_args!("connected_clients:{}", sum(context, |s| s.connections.get())));
     line(text, format_args!("maxclients:{}", context.settings.listeners.clients_max));
-    line(text, format_args!("blocked_clients:{}", sum(context, |s| s.info().blocked.get())));
+    line(text, format_args!("blocked_clients:{}", sum(context, |s| s.info().paused_clients.get())));
 }
 
 fn memory(&InfoInput { context, is_cache, .. }: &InfoInput<'_>, text: &mut String) {
@@ -232,7 +232,10 @@ fn memory(&InfoInput { context, is_cache, .. }: &InfoInput<'_>, text: &mut Strin
         line(text, format_args!("{name}_human:{}", human_bytes(bytes)));
     }
     line(text, format_args!("used_memory_lua:{}", sum(context, |s| s.scripts.bytes())));
-    line(text, format_args!("number_of_cached_scripts:{}", context.published().scripts.cached()));
+    line(
+        text,
+        format_args!("number_of_cached_scripts:{}", context.published().scripts.cached_scripts()),
+    );
     let policy = if is_cache { context.memory.policy } else { Policy::Refuse };
     line(text, format_args!("maxmemory_policy:{policy}"));
     // An empty Redis reports about a megabyte in use, and alerts are tuned to the resulting ratios.
@@ -258,7 +261,7 @@ fn persistence(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
 fn stats(&InfoInput { context, baseline, .. }: &InfoInput<'_>, text: &mut String) {
     let now = counts(context);
     let from = baseline.counts.iter().copied().chain(std::iter::repeat(0));
-    for ((name, _), (count, from)) in COUNTS.iter().zip(now.counts.iter().zip(from)) {
+    for ((name, _), (count, from)) in RESETTABLE_COUNTERS.iter().zip(now.counts.iter().zip(from)) {
         line(text, format_args!("{name}:{}", count.saturating_sub(from)));
     }
     let [commands, received, sent] =
@@ -281,7 +284,7 @@ fn replication(_: &InfoInput<'_>, text: &mut String) {
 
 fn cpu(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
     let seconds = |micros: u64| micros as f64 / 1e6;
-    let Process { system_micros, user_micros, .. } = process(context);
+    let ProcessGauges { system_micros, user_micros, .. } = process(context);
     line(text, format_args!("used_cpu_sys:{:.6}", seconds(system_micros.get())));
     line(text, format_args!("used_cpu_user:{:.6}", seconds(user_micros.get())));
     line(text, format_args!("used_cpu_sys_children:0.000000"));

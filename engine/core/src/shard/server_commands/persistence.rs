@@ -7,8 +7,9 @@ use piccolo_wal::message::DiskFault;
 
 use crate::shard::context::Context;
 
-const NO_DISK: &str = "ERR WAITAOF cannot be used: this node has no --data-dir";
-const NOT_ALWAYS: &str = "ERR WAITAOF cannot be used: it requires --sync always";
+const WAITAOF_NEEDS_DISK_ERROR: &str = "ERR WAITAOF cannot be used: this node has no --data-dir";
+const WAITAOF_NEEDS_SYNC_ALWAYS_ERROR: &str =
+    "ERR WAITAOF cannot be used: it requires --sync always";
 
 /// The fields of INFO persistence.
 pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
@@ -23,8 +24,8 @@ pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
         (&context.shared[0].wal_writer, || context.shared.iter().map(|shared| &shared.wal));
     if has_disk {
         let fails = wal_buffers()
-            .any(|wal_buffer| wal_buffer.fault.get() > DiskFault::Stalled.metric_value());
-        let delays: u64 = wal_buffers().map(|wal_buffer| wal_buffer.delays.get()).sum();
+            .any(|wal_buffer| wal_buffer.fault_code.get() > DiskFault::Stalled.metric_value());
+        let delays: u64 = wal_buffers().map(|wal_buffer| wal_buffer.backpressure_count.get()).sum();
         fields.extend([
             ("aof_rewrite_in_progress", wal.rewriting.get().to_string()),
             ("aof_last_write_status", if fails { "err" } else { "ok" }.into()),
@@ -34,7 +35,7 @@ pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
     }
     if has_disk && is_loading {
         let (ratio, spent) =
-            (wal.read_ratio(), context.now.moment.since(context.started).as_secs_f64());
+            (wal.read_ratio(), context.now.moment.since(context.started_at).as_secs_f64());
         let left = if ratio > 0.0 { spent * (1.0 - ratio) / ratio } else { 1.0 };
         fields.extend([
             ("loading_total_bytes", wal.bytes_to_read.get().to_string()),
@@ -49,16 +50,18 @@ pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
 /// The Unix time in seconds up to which all of the node's data is durable; without a disk, the
 /// start time.
 pub(crate) fn last_save(context: &Context) -> u64 {
-    let saved = context.shared.iter().map(|shared| shared.wal.durable_until.get());
-    saved.min().unwrap_or(0).max(context.started_wall.0) / 1000
+    let saved = context.shared.iter().map(|shared| shared.wal.durable_until_unix_millis.get());
+    saved.min().unwrap_or(0).max(context.started_at_wall.0) / 1000
 }
 
 /// WAITAOF answers at once: with `--sync always`, every acknowledged write is durable.
 pub(super) fn wait_aof(context: &Context, args: &Args<'_>, reply: &mut Reply<'_>) {
     let is_count = |word| number::parse_i64(word).is_some_and(|count| count >= 0);
     match context.settings.disk.as_ref().map(|disk| disk.sync) {
-        None => reply.error(NO_DISK),
-        Some(SyncPolicy::EverySecond | SyncPolicy::Never) => reply.error(NOT_ALWAYS),
+        None => reply.error(WAITAOF_NEEDS_DISK_ERROR),
+        Some(SyncPolicy::EverySecond | SyncPolicy::Never) => {
+            reply.error(WAITAOF_NEEDS_SYNC_ALWAYS_ERROR);
+        }
         Some(SyncPolicy::Always) if args.iter().skip(1).all(is_count) => {
             reply.array(2);
             reply.integer(1);

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use piccolo_resp::Reply;
 
 use super::ServerCommands;
-use super::client::line_of;
+use super::client::client_list_line;
 use crate::shard::clients::Clients;
 use crate::shard::clients::session::ClientInfo;
 use crate::shard::env::ShardEnv;
@@ -28,7 +28,8 @@ impl ServerCommands {
                 let is_wanted = |id| ids.as_ref().is_none_or(|ids| ids.contains(&id));
                 let wanted =
                     clients.connections.iter().filter(|one| is_wanted(one.session.info.id));
-                let lines: String = wanted.map(|one| line_of(one, context.now.moment)).collect();
+                let lines: String =
+                    wanted.map(|one| client_list_line(one, context.now.moment)).collect();
                 reply.bulk(lines.as_bytes());
             }
             ShardRequest::KillClients(filter) => reply.integer(kill(clients, env, filter)),
@@ -43,13 +44,13 @@ impl ServerCommands {
                 }
             }
             ShardRequest::Evict => _ = context.measure_memory(),
-            ShardRequest::SetBaseline(baseline) => self.baseline.clone_from(baseline),
+            ShardRequest::SetBaseline(baseline) => self.stats_baseline.clone_from(baseline),
             ShardRequest::Slowlog(count) => context.slowlog.write(*count, reply),
             ShardRequest::SlowlogLength => reply.integer(context.slowlog.len() as i64),
             ShardRequest::SlowlogReset => context.slowlog.clear(),
             ShardRequest::CacheScript(name, text) => slots.scripts.cache_script(*name, text),
             ShardRequest::ClearScripts => slots.scripts.flush_cache(),
-            ShardRequest::Poll(poll) => return slots.answer_poll(context, poll),
+            ShardRequest::Poll(poll) => return slots.answer_watcher_poll(context, poll),
         }
         answer
     }
@@ -78,6 +79,6 @@ fn matches_filter(filter: &KillFilter, info: &ClientInfo) -> bool {
     !filter.matches_none
         && filter.id.is_none_or(|id| id == info.id)
         && is(&filter.address, info.address)
-        && is(&filter.local, info.local)
+        && is(&filter.local_address, info.local_address)
         && filter.skip_id != Some(info.id)
 }

@@ -28,7 +28,7 @@ impl ServerCall<'_> {
                         return true;
                     }
                 };
-                (ShardRequest::Slowlog(count), ReplyFormat::Latest(count))
+                (ShardRequest::Slowlog(count), ReplyFormat::LatestSlowlogEntries(count))
             }
         };
         self.broadcast(&request, format)

@@ -4,14 +4,14 @@ use piccolo_command as command;
 use piccolo_command::SessionCommand;
 use piccolo_resp::{Args, Reply, number};
 
-use super::cluster::DISABLED;
+use super::cluster::CLUSTER_DISABLED_ERROR;
 use super::dispatch::ServerCall;
 use super::{config, persistence};
 use crate::shard::clients::dispatch::select::selectable_database;
 use crate::shard::clients::session::ListenerKind;
 
-const DOCTOR: &str = "No latency events are recorded: Piccolo has no latency monitor. SLOWLOG GET \
-     lists slow event-loop turns.\n";
+const LATENCY_DOCTOR_REPLY: &str = "No latency events are recorded: Piccolo has no latency \
+     monitor. SLOWLOG GET lists slow event-loop turns.\n";
 
 /// Clients and health checks recognize the error code and retry.
 const LOADING: &str = "LOADING this node has not joined a cluster yet";
@@ -59,7 +59,7 @@ impl ServerCall<'_> {
             SessionCommand::Readonly | SessionCommand::Readwrite | SessionCommand::Asking => {
                 match listener_kind {
                     ListenerKind::Cluster => reply.ok(),
-                    ListenerKind::Client => reply.error(DISABLED),
+                    ListenerKind::Client => reply.error(CLUSTER_DISABLED_ERROR),
                 }
             }
             SessionCommand::Time => {
@@ -87,7 +87,7 @@ fn wait(args: &Args<'_>, followers: usize, reply: &mut Reply<'_>) {
 /// LATENCY. No events are recorded, so every subcommand reports none.
 fn latency(args: &Args<'_>, reply: &mut Reply<'_>) {
     match args.get(1).to_ascii_lowercase().as_slice() {
-        b"doctor" => reply.verbatim(*b"txt", DOCTOR),
+        b"doctor" => reply.verbatim(*b"txt", LATENCY_DOCTOR_REPLY),
         b"histogram" => reply.map(0),
         // The number of event series that were reset.
         b"reset" => reply.integer(0),

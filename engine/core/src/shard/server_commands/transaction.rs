@@ -1,7 +1,7 @@
 //! MULTI, EXEC, DISCARD and WATCH.
 
 use piccolo_command::combine::gathering::CrossSlotStrategy;
-use piccolo_command::databases::SEVERAL_SLOTS;
+use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::run::execabort_error;
 use piccolo_command::{Place, SessionCommand};
 use piccolo_resp::{Args, Reply};
@@ -17,11 +17,12 @@ use crate::shard::clients::session::{ListenerKind, Pause};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::task;
 use crate::shard::task::{
-    Exec, LocalReply, Queued, Task, Transaction, WATCHED_BYTES, Watch, WatchList, Watched,
+    Exec, LocalReply, QueuedCommand, Task, Transaction, WATCHED_KEY_OVERHEAD_BYTES, Watch,
+    WatchList, WatchedKey,
 };
 
 /// The reply to EXEC after a command could not be queued.
-const FAILED: &str = "EXECABORT Transaction discarded because of previous errors.";
+const EXEC_ABORT_ERROR: &str = "EXECABORT Transaction discarded because of previous errors.";
 
 impl ServerCall<'_> {
     pub(super) fn multi(&mut self) {
@@ -53,7 +54,7 @@ impl ServerCall<'_> {
             return true;
         };
         if transaction.failed {
-            return self.refuse_exec(FAILED);
+            return self.refuse_exec(EXEC_ABORT_ERROR);
         }
         if !session.replies.is_empty() {
             session.pause = Pause::UntilAnswered;
@@ -61,7 +62,7 @@ impl ServerCall<'_> {
         }
         let watched = std::mem::take(&mut session.watched);
         let transaction = session.transaction.take().unwrap_or_default();
-        let bytes = transaction.kept_bytes() + watched.kept_bytes();
+        let bytes = transaction.memory_bytes() + watched.memory_bytes();
         let queue = transaction.commands;
         if let Some(text) = self.slots.transaction_refusal(&self.env.context, &queue) {
             return self.refuse_exec(&execabort_error(text));
@@ -93,9 +94,9 @@ impl ServerCall<'_> {
                 _ => task::multi_key_task(queued, self.clients.connections.budget.bytes_max()),
             }
         });
-        exec.selects = transaction.selected;
+        exec.database_to_select = transaction.selected_database;
         let begun = self.begin_task(|| Task::Exec(exec));
-        self.clients.connections.add_gathered_bytes(self.connection_id, bytes);
+        self.clients.connections.add_task_answer_bytes(self.connection_id, bytes);
         begun
     }
 
@@ -111,7 +112,7 @@ impl ServerCall<'_> {
     /// The replies to the queued commands that need no slot.
     fn local_replies(
         &self,
-        queue: &[Queued],
+        queue: &[QueuedCommand],
         resp3: bool,
         listener_kind: ListenerKind,
     ) -> Vec<LocalReply> {
@@ -135,7 +136,7 @@ impl ServerCall<'_> {
                 Place::Slot(_) | Place::Across(_)
                     if queued.slot.is_none() && CrossSlotStrategy::of(queued.command).is_none() =>
                 {
-                    reply.error(SEVERAL_SLOTS);
+                    reply.error(CROSS_SLOT_ERROR);
                 }
                 _ => reply.raw(&queued.reply),
             });
@@ -155,8 +156,8 @@ impl ServerCall<'_> {
             return true;
         }
         let (listener_kind, database, before) =
-            (session.listener_kind, session.database, session.watched.kept_bytes());
-        let bytes = args.iter().skip(1).map(|key| key.len() + WATCHED_BYTES).sum();
+            (session.listener_kind, session.database, session.watched.memory_bytes());
+        let bytes = args.iter().skip(1).map(|key| key.len() + WATCHED_KEY_OVERHEAD_BYTES).sum();
         if !self.clients.connections.budget.can_queue(before, bytes) {
             self.send_error(QUEUE_OUT_OF_MEMORY);
             return true;
@@ -170,11 +171,12 @@ impl ServerCall<'_> {
             self.send_error(&text);
             return true;
         }
-        let watched = |key: &[u8]| Watched { key: key.to_vec(), database, version: Version::ZERO };
+        let watched =
+            |key: &[u8]| WatchedKey { key: key.to_vec(), database, version: Version::ZERO };
         let watch = || Task::Watch(Watch::new(args.iter().skip(1).map(watched).collect()));
         let begun = self.begin_task(watch);
         if begun {
-            self.clients.connections.add_gathered_bytes(self.connection_id, bytes);
+            self.clients.connections.add_task_answer_bytes(self.connection_id, bytes);
         }
         begun
     }

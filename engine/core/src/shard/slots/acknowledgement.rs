@@ -9,7 +9,7 @@ use piccolo_schema::ids::{Slot, Term, Version};
 use slab::Slab;
 use smallvec::SmallVec;
 
-use super::wal::Durability;
+use super::wal::WalState;
 use crate::shard::context::settings::Acks;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::work::Requester;
@@ -17,28 +17,29 @@ use crate::shard::mesh::work::Requester;
 /// The version that must be committed, and durable if required, before the reply to the command
 /// just executed is sent. `None` if the reply need not wait.
 #[inline]
-pub(super) fn awaited_version(
+pub(super) fn version_required_for_reply(
     group: &Group,
     acks: Acks,
-    disk: Option<&Durability>,
+    disk: Option<&WalState>,
 ) -> Option<Version> {
     let is_uncommitted =
         !group.is_alone() && acks == Acks::Majority && group.committed() < group.last();
-    let is_unsynced = disk.is_some_and(|disk| disk.wal.synced_until(group.slot()).is_some());
+    let is_unsynced =
+        disk.is_some_and(|disk| disk.wal.last_durable_version(group.slot()).is_some());
     (is_uncommitted || is_unsynced).then(|| group.last())
 }
 
 /// The version up to which replies may be sent. A former leader has pending replies only after a
 /// leader transfer, and then all its changes are committed.
 #[inline]
-pub(super) fn released_version(
+pub(super) fn acknowledgeable_version(
     slot: Slot,
     group: Option<&Group>,
     acks: Acks,
-    disk: Option<&Durability>,
+    disk: Option<&WalState>,
 ) -> Version {
     let leader = group.filter(|group| group.is_leader() && acks == Acks::Majority);
-    let synced = disk.and_then(|disk| disk.wal.synced_until(slot));
+    let synced = disk.and_then(|disk| disk.wal.last_durable_version(slot));
     leader.map_or(VERSION_MAX, Group::committed).min(synced.unwrap_or(VERSION_MAX))
 }
 
@@ -62,7 +63,7 @@ struct PendingReply {
 }
 
 /// The null slab key.
-const NONE: u32 = u32::MAX;
+const NULL_SLAB_KEY: u32 = u32::MAX;
 
 /// The pending replies of one slot, as a linked list in version order.
 #[derive(Clone, Copy, Debug)]
@@ -73,14 +74,14 @@ pub(crate) struct PendingQueue {
 
 impl Default for PendingQueue {
     fn default() -> Self {
-        Self { first: NONE, last: NONE }
+        Self { first: NULL_SLAB_KEY, last: NULL_SLAB_KEY }
     }
 }
 
 impl PendingQueue {
     #[inline]
     pub(crate) fn is_empty(self) -> bool {
-        self.first == NONE
+        self.first == NULL_SLAB_KEY
     }
 }
 
@@ -93,8 +94,12 @@ impl PendingReplies {
         requester: Requester,
         reply: &[u8],
     ) {
-        let pending =
-            PendingReply { version, requester, reply: ShortReply::from_slice(reply), next: NONE };
+        let pending = PendingReply {
+            version,
+            requester,
+            reply: ShortReply::from_slice(reply),
+            next: NULL_SLAB_KEY,
+        };
         let number = self.0.insert(pending) as u32;
         match self.0.get_mut(queue.last as usize) {
             Some(last) if !queue.is_empty() => last.next = number,
@@ -135,7 +140,7 @@ impl PendingReplies {
     }
 
     /// Discards the oldest reply, whose outcome will never be known. Returns its requester.
-    pub(crate) fn abandon_next(&mut self, queue: &mut PendingQueue) -> Option<Requester> {
+    pub(crate) fn discard_oldest(&mut self, queue: &mut PendingQueue) -> Option<Requester> {
         self.pop_committed(queue, VERSION_MAX).map(|(requester, _)| requester)
     }
 }

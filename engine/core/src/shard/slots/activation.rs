@@ -18,17 +18,18 @@ use crate::shard::env::ShardEnv;
 impl Slots {
     /// Turns the slots replayed from the WAL into inactive replicas, once the node has entered its
     /// cluster.
-    pub(crate) fn end_replay(&mut self, context: &mut Context) {
+    pub(crate) fn finish_wal_replay(&mut self, context: &mut Context) {
         let Some(disk) = &mut self.feed.disk else { return };
         let Some(mut replay) = disk.replay.take() else { return };
         disk.wal.hasher = context.hasher;
         let mut broken = 0;
         for slot in self.partition.slots() {
             let read = replay.take(slot);
-            disk.wal.rewritten.set(slot, read.is_rewritten);
+            disk.wal.rewritten_slots.set(slot, read.is_rewritten);
             match read.table {
                 Some(table) => {
-                    disk.inactive.put(slot, InactiveReplica { position: read.position, table });
+                    disk.inactive_replicas
+                        .put(slot, InactiveReplica { position: read.position, table });
                 }
                 None => broken += usize::from(read.position.last > Version::ZERO),
             }
@@ -41,7 +42,7 @@ impl Slots {
     }
 
     /// Creates every slot with this node as its only voter, when there is no other member.
-    pub(crate) fn create_all(&mut self, env: &mut ShardEnv) {
+    pub(crate) fn create_all_slots(&mut self, env: &mut ShardEnv) {
         for slot in self.partition.slots() {
             let era = self
                 .inactive_replica(slot)
@@ -59,10 +60,10 @@ impl Slots {
         before: Option<(Era, Term)>,
     ) {
         let (slot_index, context) = (self.slot_index(slot), &mut env.context);
-        let inactive = self.feed.disk.as_mut().and_then(|disk| disk.inactive.take(slot));
+        let inactive = self.feed.disk.as_mut().and_then(|disk| disk.inactive_replicas.take(slot));
         let last_version =
             inactive.as_ref().map_or(Version::ZERO, |inactive| inactive.position.last);
-        let origin = origin_after(last_version, context.now.wall);
+        let origin = initial_version_after(last_version, context.now.wall);
         let mut group = Group::create(context.me, slot, origin, before);
         group.set_safeguards(self.safeguards);
         let position = SlotPosition { era: group.era(), last: group.last() };
@@ -84,7 +85,7 @@ impl Slots {
         }
         self.on_new_era(context, slot_index);
         self.update_voter_wait(slot_index);
-        self.marks.needs_recount.insert(slot);
+        self.pending_checks.needs_recount.insert(slot);
         self.run_effect(env, slot_index, Effect::Leads);
         self.run_effect(env, slot_index, Effect::Serves);
         self.update_replica_state(env, slot_index);
@@ -93,14 +94,19 @@ impl Slots {
 
     /// Makes the replica at `slot_index` the leader and only voter of a new era, with its current
     /// entries. `highest` is the highest era and term that the slot is known to have had.
-    pub(crate) fn recover(&mut self, env: &mut ShardEnv, slot_index: usize, highest: (Era, Term)) {
+    pub(crate) fn recover_in_new_era(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        highest: (Era, Term),
+    ) {
         self.with_group(env, slot_index, |group, _, out| group.start_new_era(highest, out));
         self.on_new_era(&env.context, slot_index);
     }
 
     /// The inactive replica of a slot, if any.
     pub(crate) fn inactive_replica(&self, slot: Slot) -> Option<&InactiveReplica> {
-        self.feed.disk.as_ref()?.inactive.get(slot)
+        self.feed.disk.as_ref()?.inactive_replicas.get(slot)
     }
 
     /// Whether the inactive replica is from a later era or term than a message. A leader that does
@@ -124,13 +130,15 @@ impl Slots {
             slot,
             Tables::new(),
         );
-        disk.inactive.put(slot, InactiveReplica { position, table });
+        disk.inactive_replicas.put(slot, InactiveReplica { position, table });
     }
 
     /// Drops a slot's inactive replica, and removes the slot from the WAL.
     pub(crate) fn drop_inactive_replica(&mut self, slot: Slot) {
         let Some(disk) = &mut self.feed.disk else { return };
-        self.lazy_free.tables.extend(disk.inactive.take(slot).map(|inactive| inactive.table));
+        self.lazy_free
+            .tables
+            .extend(disk.inactive_replicas.take(slot).map(|inactive| inactive.table));
         disk.wal.log_dropped(slot);
     }
 
@@ -158,7 +166,7 @@ impl Slots {
 
 /// The first version of a slot that has had versions up to `last`. Whatever the clock says, it is
 /// also above the versions that clients have seen but that never became durable.
-fn origin_after(last: Version, wall: UnixMillis) -> Version {
+fn initial_version_after(last: Version, wall: UnixMillis) -> Version {
     let origin = Version::origin(wall);
     Version { term: origin.term.max(Term(last.term.0 + 1)), ..origin }
 }

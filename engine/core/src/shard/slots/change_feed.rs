@@ -8,9 +8,9 @@ use piccolo_schema::ids::{Era, Slot, Version};
 use piccolo_store::Tables;
 use piccolo_wal::position::{SlotPosition, SlotState};
 
-use super::history::History;
+use super::history::WatcherHistory;
 use super::local_slot::LocalSlot;
-use super::wal::Durability;
+use super::wal::WalState;
 use crate::shard::mesh::work::Work;
 
 /// A change that was just applied to a slot's entries. It may not be committed yet.
@@ -43,8 +43,8 @@ pub trait ChangeListener: Debug + Send {
 /// The consumers of a shard's changes.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeFeed {
-    pub(crate) disk: Option<Box<Durability>>,
-    pub(super) history: Option<Box<History>>,
+    pub(crate) disk: Option<Box<WalState>>,
+    pub(super) history: Option<Box<WatcherHistory>>,
     listeners: Vec<Box<dyn ChangeListener>>,
     has_consumers: bool,
 }
@@ -56,12 +56,12 @@ impl ChangeFeed {
     }
 
     /// Writes every later change to the WAL.
-    pub(crate) fn enable_wal(&mut self, disk: Durability) {
+    pub(crate) fn enable_wal(&mut self, disk: WalState) {
         (self.disk, self.has_consumers) = (Some(Box::new(disk)), true);
     }
 
     /// Starts or stops keeping changes for watchers.
-    pub(super) fn set_history(&mut self, history: Option<History>) {
+    pub(super) fn set_history(&mut self, history: Option<WatcherHistory>) {
         self.has_consumers = history.is_some() || self.disk.is_some() || !self.listeners.is_empty();
         self.history = history.map(Box::new);
     }
@@ -74,8 +74,8 @@ impl ChangeFeed {
 
     /// Whether a request must wait for the disk (backpressure) before it is executed.
     #[inline]
-    pub(super) fn must_wait(&self, work: &Work<'_>) -> bool {
-        self.disk.as_ref().is_some_and(|disk| disk.must_wait(work))
+    pub(super) fn must_wait_for_disk(&self, work: &Work<'_>) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.must_wait_for_disk(work))
     }
 
     /// Whether the feed has any consumer. Without one, a slot without followers creates no records.
@@ -103,9 +103,9 @@ impl ChangeFeed {
                     });
                 }
             }
-            disk.check_backlog();
+            disk.update_needs_disk_check();
         }
-        self.notify(change, local_slot);
+        self.notify_history_and_listeners(change, local_slot);
     }
 
     /// As [`Self::publish`], for records with a rename.
@@ -122,9 +122,9 @@ impl ChangeFeed {
                 &SlotState { slot, position, table: &local_slot.table },
                 records,
             );
-            disk.check_backlog();
+            disk.update_needs_disk_check();
         }
-        self.notify(
+        self.notify_history_and_listeners(
             &SlotChange { slot, version: position.last, delta: Delta::Records(records) },
             local_slot,
         );
@@ -132,7 +132,7 @@ impl ChangeFeed {
 
     #[expect(clippy::inline_always, reason = "a call would cost every logged write")]
     #[inline(always)]
-    fn notify(&mut self, change: &SlotChange<'_>, local_slot: &LocalSlot) {
+    fn notify_history_and_listeners(&mut self, change: &SlotChange<'_>, local_slot: &LocalSlot) {
         if let Some(history) = &mut self.history {
             let records = match change.delta {
                 Delta::Records(records) => Some(records),

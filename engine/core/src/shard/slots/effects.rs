@@ -11,8 +11,8 @@ use piccolo_store::{Tables, record};
 use piccolo_wal::position::SlotPosition;
 
 use super::Slots;
-use super::acknowledgement::released_version;
-use super::marks::Event;
+use super::acknowledgement::acknowledgeable_version;
+use super::pending_checks::ReplicaEvent;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
@@ -32,10 +32,10 @@ impl Slots {
         let mut effects = std::mem::take(&mut self.scratch.effects);
         let held = self.local_slots[slot_index].position();
         if let Some(group) = &mut self.local_slots[slot_index].group {
-            let before = counted_state(group);
+            let before = census_inputs(group);
             act(group, &env.context.members.bonds.at(env.context.now.moment), &mut effects);
-            if before != counted_state(group) {
-                self.marks.needs_recount.insert(self.partition.slot_at(slot_index));
+            if before != census_inputs(group) {
+                self.pending_checks.needs_recount.insert(self.partition.slot_at(slot_index));
                 self.update_voter_wait(slot_index);
             }
         }
@@ -48,7 +48,7 @@ impl Slots {
                 .take_if(|_| matches!(effect, Effect::Send { .. } | Effect::Committed))
             {
                 // The changes up to this position are applied, and nothing has been sent yet.
-                self.log_position(slot_index, position);
+                self.write_position_to_wal(slot_index, position);
             }
             let is_chunk = matches!(effect, Effect::AddAside(_));
             if self.try_run_effect(env, slot_index, effect).is_err() {
@@ -67,7 +67,7 @@ impl Slots {
         }
     }
 
-    fn log_position(&mut self, slot_index: usize, position: SlotPosition) {
+    fn write_position_to_wal(&mut self, slot_index: usize, position: SlotPosition) {
         if let Some(disk) = &mut self.feed.disk {
             disk.wal.log_new_position(self.partition.slot_at(slot_index), position);
         }
@@ -91,7 +91,7 @@ impl Slots {
     ) {
         env.context.counters.link_faults += 1;
         let slot = self.slot_at(slot_index);
-        self.marks.events.push((slot, Event::Undecodable));
+        self.pending_checks.events.push((slot, ReplicaEvent::UndecodableRecords));
         if is_chunk {
             // The next snapshot may be just as undecodable.
             self.refuses_snapshots_until
@@ -112,44 +112,45 @@ impl Slots {
         match effect {
             Effect::Send { to, lane, message } => self.send_message(env, slot, to, lane, message),
             Effect::Apply(version, records) => {
-                self.apply(&mut env.context, slot_index, version, &records)?;
+                self.apply_leader_change(&mut env.context, slot_index, version, &records)?;
             }
             Effect::BeginAside => {
-                let staged = std::mem::take(&mut self.local_slots[slot_index].transition().staged);
+                let staged =
+                    std::mem::take(&mut self.local_slots[slot_index].transition().staged_snapshot);
                 self.lazy_free.tables.push(staged);
             }
             Effect::AddAside(records) => {
-                let staged = &mut self.local_slots[slot_index].transition().staged;
+                let staged = &mut self.local_slots[slot_index].transition().staged_snapshot;
                 apply(staged, env.context.hasher, &records, &mut self.lazy_free.tables)?;
             }
-            Effect::DropAside => self.drop_staged(slot_index),
-            Effect::InstallAside => self.install_staged(&mut env.context, slot_index),
+            Effect::DropAside => self.drop_staged_snapshot(slot_index),
+            Effect::InstallAside => self.install_staged_snapshot(&mut env.context, slot_index),
             Effect::Leads => {
                 if let Some(disk) = &mut self.feed.disk {
                     disk.wal.prioritize_checkpoint(slot);
                 }
-                self.marks.unsettled.insert(slot);
+                self.pending_checks.may_retransmit.insert(slot);
                 if let Some(route) = self.learn_own_route(env, slot_index) {
                     env.peers.broadcast_route(route);
                 }
             }
             Effect::Serves => {
-                self.held_requests.mark(slot);
-                self.marks.may_migrate.insert(slot);
+                self.held_requests.schedule_resume(slot);
+                self.pending_checks.may_migrate.insert(slot);
             }
             Effect::Follows => {
                 self.local_slots[slot_index].update_group_size();
                 self.learn_own_route(env, slot_index);
-                self.held_requests.mark(slot);
+                self.held_requests.schedule_resume(slot);
             }
-            Effect::Committed => self.acknowledge(env, slot_index),
+            Effect::Committed => self.send_committed_replies(env, slot_index),
             Effect::Deposed | Effect::Abandon => {
                 self.abandon_pending_replies(env, slot_index);
-                self.held_requests.mark(slot);
+                self.held_requests.schedule_resume(slot);
             }
             Effect::Void => {
                 self.replace_table(&mut env.context, slot_index, Version::ZERO, Tables::new());
-                self.drop_staged(slot_index);
+                self.drop_staged_snapshot(slot_index);
             }
             Effect::Drop => self.drop_replica(&mut env.context, slot_index),
         }
@@ -166,14 +167,14 @@ impl Slots {
         lane: Lane,
         message: SlotMessage,
     ) {
-        if !env.peers.without_renames.is_empty() && self.withhold_rename(env, to, &message) {
+        if !env.peers.without_rename_support.is_empty() && self.withhold_rename(env, to, &message) {
             return;
         }
         if matches!(message.body, Body::Vote { .. }) {
-            self.marks.events.push((slot, Event::Voted));
+            self.pending_checks.events.push((slot, ReplicaEvent::Voted));
         }
         match &mut self.feed.disk {
-            Some(disk) if disk.must_defer(&message) => {
+            Some(disk) if disk.must_wait_for_fsync(&message) => {
                 disk.send_when_durable(&mut env.peers, to, message);
             }
             _ => env.peers.send(to, lane, message),
@@ -182,7 +183,7 @@ impl Slots {
 
     fn drop_replica(&mut self, context: &mut Context, slot_index: usize) {
         let slot = self.slot_at(slot_index);
-        self.drop_staged(slot_index);
+        self.drop_staged_snapshot(slot_index);
         if let Some(position) = self.local_slots[slot_index].position() {
             self.deactivate(context, slot_index, position);
         }
@@ -191,19 +192,19 @@ impl Slots {
             self.dropped_replicas.record(slot, &group);
         }
         self.update_voter_wait(slot_index);
-        self.held_requests.mark(slot);
-        self.marks.needs_recount.insert(slot);
+        self.held_requests.schedule_resume(slot);
+        self.pending_checks.needs_recount.insert(slot);
     }
 
     /// Sends the pending replies whose changes are committed, and durable if required.
-    pub(super) fn acknowledge(&mut self, env: &mut ShardEnv, slot_index: usize) {
+    pub(super) fn send_committed_replies(&mut self, env: &mut ShardEnv, slot_index: usize) {
         let (slot, local_slot) =
             (self.partition.slot_at(slot_index), &mut self.local_slots[slot_index]);
         let (acks, disk) = (env.context.settings.acks, self.feed.disk.as_deref());
         self.pending_replies.acknowledge(
             env,
             &mut local_slot.pending_replies,
-            released_version(slot, local_slot.group.as_deref(), acks, disk),
+            acknowledgeable_version(slot, local_slot.group.as_deref(), acks, disk),
         );
         self.release_to_watchers(slot_index);
     }
@@ -211,18 +212,20 @@ impl Slots {
     /// Answers the requests with pending replies: their outcome will never be known here.
     fn abandon_pending_replies(&mut self, env: &mut ShardEnv, slot_index: usize) {
         let queue = &mut self.local_slots[slot_index].pending_replies;
-        while let Some(requester) = self.pending_replies.abandon_next(queue) {
+        while let Some(requester) = self.pending_replies.discard_oldest(queue) {
             env.answer(requester, Answer::Outcome(Outcome::Unknown));
         }
     }
 
     /// Replaces the slot's entries with its staged snapshot, which is complete.
-    fn install_staged(&mut self, context: &mut Context, slot_index: usize) {
+    fn install_staged_snapshot(&mut self, context: &mut Context, slot_index: usize) {
         let slot = self.slot_at(slot_index);
-        let staged = std::mem::take(&mut self.local_slots[slot_index].transition().staged);
+        let staged = std::mem::take(&mut self.local_slots[slot_index].transition().staged_snapshot);
         let version = self.group(slot).map_or(Version::ZERO, Group::last);
         if let Some(disk) = &mut self.feed.disk {
-            self.lazy_free.tables.extend(disk.inactive.take(slot).map(|inactive| inactive.table));
+            self.lazy_free
+                .tables
+                .extend(disk.inactive_replicas.take(slot).map(|inactive| inactive.table));
             disk.on_follower_snapshot(slot, &staged);
         }
         self.replace_table(context, slot_index, version, staged);
@@ -231,10 +234,10 @@ impl Slots {
     }
 
     /// Discards a staged snapshot that will never be complete.
-    fn drop_staged(&mut self, slot_index: usize) {
-        self.held_requests.mark(self.slot_at(slot_index));
+    fn drop_staged_snapshot(&mut self, slot_index: usize) {
+        self.held_requests.schedule_resume(self.slot_at(slot_index));
         if let Some(transition) = &mut self.local_slots[slot_index].transition {
-            let staged = std::mem::take(&mut transition.staged);
+            let staged = std::mem::take(&mut transition.staged_snapshot);
             self.lazy_free.tables.push(staged);
         }
     }
@@ -242,7 +245,7 @@ impl Slots {
 
 /// The properties that the slot counts and the census depend on. Any change triggers a recount.
 #[inline]
-fn counted_state(group: &Group) -> (bool, bool, bool, bool, Version) {
+fn census_inputs(group: &Group) -> (bool, bool, bool, bool, Version) {
     let holds = group.last() > Version::ZERO;
     (group.is_leader(), group.serves(), group.is_alone(), holds, group.config_at())
 }

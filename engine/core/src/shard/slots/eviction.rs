@@ -25,23 +25,23 @@ use crate::shard::context::members::Members;
 use crate::shard::context::settings::Setting;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
-use clock::{ClockScan, table_of};
+use clock::{ClockScan, decode_table_number};
 
 /// Entries that one eviction step visits: about a millisecond, if all are evicted.
 const STEP_VISITS_MAX: usize = 2048;
 
 /// Eviction starts below the limit, by the limit divided by this.
-const MARGIN_DIVISOR: usize = 64;
+const LIMIT_MARGIN_DIVISOR: usize = 64;
 
 /// Above the limit by more than the limit divided by this, any shard that is written to evicts at
 /// once.
-const URGENT_DIVISOR: usize = 16;
+const URGENT_EXCESS_DIVISOR: usize = 16;
 
 /// A node that was full counts as full until it is down to this percentage of its limit.
-pub(crate) const RELIEVED_PERCENT: u64 = 98;
+pub(crate) const FULL_UNTIL_PERCENT: u64 = 98;
 
 /// Time for the other leaders to learn that this node is full, and to evict their share.
-const SHARE_INTERVAL: Duration = Duration::from_millis(250);
+const EVICT_SHARE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Delay before the next search after one that found nothing.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -51,12 +51,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 pub(crate) struct Eviction {
     clock: ClockScan,
     /// Completed rounds of the clock hand, for [`balance`].
-    rounds: u64,
+    clock_rounds: u64,
     /// The last search saw entries but none was evictable, so commands that need memory are
     /// refused.
     pub(crate) has_nothing_evictable: bool,
     /// Set if the last search found nothing: the tally's growth counter at that time.
-    exhausted_at: Option<usize>,
+    growth_at_failed_search: Option<usize>,
     /// The size of this shard when it last asked its siblings to evict.
     woke_siblings_at_bytes: usize,
     victims: Victims,
@@ -64,12 +64,12 @@ pub(crate) struct Eviction {
     retry_at: Option<Moment>,
     /// The limit, or the node's lowest size since the limit was set if that is higher. Excess is
     /// measured from here, so that lowering the limit refuses no commands.
-    excess_baseline: Option<usize>,
+    excess_baseline_bytes: Option<usize>,
     /// While memory is short: the value of the tally's growth counter above which this shard
     /// evicts.
     growth_threshold: Option<usize>,
     /// When this shard next evicts its share of the node's excess.
-    share_due: Moment,
+    evict_share_at: Moment,
     /// Eviction continues in the next turn, without delay.
     pub(crate) has_more_work: bool,
 }
@@ -101,7 +101,7 @@ impl Slots {
             &mut victims,
         );
         for (number, found) in victims.by_table() {
-            let (slot_index, database) = table_of(number);
+            let (slot_index, database) = decode_table_number(number);
             if self.local_slots[slot_index].group.as_ref().is_some_and(|group| group.serves()) {
                 let mut evicted = 0;
                 let policy = env.context.memory.policy;
@@ -109,7 +109,7 @@ impl Slots {
                     keyspace.select(database);
                     evicted = keyspace.evict(policy, found);
                 });
-                env.context.counters.evicted += evicted as u64;
+                env.context.counters.evicted_keys += evicted as u64;
             }
         }
         let freed = victims.bytes;
@@ -123,8 +123,10 @@ impl Eviction {
     /// Resets the state that depends on the previous limit or policy.
     pub(crate) fn on_setting_changed(&mut self, setting: &Setting) {
         match setting {
-            Setting::MemoryMax(_) => self.excess_baseline = None,
-            Setting::Policy(_) => *self = Self { rounds: self.rounds, ..Self::default() },
+            Setting::MemoryMax(_) => self.excess_baseline_bytes = None,
+            Setting::Policy(_) => {
+                *self = Self { clock_rounds: self.clock_rounds, ..Self::default() }
+            }
             Setting::Password(_)
             | Setting::SlowlogSlowerThan(_)
             | Setting::SlowlogEntriesMax(_) => {}
@@ -133,35 +135,37 @@ impl Eviction {
 
     /// Whether the node exceeds its limit by more than the margin.
     fn is_far_above_limit(&mut self, context: &Context) -> bool {
-        self.excess(context) > context.memory.limit() / MARGIN_DIVISOR
+        self.excess_bytes(context) > context.memory.limit() / LIMIT_MARGIN_DIVISOR
     }
 
     /// Whether the node is so far above its limit that eviction waits for no sibling and no later
     /// turn.
     fn is_urgent(&mut self, context: &Context) -> bool {
-        self.excess(context) > context.memory.limit() / URGENT_DIVISOR
+        self.excess_bytes(context) > context.memory.limit() / URGENT_EXCESS_DIVISOR
     }
 
     /// Bytes by which the node exceeds its limit, not counting the excess from lowering the limit.
-    fn excess(&mut self, context: &Context) -> usize {
+    fn excess_bytes(&mut self, context: &Context) -> usize {
         let bytes = context.node_bytes();
-        let excess_baseline =
-            self.excess_baseline.map_or(bytes, |excess_baseline| excess_baseline.min(bytes));
-        let excess_baseline = excess_baseline.max(context.memory.limit());
-        self.excess_baseline = Some(excess_baseline);
-        bytes.saturating_sub(excess_baseline)
+        let excess_baseline_bytes = self
+            .excess_baseline_bytes
+            .map_or(bytes, |excess_baseline_bytes| excess_baseline_bytes.min(bytes));
+        let excess_baseline_bytes = excess_baseline_bytes.max(context.memory.limit());
+        self.excess_baseline_bytes = Some(excess_baseline_bytes);
+        bytes.saturating_sub(excess_baseline_bytes)
     }
 
     /// Whether the last search found nothing to evict, and nothing was added since.
-    fn is_exhausted(&self, context: &Context) -> bool {
-        self.exhausted_at
+    fn has_run_out_of_victims(&self, context: &Context) -> bool {
+        self.growth_at_failed_search
             .is_some_and(|at| growth_above(context.counters.tally.grown_bytes(), at) == 0)
     }
 
     /// Ends the delay after a failed search if a node is full and entries were added since, which
     /// may be evictable.
     fn retry_if_grown(&mut self, context: &Context) {
-        let has_grown = self.exhausted_at.is_some() && !self.is_exhausted(context);
+        let has_grown =
+            self.growth_at_failed_search.is_some() && !self.has_run_out_of_victims(context);
         if has_grown && (context.is_full() || !context.members.full.is_empty()) {
             self.restart_search();
         }
@@ -170,20 +174,22 @@ impl Eviction {
     /// Whether this shard leaves eviction to siblings whose clock hands are behind its own.
     fn waits_for_siblings(&mut self, context: &Context) -> bool {
         let Some(rounds_max) = balance::rounds_max(context) else { return false };
-        self.rounds = self.rounds.min(rounds_max);
-        self.rounds == rounds_max && context.members.full.is_empty() && !self.is_urgent(context)
+        self.clock_rounds = self.clock_rounds.min(rounds_max);
+        self.clock_rounds == rounds_max
+            && context.members.full.is_empty()
+            && !self.is_urgent(context)
     }
 
     /// Publishes the clock hand's progress. Returns whether the siblings must be woken to evict.
     fn publish(&mut self, context: &Context) -> bool {
-        let is_exhausted = self.is_exhausted(context);
-        context.published().eviction_rounds.set(self.rounds);
-        context.published().eviction_exhausted.set(is_exhausted.into());
+        let has_run_out_of_victims = self.has_run_out_of_victims(context);
+        context.published().eviction_rounds.set(self.clock_rounds);
+        context.published().eviction_exhausted.set(has_run_out_of_victims.into());
         let bytes = context.counters.tally.bytes();
         self.woke_siblings_at_bytes = self.woke_siblings_at_bytes.min(bytes);
         let wakes = context.node_bytes() > eviction_threshold(context)
             && bytes > self.woke_siblings_at_bytes + context.measure_interval_bytes()
-            && (self.exhausted_at.is_some()
+            && (self.growth_at_failed_search.is_some()
                 || self.waits_for_siblings(context)
                 || context.is_full());
         if wakes {
@@ -207,7 +213,7 @@ impl Eviction {
             self.growth_threshold = None;
             if bytes <= limit {
                 // The siblings find victims, so this shard need not evict entries that are in use.
-                self.clock.respect_uses();
+                self.clock.reset_rounds_without_victim();
             }
             return 0;
         }
@@ -215,35 +221,38 @@ impl Eviction {
         let (led, all) = (tally.led() as u128, (tally.led() + tally.followed()) as u128);
         // Leaders without this feature never evict, and would fill all the memory freed here.
         let all_evict = context.members.features & EVICTS_FOR_FOLLOWERS != 0;
-        let due = led == all || all_evict && context.now.moment >= self.share_due;
+        let due = led == all || all_evict && context.now.moment >= self.evict_share_at;
         if due
             && (bytes > limit
-                || bytes > eviction_threshold && balance::is_relied_on(context, self.rounds))
+                || bytes > eviction_threshold
+                    && balance::is_relied_on_by_sibling(context, self.clock_rounds))
         {
-            let part = balance::own_share(context, self.rounds, bytes - eviction_threshold) as u128;
+            let part =
+                balance::own_share_bytes(context, self.clock_rounds, bytes - eviction_threshold)
+                    as u128;
             // A shard that leads nothing searches too, so that its siblings learn that it has no
             // victims.
             self.lower_growth_threshold(grown, ((part * led / all.max(1)) as usize).max(1));
-            self.share_due = context.now.moment + SHARE_INTERVAL;
+            self.evict_share_at = context.now.moment + EVICT_SHARE_INTERVAL;
         } else if due && led < all && bytes > eviction_threshold && has_more_than_its_share(context)
         {
             self.lower_growth_threshold(
                 grown,
-                limit / MARGIN_DIVISOR / usize::from(context.shards),
+                limit / LIMIT_MARGIN_DIVISOR / usize::from(context.shards),
             );
-            self.share_due = context.now.moment + SHARE_INTERVAL;
+            self.evict_share_at = context.now.moment + EVICT_SHARE_INTERVAL;
         }
         self.growth_threshold.map_or(0, |growth_threshold| growth_above(grown, growth_threshold))
     }
 
     /// Bytes to evict before executing a command that still lacks memory for `uncovered` bytes.
-    fn bytes_due(&mut self, context: &Context, uncovered: usize) -> usize {
+    fn bytes_to_evict_for_command(&mut self, context: &Context, uncovered: usize) -> usize {
         if self.retry_at.is_some() || self.waits_for_siblings(context) {
             0
         } else if !context.memory.policy.is_volatile() {
             if self.is_urgent(context) { uncovered } else { 0 }
         } else if self.is_far_above_limit(context) {
-            uncovered.max(self.excess(context).saturating_sub(context.memory.limit() / 2))
+            uncovered.max(self.excess_bytes(context).saturating_sub(context.memory.limit() / 2))
         } else {
             0
         }
@@ -267,8 +276,8 @@ impl Eviction {
             };
             let voters = group.config().voters.iter();
             let percent = voters.filter_map(|id| context.members.full.get(id)).max();
-            let percent = percent.map_or(RELIEVED_PERCENT, |percent| u64::from(*percent));
-            let over = u128::from(percent.saturating_sub(RELIEVED_PERCENT));
+            let percent = percent.map_or(FULL_UNTIL_PERCENT, |percent| u64::from(*percent));
+            let over = u128::from(percent.saturating_sub(FULL_UNTIL_PERCENT));
             bytes += local_slot.table.bytes() as u128 * over / u128::from(percent);
         }
         if bytes > 0 {
@@ -296,10 +305,10 @@ impl Eviction {
                 self.clock.advance(context, local_slots, is_needed, limits, &mut skipped, victims);
             if victims.bytes > before {
                 self.restart_search();
-            } else if self.clock.has_failed(local_slots.len()) {
+            } else if self.clock.has_search_failed(local_slots.len()) {
                 let has_entries = self.clock.has_seen_entries();
                 self.restart_search();
-                (self.has_nothing_evictable, self.exhausted_at) =
+                (self.has_nothing_evictable, self.growth_at_failed_search) =
                     (has_entries, Some(context.counters.tally.grown_bytes()));
                 // Growth in slots where no node is short of memory need not be evicted later.
                 self.growth_threshold.take_if(|_| !has_entries);
@@ -307,7 +316,7 @@ impl Eviction {
                 visits = 0;
             }
             if passed && self.clock.slot_index() == 0 {
-                self.rounds += 1;
+                self.clock_rounds += 1;
                 if self.waits_for_siblings(context) {
                     break;
                 }
@@ -318,7 +327,8 @@ impl Eviction {
     /// Restarts the search for victims.
     fn restart_search(&mut self) {
         self.clock.restart();
-        (self.has_nothing_evictable, self.exhausted_at, self.retry_at) = (false, None, None);
+        (self.has_nothing_evictable, self.growth_at_failed_search, self.retry_at) =
+            (false, None, None);
     }
 
     /// Lowers the threshold so that `bytes` are evicted, unless more are already due.
@@ -340,7 +350,7 @@ fn growth_above(grown: usize, growth_threshold: usize) -> usize {
 fn growth_allowed_by_fullest_peer(context: &Context) -> Option<usize> {
     let percent = *context.members.full.values().max()? as usize;
     let (tally, held) = (&context.counters.tally, context.published().replicas.get() as usize);
-    let there = tally.bytes() * (RELIEVED_PERCENT as usize).checked_sub(percent)? / percent;
+    let there = tally.bytes() * (FULL_UNTIL_PERCENT as usize).checked_sub(percent)? / percent;
     let here = eviction_threshold(context).checked_sub(context.node_bytes())?
         / usize::from(context.shards);
     Some(there.min(here) * tally.leads().len() / held.max(1) / 2)
@@ -367,7 +377,7 @@ fn frees_needed_memory(context: &Context, local_slot: &LocalSlot) -> bool {
 
 /// The node size in bytes above which eviction starts.
 fn eviction_threshold(context: &Context) -> usize {
-    context.memory.limit() - context.memory.limit() / MARGIN_DIVISOR
+    context.memory.limit() - context.memory.limit() / LIMIT_MARGIN_DIVISOR
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use piccolo_store::keyspace::Keyspace;
 
 use super::Slots;
 use super::local_slot::LocalSlot;
-use super::wal::Durability;
+use super::wal::WalState;
 use crate::shard::context::Context;
 
 /// Access to the other shards of a node. A borrowed shard must be released after one command, since
@@ -52,12 +52,12 @@ pub struct Sibling<'a> {
 }
 
 /// A single-slot command, as parsed by its client's shard.
-pub(crate) struct Call<'a> {
+pub(crate) struct FastPathCommand<'a> {
     pub(crate) command: &'static Command,
     pub(crate) args: Args<'a>,
     pub(crate) slot: Slot,
     pub(crate) database: Database,
-    pub(crate) lender: &'a Lender,
+    pub(crate) shared_command_buffers: &'a Lender,
 }
 
 impl Slots {
@@ -70,7 +70,7 @@ impl Slots {
         context: &mut Context,
         slot_index: usize,
         now: Now,
-        call: &Call<'_>,
+        call: &FastPathCommand<'_>,
         reply: &mut Reply<'_>,
     ) -> bool {
         let (local_slot, writes) = (&mut self.local_slots[slot_index], call.command.is_write());
@@ -102,12 +102,12 @@ impl Slots {
                     .with_value_bytes_max(memory.value_bytes_max)
                     .with_policy(memory.policy)
                     .with_collections(members.all_support_collections())
-                    .with_lender(call.lender)
+                    .with_lender(call.shared_command_buffers)
                     .with_lookups((!writes).then_some(&mut counters.lookups));
                 run_fast_path(call.command, &call.args, &mut keyspace, reply);
                 let dirty = keyspace.dirty();
                 if dirty {
-                    counters.expired += u64::from(keyspace.expired());
+                    counters.expired_keys += u64::from(keyspace.expired());
                 }
                 dirty
             },
@@ -120,7 +120,7 @@ impl Slots {
     }
 
     /// The index of a slot, if it belongs to this shard and the fast path currently applies to it.
-    pub(crate) fn fast_path_index(
+    pub(crate) fn slot_index_if_fast_path(
         &mut self,
         context: &Context,
         slot: Slot,
@@ -142,7 +142,7 @@ pub(crate) fn run_at_sibling(
     siblings: &mut dyn Siblings,
     sibling_index: u16,
     requester: &Context,
-    call: &Call<'_>,
+    call: &FastPathCommand<'_>,
     reply: &mut Reply<'_>,
 ) -> bool {
     let executed = siblings.take(sibling_index).is_some_and(|Sibling { slots, context }| {
@@ -154,7 +154,7 @@ pub(crate) fn run_at_sibling(
         let now =
             if context.now.moment > requester.now.moment { context.now } else { requester.now };
         // A change must not sit in the WAL buffer for as long as its shard sleeps.
-        let is_logged = |disk: &Durability| disk.wal.is_batching() || !call.command.is_write();
+        let is_logged = |disk: &WalState| disk.wal.is_batching() || !call.command.is_write();
         let ran = led
             && slots.feed.disk.as_deref().is_none_or(is_logged)
             && slots.run_fast_path(context, slots.slot_index(call.slot), now, call, reply);

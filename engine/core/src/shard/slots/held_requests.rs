@@ -14,7 +14,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 
 /// Bytes of replies after which further requests wait: a few milliseconds of copying.
-const REPLY_BYTES_MAX: usize = 8 << 20;
+const TURN_REPLY_BYTES_MAX: usize = 8 << 20;
 /// The cost of a microsecond of script time, in bytes. Requests wait after 8 ms of scripts.
 const BYTES_PER_SCRIPT_MICROSECOND: usize = 1 << 10;
 
@@ -25,20 +25,21 @@ pub(super) struct HeldRequests {
     to_resume: SlotSet,
     pub(super) budget: TurnBudget,
     /// The slot at which the budget last ran out. The slots after it go first next time.
-    exhausted_at: Option<Slot>,
+    budget_exhausted_at_slot: Option<Slot>,
 }
 
 impl HeldRequests {
     /// Marks a slot whose held requests may be able to proceed.
     #[inline]
-    pub(super) fn mark(&mut self, slot: Slot) {
+    pub(super) fn schedule_resume(&mut self, slot: Slot) {
         self.to_resume.insert(slot);
     }
 
     /// Removes and returns the marked slots, in the order in which they resume.
-    fn take_marked(&mut self) -> Vec<Slot> {
-        let (mut marked, exhausted_at) = (self.to_resume.take(), self.exhausted_at.take());
-        let first = marked.partition_point(|slot| Some(*slot) <= exhausted_at);
+    fn take_slots_to_resume(&mut self) -> Vec<Slot> {
+        let (mut marked, budget_exhausted_at_slot) =
+            (self.to_resume.take(), self.budget_exhausted_at_slot.take());
+        let first = marked.partition_point(|slot| Some(*slot) <= budget_exhausted_at_slot);
         marked.rotate_left(first);
         marked
     }
@@ -63,7 +64,7 @@ impl TurnBudget {
 
     #[inline]
     pub(super) fn is_exhausted(&self) -> bool {
-        self.spent_bytes > REPLY_BYTES_MAX
+        self.spent_bytes > TURN_REPLY_BYTES_MAX
     }
 
     #[inline]
@@ -90,17 +91,17 @@ impl Slots {
     /// Whether held requests may be waiting only for the next turn.
     pub(crate) fn has_more_work(&self) -> bool {
         !self.held_requests.to_resume.is_empty()
-            && (self.held_requests.exhausted_at.is_some()
+            && (self.held_requests.budget_exhausted_at_slot.is_some()
                 || self.held_requests.budget.is_exhausted())
     }
 
     fn resume_all_slots(&mut self, env: &mut ShardEnv) {
-        for slot in self.held_requests.take_marked() {
+        for slot in self.held_requests.take_slots_to_resume() {
             if self.held_requests.budget.is_exhausted() {
-                self.held_requests.mark(slot);
+                self.held_requests.schedule_resume(slot);
             } else {
                 self.resume_slot(env, slot);
-                self.held_requests.exhausted_at =
+                self.held_requests.budget_exhausted_at_slot =
                     self.held_requests.budget.is_exhausted().then_some(slot);
             }
         }
@@ -111,8 +112,9 @@ impl Slots {
         let slot_index = self.slot_index(slot);
         let serves = self.may_serve(&env.context, slot_index);
         if !serves && self.local_slots[slot_index].accepts_requests() {
-            self.held_requests.mark(slot);
-            while let Some(held) = self.local_slots[slot_index].take_overdue(env.context.now.moment)
+            self.held_requests.schedule_resume(slot);
+            while let Some(held) =
+                self.local_slots[slot_index].take_overdue_request(env.context.now.moment)
             {
                 env.refuse(held.requester, ClusterError::NotServed(slot));
             }
@@ -120,7 +122,7 @@ impl Slots {
         }
         while self.resume_oldest(env, slot_index, serves) {
             if self.held_requests.budget.is_exhausted() {
-                return self.held_requests.mark(slot);
+                return self.held_requests.schedule_resume(slot);
             }
         }
         self.local_slots[slot_index].free_idle_transition();
@@ -135,10 +137,10 @@ impl Slots {
         serves: bool,
     ) -> bool {
         if serves && self.must_oldest_wait(env, slot_index) {
-            self.held_requests.mark(self.slot_at(slot_index));
+            self.held_requests.schedule_resume(self.slot_at(slot_index));
             return false;
         }
-        let Some(held) = self.local_slots[slot_index].take_held() else { return false };
+        let Some(held) = self.local_slots[slot_index].take_held_request() else { return false };
         if held.is_overdue(env.context.now.moment) {
             env.refuse(held.requester, ClusterError::NotServed(self.slot_at(slot_index)));
         } else if serves {
@@ -152,10 +154,11 @@ impl Slots {
     /// Whether the oldest held request of a slot must keep waiting, for the disk or a second voter.
     fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
         let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
-        let Some(work) = local_slot.first_held().filter(|work| work.head.deadline > now) else {
+        let Some(work) = local_slot.oldest_held_request().filter(|work| work.head.deadline > now)
+        else {
             return false;
         };
-        self.feed.must_wait(&work)
+        self.feed.must_wait_for_disk(&work)
             || local_slot.needs_second_voter_for(&work)
                 && self.request_second_voter(env, slot_index)
     }

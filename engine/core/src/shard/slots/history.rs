@@ -25,14 +25,14 @@ use recent::RecentSteps;
 
 /// Limit on the bytes of committed steps in all shards of a node. Uncommitted steps have the same
 /// limit.
-const KEPT_BYTES_MAX: usize = 32 << 20;
+const NODE_BYTES_MAX: usize = 32 << 20;
 
 /// Each shard may keep at least this much, because a whole database may be in one shard.
 const SHARD_BYTES_MIN: usize = 4 << 20;
 
 /// The steps of one shard.
 #[derive(Debug)]
-pub(crate) struct History {
+pub(crate) struct WatcherHistory {
     partition: SlotPartition,
     hasher: KeyHasher,
     /// By slot index; `None` for a slot that holds nothing.
@@ -40,7 +40,7 @@ pub(crate) struct History {
     uncommitted_bytes: usize,
     bytes_max: usize,
     recent: RecentSteps,
-    pub(super) polled: Moment,
+    pub(super) last_polled_at: Moment,
 }
 
 /// The gapless sequence of one replica's steps.
@@ -49,7 +49,7 @@ struct StepChain {
     /// The position at which the next released step starts.
     position: SlotPosition,
     /// Whether that position is committed and released to watchers.
-    is_released: bool,
+    is_visible_to_watchers: bool,
     /// The steps after that position, which are not yet known to be committed.
     uncommitted: VecDeque<Step>,
     /// The last step has keys but no values yet. A follower learns of a commit only with the next
@@ -59,7 +59,12 @@ struct StepChain {
 
 impl StepChain {
     fn new(position: SlotPosition) -> Self {
-        Self { position, is_released: false, uncommitted: VecDeque::new(), lacks_values: false }
+        Self {
+            position,
+            is_visible_to_watchers: false,
+            uncommitted: VecDeque::new(),
+            lacks_values: false,
+        }
     }
 
     /// A step that changes no key.
@@ -68,9 +73,9 @@ impl StepChain {
     }
 }
 
-impl History {
+impl WatcherHistory {
     pub(super) fn new(partition: SlotPartition, context: &Context) -> Self {
-        let bytes_max = (KEPT_BYTES_MAX / usize::from(context.shards)).max(SHARD_BYTES_MIN);
+        let bytes_max = (NODE_BYTES_MAX / usize::from(context.shards)).max(SHARD_BYTES_MIN);
         Self {
             partition,
             hasher: context.hasher,
@@ -78,7 +83,7 @@ impl History {
             uncommitted_bytes: 0,
             bytes_max,
             recent: RecentSteps::new(bytes_max, context.now.moment),
-            polled: context.now.moment,
+            last_polled_at: context.now.moment,
         }
     }
 
@@ -96,9 +101,10 @@ impl History {
         let Some(group) = local_slot.group.as_ref().filter(|_| to > Version::ZERO) else {
             return self.restart_chain(slot_index, None);
         };
-        let key_edits = records.and_then(|records| edits::of_keys(records, self.step_bytes_max()));
+        let key_edits = records
+            .and_then(|records| edits::key_edits_from_records(records, self.step_bytes_max()));
         let lacks_values = key_edits.is_some();
-        let edits = key_edits.or_else(|| edits::of_databases(records?));
+        let edits = key_edits.or_else(|| edits::database_edits_from_records(records?));
         let era = group.era();
         let chain = self.chains[slot_index].as_mut().filter(|chain| chain.position.era == era);
         let (Some(chain), Some(edits)) = (chain, edits) else {
@@ -138,7 +144,7 @@ impl History {
     }
 
     /// Releases a replica's steps up to `committed`. All changes up to `held` must be recorded.
-    pub(super) fn release(
+    pub(super) fn release_committed_steps(
         &mut self,
         slot: Slot,
         held: SlotPosition,
@@ -159,15 +165,15 @@ impl History {
         let Some(chain) = chain.filter(|chain| chain.position.last <= committed) else { return };
         while let Some(step) = chain.uncommitted.pop_front_if(|step| step.to <= committed) {
             self.uncommitted_bytes -= step.bytes();
-            (chain.position.last, chain.is_released) = (step.to, true);
+            (chain.position.last, chain.is_visible_to_watchers) = (step.to, true);
             self.recent.push(step);
         }
         chain.uncommitted.shrink_to(2 * chain.uncommitted.len() + 4);
         // Elections and config changes use versions too, and another replica's steps may start at
         // one.
-        if chain.position.last < committed || !chain.is_released {
+        if chain.position.last < committed || !chain.is_visible_to_watchers {
             self.recent.push(chain.empty_step(slot, committed));
-            (chain.position.last, chain.is_released) = (committed, true);
+            (chain.position.last, chain.is_visible_to_watchers) = (committed, true);
         }
     }
 
@@ -188,7 +194,7 @@ impl History {
         self.recent.read(cursor, poll, response);
         if !self.recent.has_all_from(cursor) {
             let positions = self.partition.slots().zip(&self.chains).filter_map(|(slot, chain)| {
-                let chain = chain.as_ref().filter(|chain| chain.is_released)?;
+                let chain = chain.as_ref().filter(|chain| chain.is_visible_to_watchers)?;
                 poll.filter_step(&chain.empty_step(slot, chain.position.last))
             });
             response.steps.extend(positions);

@@ -17,23 +17,24 @@ impl Slots {
     pub(super) fn count_keys(&self, context: &Context, request: &[u8], reply: &mut Reply<'_>) {
         let leads = context.counters.tally.leads();
         let counted: SlotSet =
-            KeyCounts::requested(request).filter(|slot| leads.contains(*slot)).collect();
+            KeyCounts::requested_slots(request).filter(|slot| leads.contains(*slot)).collect();
         let (mut all, mut visits) = (KeyCounts::default(), [0; Database::COUNT]);
         let tables =
             counted.iter().flat_map(|slot| self.local_slots[self.slot_index(slot)].table.iter());
         for (database, table) in tables.filter(|(database, _)| *database != Database::SCRIPTS) {
             let counts = all.0.entry(database.number().into()).or_default();
             counts.keys += table.len() as u64;
-            counts.expiring += table.expiring() as u64;
+            counts.keys_with_ttl += table.entries_with_ttl() as u64;
             let visits = &mut visits[usize::from(database.number())];
-            if table.expiring() == 0 || *visits >= SAMPLE_ENTRIES {
+            if table.entries_with_ttl() == 0 || *visits >= SAMPLE_ENTRIES {
                 continue;
             }
             table.walk(&context.hasher, 0, |_, entry| {
                 if let Some(at) = entry.expires.filter(|at| *at > context.now.wall) {
                     let millis = at.0 - context.now.wall.0;
-                    counts.samples += 1;
-                    counts.sampled_millis = counts.sampled_millis.saturating_add(millis);
+                    counts.ttl_samples += 1;
+                    counts.sampled_ttl_sum_millis =
+                        counts.sampled_ttl_sum_millis.saturating_add(millis);
                 }
                 *visits += 1;
                 *visits < SAMPLE_ENTRIES

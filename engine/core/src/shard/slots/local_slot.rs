@@ -26,23 +26,23 @@ pub(crate) struct LocalSlot {
     /// Replies that wait for a commit.
     pub(crate) pending_replies: PendingQueue,
     /// Allocated only while the slot is in transition, as during a migration or an election.
-    pub(crate) transition: Option<Box<Transition>>,
+    pub(crate) transition: Option<Box<TransitionState>>,
 }
 
 /// State that a slot needs only during a migration, an election or backpressure.
 #[derive(Debug, Default)]
-pub(crate) struct Transition {
+pub(crate) struct TransitionState {
     /// The staged snapshot that is being received.
-    pub(crate) staged: Tables,
+    pub(crate) staged_snapshot: Tables,
     held: RequestQueue,
     fences: Fences,
     /// Writes wait for [a second voter](super::second_voter).
     pub(super) lacks_second_voter: bool,
 }
 
-impl Transition {
+impl TransitionState {
     fn is_idle(&self) -> bool {
-        self.held.is_empty() && self.fences.is_empty() && self.staged.is_empty()
+        self.held.is_empty() && self.fences.is_empty() && self.staged_snapshot.is_empty()
     }
 }
 
@@ -75,7 +75,7 @@ impl LocalSlot {
     #[inline(always)]
     pub(super) fn allows_fast_path(&mut self, writes: bool, now: Now, members: &Members) -> bool {
         self.transition.is_none() && self.group.as_ref().is_some_and(|group| group.is_alone())
-            || !writes && self.is_settled(now.wall) && self.may_serve(now.moment, members)
+            || !writes && self.is_quiescent(now.wall) && self.may_serve(now.moment, members)
     }
 
     /// Prefetches this struct, which spans two cache lines.
@@ -97,7 +97,7 @@ impl LocalSlot {
     /// Whether nothing waits in the slot, all changes are committed and no entry has expired. A
     /// serving leader can then answer reads immediately.
     #[inline]
-    pub(crate) fn is_settled(&self, wall: UnixMillis) -> bool {
+    pub(crate) fn is_quiescent(&self, wall: UnixMillis) -> bool {
         self.group.as_ref().is_some_and(|group| group.committed() == group.last())
             && self.table.selected.first_expiry().is_none_or(|at| at > wall)
             && self.pending_replies.is_empty()
@@ -112,7 +112,7 @@ impl LocalSlot {
         group.is_alone() || group.serves() && group.is_leased(now, until)
     }
 
-    pub(super) fn transition(&mut self) -> &mut Transition {
+    pub(super) fn transition(&mut self) -> &mut TransitionState {
         self.transition.get_or_insert_default()
     }
 
@@ -128,12 +128,12 @@ impl LocalSlot {
     }
 
     /// Whether the slot already holds requests. Later requests must queue behind them.
-    pub(super) fn has_held(&self) -> bool {
+    pub(super) fn has_held_requests(&self) -> bool {
         self.transition.as_ref().is_some_and(|transition| !transition.held.is_empty())
     }
 
     /// Queues a request until the leader is known. Returns false if the queue is full.
-    pub(crate) fn hold(&mut self, work: &Work<'_>, requester: Requester) -> bool {
+    pub(crate) fn hold_request(&mut self, work: &Work<'_>, requester: Requester) -> bool {
         self.transition().held.push(work, requester)
     }
 
@@ -144,18 +144,18 @@ impl LocalSlot {
 
     /// Removes the oldest held request if its deadline has passed. Checking the front is enough,
     /// because all but the largest requests have the same timeout.
-    pub(super) fn take_overdue(&mut self, now: Moment) -> Option<HeldRequest> {
+    pub(super) fn take_overdue_request(&mut self, now: Moment) -> Option<HeldRequest> {
         self.transition.as_ref()?.held.first().filter(|held| held.is_overdue(now))?;
-        self.take_held()
+        self.take_held_request()
     }
 
     /// The oldest held request.
-    pub(super) fn first_held(&self) -> Option<Work<'_>> {
+    pub(super) fn oldest_held_request(&self) -> Option<Work<'_>> {
         self.transition.as_ref()?.held.first().map(HeldRequest::work)
     }
 
     /// Removes and returns the oldest held request.
-    pub(super) fn take_held(&mut self) -> Option<HeldRequest> {
+    pub(super) fn take_held_request(&mut self) -> Option<HeldRequest> {
         self.transition.as_mut()?.held.pop()
     }
 
@@ -178,7 +178,11 @@ impl LocalSlot {
     #[inline]
     pub(super) fn needs_second_voter_for(&self, work: &Work<'_>) -> bool {
         self.lacks_second_voter()
-            && if self.table.is_empty() { work.may_create() } else { work.writes() }
+            && if self.table.is_empty() {
+                work.may_write_other_than_delete()
+            } else {
+                work.writes()
+            }
     }
 
     /// Stops making writes wait for a second voter.

@@ -15,7 +15,7 @@ use piccolo_store::{LONG_VALUE_BYTES_MIN, Tables, record};
 use piccolo_wal::position::SlotPosition;
 
 use super::Slots;
-use super::acknowledgement::awaited_version;
+use super::acknowledgement::version_required_for_reply;
 use super::change_feed::{Delta, SlotChange};
 use super::local_slot::LocalSlot;
 use crate::shard::context::Context;
@@ -43,10 +43,10 @@ impl Slots {
                 .with_value_bytes_max(memory.value_bytes_max)
                 .with_policy(memory.policy)
                 .with_collections(members.all_support_collections())
-                .with_lender(&env.lender)
+                .with_lender(&env.shared_command_buffers)
                 .with_lookups(Some(&mut counters.lookups));
             run(&mut keyspace, &mut self.scripts);
-            counters.expired += u64::from(keyspace.expired());
+            counters.expired_keys += u64::from(keyspace.expired());
             self.lazy_free.tables.extend(keyspace.take_cleared());
             keyspace.dirty()
         });
@@ -55,24 +55,24 @@ impl Slots {
             self.finish_unreplicated_change(slot_index, version);
         } else if dirty {
             group.set_slot_bytes(table.bytes());
-            self.publish_recorded(slot_index, version);
+            self.publish_recorded_change(slot_index, version);
             self.replicate(env, slot_index);
         }
         let group = self.local_slots[slot_index].group.as_ref()?;
-        awaited_version(group, env.context.settings.acks, self.feed.disk.as_deref())
+        version_required_for_reply(group, env.context.settings.acks, self.feed.disk.as_deref())
     }
 
     /// Finishes a change in a slot without followers: only the change feed needs it.
     #[inline]
     pub(super) fn finish_unreplicated_change(&mut self, slot_index: usize, version: Version) {
         if self.feed.has_consumers() {
-            self.publish_recorded(slot_index, version);
+            self.publish_recorded_change(slot_index, version);
             self.scratch.changes.clear();
             self.release_to_watchers(slot_index);
         }
     }
 
-    fn publish_recorded(&mut self, slot_index: usize, version: Version) {
+    fn publish_recorded_change(&mut self, slot_index: usize, version: Version) {
         let (slot, local_slot) = (self.slot_at(slot_index), &self.local_slots[slot_index]);
         let changes = &self.scratch.changes;
         if changes.has_rename {
@@ -84,7 +84,7 @@ impl Slots {
             );
         }
         let delta = if changes.too_long {
-            whole_delta(local_slot)
+            full_state_delta(local_slot)
         } else {
             Delta::Records(&changes.records)
         };
@@ -96,7 +96,7 @@ impl Slots {
         let mut changes = std::mem::take(&mut self.scratch.changes);
         if changes.too_long {
             self.with_group(env, slot_index, |group, _, out| group.append_unsent(out));
-            self.marks.may_migrate.insert(self.slot_at(slot_index));
+            self.pending_checks.may_migrate.insert(self.slot_at(slot_index));
         } else if changes.has_rename {
             self.replicate_rename(env, slot_index, &changes.records);
         } else {
@@ -124,7 +124,7 @@ impl Slots {
     }
 
     /// Applies a change from the leader to the slot at `slot_index`.
-    pub(super) fn apply(
+    pub(super) fn apply_leader_change(
         &mut self,
         context: &mut Context,
         slot_index: usize,
@@ -165,7 +165,7 @@ impl Slots {
             slot,
             with,
         ));
-        let delta = whole_delta(local_slot);
+        let delta = full_state_delta(local_slot);
         self.feed.publish(&SlotChange { slot, version, delta }, local_slot);
     }
 }
@@ -189,10 +189,12 @@ impl Slots {
         let (local_slot, hasher) = (&self.local_slots[slot_index], &env.context.hasher);
         let snapshots = local_slot.group.as_deref().into_iter().flat_map(Group::snapshots);
         let chunks: Vec<_> = snapshots
-            .map(|(node, _, at)| (node, at, local_slot.table.records_behind(hasher, records, at)))
+            .map(|(node, _, at)| {
+                (node, at, local_slot.table.records_behind_cursor(hasher, records, at))
+            })
             .collect();
         if chunks.iter().any(|(.., passed_records)| passed_records.is_none()) {
-            self.marks.may_migrate.insert(self.slot_at(slot_index));
+            self.pending_checks.may_migrate.insert(self.slot_at(slot_index));
         }
         let records = Records::copy_from_slice(records);
         self.with_group(env, slot_index, |group, _, out| {
@@ -229,7 +231,7 @@ impl Slots {
             ChangeKind::Data(records) => record::has_rename(records),
             ChangeKind::Empty | ChangeKind::Config(_) => false,
         };
-        let withholds = env.peers.without_renames.contains(&to)
+        let withholds = env.peers.without_rename_support.contains(&to)
             && match &message.body {
                 Body::Append { changes, .. } => changes.iter().any(renames),
                 Body::Piece { records, .. } => record::has_rename(records),
@@ -241,13 +243,13 @@ impl Slots {
                 group.open_snapshot(to, 0, ANY_RING, &mut Vec::new());
                 group.abort_snapshot(to);
             });
-            self.marks.may_migrate.insert(message.slot);
+            self.pending_checks.may_migrate.insert(message.slot);
         }
         withholds
     }
 }
 
-fn whole_delta(local_slot: &LocalSlot) -> Delta<'_> {
+fn full_state_delta(local_slot: &LocalSlot) -> Delta<'_> {
     Delta::Whole(era(local_slot), &local_slot.table)
 }
 

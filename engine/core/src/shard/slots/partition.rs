@@ -9,14 +9,14 @@ pub(crate) struct SlotPartition {
     shards: u16,
     /// The base-2 logarithm of `shards`, if that is a power of two, as it usually is. Every command
     /// needs the mapping, and a division costs 20 cycles.
-    shift: Option<u32>,
+    shards_log2: Option<u32>,
 }
 
 impl SlotPartition {
     pub(crate) fn new(shard_index: u16, shards: u16) -> Self {
         assert!(shard_index < shards, "shard {shard_index} of {shards}");
-        let shift = shards.is_power_of_two().then_some(shards.trailing_zeros());
-        Self { shard_index, shards, shift }
+        let shards_log2 = shards.is_power_of_two().then_some(shards.trailing_zeros());
+        Self { shard_index, shards, shards_log2 }
     }
 
     /// The number of slots in this shard.
@@ -33,7 +33,7 @@ impl SlotPartition {
     /// The shard that owns a slot.
     #[inline]
     pub(crate) fn shard_of(self, slot: Slot) -> u16 {
-        match self.shift {
+        match self.shards_log2 {
             Some(_) => slot.number() & (self.shards - 1),
             None => slot.number() % self.shards,
         }
@@ -41,15 +41,15 @@ impl SlotPartition {
 
     /// The shard that owns a slot, unless it is this shard.
     #[inline]
-    pub(crate) fn sibling_of(self, slot: Slot) -> Option<u16> {
+    pub(crate) fn sibling_shard_of(self, slot: Slot) -> Option<u16> {
         Some(self.shard_of(slot)).filter(|shard| *shard != self.shard_index)
     }
 
     /// The index of one of this shard's slots.
     #[inline]
     pub(crate) fn slot_index(self, slot: Slot) -> usize {
-        match self.shift {
-            Some(shift) => slot.index() >> shift,
+        match self.shards_log2 {
+            Some(shards_log2) => slot.index() >> shards_log2,
             None => slot.index() / usize::from(self.shards),
         }
     }

@@ -35,7 +35,7 @@ impl Slots {
     ) {
         for index in 0..context.shards {
             let is_led_there = |(slot, _): &(Slot, u64)| {
-                self.partition.sibling_of(*slot) == Some(index)
+                self.partition.sibling_shard_of(*slot) == Some(index)
                     && self.routes.get(*slot).leader == context.me
             };
             let mut keys = keys.clone().filter(is_led_there).peekable();

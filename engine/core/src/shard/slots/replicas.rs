@@ -11,7 +11,7 @@ use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Slots;
-use super::marks::Event;
+use super::pending_checks::ReplicaEvent;
 use super::successor::needs_successor;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -23,7 +23,7 @@ pub(super) struct DroppedReplicas {
     terms: BTreeMap<Slot, (Era, Term)>,
     /// Slots in which a dropped replica held entries. An empty replica of such a slot does not
     /// vote.
-    once_held: SlotSet,
+    slots_that_had_entries: SlotSet,
 }
 
 impl DroppedReplicas {
@@ -31,7 +31,7 @@ impl DroppedReplicas {
     pub(super) fn record(&mut self, slot: Slot, group: &Group) {
         self.terms.insert(slot, (group.era(), group.term()));
         if !group.has_never_held() {
-            self.once_held.insert(slot);
+            self.slots_that_had_entries.insert(slot);
         }
     }
 
@@ -43,7 +43,7 @@ impl DroppedReplicas {
         message: &SlotMessage,
     ) -> Result<Group, Option<Box<Effect>>> {
         let before = self.terms.get(&message.slot).copied();
-        if self.once_held.contains(message.slot) {
+        if self.slots_that_had_entries.contains(message.slot) {
             Group::handle_without_replica(me, from, message, before)
         } else {
             Group::handle_never_held(me, from, message, before)
@@ -62,7 +62,7 @@ impl Slots {
         let slot_index = self.slot_index(message.slot);
         let slot = message.slot;
         let ring = env.context.target.placement.digest();
-        if self.distrusts(env, from, &message) {
+        if self.distrusts_sender(env, from, &message) {
             return;
         }
         if self.local_slots[slot_index].group.is_none() {
@@ -70,7 +70,7 @@ impl Slots {
                 Ok(mut group) => {
                     group.set_safeguards(self.safeguards);
                     self.local_slots[slot_index].group = Some(Box::new(group));
-                    self.marks.needs_recount.insert(slot);
+                    self.pending_checks.needs_recount.insert(slot);
                 }
                 Err(answer) => {
                     return answer
@@ -96,7 +96,7 @@ impl Slots {
         if let Some((keys, held)) = overwritten
             && self.local_slots[slot_index].position() != held
         {
-            self.marks.events.push((slot, Event::Overwritten { keys }));
+            self.pending_checks.events.push((slot, ReplicaEvent::OverwrittenBySnapshot { keys }));
         }
     }
 
@@ -107,7 +107,7 @@ impl Slots {
     }
 
     /// Drops the replica at `slot_index` with all its entries.
-    pub(crate) fn discard(&mut self, env: &mut ShardEnv, slot_index: usize) {
+    pub(crate) fn discard_replica(&mut self, env: &mut ShardEnv, slot_index: usize) {
         if self.local_slots[slot_index].group.as_ref().is_some_and(|group| group.is_leader()) {
             self.run_effect(env, slot_index, Effect::Deposed);
         }
@@ -119,33 +119,37 @@ impl Slots {
     /// requests, has messages to retransmit, or lacks a leader.
     pub(super) fn update_replica_state(&mut self, env: &mut ShardEnv, slot_index: usize) {
         let slot = self.slot_at(slot_index);
-        self.routes.set_here(slot, self.local_slots[slot_index].accepts_requests());
+        self.routes.set_handled_here(slot, self.local_slots[slot_index].accepts_requests());
         let group = self.local_slots[slot_index].group.as_ref();
         let leads = group.is_some_and(|group| group.is_leader());
         let counted = env.context.counters.tally.leads().contains(slot);
         if leads == counted
-            && !self.marks.unsettled.contains(slot)
+            && !self.pending_checks.may_retransmit.contains(slot)
             && group.is_some_and(|group| group.is_quiet())
         {
             // Nothing changed. Code that changes the other inputs marks the slot itself.
             return;
         }
         if leads != counted {
-            env.context.counters.tally.set_leads(slot, leads, &self.local_slots[slot_index].table);
+            env.context.counters.tally.set_leadership(
+                slot,
+                leads,
+                &self.local_slots[slot_index].table,
+            );
         }
-        if self.is_settled(env, slot_index) {
-            return self.marks.unsettled.remove(slot);
+        if self.is_replica_idle(env, slot_index) {
+            return self.pending_checks.may_retransmit.remove(slot);
         }
-        self.marks.unsettled.insert(slot);
+        self.pending_checks.may_retransmit.insert(slot);
         let leader = self.local_slots[slot_index].group.as_ref().map(|group| group.leader());
         if leader.is_some_and(|leader| !leader.is_some()) {
-            self.marks.events.push((slot, Event::Leaderless));
+            self.pending_checks.events.push((slot, ReplicaEvent::Leaderless));
         }
     }
 
     /// Whether the replica at `slot_index`, if any, has nothing to retransmit and awaits no
     /// message.
-    pub(crate) fn is_settled(&self, env: &ShardEnv, slot_index: usize) -> bool {
+    pub(crate) fn is_replica_idle(&self, env: &ShardEnv, slot_index: usize) -> bool {
         let Some(group) = &self.local_slots[slot_index].group else { return true };
         let slot = self.slot_at(slot_index);
         let follows = || {
@@ -158,7 +162,7 @@ impl Slots {
     }
 
     /// Whether this node should hold or lead the slot at `slot_index`, but does not.
-    pub(crate) fn is_missing(&self, context: &Context, slot_index: usize) -> bool {
+    pub(crate) fn is_replica_missing(&self, context: &Context, slot_index: usize) -> bool {
         let owners = context.target.placement.owners(self.slot_at(slot_index));
         let group = self.local_slots[slot_index].group.as_ref();
         if owners.first() == Some(&context.me) {
@@ -176,19 +180,21 @@ impl Slots {
     }
 
     /// Marks every slot for a check, because the target placement has changed.
-    pub(crate) fn mark_all(&mut self, env: &ShardEnv) {
+    pub(crate) fn mark_all_for_check(&mut self, env: &ShardEnv) {
         for (slot_index, slot) in self.partition.slots().enumerate() {
-            self.marks.may_migrate.set(slot, self.group(slot).is_some_and(Group::is_leader));
+            self.pending_checks
+                .may_migrate
+                .set(slot, self.group(slot).is_some_and(Group::is_leader));
             // A follower may no longer be an owner, and must wait for its leader to remove it.
-            if !self.is_settled(env, slot_index) {
-                self.marks.unsettled.insert(slot);
+            if !self.is_replica_idle(env, slot_index) {
+                self.pending_checks.may_retransmit.insert(slot);
             }
-            self.marks.needs_recount.insert(slot);
+            self.pending_checks.needs_recount.insert(slot);
         }
     }
 
     /// Handles a new link to `node`: sends the routes of the slots led here, and replica positions.
-    pub(crate) fn link_opened(&mut self, env: &mut ShardEnv, node: NodeId, lane: Lane) {
+    pub(crate) fn on_link_opened(&mut self, env: &mut ShardEnv, node: NodeId, lane: Lane) {
         if lane == Lane::Ordinary {
             env.peers.send_routes(node, self.led_groups().map(Group::route));
         }
@@ -201,7 +207,7 @@ impl Slots {
     pub(crate) fn mark_slots_shared_with(&mut self, node: NodeId) {
         let led: Vec<Slot> =
             self.led_groups().filter(|group| group.config().has(node)).map(Group::slot).collect();
-        self.marks.may_migrate.extend(led);
+        self.pending_checks.may_migrate.extend(led);
     }
 
     /// After a new link to `node`, both ends exchange their positions in the slots that they share.
@@ -223,7 +229,7 @@ impl Slots {
     /// Handles a lease grant from another node under a new epoch. That node's earlier
     /// acknowledgements no longer count, so each slot led here in which it votes requests its
     /// position.
-    pub(crate) fn epoch_changed(&mut self, env: &mut ShardEnv, by: NodeId, epoch: u64) {
+    pub(crate) fn on_lease_epoch_changed(&mut self, env: &mut ShardEnv, by: NodeId, epoch: u64) {
         for slot_index in 0..self.local_slots.len() {
             if self.local_slots[slot_index].group.as_ref().is_some_and(|group| group.is_leader()) {
                 self.with_group(env, slot_index, |group, _, out| {
@@ -263,7 +269,7 @@ impl Slots {
     ) -> bool {
         let tables = &self.local_slots[self.slot_index(slot)].table;
         members.old.contains(&node)
-            && (!members.all_support_databases() && tables.next_from(1).is_some()
+            && (!members.all_support_databases() && tables.first_database_from(1).is_some()
                 || tables.has_collections(hasher))
     }
 }

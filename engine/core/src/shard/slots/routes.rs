@@ -9,30 +9,36 @@ use piccolo_schema::slot_message::Route;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Slots;
-use super::marks::Event;
+use super::pending_checks::ReplicaEvent;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
 /// Slots per range. Nodes compare their routes by one digest for each range.
-const RANGE_SLOTS: usize = Slot::COUNT as usize / ROUTE_RANGES;
+const SLOTS_PER_DIGEST_RANGE: usize = Slot::COUNT as usize / ROUTE_RANGES;
 
 /// A route for every slot. The greater (era, term) wins, so the order of updates does not matter.
 #[derive(Debug)]
 pub(crate) struct Routes {
     table: Vec<Route>,
     digests: [u64; ROUTE_RANGES],
-    changes: u64,
+    change_count: u64,
     /// Slots whose requests this shard executes or holds, regardless of their routes.
-    here: SlotSet,
+    handled_here: SlotSet,
     /// How often a slot has entered or left `here`.
-    here_changes: u64,
+    handled_here_change_count: u64,
 }
 
 impl Routes {
     pub(crate) fn new() -> Self {
         let unknown = |slot| Route { slot, era: Era(0), term: Term(0), leader: NodeId::NONE };
         let (table, digests) = (Slot::all().map(unknown).collect(), [0; ROUTE_RANGES]);
-        Self { table, digests, changes: 0, here: SlotSet::default(), here_changes: 0 }
+        Self {
+            table,
+            digests,
+            change_count: 0,
+            handled_here: SlotSet::default(),
+            handled_here_change_count: 0,
+        }
     }
 
     #[inline]
@@ -50,37 +56,37 @@ impl Routes {
         if !route.leader.is_some() || !(newer || fills_in_leader) {
             return false;
         }
-        let digest = &mut self.digests[route.slot.index() / RANGE_SLOTS];
-        *digest ^= mix(known) ^ mix(route);
+        let digest = &mut self.digests[route.slot.index() / SLOTS_PER_DIGEST_RANGE];
+        *digest ^= route_hash(known) ^ route_hash(route);
         *known = *route;
-        self.changes += 1;
+        self.change_count += 1;
         true
     }
 
     /// The number of changes so far. Equal counts mean equal routes.
-    pub(crate) fn changes(&self) -> u64 {
-        self.changes
+    pub(crate) fn change_count(&self) -> u64 {
+        self.change_count
     }
 
     /// Whether this shard executes or holds the requests for `slot`, regardless of its route.
     #[inline]
-    pub(super) fn is_here(&self, slot: Slot) -> bool {
-        self.here.contains(slot)
+    pub(super) fn is_handled_here(&self, slot: Slot) -> bool {
+        self.handled_here.contains(slot)
     }
 
     #[inline]
-    pub(super) fn set_here(&mut self, slot: Slot, is_here: bool) {
-        if self.here.contains(slot) != is_here {
-            self.here.set(slot, is_here);
-            self.here_changes += 1;
+    pub(super) fn set_handled_here(&mut self, slot: Slot, is_handled_here: bool) {
+        if self.handled_here.contains(slot) != is_handled_here {
+            self.handled_here.set(slot, is_handled_here);
+            self.handled_here_change_count += 1;
         }
     }
 
     /// Equal counts mean equal destinations. An election changes a destination before it changes a
     /// route, because a candidate holds requests itself.
     #[inline]
-    pub(crate) fn destination_changes(&self) -> u64 {
-        self.changes + self.here_changes
+    pub(crate) fn destination_change_count(&self) -> u64 {
+        self.change_count + self.handled_here_change_count
     }
 
     pub(crate) fn digests(&self) -> &[u64; ROUTE_RANGES] {
@@ -88,19 +94,21 @@ impl Routes {
     }
 
     /// The routes in the ranges whose digests differ from `theirs`.
-    pub(crate) fn differing<'a>(
+    pub(crate) fn routes_in_differing_ranges<'a>(
         &'a self,
         theirs: &'a [u64; ROUTE_RANGES],
     ) -> impl Iterator<Item = &'a Route> {
         let ranges = (0..ROUTE_RANGES).filter(|range| self.digests[*range] != theirs[*range]);
         ranges
-            .flat_map(|range| &self.table[range * RANGE_SLOTS..(range + 1) * RANGE_SLOTS])
+            .flat_map(|range| {
+                &self.table[range * SLOTS_PER_DIGEST_RANGE..(range + 1) * SLOTS_PER_DIGEST_RANGE]
+            })
             .filter(|route| route.leader.is_some())
     }
 }
 
 /// A hash that is equal on every node: multiplications and shifts with splitmix64's constants.
-fn mix(route: &Route) -> u64 {
+fn route_hash(route: &Route) -> u64 {
     if !route.leader.is_some() {
         return 0;
     }
@@ -123,7 +131,7 @@ pub(crate) enum Destination {
     /// On another node, reached over this lane.
     Peer(NodeId, Lane),
     /// No leader is known.
-    Nowhere,
+    Unknown,
 }
 
 impl Destination {
@@ -139,21 +147,21 @@ impl Slots {
         let shard = self.shard_of(slot);
         let route = self.routes.get(slot);
         // Avoids reading the replica: most commands are not for it, and it would be a cache miss.
-        if self.routes.is_here(slot) {
+        if self.routes.is_handled_here(slot) {
             return Destination::Here;
         }
         if !route.leader.is_some() {
-            Destination::Nowhere
+            Destination::Unknown
         } else if route.leader != context.me {
-            Self::to_peer(route.leader, bytes)
+            Self::peer_destination(route.leader, bytes)
         } else if shard != context.index {
             Destination::Sibling(shard)
         } else {
-            Destination::Nowhere
+            Destination::Unknown
         }
     }
 
-    fn to_peer(node: NodeId, bytes: usize) -> Destination {
+    fn peer_destination(node: NodeId, bytes: usize) -> Destination {
         let lane = if bytes > ORDINARY_BYTES_MAX { Lane::Bulk } else { Lane::Ordinary };
         Destination::Peer(node, lane)
     }
@@ -205,11 +213,11 @@ impl Slots {
         if self.shard_of(slot) != env.context.index {
             return;
         }
-        self.marks.needs_recount.insert(slot);
+        self.pending_checks.needs_recount.insert(slot);
         self.new_routes.push(*route);
         let slot_index = self.slot_index(slot);
-        if !self.is_settled(env, slot_index) {
-            self.marks.unsettled.insert(slot);
+        if !self.is_replica_idle(env, slot_index) {
+            self.pending_checks.may_retransmit.insert(slot);
         }
         if let Some(group) = &self.local_slots[slot_index].group
             && group.era() < route.era
@@ -218,9 +226,9 @@ impl Slots {
             // Another node has recovered the slot in a new era, so this replica is obsolete.
             if group.is_leader() {
                 let keys = self.local_slots[slot_index].table.len();
-                self.marks.events.push((slot, Event::TakenOver { keys }));
+                self.pending_checks.events.push((slot, ReplicaEvent::TakenOver { keys }));
             }
-            self.discard(env, slot_index);
+            self.discard_replica(env, slot_index);
         }
     }
 }
@@ -243,10 +251,10 @@ mod tests {
         assert_eq!(back_again.map(|route| back.learn(&route)), [true, true, true, false]);
         assert_eq!(forth.table, back.table);
         assert_eq!(forth.digests(), back.digests());
-        assert_eq!(forth.differing(back.digests()).count(), 0);
+        assert_eq!(forth.routes_in_differing_ranges(back.digests()).count(), 0);
         let empty = Routes::new();
         assert_eq!(
-            forth.differing(empty.digests()).copied().collect::<Vec<_>>(),
+            forth.routes_in_differing_ranges(empty.digests()).copied().collect::<Vec<_>>(),
             [route(5, 2, 8), route(300, 1, 7)]
         );
     }

@@ -6,10 +6,10 @@ use piccolo_schema::arena::Arena;
 use piccolo_store::keyspace::Changes;
 
 /// Capacity of the reply buffer that is kept between commands. Most replies fit.
-pub(super) const SCRATCH_BYTES_KEPT: usize = 64 << 10;
+pub(super) const RETAINED_REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// Capacity for argument spans that is kept between commands.
-const SPANS_KEPT: usize = 1024;
+const RETAINED_SPANS_MAX: usize = 1024;
 
 /// Buffers that are empty between uses, and kept to avoid allocations.
 #[derive(Debug, Default)]
@@ -34,14 +34,14 @@ impl Scratch {
     /// Takes the reply buffer back, and clears it.
     pub(super) fn recycle_reply(&mut self, mut reply: Vec<u8>) {
         reply.clear();
-        reply.shrink_to(SCRATCH_BYTES_KEPT);
+        reply.shrink_to(RETAINED_REPLY_BYTES_MAX);
         self.reply = reply;
     }
 
     /// Takes the span buffer back, and clears it.
     pub(super) fn recycle_spans(&mut self, mut spans: Vec<Span>) {
         spans.clear();
-        spans.shrink_to(SPANS_KEPT);
+        spans.shrink_to(RETAINED_SPANS_MAX);
         self.spans = spans;
     }
 }

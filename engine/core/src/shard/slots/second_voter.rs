@@ -30,7 +30,7 @@ impl Slots {
             let Some(group) = &mut self.local_slots[slot_index].group else { continue };
             group.set_safeguards(safeguards);
             if group.is_leader() {
-                self.marks.may_migrate.insert(slot);
+                self.pending_checks.may_migrate.insert(slot);
             }
             self.update_voter_wait(slot_index);
         }
@@ -42,7 +42,7 @@ impl Slots {
     }
 
     /// Makes writes wait in every slot, on a bootstrap node that knows no other member yet.
-    pub(crate) fn await_second_voters(&mut self, context: &Context) {
+    pub(crate) fn await_second_voter_in_all_slots(&mut self, context: &Context) {
         (0..self.local_slots.len())
             .for_each(|slot_index| self.await_second_voter(context, slot_index));
     }
@@ -74,7 +74,7 @@ impl Slots {
             || !env.context.target.settled
             || self.may_get_second_voter(env, slot);
         if waits {
-            self.marks.awaiting_voter.insert(slot);
+            self.pending_checks.awaiting_second_voter.insert(slot);
         } else if env.context.members.peers.is_empty() {
             self.local_slots[slot_index].stop_awaiting_second_voter();
         }

@@ -13,7 +13,7 @@ use piccolo_store::Tables;
 use piccolo_store::keyspace::Keyspace;
 
 use super::Slots;
-use super::scratch::SCRATCH_BYTES_KEPT;
+use super::scratch::RETAINED_REPLY_BYTES_MAX;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
@@ -34,22 +34,22 @@ impl Slots {
         if local_slot.check_fence(work) {
             return self.redirect(env, slot_index, work, requester);
         }
-        let can_run_now = !local_slot.has_held()
+        let can_run_now = !local_slot.has_held_requests()
             && !self.held_requests.budget.is_exhausted()
-            && !self.feed.must_wait(work);
+            && !self.feed.must_wait_for_disk(work);
         let needs_voter = local_slot.needs_second_voter_for(work);
         let serves = self.may_serve(&env.context, slot_index);
         let awaits_voter = serves && needs_voter && self.request_second_voter(env, slot_index);
         if serves && can_run_now && !awaits_voter {
             self.execute(env, slot_index, work, requester);
         } else if self.local_slots[slot_index].accepts_requests() {
-            self.held_requests.mark(work.head.slot);
-            if self.local_slots[slot_index].hold(work, requester) {
+            self.held_requests.schedule_resume(work.head.slot);
+            if self.local_slots[slot_index].hold_request(work, requester) {
                 return;
             }
             // The queue is full. Drain it rather than refuse a request only to keep the turn short.
             while serves && self.resume_oldest(env, slot_index, true) {}
-            if !serves || awaits_voter || self.local_slots[slot_index].has_held() {
+            if !serves || awaits_voter || self.local_slots[slot_index].has_held_requests() {
                 return env.refuse(requester, ClusterError::Busy);
             }
             self.execute(env, slot_index, work, requester);
@@ -94,13 +94,13 @@ impl Slots {
         requester: Requester,
     ) {
         let WorkHeader { database, kind, resp3, source, .. } = work.head;
-        if source != env.source() {
+        if source != env.request_source() {
             env.context.slowlog.served(work.body);
         }
         let mut reply = std::mem::take(&mut self.scratch.reply);
         let mut chunks = std::mem::take(&mut self.scratch.chunks);
         let writer = &mut Reply::new(&mut reply, resp3).with_chunks(&mut chunks);
-        let awaited = self.run(env, slot_index, database, kind, work.body, writer);
+        let awaited = self.run_request_commands(env, slot_index, database, kind, work.body, writer);
         // Only a reply of one value has a chunk: GET, GETDEL and similar commands.
         if let (Some(chunk), None) = (chunks.first(), awaited) {
             env.answer(requester, Answer::Value(&chunk.value));
@@ -119,7 +119,7 @@ impl Slots {
                     requester,
                     &reply,
                 );
-            } else if reply.len() > SCRATCH_BYTES_KEPT {
+            } else if reply.len() > RETAINED_REPLY_BYTES_MAX {
                 env.reply_long(requester, std::mem::take(&mut reply));
             } else {
                 env.reply(requester, &reply);
@@ -132,7 +132,7 @@ impl Slots {
 
     /// Executes an internal command in a slot that allows the [fast path](Self::fast_path_index),
     /// and passes the reply to `take`.
-    pub(crate) fn run_internal<R>(
+    pub(crate) fn run_internal_command<R>(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
@@ -141,7 +141,7 @@ impl Slots {
         take: impl FnOnce(&[u8]) -> R,
     ) -> R {
         let mut reply = std::mem::take(&mut self.scratch.reply);
-        self.run(
+        self.run_request_commands(
             env,
             slot_index,
             database,
@@ -157,7 +157,7 @@ impl Slots {
     /// Runs the commands of a request, evicting first if needed. Returns the version that the reply
     /// must wait for, if any.
     #[inline]
-    fn run(
+    fn run_request_commands(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
@@ -172,13 +172,15 @@ impl Slots {
         }
         self.checkpoint_if_unlogged(slot_index);
         if let Some(disk) = &self.feed.disk
-            && let Some(fault) = disk.refusal(self.slot_at(slot_index), kind, body)
+            && let Some(fault) = disk.fault_refusing_request(self.slot_at(slot_index), kind, body)
         {
             reply.error(fault.text());
             return None;
         }
-        let (slot, oom_error) =
-            (self.slot_at(slot_index), self.memory_refusal(env, slot_index, database, body.len()));
+        let (slot, oom_error) = (
+            self.slot_at(slot_index),
+            self.oom_error_for_slot(env, slot_index, database, body.len()),
+        );
         let has_databases = env.context.members.all_support_databases();
         let mut spans = std::mem::take(&mut self.scratch.spans);
         let awaited = self.change(env, slot_index, |keyspace, scripts| {
@@ -189,7 +191,7 @@ impl Slots {
         self.held_requests.budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
         self.scratch.recycle_spans(spans);
         if kind == RequestKind::Sweep {
-            self.limit_watches(slot_index);
+            self.age_watches_if_over_limit(slot_index);
         }
         awaited
     }
@@ -213,7 +215,7 @@ impl Slots {
 
     /// Runs a script that declares no keys until it accesses one, and returns that key's slot. The
     /// script has had no effect yet, and restarts there. A script that uses no key has replied.
-    pub(crate) fn run_to_first_key(
+    pub(crate) fn run_script_until_first_key(
         &mut self,
         context: &mut Context,
         text: &[u8],

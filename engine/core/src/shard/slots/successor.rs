@@ -7,13 +7,13 @@ use piccolo_schema::slot_message::{Body, SlotMessage};
 use piccolo_wal::position::SlotPosition;
 
 use super::Slots;
-use super::marks::Event;
+use super::pending_checks::ReplicaEvent;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
 /// Whether the other replica may have committed writes with an earlier instance of the successor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Succession {
+enum SuccessorCheck {
     /// No: it supports this leader, or the successor's WAL shows that no process ran in between.
     Verified,
     /// Unknown so far: the other replica may answer soon.
@@ -26,52 +26,60 @@ impl Slots {
     /// The node for which the slot at `slot_index` reserves a vote, if that node is reachable.
     pub(crate) fn successor(&self, env: &ShardEnv, slot_index: usize) -> Option<NodeId> {
         let placeholder = self.local_slots[slot_index].group.as_ref()?.placeholder()?;
-        env.context.members.holder_of(placeholder).filter(|node| env.peers.is_reachable(*node))
+        env.context.members.vote_holder_of(placeholder).filter(|node| env.peers.is_reachable(*node))
     }
 
     /// Passes the slot's reserved vote to the successor. Returns whether that was possible.
-    pub(crate) fn pass_vote(&mut self, env: &mut ShardEnv, slot_index: usize) -> bool {
+    pub(crate) fn transfer_vote_to_successor(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+    ) -> bool {
         let Some(successor) = self.successor(env, slot_index) else { return false };
         let succession = self.succession(env, slot_index, successor);
-        if succession == Succession::Undecided {
+        if succession == SuccessorCheck::Undecided {
             return false;
         }
         let (slot, mut is_passed) = (self.slot_at(slot_index), false);
         self.with_group(env, slot_index, |group, _, out| {
             is_passed = group.pass_vote_to(successor, out);
-            if is_passed && succession == Succession::Unverified {
+            if is_passed && succession == SuccessorCheck::Unverified {
                 group.skip_terms(successor, out);
             }
         });
         if is_passed {
-            self.marks.unsettled.insert(slot);
-            if succession == Succession::Unverified {
-                self.marks.events.push((slot, Event::UnverifiedSuccessor(successor)));
+            self.pending_checks.may_retransmit.insert(slot);
+            if succession == SuccessorCheck::Unverified {
+                self.pending_checks
+                    .events
+                    .push((slot, ReplicaEvent::UnverifiedSuccessor(successor)));
             }
         }
         is_passed
     }
 
     /// Whether `node` is to get the reserved vote of a slot, but cannot get it yet.
-    pub(crate) fn awaits_succession(&self, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
+    pub(crate) fn awaits_vote_transfer(&self, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
         let slot_index = self.slot_index(slot);
         self.successor(env, slot_index) == Some(node)
-            && self.succession(env, slot_index, node) == Succession::Undecided
+            && self.succession(env, slot_index, node) == SuccessorCheck::Undecided
     }
 
     /// What is known about earlier instances of `successor` in the slot at `slot_index`.
-    fn succession(&self, env: &ShardEnv, slot_index: usize, successor: NodeId) -> Succession {
+    fn succession(&self, env: &ShardEnv, slot_index: usize, successor: NodeId) -> SuccessorCheck {
         let Context { members, me, now, .. } = &env.context;
-        let Some(group) = &self.local_slots[slot_index].group else { return Succession::Undecided };
+        let Some(group) = &self.local_slots[slot_index].group else {
+            return SuccessorCheck::Undecided;
+        };
         let until = |voter, epoch| members.bonds.valid_until(voter, epoch);
         let is_down =
             |voter: &NodeId| voter != me && !is_placeholder(*voter) && members.is_down(*voter);
         if !members.roll.wiped.contains(&successor) || group.leased_until(until) > now.moment {
-            Succession::Verified
+            SuccessorCheck::Verified
         } else if group.config().voters.iter().any(is_down) {
-            Succession::Unverified
+            SuccessorCheck::Unverified
         } else {
-            Succession::Undecided
+            SuccessorCheck::Undecided
         }
     }
 
@@ -93,7 +101,12 @@ impl Slots {
     /// requests its vote or opens a snapshot. A replica that missed a whole instance of this node
     /// mistakes it for the successor, and may lack writes that the true successor acknowledged.
     #[inline]
-    pub(super) fn distrusts(&self, env: &ShardEnv, from: NodeId, message: &SlotMessage) -> bool {
+    pub(super) fn distrusts_sender(
+        &self,
+        env: &ShardEnv,
+        from: NodeId,
+        message: &SlotMessage,
+    ) -> bool {
         let SlotMessage { slot, era, term, .. } = *message;
         let route = self.routes.get(slot);
         let is_outdated = |term| {
@@ -123,7 +136,8 @@ impl Slots {
 /// leader committed with an earlier instance of this node have no replica left to wait for.
 fn is_another_lost_node(context: &Context, node: NodeId) -> bool {
     let members = &context.members;
-    members.over.contains(&node) && members.holder_of(placeholder_for(node)) != Some(context.me)
+    members.over.contains(&node)
+        && members.vote_holder_of(placeholder_for(node)) != Some(context.me)
 }
 
 /// Whether a leader has a placeholder and an unreachable voter, so that only the successor can

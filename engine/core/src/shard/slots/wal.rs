@@ -34,40 +34,40 @@ const BACKLOG_DECAY_DIVISOR: u64 = 128;
 
 /// A shard's WAL state.
 #[derive(Debug)]
-pub(crate) struct Durability {
+pub(crate) struct WalState {
     pub(crate) wal: WalBuffer,
     /// The state replayed from the WAL, until the node enters its cluster.
     pub(crate) replay: Option<Replay>,
-    pub(crate) inactive: InactiveReplicas,
+    pub(crate) inactive_replicas: InactiveReplicas,
     /// Whether commands must check the disk's state, rather than only append their changes.
     needs_disk_check: bool,
     /// Messages to other nodes, each sent once the block with its sequence number is durable.
-    deferred: VecDeque<(u64, NodeId, SlotMessage)>,
+    messages_awaiting_fsync: VecDeque<(u64, NodeId, SlotMessage)>,
 }
 
-impl Durability {
+impl WalState {
     pub(crate) fn new(wal: WalBuffer, replay: Replay) -> Self {
         Self {
             wal,
             replay: Some(replay),
-            inactive: InactiveReplicas::default(),
+            inactive_replicas: InactiveReplicas::default(),
             needs_disk_check: true,
-            deferred: VecDeque::new(),
+            messages_awaiting_fsync: VecDeque::new(),
         }
     }
 
     /// Called after each change, which may have filled the WAL buffer.
     #[inline]
-    pub(super) fn check_backlog(&mut self) {
-        self.needs_disk_check |= self.wal.is_over_limit() || self.wal.has_unlogged_slots();
+    pub(super) fn update_needs_disk_check(&mut self) {
+        self.needs_disk_check |= self.wal.is_over_unsynced_limit() || self.wal.has_unlogged_slots();
     }
 
     /// Called for records from the slot's leader. The leader does not wait for this disk, so if the
     /// disk cannot take them, the slot becomes unlogged until its next checkpoint.
     #[inline]
     pub(super) fn on_follower_change(&mut self, slot: Slot, table: &Tables, records: &[u8]) {
-        if !self.wal.keeps_up() && !self.accepts_while_behind(table, records) {
-            self.wal.fall_behind(slot, table.bytes());
+        if !self.wal.is_disk_keeping_up() && !self.accepts_while_disk_lags(table, records) {
+            self.wal.suspend_logging(slot, table.bytes());
         }
     }
 
@@ -78,7 +78,7 @@ impl Durability {
     }
 
     #[cold]
-    fn accepts_while_behind(&self, table: &Tables, mut records: &[u8]) -> bool {
+    fn accepts_while_disk_lags(&self, table: &Tables, mut records: &[u8]) -> bool {
         match self.wal.fault() {
             None => self.wal.has_capacity_for(table.bytes()),
             Some(DiskFault::Full) => {
@@ -86,7 +86,7 @@ impl Durability {
                 matches!(
                     first,
                     Ok(Some((_, Record::Delete(_) | Record::Rename(_) | Record::Clear)))
-                ) && !self.wal.is_over_limit()
+                ) && !self.wal.is_over_unsynced_limit()
             }
             Some(_) => false,
         }
@@ -95,7 +95,7 @@ impl Durability {
     /// Whether a message acknowledges a change that must be durable first. During a disk fault it
     /// is sent anyway; otherwise a slot that needs this vote could not even change its voters.
     #[inline]
-    pub(super) fn must_defer(&self, message: &SlotMessage) -> bool {
+    pub(super) fn must_wait_for_fsync(&self, message: &SlotMessage) -> bool {
         self.is_unsynced(message.slot)
             && matches!(message.body, Body::Ack { member: true, .. })
             && self.wal.fault().is_none()
@@ -112,14 +112,15 @@ impl Durability {
         if self.wal.is_unlogged(message.slot) {
             self.wal.prioritize_checkpoint(message.slot);
         } else if !self.wal.is_behind() {
-            self.deferred.push_back((self.wal.request_sync(), to, message));
+            self.messages_awaiting_fsync.push_back((self.wal.request_sync(), to, message));
             self.send_durable_messages(peers);
         }
     }
 
     pub(super) fn send_durable_messages(&mut self, peers: &mut Peers) {
-        while let Some((_, to, message)) =
-            self.deferred.pop_front_if(|(block_seq, ..)| self.wal.has_synced(*block_seq))
+        while let Some((_, to, message)) = self
+            .messages_awaiting_fsync
+            .pop_front_if(|(block_seq, ..)| self.wal.has_synced(*block_seq))
         {
             peers.send(to, Lane::Ordinary, message);
         }
@@ -127,7 +128,7 @@ impl Durability {
 
     #[inline]
     fn is_unsynced(&self, slot: Slot) -> bool {
-        self.wal.synced_until(slot).is_some()
+        self.wal.last_durable_version(slot).is_some()
     }
 
     /// Whether the state of the disk allows a command to take the fast path.
@@ -139,16 +140,21 @@ impl Durability {
     /// The disk fault for which a request is refused, if any. A read is refused too if it would
     /// have to wait for a disk that is not writing.
     #[inline]
-    pub(super) fn refusal(&self, slot: Slot, kind: RequestKind, body: &[u8]) -> Option<DiskFault> {
+    pub(super) fn fault_refusing_request(
+        &self,
+        slot: Slot,
+        kind: RequestKind,
+        body: &[u8],
+    ) -> Option<DiskFault> {
         self.wal.fault().filter(|fault| {
             (*fault != DiskFault::Full || self.wal.is_unlogged(slot)) && self.is_unsynced(slot)
-                || any_command(kind, body, |command| self.refusal_of(command).is_some())
+                || any_command(kind, body, |command| self.fault_refusing_command(command).is_some())
         })
     }
 
     /// The disk fault for which a command is refused, if any. A full disk still allows deletes,
     /// which take less space than they save in the next WAL rewrite.
-    pub(super) fn refusal_of(&self, command: &Command) -> Option<DiskFault> {
+    pub(super) fn fault_refusing_command(&self, command: &Command) -> Option<DiskFault> {
         let deletes = |fault| fault == DiskFault::Full && command.only_deletes();
         self.wal.fault().filter(|fault| command.is_write() && !deletes(*fault))
     }
@@ -157,11 +163,11 @@ impl Durability {
     /// come from another node, or make a change so long that the check in the next turn would be
     /// too late.
     #[inline]
-    pub(super) fn must_wait(&self, work: &Work<'_>) -> bool {
+    pub(super) fn must_wait_for_disk(&self, work: &Work<'_>) -> bool {
         let wal = &self.wal;
-        (wal.is_over_limit() || wal.is_behind() || wal.awaits_checkpoint(work.head.slot))
+        (wal.is_over_unsynced_limit() || wal.is_behind() || wal.awaits_checkpoint(work.head.slot))
             && work.writes()
-            && self.refusal(work.head.slot, work.head.kind, work.body).is_none()
+            && self.fault_refusing_request(work.head.slot, work.head.kind, work.body).is_none()
     }
 
     /// Checks how far the disk is behind. Returns whether writes must wait in this or any other
@@ -170,26 +176,26 @@ impl Durability {
     pub(crate) fn begin_turn(&mut self, now: Now, shared: &[SharedCounters], index: u16) -> bool {
         let gauges = &shared[usize::from(index)].wal;
         let waits = self.wal.begin_turn(now);
-        if waits && gauges.delays_writes.get() == 0 {
-            gauges.delays.set(gauges.delays.get() + 1);
+        if waits && gauges.is_delaying_writes.get() == 0 {
+            gauges.backpressure_count.set(gauges.backpressure_count.get() + 1);
         }
         self.needs_disk_check = waits
             || self.wal.policy == SyncPolicy::Always
             || self.wal.fault().is_some()
             || self.wal.has_unlogged_slots();
-        gauges.delays_writes.set(waits.into());
-        shared.iter().any(|shared| shared.wal.delays_writes.get() != 0)
+        gauges.is_delaying_writes.set(waits.into());
+        shared.iter().any(|shared| shared.wal.is_delaying_writes.get() != 0)
     }
 
     pub(crate) fn publish(&self, gauges: &WalBufferGauges) {
         let is_late = self.wal.is_behind() || self.wal.has_overdue_unlogged_slots();
         let late = is_late.then_some(DiskFault::Stalled);
-        gauges.fault.set(self.wal.fault().or(late).map_or(0, DiskFault::metric_value));
+        gauges.fault_code.set(self.wal.fault().or(late).map_or(0, DiskFault::metric_value));
         gauges.lag_micros.set(self.wal.lag().as_micros() as u64);
         let remembered =
             gauges.backlog_bytes.get() / BACKLOG_DECAY_DIVISOR * (BACKLOG_DECAY_DIVISOR - 1);
         gauges.backlog_bytes.set(remembered.max(self.wal.unsynced_bytes() as u64));
-        gauges.durable_until.set(self.wal.durable_until().0);
+        gauges.durable_until_unix_millis.set(self.wal.durable_until_time().0);
     }
 }
 
@@ -222,12 +228,12 @@ impl Slots {
     /// durable.
     pub(crate) fn on_disk_status(&mut self, env: &mut ShardEnv, status: DiskStatus) {
         let Some(disk) = &mut self.feed.disk else { return };
-        let block_seq = disk.wal.handle_status(status);
+        let block_seq = disk.wal.on_disk_status(status);
         disk.send_durable_messages(&mut env.peers);
         while let Some(slot) =
             self.feed.disk.as_mut().and_then(|disk| disk.wal.unsynced_changes.pop(block_seq))
         {
-            self.acknowledge(env, self.slot_index(slot));
+            self.send_committed_replies(env, self.slot_index(slot));
         }
     }
 
@@ -241,7 +247,7 @@ impl Slots {
         if let Some(disk) = &mut self.feed.disk
             && disk.wal.is_unlogged(slot)
             && !disk.wal.has_incremental_checkpoint(slot)
-            && disk.wal.keeps_up()
+            && disk.wal.is_disk_keeping_up()
             && let Some(position) = local_slot.position()
         {
             disk.wal.write_checkpoint(&SlotState { slot, position, table: &local_slot.table });
@@ -254,7 +260,7 @@ impl Slots {
         let replicas = ShardReplicas {
             partition: self.partition,
             local_slots: &self.local_slots,
-            inactive: &disk.inactive,
+            inactive: &disk.inactive_replicas,
         };
         disk.wal.finish_snapshot_checkpoints(&replicas);
         disk.wal.flush();
@@ -270,12 +276,12 @@ impl Slots {
         let replicas = ShardReplicas {
             partition: self.partition,
             local_slots: &self.local_slots,
-            inactive: &disk.inactive,
+            inactive: &disk.inactive_replicas,
         };
         disk.wal.end_turn(context.now, &replicas);
-        context.published().wal.publish_held(
-            context.counters.tally.bytes() + disk.inactive.bytes(),
-            disk.inactive.len(),
+        context.published().wal.publish_replica_bytes(
+            context.counters.tally.bytes() + disk.inactive_replicas.bytes(),
+            disk.inactive_replicas.len(),
         );
     }
 }

@@ -10,17 +10,17 @@ pub(crate) const WATCHES_PER_GENERATION: usize = 1 << 15;
 impl Slots {
     /// Accounts for the keys that were just watched in the slot at `slot_index`.
     #[inline(never)]
-    pub(super) fn limit_watches(&mut self, slot_index: usize) {
+    pub(super) fn age_watches_if_over_limit(&mut self, slot_index: usize) {
         let Some(watches) = self.local_slots[slot_index].table.watches_mut() else { return };
-        self.watches_renewed += watches.take_renewed();
-        if self.watches_renewed < WATCHES_PER_GENERATION {
+        self.keys_watched_since_count += watches.take_renewed_count();
+        if self.keys_watched_since_count < WATCHES_PER_GENERATION {
             return;
         }
-        self.watches_renewed = 0;
-        if self.watch_records() > WATCHES_PER_GENERATION {
+        self.keys_watched_since_count = 0;
+        if self.watch_record_count() > WATCHES_PER_GENERATION {
             for local_slot in &mut self.local_slots {
                 if let Some(watches) = local_slot.table.watches_mut() {
-                    watches.age();
+                    watches.drop_stale_records();
                 }
                 local_slot.table.watches_mut().take_if(|watches| watches.len() == 0);
             }
@@ -28,7 +28,7 @@ impl Slots {
     }
 
     /// Number of records in all slots.
-    pub(crate) fn watch_records(&self) -> usize {
+    pub(crate) fn watch_record_count(&self) -> usize {
         self.local_slots
             .iter()
             .filter_map(|local_slot| local_slot.table.watches.as_ref())

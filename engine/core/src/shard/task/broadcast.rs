@@ -11,7 +11,7 @@ pub(crate) struct Broadcast {
     sum: i64,
     text: Vec<u8>,
     /// Slow log entries as (time, id, encoded entry).
-    entries: Vec<(i64, i64, Vec<u8>)>,
+    slowlog_entries: Vec<(i64, i64, Vec<u8>)>,
 }
 
 /// How the shards' answers become one reply.
@@ -22,15 +22,15 @@ pub(crate) enum ReplyFormat {
     Frames,
     Count,
     /// At most this many of the latest entries of all slow logs.
-    Latest(usize),
+    LatestSlowlogEntries(usize),
     Ok,
     /// OK if the sum is at least one, else the error "No such client".
-    AtLeastOne,
+    OkIfAnyClient,
 }
 
 impl Broadcast {
     pub(crate) fn new(shards: usize, format: ReplyFormat) -> Self {
-        Self { outstanding: shards, format, sum: 0, text: Vec::new(), entries: Vec::new() }
+        Self { outstanding: shards, format, sum: 0, text: Vec::new(), slowlog_entries: Vec::new() }
     }
 
     pub(super) fn on_answer(&mut self, answer: &[u8]) {
@@ -44,9 +44,9 @@ impl Broadcast {
             let mut numbers = value::array_items(entry).into_iter().flatten();
             let mut number = || numbers.next().and_then(value::integer).unwrap_or(0);
             let (id, at) = (number(), number());
-            self.entries.push((at, id, entry.to_vec()));
+            self.slowlog_entries.push((at, id, entry.to_vec()));
         }
-        self.entries.sort_unstable_by(|a, b| b.cmp(a));
+        self.slowlog_entries.sort_unstable_by(|a, b| b.cmp(a));
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -62,12 +62,12 @@ impl Broadcast {
             ReplyFormat::Frames => reply.raw(&self.text),
             ReplyFormat::Count => reply.integer(self.sum),
             ReplyFormat::Ok => reply.ok(),
-            ReplyFormat::Latest(count) => {
-                reply.array(self.entries.len().min(count));
-                self.entries.iter().take(count).for_each(|(.., entry)| reply.raw(entry));
+            ReplyFormat::LatestSlowlogEntries(count) => {
+                reply.array(self.slowlog_entries.len().min(count));
+                self.slowlog_entries.iter().take(count).for_each(|(.., entry)| reply.raw(entry));
             }
-            ReplyFormat::AtLeastOne if self.sum > 0 => reply.ok(),
-            ReplyFormat::AtLeastOne => reply.error("ERR No such client"),
+            ReplyFormat::OkIfAnyClient if self.sum > 0 => reply.ok(),
+            ReplyFormat::OkIfAnyClient => reply.error("ERR No such client"),
         }
     }
 }

@@ -9,16 +9,19 @@ use piccolo_store::WALK_BITS;
 
 /// The lowest bits of a short cursor. A long cursor can match them only in the first 32 slots,
 /// there once in half a million times, and never at the start of a slot.
-const MARK: u64 = 0x5_2d96;
-const MARK_BITS: u32 = 19;
+const SHORT_CURSOR_TAG: u64 = 0x5_2d96;
+const SHORT_CURSOR_TAG_BITS: u32 = 19;
 
 /// Bits of a short cursor: as many as a double holds exactly.
-const SHORT_BITS: u32 = 53;
+const SHORT_CURSOR_BITS: u32 = 53;
 
 /// Bits of a long cursor for the position within the slot: the top bits of a hash.
-const LONG_HASH_BITS: u32 = 48;
+const LONG_CURSOR_HASH_BITS: u32 = 48;
 
-const _: () = assert!(14 + WALK_BITS + MARK_BITS == SHORT_BITS && MARK >> MARK_BITS == 0);
+const _: () = assert!(
+    14 + WALK_BITS + SHORT_CURSOR_TAG_BITS == SHORT_CURSOR_BITS
+        && SHORT_CURSOR_TAG >> SHORT_CURSOR_TAG_BITS == 0
+);
 
 /// A position in the scan over all slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,21 +35,24 @@ pub(crate) struct Cursor {
 impl Cursor {
     /// Decodes a cursor from a client; zero is the start.
     pub(crate) fn decode(number: u64) -> Self {
-        if number >> SHORT_BITS == 0 && number & ((1 << MARK_BITS) - 1) == MARK {
-            let slot = (number >> (WALK_BITS + MARK_BITS)) as u16;
-            return Self { slot, hash: number >> MARK_BITS << (u64::BITS - WALK_BITS) };
+        if number >> SHORT_CURSOR_BITS == 0
+            && number & ((1 << SHORT_CURSOR_TAG_BITS) - 1) == SHORT_CURSOR_TAG
+        {
+            let slot = (number >> (WALK_BITS + SHORT_CURSOR_TAG_BITS)) as u16;
+            return Self { slot, hash: number >> SHORT_CURSOR_TAG_BITS << (u64::BITS - WALK_BITS) };
         }
-        let slot = (number >> LONG_HASH_BITS) as u16;
-        Self { slot, hash: number << (u64::BITS - LONG_HASH_BITS) }
+        let slot = (number >> LONG_CURSOR_HASH_BITS) as u16;
+        Self { slot, hash: number << (u64::BITS - LONG_CURSOR_HASH_BITS) }
     }
 
     /// Encodes the cursor for a client. Set `short` if every node can decode short cursors.
     pub(super) fn encode(self, short: bool) -> u64 {
         let slot = u64::from(self.slot);
         if short {
-            (slot << WALK_BITS | self.hash >> (u64::BITS - WALK_BITS)) << MARK_BITS | MARK
+            (slot << WALK_BITS | self.hash >> (u64::BITS - WALK_BITS)) << SHORT_CURSOR_TAG_BITS
+                | SHORT_CURSOR_TAG
         } else {
-            slot << LONG_HASH_BITS | self.hash >> (u64::BITS - LONG_HASH_BITS)
+            slot << LONG_CURSOR_HASH_BITS | self.hash >> (u64::BITS - LONG_CURSOR_HASH_BITS)
         }
     }
 }

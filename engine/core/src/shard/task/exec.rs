@@ -19,7 +19,7 @@ use super::Task;
 use super::cross_slot::CrossSlot;
 use super::slot_request::{SlotRequest, command, is_error};
 use super::split::Split;
-use super::transaction::{Queued, Watched, version_requests};
+use super::transaction::{QueuedCommand, WatchedKey, version_requests};
 
 const PARTLY_EXECUTED: &str = "UNKNOWN the transaction may have been executed in only some of its \
     slots. Read the keys before you retry.";
@@ -30,7 +30,7 @@ pub(crate) type LocalReply = (usize, Vec<u8>);
 #[derive(Debug)]
 enum Step {
     /// Check that the watched keys still have their versions.
-    Check,
+    CheckWatchedKeys,
     /// Run one transaction per slot, with the commands at these queue positions.
     PerSlot(BTreeMap<Slot, Vec<usize>>),
     /// Run one command that spans several slots.
@@ -40,8 +40,8 @@ enum Step {
 /// A running transaction.
 #[derive(Debug)]
 pub(crate) struct Exec {
-    queue: Vec<Queued>,
-    watched: Vec<Watched>,
+    queue: Vec<QueuedCommand>,
+    watched: Vec<WatchedKey>,
     /// The slot of all commands and watched keys, if they share one. The watched keys are then
     /// checked there, atomically with the commands.
     only_slot: Option<Slot>,
@@ -50,7 +50,7 @@ pub(crate) struct Exec {
     outstanding: usize,
     replies: Vec<Vec<u8>>,
     /// Number of per-slot transactions and multi-slot commands. Each succeeds or fails separately.
-    parts: usize,
+    part_count: usize,
     aborted: bool,
     /// Some slot has executed a write of the transaction, or may have.
     may_have_written: bool,
@@ -59,17 +59,17 @@ pub(crate) struct Exec {
     error: Option<Vec<u8>>,
     resp3: bool,
     /// The database that a queued SELECT switches to if the transaction executes.
-    pub(crate) selects: Option<Database>,
+    pub(crate) database_to_select: Option<Database>,
 }
 
 impl Exec {
     /// `multi_slot_task` builds the task for a queued command that spans several slots.
     pub(crate) fn new(
-        queue: Vec<Queued>,
-        watched: Vec<Watched>,
+        queue: Vec<QueuedCommand>,
+        watched: Vec<WatchedKey>,
         local: Vec<LocalReply>,
         resp3: bool,
-        mut multi_slot_task: impl FnMut(&Queued) -> Option<Task>,
+        mut multi_slot_task: impl FnMut(&QueuedCommand) -> Option<Task>,
     ) -> Self {
         let mut replies = vec![Vec::new(); queue.len()];
         let (mut steps, mut info_steps) = (VecDeque::new(), Vec::new());
@@ -97,13 +97,13 @@ impl Exec {
         if !per_slot.is_empty() {
             steps.push_back(Step::PerSlot(per_slot));
         }
-        let parts = steps
+        let part_count = steps
             .iter()
             .map(|step| if let Step::PerSlot(per_slot) = step { per_slot.len() } else { 1 });
-        let parts = parts.sum();
+        let part_count = part_count.sum();
         let only_slot = single_slot(&steps, &watched);
         if only_slot.is_none() && !watched.is_empty() {
-            steps.push_front(Step::Check);
+            steps.push_front(Step::CheckWatchedKeys);
         }
         // INFO counts keys last: at its queue position it would split an atomic transaction.
         steps.extend(info_steps);
@@ -115,19 +115,19 @@ impl Exec {
             running: None,
             outstanding: 0,
             replies,
-            parts,
+            part_count,
             aborted: false,
             may_have_written: false,
             is_client_gone: false,
             error: None,
             resp3,
-            selects: None,
+            database_to_select: None,
         }
     }
 
     /// The client's new database, if the transaction has executed a SELECT.
-    pub(crate) fn selected(&self) -> Option<Database> {
-        self.selects.filter(|_| !self.aborted && self.error.is_none())
+    pub(crate) fn selected_database(&self) -> Option<Database> {
+        self.database_to_select.filter(|_| !self.aborted && self.error.is_none())
     }
 
     pub(super) fn writes(&self) -> bool {
@@ -142,7 +142,7 @@ impl Exec {
             |step| !matches!(step, Step::MultiSlot(at, _) if !self.queue[*at].command.is_write()),
         );
         if let Some(split) = self.running_split() {
-            split.keep_no_values();
+            split.discard_values();
         }
     }
 
@@ -184,7 +184,7 @@ impl Exec {
             }
             let Some(step) = self.steps.pop_front() else { return Vec::new() };
             let requests = match &step {
-                Step::Check => version_requests(&self.watched),
+                Step::CheckWatchedKeys => version_requests(&self.watched),
                 Step::PerSlot(per_slot) => self.transaction_requests(per_slot),
                 Step::MultiSlot(..) => Vec::new(),
             };
@@ -227,7 +227,7 @@ impl Exec {
             }
             body.extend_from_slice(bytes);
         };
-        for Watched { key, database, version } in watched {
+        for WatchedKey { key, database, version } in watched {
             add(*database, &command(&[b"EXPECT", key, version.packed().to_string().as_bytes()]));
         }
         queued().for_each(|queued| add(queued.database, &queued.body));
@@ -239,10 +239,10 @@ impl Exec {
         match &mut self.running {
             Some(Step::MultiSlot(_, task)) => return task.on_answer(part, answer),
             // A nil reply would make the client retry, and hide the outage.
-            Some(Step::Check) if is_error(answer) => {
+            Some(Step::CheckWatchedKeys) if is_error(answer) => {
                 self.error.get_or_insert_with(|| answer.to_vec());
             }
-            Some(Step::Check) => {
+            Some(Step::CheckWatchedKeys) => {
                 let version = self.watched[part as usize].version.packed();
                 let same = value::integer(answer).is_some_and(|now| now as u64 == version);
                 self.aborted |= !same;
@@ -250,13 +250,14 @@ impl Exec {
             Some(Step::PerSlot(per_slot)) => {
                 let Some(positions) = per_slot.values().nth(part as usize) else { return };
                 let writes = positions.iter().any(|at| self.queue[*at].command.is_write());
-                if let Some(error) = execabort_reason(answer).filter(|_| self.parts > 1) {
+                if let Some(error) = execabort_reason(answer).filter(|_| self.part_count > 1) {
                     // Other slots may have executed their commands, so only this slot's commands
                     // fail.
                     for position in positions {
                         self.replies[*position].clone_from(&error);
                     }
-                } else if self.parts > 1 && ReplyErrorKind::of(answer) == Some(ReplyErrorKind::Disk)
+                } else if self.part_count > 1
+                    && ReplyErrorKind::of(answer) == Some(ReplyErrorKind::Disk)
                 {
                     for position in positions {
                         self.replies[*position] = answer.to_vec();
@@ -264,7 +265,7 @@ impl Exec {
                 } else if is_error(answer) {
                     let is_refusal =
                         ReplyErrorKind::of(answer).is_some_and(ReplyErrorKind::is_refusal);
-                    self.may_have_written |= writes && self.parts > 1 && !is_refusal;
+                    self.may_have_written |= writes && self.part_count > 1 && !is_refusal;
                     self.error.get_or_insert_with(|| answer.to_vec());
                 } else if let Some(items) = value::array_items(answer) {
                     self.may_have_written |= writes;
@@ -291,8 +292,8 @@ impl Exec {
         }
         if let Some(error) = &self.error {
             // Any other error lets the client repeat what some slots have executed.
-            let is_partial =
-                self.may_have_written && ReplyErrorKind::of(error) != Some(ReplyErrorKind::Unknown);
+            let is_partial = self.may_have_written
+                && ReplyErrorKind::of(error) != Some(ReplyErrorKind::OutcomeUnknown);
             return if is_partial { reply.error(PARTLY_EXECUTED) } else { reply.raw(error) };
         }
         reply.array(self.replies.len());
@@ -302,8 +303,8 @@ impl Exec {
 
 /// The task for a queued command with keys in several slots. If it is split per slot, its reply is
 /// limited to `bytes_max`.
-pub(crate) fn multi_key_task(queued: &Queued, bytes_max: usize) -> Option<Task> {
-    let Queued { command, database, .. } = *queued;
+pub(crate) fn multi_key_task(queued: &QueuedCommand, bytes_max: usize) -> Option<Task> {
+    let QueuedCommand { command, database, .. } = *queued;
     with_args(queued, |args| {
         Some(if let Place::Split(_, merge) = command.place {
             Task::Split(Split::new(command, merge, database, args, &Lender::default(), bytes_max))
@@ -315,14 +316,14 @@ pub(crate) fn multi_key_task(queued: &Queued, bytes_max: usize) -> Option<Task> 
 }
 
 /// The slot of all commands and watched keys, if they share one.
-fn single_slot(steps: &VecDeque<Step>, watched: &[Watched]) -> Option<Slot> {
+fn single_slot(steps: &VecDeque<Step>, watched: &[WatchedKey]) -> Option<Slot> {
     let (Some(Step::PerSlot(per_slot)), 1) = (steps.front(), steps.len()) else { return None };
     let (&slot, 1) = (per_slot.keys().next()?, per_slot.len()) else { return None };
     watched.iter().all(|watched| watched.slot() == slot).then_some(slot)
 }
 
 /// Parses a queued command, which was complete when it was queued, and passes on its arguments.
-pub(crate) fn with_args<R>(queued: &Queued, use_args: impl FnOnce(&Args<'_>) -> R) -> R {
+pub(crate) fn with_args<R>(queued: &QueuedCommand, use_args: impl FnOnce(&Args<'_>) -> R) -> R {
     let mut spans: Vec<Span> = Vec::new();
     let parsed = piccolo_resp::parse::Parser::new(piccolo_resp::parse::Limits::default()).next(
         &queued.body,
@@ -344,16 +345,16 @@ mod tests {
 
     const UNAVAILABLE: &str = "-CLUSTERDOWN no leader. Nothing was changed; try again.\r\n";
 
-    fn incr(key: &[u8]) -> Queued {
+    fn incr(key: &[u8]) -> QueuedCommand {
         let (body, mut spans) = (command(&[b"INCR", key]), Vec::new());
         Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
         let command = resolve(&Args::new(&body, &spans)).unwrap();
         let (slot, database) = (Some(slot_of(key)), Database::FIRST);
-        Queued { command, slot, body, database, reply: Vec::new() }
+        QueuedCommand { command, slot, body, database, reply: Vec::new() }
     }
 
     /// The reply to EXEC, if its first requests get these answers.
-    fn reply(watched: Vec<Watched>, answers: &[&str]) -> String {
+    fn reply(watched: Vec<WatchedKey>, answers: &[&str]) -> String {
         let mut exec = Exec::new(vec![incr(b"a"), incr(b"b")], watched, vec![], false, |_| None);
         assert_eq!(exec.poll().len(), answers.len());
         (0..).zip(answers).for_each(|(part, answer)| exec.on_answer(part, answer.as_bytes()));
@@ -365,7 +366,8 @@ mod tests {
 
     #[test]
     fn a_watched_key_that_cannot_be_checked_fails_exec_with_the_error() {
-        let key = Watched { key: b"k".into(), database: Database::FIRST, version: Version::ZERO };
+        let key =
+            WatchedKey { key: b"k".into(), database: Database::FIRST, version: Version::ZERO };
         assert_eq!(reply(vec![key], &[UNAVAILABLE]), UNAVAILABLE);
     }
 

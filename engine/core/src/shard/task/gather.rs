@@ -18,10 +18,10 @@ use piccolo_schema::link::RequestKind;
 use super::slot_request::{SlotRequest, command};
 
 /// Maximum slots queried at once. Each may send up to the whole remaining size budget.
-const IN_FLIGHT_MAX: usize = 4;
+const SLOTS_IN_FLIGHT_MAX: usize = 4;
 
 /// Sources up to this size are fetched right away, without comparing the sizes of the slots.
-const SMALL_LOAD: TransferSize = TransferSize { elements: 512, bytes: 32 << 10 };
+const SMALL_SOURCES_SIZE_MAX: TransferSize = TransferSize { elements: 512, bytes: 32 << 10 };
 
 /// A running command that gathers its sources.
 #[derive(Debug)]
@@ -101,16 +101,16 @@ impl Gather {
         let is_answered = self.unsent_parts.is_empty() && self.outstanding == 0;
         let requests = match &mut self.stage {
             Stage::Sizing if is_answered => {
-                self.choose_home();
+                self.choose_executing_part();
                 return self.poll();
             }
             Stage::Fetching if is_answered => {
                 self.stage = Stage::Executing;
-                vec![self.home_request()]
+                vec![self.execution_request()]
             }
             Stage::Sizing | Stage::Fetching => {
                 let later =
-                    self.unsent_parts.len().saturating_sub(IN_FLIGHT_MAX - self.outstanding);
+                    self.unsent_parts.len().saturating_sub(SLOTS_IN_FLIGHT_MAX - self.outstanding);
                 self.unsent_parts
                     .split_off(later)
                     .into_iter()
@@ -149,7 +149,8 @@ impl Gather {
 
     fn fetch(&self, part: usize) -> SlotRequest<'static> {
         let ((slot, keys), args) = (&self.parts[part], self.args.args());
-        let budget = if matches!(self.stage, Stage::Sizing) { SMALL_LOAD } else { self.budget };
+        let budget =
+            if matches!(self.stage, Stage::Sizing) { SMALL_SOURCES_SIZE_MAX } else { self.budget };
         let [elements, bytes] = [budget.elements, budget.bytes].map(|it| it.to_string());
         let mut words = vec![&b"GATHER.GET"[..], elements.as_bytes(), bytes.as_bytes()];
         words.extend(keys.iter().map(|index| args.get(*index)));
@@ -188,13 +189,13 @@ impl Gather {
         }
     }
 
-    fn choose_home(&mut self) {
+    fn choose_executing_part(&mut self) {
         self.home = self.large_parts.pop_last().map_or(self.home, |(_, part)| part);
         self.unsent_parts.extend(self.large_parts.iter().map(|(_, part)| part));
         self.stage = Stage::Fetching;
     }
 
-    fn home_request(&mut self) -> SlotRequest<'static> {
+    fn execution_request(&mut self) -> SlotRequest<'static> {
         let (home, args) = (self.parts[self.home].0, self.args.args());
         let write = self.destination.is_some_and(|(slot, _)| slot == home);
         let mut body = Vec::new();

@@ -26,25 +26,35 @@ const REQUEST_HEAD: &[u8] = b"*2\r\n$14\r\nSHARD.KEYSPACE\r\n";
 #[derive(Debug)]
 pub(crate) struct KeyspaceInfo {
     /// The text that precedes the lines of the databases.
-    head: String,
+    preceding_text: String,
     /// Disjoint sets of slots that are yet to be counted. Each has one request in flight at most.
-    groups: Vec<SlotSet>,
+    slot_groups: Vec<SlotSet>,
     /// Indices of the groups whose next request is due.
-    due: Vec<usize>,
+    groups_to_request: Vec<usize>,
     counts: KeyCounts,
     uncounted_slots: usize,
 }
 
 impl KeyspaceInfo {
     /// `groups` has the slots of each leader. `uncounted_slots` have no leader that can be queried.
-    pub(crate) fn new(head: String, groups: Vec<SlotSet>, uncounted_slots: usize) -> Self {
-        let due = (0..groups.len()).collect();
-        Self { head, groups, due, counts: KeyCounts::default(), uncounted_slots }
+    pub(crate) fn new(
+        preceding_text: String,
+        slot_groups: Vec<SlotSet>,
+        uncounted_slots: usize,
+    ) -> Self {
+        let groups_to_request = (0..slot_groups.len()).collect();
+        Self {
+            preceding_text,
+            slot_groups,
+            groups_to_request,
+            counts: KeyCounts::default(),
+            uncounted_slots,
+        }
     }
 
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        let requests = self.due.drain(..).filter_map(|index| {
-            let slots = &self.groups[index];
+        let requests = self.groups_to_request.drain(..).filter_map(|index| {
+            let slots = &self.slot_groups[index];
             Some(SlotRequest {
                 part: index as u32,
                 slot: slots.first_from(0)?,
@@ -58,11 +68,11 @@ impl KeyspaceInfo {
     }
 
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        let slots = &mut self.groups[part as usize];
+        let slots = &mut self.slot_groups[part as usize];
         let before = slots.len();
         self.counts.add_answer(answer).for_each(|slot| slots.remove(slot));
         if slots.len() < before {
-            self.due.push(part as usize);
+            self.groups_to_request.push(part as usize);
         } else {
             // The leader failed. Trying its other slots would add a timeout for each.
             self.uncounted_slots += before;
@@ -71,14 +81,14 @@ impl KeyspaceInfo {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.groups.iter().all(SlotSet::is_empty)
+        self.slot_groups.iter().all(SlotSet::is_empty)
     }
 
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
-        let Self { head, counts, .. } = self;
+        let Self { preceding_text, counts, .. } = self;
         let text = match self.uncounted_slots {
-            0 => format!("{head}{counts}"),
-            slots => format!("{head}{counts}piccolo_uncounted_slots:{slots}\r\n"),
+            0 => format!("{preceding_text}{counts}"),
+            slots => format!("{preceding_text}{counts}piccolo_uncounted_slots:{slots}\r\n"),
         };
         reply.verbatim(*b"txt", &text);
     }
@@ -90,10 +100,10 @@ pub(crate) struct DatabaseCounts {
     /// As DBSIZE counts them: with expired keys that are not deleted yet.
     pub(crate) keys: u64,
     /// Keys with a time to live.
-    pub(crate) expiring: u64,
+    pub(crate) keys_with_ttl: u64,
     /// How many of those were sampled, and the sum of their times to live.
-    pub(crate) samples: u64,
-    pub(crate) sampled_millis: u64,
+    pub(crate) ttl_samples: u64,
+    pub(crate) sampled_ttl_sum_millis: u64,
 }
 
 /// The counts of each database that has keys, by its number.
@@ -113,7 +123,7 @@ impl KeyCounts {
     }
 
     /// The slots that a request names.
-    pub(crate) fn requested(body: &[u8]) -> impl Iterator<Item = Slot> {
+    pub(crate) fn requested_slots(body: &[u8]) -> impl Iterator<Item = Slot> {
         slots_in(body.strip_prefix(REQUEST_HEAD).and_then(value::bulk).unwrap_or_default())
     }
 
@@ -122,8 +132,9 @@ impl KeyCounts {
         reply.array(1 + 5 * self.0.len());
         reply.bulk(&bitmap(counted));
         for (&number, counts) in &self.0 {
-            let DatabaseCounts { keys, expiring, samples, sampled_millis } = *counts;
-            for field in [number, keys, expiring, samples, sampled_millis] {
+            let DatabaseCounts { keys, keys_with_ttl, ttl_samples, sampled_ttl_sum_millis } =
+                *counts;
+            for field in [number, keys, keys_with_ttl, ttl_samples, sampled_ttl_sum_millis] {
                 reply.integer(i64::try_from(field).unwrap_or(i64::MAX));
             }
         }
@@ -134,12 +145,13 @@ impl KeyCounts {
         let mut items = value::array_items(answer).into_iter().flatten();
         let counted = items.next().and_then(value::bulk).unwrap_or_default();
         let fields: Vec<u64> = items.filter_map(value::integer).map(i64::unsigned_abs).collect();
-        for &[number, keys, expiring, samples, sampled_millis] in fields.as_chunks().0 {
+        for &[number, keys, expiring, samples, sampled_ttl_sum_millis] in fields.as_chunks().0 {
             let sum = self.0.entry(number).or_default();
             sum.keys = sum.keys.saturating_add(keys);
-            sum.expiring = sum.expiring.saturating_add(expiring);
-            sum.samples = sum.samples.saturating_add(samples);
-            sum.sampled_millis = sum.sampled_millis.saturating_add(sampled_millis);
+            sum.keys_with_ttl = sum.keys_with_ttl.saturating_add(expiring);
+            sum.ttl_samples = sum.ttl_samples.saturating_add(samples);
+            sum.sampled_ttl_sum_millis =
+                sum.sampled_ttl_sum_millis.saturating_add(sampled_ttl_sum_millis);
         }
         slots_in(counted)
     }
@@ -149,9 +161,10 @@ impl KeyCounts {
 impl fmt::Display for KeyCounts {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|(number, counts)| {
-            let DatabaseCounts { keys, expiring, samples, sampled_millis } = *counts;
-            let average = sampled_millis / samples.max(1);
-            write!(out, "db{number}:keys={keys},expires={expiring},avg_ttl={average}\r\n")
+            let DatabaseCounts { keys, keys_with_ttl, ttl_samples, sampled_ttl_sum_millis } =
+                *counts;
+            let average = sampled_ttl_sum_millis / ttl_samples.max(1);
+            write!(out, "db{number}:keys={keys},expires={keys_with_ttl},avg_ttl={average}\r\n")
         })
     }
 }

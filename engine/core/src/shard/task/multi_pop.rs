@@ -15,15 +15,15 @@ pub(crate) struct MultiPop {
     args: OwnedArgs,
     database: Database,
     /// Argument indices of the keys not tried yet. The options follow them.
-    keys: Range<usize>,
+    untried_keys: Range<usize>,
     is_in_flight: bool,
 }
 
 impl MultiPop {
     pub(super) fn new(database: Database, args: OwnedArgs) -> Self {
-        let keys = keys_after_count(&args.args(), 1)
+        let untried_keys = keys_after_count(&args.args(), 1)
             .expect("a command with an invalid key count is routed to one slot");
-        Self { args, database, keys, is_in_flight: false }
+        Self { args, database, untried_keys, is_in_flight: false }
     }
 
     pub(super) fn poll(&mut self) -> Option<SlotRequest<'static>> {
@@ -31,9 +31,9 @@ impl MultiPop {
             return None;
         }
         let (args, database) = (self.args.args(), self.database);
-        let key = args.get(self.keys.next()?);
+        let key = args.get(self.untried_keys.next()?);
         let mut words = vec![args.get(0), b"1", key];
-        words.extend((self.keys.end..args.len()).map(|index| args.get(index)));
+        words.extend((self.untried_keys.end..args.len()).map(|index| args.get(index)));
         let (slot, body) = (database.home(key), command(&words).into());
         Some(SlotRequest { part: 0, slot, database, kind: RequestKind::Command, write: true, body })
     }
@@ -41,6 +41,6 @@ impl MultiPop {
     /// Handles an answer. Returns whether it is the final reply.
     pub(super) fn on_answer(&mut self, answer: &[u8]) -> bool {
         self.is_in_flight = false;
-        self.keys.is_empty() || is_error(answer) || value::array_items(answer).is_some()
+        self.untried_keys.is_empty() || is_error(answer) || value::array_items(answer).is_some()
     }
 }

@@ -86,7 +86,7 @@ impl ScriptTexts {
             (TextOperation::Fetch(_, text), _) => *text = value::bulk(answer).map(Arc::from),
             // This node has cached the script, and a full store must not prevent a lock's release.
             (_, None | Some(ReplyErrorKind::OutOfMemory | ReplyErrorKind::Disk)) => {}
-            (_, Some(ReplyErrorKind::Unknown)) if !self.is_retried => {
+            (_, Some(ReplyErrorKind::OutcomeUnknown)) if !self.is_retried => {
                 (self.outstanding, self.is_retried) = (None, true);
             }
             _ => self.error = Some(answer.to_vec()),

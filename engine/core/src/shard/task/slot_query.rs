@@ -56,13 +56,13 @@ impl SlotQuery {
             keys_count: 0,
         };
         if !is_done {
-            task.request_from(b"0");
+            task.request_page_from(b"0");
         }
         task
     }
 
     /// Requests the count, or the next page of keys from `hash` on, so that each step is bounded.
-    fn request_from(&mut self, hash: &[u8]) {
+    fn request_page_from(&mut self, hash: &[u8]) {
         let body = match self.query {
             SlotQueryKind::Count => command(&[b"SLOT.COUNT"]),
             SlotQueryKind::Keys(count) => {
@@ -112,7 +112,7 @@ impl SlotQuery {
             && self.keys_count < count
         {
             self.is_done = false;
-            self.request_from(hash);
+            self.request_page_from(hash);
         }
     }
 

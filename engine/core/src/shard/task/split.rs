@@ -19,7 +19,7 @@ use super::slot_request::{SlotRequest, error_of_one_slot, is_error};
 const TURN_KEYS_MAX: usize = 2048;
 
 /// Maximum bytes of the array header before the values of a reply.
-const HEADER_BYTES_MAX: usize = 24;
+const ARRAY_HEADER_BYTES_MAX: usize = 24;
 
 /// A command split per slot. Each part is atomic in its slot; the whole command is not.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(crate) struct Split {
     values: Values,
     error: Option<Vec<u8>>,
     /// Keys that may still be handled in this turn.
-    keys_left: usize,
+    turn_keys_left: usize,
     /// The task has already requested the next turn.
     needs_next_turn: bool,
 }
@@ -55,7 +55,7 @@ struct Part {
     slot: Slot,
     keys: usize,
     /// The arguments in RESP; after the answer, their values.
-    words: Vec<u8>,
+    args_or_values_resp: Vec<u8>,
     /// Bytes of the values that are already copied into the reply.
     merged_bytes: usize,
 }
@@ -68,7 +68,7 @@ struct Values {
     /// The limit for `bytes`.
     bytes_max: usize,
     reply: Vec<u8>,
-    written: usize,
+    merged_count: usize,
 }
 
 impl Split {
@@ -95,7 +95,7 @@ impl Split {
             sum: 0,
             values: Values { bytes_max, ..Values::default() },
             error: None,
-            keys_left: TURN_KEYS_MAX,
+            turn_keys_left: TURN_KEYS_MAX,
             needs_next_turn: false,
         }
     }
@@ -104,7 +104,7 @@ impl Split {
         self.command.is_write()
     }
 
-    pub(super) fn keep_no_values(&mut self) {
+    pub(super) fn discard_values(&mut self) {
         self.values.bytes_max = 0;
     }
 
@@ -115,7 +115,7 @@ impl Split {
 
     /// Renews the work budget for a new turn.
     pub(super) fn begin_turn(&mut self) {
-        (self.keys_left, self.needs_next_turn) = (TURN_KEYS_MAX, false);
+        (self.turn_keys_left, self.needs_next_turn) = (TURN_KEYS_MAX, false);
     }
 
     /// Whether the task must be polled in the next turn even if no answer arrives. Returns true
@@ -123,7 +123,7 @@ impl Split {
     pub(super) fn needs_next_turn(&mut self) -> bool {
         let can_send = self.has_unsent_parts() && self.keys_in_flight < TURN_KEYS_MAX;
         let waits = self.args.is_none() && self.outstanding > 0 && !can_send;
-        let needs_next_turn = self.keys_left == 0 && !waits && !self.is_done();
+        let needs_next_turn = self.turn_keys_left == 0 && !waits && !self.is_done();
         needs_next_turn && !std::mem::replace(&mut self.needs_next_turn, true)
     }
 
@@ -131,7 +131,7 @@ impl Split {
         self.assign_keys();
         let mut requests = Vec::new();
         while self.args.is_none()
-            && self.keys_left > 0
+            && self.turn_keys_left > 0
             && self.keys_in_flight < TURN_KEYS_MAX
             && self.has_unsent_parts()
         {
@@ -148,22 +148,27 @@ impl Split {
         let Some(args) = &self.args else { return };
         let (args, step) = (args.args(), usize::from(self.command.keys.step.max(1)));
         let (from, to) =
-            (self.key_parts.len(), self.keys.min(self.key_parts.len() + self.keys_left));
+            (self.key_parts.len(), self.keys.min(self.key_parts.len() + self.turn_keys_left));
         for key_index in from..to {
             let index = usize::from(self.command.keys.first) + key_index * step;
             let slot = slot_of(args.get(index));
             let next = self.parts.len() as u16;
             let part = *self.slots.entry(slot).or_insert(next);
             if part == next {
-                self.parts.push(Part { slot, keys: 0, words: Vec::new(), merged_bytes: 0 });
+                self.parts.push(Part {
+                    slot,
+                    keys: 0,
+                    args_or_values_resp: Vec::new(),
+                    merged_bytes: 0,
+                });
             }
-            let Part { keys, words, .. } = &mut self.parts[usize::from(part)];
-            let mut words = Reply::new(words, false);
+            let Part { keys, args_or_values_resp, .. } = &mut self.parts[usize::from(part)];
+            let mut words = Reply::new(args_or_values_resp, false);
             (index..index + step).for_each(|index| words.bulk(args.get(index)));
             *keys += 1;
             self.key_parts.push(part);
         }
-        self.keys_left -= to - from;
+        self.turn_keys_left -= to - from;
         if to == self.keys {
             self.args = None;
         }
@@ -172,15 +177,15 @@ impl Split {
     /// The request for the next slot.
     fn next_request(&mut self) -> SlotRequest<'static> {
         let step = usize::from(self.command.keys.step.max(1));
-        let Part { slot, keys, words, .. } = &mut self.parts[self.parts_sent];
-        let mut body = Vec::with_capacity(words.len() + 64);
+        let Part { slot, keys, args_or_values_resp, .. } = &mut self.parts[self.parts_sent];
+        let mut body = Vec::with_capacity(args_or_values_resp.len() + 64);
         let mut head = Reply::new(&mut body, false);
         head.array(1 + *keys * step);
         head.bulk(self.command.name.as_bytes());
-        head.raw(&std::mem::take(words));
+        head.raw(&std::mem::take(args_or_values_resp));
         let (part, slot, write) = (self.parts_sent as u32, *slot, self.command.is_write());
-        (self.keys_left, self.keys_in_flight) =
-            (self.keys_left.saturating_sub(*keys), self.keys_in_flight + *keys);
+        (self.turn_keys_left, self.keys_in_flight) =
+            (self.turn_keys_left.saturating_sub(*keys), self.keys_in_flight + *keys);
         (self.parts_sent, self.outstanding) = (self.parts_sent + 1, self.outstanding + 1);
         SlotRequest {
             part,
@@ -197,7 +202,9 @@ impl Split {
         self.keys_in_flight -= self.parts[part as usize].keys;
         if is_error(answer) {
             // An unknown outcome takes precedence over a refusal.
-            if self.error.is_none() || ReplyErrorKind::of(answer) == Some(ReplyErrorKind::Unknown) {
+            if self.error.is_none()
+                || ReplyErrorKind::of(answer) == Some(ReplyErrorKind::OutcomeUnknown)
+            {
                 let is_partial = self.writes() && self.parts.len() > 1;
                 let error = if is_partial { error_of_one_slot(answer) } else { answer.to_vec() };
                 self.error = Some(error);
@@ -217,28 +224,32 @@ impl Split {
             let mut error = Vec::new();
             Reply::new(&mut error, false).too_long(self.values.bytes_max);
             self.error.get_or_insert(error);
-            self.parts.iter_mut().for_each(|part| part.words = Vec::new());
+            self.parts.iter_mut().for_each(|part| part.args_or_values_resp = Vec::new());
         } else if let Some(head) = answer.iter().position(|byte| *byte == b'\n') {
-            self.parts[part as usize].words = answer[head + 1..].to_vec();
+            self.parts[part as usize].args_or_values_resp = answer[head + 1..].to_vec();
         }
     }
 
     /// Appends the next values to the reply. Each part has its values in the order of its keys.
     fn merge_values(&mut self) {
-        let Values { bytes, reply, written, .. } = &mut self.values;
+        let Values { bytes, reply, merged_count, .. } = &mut self.values;
         if reply.is_empty() {
-            reply.reserve_exact(*bytes + HEADER_BYTES_MAX);
+            reply.reserve_exact(*bytes + ARRAY_HEADER_BYTES_MAX);
             Reply::new(reply, false).array(self.keys);
         }
-        let next = self.keys.min(*written + self.keys_left);
-        for part in &self.key_parts[*written..next] {
-            let Part { words, merged_bytes, .. } = &mut self.parts[usize::from(*part)];
-            let value = value::skip(&words[*merged_bytes..]).ok().flatten().unwrap_or_default();
-            reply.extend_from_slice(&words[*merged_bytes..*merged_bytes + value]);
+        let next = self.keys.min(*merged_count + self.turn_keys_left);
+        for part in &self.key_parts[*merged_count..next] {
+            let Part { args_or_values_resp, merged_bytes, .. } =
+                &mut self.parts[usize::from(*part)];
+            let value = value::skip(&args_or_values_resp[*merged_bytes..])
+                .ok()
+                .flatten()
+                .unwrap_or_default();
+            reply.extend_from_slice(&args_or_values_resp[*merged_bytes..*merged_bytes + value]);
             *merged_bytes += value;
         }
-        self.keys_left -= next - *written;
-        *written = next;
+        self.turn_keys_left -= next - *merged_count;
+        *merged_count = next;
         if next == self.keys {
             self.parts = Vec::new();
             self.parts_sent = 0;
@@ -256,7 +267,7 @@ impl Split {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        let merged = self.merge != Merge::Values || self.values.written == self.keys;
+        let merged = self.merge != Merge::Values || self.values.merged_count == self.keys;
         self.is_answered() && (merged || self.error.is_some())
     }
 

@@ -18,7 +18,7 @@ use super::cursor::Cursor;
 use super::slot_request::{SlotRequest, command, error_of_one_slot, is_error};
 
 /// Maximum slots queried at once.
-const WINDOW_SLOTS: u16 = 256;
+const WINDOW_SLOTS_MAX: u16 = 256;
 
 /// Maximum slots that one SCAN with a filter visits, if there are more keys than slots. It might
 /// otherwise examine all keys and return none.
@@ -51,7 +51,7 @@ pub(crate) struct Scan {
     /// Approximate number of keys per slot.
     pub(crate) keys_per_slot: usize,
     /// Whether every node can decode short cursors.
-    pub(crate) short: bool,
+    pub(crate) allows_short_cursor: bool,
 }
 
 /// A running request to every slot.
@@ -60,15 +60,15 @@ pub(crate) struct Sweep {
     kind: SweepKind,
     database: Database,
     /// The slots to query; `None` means all.
-    only: Option<SlotSet>,
+    only_slots: Option<SlotSet>,
     /// The next slot to query; `Slot::COUNT` after the last.
     next: u16,
     slots_queried: u16,
     outstanding: usize,
     /// The current window's answers by slot, for SCAN, where their order matters.
     answers: BTreeMap<u16, Vec<u8>>,
-    total: i64,
-    keys: Vec<u8>,
+    db_size: i64,
+    keys_resp: Vec<u8>,
     keys_count: usize,
     /// Where the next SCAN call resumes; `None` if the scan is complete.
     next_cursor: Option<Cursor>,
@@ -77,19 +77,19 @@ pub(crate) struct Sweep {
 }
 
 impl Sweep {
-    pub(crate) fn new(kind: SweepKind, database: Database, only: Option<SlotSet>) -> Self {
+    pub(crate) fn new(kind: SweepKind, database: Database, only_slots: Option<SlotSet>) -> Self {
         let database = if matches!(kind, SweepKind::FlushAll) { Database::FIRST } else { database };
         let next = if let SweepKind::Scan(scan) = &kind { scan.from.slot } else { 0 };
         Self {
             kind,
             database,
-            only: database.slot().map(|slot| std::iter::once(slot).collect()).or(only),
+            only_slots: database.slot().map(|slot| std::iter::once(slot).collect()).or(only_slots),
             next,
             slots_queried: 0,
             outstanding: 0,
             answers: BTreeMap::new(),
-            total: 0,
-            keys: Vec::new(),
+            db_size: 0,
+            keys_resp: Vec::new(),
             keys_count: 0,
             next_cursor: None,
             finished: false,
@@ -113,13 +113,14 @@ impl Sweep {
             self.finished = true;
             return Vec::new();
         }
-        let window = self.window().min(Slot::COUNT - self.slots_queried.min(Slot::COUNT));
-        if window == 0 {
+        let window_slots =
+            self.window_slots().min(Slot::COUNT - self.slots_queried.min(Slot::COUNT));
+        if window_slots == 0 {
             self.finished = true;
             return Vec::new();
         }
         let requests: Vec<SlotRequest<'static>> =
-            (0..window).filter_map(|_| self.next_request()).collect();
+            (0..window_slots).filter_map(|_| self.next_request()).collect();
         self.outstanding = requests.len();
         if requests.is_empty() {
             // None of the remaining slots is in `only`.
@@ -128,15 +129,15 @@ impl Sweep {
         requests
     }
 
-    fn window(&self) -> u16 {
+    fn window_slots(&self) -> u16 {
         match &self.kind {
             SweepKind::Scan(scan) => {
                 let expected = (scan.count / scan.keys_per_slot.max(1)).min(63) as u16 + 1;
                 // The longer a page takes to fill, the more slots are queried in one round trip.
-                expected.max(self.slots_queried / 4).min(WINDOW_SLOTS)
+                expected.max(self.slots_queried / 4).min(WINDOW_SLOTS_MAX)
             }
             SweepKind::RandomKey { .. } => 32,
-            _ => WINDOW_SLOTS,
+            _ => WINDOW_SLOTS_MAX,
         }
     }
 
@@ -149,7 +150,7 @@ impl Sweep {
             };
             let slot = Slot::new(number).filter(|_| self.next < Slot::COUNT)?;
             self.next += 1;
-            if self.only.as_ref().is_none_or(|only| only.contains(slot)) {
+            if self.only_slots.as_ref().is_none_or(|only_slots| only_slots.contains(slot)) {
                 break slot;
             }
         };
@@ -194,17 +195,17 @@ impl Sweep {
             return;
         }
         match self.kind {
-            SweepKind::DbSize => self.total += value::integer(answer).unwrap_or(0),
+            SweepKind::DbSize => self.db_size += value::integer(answer).unwrap_or(0),
             SweepKind::FlushDb | SweepKind::FlushAll => {}
             SweepKind::Keys { .. } => {
                 for item in value::array_items(answer).into_iter().flatten() {
-                    self.keys.extend_from_slice(item);
+                    self.keys_resp.extend_from_slice(item);
                     self.keys_count += 1;
                 }
             }
             SweepKind::RandomKey { .. } => {
                 if value::bulk(answer).is_some() {
-                    (self.keys, self.finished) = (answer.to_vec(), true);
+                    (self.keys_resp, self.finished) = (answer.to_vec(), true);
                 }
             }
             SweepKind::Scan(_) => {
@@ -212,13 +213,13 @@ impl Sweep {
             }
         }
         if self.outstanding == 0 && matches!(self.kind, SweepKind::Scan(_)) {
-            self.join_window();
+            self.merge_window_answers();
         }
     }
 
     /// Merges a window's answers in slot order, up to the wanted count or the page size. The next
     /// call queries the remaining slots again.
-    fn join_window(&mut self) {
+    fn merge_window_answers(&mut self) {
         let SweepKind::Scan(Scan { count, ref filter, keys_per_slot, .. }) = self.kind else {
             return;
         };
@@ -227,14 +228,14 @@ impl Sweep {
             let mut parts = value::array_items(&answer).into_iter().flatten();
             let next = parts.next().and_then(value::bulk).and_then(parse_u64);
             for item in parts.next().and_then(value::array_items).into_iter().flatten() {
-                self.keys.extend_from_slice(item);
+                self.keys_resp.extend_from_slice(item);
                 self.keys_count += 1;
             }
             self.next_cursor = match next {
                 Some(hash) => Some(Cursor { slot: number, hash }),
                 None => (number + 1 < Slot::COUNT).then_some(Cursor { slot: number + 1, hash: 0 }),
             };
-            let full = self.keys_count >= count || self.keys.len() >= PAGE_BYTES_MAX;
+            let full = self.keys_count >= count || self.keys_resp.len() >= PAGE_BYTES_MAX;
             if next.is_some() || full {
                 self.finished = true;
                 break;
@@ -249,20 +250,21 @@ impl Sweep {
             return reply.raw(error);
         }
         match self.kind {
-            SweepKind::DbSize => reply.integer(self.total),
+            SweepKind::DbSize => reply.integer(self.db_size),
             SweepKind::FlushDb | SweepKind::FlushAll => reply.ok(),
-            SweepKind::RandomKey { .. } if self.keys.is_empty() => reply.null(),
-            SweepKind::RandomKey { .. } => reply.raw(&self.keys),
+            SweepKind::RandomKey { .. } if self.keys_resp.is_empty() => reply.null(),
+            SweepKind::RandomKey { .. } => reply.raw(&self.keys_resp),
             SweepKind::Keys { .. } => {
                 reply.array(self.keys_count);
-                reply.raw(&self.keys);
+                reply.raw(&self.keys_resp);
             }
-            SweepKind::Scan(Scan { short, .. }) => {
-                let cursor = self.next_cursor.map_or(0, |cursor| cursor.encode(short));
+            SweepKind::Scan(Scan { allows_short_cursor, .. }) => {
+                let cursor =
+                    self.next_cursor.map_or(0, |cursor| cursor.encode(allows_short_cursor));
                 reply.array(2);
                 reply.bulk(cursor.to_string().as_bytes());
                 reply.array(self.keys_count);
-                reply.raw(&self.keys);
+                reply.raw(&self.keys_resp);
             }
         }
     }

@@ -12,17 +12,17 @@ use piccolo_schema::link::RequestKind;
 use super::slot_request::{SlotRequest, command, is_error};
 
 /// Memory overhead per watched key, assuming that tree nodes are half empty.
-pub(crate) const WATCHED_BYTES: usize = 2 * size_of::<Watched>() + 16;
+pub(crate) const WATCHED_KEY_OVERHEAD_BYTES: usize = 2 * size_of::<WatchedKey>() + 16;
 
 /// Maximum bytes of commands that MULTI queues.
 pub(crate) const TRANSACTION_BYTES_MAX: usize = 64 << 20;
 
 /// Memory overhead per queued command.
-const QUEUED_BYTES: usize = size_of::<Queued>() + 16;
+const QUEUED_COMMAND_OVERHEAD_BYTES: usize = size_of::<QueuedCommand>() + 16;
 
 /// A command queued by MULTI.
 #[derive(Debug)]
-pub(crate) struct Queued {
+pub(crate) struct QueuedCommand {
     pub(crate) command: &'static Command,
     /// The slot of all its keys; `None` if it has no keys or they are in several slots.
     pub(crate) slot: Option<Slot>,
@@ -36,18 +36,18 @@ pub(crate) struct Queued {
 /// The commands that MULTI has queued.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
-    pub(crate) commands: Vec<Queued>,
+    pub(crate) commands: Vec<QueuedCommand>,
     pub(crate) bytes: usize,
     /// A command could not be queued, so EXEC will fail.
     pub(crate) failed: bool,
     /// The database of the last queued SELECT.
-    pub(crate) selected: Option<Database>,
+    pub(crate) selected_database: Option<Database>,
 }
 
 impl Transaction {
     /// Approximate memory use in bytes.
-    pub(crate) fn kept_bytes(&self) -> usize {
-        self.bytes + self.commands.len() * QUEUED_BYTES
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes + self.commands.len() * QUEUED_COMMAND_OVERHEAD_BYTES
     }
 
     /// Makes EXEC fail, and frees the queued commands.
@@ -58,13 +58,13 @@ impl Transaction {
 
 /// A key under WATCH and the token that its leader returned, in the form of a version.
 #[derive(Clone, Debug)]
-pub(crate) struct Watched {
+pub(crate) struct WatchedKey {
     pub(crate) key: Vec<u8>,
     pub(crate) database: Database,
     pub(crate) version: Version,
 }
 
-impl Watched {
+impl WatchedKey {
     pub(super) fn slot(&self) -> Slot {
         self.database.home(&self.key)
     }
@@ -79,8 +79,8 @@ pub(crate) struct WatchList {
 
 impl WatchList {
     /// Adds keys. A key that is already watched keeps its first version.
-    pub(crate) fn add(&mut self, keys: Vec<Watched>) {
-        for Watched { key, database, version } in keys {
+    pub(crate) fn add(&mut self, keys: Vec<WatchedKey>) {
+        for WatchedKey { key, database, version } in keys {
             let bytes = key.len();
             if let Entry::Vacant(vacant) = self.keys.entry((database, key)) {
                 vacant.insert(version);
@@ -95,20 +95,20 @@ impl WatchList {
     }
 
     /// Approximate memory use in bytes.
-    pub(crate) fn kept_bytes(&self) -> usize {
-        self.key_bytes + self.len() * WATCHED_BYTES
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.key_bytes + self.len() * WATCHED_KEY_OVERHEAD_BYTES
     }
 
     /// All watched keys, sorted.
-    pub(crate) fn into_keys(self) -> Vec<Watched> {
-        let watched = |((database, key), version)| Watched { key, database, version };
+    pub(crate) fn into_keys(self) -> Vec<WatchedKey> {
+        let watched = |((database, key), version)| WatchedKey { key, database, version };
         self.keys.into_iter().map(watched).collect()
     }
 }
 
 /// The requests for the current versions of `keys`.
-pub(super) fn version_requests(keys: &[Watched]) -> Vec<SlotRequest<'static>> {
-    let request = |(part, watched): (usize, &Watched)| SlotRequest {
+pub(super) fn version_requests(keys: &[WatchedKey]) -> Vec<SlotRequest<'static>> {
+    let request = |(part, watched): (usize, &WatchedKey)| SlotRequest {
         part: part as u32,
         slot: watched.slot(),
         database: watched.database,
@@ -122,14 +122,14 @@ pub(super) fn version_requests(keys: &[Watched]) -> Vec<SlotRequest<'static>> {
 /// A running WATCH: fetches from each key's leader a token for the key's current state.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    pub(crate) keys: Vec<Watched>,
+    pub(crate) keys: Vec<WatchedKey>,
     is_sent: bool,
     outstanding: usize,
     pub(crate) error: Option<Vec<u8>>,
 }
 
 impl Watch {
-    pub(crate) fn new(keys: Vec<Watched>) -> Self {
+    pub(crate) fn new(keys: Vec<WatchedKey>) -> Self {
         Self { outstanding: keys.len(), keys, is_sent: false, error: None }
     }
 
@@ -168,14 +168,14 @@ mod tests {
     #[test]
     fn a_key_is_watched_once_with_its_first_version() {
         let mut list = WatchList::default();
-        let at = |key: &[u8], seq| Watched {
+        let at = |key: &[u8], seq| WatchedKey {
             key: key.to_vec(),
             database: Database::FIRST,
             version: Version::unpacked(seq),
         };
         list.add(vec![at(b"b", 1), at(b"a", 2), at(b"b", 1)]);
         list.add(vec![at(b"b", 3), at(b"c", 3)]);
-        assert_eq!(list.kept_bytes(), 3 * (1 + WATCHED_BYTES));
+        assert_eq!(list.memory_bytes(), 3 * (1 + WATCHED_KEY_OVERHEAD_BYTES));
         let keys = list.into_keys();
         let watched: Vec<_> = keys.iter().map(|w| (&w.key[..], w.version.packed())).collect();
         assert_eq!(watched, [(&b"a"[..], 2), (b"b", 1), (b"c", 3)]);

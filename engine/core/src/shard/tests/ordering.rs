@@ -121,7 +121,7 @@ fn a_full_queue_is_executed_before_the_request_that_does_not_fit() {
         (shard.slots.slot_index(slot()), Requester { shard: 0, address: NO_REQUEST });
     assert!(
         shard.slots.local_slots[slot_index]
-            .hold(&work(b"k", RequestKind::Command, &first), requester)
+            .hold_request(&work(b"k", RequestKind::Command, &first), requester)
     );
     serve(&mut shard, NO_REQUEST, &work(b"k", RequestKind::Command, &second));
     shard.turn();
@@ -230,7 +230,8 @@ fn a_read_is_not_retried_past_a_write() {
         Lane::Ordinary,
     );
     cluster.retry();
-    let errors = [ClusterError::ReadLost, ClusterError::Unknown].map(|error| format!("-{error}"));
+    let errors =
+        [ClusterError::ReadLost, ClusterError::OutcomeUnknown].map(|error| format!("-{error}"));
     assert_replies(&mut cluster, client, &[&errors[0], &errors[1], "$1", "1"]);
 }
 

@@ -22,7 +22,7 @@ fn fill(cluster: &mut Cluster, client: Connection, key: &str) {
 
 /// Bytes that `A` sends to other nodes for these semicolon-separated commands.
 fn sent_for(cluster: &mut Cluster, client: Connection, commands: &str) -> u64 {
-    let sent = |it: &mut Cluster| it.shard(A).env.context.counters.sent[Proto::Peer as usize];
+    let sent = |it: &mut Cluster| it.shard(A).env.context.counters.sent_bytes[Proto::Peer as usize];
     let (before, last) = (sent(cluster), cluster.group(A).last());
     for command in commands.split("; ") {
         cluster.send(client, &command.split(' ').collect::<Vec<_>>());

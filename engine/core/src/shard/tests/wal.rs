@@ -197,7 +197,7 @@ impl Follower {
     fn is_reported_slow(&self) -> bool {
         let gauges = &self.shard.env.context.published().wal;
         self.shard.slots.feed.disk.as_ref().unwrap().publish(gauges);
-        gauges.fault.get() == DiskFault::Stalled.metric_value()
+        gauges.fault_code.get() == DiskFault::Stalled.metric_value()
     }
 
     fn in_memory(&self) -> u64 {
@@ -216,7 +216,7 @@ impl Follower {
 
     fn lead(&mut self) {
         let slot_index = self.shard.slots.slot_index(slot());
-        self.shard.slots.recover(&mut self.shard.env, slot_index, (Era::FIRST, TERM));
+        self.shard.slots.recover_in_new_era(&mut self.shard.env, slot_index, (Era::FIRST, TERM));
     }
 }
 
@@ -228,7 +228,7 @@ fn a_large_snapshot_is_logged_once_within_the_bound_while_changes_follow() {
         for _ in 0..100 {
             follower.run(1);
             assert!(!follower.is_reported_slow());
-            assert!(!follower.shard.slots.feed.disk.as_ref().unwrap().wal.is_over_limit());
+            assert!(!follower.shard.slots.feed.disk.as_ref().unwrap().wal.is_over_unsynced_limit());
         }
         follower.settle();
         assert_eq!((follower.checkpoints(), follower.on_disk()), (1, follower.in_memory()));

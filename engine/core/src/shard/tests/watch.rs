@@ -119,7 +119,7 @@ fn records_are_bounded_and_a_key_without_its_record_still_aborts() {
         let keys: Vec<_> = (0..1024).map(|key| format!("{{k}}{batch}:{key}")).collect();
         node.run(&format!("WATCH {}; UNWATCH", keys.join(" ")));
     }
-    let records = node.shards[1].slots.watch_records();
+    let records = node.shards[1].slots.watch_record_count();
     assert!(records <= 2 * WATCHES_PER_GENERATION, "{records} records");
     node.run("SET k 1; DEL k");
     assert!(!node.commits("k"));

@@ -8,12 +8,12 @@ use piccolo_store::LONG_VALUE_BYTES_MIN;
 
 /// Spare capacity after the announced length of a long command, so that options after the value
 /// cause no reallocation.
-const OPTIONS_BYTES: usize = 256;
+const TRAILING_OPTIONS_RESERVE_BYTES: usize = 256;
 
 /// Bytes that are allocated up front for a command that announces at least as many. Beyond that,
 /// the buffer grows to [`GROWTH_FACTOR`] times the bytes received: a client can announce any length
 /// without sending it.
-const UPFRONT_BYTES_MAX: usize = 1 << 20;
+const UPFRONT_RESERVE_BYTES_MAX: usize = 1 << 20;
 const GROWTH_FACTOR: usize = 8;
 
 /// Bytes that were received and are not consumed yet.
@@ -21,10 +21,10 @@ const GROWTH_FACTOR: usize = 8;
 pub(crate) struct Inbox {
     bytes: Vec<u8>,
     /// Replaces `bytes` while the buffer is lent, so that others can keep references into it.
-    lent: Bytes,
+    shared_buffer: Bytes,
     start: usize,
     /// The first unread command is long and not consumed yet, and capacity is reserved for it.
-    is_long: bool,
+    has_long_command: bool,
     /// Capacity that stays allocated while the buffer is empty.
     kept_capacity: usize,
     /// Range of the last executed command while it is still in the buffer, for the slow log.
@@ -63,15 +63,15 @@ impl Inbox {
     }
 
     /// Whether the first unread command is long.
-    pub(crate) fn is_long(&self) -> bool {
-        self.is_long
+    pub(crate) fn has_long_command(&self) -> bool {
+        self.has_long_command
     }
 
     /// Bytes that the next read may add: for a long command, only the free reserved capacity. Zero
     /// once that is full; if the command is still incomplete, [`Self::reserve_command`] reserves
     /// more.
     pub(crate) fn read_limit(&self) -> usize {
-        if self.is_long { self.bytes.capacity() - self.bytes.len() } else { usize::MAX }
+        if self.has_long_command { self.bytes.capacity() - self.bytes.len() } else { usize::MAX }
     }
 
     /// Reserves capacity for a command of at least `bytes`, including those already received, so
@@ -81,15 +81,15 @@ impl Inbox {
             return;
         }
         self.compact();
-        self.is_long = bytes >= LONG_VALUE_BYTES_MIN;
+        self.has_long_command = bytes >= LONG_VALUE_BYTES_MIN;
         let (received, capacity) = (self.bytes.len(), self.bytes.capacity());
         if received == capacity {
-            let allowed = bytes.min(UPFRONT_BYTES_MAX.max(GROWTH_FACTOR * received));
+            let allowed = bytes.min(UPFRONT_RESERVE_BYTES_MAX.max(GROWTH_FACTOR * received));
             // Reserve exactly what one long value needs. A command with many short arguments
             // announces only the next argument, so grow geometrically in that case.
             let has_many_args = bytes - received < received / 16;
-            let new_capacity =
-                allowed.max(if has_many_args { capacity / 2 * 3 } else { 0 }) + OPTIONS_BYTES;
+            let new_capacity = allowed.max(if has_many_args { capacity / 2 * 3 } else { 0 })
+                + TRAILING_OPTIONS_RESERVE_BYTES;
             self.bytes.reserve_exact(new_capacity - received);
         }
     }
@@ -98,8 +98,8 @@ impl Inbox {
     /// at once.
     pub(crate) fn reserve_frame(&mut self, bytes: usize) {
         // Reads of a long frame are limited to the capacity, so one condition must decide both.
-        self.is_long = bytes >= LONG_VALUE_BYTES_MIN;
-        if self.is_long && bytes > self.bytes.capacity() - self.start {
+        self.has_long_command = bytes >= LONG_VALUE_BYTES_MIN;
+        if self.has_long_command && bytes > self.bytes.capacity() - self.start {
             self.compact();
             self.bytes.reserve_exact(bytes - self.bytes.len());
         }
@@ -108,25 +108,25 @@ impl Inbox {
     /// Lends the buffer to the code that executes long commands, until [`Self::take_back`]. `None`
     /// if the buffer is short or has much unused capacity, which a reference to a value would keep
     /// allocated too.
-    pub(crate) fn lend(&mut self) -> Option<Bytes> {
+    pub(crate) fn share_buffer(&mut self) -> Option<Bytes> {
         let (bytes, capacity) = (self.bytes.len(), self.bytes.capacity());
         if bytes < LONG_VALUE_BYTES_MIN || capacity - bytes > bytes / 16 {
             return None;
         }
-        self.lent = Bytes::from(std::mem::take(&mut self.bytes));
-        Some(self.lent.clone())
+        self.shared_buffer = Bytes::from(std::mem::take(&mut self.bytes));
+        Some(self.shared_buffer.clone())
     }
 
     /// Ends the loan. Borrowers that keep a value have taken their own references by now.
-    pub(crate) fn take_back(&mut self) {
-        let lent = std::mem::take(&mut self.lent);
-        if lent.is_empty() {
+    pub(crate) fn unshare_buffer(&mut self) {
+        let shared_buffer = std::mem::take(&mut self.shared_buffer);
+        if shared_buffer.is_empty() {
             return;
         }
         if self.start == 0 {
-            self.bytes = Vec::from(lent);
+            self.bytes = Vec::from(shared_buffer);
         } else {
-            self.bytes = lent[self.start..].to_vec();
+            self.bytes = shared_buffer[self.start..].to_vec();
             (self.start, self.last_range) = (0, (0, 0));
         }
     }
@@ -134,7 +134,7 @@ impl Inbox {
     #[inline]
     pub(crate) fn consume(&mut self, bytes: usize) {
         self.start += bytes;
-        self.is_long = false;
+        self.has_long_command = false;
         if self.start == self.bytes.len() && self.bytes.capacity() > self.kept_capacity {
             self.clear();
             self.bytes.shrink_to(self.kept_capacity);
@@ -160,7 +160,7 @@ impl Inbox {
 
     #[inline]
     fn buffer(&self) -> &[u8] {
-        if self.lent.is_empty() { &self.bytes } else { &self.lent }
+        if self.shared_buffer.is_empty() { &self.bytes } else { &self.shared_buffer }
     }
 
     fn compact(&mut self) {
@@ -205,11 +205,15 @@ mod tests {
             let whole = bytes + 60;
             let (_, reallocations) = receive_command(&mut inbox, whole, |_| whole);
             assert!(reallocations <= 6, "{reallocations} of {bytes}");
-            assert!(inbox.read_limit() <= OPTIONS_BYTES, "{} are free", inbox.read_limit());
+            assert!(
+                inbox.read_limit() <= TRAILING_OPTIONS_RESERVE_BYTES,
+                "{} are free",
+                inbox.read_limit()
+            );
             inbox.extend(&vec![0; inbox.read_limit()]);
             assert_eq!(inbox.read_limit(), 0, "the command is complete");
-            assert!(inbox.lend().is_some());
-            inbox.take_back();
+            assert!(inbox.share_buffer().is_some());
+            inbox.unshare_buffer();
             inbox.consume(whole);
             assert_eq!(inbox.read_limit(), usize::MAX);
         }
@@ -220,7 +224,10 @@ mod tests {
         let mut inbox = Inbox::new(8 << 10);
         inbox.extend(&[0; 100]);
         inbox.reserve_command(64 << 20);
-        assert_eq!(inbox.bytes.capacity(), UPFRONT_BYTES_MAX + OPTIONS_BYTES);
+        assert_eq!(
+            inbox.bytes.capacity(),
+            UPFRONT_RESERVE_BYTES_MAX + TRAILING_OPTIONS_RESERVE_BYTES
+        );
     }
 
     /// Tests lengths near the threshold for long frames, also after another frame.

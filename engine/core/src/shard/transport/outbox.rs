@@ -50,7 +50,7 @@ impl Outbox {
     }
 
     /// Bytes of memory attributed to this buffer, including its share of shared values.
-    pub(crate) fn own_bytes(&self) -> usize {
+    pub(crate) fn attributed_memory_bytes(&self) -> usize {
         self.bytes.len()
             + self.chunks.iter().map(|chunk| chunk.value.charged_bytes()).sum::<usize>()
     }

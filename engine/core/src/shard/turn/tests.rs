@@ -105,7 +105,8 @@ fn writes_in_a_borrowed_sibling_are_counted_at_once_and_not_forwarded() {
 fn few_commands_are_parsed_after_a_waiting_command() {
     let mut shard = leader(Now::default());
     let client = connect(&mut shard);
-    let ahead = |shard: &mut Shard| shard.clients.connections.session(client).unwrap().read_ahead;
+    let ahead =
+        |shard: &mut Shard| shard.clients.connections.session(client).unwrap().read_ahead_commands;
     let (waits, fast) = (task::command(&[b"MGET", b"a", b"b"]), task::command(&[b"GET", b"a"]));
     assert_eq!(ahead(&mut shard), 128);
     shard.received(client, &waits.repeat(10));

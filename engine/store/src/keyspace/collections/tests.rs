@@ -75,7 +75,7 @@ proptest! {
             let mut keyspace = Keyspace::new(&mut leader, hasher, now, version, Some(&mut changes));
             change(&mut keyspace, action, key % keys, number);
             receive(&mut follower, &changes.records);
-            receive(&mut staged, &changes.behind_cursor(&leader, &hasher, cursor));
+            receive(&mut staged, &changes.records_behind_cursor(&leader, &hasher, cursor));
             let mut chunk = Vec::new();
             let next = leader.write_chunk(&hasher, cursor, 100, &mut chunk);
             receive(&mut staged, &chunk);

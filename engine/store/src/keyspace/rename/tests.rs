@@ -134,7 +134,11 @@ fn a_snapshot_ends_equal_wherever_the_renames_of_a_change_cross_its_cursor() {
                 (0..=rng.below(4)).for_each(|_| step(keyspace, &mut rng));
             });
             renames_inside += usize::from(changes.has_rename && cursor.place > 0);
-            receive(&mut staged, hasher, &changes.behind_cursor(&group.leader, &hasher, cursor));
+            receive(
+                &mut staged,
+                hasher,
+                &changes.records_behind_cursor(&group.leader, &hasher, cursor),
+            );
             let mut chunk = Vec::new();
             let next = group.leader.write_chunk(&hasher, cursor, 3000, &mut chunk);
             receive(&mut staged, hasher, &chunk);

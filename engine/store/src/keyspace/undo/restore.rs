@@ -1,6 +1,6 @@
 //! Rollback: applies the steps of an undo log in reverse order.
 
-use super::{OldValue, Step, UndoLog};
+use super::{OldValue, UndoLog, UndoStep};
 use crate::collection::OwnedCollection;
 use crate::keyspace::Keyspace;
 use crate::record::Patch;
@@ -24,13 +24,13 @@ impl Keyspace<'_> {
 
 /// `moving` carries a large collection back from the target of a move to its source.
 fn restore(
-    step: Step,
+    step: UndoStep,
     log: &mut UndoLog,
     tables: &mut Tables,
     hasher: KeyHasher,
     moving: &mut Option<OwnedCollection>,
 ) {
-    let Step { database, hash, key, expires, version, old } = step;
+    let UndoStep { database, hash, key, expires, version, old } = step;
     let (key, after_key) = log.arena[key.start..].split_at(key.len());
     let entry = Entry { expires, ..Entry::new(key, b"", version) };
     let table = tables.select(database);
@@ -62,7 +62,8 @@ fn restore(
             table.put_collection(hash, key, collection, expires, version);
         }
         OldValue::Cleared => {
-            *table = log.cleared.pop().expect("every `Cleared` step has saved tables").selected;
+            *table =
+                log.cleared_tables.pop().expect("every `Cleared` step has saved tables").selected;
         }
     }
 }

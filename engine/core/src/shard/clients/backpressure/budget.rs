@@ -13,20 +13,20 @@ pub(crate) const QUEUE_OUT_OF_MEMORY: &str =
     "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// The budget of a node without a memory limit.
-const BYTES_WITHOUT_MEMORY_LIMIT: usize = 1 << 30;
+const BUDGET_BYTES_WITHOUT_MEMORY_LIMIT: usize = 1 << 30;
 
 /// The minimum budget: enough for eight clients with full output buffers.
-const BYTES_MIN: usize = REPLY_BYTES_MAX;
+const BUDGET_BYTES_MIN: usize = REPLY_BYTES_MAX;
 
 /// The budget is the node's memory limit divided by this.
 const MEMORY_LIMIT_DIVISOR: usize = 8;
 
 /// A client's memory is counted only from this size on. Most clients use less, which is negligible.
-pub(crate) const COUNTED_BYTES_MIN: usize = 16 << 10;
+pub(crate) const CHARGED_CLIENT_BYTES_MIN: usize = 16 << 10;
 
 /// One shard's view of the memory that the node's clients use.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct ClientMemoryBudget {
     shared: Arc<[SharedCounters]>,
     index: u16,
     /// Overrides [`Self::bytes_max`].
@@ -37,7 +37,7 @@ pub(crate) struct Budget {
     pub(crate) release: MemoryRelease,
 }
 
-impl Budget {
+impl ClientMemoryBudget {
     /// The budget as seen by shard `index`, whose clients use nothing yet.
     pub(crate) fn new(shared: Arc<[SharedCounters]>, index: u16) -> Self {
         Self {
@@ -57,8 +57,8 @@ impl Budget {
             return given;
         }
         match self.shared[usize::from(self.index)].memory_bytes_max.get() as usize {
-            0 => BYTES_WITHOUT_MEMORY_LIMIT,
-            entries => (entries / MEMORY_LIMIT_DIVISOR).max(BYTES_MIN),
+            0 => BUDGET_BYTES_WITHOUT_MEMORY_LIMIT,
+            entries => (entries / MEMORY_LIMIT_DIVISOR).max(BUDGET_BYTES_MIN),
         }
     }
 
@@ -72,7 +72,7 @@ impl Budget {
     /// cannot. A client below the counting threshold is never refused, whatever other clients leave
     /// unread.
     pub(crate) fn can_queue(&self, before: usize, more: usize) -> bool {
-        before + more < COUNTED_BYTES_MIN || self.bytes() + more <= self.bytes_max() / 2
+        before + more < CHARGED_CLIENT_BYTES_MIN || self.bytes() + more <= self.bytes_max() / 2
     }
 
     /// Bytes left in the budget.
@@ -81,12 +81,12 @@ impl Budget {
     }
 
     /// Sets a client's `charge` to `bytes`.
-    pub(crate) fn charge(&mut self, charge: &mut Option<Charge>, bytes: usize) {
+    pub(crate) fn charge(&mut self, charge: &mut Option<BudgetCharge>, bytes: usize) {
         let before = charge.as_ref().map_or(0, |charge| charge.bytes);
         if bytes == 0 {
             *charge = None;
         } else {
-            let new = || Charge { shared: self.shared.clone(), index: self.index, bytes: 0 };
+            let new = || BudgetCharge { shared: self.shared.clone(), index: self.index, bytes: 0 };
             charge.get_or_insert_with(new).set(bytes);
         }
         self.is_overdrawn |= bytes > before && self.bytes() > self.bytes_max();
@@ -96,13 +96,13 @@ impl Budget {
 
 /// A client's bytes, which count towards the budget until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Charge {
+pub(crate) struct BudgetCharge {
     shared: Arc<[SharedCounters]>,
     index: u16,
     bytes: usize,
 }
 
-impl Charge {
+impl BudgetCharge {
     fn set(&mut self, bytes: usize) {
         let counted = &self.shared[usize::from(self.index)].clients_bytes;
         counted.set(counted.get() + bytes as u64 - self.bytes as u64);
@@ -110,7 +110,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for BudgetCharge {
     fn drop(&mut self) {
         self.set(0);
     }

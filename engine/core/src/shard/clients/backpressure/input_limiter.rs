@@ -14,10 +14,10 @@ use crate::shard::transport::inbox::Inbox;
 
 /// Bytes of incomplete long commands per node, divided among its shards, at which each shard reads
 /// only one. Half of the default maximum value size.
-const NODE_BYTES_MAX: usize = 32 << 20;
+const NODE_UPLOAD_BYTES_MAX: usize = 32 << 20;
 
 /// The minimum share of one shard, however many shards there are.
-const SHARD_BYTES_MIN: usize = 8 << 20;
+const SHARD_UPLOAD_LIMIT_BYTES_MIN: usize = 8 << 20;
 
 /// Bytes that the only connection being read must send per [`PROGRESS_INTERVAL`] while others wait:
 /// 0.2 MiB per second.
@@ -34,15 +34,15 @@ pub(crate) struct InputLimiter {
     bytes: usize,
     uploads: BTreeMap<ConnectionId, Upload>,
     /// Number of long commands so far.
-    count: u64,
+    uploads_started: u64,
     active: Option<ActiveUpload>,
 }
 
 #[derive(Debug)]
 struct Upload {
-    received: usize,
+    received_bytes: usize,
     /// Order of arrival: older commands have smaller numbers.
-    number: u64,
+    arrival_seq: u64,
 }
 
 /// The only connection that is read while the limit is exceeded.
@@ -50,25 +50,27 @@ struct Upload {
 struct ActiveUpload {
     connection_id: ConnectionId,
     /// Bytes that must have arrived by `until`.
-    bytes: usize,
-    until: Moment,
+    required_bytes: usize,
+    deadline: Moment,
 }
 
 impl InputLimiter {
     /// The limiter for one of `shards` shards.
     pub(crate) fn new(shards: u16) -> Self {
-        Self::with_bytes((NODE_BYTES_MAX / usize::from(shards)).max(SHARD_BYTES_MIN))
+        Self::with_bytes(
+            (NODE_UPLOAD_BYTES_MAX / usize::from(shards)).max(SHARD_UPLOAD_LIMIT_BYTES_MIN),
+        )
     }
 
     fn with_bytes(bytes_max: usize) -> Self {
-        Self { bytes_max, bytes: 0, uploads: BTreeMap::new(), count: 0, active: None }
+        Self { bytes_max, bytes: 0, uploads: BTreeMap::new(), uploads_started: 0, active: None }
     }
 
     /// Reserves capacity in `inbox` for its first command, which has at least `bytes`. Called again
     /// after each read that leaves the command incomplete.
     pub(crate) fn reserve(&mut self, connection_id: ConnectionId, inbox: &mut Inbox, bytes: usize) {
         inbox.reserve_command(bytes);
-        if inbox.is_long() {
+        if inbox.has_long_command() {
             self.record_progress(connection_id, inbox.len());
         }
     }
@@ -76,17 +78,17 @@ impl InputLimiter {
     #[cold]
     fn record_progress(&mut self, connection_id: ConnectionId, received: usize) {
         let upload = self.uploads.entry(connection_id).or_insert_with(|| {
-            self.count += 1;
-            Upload { received: 0, number: self.count }
+            self.uploads_started += 1;
+            Upload { received_bytes: 0, arrival_seq: self.uploads_started }
         });
         self.bytes += received;
-        self.bytes -= std::mem::replace(&mut upload.received, received);
+        self.bytes -= std::mem::replace(&mut upload.received_bytes, received);
     }
 
     /// Forgets a connection's long command, which is done or abandoned.
     pub(crate) fn remove(&mut self, connection_id: ConnectionId) {
         if let Some(upload) = self.uploads.remove(&connection_id) {
-            self.bytes -= upload.received;
+            self.bytes -= upload.received_bytes;
             // The client's next long command queues behind the others.
             self.active.take_if(|active| active.connection_id == connection_id);
         }
@@ -94,7 +96,7 @@ impl InputLimiter {
 
     /// Whether a connection with a long command may be read now. Also selects the active upload
     /// among the connections that can be read.
-    pub(crate) fn admits(
+    pub(crate) fn may_read(
         &mut self,
         connection_id: ConnectionId,
         now: Moment,
@@ -107,9 +109,9 @@ impl InputLimiter {
         if active.is_none_or(|active| !self.uploads.contains_key(&active.connection_id)) {
             let others =
                 self.uploads.iter().filter(|(connection_id, _)| can_be_read(**connection_id));
-            let oldest = others.min_by_key(|(_, upload)| upload.number);
+            let oldest = others.min_by_key(|(_, upload)| upload.arrival_seq);
             self.active = oldest.map(|(connection_id, upload)| {
-                ActiveUpload::new(*connection_id, upload.received, now)
+                ActiveUpload::new(*connection_id, upload.received_bytes, now)
             });
         }
         self.active.is_some_and(|active| active.connection_id == connection_id)
@@ -122,15 +124,15 @@ impl InputLimiter {
         can_be_read: impl Fn(ConnectionId) -> bool,
     ) -> Option<ConnectionId> {
         let active = self.active.take().filter(|active| can_be_read(active.connection_id))?;
-        let received = self.uploads.get(&active.connection_id)?.received;
+        let received = self.uploads.get(&active.connection_id)?.received_bytes;
         let waited_for = self.is_over_limit() && self.uploads.len() > 1;
-        let is_behind = waited_for && received < active.bytes;
+        let is_behind = waited_for && received < active.required_bytes;
         self.active = Some(if is_behind {
             active
         } else {
             ActiveUpload::new(active.connection_id, received, now)
         });
-        (is_behind && now > active.until).then_some(active.connection_id)
+        (is_behind && now > active.deadline).then_some(active.connection_id)
     }
 
     fn is_over_limit(&self) -> bool {
@@ -140,7 +142,11 @@ impl InputLimiter {
 
 impl ActiveUpload {
     fn new(connection_id: ConnectionId, received: usize, now: Moment) -> Self {
-        Self { connection_id, bytes: received + PROGRESS_BYTES_MIN, until: now + PROGRESS_INTERVAL }
+        Self {
+            connection_id,
+            required_bytes: received + PROGRESS_BYTES_MIN,
+            deadline: now + PROGRESS_INTERVAL,
+        }
     }
 }
 
@@ -164,7 +170,7 @@ mod tests {
         let admitted = |limiter: &mut InputLimiter, absent: Option<ConnectionId>| {
             let admits = |connection_id: &&ConnectionId| {
                 limiter
-                    .admits(**connection_id, at(0), |connection_id| Some(connection_id) != absent)
+                    .may_read(**connection_id, at(0), |connection_id| Some(connection_id) != absent)
             };
             connection_ids.iter().filter(admits).copied().collect::<Vec<_>>()
         };
@@ -196,7 +202,7 @@ mod tests {
     fn the_active_upload_must_progress_while_others_wait() {
         let (mut limiter, connection_ids) = (InputLimiter::with_bytes(MIB), connection_ids(2));
         limiter.record_progress(connection_ids[0], MIB);
-        assert!(limiter.admits(connection_ids[0], at(0), |_| true));
+        assert!(limiter.may_read(connection_ids[0], at(0), |_| true));
         assert_eq!(limiter.stalled_connection(at(60), |_| true), None, "no other upload waits");
         limiter.record_progress(connection_ids[1], 1);
         assert_eq!(limiter.stalled_connection(at(64), |_| true), None, "the interval is not over");
@@ -210,10 +216,8 @@ mod tests {
             None,
             "the connection is not being read"
         );
-        assert!(
-            limiter.admits(connection_ids[1], at(72), |connection_id| connection_id
-                != connection_ids[0])
-        );
+        assert!(limiter.may_read(connection_ids[1], at(72), |connection_id| connection_id
+            != connection_ids[0]));
     }
 
     /// Does one read, of as many bytes as the shard accepts up to 64 KiB, and runs a turn.

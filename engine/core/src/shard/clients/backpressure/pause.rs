@@ -13,14 +13,14 @@ pub(crate) const PAUSE_MILLIS_MAX: u64 = 3_600_000;
 pub(crate) struct ClientPause {
     until: Moment,
     /// All commands are paused, not only writes.
-    all: bool,
+    includes_reads: bool,
 }
 
 impl ClientPause {
     /// A pause that covers both the requested pause and the active one.
-    pub(crate) fn merged(old: Option<Self>, until: Moment, all: bool) -> Self {
-        let old = old.unwrap_or(Self { until, all });
-        Self { until: old.until.max(until), all: old.all || all }
+    pub(crate) fn merged(old: Option<Self>, until: Moment, includes_reads: bool) -> Self {
+        let old = old.unwrap_or(Self { until, includes_reads });
+        Self { until: old.until.max(until), includes_reads: old.includes_reads || includes_reads }
     }
 
     pub(crate) fn until(self) -> Moment {
@@ -35,7 +35,7 @@ impl ClientPause {
         session: &mut Session,
         first: bool,
     ) -> bool {
-        let waits = command.as_ref().is_ok_and(|command| self.covers(command, session));
+        let waits = command.as_ref().is_ok_and(|command| self.applies_to(command, session));
         if waits && first {
             session.pause = Pause::UntilUnpaused;
         }
@@ -44,17 +44,17 @@ impl ClientPause {
 
     /// Whether a native client's request must wait. If so, the session is paused.
     pub(crate) fn blocks_request(self, write: bool, session: &mut Session) -> bool {
-        let waits = self.all || write;
+        let waits = self.includes_reads || write;
         if waits {
             session.pause = Pause::UntilUnpaused;
         }
         waits
     }
 
-    fn covers(self, command: &Command, session: &Session) -> bool {
+    fn applies_to(self, command: &Command, session: &Session) -> bool {
         let exec = matches!(command.place, Place::Session(SessionCommand::Exec));
         let queued = session.transaction.as_ref();
-        self.all
+        self.includes_reads
             || command.is_write()
             || exec && queued.is_some_and(|t| t.commands.iter().any(|one| one.command.is_write()))
     }

@@ -17,7 +17,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time that such a client then has to start reading. Its input is discarded, so that a client that
 /// writes everything before it reads gets to read, and finds the error.
-const READ_GRACE: Duration = Duration::from_secs(2);
+const CUT_OFF_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// The last reply of such a client.
 const CUT_OFF: &str = "ERR closing the connection: more than 64 MiB of replies were unread for 10 \
@@ -29,7 +29,7 @@ pub(crate) struct StalledReaders {
     /// To be [cut off](begin_cut_off).
     pub(crate) stalled: Vec<ConnectionId>,
     /// Cut off earlier and still not reading: to be disconnected.
-    pub(crate) expired: Vec<ConnectionId>,
+    pub(crate) to_disconnect: Vec<ConnectionId>,
 }
 
 impl StalledReaders {
@@ -37,7 +37,9 @@ impl StalledReaders {
         let mut found = Self::default();
         for connection in connections.iter_mut() {
             if let Some(since) = connection.cut_off_at {
-                found.expired.extend((now.since(since) > READ_GRACE).then_some(connection.id));
+                found
+                    .to_disconnect
+                    .extend((now.since(since) > CUT_OFF_GRACE_PERIOD).then_some(connection.id));
             } else if is_stuck(connection, now) {
                 found.stalled.push(connection.id);
             }
@@ -55,7 +57,7 @@ pub(crate) fn begin_cut_off(
     connection_id: ConnectionId,
 ) -> bool {
     let Some(connection) = connections.get_mut(connection_id) else { return false };
-    report(context, connection, "does not read its replies");
+    report_disconnect(context, connection, "does not read its replies");
     if connection.session.native.is_some() {
         return true;
     }
@@ -69,13 +71,13 @@ pub(crate) fn begin_cut_off(
 
 /// Recounts the memory of all clients. If it exceeds the budget, returns the client with the most
 /// unread bytes and the reason to log, unless another shard has a client with more.
-pub(crate) fn largest_over_budget(
+pub(crate) fn client_to_disconnect_for_budget(
     connections: &mut Connections,
     context: &Context,
 ) -> Option<(ConnectionId, String)> {
     connections.update_all_charges();
     connections.budget.is_overdrawn = false;
-    let largest = connections.iter().map(|client| (client.unread_bytes(), client.id)).max();
+    let largest = connections.iter().map(|client| (client.unread_reply_bytes(), client.id)).max();
     context.published().largest_client_bytes.set(largest.map_or(0, |(bytes, _)| bytes as u64));
     let (bytes, connection_id) = largest?;
     let on_node = context.shared.iter().map(|shared| shared.largest_client_bytes.get()).max();
@@ -91,7 +93,7 @@ pub(crate) fn largest_over_budget(
 }
 
 /// Logs and counts that a client is disconnected.
-pub(crate) fn report(context: &mut Context, connection: &Connection, why: &str) {
+pub(crate) fn report_disconnect(context: &mut Context, connection: &Connection, why: &str) {
     context.warn(format!("client {} {why}: disconnected", connection.session.info.address));
     context.counters.slow_clients_closed += 1;
 }
@@ -102,10 +104,10 @@ fn is_stuck(connection: &mut Connection, now: Moment) -> bool {
     let Connection { outbox, session, .. } = connection;
     let unsent = outbox.unsent_bytes();
     if unsent == 0 || unsent + session.replies.offered_bytes() <= OUTPUT_BYTES_MAX {
-        session.stuck_since = None;
+        session.not_reading_since = None;
         return false;
     }
-    now.since(*session.stuck_since.get_or_insert(now)) > STALL_TIMEOUT
+    now.since(*session.not_reading_since.get_or_insert(now)) > STALL_TIMEOUT
 }
 
 #[cfg(test)]
@@ -154,7 +156,7 @@ mod tests {
         assert!(unsent.ends_with(format!("x\r\n-{CUT_OFF}\r\n").as_bytes()));
         let bytes = unsent.len();
         assert!(!shard.sent(client, bytes - 1), "a client that reads stays connected");
-        wait(&mut shard, READ_GRACE / 2);
+        wait(&mut shard, CUT_OFF_GRACE_PERIOD / 2);
         assert!(shard.sent(client, 1), "it is closed after the last byte");
     }
 
@@ -167,7 +169,7 @@ mod tests {
         write_all(&mut shard, client, &input);
         wait(&mut shard, STALL_TIMEOUT);
         assert!(shard.clients.connections.get(client).is_some());
-        wait(&mut shard, READ_GRACE);
+        wait(&mut shard, CUT_OFF_GRACE_PERIOD);
         assert!(shard.clients.connections.get(client).is_none());
         assert_eq!(shard.env.context.counters.slow_clients_closed, 1);
     }

@@ -10,7 +10,7 @@ use crate::shard::clients::backpressure::budget::QUEUE_OUT_OF_MEMORY;
 use crate::shard::clients::connection::Connections;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
-use crate::shard::task::{Queued, TRANSACTION_BYTES_MAX};
+use crate::shard::task::{QueuedCommand, TRANSACTION_BYTES_MAX};
 
 /// Maximum bytes of a transaction in a single-slot database. A change of twice this size forces a
 /// new snapshot of the slot.
@@ -30,21 +30,22 @@ pub(super) fn queue(
         return deny(connections, connection_id, &text);
     }
     let Some(session) = connections.session(connection_id) else {
-        return DispatchResult::Taken;
+        return DispatchResult::Accepted;
     };
     let database = session.next_database();
     if let Some(queued) = session.transaction.as_mut().filter(|queued| !queued.failed) {
         if matches!(command.place, Place::Session(SessionCommand::Select)) {
-            queued.selected = selectable_database(context, session.listener_kind, args.get(1))
-                .ok()
-                .or(queued.selected);
+            queued.selected_database =
+                selectable_database(context, session.listener_kind, args.get(1))
+                    .ok()
+                    .or(queued.selected_database);
         }
         queued.bytes += body.len() + reply.len();
-        queued.commands.push(Queued { command, slot, body: body.to_vec(), database, reply });
+        queued.commands.push(QueuedCommand { command, slot, body: body.to_vec(), database, reply });
         connections.update_charge(connection_id);
     }
     connections.send_reply(connection_id, |reply| reply.status("QUEUED"));
-    DispatchResult::Taken
+    DispatchResult::Accepted
 }
 
 /// Sends a reply that is known locally: now, or with EXEC inside a transaction.
@@ -59,7 +60,7 @@ pub(super) fn reply_or_queue(
         connections.session(call.connection_id).filter(|session| session.transaction.is_some())
     else {
         connections.send_reply(call.connection_id, write);
-        return DispatchResult::Taken;
+        return DispatchResult::Accepted;
     };
     let mut reply = Vec::new();
     write(&mut Reply::new(&mut reply, session.resp3));
@@ -84,7 +85,8 @@ fn refusal_to_queue(
     } else if !connections.budget.can_queue(bytes, body.len()) {
         Some(QUEUE_OUT_OF_MEMORY.to_owned())
     } else {
-        let refusal = slots.early_refusal(context, command, slot, args).map(str::to_owned);
+        let refusal =
+            slots.predicted_leader_refusal(context, command, slot, args).map(str::to_owned);
         refusal
             .or_else(|| command_routing_error(slots, context, listener_kind, slot, command, args))
     }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use piccolo_command::databases::SEVERAL_SLOTS;
+use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::script::cache::ScriptSha;
 use piccolo_command::script::{ScriptLimits, declared_keys};
 use piccolo_command::sweep::check_flush_mode;
@@ -26,7 +26,7 @@ use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
 use crate::shard::task::{ScriptTexts, Sweep, SweepKind, Task, TextOperation};
 
-const UNKNOWN: &str = "NOSCRIPT No matching script. Please use EVAL.";
+const NO_SCRIPT_ERROR: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
 impl Clients {
     /// Dispatches EVAL, EVALSHA and their read-only variants.
@@ -38,7 +38,7 @@ impl Clients {
         given: ScriptGivenBy,
     ) -> DispatchResult {
         if self.try_fast_script(slots, env, call, given).is_some() {
-            return DispatchResult::Taken;
+            return DispatchResult::Accepted;
         }
         let (word, call) = (call.args.get(1), &Invocation { slot: None, ..*call });
         let taken = match given {
@@ -72,7 +72,7 @@ impl Clients {
             ScriptGivenBy::Text => texts.find(word)?.clone(),
             ScriptGivenBy::Name => texts.get(&ScriptSha::parse(word)?)?.clone(),
         };
-        let slot_index = slots.fast_path_index(context, slot, database, true)?;
+        let slot_index = slots.slot_index_if_fast_path(context, slot, database, true)?;
         session.has_looked_up_script = false;
         let terms = ScriptLimits {
             slot: Some(slot),
@@ -91,24 +91,24 @@ impl Clients {
         env: &mut ShardEnv,
         call: &Invocation<'_>,
     ) -> Result<DispatchResult, String> {
-        let name = ScriptSha::parse(call.args.get(1)).ok_or(UNKNOWN)?;
+        let name = ScriptSha::parse(call.args.get(1)).ok_or(NO_SCRIPT_ERROR)?;
         let Some(session) = self.connections.session(call.connection_id) else {
-            return Ok(DispatchResult::Taken);
+            return Ok(DispatchResult::Accepted);
         };
         let was_looked_up = std::mem::take(&mut session.has_looked_up_script);
         if let Some(text) = slots.scripts.cache.get(&name).cloned() {
-            let body = &with_text(call, &text);
+            let body = &evalsha_as_eval(call, &text);
             return self.route_script(slots, env, &Invocation { body, ..*call }, &text);
         }
         if was_looked_up {
-            return Err(UNKNOWN.to_owned());
+            return Err(NO_SCRIPT_ERROR.to_owned());
         }
         // The command is counted when it is parsed again.
         (session.running_command, session.has_looked_up_script) =
             (None, session.replies.is_empty());
         let fetch = || Task::ScriptTexts(ScriptTexts::new(TextOperation::Fetch(name, None)));
         begin_task(&mut self.connections, &mut env.context, call.connection_id, fetch);
-        Ok(DispatchResult::Waits)
+        Ok(DispatchResult::MustWait)
     }
 
     /// Finds the slot of a script whose text is in its body, and sends it there or queues it.
@@ -120,22 +120,28 @@ impl Clients {
         text: &[u8],
     ) -> Result<DispatchResult, String> {
         let Some(session) = self.connections.session(call.connection_id) else {
-            return Ok(DispatchResult::Taken);
+            return Ok(DispatchResult::Accepted);
         };
         let (mut listener_kind, database) = (session.listener_kind, session.next_database());
         let keys = declared_keys(call.args.get(2), call.args.len())?;
         let (mut slot, mut answer) = (database.slot(), Vec::new());
         if !keys.is_empty() {
             let cross_slot_error =
-                if listener_kind == ListenerKind::Cluster { CROSS_SLOT } else { SEVERAL_SLOTS };
+                if listener_kind == ListenerKind::Cluster { CROSS_SLOT } else { CROSS_SLOT_ERROR };
             slot = Some(call.slot_of(keys, database).ok_or(cross_slot_error)?);
         } else if slot.is_none() && slots.is_turn_budget_exhausted() {
             self.connections.mark_ready(call.connection_id);
-            return Ok(DispatchResult::Waits);
+            return Ok(DispatchResult::MustWait);
         } else if slot.is_none() {
             let (only_reads, reply) =
                 (!call.command.is_write(), &mut Reply::new(&mut answer, session.resp3));
-            slot = slots.run_to_first_key(&mut env.context, text, &call.args, only_reads, reply);
+            slot = slots.run_script_until_first_key(
+                &mut env.context,
+                text,
+                &call.args,
+                only_reads,
+                reply,
+            );
             // The client named no key, so it cannot follow a MOVED error: forward the script
             // instead.
             listener_kind = ListenerKind::Client;
@@ -163,7 +169,7 @@ impl Clients {
             ScriptCommand::Flush => return self.flush_scripts(slots, env, call),
             ScriptCommand::Kill => {
                 return reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
-                    kill(&env.context, reply);
+                    kill_running_scripts(&env.context, reply);
                 });
             }
             ScriptCommand::Load => cache_script(slots, env, args.get(2))
@@ -238,7 +244,7 @@ fn cache_script(slots: &mut Slots, env: &mut ShardEnv, text: &[u8]) -> Result<()
 }
 
 /// The EVAL that an EVALSHA stands for.
-fn with_text(call: &Invocation<'_>, text: &[u8]) -> Vec<u8> {
+fn evalsha_as_eval(call: &Invocation<'_>, text: &[u8]) -> Vec<u8> {
     let mut body = Vec::with_capacity(call.body.len() + text.len());
     let mut words = Reply::new(&mut body, false);
     words.array(call.args.len());
@@ -248,7 +254,7 @@ fn with_text(call: &Invocation<'_>, text: &[u8]) -> Vec<u8> {
     body
 }
 
-fn kill(context: &Context, reply: &mut Reply<'_>) {
+fn kill_running_scripts(context: &Context, reply: &mut Reply<'_>) {
     if context.shared.iter().filter(|shared| shared.scripts.kill()).count() > 0 {
         reply.ok();
     } else {

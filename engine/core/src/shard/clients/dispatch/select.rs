@@ -38,7 +38,7 @@ pub(crate) fn select_database(
     if std::mem::replace(&mut session.database, database).slot() != database.slot() {
         // Commands that were read ahead now map to other slots. This pause ends at once, but
         // makes them be parsed again.
-        session.pause = Pause::UntilAtMost(usize::MAX);
+        session.pause = Pause::UntilPendingAtMost(usize::MAX);
         connections.mark_ready(connection_id);
     }
 }

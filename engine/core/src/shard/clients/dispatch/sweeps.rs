@@ -57,9 +57,9 @@ pub(crate) fn scan_page(
     count: usize,
     filter: Vec<Vec<u8>>,
 ) -> SweepKind {
-    let short = context.members.features & features::SHORT_CURSORS != 0;
+    let allows_short_cursor = context.members.features & features::SHORT_CURSORS != 0;
     let (from, keys_per_slot) = (task::Cursor::decode(from), keys_per_slot(context));
-    SweepKind::Scan(task::Scan { from, count, filter, keys_per_slot, short })
+    SweepKind::Scan(task::Scan { from, count, filter, keys_per_slot, allows_short_cursor })
 }
 
 /// Average number of keys in the slots that this shard leads.

@@ -32,25 +32,25 @@ const FETCHING_BYTES_MAX: usize = 16 << 20;
 const FETCH_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Number of waiting fetches that are examined: smaller replies may pass one that must wait.
-const CANDIDATES_MAX: usize = 64;
+const FETCH_CANDIDATES_MAX: usize = 64;
 
 /// The long replies that are being fetched, and those that wait to be fetched.
 #[derive(Debug, Default)]
-pub(super) struct Fetches {
+pub(super) struct LongReplyFetches {
     /// Sizes of the replies being fetched, by request id.
     fetching: BTreeMap<u64, usize>,
     /// The clients whose fetch has not started, by request id, which is the order of starting.
-    wanted: BTreeMap<u64, ConnectionId>,
+    waiting: BTreeMap<u64, ConnectionId>,
     /// Since when the first waiting fetch has not fit.
-    waits_since: Option<Moment>,
+    blocked_since: Option<Moment>,
 }
 
-impl Fetches {
+impl LongReplyFetches {
     /// The request ids and clients of the first waiting fetches.
-    fn first_wanted(&self) -> Vec<(u64, ConnectionId)> {
-        self.wanted
+    fn first_waiting(&self) -> Vec<(u64, ConnectionId)> {
+        self.waiting
             .iter()
-            .take(CANDIDATES_MAX)
+            .take(FETCH_CANDIDATES_MAX)
             .map(|(id, connection_id)| (*id, *connection_id))
             .collect()
     }
@@ -66,7 +66,7 @@ impl Fetches {
 
     /// Records that the first fetch must wait. Returns whether it has waited long enough.
     fn is_overdue(&mut self, now: Moment) -> bool {
-        let since = *self.waits_since.get_or_insert(now);
+        let since = *self.blocked_since.get_or_insert(now);
         self.fetching.is_empty() && now.since(since) >= FETCH_WAIT_MAX
     }
 }
@@ -84,7 +84,7 @@ impl Forwarder {
         let Some(request) = self.requests.get_mut(offer.id) else {
             return env.peers.send_fetch(node, lane, Fetch { id: offer.id, wanted: false });
         };
-        request.incoming = Some(Box::new(IncomingReply::new(offer)));
+        request.incoming_reply = Some(Box::new(IncomingReply::new(offer)));
         request.head.deadline = env.context.now.moment + DEADLINE;
         if request.write {
             // Fetch a write's reply at once: it may hold the only copy of the old value.
@@ -95,7 +95,7 @@ impl Forwarder {
                 self.cancel_request(env, offer.id);
                 return;
             };
-            if session.replies.offered(reply_seq, offer) {
+            if session.replies.record_offer(reply_seq, offer) {
                 request.head.deadline = Moment::NEVER;
                 return connections.fetches_due.push(connection_id);
             }
@@ -114,7 +114,8 @@ impl Forwarder {
         let Some(request) = self.requests.get_mut(id) else { return };
         request.head.deadline = context.now.moment + DEADLINE;
         let reply_to = request.reply_to;
-        let Some(reply) = request.incoming.as_mut().and_then(|incoming| incoming.add_chunk(chunk))
+        let Some(reply) =
+            request.incoming_reply.as_mut().and_then(|incoming| incoming.add_chunk(chunk))
         else {
             return;
         };
@@ -129,9 +130,9 @@ impl Forwarder {
     /// Starts the fetches that are due and fit the limits.
     #[inline]
     pub(crate) fn tick_fetches(&mut self, connections: &mut Connections, env: &mut ShardEnv) {
-        if !self.fetches.wanted.is_empty() || !connections.fetches_due.is_empty() {
+        if !self.fetches.waiting.is_empty() || !connections.fetches_due.is_empty() {
             self.queue_due_fetches(connections);
-            self.fetch_wanted(connections, env);
+            self.start_waiting_fetches(connections, env);
         }
     }
 
@@ -141,19 +142,19 @@ impl Forwarder {
             let client =
                 connections.table.get(connection_id).filter(|client| client.is_fetch_due());
             if let Some(id) = client.and_then(|client| client.session.replies.next_offer()) {
-                self.fetches.wanted.insert(id, connection_id);
+                self.fetches.waiting.insert(id, connection_id);
             }
         }
     }
 
     /// Starts waiting fetches as far as the limits allow.
-    fn fetch_wanted(&mut self, connections: &mut Connections, env: &mut ShardEnv) {
+    fn start_waiting_fetches(&mut self, connections: &mut Connections, env: &mut ShardEnv) {
         // Forget fetches whose requests have finished or were canceled.
         self.fetches.fetching.retain(|id, _| self.requests.get(*id).is_some());
         let mut is_first = true;
-        for (id, connection_id) in self.fetches.first_wanted() {
-            let request = self.requests.get(id).and_then(|request| request.incoming.as_ref());
-            if let Some(bytes) = request.map(|incoming| incoming.bytes())
+        for (id, connection_id) in self.fetches.first_waiting() {
+            let request = self.requests.get(id).and_then(|request| request.incoming_reply.as_ref());
+            if let Some(bytes) = request.map(|incoming| incoming.total_bytes())
                 && connections.get(connection_id).is_some_and(Connection::is_fetch_due)
             {
                 let can_fetch = self.fetches.can_fetch(bytes, connections.budget.available_bytes())
@@ -165,9 +166,9 @@ impl Forwarder {
                 self.fetches.fetching.insert(id, bytes);
                 self.fetch_next(connections, env, connection_id);
             }
-            self.fetches.wanted.remove(&id);
+            self.fetches.waiting.remove(&id);
             if is_first {
-                self.fetches.waits_since = None;
+                self.fetches.blocked_since = None;
             }
         }
     }
@@ -191,7 +192,7 @@ impl Forwarder {
 
     /// Tells a peer to drop its reply to a request, if it has offered one.
     pub(super) fn decline_offer(&mut self, env: &mut ShardEnv, id: u64) {
-        let request = self.requests.get(id).filter(|request| request.incoming.is_some());
+        let request = self.requests.get(id).filter(|request| request.incoming_reply.is_some());
         if let Some((node, lane)) = request.and_then(PendingRequest::link) {
             env.peers.send_fetch(node, lane, Fetch { id, wanted: false });
         }
@@ -210,7 +211,7 @@ mod tests {
 
     #[test]
     fn few_replies_are_fetched_at_once_but_always_one_that_fits() {
-        let mut fetches = Fetches::default();
+        let mut fetches = LongReplyFetches::default();
         let mut fetched = 0;
         while fetches.can_fetch(5 << 20, 1 << 30) {
             fetches.fetching.insert(fetched, 5 << 20);

@@ -12,7 +12,7 @@ use crate::shard::context::Context;
 use crate::shard::mesh::error::ClusterError;
 
 /// The reply of every version to a forwarded command that it does not know.
-const MALFORMED: &[u8] = b"-ERR malformed request\r\n";
+const MALFORMED_REQUEST_REPLY: &[u8] = b"-ERR malformed request\r\n";
 
 impl PendingRequest {
     /// The error for a transaction that an old member might execute only in part.
@@ -23,17 +23,21 @@ impl PendingRequest {
         }
         match context.members.lacking_features() {
             0 => None,
-            lacking => ClusterError::for_features(self.requires() & lacking),
+            lacking => ClusterError::for_features(self.required_feature_bits() & lacking),
         }
     }
 
     /// The error to report instead of `reply`, if that comes from a member that lacks a feature.
     #[inline]
     pub(super) fn old_member_error(&self, reply: &[u8]) -> Option<ClusterError> {
-        if reply == MALFORMED { ClusterError::for_features(self.requires()) } else { None }
+        if reply == MALFORMED_REQUEST_REPLY {
+            ClusterError::for_features(self.required_feature_bits())
+        } else {
+            None
+        }
     }
 
-    fn requires(&self) -> u64 {
+    fn required_feature_bits(&self) -> u64 {
         required_features(self.head.kind, &self.body)
     }
 }

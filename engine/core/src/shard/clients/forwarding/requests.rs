@@ -18,10 +18,10 @@ use crate::shard::slots::routes::Destination;
 
 /// A request's timeout grows by one millisecond per this many bytes. A 64 MiB value goes to the
 /// leader and to each replica, which takes a second on an idle two-core machine.
-const BYTES_PER_EXTRA_MILLISECOND: usize = 8 << 10;
+const BYTES_PER_EXTRA_TIMEOUT_MILLISECOND: usize = 8 << 10;
 
 /// Delay before a parked request is retried.
-pub(super) const RETRY: Duration = Duration::from_millis(5);
+pub(super) const PARKED_RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Maximum bytes of unanswered commands for all connections of a shard; each connection may still
 /// have one. Every command is kept until it is answered.
@@ -48,14 +48,14 @@ pub(super) struct PendingRequest {
     /// The current destination; `None` while the request is parked.
     pub(super) to: Option<Destination>,
     /// The long reply that a peer has offered. If set, the request has been executed.
-    pub(super) incoming: Option<Box<IncomingReply>>,
+    pub(super) incoming_reply: Option<Box<IncomingReply>>,
 }
 
 impl PendingRequest {
     /// A request that is not sent yet.
     #[inline]
     pub(super) fn new(head: WorkHeader, write: bool, body: Bytes, reply_to: ReplyTo) -> Self {
-        Self { generation: 0, seq: 0, head, write, body, reply_to, to: None, incoming: None }
+        Self { generation: 0, seq: 0, head, write, body, reply_to, to: None, incoming_reply: None }
     }
 
     /// The link on which it was sent, if it went to a peer.
@@ -67,26 +67,26 @@ impl PendingRequest {
 /// A long reply that a peer has offered, and the chunks received so far.
 #[derive(Debug)]
 pub(super) struct IncomingReply {
-    bytes: usize,
+    total_bytes: usize,
     received: Vec<u8>,
 }
 
 impl IncomingReply {
     pub(super) fn new(offer: Offer) -> Self {
-        Self { bytes: offer.bytes as usize, received: Vec::new() }
+        Self { total_bytes: offer.bytes as usize, received: Vec::new() }
     }
 
     /// Length of the whole reply.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) fn total_bytes(&self) -> usize {
+        self.total_bytes
     }
 
     /// Appends the next chunk, and returns the reply once it is complete.
     pub(super) fn add_chunk(&mut self, chunk: &[u8]) -> Option<Vec<u8>> {
-        let remaining = self.bytes.min(BODY_BYTES_MAX).saturating_sub(self.received.len());
+        let remaining = self.total_bytes.min(BODY_BYTES_MAX).saturating_sub(self.received.len());
         self.received.reserve_exact(remaining.max(chunk.len()));
         self.received.extend_from_slice(chunk);
-        (self.received.len() >= self.bytes).then(|| std::mem::take(&mut self.received))
+        (self.received.len() >= self.total_bytes).then(|| std::mem::take(&mut self.received))
     }
 }
 
@@ -104,7 +104,7 @@ impl LeaderWait {
     /// The deadline for a command of `bytes` that is sent at `now`.
     #[inline]
     pub(super) fn deadline(self, now: Moment, bytes: usize) -> Moment {
-        now + (self.0 + Duration::from_millis((bytes / BYTES_PER_EXTRA_MILLISECOND) as u64))
+        now + (self.0 + Duration::from_millis((bytes / BYTES_PER_EXTRA_TIMEOUT_MILLISECOND) as u64))
     }
 }
 
@@ -115,12 +115,12 @@ pub(super) struct Requests {
     /// Total bytes of the stored bodies.
     bytes: usize,
     /// Number of requests so far.
-    count: u64,
+    last_seq: u64,
     /// Requests that cannot be sent now. Every later request on the same slot is parked behind
     /// them, so that none overtakes them.
-    parked: BTreeMap<Slot, Parked>,
+    parked: BTreeMap<Slot, ParkedRequests>,
     /// When the last scan for overdue requests ran.
-    scanned_at: Moment,
+    overdue_scanned_at: Moment,
     pub(super) leader_wait: LeaderWait,
     pub(super) rounds: RedirectRounds,
     /// Shared memory for short bodies.
@@ -129,11 +129,11 @@ pub(super) struct Requests {
 
 /// The parked requests of one slot.
 #[derive(Debug)]
-struct Parked {
+struct ParkedRequests {
     /// (sequence number, request id), sorted.
     ids: VecDeque<(u64, u64)>,
     /// When they are retried.
-    at: Moment,
+    retry_at: Moment,
 }
 
 /// A request's destination and redirect round.
@@ -144,7 +144,7 @@ type RequestPath = (Destination, u32);
 pub(super) struct RequestPaths(BTreeMap<Slot, Vec<(RequestPath, u64)>>);
 
 impl RequestPaths {
-    pub(super) fn note(&mut self, slot: Slot, seq: u64, path: RequestPath) {
+    pub(super) fn record(&mut self, slot: Slot, seq: u64, path: RequestPath) {
         let paths = self.0.entry(slot).or_default();
         match paths.iter_mut().find(|(other, _)| *other == path) {
             Some((_, first)) => *first = seq.min(*first),
@@ -170,12 +170,12 @@ fn id_of(generation: u32, index: usize) -> u64 {
 pub(super) struct RedirectRounds {
     current: Vec<u32>,
     /// Number of finished rounds, over all slots.
-    pub(super) ended: u64,
+    pub(super) ended_count: u64,
 }
 
 impl Default for RedirectRounds {
     fn default() -> Self {
-        Self { current: vec![0; usize::from(Slot::COUNT)], ended: 0 }
+        Self { current: vec![0; usize::from(Slot::COUNT)], ended_count: 0 }
     }
 }
 
@@ -192,7 +192,7 @@ impl RedirectRounds {
         let round = &mut self.current[sent.slot.index()];
         if *round == sent.fence {
             *round = round.wrapping_add(1);
-            self.ended += 1;
+            self.ended_count += 1;
         }
     }
 }
@@ -201,7 +201,7 @@ impl Requests {
     pub(super) fn insert(&mut self, request: PendingRequest) -> u64 {
         let generation = self.next_generation();
         self.bytes += request.body.len();
-        let index = self.slab.insert(PendingRequest { generation, seq: self.count, ..request });
+        let index = self.slab.insert(PendingRequest { generation, seq: self.last_seq, ..request });
         id_of(generation, index)
     }
 
@@ -209,13 +209,13 @@ impl Requests {
     pub(super) fn renumber(&mut self, id: u64) -> Option<u64> {
         let generation = self.next_generation();
         let request = self.get_mut(id)?;
-        (request.generation, request.incoming) = (generation, None);
+        (request.generation, request.incoming_reply) = (generation, None);
         Some(id_of(generation, id as u32 as usize))
     }
 
     fn next_generation(&mut self) -> u32 {
-        self.count += 1;
-        self.count as u32
+        self.last_seq += 1;
+        self.last_seq as u32
     }
 
     pub(super) fn get(&self, id: u64) -> Option<&PendingRequest> {
@@ -252,10 +252,10 @@ impl Requests {
         for (_, request) in &self.slab {
             // A request whose reply is offered has been executed, so nothing can overtake it.
             if let Some(to) = request.to
-                && request.incoming.is_none()
+                && request.incoming_reply.is_none()
                 && slots.binary_search(&request.head.slot).is_ok()
             {
-                paths.note(request.head.slot, request.seq, (to, request.head.fence));
+                paths.record(request.head.slot, request.seq, (to, request.head.fence));
             }
         }
         paths
@@ -283,22 +283,23 @@ impl Requests {
 
     /// When the next retry or scan for overdue requests is due.
     pub(super) fn deadline(&self) -> Moment {
-        let parked = self.parked.values().map(|parked| parked.at).min().unwrap_or(Moment::NEVER);
+        let parked =
+            self.parked.values().map(|parked| parked.retry_at).min().unwrap_or(Moment::NEVER);
         if self.slab.is_empty() {
             parked
         } else {
-            parked.min(self.scanned_at + OVERDUE_SCAN_INTERVAL)
+            parked.min(self.overdue_scanned_at + OVERDUE_SCAN_INTERVAL)
         }
     }
 
     /// Parks a request, to be retried by time `at` with all other parked requests of its slot.
-    pub(super) fn park(&mut self, id: u64, at: Moment) {
+    pub(super) fn park(&mut self, id: u64, retry_at: Moment) {
         let Some(request) = self.get_mut(id) else { return };
         request.to = None;
         let (slot, seq) = (request.head.slot, request.seq);
-        let new = || Parked { ids: VecDeque::new(), at };
+        let new = || ParkedRequests { ids: VecDeque::new(), retry_at };
         let parked = self.parked.entry(slot).or_insert_with(new);
-        parked.at = parked.at.min(at);
+        parked.retry_at = parked.retry_at.min(retry_at);
         // A redirected request may be older than those already parked.
         let index = parked.ids.partition_point(|(other, _)| *other < seq);
         parked.ids.insert(index, (seq, id));
@@ -311,7 +312,11 @@ impl Requests {
 
     /// The slots whose parked requests are due for a retry, sorted.
     pub(super) fn parked_due(&self, now: Moment) -> Vec<Slot> {
-        self.parked.iter().filter(|(_, parked)| parked.at <= now).map(|(slot, _)| *slot).collect()
+        self.parked
+            .iter()
+            .filter(|(_, parked)| parked.retry_at <= now)
+            .map(|(slot, _)| *slot)
+            .collect()
     }
 
     /// Removes the parked requests of a slot and returns their ids in the original order.
@@ -321,10 +326,10 @@ impl Requests {
 
     /// The requests past their deadline, if a scan is due.
     pub(super) fn overdue(&mut self, now: Moment) -> Vec<u64> {
-        if now.since(self.scanned_at) < OVERDUE_SCAN_INTERVAL {
+        if now.since(self.overdue_scanned_at) < OVERDUE_SCAN_INTERVAL {
             return Vec::new();
         }
-        self.scanned_at = now;
+        self.overdue_scanned_at = now;
         self.ids(|request| request.head.deadline <= now)
     }
 
@@ -341,17 +346,20 @@ impl Requests {
     }
 
     /// The requests in flight to a peer.
-    pub(super) fn at_peer(&mut self, node: NodeId) -> impl Iterator<Item = &mut PendingRequest> {
+    pub(super) fn in_flight_to(
+        &mut self,
+        node: NodeId,
+    ) -> impl Iterator<Item = &mut PendingRequest> {
         let all = self.slab.iter_mut().map(|(_, request)| request);
         all.filter(move |request| request.link().is_some_and(|(peer, _)| peer == node))
     }
 
     /// The reads in flight to a peer, except those followed by a write of the same client and slot.
-    pub(super) fn last_reads_at(&mut self, node: NodeId) -> Vec<u64> {
+    pub(super) fn retryable_reads_sent_to(&mut self, node: NodeId) -> Vec<u64> {
         let slot_and_connection =
             |request: &PendingRequest| (request.head.slot, request.reply_to.connection_id);
         let mut writes = BTreeMap::new();
-        for request in self.at_peer(node).filter(|request| request.write) {
+        for request in self.in_flight_to(node).filter(|request| request.write) {
             let last: &mut u64 = writes.entry(slot_and_connection(request)).or_default();
             *last = request.seq.max(*last);
         }
@@ -382,7 +390,7 @@ mod tests {
     fn request(slot: Slot) -> PendingRequest {
         let head = WorkHeader { slot, ..work(b"", RequestKind::Command, b"").head };
         let request = PendingRequest::new(head, true, Bytes::from_static(b"abc"), dummy_reply_to());
-        PendingRequest { to: Some(Destination::Nowhere), ..request }
+        PendingRequest { to: Some(Destination::Unknown), ..request }
     }
 
     fn dummy_reply_to() -> ReplyTo {
@@ -412,7 +420,7 @@ mod tests {
     #[test]
     fn requests_keep_their_order_when_ids_wrap_around() {
         let slot = Slot::default();
-        let mut requests = Requests { count: (1 << 32) - 3, ..Requests::default() };
+        let mut requests = Requests { last_seq: (1 << 32) - 3, ..Requests::default() };
         let ids: Vec<u64> = (0..5).map(|_| requests.insert(request(slot))).collect();
         assert!(!ids.is_sorted(), "{ids:x?}");
         assert_eq!(requests.ids(|_| true), ids);
@@ -421,11 +429,11 @@ mod tests {
         let paths = requests.paths(&[slot]);
         for (seq, first) in seqs.iter().zip([true, false, false, false, false]) {
             assert_eq!(paths.overtakes(slot, *seq, (Destination::Here, 0)), !first);
-            assert!(!paths.overtakes(slot, *seq, (Destination::Nowhere, 0)));
+            assert!(!paths.overtakes(slot, *seq, (Destination::Unknown, 0)));
         }
         assert_eq!(requests.bytes, 15);
         let incoming = Some(Box::new(IncomingReply::new(Offer { id: ids[0], bytes: 300_000 })));
-        requests.get_mut(ids[0]).unwrap().incoming = incoming;
+        requests.get_mut(ids[0]).unwrap().incoming_reply = incoming;
         let paths = requests.paths(&[slot]);
         assert!(!paths.overtakes(slot, seqs[1], (Destination::Here, 0)), "the first is executed");
         for id in ids {
@@ -457,7 +465,7 @@ mod tests {
             send(connection_ids[0], false),
             send(connection_ids[1], false),
         ];
-        shard.clients.forwarder.retry_reads_at(
+        shard.clients.forwarder.retry_reads_sent_to(
             &shard.clients.connections,
             &mut shard.env,
             NodeId(2),
@@ -496,7 +504,7 @@ mod tests {
             );
         }
         shard.control(Control::Enter { cluster: ClusterId(7), create: true });
-        now.moment = now.moment + RETRY;
+        now.moment = now.moment + PARKED_RETRY_DELAY;
         shard.set_now(now);
         shard.clients.tick_requests(&mut shard.slots, &mut shard.env);
         assert_eq!(

@@ -4,7 +4,7 @@ use piccolo_command::ReplyErrorKind;
 use piccolo_resp::value;
 use piccolo_schema::kv::{Answer, Entry, Reason, Refusal, Value};
 
-const HOLDS_COLLECTION: Answer<'static> = Answer::Refused(Refusal {
+const KEY_IS_COLLECTION_REFUSAL: Answer<'static> = Answer::Refused(Refusal {
     reason: Reason::WrongType,
     detail: "WRONGTYPE the key holds a hash, list, set, sorted set or stream: read it with a Redis \
          command such as TYPE, HGETALL, LRANGE, SMEMBERS, ZRANGE or XRANGE",
@@ -20,21 +20,21 @@ pub(super) enum AnswerKind {
 }
 
 /// Decodes `reply`. An unreadable reply comes from a node with another build, or from a bug.
-pub(super) fn answer(kind: AnswerKind, reply: &[u8]) -> Answer<'_> {
+pub(super) fn answer_from_resp(kind: AnswerKind, reply: &[u8]) -> Answer<'_> {
     match reply.first() {
         Some(b'-') => error(reply),
         Some(b'$' | b'_') => Answer::Absent,
-        Some(b':') => value::integer(reply).map_or(UNREADABLE, |version| {
+        Some(b':') => value::integer(reply).map_or(UNREADABLE_REPLY_ANSWER, |version| {
             // Packed versions use the sign bit, too.
             Answer::Unmet(version as u64)
         }),
-        _ => read(kind, reply).unwrap_or(UNREADABLE),
+        _ => try_answer_from_resp(kind, reply).unwrap_or(UNREADABLE_REPLY_ANSWER),
     }
 }
-const UNREADABLE: Answer<'static> =
+const UNREADABLE_REPLY_ANSWER: Answer<'static> =
     Answer::Unknown("this node cannot parse the reply from the key's leader");
 
-fn read(kind: AnswerKind, reply: &[u8]) -> Option<Answer<'_>> {
+fn try_answer_from_resp(kind: AnswerKind, reply: &[u8]) -> Option<Answer<'_>> {
     let mut items = value::array_items(reply)?;
     let mut integer = || value::integer(items.next()?);
     Some(match kind {
@@ -67,15 +67,15 @@ fn error(reply: &[u8]) -> Answer<'_> {
     let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
     let text = text.and_then(|text| std::str::from_utf8(text).ok()).unwrap_or("unreadable");
     let reason = match ReplyErrorKind::of(reply) {
-        Some(ReplyErrorKind::Unknown) => return Answer::Unknown(text),
-        Some(ReplyErrorKind::WrongType) => return HOLDS_COLLECTION,
+        Some(ReplyErrorKind::OutcomeUnknown) => return Answer::Unknown(text),
+        Some(ReplyErrorKind::WrongType) => return KEY_IS_COLLECTION_REFUSAL,
         Some(ReplyErrorKind::ClusterDown) => Reason::NotServed,
         Some(ReplyErrorKind::Busy | ReplyErrorKind::Disk) => Reason::Busy,
         Some(ReplyErrorKind::OutOfMemory) => Reason::OutOfMemory,
         Some(ReplyErrorKind::NotAnInteger) => Reason::WrongType,
         Some(ReplyErrorKind::TooLarge) => Reason::TooLarge,
         Some(
-            ReplyErrorKind::Discarded
+            ReplyErrorKind::TransactionDiscarded
             | ReplyErrorKind::UpgradeNeeded
             | ReplyErrorKind::RequestTooLong
             | ReplyErrorKind::Other,
@@ -98,14 +98,16 @@ mod tests {
 
     #[test]
     fn errors_of_the_shard_keep_their_meaning() {
-        let reason = |text: &str| match answer(AnswerKind::Entry, format!("-{text}\r\n").as_bytes())
-        {
+        let reason = |text: &str| match answer_from_resp(
+            AnswerKind::Entry,
+            format!("-{text}\r\n").as_bytes(),
+        ) {
             Answer::Refused(refusal) => Some(refusal.reason),
             Answer::Unknown(_) => None,
             other => panic!("{other:?}"),
         };
         let reason_of = |error: ClusterError| reason(&error.to_string());
-        assert_eq!(reason_of(ClusterError::Unknown), None);
+        assert_eq!(reason_of(ClusterError::OutcomeUnknown), None);
         assert_eq!(reason_of(ClusterError::ReadLost), Some(Reason::NotServed));
         assert_eq!(reason_of(ClusterError::NotServed(Slot::default())), Some(Reason::NotServed));
         assert_eq!(reason_of(ClusterError::Busy), Some(Reason::Busy));
@@ -126,12 +128,12 @@ mod tests {
         ) {
             use AnswerKind::{Entry, Number, Page, Written};
             for kind in [Entry, Written, Number, Page] {
-                drop(answer(kind, &reply));
+                drop(answer_from_resp(kind, &reply));
             }
             // A command is not a valid reply either.
             let mut body = Vec::new();
             write_command(&reply, &Op::Append(&reply), b"", &mut body);
-            prop_assert!(matches!(answer(Entry, &body), Answer::Unknown(_)));
+            prop_assert!(matches!(answer_from_resp(Entry, &body), Answer::Unknown(_)));
         }
     }
 }

@@ -10,15 +10,15 @@ use piccolo_schema::kv::{Answer, Entry, GetKind, Item, Malformed, Op, Reply, Req
 use piccolo_store as store;
 
 use super::NativeCall;
-use super::session::number_of;
+use super::session::command_number_of;
 use crate::shard::clients::connection::Connection;
 use crate::shard::context::Context;
 use crate::shard::slots::Slots;
 
 /// The internal command under which a GET is counted, and as which it is forwarded.
-const NAME: &str = "n.get";
+const GET_COMMAND_NAME: &str = "n.get";
 
-static NUMBER: LazyLock<u16> = LazyLock::new(|| number_of(NAME));
+static GET_COMMAND_NUMBER: LazyLock<u16> = LazyLock::new(|| command_number_of(GET_COMMAND_NAME));
 
 /// A frame of this size has several requests or a long value. For a single request, prefetching
 /// costs more than it gains.
@@ -30,12 +30,12 @@ const PREFETCH_REQUESTS_MAX: usize = 128;
 
 /// The slot and hash of a key, computed once.
 #[derive(Clone, Copy, Default)]
-struct Digest {
+struct SlotAndHash {
     slot: Slot,
     hash: u64,
 }
 
-impl Digest {
+impl SlotAndHash {
     #[inline]
     fn of(context: &Context, key: &[u8]) -> Self {
         Self { slot: slot_of(key), hash: context.hasher.hash(key) }
@@ -51,13 +51,13 @@ impl NativeCall<'_> {
             .session(self.connection_id)
             .filter(|session| session.replies.is_empty());
         let Some(session) = session else { return false };
-        let sought = (request.key, Digest::of(&self.env.context, request.key));
+        let sought = (request.key, SlotAndHash::of(&self.env.context, request.key));
         let Some(answer) =
             look_up(self.slots, &mut self.env.context, session.database, sought, kind)
         else {
             return false;
         };
-        session.info.last_command = NAME;
+        session.info.last_command = GET_COMMAND_NAME;
         self.connections.send_native_now(self.connection_id, request.id, answer);
         true
     }
@@ -69,7 +69,7 @@ impl NativeCall<'_> {
         (frame, mut first): (&[u8], u32),
         requests_left: &mut usize,
     ) -> Result<Option<u32>, Malformed> {
-        let mut digests = [Digest::default(); PREFETCH_REQUESTS_MAX];
+        let mut digests = [SlotAndHash::default(); PREFETCH_REQUESTS_MAX];
         loop {
             let prefetched =
                 prefetch_requests(self.slots, &self.env.context, frame, first, &mut digests);
@@ -88,7 +88,7 @@ impl NativeCall<'_> {
     fn run_prefetched_gets(
         &mut self,
         (frame, first): (&[u8], u32),
-        digests: &[Digest],
+        digests: &[SlotAndHash],
         requests_left: &mut usize,
     ) -> Result<Option<u32>, Malformed> {
         let is_admitted = self.admits_request(false);
@@ -111,7 +111,7 @@ impl NativeCall<'_> {
                 return false;
             };
             native.batch.push(&Reply { id, answer }, &mut outbox.bytes);
-            (session.database, session.info.last_command) = (database, NAME);
+            (session.database, session.info.last_command) = (database, GET_COMMAND_NAME);
             context.counters.commands += 1;
             *requests_left -= 1;
             true
@@ -128,11 +128,11 @@ fn look_up<'a>(
     slots: &'a mut Slots,
     context: &mut Context,
     database: Database,
-    (key, Digest { slot, hash }): (&[u8], Digest),
+    (key, SlotAndHash { slot, hash }): (&[u8], SlotAndHash),
     kind: GetKind,
 ) -> Option<Answer<'a>> {
     let slot_index =
-        slots.fast_path_index(context, database.slot().unwrap_or(slot), database, false)?;
+        slots.slot_index_if_fast_path(context, database.slot().unwrap_or(slot), database, false)?;
     let local_slot = &mut slots.local_slots[slot_index];
     if context.memory.policy.counts_uses() {
         local_slot.table.change_uncounted(database, |table| table.count_use(hash, key));
@@ -145,7 +145,7 @@ fn look_up<'a>(
     }
     let lookups = &mut context.counters.lookups;
     *if entry.is_some() { &mut lookups.hits } else { &mut lookups.misses } += 1;
-    context.counters.calls.count_ok(*NUMBER);
+    context.counters.calls.count_ok(*GET_COMMAND_NUMBER);
     Some(entry.map_or(Answer::Absent, |entry| Answer::Entry(reply_for(&entry, kind))))
 }
 
@@ -156,11 +156,11 @@ fn prefetch_requests(
     context: &Context,
     frame: &[u8],
     first: u32,
-    digests: &mut [Digest; PREFETCH_REQUESTS_MAX],
+    digests: &mut [SlotAndHash; PREFETCH_REQUESTS_MAX],
 ) -> usize {
     let mut prefetched = 0;
     kv::read_keys(frame, first, |key| {
-        let digest = Digest::of(context, key);
+        let digest = SlotAndHash::of(context, key);
         slots.start_prefetch_for_key(context, digest.slot, digest.hash);
         digests[prefetched] = digest;
         prefetched += 1;
@@ -197,7 +197,7 @@ mod tests {
     use crate::shard::transport::ConnectionId;
 
     fn reply_for(shard: &mut Shard, client: ConnectionId) -> Vec<u8> {
-        shard.clients.connections.write_natives();
+        shard.clients.connections.write_native_replies();
         let output = shard.output(client).to_vec();
         shard.sent(client, output.len());
         output

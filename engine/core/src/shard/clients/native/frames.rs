@@ -21,8 +21,8 @@ use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 
 /// Maximum requests per connection and turn, for fairness.
-const TURN_REQUESTS_MAX: usize = 1024;
-const BEFORE_HELLO: &str = "a request before the hello";
+const CONNECTION_TURN_REQUESTS_MAX: usize = 1024;
+const REQUEST_BEFORE_HELLO_ERROR: &str = "a request before the hello";
 
 /// Why a connection is closed, usually an error of the client.
 #[derive(Debug)]
@@ -45,27 +45,27 @@ impl From<Malformed> for Fault {
 
 /// Why reading a connection has stopped for now.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stop {
+enum ReadStopReason {
     /// More input or answers must arrive first.
-    Waits,
+    MustWait,
     /// The connection has used its share of this turn.
-    Yields,
+    TurnLimitReached,
 }
 
 impl NativeCall<'_> {
     /// Processes the input of a native client.
     pub(crate) fn run(&mut self) {
         let Some(connection) = self.connections.get_mut(self.connection_id) else { return };
-        let Connection { inbox, outbox, session, closing, .. } = connection;
+        let Connection { inbox, outbox, session, is_closing, .. } = connection;
         if let Some(native) = &mut session.native
-            && !std::mem::replace(&mut native.is_counted, true)
+            && !std::mem::replace(&mut native.is_counted_in_metrics, true)
         {
             self.env.context.counters.reclassify_as_native(inbox.len());
         }
-        if *closing || !session.try_resume() || outbox.is_full() {
+        if *is_closing || !session.try_resume() || outbox.is_full() {
             return;
         }
-        session.info.active = self.env.context.now.moment;
+        session.info.last_active_at = self.env.context.now.moment;
         // Take the inbox out while requests borrow from it.
         let mut inbox = std::mem::take(inbox);
         let result = self.read_frames(&mut inbox);
@@ -73,28 +73,28 @@ impl NativeCall<'_> {
         connection.inbox = inbox;
         self.env.context.slowlog.record_client_command(self.connection_id);
         match result {
-            Ok(Stop::Waits) => {}
-            Ok(Stop::Yields) => self.connections.mark_ready(self.connection_id),
+            Ok(ReadStopReason::MustWait) => {}
+            Ok(ReadStopReason::TurnLimitReached) => self.connections.mark_ready(self.connection_id),
             Err(fault) => self.close(&fault),
         }
         // After EOF, the connection must be closed once all input is processed.
         self.connections.mark_dirty(self.connection_id);
     }
 
-    fn read_frames(&mut self, inbox: &mut Inbox) -> Result<Stop, Fault> {
-        let mut requests_left = TURN_REQUESTS_MAX;
+    fn read_frames(&mut self, inbox: &mut Inbox) -> Result<ReadStopReason, Fault> {
+        let mut requests_left = CONNECTION_TURN_REQUESTS_MAX;
         loop {
             let Some(native) = self.connections.native(self.connection_id) else {
-                return Ok(Stop::Waits);
+                return Ok(ReadStopReason::MustWait);
             };
             if !native.has_preface {
                 if !read_preface(inbox)? {
-                    return Ok(Stop::Waits);
+                    return Ok(ReadStopReason::MustWait);
                 }
                 native.has_preface = true;
             }
             let input_limiter = &mut self.backpressure.input_limiter;
-            let Some(Extent { frame, behind }) = complete_frame(
+            let Some(Extent { frame, behind }) = complete_frame_extent(
                 native,
                 input_limiter,
                 &self.env.context,
@@ -102,9 +102,9 @@ impl NativeCall<'_> {
                 inbox,
             )?
             else {
-                return Ok(Stop::Waits);
+                return Ok(ReadStopReason::MustWait);
             };
-            let first = native.items_done;
+            let first = native.frame_items_dispatched;
             let (head, value) = inbox.unread()[..frame + behind].split_at(frame);
             let rest = if native.is_watcher {
                 (!self.handle_poll(&Poll::read(head)?)).then_some(0)
@@ -112,14 +112,18 @@ impl NativeCall<'_> {
                 self.handle_items((head, value), first, &mut requests_left)?
             };
             let Some(native) = self.connections.native(self.connection_id) else {
-                return Ok(Stop::Waits);
+                return Ok(ReadStopReason::MustWait);
             };
             if let Some(next) = rest {
-                native.items_done = next;
-                return Ok(if requests_left == 0 { Stop::Yields } else { Stop::Waits });
+                native.frame_items_dispatched = next;
+                return Ok(if requests_left == 0 {
+                    ReadStopReason::TurnLimitReached
+                } else {
+                    ReadStopReason::MustWait
+                });
             }
-            (native.items_done, native.extent) = (0, None);
-            if inbox.is_long() {
+            (native.frame_items_dispatched, native.frame_extent) = (0, None);
+            if inbox.has_long_command() {
                 self.backpressure.input_limiter.remove(self.connection_id);
             }
             inbox.consume(frame + behind);
@@ -171,7 +175,7 @@ impl NativeCall<'_> {
                 on_hello(connection, &self.env.context, hello).map(|()| true)
             }
             Item::Request(request) if native.has_hello => Ok(self.dispatch_request(request, value)),
-            Item::Request(_) => Err(Fault::new(Reason::Malformed, BEFORE_HELLO)),
+            Item::Request(_) => Err(Fault::new(Reason::Malformed, REQUEST_BEFORE_HELLO_ERROR)),
             Item::Hello(_) => Err(Fault::new(Reason::Malformed, "a second hello")),
             Item::Welcome(_) | Item::Refuse(_) | Item::Reply(_) => {
                 Err(Fault::new(Reason::Malformed, "a message that only nodes may send"))
@@ -217,7 +221,7 @@ fn read_preface(inbox: &mut Inbox) -> Result<bool, Fault> {
 
 /// The extent of the frame at the start of the inbox, once the frame and its trailing value
 /// have arrived.
-fn complete_frame(
+fn complete_frame_extent(
     native: &mut NativeSession,
     input_limiter: &mut InputLimiter,
     context: &Context,
@@ -225,12 +229,12 @@ fn complete_frame(
     inbox: &mut Inbox,
 ) -> Result<Option<Extent>, Fault> {
     let value_max = context.settings.limits.bulk_bytes_max;
-    if native.extent.is_none() {
+    if native.frame_extent.is_none() {
         let most = value_max + KEY_BYTES_MAX + FRAME_BYTES_TARGET;
         let max = if native.has_hello { most.min(FRAME_BYTES_MAX) } else { HELLO_BYTES_MAX };
-        native.extent = kv::extent(inbox.unread(), max)?;
+        native.frame_extent = kv::extent(inbox.unread(), max)?;
     }
-    let Some(extent) = native.extent else {
+    let Some(extent) = native.frame_extent else {
         if let Ok(Some(bytes)) = framing::frame_bytes(inbox.unread()) {
             input_limiter.reserve(connection_id, inbox, bytes);
         }
@@ -238,7 +242,7 @@ fn complete_frame(
     };
     if !native.has_hello && extent.behind > 0 {
         // Buffer no value for an unauthenticated client: a hello has no trailing value.
-        return Err(Fault::new(Reason::Malformed, BEFORE_HELLO));
+        return Err(Fault::new(Reason::Malformed, REQUEST_BEFORE_HELLO_ERROR));
     }
     if extent.behind > value_max {
         let detail = format!("a value of {} bytes exceeds the limit of {value_max}", extent.behind);

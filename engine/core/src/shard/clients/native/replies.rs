@@ -2,7 +2,7 @@
 
 use piccolo_schema::kv::{Answer, Reply};
 
-use super::answer::answer;
+use super::answer::answer_from_resp;
 use super::session::{NativeSession, PendingFormat};
 use crate::shard::clients::connection::{Connection, Connections};
 use crate::shard::transport::ConnectionId;
@@ -32,7 +32,7 @@ impl Connections {
         while let Some((bytes, _)) = session.replies.pop_ready() {
             match native.pending.pop_front() {
                 Some((id, PendingFormat::Answer(kind))) => {
-                    let reply = Reply { id, answer: answer(kind, &bytes) };
+                    let reply = Reply { id, answer: answer_from_resp(kind, &bytes) };
                     native.batch.push(&reply, &mut outbox.bytes);
                 }
                 Some((_, PendingFormat::Frame)) => {
@@ -50,13 +50,13 @@ impl Connections {
         if let Some(native) = self.native(connection_id)
             && !std::mem::replace(&mut native.is_dirty, true)
         {
-            self.natives_to_write.push(connection_id);
+            self.unwritten_native_clients.push(connection_id);
         }
     }
 
     /// Writes the turn's batched replies, one frame per connection.
-    pub(crate) fn write_natives(&mut self) {
-        for connection_id in std::mem::take(&mut self.natives_to_write) {
+    pub(crate) fn write_native_replies(&mut self) {
+        for connection_id in std::mem::take(&mut self.unwritten_native_clients) {
             let Some(connection) = self.get_mut(connection_id) else { continue };
             let Connection { outbox, session, .. } = connection;
             let answered = session.replies.is_empty();

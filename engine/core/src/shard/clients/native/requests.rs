@@ -8,8 +8,8 @@ use piccolo_schema::link::RequestKind;
 use piccolo_schema::watch::Poll;
 
 use super::NativeCall;
-use super::answer::{AnswerKind, answer};
-use super::session::{PendingFormat, number_of};
+use super::answer::{AnswerKind, answer_from_resp};
+use super::session::{PendingFormat, command_number_of};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::sweeps::scan_page;
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
@@ -21,7 +21,7 @@ use crate::shard::task::{ReplyFormat, SlotRequest, Sweep, Task};
 use crate::stats::calls::CallResult;
 
 /// Default and maximum for the approximate number of keys in a page.
-const PAGE_KEYS: (usize, usize) = (100, 10_000);
+const PAGE_KEYS_DEFAULT_AND_MAX: (usize, usize) = (100, 10_000);
 
 impl NativeCall<'_> {
     /// Dispatches a request. Returns false if it must wait.
@@ -66,7 +66,7 @@ impl NativeCall<'_> {
         session.pause == Pause::No
             && !outbox.is_full()
             && !self.backpressure.pause.is_some_and(|paused| paused.blocks_request(writes, session))
-            && session.admits(outbox.unsent_bytes(), self.forwarder.is_full())
+            && session.admit_or_pause(outbox.unsent_bytes(), self.forwarder.is_full())
     }
 
     pub(super) fn dispatch_keyed(
@@ -81,7 +81,7 @@ impl NativeCall<'_> {
         {
             let max = self.env.context.settings.limits.bulk_bytes_max;
             let Some(session) = self.connections.session(self.connection_id) else { return false };
-            session.running_command = Some(number_of("n.set"));
+            session.running_command = Some(command_number_of("n.set"));
             let detail = format!("a value of {} bytes exceeds the limit of {max}", here.len());
             let refusal = Refusal { reason: Reason::TooLarge, detail: &detail };
             self.send_in_order(request.id, Answer::Refused(refusal));
@@ -94,17 +94,19 @@ impl NativeCall<'_> {
         let Some(session) = self.connections.session(self.connection_id) else { return false };
         let database = session.database;
         let (slot, kind) = (database.home(request.key), RequestKind::Sweep);
-        (session.info.last_command, session.running_command) = (name, Some(number_of(name)));
+        (session.info.last_command, session.running_command) =
+            (name, Some(command_number_of(name)));
         if session.replies.is_empty()
             && let Some(slot_index) =
-                self.slots.fast_path_index(&self.env.context, slot, database, write)
+                self.slots.slot_index_if_fast_path(&self.env.context, slot, database, write)
         {
             let number = session.running_command.take().unwrap_or(OTHER);
-            let result = self.slots.run_internal(self.env, slot_index, database, &body, |reply| {
-                let answer = answer(answer_kind, reply);
-                self.connections.send_native_now(self.connection_id, request.id, answer);
-                CallResult::from_reply(reply)
-            });
+            let result =
+                self.slots.run_internal_command(self.env, slot_index, database, &body, |reply| {
+                    let answer = answer_from_resp(answer_kind, reply);
+                    self.connections.send_native_now(self.connection_id, request.id, answer);
+                    CallResult::from_reply(reply)
+                });
             self.env.context.counters.calls.count(number, result);
             return true;
         }
@@ -126,11 +128,16 @@ impl NativeCall<'_> {
 
     /// Starts a scan. Returns false if it must wait.
     fn start_scan(&mut self, id: u64, scan: &Scan<'_>) -> bool {
-        let count = if scan.count == 0 { PAGE_KEYS.0 } else { scan.count as usize };
+        let count = if scan.count == 0 { PAGE_KEYS_DEFAULT_AND_MAX.0 } else { scan.count as usize };
         let pattern =
             if scan.pattern.is_empty() { glob_of(scan.prefix) } else { scan.pattern.to_vec() };
         let filter = if pattern.is_empty() { vec![] } else { vec![b"MATCH".to_vec(), pattern] };
-        let kind = scan_page(&self.env.context, scan.cursor, count.min(PAGE_KEYS.1), filter);
+        let kind = scan_page(
+            &self.env.context,
+            scan.cursor,
+            count.min(PAGE_KEYS_DEFAULT_AND_MAX.1),
+            filter,
+        );
         let Some(session) = self.connections.session(self.connection_id) else { return false };
         session.info.last_command = "scan";
         let sweep = Sweep::new(kind, session.database, None);
@@ -156,7 +163,7 @@ impl NativeCall<'_> {
         self.push_pending(0, PendingFormat::Frame);
         for (shard, request_id) in (0..).zip(request_ids) {
             if shard == self.env.context.index {
-                let answer = self.slots.answer_poll(&self.env.context, poll);
+                let answer = self.slots.answer_watcher_poll(&self.env.context, poll);
                 self.tasks.on_shard_answer(self.connections, request_id, &answer);
             } else {
                 let request = ShardRequest::Poll(poll.clone());

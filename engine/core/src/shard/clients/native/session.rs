@@ -11,15 +11,15 @@ use super::answer::AnswerKind;
 /// The native protocol's part of a session.
 #[derive(Debug, Default)]
 pub(crate) struct NativeSession {
-    pub(super) is_counted: bool,
+    pub(super) is_counted_in_metrics: bool,
     pub(super) has_preface: bool,
     pub(super) has_hello: bool,
     /// The client sends polls instead of requests.
     pub(super) is_watcher: bool,
     /// The extent of the frame at the start of the inbox, if that frame is complete.
-    pub(super) extent: Option<Extent>,
+    pub(super) frame_extent: Option<Extent>,
     /// Number of that frame's requests that are already dispatched.
-    pub(super) items_done: u32,
+    pub(super) frame_items_dispatched: u32,
     /// Request id and format of every pending reply.
     pub(super) pending: VecDeque<(u64, PendingFormat)>,
     pub(super) batch: ReplyBatch,
@@ -46,6 +46,6 @@ pub(super) enum PendingFormat {
 }
 
 /// The command number under which calls of an internal command are counted.
-pub(super) fn number_of(name: &str) -> CommandNumber {
+pub(super) fn command_number_of(name: &str) -> CommandNumber {
     command::find_internal(name.as_bytes()).map_or(OTHER, |found| found.number)
 }

@@ -12,27 +12,27 @@ use piccolo_store::slot_set::SlotSet;
 
 /// What the previous census found.
 #[derive(Debug, Default)]
-pub(super) struct Followers {
+pub(super) struct LaggingFollowers {
     /// For each follower, the slots in which it was unreachable or needed a snapshot, and has not
     /// acknowledged a change of the leader's term since.
     behind: BTreeMap<NodeId, SlotSet>,
     /// Slots with an unconfirmed voter.
-    unconfirmed: SlotSet,
+    slots_with_unconfirmed_voter: SlotSet,
 }
 
 /// Counts of the voters of one slot, including the leader.
 pub(super) struct ReplicaCounts {
     /// Voters that are not behind.
-    pub(super) complete: usize,
+    pub(super) complete_voters: usize,
     /// The complete voters, except those that were unconfirmed in two censuses in a row.
-    pub(super) current: usize,
+    pub(super) up_to_date_voters: usize,
     /// A reachable voter is behind or unconfirmed.
     pub(super) is_catching_up: bool,
 }
 
-impl Followers {
+impl LaggingFollowers {
     /// Counts the replicas of a slot that is led here.
-    pub(super) fn count(
+    pub(super) fn count_replicas(
         &mut self,
         group: &Group,
         is_reachable: &dyn Fn(NodeId) -> bool,
@@ -49,24 +49,29 @@ impl Followers {
         for node in needs_snapshot.chain(unreachable).chain(config.learners.iter().copied()) {
             self.behind.entry(node).or_default().insert(slot);
         }
-        let (mut complete, mut unconfirmed, mut is_catching_up) = (1, 0, false);
+        let (mut complete_voters, mut slots_with_unconfirmed_voter, mut is_catching_up) =
+            (1, 0, false);
         for node in config.voters.iter().copied().filter(|node| *node != group.leader()) {
             let lags = is_reachable(node) && !group.is_synced(node);
             is_catching_up |= lags;
             if !self.behind.get(&node).is_some_and(|slots| slots.contains(slot)) {
-                complete += 1;
-                unconfirmed += usize::from(lags);
+                complete_voters += 1;
+                slots_with_unconfirmed_voter += usize::from(lags);
             }
         }
-        let late = if self.unconfirmed.contains(slot) { unconfirmed } else { 0 };
-        self.unconfirmed.set(slot, unconfirmed > 0);
-        ReplicaCounts { complete, current: complete - late, is_catching_up }
+        let late = if self.slots_with_unconfirmed_voter.contains(slot) {
+            slots_with_unconfirmed_voter
+        } else {
+            0
+        };
+        self.slots_with_unconfirmed_voter.set(slot, slots_with_unconfirmed_voter > 0);
+        ReplicaCounts { complete_voters, up_to_date_voters: complete_voters - late, is_catching_up }
     }
 
     /// Forgets a slot that is not led here, or has no quorum.
     pub(super) fn forget(&mut self, slot: Slot) {
         self.behind.values_mut().for_each(|slots| slots.remove(slot));
-        self.unconfirmed.remove(slot);
+        self.slots_with_unconfirmed_voter.remove(slot);
     }
 
     /// Followers that are behind in some slot.

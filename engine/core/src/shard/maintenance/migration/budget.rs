@@ -6,7 +6,7 @@ use piccolo_schema::time::Moment;
 
 /// How far ahead of its rate a shard may send. Steps are at least two milliseconds apart, and a
 /// snapshot chunk may be worth less time than that.
-const BURST: Duration = Duration::from_millis(10);
+const BURST_DURATION: Duration = Duration::from_millis(10);
 
 /// A node's limits on slot migration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,25 +59,25 @@ pub(super) struct Throttle {
     /// Bytes or steps per second; 0 for no limit.
     pub(super) per_second: u64,
     /// When everything spent so far is paid off.
-    full_at: Moment,
+    bucket_full_at: Moment,
 }
 
 impl Throttle {
     /// Creates a full bucket with this rate.
-    pub(super) fn of(per_second: u64) -> Self {
+    pub(super) fn with_rate(per_second: u64) -> Self {
         Self { per_second, ..Self::default() }
     }
 
     /// Whether something may be sent now, of any size. Later sends wait until it is paid off.
     pub(super) fn allows(&self, now: Moment) -> bool {
-        self.full_at <= now + BURST
+        self.bucket_full_at <= now + BURST_DURATION
     }
 
     /// Charges `count` bytes or steps.
     pub(super) fn spend(&mut self, count: u64, now: Moment) {
         let micros = count.saturating_mul(1_000_000).checked_div(self.per_second);
         if let Some(micros) = micros {
-            self.full_at = self.full_at.max(now) + Duration::from_micros(micros);
+            self.bucket_full_at = self.bucket_full_at.max(now) + Duration::from_micros(micros);
         }
     }
 
@@ -85,13 +85,13 @@ impl Throttle {
     /// at the limited rate, since there may be a lot of it.
     pub(super) fn yield_to_urgent(&mut self, now: Moment) {
         if self.per_second > 0 {
-            self.full_at = self.full_at.max(now + 2 * BURST);
+            self.bucket_full_at = self.bucket_full_at.max(now + 2 * BURST_DURATION);
         }
     }
 
     /// When [`Self::allows`] next returns true.
     pub(super) fn deadline(&self) -> Moment {
-        self.full_at - BURST
+        self.bucket_full_at - BURST_DURATION
     }
 }
 
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn bytes_go_out_at_the_rate_whatever_the_chunk_size() {
         for (rate, chunk) in [(100 << 20, 64 << 10), (1 << 20, 64 << 10), (1 << 20, 128)] {
-            let mut byte_throttle = Throttle::of(rate);
+            let mut byte_throttle = Throttle::with_rate(rate);
             let sent = sent_in_a_second(&mut byte_throttle, chunk) as u64;
             assert!(sent >= rate * 99 / 100, "{rate} bytes a second: {sent}");
             assert!(sent <= rate * 102 / 100 + chunk as u64, "{rate} bytes a second: {sent}");
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn a_value_larger_than_the_rate_goes_out_and_is_waited_for() {
-        let mut byte_throttle = Throttle::of(1 << 20);
+        let mut byte_throttle = Throttle::with_rate(1 << 20);
         let now = Moment(0);
         assert!(byte_throttle.allows(now));
         byte_throttle.spend(3 << 20, now);
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn urgent_data_delays_other_data_only_briefly() {
-        let mut byte_throttle = Throttle::of(1 << 20);
+        let mut byte_throttle = Throttle::with_rate(1 << 20);
         for millis in 0..500 {
             byte_throttle.yield_to_urgent(Moment(0) + Duration::from_millis(millis));
             assert!(!byte_throttle.allows(Moment(0) + Duration::from_millis(millis)));

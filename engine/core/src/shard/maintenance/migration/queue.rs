@@ -11,11 +11,11 @@ use super::budget::{MigrationBudget, Throttle};
 
 /// How long leadership is not transferred back to the node that it came from. That node may be
 /// about to stop, and gossip reports this more slowly than the transfer takes.
-const TRANSFER_COOLDOWN: Duration = Duration::from_secs(2);
+const LEADER_TRANSFER_COOLDOWN: Duration = Duration::from_secs(2);
 
 /// The steps that a new replica costs beyond a mere leader transfer. A transfer is cheap, and a
 /// stopping node has to wait for it.
-const NEW_REPLICA_STEPS: u64 = 1;
+const NEW_REPLICA_COST_STEPS: u64 = 1;
 
 /// The slots of a shard that wait to migrate.
 #[derive(Debug)]
@@ -24,15 +24,15 @@ pub(crate) struct MigrationQueue {
     pub(super) blocked: Vec<Slot>,
     /// For each slot whose leadership was recently transferred here, the previous leader and the
     /// time.
-    recent_transfers: BTreeMap<Slot, (NodeId, Moment)>,
+    recent_leader_transfers: BTreeMap<Slot, (NodeId, Moment)>,
     /// Migrations that cannot wait, because keys are at risk.
     pub(super) urgent: SlotSet,
     /// Migrations that only improve the balance.
     pub(super) non_urgent: SlotSet,
     /// An operator has paused the migrations that are not urgent.
-    pub(crate) paused: bool,
+    pub(crate) is_paused: bool,
     /// The limit on concurrent migrations, for each of the two kinds.
-    pub(super) slots_max: usize,
+    pub(super) concurrent_slots_max: usize,
     /// The rate limit on started migrations of either kind, and on new replicas.
     pub(super) step_throttle: Throttle,
 }
@@ -41,11 +41,11 @@ impl Default for MigrationQueue {
     fn default() -> Self {
         let mut queue = Self {
             blocked: Vec::new(),
-            recent_transfers: BTreeMap::new(),
+            recent_leader_transfers: BTreeMap::new(),
             urgent: SlotSet::default(),
             non_urgent: SlotSet::default(),
-            paused: false,
-            slots_max: 0,
+            is_paused: false,
+            concurrent_slots_max: 0,
             step_throttle: Throttle::default(),
         };
         queue.set_budget(MigrationBudget::default());
@@ -57,22 +57,22 @@ impl MigrationQueue {
     /// Applies this shard's share of the node's budget.
     pub(super) fn set_budget(&mut self, share: MigrationBudget) {
         self.step_throttle.per_second = share.steps_per_second;
-        self.slots_max = share.slots_max as usize;
+        self.concurrent_slots_max = share.slots_max as usize;
     }
 
     /// Records that `from` transfers the slot's leadership to this node.
     pub(crate) fn record_transfer(&mut self, slot: Slot, from: NodeId, now: Moment) {
-        self.recent_transfers.insert(slot, (from, now));
+        self.recent_leader_transfers.insert(slot, (from, now));
     }
 
     /// Whether `node` recently transferred the slot's leadership to this node.
     pub(super) fn was_transferred_from(&self, slot: Slot, node: NodeId) -> bool {
-        self.recent_transfers.get(&slot).is_some_and(|(from, _)| *from == node)
+        self.recent_leader_transfers.get(&slot).is_some_and(|(from, _)| *from == node)
     }
 
     /// Whether a queued slot may start as soon as the limits allow.
     pub(super) fn has_next(&self) -> bool {
-        !self.urgent.is_empty() || !self.non_urgent.is_empty() && !self.paused
+        !self.urgent.is_empty() || !self.non_urgent.is_empty() && !self.is_paused
     }
 
     /// Moves the slots that may start now into `migrations`, urgent ones first. `urgent` and
@@ -84,9 +84,9 @@ impl MigrationQueue {
         now: Moment,
         migrations: &mut Vec<Slot>,
     ) {
-        let non_urgent_max = if self.paused { 0 } else { self.slots_max };
+        let non_urgent_max = if self.is_paused { 0 } else { self.concurrent_slots_max };
         let kinds = [
-            (&mut self.urgent, self.slots_max.saturating_sub(urgent)),
+            (&mut self.urgent, self.concurrent_slots_max.saturating_sub(urgent)),
             (&mut self.non_urgent, non_urgent_max.saturating_sub(non_urgent)),
         ];
         for (slots, capacity) in kinds {
@@ -103,11 +103,11 @@ impl MigrationQueue {
 
     /// Charges the step rate limit for one new replica.
     pub(super) fn charge_new_replica(&mut self, now: Moment) {
-        self.step_throttle.spend(NEW_REPLICA_STEPS, now);
+        self.step_throttle.spend(NEW_REPLICA_COST_STEPS, now);
     }
 
     /// The number of slots that wait to migrate.
-    pub(crate) fn waiting(&self) -> usize {
+    pub(crate) fn waiting_count(&self) -> usize {
         self.urgent.len() + self.non_urgent.len()
     }
 
@@ -119,7 +119,7 @@ impl MigrationQueue {
     /// Marks the slots that were blocked, by a node or by a recent leader transfer, for a new
     /// check.
     pub(crate) fn retry_blocked(&mut self, may_migrate: &mut SlotSet, now: Moment) {
-        self.recent_transfers.retain(|_, (_, at)| now.since(*at) < TRANSFER_COOLDOWN);
+        self.recent_leader_transfers.retain(|_, (_, at)| now.since(*at) < LEADER_TRANSFER_COOLDOWN);
         may_migrate.extend(self.blocked.drain(..));
     }
 

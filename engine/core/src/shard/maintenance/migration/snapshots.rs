@@ -30,42 +30,43 @@ const FULL_RECEIVER_PAUSE: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct SnapshotSender {
     /// For each migrating slot, the receiver and start time of its latest snapshot.
-    starts: BTreeMap<Slot, (NodeId, Moment)>,
+    latest_starts: BTreeMap<Slot, (NodeId, Moment)>,
     /// The rate limit on bytes of entries sent.
     throttle: Throttle,
     /// Bytes of entries that snapshots may still send in this turn.
-    bytes_left: usize,
+    turn_bytes_left: usize,
     /// The last turn sent data for an urgent migration.
-    sent_urgent: bool,
+    sent_urgent_last_turn: bool,
     /// When snapshots continue for one turn, even though their receiver is full.
-    full_receiver_due: Moment,
+    full_receiver_retry_at: Moment,
 }
 
 impl SnapshotSender {
     /// Sets the rate limit; 0 for no limit.
     pub(super) fn set_rate(&mut self, bytes_per_second: u64) {
         // Start a new bucket: the debt under the previous limit could take minutes to pay off.
-        self.throttle = Throttle::of(bytes_per_second);
+        self.throttle = Throttle::with_rate(bytes_per_second);
     }
 
     /// Renews the bytes that one turn may send.
     pub(super) fn begin_turn(&mut self) {
-        (self.bytes_left, self.sent_urgent) = (TURN_BYTES_MAX, false);
+        (self.turn_bytes_left, self.sent_urgent_last_turn) = (TURN_BYTES_MAX, false);
     }
 
     /// Whether this turn has sent all that it may.
     pub(super) fn is_turn_exhausted(&self) -> bool {
-        self.bytes_left == 0
+        self.turn_bytes_left == 0
     }
 
     /// When sending continues, if it waits only for the rate limit.
     pub(super) fn throttled_until(&self, now: Moment) -> Option<Moment> {
-        (!self.sent_urgent && !self.throttle.allows(now)).then(|| self.throttle.deadline())
+        (!self.sent_urgent_last_turn && !self.throttle.allows(now))
+            .then(|| self.throttle.deadline())
     }
 
     /// Forgets a slot whose migration has ended.
     pub(super) fn forget(&mut self, slot: Slot) {
-        self.starts.remove(&slot);
+        self.latest_starts.remove(&slot);
     }
 
     /// Opens the snapshots that are needed, and sends as much as the budget and the links allow.
@@ -98,9 +99,9 @@ impl SnapshotSender {
             if env.peers.has_bulk_capacity(node)
                 && !self.was_opened_recently(&env.context, slot, node)
             {
-                self.starts.insert(slot, (node, env.context.now.moment));
-                env.context.counters.snapshots += 1;
-                let number = env.context.counters.snapshots;
+                self.latest_starts.insert(slot, (node, env.context.now.moment));
+                env.context.counters.snapshots_sent += 1;
+                let number = env.context.counters.snapshots_sent;
                 slots.with_group(env, slot_index, |group, _, out| {
                     group.open_snapshot(node, number, ring, out);
                 });
@@ -128,7 +129,7 @@ impl SnapshotSender {
         }
         let (now, mut from) = (env.context.now.moment, Some(cursor));
         while let Some(cursor) =
-            from.filter(|_| self.bytes_left > 0 && env.peers.has_bulk_capacity(node))
+            from.filter(|_| self.turn_bytes_left > 0 && env.peers.has_bulk_capacity(node))
         {
             if !urgent && !self.throttle.allows(now) {
                 return;
@@ -136,7 +137,7 @@ impl SnapshotSender {
             let before = env.context.counters.snapshot_bytes;
             from = self.send_chunk(slots, env, slot_index, node, cursor);
             if urgent {
-                self.sent_urgent = true;
+                self.sent_urgent_last_turn = true;
                 self.throttle.yield_to_urgent(now);
             } else {
                 self.throttle.spend(env.context.counters.snapshot_bytes - before, now);
@@ -152,16 +153,16 @@ impl SnapshotSender {
         if !context.members.is_full(node) || !policy.evicts() || policy.is_volatile() {
             return false;
         }
-        if self.full_receiver_due <= now {
-            self.full_receiver_due = now + FULL_RECEIVER_PAUSE;
+        if self.full_receiver_retry_at <= now {
+            self.full_receiver_retry_at = now + FULL_RECEIVER_PAUSE;
         }
-        self.full_receiver_due < now + FULL_RECEIVER_PAUSE
+        self.full_receiver_retry_at < now + FULL_RECEIVER_PAUSE
     }
 
     /// Whether a snapshot for the same node was opened very recently. It was refused or lost, and
     /// the next may be too: a new ring takes a while to reach the receiver.
     fn was_opened_recently(&self, context: &Context, slot: Slot, node: NodeId) -> bool {
-        self.starts.get(&slot).is_some_and(|(to, at)| {
+        self.latest_starts.get(&slot).is_some_and(|(to, at)| {
             *to == node && context.now.moment.since(*at) < RETRANSMIT_INTERVAL
         })
     }
@@ -181,7 +182,7 @@ impl SnapshotSender {
             CHUNK_BYTES_TARGET,
             &mut records,
         );
-        self.bytes_left = self.bytes_left.saturating_sub(records.len() + 64);
+        self.turn_bytes_left = self.turn_bytes_left.saturating_sub(records.len() + 64);
         env.context.counters.snapshot_bytes += records.len() as u64;
         let mut records = Records::from(records);
         slots.with_group(env, slot_index, |group, _, out| {

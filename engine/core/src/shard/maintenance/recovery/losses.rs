@@ -11,7 +11,7 @@ use crate::shard::context::Context;
 
 /// The warning is logged after this long without a further loss. It is longer than the time between
 /// two scans for leaderless slots.
-const QUIET_PERIOD: Duration = Duration::from_secs(1);
+const WARNING_DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// The longest that a warning is delayed while losses continue.
 const WARNING_DELAY_MAX: Duration = Duration::from_secs(5);
@@ -20,22 +20,22 @@ const WARNING_DELAY_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 struct SlotSummary {
     count: usize,
-    bounds: Option<(Slot, Slot)>,
+    slot_range: Option<(Slot, Slot)>,
     keys: usize,
 }
 
 impl SlotSummary {
     fn add(&mut self, slot: Slot, keys: usize) {
         self.count += 1;
-        let (first, last) = self.bounds.unwrap_or((slot, slot));
-        self.bounds = Some((first.min(slot), last.max(slot)));
+        let (first, last) = self.slot_range.unwrap_or((slot, slot));
+        self.slot_range = Some((first.min(slot), last.max(slot)));
         self.keys += keys;
     }
 
     /// A description of the slots, and the matching word `singular` or `plural`; `None` without
     /// slots.
     fn describe<'a>(&self, singular: &'a str, plural: &'a str) -> Option<(String, &'a str)> {
-        self.bounds.map(|(first, last)| match self.count {
+        self.slot_range.map(|(first, last)| match self.count {
             1 => (format!("slot {first}"), singular),
             count => (format!("{count} slots, {first} and {last} among them,"), plural),
         })
@@ -44,7 +44,7 @@ impl SlotSummary {
 
 /// Losses that have not been logged yet.
 #[derive(Debug, Default)]
-pub(super) struct Losses {
+pub(super) struct PendingLossWarnings {
     recreated: SlotSummary,
     recovered: SlotSummary,
     incomplete: SlotSummary,
@@ -52,10 +52,10 @@ pub(super) struct Losses {
     taken_over: SlotSummary,
     undecodable: SlotSummary,
     /// When the first and the last of them were recorded.
-    recorded_at: Option<(Moment, Moment)>,
+    first_and_last_loss_at: Option<(Moment, Moment)>,
 }
 
-impl Losses {
+impl PendingLossWarnings {
     /// Records a slot that is recreated empty here.
     pub(super) fn record_recreated(&mut self, slot: Slot, now: Moment) {
         self.recreated.add(slot, 0);
@@ -98,14 +98,14 @@ impl Losses {
     }
 
     fn record_time(&mut self, now: Moment) {
-        let (first, _) = self.recorded_at.unwrap_or((now, now));
-        self.recorded_at = Some((first, now));
+        let (first, _) = self.first_and_last_loss_at.unwrap_or((now, now));
+        self.first_and_last_loss_at = Some((first, now));
     }
 
     /// Returns the warnings that are due: one line for each kind of loss.
     pub(super) fn take_due_warnings(&mut self, shard: u16, now: Moment) -> Vec<String> {
-        let Some((first, last)) = self.recorded_at else { return Vec::new() };
-        if now.since(last) < QUIET_PERIOD && now.since(first) < WARNING_DELAY_MAX {
+        let Some((first, last)) = self.first_and_last_loss_at else { return Vec::new() };
+        if now.since(last) < WARNING_DEBOUNCE && now.since(first) < WARNING_DELAY_MAX {
             return Vec::new();
         }
         let Self { recreated, recovered, incomplete, unverified, taken_over, undecodable, .. } =
@@ -162,7 +162,7 @@ fn unverified_warning(shard: u16, unverified: &SlotSummary) -> Option<String> {
 
 /// The warning for slots that other nodes took over while this node was partitioned or paused.
 fn taken_over_warning(shard: u16, taken_over: &SlotSummary) -> Option<String> {
-    let &SlotSummary { count, keys, bounds: Some(_) } = taken_over else { return None };
+    let &SlotSummary { count, keys, slot_range: Some(_) } = taken_over else { return None };
     let lost = if keys == 0 { "" } else { "DATA LOST: " };
     Some(format!(
         "{lost}shard {shard}: other nodes took over {} while this node was unreachable; {} here",
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn a_single_lost_slot_is_reported_in_the_singular() {
-        let mut losses = Losses::default();
+        let mut losses = PendingLossWarnings::default();
         losses.record_recreated(slot(7), after(0));
         losses.record_recovered(slot(8), 1, after(0));
         losses.record_taken_over(slot(9), 0, after(0));
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn a_takeover_is_data_loss_only_if_keys_were_dropped() {
-        let mut losses = Losses::default();
+        let mut losses = PendingLossWarnings::default();
         losses.record_taken_over(slot(1), 1, after(0));
         losses.record_taken_over(slot(2), 0, after(0));
         let warnings = losses.take_due_warnings(0, after(1000));
@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn slots_lost_in_consecutive_scans_make_one_line() {
-        let mut losses = Losses::default();
+        let mut losses = PendingLossWarnings::default();
         for scan in 0..10 {
             let now = after(200 * u64::from(scan));
             losses.record_recreated(slot(90 - scan), now);
@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn continuous_losses_are_reported_periodically() {
-        let mut losses = Losses::default();
+        let mut losses = PendingLossWarnings::default();
         let scans = (0..75).map(|scan| after(200 * scan)).filter(|now| {
             losses.record_recreated(slot(1), *now);
             !losses.take_due_warnings(0, *now).is_empty()

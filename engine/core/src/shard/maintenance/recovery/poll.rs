@@ -3,7 +3,7 @@
 //! is safe.
 
 mod messages;
-mod surplus;
+mod unneeded_replicas;
 mod verdict;
 mod window;
 
@@ -16,31 +16,31 @@ use piccolo_schema::slot_message::{Config, SlotMessage};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
-use super::losses::Losses;
+use super::losses::PendingLossWarnings;
 use crate::shard::context::Context;
 use crate::shard::context::members::PollMode;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::slots::activation::era_by_clock;
 use messages::{ANSWER_VALIDITY, PollMessage, confirm_durable, query_number_at, replica_status};
-use surplus::SurplusReplicas;
+use unneeded_replicas::UnneededInactiveReplicas;
 use verdict::{ReplicaStatus, Role, Verdict, may_lack_writes, tie_breaker, verdict};
 use window::QueryWindow;
 
 /// The number of parts in which a shard's slots are scanned, one every 50 ms.
-const PARTS: usize = 16;
+const PARTS_PER_SCAN: usize = 16;
 
 /// The delay before polling for a slot that has had a leader, so that an election can come first.
 const POLL_DELAY: Duration = Duration::from_secs(1);
 
 /// That delay while the last known leader is reachable, and so most likely still leads.
-const POLL_DELAY_LONG: Duration = Duration::from_secs(4);
+const POLL_DELAY_WITH_REACHABLE_LEADER: Duration = Duration::from_secs(4);
 
 /// The recovery polls of a shard.
 #[derive(Debug, Default)]
 pub(super) struct RecoveryPolls {
     /// The index of the next slot to scan.
-    next: usize,
+    next_slot_index: usize,
     /// The other members that are reachable.
     reachable: Vec<NodeId>,
     polls: BTreeMap<Slot, RecoveryPoll>,
@@ -50,7 +50,7 @@ pub(super) struct RecoveryPolls {
     /// Slots that this node would recover from an inactive replica if the unreachable members were
     /// removed.
     pub(super) stranded: SlotSet,
-    surplus: SurplusReplicas,
+    unneeded_replicas: UnneededInactiveReplicas,
     window: QueryWindow,
 }
 
@@ -58,16 +58,16 @@ pub(super) struct RecoveryPolls {
 #[derive(Debug)]
 struct RecoveryPoll {
     /// When it starts, or started.
-    at: Moment,
+    start_at: Moment,
     has_begun: bool,
     /// Answers are valid only while this is unchanged.
-    basis: PollBasis,
+    replica_state: ReplicaStateAtPoll,
     answers: Vec<(NodeId, ReplicaStatus)>,
 }
 
 /// The local replica's role, and the version of its config. For an inactive replica, its last
 /// version.
-type PollBasis = (Role, Version);
+type ReplicaStateAtPoll = (Role, Version);
 
 impl RecoveryPolls {
     /// Whether a poll is planned or running for a slot.
@@ -85,7 +85,7 @@ impl RecoveryPolls {
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
-        losses: &mut Losses,
+        losses: &mut PendingLossWarnings,
     ) {
         let poll_members = &env.context.members.roll;
         let has_all = poll_members.others.is_empty()
@@ -100,14 +100,15 @@ impl RecoveryPolls {
             .copied()
             .filter(|node| env.peers.is_reachable(*node))
             .collect();
-        let (now, part) = (env.context.now.moment, slots.local_slots.len().div_ceil(PARTS));
-        for _ in 0..self.window.available(part, &self.reachable, now) {
-            let slot = slots.slot_at(self.next);
-            self.next = (self.next + 1) % slots.local_slots.len();
-            self.surplus.check_slot(slots, env, slot);
+        let (now, part) =
+            (env.context.now.moment, slots.local_slots.len().div_ceil(PARTS_PER_SCAN));
+        for _ in 0..self.window.queries_available(part, &self.reachable, now) {
+            let slot = slots.slot_at(self.next_slot_index);
+            self.next_slot_index = (self.next_slot_index + 1) % slots.local_slots.len();
+            self.unneeded_replicas.check_slot(slots, env, slot);
             if self.needs_poll(slots, env, slot) {
                 self.query_members(slots, env, slot);
-                self.conclude(slots, env, slot, losses);
+                self.act_on_answers(slots, env, slot, losses);
             } else {
                 self.polls.remove(&slot);
                 self.mark_stranded(slots, slot, false);
@@ -145,34 +146,42 @@ impl RecoveryPolls {
 
     /// Plans a poll for a slot, or queries the members that have not answered yet.
     fn query_members(&mut self, slots: &Slots, env: &mut ShardEnv, slot: Slot) {
-        let (now, basis) = (env.context.now.moment, basis(slots, slot));
+        let (now, replica_state) = (env.context.now.moment, replica_state(slots, slot));
         let delay = match slots.routes.get(slot).leader {
-            leader if self.reachable.contains(&leader) => POLL_DELAY_LONG,
+            leader if self.reachable.contains(&leader) => POLL_DELAY_WITH_REACHABLE_LEADER,
             NodeId::NONE => Duration::ZERO,
             _ => POLL_DELAY,
         };
-        let planned =
-            || RecoveryPoll { at: now + delay, has_begun: false, basis, answers: Vec::new() };
+        let planned = || RecoveryPoll {
+            start_at: now + delay,
+            has_begun: false,
+            replica_state,
+            answers: Vec::new(),
+        };
         let poll = self.polls.entry(slot).or_insert_with(planned);
-        if !poll.is_valid(now, basis) {
+        if !poll.is_valid(now, replica_state) {
             *poll = planned();
         }
-        if poll.at > now {
+        if poll.start_at > now {
             return;
         }
         if !poll.has_begun {
-            (poll.at, poll.has_begun) = (now, true);
+            (poll.start_at, poll.has_begun) = (now, true);
         }
         let query = PollMessage::StatusQuery(env.context.members.roll.digest);
         for node in self.reachable.iter().filter(|node| !poll.has_answer_of(**node)) {
-            env.peers.send(*node, Lane::Ordinary, query.message(slot, query_number_at(poll.at)));
-            self.window.queried(*node, slot, now);
+            env.peers.send(
+                *node,
+                Lane::Ordinary,
+                query.message(slot, query_number_at(poll.start_at)),
+            );
+            self.window.record_query(*node, slot, now);
         }
     }
 
     /// Whether a message may belong to a recovery poll.
     #[inline]
-    pub(super) fn may_concern(&self, message: &SlotMessage) -> bool {
+    pub(super) fn may_be_poll_message(&self, message: &SlotMessage) -> bool {
         message.term == Term(0) || !self.polls.is_empty()
     }
 
@@ -183,7 +192,7 @@ impl RecoveryPolls {
         env: &mut ShardEnv,
         from: NodeId,
         message: &SlotMessage,
-        losses: &mut Losses,
+        losses: &mut PendingLossWarnings,
     ) -> bool {
         let (slot, poll_members) = (message.slot, &env.context.members.roll);
         let Some((poll_message, number)) = PollMessage::decode(message) else { return false };
@@ -203,27 +212,35 @@ impl RecoveryPolls {
                 env.peers.send(from, Lane::Ordinary, answer);
             }
             PollMessage::Status(held) => {
-                self.window.answered(from, slot, env.context.now.moment);
+                self.window.record_answer(from, slot, env.context.now.moment);
                 if let Some(poll) = self.polls.get_mut(&slot)
-                    && (number == query_number_at(poll.at) || poll_members.unaware.contains(&from))
+                    && (number == query_number_at(poll.start_at)
+                        || poll_members.unaware.contains(&from))
                     && poll.has_begun
                     && !poll.has_answer_of(from)
                 {
                     poll.answers.push((from, held));
-                    self.conclude(slots, env, slot, losses);
+                    self.act_on_answers(slots, env, slot, losses);
                 }
             }
             PollMessage::DurableQuery => confirm_durable(slots, env, from, slot, number),
-            PollMessage::Durable => self.surplus.on_durable(slots, slot, number),
+            PollMessage::Durable => self.unneeded_replicas.on_durable(slots, slot, number),
         }
         message.term == Term(0)
     }
 
     /// Acts on the result of a poll, once all reachable members have answered.
-    fn conclude(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot, losses: &mut Losses) {
+    fn act_on_answers(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        slot: Slot,
+        losses: &mut PendingLossWarnings,
+    ) {
         let (now, me) = (env.context.now.moment, env.context.me);
         let Some(poll) = self.polls.get_mut(&slot).filter(|poll| poll.has_begun) else { return };
-        if !poll.is_valid(now, basis(slots, slot)) || !poll.has_answers_of(&self.reachable) {
+        if !poll.is_valid(now, replica_state(slots, slot)) || !poll.has_answers_of(&self.reachable)
+        {
             return;
         }
         let is_complete = poll.has_answers_of(&env.context.members.roll.others);
@@ -234,8 +251,8 @@ impl RecoveryPolls {
         });
         all.push((me, own));
         let is_led = all.iter().any(|(_, held)| held.role == Role::Leader);
-        (poll.at, poll.has_begun) =
-            (now + if is_led { POLL_DELAY_LONG } else { POLL_DELAY }, false);
+        (poll.start_at, poll.has_begun) =
+            (now + if is_led { POLL_DELAY_WITH_REACHABLE_LEADER } else { POLL_DELAY }, false);
         self.leader_in_doubt.set(slot, own.is_active() && !is_led);
         let config = slots.group(slot).filter(|_| own.is_active()).map(Group::config);
         let verdict = verdict(slot, me, config, &all);
@@ -247,7 +264,7 @@ impl RecoveryPolls {
             Verdict::Recover if is_complete => {
                 recover_slot(slots, env, slot, own, is_doubtful, losses);
             }
-            Verdict::StepDown if is_complete => slots.discard(env, slots.slot_index(slot)),
+            Verdict::StepDown if is_complete => slots.discard_replica(env, slots.slot_index(slot)),
             _ => {}
         }
     }
@@ -255,7 +272,7 @@ impl RecoveryPolls {
     fn mark_stranded(&mut self, slots: &mut Slots, slot: Slot, is_stranded: bool) {
         if self.stranded.contains(slot) != is_stranded {
             self.stranded.set(slot, is_stranded);
-            slots.marks.needs_recount.insert(slot);
+            slots.pending_checks.needs_recount.insert(slot);
         }
     }
 }
@@ -264,9 +281,10 @@ impl RecoveryPolls {
 /// too. The directory of that successor's node may lack those writes.
 fn may_have_missed_successor(context: &Context, config: &Config) -> bool {
     let members = &context.members;
-    let is_gone = |voter| members.holder_of(voter).is_none_or(|node| members.over.contains(&node));
+    let is_gone =
+        |voter| members.vote_holder_of(voter).is_none_or(|node| members.over.contains(&node));
     let is_wiped = |voter| {
-        let next_instance = members.holder_of(placeholder_for(voter));
+        let next_instance = members.vote_holder_of(placeholder_for(voter));
         members.roll.wiped.iter().any(|wiped| *wiped == voter || Some(*wiped) == next_instance)
     };
     let (placeholders, nodes): (Vec<NodeId>, Vec<NodeId>) =
@@ -275,8 +293,9 @@ fn may_have_missed_successor(context: &Context, config: &Config) -> bool {
 }
 
 impl RecoveryPoll {
-    fn is_valid(&self, now: Moment, basis: PollBasis) -> bool {
-        self.basis == basis && (!self.has_begun || now < self.at + ANSWER_VALIDITY)
+    fn is_valid(&self, now: Moment, replica_state: ReplicaStateAtPoll) -> bool {
+        self.replica_state == replica_state
+            && (!self.has_begun || now < self.start_at + ANSWER_VALIDITY)
     }
 
     fn has_answer_of(&self, node: NodeId) -> bool {
@@ -288,7 +307,7 @@ impl RecoveryPoll {
     }
 }
 
-fn basis(slots: &Slots, slot: Slot) -> PollBasis {
+fn replica_state(slots: &Slots, slot: Slot) -> ReplicaStateAtPoll {
     let held = replica_status(slots, slot);
     (
         held.role,
@@ -304,7 +323,7 @@ fn recover_slot(
     slot: Slot,
     held: ReplicaStatus,
     is_doubtful: bool,
-    losses: &mut Losses,
+    losses: &mut PendingLossWarnings,
 ) {
     let (slot_index, route, now) =
         (slots.slot_index(slot), *slots.routes.get(slot), env.context.now);
@@ -325,7 +344,7 @@ fn recover_slot(
         } else {
             losses.record_recovered(slot, keys, now.moment);
         }
-        return slots.recover(env, slot_index, before);
+        return slots.recover_in_new_era(env, slot_index, before);
     }
     if held.role == Role::Absent {
         env.context.counters.slots_lost += 1;
@@ -335,7 +354,7 @@ fn recover_slot(
         losses.record_incomplete(&mut env.context, slot, keys);
     }
     if slots.group(slot).is_some() {
-        slots.discard(env, slot_index);
+        slots.discard_replica(env, slot_index);
     }
     slots.create_slot(env, slot, Some(before));
 }

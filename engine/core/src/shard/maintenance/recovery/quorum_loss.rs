@@ -11,7 +11,7 @@ use piccolo_schema::slot_message::{Body, Changes, Config, SlotMessage};
 use piccolo_schema::time::Moment;
 use piccolo_store::slot_set::SlotSet;
 
-use super::losses::Losses;
+use super::losses::PendingLossWarnings;
 use crate::shard::context::Context;
 use crate::shard::context::members::{Members, PollMode};
 use crate::shard::env::ShardEnv;
@@ -38,12 +38,12 @@ pub(super) struct QuorumLossRecovery {
     reported_empty: BTreeMap<Slot, BTreeSet<NodeId>>,
     /// For each slot that has permanently lost its quorum, the last versions that other nodes
     /// reported.
-    survivors: BTreeMap<Slot, BTreeMap<NodeId, Version>>,
+    survivor_versions: BTreeMap<Slot, BTreeMap<NodeId, Version>>,
     /// The slots whose local replica has passed a vote to an unverified successor.
-    unverified: BTreeMap<Slot, UnverifiedSuccessor>,
+    unverified_successors: BTreeMap<Slot, UnverifiedSuccessor>,
     /// Nodes of a config that gossip has not reported, and when they count as gone. That time runs
     /// only while this node sees a majority of the members.
-    unknown: BTreeMap<NodeId, Moment>,
+    unknown_node_deadlines: BTreeMap<NodeId, Moment>,
     /// Voters time out only while this holds: unreachable members may be a later majority.
     reaches_all_members: bool,
 }
@@ -54,20 +54,20 @@ pub(super) struct QuorumLossRecovery {
 struct UnverifiedSuccessor {
     node: NodeId,
     /// The local replica's last change when the vote was passed. Any new leader adds a change.
-    last: Version,
-    due: Moment,
+    version_at_vote_transfer: Version,
+    vote_expires_at: Moment,
 }
 
 impl QuorumLossRecovery {
     /// Whether answers to position queries are expected.
     #[inline]
     pub(super) fn awaits_answers(&self) -> bool {
-        !self.reported_empty.is_empty() || !self.survivors.is_empty()
+        !self.reported_empty.is_empty() || !self.survivor_versions.is_empty()
     }
 
     /// Whether a slot is known to have permanently lost its quorum.
-    pub(super) fn has_survivors(&self, slot: Slot) -> bool {
-        self.survivors.contains_key(&slot)
+    pub(super) fn is_quorum_known_lost(&self, slot: Slot) -> bool {
+        self.survivor_versions.contains_key(&slot)
     }
 
     fn forget(&mut self, slot: Slot) {
@@ -76,9 +76,13 @@ impl QuorumLossRecovery {
     }
 
     /// Records that the local replica has passed a vote to `node`, an unverified successor.
-    pub(super) fn record_unverified(&mut self, group: &Group, node: NodeId, now: Moment) {
-        let (last, due) = (group.last(), now + SUCCESSOR_VOTE_TIMEOUT);
-        self.unverified.insert(group.slot(), UnverifiedSuccessor { node, last, due });
+    pub(super) fn record_unverified_successor(&mut self, group: &Group, node: NodeId, now: Moment) {
+        let (version_at_vote_transfer, vote_expires_at) =
+            (group.last(), now + SUCCESSOR_VOTE_TIMEOUT);
+        self.unverified_successors.insert(
+            group.slot(),
+            UnverifiedSuccessor { node, version_at_vote_transfer, vote_expires_at },
+        );
     }
 
     /// Whether so many voters of the slot at `slot_index` will never return, or never vote, that no
@@ -86,9 +90,9 @@ impl QuorumLossRecovery {
     fn has_lost_majority(&self, slots: &Slots, context: &Context, slot_index: usize) -> bool {
         let Some(group) = &slots.local_slots[slot_index].group else { return false };
         let refuses = |node: NodeId| {
-            self.unverified.get(&group.slot()).is_some_and(|successor| {
-                (successor.node, successor.last) == (node, group.last())
-                    && successor.due <= context.now.moment
+            self.unverified_successors.get(&group.slot()).is_some_and(|successor| {
+                (successor.node, successor.version_at_vote_transfer) == (node, group.last())
+                    && successor.vote_expires_at <= context.now.moment
             })
         };
         let counts = |node: &NodeId| {
@@ -101,34 +105,41 @@ impl QuorumLossRecovery {
 
     /// Whether gossip has not reported a node of a config for [`UNKNOWN_NODE_TIMEOUT`].
     fn has_stayed_unknown(&self, context: &Context, node: NodeId) -> bool {
-        self.unknown.get(&node).is_some_and(|due| *due <= context.now.moment)
+        self.unknown_node_deadlines.get(&node).is_some_and(|due| *due <= context.now.moment)
             && is_unknown(context, node)
     }
 
     /// Starts the timeout of each node in the group's config that gossip has not reported.
     fn record_unknown_nodes(&mut self, group: &Group, context: &Context) {
         if !context.members.majority {
-            return self.unknown.clear();
+            return self.unknown_node_deadlines.clear();
         }
         let Config { voters, learners, .. } = group.config();
         for node in voters.iter().chain(learners).filter(|node| is_unknown(context, **node)) {
-            self.unknown.entry(*node).or_insert(context.now.moment + UNKNOWN_NODE_TIMEOUT);
+            self.unknown_node_deadlines
+                .entry(*node)
+                .or_insert(context.now.moment + UNKNOWN_NODE_TIMEOUT);
         }
     }
 
     /// Records the slot at `slot_index` if it has permanently lost its quorum.
-    pub(super) fn record_if_lost(&mut self, slots: &Slots, context: &Context, slot_index: usize) {
+    pub(super) fn record_if_quorum_lost(
+        &mut self,
+        slots: &Slots,
+        context: &Context,
+        slot_index: usize,
+    ) {
         let Some(group) = &slots.local_slots[slot_index].group else { return };
         self.record_unknown_nodes(group, context);
         if self.has_lost_majority(slots, context, slot_index) {
-            self.survivors.entry(slots.slot_at(slot_index)).or_default();
+            self.survivor_versions.entry(slots.slot_at(slot_index)).or_default();
         }
     }
 
     /// Records every slot that has permanently lost its quorum.
-    pub(super) fn record_all_lost(&mut self, slots: &Slots, context: &Context) {
+    pub(super) fn record_all_quorum_losses(&mut self, slots: &Slots, context: &Context) {
         (0..slots.local_slots.len())
-            .for_each(|slot_index| self.record_if_lost(slots, context, slot_index));
+            .for_each(|slot_index| self.record_if_quorum_lost(slots, context, slot_index));
     }
 
     /// Starts a new era in each slot that has permanently lost its quorum, if this node has the
@@ -137,13 +148,13 @@ impl QuorumLossRecovery {
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
-        losses: &mut Losses,
+        losses: &mut PendingLossWarnings,
     ) {
         self.reaches_all_members = env.context.members.majority && !is_any_member_away(env);
-        let left = self.survivors.keys().copied();
+        let left = self.survivor_versions.keys().copied();
         for slot in left.filter(|_| env.context.members.majority).collect::<Vec<Slot>>() {
             if !self.has_lost_majority(slots, &env.context, slots.slot_index(slot)) {
-                self.survivors.remove(&slot);
+                self.survivor_versions.remove(&slot);
             } else if !uses_recovery_polls(&env.context) && self.has_best_replica(slots, env, slot)
             {
                 recover_slot(slots, env, slot, losses);
@@ -166,7 +177,7 @@ impl QuorumLossRecovery {
         let others = env.peers.ids();
         let others = others.filter(|node| env.presence(*node) != Presence::Away);
         let queried: BTreeSet<NodeId> = known.iter().copied().chain(others).collect();
-        let reported = self.survivors.entry(slot).or_default();
+        let reported = self.survivor_versions.entry(slot).or_default();
         let silent = |node: &NodeId| *node != env.context.me && !reported.contains_key(node);
         let silent: Vec<NodeId> = queried.into_iter().filter(silent).collect();
         if !silent.is_empty() {
@@ -201,7 +212,7 @@ impl QuorumLossRecovery {
         slots: &mut Slots,
         env: &mut ShardEnv,
         missing: &SlotSet,
-        losses: &mut Losses,
+        losses: &mut PendingLossWarnings,
     ) {
         let now = env.context.now.moment;
         if !env.context.members.majority
@@ -248,7 +259,7 @@ impl QuorumLossRecovery {
         let SlotMessage { slot, era, ref body, .. } = *message;
         let Body::Ack { last, member, .. } = *body else { return };
         let group = slots.group(slot);
-        if let Some(reported) = self.survivors.get_mut(&slot) {
+        if let Some(reported) = self.survivor_versions.get_mut(&slot) {
             // A replica of an earlier era does not count.
             let counts = member && group.is_some_and(|group| group.era() <= era);
             reported.insert(from, if counts { last } else { Version::ZERO });
@@ -266,7 +277,7 @@ impl QuorumLossRecovery {
 
 /// The node that holds an id in a config, unless there is none or it is permanently gone.
 fn survivor(context: &Context, id: NodeId) -> Option<NodeId> {
-    context.members.holder_of(id).filter(|node| !never_returns(context, *node))
+    context.members.vote_holder_of(id).filter(|node| !is_permanently_gone(context, *node))
 }
 
 /// Whether gossip has no record of a node in a config.
@@ -278,7 +289,7 @@ fn is_unknown(context: &Context, node: NodeId) -> bool {
 /// Whether a node is treated as permanently gone. With one replica per slot, it is enough that the
 /// node has been dead for long: such slots are caches, better empty than unavailable. With more
 /// replicas it must be certain, or writes that the node holds or still acknowledges would be lost.
-fn never_returns(context: &Context, node: NodeId) -> bool {
+fn is_permanently_gone(context: &Context, node: NodeId) -> bool {
     let Members { gone, over, .. } = &*context.members;
     if is_replicated(context) { over.contains(&node) } else { gone.contains(&node) }
 }
@@ -300,13 +311,18 @@ fn is_any_member_away(env: &ShardEnv) -> bool {
 }
 
 /// Recovers a slot from the local replica, because the other replicas are permanently gone.
-fn recover_slot(slots: &mut Slots, env: &mut ShardEnv, slot: Slot, losses: &mut Losses) {
+fn recover_slot(
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    slot: Slot,
+    losses: &mut PendingLossWarnings,
+) {
     let slot_index = slots.slot_index(slot);
     let highest = (slots.routes.get(slot).era, slots.routes.get(slot).term);
     let keys = slots.local_slots[slot_index].table.len();
     // The others may have committed writes while this node was partitioned, and it cannot tell.
     losses.record_incomplete(&mut env.context, slot, keys);
-    slots.recover(env, slot_index, highest);
+    slots.recover_in_new_era(env, slot_index, highest);
 }
 
 /// How long a slot must be without a live leader before it is recreated here; `None` if it has a
@@ -318,7 +334,7 @@ fn recreate_delay(slots: &Slots, env: &ShardEnv, slot: Slot) -> Option<Duration>
         && slots.group(slot).is_none_or(voteless);
     match slots.routes.get(slot).leader {
         leader if !mine || leader == env.context.me => None,
-        leader if never_returns(&env.context, leader) => Some(RECREATE_DELAY),
+        leader if is_permanently_gone(&env.context, leader) => Some(RECREATE_DELAY),
         leader if env.peers.contains(leader) => None,
         _ => Some(UNKNOWN_NODE_TIMEOUT),
     }
@@ -336,10 +352,15 @@ fn query_positions(env: &mut ShardEnv, slot: Slot, nodes: &[NodeId]) {
     }
 }
 
-fn recreate_empty(slots: &mut Slots, env: &mut ShardEnv, slot: Slot, losses: &mut Losses) {
+fn recreate_empty(
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    slot: Slot,
+    losses: &mut PendingLossWarnings,
+) {
     let slot_index = slots.slot_index(slot);
     if slots.local_slots[slot_index].group.is_some() {
-        slots.discard(env, slot_index);
+        slots.discard_replica(env, slot_index);
     }
     let route = *slots.routes.get(slot);
     // A creator that was never heard from again may lead the slot in the first era.

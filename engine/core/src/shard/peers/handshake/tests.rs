@@ -91,7 +91,7 @@ fn open(opener: Option<&str>, host: Option<&str>) -> (bool, Vec<String>) {
     let (connection_id, inlink) = (connecting(&mut a)[0], b.accept_link());
     drop(connecting(&mut b));
     relay(&mut a, connection_id, &mut b, inlink);
-    let open = a.env.peers.link(HOST, Lane::Ordinary).is_some();
+    let open = a.env.peers.outbound_batch(HOST, Lane::Ordinary).is_some();
     (open, warnings([&mut a, &mut b]))
 }
 
@@ -125,7 +125,7 @@ fn links_to_a_node_without_a_cluster_are_refused_without_a_warning() {
     let (mut a, mut b) = (shard(OPENER, HOST, None), single_shard(NodeId(3), now()));
     let (connection_id, inlink) = (connecting(&mut a)[0], b.accept_link());
     relay(&mut a, connection_id, &mut b, inlink);
-    assert!(a.env.peers.link(HOST, Lane::Ordinary).is_none());
+    assert!(a.env.peers.outbound_batch(HOST, Lane::Ordinary).is_none());
     assert_eq!(b.env.context.counters.link_faults, 1, "it is counted");
     assert_eq!(warnings([&mut a, &mut b]), Vec::<String>::new());
 }
@@ -136,7 +136,7 @@ fn a_link_to_a_former_instance_of_a_member_is_refused_without_a_warning() {
     let (mut a, mut b) = (shard(OPENER, HOST, None), shard(NodeId(3), OPENER, None));
     let (connection_id, inlink) = (connecting(&mut a)[0], b.accept_link());
     relay(&mut a, connection_id, &mut b, inlink);
-    assert!(a.env.peers.link(HOST, Lane::Ordinary).is_none());
+    assert!(a.env.peers.outbound_batch(HOST, Lane::Ordinary).is_none());
     assert_eq!(warnings([&mut a, &mut b]), Vec::<String>::new());
 }
 
@@ -147,7 +147,7 @@ fn a_link_to_another_cluster_is_logged_on_both_sides() {
     b.control(Control::Enter { cluster: ClusterId(8 << 96), create: false });
     let (connection_id, inlink) = (connecting(&mut a)[0], b.accept_link());
     relay(&mut a, connection_id, &mut b, inlink);
-    assert!(a.env.peers.link(HOST, Lane::Ordinary).is_none());
+    assert!(a.env.peers.outbound_batch(HOST, Lane::Ordinary).is_none());
     let warned = warnings([&mut a, &mut b]);
     assert_eq!(warned.len(), 2, "{warned:?}");
     assert!(warned.iter().all(|text| text.contains("this is 00000008, not")), "{warned:?}");
@@ -159,7 +159,7 @@ fn a_replayed_handshake_opens_no_link() {
     let (mut a, mut b) = (shard(OPENER, HOST, Some(ONE)), shard(HOST, OPENER, Some(ONE)));
     let (connection_id, inlink) = (connecting(&mut a)[0], b.accept_link());
     let frames = relay(&mut a, connection_id, &mut b, inlink);
-    assert!(a.env.peers.link(HOST, Lane::Ordinary).is_some());
+    assert!(a.env.peers.outbound_batch(HOST, Lane::Ordinary).is_some());
     let again = b.accept_link();
     for (_, frame) in frames.iter().filter(|(by, _)| *by == OPENER) {
         b.received(again, frame);
@@ -213,7 +213,7 @@ fn versions_overlap_or_the_link_is_refused() {
         let (connection_id, inlink) = (connecting(&mut a)[0], b.accept_link());
         relay(&mut a, connection_id, &mut b, inlink);
         assert_eq!(
-            a.env.peers.link(HOST, Lane::Ordinary).is_some(),
+            a.env.peers.outbound_batch(HOST, Lane::Ordinary).is_some(),
             opens,
             "{opener:?} to {host:?}"
         );

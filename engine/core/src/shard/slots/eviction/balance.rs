@@ -20,13 +20,13 @@ pub(super) fn can_sibling_evict(context: &Context) -> bool {
 }
 
 /// Whether a sibling relies on this shard to evict. `rounds` is the round count of this shard.
-pub(super) fn is_relied_on(context: &Context, rounds: u64) -> bool {
+pub(super) fn is_relied_on_by_sibling(context: &Context, rounds: u64) -> bool {
     siblings(context).any(|shard| !is_evicting_too(shard, rounds))
 }
 
 /// This shard's share of the `bytes` that the node must free, in proportion to the evictable bytes
 /// of each evicting shard.
-pub(super) fn own_share(context: &Context, rounds: u64, bytes: usize) -> usize {
+pub(super) fn own_share_bytes(context: &Context, rounds: u64, bytes: usize) -> usize {
     let evicting = siblings(context).filter(|shard| is_evicting_too(shard, rounds));
     let evictable = |shard: &SharedCounters| {
         shard.bytes.get().saturating_sub(shard.databases.unevictable_bytes() as u64)

@@ -23,16 +23,16 @@ pub(super) struct ClockScan {
     database: u8,
     /// The number of slots passed since the last victim, and what they contained.
     slots_since_victim: usize,
-    seen: Seen,
+    passed_since_victim: PassedSinceVictim,
 }
 
 /// What the clock hand has passed since its last victim.
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
+struct PassedSinceVictim {
     /// Entries whose eviction would free memory on a node that is short of it.
-    entries: bool,
+    has_entries: bool,
     /// Entries among them that the policy may evict.
-    candidates: bool,
+    has_evictable: bool,
 }
 
 impl ClockScan {
@@ -56,8 +56,8 @@ impl ClockScan {
     ) -> bool {
         let (slot_index, policy) = (self.slot_index, context.memory.policy);
         let candidates = frees_needed_memory && has_candidates(policy, &local_slots[slot_index]);
-        self.seen.entries |= frees_needed_memory;
-        self.seen.candidates |= candidates;
+        self.passed_since_victim.has_entries |= frees_needed_memory;
+        self.passed_since_victim.has_evictable |= candidates;
         let passed = if candidates {
             let ignores_uses =
                 self.slots_since_victim >= ROUNDS_WITHOUT_VICTIM_MAX * local_slots.len();
@@ -90,7 +90,7 @@ impl ClockScan {
         victims: &mut Victims,
     ) -> bool {
         let next = |local_slot: &LocalSlot, from| {
-            local_slot.table.next_from(from).filter(|next| next.is_cache())
+            local_slot.table.first_database_from(from).filter(|next| next.is_cache())
         };
         let Some(database) = next(local_slot, self.database) else { return true };
         let number = self.slot_index * Database::COUNT + usize::from(database.number());
@@ -102,29 +102,30 @@ impl ClockScan {
     }
 
     /// Whether the search has visited everything without a victim. Each round takes only one use.
-    pub(super) fn has_failed(&self, slot_count: usize) -> bool {
-        let rounds = if self.seen.candidates { ROUNDS_WITHOUT_VICTIM_MAX + 1 } else { 1 };
+    pub(super) fn has_search_failed(&self, slot_count: usize) -> bool {
+        let rounds =
+            if self.passed_since_victim.has_evictable { ROUNDS_WITHOUT_VICTIM_MAX + 1 } else { 1 };
         self.slots_since_victim >= rounds * slot_count
     }
 
     /// Whether the search has passed entries whose eviction would free needed memory.
     pub(super) fn has_seen_entries(&self) -> bool {
-        self.seen.entries
+        self.passed_since_victim.has_entries
     }
 
     /// Starts a new search at the hand's position.
     pub(super) fn restart(&mut self) {
-        (self.slots_since_victim, self.seen) = (0, Seen::default());
+        (self.slots_since_victim, self.passed_since_victim) = (0, PassedSinceVictim::default());
     }
 
     /// Forgets the rounds without a victim, so that the next rounds respect use counts.
-    pub(super) fn respect_uses(&mut self) {
+    pub(super) fn reset_rounds_without_victim(&mut self) {
         self.slots_since_victim = 0;
     }
 }
 
 /// Decodes the table number of a victim into a slot index and a database.
-pub(super) fn table_of(number: usize) -> (usize, Database) {
+pub(super) fn decode_table_number(number: usize) -> (usize, Database) {
     (number / Database::COUNT, Database::new(number % Database::COUNT).unwrap_or_default())
 }
 

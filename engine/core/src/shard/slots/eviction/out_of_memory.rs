@@ -4,7 +4,7 @@
 //! it knows, so that a multi-slot command is refused either entirely or not at all.
 
 use piccolo_command::Command;
-use piccolo_command::run::{NEVER_FITS, OUT_OF_MEMORY};
+use piccolo_command::run::{OUT_OF_MEMORY, WRITE_NEVER_FITS_ERROR};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
@@ -16,34 +16,34 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
-use crate::shard::task::{Queued, with_args};
+use crate::shard::task::{QueuedCommand, with_args};
 use crate::stats::counters::SharedCounters;
 
 /// Entries that eviction visits before a command that finds the node full.
-pub(super) const COMMAND_VISITS_MAX: usize = 256;
+pub(super) const VISITS_PER_COMMAND_MAX: usize = 256;
 
 /// Above this percentage of its limit, a node with eviction is assumed to have nothing evictable.
-const OVERFULL_PERCENT: u32 = 110;
+const NOTHING_EVICTABLE_ABOVE_PERCENT: u32 = 110;
 
 /// The percentage of its limit that a node may reach while other shards or leaders evict.
 const OVERSHOOT_PERCENT_MAX: u32 = 150;
 
-const NEVER_EVICTED: &str = "OOM command not allowed when used memory > 'maxmemory'. Single-slot \
-     databases (16 to 31) are never evicted: raise 'maxmemory', or delete keys";
+const OOM_UNEVICTABLE_DATABASES: &str = "OOM command not allowed when used memory > 'maxmemory'. \
+     Single-slot databases (16 to 31) are never evicted: raise 'maxmemory', or delete keys";
 
-const NONE_EXPIRES: &str = "OOM command not allowed when used memory > 'maxmemory'. The \
+const OOM_NO_KEY_WITH_TTL: &str = "OOM command not allowed when used memory > 'maxmemory'. The \
      maxmemory-policy evicts only keys with a time to live, and none is left: raise 'maxmemory', \
      or CONFIG SET maxmemory-policy allkeys-lru, on every node";
 
-const LED_ELSEWHERE: &str = "OOM command not allowed when used memory > 'maxmemory'. This node has \
-     nothing left to evict, and other nodes lead the keys that fill the memory: raise 'maxmemory', \
-     or check that every node has this maxmemory-policy";
+const OOM_KEYS_LED_ELSEWHERE: &str = "OOM command not allowed when used memory > 'maxmemory'. This \
+     node has nothing left to evict, and other nodes lead the keys that fill the memory: raise \
+     'maxmemory', or check that every node has this maxmemory-policy";
 
 impl Slots {
     /// The OOM error for commands that need memory in the slot at `slot_index`, if any. With
     /// eviction, this first frees twice the request's `bytes`. It then refuses only if nothing is
     /// evictable, or if the request could never fit and all other entries would be evicted in vain.
-    pub(crate) fn memory_refusal(
+    pub(crate) fn oom_error_for_slot(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
@@ -53,10 +53,12 @@ impl Slots {
         if !database.is_cache() {
             let is_refused = self.is_full_of_unevictable(&env.context, slot_index)
                 || self.evict_or_refuse(env, slot_index, bytes);
-            return is_refused.then_some(NEVER_EVICTED);
+            return is_refused.then_some(OOM_UNEVICTABLE_DATABASES);
         }
-        if env.context.memory.policy.evicts() && bytes > env.context.memory.smallest_node_bytes {
-            return Some(NEVER_FITS);
+        if env.context.memory.policy.evicts()
+            && bytes > env.context.memory.smallest_node_limit_bytes
+        {
+            return Some(WRITE_NEVER_FITS_ERROR);
         }
         if self.eviction.has_nothing_evictable && will_leaders_evict(&env.context) {
             // The entry that is written now will be evictable.
@@ -70,7 +72,7 @@ impl Slots {
     fn is_full_of_unevictable(&self, context: &Context, slot_index: usize) -> bool {
         let mut voters =
             self.local_slots[slot_index].group.iter().flat_map(|group| &group.config().voters);
-        voters.any(|id| context.members.full.get(id) > Some(&OVERFULL_PERCENT))
+        voters.any(|id| context.members.full.get(id) > Some(&NOTHING_EVICTABLE_ABOVE_PERCENT))
             && !will_leaders_evict(context)
             || context.is_full()
                 && SharedCounters::unevictable_bytes(&context.shared)
@@ -92,7 +94,7 @@ impl Slots {
         // A shard that leads no entries does not count as having nothing evictable, but a write may
         // add an entry that never expires.
         let is_hopeless = context.memory.policy.is_volatile()
-            && self.eviction.is_exhausted(context)
+            && self.eviction.has_run_out_of_victims(context)
             && context.is_full()
             && (context.counters.tally.followed() == 0
                 || self.eviction.is_far_above_limit(context));
@@ -103,13 +105,14 @@ impl Slots {
     fn evict_for_command(&mut self, env: &mut ShardEnv, bytes: usize) {
         let bytes_to_evict = self.eviction.bytes_to_evict(&env.context);
         if !self.eviction.is_far_above_limit(&env.context) {
-            self.evict(env, bytes_to_evict.min(2 * bytes), COMMAND_VISITS_MAX);
+            self.evict(env, bytes_to_evict.min(2 * bytes), VISITS_PER_COMMAND_MAX);
             return;
         }
         // A short command can create a long value, few entries may be evictable, or those may be
         // used between two steps. Memory would then keep growing during the search for victims.
         let mut freed = self.evict(env, bytes_to_evict, STEP_VISITS_MAX);
-        while let wanted @ 1.. = self.eviction.bytes_due(&env.context, bytes.saturating_sub(freed))
+        while let wanted @ 1.. =
+            self.eviction.bytes_to_evict_for_command(&env.context, bytes.saturating_sub(freed))
         {
             freed += self.evict(env, wanted, STEP_VISITS_MAX);
         }
@@ -128,7 +131,7 @@ impl Slots {
 
     /// The error with which the leader would refuse a command, as far as this shard knows. `slot`
     /// is the slot of all its keys, if they share one.
-    pub(crate) fn early_refusal(
+    pub(crate) fn predicted_leader_refusal(
         &self,
         context: &Context,
         command: &Command,
@@ -141,9 +144,9 @@ impl Slots {
         let memory = &context.memory;
         if command.needs_memory()
             && memory.policy.evicts()
-            && args.iter().any(|argument| argument.len() > memory.smallest_node_bytes)
+            && args.iter().any(|argument| argument.len() > memory.smallest_node_limit_bytes)
         {
-            return Some(NEVER_FITS);
+            return Some(WRITE_NEVER_FITS_ERROR);
         }
         self.lacks_memory_for(context, command, slot, args).then(|| oom_error(context))
     }
@@ -170,7 +173,7 @@ impl Slots {
     pub(crate) fn transaction_refusal(
         &self,
         context: &Context,
-        queue: &[Queued],
+        queue: &[QueuedCommand],
     ) -> Option<&'static str> {
         let of_disk = queue.iter().find_map(|queued| self.disk_refusal(context, queued.command));
         of_disk.or(self.lacks_memory_for_any(context, queue).then(|| oom_error(context)))
@@ -183,23 +186,23 @@ impl Slots {
                 .disk
                 .as_ref()
                 .filter(|_| context.counters.slots_led > 0)?
-                .refusal_of(command)?
+                .fault_refusing_command(command)?
                 .text(),
         )
     }
 
-    fn lacks_memory_for_any(&self, context: &Context, queue: &[Queued]) -> bool {
+    fn lacks_memory_for_any(&self, context: &Context, queue: &[QueuedCommand]) -> bool {
         !self.can_free_memory(context)
             && is_any_node_full(context)
             && queue.iter().any(|queued| {
-                let Queued { command, slot, .. } = queued;
+                let QueuedCommand { command, slot, .. } = queued;
                 with_args(queued, |args| self.lacks_memory_for(context, command, *slot, args))
             })
     }
 
     fn can_free_memory(&self, context: &Context) -> bool {
         let has_nothing_evictable =
-            self.eviction.has_nothing_evictable && self.eviction.is_exhausted(context);
+            self.eviction.has_nothing_evictable && self.eviction.has_run_out_of_victims(context);
         context.memory.policy.evicts()
             && (!has_nothing_evictable
                 || will_sibling_evict(context)
@@ -211,7 +214,7 @@ impl Slots {
             Destination::Here => self.lacks_memory(context, self.slot_index(slot)),
             Destination::Sibling(_) => context.is_full(),
             Destination::Peer(node, _) => context.members.is_full(node),
-            Destination::Nowhere => false,
+            Destination::Unknown => false,
         }
     }
 }
@@ -221,7 +224,7 @@ impl Slots {
 #[cold]
 fn will_leaders_evict(context: &Context) -> bool {
     let Context { memory, shared, .. } = context;
-    let smallest_limit = memory.smallest_node_bytes;
+    let smallest_limit = memory.smallest_node_limit_bytes;
     memory.policy.evicts()
         && !memory.policy.is_volatile()
         && (smallest_limit / 100..=smallest_limit)
@@ -249,11 +252,11 @@ fn oom_error(context: &Context) -> &'static str {
     let Context { memory, shared, .. } = context;
     let unevictable = SharedCounters::unevictable_bytes(shared);
     match memory.policy {
-        _ if unevictable > memory.smallest_node_bytes => NEVER_EVICTED,
+        _ if unevictable > memory.smallest_node_limit_bytes => OOM_UNEVICTABLE_DATABASES,
         Policy::Refuse => OUT_OF_MEMORY,
-        _ if unevictable > memory.smallest_node_bytes / 2 => NEVER_EVICTED,
-        policy if policy.is_volatile() => NONE_EXPIRES,
-        _ => LED_ELSEWHERE,
+        _ if unevictable > memory.smallest_node_limit_bytes / 2 => OOM_UNEVICTABLE_DATABASES,
+        policy if policy.is_volatile() => OOM_NO_KEY_WITH_TTL,
+        _ => OOM_KEYS_LED_ELSEWHERE,
     }
 }
 

@@ -6,7 +6,7 @@ use piccolo_store::Policy;
 use super::*;
 
 use crate::shard::context::control::Control;
-use crate::shard::slots::eviction::out_of_memory::COMMAND_VISITS_MAX;
+use crate::shard::slots::eviction::out_of_memory::VISITS_PER_COMMAND_MAX;
 use crate::shard::testing::{configure, connect, leader, wait};
 use crate::shard::transport::ConnectionId;
 use crate::shard::turn::TICK_INTERVAL;
@@ -49,7 +49,7 @@ fn every_write_is_accepted_and_the_limit_holds() {
             (number, written) = (number + 1, written + value.len());
         }
         assert!(bytes(&shard) > LIMIT / 10 * 9, "{policy}: {} bytes", bytes(&shard));
-        assert!(shard.env.context.counters.evicted > 1000 && shard.probe().is_tally_correct());
+        assert!(shard.env.context.counters.evicted_keys > 1000 && shard.probe().is_tally_correct());
     }
 }
 
@@ -75,13 +75,16 @@ fn a_lowered_limit_is_reached_in_short_steps_and_refuses_nothing() {
         send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
     }
     configure(&mut shard, &Setting::MemoryMax(LIMIT / 8));
-    let (mut turns, mut before) = (0, shard.env.context.counters.evicted);
+    let (mut turns, mut before) = (0, shard.env.context.counters.evicted_keys);
     while bytes(&shard) > LIMIT / 8 {
         assert_eq!(send_command(&mut shard, client, &[b"SET", b"k", b"v"]), b"+OK\r\n");
-        let evicted = shard.env.context.counters.evicted - before;
-        assert!(evicted <= (STEP_VISITS_MAX + COMMAND_VISITS_MAX + 99) as u64, "{evicted} at once");
+        let evicted = shard.env.context.counters.evicted_keys - before;
+        assert!(
+            evicted <= (STEP_VISITS_MAX + VISITS_PER_COMMAND_MAX + 99) as u64,
+            "{evicted} at once"
+        );
         assert!(evicted > 200 && shard.slots.eviction.has_more_work || bytes(&shard) <= LIMIT / 8);
-        (turns, before) = (turns + 1, shard.env.context.counters.evicted);
+        (turns, before) = (turns + 1, shard.env.context.counters.evicted_keys);
     }
     assert!(turns > 5, "{turns} turns");
 }
@@ -237,7 +240,7 @@ fn nothing_is_refused_once_memory_is_free_again() {
 fn a_key_that_lost_its_ttl_is_not_evicted() {
     let (mut shard, client) = shard(Policy::VolatileTtl);
     let mut number = 0_u32;
-    while shard.env.context.counters.evicted == 0 {
+    while shard.env.context.counters.evicted_keys == 0 {
         let set = [b"SET", &number.to_be_bytes()[..], &[b'x'; 100], b"EX", b"9999"];
         send_command(&mut shard, client, &set);
         number += 1;
@@ -245,11 +248,11 @@ fn a_key_that_lost_its_ttl_is_not_evicted() {
     for number in 0..number {
         send_command(&mut shard, client, &[b"PERSIST", &number.to_be_bytes()]);
     }
-    let evicted = shard.env.context.counters.evicted;
+    let evicted = shard.env.context.counters.evicted_keys;
     for number in number..number + 20_000 {
         send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
     }
-    assert_eq!(shard.env.context.counters.evicted, evicted);
+    assert_eq!(shard.env.context.counters.evicted_keys, evicted);
     assert_eq!(shard.env.context.counters.lookups.hits, 0, "eviction counts no lookups");
 }
 

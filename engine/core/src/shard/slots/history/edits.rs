@@ -9,7 +9,7 @@ use piccolo_store::record::{self, Record};
 use piccolo_store::{KeyHasher, Tables};
 
 /// An edit without a value for each key in `records`; `None` if they exceed `capacity` bytes.
-pub(super) fn of_keys(mut records: &[u8], mut capacity: usize) -> Option<Vec<Edit>> {
+pub(super) fn key_edits_from_records(mut records: &[u8], mut capacity: usize) -> Option<Vec<Edit>> {
     let (mut edits, mut seen) = (Vec::with_capacity(1), BTreeSet::new());
     while let Some((database, record)) = record::take_next(&mut records).ok()? {
         let is_only_record = edits.is_empty() && records.is_empty();
@@ -26,8 +26,8 @@ pub(super) fn of_keys(mut records: &[u8], mut capacity: usize) -> Option<Vec<Edi
     Some(edits)
 }
 
-/// Fills in the values of the edits from [`of_keys`]. If the result exceeds `capacity` bytes, only
-/// the databases are kept.
+/// Fills in the values of the edits from [`key_edits_from_records`]. If the result exceeds
+/// `capacity` bytes, only the databases are kept.
 pub(super) fn fill_values(
     edits: &mut Vec<Edit>,
     tables: &Tables,
@@ -47,7 +47,7 @@ pub(super) fn fill_values(
 
 /// Edits that name only the databases of `records`, so that watchers of other databases need no
 /// reset.
-pub(super) fn of_databases(mut records: &[u8]) -> Option<Vec<Edit>> {
+pub(super) fn database_edits_from_records(mut records: &[u8]) -> Option<Vec<Edit>> {
     let mut databases = BTreeSet::new();
     while let Some((database, record)) = record::take_next(&mut records).ok()? {
         databases.extend(keys_of(database, &record).map(|(database, _)| database));

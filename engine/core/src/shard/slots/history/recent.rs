@@ -6,7 +6,7 @@ use piccolo_schema::time::Moment;
 use piccolo_schema::watch::{Poll, PollReply, Step};
 
 /// About how many polls it takes to read a full queue.
-const PAGES: usize = 32;
+const PAGES_PER_FULL_QUEUE: usize = 32;
 
 /// An upper bound on the steps that a shard creates in a microsecond.
 const STEPS_PER_MICROSECOND_MAX: u64 = 256;
@@ -16,7 +16,7 @@ const STEPS_PER_MICROSECOND_MAX: u64 = 256;
 pub(super) struct RecentSteps {
     steps: VecDeque<Step>,
     /// The sequence number of the oldest step.
-    first: u64,
+    oldest_seq: u64,
     bytes: usize,
     bytes_max: usize,
 }
@@ -24,8 +24,8 @@ pub(super) struct RecentSteps {
 impl RecentSteps {
     /// Numbering starts above every number issued before `now`, so that no old cursor is valid.
     pub(super) fn new(bytes_max: usize, now: Moment) -> Self {
-        let first = 1 + now.0 * STEPS_PER_MICROSECOND_MAX;
-        Self { steps: VecDeque::new(), first, bytes: 0, bytes_max }
+        let oldest_seq = 1 + now.0 * STEPS_PER_MICROSECOND_MAX;
+        Self { steps: VecDeque::new(), oldest_seq, bytes: 0, bytes_max }
     }
 
     pub(super) fn push(&mut self, step: Step) {
@@ -33,21 +33,21 @@ impl RecentSteps {
         self.steps.push_back(step);
         while let Some(oldest) = self.steps.pop_front_if(|_| self.bytes > self.bytes_max) {
             self.bytes -= oldest.bytes();
-            self.first += 1;
+            self.oldest_seq += 1;
         }
     }
 
     /// Whether the queue has every step from `cursor` on.
     pub(super) fn has_all_from(&self, cursor: u64) -> bool {
-        (self.first..=self.end()).contains(&cursor)
+        (self.oldest_seq..=self.next_seq()).contains(&cursor)
     }
 
     /// Fills in a page of steps, starting as close to `cursor` as possible.
     pub(super) fn read(&self, cursor: u64, poll: &Poll, response: &mut PollReply) {
-        response.cursor = cursor.clamp(self.first, self.end());
+        response.cursor = cursor.clamp(self.oldest_seq, self.next_seq());
         let mut bytes = 0;
-        for step in self.steps.range((response.cursor - self.first) as usize..) {
-            if bytes >= self.bytes_max / PAGES {
+        for step in self.steps.range((response.cursor - self.oldest_seq) as usize..) {
+            if bytes >= self.bytes_max / PAGES_PER_FULL_QUEUE {
                 response.has_more = true;
                 return;
             }
@@ -57,7 +57,7 @@ impl RecentSteps {
         }
     }
 
-    fn end(&self) -> u64 {
-        self.first + self.steps.len() as u64
+    fn next_seq(&self) -> u64 {
+        self.oldest_seq + self.steps.len() as u64
     }
 }

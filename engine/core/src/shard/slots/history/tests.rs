@@ -40,7 +40,7 @@ impl Watched {
     }
 
     fn response(&mut self) -> PollReply {
-        let frame = self.shard.slots.answer_poll(&self.shard.env.context, &self.poll);
+        let frame = self.shard.slots.answer_watcher_poll(&self.shard.env.context, &self.poll);
         let response = PollReply::read(&frame).unwrap().unwrap();
         self.poll.cursors = vec![response.cursor];
         response
@@ -174,7 +174,7 @@ fn a_slow_watcher_gets_the_position_of_a_slot_whose_only_change_it_missed() {
     let cursors = watched.poll.cursors.clone();
     send_line(&mut watched.shard, client, "SET quiet v");
     let [(from, to, _)] = watched.steps()[..] else { panic!("one step") };
-    for _ in 0..KEPT_BYTES_MAX / 400_000 {
+    for _ in 0..NODE_BYTES_MAX / 400_000 {
         send_line(&mut watched.shard, client, &"SETRANGE loud 4000 x\n".repeat(100));
     }
     watched.poll.cursors = cursors;

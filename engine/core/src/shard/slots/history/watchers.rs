@@ -7,7 +7,7 @@ use piccolo_gossip::State;
 use piccolo_schema::time::Moment;
 use piccolo_schema::watch::{Poll, PollReply};
 
-use super::History;
+use super::WatcherHistory;
 use crate::shard::context::Context;
 use crate::shard::context::members::{Members, NodeView};
 use crate::shard::slots::Slots;
@@ -17,15 +17,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Slots {
     /// Answers a poll with this shard's steps, encoded as a frame.
-    pub(crate) fn answer_poll(&mut self, context: &Context, poll: &Poll) -> Vec<u8> {
+    pub(crate) fn answer_watcher_poll(&mut self, context: &Context, poll: &Poll) -> Vec<u8> {
         if self.feed.history.is_none() && context.cluster.is_some() {
-            self.feed.set_history(Some(History::new(self.partition, context)));
+            self.feed.set_history(Some(WatcherHistory::new(self.partition, context)));
             (0..self.local_slots.len()).for_each(|slot_index| self.release_to_watchers(slot_index));
         }
         let Context { me: node, index: shard, shards, .. } = *context;
         let mut response = PollReply { node, shard, shards, ..PollReply::default() };
         if let Some(history) = &mut self.feed.history {
-            history.polled = context.now.moment;
+            history.last_polled_at = context.now.moment;
             history.read(poll, &mut response);
         }
         let members = || members_to_poll(&context.members);
@@ -41,7 +41,12 @@ impl Slots {
 
     /// Drops the history if no watcher has polled recently.
     pub(crate) fn drop_idle_history(&mut self, now: Moment) {
-        if self.feed.history.as_ref().is_some_and(|kept| now.since(kept.polled) > IDLE_TIMEOUT) {
+        if self
+            .feed
+            .history
+            .as_ref()
+            .is_some_and(|kept| now.since(kept.last_polled_at) > IDLE_TIMEOUT)
+        {
             self.feed.set_history(None);
         }
     }
@@ -61,9 +66,10 @@ impl Slots {
         if let (Some(history), Some(group), Some(held)) =
             (&mut self.feed.history, &local_slot.group, local_slot.position())
         {
-            let synced = self.feed.disk.as_ref().and_then(|disk| disk.wal.synced_until(slot));
+            let synced =
+                self.feed.disk.as_ref().and_then(|disk| disk.wal.last_durable_version(slot));
             let committed = group.committed().min(synced.unwrap_or(held.last));
-            history.release(slot, held, committed, local_slot);
+            history.release_committed_steps(slot, held, committed, local_slot);
         }
     }
 }

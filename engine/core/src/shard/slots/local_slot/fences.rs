@@ -14,11 +14,11 @@ pub(super) struct Fences(Vec<Fence>);
 #[derive(Debug)]
 struct Fence {
     source: Source,
-    round: u32,
-    raised: Moment,
+    round_min: u32,
+    raised_at: Moment,
     /// Indexed by [`link_of`]: whether the link may still deliver requests that were sent after a
     /// redirected one.
-    links: [bool; 2],
+    is_active_on_link: [bool; 2],
 }
 
 impl Fences {
@@ -36,11 +36,11 @@ impl Fences {
             return false;
         };
         let fence = &mut self.0[at];
-        if work.head.fence < fence.round {
+        if work.head.fence < fence.round_min {
             return true;
         }
-        fence.links[link_of(work)] = false;
-        if fence.links == [false; 2] {
+        fence.is_active_on_link[link_index_of(work)] = false;
+        if fence.is_active_on_link == [false; 2] {
             self.0.swap_remove(at);
         }
         false
@@ -49,23 +49,23 @@ impl Fences {
     /// Records that a request from this requester was redirected.
     pub(super) fn raise(&mut self, work: &Work<'_>, now: Moment) {
         let fences = &mut self.0;
-        let (source, round) = (work.head.source, work.head.fence.wrapping_add(1));
+        let (source, round_min) = (work.head.source, work.head.fence.wrapping_add(1));
         let at = fences.iter().position(|known| known.source == source).unwrap_or(fences.len());
         if at == fences.len() {
-            fences.push(Fence { source, round, raised: now, links: [false; 2] });
+            fences.push(Fence { source, round_min, raised_at: now, is_active_on_link: [false; 2] });
         }
         let fence = &mut fences[at];
-        (fence.round, fence.raised) = (fence.round.max(round), now);
-        fence.links[link_of(work)] = true;
+        (fence.round_min, fence.raised_at) = (fence.round_min.max(round_min), now);
+        fence.is_active_on_link[link_index_of(work)] = true;
     }
 
     /// Removes fences so old that every request sent before them has timed out.
     pub(super) fn remove_expired(&mut self, now: Moment) {
-        self.0.retain(|fence| now.since(fence.raised) < 4 * DEADLINE);
+        self.0.retain(|fence| now.since(fence.raised_at) < 4 * DEADLINE);
     }
 }
 
 /// Which of a peer's two links carries this request: 0 for the ordinary link, 1 for the bulk link.
-fn link_of(work: &Work<'_>) -> usize {
+fn link_index_of(work: &Work<'_>) -> usize {
     usize::from(work.body.len() > ORDINARY_BYTES_MAX)
 }

@@ -8,12 +8,12 @@ use crate::shard::mesh::work::{Requester, Work, WorkHeader};
 
 /// Limit on the bytes of requests that a slot holds. A single request may exceed it; further
 /// requests are refused.
-const HELD_BYTES_MAX: usize = 64 << 20;
+const SLOT_HELD_BYTES_MAX: usize = 64 << 20;
 
 /// A request that waits in its slot.
 #[derive(Debug)]
 pub(crate) struct HeldRequest {
-    head: WorkHeader,
+    header: WorkHeader,
     body: Vec<u8>,
     pub(crate) requester: Requester,
 }
@@ -21,11 +21,11 @@ pub(crate) struct HeldRequest {
 impl HeldRequest {
     /// Whether its deadline has passed, so that the requester no longer waits for it.
     pub(crate) fn is_overdue(&self, now: Moment) -> bool {
-        self.head.deadline <= now
+        self.header.deadline <= now
     }
 
     pub(crate) fn work(&self) -> Work<'_> {
-        Work { head: self.head, body: &self.body }
+        Work { head: self.header, body: &self.body }
     }
 }
 
@@ -44,11 +44,11 @@ impl RequestQueue {
 
     /// Appends a request. Returns false if the queue is full.
     pub(super) fn push(&mut self, work: &Work<'_>, requester: Requester) -> bool {
-        if !self.is_empty() && self.bytes + work.body.len() > HELD_BYTES_MAX {
+        if !self.is_empty() && self.bytes + work.body.len() > SLOT_HELD_BYTES_MAX {
             return false;
         }
         self.bytes += work.body.len();
-        let request = HeldRequest { head: work.head, body: work.body.to_vec(), requester };
+        let request = HeldRequest { header: work.head, body: work.body.to_vec(), requester };
         self.requests.push_back(request);
         true
     }

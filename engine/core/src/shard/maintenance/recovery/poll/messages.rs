@@ -16,7 +16,7 @@ use crate::shard::slots::Slots;
 
 /// An answer's `epoch` field holds an index into this array; the next index means
 /// [`PollMessage::Durable`].
-const ROLES: [Role; 4] = [Role::Absent, Role::Inactive, Role::Follower, Role::Leader];
+const ROLES_BY_WIRE_INDEX: [Role; 4] = [Role::Absent, Role::Inactive, Role::Follower, Role::Leader];
 
 /// How long the answers to a poll are valid.
 pub(super) const ANSWER_VALIDITY: Duration = Duration::from_secs(3);
@@ -52,7 +52,7 @@ impl PollMessage {
             Self::StatusQuery(digest) => query(0, digest),
             Self::DurableQuery => query(1, 0),
             Self::Status(ReplicaStatus { position, role }) => answer(position, role as u64),
-            Self::Durable => answer(SlotPosition::default(), ROLES.len() as u64),
+            Self::Durable => answer(SlotPosition::default(), ROLES_BY_WIRE_INDEX.len() as u64),
         };
         SlotMessage { slot, era, term: Term(0), body }
     }
@@ -72,7 +72,9 @@ impl PollMessage {
                 Some((poll_message, committed.seq as u32))
             }
             (Term(0), &Body::Ack { last, member: true, epoch, config }) => Some((
-                ROLES.get(epoch as usize).map_or(Self::Durable, |role| held(last, *role)),
+                ROLES_BY_WIRE_INDEX
+                    .get(epoch as usize)
+                    .map_or(Self::Durable, |role| held(last, *role)),
                 config,
             )),
             (_, Body::Ack { last: Version::ZERO, .. }) => {
@@ -128,7 +130,8 @@ mod tests {
     #[test]
     fn each_message_decodes_to_what_was_encoded() {
         let position = SlotPosition { era: Era::FIRST, last: Version { term: Term(3), seq: 4 } };
-        let held = ROLES.map(|role| PollMessage::Status(ReplicaStatus { position, role }));
+        let held =
+            ROLES_BY_WIRE_INDEX.map(|role| PollMessage::Status(ReplicaStatus { position, role }));
         for poll_message in
             [PollMessage::StatusQuery(u32::MAX), PollMessage::DurableQuery, PollMessage::Durable]
                 .into_iter()

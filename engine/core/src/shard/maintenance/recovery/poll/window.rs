@@ -20,15 +20,15 @@ pub(super) struct QueryWindow {
 }
 
 impl QueryWindow {
-    pub(super) fn queried(&mut self, node: NodeId, slot: Slot, now: Moment) {
+    pub(super) fn record_query(&mut self, node: NodeId, slot: Slot, now: Moment) {
         self.unanswered.entry(node).or_default().push_back(slot);
         self.last_activity = now;
     }
 
     /// A link keeps its order, so earlier queries have also arrived, or never will.
-    pub(super) fn answered(&mut self, node: NodeId, slot: Slot, now: Moment) {
+    pub(super) fn record_answer(&mut self, node: NodeId, slot: Slot, now: Moment) {
         if let Some(unanswered) = self.unanswered.get_mut(&node)
-            && let Some(index) = unanswered.iter().position(|queried| *queried == slot)
+            && let Some(index) = unanswered.iter().position(|record_query| *record_query == slot)
         {
             unanswered.drain(..=index);
             self.last_activity = now;
@@ -36,7 +36,12 @@ impl QueryWindow {
     }
 
     /// How many more queries every node may be sent, if each may have at most `size` unanswered.
-    pub(super) fn available(&mut self, size: usize, reachable: &[NodeId], now: Moment) -> usize {
+    pub(super) fn queries_available(
+        &mut self,
+        size: usize,
+        reachable: &[NodeId],
+        now: Moment,
+    ) -> usize {
         let is_silent = now.since(self.last_activity) >= QUERY_TIMEOUT;
         self.unanswered.retain(|node, _| !is_silent && reachable.contains(node));
         size.saturating_sub(self.unanswered.values().map(VecDeque::len).max().unwrap_or(0))
@@ -52,23 +57,23 @@ mod tests {
 
     fn with_ten_unanswered() -> QueryWindow {
         let mut window = QueryWindow::default();
-        Slot::all().take(10).for_each(|slot| window.queried(NODE, slot, NOW));
-        assert_eq!(window.available(10, &[NODE], NOW), 0);
+        Slot::all().take(10).for_each(|slot| window.record_query(NODE, slot, NOW));
+        assert_eq!(window.queries_available(10, &[NODE], NOW), 0);
         window
     }
 
     #[test]
     fn an_answer_also_clears_the_earlier_queries_that_were_lost() {
         let mut window = with_ten_unanswered();
-        window.answered(NODE, Slot::new(7).unwrap(), NOW);
-        assert_eq!(window.available(10, &[NODE], NOW), 8);
+        window.record_answer(NODE, Slot::new(7).unwrap(), NOW);
+        assert_eq!(window.queries_available(10, &[NODE], NOW), 8);
     }
 
     #[test]
     fn a_node_that_is_gone_or_answers_for_other_slots_does_not_block_the_window() {
-        assert_eq!(with_ten_unanswered().available(10, &[], NOW), 10);
+        assert_eq!(with_ten_unanswered().queries_available(10, &[], NOW), 10);
         let mut window = with_ten_unanswered();
-        window.answered(NODE, Slot::new(99).unwrap(), NOW + QUERY_TIMEOUT);
-        assert_eq!(window.available(10, &[NODE], NOW + QUERY_TIMEOUT), 10);
+        window.record_answer(NODE, Slot::new(99).unwrap(), NOW + QUERY_TIMEOUT);
+        assert_eq!(window.queries_available(10, &[NODE], NOW + QUERY_TIMEOUT), 10);
     }
 }

@@ -7,23 +7,23 @@ use mio::{Registry, Token, Waker};
 
 use super::sleep_flag::SleepFlag;
 
-/// The poll token of every thread's doorbell.
-pub(super) const BELL: Token = Token(usize::MAX);
+/// The poll token of every thread's waker.
+pub(super) const WAKER_TOKEN: Token = Token(usize::MAX);
 
 /// Wakes a thread that sleeps in `Poll::poll`.
 #[derive(Debug)]
-pub(super) struct Doorbell {
+pub(super) struct ThreadWaker {
     flag: SleepFlag,
     waker: Waker,
 }
 
-impl Doorbell {
+impl ThreadWaker {
     pub(super) fn new(registry: &Registry) -> io::Result<Arc<Self>> {
-        Ok(Arc::new(Self { flag: SleepFlag::new(), waker: Waker::new(registry, BELL)? }))
+        Ok(Arc::new(Self { flag: SleepFlag::new(), waker: Waker::new(registry, WAKER_TOKEN)? }))
     }
 
     /// Wakes the thread if it sleeps. Call this after pushing to one of its queues.
-    pub(super) fn ring(&self) {
+    pub(super) fn wake(&self) {
         if self.flag.must_wake()
             && let Err(error) = self.waker.wake()
         {

@@ -14,15 +14,16 @@ use crate::shard::context::members::TargetPlacement;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 
-/// The surplus inactive replicas of a shard: the position of each, and when to start querying its
+/// The unneeded inactive replicas of a shard: the position of each, and when to start querying its
 /// leader.
 #[derive(Debug, Default)]
-pub(super) struct SurplusReplicas(BTreeMap<Slot, (SlotPosition, Moment)>);
+pub(super) struct UnneededInactiveReplicas(BTreeMap<Slot, (SlotPosition, Moment)>);
 
-impl SurplusReplicas {
-    /// Asks the slot's leader whether the slot is durable, if the inactive replica here is surplus.
+impl UnneededInactiveReplicas {
+    /// Asks the slot's leader whether the slot is durable, if the inactive replica here is
+    /// unneeded.
     pub(super) fn check_slot(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot) {
-        let Some(position) = surplus_position(slots, env, slot) else {
+        let Some(position) = unneeded_replica_position(slots, env, slot) else {
             self.0.remove(&slot);
             return;
         };
@@ -61,7 +62,7 @@ impl SurplusReplicas {
 }
 
 /// The position of the slot's inactive replica, if no snapshot will replace it.
-fn surplus_position(slots: &Slots, env: &ShardEnv, slot: Slot) -> Option<SlotPosition> {
+fn unneeded_replica_position(slots: &Slots, env: &ShardEnv, slot: Slot) -> Option<SlotPosition> {
     let (position, route, me) =
         (slots.inactive_replica(slot)?.position, slots.routes.get(slot), env.context.me);
     let TargetPlacement { placement, settled, leaving, .. } = &*env.context.target;

@@ -1,46 +1,48 @@
-//! Sends operations to the nodes in waves: a wave is a group of operations that are in flight
-//! together, and the next wave starts when all are answered. A wave with writes has no key twice,
-//! so each key sees its operations in order, even if a node fails.
+//! Sends operations to the nodes in sub-batches: a sub-batch is a group of operations that are in
+//! flight together, and the next sub-batch starts when all are answered. A sub-batch with writes
+//! has no key twice, so each key sees its operations in order, even if a node fails.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use piccolo_schema::kv::{Condition, GetKind, Op, Reason, Value};
 
-use super::body::{SMALL_BYTES_MAX, WHOLE_BYTES_MAX};
+use super::body::{BUFFERED_BODY_BYTES_MAX, SMALL_BODY_BYTES_MAX};
 use super::errors::{problem_from_answer, problem_from_failure};
 use super::service::Service;
-use super::write::Source;
+use super::write::BodySource;
 use crate::http::operation::{Action, Operation};
 use crate::http::problem::{Kind, Problem};
 use crate::key::Key;
 use crate::upstream::answer::{Answer, Entry};
 use crate::upstream::batch::{Answers, Call};
 
-/// Bytes that count as one request in a wave's weight: a connection holds 4096 requests, or 16 MiB.
-const WEIGHT_BYTES: usize = piccolo_client::UNANSWERED_BYTES_MAX / piccolo_client::UNANSWERED_MAX;
+/// Bytes that count as one request in a sub-batch's weight: a connection holds 4096 requests, or 16
+/// MiB.
+const BYTES_PER_WEIGHT_UNIT: usize =
+    piccolo_client::UNANSWERED_BYTES_MAX / piccolo_client::UNANSWERED_MAX;
 
 /// Maximum attempts of `getdel` while the key changes concurrently.
 const GETDEL_ATTEMPTS_MAX: usize = 16;
 
 /// Operations that were sent together, and their results.
-pub(super) struct Wave<'a> {
+pub(super) struct SubBatch<'a> {
     pub(super) operations: &'a [Operation<'a>],
     outcome: Outcome,
 }
 
 enum Outcome {
     PerOperation(Answers),
-    Uniform(Result<Answer, Problem>),
+    SameForAll(Result<Answer, Problem>),
 }
 
-impl<'a> Wave<'a> {
-    /// A wave in which all operations have the same result.
-    pub(super) fn uniform(
+impl<'a> SubBatch<'a> {
+    /// A sub-batch in which all operations have the same result.
+    pub(super) fn with_same_result(
         operations: &'a [Operation<'a>],
         answer: Result<Answer, Problem>,
     ) -> Self {
-        Self { operations, outcome: Outcome::Uniform(answer) }
+        Self { operations, outcome: Outcome::SameForAll(answer) }
     }
 
     /// The raw answers, for a caller that can use short entries without copying them.
@@ -52,7 +54,7 @@ impl<'a> Wave<'a> {
     pub(super) fn take(&mut self, at: usize) -> Result<Answer, Problem> {
         let answer = match &mut self.outcome {
             Outcome::PerOperation(answers) => answers.take(at),
-            Outcome::Uniform(answer) => return answer.clone(),
+            Outcome::SameForAll(answer) => return answer.clone(),
         };
         match (answer, op(&self.operations[at].action)) {
             // It is the sum that is too large, not the request.
@@ -66,37 +68,43 @@ impl<'a> Wave<'a> {
 }
 
 impl Service {
-    /// Like [`Self::send_wave`], but returns owned answers.
-    pub(super) async fn wave(&self, operations: &[Operation<'_>]) -> Vec<Result<Answer, Problem>> {
-        let mut wave = self.send_wave(operations).await;
-        (0..wave.operations.len()).map(|at| wave.take(at)).collect()
+    /// Like [`Self::send_sub_batch`], but returns owned answers.
+    pub(super) async fn sub_batch(
+        &self,
+        operations: &[Operation<'_>],
+    ) -> Vec<Result<Answer, Problem>> {
+        let mut sub_batch = self.send_sub_batch(operations).await;
+        (0..sub_batch.operations.len()).map(|at| sub_batch.take(at)).collect()
     }
 
-    /// Sends the first wave of `operations`, which has at least one of them. Long values are
+    /// Sends the first sub-batch of `operations`, which has at least one of them. Long values are
     /// returned without their bytes, and `getdel` has only done its read.
-    pub(super) async fn send_wave<'a>(&self, operations: &'a [Operation<'a>]) -> Wave<'a> {
-        if let Some(long) = operations.first().filter(|first| self.needs_own_wave(first)) {
-            return Wave::uniform(&operations[..1], Box::pin(self.write_long_value(long)).await);
+    pub(super) async fn send_sub_batch<'a>(&self, operations: &'a [Operation<'a>]) -> SubBatch<'a> {
+        if let Some(long) = operations.first().filter(|first| self.needs_own_sub_batch(first)) {
+            return SubBatch::with_same_result(
+                &operations[..1],
+                Box::pin(self.write_long_value(long)).await,
+            );
         }
-        let (wave, weight) = self.first_wave(operations);
-        let _permit = match self.admission.acquire_wave_permit(wave.len(), weight).await {
+        let (sub_batch, weight) = self.first_sub_batch(operations);
+        let _permit = match self.admission.acquire_sub_batch_permit(sub_batch.len(), weight).await {
             Ok(permit) => permit,
-            Err(busy) => return Wave::uniform(wave, Err(busy)),
+            Err(busy) => return SubBatch::with_same_result(sub_batch, Err(busy)),
         };
-        let answers = self.cluster.call_all(wave).await;
-        Wave { operations: wave, outcome: Outcome::PerOperation(answers) }
+        let answers = self.cluster.call_all(sub_batch).await;
+        SubBatch { operations: sub_batch, outcome: Outcome::PerOperation(answers) }
     }
 
-    /// The leading operations that form one wave, and their weight.
-    fn first_wave<'a>(&self, operations: &'a [Operation<'a>]) -> (&'a [Operation<'a>], usize) {
-        let mut candidates = operations.iter().take(self.admission.wave_weight_max);
+    /// The leading operations that form one sub-batch, and their weight.
+    fn first_sub_batch<'a>(&self, operations: &'a [Operation<'a>]) -> (&'a [Operation<'a>], usize) {
+        let mut candidates = operations.iter().take(self.admission.sub_batch_weight_max);
         let only_reads = candidates.all(|operation| matches!(operation.action, Action::Get));
         let (mut keys, mut total_weight) = (BTreeSet::new(), 0);
         for (at, next) in operations.iter().enumerate() {
             let value_bytes = if only_reads { 0 } else { next.value_bytes() };
-            let weight = 1 + (next.key.len() + value_bytes) / WEIGHT_BYTES;
-            let belongs = only_reads || !self.needs_own_wave(next) && keys.insert(&*next.key);
-            if at > 0 && (!belongs || total_weight + weight > self.admission.wave_weight_max) {
+            let weight = 1 + (next.key.len() + value_bytes) / BYTES_PER_WEIGHT_UNIT;
+            let belongs = only_reads || !self.needs_own_sub_batch(next) && keys.insert(&*next.key);
+            if at > 0 && (!belongs || total_weight + weight > self.admission.sub_batch_weight_max) {
                 return (&operations[..at], total_weight);
             }
             total_weight += weight;
@@ -104,20 +112,22 @@ impl Service {
         (operations, total_weight)
     }
 
-    fn needs_own_wave(&self, operation: &Operation<'_>) -> bool {
-        operation.value_bytes() as u64 > SMALL_BYTES_MAX.min(self.body_bytes_max)
+    fn needs_own_sub_batch(&self, operation: &Operation<'_>) -> bool {
+        operation.value_bytes() as u64 > SMALL_BODY_BYTES_MAX.min(self.body_bytes_max)
     }
 
-    /// Runs a write whose value is too long for a wave, or rejects it if it exceeds the limit.
+    /// Runs a write whose value is too long for a sub-batch, or rejects it if it exceeds the limit.
     async fn write_long_value(&self, operation: &Operation<'_>) -> Result<Answer, Problem> {
         let (key, bytes) = (operation.target(), operation.value_bytes() as u64);
         let (source, put, condition) = match &operation.action {
             Action::Put(value, put, condition) => {
-                (Source::Memory(Bytes::copy_from_slice(value)), put, condition)
+                (BodySource::Memory(Bytes::copy_from_slice(value)), put, condition)
             }
-            Action::PutLong(value, put, condition) => (Source::Json(value.clone()), put, condition),
+            Action::PutLong(value, put, condition) => {
+                (BodySource::Json(value.clone()), put, condition)
+            }
             append => {
-                check_value_bytes(bytes, WHOLE_BYTES_MAX.min(self.body_bytes_max))?;
+                check_value_bytes(bytes, BUFFERED_BODY_BYTES_MAX.min(self.body_bytes_max))?;
                 return self.try_write(key, op(append)).await;
             }
         };
@@ -128,7 +138,7 @@ impl Service {
     }
 
     /// `entry` and its value. Downloads both again if the value was not inline.
-    pub(super) async fn with_value(
+    pub(super) async fn entry_with_value(
         &self,
         key: Key<'_>,
         mut entry: Entry,
@@ -153,7 +163,7 @@ impl Service {
         mut fits: impl FnMut(&Entry, &[u8]) -> Result<(), Problem>,
     ) -> Result<(Entry, Bytes), Problem> {
         for _ in 0..GETDEL_ATTEMPTS_MAX {
-            let (entry, value) = self.with_value(key, seen).await?;
+            let (entry, value) = self.entry_with_value(key, seen).await?;
             let unchanged = Condition::Version(entry.version);
             if ![Condition::Always, Condition::Present, unchanged].contains(&condition) {
                 return Err(Problem::version_mismatch(Some(entry.version)));
@@ -161,7 +171,9 @@ impl Service {
             fits(&entry, &value)?;
             seen = match self.try_write(key, Op::Delete(unchanged)).await? {
                 Answer::Written { .. } => return Ok((entry, value)),
-                Answer::Unmet(_) => self.entry(key, GetKind::UpTo(SMALL_BYTES_MAX as u32)).await?,
+                Answer::Unmet(_) => {
+                    self.entry(key, GetKind::UpTo(SMALL_BODY_BYTES_MAX as u32)).await?
+                }
                 other => return Err(problem_from_answer(other)),
             };
         }
@@ -182,9 +194,11 @@ impl Call for Operation<'_> {
 #[inline]
 fn op<'a>(action: &'a Action<'_>) -> Op<'a> {
     match action {
-        Action::Get | Action::GetDelete(_) => Op::Get(GetKind::UpTo(SMALL_BYTES_MAX as u32)),
+        Action::Get | Action::GetDelete(_) => Op::Get(GetKind::UpTo(SMALL_BODY_BYTES_MAX as u32)),
         Action::Put(value, put, condition) => Op::Set(put.set(Value::Here(value), *condition)),
-        Action::PutLong(..) => unreachable!("1 MiB of JSON is at least 128 KiB: never in a wave"),
+        Action::PutLong(..) => {
+            unreachable!("1 MiB of JSON is at least 128 KiB: never in a sub-batch")
+        }
         Action::Delete(condition) => Op::Delete(*condition),
         Action::Increment(by) => Op::Increment(*by),
         Action::Append(value) => Op::Append(value),
@@ -201,7 +215,7 @@ pub(super) fn check_value_bytes(bytes: u64, max: u64) -> Result<(), Problem> {
 }
 
 fn check_fits_json(entry: &Entry) -> Result<(), Problem> {
-    if u64::from(entry.value_bytes) <= WHOLE_BYTES_MAX {
+    if u64::from(entry.value_bytes) <= BUFFERED_BODY_BYTES_MAX {
         return Ok(());
     }
     Err(Problem::new(
