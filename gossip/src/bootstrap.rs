@@ -1,11 +1,11 @@
 //! Bootstrap: nodes without a cluster create exactly one, by single-decree Paxos on its id.
 //!
 //! The node with the lowest name opens a ballot. Each node promises the highest ballot that it has
-//! seen, and never a lower one afterward. With `expect` promises, the proposer proposes the id that
-//! the promising nodes last accepted, or else its own. With `expect` acceptances the cluster
-//! exists. Since `expect` exceeds half of all nodes, any two ballots share a node, so the second
-//! ballot proposes whatever the first may have decided. Only the node that chose the id counts as
-//! the creator.
+//! seen, and never a lower one afterward. With `expected_nodes` promises, the proposer proposes the
+//! id that the promising nodes last accepted, or else its own. With `expected_nodes` acceptances
+//! the cluster exists. Since `expected_nodes` exceeds half of all nodes, any two ballots share a
+//! node, so the second ballot proposes whatever the first may have decided. Only the node that
+//! chose the id counts as the creator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -70,7 +70,7 @@ struct Rival {
     seen_at: Moment,
 }
 
-/// The outcome of [`JoinState::consider`].
+/// The outcome of [`JoinState::consider_cluster`].
 #[derive(Clone, Debug)]
 pub(crate) enum JoinDecision {
     /// This node wants to join the cluster.

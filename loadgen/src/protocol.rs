@@ -97,7 +97,7 @@ pub(crate) trait Protocol {
     /// Writes the handshake, which precedes the first request.
     fn write_handshake(&mut self, out: &mut Vec<u8>);
 
-    /// Appends one request to `out`, or buffers it until [`Self::finish`].
+    /// Appends one request to `out`, or buffers it until [`Self::flush_requests`].
     fn encode(&mut self, request: &Request<'_>, out: &mut Vec<u8>);
 
     /// Appends the buffered requests to `out`, which is about to be sent.

@@ -72,7 +72,7 @@ impl Share {
     }
 }
 
-/// A zone or node in a division by weight. It gets `low ..= high` slots.
+/// A zone or node in a division by weight. It gets `slots_min ..= slots_max` slots.
 #[derive(Clone, Copy, Debug)]
 struct WeightedPart {
     weight: u128,
@@ -90,8 +90,8 @@ impl WeightedPart {
     }
 }
 
-/// Divides `total` by weight within each part's bounds. The sum of `low` must be at most `total`,
-/// and the sum of `high` at least `total`.
+/// Divides `total` by weight within each part's bounds. The sum of `slots_min` must be at most
+/// `total`, and the sum of `slots_max` at least `total`.
 ///
 /// A part that would leave its bounds is clamped, and the rest is divided again. Each round clamps
 /// only the side with the larger total error, since parts on the other side may return within

@@ -26,7 +26,7 @@ pub(crate) struct Token {
 pub(crate) struct Ring {
     /// In ring order, no two at one position.
     sorted_tokens: Vec<Token>,
-    /// Finds the index in `order` at which a walk begins.
+    /// Finds the index in `sorted_tokens` at which a walk begins.
     lookup: HashRing<LookupEntry, BuildIdentityHasher>,
 }
 
@@ -61,7 +61,8 @@ impl Ring {
     }
 }
 
-/// The element stored in `hashring`: a token's ring position and its index in [`Ring::order`].
+/// The element stored in `hashring`: a token's ring position and its index in
+/// [`Ring::sorted_tokens`].
 #[derive(Clone, Copy, Debug)]
 struct LookupEntry {
     position: u64,

@@ -4,7 +4,7 @@
 use super::combine::Combiner;
 use super::spec::{Command, Place};
 
-/// The place of a container in its row. [`numbered`] fills in the row's `subcommands`.
+/// The place of a container in its row. [`numbered_commands`] fills in the row's `subcommands`.
 pub(super) const CONTAINER: Place = Place::Container(&[]);
 
 /// Everything about a command. The named columns are not fields of [`Command`], because programs

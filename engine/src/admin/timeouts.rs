@@ -82,7 +82,7 @@ pub(super) struct IdleTimeoutStream {
 }
 
 impl IdleTimeoutStream {
-    /// Wraps `stream`. The handler must call [`RequestState::begin`] for each request.
+    /// Wraps `stream`. The handler must call [`RequestState::on_head_complete`] for each request.
     pub(super) fn new(stream: TcpStream, limits: Limits, request_state: Arc<RequestState>) -> Self {
         let (activity, deadline) = (Instant::now(), Box::pin(sleep(limits.first_byte)));
         Self {

@@ -114,7 +114,7 @@ fn measure(table: &SlotTable) -> Size {
     Size { entries: table.len(), bytes: table.bytes() }
 }
 
-/// The tables of a slot, counted in the [`Tally`] of its shard.
+/// The tables of a slot, counted in the [`ShardTotals`] of its shard.
 #[derive(Debug, Default)]
 pub struct CountedTable(Tables);
 

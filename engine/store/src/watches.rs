@@ -21,7 +21,7 @@ pub struct Watches {
 #[derive(Debug)]
 struct Record {
     token: u64,
-    /// Whether the key was watched since [`Watches::age`].
+    /// Whether the key was watched since [`Watches::drop_stale_records`].
     is_recent: bool,
 }
 

@@ -21,8 +21,8 @@ pub(super) enum WalItem<'a> {
         version: Version,
         records: &'a [u8],
     },
-    /// Starts a checkpoint. If `replaces` is false, it only repeats the slot's state, so that old
-    /// segments can be deleted.
+    /// Starts a checkpoint. If `replaces_state` is false, it only repeats the slot's state, so that
+    /// old segments can be deleted.
     CheckpointBegin {
         replaces_state: bool,
     },

@@ -30,7 +30,7 @@ struct State {
     /// Lines queued and written since the start.
     lines_queued: u64,
     lines_written: u64,
-    /// `written` when a flush last timed out.
+    /// `lines_written` when a flush last timed out.
     written_at_flush_timeout: Option<u64>,
 }
 

@@ -120,7 +120,7 @@ impl FlatRun<GetRow> {
 }
 
 impl FlatRun<EntryRow> {
-    /// Adds a reply whose answer [`fits`].
+    /// Adds a reply whose answer [`fits_flat_row`].
     #[inline]
     pub(super) fn push(&mut self, reply: &Reply<'_>) {
         let mut row = EntryRow { id: reply.id, ..EntryRow::default() };

@@ -239,7 +239,8 @@ unsafe extern "C" fn call(thread: *mut ffi::lua_State) -> c_int {
 }
 
 unsafe extern "C" fn adapted(thread: *mut ffi::lua_State) -> Option<ffi::lua_CFunction> {
-    // SAFETY: a closure from `State::adapt` is running, whose second upvalue is the function.
+    // SAFETY: a closure from `State::wrap_with_adapter` is running, whose second upvalue is the
+    // function.
     unsafe { ffi::lua_tocfunction(thread, ffi::lua_upvalueindex(2)) }
 }
 

@@ -42,7 +42,7 @@ pub fn destination(command: &Command, args: &Args<'_>) -> Option<usize> {
 
 /// `GATHER.GET elements bytes key [key ...]`: replies with the total number of elements, then each
 /// key and its packed collection. If the collections exceed the given limits, replies only with
-/// their [weight](TransferSize::weight).
+/// their [weight](TransferSize::normalized_size).
 pub(crate) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     run_or_write_error(reply, |reply| {
         let mut budget = TransferSize { elements: number(args, 1)?, bytes: number(args, 2)? };

@@ -248,7 +248,7 @@ impl<'a> Pattern<'a> {
         Ok(())
     }
 
-    /// Looks up the value for `element`. Call [`Self::prepare`] first.
+    /// Looks up the value for `element`. Call [`Self::check_and_expire_keys`] first.
     fn find<'v>(self, element: &'v [u8], keyspace: &'v Keyspace<'_>) -> Option<&'v [u8]> {
         let Self::Key { field, .. } = self else {
             return matches!(self, Self::Itself).then_some(element);

@@ -231,7 +231,7 @@ pub(super) fn edit_stream<R>(
     keyspace.alter(key, Kind::Stream, |editor| edit(&mut Writer(editor)))
 }
 
-/// Like [`alter`], for changes to consumer groups: as in Redis, WATCH ignores them.
+/// Like [`edit_stream`], for changes to consumer groups: as in Redis, WATCH ignores them.
 pub(super) fn edit_groups<R>(
     keyspace: &mut Keyspace<'_>,
     key: Key<'_>,

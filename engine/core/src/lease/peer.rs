@@ -35,7 +35,7 @@ pub(super) struct Peer {
     /// No TCP link to the peer can be opened, so no lease is requested or granted.
     pub(super) is_link_down: bool,
     /// The peer sends its heartbeat first, and this node piggybacks on the reply.
-    is_responder: bool,
+    is_initiator: bool,
     /// When the latest heartbeat was sent, and whether it requested a grant.
     last_sent: Option<(Moment, bool)>,
     /// When the first unanswered heartbeat was sent, or else the latest heartbeat.
@@ -48,12 +48,12 @@ pub(super) struct Peer {
 
 impl Peer {
     /// A peer that has not been sent a heartbeat yet.
-    pub(super) const fn new(address: SocketAddr, is_responder: bool) -> Self {
+    pub(super) const fn new(address: SocketAddr, is_initiator: bool) -> Self {
         let (unanswered_since, last_sent_report) = (Moment(0), (0, Moment(0)));
         Self {
             address,
             is_link_down: false,
-            is_responder,
+            is_initiator,
             last_sent: None,
             unanswered_since,
             last_answered_send: None,
@@ -87,7 +87,7 @@ impl Peer {
                     && self.confirmed_report_number() >= urgent_report =>
             {
                 sent + HEARTBEAT_INTERVAL
-                    + if self.is_responder { PIGGYBACK_DELAY } else { Duration::ZERO }
+                    + if self.is_initiator { PIGGYBACK_DELAY } else { Duration::ZERO }
             }
             _ => last_sent + RETRY_INTERVAL,
         }

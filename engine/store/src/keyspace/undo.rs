@@ -278,7 +278,8 @@ impl Keyspace<'_> {
         log.push(self.tables.database(), key, entry, OldValue::MovedAway);
     }
 
-    /// Call after a collection was stored under `key`, which was [saved](Self::save) before.
+    /// Call after a collection was stored under `key`, which was [saved](Self::save_for_undo)
+    /// before.
     pub(super) fn save_move_target(&mut self, key: Key<'_>) {
         if let Some(log) = recording_mut(&mut self.undo)
             && std::mem::take(&mut log.awaits_move_target)

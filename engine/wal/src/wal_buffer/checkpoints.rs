@@ -197,7 +197,7 @@ impl WalBuffer {
         self.unlogged_slots.len() > self.incremental_checkpoints.len()
     }
 
-    /// When [`Self::catch_up`] has work.
+    /// When [`Self::checkpoint_unlogged_slots`] has work.
     pub(super) fn unlogged_checkpoint_deadline(&self) -> Moment {
         let large =
             self.incremental_checkpoints.values().map(IncrementalCheckpoint::next_chunk_at).min();

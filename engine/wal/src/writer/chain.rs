@@ -55,7 +55,7 @@ impl<D: Directory> SegmentChain<D> {
         reader: &Reader,
         instance: NodeId,
     ) -> io::Result<Self> {
-        // The id must be durable before this process can vote: see `WalLoader::next_id`.
+        // The id must be durable before this process can vote: see `WalLoader::next_instance_id`.
         node.last_instance = Some(instance);
         // A process that was killed may have left its last writes in the page cache only.
         if node.roster.cluster.is_some() {

@@ -51,7 +51,8 @@ impl Warnings {
         self.no_cluster_warning_at = now + NO_CLUSTER_WARNING_AFTER;
     }
 
-    /// Records that a cluster is full, as the reason for the next [`Self::no_cluster`].
+    /// Records that a cluster is full, as the reason for the next
+    /// [`Self::take_no_cluster_warning`].
     pub(crate) fn record_cluster_full(&mut self, by: SocketAddr, members_max: u32) {
         self.cluster_full_refusal = Some((by, members_max));
     }

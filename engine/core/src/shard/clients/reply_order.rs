@@ -21,7 +21,7 @@ use crate::stats::durations::Path;
 pub(super) const PENDING_REPLIES_MAX: usize = 4096;
 
 /// Initial and minimum estimate for the size of a pending reply. A new connection may have 64
-/// commands in flight, and one with short replies [`PENDING_MAX`].
+/// commands in flight, and one with short replies [`PENDING_REPLIES_MAX`].
 const REPLY_ESTIMATE_BYTES_INITIAL: usize = 1 << 20;
 const REPLY_ESTIMATE_BYTES_MIN: usize = OUTPUT_BYTES_MAX / PENDING_REPLIES_MAX;
 

@@ -49,7 +49,7 @@ pub(crate) struct OutboundLinkState {
     pub(crate) is_open: bool,
     pub(crate) batch: Batch,
     pub(super) retry_at: Moment,
-    /// The TCP handshake is complete; the link is `open` once the peer has answered the hello.
+    /// The TCP handshake is complete; the link is `is_open` once the peer has answered the hello.
     pub(super) is_tcp_connected: bool,
     /// Time without a connection since the link was last open.
     pub(super) failing_for: Duration,

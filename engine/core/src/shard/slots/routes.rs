@@ -24,7 +24,7 @@ pub(crate) struct Routes {
     change_count: u64,
     /// Slots whose requests this shard executes or holds, regardless of their routes.
     handled_here: SlotSet,
-    /// How often a slot has entered or left `here`.
+    /// How often a slot has entered or left `handled_here`.
     handled_here_change_count: u64,
 }
 

@@ -130,8 +130,8 @@ impl Slots {
         self.scratch.recycle_reply(reply);
     }
 
-    /// Executes an internal command in a slot that allows the [fast path](Self::fast_path_index),
-    /// and passes the reply to `take`.
+    /// Executes an internal command in a slot that allows the [fast
+    /// path](Self::slot_index_if_fast_path), and passes the reply to `take`.
     pub(crate) fn run_internal_command<R>(
         &mut self,
         env: &mut ShardEnv,
@@ -196,7 +196,8 @@ impl Slots {
         awaited
     }
 
-    /// Runs a script in a slot that allows the [fast path](Self::fast_path_index) for writes.
+    /// Runs a script in a slot that allows the [fast path](Self::slot_index_if_fast_path) for
+    /// writes.
     pub(crate) fn run_fast_path_script(
         &mut self,
         env: &mut ShardEnv,

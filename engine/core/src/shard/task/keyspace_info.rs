@@ -36,7 +36,8 @@ pub(crate) struct KeyspaceInfo {
 }
 
 impl KeyspaceInfo {
-    /// `groups` has the slots of each leader. `uncounted_slots` have no leader that can be queried.
+    /// `slot_groups` has the slots of each leader. `uncounted_slots` have no leader that can be
+    /// queried.
     pub(crate) fn new(
         preceding_text: String,
         slot_groups: Vec<SlotSet>,

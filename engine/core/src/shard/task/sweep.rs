@@ -123,7 +123,7 @@ impl Sweep {
             (0..window_slots).filter_map(|_| self.next_request()).collect();
         self.outstanding = requests.len();
         if requests.is_empty() {
-            // None of the remaining slots is in `only`.
+            // None of the remaining slots is in `only_slots`.
             (self.next_cursor, self.finished) = (None, true);
         }
         requests

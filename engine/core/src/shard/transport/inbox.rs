@@ -105,9 +105,9 @@ impl Inbox {
         }
     }
 
-    /// Lends the buffer to the code that executes long commands, until [`Self::take_back`]. `None`
-    /// if the buffer is short or has much unused capacity, which a reference to a value would keep
-    /// allocated too.
+    /// Lends the buffer to the code that executes long commands, until [`Self::unshare_buffer`].
+    /// `None` if the buffer is short or has much unused capacity, which a reference to a value
+    /// would keep allocated too.
     pub(crate) fn share_buffer(&mut self) -> Option<Bytes> {
         let (bytes, capacity) = (self.bytes.len(), self.bytes.capacity());
         if bytes < LONG_VALUE_BYTES_MIN || capacity - bytes > bytes / 16 {

@@ -49,7 +49,7 @@ struct Upload {
 #[derive(Clone, Copy, Debug)]
 struct ActiveUpload {
     connection_id: ConnectionId,
-    /// Bytes that must have arrived by `until`.
+    /// Bytes that must have arrived by `deadline`.
     required_bytes: usize,
     deadline: Moment,
 }

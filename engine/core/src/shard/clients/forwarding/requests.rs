@@ -292,7 +292,8 @@ impl Requests {
         }
     }
 
-    /// Parks a request, to be retried by time `at` with all other parked requests of its slot.
+    /// Parks a request, to be retried by time `retry_at` with all other parked requests of its
+    /// slot.
     pub(super) fn park(&mut self, id: u64, retry_at: Moment) {
         let Some(request) = self.get_mut(id) else { return };
         request.to = None;

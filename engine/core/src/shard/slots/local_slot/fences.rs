@@ -10,14 +10,14 @@ use crate::shard::mesh::work::{DEADLINE, Source, Work};
 #[derive(Debug, Default)]
 pub(super) struct Fences(Vec<Fence>);
 
-/// Requests from `source` with a round below `round` are redirected.
+/// Requests from `source` with a round below `round_min` are redirected.
 #[derive(Debug)]
 struct Fence {
     source: Source,
     round_min: u32,
     raised_at: Moment,
-    /// Indexed by [`link_of`]: whether the link may still deliver requests that were sent after a
-    /// redirected one.
+    /// Indexed by [`link_index_of`]: whether the link may still deliver requests that were sent
+    /// after a redirected one.
     is_active_on_link: [bool; 2],
 }
 
