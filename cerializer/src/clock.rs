@@ -19,12 +19,14 @@ pub struct Clock {
 impl Clock {
     /// A clock set to the current time.
     pub fn start() -> Self {
-        Self { millis: Rc::new(Cell::new(read(ClockId::Monotonic).as_millis() as u64)) }
+        Self {
+            millis: Rc::new(Cell::new(read_system_clock(ClockId::Monotonic).as_millis() as u64)),
+        }
     }
 
     /// Updates the reading.
     pub fn tick(&self) {
-        self.millis.set(read(ClockId::Monotonic).as_millis() as u64);
+        self.millis.set(read_system_clock(ClockId::Monotonic).as_millis() as u64);
     }
 
     /// Monotonic milliseconds, as of the last tick.
@@ -40,15 +42,15 @@ impl Clock {
 
 /// The precise monotonic time, for measuring durations.
 pub fn stopwatch() -> Duration {
-    read(ClockId::Monotonic)
+    read_system_clock(ClockId::Monotonic)
 }
 
 /// Milliseconds since 1970.
 pub fn wall_ms() -> u64 {
-    read(ClockId::Realtime).as_millis() as u64
+    read_system_clock(ClockId::Realtime).as_millis() as u64
 }
 
-fn read(clock: ClockId) -> Duration {
+fn read_system_clock(clock: ClockId) -> Duration {
     let time = clock_gettime(clock);
     Duration::new(time.tv_sec.max(0) as u64, time.tv_nsec as u32)
 }

@@ -85,7 +85,10 @@ impl Config {
     ) -> Result<(Self, LogFormat), ConfigError> {
         let from_file = flags.config.as_deref().map(file::read_with_log_format).transpose()?;
         let (lower, lower_format) = from_file.unwrap_or_default();
-        Ok((Self::of(flags.settings.over(lower))?, log_format.or(lower_format).unwrap_or_default()))
+        Ok((
+            Self::from_settings(flags.settings.over(lower))?,
+            log_format.or(lower_format).unwrap_or_default(),
+        ))
     }
 }
 

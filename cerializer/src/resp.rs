@@ -49,14 +49,14 @@ pub struct Malformed;
 /// Finds the end of a pipeline's replies incrementally, as they arrive.
 #[derive(Debug)]
 pub struct Progress {
-    tokens_missing: u64,
+    reply_tokens_awaited: u64,
     bytes_parsed: usize,
 }
 
 impl Progress {
     /// Starts waiting for the replies to `commands`.
     pub fn of(commands: &Commands) -> Self {
-        Self { tokens_missing: commands.count as u64, bytes_parsed: 0 }
+        Self { reply_tokens_awaited: commands.count as u64, bytes_parsed: 0 }
     }
 
     /// Whether `received`, all bytes received so far, holds every reply.
@@ -65,16 +65,16 @@ impl Progress {
     ///
     /// The input is not valid RESP2.
     pub fn is_whole(&mut self, received: &[u8]) -> Result<bool, Malformed> {
-        while self.tokens_missing > 0 {
+        while self.reply_tokens_awaited > 0 {
             let first = value::first_token(&received[self.bytes_parsed..]).or(Err(Malformed))?;
             let Some((token, length)) = first else { break };
             self.bytes_parsed += length;
-            self.tokens_missing -= 1;
+            self.reply_tokens_awaited -= 1;
             if let Token::Array(count) = token {
-                self.tokens_missing += u64::from(count);
+                self.reply_tokens_awaited += u64::from(count);
             }
         }
-        Ok(self.tokens_missing == 0)
+        Ok(self.reply_tokens_awaited == 0)
     }
 }
 

@@ -149,7 +149,7 @@ pub struct Page {
 
 impl Outcome {
     /// Converts an answer into an outcome or an error.
-    pub(crate) fn of(answer: Answer<'_>) -> Result<Self, Error> {
+    pub(crate) fn from_answer(answer: Answer<'_>) -> Result<Self, Error> {
         Ok(match answer {
             Answer::Entry(entry) => Self::Entry(Entry {
                 version: entry.version,

@@ -89,18 +89,18 @@ pub struct Client {
     /// that calls on one key stay in order.
     fallback_address: Option<String>,
     /// The addresses that were unreachable since the last refresh of the ring.
-    unreachable: BTreeSet<String>,
+    unreachable_addresses: BTreeSet<String>,
     /// The number of calls until the next refresh of the ring.
-    calls_until_refresh: u64,
+    calls_until_ring_refresh: u64,
 }
 
 /// The calls that go to one node.
 struct NodeCalls {
     address: String,
     /// The indexes of the unsent calls, the next one last.
-    unsent: Vec<usize>,
+    unsent_call_indexes: Vec<usize>,
     /// The request id and index of each call that awaits its reply.
-    in_flight: BTreeMap<u64, usize>,
+    call_index_by_request_id: BTreeMap<u64, usize>,
 }
 
 impl Client {
@@ -119,10 +119,10 @@ impl Client {
             links: BTreeMap::new(),
             ring: Ring::default(),
             fallback_address: None,
-            unreachable: BTreeSet::new(),
-            calls_until_refresh: RING_REFRESH_CALLS,
+            unreachable_addresses: BTreeSet::new(),
+            calls_until_ring_refresh: RING_REFRESH_CALLS,
         };
-        client.any_link_address()?;
+        client.connect_to_any_node()?;
         client.refresh_ring();
         Ok(client)
     }
@@ -141,7 +141,7 @@ impl Client {
         match self.call(Call::get(key))? {
             Outcome::Entry(entry) => Ok(Some(entry)),
             Outcome::Absent => Ok(None),
-            other => Err(unexpected_outcome(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -153,7 +153,7 @@ impl Client {
     pub fn set(&mut self, key: &[u8], value: &[u8]) -> Result<u64, Error> {
         match self.set_with(key, value, SetHow::default())? {
             Outcome::Written { version, .. } => Ok(version),
-            other => Err(unexpected_outcome(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -192,7 +192,7 @@ impl Client {
         match self.call(Call::delete(key, Condition::Always))? {
             Outcome::Written { .. } => Ok(true),
             Outcome::Absent => Ok(false),
-            other => Err(unexpected_outcome(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -204,7 +204,7 @@ impl Client {
     pub fn increment(&mut self, key: &[u8], by: i64) -> Result<i64, Error> {
         match self.call(Call::increment(key, by))? {
             Outcome::Number { value, .. } => Ok(value),
-            other => Err(unexpected_outcome(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -216,7 +216,7 @@ impl Client {
     pub fn append(&mut self, key: &[u8], bytes: &[u8]) -> Result<usize, Error> {
         match self.call(Call::append(key, bytes))? {
             Outcome::Number { value, .. } => Ok(value as usize),
-            other => Err(unexpected_outcome(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -229,7 +229,7 @@ impl Client {
         match self.call(Call::expire(key, expiry, Condition::Always))? {
             Outcome::Written { .. } => Ok(true),
             Outcome::Absent => Ok(false),
-            other => Err(unexpected_outcome(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
@@ -242,13 +242,18 @@ impl Client {
     pub fn scan(&mut self, cursor: u64, count: u32, prefix: &[u8]) -> Result<Page, Error> {
         match self.call(Call::scan(cursor, count, prefix))? {
             Outcome::Page(page) => Ok(page),
-            other => Err(unexpected_outcome(&other)),
+            other => Err(unexpected_outcome_error(&other)),
         }
     }
 
     /// Watches the keys that begin with `prefix`, over separate connections.
     pub fn watch(&self, prefix: &[u8]) -> Watch {
-        Watch::new(Watcher::new(&self.addresses(), self.greeting(), self.database, prefix))
+        Watch::new(Watcher::new(
+            &self.seed_and_member_addresses(),
+            self.handshake_options(),
+            self.database,
+            prefix,
+        ))
     }
 
     /// The slot leaders, as last fetched.
@@ -286,11 +291,12 @@ impl Client {
                     self.refresh_ring();
                 }
             }
-            fail_overtaking_calls(calls, &todo, &mut results);
+            fail_calls_after_unknown_write(calls, &todo, &mut results);
             todo.retain(|index| results[*index].is_none());
         }
-        self.calls_until_refresh = self.calls_until_refresh.saturating_sub(calls.len() as u64);
-        if self.calls_until_refresh == 0 {
+        self.calls_until_ring_refresh =
+            self.calls_until_ring_refresh.saturating_sub(calls.len() as u64);
+        if self.calls_until_ring_refresh == 0 {
             self.refresh_ring();
         }
         results.into_iter().map(|result| result.unwrap_or_else(|| Err(last.clone()))).collect()
@@ -308,16 +314,20 @@ impl Client {
         self.fallback_address = None;
         self.links.values_mut().for_each(Link::invalidate_open_check);
         for index in todo.iter().rev() {
-            let address = match self.link_address_for(&calls[*index]) {
+            let address = match self.connect_to_node_for(&calls[*index]) {
                 Ok(address) => address,
                 Err(error) => return Some(error),
             };
             let new = || NodeCalls {
                 address: address.clone(),
-                unsent: vec![],
-                in_flight: BTreeMap::new(),
+                unsent_call_indexes: vec![],
+                call_index_by_request_id: BTreeMap::new(),
             };
-            calls_by_node.entry(address.clone()).or_insert_with(new).unsent.push(*index);
+            calls_by_node
+                .entry(address.clone())
+                .or_insert_with(new)
+                .unsent_call_indexes
+                .push(*index);
         }
         let mut failed = None;
         while !calls_by_node.is_empty() {
@@ -336,7 +346,8 @@ impl Client {
                         self.links.remove(&node_calls.address);
                         return false;
                     }
-                    !node_calls.unsent.is_empty() || !node_calls.in_flight.is_empty()
+                    !node_calls.unsent_call_indexes.is_empty()
+                        || !node_calls.call_index_by_request_id.is_empty()
                 });
             }
         }
@@ -344,16 +355,17 @@ impl Client {
     }
 
     /// The address of an open link to the leader of the key of `call`, or else to any node.
-    fn link_address_for(&mut self, call: &Call<'_>) -> Result<String, Error> {
+    fn connect_to_node_for(&mut self, call: &Call<'_>) -> Result<String, Error> {
         let index = self.ring.owner_at(self.database.home(call.key)).filter(|_| call.is_keyed());
         let owner = index.map(|index| self.ring.nodes()[index].client.clone());
-        if let Some(address) = owner.filter(|address| !self.unreachable.contains(address)) {
+        if let Some(address) = owner.filter(|address| !self.unreachable_addresses.contains(address))
+        {
             if self.ensure_link(&address).is_ok() {
                 return Ok(address);
             }
-            self.calls_until_refresh =
-                self.calls_until_refresh.min(RING_REFRESH_CALLS_AFTER_FAILURE);
-            self.unreachable.insert(address);
+            self.calls_until_ring_refresh =
+                self.calls_until_ring_refresh.min(RING_REFRESH_CALLS_AFTER_FAILURE);
+            self.unreachable_addresses.insert(address);
         }
         // Any node forwards the call to the leader.
         if let Some(address) = self
@@ -363,12 +375,12 @@ impl Client {
         {
             return Ok(address.clone());
         }
-        let address = self.any_link_address()?;
+        let address = self.connect_to_any_node()?;
         self.fallback_address = Some(address.clone());
         Ok(address)
     }
 
-    fn any_link_address(&mut self) -> Result<String, Error> {
+    fn connect_to_any_node(&mut self) -> Result<String, Error> {
         // Each iteration returns an open link or removes one.
         while let Some(address) = self.links.keys().next().cloned() {
             if self.ensure_link(&address).is_ok() {
@@ -376,7 +388,7 @@ impl Client {
             }
         }
         let mut last = Error::Unreachable { detail: "no address was given".to_owned() };
-        for address in self.addresses() {
+        for address in self.seed_and_member_addresses() {
             match self.ensure_link(&address) {
                 Ok(()) => return Ok(address),
                 Err(error) => last = error,
@@ -385,12 +397,12 @@ impl Client {
         Err(last)
     }
 
-    fn addresses(&self) -> Vec<String> {
+    fn seed_and_member_addresses(&self) -> Vec<String> {
         let nodes = self.ring.nodes().iter().map(|node| &node.client);
         self.seeds.iter().chain(nodes).cloned().collect()
     }
 
-    fn greeting(&self) -> Greeting {
+    fn handshake_options(&self) -> Greeting {
         let Options { password, name, .. } = self.options.clone();
         Greeting { password, name, pieces: false }
     }
@@ -404,7 +416,7 @@ impl Client {
             return Ok(());
         }
         self.links.remove(address);
-        let mut link = Link::open(address, self.greeting(), self.options.timeout)?;
+        let mut link = Link::open(address, self.handshake_options(), self.options.timeout)?;
         link.select(self.database)?;
         self.links.insert(address.to_owned(), link);
         Ok(())
@@ -412,8 +424,8 @@ impl Client {
 
     /// Fetches the slot leaders from any node. Keeps the old ring if that fails.
     fn refresh_ring(&mut self) {
-        self.calls_until_refresh = RING_REFRESH_CALLS;
-        self.unreachable.clear();
+        self.calls_until_ring_refresh = RING_REFRESH_CALLS;
+        self.unreachable_addresses.clear();
         let mut results = [None];
         self.attempt_calls(&[Call::topology()], &[0], &mut results);
         if let [Some(Ok(Outcome::Topology(topology)))] = results
@@ -432,20 +444,20 @@ impl NodeCalls {
         calls: &[Call<'_>],
         results: &mut [Option<Result<Outcome, Error>>],
     ) -> Result<(), LinkError> {
-        while let Some(index) = self.unsent.last().copied() {
+        while let Some(index) = self.unsent_call_indexes.last().copied() {
             if !link.has_capacity(&calls[index]) {
                 break;
             }
             match link.enqueue(&calls[index]) {
                 Ok(id) => {
-                    self.in_flight.insert(id, index);
+                    self.call_index_by_request_id.insert(id, index);
                 }
                 Err(Unasked::TooLong { what, bytes, max }) => {
                     results[index] = Some(Err(Error::TooLong { what, bytes, max }));
                 }
                 Err(Unasked::Full { .. } | Unasked::Owing { .. }) => break,
             }
-            self.unsent.pop();
+            self.unsent_call_indexes.pop();
         }
         link.send()
     }
@@ -456,12 +468,12 @@ impl NodeCalls {
         link: &mut Link,
         results: &mut [Option<Result<Outcome, Error>>],
     ) -> Result<(), LinkError> {
-        while link.unanswered() > 0 {
+        while link.in_flight_request_count() > 0 {
             link.receive(|event| {
                 if let Event::Answer { id, answer } = event
-                    && let Some(index) = self.in_flight.remove(&id)
+                    && let Some(index) = self.call_index_by_request_id.remove(&id)
                 {
-                    results[index] = Some(Outcome::of(answer));
+                    results[index] = Some(Outcome::from_answer(answer));
                 }
             })?;
         }
@@ -483,8 +495,8 @@ impl NodeCalls {
             }
             LinkError::Protocol(broken) => Error::from_connection_error(link.address(), broken),
         };
-        for (id, executed) in link.lost() {
-            if let Some(index) = self.in_flight.remove(&id)
+        for (id, executed) in link.unanswered_after_failure() {
+            if let Some(index) = self.call_index_by_request_id.remove(&id)
                 && executed
                 && calls[index].is_write()
             {
@@ -496,7 +508,7 @@ impl NodeCalls {
 }
 
 /// Fails the calls whose retry might overtake a write on the same key with an unknown outcome.
-fn fail_overtaking_calls(
+fn fail_calls_after_unknown_write(
     calls: &[Call<'_>],
     todo: &[usize],
     results: &mut [Option<Result<Outcome, Error>>],
@@ -512,7 +524,7 @@ fn fail_overtaking_calls(
     }
 }
 
-fn unexpected_outcome(outcome: &Outcome) -> Error {
+fn unexpected_outcome_error(outcome: &Outcome) -> Error {
     let detail = format!("a reply that does not match the request: {outcome:?}");
     Error::Misbehaved { address: "the node".to_owned(), detail }
 }

@@ -126,9 +126,9 @@ pub enum Broken {
 /// assert_eq!(id, 1);
 /// ```
 pub struct Conversation {
-    pieces: bool,
+    delivers_values_in_chunks: bool,
     host: Option<Host>,
-    has_databases: bool,
+    node_supports_databases: bool,
     batch: RequestBatch,
     outbox: Vec<u8>,
     /// Bytes of the outbox that are sent.
@@ -138,11 +138,11 @@ pub struct Conversation {
     /// The unsent bytes of a value that the caller sends itself.
     value_bytes_unsent: u64,
     inbox: Vec<u8>,
-    in_flight: VecDeque<InFlight>,
+    in_flight: VecDeque<InFlightRequest>,
     in_flight_bytes: usize,
-    last_id: u64,
+    last_request_id: u64,
     /// The request id and the missing bytes of the value that is being received in chunks.
-    incoming_value: Option<(u64, usize)>,
+    chunked_reply_id_and_bytes_left: Option<(u64, usize)>,
     /// The node has sent a refusal, and executes nothing more.
     was_refused: bool,
 }
@@ -159,21 +159,21 @@ impl std::fmt::Debug for Conversation {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct InFlight {
+struct InFlightRequest {
     id: u64,
     bytes: usize,
     /// A lower bound of the request's offset in the connection's output.
-    start_offset: u64,
+    output_offset_min: u64,
 }
 
 impl Conversation {
     /// Starts with the handshake in the output. Requests may be queued at once.
     pub fn new(greeting: Greeting) -> Self {
-        let (pieces, outbox) = (greeting.pieces, greeting.hello(FLAT_READS));
+        let (delivers_values_in_chunks, outbox) = (greeting.pieces, greeting.hello(FLAT_READS));
         Self {
-            pieces,
+            delivers_values_in_chunks,
             host: None,
-            has_databases: false,
+            node_supports_databases: false,
             batch: RequestBatch::default(),
             outbox,
             outbox_sent_bytes: 0,
@@ -182,8 +182,8 @@ impl Conversation {
             inbox: Vec::new(),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
-            last_id: 0,
-            incoming_value: None,
+            last_request_id: 0,
+            chunked_reply_id_and_bytes_left: None,
             was_refused: false,
         }
     }
@@ -197,7 +197,7 @@ impl Conversation {
     /// database 0 or the node's welcome has advertised multiple databases.
     #[must_use]
     pub fn select(&mut self, database: Database) -> bool {
-        let is_there = self.has_databases || database == Database::FIRST;
+        let is_there = self.node_supports_databases || database == Database::FIRST;
         if is_there {
             self.batch.select(database);
         }
@@ -235,17 +235,17 @@ impl Conversation {
             let (requests, bytes) = (self.in_flight.len(), self.in_flight_bytes);
             return Err(Unasked::Full { requests, bytes });
         }
-        let id = self.last_id + 1;
+        let id = self.last_request_id + 1;
         let request = Request { id, key, op };
-        let start_offset =
+        let output_offset_min =
             self.total_sent_bytes + (self.outbox.len() - self.outbox_sent_bytes) as u64;
         self.batch.push(&request, &mut self.outbox);
         if let Op::Set(Set { value: Value::Behind(bytes), .. }) = op {
             self.value_bytes_unsent = u64::from(bytes);
         }
-        self.last_id = id;
+        self.last_request_id = id;
         self.in_flight_bytes += bytes;
-        self.in_flight.push_back(InFlight { id, bytes, start_offset });
+        self.in_flight.push_back(InFlightRequest { id, bytes, output_offset_min });
         Ok(id)
     }
 
@@ -321,10 +321,10 @@ impl Conversation {
         [end, rest]
             .into_iter()
             .filter(|part| !part.is_empty())
-            .try_for_each(|part| self.receive_part(part, &mut take))
+            .try_for_each(|part| self.decode_or_buffer_bytes(part, &mut take))
     }
 
-    fn receive_part(
+    fn decode_or_buffer_bytes(
         &mut self,
         mut bytes: &[u8],
         take: &mut impl FnMut(Event<'_>),
@@ -351,8 +351,8 @@ impl Conversation {
     /// have executed it. It has not if no byte of the request was sent, or if the node closed with
     /// a refusal, before which it answers everything that it accepted.
     pub fn lost(&self) -> impl Iterator<Item = (u64, bool)> + '_ {
-        let executed = |in_flight: &InFlight| {
-            !self.was_refused && self.total_sent_bytes > in_flight.start_offset
+        let executed = |in_flight: &InFlightRequest| {
+            !self.was_refused && self.total_sent_bytes > in_flight.output_offset_min
         };
         self.in_flight.iter().map(move |in_flight| (in_flight.id, executed(in_flight)))
     }
@@ -366,13 +366,14 @@ impl Conversation {
         let mut at = 0;
         loop {
             let rest = &buffer[at..];
-            if let Some((id, missing)) = self.incoming_value {
+            if let Some((id, missing)) = self.chunked_reply_id_and_bytes_left {
                 let chunk = &rest[..missing.min(rest.len())];
                 let last = chunk.len() == missing;
                 if !chunk.is_empty() {
                     take(Event::Piece { id, bytes: chunk, last });
                 }
-                self.incoming_value = (!last).then_some((id, missing - chunk.len()));
+                self.chunked_reply_id_and_bytes_left =
+                    (!last).then_some((id, missing - chunk.len()));
                 at += chunk.len();
                 if !last {
                     return Ok(at);
@@ -387,7 +388,7 @@ impl Conversation {
             let max = if self.host.is_some() { FRAME_BYTES_MAX } else { HELLO_BYTES_MAX };
             let Some(extent) = kv::extent(rest, max)? else { return Ok(at) };
             let (frame, after_frame) = rest.split_at(extent.frame);
-            if extent.behind == 0 || self.pieces {
+            if extent.behind == 0 || self.delivers_values_in_chunks {
                 self.read_frame(frame, None, take)?;
                 at += extent.frame;
             } else if let Some(value) = after_frame.get(..extent.behind) {
@@ -408,13 +409,13 @@ impl Conversation {
         let mut result = Ok(());
         kv::read(frame, |item| {
             if result.is_ok() {
-                result = self.handle_item(item, value, take);
+                result = self.handle_message(item, value, take);
             }
         })?;
         result
     }
 
-    fn handle_item(
+    fn handle_message(
         &mut self,
         item: Item<'_>,
         value: Option<&[u8]>,
@@ -435,7 +436,7 @@ impl Conversation {
                     cluster: welcome.cluster,
                     value_bytes_max: (welcome.value_bytes_max as usize).min(VALUE_BYTES_MAX),
                 });
-                self.has_databases = welcome.features & DATABASES != 0;
+                self.node_supports_databases = welcome.features & DATABASES != 0;
                 if welcome.features & FLAT_READS != 0 {
                     self.batch.allow_flat();
                 }
@@ -473,7 +474,7 @@ impl Conversation {
         let value = match (entry.value, value) {
             (Some(Value::Here(value)), _) | (Some(_), Some(value)) => Some(Value::Here(value)),
             (Some(Value::Behind(bytes)), None) => {
-                self.incoming_value = Some((id, bytes as usize));
+                self.chunked_reply_id_and_bytes_left = Some((id, bytes as usize));
                 Some(Value::Behind(bytes))
             }
             (None, _) => None,

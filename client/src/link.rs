@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::greeting::Greeting;
 
 /// Bytes read at once.
-const READ_BYTES: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// The maximum bytes of requests in flight. A node keeps reading this much even while its replies
 /// are blocked, so the two sides cannot deadlock.
@@ -68,7 +68,7 @@ impl Link {
             address: address.to_owned(),
             stream,
             conversation: Conversation::new(greeting),
-            buffer: vec![0; READ_BYTES],
+            buffer: vec![0; READ_BUFFER_BYTES],
             in_flight_bytes: 0,
             is_known_open: true,
         };
@@ -99,7 +99,7 @@ impl Link {
     }
 
     /// Requests that wait for their answers.
-    pub(crate) fn unanswered(&self) -> usize {
+    pub(crate) fn in_flight_request_count(&self) -> usize {
         self.conversation.unanswered()
     }
 
@@ -112,7 +112,7 @@ impl Link {
     /// connections between requests. A write on such a link would have an unknown outcome, though
     /// it never arrives.
     pub(crate) fn is_open(&mut self) -> bool {
-        if !self.is_known_open && self.unanswered() == 0 {
+        if !self.is_known_open && self.in_flight_request_count() == 0 {
             let seen = self.stream.set_nonblocking(true).and_then(|()| self.stream.peek(&mut [0]));
             let blocks = self.stream.set_nonblocking(false);
             let nothing = seen.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
@@ -168,7 +168,7 @@ impl Link {
     }
 
     /// Requests without an answer, with whether they may have been executed.
-    pub(crate) fn lost(&self) -> impl Iterator<Item = (u64, bool)> + '_ {
+    pub(crate) fn unanswered_after_failure(&self) -> impl Iterator<Item = (u64, bool)> + '_ {
         self.conversation.lost()
     }
 }

@@ -25,12 +25,15 @@ const NO_LEADER: u16 = u16::MAX;
 pub struct Ring {
     nodes: Vec<Node>,
     /// For each slot, the index of its leader in `nodes`.
-    slots: Box<[u16]>,
+    leader_index_by_slot: Box<[u16]>,
 }
 
 impl Default for Ring {
     fn default() -> Self {
-        Self { nodes: Vec::new(), slots: vec![NO_LEADER; usize::from(Slot::COUNT)].into() }
+        Self {
+            nodes: Vec::new(),
+            leader_index_by_slot: vec![NO_LEADER; usize::from(Slot::COUNT)].into(),
+        }
     }
 }
 
@@ -38,9 +41,11 @@ impl Ring {
     /// Replaces the table with a topology from a node.
     pub fn learn(&mut self, topology: &Topology) {
         self.nodes.clone_from(&topology.nodes);
-        self.slots.fill(NO_LEADER);
+        self.leader_index_by_slot.fill(NO_LEADER);
         for range in &topology.leaders {
-            let slots = self.slots.get_mut(usize::from(range.first)..=usize::from(range.last));
+            let slots = self
+                .leader_index_by_slot
+                .get_mut(usize::from(range.first)..=usize::from(range.last));
             if let Some(slots) = slots.filter(|_| usize::from(range.node) < topology.nodes.len()) {
                 slots.fill(range.node);
             }
@@ -59,7 +64,7 @@ impl Ring {
 
     /// The index of the leader of `slot` in [`Self::nodes`].
     pub fn owner_at(&self, slot: Slot) -> Option<usize> {
-        let node_index = self.slots[slot.index()];
+        let node_index = self.leader_index_by_slot[slot.index()];
         (node_index != NO_LEADER).then_some(usize::from(node_index))
     }
 }

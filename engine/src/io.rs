@@ -69,7 +69,7 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     let directory = DataDirectory::open(config)?;
     let name = directory
         .as_ref()
-        .map_or(&config.name, |directory| &directory.wal_loader.node.name)
+        .map_or(&config.name, |directory| &directory.wal_loader.node_file.name)
         .clone();
     let config = &Config { name, clients_max, ..config.clone() };
     let resumes =
@@ -80,26 +80,33 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
         .as_ref()
         .map_or(random, |directory| directory.wal_loader.next_instance_id(random));
     let shards = config.shards.get();
-    let shared: Arc<[SharedCounters]> = (0..shards).map(|_| SharedCounters::default()).collect();
+    let shard_counters: Arc<[SharedCounters]> =
+        (0..shards).map(|_| SharedCounters::default()).collect();
     let poll = mio::Poll::new().map_err(ServeError::System)?;
     let reactor_waker = ThreadWaker::new(poll.registry()).map_err(ServeError::System)?;
-    let requests = {
+    let admin_requests = {
         let reactor_waker = reactor_waker.clone();
         Arc::new(Requests::new(move || reactor_waker.wake()))
     };
-    let view = Arc::new(View::new(starting_status(config, me)));
+    let admin_status_view = Arc::new(View::new(starting_status(config, me)));
     let connections_max = fd_budget.admin_connections_max();
     let admin = admin::start_with(
         admin::AdminSocket { listener, access },
-        view.clone(),
-        requests.clone(),
-        Metrics::new(view.clone(), shared.clone()),
+        admin_status_view.clone(),
+        admin_requests.clone(),
+        Metrics::new(admin_status_view.clone(), shard_counters.clone()),
         admin::Limits { connections_max, ..admin::Limits::default() },
     )
     .map_err(ServeError::System)?;
-    let factory = ShardFactory { config, me, keys: keys.as_ref(), shared: &shared, clock };
+    let factory = ShardFactory {
+        config,
+        me,
+        cluster_keys: keys.as_ref(),
+        shard_counters: &shard_counters,
+        clock,
+    };
     let Threads { shards: workers, queues, pinning, wal } =
-        factory.start(directory, &reactor_waker, &requests)?;
+        factory.start(directory, &reactor_waker, &admin_requests)?;
     let node = new_node(config, me, keys, wal.as_ref(), clock.now())?;
     let resources = ReactorResources {
         clock,
@@ -108,10 +115,10 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
         sockets,
         fd_budget,
         keys: cluster_keys,
-        requests,
-        view,
+        admin_requests,
+        admin_status_view,
         shards: queues,
-        shared,
+        shard_counters,
         pinning,
         wal,
     };
@@ -194,7 +201,7 @@ fn new_node(
     let node_config = NodeConfig { down_grace: config.down_grace, keeps };
     let mut node = Node::new(node_config, gossip, now.moment);
     if let Some(wal) = wal {
-        node.resume(&wal.roster, wal.had_entries_at_start, now.moment);
+        node.resume(&wal.roster, wal.wal_was_nonempty_at_start, now.moment);
     }
     Ok(node)
 }

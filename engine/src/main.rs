@@ -40,7 +40,7 @@ fn main() -> ExitCode {
     };
     to_exit_code(match cli.command {
         Command::Serve(flags) => return serve(*flags, log_format, &mut out),
-        Command::Dev(flags) => return dev(flags, &mut out),
+        Command::Dev(flags) => return run_dev_cluster(flags, &mut out),
         Command::Status(flags) => {
             match piccolo_cli::status::run(&flags, terminal::is_colored(), &mut out) {
                 Ok(code) => return ExitCode::from(code),
@@ -74,7 +74,7 @@ fn to_exit_code(outcome: Result<(), CliError>) -> ExitCode {
     }
 }
 
-fn dev(flags: dev::DevFlags, out: &mut Stdout) -> ExitCode {
+fn run_dev_cluster(flags: dev::DevFlags, out: &mut Stdout) -> ExitCode {
     let mut cluster = match dev::Cluster::of(flags) {
         Ok(cluster) => cluster,
         Err(error) => return to_exit_code(Err(error)),

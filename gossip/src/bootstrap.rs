@@ -26,11 +26,11 @@ pub(crate) struct Bootstrap {
     /// Number of nodes needed to bootstrap a cluster; zero if this node never takes part.
     pub(crate) expected_nodes: u16,
     /// No lower ballot is accepted.
-    promised: Ballot,
+    promised_ballot: Ballot,
     /// The cluster id last accepted, and in which ballot.
     accepted: Option<(Ballot, ClusterId)>,
     /// Our proposal, while `promised` is our own ballot.
-    proposed: Option<ClusterId>,
+    proposed_cluster: Option<ClusterId>,
     /// Backoff: do not open a ballot before this time, since another node's is in progress.
     backoff_until: Moment,
     nodes: BTreeMap<String, BootstrapNode>,
@@ -42,14 +42,15 @@ pub(crate) struct Bootstrap {
 #[derive(Clone, Debug)]
 struct BootstrapNode {
     member: Member,
-    join: Join,
+    latest_join_message: Join,
     last_seen: Moment,
 }
 
 impl BootstrapNode {
     /// Whether it takes part in the bootstrap, which it does only until it finds a cluster.
     fn is_participant(&self) -> bool {
-        self.join.expected_nodes > 0 && !self.join.wanted_cluster.is_some()
+        self.latest_join_message.expected_nodes > 0
+            && !self.latest_join_message.wanted_cluster.is_some()
     }
 }
 
@@ -59,9 +60,20 @@ impl Bootstrap {
     }
 
     /// Builds a join with our Paxos state.
-    pub(crate) const fn join(&self, is_reply: bool, wanted_cluster: ClusterId) -> Join {
-        let Self { expected_nodes, promised, accepted, proposed, .. } = *self;
-        Join { expected_nodes, is_reply, promised, accepted, proposed, wanted_cluster }
+    pub(crate) const fn build_join_message(
+        &self,
+        is_reply: bool,
+        wanted_cluster: ClusterId,
+    ) -> Join {
+        let Self { expected_nodes, promised_ballot, accepted, proposed_cluster, .. } = *self;
+        Join {
+            expected_nodes,
+            is_reply,
+            promised: promised_ballot,
+            accepted,
+            proposed: proposed_cluster,
+            wanted_cluster,
+        }
     }
 
     /// The addresses of the other bootstrap nodes.
@@ -83,16 +95,17 @@ impl Bootstrap {
     }
 
     /// The nodes that want to join `cluster`, or have not chosen a cluster.
-    pub(crate) fn candidates_for(&self, cluster: ClusterId) -> Vec<Member> {
+    pub(crate) fn nodes_willing_to_join(&self, cluster: ClusterId) -> Vec<Member> {
         let nodes = self.nodes.values();
         let free = nodes.filter(|node| {
-            !node.join.wanted_cluster.is_some() || node.join.wanted_cluster == cluster
+            !node.latest_join_message.wanted_cluster.is_some()
+                || node.latest_join_message.wanted_cluster == cluster
         });
         free.map(|node| node.member.clone()).collect()
     }
 
     /// Whether a node can be recorded: there is room for it, and no other node has its name.
-    pub(crate) fn can_record(&self, member: &Member) -> bool {
+    pub(crate) fn can_record_node(&self, member: &Member) -> bool {
         let Some(BootstrapNode { member: known, .. }) = self.nodes.get(&member.name) else {
             return self.nodes.len() < BOOTSTRAP_NODES_MAX;
         };
@@ -100,8 +113,16 @@ impl Bootstrap {
     }
 
     /// Records another node and the Paxos state in its latest join.
-    pub(crate) fn record(&mut self, now: Moment, member: Member, join: Join) {
-        self.nodes.insert(member.name.clone(), BootstrapNode { member, join, last_seen: now });
+    pub(crate) fn record_node_and_join(
+        &mut self,
+        now: Moment,
+        member: Member,
+        latest_join_message: Join,
+    ) {
+        self.nodes.insert(
+            member.name.clone(),
+            BootstrapNode { member, latest_join_message, last_seen: now },
+        );
     }
 
     pub(crate) fn drop_silent_nodes(&mut self, now: Moment, silence: Duration) {
@@ -123,45 +144,52 @@ impl Bootstrap {
 
     /// Whether a node that restarted with a roster is about to resume its cluster by itself.
     pub(crate) fn knows_rejoining_node(&self) -> bool {
-        self.nodes
-            .values()
-            .any(|node| node.join.expected_nodes == 0 && node.join.wanted_cluster.is_some())
+        self.nodes.values().any(|node| {
+            node.latest_join_message.expected_nodes == 0
+                && node.latest_join_message.wanted_cluster.is_some()
+        })
     }
 
     /// Paxos phase 1: opens a ballot if enough nodes take part and this one has the lowest name.
     pub(crate) fn open_ballot(&mut self, now: Moment, me: &Member) -> bool {
         let (participants, needed) = self.acceptors();
         let lowest = participants.iter().all(|node| node.member.name > me.name);
-        let open = self.promised.node == me.id;
+        let open = self.promised_ballot.node == me.id;
         let mut versions = participants.iter().map(|node| node.member.protocol);
         let has_common_version = versions.try_fold(me.protocol, common_versions).is_some();
         let ready = participants.len() + 1 >= needed && lowest && has_common_version;
         if !ready || open || now < self.backoff_until {
             return false;
         }
-        let highest = participants.iter().map(|node| node.join.promised.round).max().unwrap_or(0);
-        let round = highest.max(self.promised.round).saturating_add(1);
-        self.promised = Ballot { round, node: me.id };
-        self.proposed = None;
+        let highest = participants
+            .iter()
+            .map(|node| node.latest_join_message.promised.round)
+            .max()
+            .unwrap_or(0);
+        let round = highest.max(self.promised_ballot.round).saturating_add(1);
+        self.promised_ballot = Ballot { round, node: me.id };
+        self.proposed_cluster = None;
         true
     }
 
     /// Paxos phase 2: proposes a cluster id once a quorum has promised our ballot.
     pub(crate) fn propose(&mut self, me: &Member, own_cluster: ClusterId) -> bool {
-        let ballot = self.promised;
-        if ballot.node != me.id || self.proposed.is_some() {
+        let ballot = self.promised_ballot;
+        if ballot.node != me.id || self.proposed_cluster.is_some() {
             return false;
         }
         let (participants, needed) = self.acceptors();
-        let promised: Vec<_> =
-            participants.iter().filter(|node| node.join.promised == ballot).collect();
+        let promised: Vec<_> = participants
+            .iter()
+            .filter(|node| node.latest_join_message.promised == ballot)
+            .collect();
         if promised.len() + 1 < needed {
             return false;
         }
-        let accepted = promised.iter().filter_map(|node| node.join.accepted);
+        let accepted = promised.iter().filter_map(|node| node.latest_join_message.accepted);
         let latest = accepted.chain(self.accepted).max_by_key(|(ballot, _)| *ballot);
         let cluster = latest.map_or(own_cluster, |(_, cluster)| cluster);
-        self.proposed = Some(cluster);
+        self.proposed_cluster = Some(cluster);
         self.accepted = Some((ballot, cluster));
         true
     }
@@ -176,12 +204,12 @@ impl Bootstrap {
         backoff: Duration,
     ) -> bool {
         let ballot = join.promised;
-        if ballot.node != proposer || ballot < self.promised {
+        if ballot.node != proposer || ballot < self.promised_ballot {
             return false;
         }
         let mut changed = false;
-        if ballot > self.promised {
-            (self.promised, self.proposed) = (ballot, None);
+        if ballot > self.promised_ballot {
+            (self.promised_ballot, self.proposed_cluster) = (ballot, None);
             self.backoff_until = now + backoff;
             changed = true;
         }
@@ -196,10 +224,13 @@ impl Bootstrap {
 
     /// The cluster id that a quorum has accepted in our ballot.
     pub(crate) fn decided_cluster(&self, me: &Member) -> Option<ClusterId> {
-        let cluster = self.proposed.filter(|_| self.promised.node == me.id)?;
+        let cluster = self.proposed_cluster.filter(|_| self.promised_ballot.node == me.id)?;
         let (participants, needed) = self.acceptors();
-        let decision = Some((self.promised, cluster));
-        let accepted = participants.iter().filter(|node| node.join.accepted == decision).count();
+        let decision = Some((self.promised_ballot, cluster));
+        let accepted = participants
+            .iter()
+            .filter(|node| node.latest_join_message.accepted == decision)
+            .count();
         (accepted + 1 >= needed).then_some(cluster)
     }
 
@@ -207,7 +238,11 @@ impl Bootstrap {
     fn acceptors(&self) -> (Vec<&BootstrapNode>, usize) {
         let participants: Vec<_> =
             self.nodes.values().filter(|node| node.is_participant()).collect();
-        let most = participants.iter().map(|node| node.join.expected_nodes).max().unwrap_or(0);
+        let most = participants
+            .iter()
+            .map(|node| node.latest_join_message.expected_nodes)
+            .max()
+            .unwrap_or(0);
         (participants, usize::from(most.max(self.expected_nodes)))
     }
 }
@@ -219,9 +254,9 @@ mod tests {
 
     /// Delivers the join of `from` to `to`.
     fn deliver(from: &(Member, Bootstrap), to: &mut (Member, Bootstrap)) {
-        let join = from.1.join(false, ClusterId::NONE);
+        let join = from.1.build_join_message(false, ClusterId::NONE);
         to.1.promise_and_accept(Moment(0), from.0.id, &join, Duration::ZERO);
-        to.1.record(Moment(0), from.0.clone(), join);
+        to.1.record_node_and_join(Moment(0), from.0.clone(), join);
     }
 
     /// Runs a ballot of `proposer` with one other acceptor, and returns the decision.

@@ -24,20 +24,20 @@ use crate::table::Table;
 
 /// How long a member's sighting in another cluster counts. Long enough to ping each of a few dead
 /// members several times.
-const SIGHTING_TTL: Duration = Duration::from_mins(1);
+const OTHER_CLUSTER_SIGHTING_TTL: Duration = Duration::from_mins(1);
 
 /// A member that stays live this long after its name was seen in another cluster is a different
 /// node that merely has the same name.
 const NAMESAKE_CONFIRMATION_TIME: Duration = Duration::from_mins(1);
 
 /// Maximum number of namesakes remembered per member; the newest are kept.
-const NAMESAKES_MAX: usize = 8;
+const SAME_NAME_NODES_PER_MEMBER_MAX: usize = 8;
 
 /// The minimum time between two claims that both count, and how many claims stop this node. Less
 /// than a second proves nothing: our own members may not have replied yet after a join or a pause,
 /// and the other cluster may not have noticed its own pause.
-const CLAIM_INTERVAL_MIN: Duration = Duration::from_millis(300);
-const CLAIMS_BEFORE_EXIT: u32 = 6;
+const MEMBERSHIP_CLAIM_INTERVAL_MIN: Duration = Duration::from_millis(300);
+const FOREIGN_CLAIMS_BEFORE_EXIT: u32 = 6;
 
 /// For how many consecutive probe intervals our cluster must look defunct. After a pause, a node
 /// reaches no member for the 100 ms until its next heartbeat.
@@ -51,23 +51,23 @@ const LONG_PAUSE_MIN: Duration = Duration::from_secs(3);
 const STRICT_MAJORITY_PERIOD: Duration = Duration::from_secs(10);
 
 /// A claim expires if it is not repeated for this long.
-const CLAIM_TTL: Duration = Duration::from_secs(5);
+const FOREIGN_MEMBERSHIP_CLAIM_TTL: Duration = Duration::from_secs(5);
 
 /// What this node knows about other clusters.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterConflicts {
     /// Our members whose names now run in another cluster.
-    moved: BTreeMap<String, OtherClusterSighting>,
+    members_in_other_clusters: BTreeMap<String, OtherClusterSighting>,
     /// By the name of a live member: the addresses of other clusters' nodes that have the same
     /// name, and when each was first seen.
-    namesakes: BTreeMap<String, Vec<(SocketAddr, Moment)>>,
+    same_name_foreign_nodes: BTreeMap<String, Vec<(SocketAddr, Moment)>>,
     /// The current claim on this node that outranks our own cluster, if any.
     outranking_claim: Option<OutrankingClaim>,
     /// While this node has no quorum: the cluster in which most of our members now run, a member of
     /// it, and for how many consecutive probes that has been so.
-    defunct_evidence: Option<(ClusterId, SocketAddr, u32)>,
+    own_cluster_defunct_evidence: Option<(ClusterId, SocketAddr, u32)>,
     /// For each other member, until when it is known to be reachable.
-    pub(crate) reachable_until: Vec<Moment>,
+    pub(crate) members_reachable_until: Vec<Moment>,
     /// Until then, exactly half is no quorum: the other half may have restarted into a new cluster
     /// while this node was paused.
     strict_majority_until: Moment,
@@ -78,7 +78,7 @@ struct OtherClusterSighting {
     cluster: ClusterId,
     seen_at: Moment,
     /// The id of the dead instance in our cluster.
-    id: NodeId,
+    dead_instance_id: NodeId,
 }
 
 /// A claim by a cluster that lists this node, has a quorum, and reaches no fewer members than this
@@ -87,15 +87,15 @@ struct OtherClusterSighting {
 struct OutrankingClaim {
     cluster: ClusterId,
     sender: (SocketAddr, NodeId),
-    /// How many times the claim was made, counting only those at least [`CLAIM_INTERVAL_MIN`]
-    /// apart.
+    /// How many times the claim was made, counting only those at least
+    /// [`MEMBERSHIP_CLAIM_INTERVAL_MIN`] apart.
     claim_count: u32,
     last_claimed_at: Moment,
 }
 
 impl OutrankingClaim {
     fn is_expired(&self, now: Moment) -> bool {
-        now.since(self.last_claimed_at) > CLAIM_TTL
+        now.since(self.last_claimed_at) > FOREIGN_MEMBERSHIP_CLAIM_TTL
     }
 }
 
@@ -120,7 +120,7 @@ impl ClusterConflicts {
 
     /// The number of reachable members, including this node; zero if they are not a quorum.
     pub(crate) fn quorum_size(&self, now: Moment) -> u32 {
-        let reachable_until = &self.reachable_until;
+        let reachable_until = &self.members_reachable_until;
         let quorum_size = 1 + reachable_until.iter().filter(|until| now < **until).count();
         let members = 1 + reachable_until.len();
         let tied = 2 * quorum_size == members && now >= self.strict_majority_until;
@@ -129,7 +129,7 @@ impl ClusterConflicts {
 
     /// Records that a node of another cluster has the name of a live member at a different address.
     pub(crate) fn record_namesake(&mut self, now: Moment, table: &Table, update: &Member) {
-        let namesakes = &mut self.namesakes;
+        let namesakes = &mut self.same_name_foreign_nodes;
         namesakes.retain(|name, _| table.get(name).is_some());
         let Some(listed) = table.get(&update.name) else { return };
         let elsewhere =
@@ -137,7 +137,7 @@ impl ClusterConflicts {
         if elsewhere {
             let known = namesakes.entry(update.name.clone()).or_default();
             if !known.iter().any(|(peer, _)| *peer == update.peer) {
-                known.truncate(NAMESAKES_MAX - 1);
+                known.truncate(SAME_NAME_NODES_PER_MEMBER_MAX - 1);
                 known.insert(0, (update.peer, now));
             }
         }
@@ -151,28 +151,29 @@ impl ClusterConflicts {
             let later = update.cmp_instance(listed) == Ordering::Greater;
             later && !listed.state.is_live() && !self.is_namesake(listed, update)
         };
-        listed.is_expected() && (listed.id == update.id || listed.peer == update.peer || moved())
+        listed.is_name_reserved()
+            && (listed.id == update.id || listed.peer == update.peer || moved())
     }
 
     fn is_namesake(&self, listed: &Member, update: &Member) -> bool {
-        let known = self.namesakes.get(&update.name);
+        let known = self.same_name_foreign_nodes.get(&update.name);
         known.into_iter().flatten().any(|(peer, since)| {
             *peer == update.peer && listed.since.since(*since) >= NAMESAKE_CONFIRMATION_TIME
         })
     }
 
     /// Records that a member's name now runs in another cluster.
-    pub(crate) fn record_sighting(
+    pub(crate) fn record_member_in_other_cluster(
         &mut self,
         now: Moment,
         table: &Table,
         listed: &Member,
         cluster: ClusterId,
     ) {
-        self.moved.retain(|name, _| table.get(name).is_some());
-        self.moved.insert(
+        self.members_in_other_clusters.retain(|name, _| table.get(name).is_some());
+        self.members_in_other_clusters.insert(
             listed.name.clone(),
-            OtherClusterSighting { cluster, seen_at: now, id: listed.id },
+            OtherClusterSighting { cluster, seen_at: now, dead_instance_id: listed.id },
         );
     }
 
@@ -185,9 +186,9 @@ impl ClusterConflicts {
     ) -> (usize, usize) {
         let members = || table.iter().filter(|member| member.state != State::Left);
         let runs_there = |member: &&Member| {
-            self.moved.get(&member.name).is_some_and(|moved| {
-                let fresh = now.since(moved.seen_at) < SIGHTING_TTL;
-                moved.cluster == cluster && moved.id == member.id && fresh
+            self.members_in_other_clusters.get(&member.name).is_some_and(|moved| {
+                let fresh = now.since(moved.seen_at) < OTHER_CLUSTER_SIGHTING_TTL;
+                moved.cluster == cluster && moved.dead_instance_id == member.id && fresh
             })
         };
         let dead = members().filter(|member| !member.state.is_live());
@@ -197,7 +198,7 @@ impl ClusterConflicts {
     /// Whether our cluster looks defunct: it has no quorum, and most members now run in `cluster`.
     /// A cluster with a quorum is not defunct, since it may lead slots recovered from those
     /// members.
-    fn is_defunct(&self, now: Moment, table: &Table, cluster: ClusterId) -> bool {
+    fn is_own_cluster_defunct(&self, now: Moment, table: &Table, cluster: ClusterId) -> bool {
         let (moved, members) = self.count_members_moved_to(now, table, cluster);
         let tied = 2 * moved == members && now < self.strict_majority_until;
         self.quorum_size(now) == 0 && (2 * moved > members || tied)
@@ -212,9 +213,11 @@ impl ClusterConflicts {
         cluster: ClusterId,
         by: SocketAddr,
     ) -> bool {
-        let is_defunct = self.is_defunct(now, table, cluster);
-        if is_defunct && self.defunct_evidence.is_none_or(|(other, ..)| other != cluster) {
-            self.defunct_evidence = Some((cluster, by, 0));
+        let is_defunct = self.is_own_cluster_defunct(now, table, cluster);
+        if is_defunct
+            && self.own_cluster_defunct_evidence.is_none_or(|(other, ..)| other != cluster)
+        {
+            self.own_cluster_defunct_evidence = Some((cluster, by, 0));
         }
         is_defunct
     }
@@ -222,11 +225,11 @@ impl ClusterConflicts {
     /// Runs with each probe. Returns the error that stops this node once its cluster has looked
     /// defunct for several consecutive probes.
     pub(crate) fn confirm_defunct(&mut self, now: Moment, table: &Table) -> Option<Fatal> {
-        let (cluster, by, times) = self.defunct_evidence?;
-        if !self.is_defunct(now, table, cluster) {
-            self.defunct_evidence = None;
+        let (cluster, by, times) = self.own_cluster_defunct_evidence?;
+        if !self.is_own_cluster_defunct(now, table, cluster) {
+            self.own_cluster_defunct_evidence = None;
         } else if times + 1 < DEFUNCT_PROBES_BEFORE_EXIT {
-            self.defunct_evidence = Some((cluster, by, times + 1));
+            self.own_cluster_defunct_evidence = Some((cluster, by, times + 1));
         } else {
             let (moved, members) = self.count_members_moved_to(now, table, cluster);
             return Some(Fatal::Over { cluster, by, moved, members });
@@ -247,7 +250,7 @@ impl ClusterConflicts {
             return ClaimOutcome::Disputed;
         }
         let (claim_count, last_claimed_at) = match before.filter(|claim| !claim.is_expired(now)) {
-            Some(before) if now.since(before.last_claimed_at) < CLAIM_INTERVAL_MIN => {
+            Some(before) if now.since(before.last_claimed_at) < MEMBERSHIP_CLAIM_INTERVAL_MIN => {
                 (before.claim_count, before.last_claimed_at)
             }
             Some(before) => (before.claim_count + 1, now),
@@ -255,7 +258,7 @@ impl ClusterConflicts {
         };
         self.outranking_claim =
             Some(OutrankingClaim { cluster, sender, claim_count, last_claimed_at });
-        if claim_count >= CLAIMS_BEFORE_EXIT {
+        if claim_count >= FOREIGN_CLAIMS_BEFORE_EXIT {
             ClaimOutcome::WrongCluster
         } else {
             ClaimOutcome::Pending
@@ -263,7 +266,7 @@ impl ClusterConflicts {
     }
 
     /// The sender of the claim that outranks our cluster. Drops the claim if it has expired.
-    pub(crate) fn claimant(&mut self, now: Moment) -> Option<(SocketAddr, NodeId)> {
+    pub(crate) fn outranking_claim_sender(&mut self, now: Moment) -> Option<(SocketAddr, NodeId)> {
         self.outranking_claim.take_if(|claim| claim.is_expired(now));
         self.outranking_claim.map(|claim| claim.sender)
     }

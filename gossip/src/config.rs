@@ -193,10 +193,10 @@ impl Config {
     ///
     /// The first invalid value.
     pub fn check(&self) -> Result<(), ConfigError> {
-        self.durations().into_iter().try_for_each(|(name, value)| {
+        self.named_duration_settings().into_iter().try_for_each(|(name, value)| {
             if value.is_zero() { Err(ConfigError::Zero { name }) } else { Ok(()) }
         })?;
-        self.counts().into_iter().try_for_each(|(name, value)| {
+        self.named_count_settings().into_iter().try_for_each(|(name, value)| {
             if value == 0 { Err(ConfigError::Zero { name }) } else { Ok(()) }
         })?;
         if self.confirmations >= ACCUSERS_MAX as usize {
@@ -212,7 +212,7 @@ impl Config {
         }
     }
 
-    fn durations(&self) -> [(&'static str, Duration); 12] {
+    fn named_duration_settings(&self) -> [(&'static str, Duration); 12] {
         [
             ("probe_interval", self.probe_interval),
             ("probe_timeout", self.probe_timeout),
@@ -229,7 +229,7 @@ impl Config {
         ]
     }
 
-    fn counts(&self) -> [(&'static str, usize); 7] {
+    fn named_count_settings(&self) -> [(&'static str, usize); 7] {
         [
             ("suspicion_multiplier", self.suspicion_multiplier as usize),
             ("suspicion_stretch", self.suspicion_stretch as usize),

@@ -58,13 +58,17 @@ impl FailureDetector {
     /// Records an ack from the member `by`, and returns the ping that it answers.
     pub(crate) fn record_ack(&mut self, sequence: u32, by: NodeId) -> Option<AckedPing> {
         if let Some(probe) = &mut self.probes.current
-            && (probe.sequence, probe.id) == (sequence, by)
+            && (probe.sequence, probe.target_id) == (sequence, by)
         {
             let is_first_ack = !std::mem::replace(&mut probe.is_acked, true);
             if is_first_ack {
                 self.health.improve();
             }
-            return Some(AckedPing::Probe { to: probe.to, began: probe.started_at, is_first_ack });
+            return Some(AckedPing::Probe {
+                to: probe.target_address,
+                began: probe.started_at,
+                is_first_ack,
+            });
         }
         if let Some(requester) = self.relays.take_requester(sequence, by) {
             return Some(AckedPing::Relayed(requester));
@@ -80,7 +84,7 @@ impl FailureDetector {
         // A nack shows that this node's network works. Each missed nack suggests that this node is
         // the slow one.
         self.health.degrade(if probe.ping_requests_sent > 0 {
-            probe.ping_requests_sent - probe.nacks
+            probe.ping_requests_sent - probe.nack_count
         } else {
             1
         });
@@ -93,7 +97,7 @@ impl FailureDetector {
         self.health.degrade(1);
         self.suspicions.extend_timeouts(late);
         if let Some(probe) = self.probes.current.take() {
-            self.probes.probe_next(&probe.name);
+            self.probes.prioritize_target(&probe.target_name);
         }
     }
 }

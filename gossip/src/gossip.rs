@@ -35,7 +35,7 @@ use crate::cluster_conflicts::ClusterConflicts;
 use crate::config::{Config, ConfigError};
 use crate::failure_detector::FailureDetector;
 use crate::join_state::JoinState;
-use crate::member::{Member, State, check_name, check_zone, is_reachable};
+use crate::member::{Member, State, check_name, check_zone, is_unicast_destination};
 use crate::name_checks::NameChecks;
 use crate::outbox::Outbox;
 use crate::protocol::auth::{Authenticator, Keys};
@@ -102,7 +102,7 @@ pub enum Start {
 
 /// This node's stage in its life cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Phase {
+enum LifecyclePhase {
     /// `--create` checks until this deadline that no seed is in a cluster; `None`: not started.
     Creating { until: Option<Moment> },
     /// Looking for a cluster to join or bootstrap.
@@ -119,11 +119,11 @@ pub struct Gossip {
     config: Config,
     name: String,
     id: NodeId,
-    peer: SocketAddr,
+    own_peer_address: SocketAddr,
     cluster: ClusterId,
     /// The cluster id that this node chose. Entering that cluster makes this node its only creator.
     own_proposed_cluster: ClusterId,
-    phase: Phase,
+    phase: LifecyclePhase,
     seeds: Vec<SocketAddr>,
     /// Whether the caller has seed names to resolve.
     has_seed_names: bool,
@@ -133,12 +133,12 @@ pub struct Gossip {
     retransmits: RetransmitQueue,
     /// The table's digest at the last anti-entropy round. `None` once the table has stayed
     /// unchanged between two rounds after the join.
-    unsettled_digest: Option<u64>,
+    last_round_table_digest: Option<u64>,
 
-    join: JoinState,
+    join_state: JoinState,
     bootstrap: Bootstrap,
     /// Whether this node has resumed a cluster of which it was the only member.
-    resumed_alone: bool,
+    resumed_as_only_member: bool,
     name_checks: NameChecks,
     conflicts: ClusterConflicts,
 
@@ -149,7 +149,7 @@ pub struct Gossip {
     /// Without the figures that the outbox and the failure detector keep.
     stats: Stats,
     /// This node's status, sent with heartbeats.
-    report: Report,
+    own_status_report: Report,
 }
 
 impl Gossip {
@@ -166,11 +166,13 @@ impl Gossip {
         seed: u64,
     ) -> Result<Self, ConfigError> {
         config.check()?;
-        check_me(&me)?;
+        validate_own_identity(&me)?;
         let (phase, timer, expect, own_proposed_cluster) = match start {
-            Start::Create(cluster) => (Phase::Creating { until: None }, Timer::Create, 0, cluster),
+            Start::Create(cluster) => {
+                (LifecyclePhase::Creating { until: None }, Timer::Create, 0, cluster)
+            }
             Start::Join { expect, cluster_if_created } => {
-                (Phase::Seeking { since: now }, Timer::Join, expect, cluster_if_created)
+                (LifecyclePhase::Seeking { since: now }, Timer::Join, expect, cluster_if_created)
             }
         };
         let creates = matches!(start, Start::Create(_)) || expect > 0;
@@ -181,14 +183,14 @@ impl Gossip {
         timers.set(timer, now);
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut table = Table::default();
-        let (name, id, peer) = (me.name.clone(), me.id, me.peer);
+        let (name, id, own_peer_address) = (me.name.clone(), me.id, me.peer);
         table.put(initial_update(me, now));
         let detector = FailureDetector::new(rng.random(), &config);
         Ok(Self {
             config,
             name,
             id,
-            peer,
+            own_peer_address,
             cluster: ClusterId::NONE,
             own_proposed_cluster,
             phase,
@@ -197,10 +199,10 @@ impl Gossip {
             table,
             detector,
             retransmits: RetransmitQueue::default(),
-            unsettled_digest: None,
-            join: JoinState::default(),
+            last_round_table_digest: None,
+            join_state: JoinState::default(),
             bootstrap: Bootstrap::new(expect),
-            resumed_alone: false,
+            resumed_as_only_member: false,
             name_checks: NameChecks::default(),
             conflicts: ClusterConflicts::default(),
             rng,
@@ -208,18 +210,19 @@ impl Gossip {
             authenticator: Authenticator::default(),
             outbox: Outbox::default(),
             stats: Stats::default(),
-            report: Report::default(),
+            own_status_report: Report::default(),
         })
     }
 
     /// Sets the resolved seed addresses. They may include our own; at most 64 are used.
     pub fn set_seeds(&mut self, seeds: &[SocketAddr]) {
-        let own = self.peer;
+        let own = self.own_peer_address;
         let known = std::mem::take(&mut self.seeds);
-        let usable = seeds.iter().copied().filter(|seed| *seed != own && is_reachable(*seed));
+        let usable =
+            seeds.iter().copied().filter(|seed| *seed != own && is_unicast_destination(*seed));
         self.seeds = usable.take(SEEDS_MAX).collect();
         self.has_seed_names |= !self.seeds.is_empty();
-        if matches!(self.phase, Phase::Seeking { .. }) {
+        if matches!(self.phase, LifecyclePhase::Seeking { .. }) {
             for seed in self.seeds.clone() {
                 if !known.contains(&seed) {
                     self.send_join(seed, NodeId::NONE, ClusterId::NONE);
@@ -264,7 +267,7 @@ impl Gossip {
     /// Runs every timer due at `now`. Calling early is harmless. Calling late only delays the work,
     /// and never makes this node suspect other members.
     pub fn advance(&mut self, now: Moment) {
-        if self.phase == Phase::Stopped {
+        if self.phase == LifecyclePhase::Stopped {
             return;
         }
         let late = now.since(self.deadline());
@@ -275,15 +278,15 @@ impl Gossip {
         }
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
-                Timer::Create => self.try_create(now),
+                Timer::Create => self.try_create_cluster(now),
                 Timer::Join => self.try_join(now),
-                Timer::Probe => self.probe(now),
+                Timer::Probe => self.end_probe_and_start_next(now),
                 Timer::ProbeTimeout => self.probe_indirectly(),
                 Timer::Nack => self.send_due_nacks(now),
                 Timer::NameCheck => self.advance_name_checks(now),
                 Timer::Gossip => self.run_gossip_round(now),
                 Timer::AntiEntropy => self.start_anti_entropy(now),
-                Timer::Reconnect => self.reconnect(now),
+                Timer::Reconnect => self.ping_absent_and_forget_left(now),
             }
         }
         self.expire_suspicions(now);
@@ -291,7 +294,7 @@ impl Gossip {
 
     /// When [`advance`](Self::advance) next has work, so that the caller can sleep until then.
     pub fn deadline(&self) -> Moment {
-        if self.phase == Phase::Stopped {
+        if self.phase == LifecyclePhase::Stopped {
             return Moment::NEVER;
         }
         self.timers.next_deadline().min(self.detector.suspicions.next_deadline())
@@ -376,8 +379,8 @@ impl Gossip {
     }
 
     fn stop(&mut self, event: Event) {
-        if self.phase != Phase::Stopped {
-            self.phase = Phase::Stopped;
+        if self.phase != LifecyclePhase::Stopped {
+            self.phase = LifecyclePhase::Stopped;
             self.outbox.push_event(event);
         }
     }
@@ -392,16 +395,16 @@ impl Gossip {
     /// Enters a cluster; as its creator if this node chose the cluster's id.
     fn enter_cluster(&mut self, now: Moment, cluster: ClusterId) {
         self.cluster = cluster;
-        self.phase = Phase::Member;
+        self.phase = LifecyclePhase::Member;
         self.timers = Timers::new();
         let until_probe = self.random_duration_up_to(self.config.probe_interval);
         self.timers.set(Timer::Probe, now + until_probe);
-        self.unsettled_digest = Some(0);
+        self.last_round_table_digest = Some(0);
         self.timers.set(Timer::AntiEntropy, now + self.config.exchange_retry);
         self.timers.set(Timer::Reconnect, now + self.config.dead_retry);
         let created = cluster == self.own_proposed_cluster;
         self.outbox.push_event(Event::Entered { cluster, created });
-        if let Some(rejoin) = std::mem::take(&mut self.join).rejoin {
+        if let Some(rejoin) = std::mem::take(&mut self.join_state).rejoin {
             self.load_roster_members(now, rejoin.roster);
         }
     }
@@ -451,14 +454,18 @@ impl Gossip {
     }
 }
 
-fn check_me(me: &Me) -> Result<(), ConfigError> {
+fn validate_own_identity(me: &Me) -> Result<(), ConfigError> {
     let text = |what| move |fault| ConfigError::Text { what, fault };
     check_name(&me.name).map_err(text("name"))?;
     check_zone(&me.zone).map_err(text("zone"))?;
     if !me.id.is_some() {
         return Err(ConfigError::NoId { what: "node" });
     }
-    if is_reachable(me.peer) { Ok(()) } else { Err(ConfigError::Unreachable { address: me.peer }) }
+    if is_unicast_destination(me.peer) {
+        Ok(())
+    } else {
+        Err(ConfigError::Unreachable { address: me.peer })
+    }
 }
 
 fn initial_update(me: Me, now: Moment) -> Member {

@@ -24,7 +24,7 @@ const CHOICE_WAIT_DIVISOR: u32 = 10;
 pub(crate) struct JoinState {
     choice: Option<ClusterChoice>,
     /// The sender and the members of welcome datagrams that overtook the first one.
-    early_welcome: (NodeId, Vec<Member>),
+    out_of_order_welcome: (NodeId, Vec<Member>),
     /// The previous instance's cluster, if this node restarted with a roster.
     pub(crate) rejoin: Option<Rejoin>,
 }
@@ -49,7 +49,7 @@ pub(crate) struct ClusterChoice {
     chosen_at: Moment,
     rank: ClusterRank,
     /// Another cluster of the same rank that is also among the seeds.
-    rival: Option<Rival>,
+    rival: Option<RivalCluster>,
 }
 
 /// The preference between clusters: first whether a seed is in the cluster, then whether it has a
@@ -64,7 +64,7 @@ pub(crate) struct ClusterRank {
 /// into a new cluster, both send messages. If the first replies again later, the seed list is
 /// wrong.
 #[derive(Clone, Copy, Debug)]
-struct Rival {
+struct RivalCluster {
     cluster: ClusterId,
     advertised_by: SocketAddr,
     seen_at: Moment,
@@ -146,7 +146,7 @@ impl JoinState {
             Some(other) if other.advertised_by == advertised_by => (new, JoinDecision::Chosen),
             Some(other) if other.rank < rank => (new, JoinDecision::Replaces(other)),
             Some(other) if other.rank == rank && rank.is_seed && other.rival.is_none() => {
-                let rival = Some(Rival { cluster, advertised_by, seen_at: now });
+                let rival = Some(RivalCluster { cluster, advertised_by, seen_at: now });
                 (ClusterChoice { rival, ..other }, JoinDecision::TiesWithChoice)
             }
             Some(_) => return JoinDecision::Ignored,
@@ -163,12 +163,12 @@ impl JoinState {
         mut members: Vec<Member>,
         members_max: usize,
     ) -> Option<Vec<Member>> {
-        let (sender, early) = std::mem::take(&mut self.early_welcome);
+        let (sender, early) = std::mem::take(&mut self.out_of_order_welcome);
         members.extend(early.into_iter().filter(|_| sender == by).take(members_max));
         if members.iter().any(|member| member.id == by) {
             return Some(members);
         }
-        self.early_welcome = (by, members);
+        self.out_of_order_welcome = (by, members);
         None
     }
 }

@@ -103,7 +103,7 @@ impl Member {
     /// Whether its name is still reserved: it was not removed and did not leave permanently. A
     /// member that stopped for a restart is expected back, and must not create another cluster by
     /// mistake.
-    pub(crate) fn is_expected(&self) -> bool {
+    pub(crate) fn is_name_reserved(&self) -> bool {
         self.state != State::Left || self.has_stopped()
     }
 
@@ -193,7 +193,7 @@ pub fn check_zone(zone: &str) -> Result<(), TextFault> {
 }
 
 /// Whether the address is a valid unicast destination.
-pub(crate) fn is_reachable(address: SocketAddr) -> bool {
+pub(crate) fn is_unicast_destination(address: SocketAddr) -> bool {
     address.port() != 0 && !address.ip().is_unspecified() && !address.ip().is_multicast()
 }
 
@@ -250,7 +250,7 @@ pub(crate) mod tests {
     fn only_a_graceful_leave_for_a_restart_counts_as_stopped() {
         let stopped =
             Member { state: State::Left, said: State::Left, returns: true, ..member("a", 1) };
-        assert!(stopped.has_stopped() && stopped.is_expected());
+        assert!(stopped.has_stopped() && stopped.is_name_reserved());
         let left = Member { returns: false, ..stopped.clone() };
         let removed = Member { said: State::Leaving, ..stopped.clone() };
         let stopping = Member { state: State::Leaving, said: State::Leaving, ..stopped };

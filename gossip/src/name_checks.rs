@@ -28,11 +28,11 @@ pub(crate) struct NameChecks {
 #[derive(Clone, Debug)]
 struct NameCheck {
     newcomer: Member,
-    from: SocketAddr,
+    newcomer_address: SocketAddr,
     name_holder: NodeId,
     started_at: Moment,
     /// When the newcomer last sent a join. It keeps retrying as long as it runs.
-    last_join: Moment,
+    last_join_at: Moment,
     /// When to probe the holder again, or to declare it dead.
     next_step_at: Moment,
     probes_sent: u32,
@@ -60,23 +60,23 @@ impl NameChecks {
         now: Moment,
         name_holder: NodeId,
         newcomer: Member,
-        from: SocketAddr,
+        newcomer_address: SocketAddr,
     ) -> bool {
         let id = newcomer.id;
         if let Some(check) = self.by_newcomer.get_mut(&id) {
-            check.last_join = now;
+            check.last_join_at = now;
             return false;
         }
         if self.by_newcomer.len() >= NAME_CHECKS_MAX {
             return false;
         }
-        let (started_at, last_join, next_step_at) = (now, now, now);
+        let (started_at, last_join_at, next_step_at) = (now, now, now);
         let check = NameCheck {
             newcomer,
-            from,
+            newcomer_address,
             name_holder,
             started_at,
-            last_join,
+            last_join_at,
             next_step_at,
             probes_sent: 0,
         };
@@ -114,14 +114,15 @@ impl NameChecks {
                 return Some(CheckStep::Probe(holder.peer, holder.id));
             }
             let id = check.newcomer.id;
-            let NameCheck { newcomer, from, last_join, .. } = self.by_newcomer.remove(&id)?;
+            let NameCheck { newcomer, newcomer_address, last_join_at, .. } =
+                self.by_newcomer.remove(&id)?;
             // A newcomer that has stopped retrying is gone, and gets no name. A running one retries
             // every `join_retry` with 10 % of jitter, and its datagrams may be delayed.
             if let Some(holder) = holder
-                && now.since(last_join) <= config.join_retry * 5 / 4
+                && now.since(last_join_at) <= config.join_retry * 5 / 4
             {
                 let (holder, newcomer) = (Box::new(holder.clone()), Box::new(newcomer));
-                return Some(CheckStep::Replace { holder, newcomer, from });
+                return Some(CheckStep::Replace { holder, newcomer, from: newcomer_address });
             }
         }
     }
@@ -136,7 +137,7 @@ impl NameChecks {
         let mut refused = Vec::new();
         self.by_newcomer.retain(|newcomer, check| {
             let is_refused = check.name_holder == holder && check.started_at <= pinged_at;
-            refused.extend(is_refused.then_some((check.from, *newcomer)));
+            refused.extend(is_refused.then_some((check.newcomer_address, *newcomer)));
             !is_refused
         });
         refused

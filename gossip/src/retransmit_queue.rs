@@ -18,7 +18,7 @@ pub(crate) struct RetransmitQueue {
     /// Keyed by send count and name, so the least sent goes first.
     queue: BTreeMap<(u32, String), QueuedUpdate>,
     /// The send count, by name.
-    sends: BTreeMap<String, u32>,
+    send_counts_by_name: BTreeMap<String, u32>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -30,7 +30,7 @@ struct QueuedUpdate {
 }
 
 impl QueuedUpdate {
-    fn is_pending_for(&self, id: NodeId) -> bool {
+    fn is_unsent_to(&self, id: NodeId) -> bool {
         !self.recipients.contains(&id)
     }
 }
@@ -38,7 +38,7 @@ impl QueuedUpdate {
 impl RetransmitQueue {
     /// Queues an update about a member, replacing any older one. `sender` already has it.
     pub(crate) fn add(&mut self, name: &str, sender: NodeId) {
-        if let Some(sends) = self.sends.insert(name.to_owned(), 0) {
+        if let Some(sends) = self.send_counts_by_name.insert(name.to_owned(), 0) {
             self.queue.remove(&(sends, name.to_owned()));
         }
         self.queue.insert((0, name.to_owned()), QueuedUpdate { recipients: vec![sender] });
@@ -50,43 +50,42 @@ impl RetransmitQueue {
 
     pub(crate) fn clear(&mut self) {
         self.queue.clear();
-        self.sends.clear();
+        self.send_counts_by_name.clear();
     }
 
     /// Records that `id` already has the update about a member.
     pub(crate) fn mark_known_to(&mut self, name: &str, id: NodeId) {
-        let Some(sends) = self.sends.get(name) else { return };
+        let Some(sends) = self.send_counts_by_name.get(name) else { return };
         if let Some(queued) = self.queue.get_mut(&(*sends, name.to_owned()))
             && queued.recipients.len() < RECIPIENTS_MAX
-            && queued.is_pending_for(id)
+            && queued.is_unsent_to(id)
         {
             queued.recipients.push(id);
         }
     }
 
-    pub(crate) fn is_pending_for(&self, id: NodeId) -> bool {
-        self.queue.values().any(|queued| queued.is_pending_for(id))
+    pub(crate) fn is_unsent_to(&self, id: NodeId) -> bool {
+        self.queue.values().any(|queued| queued.is_unsent_to(id))
     }
 
     /// Names whose updates `id` lacks: `first` if it is among them, then the least sent.
     pub(crate) fn pending_for(&self, id: NodeId, first: &str) -> Vec<String> {
-        let key = self.sends.get(first).map(|sends| (*sends, first.to_owned()));
+        let key = self.send_counts_by_name.get(first).map(|sends| (*sends, first.to_owned()));
         let first = key.and_then(|key| self.queue.get_key_value(&key));
         let others =
             self.queue.iter().filter(|(key, _)| first.is_none_or(|(first, _)| first != *key));
-        let pending =
-            first.into_iter().chain(others).filter(|(_, queued)| queued.is_pending_for(id));
+        let pending = first.into_iter().chain(others).filter(|(_, queued)| queued.is_unsent_to(id));
         pending.take(UPDATES_PER_DATAGRAM_MAX).map(|((_, name), _)| name.clone()).collect()
     }
 
     /// Records a send, and drops the update once it has been sent `sends_max` times.
     pub(crate) fn record_send(&mut self, name: &str, to: NodeId, sends_max: u32) {
         self.mark_known_to(name, to);
-        let Some(sends) = self.sends.get_mut(name) else { return };
+        let Some(sends) = self.send_counts_by_name.get_mut(name) else { return };
         let Some(queued) = self.queue.remove(&(*sends, name.to_owned())) else { return };
         *sends += 1;
         if *sends >= sends_max {
-            self.sends.remove(name);
+            self.send_counts_by_name.remove(name);
         } else {
             self.queue.insert((*sends, name.to_owned()), queued);
         }
@@ -117,7 +116,7 @@ mod tests {
         let mut retransmits = RetransmitQueue::default();
         retransmits.add("x", a);
         retransmits.add("y", a);
-        assert!(!retransmits.is_pending_for(a) && retransmits.is_pending_for(b));
+        assert!(!retransmits.is_unsent_to(a) && retransmits.is_unsent_to(b));
         retransmits.record_send("x", b, 2);
         assert_eq!(
             (retransmits.pending_for(b, "x"), retransmits.pending_for(c, "")),
@@ -127,7 +126,7 @@ mod tests {
         retransmits.record_send("x", c, 2);
         retransmits.record_send("y", b, 3);
         retransmits.mark_known_to("y", c);
-        assert!(!retransmits.is_pending_for(b) && !retransmits.is_pending_for(c));
+        assert!(!retransmits.is_unsent_to(b) && !retransmits.is_unsent_to(c));
         retransmits.reset_recipients();
         assert_eq!(retransmits.pending_for(c, ""), ["y"]);
     }

@@ -19,13 +19,19 @@ pub(crate) struct Table {
     names_by_id: BTreeMap<NodeId, String>,
     live_count: usize,
     left_count: usize,
-    digests: [u64; DIGEST_RANGES],
+    range_digests: [u64; DIGEST_RANGES],
 }
 
 impl Default for Table {
     fn default() -> Self {
         let (members, names_by_id) = (BTreeMap::new(), BTreeMap::new());
-        Self { members, names_by_id, live_count: 0, left_count: 0, digests: [0; DIGEST_RANGES] }
+        Self {
+            members,
+            names_by_id,
+            live_count: 0,
+            left_count: 0,
+            range_digests: [0; DIGEST_RANGES],
+        }
     }
 }
 
@@ -60,7 +66,7 @@ impl Table {
     }
 
     /// Removes the unwanted members, among those that the digests do not cover.
-    pub(crate) fn forget(&mut self, mut unwanted: impl FnMut(&Member) -> bool) {
+    pub(crate) fn forget_left_members_if(&mut self, mut unwanted: impl FnMut(&Member) -> bool) {
         let Self { names_by_id, left_count, .. } = self;
         self.members.retain(|_, member| {
             let stays = is_in_digest(member) || !unwanted(member);
@@ -84,7 +90,7 @@ impl Table {
 
     /// Whether another member fits. Members that left do not count toward `members_max`, but have a
     /// separate limit of the same size.
-    pub(crate) fn has_room(&self, members_max: usize) -> bool {
+    pub(crate) fn has_room_for_member(&self, members_max: usize) -> bool {
         self.members.len() - self.left_count < members_max && self.left_count <= members_max
     }
 
@@ -95,12 +101,12 @@ impl Table {
 
     /// Equal for equal tables. Omits members that left, which nodes forget at different times.
     pub(crate) fn digest(&self) -> u64 {
-        self.digests.iter().fold(0, |all, range| all ^ range)
+        self.range_digests.iter().fold(0, |all, range| all ^ range)
     }
 
     /// The digest of each range.
-    pub(crate) const fn digests(&self) -> &[u64; DIGEST_RANGES] {
-        &self.digests
+    pub(crate) const fn range_digests(&self) -> &[u64; DIGEST_RANGES] {
+        &self.range_digests
     }
 
     fn update_totals(&mut self, member: &Member, is_added: bool) {
@@ -111,7 +117,7 @@ impl Table {
             self.left_count = if is_added { self.left_count + 1 } else { self.left_count - 1 };
         }
         if is_in_digest(member) {
-            self.digests[range(&member.name)] ^= digest(member);
+            self.range_digests[digest_range_of_name(&member.name)] ^= digest(member);
         }
     }
 }
@@ -123,7 +129,7 @@ fn is_in_digest(member: &Member) -> bool {
 }
 
 /// The range that a name falls into.
-pub(crate) fn range(name: &str) -> usize {
+pub(crate) fn digest_range_of_name(name: &str) -> usize {
     let mut hash = Fnv::default();
     hash.update(name.as_bytes());
     hash.finish() as usize % DIGEST_RANGES
@@ -201,15 +207,18 @@ mod tests {
         for id in 0..200 {
             table.put(member(&format!("n{id}"), id + 1));
         }
-        let (all, ranges) = (table.digest(), *table.digests());
+        let (all, ranges) = (table.digest(), *table.range_digests());
         assert_eq!(table.live_count(), 200);
         table.put(Member { state: State::Dead, ..member("n7", 8) });
         let differ = |(a, b): &(&u64, &u64)| a != b;
-        let changed = ranges.iter().zip(table.digests()).filter(differ).count();
+        let changed = ranges.iter().zip(table.range_digests()).filter(differ).count();
         assert_eq!((table.live_count(), changed), (199, 1));
         table.put(member("n7", 8));
-        assert_eq!((table.live_count(), table.digest(), table.digests()), (200, all, &ranges));
-        table.forget(|_| true);
+        assert_eq!(
+            (table.live_count(), table.digest(), table.range_digests()),
+            (200, all, &ranges)
+        );
+        table.forget_left_members_if(|_| true);
         assert_eq!(table.len(), 200, "only members that left are forgotten");
     }
 
@@ -217,7 +226,7 @@ mod tests {
     fn names_are_spread_over_all_ranges() {
         let mut counts = [0; DIGEST_RANGES];
         for number in 0..6400 {
-            counts[range(&format!("node-{number}:7380"))] += 1;
+            counts[digest_range_of_name(&format!("node-{number}:7380"))] += 1;
         }
         assert!(counts.iter().all(|count| (60..150).contains(count)), "{counts:?}");
     }

@@ -40,21 +40,21 @@ const ALL_TIMERS: [Timer; 9] = [
 /// The deadline of each timer; [`Moment::NEVER`] if it is not set.
 #[derive(Clone, Debug)]
 pub(crate) struct Timers {
-    due: [Moment; ALL_TIMERS.len()],
+    deadlines: [Moment; ALL_TIMERS.len()],
 }
 
 impl Timers {
     pub(crate) const fn new() -> Self {
-        Self { due: [Moment::NEVER; ALL_TIMERS.len()] }
+        Self { deadlines: [Moment::NEVER; ALL_TIMERS.len()] }
     }
 
     pub(crate) fn set(&mut self, timer: Timer, at: Moment) {
-        self.due[timer as usize] = at;
+        self.deadlines[timer as usize] = at;
     }
 
     /// Sets a timer, unless it is due earlier.
     pub(crate) fn set_at_latest(&mut self, timer: Timer, at: Moment) {
-        let due = &mut self.due[timer as usize];
+        let due = &mut self.deadlines[timer as usize];
         *due = (*due).min(at);
     }
 
@@ -63,12 +63,12 @@ impl Timers {
     }
 
     pub(crate) fn next_deadline(&self) -> Moment {
-        self.due.iter().copied().min().unwrap_or(Moment::NEVER)
+        self.deadlines.iter().copied().min().unwrap_or(Moment::NEVER)
     }
 
     /// Returns a timer that is due, and clears it.
     pub(crate) fn take_due(&mut self, now: Moment) -> Option<Timer> {
-        let timer = ALL_TIMERS.into_iter().find(|timer| self.due[*timer as usize] <= now)?;
+        let timer = ALL_TIMERS.into_iter().find(|timer| self.deadlines[*timer as usize] <= now)?;
         self.clear(timer);
         Some(timer)
     }

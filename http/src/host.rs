@@ -9,7 +9,10 @@ use http::{Request, Version};
 
 /// Whether `request` has exactly one `Host` header, which `is_valid` accepts. HTTP/1.0 may omit the
 /// header (RFC 9112, 3.2).
-pub fn has_one<B>(request: &Request<B>, is_valid: impl FnOnce(&HeaderValue) -> bool) -> bool {
+pub fn has_one_valid_host_header<B>(
+    request: &Request<B>,
+    is_valid: impl FnOnce(&HeaderValue) -> bool,
+) -> bool {
     let mut lines = request.headers().get_all(HOST).iter();
     match (lines.next(), lines.next()) {
         (None, _) => request.version() < Version::HTTP_11,

@@ -8,7 +8,7 @@ pub const MEDIA_TYPE: &str = "application/problem+json";
 
 /// A complete HTTP/1.1 response, after which the connection closes. `headers` are additional lines,
 /// each with its CRLF.
-pub fn closing_response(status: StatusCode, headers: &str, body: &[u8]) -> Vec<u8> {
+pub fn connection_close_response(status: StatusCode, headers: &str, body: &[u8]) -> Vec<u8> {
     let head = format!(
         "HTTP/1.1 {status}\r\ncontent-type: {MEDIA_TYPE}\r\n{headers}connection: close\r\n\
          content-length: {}\r\n\r\n",
@@ -29,7 +29,7 @@ mod tests {
 
     #[test]
     fn a_closing_response_has_its_status_and_length() {
-        let response = closing_response(StatusCode::URI_TOO_LONG, "a: b\r\n", b"{}");
+        let response = connection_close_response(StatusCode::URI_TOO_LONG, "a: b\r\n", b"{}");
         let wanted = "HTTP/1.1 414 URI Too Long\r\ncontent-type: application/problem+json\r\n\
                       a: b\r\nconnection: close\r\ncontent-length: 2\r\n\r\n{}";
         assert_eq!(response, wanted.as_bytes());

@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use crate::clock::{self, SECOND};
 use crate::cpu;
-use crate::error::LoadError;
-use crate::protocol::{Http, Native, Protocol, Resp};
+use crate::error::LoadgenError;
+use crate::protocol::{Http, NativeProtocol, Protocol, Resp};
 use crate::slot_map::SlotMap;
-use crate::target::Kind;
+use crate::target::ProtocolKind;
 use plan::{Plan, RunLength};
 use report::Report;
-use tally::{Tally, Window};
+use tally::{MeasurementWindow, Tally};
 use worker::Worker;
 
 /// Runs `plan`. About once per second, calls `progress` with the number of answers so far.
@@ -29,29 +29,31 @@ use worker::Worker;
 /// # Errors
 ///
 /// The target is unreachable or uses another protocol, or a process of `--pid` does not exist.
-pub(crate) fn run(plan: &Plan, progress: &mut dyn FnMut(u64)) -> Result<Report, LoadError> {
-    plan.check().map_err(LoadError::Usage)?;
-    cpu::total_nanos(&plan.server_pids).map_err(LoadError::Usage)?;
-    let address = plan.target.resolve().map_err(LoadError::Runtime)?;
-    let slots = plan.slots(address).map_err(LoadError::Runtime)?;
-    let measured = match plan.target.kind {
-        Kind::Resp | Kind::RespCluster => measure::<Resp>(plan, &slots, progress),
-        Kind::Http => measure::<Http>(plan, &slots, progress),
-        Kind::Native => measure::<Native>(plan, &slots, progress),
+pub(crate) fn run(plan: &Plan, progress: &mut dyn FnMut(u64)) -> Result<Report, LoadgenError> {
+    plan.check().map_err(LoadgenError::Usage)?;
+    cpu::total_cpu_nanos(&plan.server_pids).map_err(LoadgenError::Usage)?;
+    let address = plan.target.resolve().map_err(LoadgenError::Runtime)?;
+    let slots = plan.load_slot_map(address).map_err(LoadgenError::Runtime)?;
+    let measured = match plan.target.protocol {
+        ProtocolKind::Resp | ProtocolKind::RespCluster => {
+            run_workers_and_measure::<Resp>(plan, &slots, progress)
+        }
+        ProtocolKind::Http => run_workers_and_measure::<Http>(plan, &slots, progress),
+        ProtocolKind::Native => run_workers_and_measure::<NativeProtocol>(plan, &slots, progress),
     };
-    Ok(Report::new(plan, &measured.map_err(LoadError::Runtime)?))
+    Ok(Report::new(plan, &measured.map_err(LoadgenError::Runtime)?))
 }
 
 /// The raw results of a run.
 #[derive(Debug)]
 pub(super) struct Measurements {
     tally: Tally,
-    window: Window,
+    window: MeasurementWindow,
     /// CPU nanoseconds within the measurement window.
     own_cpu_nanos: u64,
     server_cpu_nanos: u64,
     /// CPU nanoseconds of the busiest thread, and the wall nanoseconds that they were counted over.
-    busiest_thread_nanos: (u64, u64),
+    busiest_cpu_and_wall_nanos: (u64, u64),
 }
 
 /// A message from a worker to the coordinating thread.
@@ -74,20 +76,20 @@ struct CpuUsage {
 }
 
 impl CpuUsage {
-    fn now(plan: &Plan) -> Result<Self, String> {
+    fn sample(plan: &Plan) -> Result<Self, String> {
         Ok(Self {
             own_nanos: clock::process_cpu_nanos(),
-            server_nanos: cpu::total_nanos(&plan.server_pids)?,
+            server_nanos: cpu::total_cpu_nanos(&plan.server_pids)?,
         })
     }
 }
 
-fn measure<P: Protocol>(
+fn run_workers_and_measure<P: Protocol>(
     plan: &Plan,
     slots: &SlotMap,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Measurements, String> {
-    let answer_count: Vec<AtomicU64> = (0..plan.threads).map(|_| AtomicU64::new(0)).collect();
+    let answer_count: Vec<AtomicU64> = (0..plan.thread_count).map(|_| AtomicU64::new(0)).collect();
     thread::scope(|scope| {
         let (sender, messages) = channel();
         let mut starts = Vec::new();
@@ -104,7 +106,7 @@ fn measure<P: Protocol>(
         drop(sender);
         let mut progress =
             || progress(answer_count.iter().map(|count| count.load(Ordering::Relaxed)).sum());
-        coordinate(plan, &messages, &starts, &mut progress)
+        start_and_collect_workers(plan, &messages, &starts, &mut progress)
     })
 }
 
@@ -113,26 +115,26 @@ fn run_worker<P: Protocol>(
     number: usize,
     slots: SlotMap,
     sender: &Sender<WorkerMessage>,
-    begin: &Receiver<(u64, Window)>,
+    begin: &Receiver<(u64, MeasurementWindow)>,
     answer_count: &AtomicU64,
 ) -> Result<WorkerResult, String> {
     let worker = Worker::<P>::connect(plan, number, slots)?;
     drop(sender.send(WorkerMessage::Ready));
     let (start, window) = begin.recv().map_err(|_| WORKER_EXITED_MESSAGE.to_owned())?;
-    let (cpu, from) = (clock::thread_cpu_nanos(), clock::now());
+    let (cpu, from) = (clock::thread_cpu_nanos(), clock::monotonic_nanos());
     let tally = worker.run(start, window, &|count| answer_count.store(count, Ordering::Relaxed))?;
     Ok(WorkerResult {
         tally,
         cpu_nanos: clock::thread_cpu_nanos() - cpu,
-        wall_nanos: clock::now() - from,
+        wall_nanos: clock::monotonic_nanos() - from,
     })
 }
 
 /// Starts the workers together, samples CPU at both ends of the window, and collects the results.
-fn coordinate(
+fn start_and_collect_workers(
     plan: &Plan,
     messages: &Receiver<WorkerMessage>,
-    starts: &[Sender<(u64, Window)>],
+    starts: &[Sender<(u64, MeasurementWindow)>],
     progress: &mut dyn FnMut(),
 ) -> Result<Measurements, String> {
     for _ in starts {
@@ -142,25 +144,25 @@ fn coordinate(
             _ => return Err(WORKER_EXITED_MESSAGE.to_owned()),
         }
     }
-    let start = clock::now();
+    let start = clock::monotonic_nanos();
     let from = start + plan.warmup_nanos;
-    let end = match plan.length {
+    let end = match plan.run_length {
         RunLength::Time(nanos) => from + nanos,
         RunLength::Requests(_) => u64::MAX,
     };
-    let window = Window { start: from, end };
+    let window = MeasurementWindow { start: from, end };
     for begin in starts {
         // A worker that exited early has reported that in its outcome.
         begin.send((start, window)).unwrap_or_default();
     }
     let mut collector = ResultCollector { results: Vec::new(), worker_count: starts.len() };
     collector.collect_until(from, messages, progress)?;
-    let before = CpuUsage::now(plan)?;
+    let before = CpuUsage::sample(plan)?;
     collector.collect_until(end, messages, progress)?;
-    let after = CpuUsage::now(plan)?;
+    let after = CpuUsage::sample(plan)?;
     collector.collect_until(u64::MAX, messages, progress)?;
     let mut tally = Tally::new(window, plan.requests_per_second.is_some());
-    collector.results.iter().for_each(|outcome| tally.add(&outcome.tally));
+    collector.results.iter().for_each(|outcome| tally.merge(&outcome.tally));
     let busiest_thread_nanos =
         collector.results.iter().map(|outcome| (outcome.cpu_nanos, outcome.wall_nanos)).max();
     Ok(Measurements {
@@ -168,7 +170,7 @@ fn coordinate(
         window,
         own_cpu_nanos: after.own_nanos - before.own_nanos,
         server_cpu_nanos: after.server_nanos.saturating_sub(before.server_nanos),
-        busiest_thread_nanos: busiest_thread_nanos.unwrap_or((0, 1)),
+        busiest_cpu_and_wall_nanos: busiest_thread_nanos.unwrap_or((0, 1)),
     })
 }
 
@@ -186,7 +188,7 @@ impl ResultCollector {
         progress: &mut dyn FnMut(),
     ) -> Result<(), String> {
         while self.results.len() < self.worker_count {
-            let left = deadline.saturating_sub(clock::now());
+            let left = deadline.saturating_sub(clock::monotonic_nanos());
             if left == 0 {
                 break;
             }
@@ -311,7 +313,7 @@ mod tests {
     #[test]
     fn an_open_loop_is_invalid_only_if_its_rate_was_not_kept() {
         let plan = plan("resp://unused:1", "--rate 100 --duration 1s");
-        let window = Window { start: 0, end: SECOND };
+        let window = MeasurementWindow { start: 0, end: SECOND };
         // Milliseconds at the last answer, sends delayed by a full pipeline, sends never made.
         for (millis, crowded, unsent, is_kept) in [
             (1000, 0, 0, true),
@@ -328,19 +330,22 @@ mod tests {
                     tally::InFlight { scheduled_at, sent_at: scheduled_at, key: 0, op: Op::Set };
                 tally.record(&request, Answer::Done, millis * MILLISECOND);
             }
-            (tally.sends_delayed_by_full_pipelines, tally.unsent, tally.open_connections) =
-                (crowded, unsent, 1);
+            (
+                tally.sends_delayed_by_full_pipelines,
+                tally.unsent_requests,
+                tally.open_connections,
+            ) = (crowded, unsent, 1);
             let measured = Measurements {
                 tally,
                 window,
                 own_cpu_nanos: 0,
                 server_cpu_nanos: 0,
-                busiest_thread_nanos: (0, 1),
+                busiest_cpu_and_wall_nanos: (0, 1),
             };
             let report = Report::new(&plan, &measured);
-            match report.outcome(&plan) {
+            match report.check_run_succeeded(&plan) {
                 Ok(()) => assert!(is_kept && report.valid, "{report:?}"),
-                Err(LoadError::Invalid(_)) => assert!(!is_kept && !report.valid, "{report:?}"),
+                Err(LoadgenError::Invalid(_)) => assert!(!is_kept && !report.valid, "{report:?}"),
                 Err(other) => panic!("{other}: {report:?}"),
             }
         }

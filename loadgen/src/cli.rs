@@ -8,9 +8,9 @@ use piccolo_program::manual::Manual;
 use crate::bench::plan::{ANSWER_TIMEOUT_NANOS, Plan, RunLength};
 use crate::clock::{MILLISECOND, SECOND};
 use crate::keys::KeyDistribution;
-use crate::mix::{Mix, Op};
+use crate::mix::{Op, OperationMix};
 use crate::protocol::HandshakeSettings;
-use crate::redis_benchmark::{HostAndPort, threads};
+use crate::redis_benchmark::{HostAndPort, parse_thread_count};
 use crate::target::Target;
 use crate::values::ValueSizeRange;
 
@@ -30,7 +30,7 @@ pub(crate) enum Command {
     /// Sends load and measures latency, throughput and CPU
     Run(RunFlags),
     /// Writes every key once
-    Load(LoadFlags),
+    Load(PreloadFlags),
     /// Writes and reads, and counts lost, stale and corrupt reads (exit code 4 if any)
     Verify(VerifyFlags),
     /// Runs the same load on several targets in turn, and prints medians and ratios
@@ -50,8 +50,8 @@ pub(crate) struct RunFlags {
     #[arg(long, value_delimiter = ',', value_name = "PID")]
     pub(crate) pid: Vec<u32>,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Format::Text)]
-    pub(crate) format: Format,
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    pub(crate) format: OutputFormat,
 }
 
 /// One target, named in either way. There is no default: a run overwrites keys.
@@ -74,12 +74,12 @@ impl TargetArgs {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Load {
     #[command(flatten)]
-    pub(crate) clients: Clients,
+    pub(crate) clients: ClientFlags,
     #[command(flatten)]
-    pub(crate) data: Data,
+    pub(crate) data: KeyValueFlags,
     /// Weights of the operations get, set, incr and del
     #[arg(long, default_value = "get=9,set=1", value_name = "OP=N,...")]
-    pub(crate) ratio: Mix,
+    pub(crate) ratio: OperationMix,
     /// Key distribution: uniform, zipf:EXPONENT or seq
     #[arg(long, default_value = "uniform")]
     pub(crate) dist: KeyDistribution,
@@ -99,15 +99,15 @@ pub(crate) struct Load {
 
 /// How many clients, and how they introduce themselves.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Clients {
+pub(crate) struct ClientFlags {
     /// Clients; in a cluster each has a connection to every node
-    #[arg(short, long, default_value_t = 50, value_name = "N", value_parser = range(10_000))]
+    #[arg(short, long, default_value_t = 50, value_name = "N", value_parser = one_to(10_000))]
     pub(crate) connections: u32,
     /// Maximum requests in flight per client
-    #[arg(short = 'P', long, default_value_t = 1, value_name = "N", value_parser = range(100_000))]
+    #[arg(short = 'P', long, default_value_t = 1, value_name = "N", value_parser = one_to(100_000))]
     pub(crate) pipeline: u32,
     /// Threads
-    #[arg(short, long, default_value_t = 1, value_name = "N", value_parser = threads)]
+    #[arg(short, long, default_value_t = 1, value_name = "N", value_parser = parse_thread_count)]
     pub(crate) threads: u32,
     /// Password, or the bearer token for HTTP
     #[arg(short = 'a', long, env = "LOADGEN_PASSWORD", hide_env_values = true)]
@@ -116,12 +116,12 @@ pub(crate) struct Clients {
 
 /// Keys and values.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Data {
+pub(crate) struct KeyValueFlags {
     /// Number of keys, e.g. 1m
     #[arg(short = 'r', long, default_value = "1m", value_name = "N", value_parser = number)]
     pub(crate) keys: u64,
     /// Key size
-    #[arg(long, default_value_t = 16, value_name = "BYTES", value_parser = range(4096))]
+    #[arg(long, default_value_t = 16, value_name = "BYTES", value_parser = one_to(4096))]
     pub(crate) key_size: u32,
     /// Value size, or a range such as 64..4096
     #[arg(short = 'd', long, default_value = "100", value_name = "BYTES")]
@@ -136,16 +136,16 @@ pub(crate) struct Data {
 
 /// Flags of `load`.
 #[derive(Debug, Args)]
-pub(crate) struct LoadFlags {
+pub(crate) struct PreloadFlags {
     #[command(flatten)]
     pub(crate) aim: TargetArgs,
     #[command(flatten)]
-    pub(crate) clients: Clients,
+    pub(crate) clients: ClientFlags,
     #[command(flatten)]
-    pub(crate) data: Data,
+    pub(crate) data: KeyValueFlags,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Format::Text)]
-    pub(crate) format: Format,
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    pub(crate) format: OutputFormat,
 }
 
 /// Flags of `verify`.
@@ -157,12 +157,12 @@ pub(crate) struct VerifyFlags {
     #[command(flatten)]
     pub(crate) parts: HostAndPort,
     #[command(flatten)]
-    pub(crate) clients: Clients,
+    pub(crate) clients: ClientFlags,
     /// Number of keys
     #[arg(long, default_value = "1k", value_name = "N", value_parser = number)]
     pub(crate) keys: u64,
     /// Value size; at least 69
-    #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = range(1 << 20))]
+    #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = one_to(1 << 20))]
     pub(crate) value_size: u32,
     /// How long to write and read before the final read-back; Ctrl-C starts it early
     #[arg(long, default_value = "30s", value_name = "TIME")]
@@ -174,8 +174,8 @@ pub(crate) struct VerifyFlags {
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Format::Text)]
-    pub(crate) format: Format,
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    pub(crate) format: OutputFormat,
 }
 
 /// Flags of `compare`.
@@ -185,13 +185,13 @@ pub(crate) struct CompareFlags {
     #[arg(value_name = "TARGETS", required_unless_present = "named", conflicts_with = "named")]
     unnamed: Vec<Target>,
     /// A named target, instead of TARGETS
-    #[arg(long = "target", value_name = "NAME=URL", value_parser = named)]
+    #[arg(long = "target", value_name = "NAME=URL", value_parser = parse_named_target)]
     named: Vec<(String, Target)>,
     /// Process ids of a target's server: NAME=PID,PID
-    #[arg(long = "pid", value_name = "NAME=PID,...", value_parser = pids)]
+    #[arg(long = "pid", value_name = "NAME=PID,...", value_parser = parse_target_pids)]
     pub(crate) pids: Vec<(String, Vec<u32>)>,
     /// Runs per target
-    #[arg(long, default_value_t = 5, value_name = "N", value_parser = range(1000))]
+    #[arg(long, default_value_t = 5, value_name = "N", value_parser = one_to(1000))]
     pub(crate) repeat: u32,
     /// Alternate between the targets after each run
     #[arg(long)]
@@ -199,19 +199,19 @@ pub(crate) struct CompareFlags {
     #[command(flatten)]
     pub(crate) load: Load,
     /// Output format
-    #[arg(long, value_enum, default_value_t = Format::Text)]
-    pub(crate) format: Format,
+    #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
+    pub(crate) format: OutputFormat,
 }
 
 /// How to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub(crate) enum OutputFormat {
     Text,
     Json,
 }
 
-impl Clients {
-    pub(crate) fn setup(&self, target: &Target) -> HandshakeSettings {
+impl ClientFlags {
+    pub(crate) fn handshake_settings(&self, target: &Target) -> HandshakeSettings {
         let password = target.password.clone().or_else(|| self.password.clone());
         HandshakeSettings { password, authority: target.authority.clone() }
     }
@@ -220,18 +220,18 @@ impl Clients {
 impl Load {
     /// The plan for one target.
     pub(crate) fn plan(&self, target: &Target, server_pids: Vec<u32>) -> Plan {
-        let length = match self.requests {
+        let run_length = match self.requests {
             Some(count) => RunLength::Requests(count),
             None => RunLength::Time(self.duration.unwrap_or(Nanos(10 * SECOND)).0),
         };
         Plan {
             mix: self.ratio.clone(),
-            dist: self.dist,
-            length,
+            key_distribution: self.dist,
+            run_length,
             warmup_nanos: self.warmup.0,
             requests_per_second: self.rate,
             server_pids,
-            ..plan(target, &self.clients, &self.data)
+            ..preload_plan(target, &self.clients, &self.data)
         }
     }
 }
@@ -244,28 +244,28 @@ impl CompareFlags {
     }
 }
 
-impl LoadFlags {
+impl PreloadFlags {
     pub(crate) fn plan(&self) -> Plan {
-        plan(&self.aim.target(), &self.clients, &self.data)
+        preload_plan(&self.aim.target(), &self.clients, &self.data)
     }
 }
 
 /// The plan that writes every key once.
-fn plan(target: &Target, clients: &Clients, data: &Data) -> Plan {
+fn preload_plan(target: &Target, clients: &ClientFlags, data: &KeyValueFlags) -> Plan {
     Plan {
         target: target.clone(),
-        handshake: clients.setup(target),
-        connections: clients.connections as usize,
-        pipeline: clients.pipeline,
-        threads: clients.threads as usize,
-        mix: Mix::only(Op::Set),
-        keys: data.keys,
+        handshake: clients.handshake_settings(target),
+        client_count: clients.connections as usize,
+        pipeline_depth: clients.pipeline,
+        thread_count: clients.threads as usize,
+        mix: OperationMix::only(Op::Set),
+        key_count: data.keys,
         key_size: data.key_size as usize,
-        dist: KeyDistribution::Sequence,
+        key_distribution: KeyDistribution::Sequence,
         value_size: data.value_size,
         ttl_seconds: data.ttl,
         seed: data.seed,
-        length: RunLength::Requests(data.keys),
+        run_length: RunLength::Requests(data.keys),
         warmup_nanos: 0,
         requests_per_second: None,
         server_pids: Vec::new(),
@@ -308,17 +308,17 @@ fn number(text: &str) -> Result<u64, String> {
         _ => (text, 1),
     };
     let number = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(unit));
-    let number = number.filter(|number| (1..=NUMBER_MAX).contains(number));
-    number.ok_or_else(|| format!("{text:?} is not a number from 1 to {NUMBER_MAX}, e.g. 50k"))
+    let number = number.filter(|number| (1..=COUNT_FLAG_MAX).contains(number));
+    number.ok_or_else(|| format!("{text:?} is not a number from 1 to {COUNT_FLAG_MAX}, e.g. 50k"))
 }
 
-const NUMBER_MAX: u64 = 1 << 40;
+const COUNT_FLAG_MAX: u64 = 1 << 40;
 
-fn range(most: u32) -> clap::builder::RangedI64ValueParser<u32> {
+fn one_to(most: u32) -> clap::builder::RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(1..=i64::from(most))
 }
 
-fn named(text: &str) -> Result<(String, Target), String> {
+fn parse_named_target(text: &str) -> Result<(String, Target), String> {
     let (name, target) = text
         .split_once('=')
         .filter(|(name, _)| !name.is_empty())
@@ -326,7 +326,7 @@ fn named(text: &str) -> Result<(String, Target), String> {
     Ok((name.to_owned(), target.parse()?))
 }
 
-fn pids(text: &str) -> Result<(String, Vec<u32>), String> {
+fn parse_target_pids(text: &str) -> Result<(String, Vec<u32>), String> {
     let wrong = || format!("{text:?} is not NAME=PID,...: use e.g. piccolo=1234,1235");
     let (name, list) = text.split_once('=').ok_or_else(wrong)?;
     let list: Result<Vec<u32>, _> = list.split(',').map(str::parse).collect();
@@ -392,9 +392,11 @@ mod tests {
 
     #[test]
     fn targets_and_processes_are_named() {
-        assert_eq!(named("a=resp://h:1").unwrap().0, "a");
-        assert!(named("resp://h:1").is_err() && named("=resp://h:1").is_err());
-        assert_eq!(pids("a=1,2"), Ok(("a".to_owned(), vec![1, 2])));
-        assert!(pids("1").is_err() && pids("a=").is_err());
+        assert_eq!(parse_named_target("a=resp://h:1").unwrap().0, "a");
+        assert!(
+            parse_named_target("resp://h:1").is_err() && parse_named_target("=resp://h:1").is_err()
+        );
+        assert_eq!(parse_target_pids("a=1,2"), Ok(("a".to_owned(), vec![1, 2])));
+        assert!(parse_target_pids("1").is_err() && parse_target_pids("a=").is_err());
     }
 }

@@ -3,26 +3,26 @@
 use rustix::time::{ClockId, clock_gettime};
 
 /// Monotonic time in nanoseconds.
-pub(crate) fn now() -> u64 {
-    read(ClockId::Monotonic)
+pub(crate) fn monotonic_nanos() -> u64 {
+    read_nanos(ClockId::Monotonic)
 }
 
 /// Nanoseconds of CPU that the calling thread has used so far.
 pub(crate) fn thread_cpu_nanos() -> u64 {
-    read(ClockId::ThreadCPUTime)
+    read_nanos(ClockId::ThreadCPUTime)
 }
 
 /// Nanoseconds of CPU that the process has used so far.
 pub(crate) fn process_cpu_nanos() -> u64 {
-    read(ClockId::ProcessCPUTime)
+    read_nanos(ClockId::ProcessCPUTime)
 }
 
 /// Unix time in nanoseconds, for names and seeds that are unique to a run.
 pub(crate) fn unix_nanos() -> u64 {
-    read(ClockId::Realtime)
+    read_nanos(ClockId::Realtime)
 }
 
-fn read(clock: ClockId) -> u64 {
+fn read_nanos(clock: ClockId) -> u64 {
     let time = clock_gettime(clock);
     time.tv_sec as u64 * SECOND + time.tv_nsec as u64
 }

@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use crate::bench::report::Report;
 use crate::bench::{self, plan::Plan};
-use crate::cli::{CompareFlags, Format};
-use crate::error::LoadError;
+use crate::cli::{CompareFlags, OutputFormat};
+use crate::error::LoadgenError;
 use crate::print_json;
 use crate::progress::Progress;
 
@@ -17,30 +17,30 @@ use crate::progress::Progress;
 /// # Errors
 ///
 /// As [`bench::run`]. A name in `--pid` that matches no target is a usage error.
-pub(crate) fn run(flags: &CompareFlags, out: &mut dyn Write) -> Result<(), LoadError> {
-    let plans = plans(flags)?;
+pub(crate) fn run(flags: &CompareFlags, out: &mut dyn Write) -> Result<(), LoadgenError> {
+    let plans = plan_per_target(flags)?;
     let mut runs: Vec<Vec<Report>> = plans.iter().map(|_| Vec::new()).collect();
     let mut progress = Progress::new();
-    for at in order(plans.len(), flags.repeat as usize, flags.interleave) {
+    for at in target_order_of_runs(plans.len(), flags.repeat as usize, flags.interleave) {
         runs[at].push(bench::run(&plans[at], &mut |count| progress.show(count, "answers"))?);
     }
     progress.clear();
     let names = flags.targets().map(|(name, _)| name);
     let comparison = Comparison::of(names.zip(runs).collect(), flags.interleave);
     let printed = match flags.format {
-        Format::Text => comparison.print(out),
-        Format::Json => print_json(&comparison, out),
+        OutputFormat::Text => comparison.print(out),
+        OutputFormat::Json => print_json(&comparison, out),
     };
     for (row, plan) in comparison.targets.iter().zip(&plans) {
-        row.runs.iter().try_for_each(|run| run.outcome(plan))?;
+        row.runs.iter().try_for_each(|run| run.check_run_succeeded(plan))?;
     }
     printed
 }
 
-fn plans(flags: &CompareFlags) -> Result<Vec<Plan>, LoadError> {
+fn plan_per_target(flags: &CompareFlags) -> Result<Vec<Plan>, LoadgenError> {
     let named = |name: &String| flags.targets().any(|(target, _)| target == *name);
     if let Some((name, _)) = flags.pids.iter().find(|(name, _)| !named(name)) {
-        return Err(LoadError::Usage(format!("--pid names {name:?}, but no --target does")));
+        return Err(LoadgenError::Usage(format!("--pid names {name:?}, but no --target does")));
     }
     let plan = |(name, target): (String, _)| {
         let pids = flags.pids.iter().find(|(of, _)| *of == name);
@@ -50,7 +50,7 @@ fn plans(flags: &CompareFlags) -> Result<Vec<Plan>, LoadError> {
 }
 
 /// The index of the target of each run, in order.
-fn order(targets: usize, repeat: usize, interleave: bool) -> Vec<usize> {
+fn target_order_of_runs(targets: usize, repeat: usize, interleave: bool) -> Vec<usize> {
     let target_of = |at| if interleave { at % targets } else { at / repeat };
     (0..targets * repeat).map(target_of).collect()
 }
@@ -113,7 +113,7 @@ impl Comparison {
         Self { interleaved, targets: runs.into_iter().map(row).collect() }
     }
 
-    fn print(&self, out: &mut dyn Write) -> Result<(), LoadError> {
+    fn print(&self, out: &mut dyn Write) -> Result<(), LoadgenError> {
         let order_text =
             if self.interleaved { "interleaved" } else { "one target after the other" };
         let count = self.targets.first().map_or(0, |row| row.runs.len());
@@ -126,13 +126,13 @@ impl Comparison {
         let labels = [&[""], &names[..], &["errors", "INVALID runs"]].concat();
         let mut columns = vec![labels.into_iter().map(str::to_owned).collect()];
         for (at, row) in self.targets.iter().enumerate() {
-            columns.push(row.value_column(&names));
+            columns.push(row.format_results_column(&names));
             if at > 0 {
                 let head = format!("{}/{}", row.name, self.targets[0].name);
-                columns.push(row.column(head, &names, |figure| figure.ratio));
+                columns.push(row.format_metric_column(head, &names, |figure| figure.ratio));
             }
         }
-        for line in side_by_side(&columns) {
+        for line in join_columns_into_lines(&columns) {
             writeln!(out, "{}", line.trim_end())?;
         }
         for row in &self.targets {
@@ -145,15 +145,15 @@ impl Comparison {
 }
 
 impl TargetResults {
-    fn value_column(&self, names: &[&str]) -> Vec<String> {
+    fn format_results_column(&self, names: &[&str]) -> Vec<String> {
         let errors: u64 = self.runs.iter().map(|run| run.errors.total).sum();
         let invalid = self.runs.iter().filter(|run| !run.valid).count();
-        let mut column = self.column(self.name.clone(), names, |figure| figure.value);
+        let mut column = self.format_metric_column(self.name.clone(), names, |figure| figure.value);
         column.extend([errors.to_string(), invalid.to_string()]);
         column
     }
 
-    fn column(
+    fn format_metric_column(
         &self,
         head: String,
         names: &[&str],
@@ -171,7 +171,7 @@ impl TargetResults {
 }
 
 /// A line for each cell of the first column.
-fn side_by_side(columns: &[Vec<String>]) -> impl Iterator<Item = String> {
+fn join_columns_into_lines(columns: &[Vec<String>]) -> impl Iterator<Item = String> {
     let cell = |column: &[String], at: usize| {
         let width = column.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
         format!("{:width$}  ", column.get(at).map_or("", String::as_str))
@@ -219,8 +219,8 @@ mod tests {
 
     #[test]
     fn interleaved_runs_take_turns() {
-        assert_eq!(order(2, 3, true), [0, 1, 0, 1, 0, 1]);
-        assert_eq!(order(2, 3, false), [0, 0, 0, 1, 1, 1]);
+        assert_eq!(target_order_of_runs(2, 3, true), [0, 1, 0, 1, 0, 1]);
+        assert_eq!(target_order_of_runs(2, 3, false), [0, 0, 0, 1, 1, 1]);
     }
 
     #[test]

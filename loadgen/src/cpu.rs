@@ -11,20 +11,20 @@ use crate::clock::SECOND;
 /// # Errors
 ///
 /// Names the process that does not exist, or whose statistics cannot be read.
-pub(crate) fn total_nanos(pids: &[u32]) -> Result<u64, String> {
+pub(crate) fn total_cpu_nanos(pids: &[u32]) -> Result<u64, String> {
     let mut sum = 0;
     for pid in pids {
         let path = format!("/proc/{pid}/stat");
         let text = fs::read_to_string(&path)
             .map_err(|error| format!("process {pid} of --pid: {path}: {error}"))?;
-        let ticks = ticks(&text).ok_or_else(|| format!("cannot parse {path}"))?;
+        let ticks = parse_cpu_ticks(&text).ok_or_else(|| format!("cannot parse {path}"))?;
         sum += ticks * (SECOND / TICKS_PER_SECOND);
     }
     Ok(sum)
 }
 
 /// The user and system CPU time in `/proc/PID/stat`.
-fn ticks(stat: &str) -> Option<u64> {
+fn parse_cpu_ticks(stat: &str) -> Option<u64> {
     Some(StatField::UserTicks.of::<u64>(stat)? + StatField::SystemTicks.of::<u64>(stat)?)
 }
 
@@ -38,13 +38,13 @@ mod tests {
     #[test]
     fn user_and_system_time_are_found_after_any_name() {
         let stat = "42 (a) b ) R 1 2 3 4 5 6 7 8 9 10 250 50 0 0 20 0 1 0 99";
-        assert_eq!(ticks(stat), Some(300));
-        assert_eq!(ticks("42 (a) R 1"), None);
+        assert_eq!(parse_cpu_ticks(stat), Some(300));
+        assert_eq!(parse_cpu_ticks("42 (a) R 1"), None);
     }
 
     #[test]
     fn this_process_has_numbers_and_an_absent_one_is_named() {
-        assert!(total_nanos(&[std::process::id()]).is_ok());
-        assert!(total_nanos(&[u32::MAX]).unwrap_err().contains("4294967295"));
+        assert!(total_cpu_nanos(&[std::process::id()]).is_ok());
+        assert!(total_cpu_nanos(&[u32::MAX]).unwrap_err().contains("4294967295"));
     }
 }

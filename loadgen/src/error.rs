@@ -6,7 +6,7 @@ use piccolo_program::exit::USAGE;
 
 /// Why a command failed, as one line that tells the user what to do.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LoadError {
+pub(crate) enum LoadgenError {
     /// The command line is invalid: exit code 2.
     #[error("{0}")]
     Usage(String),
@@ -24,7 +24,7 @@ pub(crate) enum LoadError {
     Inconsistent(String),
 }
 
-impl LoadError {
+impl LoadgenError {
     /// The exit code of this error.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {

@@ -66,7 +66,9 @@ impl KeyPicker {
             KeyDistribution::Uniform => Self::Uniform { keys },
             KeyDistribution::Sequence => sequence,
             KeyDistribution::Zipf(exponent) => match Zipf::new(keys as f64, exponent) {
-                Ok(ranks) => Self::Zipf { ranks, keys, scatter_factor: scatter_factor(keys) },
+                Ok(ranks) => {
+                    Self::Zipf { ranks, keys, scatter_factor: key_permutation_multiplier(keys) }
+                }
                 // Only for zero keys or a negative exponent, which the command line rejects.
                 Err(_) => Self::Uniform { keys },
             },
@@ -74,7 +76,7 @@ impl KeyPicker {
     }
 
     #[inline]
-    pub(crate) fn draw(&mut self, random: &mut Xoshiro256PlusPlus) -> u64 {
+    pub(crate) fn pick_key_number(&mut self, random: &mut Xoshiro256PlusPlus) -> u64 {
         match self {
             Self::Uniform { keys } => random.random_range(0..*keys),
             Self::Zipf { ranks, keys, scatter_factor } => {
@@ -96,7 +98,7 @@ impl KeyPicker {
 
 /// A factor near `keys` divided by the golden ratio, and coprime to `keys`. Multiplying by it
 /// modulo `keys` is a permutation that moves neighbors far apart.
-fn scatter_factor(keys: u64) -> u64 {
+fn key_permutation_multiplier(keys: u64) -> u64 {
     let golden = (keys as f64 * 0.618_033_988_749_895) as u64;
     let from = golden.max(1);
     (from..=from + keys).find(|factor| gcd(*factor, keys) == 1).unwrap_or(1)
@@ -112,8 +114,8 @@ fn gcd(mut one: u64, mut other: u64) -> u64 {
 /// Formats fixed-length keys: a prefix, then the number with leading zeros.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyFormatter {
-    bytes: Vec<u8>,
-    digits: usize,
+    key_buffer: Vec<u8>,
+    digit_count: usize,
 }
 
 impl KeyFormatter {
@@ -123,25 +125,25 @@ impl KeyFormatter {
     ///
     /// Says how long keys must be if the prefix and the digits do not fit.
     pub(crate) fn new(prefix: &str, length: usize, keys: u64) -> Result<Self, String> {
-        let digits = (keys.max(2) - 1).to_string().len();
-        let least = prefix.len() + digits;
+        let digit_count = (keys.max(2) - 1).to_string().len();
+        let least = prefix.len() + digit_count;
         if length < least {
             return Err(format!("keys of {length} bytes are too short: give --key-size {least}"));
         }
-        let mut bytes = vec![b'0'; length];
-        bytes[..prefix.len()].copy_from_slice(prefix.as_bytes());
-        Ok(Self { bytes, digits })
+        let mut key_buffer = vec![b'0'; length];
+        key_buffer[..prefix.len()].copy_from_slice(prefix.as_bytes());
+        Ok(Self { key_buffer, digit_count })
     }
 
     /// The key of `number`, valid until the next call.
     #[inline]
     pub(crate) fn render(&mut self, mut number: u64) -> &[u8] {
-        let from = self.bytes.len() - self.digits;
-        for digit in self.bytes[from..].iter_mut().rev() {
+        let from = self.key_buffer.len() - self.digit_count;
+        for digit in self.key_buffer[from..].iter_mut().rev() {
             *digit = b'0' + (number % 10) as u8;
             number /= 10;
         }
-        &self.bytes
+        &self.key_buffer
     }
 }
 
@@ -157,7 +159,7 @@ mod tests {
         let mut picker = KeyPicker::new(dist, keys, 0, 1);
         let mut counts = vec![0; keys as usize];
         for _ in 0..draws {
-            counts[picker.draw(&mut random) as usize] += 1;
+            counts[picker.pick_key_number(&mut random) as usize] += 1;
         }
         counts
     }
@@ -193,7 +195,7 @@ mod tests {
         let mut seen = BTreeSet::new();
         for (worker, share) in [(0, 4), (1, 3), (2, 3)] {
             let mut picker = KeyPicker::new(KeyDistribution::Sequence, 10, worker, 3);
-            seen.extend((0..share).map(|_| picker.draw(&mut random)));
+            seen.extend((0..share).map(|_| picker.pick_key_number(&mut random)));
         }
         assert_eq!(seen, (0..10).collect());
     }
@@ -225,14 +227,14 @@ mod tests {
             for dist in [KeyDistribution::Uniform, zipf, KeyDistribution::Sequence] {
                 let mut picker = KeyPicker::new(dist, keys, seed % 5, 5);
                 for _ in 0..20 {
-                    prop_assert!(picker.draw(&mut random) < keys);
+                    prop_assert!(picker.pick_key_number(&mut random) < keys);
                 }
             }
         }
 
         #[test]
         fn scattering_is_a_permutation(keys in 1_u64..3000) {
-            let factor = scatter_factor(keys);
+            let factor = key_permutation_multiplier(keys);
             let permuted: BTreeSet<u64> = (0..keys).map(|rank| rank * factor % keys).collect();
             prop_assert_eq!(permuted.len() as u64, keys);
         }

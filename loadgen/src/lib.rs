@@ -34,8 +34,8 @@ use piccolo_program::exit::{USAGE, fail, print_stderr};
 use serde::Serialize;
 
 use bench::plan::Plan;
-use cli::{Cli, Command, Format};
-use error::LoadError;
+use cli::{Cli, Command, OutputFormat};
+use error::LoadgenError;
 use progress::Progress;
 
 /// Runs the command line and returns the exit code: 0 success, 1 the target or this machine failed,
@@ -45,7 +45,7 @@ pub fn run() -> ExitCode {
         match Cli::try_parse_from(redis_benchmark::normalize_args(std::env::args_os().collect())) {
             Ok(cli) => cli,
             Err(help) if !help.use_stderr() => {
-                return exit_code_of(write!(stdout(), "{help}").map_err(LoadError::Output));
+                return exit_code_of(write!(stdout(), "{help}").map_err(LoadgenError::Output));
             }
             Err(no_command)
                 if no_command.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand =>
@@ -54,7 +54,9 @@ pub fn run() -> ExitCode {
                 return ExitCode::from(USAGE);
             }
             Err(error) => {
-                return exit_code_of(Err(LoadError::Usage(redis_benchmark::usage_error(&error))));
+                return exit_code_of(Err(LoadgenError::Usage(
+                    redis_benchmark::usage_error_message(&error),
+                )));
             }
         };
     let mut out = stdout();
@@ -74,31 +76,31 @@ pub fn run() -> ExitCode {
     })
 }
 
-fn exit_code_of(outcome: Result<(), LoadError>) -> ExitCode {
+fn exit_code_of(outcome: Result<(), LoadgenError>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         // `loadgen run ... | head -1` is no error.
-        Err(LoadError::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {
+        Err(LoadgenError::Output(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {
             ExitCode::SUCCESS
         }
         Err(error) => fail("loadgen", &error.to_string(), error.exit_code()),
     }
 }
 
-fn bench_once(plan: &Plan, format: Format, out: &mut dyn Write) -> Result<(), LoadError> {
+fn bench_once(plan: &Plan, format: OutputFormat, out: &mut dyn Write) -> Result<(), LoadgenError> {
     let mut progress = Progress::new();
     let report = bench::run(plan, &mut |count| progress.show(count, "answers"));
     progress.clear();
     let report = report?;
     let printed = match format {
-        Format::Text => report.print(out).map_err(LoadError::Output),
-        Format::Json => print_json(&report, out),
+        OutputFormat::Text => report.print(out).map_err(LoadgenError::Output),
+        OutputFormat::Json => print_json(&report, out),
     };
     // A closed pipe must not hide a run that failed.
-    report.outcome(plan).and(printed)
+    report.check_run_succeeded(plan).and(printed)
 }
 
-fn print_json(value: &impl Serialize, out: &mut dyn Write) -> Result<(), LoadError> {
+fn print_json(value: &impl Serialize, out: &mut dyn Write) -> Result<(), LoadgenError> {
     serde_json::to_writer_pretty(&mut *out, value).map_err(std::io::Error::from)?;
     writeln!(out)?;
     Ok(())

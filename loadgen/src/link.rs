@@ -137,8 +137,8 @@ impl<P: Protocol, F> Link<P, F> {
     ) -> Result<(), LinkError> {
         loop {
             let held = self.partial_reply.len();
-            if scratch.len() < held + READ_BYTES_MIN {
-                scratch.resize((held * 2).max(SCRATCH_BYTES), 0);
+            if scratch.len() < held + READ_SPACE_BYTES_MIN {
+                scratch.resize((held * 2).max(READ_BUFFER_BYTES_MIN), 0);
             }
             let Some(stream) = &mut self.stream else { return Ok(()) };
             let bytes = match stream.read(&mut scratch[held..]) {
@@ -207,6 +207,6 @@ impl LinkError {
 }
 
 /// Minimum free buffer space for a read.
-const READ_BYTES_MIN: usize = 32 << 10;
+const READ_SPACE_BYTES_MIN: usize = 32 << 10;
 /// The initial size of the scratch buffer, enough for the replies to many pipelined requests.
-const SCRATCH_BYTES: usize = 128 << 10;
+const READ_BUFFER_BYTES_MIN: usize = 128 << 10;

@@ -27,11 +27,11 @@ pub(crate) const OP_KIND_COUNT: usize = 4;
 
 /// A ratio such as `get=9,set=1`, as a table to sample from, with one entry per part.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Mix {
+pub(crate) struct OperationMix {
     sample_table: Vec<Op>,
 }
 
-impl Mix {
+impl OperationMix {
     /// A mix of only `op`.
     pub(crate) fn only(op: Op) -> Self {
         Self { sample_table: vec![op] }
@@ -48,14 +48,14 @@ impl Mix {
     }
 
     /// The mix in the syntax of `--ratio`.
-    pub(crate) fn text(&self) -> String {
+    pub(crate) fn to_ratio_string(&self) -> String {
         let count = |op| self.sample_table.iter().filter(|part| **part == op).count();
         let used = Op::ALL.into_iter().filter(|op| self.has(*op));
         used.map(|op| format!("{}={}", op.name(), count(op))).collect::<Vec<_>>().join(",")
     }
 }
 
-impl FromStr for Mix {
+impl FromStr for OperationMix {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -85,18 +85,21 @@ mod tests {
 
     #[test]
     fn every_part_is_drawn_as_often_as_it_was_given() {
-        let mix: Mix = "get=9,set=1".parse().unwrap();
+        let mix: OperationMix = "get=9,set=1".parse().unwrap();
         let sets = (0..1000_u64).filter(|at| mix.pick(at * (u64::MAX / 1000)) == Op::Set).count();
         assert!((99..=101).contains(&sets), "{sets} of 1000 are sets");
         assert_eq!(mix.pick(u64::MAX), Op::Set);
-        assert_eq!(mix.text(), "get=9,set=1");
-        assert_eq!("incr=1,del=2".parse::<Mix>().unwrap().text(), "incr=1,del=2");
+        assert_eq!(mix.to_ratio_string(), "get=9,set=1");
+        assert_eq!(
+            "incr=1,del=2".parse::<OperationMix>().unwrap().to_ratio_string(),
+            "incr=1,del=2"
+        );
     }
 
     #[test]
     fn an_invalid_ratio_is_refused() {
         for text in ["", "get", "get=", "put=1", "get=-1", "get=0", "get=1001", "get=1;set=1"] {
-            assert!(text.parse::<Mix>().is_err(), "{text:?} was taken");
+            assert!(text.parse::<OperationMix>().is_err(), "{text:?} was taken");
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::slot_map::SlotMap;
 /// The delay before a link reconnects, in nanoseconds.
 pub(crate) const RECONNECT_DELAY_NANOS: u64 = 100 * MILLISECOND;
 /// Maximum events per poll; the others wait for the next.
-pub(crate) const EVENTS_MAX: usize = 1024;
+pub(crate) const EVENTS_PER_POLL_MAX: usize = 1024;
 
 /// A worker's links and the slot map that routes to them. `F` is the context of a request.
 #[derive(Debug)]
@@ -23,16 +23,16 @@ pub(crate) struct LinkPool<P, F> {
     pub(crate) links: Vec<Link<P, F>>,
     pub(crate) slots: SlotMap,
     /// Requests that got MOVED, each with the `SLOT HOST:PORT`, for the worker to resend.
-    pub(crate) redirected: Vec<(F, Vec<u8>)>,
+    pub(crate) redirected_requests: Vec<(F, Vec<u8>)>,
     /// For each link, its client.
     client_by_link: Vec<usize>,
     /// For each client, its links, indexed like the nodes of the slot map.
     links_by_client: Vec<Vec<Option<usize>>>,
     poll: Poll,
     handshake: HandshakeSettings,
-    scratch: Vec<u8>,
+    read_buffer: Vec<u8>,
     /// The earliest time of the next slot map refresh.
-    next_refresh_at: u64,
+    next_slot_map_refresh_at: u64,
 }
 
 impl<P: Protocol, F> LinkPool<P, F> {
@@ -44,13 +44,13 @@ impl<P: Protocol, F> LinkPool<P, F> {
         Ok(Self {
             links: Vec::new(),
             slots,
-            redirected: Vec::new(),
+            redirected_requests: Vec::new(),
             client_by_link: Vec::new(),
             links_by_client: vec![Vec::new(); clients],
             poll: Poll::new().map_err(|error| format!("epoll: {error}"))?,
             handshake,
-            scratch: Vec::new(),
-            next_refresh_at: 0,
+            read_buffer: Vec::new(),
+            next_slot_map_refresh_at: 0,
         })
     }
 
@@ -60,12 +60,12 @@ impl<P: Protocol, F> LinkPool<P, F> {
 
     /// The client's link to a node, if it has one.
     #[inline]
-    pub(crate) fn find(&self, client: usize, node: usize) -> Option<usize> {
+    pub(crate) fn find_link(&self, client: usize, node: usize) -> Option<usize> {
         *self.links_by_client[client].get(node)?
     }
 
     /// Creates the client's link to a node, without connecting it.
-    pub(crate) fn add(&mut self, client: usize, node: usize) -> usize {
+    pub(crate) fn add_link(&mut self, client: usize, node: usize) -> usize {
         let link = self.links.len();
         self.links.push(Link::new(self.slots.nodes()[node], P::new(&self.handshake)));
         self.client_by_link.push(client);
@@ -89,15 +89,15 @@ impl<P: Protocol, F> LinkPool<P, F> {
         links.map(|link| self.links[*link].flush()).fold(Ok(()), Result::and)
     }
 
-    /// Reads a link's answers. Redirects go to [`Self::redirected`], all others to `sink`.
+    /// Reads a link's answers. Redirects go to [`Self::redirected_requests`], all others to `sink`.
     #[inline]
     pub(crate) fn read(
         &mut self,
         link: usize,
         mut sink: impl FnMut(F, Answer<'_>),
     ) -> Result<(), LinkError> {
-        self.links[link].read(&mut self.scratch, &mut |request, answer| match answer {
-            Answer::Moved(to) => self.redirected.push((request, to.to_vec())),
+        self.links[link].read(&mut self.read_buffer, &mut |request, answer| match answer {
+            Answer::Moved(to) => self.redirected_requests.push((request, to.to_vec())),
             _ => sink(request, answer),
         })
     }
@@ -110,10 +110,10 @@ impl<P: Protocol, F> LinkPool<P, F> {
     /// Refreshes the slot map from a node other than `failed_node`, at most once per second. If no
     /// node answers, the old map stays.
     pub(crate) fn refresh_slot_map(&mut self, failed_node: SocketAddr, now: u64) {
-        if now < self.next_refresh_at {
+        if now < self.next_slot_map_refresh_at {
             return;
         }
-        self.next_refresh_at = now + SECOND;
+        self.next_slot_map_refresh_at = now + SECOND;
         let nodes = self.slots.nodes().to_vec();
         for other in nodes.into_iter().filter(|node| *node != failed_node) {
             if self.slots.refresh(other, &self.handshake).is_ok() {
@@ -132,7 +132,7 @@ impl<P: Protocol, F> LinkPool<P, F> {
 }
 
 /// A worker that owns links. A link's token is its index.
-pub(crate) trait LinkOwner {
+pub(crate) trait LinkEventHandler {
     /// The link is writable, possibly because it has just connected.
     fn on_writable(&mut self, link: usize) -> Result<(), LinkError>;
 

@@ -5,7 +5,7 @@ mod native;
 mod resp;
 
 pub(crate) use http::Http;
-pub(crate) use native::Native;
+pub(crate) use native::NativeProtocol;
 pub(crate) use resp::{Resp, encode_command};
 
 /// A request on one key.
@@ -70,14 +70,14 @@ impl ProtocolError {
     }
 
     /// An error that quotes the start of the received bytes.
-    fn malformed_quoting(what: &str, bytes: &[u8]) -> Self {
-        let shown = &bytes[..bytes.len().min(SHOWN_BYTES_MAX)];
+    fn malformed_with_excerpt(what: &str, bytes: &[u8]) -> Self {
+        let shown = &bytes[..bytes.len().min(QUOTED_REPLY_BYTES_MAX)];
         Self::Malformed(format!("{what}: {:?}", shown.escape_ascii().to_string()))
     }
 }
 
 /// Maximum bytes of a malformed reply that an error quotes.
-const SHOWN_BYTES_MAX: usize = 60;
+const QUOTED_REPLY_BYTES_MAX: usize = 60;
 
 /// Maximum length of one reply: the longest value plus framing.
 pub(crate) const REPLY_BYTES_MAX: usize = crate::values::VALUE_BYTES_MAX + (64 << 10);

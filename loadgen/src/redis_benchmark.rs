@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Args;
 use piccolo_program::exit::one_line;
 
-use crate::target::{Kind, Target};
+use crate::target::{ProtocolKind, Target};
 
 /// A target by `-h` and `-p`.
 #[derive(Debug, Args)]
@@ -27,7 +27,7 @@ impl HostAndPort {
         let Self { host, port, .. } = self;
         let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
         let host = if is_bare_ipv6 { &format!("[{host}]") } else { host };
-        Target { kind: Kind::Resp, authority: format!("{host}:{port}"), password: None }
+        Target { protocol: ProtocolKind::Resp, authority: format!("{host}:{port}"), password: None }
     }
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn normalize_args(mut args: Vec<OsString>) -> Vec<OsString> {
 
 /// The message for an invalid command line. Drops clap's tip to pass an unknown flag as a value: a
 /// flag that only `redis-benchmark` has is not a target.
-pub(crate) fn usage_error(error: &clap::Error) -> String {
+pub(crate) fn usage_error_message(error: &clap::Error) -> String {
     let message = one_line(error);
     match message.split_once("; to pass ") {
         Some((unexpected, _)) => format!("{unexpected}: see `loadgen run --help`"),
@@ -59,7 +59,7 @@ pub(crate) fn usage_error(error: &clap::Error) -> String {
 }
 
 /// Parses `-t`. The error mentions `--ratio`, since `redis-benchmark` selects operations by `-t`.
-pub(crate) fn threads(text: &str) -> Result<u32, &'static str> {
+pub(crate) fn parse_thread_count(text: &str) -> Result<u32, &'static str> {
     let count = text.parse().ok().filter(|count| (1..=1024).contains(count));
     count.ok_or("give 1 to 1024 threads; to select operations, use e.g. --ratio get=1,set=1")
 }

@@ -4,37 +4,38 @@ use crate::clock::SECOND;
 
 /// One worker's share of a constant rate: every `workers`-th request.
 #[derive(Clone, Debug)]
-pub(crate) struct Schedule {
+pub(crate) struct OpenLoopSchedule {
     start: u64,
-    rate: u64,
+    requests_per_second: u64,
     next_request_index: u64,
-    workers: u64,
+    worker_count: u64,
 }
 
-impl Schedule {
+impl OpenLoopSchedule {
     /// The share of `worker` in a total of `rate` requests per second, from `start` in nanoseconds.
-    pub(crate) fn new(rate: u64, start: u64, worker: u64, workers: u64) -> Self {
-        Self { start, rate: rate.max(1), next_request_index: worker, workers }
+    pub(crate) fn new(rate: u64, start: u64, worker: u64, worker_count: u64) -> Self {
+        Self { start, requests_per_second: rate.max(1), next_request_index: worker, worker_count }
     }
 
     /// When the next send is due, in nanoseconds.
-    pub(crate) fn due(&self) -> u64 {
+    pub(crate) fn next_send_at_nanos(&self) -> u64 {
         // Computed from the start each time, so that rounding errors do not accumulate.
-        let after =
-            u128::from(self.next_request_index) * u128::from(SECOND) / u128::from(self.rate);
+        let after = u128::from(self.next_request_index) * u128::from(SECOND)
+            / u128::from(self.requests_per_second);
         self.start + after as u64
     }
 
     /// How many of the remaining requests are due before `deadline`.
     pub(crate) fn count_scheduled_before(&self, deadline: u64) -> u64 {
         let nanos = u128::from(deadline.saturating_sub(self.start));
-        let total_due = (nanos * u128::from(self.rate)).div_ceil(SECOND.into()) as u64;
-        total_due.saturating_sub(self.next_request_index).div_ceil(self.workers)
+        let total_due =
+            (nanos * u128::from(self.requests_per_second)).div_ceil(SECOND.into()) as u64;
+        total_due.saturating_sub(self.next_request_index).div_ceil(self.worker_count)
     }
 
     /// Advances to this worker's next request.
     pub(crate) fn advance(&mut self) {
-        self.next_request_index += self.workers;
+        self.next_request_index += self.worker_count;
     }
 }
 
@@ -45,7 +46,7 @@ mod tests {
 
     #[test]
     fn sends_before_a_moment_are_counted_without_going_through_them() {
-        let schedule = Schedule::new(7, 100, 1, 3);
+        let schedule = OpenLoopSchedule::new(7, 100, 1, 3);
         for (count, due) in (0..).zip(dues(schedule.clone(), 20)) {
             assert_eq!(
                 [due, due + 1].map(|at| schedule.count_scheduled_before(at)),
@@ -54,9 +55,9 @@ mod tests {
         }
     }
 
-    fn dues(mut schedule: Schedule, count: usize) -> Vec<u64> {
+    fn dues(mut schedule: OpenLoopSchedule, count: usize) -> Vec<u64> {
         let mut take = || {
-            let due = schedule.due();
+            let due = schedule.next_send_at_nanos();
             schedule.advance();
             due
         };
@@ -65,7 +66,7 @@ mod tests {
 
     #[test]
     fn a_rate_that_does_not_divide_a_second_is_kept_in_the_long_run() {
-        let dues = dues(Schedule::new(3, 100, 0, 1), 3001);
+        let dues = dues(OpenLoopSchedule::new(3, 100, 0, 1), 3001);
         assert_eq!(&dues[..4], [100, 333_333_433, 666_666_766, SECOND + 100]);
         assert_eq!(dues[3000], 1000 * SECOND + 100);
     }
@@ -73,8 +74,8 @@ mod tests {
     proptest! {
         #[test]
         fn workers_together_send_what_one_would(rate in 1_u64..5_000_000, workers in 1_u64..9) {
-            let alone = dues(Schedule::new(rate, 5, 0, 1), 72);
-            let share = |worker| dues(Schedule::new(rate, 5, worker, workers), 72);
+            let alone = dues(OpenLoopSchedule::new(rate, 5, 0, 1), 72);
+            let share = |worker| dues(OpenLoopSchedule::new(rate, 5, worker, workers), 72);
             let mut together: Vec<u64> = (0..workers).flat_map(share).collect();
             together.sort_unstable();
             prop_assert_eq!(&together[..72], &alone[..]);

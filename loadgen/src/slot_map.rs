@@ -15,13 +15,13 @@ pub(crate) struct SlotMap {
     /// Every node seen so far. Indexes are stable.
     nodes: Vec<SocketAddr>,
     /// For each slot, the index of its leader.
-    leaders: Vec<u16>,
+    leader_index_by_slot: Vec<u16>,
 }
 
 impl SlotMap {
     /// A map in which the first node leads every slot, for targets that need no client routing.
-    pub(crate) fn of(nodes: Vec<SocketAddr>) -> Self {
-        Self { nodes, leaders: vec![0; SLOTS] }
+    pub(crate) fn with_first_node_as_leader(nodes: Vec<SocketAddr>) -> Self {
+        Self { nodes, leader_index_by_slot: vec![0; SLOT_COUNT] }
     }
 
     /// Fetches the map from the node at `address`.
@@ -30,7 +30,7 @@ impl SlotMap {
     ///
     /// Describes the unexpected reply, and what to do.
     pub(crate) fn query(address: SocketAddr, setup: &HandshakeSettings) -> Result<Self, String> {
-        let mut slots = Self { nodes: Vec::new(), leaders: vec![0; SLOTS] };
+        let mut slots = Self { nodes: Vec::new(), leader_index_by_slot: vec![0; SLOT_COUNT] };
         slots.refresh(address, setup)?;
         Ok(slots)
     }
@@ -43,7 +43,7 @@ impl SlotMap {
     ) -> Result<(), String> {
         let reply =
             fetch_cluster_slots(address, setup).map_err(|error| format!("{address}: {error}"))?;
-        self.apply_reply(&reply, address)
+        self.apply_cluster_slots_reply(&reply, address)
             .map_err(|error| format!("CLUSTER SLOTS of {address}: {error}"))
     }
 
@@ -54,20 +54,20 @@ impl SlotMap {
     /// The index of the leader of `key`.
     #[inline]
     pub(crate) fn leader_of(&self, key: &[u8]) -> usize {
-        usize::from(self.leaders[usize::from(slot_of(key).number())])
+        usize::from(self.leader_index_by_slot[usize::from(slot_of(key).number())])
     }
 
     /// Applies a MOVED redirect, `SLOT HOST:PORT`. Returns the index of the new leader.
     pub(crate) fn apply_moved(&mut self, text: &[u8]) -> Option<usize> {
         let (slot, to) = str::from_utf8(text).ok()?.split_once(' ')?;
-        let slot = slot.parse::<usize>().ok().filter(|slot| *slot < SLOTS)?;
+        let slot = slot.parse::<usize>().ok().filter(|slot| *slot < SLOT_COUNT)?;
         let address = to.trim().to_socket_addrs().ok()?.next()?;
-        let index = self.index_of(address);
-        self.leaders[slot] = index;
+        let index = self.find_or_add_node(address);
+        self.leader_index_by_slot[slot] = index;
         Some(usize::from(index))
     }
 
-    fn index_of(&mut self, address: SocketAddr) -> u16 {
+    fn find_or_add_node(&mut self, address: SocketAddr) -> u16 {
         let known = self.nodes.iter().position(|node| *node == address);
         let index = known.unwrap_or_else(|| {
             self.nodes.push(address);
@@ -76,19 +76,23 @@ impl SlotMap {
         index as u16
     }
 
-    fn apply_reply(&mut self, reply: &RespValue, queried: SocketAddr) -> Result<(), String> {
+    fn apply_cluster_slots_reply(
+        &mut self,
+        reply: &RespValue,
+        queried: SocketAddr,
+    ) -> Result<(), String> {
         let RespValue::Array(ranges) = reply else { return Err(format!("answered {reply:?}")) };
         let mut covered = 0;
         for range in ranges {
             let (first, last, leader) =
                 parse_slot_range(range, queried).ok_or("a range is malformed")?;
-            let index = self.index_of(leader);
-            self.leaders[first..=last].fill(index);
+            let index = self.find_or_add_node(leader);
+            self.leader_index_by_slot[first..=last].fill(index);
             covered += last + 1 - first;
         }
-        if covered < SLOTS {
+        if covered < SLOT_COUNT {
             return Err(format!(
-                "only {covered} of {SLOTS} slots have a leader: wait for the rest"
+                "only {covered} of {SLOT_COUNT} slots have a leader: wait for the rest"
             ));
         }
         Ok(())
@@ -96,7 +100,7 @@ impl SlotMap {
 }
 
 /// Slots of a cluster (source: Redis Cluster specification).
-const SLOTS: usize = 16384;
+const SLOT_COUNT: usize = 16384;
 
 /// First slot, last slot and leader of one range.
 fn parse_slot_range(range: &RespValue, queried: SocketAddr) -> Option<(usize, usize, SocketAddr)> {
@@ -115,7 +119,7 @@ fn parse_slot_range(range: &RespValue, queried: SocketAddr) -> Option<(usize, us
     } else {
         (host.as_str(), port).to_socket_addrs().ok()?.next()?
     };
-    (first <= last && last < SLOTS).then_some((first, last, leader))
+    (first <= last && last < SLOT_COUNT).then_some((first, last, leader))
 }
 
 /// Any reply, as far as CLUSTER SLOTS needs it.
@@ -153,7 +157,7 @@ fn fetch_cluster_slots(
         let mut rest = &input[..];
         let mut found = None;
         for _ in 0..=skip {
-            found = parse(&mut rest, 0)?;
+            found = parse_resp_value(&mut rest, 0)?;
             if found.is_none() {
                 break;
             }
@@ -172,7 +176,7 @@ const REPLY_BYTES_MAX: usize = 16 << 20;
 const ARRAY_DEPTH_MAX: u32 = 8;
 
 /// Consumes one value from the start of `rest`; `None` if it is incomplete.
-fn parse(rest: &mut &[u8], depth: u32) -> Result<Option<RespValue>, String> {
+fn parse_resp_value(rest: &mut &[u8], depth: u32) -> Result<Option<RespValue>, String> {
     let input = *rest;
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let invalid = || {
@@ -191,7 +195,7 @@ fn parse(rest: &mut &[u8], depth: u32) -> Result<Option<RespValue>, String> {
             text(why)
         )),
         Token::Array(count) if depth < ARRAY_DEPTH_MAX => {
-            let items = (0..count).map(|_| parse(rest, depth + 1));
+            let items = (0..count).map(|_| parse_resp_value(rest, depth + 1));
             Ok(items.collect::<Result<Option<_>, _>>()?.map(RespValue::Array))
         }
         Token::Array(_) => Err(invalid()),
@@ -207,9 +211,9 @@ mod tests {
 
     fn slot_map_from(text: &str) -> Result<SlotMap, String> {
         let bytes = text.replace(' ', "\r\n");
-        let reply = parse(&mut bytes.as_bytes(), 0)?.ok_or("cut off")?;
-        let mut slots = SlotMap { nodes: Vec::new(), leaders: vec![0; SLOTS] };
-        slots.apply_reply(&reply, "127.0.0.1:1".parse().unwrap()).map(|()| slots)
+        let reply = parse_resp_value(&mut bytes.as_bytes(), 0)?.ok_or("cut off")?;
+        let mut slots = SlotMap { nodes: Vec::new(), leader_index_by_slot: vec![0; SLOT_COUNT] };
+        slots.apply_cluster_slots_reply(&reply, "127.0.0.1:1".parse().unwrap()).map(|()| slots)
     }
 
     #[test]
@@ -229,7 +233,11 @@ mod tests {
     fn every_cut_of_the_reply_is_incomplete_and_gaps_are_named() {
         let bytes = REPLY.replace(' ', "\r\n");
         for cut in 0..bytes.len() {
-            assert_eq!(parse(&mut &bytes.as_bytes()[..cut], 0), Ok(None), "cut at {cut}");
+            assert_eq!(
+                parse_resp_value(&mut &bytes.as_bytes()[..cut], 0),
+                Ok(None),
+                "cut at {cut}"
+            );
         }
         let gap = slot_map_from("*1 *3 :0 :8191 *2 $9 127.0.0.1 :1 ").unwrap_err();
         assert!(gap.contains("8192 of 16384"), "{gap}");

@@ -11,7 +11,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A target as given on the command line, e.g. `resp://127.0.0.1:7379`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
-    pub(crate) kind: Kind,
+    pub(crate) protocol: ProtocolKind,
     /// `host:port` as given.
     pub(crate) authority: String,
     /// The password of `redis://:PASSWORD@HOST`. Reports never show it.
@@ -20,7 +20,7 @@ pub(crate) struct Target {
 
 /// The protocol of a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ProtocolKind {
     /// Redis' protocol, to this one address.
     Resp,
     /// Redis' protocol, each key to the node that CLUSTER SLOTS names.
@@ -64,20 +64,20 @@ impl FromStr for Target {
         };
         let (scheme, rest) = text.split_once("://").unwrap_or(("resp", text));
         if scheme == "redis" || scheme == "valkey" {
-            return redis_url(rest);
+            return parse_redis_url(rest);
         }
-        let kind = SCHEMES.iter().find(|(name, _)| *name == scheme).ok_or_else(shape)?.1;
+        let protocol = SCHEMES.iter().find(|(name, _)| *name == scheme).ok_or_else(shape)?.1;
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         let (host, port) = authority.rsplit_once(':').ok_or_else(shape)?;
         if host.is_empty() || port.parse::<u16>().is_err() {
             return Err(shape());
         }
-        Ok(Self { kind, authority: authority.to_owned(), password: None })
+        Ok(Self { protocol, authority: authority.to_owned(), password: None })
     }
 }
 
 /// `[[default]:PASSWORD@]HOST[:PORT][/0]`, with the port of Redis unless one is given.
-fn redis_url(text: &str) -> Result<Target, String> {
+fn parse_redis_url(text: &str) -> Result<Target, String> {
     let (login, location) = text.rsplit_once('@').unwrap_or(("", text));
     let (user, password) = login.split_once(':').unwrap_or(("", login));
     let (authority, database) = location.split_once('/').unwrap_or((location, ""));
@@ -96,16 +96,16 @@ fn redis_url(text: &str) -> Result<Target, String> {
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = SCHEMES.iter().find(|(_, kind)| *kind == self.kind).map_or("", |s| s.0);
+        let scheme = SCHEMES.iter().find(|(_, kind)| *kind == self.protocol).map_or("", |s| s.0);
         write!(f, "{scheme}://{}", self.authority)
     }
 }
 
-const SCHEMES: [(&str, Kind); 4] = [
-    ("resp", Kind::Resp),
-    ("resp+cluster", Kind::RespCluster),
-    ("http", Kind::Http),
-    ("capnp", Kind::Native),
+const SCHEMES: [(&str, ProtocolKind); 4] = [
+    ("resp", ProtocolKind::Resp),
+    ("resp+cluster", ProtocolKind::RespCluster),
+    ("http", ProtocolKind::Http),
+    ("capnp", ProtocolKind::Native),
 ];
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 /// A pool of random letters and digits. Every value is a slice of it.
 #[derive(Debug)]
 pub(crate) struct ValuePool {
-    pool: Vec<u8>,
+    random_bytes: Vec<u8>,
     sizes: ValueSizeRange,
 }
 
@@ -53,8 +53,9 @@ impl ValuePool {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let letters = b"abcdefghijklmnopqrstuvwxyz0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ-_";
         let count = sizes.bytes_max + START_OFFSET_COUNT as usize;
-        let pool = (0..count).map(|_| letters[random.random_range(0..letters.len())]).collect();
-        Self { pool, sizes }
+        let random_bytes =
+            (0..count).map(|_| letters[random.random_range(0..letters.len())]).collect();
+        Self { random_bytes, sizes }
     }
 
     /// Picks a value by the bits of `random`.
@@ -63,7 +64,7 @@ impl ValuePool {
         let from = (random & (START_OFFSET_COUNT - 1)) as usize;
         let choices = (self.sizes.bytes_max - self.sizes.bytes_min + 1) as u64;
         let more = (((random >> 32) * choices) >> 32) as usize;
-        &self.pool[from..from + self.sizes.bytes_min + more]
+        &self.random_bytes[from..from + self.sizes.bytes_min + more]
     }
 }
 

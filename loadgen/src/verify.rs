@@ -19,14 +19,14 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use crate::bench::plan::check_in_flight_limits;
-use crate::cli::{Format, VerifyFlags};
+use crate::cli::{OutputFormat, VerifyFlags};
 use crate::clock;
-use crate::error::LoadError;
+use crate::error::LoadgenError;
 use crate::print_json;
 use crate::progress::Progress;
-use crate::protocol::{Http, Native, Protocol, Resp};
+use crate::protocol::{Http, NativeProtocol, Protocol, Resp};
 use crate::slot_map::SlotMap;
-use crate::target::Kind;
+use crate::target::ProtocolKind;
 use findings::Findings;
 use stamp::VALUE_BYTES_MIN;
 use worker::{Plan, READ_BACK_TIMEOUT_NANOS, Worker};
@@ -35,41 +35,45 @@ use worker::{Plan, READ_BACK_TIMEOUT_NANOS, Worker};
 ///
 /// # Errors
 ///
-/// [`LoadError::Inconsistent`] if anything was lost, stale or corrupt.
-pub(crate) fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), LoadError> {
-    check(flags)?;
-    let plan = plan(flags).map_err(LoadError::Runtime)?;
-    let findings = match flags.targets[0].kind {
-        Kind::Resp | Kind::RespCluster => run_workers::<Resp>(flags, &plan),
-        Kind::Http => run_workers::<Http>(flags, &plan),
-        Kind::Native => run_workers::<Native>(flags, &plan),
+/// [`LoadgenError::Inconsistent`] if anything was lost, stale or corrupt.
+pub(crate) fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), LoadgenError> {
+    validate_flags(flags)?;
+    let plan = build_plan(flags).map_err(LoadgenError::Runtime)?;
+    let findings = match flags.targets[0].protocol {
+        ProtocolKind::Resp | ProtocolKind::RespCluster => run_workers::<Resp>(flags, &plan),
+        ProtocolKind::Http => run_workers::<Http>(flags, &plan),
+        ProtocolKind::Native => run_workers::<NativeProtocol>(flags, &plan),
     };
-    let findings = findings.map_err(LoadError::Runtime)?;
-    report(&findings, flags.format, out)
+    let findings = findings.map_err(LoadgenError::Runtime)?;
+    report_findings(&findings, flags.format, out)
 }
 
 /// Prints the findings and returns the verdict, which a failure to print must not hide.
-fn report(findings: &Findings, format: Format, out: &mut dyn Write) -> Result<(), LoadError> {
+fn report_findings(
+    findings: &Findings,
+    format: OutputFormat,
+    out: &mut dyn Write,
+) -> Result<(), LoadgenError> {
     let printed = match format {
-        Format::Text => findings.print(out).map_err(LoadError::Output),
-        Format::Json => print_json(findings, out),
+        OutputFormat::Text => findings.print(out).map_err(LoadgenError::Output),
+        OutputFormat::Json => print_json(findings, out),
     };
     if findings.has_violations() {
-        return Err(LoadError::Inconsistent(findings.verdict()));
+        return Err(LoadgenError::Inconsistent(findings.violation_summary()));
     }
     if findings.acknowledged == 0 || findings.unread > 0 {
         let (wrote, unread) = (findings.acknowledged, findings.unread);
         let note = findings.notes.first().map_or("no error was reported", String::as_str);
-        return Err(LoadError::Runtime(format!(
+        return Err(LoadgenError::Runtime(format!(
             "inconclusive: {wrote} writes acknowledged, {unread} final reads failed; {note}"
         )));
     }
     printed
 }
 
-fn check(flags: &VerifyFlags) -> Result<(), LoadError> {
-    let wrong = |text: String| Err(LoadError::Usage(text));
-    if flags.targets.iter().any(|target| target.kind != flags.targets[0].kind) {
+fn validate_flags(flags: &VerifyFlags) -> Result<(), LoadgenError> {
+    let wrong = |text: String| Err(LoadgenError::Usage(text));
+    if flags.targets.iter().any(|target| target.protocol != flags.targets[0].protocol) {
         return wrong("all targets of verify must use one protocol".to_owned());
     }
     if (flags.value_size as usize) < VALUE_BYTES_MIN {
@@ -95,36 +99,36 @@ fn check(flags: &VerifyFlags) -> Result<(), LoadError> {
 const KEY_CLIENT_PAIRS_MAX: u64 = 64 << 20;
 
 /// The plan of all workers together.
-fn plan(flags: &VerifyFlags) -> Result<Plan, String> {
+fn build_plan(flags: &VerifyFlags) -> Result<Plan, String> {
     let target = &flags.targets[0];
-    let handshake = flags.clients.setup(target);
+    let handshake = flags.clients.handshake_settings(target);
     let mut addresses: Vec<SocketAddr> = Vec::new();
     for target in &flags.targets {
         addresses.push(target.resolve()?);
     }
-    let routes_by_slot = target.kind == Kind::RespCluster;
+    let routes_by_slot = target.protocol == ProtocolKind::RespCluster;
     let slots = if routes_by_slot {
         let mut fetched = addresses.iter().map(|address| SlotMap::query(*address, &handshake));
         let first = fetched.next().unwrap_or_else(|| Err("no target".to_owned()));
         // Use the first target that answers; if none does, report the first error.
         fetched.fold(first, |best, next| best.or_else(|error| next.map_err(|_| error)))?
     } else {
-        SlotMap::of(addresses)
+        SlotMap::with_first_node_as_leader(addresses)
     };
     Ok(Plan {
         handshake,
         routes_by_slot,
         slots,
-        clients: flags.clients.connections as usize,
-        keys: flags.keys,
-        pipeline: flags.clients.pipeline as usize,
+        client_count: flags.clients.connections as usize,
+        key_count: flags.keys,
+        pipeline_depth: flags.clients.pipeline as usize,
         value_bytes: flags.value_size as usize,
         run_id: clock::unix_nanos() ^ (u64::from(std::process::id()) << 44),
         seed: flags.seed,
-        writes_end_at: clock::now() + flags.duration.0,
-        stop: stop_flag_on_signals()?,
+        writes_end_at: clock::monotonic_nanos() + flags.duration.0,
+        stop_writing_flag: stop_flag_on_signals()?,
         answer_timeout_nanos: flags.timeout.0,
-        read_back: READ_BACK_TIMEOUT_NANOS,
+        read_back_timeout_nanos: READ_BACK_TIMEOUT_NANOS,
     })
 }
 
@@ -149,8 +153,8 @@ fn run_workers<P: Protocol>(flags: &VerifyFlags, plan: &Plan) -> Result<Findings
         let (sender, receiver) = channel();
         for (number, answer_count) in answer_count.iter().enumerate() {
             let share = |all: u64| (all + threads - 1 - number as u64) / threads;
-            let clients = share(plan.clients as u64) as usize;
-            let plan = Plan { clients, keys: share(plan.keys), ..plan.clone() };
+            let client_count = share(plan.client_count as u64) as usize;
+            let plan = Plan { client_count, key_count: share(plan.key_count), ..plan.clone() };
             let sender = sender.clone();
             scope.spawn(move || {
                 let worker = Worker::<P>::new(plan, number);
@@ -162,7 +166,7 @@ fn run_workers<P: Protocol>(flags: &VerifyFlags, plan: &Plan) -> Result<Findings
         let mut left = threads;
         while left > 0 {
             if let Ok(found) = receiver.recv_timeout(Duration::from_secs(1)) {
-                all.add(found?);
+                all.merge(found?);
                 left -= 1;
                 continue;
             }
@@ -185,8 +189,8 @@ mod tests {
         let (reader, mut writer) = std::io::pipe().unwrap();
         drop(reader);
         let findings = Findings { lost: 1, ..Findings::default() };
-        for format in [Format::Text, Format::Json] {
-            assert_eq!(report(&findings, format, &mut writer).unwrap_err().exit_code(), 4);
+        for format in [OutputFormat::Text, OutputFormat::Json] {
+            assert_eq!(report_findings(&findings, format, &mut writer).unwrap_err().exit_code(), 4);
         }
     }
 }

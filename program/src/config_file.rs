@@ -150,7 +150,9 @@ pub fn parse_with_log_format<S: Args, E: From<FileError>>(
     S::augment_args(Command::new("config").no_binary_name(true))
         .mut_args(|flag| flag.env(None::<&str>))
         .try_get_matches_from(flags)
-        .and_then(|matches| Ok((S::from_arg_matches(&matches)?, LogFormat::given_in(&matches))))
+        .and_then(|matches| {
+            Ok((S::from_arg_matches(&matches)?, LogFormat::from_parsed_args(&matches)))
+        })
         .map_err(|error| {
             FileError::BadValue { file: file.to_owned(), reason: one_line(&error) }.into()
         })

@@ -51,8 +51,11 @@ pub fn start_nonblocking(level: LevelFilter, format: LogFormat) -> FlushGuard {
     let writer = thread::Builder::new().name("logger".into());
     if writer.spawn(move || consumer.write_forever(io::stderr())).is_err() {
         // The program cannot start its other threads either, and will report that.
-        install(level, LineLayer { format, output: write_blocking });
-    } else if install(level, LineLayer { format, output: move |line| producer.push(line) }) {
+        install_global_subscriber(level, LineLayer { format, write_line: write_blocking });
+    } else if install_global_subscriber(
+        level,
+        LineLayer { format, write_line: move |line| producer.push(line) },
+    ) {
         QUEUE.get_or_init(|| queue);
         flush_on_panic();
     }
@@ -62,7 +65,10 @@ pub fn start_nonblocking(level: LevelFilter, format: LogFormat) -> FlushGuard {
 /// Starts logging text, which the logging thread writes itself. For programs that may block on
 /// standard error. Only the first start counts.
 pub fn start(level: LevelFilter) {
-    install(level, LineLayer { format: LogFormat::Text, output: write_blocking });
+    install_global_subscriber(
+        level,
+        LineLayer { format: LogFormat::Text, write_line: write_blocking },
+    );
 }
 
 /// Writes a fatal error after the queued lines: `text` itself, or a record of `message` in a JSON
@@ -71,7 +77,7 @@ pub(crate) fn write_fatal(program: &str, message: &str, text: &str) -> bool {
     let Some(queue) = QUEUE.get() else { return false };
     queue.push_fatal(match queue.format {
         LogFormat::Text => text.to_owned(),
-        LogFormat::Json => LogFormat::Json.line(Level::ERROR, program, message),
+        LogFormat::Json => LogFormat::Json.format_line(Level::ERROR, program, message),
     });
     queue.flush(FLUSH_TIMEOUT);
     true
@@ -79,7 +85,10 @@ pub(crate) fn write_fatal(program: &str, message: &str, text: &str) -> bool {
 
 /// Installs the global subscriber, which also gets the records of crates that use `log`. Does
 /// nothing if the program has a logger of its own.
-fn install(level: LevelFilter, layer: LineLayer<impl Fn(String) + Send + Sync + 'static>) -> bool {
+fn install_global_subscriber(
+    level: LevelFilter,
+    layer: LineLayer<impl Fn(String) + Send + Sync + 'static>,
+) -> bool {
     let subscriber = tracing_subscriber::registry().with(layer).with(level.as_trace());
     LogTracer::init_with_filter(level).is_ok()
         && tracing::subscriber::set_global_default(subscriber).is_ok()
@@ -108,23 +117,27 @@ fn flush_on_panic() {
 /// Formats each event as one line, and passes the line to `output`.
 struct LineLayer<F> {
     format: LogFormat,
-    output: F,
+    write_line: F,
 }
 
 impl<S: Subscriber, F: Fn(String) + 'static> Layer<S> for LineLayer<F> {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let from_log = event.normalized_metadata();
         let metadata = from_log.as_ref().unwrap_or(event.metadata());
-        let mut message = Message(String::new());
+        let mut message = EventMessageVisitor(String::new());
         event.record(&mut message);
-        (self.output)(self.format.line(*metadata.level(), metadata.target(), &message.0));
+        (self.write_line)(self.format.format_line(
+            *metadata.level(),
+            metadata.target(),
+            &message.0,
+        ));
     }
 }
 
 /// An event's message, followed by its other fields as ` name=value`.
-struct Message(String);
+struct EventMessageVisitor(String);
 
-impl Visit for Message {
+impl Visit for EventMessageVisitor {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         match field.name() {
             "message" => write!(self.0, "{value:?}"),

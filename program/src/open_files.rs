@@ -6,11 +6,11 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The system refused a soft limit that the hard limit allows.
 #[derive(Debug, thiserror::Error)]
-#[error("the limit of open files cannot be raised to {wanted}: {error}")]
+#[error("the limit of open files cannot be raised to {wanted_soft_limit}: {error}")]
 pub struct NotRaised {
     /// The limit that remains in effect.
     pub allowed: u64,
-    wanted: u64,
+    wanted_soft_limit: u64,
     error: Errno,
 }
 
@@ -23,10 +23,12 @@ pub struct NotRaised {
 pub fn raise(needed: u64) -> Result<u64, NotRaised> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let allowed = current.unwrap_or(u64::MAX);
-    let Some(wanted) = raised_soft_limit(allowed, needed, maximum) else { return Ok(allowed) };
-    match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum }) {
-        Ok(()) => Ok(wanted),
-        Err(error) => Err(NotRaised { allowed, wanted, error }),
+    let Some(wanted_soft_limit) = raised_soft_limit(allowed, needed, maximum) else {
+        return Ok(allowed);
+    };
+    match setrlimit(Resource::Nofile, Rlimit { current: Some(wanted_soft_limit), maximum }) {
+        Ok(()) => Ok(wanted_soft_limit),
+        Err(error) => Err(NotRaised { allowed, wanted_soft_limit, error }),
     }
 }
 

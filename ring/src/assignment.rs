@@ -21,25 +21,26 @@ pub(crate) struct Member<'a> {
 /// The owners of every slot as indexes into `members`: `replicas` entries per slot, in slot order.
 ///
 /// `members` are distinct and sorted by name. `replicas` is from 1 to their number.
-pub(crate) fn assign(members: &[Member<'_>], replicas: usize) -> Vec<u16> {
+pub(crate) fn assign_slot_owners(members: &[Member<'_>], replicas: usize) -> Vec<u16> {
     let ring = Ring::new(members.iter().map(|member| (member.name, member.weight)));
     let (nodes, zones) = weighted_nodes(members);
-    let mut replica_load = Load::new(share::replica_caps(&nodes, zones, replicas));
-    let mut primary_load = Load::new(share::primary_caps(&nodes));
+    let mut replica_load = NodeSlotLoads::new(share::replica_caps(&nodes, zones, replicas));
+    let mut primary_load = NodeSlotLoads::new(share::primary_caps(&nodes));
     // Assign all primaries first: a primary is a replica too, and must not find its node's replica
     // cap used up. A node's replica cap is never below its primary cap.
     let pick_primary = |slot| {
-        let node = primary_load.first_below_cap(ring.walk(ring_position(slot)), |_| true);
+        let node =
+            primary_load.first_below_cap(ring.nodes_clockwise_from(ring_position(slot)), |_| true);
         let node = node.expect("the caps add up to more than all slots");
-        primary_load.slots_held[usize::from(node)] += 1;
-        replica_load.slots_held[usize::from(node)] += 1;
+        primary_load.slots_held_by_node[usize::from(node)] += 1;
+        replica_load.slots_held_by_node[usize::from(node)] += 1;
         node
     };
     let slot_primaries: Vec<u16> = Slot::all().map(pick_primary).collect();
 
     let mut assignment = Assignment::new(&nodes, zones, replicas, replica_load);
     for (slot, first) in Slot::all().zip(slot_primaries) {
-        assignment.assign_slot(first, &ring.walk(ring_position(slot)));
+        assignment.assign_slot(first, &ring.nodes_clockwise_from(ring_position(slot)));
     }
     assignment.owners
 }
@@ -56,9 +57,9 @@ fn weighted_nodes(members: &[Member<'_>]) -> (Vec<WeightedNode>, usize) {
 /// The state of assigning replicas to members, slot by slot.
 struct Assignment<'a> {
     nodes: &'a [WeightedNode],
-    zones: usize,
-    replicas: usize,
-    replica_load: Load,
+    zone_count: usize,
+    replicas_per_slot: usize,
+    replica_load: NodeSlotLoads,
     /// `replicas` entries per slot, in slot order.
     owners: Vec<u16>,
     /// The search for a swap resumes below this index into `owners`.
@@ -73,24 +74,37 @@ struct Assignment<'a> {
 const SWAP_PASSES_MAX: u32 = 4;
 
 impl<'a> Assignment<'a> {
-    fn new(nodes: &'a [WeightedNode], zones: usize, replicas: usize, replica_load: Load) -> Self {
-        let owners = Vec::with_capacity(usize::from(Slot::COUNT) * replicas);
+    fn new(
+        nodes: &'a [WeightedNode],
+        zone_count: usize,
+        replicas_per_slot: usize,
+        replica_load: NodeSlotLoads,
+    ) -> Self {
+        let owners = Vec::with_capacity(usize::from(Slot::COUNT) * replicas_per_slot);
         let (swap_search_end, swap_passes_left) = (usize::MAX, SWAP_PASSES_MAX);
-        Self { nodes, zones, replicas, replica_load, owners, swap_search_end, swap_passes_left }
+        Self {
+            nodes,
+            zone_count,
+            replicas_per_slot,
+            replica_load,
+            owners,
+            swap_search_end,
+            swap_passes_left,
+        }
     }
 
     /// Assigns the next slot to the primary `first` and to as many nodes along `walk` as it needs.
     fn assign_slot(&mut self, first: u16, walk: &(impl Iterator<Item = u16> + Clone)) {
         let begin = self.owners.len();
         self.owners.push(first);
-        while self.owners.len() < begin + self.replicas {
+        while self.owners.len() < begin + self.replicas_per_slot {
             let owners = &self.owners[begin..];
             let node = self
                 .replica_load
                 .first_below_cap(walk.clone(), |node| self.can_add_owner(owners, node))
                 .or_else(|| self.free_capacity_by_swap(begin))
                 .unwrap_or_else(|| self.least_loaded(begin));
-            self.replica_load.slots_held[usize::from(node)] += 1;
+            self.replica_load.slots_held_by_node[usize::from(node)] += 1;
             self.owners.push(node);
         }
     }
@@ -99,7 +113,7 @@ impl<'a> Assignment<'a> {
     /// left.
     fn can_add_owner(&self, owners: &[u16], node: u16) -> bool {
         !owners.contains(&node)
-            && (!self.shares_zone(owners, node) || self.count_zones(owners) == self.zones)
+            && (!self.shares_zone(owners, node) || self.count_zones(owners) == self.zone_count)
     }
 
     fn zone(&self, node: u16) -> usize {
@@ -121,15 +135,16 @@ impl<'a> Assignment<'a> {
     fn free_capacity_by_swap(&mut self, begin: usize) -> Option<u16> {
         let replica_load = &self.replica_load;
         let below_cap: Vec<u16> =
-            replica_load.nodes().filter(|&node| replica_load.is_below_cap(node)).collect();
+            replica_load.node_indexes().filter(|&node| replica_load.is_below_cap(node)).collect();
         let can_add_owner = |node| self.can_add_owner(&self.owners[begin..], node);
-        let fits_here: Vec<bool> = replica_load.nodes().map(can_add_owner).collect();
+        let fits_here: Vec<bool> = replica_load.node_indexes().map(can_add_owner).collect();
         while self.swap_passes_left > 0 {
             let owner_index = (0..self.swap_search_end.min(begin)).rev().find_map(|owner_index| {
                 let full = self.owners[owner_index];
-                let movable = fits_here[usize::from(full)] && owner_index % self.replicas > 0;
+                let movable =
+                    fits_here[usize::from(full)] && owner_index % self.replicas_per_slot > 0;
                 let mut takers =
-                    below_cap.iter().filter(|&&node| self.may_replace(owner_index, node));
+                    below_cap.iter().filter(|&&node| self.can_take_over_replica(owner_index, node));
                 movable.then(|| takers.next())?.map(|&taker| (owner_index, full, taker))
             });
             let Some((owner_index, full, taker)) = owner_index else {
@@ -139,17 +154,17 @@ impl<'a> Assignment<'a> {
             };
             self.swap_search_end = owner_index;
             self.owners[owner_index] = taker;
-            self.replica_load.slots_held[usize::from(taker)] += 1;
-            self.replica_load.slots_held[usize::from(full)] -= 1;
+            self.replica_load.slots_held_by_node[usize::from(taker)] += 1;
+            self.replica_load.slots_held_by_node[usize::from(full)] -= 1;
             return Some(full);
         }
         None
     }
 
     /// Whether `node` may take over the replica at `owner_index` without reducing the slot's zones.
-    fn may_replace(&self, owner_index: usize, node: u16) -> bool {
-        let begin = owner_index - owner_index % self.replicas;
-        let slot_owners = &self.owners[begin..begin + self.replicas];
+    fn can_take_over_replica(&self, owner_index: usize, node: u16) -> bool {
+        let begin = owner_index - owner_index % self.replicas_per_slot;
+        let slot_owners = &self.owners[begin..begin + self.replicas_per_slot];
         let full = self.owners[owner_index];
         let has_other_owner_in =
             |zone| slot_owners.iter().any(|&of| of != full && self.zone(of) == zone);
@@ -162,9 +177,9 @@ impl<'a> Assignment<'a> {
         let can_add_owner = |node: &u16| self.can_add_owner(&self.owners[begin..], *node);
         let least_loaded = self
             .replica_load
-            .nodes()
+            .node_indexes()
             .filter(can_add_owner)
-            .min_by(|&a, &b| self.replica_load.compare(a, b));
+            .min_by(|&a, &b| self.replica_load.compare_relative_load(a, b));
         least_loaded.expect("a slot has at most as many replicas as there are nodes")
     }
 }
@@ -176,22 +191,22 @@ fn ring_position(slot: Slot) -> u64 {
 }
 
 /// How many slots each node holds, and its cap.
-struct Load {
-    slots_held: Vec<u64>,
-    caps: Vec<u64>,
+struct NodeSlotLoads {
+    slots_held_by_node: Vec<u64>,
+    slot_cap_by_node: Vec<u64>,
 }
 
-impl Load {
-    fn new(caps: Vec<u64>) -> Self {
-        Self { slots_held: vec![0; caps.len()], caps }
+impl NodeSlotLoads {
+    fn new(slot_cap_by_node: Vec<u64>) -> Self {
+        Self { slots_held_by_node: vec![0; slot_cap_by_node.len()], slot_cap_by_node }
     }
 
-    fn nodes(&self) -> Range<u16> {
-        0..self.caps.len() as u16
+    fn node_indexes(&self) -> Range<u16> {
+        0..self.slot_cap_by_node.len() as u16
     }
 
     fn is_below_cap(&self, node: u16) -> bool {
-        self.slots_held[usize::from(node)] < self.caps[usize::from(node)]
+        self.slots_held_by_node[usize::from(node)] < self.slot_cap_by_node[usize::from(node)]
     }
 
     /// The first node of `walk` that is `fit` and below its cap. Checks first that such a node
@@ -202,13 +217,14 @@ impl Load {
         fit: impl Fn(u16) -> bool,
     ) -> Option<u16> {
         let takes = |node| self.is_below_cap(node) && fit(node);
-        self.nodes().any(takes).then(|| walk.find(|&node| takes(node)))?
+        self.node_indexes().any(takes).then(|| walk.find(|&node| takes(node)))?
     }
 
     /// Compares loads relative to their caps, without dividing.
-    fn compare(&self, a: u16, b: u16) -> Ordering {
+    fn compare_relative_load(&self, a: u16, b: u16) -> Ordering {
         let (a, b) = (usize::from(a), usize::from(b));
-        (self.slots_held[a] * self.caps[b]).cmp(&(self.slots_held[b] * self.caps[a]))
+        (self.slots_held_by_node[a] * self.slot_cap_by_node[b])
+            .cmp(&(self.slots_held_by_node[b] * self.slot_cap_by_node[a]))
     }
 }
 
@@ -229,13 +245,13 @@ mod tests {
     }
 
     fn assignment(nodes: &[WeightedNode], zones: usize, caps: Vec<u64>) -> Assignment<'_> {
-        Assignment::new(nodes, zones, 2, Load::new(caps))
+        Assignment::new(nodes, zones, 2, NodeSlotLoads::new(caps))
     }
 
     #[test]
     fn a_full_node_is_passed_by() {
-        let mut load = Load::new(vec![1, 2]);
-        load.slots_held = vec![1, 1];
+        let mut load = NodeSlotLoads::new(vec![1, 2]);
+        load.slots_held_by_node = vec![1, 1];
         assert_eq!(load.first_below_cap([0, 1].into_iter(), |_| true), Some(1));
         assert_eq!(load.first_below_cap([0, 1].into_iter(), |node| node == 0), None);
     }
@@ -248,17 +264,17 @@ mod tests {
         let mut assignment = assignment(&nodes, 1, vec![9, 1, 9]);
         assignment.assign_slot(0, &[1, 2].into_iter());
         assert_eq!(assignment.owners, [0, 1]);
-        assignment.replica_load.caps[0] = 0;
+        assignment.replica_load.slot_cap_by_node[0] = 0;
         assignment.assign_slot(2, &[2, 1, 0].into_iter());
         assert_eq!(assignment.owners, [0, 2, 2, 1]);
-        assert_eq!(assignment.replica_load.slots_held, [0, 1, 1]);
+        assert_eq!(assignment.replica_load.slots_held_by_node, [0, 1, 1]);
     }
 
     #[test]
     fn the_least_loaded_node_exceeds_its_cap_when_no_swap_helps() {
         let nodes = nodes(&[0; 3]);
         let mut assignment = assignment(&nodes, 1, vec![2, 1, 3]);
-        assignment.replica_load.slots_held = vec![2, 1, 4];
+        assignment.replica_load.slots_held_by_node = vec![2, 1, 4];
         assignment.assign_slot(0, &[1, 2].into_iter());
         assert_eq!(assignment.owners, [0, 1]);
     }
@@ -290,7 +306,7 @@ mod tests {
                 .collect();
             let replicas = count.min(1 + draw(5, 0, 5) as usize);
             let mut held = vec![0; count];
-            for node in assign(&members, replicas) {
+            for node in assign_slot_owners(&members, replicas) {
                 held[usize::from(node)] += 1;
             }
             let caps = caps_of(&members, replicas);

@@ -100,7 +100,7 @@ pub struct Group {
     follower_backlog: Option<Box<Backlog>>,
     /// No replica on this node has ever held the slot: this one may vote while it is empty.
     is_new_to_slot: bool,
-    reservation: VoteReservation,
+    vote_reservation: VoteReservation,
     safeguards: Safeguards,
 }
 
@@ -133,7 +133,7 @@ impl Group {
             }
         };
         let config = Config { version: 1, voters: vec![me], learners: Vec::new() };
-        let mut group = Self::blank(me, slot, era, term);
+        let mut group = Self::new_empty(me, slot, era, term);
         group.last = Version { term, ..origin };
         group.config = config;
         group.become_leader(NodeId::NONE, &mut Vec::new());
@@ -144,10 +144,10 @@ impl Group {
     /// this node may have voted in this term, so the new one counts as having voted for `leader`.
     /// It does not vote before the snapshot is complete.
     fn new_learner(me: NodeId, leader: NodeId, slot: Slot, era: Era, term: Term) -> Self {
-        Self { voted_for: leader, ..Self::blank(me, slot, era, term) }
+        Self { voted_for: leader, ..Self::new_empty(me, slot, era, term) }
     }
 
-    fn blank(me: NodeId, slot: Slot, era: Era, term: Term) -> Self {
+    fn new_empty(me: NodeId, slot: Slot, era: Era, term: Term) -> Self {
         Self {
             me,
             slot,
@@ -166,7 +166,7 @@ impl Group {
             entries_discarded: false,
             follower_backlog: None,
             is_new_to_slot: false,
-            reservation: VoteReservation::Replicated,
+            vote_reservation: VoteReservation::Replicated,
             safeguards: Safeguards::default(),
         }
     }
@@ -368,8 +368,8 @@ impl Group {
         self.config = Config { version, voters: vec![self.me], learners: Vec::new() };
         self.config_at = Version::ZERO;
         self.entries_discarded = false;
-        self.reservation = VoteReservation::Replicated;
-        self.abandon_unreplicated(out);
+        self.vote_reservation = VoteReservation::Replicated;
+        self.abandon_unreplicated_writes(out);
         self.become_leader(NodeId::NONE, out);
     }
 
@@ -388,14 +388,14 @@ impl Group {
             ..leader_state
         }));
         out.push(Effect::Leads);
-        if self.reservation == VoteReservation::PassedToSuccessor {
+        if self.vote_reservation == VoteReservation::PassedToSuccessor {
             self.replicate_config(out);
         } else {
             self.append_change(ChangeKind::Empty, None, out);
         }
         for node in others {
             if node != transferred_from {
-                self.probe(node, out);
+                self.send_empty_append(node, out);
             }
         }
     }

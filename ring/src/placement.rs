@@ -46,7 +46,7 @@ pub struct Placement {
     /// The owners of each range, one range after the other.
     owners: Vec<NodeId>,
     /// For each range, the index in `owners` at which its owners end.
-    owner_ends: Vec<u32>,
+    owners_end_by_range: Vec<u32>,
 }
 
 impl Placement {
@@ -72,14 +72,14 @@ impl Placement {
         let members: Vec<Member<'_>> = weighted.into_iter().map(Member::of).collect();
         let table = match replicas_per_slot {
             0 => Vec::new(),
-            _ => assignment::assign(&members, replicas_per_slot),
+            _ => assignment::assign_slot_owners(&members, replicas_per_slot),
         };
         let owners_of = |slot: Slot, owners: &mut Vec<NodeId>| {
             let nodes = &table[slot.index() * replicas_per_slot..][..replicas_per_slot];
             owners.extend(nodes.iter().map(|&node| ids[usize::from(node)]));
         };
         let digest = digest(&candidates, replicas);
-        Self::compress(candidates, replicas, digest, owners_of)
+        Self::from_owners_merging_ranges(candidates, replicas, digest, owners_of)
     }
 
     /// This placement with the nodes in `away` left out but not replaced, because they return soon.
@@ -96,7 +96,12 @@ impl Placement {
                 owners.extend(fallback.owners(slot));
             }
         };
-        Self::compress(self.candidates.clone(), self.replicas, self.digest, owners_of)
+        Self::from_owners_merging_ranges(
+            self.candidates.clone(),
+            self.replicas,
+            self.digest,
+            owners_of,
+        )
     }
 
     /// The same replicas, but a node in `avoided` leads a slot only if all of its owners are in
@@ -107,12 +112,17 @@ impl Placement {
             owners.extend(self.owners(slot).iter().filter(|owner| !avoided.contains(owner)));
             owners.extend(self.owners(slot).iter().filter(|owner| avoided.contains(owner)));
         };
-        Self::compress(self.candidates.clone(), self.replicas, self.digest, owners_of)
+        Self::from_owners_merging_ranges(
+            self.candidates.clone(),
+            self.replicas,
+            self.digest,
+            owners_of,
+        )
     }
 
     /// Merges runs of slots with equal owners into ranges: a few hundred ranges fit in the CPU
     /// cache, 16384 lists of ids would not. `owners_of` appends the owners of a slot to a list.
-    fn compress(
+    fn from_owners_merging_ranges(
         candidates: Vec<Candidate>,
         replicas: usize,
         digest: u64,
@@ -120,7 +130,7 @@ impl Placement {
     ) -> Self {
         let (mut range_by_slot, mut range_starts) =
             (Vec::with_capacity(usize::from(Slot::COUNT)), Vec::new());
-        let (mut owners, mut owner_ends) = (Vec::new(), Vec::new());
+        let (mut owners, mut owners_end_by_range) = (Vec::new(), Vec::new());
         let (mut before, mut now) = (Vec::new(), Vec::new());
         for slot in Slot::all() {
             now.clear();
@@ -128,12 +138,20 @@ impl Placement {
             if range_starts.is_empty() || now != before {
                 range_starts.push(slot);
                 owners.extend(&now);
-                owner_ends.push(owners.len() as u32);
+                owners_end_by_range.push(owners.len() as u32);
                 before.clone_from(&now);
             }
             range_by_slot.push((range_starts.len() - 1) as u16);
         }
-        Self { candidates, replicas, digest, range_by_slot, range_starts, owners, owner_ends }
+        Self {
+            candidates,
+            replicas,
+            digest,
+            range_by_slot,
+            range_starts,
+            owners,
+            owners_end_by_range,
+        }
     }
 
     /// The `min(replicas, nodes)` distinct nodes that should hold `slot`. The first should lead it.
@@ -183,8 +201,8 @@ impl Placement {
     }
 
     fn owners_of_range(&self, range: usize) -> &[NodeId] {
-        let start = if range == 0 { 0 } else { self.owner_ends[range - 1] };
-        &self.owners[start as usize..self.owner_ends[range] as usize]
+        let start = if range == 0 { 0 } else { self.owners_end_by_range[range - 1] };
+        &self.owners[start as usize..self.owners_end_by_range[range] as usize]
     }
 }
 

@@ -4,7 +4,7 @@ use piccolo_schema::ids::Slot;
 
 /// A node's cap as a ratio to its share: 1.10. A lower cap balances better but migrates more when
 /// members change (1.05 migrates up to 1.70 x the ideal share).
-pub(crate) const CAP_RATIO: (u128, u128) = (11, 10);
+pub(crate) const CAP_TO_FAIR_SHARE_RATIO: (u128, u128) = (11, 10);
 
 /// The parts of a node that determine its share.
 #[derive(Clone, Copy, Debug)]
@@ -17,8 +17,12 @@ pub(crate) struct WeightedNode {
 
 /// The most slots that each node may be the primary of: ceil(1.10 x its share by weight).
 pub(crate) fn primary_caps(nodes: &[WeightedNode]) -> Vec<u64> {
-    let parts: Vec<_> = nodes.iter().map(|node| WeightedPart::of(node.weight, 0, SLOTS)).collect();
-    divide_by_weight(Share::whole(SLOTS), &parts).into_iter().map(Share::cap).collect()
+    let parts: Vec<_> =
+        nodes.iter().map(|node| WeightedZoneOrNode::of(node.weight, 0, SLOT_COUNT)).collect();
+    divide_by_weight(FractionalSlotShare::from_slot_count(SLOT_COUNT), &parts)
+        .into_iter()
+        .map(FractionalSlotShare::slot_cap)
+        .collect()
 }
 
 /// The most slots that each node may hold a replica of: ceil(1.10 x its share). Each slot has
@@ -28,59 +32,64 @@ pub(crate) fn primary_caps(nodes: &[WeightedNode]) -> Vec<u64> {
 /// replica of each slot if there are as many zones as replicas, and at least one if there are
 /// fewer.
 pub(crate) fn replica_caps(nodes: &[WeightedNode], zones: usize, replicas: usize) -> Vec<u64> {
-    let total = Share::whole(SLOTS * replicas as u64);
+    let total = FractionalSlotShare::from_slot_count(SLOT_COUNT * replicas as u64);
     let of_zone = |zone| nodes.iter().filter(move |node| node.zone == zone);
-    let low = if zones <= replicas { SLOTS } else { 0 };
+    let low = if zones <= replicas { SLOT_COUNT } else { 0 };
     let repeats_max = replicas.saturating_sub(zones) + 1;
     let parts: Vec<_> = (0..zones)
         .map(|zone| {
             let weight = of_zone(zone).map(|node| node.weight).sum();
-            WeightedPart::of(weight, low, SLOTS * of_zone(zone).count().min(repeats_max) as u64)
+            WeightedZoneOrNode::of(
+                weight,
+                low,
+                SLOT_COUNT * of_zone(zone).count().min(repeats_max) as u64,
+            )
         })
         .collect();
     let mut caps = vec![0; nodes.len()];
     for (zone, share) in divide_by_weight(total, &parts).into_iter().enumerate() {
         let parts: Vec<_> =
-            of_zone(zone).map(|node| WeightedPart::of(node.weight, 0, SLOTS)).collect();
+            of_zone(zone).map(|node| WeightedZoneOrNode::of(node.weight, 0, SLOT_COUNT)).collect();
         let zone_nodes = (0..nodes.len()).filter(|&node| nodes[node].zone == zone);
         for (node, share) in zone_nodes.zip(divide_by_weight(share, &parts)) {
-            caps[node] = share.cap();
+            caps[node] = share.slot_cap();
         }
     }
     caps
 }
 
-const SLOTS: u64 = Slot::COUNT as u64;
+const SLOT_COUNT: u64 = Slot::COUNT as u64;
 
 /// An exact number of slots, as a fraction. With floating point, a difference of one bit between
 /// two builds would make them disagree about the ring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Share {
-    slots: u128,
+struct FractionalSlotShare {
+    slots_numerator: u128,
     denominator: u128,
 }
 
-impl Share {
-    fn whole(slots: u64) -> Self {
-        Self { slots: u128::from(slots), denominator: 1 }
+impl FractionalSlotShare {
+    fn from_slot_count(slots: u64) -> Self {
+        Self { slots_numerator: u128::from(slots), denominator: 1 }
     }
 
     /// ceil(1.10 x the share), and never more than there are slots.
-    fn cap(self) -> u64 {
-        (self.slots * CAP_RATIO.0).div_ceil(self.denominator * CAP_RATIO.1).min(u128::from(SLOTS))
-            as u64
+    fn slot_cap(self) -> u64 {
+        (self.slots_numerator * CAP_TO_FAIR_SHARE_RATIO.0)
+            .div_ceil(self.denominator * CAP_TO_FAIR_SHARE_RATIO.1)
+            .min(u128::from(SLOT_COUNT)) as u64
     }
 }
 
 /// A zone or node in a division by weight. It gets `slots_min ..= slots_max` slots.
 #[derive(Clone, Copy, Debug)]
-struct WeightedPart {
+struct WeightedZoneOrNode {
     weight: u128,
     slots_min: u128,
     slots_max: u128,
 }
 
-impl WeightedPart {
+impl WeightedZoneOrNode {
     fn of(weight: u64, slots_min: u64, slots_max: u64) -> Self {
         Self {
             weight: u128::from(weight),
@@ -96,27 +105,30 @@ impl WeightedPart {
 /// A part that would leave its bounds is clamped, and the rest is divided again. Each round clamps
 /// only the side with the larger total error, since parts on the other side may return within
 /// bounds.
-fn divide_by_weight(total: Share, parts: &[WeightedPart]) -> Vec<Share> {
+fn divide_by_weight(
+    total: FractionalSlotShare,
+    parts: &[WeightedZoneOrNode],
+) -> Vec<FractionalSlotShare> {
     let mut clamped: Vec<Option<u128>> = vec![None; parts.len()];
     loop {
         let taken: u128 = clamped.iter().flatten().sum();
-        let slots = total.slots - taken * total.denominator;
+        let slots = total.slots_numerator - taken * total.denominator;
         let free = || parts.iter().zip(&clamped).filter(|(_, clamped)| clamped.is_none());
         let weights: u128 = free().map(|(part, _)| part.weight).sum();
         // Everything below is in units of 1/of.
         let denominator = total.denominator * weights;
-        let over = |part: &WeightedPart| {
+        let over = |part: &WeightedZoneOrNode| {
             (slots * part.weight).saturating_sub(part.slots_max * denominator)
         };
-        let under = |part: &WeightedPart| {
+        let under = |part: &WeightedZoneOrNode| {
             (part.slots_min * denominator).saturating_sub(slots * part.weight)
         };
         let over_sum: u128 = free().map(|(part, _)| over(part)).sum();
         let under_sum: u128 = free().map(|(part, _)| under(part)).sum();
         if over_sum == 0 && under_sum == 0 {
-            let share = |(part, clamped): (&WeightedPart, &Option<u128>)| match *clamped {
-                Some(slots) => Share { slots, denominator: 1 },
-                None => Share { slots: slots * part.weight, denominator },
+            let share = |(part, clamped): (&WeightedZoneOrNode, &Option<u128>)| match *clamped {
+                Some(slots_numerator) => FractionalSlotShare { slots_numerator, denominator: 1 },
+                None => FractionalSlotShare { slots_numerator: slots * part.weight, denominator },
             };
             return parts.iter().zip(&clamped).map(share).collect();
         }
@@ -176,11 +188,14 @@ mod tests {
 
     #[test]
     fn a_division_gives_out_the_total() {
-        let parts =
-            [WeightedPart::of(5, 0, 4), WeightedPart::of(1, 9, 9), WeightedPart::of(4, 0, 100)];
-        let shares = divide_by_weight(Share::whole(20), &parts);
-        let whole = |slots| Share { slots, denominator: 1 };
+        let parts = [
+            WeightedZoneOrNode::of(5, 0, 4),
+            WeightedZoneOrNode::of(1, 9, 9),
+            WeightedZoneOrNode::of(4, 0, 100),
+        ];
+        let shares = divide_by_weight(FractionalSlotShare::from_slot_count(20), &parts);
+        let whole = |slots_numerator| FractionalSlotShare { slots_numerator, denominator: 1 };
         assert_eq!(shares[..2], [whole(4), whole(9)]);
-        assert_eq!(shares[2].slots, 7 * shares[2].denominator);
+        assert_eq!(shares[2].slots_numerator, 7 * shares[2].denominator);
     }
 }

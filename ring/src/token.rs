@@ -45,8 +45,10 @@ impl Ring {
     fn of(mut sorted_tokens: Vec<Token>) -> Self {
         sorted_tokens.sort_unstable_by_key(|token| (token.position, token.node));
         sorted_tokens.dedup_by_key(|token| token.position);
-        let entry =
-            |(index, token): (usize, &Token)| LookupEntry { position: token.position, index };
+        let entry = |(token_index, token): (usize, &Token)| LookupEntry {
+            position: token.position,
+            token_index,
+        };
         let mut lookup = HashRing::with_hasher(BuildIdentityHasher);
         // One sort for all; `add` sorts for each.
         lookup.batch_add(sorted_tokens.iter().enumerate().map(entry).collect());
@@ -54,8 +56,8 @@ impl Ring {
     }
 
     /// The nodes of all tokens, once around the ring, from the first token at or after `position`.
-    pub(crate) fn walk(&self, position: u64) -> impl Iterator<Item = u16> + Clone {
-        let start = self.lookup.get(&position).map_or(0, |entry| entry.index);
+    pub(crate) fn nodes_clockwise_from(&self, position: u64) -> impl Iterator<Item = u16> + Clone {
+        let start = self.lookup.get(&position).map_or(0, |entry| entry.token_index);
         let (before, from) = self.sorted_tokens.split_at(start);
         from.iter().chain(before).map(|token| token.node)
     }
@@ -66,7 +68,7 @@ impl Ring {
 #[derive(Clone, Copy, Debug)]
 struct LookupEntry {
     position: u64,
-    index: usize,
+    token_index: usize,
 }
 
 /// Hashes only the position, exactly as `u64` does, because lookups are by a `u64`.
@@ -123,7 +125,7 @@ mod tests {
     #[test]
     fn every_unit_of_weight_is_as_many_tokens() {
         let ring = Ring::new([("a", 1), ("b", 3), ("c", 0)].into_iter());
-        let count = |node| ring.walk(0).filter(|&of| of == node).count();
+        let count = |node| ring.nodes_clockwise_from(0).filter(|&of| of == node).count();
         assert_eq!((count(0), count(1), count(2)), (64, 192, 0));
     }
 
@@ -131,20 +133,20 @@ mod tests {
     fn a_walk_begins_at_the_next_token_and_goes_round() {
         let at = |position, node| Token { position, node };
         let ring = Ring::of(vec![at(30, 2), at(10, 0), at(u64::MAX, 3), at(20, 1)]);
-        let walk = |position| ring.walk(position).collect::<Vec<u16>>();
+        let walk = |position| ring.nodes_clockwise_from(position).collect::<Vec<u16>>();
         assert_eq!(walk(0), [0, 1, 2, 3]);
         assert_eq!(walk(10), [0, 1, 2, 3]);
         assert_eq!(walk(11), [1, 2, 3, 0]);
         assert_eq!(walk(u64::MAX), [3, 0, 1, 2]);
         let ring = Ring::of(vec![at(10, 0), at(20, 1)]);
-        assert!(ring.walk(21).eq([0, 1]));
+        assert!(ring.nodes_clockwise_from(21).eq([0, 1]));
     }
 
     #[test]
     fn equal_tokens_go_to_the_member_that_sorts_first() {
         let at = |position, node| Token { position, node };
         for tokens in [[at(5, 1), at(5, 0), at(9, 1)], [at(9, 1), at(5, 0), at(5, 1)]] {
-            assert!(Ring::of(tokens.to_vec()).walk(0).eq([0, 1]));
+            assert!(Ring::of(tokens.to_vec()).nodes_clockwise_from(0).eq([0, 1]));
         }
     }
 }

@@ -26,7 +26,9 @@ impl Arena {
     /// Returns the bytes of `slice` as an owned value.
     pub fn keep(&mut self, slice: &[u8]) -> Bytes {
         if slice.len() > SLICE_BYTES_MAX {
-            return self.share_from_source(slice).unwrap_or_else(|| Bytes::copy_from_slice(slice));
+            return self
+                .slice_source_without_copy(slice)
+                .unwrap_or_else(|| Bytes::copy_from_slice(slice));
         }
         if self.chunk.capacity() < slice.len() {
             self.chunk.reserve(CHUNK_BYTES);
@@ -35,7 +37,7 @@ impl Arena {
         self.chunk.split().freeze()
     }
 
-    fn share_from_source(&self, slice: &[u8]) -> Option<Bytes> {
+    fn slice_source_without_copy(&self, slice: &[u8]) -> Option<Bytes> {
         let source = self.source.as_ref()?;
         let is_in_source = source.as_ptr_range().contains(&slice.as_ptr());
         (is_in_source && source.len() <= slice.len() + slice.len() / 16)

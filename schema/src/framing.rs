@@ -69,11 +69,11 @@ fn read_u32(buffer: &[u8], at: usize) -> Option<u32> {
 pub fn open(frame: &[u8]) -> capnp::Result<capnp::message::Reader<BufferSegments<&[u8]>>> {
     // Every word may be read four times, because lists are traversed more than once. Zero-sized
     // elements count as one word each, so a short frame cannot announce millions of them.
-    open_within(frame, 4 * frame.len() / WORD_BYTES + 64)
+    open_with_traversal_limit(frame, 4 * frame.len() / WORD_BYTES + 64)
 }
 
 /// Opens one whole frame with a traversal limit of `words`. A word that is read twice counts twice.
-pub(crate) fn open_within(
+pub(crate) fn open_with_traversal_limit(
     frame: &[u8],
     words: usize,
 ) -> capnp::Result<capnp::message::Reader<BufferSegments<&[u8]>>> {

@@ -18,7 +18,7 @@ impl NodeId {
     pub const NONE: Self = Self(0);
 
     /// The bits that tell which process used the data directory before. The rest stay random.
-    const PREDECESSOR_BITS: u128 = (u32::MAX as u128) << 64;
+    const PREDECESSOR_NODE_ID_MASK: u128 = (u32::MAX as u128) << 64;
 
     /// Whether this names a node at all.
     pub const fn is_some(self) -> bool {
@@ -28,7 +28,10 @@ impl NodeId {
     /// This random id, changed so that it [follows](Self::follows) `predecessor`.
     #[must_use]
     pub const fn following(self, predecessor: Self) -> Self {
-        Self(self.0 & !Self::PREDECESSOR_BITS | (predecessor.0 << 32) & Self::PREDECESSOR_BITS)
+        Self(
+            self.0 & !Self::PREDECESSOR_NODE_ID_MASK
+                | (predecessor.0 << 32) & Self::PREDECESSOR_NODE_ID_MASK,
+        )
     }
 
     /// Whether `predecessor` was the last process to start on the data directory of this one.
@@ -167,7 +170,7 @@ pub struct Version {
 const YEAR_2026: UnixMillis = UnixMillis(1_767_225_600_000);
 
 /// Origins wrap around after this many milliseconds: 69 years.
-const ORIGIN_WRAP_MILLIS: u64 = 1 << 41;
+const VERSION_ORIGIN_WRAP_MILLIS: u64 = 1 << 41;
 
 /// Milliseconds after which the origin is in the next term.
 const ORIGIN_MILLIS_PER_TERM: u64 = 1 << 19;
@@ -184,7 +187,7 @@ impl Version {
     /// and so are most sequence numbers.
     pub const fn origin(wall: UnixMillis) -> Self {
         let since = if wall.0 < YEAR_2026.0 { wall.0 } else { wall.0 - YEAR_2026.0 };
-        let term = Term((since % ORIGIN_WRAP_MILLIS / ORIGIN_MILLIS_PER_TERM) as u32 + 1);
+        let term = Term((since % VERSION_ORIGIN_WRAP_MILLIS / ORIGIN_MILLIS_PER_TERM) as u32 + 1);
         Self { term, seq: (since % ORIGIN_MILLIS_PER_TERM) << 17 }
     }
 

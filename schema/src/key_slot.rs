@@ -30,14 +30,14 @@ pub fn hashtag(key: &[u8]) -> &[u8] {
 /// that out in a tenth of the instructions that `contains` takes.
 #[inline]
 fn has_open_brace(key: &[u8]) -> bool {
-    const ONES: u64 = u64::from_ne_bytes([1; 8]);
-    const BRACES: u64 = u64::from_ne_bytes([b'{'; 8]);
+    const ONE_IN_EACH_BYTE: u64 = u64::from_ne_bytes([1; 8]);
+    const BRACE_IN_EACH_BYTE: u64 = u64::from_ne_bytes([b'{'; 8]);
     let (Some(first), Some(last)) = (key.first_chunk(), key.last_chunk()) else {
         return key.contains(&b'{');
     };
     // Sets the top bit of the lowest zero byte of `word`. Other bits are set only if there is one.
-    let zeros = |word: u64| word.wrapping_sub(ONES) & !word & (ONES << 7);
-    let braces = |word: &[u8; 8]| zeros(u64::from_ne_bytes(*word) ^ BRACES);
+    let zeros = |word: u64| word.wrapping_sub(ONE_IN_EACH_BYTE) & !word & (ONE_IN_EACH_BYTE << 7);
+    let braces = |word: &[u8; 8]| zeros(u64::from_ne_bytes(*word) ^ BRACE_IN_EACH_BYTE);
     braces(first) | braces(last) != 0
         || key.len() > 16 && key[8..].as_chunks().0.iter().any(|word| braces(word) != 0)
 }
@@ -81,7 +81,7 @@ const fn tables() -> [[u16; 256]; CRC_BYTES_PER_STEP] {
         let mut crc = (byte as u16) << 8;
         let mut zeros = 0;
         while zeros < CRC_BYTES_PER_STEP {
-            crc = shift_byte(crc);
+            crc = advance_crc_by_zero_byte(crc);
             tables[zeros][byte] = crc;
             zeros += 1;
         }
@@ -91,7 +91,7 @@ const fn tables() -> [[u16; 256]; CRC_BYTES_PER_STEP] {
 }
 
 /// Eight steps of the division by the polynomial, bit by bit.
-const fn shift_byte(mut crc: u16) -> u16 {
+const fn advance_crc_by_zero_byte(mut crc: u16) -> u16 {
     let mut bit = 0;
     while bit < 8 {
         crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };

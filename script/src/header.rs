@@ -1,7 +1,7 @@
 //! The shebang line of a script (`#!lua flags=...`).
 
 /// Allows scripts on other keys to run concurrently, which scripts on other shards do anyway.
-const UPSTASH_FLAG: &str = "allow-key-locking";
+const IGNORED_UPSTASH_FLAG: &str = "allow-key-locking";
 
 /// The flags that a script declares in its shebang.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -16,7 +16,7 @@ pub struct Header {
 
 impl Header {
     /// Splits a script into its header and its code. Line numbers are preserved.
-    pub(crate) fn split(text: &[u8]) -> Result<(Self, &[u8]), String> {
+    pub(crate) fn parse_shebang(text: &[u8]) -> Result<(Self, &[u8]), String> {
         if !text.starts_with(b"#!") {
             return Ok((Self::default(), text));
         }
@@ -34,7 +34,10 @@ impl Header {
                 match flag {
                     "no-writes" => header.only_reads = true,
                     "allow-oom" => header.ignores_memory = true,
-                    "allow-stale" | "no-cluster" | "allow-cross-slot-keys" | UPSTASH_FLAG => {}
+                    "allow-stale"
+                    | "no-cluster"
+                    | "allow-cross-slot-keys"
+                    | IGNORED_UPSTASH_FLAG => {}
                     _ => return Err(format!("ERR Unexpected flag in script shebang: {flag}")),
                 }
             }

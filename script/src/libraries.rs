@@ -13,14 +13,14 @@ pub use base::TEXT_BYTES_MAX;
 pub(crate) use base::compile;
 
 use crate::luau::{Embedder, RegistryRef, Stack, State, Value};
-use crate::run::{NativeError, Run};
+use crate::run::{NativeError, ScriptRun};
 use adapters::ADAPTERS;
 use arguments::ResultCount;
 
-type Function = fn(&mut Stack, &mut Run<'_>) -> ResultCount;
+type NativeFunction = fn(&mut Stack, &mut ScriptRun<'_>) -> ResultCount;
 
 /// Every native function, by its path in Lua. The first is the error handler.
-const FUNCTIONS: &[(&str, Function)] = &[
+const NATIVE_FUNCTIONS: &[(&str, NativeFunction)] = &[
     ("", base::record_error_line),
     ("_G.loadstring", base::loadstring),
     ("_G.collectgarbage", base::collectgarbage),
@@ -37,18 +37,22 @@ const FUNCTIONS: &[(&str, Function)] = &[
     ("redis.acl_check_cmd", redis::acl_check_cmd),
     ("cjson.encode", cjson::encode),
     ("cjson.decode", cjson::decode),
-    ("cjson.encode_sparse_array", cjson::sparse_array),
-    ("cjson.encode_max_depth", |stack, run| cjson::depth(stack, &mut run.json.encode_depth)),
-    ("cjson.decode_max_depth", |stack, run| cjson::depth(stack, &mut run.json.decode_depth)),
-    ("cjson.encode_number_precision", cjson::precision),
+    ("cjson.encode_sparse_array", cjson::configure_sparse_arrays),
+    ("cjson.encode_max_depth", |stack, run| {
+        cjson::configure_max_depth(stack, &mut run.cjson_settings.encode_depth_max)
+    }),
+    ("cjson.decode_max_depth", |stack, run| {
+        cjson::configure_max_depth(stack, &mut run.cjson_settings.decode_depth_max)
+    }),
+    ("cjson.encode_number_precision", cjson::configure_number_precision),
     ("cjson.encode_keep_buffer", |stack, run| {
-        cjson::switch_setting(stack, &mut run.json.keeps_buffer)
+        cjson::configure_on_off_setting(stack, &mut run.cjson_settings.ignored_encode_keep_buffer)
     }),
     ("cjson.encode_invalid_numbers", |stack, run| {
-        cjson::switch_setting(stack, &mut run.json.encode_invalid_numbers)
+        cjson::configure_on_off_setting(stack, &mut run.cjson_settings.encode_invalid_numbers)
     }),
     ("cjson.decode_invalid_numbers", |stack, run| {
-        cjson::switch_setting(stack, &mut run.json.decode_invalid_numbers)
+        cjson::configure_on_off_setting(stack, &mut run.cjson_settings.decode_invalid_numbers)
     }),
     ("prelude.swap_json_settings", cjson::swap_settings),
     ("cmsgpack.pack", cmsgpack::pack),
@@ -58,12 +62,12 @@ const FUNCTIONS: &[(&str, Function)] = &[
     ("struct.pack", structs::pack),
     ("struct.unpack", structs::unpack),
     ("struct.size", structs::size),
-    ("bit.tobit", |stack, _| bit::map(stack, |bits| bits)),
-    ("bit.bnot", |stack, _| bit::map(stack, |bits| !bits)),
-    ("bit.bswap", |stack, _| bit::map(stack, u32::swap_bytes)),
-    ("bit.band", |stack, _| bit::fold(stack, |all, bits| all & bits)),
-    ("bit.bor", |stack, _| bit::fold(stack, |all, bits| all | bits)),
-    ("bit.bxor", |stack, _| bit::fold(stack, |all, bits| all ^ bits)),
+    ("bit.tobit", |stack, _| bit::apply_unary_op(stack, |bits| bits)),
+    ("bit.bnot", |stack, _| bit::apply_unary_op(stack, |bits| !bits)),
+    ("bit.bswap", |stack, _| bit::apply_unary_op(stack, u32::swap_bytes)),
+    ("bit.band", |stack, _| bit::fold_arguments(stack, |all, bits| all & bits)),
+    ("bit.bor", |stack, _| bit::fold_arguments(stack, |all, bits| all | bits)),
+    ("bit.bxor", |stack, _| bit::fold_arguments(stack, |all, bits| all ^ bits)),
     ("bit.lshift", |stack, _| bit::shift(stack, u32::wrapping_shl)),
     ("bit.rshift", |stack, _| bit::shift(stack, u32::wrapping_shr)),
     ("bit.arshift", |stack, _| bit::shift(stack, |bits, by| (bits as i32).wrapping_shr(by) as u32)),
@@ -74,28 +78,32 @@ const FUNCTIONS: &[(&str, Function)] = &[
 
 /// Installs the globals in a new state, and makes them read-only. Returns the error handler.
 pub(crate) fn install(state: &mut State) -> RegistryRef {
-    crate::reply::push_tagged(state.stack(), "cjson.null", Value::Null);
-    for (number, (path, _)) in FUNCTIONS.iter().enumerate().skip(1) {
+    crate::reply::push_single_field_table(state.stack(), "cjson.null", Value::Null);
+    for (number, (path, _)) in NATIVE_FUNCTIONS.iter().enumerate().skip(1) {
         state.stack().push(Value::Text(path.as_bytes()));
-        state.push_function(number);
+        state.push_native_function(number);
         state.stack().raw_set();
     }
     state.stack().set_global(c"natives");
-    for (number, (library, name, _)) in (FUNCTIONS.len()..).zip(ADAPTERS) {
+    for (number, (library, name, _)) in (NATIVE_FUNCTIONS.len()..).zip(ADAPTERS) {
         state.wrap_with_adapter(library, name, number);
     }
-    state.push_function(0);
-    let compiled = state.stack().push_code(None, include_bytes!("libraries/prelude.lua"), true);
+    state.push_native_function(0);
+    let compiled = state.stack().compile_and_push_function(
+        None,
+        include_bytes!("libraries/prelude.lua"),
+        true,
+    );
     assert!(compiled.is_ok() && state.call(None), "the prelude fails: {compiled:?}");
-    state.freeze();
+    state.make_globals_read_only();
     state.stack().truncate(1);
     state.stack().pop_into_registry()
 }
 
-impl Embedder for Run<'_> {
+impl Embedder for ScriptRun<'_> {
     fn call(&mut self, function: usize, stack: &mut Stack) -> Option<usize> {
-        let Some(&(path, function)) = FUNCTIONS.get(function) else {
-            let (.., adapt) = ADAPTERS[function - FUNCTIONS.len()];
+        let Some(&(path, function)) = NATIVE_FUNCTIONS.get(function) else {
+            let (.., adapt) = ADAPTERS[function - NATIVE_FUNCTIONS.len()];
             return adapt(stack, self)
                 .map(|()| 0)
                 .map_err(|error| push_error(stack, "", error))

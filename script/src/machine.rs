@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use crate::header::Header;
 use crate::libraries;
 use crate::luau::{MEMORY_BYTES_MAX, RegistryRef, Stack, State, Value};
-use crate::number::format_g;
+use crate::number::format_like_printf_g;
 use crate::reply::{ReplyWriter, write_line};
-use crate::run::{Host, OUT_OF_MEMORY, Run};
+use crate::run::{Host, OUT_OF_MEMORY, ScriptRun};
 
 pub use crate::libraries::TEXT_BYTES_MAX;
 
@@ -26,7 +26,7 @@ const SCRIPT_OVERHEAD_BYTES: usize = 512;
 /// the VM is recreated.
 const LEFTOVER_HEAP_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
 /// The stack index of a run's result, above the error handler.
-const RESULT_INDEX: usize = 2;
+const RESULT_STACK_INDEX: usize = 2;
 
 /// Runs the scripts of one thread, one at a time.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub struct Machine {
     state: State,
     error_handler: RegistryRef,
     compiled: BTreeMap<Box<[u8]>, (RegistryRef, Header)>,
-    compiled_bytes: usize,
+    cached_script_bytes: usize,
     random_state: u64,
 }
 
@@ -68,14 +68,14 @@ impl Machine {
             state,
             error_handler,
             compiled: BTreeMap::new(),
-            compiled_bytes: 0,
+            cached_script_bytes: 0,
             random_state: seed,
         }
     }
 
     /// Bytes that the VM has allocated.
     pub fn bytes(&self) -> usize {
-        self.state.bytes()
+        self.state.allocated_bytes()
     }
 
     /// Compiles a script, unless it is cached.
@@ -90,8 +90,8 @@ impl Machine {
     }
 
     fn compile(&mut self, text: &[u8]) -> Result<(RegistryRef, Header), String> {
-        let (header, code) = Header::split(text)?;
-        if self.compiled_bytes > CACHE_BYTES_MAX || self.bytes() > LEFTOVER_HEAP_BYTES_MAX {
+        let (header, code) = Header::parse_shebang(text)?;
+        if self.cached_script_bytes > CACHE_BYTES_MAX || self.bytes() > LEFTOVER_HEAP_BYTES_MAX {
             *self = Self::new(self.random_state);
         }
         // Luau binds a global's current value when it loads the code, unless the value is nil.
@@ -103,7 +103,7 @@ impl Machine {
             .map_err(|why| format!("ERR Error compiling script (new function): {why}"))?;
         let compiled = (self.state.stack().pop_into_registry(), header);
         self.compiled.insert(text.into(), compiled);
-        self.compiled_bytes += text.len() + SCRIPT_OVERHEAD_BYTES;
+        self.cached_script_bytes += text.len() + SCRIPT_OVERHEAD_BYTES;
         Ok(compiled)
     }
 }
@@ -132,7 +132,7 @@ impl Script<'_> {
 
     fn call_and_reply(self, host: &mut dyn Host, resp3: bool, out: &mut Vec<u8>) -> bool {
         let Machine { state, error_handler, random_state, .. } = self.machine;
-        let (mut run, start) = (Run::new(host, random_state), out.len());
+        let (mut run, start) = (ScriptRun::new(host, random_state), out.len());
         state.stack().push_from_registry(*error_handler);
         state.stack().push_from_registry(self.function);
         let returned = state.call(Some(&mut run));
@@ -141,7 +141,9 @@ impl Script<'_> {
         }
         let stack = state.stack();
         let has_failed = !returned
-            || (ReplyWriter { run: &mut run, resp3, out }).value(stack, RESULT_INDEX, 0).is_err();
+            || (ReplyWriter { run: &mut run, resp3, out })
+                .write_value(stack, RESULT_STACK_INDEX, 0)
+                .is_err();
         let is_aborted = has_failed && run.abort_reason.is_some();
         if has_failed {
             let mut error = run.abort_reason.map_or_else(|| error_text(stack), String::into_bytes);
@@ -152,7 +154,7 @@ impl Script<'_> {
             write_line(b'-', &error, out);
         }
         stack.truncate(0);
-        if state.bytes() > LEFTOVER_HEAP_BYTES_MAX {
+        if state.allocated_bytes() > LEFTOVER_HEAP_BYTES_MAX {
             *self.machine = Machine::new(*random_state);
         }
         is_aborted
@@ -161,8 +163,8 @@ impl Script<'_> {
 
 /// Formats the value that a script raised as an error reply.
 fn error_text(stack: &mut Stack) -> Vec<u8> {
-    let text = match stack.at(RESULT_INDEX) {
-        Value::Table => match stack.push_field(RESULT_INDEX, c"err") {
+    let text = match stack.at(RESULT_STACK_INDEX) {
+        Value::Table => match stack.push_table_field(RESULT_STACK_INDEX, c"err") {
             Value::Text(text) => return text.to_vec(),
             _ => "unknown error".to_owned(),
         },
@@ -173,7 +175,7 @@ fn error_text(stack: &mut Stack) -> Vec<u8> {
             }
             None => return [b"ERR ", text].concat(),
         },
-        Value::Number(number) => format_g(number, 14),
+        Value::Number(number) => format_like_printf_g(number, 14),
         Value::Boolean(boolean) => boolean.to_string(),
         other => other.type_name().to_owned(),
     };

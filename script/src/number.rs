@@ -12,7 +12,7 @@ pub(crate) fn exact_integer(number: f64) -> Option<i64> {
 }
 
 /// Formats like `%g` with a precision of `digits`, 1 to 17.
-pub(crate) fn format_g(number: f64, digits: usize) -> String {
+pub(crate) fn format_like_printf_g(number: f64, digits: usize) -> String {
     let sign = if number.is_sign_negative() { "-" } else { "" };
     let magnitude = number.abs();
     if let Some(integer) =

@@ -7,10 +7,10 @@ use piccolo_resp::double::Shortest;
 
 use crate::luau::{HEAP_BYTES_MAX, Stack, Value};
 use crate::number::{parse_leading_number, truncated};
-use crate::run::{DEPTH_MAX, NativeError, Run};
+use crate::run::{NativeError, ScriptRun, TABLE_NESTING_DEPTH_MAX};
 
 /// Pushes a table with one field.
-pub(crate) fn push_tagged(stack: &mut Stack, tag: &str, value: Value<'_>) {
+pub(crate) fn push_single_field_table(stack: &mut Stack, tag: &str, value: Value<'_>) {
     for part in [Value::Table, Value::Text(tag.as_bytes()), value] {
         stack.push(part);
     }
@@ -24,9 +24,11 @@ pub(crate) fn push_reply<'a>(stack: &mut Stack, reply: &'a [u8]) -> Option<&'a [
     let (line, mut rest) = (reply.get(1..end)?, reply.get(end + 2..)?);
     let integer = || std::str::from_utf8(line).ok()?.parse::<i64>().ok();
     match reply[0] {
-        b'+' => push_tagged(stack, "ok", Value::Text(line)),
-        b'-' => push_tagged(stack, "err", Value::Text(line)),
-        b',' => push_tagged(stack, "double", Value::Number(parse_leading_number(line)?.0)),
+        b'+' => push_single_field_table(stack, "ok", Value::Text(line)),
+        b'-' => push_single_field_table(stack, "err", Value::Text(line)),
+        b',' => {
+            push_single_field_table(stack, "double", Value::Number(parse_leading_number(line)?.0));
+        }
         b':' => stack.push(Value::Number(integer()? as f64)),
         b'#' => stack.push(Value::Boolean(line == b"t")),
         b'$' | b'*' if line == b"-1" => stack.push(Value::Boolean(false)),
@@ -59,7 +61,7 @@ pub(crate) fn push_reply<'a>(stack: &mut Stack, reply: &'a [u8]) -> Option<&'a [
 fn push_verbatim(stack: &mut Stack, format: &[u8], text: &[u8]) {
     stack.push(Value::Table);
     stack.push(Value::Text(b"verbatim_string"));
-    push_tagged(stack, "format", Value::Text(format));
+    push_single_field_table(stack, "format", Value::Text(format));
     stack.push(Value::Text(b"string"));
     stack.push(Value::Text(text));
     stack.raw_set();
@@ -103,14 +105,14 @@ const REPLY_TYPE_FIELDS: [&CStr; 7] =
 
 /// Writes a script's result as RESP.
 pub(crate) struct ReplyWriter<'a, 'r> {
-    pub(crate) run: &'a mut Run<'r>,
+    pub(crate) run: &'a mut ScriptRun<'r>,
     /// Whether the client uses RESP3.
     pub(crate) resp3: bool,
     pub(crate) out: &'a mut Vec<u8>,
 }
 
 impl ReplyWriter<'_, '_> {
-    pub(crate) fn value(
+    pub(crate) fn write_value(
         &mut self,
         stack: &mut Stack,
         index: usize,
@@ -126,12 +128,12 @@ impl ReplyWriter<'_, '_> {
             Value::Boolean(boolean) if boolean || self.run.resp3 => {
                 self.write_header(b':', boolean.into());
             }
-            Value::Table if depth >= DEPTH_MAX => {
+            Value::Table if depth >= TABLE_NESTING_DEPTH_MAX => {
                 write_line(b'-', b"ERR reached lua stack limit", self.out);
             }
             Value::Table => {
                 let top = stack.top_index();
-                self.table(stack, index, depth + 1)?;
+                self.write_table(stack, index, depth + 1)?;
                 stack.truncate(top);
             }
             _ if self.resp3 => write_line(b'_', b"", self.out),
@@ -140,17 +142,22 @@ impl ReplyWriter<'_, '_> {
         Ok(())
     }
 
-    fn table(&mut self, stack: &mut Stack, table: usize, depth: usize) -> Result<(), NativeError> {
+    fn write_table(
+        &mut self,
+        stack: &mut Stack,
+        table: usize,
+        depth: usize,
+    ) -> Result<(), NativeError> {
         let top = stack.top_index();
         for tag in REPLY_TYPE_FIELDS {
-            let is_there = stack.push_field(table, tag) != Value::Nil;
-            if is_there && self.write_tagged(stack, tag.to_bytes(), depth)? {
+            let is_there = stack.push_table_field(table, tag) != Value::Nil;
+            if is_there && self.try_write_as_tagged_type(stack, tag.to_bytes(), depth)? {
                 return Ok(());
             }
             stack.truncate(top);
         }
         let mut items = 0;
-        while stack.push_item(table, items + 1) != Value::Nil {
+        while stack.push_table_element(table, items + 1) != Value::Nil {
             self.run.check_limits(stack, 0)?;
             stack.truncate(top);
             items += 1;
@@ -158,14 +165,14 @@ impl ReplyWriter<'_, '_> {
         self.write_header(b'*', items as i64);
         (1..=items).try_for_each(|number| {
             stack.truncate(top);
-            stack.push_item(table, number);
-            self.value(stack, top + 1, depth)
+            stack.push_table_element(table, number);
+            self.write_value(stack, top + 1, depth)
         })
     }
 
     /// Writes the top value as the RESP type of its tag. Returns false if its Lua type does not
     /// match.
-    fn write_tagged(
+    fn try_write_as_tagged_type(
         &mut self,
         stack: &mut Stack,
         tag: &[u8],
@@ -177,16 +184,25 @@ impl ReplyWriter<'_, '_> {
                 write_line(b'-', &text[..text.len() - ends], self.out);
             }
             (b"ok", Value::Text(text)) => write_line(b'+', text, self.out),
-            (b"double", Value::Number(number)) => self.write_decimal(b',', &Shortest::of(number)),
-            (b"big_number", Value::Text(text)) => self.write_decimal(b'(', text),
-            (b"verbatim_string", Value::Table) => return Ok(self.verbatim(stack)),
-            (b"map" | b"set", Value::Table) => self.pairs(stack, tag == b"map", depth)?,
+            (b"double", Value::Number(number)) => {
+                self.write_double_or_big_number(b',', &Shortest::of(number));
+            }
+            (b"big_number", Value::Text(text)) => self.write_double_or_big_number(b'(', text),
+            (b"verbatim_string", Value::Table) => return Ok(self.try_write_verbatim_string(stack)),
+            (b"map" | b"set", Value::Table) => {
+                self.write_map_or_set(stack, tag == b"map", depth)?;
+            }
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    fn pairs(&mut self, stack: &mut Stack, is_map: bool, depth: usize) -> Result<(), NativeError> {
+    fn write_map_or_set(
+        &mut self,
+        stack: &mut Stack,
+        is_map: bool,
+        depth: usize,
+    ) -> Result<(), NativeError> {
         let (table, mut pairs, each) = (stack.top_index(), 0, 1 + usize::from(is_map));
         stack.for_pairs(table, |stack, _| {
             pairs += 1;
@@ -198,14 +214,14 @@ impl ReplyWriter<'_, '_> {
             (false, _) => self.write_header(b'*', pairs * each as i64),
         }
         stack.for_pairs(table, |stack, key| {
-            (key..key + each).try_for_each(|index| self.value(stack, index, depth))
+            (key..key + each).try_for_each(|index| self.write_value(stack, index, depth))
         })
     }
 
-    fn verbatim(&mut self, stack: &mut Stack) -> bool {
+    fn try_write_verbatim_string(&mut self, stack: &mut Stack) -> bool {
         let table = stack.top_index();
-        stack.push_field(table, c"format");
-        stack.push_field(table, c"string");
+        stack.push_table_field(table, c"format");
+        stack.push_table_field(table, c"string");
         let (Value::Text(format), Value::Text(text)) = (stack.at(table + 1), stack.top_value())
         else {
             return false;
@@ -219,7 +235,7 @@ impl ReplyWriter<'_, '_> {
     }
 
     /// Writes a double or a big number, which RESP2 represents as a bulk string.
-    fn write_decimal(&mut self, kind: u8, text: &[u8]) {
+    fn write_double_or_big_number(&mut self, kind: u8, text: &[u8]) {
         if self.resp3 {
             write_line(kind, text, self.out);
         } else {

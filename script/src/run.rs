@@ -1,6 +1,6 @@
 //! The state of one script run: its host, its settings, and its abort reason.
 
-use crate::luau::{HEAP_BYTES_MAX, MEMORY_BYTES_MAX, STEPS_PER_CHECK, Stack};
+use crate::luau::{HEAP_BYTES_MAX, MEMORY_BYTES_MAX, STEPS_PER_ABORT_CHECK, Stack};
 
 pub(crate) const OUT_OF_MEMORY: &str = "LIMIT Script aborted: it needs more than 64 MiB of memory.";
 
@@ -45,67 +45,67 @@ pub(crate) struct JsonSettings {
     /// The arguments of `encode_sparse_array`: whether a sparse array becomes an object, the
     /// maximum length per item, and the length that is always allowed.
     pub(crate) sparse_array_options: [usize; 3],
-    pub(crate) encode_depth: usize,
-    pub(crate) decode_depth: usize,
-    pub(crate) precision: usize,
+    pub(crate) encode_depth_max: usize,
+    pub(crate) decode_depth_max: usize,
+    pub(crate) encode_number_precision: usize,
     /// Off, on, or as `null`.
     pub(crate) encode_invalid_numbers: usize,
     pub(crate) decode_invalid_numbers: usize,
     /// Has no effect.
-    pub(crate) keeps_buffer: usize,
+    pub(crate) ignored_encode_keep_buffer: usize,
 }
 
 impl Default for JsonSettings {
     fn default() -> Self {
         Self {
             sparse_array_options: [0, 2, 10],
-            encode_depth: DEPTH_MAX,
-            decode_depth: DEPTH_MAX,
-            precision: 14,
+            encode_depth_max: TABLE_NESTING_DEPTH_MAX,
+            decode_depth_max: TABLE_NESTING_DEPTH_MAX,
+            encode_number_precision: 14,
             encode_invalid_numbers: 0,
             decode_invalid_numbers: 1,
-            keeps_buffer: 1,
+            ignored_encode_keep_buffer: 1,
         }
     }
 }
 
 /// Maximum nesting of tables that are read or written: each level takes a native stack frame.
-pub(crate) const DEPTH_MAX: usize = 1000;
+pub(crate) const TABLE_NESTING_DEPTH_MAX: usize = 1000;
 
 /// One run of a script.
-pub(crate) struct Run<'a> {
+pub(crate) struct ScriptRun<'a> {
     pub(crate) host: &'a mut dyn Host,
     /// Whether commands reply to the script in RESP3.
     pub(crate) resp3: bool,
-    pub(crate) json: JsonSettings,
+    pub(crate) cjson_settings: JsonSettings,
     pub(crate) random_state: &'a mut u64,
     pub(crate) lines_logged: usize,
     /// The line at which an uncaught error was raised.
     pub(crate) error_line: Option<u32>,
     pub(crate) abort_reason: Option<String>,
-    steps: u32,
+    native_step_count: u32,
 }
 
-impl<'a> Run<'a> {
+impl<'a> ScriptRun<'a> {
     pub(crate) fn new(host: &'a mut dyn Host, random_state: &'a mut u64) -> Self {
-        let json = JsonSettings::default();
+        let cjson_settings = JsonSettings::default();
         Self {
             host,
             resp3: false,
-            json,
+            cjson_settings,
             random_state,
             lines_logged: 0,
             error_line: None,
             abort_reason: None,
-            steps: 0,
+            native_step_count: 0,
         }
     }
 
     /// Counts a step of native code, and returns whether the run is aborted.
     #[inline]
     fn count_step(&mut self) -> bool {
-        self.steps = self.steps.wrapping_add(1);
-        if self.steps.is_multiple_of(STEPS_PER_CHECK as u32) {
+        self.native_step_count = self.native_step_count.wrapping_add(1);
+        if self.native_step_count.is_multiple_of(STEPS_PER_ABORT_CHECK as u32) {
             self.poll_abort();
         }
         self.abort_reason.is_some()

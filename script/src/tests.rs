@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::thread;
 
-use crate::preprocess::nesting::{self, LINKS_MAX};
+use crate::preprocess::nesting::{self, EXPRESSION_DEPTH_MAX};
 use crate::{Host, Input, Machine, STACK_BYTES};
 
 const TOO_DEEP: &str = "nests more than 3000 operators";
@@ -119,7 +119,11 @@ fn long_flat_code_is_accepted() {
         "'(.@', [==[(]].@]==], `(.@{a.b}(`, -- (.@\n",
     ];
     for piece in pieces {
-        assert_eq!(nesting::check(piece.repeat(LINKS_MAX + 1).as_bytes()), Ok(()), "{piece}");
+        assert_eq!(
+            nesting::check_syntax_tree_depth(piece.repeat(EXPRESSION_DEPTH_MAX + 1).as_bytes()),
+            Ok(()),
+            "{piece}"
+        );
     }
     let longest = format!("return {}7", "ARGV[1] == 'a' or ".repeat(990));
     assert_eq!(eval(&longest, &[]), ":7\r\n");
@@ -242,7 +246,7 @@ fn the_deepest_recursions_fit_the_stack_together() {
         end
         descend(190)
         return { ok = reply }";
-    let calls = chains(12, ["(", ")"], "()", LINKS_MAX / 12 - 1);
+    let calls = chains(12, ["(", ")"], "()", EXPRESSION_DEPTH_MAX / 12 - 1);
     let in_functions = |count, code: &str| {
         ["local function a() ".repeat(count), code.to_owned(), " end".repeat(count)].concat()
     };

@@ -56,7 +56,7 @@ impl World {
             left.retain(|host| hosts.contains(host));
             for host in left.iter().filter(|_| now >= until) {
                 let instance = world.instance(*host);
-                instance.node.abandon(instance.clock(now).moment);
+                instance.node.leave_without_draining(instance.clock(now).moment);
             }
             left.is_empty()
         });

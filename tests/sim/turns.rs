@@ -97,7 +97,11 @@ impl World {
         let routes = instance.shards[shard].shard.take_routes();
         instance.shards[shard].turn_at = deadline.max(now + pause);
         for route in &routes {
-            instance.node.observe_leader(clock.moment, instance.routes.learn(route), route.leader);
+            instance.node.observe_leader(
+                clock.moment,
+                instance.routes.replace_leader(route),
+                route.leader,
+            );
         }
         instance.observe(now);
         self.checkers.record_routes(&routes);

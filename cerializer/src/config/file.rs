@@ -24,11 +24,11 @@ pub fn read(file: &Path) -> Result<Settings, ConfigError> {
 pub(super) fn read_with_log_format(file: &Path) -> Result<FileSettings, ConfigError> {
     let bytes = config_file::read(file)?;
     config_file::check_length(file, &bytes)?;
-    parse(file, decode(file, &bytes)?)
+    parse_settings(file, decode_utf8(file, &bytes)?)
 }
 
 /// Decodes the file as UTF-8. The error names the line of the first invalid byte.
-fn decode<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a str, FileError> {
+fn decode_utf8<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a str, FileError> {
     std::str::from_utf8(bytes).map_err(|error| {
         let before = bytes.get(..error.valid_up_to()).unwrap_or_default();
         FileError::NotToml {
@@ -40,15 +40,15 @@ fn decode<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a str, FileError> {
 }
 
 /// Parses the `text` of `file`.
-fn parse(file: &Path, text: &str) -> Result<FileSettings, ConfigError> {
+fn parse_settings(file: &Path, text: &str) -> Result<FileSettings, ConfigError> {
     config_file::parse_with_log_format(file, text, "cerializer", |key, value| {
-        as_flag(file, key, value).map(Some)
+        setting_to_flag(file, key, value).map(Some)
     })
 }
 
 /// Converts a key and its value to a flag. No setting is a switch, so booleans are rejected.
-fn as_flag(file: &Path, key: &str, value: &Value) -> Result<String, ConfigError> {
-    let is_list = Settings::is_list(key);
+fn setting_to_flag(file: &Path, key: &str, value: &Value) -> Result<String, ConfigError> {
+    let is_list = Settings::is_list_setting(key);
     let wrong = |found| ConfigError::WrongKind {
         file: file.to_owned(),
         key: key.into(),
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     fn of(text: &str) -> Result<Settings, ConfigError> {
-        parse(Path::new("c.toml"), text).map(|(settings, _)| settings)
+        parse_settings(Path::new("c.toml"), text).map(|(settings, _)| settings)
     }
 
     fn refusal(text: &str) -> String {
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn a_file_in_another_encoding_is_refused_with_its_line() {
         for (bytes, line) in [(&b"drain = 4\n# f\xfcr\n"[..], 2), (b"\xff\xfed\0", 1)] {
-            let error = decode(Path::new("c.toml"), bytes).unwrap_err().to_string();
+            let error = decode_utf8(Path::new("c.toml"), bytes).unwrap_err().to_string();
             assert_eq!(
                 error,
                 format!("c.toml line {line}: this is not UTF-8: save the file as UTF-8")

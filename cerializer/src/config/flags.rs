@@ -123,7 +123,7 @@ impl Settings {
     }
 
     /// Whether the setting with this name takes several values.
-    pub(super) fn is_list(name: &str) -> bool {
+    pub(super) fn is_list_setting(name: &str) -> bool {
         let command = Self::augment_args(clap::Command::new("settings"));
         let mut flags = command.get_arguments().filter(|flag| flag.get_long() == Some(name));
         flags.any(|flag| flag.get_value_delimiter().is_some())

@@ -11,7 +11,7 @@ impl Config {
     /// The configuration as TOML, one key per line. A secret is only reported as set.
     pub fn to_toml(&self) -> String {
         let mut text = String::new();
-        for (key, value) in self.entries() {
+        for (key, value) in self.non_secret_settings() {
             // Writing to a String cannot fail.
             writeln!(text, "{key} = {value}").unwrap_or_default();
         }
@@ -27,7 +27,7 @@ impl Config {
         text
     }
 
-    fn entries(&self) -> Vec<(&'static str, Value)> {
+    fn non_secret_settings(&self) -> Vec<(&'static str, Value)> {
         let text = |text: &dyn ToString| Value::String(text.to_string());
         let number = |number: u64| Value::Integer(number.cast_signed());
         vec![

@@ -25,7 +25,7 @@ const TOKEN_BYTES_MAX: usize = 1024;
 const PASSWORD_BYTES_MAX: usize = HELLO_BYTES_MAX / 4;
 
 /// Maximum requests in flight on one connection to a node.
-const REQUESTS_MAX: u64 = piccolo_client::UNANSWERED_MAX as u64;
+const IN_FLIGHT_REQUESTS_MAX: u64 = piccolo_client::UNANSWERED_MAX as u64;
 
 /// Minimum node timeout in seconds. A node holds a request that it cannot serve for 5 s, then
 /// refuses it. A shorter timeout would fail the connection, and every write on it, before that.
@@ -36,17 +36,18 @@ const SEEDS_MAX: usize = 256;
 
 impl Config {
     /// Checks `settings` and fills in what they leave out.
-    pub(super) fn of(settings: Settings) -> Result<Self, ConfigError> {
+    pub(super) fn from_settings(settings: Settings) -> Result<Self, ConfigError> {
         let listen = settings.listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 8080)));
         if listen.port() == 0 {
             return Err(ConfigError::NoPort { address: listen });
         }
-        let read_token = token("read-token", settings.read_token)?;
-        let token = token("token", settings.token)?;
+        let read_token = validate_token("read-token", settings.read_token)?;
+        let token = validate_token("token", settings.token)?;
         if read_token.is_some() && (token.is_none() || token == read_token) {
             return Err(ConfigError::ReadTokenAlone);
         }
-        let cors_origins = origins(settings.cors_origins.unwrap_or_default(), token.is_some())?;
+        let cors_origins =
+            validate_cors_origins(settings.cors_origins.unwrap_or_default(), token.is_some())?;
         if !listen.ip().is_loopback() && token.is_none() {
             return Err(ConfigError::Open { address: listen });
         }
@@ -60,7 +61,7 @@ impl Config {
         let connections =
             count("connections-max", settings.connections_max, 10_000, 1_000_000, "connections")?;
         let requests =
-            count("requests-max", settings.requests_max, 4096, REQUESTS_MAX, "requests")?;
+            count("requests-max", settings.requests_max, 4096, IN_FLIGHT_REQUESTS_MAX, "requests")?;
         let bodies = count("bodies-max", settings.bodies_max, 64, 4096, "bodies")?;
         Ok(Self {
             listen,
@@ -68,7 +69,7 @@ impl Config {
             token,
             read_token,
             cors_origins,
-            node_password: password(settings.node_password)?,
+            node_password: validate_node_password(settings.node_password)?,
             body_bytes_max: bytes,
             connections_max: connections,
             requests_max: requests,
@@ -89,7 +90,7 @@ impl Config {
     }
 }
 
-fn origins(given: Vec<String>, has_token: bool) -> Result<Vec<String>, ConfigError> {
+fn validate_cors_origins(given: Vec<String>, has_token: bool) -> Result<Vec<String>, ConfigError> {
     let checked = |given: String| match cors::origin(&given) {
         Some(origin) if origin == cors::ANY && !has_token => Err(ConfigError::AnyOrigin),
         Some(origin) => Ok(origin),
@@ -98,7 +99,10 @@ fn origins(given: Vec<String>, has_token: bool) -> Result<Vec<String>, ConfigErr
     given.into_iter().filter(|given| !given.trim().is_empty()).map(checked).collect()
 }
 
-fn token(flag: &'static str, given: Option<String>) -> Result<Option<String>, ConfigError> {
+fn validate_token(
+    flag: &'static str,
+    given: Option<String>,
+) -> Result<Option<String>, ConfigError> {
     let fits = |text: &String| {
         (1..=TOKEN_BYTES_MAX).contains(&text.len())
             && text.bytes().all(|byte| byte.is_ascii_graphic())
@@ -111,7 +115,7 @@ fn token(flag: &'static str, given: Option<String>) -> Result<Option<String>, Co
 }
 
 /// Any characters are allowed, since the password is never put in an HTTP header.
-fn password(given: Option<String>) -> Result<Option<String>, ConfigError> {
+fn validate_node_password(given: Option<String>) -> Result<Option<String>, ConfigError> {
     if given.as_ref().is_none_or(|text| (1..=PASSWORD_BYTES_MAX).contains(&text.len())) {
         Ok(given)
     } else {

@@ -10,14 +10,14 @@ use crate::http::{bearer, host};
 
 /// The tokens and the allowed origins.
 #[derive(Debug)]
-pub(super) struct Access {
+pub(super) struct AccessPolicy {
     token: Option<String>,
     read_token: Option<String>,
     pub(super) origins: Origins,
 }
 
-impl Access {
-    pub(super) fn of(config: &Config) -> Self {
+impl AccessPolicy {
+    pub(super) fn from_config(config: &Config) -> Self {
         Self {
             token: config.token.clone(),
             read_token: config.read_token.clone(),
@@ -27,8 +27,8 @@ impl Access {
 
     /// Admits a request with a valid token. If no token is configured, admits any request that does
     /// not come from a foreign web page.
-    pub(super) fn admit<B>(&self, request: &Request<B>) -> Result<(), Problem> {
-        let Some(token) = &self.token else { return self.admit_without_token(request) };
+    pub(super) fn authorize<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+        let Some(token) = &self.token else { return self.authorize_without_token(request) };
         let carries = |token| bearer::carries(request.headers(), token);
         // A browser's EventSource cannot send headers. URLs end up in logs, so only the read token
         // is accepted in the query.
@@ -50,7 +50,7 @@ impl Access {
         }
     }
 
-    fn admit_without_token<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+    fn authorize_without_token<B>(&self, request: &Request<B>) -> Result<(), Problem> {
         if !host::of(request).is_none_or(host::is_literal) {
             let detail = "without --token, Host must be an IP address or localhost";
             return Err(Problem::new(Kind::Forbidden, detail));

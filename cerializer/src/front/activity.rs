@@ -18,7 +18,7 @@ pub use crate::deprecated::front_activity::*;
 
 /// How long a lingering close reads and discards the client's input. Closing a socket with unread
 /// input resets it, and the client may lose the response (RFC 9112, 9.6).
-const LINGER_MAX: Duration = Duration::from_secs(10);
+const LINGERING_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The inactivity timeouts.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +44,7 @@ impl Limits {
 
 /// The state of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Phase {
+enum ConnectionPhase {
     /// No byte has arrived yet.
     New,
     /// Between requests.
@@ -63,7 +63,7 @@ enum Phase {
 #[derive(Debug)]
 pub struct Activity {
     clock: Clock,
-    phase: Cell<Phase>,
+    phase: Cell<ConnectionPhase>,
     last_active_at_ms: Cell<u64>,
     /// Output is waiting, and the client does not read it.
     is_write_blocked: Cell<bool>,
@@ -85,7 +85,7 @@ impl Activity {
         Self {
             last_active_at_ms: Cell::new(clock.millis()),
             clock,
-            phase: Cell::new(Phase::New),
+            phase: Cell::new(ConnectionPhase::New),
             is_write_blocked: Cell::new(false),
             streaming: Cell::new(false),
             response_pending: Cell::new(false),
@@ -99,7 +99,7 @@ impl Activity {
     /// Records that a complete head has arrived.
     pub fn serving(&self) {
         self.response_pending.set(true);
-        self.phase.set(Phase::Serving);
+        self.phase.set(ConnectionPhase::Serving);
     }
 
     /// Whether a request was accepted whose response is not fully written yet.
@@ -110,14 +110,14 @@ impl Activity {
     /// Records that the handler has produced the response.
     pub fn answered(&self) {
         self.last_active_at_ms.set(self.clock.millis());
-        self.phase.set(Phase::Answered);
+        self.phase.set(ConnectionPhase::Answered);
     }
 
     /// Starts a lingering close, in which input is still read. Returns false if already started.
     pub fn linger(&self) -> bool {
-        let new = !matches!(self.phase.get(), Phase::Lingering(_));
+        let new = !matches!(self.phase.get(), ConnectionPhase::Lingering(_));
         if new {
-            self.phase.set(Phase::Lingering(self.clock.millis()));
+            self.phase.set(ConnectionPhase::Lingering(self.clock.millis()));
         }
         new
     }
@@ -146,15 +146,15 @@ impl Activity {
     fn is_timed_out(&self, limits: &Limits) -> bool {
         let has_elapsed = |limit| self.clock.passed(self.last_active_at_ms.get(), limit);
         match self.phase.get() {
-            Phase::Lingering(since) => self.clock.passed(since, LINGER_MAX),
+            ConnectionPhase::Lingering(since) => self.clock.passed(since, LINGERING_CLOSE_TIMEOUT),
             _ if self.is_write_blocked.get() || self.streaming.get() => {
                 has_elapsed(limits.body_timeout)
             }
-            Phase::New => has_elapsed(limits.first_byte_timeout),
-            Phase::Idle => has_elapsed(limits.idle_timeout),
-            Phase::Head(since) => self.clock.passed(since, limits.head_timeout),
-            Phase::Serving => false,
-            Phase::Answered => has_elapsed(limits.idle_timeout.max(limits.body_timeout)),
+            ConnectionPhase::New => has_elapsed(limits.first_byte_timeout),
+            ConnectionPhase::Idle => has_elapsed(limits.idle_timeout),
+            ConnectionPhase::Head(since) => self.clock.passed(since, limits.head_timeout),
+            ConnectionPhase::Serving => false,
+            ConnectionPhase::Answered => has_elapsed(limits.idle_timeout.max(limits.body_timeout)),
         }
     }
 
@@ -164,8 +164,10 @@ impl Activity {
         self.last_active_at_ms.set(now);
         // Input during a pending response is the request's body, or at most the next head.
         let answering = self.streaming.get();
-        if !answering && !matches!(self.phase.get(), Phase::Head(_) | Phase::Serving) {
-            self.phase.set(Phase::Head(now));
+        if !answering
+            && !matches!(self.phase.get(), ConnectionPhase::Head(_) | ConnectionPhase::Serving)
+        {
+            self.phase.set(ConnectionPhase::Head(now));
         }
     }
 
@@ -189,12 +191,12 @@ impl Activity {
 
     /// Records that no output is left to write.
     pub fn on_flush(&self) {
-        if self.phase.get() == Phase::Serving || self.streaming.get() {
+        if self.phase.get() == ConnectionPhase::Serving || self.streaming.get() {
             return;
         }
         self.response_pending.set(false);
-        if self.phase.get() == Phase::Answered {
-            self.phase.set(Phase::Idle);
+        if self.phase.get() == ConnectionPhase::Answered {
+            self.phase.set(ConnectionPhase::Idle);
         }
     }
 }
@@ -214,19 +216,19 @@ impl Drop for Streaming {
 pub struct Connections {
     clock: Clock,
     limits: Limits,
-    by_id: RefCell<BTreeMap<u64, Rc<Activity>>>,
+    activity_by_id: RefCell<BTreeMap<u64, Rc<Activity>>>,
     last_id: Cell<u64>,
 }
 
 impl Connections {
     /// An empty registry.
     pub fn new(clock: Clock, limits: Limits) -> Rc<Self> {
-        Rc::new(Self { clock, limits, by_id: RefCell::default(), last_id: Cell::new(0) })
+        Rc::new(Self { clock, limits, activity_by_id: RefCell::default(), last_id: Cell::new(0) })
     }
 
     /// The number of open connections.
     pub fn count(&self) -> usize {
-        self.by_id.borrow().len()
+        self.activity_by_id.borrow().len()
     }
 
     /// Registers a connection until the guard is dropped.
@@ -234,14 +236,17 @@ impl Connections {
         let id = self.last_id.get() + 1;
         self.last_id.set(id);
         let activity = Rc::new(Activity::new(self.clock.clone()));
-        self.by_id.borrow_mut().insert(id, Rc::clone(&activity));
+        self.activity_by_id.borrow_mut().insert(id, Rc::clone(&activity));
         ConnectionGuard { id, activity, connections: Rc::clone(self) }
     }
 
     /// Closes the connections that have timed out.
     pub fn sweep(&self) {
-        for activity in
-            self.by_id.borrow().values().filter(|activity| activity.is_timed_out(&self.limits))
+        for activity in self
+            .activity_by_id
+            .borrow()
+            .values()
+            .filter(|activity| activity.is_timed_out(&self.limits))
         {
             activity.killed.set(true);
             activity.wake();
@@ -250,10 +255,10 @@ impl Connections {
 
     /// Starts a graceful shutdown: each connection closes after its current response.
     pub fn stop(&self) {
-        for activity in self.by_id.borrow().values() {
+        for activity in self.activity_by_id.borrow().values() {
             activity.stopping.set(true);
-            activity.killed.set(activity.phase.get() == Phase::New);
-            if activity.phase.get() == Phase::Idle {
+            activity.killed.set(activity.phase.get() == ConnectionPhase::New);
+            if activity.phase.get() == ConnectionPhase::Idle {
                 // The connection is idle, so the body of any rejected request has arrived.
                 activity.unread.set(false);
             }
@@ -273,7 +278,7 @@ pub struct ConnectionGuard {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.connections.by_id.borrow_mut().remove(&self.id);
+        self.connections.activity_by_id.borrow_mut().remove(&self.id);
     }
 }
 

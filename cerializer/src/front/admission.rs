@@ -25,50 +25,50 @@ const SUB_BATCH_WEIGHT_MAX: usize = 128;
 
 /// The permits that a request needs before it may hold much memory or many node requests.
 #[derive(Debug)]
-pub(super) struct Admission {
+pub(super) struct AdmissionControl {
     pub(super) sub_batch_weight_max: usize,
     /// Limits the total weight of sub-batches in flight to half of a connection's capacity, which
     /// leaves the other half for single requests.
     sub_batch_permits: Semaphore,
-    body_permits: Arc<Semaphore>,
-    bulk_permits: Arc<Semaphore>,
-    budget: MemoryBudget,
+    large_body_permits: Arc<Semaphore>,
+    import_export_permits: Arc<Semaphore>,
+    json_memory_budget: MemoryBudget,
     /// How long a request may wait for a permit.
     permit_timeout: Duration,
 }
 
-impl Admission {
-    pub(super) fn of(config: &Config) -> Self {
+impl AdmissionControl {
+    pub(super) fn from_config(config: &Config) -> Self {
         let waves_weight = config.requests_max.div_ceil(2) as usize;
         Self {
             sub_batch_weight_max: SUB_BATCH_WEIGHT_MAX.min(waves_weight),
             sub_batch_permits: Semaphore::new(waves_weight),
-            body_permits: Arc::new(Semaphore::new(config.bodies_max as usize)),
-            bulk_permits: Arc::new(Semaphore::new(BULK_TRANSFERS_MAX)),
-            budget: MemoryBudget::new(),
+            large_body_permits: Arc::new(Semaphore::new(config.bodies_max as usize)),
+            import_export_permits: Arc::new(Semaphore::new(BULK_TRANSFERS_MAX)),
+            json_memory_budget: MemoryBudget::new(),
             permit_timeout: config.body_timeout,
         }
     }
 
     /// An empty reservation of the memory budget.
-    pub(super) fn reservation(&self) -> Reservation<'_> {
-        self.budget.reservation()
+    pub(super) fn empty_memory_reservation(&self) -> MemoryReservation<'_> {
+        self.json_memory_budget.empty_reservation()
     }
 
     /// A permit for one more import or export.
-    pub(super) fn try_bulk_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
+    pub(super) fn try_import_export_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
         let busy = |_| {
             Problem::new(
                 Kind::Busy,
                 format!("{BULK_TRANSFERS_MAX} imports and exports are running"),
             )
         };
-        Arc::clone(&self.bulk_permits).try_acquire_owned().map_err(busy)
+        Arc::clone(&self.import_export_permits).try_acquire_owned().map_err(busy)
     }
 
     /// Waits for a permit for one more large body (`--bodies-max`).
     pub(super) async fn acquire_body_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        let permit = Arc::clone(&self.body_permits).acquire_owned();
+        let permit = Arc::clone(&self.large_body_permits).acquire_owned();
         match tokio::time::timeout(self.permit_timeout, permit).await {
             Ok(Ok(permit)) => Ok(permit),
             _ => Err(Problem::new(Kind::Busy, "too many large bodies are in flight")),
@@ -104,29 +104,29 @@ impl MemoryBudget {
         Self(Arc::new(Semaphore::new(JSON_BUDGET_BYTES)))
     }
 
-    fn reservation(&self) -> Reservation<'_> {
-        Reservation { budget: self, permit: None }
+    fn empty_reservation(&self) -> MemoryReservation<'_> {
+        MemoryReservation { budget: self, permit: None }
     }
 }
 
 /// One buffer's part of the budget, which is released on drop.
 #[derive(Debug)]
-pub(super) struct Reservation<'a> {
+pub(super) struct MemoryReservation<'a> {
     budget: &'a MemoryBudget,
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl Reservation<'_> {
+impl MemoryReservation<'_> {
     /// Grows the reservation to cover `bytes`; small buffers are free. It never waits, since
     /// requests that each hold a part of the budget could deadlock.
     #[inline]
     pub(super) fn grow_to(&mut self, bytes: usize) -> Result<(), Problem> {
         let permit = self.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let missing = bytes.saturating_sub(SMALL_BODY_BYTES_MAX as usize + permit);
-        if missing == 0 { Ok(()) } else { self.acquire(missing) }
+        if missing == 0 { Ok(()) } else { self.try_reserve_more(missing) }
     }
 
-    fn acquire(&mut self, missing: usize) -> Result<(), Problem> {
+    fn try_reserve_more(&mut self, missing: usize) -> Result<(), Problem> {
         let more = Arc::clone(&self.budget.0).try_acquire_many_owned(missing as u32);
         let more = more.map_err(|_| Problem::new(Kind::Busy, "no memory left for JSON: retry"))?;
         match &mut self.permit {
@@ -178,13 +178,13 @@ mod tests {
     #[test]
     fn an_exhausted_budget_refuses_long_buffers_until_one_is_freed() {
         let budget = MemoryBudget::new();
-        let mut first = budget.reservation();
+        let mut first = budget.empty_reservation();
         first.grow_to(JSON_BUDGET_BYTES / 2).unwrap();
         first.grow_to(JSON_BUDGET_BYTES).unwrap();
         let text = first.attach_to(vec![0]);
-        assert_eq!(budget.reservation().grow_to(1 << 20).unwrap_err().kind, Kind::Busy);
-        assert_eq!(budget.reservation().grow_to(1 << 10), Ok(()));
+        assert_eq!(budget.empty_reservation().grow_to(1 << 20).unwrap_err().kind, Kind::Busy);
+        assert_eq!(budget.empty_reservation().grow_to(1 << 10), Ok(()));
         drop(text);
-        assert_eq!(budget.reservation().grow_to(JSON_BUDGET_BYTES), Ok(()));
+        assert_eq!(budget.empty_reservation().grow_to(JSON_BUDGET_BYTES), Ok(()));
     }
 }

@@ -5,7 +5,7 @@ use hyper::{Request, StatusCode};
 use piccolo_schema::kv::{self, Value};
 use serde::Serialize;
 
-use super::admission::{BATCH_JSON_BYTES_MAX, Reservation};
+use super::admission::{BATCH_JSON_BYTES_MAX, MemoryReservation};
 use super::body::{BUFFERED_BODY_BYTES_MAX, Inbound, SMALL_BODY_BYTES_MAX};
 use super::errors::problem_from_answer;
 use super::representation::entry_meta;
@@ -22,7 +22,7 @@ use crate::upstream::batch::Answers;
 
 /// The JSON result of a write.
 #[derive(Default, Serialize)]
-struct Written {
+struct WriteResultJson {
     status: u16,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<i64>,
@@ -33,20 +33,23 @@ struct Written {
 }
 
 /// A response body that is being built.
-struct BatchResponse<'a> {
-    text: Vec<u8>,
-    reservation: Reservation<'a>,
+struct BatchResponseBuilder<'a> {
+    json_body: Vec<u8>,
+    reservation: MemoryReservation<'a>,
 }
 
 impl Service {
-    pub(super) async fn batch(&self, mut request: Request<Inbound>) -> Result<Reply, Problem> {
+    pub(super) async fn handle_batch(
+        &self,
+        mut request: Request<Inbound>,
+    ) -> Result<Reply, Problem> {
         let database = route::database(request.uri().path())?;
         let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
         let body = self.buffer_body(request.body_mut(), BATCH_JSON_BYTES_MAX).await?;
         let operations = item::batch(database, &body)?;
-        let mut results = BatchResponse {
-            text: br#"{"results":["#.to_vec(),
-            reservation: self.admission.reservation(),
+        let mut results = BatchResponseBuilder {
+            json_body: br#"{"results":["#.to_vec(),
+            reservation: self.admission.empty_memory_reservation(),
         };
         let deadline = stopwatch() + self.body_timeout;
         let mut remaining = operations.as_slice();
@@ -60,22 +63,24 @@ impl Service {
             remaining = &remaining[sub_batch.operations.len()..];
             self.complete_sub_batch(sub_batch, &mut results).await;
         }
-        results.text.pop_if(|last| *last == b',');
-        results.text.extend_from_slice(b"]}");
-        Ok(results.reply())
+        results.json_body.pop_if(|last| *last == b',');
+        results.json_body.extend_from_slice(b"]}");
+        Ok(results.into_reply())
     }
 
-    pub(super) async fn single_operation(
+    pub(super) async fn handle_single_operation(
         &self,
         mut request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
         let body = self.buffer_body(request.body_mut(), BUFFERED_BODY_BYTES_MAX as usize).await?;
         let operation = Operation::of(&request, &body)?;
         let answer = self.sub_batch(std::slice::from_ref(&operation)).await.remove(0);
-        let mut results =
-            BatchResponse { text: Vec::new(), reservation: self.admission.reservation() };
+        let mut results = BatchResponseBuilder {
+            json_body: Vec::new(),
+            reservation: self.admission.empty_memory_reservation(),
+        };
         let version = self.complete_operation(&operation, answer, &mut results).await?;
-        let mut reply = results.reply();
+        let mut reply = results.into_reply();
         reply.headers_mut().extend(version.map(|version| (ETAG, tag::value(version))));
         Ok(reply)
     }
@@ -83,20 +88,20 @@ impl Service {
     async fn complete_sub_batch(
         &self,
         mut sub_batch: SubBatch<'_>,
-        results: &mut BatchResponse<'_>,
+        results: &mut BatchResponseBuilder<'_>,
     ) {
         let expected = sub_batch.answers().map_or(0, Answers::short_bytes)
             + sub_batch.operations.len() * OVERHEAD_BYTES;
-        results.text.reserve(expected.min(SMALL_BODY_BYTES_MAX as usize));
+        results.json_body.reserve(expected.min(SMALL_BODY_BYTES_MAX as usize));
         for (at, operation) in sub_batch.operations.iter().enumerate() {
             let short = sub_batch.answers().and_then(|answers| answers.short(at));
             if !short.is_some_and(|entry| results.try_add_short_value(operation, &entry))
                 && let Err(problem) =
-                    self.complete_operation(operation, sub_batch.take(at), results).await
+                    self.complete_operation(operation, sub_batch.take_result(at), results).await
             {
-                problem.append(&mut results.text);
+                problem.append(&mut results.json_body);
             }
-            results.text.push(b',');
+            results.json_body.push(b',');
         }
     }
 
@@ -106,51 +111,58 @@ impl Service {
         &self,
         operation: &Operation<'_>,
         answer: Result<Answer, Problem>,
-        results: &mut BatchResponse<'_>,
+        results: &mut BatchResponseBuilder<'_>,
     ) -> Result<Option<u64>, Problem> {
         let key = &operation.key;
         let (entry, value) = match (answer?, &operation.action) {
             (Answer::Entry(entry), &Action::GetDelete(condition)) => {
-                let fits = |entry: &Entry, value: &[u8]| results.reserve_for(key, entry, value);
+                let fits = |entry: &Entry, value: &[u8]| {
+                    results.reserve_memory_for_entry(key, entry, value)
+                };
                 Box::pin(self.get_and_delete(operation.target(), entry, condition, fits)).await?
             }
             (Answer::Entry(entry), _) => {
                 let (entry, value) = self.entry_with_value(operation.target(), entry).await?;
-                results.reserve_for(key, &entry, &value)?;
+                results.reserve_memory_for_entry(key, &entry, &value)?;
                 (entry, value)
             }
             (answer, action) => return results.add_write_result(action, answer),
         };
-        results.add_value(key, &value, &entry_meta(&entry));
+        results.add_read_result(key, &value, &entry_meta(&entry));
         Ok(None)
     }
 }
 
-impl BatchResponse<'_> {
+impl BatchResponseBuilder<'_> {
     /// Fast path: appends the result of a `get` without measuring it, if its worst-case length
     /// fits. Returns whether it did.
     fn try_add_short_value(&mut self, operation: &Operation<'_>, entry: &kv::Entry<'_>) -> bool {
         let (Action::Get, Some(Value::Here(value))) = (&operation.action, entry.value) else {
             return false;
         };
-        let bytes = self.text.len() + envelope::bytes_worst(&operation.key, value, entry.meta);
+        let bytes = self.json_body.len() + envelope::bytes_worst(&operation.key, value, entry.meta);
         let fits = bytes <= BATCH_JSON_BYTES_MAX && self.reservation.grow_to(bytes).is_ok();
         if fits {
             let entry_meta =
                 EntryMeta::new(entry.version, entry.expires_at_ms, entry.meta, wall_ms);
-            self.add_value(&operation.key, value, &entry_meta);
+            self.add_read_result(&operation.key, value, &entry_meta);
         }
         fits
     }
 
-    fn add_value(&mut self, key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>) {
-        self.text.extend_from_slice(br#"{"status":200,"#);
-        envelope::append_fields(key, value, entry_meta, &mut self.text);
-        self.text.push(b'}');
+    fn add_read_result(&mut self, key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>) {
+        self.json_body.extend_from_slice(br#"{"status":200,"#);
+        envelope::append_fields(key, value, entry_meta, &mut self.json_body);
+        self.json_body.push(b'}');
     }
 
-    fn reserve_for(&mut self, key: &[u8], entry: &Entry, value: &[u8]) -> Result<(), Problem> {
-        let bytes = self.text.len() + envelope::bytes_max(key, value, &entry.meta);
+    fn reserve_memory_for_entry(
+        &mut self,
+        key: &[u8],
+        entry: &Entry,
+        value: &[u8],
+    ) -> Result<(), Problem> {
+        let bytes = self.json_body.len() + envelope::bytes_max(key, value, &entry.meta);
         if bytes > BATCH_JSON_BYTES_MAX {
             let detail = "the response would exceed 16 MiB: request this key in another batch";
             return Err(Problem::new(Kind::NotAcceptable, detail));
@@ -163,13 +175,13 @@ impl BatchResponse<'_> {
         action: &Action<'_>,
         answer: Answer,
     ) -> Result<Option<u64>, Problem> {
-        let with_status = |status| Written { status, ..Written::default() };
+        let with_status = |status| WriteResultJson { status, ..WriteResultJson::default() };
         let (written, version) = match (answer, action) {
             (Answer::Number { value, version }, Action::Append(_)) => {
-                (Written { length: Some(value), ..with_status(200) }, Some(version))
+                (WriteResultJson { length: Some(value), ..with_status(200) }, Some(version))
             }
             (Answer::Number { value, version }, _) => {
-                (Written { value: Some(value), ..with_status(200) }, Some(version))
+                (WriteResultJson { value: Some(value), ..with_status(200) }, Some(version))
             }
             (Answer::Written { .. }, Action::Delete(_)) => (with_status(204), None),
             (Answer::Written { version, created }, Action::Put(..)) => {
@@ -181,12 +193,15 @@ impl BatchResponse<'_> {
             }
             (other, _) => return Err(problem_from_answer(other)),
         };
-        append(&Written { version: version.map(tag::text), ..written }, &mut self.text);
+        append(
+            &WriteResultJson { version: version.map(tag::text), ..written },
+            &mut self.json_body,
+        );
         Ok(version)
     }
 
-    fn reply(mut self) -> Reply {
-        self.text.push(b'\n');
-        whole(StatusCode::OK, "application/json", self.reservation.attach_to(self.text))
+    fn into_reply(mut self) -> Reply {
+        self.json_body.push(b'\n');
+        whole(StatusCode::OK, "application/json", self.reservation.attach_to(self.json_body))
     }
 }

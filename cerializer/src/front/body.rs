@@ -87,7 +87,7 @@ where
 /// Reads all of `body`; `None` if it is longer than `bytes_max`. A body that grows past
 /// [`SMALL_BODY_BYTES_MAX`] first waits for `acquire_permit`, and is returned with the permit. That
 /// bounds the number of large bodies in memory, whatever length they announced.
-pub(super) async fn collect<B>(
+pub(super) async fn read_whole_body<B>(
     body: &mut B,
     bytes_max: u64,
     limit: Duration,
@@ -154,7 +154,7 @@ mod tests {
         run(async {
             let mut body = ChunkedBody(20);
             let collected =
-                collect(&mut body, BUFFERED_BODY_BYTES_MAX, HOUR, std::future::pending());
+                read_whole_body(&mut body, BUFFERED_BODY_BYTES_MAX, HOUR, std::future::pending());
             let mut collected = Box::pin(collected);
             let waits = poll_fn(|cx| Poll::Ready(collected.as_mut().poll(cx).is_pending())).await;
             drop(collected);
@@ -168,9 +168,11 @@ mod tests {
         run(async {
             let semaphore = Arc::new(Semaphore::new(1));
             let permit = || async { Ok(Arc::clone(&semaphore).acquire_owned().await.unwrap()) };
-            let short = collect(&mut ChunkedBody(6), BUFFERED_BODY_BYTES_MAX, HOUR, permit()).await;
+            let short =
+                read_whole_body(&mut ChunkedBody(6), BUFFERED_BODY_BYTES_MAX, HOUR, permit()).await;
             assert!(short.unwrap().unwrap().1.is_none());
-            let long = collect(&mut ChunkedBody(7), BUFFERED_BODY_BYTES_MAX, HOUR, permit()).await;
+            let long =
+                read_whole_body(&mut ChunkedBody(7), BUFFERED_BODY_BYTES_MAX, HOUR, permit()).await;
             let (bytes, permit) = long.unwrap().unwrap();
             assert_eq!((bytes.len(), semaphore.available_permits()), (70 << 10, 0));
             drop(permit);

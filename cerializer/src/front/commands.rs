@@ -2,9 +2,9 @@
 
 use hyper::Request;
 
-use super::admission::{BATCH_JSON_BYTES_MAX, Reservation};
+use super::admission::{BATCH_JSON_BYTES_MAX, MemoryReservation};
 use super::body::Inbound;
-use super::errors::{check_replies, problem_from_failure};
+use super::errors::{fail_on_error_reply, problem_from_failure};
 use super::service::Service;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
@@ -27,25 +27,25 @@ impl Service {
         let bytes_max = BATCH_JSON_BYTES_MAX.min(self.body_bytes_max as usize);
         let body = self.buffer_body(request.body_mut(), bytes_max).await?;
         let call = Call::of(shape, request.headers(), &body)?;
-        let mut reservation = self.admission.reservation();
+        let mut reservation = self.admission.empty_memory_reservation();
         let key = Key { database, name: &call.key };
-        let replies = self.execute(key, &call.commands, &mut reservation).await?;
+        let replies = self.execute_resp_commands(key, &call.commands, &mut reservation).await?;
         let (status, text) = call.answer(&replies);
-        reservation.grow_to(text.len()).map_err(|_| replies_too_large())?;
+        reservation.grow_to(text.len()).map_err(|_| replies_too_large_problem())?;
         Ok(whole(status, "application/json", reservation.attach_to(text)))
     }
 
     /// Sends `commands` once, to the leader of `key` if possible, and returns the replies. The
     /// commands run in the key's database, and must not select another.
-    pub(super) async fn execute(
+    pub(super) async fn execute_resp_commands(
         &self,
         key: Key<'_>,
         commands: &Commands,
-        reservation: &mut Reservation<'_>,
+        reservation: &mut MemoryReservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
         let _permit = self.admission.acquire_body_permit().await?;
-        let connection = self.connect(key).await?;
-        let replies = self.exchange(&connection, commands, reservation).await?;
+        let connection = self.resp_connection_for(key).await?;
+        let replies = self.send_and_read_resp_replies(&connection, commands, reservation).await?;
         self.cluster.idle.put_back(connection);
         Ok(replies)
     }
@@ -56,15 +56,21 @@ impl Service {
         key: Key<'_>,
         transaction: &Commands,
     ) -> Result<bool, Problem> {
-        let (_permit, reservation) =
-            (self.admission.acquire_body_permit().await?, &mut self.admission.reservation());
-        let connection = self.connect(key).await?;
+        let (_permit, reservation) = (
+            self.admission.acquire_body_permit().await?,
+            &mut self.admission.empty_memory_reservation(),
+        );
+        let connection = self.resp_connection_for(key).await?;
         let mut probe = Commands::of(&[b"WATCH", key.name]);
         probe.push(&[b"EXISTS", key.name]);
-        let probe_replies = check_replies(self.exchange(&connection, &probe, reservation).await?)?;
+        let probe_replies = fail_on_error_reply(
+            self.send_and_read_resp_replies(&connection, &probe, reservation).await?,
+        )?;
         let is_absent = resp::tokens(&probe_replies).last() == Some(Token::Integer(0));
         let next = if is_absent { transaction } else { &Commands::of(&["UNWATCH"]) };
-        let replies = check_replies(self.exchange(&connection, next, reservation).await?)?;
+        let replies = fail_on_error_reply(
+            self.send_and_read_resp_replies(&connection, next, reservation).await?,
+        )?;
         self.cluster.idle.put_back(connection);
         match resp::tokens(&replies).last() {
             Some(Token::Null) => {
@@ -74,21 +80,21 @@ impl Service {
         }
     }
 
-    async fn connect(&self, key: Key<'_>) -> Result<Connection, Problem> {
+    async fn resp_connection_for(&self, key: Key<'_>) -> Result<Connection, Problem> {
         self.cluster.redis(key).await.map_err(|failure| problem_from_failure(&failure, true))
     }
 
-    async fn exchange(
+    async fn send_and_read_resp_replies(
         &self,
         connection: &Connection,
         commands: &Commands,
-        reservation: &mut Reservation<'_>,
+        reservation: &mut MemoryReservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
         let fits = |bytes| bytes <= BATCH_JSON_BYTES_MAX && reservation.grow_to(bytes).is_ok();
         let replies = tokio::time::timeout(self.node_timeout, connection.exchange(commands, fits));
         let failure = match replies.await {
             Ok(Ok(Some(replies))) => return Ok(replies),
-            Ok(Ok(None)) => return Err(replies_too_large()),
+            Ok(Ok(None)) => return Err(replies_too_large_problem()),
             Ok(Err(error)) => Failure::Lost { sent: true, why: error.to_string() },
             Err(_) => Failure::Timeout,
         };
@@ -97,7 +103,7 @@ impl Service {
     }
 }
 
-fn replies_too_large() -> Problem {
+fn replies_too_large_problem() -> Problem {
     let detail = "the commands may have been executed, but their replies exceed 16 MiB or the \
                   available memory: request less at once";
     Problem::new(Kind::OutcomeUnknown, detail)

@@ -9,11 +9,11 @@ const RESERVED_DESCRIPTORS: u64 = 256;
 
 /// Raises the limit to what `connections_max` clients and `bodies_max` bodies in flight need.
 /// Returns how many clients fit within the resulting limit.
-pub(super) fn raise_limit(connections_max: u32, bodies_max: u32) -> u32 {
+pub(super) fn raise_open_file_limit(connections_max: u32, bodies_max: u32) -> u32 {
     let reserve = RESERVED_DESCRIPTORS + u64::from(bodies_max);
     let needed = u64::from(connections_max) + reserve;
     let allowed = open_files::raise(needed).unwrap_or_else(|refused| refused.allowed);
-    let fitting = fitting(connections_max, reserve, allowed);
+    let fitting = connections_within_fd_limit(connections_max, reserve, allowed);
     if fitting < connections_max {
         tracing::warn!(
             "--connections-max {connections_max}: lowered to {fitting}, since the system allows \
@@ -25,7 +25,7 @@ pub(super) fn raise_limit(connections_max: u32, bodies_max: u32) -> u32 {
 
 /// How many of `wanted` connections fit into `allowed` descriptors besides `reserve`. If the limit
 /// is very low, clients get half of it.
-fn fitting(wanted: u32, reserve: u64, allowed: u64) -> u32 {
+fn connections_within_fd_limit(wanted: u32, reserve: u64, allowed: u64) -> u32 {
     let available = allowed.saturating_sub(reserve).max(allowed / 2).max(1);
     u32::try_from(available).map_or(wanted, |available| wanted.min(available))
 }
@@ -39,7 +39,11 @@ mod tests {
         for (allowed, fitting_of_1000) in
             [(u64::MAX, 1000), (1320, 1000), (1319, 999), (1024, 704), (200, 100), (0, 1)]
         {
-            assert_eq!(fitting(1000, 320, allowed), fitting_of_1000, "{allowed}");
+            assert_eq!(
+                connections_within_fd_limit(1000, 320, allowed),
+                fitting_of_1000,
+                "{allowed}"
+            );
         }
     }
 }

@@ -22,11 +22,11 @@ use crate::upstream::node::Node;
 
 /// A value on its way from a node to a client.
 #[derive(Debug)]
-pub(super) struct Download {
+pub(super) struct ValueDownload {
     /// The inline value, if the key was overwritten with a short value in the meantime.
     inline_value: Option<Bytes>,
     /// `None` once the whole value is received.
-    source: Option<(Rc<Node>, BodyConnection)>,
+    node_connection: Option<(Rc<Node>, BodyConnection)>,
     /// The byte range still to return, relative to the next byte that arrives.
     pub(super) remaining_range: Range<u64>,
     pub(super) permit: OwnedSemaphorePermit,
@@ -34,7 +34,10 @@ pub(super) struct Download {
 
 impl Service {
     /// Reads `key` again. The entry may be newer than the one that was found too long.
-    pub(super) async fn download(&self, key: Key<'_>) -> Result<(Entry, Download), Problem> {
+    pub(super) async fn start_value_download(
+        &self,
+        key: Key<'_>,
+    ) -> Result<(Entry, ValueDownload), Problem> {
         let failed = |failure: Failure| {
             self.cluster.record_failure(&failure);
             problem_from_failure(&failure, false)
@@ -51,14 +54,22 @@ impl Service {
         let (inline_value, remaining_range) = (entry.value.take(), 0..entry.value_bytes.into());
         Ok((
             entry,
-            Download { inline_value, source: Some((node, connection)), remaining_range, permit },
+            ValueDownload {
+                inline_value,
+                node_connection: Some((node, connection)),
+                remaining_range,
+                permit,
+            },
         ))
     }
 }
 
-impl Download {
+impl ValueDownload {
     /// The next chunk, if it arrives within `limit`; `None` at the end.
-    pub(super) async fn next(&mut self, limit: Duration) -> Result<Option<Bytes>, Problem> {
+    pub(super) async fn next_value_chunk(
+        &mut self,
+        limit: Duration,
+    ) -> Result<Option<Bytes>, Problem> {
         let chunk = poll_fn(|cx| Pin::new(&mut *self).poll_piece(cx));
         let chunk = tokio::time::timeout(limit, chunk).await;
         let chunk = chunk.map_err(|_| problem_from_failure(&Failure::Timeout, false))?;
@@ -68,20 +79,20 @@ impl Download {
     /// Reads the whole value into memory.
     pub(super) async fn read_all(&mut self, limit: Duration) -> Result<Bytes, Problem> {
         let mut all = BytesMut::with_capacity(self.remaining_range.end as usize);
-        while let Some(chunk) = self.next(limit).await? {
+        while let Some(chunk) = self.next_value_chunk(limit).await? {
             all.extend_from_slice(&chunk);
         }
         Ok(all.freeze())
     }
 
-    fn poll_node(&mut self, cx: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
-        let Some((_, connection)) = &mut self.source else { return Poll::Ready(None) };
+    fn poll_chunk_from_node(&mut self, cx: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
+        let Some((_, connection)) = &mut self.node_connection else { return Poll::Ready(None) };
         let chunk = match self.inline_value.take() {
             Some(value) => Some(Ok(value)),
             None => ready!(connection.poll_chunk(cx)),
         };
         if let Some((node, connection)) =
-            self.source.take_if(|(_, connection)| connection.left() == 0)
+            self.node_connection.take_if(|(_, connection)| connection.left() == 0)
         {
             node.put_back(connection);
         }
@@ -92,13 +103,13 @@ impl Download {
     }
 }
 
-impl ChunkSource for Download {
+impl ChunkSource for ValueDownload {
     fn poll_piece(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<io::Result<Bytes>>> {
         while !self.remaining_range.is_empty() {
-            let Some(chunk) = ready!(self.poll_node(cx)?) else { break };
+            let Some(chunk) = ready!(self.poll_chunk_from_node(cx)?) else { break };
             let (bytes, Range { start, end }) = (chunk.len() as u64, self.remaining_range.clone());
             self.remaining_range = start.saturating_sub(bytes)..end.saturating_sub(bytes);
             if start < bytes {

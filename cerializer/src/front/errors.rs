@@ -54,7 +54,7 @@ pub(super) fn problem_from_failure(failure: &Failure, is_write: bool) -> Problem
 }
 
 /// Returns `replies`, or the problem for the first error among them.
-pub(super) fn check_replies(replies: Vec<u8>) -> Result<Vec<u8>, Problem> {
+pub(super) fn fail_on_error_reply(replies: Vec<u8>) -> Result<Vec<u8>, Problem> {
     let error = resp::tokens(&replies).find(|token| matches!(token, Token::Error(_)));
     let Some(Token::Error(why)) = error else { return Ok(replies) };
     let why = String::from_utf8_lossy(why);

@@ -24,10 +24,10 @@ use crate::key::Key;
 use crate::upstream::answer::{Answer, Entry};
 
 /// Keys requested per scan page.
-const PAGE_KEYS: u32 = 1000;
+const KEYS_PER_SCAN_PAGE: u32 = 1000;
 
 /// The keys of a scan page, and the cursor of the next page.
-type Page = (Vec<Vec<u8>>, u64);
+type KeysAndNextCursor = (Vec<Vec<u8>>, u64);
 
 /// An export in progress.
 struct Export {
@@ -57,7 +57,7 @@ impl Service {
             text: Vec::new(),
             chunk_sender,
             activity: request.body().activity(),
-            _permit: self.admission.try_bulk_permit()?,
+            _permit: self.admission.try_import_export_permit()?,
         };
         // Scan before the head is sent, while a failure can still set the status.
         let first = export.scan_page(0).await?;
@@ -67,7 +67,7 @@ impl Service {
 }
 
 impl Export {
-    async fn run(mut self, first: Page) {
+    async fn run(mut self, first: KeysAndNextCursor) {
         if let Err(problem) = self.write_pages(first).await
             && self.chunk_sender.send(Err(io::Error::other(problem.detail.clone()))).await.is_ok()
         {
@@ -75,9 +75,12 @@ impl Export {
         }
     }
 
-    async fn write_pages(&mut self, (mut keys, mut cursor): Page) -> Result<(), Problem> {
+    async fn write_pages(
+        &mut self,
+        (mut keys, mut cursor): KeysAndNextCursor,
+    ) -> Result<(), Problem> {
         loop {
-            self.write_keys(keys).await?;
+            self.export_keys_with_values(keys).await?;
             self.flush().await?;
             if cursor == 0 {
                 return Ok(());
@@ -88,8 +91,8 @@ impl Export {
         }
     }
 
-    async fn scan_page(&self, cursor: u64) -> Result<Page, Problem> {
-        let scan = Scan { cursor, count: PAGE_KEYS, prefix: &self.prefix, pattern: b"" };
+    async fn scan_page(&self, cursor: u64) -> Result<KeysAndNextCursor, Problem> {
+        let scan = Scan { cursor, count: KEYS_PER_SCAN_PAGE, prefix: &self.prefix, pattern: b"" };
         match self.service.cluster.call(Key::none_of(self.database), Op::Scan(scan)).await {
             Ok(Answer::Page { cursor, keys }) => Ok((keys, cursor)),
             Ok(other) => Err(problem_from_answer(other)),
@@ -97,7 +100,7 @@ impl Export {
         }
     }
 
-    async fn write_keys(&mut self, keys: Vec<Vec<u8>>) -> Result<(), Problem> {
+    async fn export_keys_with_values(&mut self, keys: Vec<Vec<u8>>) -> Result<(), Problem> {
         let database = self.database;
         let read = |key: Vec<u8>| Operation { database, key: key.into(), action: Action::Get };
         let reads: Vec<_> = keys.into_iter().map(read).collect();
@@ -130,13 +133,13 @@ impl Export {
     ) -> Result<(), Problem> {
         self.text.push(b'{');
         envelope::append_fields(key, value, &entry_meta(entry), &mut self.text);
-        self.write(b"}\n").await
+        self.buffer_output(b"}\n").await
     }
 
     /// A value above 1 MiB is always written in base64, since only its end shows if it is UTF-8.
     async fn write_long_value(&mut self, key: &[u8]) -> Result<(), Problem> {
         let target = Key { database: self.database, name: key };
-        let (entry, mut download) = match self.service.download(target).await {
+        let (entry, mut download) = match self.service.start_value_download(target).await {
             Err(problem) if problem.kind == Kind::NoSuchKey => return Ok(()),
             other => other?,
         };
@@ -146,15 +149,15 @@ impl Export {
         }
         let (before, after) = envelope::around_base64(key, &entry_meta(&entry));
         let mut encoder = base64::Encoder::default();
-        self.write(&before).await?;
-        while let Some(chunk) = download.next(limit).await? {
-            self.write(encoder.push(&chunk).as_bytes()).await?;
+        self.buffer_output(&before).await?;
+        while let Some(chunk) = download.next_value_chunk(limit).await? {
+            self.buffer_output(encoder.push(&chunk).as_bytes()).await?;
         }
-        self.write(encoder.finish().as_bytes()).await?;
-        self.write(&after).await
+        self.buffer_output(encoder.finish().as_bytes()).await?;
+        self.buffer_output(&after).await
     }
 
-    async fn write(&mut self, text: &[u8]) -> Result<(), Problem> {
+    async fn buffer_output(&mut self, text: &[u8]) -> Result<(), Problem> {
         self.text.extend_from_slice(text);
         if self.text.len() as u64 >= SMALL_BODY_BYTES_MAX { self.flush().await } else { Ok(()) }
     }

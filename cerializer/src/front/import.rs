@@ -33,12 +33,12 @@ struct Import<'a> {
     keep_existing: bool,
     /// The number of the next line, from 1.
     line: u64,
-    counts: Counts,
+    counts: ImportedKeyCounts,
     current_collection: Option<collections::CurrentCollection>,
 }
 
 #[derive(Default, Serialize)]
-struct Counts {
+struct ImportedKeyCounts {
     imported: u64,
     kept: u64,
     /// Imported keys that had already expired.
@@ -49,8 +49,8 @@ struct Counts {
     left_out: Option<u64>,
 }
 
-impl Counts {
-    fn add(&mut self, is_expired: bool) {
+impl ImportedKeyCounts {
+    fn count_imported_key(&mut self, is_expired: bool) {
         self.imported += 1;
         if is_expired {
             *self.expired.get_or_insert(0) += 1;
@@ -68,16 +68,16 @@ impl Service {
             Some(b"keep") => true,
             Some(_) => return Err(Problem::bad_request("existing: write replace or keep")),
         };
-        let _permit = self.admission.try_bulk_permit()?;
+        let _permit = self.admission.try_import_export_permit()?;
         let mut import = Import {
             service: self,
             database,
             keep_existing,
             line: 1,
-            counts: Counts::default(),
+            counts: ImportedKeyCounts::default(),
             current_collection: None,
         };
-        match import.read(request.into_body()).await {
+        match import.import_body(request.into_body()).await {
             Ok(()) => Ok(whole(StatusCode::OK, "application/json", json(&import.counts))),
             Err(problem) => Err(problem.at_line(import.line)),
         }
@@ -85,18 +85,19 @@ impl Service {
 }
 
 impl Import<'_> {
-    async fn read(&mut self, mut body: Inbound) -> Result<(), Problem> {
-        let (mut text, mut reservation) = (Vec::new(), self.service.admission.reservation());
+    async fn import_body(&mut self, mut body: Inbound) -> Result<(), Problem> {
+        let (mut text, mut reservation) =
+            (Vec::new(), self.service.admission.empty_memory_reservation());
         while let Some(chunk) = next_chunk(&mut body, self.service.body_timeout).await? {
             let end = chunk.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             let (complete_lines, partial_line) = chunk.split_at(end);
             reservation.grow_to(text.len() + chunk.len())?;
             if !complete_lines.is_empty() {
-                append_bounded(&mut text, complete_lines)?;
+                append_within_line_limit(&mut text, complete_lines)?;
                 self.store_lines(&text).await?;
                 text.clear();
             }
-            append_bounded(&mut text, partial_line)?;
+            append_within_line_limit(&mut text, partial_line)?;
         }
         self.store_lines(&text).await
     }
@@ -109,7 +110,7 @@ impl Import<'_> {
             match (!is_blank).then(|| item::line(self.database, line, self.keep_existing)) {
                 Some(Ok(operation)) => operations.push(operation),
                 other => {
-                    self.store(&std::mem::take(&mut operations)).await?;
+                    self.execute_writes(&std::mem::take(&mut operations)).await?;
                     match other {
                         Some(_) if Line::is_collection_line(line) => self.store_chunk(line).await?,
                         Some(_) if is_left_out(line) => *self.counts.left_out.get_or_insert(0) += 1,
@@ -119,10 +120,10 @@ impl Import<'_> {
                 }
             }
         }
-        self.store(&operations).await
+        self.execute_writes(&operations).await
     }
 
-    async fn store(&mut self, mut operations: &[Operation<'_>]) -> Result<(), Problem> {
+    async fn execute_writes(&mut self, mut operations: &[Operation<'_>]) -> Result<(), Problem> {
         while !operations.is_empty() {
             let answers = self.service.sub_batch(operations).await;
             let (done, now_ms) = (operations, wall_ms());
@@ -130,7 +131,7 @@ impl Import<'_> {
             for (operation, answer) in done.iter().zip(answers) {
                 match answer? {
                     Answer::Written { .. } => {
-                        self.counts.add(is_expired(&operation.action, now_ms));
+                        self.counts.count_imported_key(is_expired(&operation.action, now_ms));
                     }
                     Answer::Unmet(_) => self.counts.kept += 1,
                     other => return Err(problem_from_answer(other)),
@@ -147,7 +148,7 @@ fn is_expired(written: &Action<'_>, now_ms: u64) -> bool {
     matches!(put.expiry, Expiry::AtMs(expires_at_ms) if expires_at_ms <= now_ms)
 }
 
-fn append_bounded(text: &mut Vec<u8>, more: &[u8]) -> Result<(), Problem> {
+fn append_within_line_limit(text: &mut Vec<u8>, more: &[u8]) -> Result<(), Problem> {
     let bytes = text.len() + more.len();
     if bytes > LINE_BYTES_MAX {
         return Err(Problem::new(Kind::BodyTooLarge, "the line exceeds 86 MiB"));

@@ -22,7 +22,7 @@ use super::activity::{ConnectionGuard, Connections, Limits};
 use super::body::Inbound;
 use super::descriptors;
 use super::service::Service;
-use super::tracked_socket::TrackedSocket;
+use super::tracked_socket::ActivityTrackingSocket;
 use crate::clock::{Clock, TICK};
 use crate::config::Config;
 use crate::http::head::HEAD_BYTES_MAX;
@@ -36,7 +36,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The listen backlog (source: the usual `net.core.somaxconn`).
-const BACKLOG: u32 = 4096;
+const LISTEN_BACKLOG: u32 = 4096;
 
 /// Why cerializer cannot serve.
 #[derive(Debug, thiserror::Error)]
@@ -72,7 +72,8 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
 async fn run(config: &Config) -> Result<(), ServeError> {
     let listener = listen(config.listen)
         .map_err(|error| ServeError::Listen { address: config.listen, error })?;
-    let connections_max = descriptors::raise_limit(config.connections_max, config.bodies_max);
+    let connections_max =
+        descriptors::raise_open_file_limit(config.connections_max, config.bodies_max);
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let clock = Clock::start();
@@ -80,19 +81,23 @@ async fn run(config: &Config) -> Result<(), ServeError> {
     let connections = Connections::new(clock.clone(), Limits::of(config));
     let service = Service::new(config, Rc::clone(&cluster), Rc::clone(&connections))?;
     tokio::task::spawn_local(Rc::clone(&cluster).refresh_topology());
-    tokio::task::spawn_local(tick(clock.clone(), cluster, Rc::clone(&connections)));
+    tokio::task::spawn_local(run_timeout_check_loop(
+        clock.clone(),
+        cluster,
+        Rc::clone(&connections),
+    ));
     tracing::info!("listening on {}", config.listen);
     let connections_max = connections_max as usize;
-    let (refused_since_log, refusal_logged_at_ms) = (Cell::new(0), Cell::new(None));
+    let (refusals_since_last_warning, refusal_logged_at_ms) = (Cell::new(0), Cell::new(None));
     let server = Server {
         connections,
         service,
         connections_max,
         clock,
-        refused_since_log,
+        refusals_since_last_warning,
         refusal_logged_at_ms,
     };
-    server.accept(&listener, &mut terminate, &mut interrupt).await;
+    server.accept_until_signal(&listener, &mut terminate, &mut interrupt).await;
     drop(listener);
     tracing::info!("stopping: draining {} connections", server.connections.count());
     server.drain(config.drain, &mut terminate, &mut interrupt).await;
@@ -106,11 +111,11 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     };
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(BACKLOG)
+    socket.listen(LISTEN_BACKLOG)
 }
 
 /// Updates the coarse clock and checks all timeouts. Never returns.
-async fn tick(clock: Clock, cluster: Rc<Cluster>, connections: Rc<Connections>) {
+async fn run_timeout_check_loop(clock: Clock, cluster: Rc<Cluster>, connections: Rc<Connections>) {
     let mut interval = tokio::time::interval(TICK);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -127,14 +132,19 @@ struct Server {
     connections_max: usize,
     clock: Clock,
     /// Connections refused since the last log line.
-    refused_since_log: Cell<u32>,
+    refusals_since_last_warning: Cell<u32>,
     /// When that line was logged, in milliseconds.
     refusal_logged_at_ms: Cell<Option<u64>>,
 }
 
 impl Server {
     /// Accepts until a signal comes.
-    async fn accept(&self, listener: &TcpListener, terminate: &mut Signal, interrupt: &mut Signal) {
+    async fn accept_until_signal(
+        &self,
+        listener: &TcpListener,
+        terminate: &mut Signal,
+        interrupt: &mut Signal,
+    ) {
         loop {
             let accepted = poll_fn(|cx| {
                 if terminate.poll_recv(cx).is_ready() || interrupt.poll_recv(cx).is_ready() {
@@ -145,7 +155,7 @@ impl Server {
             match accepted.await {
                 None => return,
                 Some(Ok((stream, _))) if self.connections.count() >= self.connections_max => {
-                    self.refuse(&stream);
+                    self.refuse_with_503(&stream);
                 }
                 Some(Ok((stream, _))) => {
                     let served =
@@ -162,18 +172,18 @@ impl Server {
 
     /// Sends "too many connections". The short response fits the buffer of a new socket; if it does
     /// not, the close is signal enough.
-    fn refuse(&self, stream: &TcpStream) {
+    fn refuse_with_503(&self, stream: &TcpStream) {
         let response = Problem::new(Kind::Busy, "too many connections").to_closing_response();
         if let Err(error) = stream.try_write(&response) {
             tracing::debug!("cannot send 503 to a refused connection: {error}");
         }
-        self.refused_since_log.set(self.refused_since_log.get() + 1);
+        self.refusals_since_last_warning.set(self.refusals_since_last_warning.get() + 1);
         if self.refusal_logged_at_ms.get().is_none_or(|refusal_logged_at_ms| {
             self.clock.passed(refusal_logged_at_ms, REFUSAL_LOG_INTERVAL)
         }) {
             self.refusal_logged_at_ms.set(Some(self.clock.millis()));
             let (refused_since_log, open) =
-                (self.refused_since_log.take(), self.connections.count());
+                (self.refusals_since_last_warning.take(), self.connections.count());
             tracing::warn!(
                 "connections refused: {refused_since_log}, since {open} are open \
                  (--connections-max)"
@@ -211,7 +221,7 @@ async fn serve_connection(stream: TcpStream, guard: ConnectionGuard, service: Rc
         tracing::debug!("closing a new connection: {error}");
         return;
     }
-    let stream = TrackedSocket::new(stream, Rc::clone(activity));
+    let stream = ActivityTrackingSocket::new(stream, Rc::clone(activity));
     let answer = service_fn(|request: Request<Incoming>| {
         activity.serving();
         let request = request.map(|body| Inbound::new(body, Rc::clone(activity)));

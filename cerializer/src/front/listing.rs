@@ -28,25 +28,25 @@ const PAGE_BYTES_TARGET: usize = 256 << 10;
 
 /// The key length assumed before any key has arrived, which keeps the first answer within 1 MiB;
 /// and the minimum length assumed afterwards.
-const KEY_BYTES_GUESS: usize = 16 << 10;
-const KEY_BYTES_GUESS_MIN: usize = 64;
+const INITIAL_KEY_BYTES_ESTIMATE: usize = 16 << 10;
+const KEY_BYTES_ESTIMATE_MIN: usize = 64;
 
 /// The time limit for filling one page.
 const PAGE_FILL_TIME_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Serialize)]
-struct Page<'a> {
+struct KeyPageJson<'a> {
     keys: Vec<Text<'a>>,
     cursor: Option<String>,
 }
 
 #[derive(Serialize)]
-struct Members {
-    members: Vec<Member>,
+struct MemberListJson {
+    members: Vec<MemberJson>,
 }
 
 #[derive(Serialize)]
-struct Member {
+struct MemberJson {
     name: String,
     client: String,
     state: String,
@@ -62,7 +62,7 @@ impl Service {
         let (prefix, limit, mut cursor) =
             parse_page_query(uri.query()).map_err(bad_query_problem)?;
         let started_at = stopwatch();
-        let (mut found, mut bytes, mut longest) = (Vec::new(), 0, KEY_BYTES_GUESS);
+        let (mut found, mut bytes, mut longest) = (Vec::new(), 0, INITIAL_KEY_BYTES_ESTIMATE);
         // One scan covers only some of the slots, and those may have no matching key.
         loop {
             let left = limit.saturating_sub(found.len() as u64).max(1);
@@ -73,7 +73,7 @@ impl Service {
                     cursor = next;
                     bytes += keys.iter().map(Vec::len).sum::<usize>();
                     let lengths = keys.iter().chain(&found).map(Vec::len);
-                    longest = lengths.max().unwrap_or(0).max(KEY_BYTES_GUESS_MIN);
+                    longest = lengths.max().unwrap_or(0).max(KEY_BYTES_ESTIMATE_MIN);
                     found.extend(keys);
                 }
                 Ok(other) => return Err(problem_from_answer(other)),
@@ -85,7 +85,7 @@ impl Service {
                 break;
             }
         }
-        let page = Page {
+        let page = KeyPageJson {
             keys: found.iter().map(|key| Text::of(key)).collect(),
             cursor: (cursor != 0).then(|| cursor.to_string()),
         };
@@ -101,7 +101,7 @@ impl Service {
         if !self.cluster.is_ready() {
             return Err(Problem::new(Kind::NoNode, "no node answers: check --nodes and the log"));
         }
-        let member = |(node, slots): (piccolo_schema::kv::Node, usize)| Member {
+        let member = |(node, slots): (piccolo_schema::kv::Node, usize)| MemberJson {
             name: node.name,
             client: node.client,
             state: node.state,
@@ -110,7 +110,8 @@ impl Service {
             shards: node.shards,
             slots,
         };
-        let members = Members { members: self.cluster.members().into_iter().map(member).collect() };
+        let members =
+            MemberListJson { members: self.cluster.members().into_iter().map(member).collect() };
         Ok(whole(StatusCode::OK, "application/json", json(&members)))
     }
 }

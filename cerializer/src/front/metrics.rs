@@ -24,7 +24,7 @@ const DURATION_BUCKETS_SECONDS: [f64; 16] = [
 ];
 
 /// Methods that have a label of their own; the rest is `other`.
-const METHODS: [&str; 7] = ["GET", "HEAD", "PUT", "DELETE", "POST", "OPTIONS", "other"];
+const HTTP_METHOD_LABELS: [&str; 7] = ["GET", "HEAD", "PUT", "DELETE", "POST", "OPTIONS", "other"];
 
 /// The counters.
 #[derive(Debug)]
@@ -32,14 +32,14 @@ pub struct Metrics {
     pub(super) watch: WatchMetrics,
     registry: Registry,
     requests: IntCounterVec,
-    durations: HistogramVec,
+    request_durations: HistogramVec,
     in_flight_gauge: IntGauge,
     connections: IntGauge,
     upstream_connections: IntGauge,
     upstream_errors: IntCounterVec,
     /// Cached counters: looking one up by its labels costs more than incrementing it.
-    cached_counters: RefCell<BTreeMap<(usize, Route, u16), IntCounter>>,
-    cached_histograms: RefCell<BTreeMap<(usize, Route), Histogram>>,
+    cached_request_counters: RefCell<BTreeMap<(usize, Route, u16), IntCounter>>,
+    cached_duration_histograms: RefCell<BTreeMap<(usize, Route), Histogram>>,
     in_flight_count: Cell<i64>,
 }
 
@@ -51,10 +51,10 @@ impl Metrics {
     /// Two metric families have the same name, which is a bug in this file.
     pub fn new() -> prometheus::Result<Self> {
         let requests = IntCounterVec::new(
-            opts("http_requests_total", "Requests answered."),
+            prefixed_metric_opts("http_requests_total", "Requests answered."),
             &["method", "route", "code"],
         )?;
-        let durations = HistogramVec::new(
+        let request_durations = HistogramVec::new(
             HistogramOpts::new(
                 "cerializer_http_request_duration_seconds",
                 "Time from request headers to response headers.",
@@ -63,14 +63,20 @@ impl Metrics {
             &["method", "route"],
         )?;
         let in_flight_gauge =
-            IntGauge::with_opts(opts("inflight_requests", "Requests in flight."))?;
-        let connections = IntGauge::with_opts(opts("http_connections", "Open HTTP connections."))?;
-        let upstream_connections = IntGauge::with_opts(opts(
+            IntGauge::with_opts(prefixed_metric_opts("inflight_requests", "Requests in flight."))?;
+        let connections = IntGauge::with_opts(prefixed_metric_opts(
+            "http_connections",
+            "Open HTTP connections.",
+        ))?;
+        let upstream_connections = IntGauge::with_opts(prefixed_metric_opts(
             "upstream_connections",
             "Open connections to nodes: shared, or idle in the pool for large bodies.",
         ))?;
         let upstream_errors = IntCounterVec::new(
-            opts("upstream_errors_total", "Requests to nodes that got no reply, by cause."),
+            prefixed_metric_opts(
+                "upstream_errors_total",
+                "Requests to nodes that got no reply, by cause.",
+            ),
             &["kind"],
         )?;
         for kind in Failure::KINDS {
@@ -78,7 +84,7 @@ impl Metrics {
         }
         let registry = Registry::new();
         registry.register(Box::new(requests.clone()))?;
-        registry.register(Box::new(durations.clone()))?;
+        registry.register(Box::new(request_durations.clone()))?;
         registry.register(Box::new(in_flight_gauge.clone()))?;
         registry.register(Box::new(connections.clone()))?;
         registry.register(Box::new(upstream_connections.clone()))?;
@@ -87,13 +93,13 @@ impl Metrics {
             watch: WatchMetrics::new(&registry)?,
             registry,
             requests,
-            durations,
+            request_durations,
             in_flight_gauge,
             connections,
             upstream_connections,
             upstream_errors,
-            cached_counters: RefCell::default(),
-            cached_histograms: RefCell::default(),
+            cached_request_counters: RefCell::default(),
+            cached_duration_histograms: RefCell::default(),
             in_flight_count: Cell::new(0),
         })
     }
@@ -106,19 +112,19 @@ impl Metrics {
 
     /// Records a finished request.
     pub fn count(&self, method: &Method, route: Route, status: StatusCode, took: Duration) {
-        let method = METHODS.iter().position(|name| *name == method.as_str());
-        let method = method.unwrap_or(METHODS.len() - 1);
-        let mut cached_counters = self.cached_counters.borrow_mut();
+        let method = HTTP_METHOD_LABELS.iter().position(|name| *name == method.as_str());
+        let method = method.unwrap_or(HTTP_METHOD_LABELS.len() - 1);
+        let mut cached_counters = self.cached_request_counters.borrow_mut();
         let counter =
             cached_counters.entry((method, route, status.as_u16())).or_insert_with(|| {
-                let name = METHODS.get(method).copied().unwrap_or_default();
+                let name = HTTP_METHOD_LABELS.get(method).copied().unwrap_or_default();
                 self.requests.with_label_values(&[name, route.template(), status.as_str()])
             });
         counter.inc();
-        let mut cached_histograms = self.cached_histograms.borrow_mut();
+        let mut cached_histograms = self.cached_duration_histograms.borrow_mut();
         let histogram = cached_histograms.entry((method, route)).or_insert_with(|| {
-            let name = METHODS.get(method).copied().unwrap_or_default();
-            self.durations.with_label_values(&[name, route.template()])
+            let name = HTTP_METHOD_LABELS.get(method).copied().unwrap_or_default();
+            self.request_durations.with_label_values(&[name, route.template()])
         });
         histogram.observe(took.as_secs_f64());
     }
@@ -143,28 +149,33 @@ impl Metrics {
 /// The metrics of `/v1/watch`.
 #[derive(Clone, Debug)]
 pub(super) struct WatchMetrics {
-    pub(super) clients: IntGauge,
-    pub(super) events: IntCounter,
-    pub(super) resets: IntCounterVec,
+    pub(super) connected_clients: IntGauge,
+    pub(super) change_events_sent: IntCounter,
+    pub(super) reset_events_sent: IntCounterVec,
 }
 
 impl WatchMetrics {
     fn new(registry: &Registry) -> prometheus::Result<Self> {
-        let clients = IntGauge::with_opts(opts("watch_clients", "Open watch connections."))?;
-        let events = IntCounter::with_opts(opts("watch_events_total", "Changes sent to clients."))?;
-        let resets = opts("watch_resets_total", "Reset events sent to clients, by reason.");
-        let resets = IntCounterVec::new(resets, &["reason"])?;
+        let connected_clients =
+            IntGauge::with_opts(prefixed_metric_opts("watch_clients", "Open watch connections."))?;
+        let change_events_sent = IntCounter::with_opts(prefixed_metric_opts(
+            "watch_events_total",
+            "Changes sent to clients.",
+        ))?;
+        let resets =
+            prefixed_metric_opts("watch_resets_total", "Reset events sent to clients, by reason.");
+        let reset_events_sent = IntCounterVec::new(resets, &["reason"])?;
         for reset in Reset::ALL {
-            resets.with_label_values(&[reset.label()]);
+            reset_events_sent.with_label_values(&[reset.label()]);
         }
-        registry.register(Box::new(clients.clone()))?;
-        registry.register(Box::new(events.clone()))?;
-        registry.register(Box::new(resets.clone()))?;
-        Ok(Self { clients, events, resets })
+        registry.register(Box::new(connected_clients.clone()))?;
+        registry.register(Box::new(change_events_sent.clone()))?;
+        registry.register(Box::new(reset_events_sent.clone()))?;
+        Ok(Self { connected_clients, change_events_sent, reset_events_sent })
     }
 }
 
-fn opts(name: &str, help: &str) -> Opts {
+fn prefixed_metric_opts(name: &str, help: &str) -> Opts {
     Opts::new(format!("cerializer_{name}"), help)
 }
 

@@ -10,7 +10,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::admission::with_permit;
 use super::body::{BUFFERED_BODY_BYTES_MAX, SMALL_BODY_BYTES_MAX};
 use super::errors::{problem_from_answer, problem_from_failure};
-use super::representation::Representation;
+use super::representation::ValueRepresentation;
 use super::service::Service;
 use crate::http::condition::Conditions;
 use crate::http::problem::{Kind, Problem};
@@ -30,7 +30,7 @@ struct ReadRequest {
 }
 
 impl ReadRequest {
-    fn of<B>(request: &Request<B>) -> Result<Self, Problem> {
+    fn parse<B>(request: &Request<B>) -> Result<Self, Problem> {
         let bad = |error: &dyn ToString| Problem::new(Kind::BadRequest, error.to_string());
         let key = route::key(request.uri().path());
         let key = key.map_err(|error| Problem::new(Kind::BadKey, error))?;
@@ -50,7 +50,7 @@ impl ReadRequest {
     }
 
     /// The representation to serve, or in the inner `Err` the 304 if the client has it cached.
-    fn representation(&self, entry: &Entry) -> Result<Result<Representation, Reply>, Problem> {
+    fn representation(&self, entry: &Entry) -> Result<Result<ValueRepresentation, Reply>, Problem> {
         if self.is_json_wanted && u64::from(entry.value_bytes) > BUFFERED_BODY_BYTES_MAX {
             let detail = "values above 1 MiB are not available as JSON: omit Accept";
             return Err(Problem::new(Kind::NotAcceptable, detail));
@@ -58,8 +58,8 @@ impl ReadRequest {
         if !self.conditions.match_holds(Some(entry.version)) {
             return Err(Problem::version_mismatch(Some(entry.version)));
         }
-        let representation = Representation::of(entry, self.is_json_wanted);
-        Ok(if self.conditions.is_cached(representation.tag()) {
+        let representation = ValueRepresentation::of(entry, self.is_json_wanted);
+        Ok(if self.conditions.is_cached(representation.etag()) {
             Err(representation.not_modified_reply())
         } else {
             Ok(representation)
@@ -69,8 +69,11 @@ impl ReadRequest {
 
 impl Service {
     /// Handles GET and HEAD, which differ only in the response body.
-    pub(super) async fn read<B>(&self, request: &Request<B>) -> Result<Reply, Problem> {
-        let read_request = ReadRequest::of(request)?;
+    pub(super) async fn handle_get_or_head<B>(
+        &self,
+        request: &Request<B>,
+    ) -> Result<Reply, Problem> {
+        let read_request = ReadRequest::parse(request)?;
         // The length of the JSON envelope is known only after writing it, which needs the value.
         let needs_only_length = request.method() == Method::HEAD && !read_request.is_json_wanted;
         let kind = if needs_only_length {
@@ -121,8 +124,8 @@ impl Service {
         }
         let (first, last) = (part.start.to_string(), (part.end - 1).to_string());
         let commands = Commands::of(&[b"GETRANGE", key.name, first.as_bytes(), last.as_bytes()]);
-        let mut reservation = self.admission.reservation();
-        let reply = self.execute(key, &commands, &mut reservation).await.ok()?;
+        let mut reservation = self.admission.empty_memory_reservation();
+        let reply = self.execute_resp_commands(key, &commands, &mut reservation).await.ok()?;
         let reply = reservation.attach_to(reply);
         let Token::Bulk(bytes) = resp::tokens(&reply).next()? else { return None };
         let after = self.entry(key, GetKind::Head).await.ok()?;
@@ -131,7 +134,7 @@ impl Service {
 
     /// Serves a value that is too long for a shared connection.
     async fn read_long_value(&self, read_request: &ReadRequest) -> Result<Reply, Problem> {
-        let (entry, mut download) = self.download(read_request.key.borrowed()).await?;
+        let (entry, mut download) = self.start_value_download(read_request.key.borrowed()).await?;
         let representation = match read_request.representation(&entry)? {
             Ok(representation) => representation,
             Err(reply) => return Ok(reply),
@@ -160,7 +163,7 @@ impl Service {
     async fn reply_with_value(
         &self,
         read_request: &ReadRequest,
-        representation: &Representation,
+        representation: &ValueRepresentation,
         entry: &Entry,
         value: Bytes,
         permit: Option<OwnedSemaphorePermit>,

@@ -21,7 +21,7 @@ use crate::upstream::answer::Entry;
 const TTL_HEADER: HeaderName = HeaderName::from_static("piccolo-ttl-ms");
 
 /// Initial header capacity of a response with a value.
-const HEADER_CAPACITY: usize = 8;
+const INITIAL_HEADER_MAP_CAPACITY: usize = 8;
 
 /// The metadata of `entry`, with the time to live as of now.
 pub(super) fn entry_meta(entry: &Entry) -> EntryMeta<'_> {
@@ -30,37 +30,37 @@ pub(super) fn entry_meta(entry: &Entry) -> EntryMeta<'_> {
 
 /// One representation of one version of a value, at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Representation {
+pub(super) struct ValueRepresentation {
     version: u64,
     /// Milliseconds.
-    ttl: Option<u64>,
+    ttl_ms: Option<u64>,
     json: bool,
 }
 
-impl Representation {
+impl ValueRepresentation {
     /// The raw or the JSON representation of `entry`.
     pub(super) fn of(entry: &Entry, json: bool) -> Self {
-        Self { version: entry.version, ttl: entry_meta(entry).ttl_ms, json }
+        Self { version: entry.version, ttl_ms: entry_meta(entry).ttl_ms, json }
     }
 
     /// The entity tag. The JSON includes the time to live, so its tag changes with that.
-    pub(super) fn tag(&self) -> Tag {
-        let form = if self.json { Form::Json(self.ttl) } else { Form::AsIs };
+    pub(super) fn etag(&self) -> Tag {
+        let form = if self.json { Form::Json(self.ttl_ms) } else { Form::AsIs };
         Tag { version: self.version, form }
     }
 
     /// The value in JSON.
     pub(super) fn json(&self, key: &[u8], entry: &Entry, value: &[u8]) -> Vec<u8> {
-        envelope::write(key, value, &EntryMeta { ttl_ms: self.ttl, ..entry_meta(entry) })
+        envelope::write(key, value, &EntryMeta { ttl_ms: self.ttl_ms, ..entry_meta(entry) })
     }
 
     /// The response with `body`, which is already in this representation.
     pub(super) fn reply(&self, meta: &[u8], body: Body) -> Reply {
         let mut reply = Response::new(body);
-        reply.headers_mut().reserve(HEADER_CAPACITY);
+        reply.headers_mut().reserve(INITIAL_HEADER_MAP_CAPACITY);
         self.add_cache_headers(&mut reply);
         let headers = reply.headers_mut();
-        if let Some(ttl) = self.ttl {
+        if let Some(ttl) = self.ttl_ms {
             headers.insert(TTL_HEADER, ttl.into());
         }
         if self.json {
@@ -108,7 +108,7 @@ impl Representation {
     fn add_cache_headers(&self, reply: &mut Reply) {
         let cache_control = if self.json { "no-store" } else { "no-cache" };
         let headers = reply.headers_mut();
-        headers.insert(ETAG, self.tag().value());
+        headers.insert(ETAG, self.etag().value());
         headers.insert(VARY, const { HeaderValue::from_static("accept") });
         headers.insert(CACHE_CONTROL, HeaderValue::from_static(cache_control));
     }

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use hyper::body::Body as _;
 use hyper::{Method, Request, StatusCode, Uri};
 
-use super::access::Access;
+use super::access::AccessPolicy;
 use super::activity::Connections;
-use super::admission::Admission;
+use super::admission::AdmissionControl;
 use super::body::{Inbound, next_chunk};
 use super::metrics::Metrics;
 use super::watch::feeds::Feeds;
@@ -30,10 +30,10 @@ pub struct Service {
     pub(super) body_bytes_max: u64,
     pub(super) body_timeout: Duration,
     pub(super) node_timeout: Duration,
-    pub(super) admission: Admission,
-    pub(super) feeds: Rc<Feeds>,
+    pub(super) admission: AdmissionControl,
+    pub(super) watch_feeds: Rc<Feeds>,
     connections: Rc<Connections>,
-    access: Access,
+    access: AccessPolicy,
     metrics: Metrics,
     stopping: Cell<bool>,
 }
@@ -55,10 +55,10 @@ impl Service {
             body_bytes_max: config.body_bytes_max,
             body_timeout: config.body_timeout,
             node_timeout: config.node_timeout,
-            admission: Admission::of(config),
+            admission: AdmissionControl::from_config(config),
             connections,
-            access: Access::of(config),
-            feeds: Feeds::new(config, metrics.watch.clone()),
+            access: AccessPolicy::from_config(config),
+            watch_feeds: Feeds::new(config, metrics.watch.clone()),
             metrics,
             stopping: Cell::new(false),
         }))
@@ -67,7 +67,7 @@ impl Service {
     /// Starts the shutdown: fails the readiness check, and closes the endless watch streams.
     pub fn stop(&self) {
         self.stopping.set(true);
-        self.feeds.stop();
+        self.watch_feeds.stop();
     }
 
     /// Answers one request.
@@ -101,7 +101,7 @@ impl Service {
             return Ok(cors::preflight_reply(&request, route.allow()));
         }
         if !route.is_open(request.method()) {
-            self.access.admit(&request)?;
+            self.access.authorize(&request)?;
         }
         let method = request.method().clone();
         match (route, method) {
@@ -110,24 +110,30 @@ impl Service {
                 let detail = format!("no such path: {path}; see /docs");
                 Err(Problem::new(Kind::NoSuchPath, detail))
             }
-            (Route::Kv, Method::GET | Method::HEAD) => self.read(&request).await,
+            (Route::Kv, Method::GET | Method::HEAD) => self.handle_get_or_head(&request).await,
             (Route::Kv, Method::PUT) => self.put(request).await,
-            (Route::Kv, Method::DELETE) => self.delete(&request).await,
-            (route, Method::POST) => Box::pin(self.post(route, request)).await,
+            (Route::Kv, Method::DELETE) => self.handle_delete(&request).await,
+            (route, Method::POST) => Box::pin(self.dispatch_post(route, request)).await,
             (Route::Bulk, Method::GET | Method::HEAD) => Box::pin(self.export(&request)).await,
-            (Route::Watch, Method::GET | Method::HEAD) => Box::pin(self.watch(&request)).await,
+            (Route::Watch, Method::GET | Method::HEAD) => {
+                Box::pin(self.handle_watch(&request)).await
+            }
             (Route::Discovery, Method::GET | Method::HEAD) => {
                 Ok(prometheus_discovery_reply(&request))
             }
-            (route, Method::GET | Method::HEAD) => self.get(route, request.uri()).await,
+            (route, Method::GET | Method::HEAD) => self.dispatch_get(route, request.uri()).await,
             (route, _) => Err(Problem::method_not_allowed(route.allow())),
         }
     }
 
-    async fn post(&self, route: Route, request: Request<Inbound>) -> Result<Reply, Problem> {
+    async fn dispatch_post(
+        &self,
+        route: Route,
+        request: Request<Inbound>,
+    ) -> Result<Reply, Problem> {
         match route {
-            Route::Kv => self.single_operation(request).await,
-            Route::Batch => self.batch(request).await,
+            Route::Kv => self.handle_single_operation(request).await,
+            Route::Batch => self.handle_batch(request).await,
             Route::Bulk => self.import(request).await,
             Route::Root | Route::Command => self.commands(Shape::Single, request).await,
             Route::Pipeline => self.commands(Shape::Pipeline, request).await,
@@ -137,12 +143,12 @@ impl Service {
     }
 
     /// Handles GET and HEAD of the read-only routes.
-    async fn get(&self, route: Route, uri: &Uri) -> Result<Reply, Problem> {
+    async fn dispatch_get(&self, route: Route, uri: &Uri) -> Result<Reply, Problem> {
         match route {
             Route::Keys => self.keys(uri).await,
             Route::Members => self.members(uri.query()),
             Route::Metrics => {
-                self.metrics.watch.clients.set(self.feeds.clients() as i64);
+                self.metrics.watch.connected_clients.set(self.watch_feeds.clients() as i64);
                 let text = self.metrics.text(&self.cluster, self.connections.count());
                 Ok(whole(StatusCode::OK, "text/plain; version=0.0.4", text))
             }
@@ -166,7 +172,7 @@ impl Service {
         body: &mut Inbound,
         max: usize,
     ) -> Result<Bytes, Problem> {
-        let (mut text, mut reservation) = (Vec::new(), self.admission.reservation());
+        let (mut text, mut reservation) = (Vec::new(), self.admission.empty_memory_reservation());
         while body.size_hint().lower().saturating_add(text.len() as u64) <= max as u64 {
             let Some(chunk) = next_chunk(body, self.body_timeout).await? else {
                 return Ok(reservation.attach_to(text));

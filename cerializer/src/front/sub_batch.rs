@@ -19,7 +19,7 @@ use crate::upstream::batch::{Answers, Call};
 
 /// Bytes that count as one request in a sub-batch's weight: a connection holds 4096 requests, or 16
 /// MiB.
-const BYTES_PER_WEIGHT_UNIT: usize =
+const BYTES_COUNTED_AS_ONE_REQUEST: usize =
     piccolo_client::UNANSWERED_BYTES_MAX / piccolo_client::UNANSWERED_MAX;
 
 /// Maximum attempts of `getdel` while the key changes concurrently.
@@ -28,10 +28,10 @@ const GETDEL_ATTEMPTS_MAX: usize = 16;
 /// Operations that were sent together, and their results.
 pub(super) struct SubBatch<'a> {
     pub(super) operations: &'a [Operation<'a>],
-    outcome: Outcome,
+    outcome: SubBatchResults,
 }
 
-enum Outcome {
+enum SubBatchResults {
     PerOperation(Answers),
     SameForAll(Result<Answer, Problem>),
 }
@@ -42,19 +42,23 @@ impl<'a> SubBatch<'a> {
         operations: &'a [Operation<'a>],
         answer: Result<Answer, Problem>,
     ) -> Self {
-        Self { operations, outcome: Outcome::SameForAll(answer) }
+        Self { operations, outcome: SubBatchResults::SameForAll(answer) }
     }
 
     /// The raw answers, for a caller that can use short entries without copying them.
     pub(super) fn answers(&self) -> Option<&Answers> {
-        if let Outcome::PerOperation(answers) = &self.outcome { Some(answers) } else { None }
+        if let SubBatchResults::PerOperation(answers) = &self.outcome {
+            Some(answers)
+        } else {
+            None
+        }
     }
 
     /// Takes the result of the operation at this index.
-    pub(super) fn take(&mut self, at: usize) -> Result<Answer, Problem> {
+    pub(super) fn take_result(&mut self, at: usize) -> Result<Answer, Problem> {
         let answer = match &mut self.outcome {
-            Outcome::PerOperation(answers) => answers.take(at),
-            Outcome::SameForAll(answer) => return answer.clone(),
+            SubBatchResults::PerOperation(answers) => answers.take(at),
+            SubBatchResults::SameForAll(answer) => return answer.clone(),
         };
         match (answer, op(&self.operations[at].action)) {
             // It is the sum that is too large, not the request.
@@ -74,7 +78,7 @@ impl Service {
         operations: &[Operation<'_>],
     ) -> Vec<Result<Answer, Problem>> {
         let mut sub_batch = self.send_sub_batch(operations).await;
-        (0..sub_batch.operations.len()).map(|at| sub_batch.take(at)).collect()
+        (0..sub_batch.operations.len()).map(|at| sub_batch.take_result(at)).collect()
     }
 
     /// Sends the first sub-batch of `operations`, which has at least one of them. Long values are
@@ -92,7 +96,7 @@ impl Service {
             Err(busy) => return SubBatch::with_same_result(sub_batch, Err(busy)),
         };
         let answers = self.cluster.call_all(sub_batch).await;
-        SubBatch { operations: sub_batch, outcome: Outcome::PerOperation(answers) }
+        SubBatch { operations: sub_batch, outcome: SubBatchResults::PerOperation(answers) }
     }
 
     /// The leading operations that form one sub-batch, and their weight.
@@ -102,7 +106,7 @@ impl Service {
         let (mut keys, mut total_weight) = (BTreeSet::new(), 0);
         for (at, next) in operations.iter().enumerate() {
             let value_bytes = if only_reads { 0 } else { next.value_bytes() };
-            let weight = 1 + (next.key.len() + value_bytes) / BYTES_PER_WEIGHT_UNIT;
+            let weight = 1 + (next.key.len() + value_bytes) / BYTES_COUNTED_AS_ONE_REQUEST;
             let belongs = only_reads || !self.needs_own_sub_batch(next) && keys.insert(&*next.key);
             if at > 0 && (!belongs || total_weight + weight > self.admission.sub_batch_weight_max) {
                 return (&operations[..at], total_weight);
@@ -134,7 +138,7 @@ impl Service {
         check_value_bytes(bytes, self.body_bytes_max)?;
         let _permit = self.admission.acquire_body_permit().await?;
         let set = put.set(Value::Behind(bytes as u32), *condition);
-        self.upload(key, set, source).await
+        self.stream_value_to_node(key, set, source).await
     }
 
     /// `entry` and its value. Downloads both again if the value was not inline.
@@ -146,9 +150,9 @@ impl Service {
         if let Some(value) = entry.value.take() {
             return Ok((entry, value));
         }
-        check_fits_json(&entry)?;
-        let (entry, mut download) = Box::pin(self.download(key)).await?;
-        check_fits_json(&entry)?;
+        check_value_fits_json_reply(&entry)?;
+        let (entry, mut download) = Box::pin(self.start_value_download(key)).await?;
+        check_value_fits_json_reply(&entry)?;
         Ok((entry, download.read_all(self.body_timeout).await?))
     }
 
@@ -214,7 +218,7 @@ pub(super) fn check_value_bytes(bytes: u64, max: u64) -> Result<(), Problem> {
     Err(Problem::new(Kind::BodyTooLarge, detail))
 }
 
-fn check_fits_json(entry: &Entry) -> Result<(), Problem> {
+fn check_value_fits_json_reply(entry: &Entry) -> Result<(), Problem> {
     if u64::from(entry.value_bytes) <= BUFFERED_BODY_BYTES_MAX {
         return Ok(());
     }

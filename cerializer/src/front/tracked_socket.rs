@@ -17,21 +17,21 @@ use crate::http::head::{HEAD_BYTES_MAX, HEADERS_MAX, PATH_BYTES_MAX};
 use crate::http::problem::{Kind, Problem};
 
 /// Bytes discarded per read during a lingering close.
-const DISCARD_BYTES: usize = 16 << 10;
+const DISCARD_BUFFER_BYTES: usize = 16 << 10;
 
 /// A client socket and its activity state.
 #[derive(Debug)]
-pub(super) struct TrackedSocket {
+pub(super) struct ActivityTrackingSocket {
     stream: TcpStream,
     activity: Rc<Activity>,
     /// The unwritten rest of the problem that replaces hyper's response.
-    unsent_problem: Bytes,
+    unsent_error_response: Bytes,
 }
 
-impl TrackedSocket {
+impl ActivityTrackingSocket {
     /// Records the I/O of `stream` in `activity`.
     pub(super) fn new(stream: TcpStream, activity: Rc<Activity>) -> Self {
-        Self { stream, activity, unsent_problem: Bytes::new() }
+        Self { stream, activity, unsent_error_response: Bytes::new() }
     }
 
     fn record_write<T>(&self, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
@@ -49,24 +49,25 @@ impl TrackedSocket {
         cx: &mut Context<'_>,
         hyper_response: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.unsent_problem.is_empty() {
-            self.unsent_problem = parse_problem(hyper_response).to_closing_response().into();
+        if self.unsent_error_response.is_empty() {
+            self.unsent_error_response =
+                problem_for_unparsable_request(hyper_response).to_closing_response().into();
             self.activity.unread.set(true);
         }
-        while self.unsent_problem.has_remaining() {
-            let written = Pin::new(&mut self.stream).poll_write(cx, &self.unsent_problem);
+        while self.unsent_error_response.has_remaining() {
+            let written = Pin::new(&mut self.stream).poll_write(cx, &self.unsent_error_response);
             let count = ready!(self.record_write(written))?;
             if count == 0 {
                 return Poll::Ready(Ok(0));
             }
-            self.unsent_problem.advance(count);
+            self.unsent_error_response.advance(count);
         }
         Poll::Ready(Ok(hyper_response.len()))
     }
 
     /// Reads and discards input until EOF or an error.
     fn poll_discard_input(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut discarded = [MaybeUninit::uninit(); DISCARD_BYTES];
+        let mut discarded = [MaybeUninit::uninit(); DISCARD_BUFFER_BYTES];
         loop {
             let mut buffer = ReadBuf::uninit(&mut discarded);
             let read = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buffer));
@@ -78,7 +79,7 @@ impl TrackedSocket {
 }
 
 /// The problem for the status line of `hyper_response`.
-fn parse_problem(hyper_response: &[u8]) -> Problem {
+fn problem_for_unparsable_request(hyper_response: &[u8]) -> Problem {
     match status_of(hyper_response).as_u16() {
         414 => {
             let detail = format!("the path and query exceed {PATH_BYTES_MAX} bytes");
@@ -97,7 +98,7 @@ fn parse_problem(hyper_response: &[u8]) -> Problem {
     }
 }
 
-impl AsyncRead for TrackedSocket {
+impl AsyncRead for ActivityTrackingSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -112,7 +113,7 @@ impl AsyncRead for TrackedSocket {
     }
 }
 
-impl AsyncWrite for TrackedSocket {
+impl AsyncWrite for ActivityTrackingSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -7,7 +7,9 @@ use hyper::{Request, StatusCode};
 use piccolo_schema::kv::{Condition, Expiry, GetKind, Op, Reason, Set, Value};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::body::{BUFFERED_BODY_BYTES_MAX, Inbound, SMALL_BODY_BYTES_MAX, collect, next_chunk};
+use super::body::{
+    BUFFERED_BODY_BYTES_MAX, Inbound, SMALL_BODY_BYTES_MAX, next_chunk, read_whole_body,
+};
 use super::errors::{problem_from_answer, problem_from_failure};
 use super::service::Service;
 use crate::http::condition::{Conditions, unchanged};
@@ -31,7 +33,7 @@ struct WriteRequest {
 }
 
 impl WriteRequest {
-    fn of<B>(request: &Request<B>) -> Result<Self, Problem> {
+    fn parse<B>(request: &Request<B>) -> Result<Self, Problem> {
         let key = route::key(request.uri().path());
         let key = key.map_err(|error| Problem::new(Kind::BadKey, error))?;
         let conditions = Conditions::of(request.headers())
@@ -41,7 +43,7 @@ impl WriteRequest {
 }
 
 /// The expiry and metadata that `request` stores with its value.
-fn put_options<B>(request: &Request<B>) -> Result<Put, Problem> {
+fn parse_expiry_and_metadata<B>(request: &Request<B>) -> Result<Put, Problem> {
     let [ttl] = query::parse(request.uri().query(), ["ttl"]).map_err(Problem::bad_request)?;
     let expiry = match ttl.as_deref() {
         None => Expiry::Never,
@@ -53,8 +55,8 @@ fn put_options<B>(request: &Request<B>) -> Result<Put, Problem> {
 
 impl Service {
     pub(super) async fn put(&self, request: Request<Inbound>) -> Result<Reply, Problem> {
-        let write_request = WriteRequest::of(&request)?;
-        let put = put_options(&request)?;
+        let write_request = WriteRequest::parse(&request)?;
+        let put = parse_expiry_and_metadata(&request)?;
         let mut body = request.into_body();
         let length = body.size_hint().exact();
         if let Some(bytes) = length.filter(|bytes| *bytes > self.body_bytes_max) {
@@ -68,9 +70,13 @@ impl Service {
                 .await;
         }
         let whole_max = BUFFERED_BODY_BYTES_MAX.min(self.body_bytes_max);
-        let collected =
-            collect(&mut body, whole_max, self.body_timeout, self.admission.acquire_body_permit())
-                .await?;
+        let collected = read_whole_body(
+            &mut body,
+            whole_max,
+            self.body_timeout,
+            self.admission.acquire_body_permit(),
+        )
+        .await?;
         let Some((value, permit)) = collected else {
             if whole_max < BUFFERED_BODY_BYTES_MAX {
                 let detail = format!("the body exceeds the limit of {whole_max} bytes");
@@ -85,12 +91,12 @@ impl Service {
                 .await;
         }
         let write = |condition| Op::Set(put.set(Value::Here(&value), condition));
-        Self::written_reply(self.write_conditionally(&write_request, write).await?)
+        Self::reply_for_write_answer(self.write_conditionally(&write_request, write).await?)
     }
 
-    pub(super) async fn delete<B>(&self, request: &Request<B>) -> Result<Reply, Problem> {
+    pub(super) async fn handle_delete<B>(&self, request: &Request<B>) -> Result<Reply, Problem> {
         let bad = |error: BadQuery| Problem::new(Kind::BadRequest, error);
-        let write_request = WriteRequest::of(request)?;
+        let write_request = WriteRequest::parse(request)?;
         let [missing] = query::parse(request.uri().query(), ["missing"]).map_err(bad)?;
         if let Some(other) = missing.as_deref().filter(|given| *given != b"ok") {
             let (name, given) = ("missing", query::shown(other));
@@ -161,7 +167,7 @@ impl Service {
         Ok(if met { Ok(unchanged(current)) } else { Err(current) })
     }
 
-    fn written_reply(answer: Answer) -> Result<Reply, Problem> {
+    fn reply_for_write_answer(answer: Answer) -> Result<Reply, Problem> {
         let Answer::Written { version, created } = answer else {
             return Err(problem_from_answer(answer));
         };
@@ -192,7 +198,11 @@ impl Service {
             None => self.admission.acquire_body_permit().await?,
         };
         match self
-            .upload(write_request.key.borrowed(), put.set(Value::Behind(bytes), condition), source)
+            .stream_value_to_node(
+                write_request.key.borrowed(),
+                put.set(Value::Behind(bytes), condition),
+                source,
+            )
             .await?
         {
             // The body is consumed, so the write cannot be retried.
@@ -202,12 +212,12 @@ impl Service {
             {
                 Err(Problem::new(Kind::Busy, "the key changed during the upload: retry"))
             }
-            answer => Self::written_reply(answer),
+            answer => Self::reply_for_write_answer(answer),
         }
     }
 
     /// Streams a long value to the node in chunks, on a dedicated connection.
-    pub(super) async fn upload(
+    pub(super) async fn stream_value_to_node(
         &self,
         key: Key<'_>,
         set: Set<'_>,
@@ -221,7 +231,7 @@ impl Service {
         let connected = self.cluster.body_connection(key).await;
         let (node, mut connection) = connected.map_err(|why| problem_from_failure(&why, true))?;
         connection.begin(key, set, set.value.bytes() as u32).await.map_err(failed)?;
-        if let Err(failure) = self.send_body(&mut source, &mut connection).await? {
+        if let Err(failure) = self.send_body_to_node(&mut source, &mut connection).await? {
             // A node that rejects the value sends the reason before it closes.
             let last_answer = tokio::time::timeout(self.node_timeout, connection.finish()).await;
             return match last_answer {
@@ -236,7 +246,7 @@ impl Service {
     }
 
     /// Sends a whole body. The outer error is the client's fault, the inner error the node's.
-    async fn send_body(
+    async fn send_body_to_node(
         &self,
         source: &mut BodySource<'_>,
         connection: &mut BodyConnection,

@@ -2,7 +2,7 @@
 
 use hyper::header::{ACCEPT, HeaderMap};
 
-const JSON: &str = "application/json";
+const JSON_MEDIA_TYPE: &str = "application/json";
 
 /// Whether the client wants the value in its JSON envelope: `application/json` is listed, no listed
 /// type has a higher quality, and `*/*` is absent. A client that accepts anything gets the raw
@@ -15,8 +15,8 @@ pub fn wants_json(headers: &HeaderMap) -> bool {
         for range in line.to_str().unwrap_or_default().split(',') {
             let mut parts = range.split(';').map(str::trim);
             let media_type = parts.next().unwrap_or_default();
-            let quality = parts.find_map(quality).unwrap_or(1000);
-            if media_type.eq_ignore_ascii_case(JSON) {
+            let quality = parts.find_map(parse_q_value_thousandths).unwrap_or(1000);
+            if media_type.eq_ignore_ascii_case(JSON_MEDIA_TYPE) {
                 json = json.max(quality);
             } else if media_type == "*/*" {
                 wildcard = wildcard.max(quality);
@@ -29,7 +29,7 @@ pub fn wants_json(headers: &HeaderMap) -> bool {
 }
 
 /// The quality of a parameter such as `q=0.5`, in thousandths; 0 if it is not a number.
-fn quality(parameter: &str) -> Option<u32> {
+fn parse_q_value_thousandths(parameter: &str) -> Option<u32> {
     let (name, value) = parameter.split_once('=')?;
     if !name.trim().eq_ignore_ascii_case("q") {
         return None;

@@ -9,14 +9,14 @@ pub use crate::deprecated::http_bearer::*;
 pub fn carries(headers: &HeaderMap, token: &str) -> bool {
     let mut lines = headers.get_all(AUTHORIZATION).iter();
     let (Some(line), None) = (lines.next(), lines.next()) else { return false };
-    bearer::carries(line.as_bytes(), token)
+    bearer::header_carries_token(line.as_bytes(), token)
 }
 
 /// Whether the first `token=` of `query` is `token`.
 pub fn is_in_query(query: Option<&str>, token: &str) -> bool {
-    let given = query::values(query, "token").next();
+    let given = query::parameter_values(query, "token").next();
     let given = given.and_then(|given| percent::decode(given.as_bytes()).ok());
-    given.is_some_and(|given| bearer::is_token(&given, token))
+    given.is_some_and(|given| bearer::equals_in_constant_time(&given, token))
 }
 
 #[cfg(test)]

@@ -18,10 +18,10 @@ pub use crate::deprecated::http_collection::*;
 /// Maximum length of a line: a node's longest page, in base64.
 pub const LINE_BYTES_MAX: usize = 32 << 20;
 /// Maximum elements per line.
-const ELEMENTS_MAX: usize = 100_000;
+const ELEMENTS_PER_LINE_MAX: usize = 100_000;
 /// In a chunk longer than this, UTF-8 text is written in base64 too, since JSON escapes can make it
 /// six times as long.
-const ESCAPED_BYTES_MAX: usize = 2 << 20;
+const BASE64_THRESHOLD_BYTES: usize = 2 << 20;
 
 const EXAMPLE_LINE: &str = r#"{"key":"k","type":"hash","elements":[["field","value"]]}"#;
 
@@ -32,17 +32,17 @@ pub struct Line<'a> {
     pub strings: Vec<Cow<'a, [u8]>>,
     key: Cow<'a, [u8]>,
     kind: Kind,
-    offset: u64,
+    first_element_index: u64,
     expires_at_ms: Option<u64>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Fields<'a> {
+struct CollectionLineJson<'a> {
     #[serde(borrow)]
     key: Binary<'a>,
     r#type: String,
-    elements: AtMost<&'a RawValue, ELEMENTS_MAX>,
+    elements: AtMost<&'a RawValue, ELEMENTS_PER_LINE_MAX>,
     offset: Option<u32>,
     ttl_ms: Option<u64>,
     expires_at_ms: Option<i64>,
@@ -52,11 +52,12 @@ impl<'a> Line<'a> {
     /// Whether `text` is meant as a collection line: an object with `elements`, valid or not.
     pub fn is_collection_line(text: &[u8]) -> bool {
         #[derive(Deserialize)]
-        struct Probe {
+        struct ElementsFieldDetector {
             elements: Option<IgnoredAny>,
         }
         !json::is_array(text)
-            && json::parse(text, "").is_ok_and(|probe: Probe| probe.elements.is_some())
+            && json::parse(text, "")
+                .is_ok_and(|probe: ElementsFieldDetector| probe.elements.is_some())
     }
 
     /// Parses a line. `now_ms` is the Unix time that `ttl_ms` counts from.
@@ -71,18 +72,18 @@ impl<'a> Line<'a> {
 
     /// The key, type, offset and expiry of this chunk.
     pub fn piece(&self) -> Chunk<'_> {
-        let Self { ref key, kind, offset, expires_at_ms, .. } = *self;
-        Chunk { key, kind, offset, expires_at_ms }
+        let Self { ref key, kind, first_element_index, expires_at_ms, .. } = *self;
+        Chunk { key, kind, offset: first_element_index, expires_at_ms }
     }
 
-    fn of(fields: Fields<'a>, now_ms: u64) -> Result<Self, String> {
-        item::check_key(&fields.key.0)?;
+    fn of(fields: CollectionLineJson<'a>, now_ms: u64) -> Result<Self, String> {
+        item::check_key_length(&fields.key.0)?;
         let kind = Kind::plain_named(fields.r#type.as_bytes());
         let kind = kind.ok_or("type: write hash, list, set or zset")?;
         let mut strings = Vec::new();
         for (at, element) in fields.elements.0.into_iter().enumerate() {
-            let bad = || format!("elements[{at}]: write {}", element_example(kind));
-            read_element(kind, element.get(), &mut strings).ok_or_else(bad)?;
+            let bad = || format!("elements[{at}]: write {}", element_syntax_hint(kind));
+            parse_element_into(kind, element.get(), &mut strings).ok_or_else(bad)?;
         }
         if strings.is_empty() {
             return Err("elements: must not be empty".to_owned());
@@ -92,14 +93,14 @@ impl<'a> Line<'a> {
             Some(Expiry::InMs(ttl_ms)) => Some(now_ms + ttl_ms),
             _ => None,
         };
-        let offset = fields.offset.unwrap_or(0).into();
-        Ok(Self { strings, key: fields.key.0, kind, offset, expires_at_ms })
+        let first_element_index = fields.offset.unwrap_or(0).into();
+        Ok(Self { strings, key: fields.key.0, kind, first_element_index, expires_at_ms })
     }
 }
 
 /// Appends the export line of a chunk.
 pub fn append_line(chunk: &Chunk<'_>, strings: &[&[u8]], now_ms: u64, to: &mut Vec<u8>) {
-    let is_long = strings.iter().map(|string| string.len()).sum::<usize>() > ESCAPED_BYTES_MAX;
+    let is_long = strings.iter().map(|string| string.len()).sum::<usize>() > BASE64_THRESHOLD_BYTES;
     let text = |(at, string)| match (chunk.kind, at % 2) {
         (Kind::SortedSet, 1) => Text::of(string),
         _ if is_long => Text::Bytes { base64: base64::encode(string) },
@@ -127,10 +128,11 @@ pub fn append_left_out(key: &[u8], to: &mut Vec<u8>) {
 /// Whether `text` is a line written by [`append_left_out`].
 pub fn is_left_out(text: &[u8]) -> bool {
     #[derive(Deserialize)]
-    struct Probe {
+    struct LeftOutFieldDetector {
         left_out: bool,
     }
-    !json::is_array(text) && json::parse(text, "").is_ok_and(|probe: Probe| probe.left_out)
+    !json::is_array(text)
+        && json::parse(text, "").is_ok_and(|probe: LeftOutFieldDetector| probe.left_out)
 }
 
 /// Appends the type and expiry fields to an object that already has fields.
@@ -145,7 +147,7 @@ pub fn append_type_and_expiry(
     to.extend(format!(r#","type":"{}","ttl_ms":{expiry}"#, kind.name()).bytes());
 }
 
-fn read_element<'a>(kind: Kind, json: &'a str, to: &mut Vec<Cow<'a, [u8]>>) -> Option<()> {
+fn parse_element_into<'a>(kind: Kind, json: &'a str, to: &mut Vec<Cow<'a, [u8]>>) -> Option<()> {
     match kind {
         Kind::List | Kind::Set => to.push(serde_json::from_str::<Binary<'_>>(json).ok()?.0),
         Kind::Hash => to.extend(serde_json::from_str::<[Binary<'_>; 2]>(json).ok()?.map(|it| it.0)),
@@ -160,7 +162,7 @@ fn read_element<'a>(kind: Kind, json: &'a str, to: &mut Vec<Cow<'a, [u8]>>) -> O
     Some(())
 }
 
-fn element_example(kind: Kind) -> &'static str {
+fn element_syntax_hint(kind: Kind) -> &'static str {
     match kind {
         Kind::List | Kind::Set => r#"a string or {"base64":"..."}"#,
         Kind::Hash => r#"["field","value"]"#,

@@ -86,7 +86,7 @@ pub fn around_base64(key: &[u8], entry_meta: &EntryMeta<'_>) -> (Vec<u8>, Vec<u8
 fn append_entry_meta(entry_meta: &EntryMeta<'_>, to: &mut Vec<u8>) {
     let digits_at = to.len() + r#","version":""#.len();
     to.extend_from_slice(br#","version":"0123456789abcdef","ttl_ms":"#);
-    tag::write_digits(entry_meta.version, &mut to[digits_at..]);
+    tag::write_version_hex(entry_meta.version, &mut to[digits_at..]);
     match entry_meta.ttl_ms {
         Some(ms) => append(&ms, to),
         None => to.extend_from_slice(b"null"),
@@ -117,7 +117,7 @@ fn append_text_field(prefix: &str, bytes: &[u8], to: &mut Vec<u8>) {
 /// An upper bound on the length of what [`write()`] returns.
 pub fn bytes_max(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
     let meta_bytes = if meta.is_empty() { 0 } else { 6 * meta.len() + OVERHEAD_BYTES };
-    json_text_bytes(key) + json_text_bytes(value) + meta_bytes + OVERHEAD_BYTES
+    json_encoded_length(key) + json_encoded_length(value) + meta_bytes + OVERHEAD_BYTES
 }
 
 /// An upper bound on [`bytes_max`] that uses only the lengths, without scanning the contents.
@@ -126,7 +126,7 @@ pub fn bytes_worst(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
 }
 
 /// The length of `bytes` as a JSON string, or in base64 if they are not UTF-8.
-fn json_text_bytes(bytes: &[u8]) -> usize {
+fn json_encoded_length(bytes: &[u8]) -> usize {
     if std::str::from_utf8(bytes).is_err() {
         return bytes.len().div_ceil(3) * 4;
     }

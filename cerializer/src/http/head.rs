@@ -23,7 +23,7 @@ pub const PATH_BYTES_MAX: usize = 65_534;
 /// A header is unsupported, or the headers contradict each other.
 pub fn check<B>(request: &Request<B>) -> Result<(), Problem> {
     let headers = request.headers();
-    if !host::has_one(request, |host| host::is_well_formed(host.as_bytes())) {
+    if !host::has_one_valid_host_header(request, |host| host::is_well_formed(host.as_bytes())) {
         return Err(Problem::new(Kind::BadRequest, "send one Host header, with HOST or HOST:PORT"));
     }
     // Only the last coding is decoded: the others would be stored with the value (RFC 9112, 6.1).

@@ -19,7 +19,7 @@ use super::{base64, meta, tag};
 pub const BATCH_ITEMS_MAX: usize = 1000;
 
 /// A value with more bytes of JSON than this is decoded in chunks.
-const LONG_VALUE_JSON_BYTES: usize = 1 << 20;
+const CHUNKED_DECODE_THRESHOLD_BYTES: usize = 1 << 20;
 
 /// Parses the operations of a batch.
 ///
@@ -30,11 +30,11 @@ pub fn batch(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Prob
     if json::is_array(text) {
         return Err(Problem::bad_request(r#"put the array into an object: {"ops":[...]}"#));
     }
-    let batch: Batch<'_> = json::parse(text, r#"{"ops":[{"op":"get","key":"k"}]}"#)?;
+    let batch: BatchRequestJson<'_> = json::parse(text, r#"{"ops":[{"op":"get","key":"k"}]}"#)?;
     let mut operations = Vec::with_capacity(batch.ops.0.len());
     for (at, item) in batch.ops.0.into_iter().enumerate() {
         let bad = |why| Problem::bad_request(format!("ops[{at}]: {why}"));
-        operations.push(item.operation(database).map_err(bad)?);
+        operations.push(item.into_operation(database).map_err(bad)?);
     }
     Ok(operations)
 }
@@ -54,13 +54,13 @@ pub fn line(
         return Err(Problem::bad_request(detail));
     }
     let example = r#"{"key":"k","value":"v"}, one per line (curl -d joins lines, -T does not)"#;
-    let line: StringLine<'_> = json::parse(text, example)?;
+    let line: StringImportLine<'_> = json::parse(text, example)?;
     if line.r#type.is_some_and(|name| name.0 != "string") {
         let detail = "type: write string with a value, or hash, list, set or zset with elements";
         return Err(Problem::bad_request(detail));
     }
-    let item = Item {
-        op: Some(Verb::Put),
+    let item = UnvalidatedOperation {
+        op: Some(OperationName::Put),
         key: line.key,
         value: line.value,
         encoding: line.encoding,
@@ -73,10 +73,10 @@ pub fn line(
         if_version: None,
         if_exists: keep_existing.then_some(false),
     };
-    item.operation(database).map_err(Problem::bad_request)
+    item.into_operation(database).map_err(Problem::bad_request)
 }
 
-pub(super) fn check_key(key: &[u8]) -> Result<(), String> {
+pub(super) fn check_key_length(key: &[u8]) -> Result<(), String> {
     let fits = key.len() <= KEY_BYTES_MAX;
     fits.then_some(()).ok_or_else(|| format!("the key exceeds {KEY_BYTES_MAX} bytes"))
 }
@@ -99,20 +99,20 @@ pub(super) fn expiry(at_ms: Option<i64>, ttl_ms: Option<u64>) -> Result<Option<E
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-struct Batch<'a> {
+struct BatchRequestJson<'a> {
     #[serde(borrow)]
-    ops: AtMost<Item<'a>, BATCH_ITEMS_MAX>,
+    ops: AtMost<UnvalidatedOperation<'a>, BATCH_ITEMS_MAX>,
 }
 
 /// An import line that holds a string value.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-struct StringLine<'a> {
+struct StringImportLine<'a> {
     #[serde(borrow)]
     key: Binary<'a>,
     value: Option<&'a RawValue>,
     r#type: Option<Str<'a>>,
-    encoding: Option<Encoding>,
+    encoding: Option<ValueEncoding>,
     content_type: Option<Binary<'a>>,
     content_encoding: Option<Binary<'a>>,
     ttl_ms: Option<u64>,
@@ -125,12 +125,12 @@ struct StringLine<'a> {
 /// One batch item. An operation takes out the fields that it uses; any field left is an error.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-struct Item<'a> {
-    op: Option<Verb>,
+struct UnvalidatedOperation<'a> {
+    op: Option<OperationName>,
     #[serde(borrow)]
     key: Binary<'a>,
     value: Option<&'a RawValue>,
-    encoding: Option<Encoding>,
+    encoding: Option<ValueEncoding>,
     content_type: Option<Binary<'a>>,
     content_encoding: Option<Binary<'a>>,
     ttl_ms: Option<u64>,
@@ -143,7 +143,7 @@ struct Item<'a> {
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Verb {
+enum OperationName {
     Get,
     Put,
     Delete,
@@ -155,37 +155,41 @@ enum Verb {
 }
 
 #[derive(Clone, Copy, Deserialize)]
-enum Encoding {
+enum ValueEncoding {
     #[serde(rename = "utf-8")]
     Utf8,
     #[serde(rename = "base64")]
     Base64,
 }
 
-impl<'a> Item<'a> {
-    fn operation(mut self, database: Database) -> Result<Operation<'a>, String> {
-        check_key(&self.key.0)?;
+impl<'a> UnvalidatedOperation<'a> {
+    fn into_operation(mut self, database: Database) -> Result<Operation<'a>, String> {
+        check_key_length(&self.key.0)?;
         let action = match self.op.ok_or("op is missing")? {
-            Verb::Get => Action::Get,
-            Verb::Getdel => Action::GetDelete(self.condition()?),
-            Verb::Put
-                if let Some(json) =
-                    self.value.take_if(|json| json.get().len() > LONG_VALUE_JSON_BYTES) =>
+            OperationName::Get => Action::Get,
+            OperationName::Getdel => Action::GetDelete(self.take_condition()?),
+            OperationName::Put
+                if let Some(json) = self
+                    .value
+                    .take_if(|json| json.get().len() > CHUNKED_DECODE_THRESHOLD_BYTES) =>
             {
-                let value = LongValue::of(json.get(), self.is_base64());
+                let value = LongValue::of(json.get(), self.take_is_base64());
                 let value = value.ok_or("value is not a string in the given encoding")?;
-                Action::PutLong(value.into(), self.put()?, self.condition()?)
+                Action::PutLong(value.into(), self.take_put_options()?, self.take_condition()?)
             }
-            Verb::Put => Action::Put(self.value()?, self.put()?, self.condition()?),
-            Verb::Delete => Action::Delete(self.condition()?),
-            Verb::Incr => Action::Increment(self.by.take().unwrap_or(1)),
-            Verb::Append => Action::Append(self.value()?),
-            Verb::Persist => Action::Expire(Expiry::Never, self.condition()?),
-            Verb::Expire => {
-                Action::Expire(self.expiry()?.ok_or("ttl_ms is missing")?, self.condition()?)
+            OperationName::Put => {
+                Action::Put(self.value()?, self.take_put_options()?, self.take_condition()?)
             }
+            OperationName::Delete => Action::Delete(self.take_condition()?),
+            OperationName::Incr => Action::Increment(self.by.take().unwrap_or(1)),
+            OperationName::Append => Action::Append(self.value()?),
+            OperationName::Persist => Action::Expire(Expiry::Never, self.take_condition()?),
+            OperationName::Expire => Action::Expire(
+                self.take_expiry()?.ok_or("ttl_ms is missing")?,
+                self.take_condition()?,
+            ),
         };
-        match self.unused_field() {
+        match self.first_unused_field_name() {
             Some(name) => Err(format!("this operation takes no {name}")),
             None => Ok(Operation { database, key: self.key.0, action }),
         }
@@ -197,7 +201,7 @@ impl<'a> Item<'a> {
         let why =
             if is_string { "value has an unpaired surrogate" } else { "value is not a string" };
         let value: Str<'a> = serde_json::from_str(value.get()).or(Err(why))?;
-        if !self.is_base64() {
+        if !self.take_is_base64() {
             return Ok(value.into_bytes());
         }
         base64::decode(&value.0)
@@ -205,22 +209,22 @@ impl<'a> Item<'a> {
             .map_err(|why| format!("value is not base64: {why}"))
     }
 
-    fn is_base64(&mut self) -> bool {
-        matches!(self.encoding.take(), Some(Encoding::Base64))
+    fn take_is_base64(&mut self) -> bool {
+        matches!(self.encoding.take(), Some(ValueEncoding::Base64))
     }
 
-    fn put(&mut self) -> Result<Box<Put>, String> {
+    fn take_put_options(&mut self) -> Result<Box<Put>, String> {
         let kind = self.content_type.take().map(|kind| kind.0).unwrap_or_default();
         let encoding = self.content_encoding.take().map(|encoding| encoding.0);
         let meta = meta::join(&kind, encoding.as_deref()).map_err(|error| error.to_string())?;
-        Ok(Put { expiry: self.expiry()?.unwrap_or_default(), meta }.into())
+        Ok(Put { expiry: self.take_expiry()?.unwrap_or_default(), meta }.into())
     }
 
-    fn expiry(&mut self) -> Result<Option<Expiry>, String> {
+    fn take_expiry(&mut self) -> Result<Option<Expiry>, String> {
         expiry(self.expires_at_ms.take(), self.ttl_ms.take())
     }
 
-    fn condition(&mut self) -> Result<Condition, &'static str> {
+    fn take_condition(&mut self) -> Result<Condition, &'static str> {
         match (self.if_version.take(), self.if_exists.take()) {
             (None, None) => Ok(Condition::Always),
             (None, Some(true)) => Ok(Condition::Present),
@@ -232,7 +236,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    fn unused_field(&self) -> Option<&'static str> {
+    fn first_unused_field_name(&self) -> Option<&'static str> {
         let fields = [
             ("value", self.value.is_some()),
             ("encoding", self.encoding.is_some()),

@@ -17,10 +17,10 @@ pub use crate::deprecated::http_json::*;
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Maximum characters kept of the parser's message, which quotes the input.
-const MESSAGE_CHARS_MAX: usize = 300;
+const PARSE_ERROR_CHARS_MAX: usize = 300;
 
 /// The prefix of the error message of [`AtMost`].
-const TOO_MANY_MESSAGE_PREFIX: &str = "more than";
+const TOO_MANY_ITEMS_ERROR_PREFIX: &str = "more than";
 
 /// Parses `text`, with error messages for common mistakes.
 ///
@@ -52,13 +52,13 @@ fn explain_parse_error(text: &str, error: serde_json::Error, example: &str) -> S
         error.to_string()
     };
     if let Some((limit, _)) =
-        why.split_once(" at line ").filter(|_| why.starts_with(TOO_MANY_MESSAGE_PREFIX))
+        why.split_once(" at line ").filter(|_| why.starts_with(TOO_MANY_ITEMS_ERROR_PREFIX))
     {
         return format!("{limit}: split the batch, command or line into smaller ones");
     }
     // An import counts lines itself; the parser sees each of them as line 1.
     let why = why.replace(" at line 1 column ", " at column ");
-    format!("{why:.MESSAGE_CHARS_MAX$}; write JSON such as {example}")
+    format!("{why:.PARSE_ERROR_CHARS_MAX$}; write JSON such as {example}")
 }
 
 fn is_at_trailing_comma(text: &str, error: &serde_json::Error) -> bool {
@@ -188,7 +188,7 @@ impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for AtMostVisitor<T,
         let mut all = Vec::new();
         while let Some(item) = items.next_element()? {
             if all.len() == N {
-                return Err(A::Error::custom(format!("{TOO_MANY_MESSAGE_PREFIX} {N} items")));
+                return Err(A::Error::custom(format!("{TOO_MANY_ITEMS_ERROR_PREFIX} {N} items")));
             }
             all.push(item);
         }

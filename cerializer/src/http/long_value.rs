@@ -7,7 +7,7 @@ use super::base64;
 const CHUNK_BYTES: usize = if cfg!(test) { 16 } else { 64 << 10 };
 
 /// Maximum length of one character in JSON: a surrogate pair of `\uXXXX`.
-const CHARACTER_BYTES_MAX: usize = 12;
+const ESCAPED_CHARACTER_BYTES_MAX: usize = 12;
 
 /// The undecoded rest of a long value. Iterating yields the decoded chunks.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -15,7 +15,7 @@ pub struct LongValue<'a> {
     /// Without the quotes.
     escaped_rest: &'a str,
     /// For base64: the digits that do not yet fill a group of four.
-    digits: Option<String>,
+    leftover_base64_digits: Option<String>,
     bytes: usize,
 }
 
@@ -23,13 +23,14 @@ impl<'a> LongValue<'a> {
     /// Validates `json`. `None` if it is not a string, or not base64 although `is_base64` is set.
     pub fn of(json: &'a str, is_base64: bool) -> Option<Self> {
         let escaped_rest = json.strip_prefix('"')?.strip_suffix('"')?;
-        let mut value = Self { escaped_rest, digits: is_base64.then(String::new), bytes: 0 };
+        let mut value =
+            Self { escaped_rest, leftover_base64_digits: is_base64.then(String::new), bytes: 0 };
         // The node needs the length before the value, so decode once just to measure.
         let mut trial = value.clone();
         while !trial.escaped_rest.is_empty() {
             value.bytes += trial.next()?.len();
         }
-        trial.digits.is_none_or(|digits| digits.is_empty()).then_some(value)
+        trial.leftover_base64_digits.is_none_or(|digits| digits.is_empty()).then_some(value)
     }
 
     /// The decoded length.
@@ -38,8 +39,9 @@ impl<'a> LongValue<'a> {
     }
 
     /// Unescapes the next chunk. A cut inside a character does not parse, so it is moved earlier.
-    fn unescape(&mut self) -> Option<String> {
-        let cuts = (1..=CHUNK_BYTES.min(self.escaped_rest.len())).rev().take(CHARACTER_BYTES_MAX);
+    fn unescape_next_chunk(&mut self) -> Option<String> {
+        let cuts =
+            (1..=CHUNK_BYTES.min(self.escaped_rest.len())).rev().take(ESCAPED_CHARACTER_BYTES_MAX);
         let (text, rest) = cuts.filter_map(|at| self.escaped_rest.split_at_checked(at)).find_map(
             |(chunk, rest)| Some((serde_json::from_str(&format!("\"{chunk}\"")).ok()?, rest)),
         )?;
@@ -52,8 +54,8 @@ impl Iterator for LongValue<'_> {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
-        let text = self.unescape()?;
-        let Some(digits) = &mut self.digits else { return Some(text.into_bytes()) };
+        let text = self.unescape_next_chunk()?;
+        let Some(digits) = &mut self.leftover_base64_digits else { return Some(text.into_bytes()) };
         digits.push_str(&text);
         let (groups, left) = digits.split_at_checked(digits.len() / 4 * 4)?;
         let chunk = base64::decode(groups).ok();

@@ -26,8 +26,10 @@ pub struct BadMeta;
 ///
 /// The headers are too long or repeated.
 pub fn of(headers: &HeaderMap) -> Result<Bytes, BadMeta> {
-    let (content_type, encoding) =
-        (single_header(headers, CONTENT_TYPE)?, single_header(headers, CONTENT_ENCODING)?);
+    let (content_type, encoding) = (
+        get_header_rejecting_repeats(headers, CONTENT_TYPE)?,
+        get_header_rejecting_repeats(headers, CONTENT_ENCODING)?,
+    );
     let content_type = content_type
         .map(HeaderValue::as_bytes)
         .filter(|content_type| !is_ignored_type(content_type));
@@ -61,7 +63,7 @@ fn is_ignored_type(content_type: &[u8]) -> bool {
     media_type.trim_ascii().eq_ignore_ascii_case(IGNORED_FORM_TYPE)
 }
 
-fn single_header(
+fn get_header_rejecting_repeats(
     headers: &HeaderMap,
     name: hyper::header::HeaderName,
 ) -> Result<Option<&HeaderValue>, BadMeta> {

@@ -31,8 +31,8 @@ const AUTH_PROBLEM_STATUSES: [u16; 2] = [401, 403];
 
 /// `/openapi.json`
 pub fn document() -> Reply {
-    static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| envelope::json(&build_spec()));
-    whole(StatusCode::OK, "application/json", TEXT.as_slice())
+    static SPEC_JSON: LazyLock<Vec<u8>> = LazyLock::new(|| envelope::json(&build_spec()));
+    whole(StatusCode::OK, "application/json", SPEC_JSON.as_slice())
 }
 
 /// `/docs`
@@ -54,7 +54,7 @@ fn build_spec() -> Value {
     let command = json!({ "post": spec["paths"][Route::Root.template()]["post"] });
     spec["paths"][Route::Command.template()] = with_database_parameter(command);
     for path in object_values(&mut spec["paths"]) {
-        object_values(path).filter_map(Value::as_object_mut).for_each(add_problems);
+        object_values(path).filter_map(Value::as_object_mut).for_each(add_error_responses);
         if let Some(get) = path.get("get") {
             path["head"] = head_operation_from_get(get.clone());
         }
@@ -78,7 +78,7 @@ fn with_database_parameter(mut path: Value) -> Value {
     path
 }
 
-fn add_problems(operation: &mut Map<String, Value>) {
+fn add_error_responses(operation: &mut Map<String, Value>) {
     let own = operation.remove("problems").and_then(|own| serde_json::from_value(own).ok());
     let mut statuses: Vec<u16> = own.unwrap_or_default();
     statuses.extend(COMMON_PROBLEM_STATUSES);

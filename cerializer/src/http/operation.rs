@@ -78,7 +78,7 @@ impl<'a> Operation<'a> {
             (b"expire", None, Some(ttl), [], condition) => Action::Expire(expiry(ttl)?, condition),
             (b"persist", None, None, [], condition) => Action::Expire(Expiry::Never, condition),
             (b"getdel", None, None, [], condition) => Action::GetDelete(condition),
-            _ => return Err(Problem::bad_request(usage(op))),
+            _ => return Err(Problem::bad_request(usage_hint_for_op(op))),
         };
         Ok(Self { database: key.database, key: Cow::Owned(key.name.into()), action })
     }
@@ -121,7 +121,7 @@ fn parse_increment(by: Option<&[u8]>) -> Result<i64, Problem> {
     by.parse().map_err(|_| Problem::bad_request(format!("by={by:?}: write a whole number")))
 }
 
-fn usage(op: &[u8]) -> &'static str {
+fn usage_hint_for_op(op: &[u8]) -> &'static str {
     match op {
         b"incr" => "op=incr takes by=NUMBER, and no ttl, body or condition",
         b"decr" => "write op=incr&by=-1",

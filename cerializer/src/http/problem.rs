@@ -2,7 +2,7 @@
 
 use hyper::StatusCode;
 use hyper::header::{ALLOW, CONTENT_RANGE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
-use piccolo_http::problem::{MEDIA_TYPE, closing_response};
+use piccolo_http::problem::{MEDIA_TYPE, connection_close_response};
 use serde::Serialize;
 
 use super::envelope::{append, json};
@@ -25,7 +25,7 @@ pub struct Problem {
     /// The line at which an import has stopped.
     line: Option<u64>,
     /// Whether the detail is repeated in the member `error`.
-    has_error_member: bool,
+    adds_upstash_error_field: bool,
 }
 
 impl Problem {
@@ -39,7 +39,7 @@ impl Problem {
             allow: "",
             value_bytes: 0,
             line: None,
-            has_error_member: false,
+            adds_upstash_error_field: false,
         }
     }
 
@@ -65,7 +65,7 @@ impl Problem {
     /// Adds the member `error`, the only one that Upstash's clients read.
     #[must_use]
     pub fn with_error(self) -> Self {
-        Self { has_error_member: true, ..self }
+        Self { adds_upstash_error_field: true, ..self }
     }
 
     /// There is no such key.
@@ -125,7 +125,7 @@ impl Problem {
         } else {
             "cache-control: no-store\r\n"
         };
-        closing_response(status, headers, &self.body())
+        connection_close_response(status, headers, &self.body())
     }
 
     /// Appends the problem as a JSON object.
@@ -137,9 +137,9 @@ impl Problem {
         json(&self.details())
     }
 
-    fn details(&self) -> Details<'_> {
+    fn details(&self) -> ProblemJson<'_> {
         let (name, status) = self.kind.parts();
-        Details {
+        ProblemJson {
             kind: format!("urn:piccolo:problem:{name}"),
             title: self.kind.title(),
             status: status.as_u16(),
@@ -147,7 +147,7 @@ impl Problem {
             outcome: (self.kind == Kind::OutcomeUnknown).then_some("unknown"),
             current_version: self.current.map(tag::text),
             line: self.line,
-            error: self.has_error_member.then_some(&self.detail),
+            error: self.adds_upstash_error_field.then_some(&self.detail),
         }
     }
 }
@@ -301,7 +301,7 @@ impl Kind {
 }
 
 #[derive(Serialize)]
-struct Details<'a> {
+struct ProblemJson<'a> {
     #[serde(rename = "type")]
     kind: String,
     title: &'static str,

@@ -90,8 +90,8 @@ pub fn number(
 
 /// Truncates untrusted bytes for use in a message.
 pub fn shown(bytes: &[u8]) -> String {
-    const SHOWN_BYTES_MAX: usize = 60;
-    let cut = bytes.get(..SHOWN_BYTES_MAX).unwrap_or(bytes);
+    const ERROR_EXCERPT_BYTES_MAX: usize = 60;
+    let cut = bytes.get(..ERROR_EXCERPT_BYTES_MAX).unwrap_or(bytes);
     String::from_utf8_lossy(cut).into_owned()
 }
 

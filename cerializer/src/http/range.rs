@@ -12,13 +12,13 @@ pub use crate::deprecated::http_range::*;
 /// The requested range, before the length of the value is known.
 #[derive(Debug)]
 pub struct RequestedRange {
-    span: Span,
+    span: ByteRangeSpec,
     /// `If-Range`: the tag of the version of which the client has the other parts.
     of: Option<HeaderValue>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Span {
+enum ByteRangeSpec {
     /// First and last byte.
     Between(u64, u64),
     /// This many bytes at the end.
@@ -31,9 +31,11 @@ impl RequestedRange {
     pub fn of(headers: &HeaderMap) -> Option<Self> {
         let (unit, span) = headers.get(RANGE)?.to_str().ok()?.split_once('=')?;
         let span = match span.trim().split_once('-')? {
-            ("", count) => Span::Suffix(number(count)?),
-            (first, "") => Span::Between(number(first)?, u64::MAX),
-            (first, last) => Span::Between(number(first)?, number(last)?),
+            ("", count) => ByteRangeSpec::Suffix(parse_saturating_u64(count)?),
+            (first, "") => ByteRangeSpec::Between(parse_saturating_u64(first)?, u64::MAX),
+            (first, last) => {
+                ByteRangeSpec::Between(parse_saturating_u64(first)?, parse_saturating_u64(last)?)
+            }
         };
         let of = headers.get(IF_RANGE).cloned();
         unit.eq_ignore_ascii_case("bytes").then_some(Self { span, of })
@@ -49,15 +51,15 @@ impl RequestedRange {
             return Ok(None);
         }
         let part = match self.span {
-            Span::Suffix(1..) if bytes == 0 => return Ok(None),
-            Span::Suffix(count) => bytes.saturating_sub(count)..bytes,
-            Span::Between(first, last) => first..last.saturating_add(1).min(bytes),
+            ByteRangeSpec::Suffix(1..) if bytes == 0 => return Ok(None),
+            ByteRangeSpec::Suffix(count) => bytes.saturating_sub(count)..bytes,
+            ByteRangeSpec::Between(first, last) => first..last.saturating_add(1).min(bytes),
         };
         if part.is_empty() { Err(Problem::out_of_range(bytes)) } else { Ok(Some(part)) }
     }
 }
 
-fn number(digits: &str) -> Option<u64> {
+fn parse_saturating_u64(digits: &str) -> Option<u64> {
     let is_number = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
     is_number.then(|| digits.parse().unwrap_or(u64::MAX))
 }

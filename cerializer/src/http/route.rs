@@ -83,7 +83,7 @@ impl Route {
 
     /// The route of `path`.
     pub fn of(path: &str) -> Self {
-        if database_and_key(path).is_some() {
+        if split_kv_path(path).is_some() {
             return Self::Kv;
         }
         match path {
@@ -97,7 +97,7 @@ impl Route {
             "/multi-exec" => Self::Transaction,
             "/openapi.json" => Self::OpenApi,
             "/docs" => Self::Docs,
-            _ => match database_and_rest(path).unwrap_or_default().1 {
+            _ => match split_database_from_path(path).unwrap_or_default().1 {
                 "keys" => Self::Keys,
                 "batch" => Self::Batch,
                 "bulk" => Self::Bulk,
@@ -176,7 +176,7 @@ pub enum BadKey {
     Percent(#[from] BadPercent),
 }
 
-fn database_and_rest(path: &str) -> Option<(&str, &str)> {
+fn split_database_from_path(path: &str) -> Option<(&str, &str)> {
     let rest = path.strip_prefix("/v1/")?;
     let Some(rest) = rest.strip_prefix("db/") else { return Some(("0", rest)) };
     Some(rest.split_once('/').unwrap_or((rest, "")))
@@ -197,13 +197,13 @@ pub fn in_database(route: Route) -> String {
 ///
 /// There is no such database.
 pub fn database(path: &str) -> Result<Database, Problem> {
-    let Some((database, _)) = database_and_rest(path) else { return Ok(Database::FIRST) };
+    let Some((database, _)) = split_database_from_path(path) else { return Ok(Database::FIRST) };
     parse_database(database).map_err(Problem::bad_request)
 }
 
 /// The undecoded database and key, if `path` belongs to [`Route::Kv`].
-fn database_and_key(path: &str) -> Option<(&str, &str)> {
-    let (database, rest) = database_and_rest(path)?;
+fn split_kv_path(path: &str) -> Option<(&str, &str)> {
+    let (database, rest) = split_database_from_path(path)?;
     // Match `kv` without a slash too: "empty key" is a more helpful error than "no such path".
     Some((database, if rest == "kv" { "" } else { rest.strip_prefix("kv/")? }))
 }
@@ -215,7 +215,7 @@ fn database_and_key(path: &str) -> Option<(&str, &str)> {
 /// The key is empty, longer than `limits::KEY_BYTES_MAX` or not percent-encoded, or its database
 /// does not exist.
 pub fn key(path: &str) -> Result<OwnedKey, BadKey> {
-    let (database, text) = database_and_key(path).ok_or(BadKey::Empty)?;
+    let (database, text) = split_kv_path(path).ok_or(BadKey::Empty)?;
     let database = parse_database(database)?;
     let key = percent::decode(text.as_bytes())?;
     match key.len() {

@@ -6,16 +6,16 @@
 use hyper::header::HeaderValue;
 
 /// Length of a raw value's tag, with its quotes.
-const TAG_BYTES: usize = 18;
+const QUOTED_ETAG_BYTES: usize = 18;
 
 /// Maximum tags in one header; a real precondition needs far fewer.
 pub const TAGS_MAX: usize = 64;
 
 /// The suffix after the version in the tag of a JSON envelope.
-const JSON_SUFFIX: &str = "-json";
+const JSON_ETAG_SUFFIX: &str = "-json";
 
 /// The two digits of each byte.
-static HEX: [[u8; 2]; 256] = {
+static HEX_DIGITS_BY_BYTE: [[u8; 2]; 256] = {
     let (digits, mut all, mut byte) = (b"0123456789abcdef", [[0; 2]; 256], 0);
     while byte < all.len() {
         all[byte] = [digits[byte / 16], digits[byte % 16]];
@@ -47,22 +47,24 @@ impl Tag {
     pub fn value(self) -> HeaderValue {
         let text = match self.form {
             Form::AsIs => return value(self.version),
-            Form::Json(None) => format!("\"{}{JSON_SUFFIX}\"", text(self.version)),
-            Form::Json(Some(ttl_ms)) => format!("\"{}{JSON_SUFFIX}-{ttl_ms}\"", text(self.version)),
+            Form::Json(None) => format!("\"{}{JSON_ETAG_SUFFIX}\"", text(self.version)),
+            Form::Json(Some(ttl_ms)) => {
+                format!("\"{}{JSON_ETAG_SUFFIX}-{ttl_ms}\"", text(self.version))
+            }
         };
         // As in `value`: always legal.
         HeaderValue::try_from(text).unwrap_or(const { HeaderValue::from_static("") })
     }
 
     /// Parses the text between the quotes; `None` if it is not one of our tags.
-    fn of(inside: &[u8]) -> Option<Self> {
+    fn parse_unquoted(inside: &[u8]) -> Option<Self> {
         let (digits, after) = inside.split_at_checked(16)?;
         let version = version(digits)?;
         let form = match std::str::from_utf8(after).ok()? {
             "" => Form::AsIs,
-            JSON_SUFFIX => Form::Json(None),
+            JSON_ETAG_SUFFIX => Form::Json(None),
             other => {
-                let ttl_ms = other.strip_prefix(JSON_SUFFIX)?.strip_prefix('-')?;
+                let ttl_ms = other.strip_prefix(JSON_ETAG_SUFFIX)?.strip_prefix('-')?;
                 Form::Json(Some(ttl_ms.parse().ok()?))
             }
         };
@@ -100,17 +102,17 @@ pub fn value(version: u64) -> HeaderValue {
 }
 
 /// The digits of `version` in quotes, which is both a tag and a JSON string.
-pub fn quoted(version: u64) -> [u8; TAG_BYTES] {
-    let mut text = [b'"'; TAG_BYTES];
-    write_digits(version, &mut text[1..]);
+pub fn quoted(version: u64) -> [u8; QUOTED_ETAG_BYTES] {
+    let mut text = [b'"'; QUOTED_ETAG_BYTES];
+    write_version_hex(version, &mut text[1..]);
     text
 }
 
 /// Writes the 16 digits of `version` over the start of `text`.
 #[inline]
-pub(super) fn write_digits(version: u64, text: &mut [u8]) {
+pub(super) fn write_version_hex(version: u64, text: &mut [u8]) {
     for (digits, byte) in text[..16].as_chunks_mut().0.iter_mut().zip(version.to_be_bytes()) {
-        *digits = HEX[usize::from(byte)];
+        *digits = HEX_DIGITS_BY_BYTE[usize::from(byte)];
     }
 }
 
@@ -143,13 +145,13 @@ pub fn parse<'a>(
         };
         rest = skip_separators(rest);
         while !rest.is_empty() {
-            let (weak, inside, after) = one(rest).ok_or(BadTags)?;
+            let (weak, inside, after) = parse_first_etag(rest).ok_or(BadTags)?;
             count += 1;
             if count > TAGS_MAX {
                 return Err(BadTags);
             }
             if !(weak && compare == Compare::Strong) {
-                listed.extend(Tag::of(inside));
+                listed.extend(Tag::parse_unquoted(inside));
             }
             rest = after;
         }
@@ -168,7 +170,7 @@ fn skip_separators(text: &[u8]) -> &[u8] {
 }
 
 /// Parses the first tag: whether it is weak, the text in its quotes, and the remaining elements.
-fn one(text: &[u8]) -> Option<(bool, &[u8], &[u8])> {
+fn parse_first_etag(text: &[u8]) -> Option<(bool, &[u8], &[u8])> {
     let (weak, text) = match text.strip_prefix(b"W/") {
         Some(text) => (true, text),
         None => (false, text),

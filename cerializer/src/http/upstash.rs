@@ -21,12 +21,12 @@ const ARGS_MAX: usize = 1_000_000;
 const EXAMPLE_COMMAND: &str = r#"["SET","k","v"]"#;
 
 /// Rejected: they change the state of a pooled connection, which the next request would inherit.
-const CONNECTION_COMMANDS: &str = "AUTH CLIENT DISCARD EXEC HELLO MONITOR MULTI PSUBSCRIBE PSYNC \
-    PUNSUBSCRIBE QUIT RESET SELECT SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE SYNC UNSUBSCRIBE UNWATCH \
-    WATCH";
+const REJECTED_CONNECTION_COMMANDS: &str = "AUTH CLIENT DISCARD EXEC HELLO MONITOR MULTI \
+    PSUBSCRIBE PSYNC PUNSUBSCRIBE QUIT RESET SELECT SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE SYNC \
+    UNSUBSCRIBE UNWATCH WATCH";
 
 /// Rejected operator commands: the token grants access to keys, not to nodes or their password.
-const OPERATOR_COMMANDS: &str = "ACL CLUSTER CONFIG DEBUG SHUTDOWN SLOWLOG";
+const REJECTED_ADMIN_COMMANDS: &str = "ACL CLUSTER CONFIG DEBUG SHUTDOWN SLOWLOG";
 
 /// What a request body holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,7 +50,7 @@ pub struct Call {
     base64: bool,
     /// For each command, why it is rejected, if it is. Clients batch the commands of unrelated
     /// callers into one pipeline, so one command must not fail the others.
-    refusals: Vec<Option<String>>,
+    rejection_by_command: Vec<Option<String>>,
 }
 
 impl Call {
@@ -60,36 +60,37 @@ impl Call {
     ///
     /// The body does not have this shape, or a command outside a pipeline is rejected.
     pub fn of(shape: Shape, headers: &HeaderMap, body: &[u8]) -> Result<Self, Problem> {
-        let (commands, key, refusals) = Default::default();
-        let mut call = Self { commands, key, shape, base64: wants_base64(headers)?, refusals };
+        let (commands, key, rejection_by_command) = Default::default();
+        let mut call =
+            Self { commands, key, shape, base64: wants_base64(headers)?, rejection_by_command };
         match shape {
-            Shape::Single => call.push(body)?,
-            Shape::Pipeline => call.push_all(body)?,
+            Shape::Single => call.parse_and_add_command(body)?,
+            Shape::Pipeline => call.parse_and_add_commands(body)?,
             Shape::Transaction => {
                 call.commands.push(&["MULTI"]);
-                call.push_all(body)?;
+                call.parse_and_add_commands(body)?;
                 call.commands.push(&["EXEC"]);
             }
         }
         Ok(call)
     }
 
-    fn push_all(&mut self, text: &[u8]) -> Result<(), Problem> {
+    fn parse_and_add_commands(&mut self, text: &[u8]) -> Result<(), Problem> {
         let all: AtMost<&RawValue, COMMANDS_MAX> = json::parse(text, r#"[["GET","k"],["PING"]]"#)?;
-        all.0.iter().try_for_each(|command| self.push(command.get().as_bytes()))
+        all.0.iter().try_for_each(|command| self.parse_and_add_command(command.get().as_bytes()))
     }
 
-    fn push(&mut self, text: &[u8]) -> Result<(), Problem> {
+    fn parse_and_add_command(&mut self, text: &[u8]) -> Result<(), Problem> {
         let args: AtMost<&RawValue, ARGS_MAX> = json::parse(text, EXAMPLE_COMMAND)?;
         let args = args.0.into_iter().map(arg).collect::<Result<Vec<_>, _>>()?;
         let name = args.first().ok_or_else(|| Problem::bad_request("a command is empty"))?;
-        let refusal = refusal(name);
+        let refusal = command_rejection_message(name);
         match &refusal {
             None => self.commands.push(&args),
             Some(_) if self.shape == Shape::Pipeline => {}
             Some(why) => return Err(Problem::bad_request(why)),
         }
-        self.refusals.push(refusal);
+        self.rejection_by_command.push(refusal);
         if let ([], Some(key)) = (self.key.as_slice(), args.get(1)) {
             self.key = key.to_vec();
         }
@@ -101,25 +102,27 @@ impl Call {
         let mut tokens = resp::tokens(replies).peekable();
         let failure = match (self.shape, tokens.peek()) {
             (Shape::Single, Some(Token::Error(why))) => Some(why.to_vec()),
-            (Shape::Transaction, _) => abort_reason(tokens.by_ref().take(self.commands.count)),
+            (Shape::Transaction, _) => {
+                transaction_abort_reason(tokens.by_ref().take(self.commands.count))
+            }
             _ => None,
         };
         let mut text = Vec::with_capacity(replies.len() + 32);
         match (&failure, self.shape) {
             (Some(why), _) => write_error(why, &mut text),
-            (None, Shape::Single) => self.write_outcome(&mut tokens, &mut text),
-            (None, _) => self.write_outcomes(&mut tokens, &mut text),
+            (None, Shape::Single) => self.write_result_or_error(&mut tokens, &mut text),
+            (None, _) => self.write_result_array(&mut tokens, &mut text),
         }
         text.push(b'\n');
         (if failure.is_some() { StatusCode::BAD_REQUEST } else { StatusCode::OK }, text)
     }
 
-    fn write_outcomes(&self, tokens: &mut dyn Iterator<Item = Token<'_>>, to: &mut Vec<u8>) {
+    fn write_result_array(&self, tokens: &mut dyn Iterator<Item = Token<'_>>, to: &mut Vec<u8>) {
         to.push(b'[');
-        for refusal in &self.refusals {
+        for refusal in &self.rejection_by_command {
             match refusal {
                 Some(why) => write_error(why.as_bytes(), to),
-                None => self.write_outcome(tokens, to),
+                None => self.write_result_or_error(tokens, to),
             }
             to.push(b',');
         }
@@ -127,20 +130,24 @@ impl Call {
         to.push(b']');
     }
 
-    fn write_outcome(&self, tokens: &mut dyn Iterator<Item = Token<'_>>, to: &mut Vec<u8>) {
+    fn write_result_or_error(&self, tokens: &mut dyn Iterator<Item = Token<'_>>, to: &mut Vec<u8>) {
         match tokens.next().unwrap_or(Token::Null) {
             Token::Error(why) => write_error(why, to),
             // The only string that clients never decode from base64, unless it is inside an array.
             Token::Status(b"OK") => to.extend_from_slice(br#"{"result":"OK"}"#),
             first => {
                 to.extend_from_slice(br#"{"result":"#);
-                self.write_reply(&mut std::iter::once(first).chain(tokens), to);
+                self.write_resp_reply_as_json(&mut std::iter::once(first).chain(tokens), to);
                 to.push(b'}');
             }
         }
     }
 
-    fn write_reply(&self, tokens: &mut dyn Iterator<Item = Token<'_>>, to: &mut Vec<u8>) {
+    fn write_resp_reply_as_json(
+        &self,
+        tokens: &mut dyn Iterator<Item = Token<'_>>,
+        to: &mut Vec<u8>,
+    ) {
         // For each open array, the number of items still to write.
         let mut open = Vec::new();
         for token in tokens {
@@ -190,14 +197,15 @@ fn arg(raw: &RawValue) -> Result<Cow<'_, [u8]>, Problem> {
     }
 }
 
-fn refusal(name: &[u8]) -> Option<String> {
-    let mut refused = CONNECTION_COMMANDS.split(' ').chain(OPERATOR_COMMANDS.split(' '));
+fn command_rejection_message(name: &[u8]) -> Option<String> {
+    let mut refused =
+        REJECTED_CONNECTION_COMMANDS.split(' ').chain(REJECTED_ADMIN_COMMANDS.split(' '));
     let name = refused.find(|refused| refused.as_bytes().eq_ignore_ascii_case(name))?;
     Some(format!("ERR {name} is not allowed over REST: use a Redis client"))
 }
 
 /// Why a transaction was aborted, from the first token of each reply from MULTI to EXEC.
-fn abort_reason<'a>(tokens: impl Iterator<Item = Token<'a>>) -> Option<Vec<u8>> {
+fn transaction_abort_reason<'a>(tokens: impl Iterator<Item = Token<'a>>) -> Option<Vec<u8>> {
     let mut errors = tokens.filter_map(|token| match token {
         Token::Error(why) => Some(why),
         _ => None,

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use piccolo_schema::kv::Op;
 
 pub use self::answers::Answers;
-use self::answers::{AnswerCollector, RequestRef};
+use self::answers::{AnswerCollector, RequestIndexAndSlot};
 use super::answer::{Answer, Failure};
 use super::cluster::{Cluster, NODES_TRIED_MAX, is_read};
 use super::lane::Lane;
@@ -24,17 +24,17 @@ pub trait Call {
 }
 
 /// The calls that share one connection.
-struct CallGroup {
+struct CallsForConnection {
     node: Rc<Node>,
     lane: Lane,
-    requests: Vec<RequestRef>,
+    requests: Vec<RequestIndexAndSlot>,
 }
 
-impl CallGroup {
+impl CallsForConnection {
     async fn send(&self, calls: &[impl Call], collector: &AnswerCollector) {
         let channel = match self.node.channel(self.lane) {
             Some(channel) => Ok(channel),
-            None => Box::pin(self.node.open(self.lane)).await,
+            None => Box::pin(self.node.get_or_connect_channel(self.lane)).await,
         };
         let requests = self.requests.clone();
         match channel {
@@ -52,20 +52,20 @@ impl Cluster {
     /// Like [`Cluster::call`] for each of `calls`. All calls are sent before any is awaited, so
     /// that the calls for one node share a frame. They are executed in any order.
     pub async fn call_all(&self, calls: &[impl Call]) -> Answers {
-        let mut answers = Answers::all_missing(calls.len());
+        let mut answers = Answers::all_unanswered(calls.len());
         let mut unanswered: Vec<usize> = (0..calls.len()).collect();
         let mut failed = Vec::new();
         for _ in 0..NODES_TRIED_MAX {
             let collector = AnswerCollector::new(answers);
-            let groups = self.group_calls(calls, &unanswered, &failed);
+            let groups = self.group_calls_by_connection(calls, &unanswered, &failed);
             for group in &groups {
                 group.send(calls, &collector).await;
             }
             answers = collector.wait_for_all().await;
             unanswered.clear();
-            for CallGroup { node, requests, .. } in groups {
+            for CallsForConnection { node, requests, .. } in groups {
                 let (before, sent) =
-                    (unanswered.len(), requests.into_iter().map(RequestRef::index));
+                    (unanswered.len(), requests.into_iter().map(RequestIndexAndSlot::index));
                 unanswered
                     .extend(sent.filter(|&at| self.should_retry(&calls[at], answers.other(at))));
                 failed.extend((unanswered.len() > before).then_some(node));
@@ -77,25 +77,25 @@ impl Cluster {
         answers
     }
 
-    fn group_calls(
+    fn group_calls_by_connection(
         &self,
         calls: &[impl Call],
         unanswered: &[usize],
         failed: &[Rc<Node>],
-    ) -> Vec<CallGroup> {
-        let mut groups: Vec<CallGroup> = Vec::new();
+    ) -> Vec<CallsForConnection> {
+        let mut groups: Vec<CallsForConnection> = Vec::new();
         // A separate loop lets the CPU overlap several CRC computations.
         let slots: Vec<_> = unanswered.iter().map(|&at| calls[at].key().slot()).collect();
         for (&at, slot) in unanswered.iter().zip(slots) {
             let key = calls[at].key();
             let leader = self.leader(slot).filter(|leader| !is_among(leader, failed));
-            let lane = self.lane(key, leader.is_some());
-            let node = leader.unwrap_or_else(|| self.pick_node(failed));
+            let lane = self.choose_connection_lane(key, leader.is_some());
+            let node = leader.unwrap_or_else(|| self.pick_untried_node(failed));
             let existing = groups
                 .iter()
                 .position(|group| Rc::ptr_eq(&group.node, &node) && group.lane == lane);
             let index = existing.unwrap_or_else(|| {
-                groups.push(CallGroup {
+                groups.push(CallsForConnection {
                     node,
                     lane,
                     requests: Vec::with_capacity(unanswered.len()),
@@ -104,7 +104,7 @@ impl Cluster {
             });
             groups[index]
                 .requests
-                .push(RequestRef::new(at, (!key.name.is_empty()).then_some(slot)));
+                .push(RequestIndexAndSlot::new(at, (!key.name.is_empty()).then_some(slot)));
         }
         groups
     }
@@ -114,10 +114,10 @@ impl Cluster {
     #[inline]
     fn should_retry(&self, call: &impl Call, answer: Option<&Result<Answer, Failure>>) -> bool {
         let Some(answer) = answer else {
-            self.clear_suspicion(call.key());
+            self.mark_slot_served(call.key());
             return false;
         };
-        self.update_suspicion(call.key(), answer);
+        self.record_whether_slot_is_served(call.key(), answer);
         self.should_fail_over(answer, is_read(&call.op()))
     }
 }

@@ -111,7 +111,7 @@ impl BodyConnection {
                 }
                 Poll::Ready(Ok(_)) => {}
             }
-            if let Err(failure) = self.receive() {
+            if let Err(failure) = self.parse_buffered_input() {
                 return Poll::Ready(Some(Err(failure)));
             }
         }
@@ -136,14 +136,14 @@ impl BodyConnection {
             if self.socket.read().await.map_err(|error| failure_after_send(&error))? == 0 {
                 return Err(closed_by_node_failure());
             }
-            if let Some(answer) = self.receive()? {
+            if let Some(answer) = self.parse_buffered_input()? {
                 return Ok(answer);
             }
         }
     }
 
     /// Parses the buffered bytes: returns the answer if they contain it, and queues value chunks.
-    fn receive(&mut self) -> Result<Option<Answer>, Failure> {
+    fn parse_buffered_input(&mut self) -> Result<Option<Answer>, Failure> {
         let Self { socket, chunks, left } = self;
         let mut found = None;
         let parsed = socket.take(|event| match event {

@@ -16,7 +16,7 @@ use tokio::io::AsyncWrite as _;
 use tokio::sync::oneshot;
 
 use super::answer::{Answer, Failure};
-use super::batch::answers::{AnswerCollector, PendingRequests, RequestRef};
+use super::batch::answers::{AnswerCollector, PendingRequests, RequestIndexAndSlot};
 use super::socket::Socket;
 use crate::clock::Clock;
 use crate::key::Key;
@@ -46,24 +46,24 @@ pub struct Endpoint {
 
 /// A shared connection. A failed channel never recovers.
 #[derive(Clone, Debug)]
-pub struct Channel(Rc<RefCell<State>>);
+pub struct Channel(Rc<RefCell<ChannelState>>);
 
 /// Resolves to the answer. Dropping it discards the answer but does not cancel the request.
 pub type Pending = oneshot::Receiver<Result<Answer, Failure>>;
 
 #[derive(Debug)]
-struct State {
+struct ChannelState {
     endpoint: Endpoint,
     /// The sans-IO protocol state; `None` once the connection has failed.
     conversation: Option<Conversation>,
-    waiting: VecDeque<InFlight>,
+    in_flight: VecDeque<InFlightRequest>,
     failure: Option<Failure>,
     closes_when_drained: bool,
     waker: Option<Waker>,
 }
 
 #[derive(Debug)]
-struct InFlight {
+struct InFlightRequest {
     queued_at_ms: u64,
     requester: Requester,
 }
@@ -76,10 +76,10 @@ enum Requester {
 }
 
 impl Requester {
-    fn next_slot(&self) -> Option<Slot> {
+    fn oldest_request_slot(&self) -> Option<Slot> {
         match self {
             Self::Single(_, slot) => *slot,
-            Self::Batch(requests) => requests.next_slot(),
+            Self::Batch(requests) => requests.oldest_request_slot(),
         }
     }
 }
@@ -87,13 +87,17 @@ impl Requester {
 /// Delivers `result` to the requester of the oldest request.
 #[expect(clippy::inline_always, reason = "mostly optimized out for a short entry")]
 #[inline(always)]
-fn complete_oldest(waiting: &mut VecDeque<InFlight>, result: Result<&kv::Answer<'_>, Failure>) {
-    if let Some(InFlight { requester: Requester::Batch(requests), .. }) = waiting.front_mut() {
+fn complete_oldest_request(
+    waiting: &mut VecDeque<InFlightRequest>,
+    result: Result<&kv::Answer<'_>, Failure>,
+) {
+    if let Some(InFlightRequest { requester: Requester::Batch(requests), .. }) = waiting.front_mut()
+    {
         requests.complete_next(result);
         if requests.is_complete() {
             waiting.pop_front();
         }
-    } else if let Some(InFlight { requester: Requester::Single(sender, _), .. }) =
+    } else if let Some(InFlightRequest { requester: Requester::Single(sender, _), .. }) =
         waiting.pop_front()
     {
         // The requester may have dropped its receiver.
@@ -110,16 +114,16 @@ impl Channel {
     pub async fn connect(endpoint: Endpoint) -> Result<Self, Failure> {
         let Socket { stream, conversation, .. } =
             Socket::connect(&endpoint.address, endpoint.password.as_deref(), false).await?;
-        let state = State {
+        let state = ChannelState {
             endpoint,
             conversation: Some(conversation),
-            waiting: VecDeque::new(),
+            in_flight: VecDeque::new(),
             failure: None,
             closes_when_drained: false,
             waker: None,
         };
         let channel = Self(Rc::new(RefCell::new(state)));
-        tokio::task::spawn_local(channel.clone().drive(stream));
+        tokio::task::spawn_local(channel.clone().run_socket_io(stream));
         Ok(channel)
     }
 
@@ -130,7 +134,7 @@ impl Channel {
     /// Too many requests are in flight, or the connection has failed. Nothing was sent.
     pub fn send(&self, key: Key<'_>, slot: Slot, op: Op<'_>) -> Result<Pending, Failure> {
         let mut state = self.0.borrow_mut();
-        state.send(key, op)?;
+        state.encode_request(key, op)?;
         let (sender, pending) = oneshot::channel();
         state.push_in_flight(Requester::Single(sender, (!key.name.is_empty()).then_some(slot)));
         Ok(pending)
@@ -140,14 +144,17 @@ impl Channel {
     /// `collector`.
     pub(super) fn send_all<'a>(
         &self,
-        mut requests: Vec<RequestRef>,
+        mut requests: Vec<RequestIndexAndSlot>,
         request: impl Fn(usize) -> (Key<'a>, Op<'a>),
         collector: &AnswerCollector,
     ) {
         let mut state = self.0.borrow_mut();
         requests.retain(|&request_ref| {
             let (key, op) = request(request_ref.index());
-            state.send(key, op).map_err(|failure| collector.fail(request_ref, failure)).is_ok()
+            state
+                .encode_request(key, op)
+                .map_err(|failure| collector.fail(request_ref, failure))
+                .is_ok()
         });
         if !requests.is_empty() {
             state.push_in_flight(Requester::Batch(collector.register(requests)));
@@ -163,12 +170,12 @@ impl Channel {
     /// should not queue behind it. Holds that request's slot, if it has a key.
     pub fn stalled(&self) -> Option<Option<Slot>> {
         let state = self.0.borrow();
-        let oldest = state.waiting.front()?;
+        let oldest = state.in_flight.front()?;
         state
             .endpoint
             .clock
             .passed(oldest.queued_at_ms, STALL_THRESHOLD)
-            .then(|| oldest.requester.next_slot())
+            .then(|| oldest.requester.oldest_request_slot())
     }
 
     /// Fails the connection if the oldest request has timed out. Answers arrive in order, so the
@@ -176,18 +183,18 @@ impl Channel {
     pub fn check(&self) {
         let mut state = self.0.borrow_mut();
         let endpoint = &state.endpoint;
-        let timed_out = state.waiting.front().is_some_and(|oldest| {
+        let timed_out = state.in_flight.front().is_some_and(|oldest| {
             endpoint.clock.passed(oldest.queued_at_ms, endpoint.node_timeout)
         });
         if timed_out {
-            state.fail(&Failure::Timeout);
+            state.fail_connection_and_requests(&Failure::Timeout);
         }
     }
 
     /// Fails the connection at once, as if it had broken, so that reads are retried on other nodes.
     pub fn abandon(&self) {
         let why = "the cluster reports the node as dead".to_owned();
-        self.0.borrow_mut().fail(&Failure::Lost { sent: false, why });
+        self.0.borrow_mut().fail_connection_and_requests(&Failure::Lost { sent: false, why });
     }
 
     /// Closes the connection once no request is in flight.
@@ -198,7 +205,7 @@ impl Channel {
     }
 
     /// Moves bytes between the socket and the state until the connection closes.
-    async fn drive(self, stream: tokio::net::TcpStream) {
+    async fn run_socket_io(self, stream: tokio::net::TcpStream) {
         let mut driver = SocketDriver { stream, buffer: bytes::BytesMut::new(), state: self.0 };
         let why = poll_fn(|cx| driver.poll_io(cx)).await;
         let mut state = driver.state.borrow_mut();
@@ -206,16 +213,16 @@ impl Channel {
             tracing::warn!("{}: {why}", state.endpoint.address);
         }
         let why = why.unwrap_or_else(|| "the node is no longer a member".to_owned());
-        state.fail(&Failure::Lost { sent: false, why });
+        state.fail_connection_and_requests(&Failure::Lost { sent: false, why });
     }
 }
 
-impl State {
+impl ChannelState {
     #[expect(clippy::inline_always, reason = "moving the request costs more than encoding it")]
     #[inline(always)]
-    fn send(&mut self, key: Key<'_>, op: Op<'_>) -> Result<(), Failure> {
+    fn encode_request(&mut self, key: Key<'_>, op: Op<'_>) -> Result<(), Failure> {
         let (Some(conversation), None) = (&mut self.conversation, &self.failure) else {
-            return Err(self.closed_failure());
+            return Err(self.connection_closed_failure());
         };
         let waiting = conversation.unanswered();
         if waiting >= self.endpoint.requests_max {
@@ -235,7 +242,8 @@ impl State {
     }
 
     fn push_in_flight(&mut self, requester: Requester) {
-        self.waiting.push_back(InFlight { queued_at_ms: self.endpoint.clock.millis(), requester });
+        self.in_flight
+            .push_back(InFlightRequest { queued_at_ms: self.endpoint.clock.millis(), requester });
         self.wake();
     }
 
@@ -246,13 +254,13 @@ impl State {
     }
 
     /// The failure for a new request on a connection that has failed.
-    fn closed_failure(&self) -> Failure {
+    fn connection_closed_failure(&self) -> Failure {
         let why = self.failure.as_ref().map_or_else(String::new, Failure::why);
         Failure::Lost { sent: false, why }
     }
 
     /// Marks the connection as failed, and fails every request in flight.
-    fn fail(&mut self, failure: &Failure) {
+    fn fail_connection_and_requests(&mut self, failure: &Failure) {
         if self.failure.is_some() {
             return;
         }
@@ -263,19 +271,19 @@ impl State {
                 Failure::Timeout if sent => Failure::Timeout,
                 other => Failure::Lost { sent, why: other.why() },
             };
-            complete_oldest(&mut self.waiting, Err(result));
+            complete_oldest_request(&mut self.in_flight, Err(result));
         }
         self.wake();
     }
 
     fn receive(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let Self { conversation: Some(conversation), waiting, .. } = self else { return Ok(()) };
+        let Self { conversation: Some(conversation), in_flight, .. } = self else { return Ok(()) };
         let mut unexpected = None;
         let parsed = conversation.received(bytes, |event| match &event {
-            Event::Answer { .. } if waiting.is_empty() => {
+            Event::Answer { .. } if in_flight.is_empty() => {
                 unexpected = Some("a reply without a request");
             }
-            Event::Answer { answer, .. } => complete_oldest(waiting, Ok(answer)),
+            Event::Answer { answer, .. } => complete_oldest_request(in_flight, Ok(answer)),
             Event::Welcome | Event::Piece { .. } => unexpected = Some("an unexpected message"),
         });
         parsed.map_err(|error| error.to_string())?;
@@ -286,7 +294,7 @@ impl State {
 struct SocketDriver {
     stream: tokio::net::TcpStream,
     buffer: bytes::BytesMut,
-    state: Rc<RefCell<State>>,
+    state: Rc<RefCell<ChannelState>>,
 }
 
 impl SocketDriver {
@@ -313,7 +321,7 @@ impl SocketDriver {
                 Poll::Pending => break,
             }
         }
-        if state.closes_when_drained && state.waiting.is_empty() {
+        if state.closes_when_drained && state.in_flight.is_empty() {
             return Poll::Ready(None);
         }
         state.waker = Some(cx.waker().clone());
@@ -324,7 +332,7 @@ impl SocketDriver {
 fn receive(
     stream: &mut tokio::net::TcpStream,
     buffer: &mut bytes::BytesMut,
-    state: &mut State,
+    state: &mut ChannelState,
     cx: &mut Context<'_>,
 ) -> Result<(), String> {
     use tokio::io::AsyncReadExt as _;

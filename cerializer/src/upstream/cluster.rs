@@ -25,7 +25,7 @@ use crate::key::Key;
 pub const REFRESH: Duration = Duration::from_secs(5);
 
 /// Delay of the next topology refresh after a failure.
-const REFRESH_RETRY_DELAY: Duration = Duration::from_millis(250);
+const TOPOLOGY_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Maximum number of nodes that one request is tried on.
 pub(super) const NODES_TRIED_MAX: usize = 3;
@@ -42,10 +42,10 @@ pub struct Cluster {
     clock: Clock,
     routing: RefCell<RoutingTable>,
     /// Suspect slots: their last request stalled or was refused as not served.
-    suspect_slots: RefCell<BTreeSet<Slot>>,
-    refresh_needed: Notify,
+    stalled_or_unserved_slots: RefCell<BTreeSet<Slot>>,
+    topology_refresh_needed: Notify,
     /// When the topology was last received; `None` if the last refresh failed.
-    refreshed_at_ms: Cell<Option<u64>>,
+    topology_refreshed_at_ms: Cell<Option<u64>>,
     failures: RefCell<BTreeMap<&'static str, u64>>,
 }
 
@@ -63,9 +63,9 @@ impl Cluster {
             idle: redis::IdlePool::default(),
             clock,
             routing: RefCell::new(RoutingTable::new(config.nodes.clone(), endpoint)),
-            suspect_slots: RefCell::default(),
-            refresh_needed: Notify::new(),
-            refreshed_at_ms: Cell::new(None),
+            stalled_or_unserved_slots: RefCell::default(),
+            topology_refresh_needed: Notify::new(),
+            topology_refreshed_at_ms: Cell::new(None),
             failures: RefCell::default(),
         })
     }
@@ -79,12 +79,13 @@ impl Cluster {
     pub async fn call(&self, key: Key<'_>, op: Op<'_>) -> Result<Answer, Failure> {
         let slot = key.slot();
         let leader = self.leader(slot);
-        let mut node = leader.clone().unwrap_or_else(|| self.pick_node(&[]));
+        let mut node = leader.clone().unwrap_or_else(|| self.pick_untried_node(&[]));
         let mut tried = Vec::new();
         loop {
             let is_leader = leader.as_ref().is_some_and(|leader| Rc::ptr_eq(leader, &node));
-            let answer = node.call(self.lane(key, is_leader), key, slot, op).await;
-            self.update_suspicion(key, &answer);
+            let answer =
+                node.call(self.choose_connection_lane(key, is_leader), key, slot, op).await;
+            self.record_whether_slot_is_served(key, &answer);
             if !self.should_fail_over(&answer, is_read(&op)) {
                 return answer;
             }
@@ -92,7 +93,7 @@ impl Cluster {
             if tried.len() >= NODES_TRIED_MAX {
                 return answer;
             }
-            node = self.pick_node(&tried);
+            node = self.pick_untried_node(&tried);
             if is_among(&node, &tried) {
                 return answer;
             }
@@ -126,7 +127,7 @@ impl Cluster {
         key: Key<'_>,
         connect: impl AsyncFn(&Node) -> Result<T, Failure>,
     ) -> Result<(Rc<Node>, T), Failure> {
-        let mut node = self.leader(key.slot()).unwrap_or_else(|| self.pick_node(&[]));
+        let mut node = self.leader(key.slot()).unwrap_or_else(|| self.pick_untried_node(&[]));
         let mut tried = Vec::new();
         loop {
             let failure = match connect(&node).await {
@@ -135,7 +136,7 @@ impl Cluster {
             };
             self.record_failure(&failure);
             tried.push(Rc::clone(&node));
-            let next_node = self.pick_node(&tried);
+            let next_node = self.pick_untried_node(&tried);
             if tried.len() >= NODES_TRIED_MAX || is_among(&next_node, &tried) {
                 return Err(failure);
             }
@@ -148,16 +149,19 @@ impl Cluster {
         loop {
             if let Ok(Answer::Topology(topology)) = self.fetch_topology().await {
                 self.routing.borrow_mut().apply_topology(&topology);
-                self.refreshed_at_ms.set(Some(self.clock.millis()));
+                self.topology_refreshed_at_ms.set(Some(self.clock.millis()));
             } else {
-                self.refreshed_at_ms.set(None);
+                self.topology_refreshed_at_ms.set(None);
             }
             let early_refresh = async {
-                self.refresh_needed.notified().await;
-                tokio::time::sleep(REFRESH_RETRY_DELAY).await;
+                self.topology_refresh_needed.notified().await;
+                tokio::time::sleep(TOPOLOGY_RETRY_DELAY).await;
             };
-            let pause =
-                if self.refreshed_at_ms.get().is_some() { REFRESH } else { REFRESH_RETRY_DELAY };
+            let pause = if self.topology_refreshed_at_ms.get().is_some() {
+                REFRESH
+            } else {
+                TOPOLOGY_RETRY_DELAY
+            };
             // The notification and the timeout both trigger a refresh.
             drop(tokio::time::timeout(pause, early_refresh).await);
         }
@@ -166,7 +170,7 @@ impl Cluster {
     async fn fetch_topology(&self) -> Result<Answer, Failure> {
         let mut tried = Vec::new();
         loop {
-            let node = self.pick_node(&tried);
+            let node = self.pick_untried_node(&tried);
             if is_among(&node, &tried) {
                 return Err(Failure::Connect("no node answers".to_owned()));
             }
@@ -188,7 +192,7 @@ impl Cluster {
 
     /// Whether the topology is recent and at least one node is connected.
     pub fn is_ready(&self) -> bool {
-        self.refreshed_at_ms.get().is_some_and(|at| !self.clock.passed(at, REFRESH * 2))
+        self.topology_refreshed_at_ms.get().is_some_and(|at| !self.clock.passed(at, REFRESH * 2))
             && self.routing.borrow().nodes().any(|node| node.is_open())
     }
 
@@ -208,7 +212,7 @@ impl Cluster {
         let routing = self.routing.borrow();
         for node in routing.nodes() {
             node.check(|slot| {
-                self.suspect_slots.borrow_mut().insert(slot);
+                self.stalled_or_unserved_slots.borrow_mut().insert(slot);
             });
         }
         // A frozen or powered-off machine does not close its connections.
@@ -216,7 +220,7 @@ impl Cluster {
             if routing.is_dead(node) {
                 node.abandon_stalled();
             } else {
-                self.refresh_needed.notify_one();
+                self.topology_refresh_needed.notify_one();
             }
         }
     }
@@ -235,7 +239,7 @@ impl Cluster {
     /// Counts a failure and schedules an early topology refresh.
     pub fn record_failure(&self, failure: &Failure) {
         *self.failures.borrow_mut().entry(failure.kind()).or_default() += 1;
-        self.refresh_needed.notify_one();
+        self.topology_refresh_needed.notify_one();
     }
 
     /// The leader of `slot`, unless the cluster reports it as dead.
@@ -247,18 +251,18 @@ impl Cluster {
     /// The lane for a request for `key` to a node that is its leader or not. A request without a
     /// key involves all nodes, so it counts as forwarded.
     #[inline]
-    pub(super) fn lane(&self, key: Key<'_>, is_leader: bool) -> Lane {
+    pub(super) fn choose_connection_lane(&self, key: Key<'_>, is_leader: bool) -> Lane {
         let is_fast_path =
-            is_leader && !key.name.is_empty() && self.suspect_slots.borrow().is_empty();
-        if is_fast_path { Lane::Led } else { self.lane_slow_path(key, is_leader) }
+            is_leader && !key.name.is_empty() && self.stalled_or_unserved_slots.borrow().is_empty();
+        if is_fast_path { Lane::Led } else { self.choose_lane_slow_path(key, is_leader) }
     }
 
     #[cold]
-    fn lane_slow_path(&self, key: Key<'_>, is_leader: bool) -> Lane {
+    fn choose_lane_slow_path(&self, key: Key<'_>, is_leader: bool) -> Lane {
         if key.name.is_empty() {
             return Lane::Forwarded;
         }
-        if self.suspect_slots.borrow().contains(&key.slot()) {
+        if self.stalled_or_unserved_slots.borrow().contains(&key.slot()) {
             Lane::Doubted
         } else if is_leader {
             Lane::Led
@@ -270,27 +274,31 @@ impl Cluster {
     }
 
     /// Marks the slot of `key` as suspect, or clears the mark, according to `answer`.
-    pub(super) fn update_suspicion(&self, key: Key<'_>, answer: &Result<Answer, Failure>) {
+    pub(super) fn record_whether_slot_is_served(
+        &self,
+        key: Key<'_>,
+        answer: &Result<Answer, Failure>,
+    ) {
         match answer {
             Ok(Answer::Refused { reason: Reason::NotServed, .. }) => {
-                self.suspect_slots.borrow_mut().insert(key.slot());
+                self.stalled_or_unserved_slots.borrow_mut().insert(key.slot());
             }
             // Neither shows that the slot is served.
             Ok(Answer::Unknown(_)) | Err(_) => {}
-            Ok(_) => self.clear_suspicion(key),
+            Ok(_) => self.mark_slot_served(key),
         }
     }
 
     /// Records that the slot of `key` is served.
     #[inline]
-    pub(super) fn clear_suspicion(&self, key: Key<'_>) {
-        if !self.suspect_slots.borrow().is_empty() {
-            self.suspect_slots.borrow_mut().remove(&key.slot());
+    pub(super) fn mark_slot_served(&self, key: Key<'_>) {
+        if !self.stalled_or_unserved_slots.borrow().is_empty() {
+            self.stalled_or_unserved_slots.borrow_mut().remove(&key.slot());
         }
     }
 
-    pub(super) fn pick_node(&self, tried: &[Rc<Node>]) -> Rc<Node> {
-        self.routing.borrow().pick_node(tried)
+    pub(super) fn pick_untried_node(&self, tried: &[Rc<Node>]) -> Rc<Node> {
+        self.routing.borrow().pick_untried_node(tried)
     }
 
     /// Whether to retry the request on another node. Also counts the failure, if there is one.
@@ -298,7 +306,7 @@ impl Cluster {
         match answer {
             Ok(Answer::Refused { reason: Reason::Leaving, .. }) => true,
             Ok(Answer::Refused { reason: Reason::NotServed, .. }) => {
-                self.refresh_needed.notify_one();
+                self.topology_refresh_needed.notify_one();
                 false
             }
             Ok(_) => false,

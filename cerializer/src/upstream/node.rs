@@ -34,12 +34,12 @@ const STALLED_CHANNELS_MAX: usize = 8;
 #[derive(Debug)]
 pub struct Node {
     endpoint: Endpoint,
-    lanes: [LaneConnection; Lane::ALL.len()],
+    connection_by_lane: [LaneConnection; Lane::ALL.len()],
     /// Stalled connections: they get no new requests, and close once drained.
-    stalled: RefCell<Vec<Channel>>,
+    stalled_channels: RefCell<Vec<Channel>>,
     last_connect_failure: RefCell<Option<(u64, Failure)>>,
     idle: RefCell<Vec<BodyConnection>>,
-    retired: Cell<bool>,
+    is_removed_from_cluster: Cell<bool>,
     /// Whether a handshake ever succeeded, which proves that the address is right.
     has_completed_handshake: Cell<bool>,
     /// The errors logged since the node last answered.
@@ -65,11 +65,11 @@ impl Node {
     pub fn new(endpoint: Endpoint) -> Rc<Self> {
         Rc::new(Self {
             endpoint,
-            lanes: Default::default(),
-            stalled: RefCell::new(Vec::new()),
+            connection_by_lane: Default::default(),
+            stalled_channels: RefCell::new(Vec::new()),
             last_connect_failure: RefCell::new(None),
             idle: RefCell::new(Vec::new()),
-            retired: Cell::new(false),
+            is_removed_from_cluster: Cell::new(false),
             has_completed_handshake: Cell::new(false),
             logged_errors: RefCell::default(),
         })
@@ -82,18 +82,19 @@ impl Node {
 
     /// Whether the main lane is connected, so that a request can be sent at once.
     pub fn is_open(&self) -> bool {
-        self.lanes[Lane::Led as usize].channel_if_open().is_some()
+        self.connection_by_lane[Lane::Led as usize].channel_if_open().is_some()
     }
 
     /// The number of open connections: shared, stalled, and idle ones for bodies.
     pub fn connections(&self) -> usize {
-        let shared = self.lanes.iter().filter(|lane| lane.channel_if_open().is_some()).count();
-        shared + self.stalled.borrow().len() + self.idle.borrow().len()
+        let shared =
+            self.connection_by_lane.iter().filter(|lane| lane.channel_if_open().is_some()).count();
+        shared + self.stalled_channels.borrow().len() + self.idle.borrow().len()
     }
 
     /// The shared connection of a lane, if it is open.
     pub(super) fn channel(&self, lane: Lane) -> Option<Channel> {
-        self.lanes[lane as usize].channel_if_open()
+        self.connection_by_lane[lane as usize].channel_if_open()
     }
 
     /// Sends a small request on the shared connection of `lane`, and waits for the answer.
@@ -111,20 +112,20 @@ impl Node {
         let pending = match self.channel(lane) {
             Some(channel) => channel.send(key, slot, op)?,
             // Boxed, or every request's future would be as large as the future that connects.
-            None => Box::pin(self.open(lane)).await?.send(key, slot, op)?,
+            None => Box::pin(self.get_or_connect_channel(lane)).await?.send(key, slot, op)?,
         };
         // The sender is dropped without a result only when the runtime shuts down.
         pending.await.unwrap_or(Err(Failure::Timeout))
     }
 
     /// The shared connection of a lane; connects if there is none.
-    pub(super) async fn open(&self, lane: Lane) -> Result<Channel, Failure> {
-        let lane = &self.lanes[lane as usize];
+    pub(super) async fn get_or_connect_channel(&self, lane: Lane) -> Result<Channel, Failure> {
+        let lane = &self.connection_by_lane[lane as usize];
         let _connecting = lane.connect_lock.lock().await;
         if let Some(channel) = lane.channel_if_open() {
             return Ok(channel);
         }
-        self.check_backoff()?;
+        self.check_reconnect_backoff()?;
         match Channel::connect(self.endpoint.clone()).await {
             Ok(channel) => {
                 if self.logged_errors.take().is_empty() {
@@ -132,7 +133,7 @@ impl Node {
                 } else {
                     tracing::warn!("{} is reachable again", self.address());
                 }
-                if self.retired.get() {
+                if self.is_removed_from_cluster.get() {
                     channel.retire();
                 }
                 self.has_completed_handshake.set(true);
@@ -155,7 +156,7 @@ impl Node {
                 return Ok(connection);
             }
         }
-        self.check_backoff()?;
+        self.check_reconnect_backoff()?;
         let password = self.endpoint.password.as_deref();
         let connection = BodyConnection::connect(self.address(), password).await;
         connection.map_err(|failure| self.record_connect_failure(failure))
@@ -170,7 +171,7 @@ impl Node {
         if let Some(connection) = idle.take(self.address()) {
             return Ok(connection);
         }
-        self.check_backoff()?;
+        self.check_reconnect_backoff()?;
         redis::Connection::open(&self.endpoint)
             .await
             .map_err(|failure| self.record_connect_failure(failure))
@@ -179,7 +180,10 @@ impl Node {
     /// Returns a connection to the pool after its body is complete.
     pub fn put_back(&self, connection: BodyConnection) {
         let mut idle = self.idle.borrow_mut();
-        if idle.len() < IDLE_BODY_CONNECTIONS_MAX && !self.retired.get() && connection.is_idle() {
+        if idle.len() < IDLE_BODY_CONNECTIONS_MAX
+            && !self.is_removed_from_cluster.get()
+            && connection.is_idle()
+        {
             idle.push(connection);
         }
     }
@@ -187,56 +191,58 @@ impl Node {
     /// Periodic check for stalled and timed-out requests. A stalled connection is replaced by a new
     /// one, and the slot of the request that blocks it is passed to `mark_suspect`.
     pub fn check(self: &Rc<Self>, mut mark_suspect: impl FnMut(Slot)) {
-        self.stalled.borrow_mut().retain(|channel| {
+        self.stalled_channels.borrow_mut().retain(|channel| {
             channel.check();
             channel.is_open()
         });
         for lane in Lane::ALL {
-            let Some(channel) = self.lanes[lane as usize].channel_if_open() else { continue };
+            let Some(channel) = self.connection_by_lane[lane as usize].channel_if_open() else {
+                continue;
+            };
             channel.check();
             // Requests for suspect slots may block each other: that is what their lane is for.
             if let (Some(slot), true) = (channel.stalled(), lane != Lane::Doubted) {
                 slot.into_iter().for_each(&mut mark_suspect);
-                self.replace_stalled(lane, channel);
+                self.replace_stalled_channel(lane, channel);
             }
         }
     }
 
     /// Whether any connection was replaced because it stalled, and is still waiting.
     pub fn has_stalled_connections(&self) -> bool {
-        !self.stalled.borrow().is_empty()
+        !self.stalled_channels.borrow().is_empty()
     }
 
     /// Fails the requests on the stalled connections.
     pub fn abandon_stalled(&self) {
-        self.stalled.take().iter().for_each(Channel::abandon);
+        self.stalled_channels.take().iter().for_each(Channel::abandon);
     }
 
-    fn replace_stalled(self: &Rc<Self>, lane: Lane, channel: Channel) {
-        let mut stalled = self.stalled.borrow_mut();
-        if stalled.len() >= STALLED_CHANNELS_MAX || self.retired.get() {
+    fn replace_stalled_channel(self: &Rc<Self>, lane: Lane, channel: Channel) {
+        let mut stalled = self.stalled_channels.borrow_mut();
+        if stalled.len() >= STALLED_CHANNELS_MAX || self.is_removed_from_cluster.get() {
             return;
         }
         channel.retire();
         stalled.push(channel);
-        *self.lanes[lane as usize].channel.borrow_mut() = None;
+        *self.connection_by_lane[lane as usize].channel.borrow_mut() = None;
         let node = Rc::clone(self);
         // Reconnect now, so that the next request finds a connection or fails fast.
-        tokio::task::spawn_local(async move { drop(node.open(lane).await) });
+        tokio::task::spawn_local(async move { drop(node.get_or_connect_channel(lane).await) });
     }
 
     /// Closes all connections once no request is in flight on them.
     pub fn retire(&self) {
-        self.retired.set(true);
+        self.is_removed_from_cluster.set(true);
         self.idle.borrow_mut().clear();
-        self.lanes
+        self.connection_by_lane
             .iter()
             .filter_map(LaneConnection::channel_if_open)
             .for_each(|channel| channel.retire());
     }
 
     /// Returns the last connection failure while its backoff lasts.
-    fn check_backoff(&self) -> Result<(), Failure> {
+    fn check_reconnect_backoff(&self) -> Result<(), Failure> {
         let last_connect_failure = self.last_connect_failure.borrow();
         match last_connect_failure.as_ref() {
             Some((at, failure)) if !self.endpoint.clock.passed(*at, RECONNECT_BACKOFF) => {

@@ -17,7 +17,7 @@ use crate::resp::{self, Commands, Progress, Token};
 pub use crate::deprecated::upstream_redis::*;
 
 /// Buffer space reserved for each read; most replies are short.
-const READ_BYTES: usize = 4 << 10;
+const READ_BUFFER_BYTES: usize = 4 << 10;
 
 /// An authenticated RESP connection.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ impl Connection {
             greeting.push(&["AUTH", password]);
         }
         greeting.push(&["PING"]);
-        let replies = connection.exchange_short(&greeting).await?;
+        let replies = connection.send_setup_commands(&greeting).await?;
         Ok((connection, replies))
     }
 
@@ -67,7 +67,7 @@ impl Connection {
             return Ok(self);
         }
         let select = Commands::of(&["SELECT", &database.to_string()]);
-        let replies = with_connect_timeout(self.exchange_short(&select)).await?;
+        let replies = with_connect_timeout(self.send_setup_commands(&select)).await?;
         if let Some(Token::Error(why)) = resp::tokens(&replies).next() {
             let detail = String::from_utf8_lossy(why).into_owned();
             return Err(Failure::Refused { reason: Reason::Malformed, detail });
@@ -75,8 +75,8 @@ impl Connection {
         Ok(Self { database, ..self })
     }
 
-    async fn exchange_short(&self, commands: &Commands) -> io::Result<Vec<u8>> {
-        let replies = self.exchange(commands, |bytes| bytes < READ_BYTES).await?;
+    async fn send_setup_commands(&self, commands: &Commands) -> io::Result<Vec<u8>> {
+        let replies = self.exchange(commands, |bytes| bytes < READ_BUFFER_BYTES).await?;
         Ok(replies.ok_or(io::ErrorKind::InvalidData)?)
     }
 
@@ -101,7 +101,7 @@ impl Connection {
                 self.stream.ready(Interest::READABLE | Interest::WRITABLE).await?;
                 unsent = &unsent[transferred_bytes(self.stream.try_write(unsent))?..];
             }
-            replies.reserve(READ_BYTES);
+            replies.reserve(READ_BUFFER_BYTES);
             transferred_bytes(self.stream.try_read_buf(&mut replies))?;
             if !fits(replies.len()) {
                 return Ok(None);

@@ -18,26 +18,26 @@ const DEAD_STATE: &str = "dead";
 pub(super) struct RoutingTable {
     seeds: Vec<String>,
     /// The settings for a new node, except for the address.
-    endpoint: Endpoint,
+    endpoint_template: Endpoint,
     ring: Ring,
     /// In the order of the ring's nodes; `None` for a node that the cluster reports as dead.
-    leaders: Vec<Option<Rc<Node>>>,
+    live_nodes_by_ring_index: Vec<Option<Rc<Node>>>,
     /// Members and seeds, by address.
-    by_address: BTreeMap<String, Rc<Node>>,
+    nodes_by_address: BTreeMap<String, Rc<Node>>,
     /// Round-robin counter for requests without a known leader.
-    round_robin: Cell<usize>,
+    round_robin_counter: Cell<usize>,
 }
 
 impl RoutingTable {
     /// A table that knows only the seeds.
-    pub(super) fn new(seeds: Vec<String>, endpoint: Endpoint) -> Self {
+    pub(super) fn new(seeds: Vec<String>, endpoint_template: Endpoint) -> Self {
         let mut table = Self {
             seeds,
-            endpoint,
+            endpoint_template,
             ring: Ring::default(),
-            leaders: Vec::new(),
-            by_address: BTreeMap::new(),
-            round_robin: Cell::new(0),
+            live_nodes_by_ring_index: Vec::new(),
+            nodes_by_address: BTreeMap::new(),
+            round_robin_counter: Cell::new(0),
         };
         table.apply_topology(&Topology::default());
         table
@@ -49,7 +49,7 @@ impl RoutingTable {
 
     /// Members and seeds, ordered by address.
     pub(super) fn nodes(&self) -> impl Iterator<Item = &Rc<Node>> {
-        self.by_address.values()
+        self.nodes_by_address.values()
     }
 
     /// The members, each with the number of slots that it leads.
@@ -72,15 +72,15 @@ impl RoutingTable {
     /// The leader of `slot`, unless the cluster reports it as dead.
     #[inline]
     pub(super) fn leader(&self, slot: Slot) -> Option<Rc<Node>> {
-        self.leaders.get(self.ring.owner_at(slot)?)?.clone()
+        self.live_nodes_by_ring_index.get(self.ring.owner_at(slot)?)?.clone()
     }
 
     /// Picks an untried node round-robin, a connected one if possible. If all nodes were tried,
     /// returns the first of `tried`.
-    pub(super) fn pick_node(&self, tried: &[Rc<Node>]) -> Rc<Node> {
+    pub(super) fn pick_untried_node(&self, tried: &[Rc<Node>]) -> Rc<Node> {
         let nodes = || self.nodes().filter(|node| !is_among(node, tried));
-        let cursor = self.round_robin.get();
-        self.round_robin.set(cursor.wrapping_add(1));
+        let cursor = self.round_robin_counter.get();
+        self.round_robin_counter.set(cursor.wrapping_add(1));
         let open = nodes().filter(|node| node.is_open()).count();
         let found = if open > 0 {
             nodes().filter(|node| node.is_open()).nth(cursor % open)
@@ -96,25 +96,25 @@ impl RoutingTable {
 
     /// Applies a topology. Nodes that are no longer in it are retired, except seeds.
     pub(super) fn apply_topology(&mut self, topology: &Topology) {
-        if self.ring.nodes() == topology.nodes && !self.leaders.is_empty() {
+        if self.ring.nodes() == topology.nodes && !self.live_nodes_by_ring_index.is_empty() {
             self.ring.learn(topology);
             return;
         }
         self.ring.learn(topology);
-        let mut before = std::mem::take(&mut self.by_address);
+        let mut before = std::mem::take(&mut self.nodes_by_address);
         let addresses: Vec<&String> = topology.nodes.iter().map(|node| &node.client).collect();
         for address in addresses.iter().copied().chain(&self.seeds) {
             let node = before.remove(address);
-            let node = node.or_else(|| self.by_address.get(address).cloned());
+            let node = node.or_else(|| self.nodes_by_address.get(address).cloned());
             let node = node.unwrap_or_else(|| {
-                Node::new(Endpoint { address: address.clone(), ..self.endpoint.clone() })
+                Node::new(Endpoint { address: address.clone(), ..self.endpoint_template.clone() })
             });
-            self.by_address.insert(address.clone(), node);
+            self.nodes_by_address.insert(address.clone(), node);
         }
         let leader = |node: &kv::Node| {
-            self.by_address.get(&node.client).filter(|_| node.state != DEAD_STATE).cloned()
+            self.nodes_by_address.get(&node.client).filter(|_| node.state != DEAD_STATE).cloned()
         };
-        self.leaders = topology.nodes.iter().map(leader).collect();
+        self.live_nodes_by_ring_index = topology.nodes.iter().map(leader).collect();
         for node in before.values() {
             tracing::info!("{} is no longer a member", node.address());
             node.retire();

@@ -13,12 +13,12 @@ use piccolo_schema::watch::{EditKind, Step};
 use super::notice::{Cause, Change, Notice};
 
 /// The ticks that a round counts for if every node is caught up. Any other round counts one.
-const TICKS_PER_CAUGHT_UP_ROUND: u64 = 10;
+const TICKS_PER_ROUND_WITHOUT_LAG: u64 = 10;
 /// How many ticks to wait for a missing step, or for the end of a resync.
-const TIMEOUT_TICKS: u64 = 300 * TICKS_PER_CAUGHT_UP_ROUND;
+const GAP_OR_RESYNC_TIMEOUT_TICKS: u64 = 300 * TICKS_PER_ROUND_WITHOUT_LAG;
 /// A resync ends after this many ticks without a skip, so that an event in thousands of slots
 /// causes a single reset.
-const RESYNC_QUIET_TICKS: u64 = 10 * TICKS_PER_CAUGHT_UP_ROUND;
+const RESYNC_QUIET_TICKS: u64 = 10 * TICKS_PER_ROUND_WITHOUT_LAG;
 /// The maximum bytes of steps that wait for their predecessors.
 const OUT_OF_ORDER_BYTES_MAX: usize = 32 << 20;
 
@@ -29,11 +29,11 @@ const UNKNOWN_POSITION: (Era, Version) = (Era(0), Version::ZERO);
 #[derive(Debug)]
 pub(super) struct ReorderBuffer {
     database: Database,
-    positions: Vec<(Era, Version)>,
+    applied_position_by_slot: Vec<(Era, Version)>,
     /// The waiting steps, keyed by slot, `from` and `to`, each with its arrival tick.
     out_of_order_steps: BTreeMap<(Slot, Version, Version), (Step, u64)>,
     out_of_order_bytes: usize,
-    ticks: u64,
+    elapsed_ticks: u64,
     resync: Option<Resync>,
     pub(super) notices: VecDeque<Notice>,
 }
@@ -44,35 +44,35 @@ struct Resync {
     /// `None` for the initial resync.
     cause: Option<Cause>,
     started_at_tick: u64,
-    last_skip_at_tick: u64,
+    last_missed_change_at_tick: u64,
 }
 
 impl ReorderBuffer {
     pub(super) fn new(database: Database) -> Self {
         Self {
             database,
-            positions: vec![UNKNOWN_POSITION; usize::from(Slot::COUNT)],
+            applied_position_by_slot: vec![UNKNOWN_POSITION; usize::from(Slot::COUNT)],
             out_of_order_steps: BTreeMap::new(),
             out_of_order_bytes: 0,
-            ticks: 0,
-            resync: Some(Resync { cause: None, started_at_tick: 0, last_skip_at_tick: 0 }),
+            elapsed_ticks: 0,
+            resync: Some(Resync { cause: None, started_at_tick: 0, last_missed_change_at_tick: 0 }),
             notices: VecDeque::new(),
         }
     }
 
     /// Whether [`Notice::Ready`] is still to come.
-    pub(super) fn is_starting(&self) -> bool {
+    pub(super) fn is_in_initial_resync(&self) -> bool {
         self.resync.as_ref().is_some_and(|resync| resync.cause.is_none())
     }
 
     /// Forgets all positions: further steps may come from another cluster, with unrelated versions.
     pub(super) fn reset_positions(&mut self) {
         self.start_resync(Cause::Gap);
-        self.positions.fill(UNKNOWN_POSITION);
+        self.applied_position_by_slot.fill(UNKNOWN_POSITION);
     }
 
     pub(super) fn receive(&mut self, step: Step) {
-        let (slot, (era, version)) = (step.slot, self.positions[step.slot.index()]);
+        let (slot, (era, version)) = (step.slot, self.applied_position_by_slot[step.slot.index()]);
         if step.era == era && step.from > version && self.resync.is_none() {
             return self.buffer_out_of_order(step);
         }
@@ -83,7 +83,7 @@ impl ReorderBuffer {
     }
 
     fn apply(&mut self, step: Step) {
-        let position = &mut self.positions[step.slot.index()];
+        let position = &mut self.applied_position_by_slot[step.slot.index()];
         if (step.era, step.to) <= *position {
             return;
         }
@@ -108,7 +108,7 @@ impl ReorderBuffer {
     fn buffer_out_of_order(&mut self, step: Step) {
         self.out_of_order_steps.entry((step.slot, step.from, step.to)).or_insert_with(|| {
             self.out_of_order_bytes += step.bytes();
-            (step, self.ticks)
+            (step, self.elapsed_ticks)
         });
         if self.out_of_order_bytes > OUT_OF_ORDER_BYTES_MAX {
             self.start_resync(Cause::Gap);
@@ -118,7 +118,7 @@ impl ReorderBuffer {
     fn take_next_in_order(&mut self, slot: Slot) -> Option<Step> {
         let (&key, (first, _)) =
             self.out_of_order_steps.range((slot, Version::ZERO, Version::ZERO)..).next()?;
-        if first.slot != slot || first.from > self.positions[slot.index()].1 {
+        if first.slot != slot || first.from > self.applied_position_by_slot[slot.index()].1 {
             return None;
         }
         let (step, _) = self.out_of_order_steps.remove(&key)?;
@@ -128,35 +128,35 @@ impl ReorderBuffer {
 
     /// Some change cannot be delivered: starts or extends a resync.
     fn start_resync(&mut self, cause: Cause) {
-        let now = self.ticks;
+        let now = self.elapsed_ticks;
         self.resync
             .get_or_insert(Resync {
                 cause: Some(cause),
                 started_at_tick: now,
-                last_skip_at_tick: now,
+                last_missed_change_at_tick: now,
             })
-            .last_skip_at_tick = now;
+            .last_missed_change_at_tick = now;
         self.out_of_order_bytes = 0;
         for (step, _) in std::mem::take(&mut self.out_of_order_steps).into_values() {
-            let position = &mut self.positions[step.slot.index()];
+            let position = &mut self.applied_position_by_slot[step.slot.index()];
             *position = (step.era, step.to).max(*position);
         }
     }
 
-    fn knows_all_slots(&self) -> bool {
+    fn has_position_for_every_slot(&self) -> bool {
         match self.database.slot() {
-            Some(only) => self.positions[only.index()] != UNKNOWN_POSITION,
-            None => !self.positions.contains(&UNKNOWN_POSITION),
+            Some(only) => self.applied_position_by_slot[only.index()] != UNKNOWN_POSITION,
+            None => !self.applied_position_by_slot.contains(&UNKNOWN_POSITION),
         }
     }
 
     /// Ends a round. `is_behind` means that some node has more steps to send.
-    pub(super) fn end_round(&mut self, is_behind: bool) {
-        self.ticks += if is_behind { 1 } else { TICKS_PER_CAUGHT_UP_ROUND };
-        let is_late = |since: u64| self.ticks - since >= TIMEOUT_TICKS;
-        if let Some(Resync { cause, started_at_tick, last_skip_at_tick }) = self.resync {
-            let is_settled =
-                self.ticks - last_skip_at_tick >= RESYNC_QUIET_TICKS && self.knows_all_slots();
+    pub(super) fn advance_time_by_poll_round(&mut self, is_behind: bool) {
+        self.elapsed_ticks += if is_behind { 1 } else { TICKS_PER_ROUND_WITHOUT_LAG };
+        let is_late = |since: u64| self.elapsed_ticks - since >= GAP_OR_RESYNC_TIMEOUT_TICKS;
+        if let Some(Resync { cause, started_at_tick, last_missed_change_at_tick }) = self.resync {
+            let is_settled = self.elapsed_ticks - last_missed_change_at_tick >= RESYNC_QUIET_TICKS
+                && self.has_position_for_every_slot();
             if is_settled || is_late(started_at_tick) {
                 self.resync = None;
                 self.notices.push_back(cause.map_or(Notice::Ready, Notice::Reset));
@@ -182,7 +182,8 @@ mod tests {
     }
 
     fn final_notices(order: &mut ReorderBuffer) -> Vec<Notice> {
-        (0..2 * TIMEOUT_TICKS / TICKS_PER_CAUGHT_UP_ROUND).for_each(|_| order.end_round(false));
+        (0..2 * GAP_OR_RESYNC_TIMEOUT_TICKS / TICKS_PER_ROUND_WITHOUT_LAG)
+            .for_each(|_| order.advance_time_by_poll_round(false));
         order.notices.drain(..).collect()
     }
 
@@ -222,7 +223,8 @@ mod tests {
         let database = Database::new(16).unwrap();
         let mut order = ReorderBuffer::new(database);
         order.receive(step(database.home(b""), 1));
-        (0..RESYNC_QUIET_TICKS / TICKS_PER_CAUGHT_UP_ROUND).for_each(|_| order.end_round(false));
+        (0..RESYNC_QUIET_TICKS / TICKS_PER_ROUND_WITHOUT_LAG)
+            .for_each(|_| order.advance_time_by_poll_round(false));
         assert_eq!(order.notices, [Notice::Ready]);
     }
 

@@ -10,41 +10,41 @@ use crate::conversation::{Broken, parse_resp_refusal};
 use crate::greeting::Greeting;
 
 /// The number of rounds within which a healthy node replies.
-const HEALTHY_REPLY_ROUNDS_MAX: u32 = 5;
+const SILENT_ROUNDS_UNTIL_LAGGING: u32 = 5;
 
 /// A node that is polled.
 #[derive(Debug, Default)]
-pub(super) struct Source {
+pub(super) struct PolledNode {
     pub(super) outbox: Vec<u8>,
     pub(super) inbox: Vec<u8>,
     /// The node's id, once it has replied to a poll.
     pub(super) node: Option<NodeId>,
     pub(super) members: Vec<(NodeId, String)>,
     /// The number of rounds since it last sent anything.
-    pub(super) silent_rounds: u32,
-    poll: Poll,
+    pub(super) poll_rounds_without_input: u32,
+    next_poll_request: Poll,
     is_poll_due: bool,
     /// Shards that have answered the last poll.
-    answered_shards: u16,
-    has_more: bool,
+    replied_shard_count: u16,
+    has_more_changes: bool,
 }
 
-impl Source {
-    pub(super) fn new(greeting: Greeting, poll: Poll) -> Self {
-        Self { outbox: greeting.hello(WATCHING), poll, ..Self::default() }
+impl PolledNode {
+    pub(super) fn new(greeting: Greeting, next_poll_request: Poll) -> Self {
+        Self { outbox: greeting.hello(WATCHING), next_poll_request, ..Self::default() }
     }
 
     /// Whether the node may have many unsent steps.
     pub(super) fn is_behind(&self) -> bool {
-        self.has_more || self.silent_rounds > HEALTHY_REPLY_ROUNDS_MAX
+        self.has_more_changes || self.poll_rounds_without_input > SILENT_ROUNDS_UNTIL_LAGGING
     }
 
     /// Polls, if the last poll is answered.
-    pub(super) fn end_round(&mut self) {
-        self.silent_rounds += 1;
+    pub(super) fn tick_and_poll_if_due(&mut self) {
+        self.poll_rounds_without_input += 1;
         if std::mem::take(&mut self.is_poll_due) {
-            self.answered_shards = 0;
-            self.poll.write(&mut self.outbox);
+            self.replied_shard_count = 0;
+            self.next_poll_request.write(&mut self.outbox);
         }
     }
 
@@ -62,26 +62,27 @@ impl Source {
                 self.record_reply(&reply);
                 return Ok(Some(reply));
             }
-            read_welcome(&frame)?;
+            check_handshake_reply(&frame)?;
             self.is_poll_due = true;
         }
         Ok(None)
     }
 
     fn record_reply(&mut self, reply: &PollReply) {
-        self.poll.cursors.resize(reply.shards.into(), 0);
-        self.poll.cursors[usize::from(reply.shard)] = reply.cursor;
+        self.next_poll_request.cursors.resize(reply.shards.into(), 0);
+        self.next_poll_request.cursors[usize::from(reply.shard)] = reply.cursor;
         if !reply.members.is_empty() {
-            self.poll.members_digest = reply.members_digest;
+            self.next_poll_request.members_digest = reply.members_digest;
             self.members.clone_from(&reply.members);
         }
-        self.has_more = reply.has_more || self.has_more && self.answered_shards > 0;
-        self.answered_shards = self.answered_shards.saturating_add(1);
-        self.is_poll_due = self.answered_shards == reply.shards;
+        self.has_more_changes =
+            reply.has_more || self.has_more_changes && self.replied_shard_count > 0;
+        self.replied_shard_count = self.replied_shard_count.saturating_add(1);
+        self.is_poll_due = self.replied_shard_count == reply.shards;
     }
 }
 
-fn read_welcome(frame: &[u8]) -> Result<(), Broken> {
+fn check_handshake_reply(frame: &[u8]) -> Result<(), Broken> {
     let refused = |reason, detail: &str| Err(Broken::Refused { reason, detail: detail.to_owned() });
     let mut outcome = Err(Broken::OutOfPlace("an unexpected handshake message"));
     kv::read(frame, |item| match item {

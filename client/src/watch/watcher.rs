@@ -10,7 +10,7 @@ use piccolo_schema::watch::{Poll, PollReply};
 
 use super::notice::Notice;
 use super::order::ReorderBuffer;
-use super::source::Source;
+use super::source::PolledNode;
 use crate::conversation::Broken;
 use crate::error::Error;
 use crate::greeting::Greeting;
@@ -21,10 +21,10 @@ pub const ROUND: Duration = Duration::from_millis(10);
 /// Rounds before an address is tried again.
 const RETRY_DELAY_ROUNDS: u32 = 10;
 /// Rounds of silence after which a connection is closed.
-const SILENT_ROUNDS_MAX: u32 = 1000;
+const SILENT_ROUNDS_UNTIL_DISCONNECT: u32 = 1000;
 /// Rounds without a connection to a member after which the watch fails, since it would miss that
 /// member's changes. The cluster declares a crashed member dead much sooner.
-const UNREACHABLE_ROUNDS_MAX: u32 = 1000;
+const UNREACHABLE_ROUNDS_UNTIL_FAILURE: u32 = 1000;
 
 /// A watch without sockets or a clock. Once per [`ROUND`], its caller passes in the
 /// [received](Self::received) bytes, [ends the round](Self::end_round), keeps connections to
@@ -35,16 +35,16 @@ pub struct Watcher {
     greeting: Greeting,
     poll: Poll,
     seeds: Vec<String>,
-    sources: BTreeMap<String, Source>,
+    polled_nodes_by_address: BTreeMap<String, PolledNode>,
     /// The addresses that have failed, each with the rounds left until its next retry.
-    retry_delays: BTreeMap<String, u32>,
+    retry_rounds_left_by_address: BTreeMap<String, u32>,
     /// The members that any source has reported.
     members: BTreeMap<NodeId, Member>,
     are_members_stale: bool,
     reorder_buffer: ReorderBuffer,
     /// The last connection error.
     last_error: String,
-    failure: Option<Error>,
+    fatal_error: Option<Error>,
 }
 
 #[derive(Debug)]
@@ -60,34 +60,37 @@ impl Watcher {
             greeting,
             poll: Poll { database, prefix: prefix.to_vec(), ..Poll::default() },
             seeds: seeds.to_vec(),
-            sources: BTreeMap::new(),
-            retry_delays: BTreeMap::new(),
+            polled_nodes_by_address: BTreeMap::new(),
+            retry_rounds_left_by_address: BTreeMap::new(),
             members: BTreeMap::new(),
             are_members_stale: false,
             reorder_buffer: ReorderBuffer::new(database),
             last_error: "no address was given".to_owned(),
-            failure: None,
+            fatal_error: None,
         };
-        watcher.add_sources(seeds.to_vec());
+        watcher.start_polling_addresses(seeds.to_vec());
         watcher
     }
 
     /// Each address that needs a connection, with the bytes to send on it. The caller removes the
     /// bytes that it has sent.
     pub fn outputs(&mut self) -> impl Iterator<Item = (&str, &mut Vec<u8>)> {
-        self.sources.iter_mut().map(|(address, source)| (address.as_str(), &mut source.outbox))
+        self.polled_nodes_by_address
+            .iter_mut()
+            .map(|(address, source)| (address.as_str(), &mut source.outbox))
     }
 
     /// Consumes bytes received from `address`.
     pub fn received(&mut self, address: &str, bytes: &[u8]) {
-        let Some(source) = self.sources.get_mut(address) else { return };
+        let Some(source) = self.polled_nodes_by_address.get_mut(address) else { return };
         source.inbox.extend_from_slice(bytes);
-        source.silent_rounds = 0;
-        while let Some(source) = self.sources.get_mut(address) {
+        source.poll_rounds_without_input = 0;
+        while let Some(source) = self.polled_nodes_by_address.get_mut(address) {
             let is_new = source.node.is_none();
             match source.next_reply() {
                 Ok(None) => return,
-                Ok(Some(reply)) if is_new && !self.admit_source(address, reply.node) => {}
+                Ok(Some(reply))
+                    if is_new && !self.accept_polled_node_if_valid(address, reply.node) => {}
                 Ok(Some(reply)) => self.apply_reply(reply),
                 Err(broken) => self.on_connection_error(address, broken),
             }
@@ -96,8 +99,8 @@ impl Watcher {
 
     /// Reports that the connection to `address` failed or was closed.
     pub fn lost(&mut self, address: &str, why: &str) {
-        if self.sources.remove(address).is_some() {
-            self.retry_delays.insert(address.to_owned(), RETRY_DELAY_ROUNDS);
+        if self.polled_nodes_by_address.remove(address).is_some() {
+            self.retry_rounds_left_by_address.insert(address.to_owned(), RETRY_DELAY_ROUNDS);
             self.are_members_stale = true;
             self.last_error = format!("{address}: {why}");
         }
@@ -105,20 +108,25 @@ impl Watcher {
 
     /// Lets one [`ROUND`] pass.
     pub fn end_round(&mut self) {
-        self.sources.values_mut().for_each(Source::end_round);
-        let hung = self.sources.iter().find(|(_, one)| one.silent_rounds > SILENT_ROUNDS_MAX);
+        self.polled_nodes_by_address.values_mut().for_each(PolledNode::tick_and_poll_if_due);
+        let hung = self
+            .polled_nodes_by_address
+            .iter()
+            .find(|(_, one)| one.poll_rounds_without_input > SILENT_ROUNDS_UNTIL_DISCONNECT);
         if let Some(address) = hung.map(|(address, _)| address.clone()) {
             self.lost(&address, "the node stopped responding");
         }
-        self.retry_delays.values_mut().for_each(|rounds| *rounds -= 1);
-        self.retry_delays.retain(|_, rounds| *rounds > 0);
+        self.retry_rounds_left_by_address.values_mut().for_each(|rounds| *rounds -= 1);
+        self.retry_rounds_left_by_address.retain(|_, rounds| *rounds > 0);
         if std::mem::take(&mut self.are_members_stale) {
             self.rebuild_members();
         }
         let has_all = self.connect_to_members();
-        if has_all || !self.reorder_buffer.is_starting() {
-            let mut responding_nodes = self.sources.values().filter(|source| source.node.is_some());
-            self.reorder_buffer.end_round(responding_nodes.any(Source::is_behind));
+        if has_all || !self.reorder_buffer.is_in_initial_resync() {
+            let mut responding_nodes =
+                self.polled_nodes_by_address.values().filter(|source| source.node.is_some());
+            self.reorder_buffer
+                .advance_time_by_poll_round(responding_nodes.any(PolledNode::is_behind));
         }
     }
 
@@ -128,29 +136,33 @@ impl Watcher {
     ///
     /// The watch has failed: a member refuses, cannot be watched, or was unreachable for 10 s.
     pub fn next_notice(&mut self) -> Result<Option<Notice>, Error> {
-        match (self.reorder_buffer.notices.pop_front(), &self.failure) {
+        match (self.reorder_buffer.notices.pop_front(), &self.fatal_error) {
             (None, Some(failure)) => Err(failure.clone()),
             (notice, _) => Ok(notice),
         }
     }
 
-    fn add_sources(&mut self, addresses: Vec<String>) {
-        for address in addresses.into_iter().filter(|one| !self.retry_delays.contains_key(one)) {
-            self.sources.entry(address).or_insert_with(|| {
-                let poll =
-                    Poll { from_now: self.reorder_buffer.is_starting(), ..self.poll.clone() };
-                Source::new(self.greeting.clone(), poll)
+    fn start_polling_addresses(&mut self, addresses: Vec<String>) {
+        for address in
+            addresses.into_iter().filter(|one| !self.retry_rounds_left_by_address.contains_key(one))
+        {
+            self.polled_nodes_by_address.entry(address).or_insert_with(|| {
+                let poll = Poll {
+                    from_now: self.reorder_buffer.is_in_initial_resync(),
+                    ..self.poll.clone()
+                };
+                PolledNode::new(self.greeting.clone(), poll)
             });
         }
     }
 
     fn responding_nodes(&self) -> BTreeSet<NodeId> {
-        self.sources.values().filter_map(|source| source.node).collect()
+        self.polled_nodes_by_address.values().filter_map(|source| source.node).collect()
     }
 
     /// Whether to accept `node` as a source. A node that no member list names may belong to another
     /// cluster. It is accepted only if no other node answers, and then the watch starts over.
-    fn admit_source(&mut self, address: &str, node: NodeId) -> bool {
+    fn accept_polled_node_if_valid(&mut self, address: &str, node: NodeId) -> bool {
         self.rebuild_members();
         let (responding_nodes, is_member) =
             (self.responding_nodes(), self.members.contains_key(&node));
@@ -162,7 +174,10 @@ impl Watcher {
             self.members.clear();
             self.reorder_buffer.reset_positions();
         }
-        self.sources.get_mut(address).map(|source| source.node = Some(node)).is_some()
+        self.polled_nodes_by_address
+            .get_mut(address)
+            .map(|source| source.node = Some(node))
+            .is_some()
     }
 
     fn apply_reply(&mut self, reply: PollReply) {
@@ -173,13 +188,13 @@ impl Watcher {
     fn on_connection_error(&mut self, address: &str, broken: Broken) {
         self.lost(address, &broken.to_string());
         if let Broken::Refused { reason: Reason::Unauthorised | Reason::Malformed, .. } = broken {
-            self.failure.get_or_insert(Error::from_connection_error(address, broken));
+            self.fatal_error.get_or_insert(Error::from_connection_error(address, broken));
         }
     }
 
     /// Rebuilds the members from the sources' lists. While there is no list, the last members stay.
     fn rebuild_members(&mut self) {
-        let named = self.sources.values().filter(|source| source.node.is_some());
+        let named = self.polled_nodes_by_address.values().filter(|source| source.node.is_some());
         let named = named.flat_map(|source| &source.members).map(|(node, address)| {
             let unreachable_rounds =
                 self.members.get(node).map_or(0, |known| known.unreachable_rounds);
@@ -194,8 +209,9 @@ impl Watcher {
     /// Opens the missing connections. Returns whether every member has replied.
     fn connect_to_members(&mut self) -> bool {
         if self.members.is_empty() {
-            if self.sources.is_empty() {
-                self.failure.get_or_insert(Error::Unreachable { detail: self.last_error.clone() });
+            if self.polled_nodes_by_address.is_empty() {
+                self.fatal_error
+                    .get_or_insert(Error::Unreachable { detail: self.last_error.clone() });
             }
             return false;
         }
@@ -205,13 +221,13 @@ impl Watcher {
             *unreachable_rounds =
                 if responding_nodes.contains(node) { 0 } else { *unreachable_rounds + 1 };
             missing.extend((*unreachable_rounds > 0).then(|| address.clone()));
-            if *unreachable_rounds > UNREACHABLE_ROUNDS_MAX {
+            if *unreachable_rounds > UNREACHABLE_ROUNDS_UNTIL_FAILURE {
                 let detail = format!("keys may change at {address}, which the watch cannot reach");
-                self.failure.get_or_insert(Error::Unreachable { detail });
+                self.fatal_error.get_or_insert(Error::Unreachable { detail });
             }
         }
         let has_all = missing.is_empty();
-        self.add_sources(missing);
+        self.start_polling_addresses(missing);
         has_all
     }
 }
@@ -238,7 +254,7 @@ mod tests {
     /// A ready watcher that has just learned of a new member at "b".
     fn joined() -> Watcher {
         let mut watcher = Watcher::new(&["a".into()], Greeting::default(), Database::FIRST, b"");
-        receive_members(&mut watcher, 1, UNREACHABLE_ROUNDS_MAX);
+        receive_members(&mut watcher, 1, UNREACHABLE_ROUNDS_UNTIL_FAILURE);
         assert_eq!(watcher.next_notice(), Ok(Some(Notice::Ready)));
         receive_members(&mut watcher, 2, 1);
         assert!(watcher.outputs().map(|(address, _)| address).eq(["a", "b"]));
@@ -249,7 +265,7 @@ mod tests {
     fn an_unreachable_member_fails_the_watch_unless_the_cluster_drops_it() {
         for (members, fails) in [(2, true), (1, false)] {
             let mut watcher = joined();
-            receive_members(&mut watcher, members, UNREACHABLE_ROUNDS_MAX);
+            receive_members(&mut watcher, members, UNREACHABLE_ROUNDS_UNTIL_FAILURE);
             assert_eq!(watcher.next_notice().is_err(), fails);
         }
     }

@@ -75,18 +75,21 @@ impl ClusterReply {
     pub fn of(status: &Status) -> Self {
         let count = |state| status.members.iter().filter(|member| member.state == state).count();
         // The slots of an unresponsive node may have failed over by now.
-        let silent =
-            [MemberState::Suspect.names(&status.members), status.unreachable.clone()].concat();
-        let dead = MemberState::Dead.names(&status.members);
+        let silent = [
+            MemberState::Suspect.names_of_members_in_state(&status.members),
+            status.unreachable.clone(),
+        ]
+        .concat();
+        let dead = MemberState::Dead.names_of_members_in_state(&status.members);
         let answers =
             |node: &&NodeHealth| !silent.contains(&node.name) && !dead.contains(&node.name);
         let nodes: Vec<NodeHealth> = status.nodes.iter().filter(answers).cloned().collect();
         let is_out_of_reach =
             |leader: Option<&String>| leader.is_some_and(|it| silent.contains(it));
-        let not_led = u32::from(Slot::COUNT) - sum_slots(&nodes, |node| node.slots_led);
+        let not_led = u32::from(Slot::COUNT) - sum_slot_counts(&nodes, |node| node.slots_led);
         // A node whose links are down has no quorum in slots that the others serve.
         let is_partitioned = !status.links_down.is_empty();
-        let without_quorum = sum_slots(&nodes, |node| node.slots_without_majority);
+        let without_quorum = sum_slot_counts(&nodes, |node| node.slots_without_majority);
         Self {
             cluster: status.cluster.clone(),
             seen_by: status.name.clone(),
@@ -100,10 +103,10 @@ impl ClusterReply {
                 .collect(),
             ring_digest: status.ring_digest.clone(),
             copies: status.copies,
-            slots_without_leader: status.slots_of(|leader| leader.is_none()),
+            slots_without_leader: status.count_slots_by_leader(|leader| leader.is_none()),
             slots_led_by_the_dead: status.slots_led_by_the_dead(),
-            slots_out_of_reach: status.slots_of(is_out_of_reach).min(not_led),
-            slots_short_of_copies: sum_slots(&nodes, |node| node.slots_short_of_copies),
+            slots_out_of_reach: status.count_slots_by_leader(is_out_of_reach).min(not_led),
+            slots_short_of_copies: sum_slot_counts(&nodes, |node| node.slots_short_of_copies),
             slots_without_majority: if is_partitioned {
                 without_quorum.min(not_led)
             } else {
@@ -130,13 +133,13 @@ impl ClusterReply {
 
     /// Slots that have a leader with a quorum, according to each node's last report.
     pub fn slots_led(&self) -> u32 {
-        sum_slots(&self.nodes, |node| node.slots_led)
+        sum_slot_counts(&self.nodes, |node| node.slots_led)
     }
 }
 
 /// Sums a slot count over all nodes. Capped, since a slot that migrated between two nodes' reports
 /// may count twice.
-fn sum_slots(nodes: &[NodeHealth], of: fn(&NodeHealth) -> u32) -> u32 {
+fn sum_slot_counts(nodes: &[NodeHealth], of: fn(&NodeHealth) -> u32) -> u32 {
     nodes.iter().map(of).sum::<u32>().min(Slot::COUNT.into())
 }
 

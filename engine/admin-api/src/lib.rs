@@ -20,7 +20,7 @@ pub use status::Status;
 pub use token::Token;
 
 /// Query of `GET /v1/node` that delays the exit of a leaving node until the outcome is read.
-pub const WATCH_LEAVE: &str = "watch=leave";
+pub const AWAIT_LEAVE_OUTCOME_QUERY: &str = "watch=leave";
 
 /// Query that removes a member even if this node sees no majority, or slots wait for the member.
-pub const FORCE: &str = "force=true";
+pub const FORCE_REMOVAL_QUERY: &str = "force=true";

@@ -50,8 +50,8 @@ impl RecoveryReply {
         Self {
             starting,
             seen_by: cluster.seen_by,
-            dead: MemberState::Dead.names(&status.members),
-            suspect: MemberState::Suspect.names(&status.members),
+            dead: MemberState::Dead.names_of_members_in_state(&status.members),
+            suspect: MemberState::Suspect.names_of_members_in_state(&status.members),
             slots_served: served,
             slots_without_majority: without_quorum,
             slots_without_copy: rest.min(leaderless),

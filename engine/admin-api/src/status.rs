@@ -30,7 +30,7 @@ pub struct Status {
     pub leaving: bool,
     /// The progress of leaving; `None` from a version that does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub departure: Option<Departure>,
+    pub departure: Option<LeaveProgress>,
     /// Whether it sees more than half of all members that count. If not, the others may keep
     /// serving without it.
     pub majority: bool,
@@ -73,7 +73,7 @@ pub struct Status {
 
 /// The progress of a leave or a shutdown.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Departure {
+pub struct LeaveProgress {
     /// Slots that the node still holds, or that no other disk is known to have.
     pub slots_left: u32,
     /// Slots of which the node holds the only replica.
@@ -225,7 +225,7 @@ impl MemberState {
     }
 
     /// Names of the members that are in this state.
-    pub fn names(self, members: &[MemberStatus]) -> Vec<String> {
+    pub fn names_of_members_in_state(self, members: &[MemberStatus]) -> Vec<String> {
         let matching = members.iter().filter(|member| member.state == self);
         matching.map(|member| member.name.clone()).collect()
     }
@@ -422,11 +422,11 @@ impl Status {
     pub fn slots_led_by_the_dead(&self) -> u32 {
         let live = self.members.iter().filter(|member| !member.state.is_dead_or_gone());
         let live: Vec<_> = live.map(|member| &member.name).collect();
-        self.slots_of(|leader| leader.is_some_and(|leader| !live.contains(&leader)))
+        self.count_slots_by_leader(|leader| leader.is_some_and(|leader| !live.contains(&leader)))
     }
 
     /// Counts the slots whose leader satisfies `predicate`.
-    pub fn slots_of(&self, predicate: impl Fn(Option<&String>) -> bool) -> u32 {
+    pub fn count_slots_by_leader(&self, predicate: impl Fn(Option<&String>) -> bool) -> u32 {
         let ranges = self.slots.iter().filter(|range| predicate(range.leader.as_ref()));
         ranges.map(|range| u32::from(range.last - range.first) + 1).sum()
     }

@@ -30,7 +30,7 @@ impl Token {
             .and_then(|file| file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
         let token = match read {
             Ok(_) => Self::parse(&bytes),
-            Err(error) if error.kind() == ErrorKind::NotFound && may_be_token(path) => {
+            Err(error) if error.kind() == ErrorKind::NotFound && path_looks_like_token(path) => {
                 return Err(NOT_A_FILE_MESSAGE.to_owned());
             }
             Err(error) => {
@@ -61,7 +61,7 @@ impl Token {
     }
 
     /// The value of an `Authorization` header.
-    pub fn bearer(&self) -> String {
+    pub fn authorization_header_value(&self) -> String {
         format!("Bearer {}", self.0)
     }
 
@@ -73,7 +73,7 @@ impl Token {
 
 /// Whether the user may have passed the token itself as the path. File names usually have a dot or
 /// start with a slash; hexadecimal and base64 do not.
-fn may_be_token(path: &Path) -> bool {
+fn path_looks_like_token(path: &Path) -> bool {
     let word = path.as_os_str().as_encoded_bytes();
     path.is_relative() && !word.contains(&b'.') && Token::parse(word).is_ok()
 }
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn a_file_works_as_editors_save_it_or_the_cause_is_named() {
         let token = Token::parse("\u{feff} 0123456789abcdef\r\n".as_bytes()).unwrap();
-        assert_eq!(token.bearer(), "Bearer 0123456789abcdef");
+        assert_eq!(token.authorization_header_value(), "Bearer 0123456789abcdef");
         for (bytes, cause) in [
             (&b""[..], "16 or more"),
             (b"0123456789abcdef\nsecond", "one word"),

@@ -16,7 +16,7 @@ use crate::status::{
 const MEMORY_PERCENT_HIGH: u64 = 90;
 
 /// Maximum slots lacking a replica that migrations can explain. A lost node affects far more.
-const MIGRATING_SLOTS_MAX: u32 = 128;
+const SLOTS_EXCUSED_BY_MIGRATION_MAX: u32 = 128;
 
 /// Maximum number of links that one finding names.
 const LINKS_PER_FINDING_MAX: usize = 8;
@@ -67,10 +67,10 @@ impl Verdict {
         let is_readiness_implied =
             outage_finding.is_some() && !cluster.nodes.iter().any(|node| node.loading);
         let mut findings = Vec::from_iter(outage_finding);
-        findings.extend(describe_links(cluster).map(|text| Grade::Degraded.finding(text)));
-        findings.extend(two_clusters_finding(cluster));
-        findings.extend(cluster.nodes.iter().filter_map(disk));
-        findings.extend(cluster.nodes.iter().filter_map(stall_finding));
+        findings.extend(describe_down_links(cluster).map(|text| Grade::Degraded.finding(text)));
+        findings.extend(seed_in_other_cluster_finding(cluster));
+        findings.extend(cluster.nodes.iter().filter_map(disk_finding));
+        findings.extend(cluster.nodes.iter().filter_map(stalled_shard_finding));
         findings.extend(mixed_persistence_finding(cluster));
         findings.extend(absent_member_findings(cluster, members));
         findings.extend(cluster.nodes.iter().filter_map(memory_finding));
@@ -81,7 +81,7 @@ impl Verdict {
         if !is_readiness_implied {
             findings.extend(readiness_findings(cluster));
         }
-        findings.extend(past_grace_finding(past_grace));
+        findings.extend(long_stopped_members_finding(past_grace));
         if cluster.moves.paused {
             findings.push(Grade::Ok.finding("rebalancing is paused until `piccolo moves resume`"));
         }
@@ -90,36 +90,36 @@ impl Verdict {
     }
 }
 
-fn slots_have_phrase(count: u32) -> String {
+fn format_n_slots_have(count: u32) -> String {
     count_phrase(count as usize, "slot has", "slots have")
 }
 
-fn unserved_slots(cluster: &ClusterReply) -> u32 {
+fn unserved_slot_count(cluster: &ClusterReply) -> u32 {
     u32::from(Slot::COUNT) - cluster.slots_served()
 }
 
 fn outage_finding(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     let lost = cluster.slots_without_majority;
-    let unserved_slots = unserved_slots(cluster);
+    let unserved_slots = unserved_slot_count(cluster);
     let loading = cluster.nodes.iter().filter(|node| node.loading).count();
     let text = if loading > 0 && (unserved_slots > 0 || loading == cluster.nodes.len()) {
         "keys are still being read from disk: wait".to_owned()
     } else if cluster.cluster.is_none() {
-        format!("{} {}", cluster.seen_by, describe_cluster_search(cluster, members))
+        format!("{} {}", cluster.seen_by, describe_why_no_cluster_yet(cluster, members))
     } else if unserved_slots > 0
         && !cluster.links_down.is_empty()
-        && absent_members(members).is_empty()
+        && unresponsive_member_names(members).is_empty()
     {
         let (slots, name) =
             (count_phrase(unserved_slots as usize, "slot", "slots"), &cluster.seen_by);
         format!("{name} cannot serve {slots} until the links between the nodes are repaired")
     } else if lost > 0 && cluster.disk.is_some() {
-        describe_recovery_poll(cluster, members)
+        describe_slots_awaiting_members(cluster, members)
     } else if lost > 0 {
-        let (slots, outage_advice) = (slots_have_phrase(unserved_slots), outage_advice(members));
+        let (slots, outage_advice) = (format_n_slots_have(unserved_slots), outage_advice(members));
         format!("{slots} no quorum, and commands for their keys fail: {outage_advice}")
     } else if unserved_slots > 0 {
-        let (slots, outage_advice) = (slots_have_phrase(unserved_slots), outage_advice(members));
+        let (slots, outage_advice) = (format_n_slots_have(unserved_slots), outage_advice(members));
         format!("{slots} no leader, and commands for their keys wait: {outage_advice}")
     } else {
         return None;
@@ -128,7 +128,7 @@ fn outage_finding(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Fi
 }
 
 /// What a node without a cluster is waiting for.
-fn describe_cluster_search(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
+fn describe_why_no_cluster_yet(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
     if members.is_empty() {
         "is starting: wait".to_owned()
     } else if cluster.disk.as_ref().is_some_and(|disk| disk.log_bytes > 0) {
@@ -147,8 +147,9 @@ fn describe_cluster_search(cluster: &ClusterReply, members: &[MemberStatus]) -> 
 }
 
 /// Describes a recovery poll: with disks, slots resume once every member has reported its replicas.
-fn describe_recovery_poll(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
-    let (lost, absent_members) = (unserved_slots(cluster) as usize, absent_members(members));
+fn describe_slots_awaiting_members(cluster: &ClusterReply, members: &[MemberStatus]) -> String {
+    let (lost, absent_members) =
+        (unserved_slot_count(cluster) as usize, unresponsive_member_names(members));
     if absent_members.is_empty() {
         let slots = count_phrase(lost, "slot is", "slots are");
         return format!("{slots} not served yet: all members are up, so wait up to about 15 s");
@@ -164,9 +165,9 @@ fn describe_recovery_poll(cluster: &ClusterReply, members: &[MemberStatus]) -> S
 }
 
 /// The names of the members that do not respond, but may come back.
-fn absent_members(members: &[MemberStatus]) -> Vec<String> {
+fn unresponsive_member_names(members: &[MemberStatus]) -> Vec<String> {
     let states = [MemberState::Dead, MemberState::Suspect, MemberState::Stopped];
-    states.map(|state| state.names(members)).concat()
+    states.map(|state| state.names_of_members_in_state(members)).concat()
 }
 
 fn count_members_not_left(members: &[MemberStatus]) -> usize {
@@ -175,7 +176,7 @@ fn count_members_not_left(members: &[MemberStatus]) -> usize {
 
 /// Advice on how to make unavailable slots available again.
 fn outage_advice(members: &[MemberStatus]) -> String {
-    let absent_members = absent_members(members);
+    let absent_members = unresponsive_member_names(members);
     if absent_members.is_empty() {
         return "service resumes within about 15 s if all nodes run under their old names"
             .to_owned();
@@ -206,7 +207,7 @@ fn with_effective_state(cluster: &ClusterReply, member: &MemberStatus) -> Member
 }
 
 /// The links that are down, and what to do; none if all are up.
-fn describe_links(cluster: &ClusterReply) -> Option<String> {
+fn describe_down_links(cluster: &ClusterReply) -> Option<String> {
     let links = &cluster.links_down;
     let mut named: Vec<String> =
         links.iter().take(LINKS_PER_FINDING_MAX).map(describe_link).collect();
@@ -233,7 +234,7 @@ fn describe_link(link: &LinkDown) -> String {
     format!("{} to {} ({protocols})", link.from, link.to)
 }
 
-fn two_clusters_finding(cluster: &ClusterReply) -> Option<Finding> {
+fn seed_in_other_cluster_finding(cluster: &ClusterReply) -> Option<Finding> {
     let (name, seed) = (&cluster.seen_by, cluster.foreign_seed.as_ref()?);
     Some(Grade::Degraded.finding(format!(
         "the --join list of {name} has {seed}, which is in another cluster with its own data: \
@@ -243,15 +244,19 @@ fn two_clusters_finding(cluster: &ClusterReply) -> Option<Finding> {
 }
 
 fn absent_member_findings(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
-    let (dead, silent) = (MemberState::Dead.names(members), MemberState::Suspect.names(members));
-    let (stopped, mut findings) = (MemberState::Stopped.names(members), Vec::new());
+    let (dead, silent) = (
+        MemberState::Dead.names_of_members_in_state(members),
+        MemberState::Suspect.names_of_members_in_state(members),
+    );
+    let (stopped, mut findings) =
+        (MemberState::Stopped.names_of_members_in_state(members), Vec::new());
     // In an outage, its own finding names the absent members, with different advice.
-    let is_served = unserved_slots(cluster) == 0;
+    let is_served = unserved_slot_count(cluster) == 0;
     if !dead.is_empty() && is_served {
         findings.push(format!(
             "{} again under the same name, or remove it with {}",
             names_phrase(&dead, "is dead: start it", "are dead: start each"),
-            remove_commands(&dead)
+            format_piccolo_remove_commands(&dead)
         ));
     }
     if !silent.is_empty() {
@@ -270,17 +275,17 @@ fn absent_member_findings(cluster: &ClusterReply, members: &[MemberStatus]) -> V
 }
 
 /// The commands that remove these members.
-fn remove_commands(names: &[String]) -> String {
+fn format_piccolo_remove_commands(names: &[String]) -> String {
     let commands: Vec<_> =
         names.iter().map(|name| format!("`piccolo remove {}`", quoted(name))).collect();
     join_names(&commands)
 }
 
-fn past_grace_finding(past_grace: &[MemberStatus]) -> Option<Finding> {
+fn long_stopped_members_finding(past_grace: &[MemberStatus]) -> Option<Finding> {
     (!past_grace.is_empty()).then(|| {
-        let names = MemberState::Stopped.names(past_grace);
+        let names = MemberState::Stopped.names_of_members_in_state(past_grace);
         let (subject, remove_commands) =
-            (names_phrase(&names, "has", "have"), remove_commands(&names));
+            (names_phrase(&names, "has", "have"), format_piccolo_remove_commands(&names));
         Grade::Ok.finding(format!(
             "{subject} been stopped for longer than --down-grace: clean up the member list with \
              {remove_commands}"
@@ -300,14 +305,14 @@ fn mixed_persistence_finding(cluster: &ClusterReply) -> Option<Finding> {
     })
 }
 
-fn disk(node: &NodeHealth) -> Option<Finding> {
+fn disk_finding(node: &NodeHealth) -> Option<Finding> {
     let fault = node.disk_trouble.map(|state| describe_disk(&node.name, state));
     let loading = node.loading.then(|| format!("{} is replaying its WAL", node.name));
     fault.or(loading).map(|text| Grade::Degraded.finding(text))
 }
 
 /// The node answers heartbeats and keeps its leases, so nothing else shows it.
-fn stall_finding(node: &NodeHealth) -> Option<Finding> {
+fn stalled_shard_finding(node: &NodeHealth) -> Option<Finding> {
     node.stalled.then(|| {
         Grade::Degraded.finding(format!(
             "a shard of {} has not run for seconds, and commands for its keys wait: see the \
@@ -364,8 +369,8 @@ fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding>
         let text = "a single node without --data-dir: its keys are lost when it exits";
         return cluster.disk.is_none().then(|| Grade::Ok.finding(text));
     }
-    let stopped = MemberState::Stopped.names(members);
-    let absent_members = absent_members(members);
+    let stopped = MemberState::Stopped.names_of_members_in_state(members);
+    let absent_members = unresponsive_member_names(members);
     let why = match cluster.nodes.len() {
         _ if !cluster.links_down.is_empty() && absent_members.is_empty() => {
             "the other replicas catch up once the links are repaired".into()
@@ -394,16 +399,18 @@ fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding>
             format!("more are created once {subject} back, or after --down-grace (default 30 s)")
         }
     };
-    let text =
-        format!("{} fewer live replicas than the {replicas} configured", slots_have_phrase(count));
-    let grade = if are_only_migrating(cluster) { Grade::Ok } else { Grade::Degraded };
+    let text = format!(
+        "{} fewer live replicas than the {replicas} configured",
+        format_n_slots_have(count)
+    );
+    let grade = if migrations_explain_replica_gap(cluster) { Grade::Ok } else { Grade::Degraded };
     Some(grade.finding(format!("{text}: {why}")))
 }
 
 /// A migrating slot may briefly count as lacking a replica, which should not raise an alert. A
 /// replica that is missing or still being copied is never excused.
-fn are_only_migrating(cluster: &ClusterReply) -> bool {
-    let under_way = cluster.moves.total.slots_left.min(MIGRATING_SLOTS_MAX);
+fn migrations_explain_replica_gap(cluster: &ClusterReply) -> bool {
+    let under_way = cluster.moves.total.slots_left.min(SLOTS_EXCUSED_BY_MIGRATION_MAX);
     cluster.nodes.len() >= cluster.copies as usize
         && cluster.slots_short_of_copies <= under_way
         && cluster.nodes.iter().all(|node| node.slots_under_replicated == 0)

@@ -44,7 +44,7 @@ impl BenchShard {
             assert!(bytes > 0, "every command is answered at once");
             self.shard.sent(key, bytes);
         }
-        self.shard.turn_took(Duration::from_micros(1));
+        self.shard.record_turn_duration(Duration::from_micros(1));
     }
 }
 

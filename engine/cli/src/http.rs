@@ -49,17 +49,17 @@ pub fn get<T: DeserializeOwned>(
     path: &str,
     timeout: Duration,
 ) -> Result<T, CliError> {
-    if nodes.are_several() && timeout > TRY_NEXT_NODE_TIMEOUT {
+    if nodes.has_multiple_addresses() && timeout > TRY_NEXT_NODE_TIMEOUT {
         match get(nodes, path, TRY_NEXT_NODE_TIMEOUT) {
             Err(CliError::NoneAnswers { .. }) => {}
             response => return response,
         }
     }
-    nodes.try_each(|address| {
+    nodes.try_each_address(|address| {
         let response = resolve_and_send(nodes.token(), "GET", address, path, timeout)?;
         let body = expect_status(address, response, 200)?;
         serde_json::from_slice(&body)
-            .map_err(|error| not_a_node(address, format!("unexpected JSON: {error}")))
+            .map_err(|error| not_an_admin_port_error(address, format!("unexpected JSON: {error}")))
     })
 }
 
@@ -88,11 +88,11 @@ fn send_mutating_request(
     path: &str,
     timeout: Duration,
 ) -> Result<(), CliError> {
-    if nodes.are_several() {
+    if nodes.has_multiple_addresses() {
         get::<IgnoredAny>(nodes, "/version", timeout)?;
     }
-    let response = resolve_and_send(nodes.token(), method, nodes.current(), path, timeout)?;
-    expect_status(nodes.current(), response, 202).map(drop)
+    let response = resolve_and_send(nodes.token(), method, nodes.current_address(), path, timeout)?;
+    expect_status(nodes.current_address(), response, 202).map(drop)
 }
 
 /// Sends one request and reads its reply, whatever its status.
@@ -152,7 +152,7 @@ fn send(
         request = request.header(CONTENT_LENGTH, 0);
     }
     if let Some(token) = token {
-        request = request.header(AUTHORIZATION, token.bearer());
+        request = request.header(AUTHORIZATION, token.authorization_header_value());
     }
     let mut response = config.new_agent().run(request.body(())?)?;
     let body = response.body_mut().with_config().limit(REPLY_BYTES_MAX).read_to_vec()?;
@@ -171,23 +171,23 @@ fn expect_status(address: &str, response: HttpResponse, wanted: u16) -> Result<V
     if response.status == wanted {
         return Ok(response.body);
     }
-    let detail = detail(&response.body)
-        .ok_or_else(|| not_a_node(address, format!("status {}", response.status)))?;
+    let detail = parse_problem_detail(&response.body)
+        .ok_or_else(|| not_an_admin_port_error(address, format!("status {}", response.status)))?;
     Err(CliError::Refused { address: address.into(), status: response.status, detail })
 }
 
 /// The `detail` field of a problem+json body.
-pub fn detail(body: &[u8]) -> Option<String> {
+pub fn parse_problem_detail(body: &[u8]) -> Option<String> {
     let problem: serde_json::Value = serde_json::from_slice(body).ok()?;
     Some(problem.get("detail")?.as_str()?.replace(char::is_control, " "))
 }
 
-fn not_a_node(address: &str, what: String) -> CliError {
+fn not_an_admin_port_error(address: &str, what: String) -> CliError {
     CliError::NotANode { address: address.into(), what }
 }
 
 fn to_cli_error(address: &str, error: Error) -> CliError {
-    let not_http = || not_a_node(address, "the reply is not valid HTTP".into());
+    let not_http = || not_an_admin_port_error(address, "the reply is not valid HTTP".into());
     let (reason, closed) = match error {
         Error::Io(error) => match error.kind() {
             ErrorKind::UnexpectedEof => return not_http(),

@@ -27,7 +27,7 @@ use clap::Args;
 use self::address::Address;
 pub use self::error::ImportError;
 use self::file::RdbFile;
-use self::server::Server;
+use self::server::SourceDeployment;
 use self::target::Target;
 
 /// The flags of `piccolo import`. Clap does not validate the addresses, since its error would
@@ -84,12 +84,12 @@ pub fn run(flags: &ImportFlags, out: &mut dyn Write) -> Result<(), ImportError> 
     let from = Address::parse_source(&flags.source, flags.database)?;
     let database = from.as_ref().map_or(flags.database, |from| from.database);
     let summary = if let Some(from) = from {
-        let server = Server::open(from, timeout)?;
+        let server = SourceDeployment::open(from, timeout)?;
         Target::open(to, database, timeout)?
-            .run_import(|target| server.copy(target, flags.allow_stale))?
+            .run_import(|target| server.import_into(target, flags.allow_stale))?
     } else {
         let file = RdbFile::open(flags.source.as_ref())?;
-        Target::open(to, database, timeout)?.run_import(|target| file.copy(target))?
+        Target::open(to, database, timeout)?.run_import(|target| file.import_into(target))?
     };
     // Ignore output errors: the keys are imported either way, and the exit code is about them.
     write!(out, "{summary}").unwrap_or_default();

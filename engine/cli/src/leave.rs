@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use console::Term;
-use piccolo_admin_api::WATCH_LEAVE;
+use piccolo_admin_api::AWAIT_LEAVE_OUTCOME_QUERY;
 use piccolo_admin_api::status::{MemberState, Status};
 
 use super::deadline::{Deadline, pause};
@@ -23,11 +23,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const NO_REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Replaces the usual help of `--admin`, which offers several addresses.
-const ADMIN_HELP: &str = "Admin address of the node that should leave [default: 127.0.0.1:7381]";
+const ADMIN_FLAG_HELP: &str =
+    "Admin address of the node that should leave [default: 127.0.0.1:7381]";
 
 /// The flags of `piccolo leave`.
 #[derive(Args, Debug, Clone)]
-#[command(mut_arg("addresses", |flag| flag.help(ADMIN_HELP)))]
+#[command(mut_arg("addresses", |flag| flag.help(ADMIN_FLAG_HELP)))]
 pub struct LeaveFlags {
     /// The node to decommission.
     #[command(flatten)]
@@ -48,18 +49,18 @@ pub struct LeaveFlags {
 /// was complete, or if the output cannot be written.
 pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let admin = &flags.ask.admin;
-    if admin.are_several() {
+    if admin.has_multiple_addresses() {
         return Err(CliError::SeveralToLeave);
     }
     let mut status: Status = http::get(admin, "/v1/node", http::REQUEST_TIMEOUT)?;
     if !flags.yes && !admin.are_on_command_line() && terminal::is_interactive(flags.ask.output) {
-        let (name, address) = (&status.name, admin.current());
+        let (name, address) = (&status.name, admin.current_address());
         let question = format!("Permanently remove {name} (at {address}) from its cluster?");
         terminal::confirm(&question, &mut std::io::stdin().lock(), out)?;
     }
     http::post(admin, "/v1/node/leave", http::REQUEST_TIMEOUT)?;
-    watch(flags, &mut status, out)?;
-    outcome(&status)?;
+    poll_until_left(flags, &mut status, out)?;
+    check_leave_succeeded(&status)?;
     match flags.ask.output {
         Output::Json => write_json(out, &serde_json::json!({ "left": status.name })),
         Output::Table => writeln!(out, "{} has left", status.name).map_err(CliError::Output),
@@ -67,9 +68,14 @@ pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
 }
 
 /// Polls the node until it has finished or is gone. `status` is then the last that it sent.
-fn watch(flags: &LeaveFlags, status: &mut Status, out: &mut dyn Write) -> Result<(), CliError> {
-    let mut progress = Progress::new(&status.name, progress_bar::target(Term::buffered_stdout()));
-    let path = format!("/v1/node?{WATCH_LEAVE}");
+fn poll_until_left(
+    flags: &LeaveFlags,
+    status: &mut Status,
+    out: &mut dyn Write,
+) -> Result<(), CliError> {
+    let mut progress =
+        Progress::new(&status.name, progress_bar::draw_target(Term::buffered_stdout()));
+    let path = format!("/v1/node?{AWAIT_LEAVE_OUTCOME_QUERY}");
     let deadline = Deadline::after(Duration::from_secs(flags.wait));
     let mut silence = Deadline::after(NO_REPLY_TIMEOUT);
     while deadline.remaining().is_some() {
@@ -93,12 +99,12 @@ fn watch(flags: &LeaveFlags, status: &mut Status, out: &mut dyn Write) -> Result
         }
         pause(POLL_INTERVAL);
     }
-    let (name, slots) = (status.name.clone(), slots_left(status));
+    let (name, slots) = (status.name.clone(), slots_left_to_hand_over(status));
     Err(CliError::StillLeaving { name, slots, seconds: flags.wait })
 }
 
 /// Earlier versions report only the slots that they lead.
-fn slots_left(status: &Status) -> u32 {
+fn slots_left_to_hand_over(status: &Status) -> u32 {
     status.departure.as_ref().map_or_else(|| status.slots_led(), |departure| departure.slots_left)
 }
 
@@ -114,12 +120,12 @@ fn has_finished(status: &Status) -> bool {
 }
 
 fn unconfirmed_leave_error(status: &Status) -> CliError {
-    CliError::LeaveUnconfirmed { name: status.name.clone(), slots: slots_left(status) }
+    CliError::LeaveUnconfirmed { name: status.name.clone(), slots: slots_left_to_hand_over(status) }
 }
 
 /// Judges the last status of a node that has finished or is gone.
-fn outcome(status: &Status) -> Result<(), CliError> {
-    let (name, slots) = (status.name.clone(), slots_left(status));
+fn check_leave_succeeded(status: &Status) -> Result<(), CliError> {
+    let (name, slots) = (status.name.clone(), slots_left_to_hand_over(status));
     Err(match &status.departure {
         Some(departure) if !departure.finished => unconfirmed_leave_error(status),
         Some(departure) if departure.stays_member => CliError::StaysMember { name, slots },

@@ -32,11 +32,11 @@ pub fn run(flags: LocateFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let located: LocateReply = http::get(&flags.ask.admin, &path, http::REQUEST_TIMEOUT)?;
     match flags.ask.output {
         Output::Json => write_json(out, &located),
-        Output::Table => draw(&located, out),
+        Output::Table => print_location_table(&located, out),
     }
 }
 
-fn draw(located: &LocateReply, out: &mut dyn Write) -> Result<(), CliError> {
+fn print_location_table(located: &LocateReply, out: &mut dyn Write) -> Result<(), CliError> {
     let mut table = Table::new(&["KEY", "SLOT", "LEADER", "CLIENT", "SHOULD BE"]);
     table.row([
         located.key.replace(char::is_control, "?"),

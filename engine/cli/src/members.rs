@@ -18,11 +18,11 @@ pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
         http::get(&flags.admin, "/v1/cluster/members", http::REQUEST_TIMEOUT)?;
     match flags.output {
         Output::Json => write_json(out, &members),
-        Output::Table => draw(&members, out),
+        Output::Table => print_members_table(&members, out),
     }
 }
 
-fn draw(members: &[MemberStatus], out: &mut dyn Write) -> Result<(), CliError> {
+fn print_members_table(members: &[MemberStatus], out: &mut dyn Write) -> Result<(), CliError> {
     let mut table =
         Table::new(&["NAME", "STATE", "CLIENT", "PEER", "ADMIN", "SHARDS", "WEIGHT", "ZONE", "ID"]);
     for member in members {

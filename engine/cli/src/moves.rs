@@ -17,7 +17,7 @@ use super::{Output, QueryFlags, http};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long to wait for the change, in seconds; the node needs some 0.05.
-const WAIT_SECONDS: u64 = 5;
+const PAUSE_RESUME_TIMEOUT_SECONDS: u64 = 5;
 
 /// The flags of `piccolo moves`.
 #[derive(Args, Debug, Clone)]
@@ -55,14 +55,14 @@ pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
                 MovesChange::Resume => ("resume", false),
             };
             http::post(admin, &format!("/v1/cluster/moves/{word}"), http::REQUEST_TIMEOUT)?;
-            let deadline = Deadline::after(Duration::from_secs(WAIT_SECONDS));
+            let deadline = Deadline::after(Duration::from_secs(PAUSE_RESUME_TIMEOUT_SECONDS));
             loop {
                 let moves = fetch()?;
                 if moves.paused == paused {
                     break moves;
                 }
                 if deadline.remaining().is_none() {
-                    return Err(CliError::NotPaused { seconds: WAIT_SECONDS });
+                    return Err(CliError::NotPaused { seconds: PAUSE_RESUME_TIMEOUT_SECONDS });
                 }
                 pause(POLL_INTERVAL);
             }
@@ -74,12 +74,12 @@ pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
             if matches!(flags.change, Some(MovesChange::Resume)) {
                 writeln!(out, "rebalancing is resumed").map_err(CliError::Output)?;
             }
-            draw(&moves, out).map_err(CliError::Output)
+            print_rebalancing_table(&moves, out).map_err(CliError::Output)
         }
     }
 }
 
-fn draw(moves: &MovesReply, out: &mut dyn Write) -> std::io::Result<()> {
+fn print_rebalancing_table(moves: &MovesReply, out: &mut dyn Write) -> std::io::Result<()> {
     writeln!(out, "{}", describe_progress(moves))?;
     if moves.nodes.is_empty() {
         return Ok(());

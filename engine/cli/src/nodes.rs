@@ -14,14 +14,14 @@ use piccolo_text::shell::quoted;
 use super::error::CliError;
 
 /// The default admin address.
-const ADMIN_DEFAULT: &str = "127.0.0.1:7381";
+const DEFAULT_ADMIN_ADDRESS: &str = "127.0.0.1:7381";
 
 /// Nodes of one cluster.
 #[derive(Args, Debug, Clone, Default)]
 pub struct Nodes {
     /// Admin address of a node, or a comma-separated list to try in order [default: 127.0.0.1:7381]
     #[arg(long = "admin", env = "PICCOLO_ADMIN", value_name = "ADDR", value_delimiter = ',',
-          value_parser = address)]
+          value_parser = parse_admin_address)]
     addresses: Vec<String>,
     /// File with the admin token, if the nodes require one
     #[arg(long = "admin-token", env = "PICCOLO_ADMIN_TOKEN", value_name = "FILE",
@@ -69,7 +69,7 @@ impl Nodes {
         Self { addresses: addresses.iter().map(ToString::to_string).collect(), ..Self::default() }
     }
 
-    pub(super) fn are_several(&self) -> bool {
+    pub(super) fn has_multiple_addresses(&self) -> bool {
         self.addresses.len() > 1
     }
 
@@ -91,7 +91,7 @@ impl Nodes {
         let path = self.token.as_ref().map(|file| &file.path);
         let path = path.filter(|path| Some(path.as_os_str()) != inherited.as_deref());
         let flags = [
-            self.are_on_command_line().then(|| ("admin", self.current().into())),
+            self.are_on_command_line().then(|| ("admin", self.current_address().into())),
             path.map(|path| ("admin-token", path.to_string_lossy())),
         ];
         flags
@@ -103,21 +103,21 @@ impl Nodes {
     }
 
     /// The address that replied last, or else the first.
-    pub(super) fn current(&self) -> &str {
-        self.addresses.get(self.answered.get()).map_or(ADMIN_DEFAULT, String::as_str)
+    pub(super) fn current_address(&self) -> &str {
+        self.addresses.get(self.answered.get()).map_or(DEFAULT_ADMIN_ADDRESS, String::as_str)
     }
 
     /// Tries each address in turn, starting with the current one, until a node replies or refuses.
-    pub(super) fn try_each<T>(
+    pub(super) fn try_each_address<T>(
         &self,
         query: impl Fn(&str) -> Result<T, CliError>,
     ) -> Result<T, CliError> {
-        if !self.are_several() {
-            return query(self.current());
+        if !self.has_multiple_addresses() {
+            return query(self.current_address());
         }
         let mut silences = Vec::new();
         for _ in &self.addresses {
-            match query(self.current()) {
+            match query(self.current_address()) {
                 Err(
                     CliError::Unreachable { address, reason, .. }
                     | CliError::NotANode { address, what: reason }
@@ -131,7 +131,7 @@ impl Nodes {
     }
 }
 
-fn address(text: &str) -> Result<String, &'static str> {
+fn parse_admin_address(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
     is_host_and_port(text).then(|| text.into()).ok_or("write HOST:PORT, such as 127.0.0.1:7381")
 }

@@ -33,13 +33,15 @@ impl ClusterOverview {
     }
 
     /// Each member that has not left, with its own health report if it responds.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = (&MemberStatus, Option<&NodeHealth>)> {
+    pub(super) fn members_with_health(
+        &self,
+    ) -> impl Iterator<Item = (&MemberStatus, Option<&NodeHealth>)> {
         let members = self.members.iter().filter(|member| member.state != MemberState::Left);
         members.map(|member| (member, self.cluster.nodes.iter().find(|n| n.name == member.name)))
     }
 
     /// The grade with the most urgent finding, then each other finding on its own line.
-    pub(super) fn headlines(&self, colored: bool) -> String {
+    pub(super) fn format_grade_and_findings(&self, colored: bool) -> String {
         let mut texts =
             self.verdict.findings.iter().map(|finding| self.with_connection_flags(&finding.text));
         let (word, color, first) = match self.verdict.state {

@@ -12,12 +12,16 @@ const REDRAWS_PER_SECOND: u8 = 20;
 
 /// Draws on `stream` if it is a terminal that is not dumb. The targets of indicatif itself are also
 /// hidden if `TERM` is unset.
-pub(crate) fn target(stream: Term) -> ProgressDrawTarget {
+pub(crate) fn draw_target(stream: Term) -> ProgressDrawTarget {
     let is_terminal = stream.is_term();
-    target_for(stream, is_terminal, std::env::var_os("TERM").as_deref())
+    draw_target_for_terminal(stream, is_terminal, std::env::var_os("TERM").as_deref())
 }
 
-fn target_for(stream: Term, is_terminal: bool, term: Option<&OsStr>) -> ProgressDrawTarget {
+fn draw_target_for_terminal(
+    stream: Term,
+    is_terminal: bool,
+    term: Option<&OsStr>,
+) -> ProgressDrawTarget {
     if is_terminal && is_ansi_term(term) {
         ProgressDrawTarget::term_like_with_hz(Box::new(stream), REDRAWS_PER_SECOND)
     } else {
@@ -27,7 +31,7 @@ fn target_for(stream: Term, is_terminal: bool, term: Option<&OsStr>) -> Progress
 
 /// Styles `bar` as `LABEL [####....] TEXT`, or as `LABEL TEXT` for 0 `columns`. The text is cut at
 /// the edge of the terminal, and dropping the bar removes it.
-pub(crate) fn styled(bar: ProgressBar, label: &str, columns: usize) -> ProgressBar {
+pub(crate) fn apply_bar_style(bar: ProgressBar, label: &str, columns: usize) -> ProgressBar {
     let gauge = if columns == 0 { String::new() } else { format!(" [{{bar:{columns}}}]") };
     let style = ProgressStyle::with_template(&format!("{{prefix}}{gauge} {{wide_msg}}"));
     let style = style.expect("the template is valid").progress_chars("#.");
@@ -51,7 +55,8 @@ mod tests {
     #[test]
     fn every_terminal_but_a_dumb_one_gets_a_bar() {
         let has_bar = |is_terminal, term: Option<&str>| {
-            !target_for(Term::buffered_stderr(), is_terminal, term.map(OsStr::new)).is_hidden()
+            !draw_target_for_terminal(Term::buffered_stderr(), is_terminal, term.map(OsStr::new))
+                .is_hidden()
         };
         let terms = [None, Some("xterm"), Some("dumb")];
         assert_eq!(terms.map(|term| has_bar(true, term)), [true, true, false]);

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Seconds to wait until all slots are served. Slots with a surviving replica need one second,
 /// slots that are recreated empty some three.
-const WAIT_SECONDS: u64 = 60;
+const RECOVERY_TIMEOUT_SECONDS: u64 = 60;
 
 /// The flags of `piccolo recover`.
 #[derive(Args, Debug, Clone)]
@@ -60,10 +60,10 @@ pub fn recover(
 ) -> Result<(), CliError> {
     let QueryFlags { admin, output } = &flags.ask;
     let fetch = || http::get::<RecoveryReply>(admin, "/v1/cluster/recovery", http::REQUEST_TIMEOUT);
-    let preview = preview(&fetch, flags.yes, WAIT_SECONDS)?;
+    let preview = preview(&fetch, flags.yes, RECOVERY_TIMEOUT_SECONDS)?;
     let table = *output == Output::Table;
     if table {
-        describe(&preview, out).map_err(CliError::Output)?;
+        print_recovery_preview(&preview, out).map_err(CliError::Output)?;
     }
     if preview.is_needed() {
         if !flags.yes {
@@ -111,14 +111,14 @@ fn preview(
 
 /// Waits until every slot is served.
 fn wait_until_served(fetch: &dyn Fn() -> Result<RecoveryReply, CliError>) -> Result<(), CliError> {
-    let deadline = Deadline::after(Duration::from_secs(WAIT_SECONDS));
+    let deadline = Deadline::after(Duration::from_secs(RECOVERY_TIMEOUT_SECONDS));
     loop {
         let now = fetch()?;
         if now.dead.is_empty() && now.slots_served == u32::from(Slot::COUNT) {
             return Ok(());
         }
         if deadline.remaining().is_none() {
-            let (served, seconds) = (now.slots_served, WAIT_SECONDS);
+            let (served, seconds) = (now.slots_served, RECOVERY_TIMEOUT_SECONDS);
             return Err(CliError::NotRecovered { served, seconds });
         }
         pause(POLL_INTERVAL);
@@ -126,7 +126,7 @@ fn wait_until_served(fetch: &dyn Fn() -> Result<RecoveryReply, CliError>) -> Res
 }
 
 /// Prints the effect of removing the dead members.
-fn describe(preview: &RecoveryReply, out: &mut dyn Write) -> std::io::Result<()> {
+fn print_recovery_preview(preview: &RecoveryReply, out: &mut dyn Write) -> std::io::Result<()> {
     let RecoveryReply {
         dead,
         slots_without_majority: without_quorum,

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use clap::Args;
-use piccolo_admin_api::FORCE;
+use piccolo_admin_api::FORCE_REMOVAL_QUERY;
 use piccolo_admin_api::status::{MemberState, MemberStatus};
 
 use super::deadline::{Deadline, pause};
@@ -16,7 +16,7 @@ use super::{Output, QueryFlags, http};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long to wait for the removal, in seconds; the node needs some 0.1.
-const WAIT_SECONDS: u64 = 5;
+const REMOVAL_TIMEOUT_SECONDS: u64 = 5;
 
 /// The flags of `piccolo remove`.
 #[derive(Args, Debug, Clone)]
@@ -49,10 +49,10 @@ pub fn run(flags: &RemoveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let id = members()?.into_iter().find(|member| member.name == *name).map(|member| member.id);
     let mut path = format!("/v1/cluster/members/{}", http::percent_encoded(name.as_bytes()));
     if *force {
-        path.extend(["?", FORCE]);
+        path.extend(["?", FORCE_REMOVAL_QUERY]);
     }
     http::delete(admin, &path, http::REQUEST_TIMEOUT)?;
-    let deadline = Deadline::after(Duration::from_secs(WAIT_SECONDS));
+    let deadline = Deadline::after(Duration::from_secs(REMOVAL_TIMEOUT_SECONDS));
     loop {
         // Match by id: a new instance may have the name by now.
         let state = members()?.iter().find(|m| Some(&m.id) == id.as_ref()).map(|m| m.state);
@@ -62,7 +62,10 @@ pub fn run(flags: &RemoveFlags, out: &mut dyn Write) -> Result<(), CliError> {
             Some(_) => return Err(CliError::CameBack { name: name.clone() }),
         }
         if deadline.remaining().is_none() {
-            return Err(CliError::NotRemoved { name: name.clone(), seconds: WAIT_SECONDS });
+            return Err(CliError::NotRemoved {
+                name: name.clone(),
+                seconds: REMOVAL_TIMEOUT_SECONDS,
+            });
         }
         pause(POLL_INTERVAL);
     }

@@ -61,12 +61,13 @@ pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let cluster: ClusterReply = http::get(&flags.admin, "/v1/cluster", http::REQUEST_TIMEOUT)?;
     let reported =
         |name: &str| cluster.nodes.iter().find(|node| node.name == name).map(|node| node.keys);
-    let keys = |member: &MemberStatus| fetch_key_count(member).or_else(|| reported(&member.name));
-    let view = RingView { nodes: shares(&ring, &slots, &members, keys), ring, slots };
+    let keys =
+        |member: &MemberStatus| fetch_led_key_count(member).or_else(|| reported(&member.name));
+    let view = RingView { nodes: compute_node_shares(&ring, &slots, &members, keys), ring, slots };
     match flags.output {
         Output::Json => write_json(out, &view),
         Output::Table => {
-            draw(&view, columns(terminal::supports_ansi()), terminal::is_colored(), out)
+            draw(&view, terminal_columns(terminal::supports_ansi()), terminal::is_colored(), out)
                 .map_err(CliError::Output)
         }
     }
@@ -74,13 +75,13 @@ pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
 
 /// A member's key count, if its admin port is reachable from here. On another machine the same
 /// address may be another node's, so the id must match, and no token is sent.
-fn fetch_key_count(member: &MemberStatus) -> Option<u64> {
+fn fetch_led_key_count(member: &MemberStatus) -> Option<u64> {
     let status: Status =
         http::get(&Nodes::at(&member.admin), "/v1/node", KEY_COUNT_TIMEOUT).ok()?;
     (status.id == member.id).then(|| status.keys())
 }
 
-fn shares(
+fn compute_node_shares(
     ring: &RingReply,
     slots: &[SlotRangeStatus],
     members: &[MemberStatus],
@@ -139,7 +140,7 @@ fn draw(
 }
 
 /// Columns of the terminal. One whose size was never set reports 0.
-fn columns(terminal: bool) -> usize {
+fn terminal_columns(terminal: bool) -> usize {
     let reported = || {
         let size = rustix::termios::tcgetwinsize(std::io::stdout()).ok()?;
         (size.ws_col > 0).then_some(usize::from(size.ws_col))

@@ -47,7 +47,7 @@ pub fn run(flags: &StatusFlags, colored: bool, out: &mut dyn Write) -> Result<u8
 
 fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::io::Result<()> {
     let cluster = &overview.cluster;
-    writeln!(out, "{}\n", overview.headlines(colored))?;
+    writeln!(out, "{}\n", overview.format_grade_and_findings(colored))?;
     let id = cluster.cluster.as_deref().unwrap_or("none yet");
     writeln!(out, "cluster  {id}, as {} sees it", cluster.seen_by)?;
     writeln!(out, "members  {}", describe_state_counts(cluster))?;
@@ -61,8 +61,8 @@ fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::
     }
     writeln!(out, "moves    {}\n", describe_progress(&cluster.moves))?;
     let mut table = Table::new(&["NODE", "STATE", "READY", "SLOTS LED", "KEYS", "MEMORY", "LIMIT"]);
-    for (member, node) in overview.nodes() {
-        table.row(row(member, node));
+    for (member, node) in overview.members_with_health() {
+        table.row(member_table_row(member, node));
     }
     table.write(out)?;
     draw_databases(&cluster.nodes, out)
@@ -90,7 +90,7 @@ fn draw_databases(nodes: &[NodeHealth], out: &mut dyn Write) -> std::io::Result<
     table.write(out)
 }
 
-fn row(member: &MemberStatus, node: Option<&NodeHealth>) -> [String; 7] {
+fn member_table_row(member: &MemberStatus, node: Option<&NodeHealth>) -> [String; 7] {
     let cell = |format_cell: fn(&NodeHealth) -> String| node.map_or_else(String::new, format_cell);
     let limit = |node: &NodeHealth| match node.memory_limit_bytes {
         0 => String::new(),

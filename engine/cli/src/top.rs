@@ -61,7 +61,7 @@ pub fn run(flags: &TopFlags, in_place: bool, out: &mut dyn Write) -> Result<(), 
         }
         let interval = Duration::from_secs(flags.interval);
         match &keyboard {
-            Some(keyboard) if keyboard.quits_within(interval) => break,
+            Some(keyboard) if keyboard.wait_for_quit_key(interval) => break,
             Some(_) => {}
             None => pause(interval),
         }
@@ -104,12 +104,12 @@ fn draw(
     let rate: u64 = loads.map(|load| u64::from(load.commands_per_second)).sum();
     let keys: u64 = cluster.nodes.iter().map(|node| node.keys).sum();
     let keys = count_phrase(keys as usize, "key", "keys");
-    writeln!(out, "{}\n", overview.headlines(colored))?;
+    writeln!(out, "{}\n", overview.format_grade_and_findings(colored))?;
     writeln!(out, "total  {rate} ops/s, {keys}, as {} sees it", cluster.seen_by)?;
     writeln!(out, "moves  {}\n", describe_progress(&cluster.moves))?;
     let mut table =
         Table::new(&["NODE", "STATE", "OPS/S", "P50", "P99", "CLIENTS", "KEYS", "MEMORY"]);
-    for (member, node) in overview.nodes() {
+    for (member, node) in overview.members_with_health() {
         let load = node.and_then(|node| node.load).map(load_cells).unwrap_or_default();
         let storage = node.map(storage_cells).unwrap_or_default();
         let name_and_state = [member.name.clone(), member.state.as_str().into()];

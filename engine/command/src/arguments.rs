@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use piccolo_resp::Args;
 
-use super::bad_argument::{BadArgument, integer};
+use super::bad_argument::{BadArgument, parse_integer};
 
 /// The end from which a list or a sorted set is read or changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,7 +21,7 @@ impl End {
     }
 
     /// Up to `count` indices of `all`, after skipping `skipped` indices from this end.
-    pub(super) fn take_range(
+    pub(super) fn take_range_from_end(
         self,
         all: Range<usize>,
         skipped: usize,
@@ -36,18 +36,18 @@ impl End {
     }
 
     /// Converts a distance from this end of `len` elements to an index. It is its own inverse.
-    pub(super) fn index(self, steps: usize, len: usize) -> usize {
-        self.take_range(0..len, steps, 1).start
+    pub(super) fn index_at_distance(self, steps: usize, len: usize) -> usize {
+        self.take_range_from_end(0..len, steps, 1).start
     }
 }
 
 /// An inclusive `start stop` pair of indices; negative indices count from the tail.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Indices(i64, i64);
+pub(super) struct InclusiveIndexRange(i64, i64);
 
-impl Indices {
+impl InclusiveIndexRange {
     pub(super) fn parse(first: &[u8], last: &[u8]) -> Result<Self, BadArgument> {
-        Ok(Self(integer(first)?, integer(last)?))
+        Ok(Self(parse_integer(first)?, parse_integer(last)?))
     }
 
     /// The range that the indices select in a collection of `len` elements.
@@ -60,7 +60,7 @@ impl Indices {
 
 /// Parses an index into `len` elements; `None` if it is out of range.
 pub(super) fn index(word: &[u8], len: usize) -> Result<Option<usize>, BadArgument> {
-    Ok(usize::try_from(resolve_negative_index(integer(word)?, len))
+    Ok(usize::try_from(resolve_negative_index(parse_integer(word)?, len))
         .ok()
         .filter(|index| *index < len))
 }
@@ -71,12 +71,12 @@ fn resolve_negative_index(index: i64, len: usize) -> i64 {
 
 /// Parses a non-negative integer.
 pub(crate) fn parse_non_negative(word: &[u8]) -> Option<usize> {
-    usize::try_from(integer(word).ok()?).ok()
+    usize::try_from(parse_integer(word).ok()?).ok()
 }
 
 /// Parses an integer whose sign is a flag. Rejects `i64::MIN`, which cannot be negated.
 pub(super) fn parse_negatable(word: &[u8]) -> Result<i64, BadArgument> {
-    Some(integer(word)?).filter(|number| *number != i64::MIN).ok_or(BadArgument::NotNegatable)
+    Some(parse_integer(word)?).filter(|number| *number != i64::MIN).ok_or(BadArgument::NotNegatable)
 }
 
 /// `key [count]`

@@ -186,7 +186,7 @@ pub(super) fn write_wrong_type(reply: &mut Reply<'_>) {
 
 /// Parses an argument or a stored value as an integer.
 #[inline]
-pub(super) fn integer(text: &[u8]) -> Result<i64, BadArgument> {
+pub(super) fn parse_integer(text: &[u8]) -> Result<i64, BadArgument> {
     number::parse_i64(text).ok_or(BadArgument::NotAnInteger)
 }
 

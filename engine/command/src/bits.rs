@@ -6,11 +6,11 @@ mod search;
 use piccolo_schema::features::COLLECTIONS;
 
 use super::arguments::match_keyword;
-use super::bad_argument::{BadArgument, integer};
-use super::call::{Call, Outcome, slot};
+use super::bad_argument::{BadArgument, parse_integer};
+use super::call::{Call, HandlerResult, slot};
 use super::key_at;
 use super::row::{Row, commands};
-use bitfield::{Field, bitfield, string_of, write};
+use bitfield::{Field, bitfield, store_field_value, stored_string_or_empty};
 use search::{bitcount, bitpos};
 
 pub(super) const ROWS: &[Row] = commands! {
@@ -34,19 +34,22 @@ pub(super) const ROWS: &[Row] = commands! {
         key_flags: &["OW update", "RO access"];
 };
 
-fn getbit(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let field = Field::bit(call.args.get(2))?;
-    let bit = field.read(string_of(call)?);
+fn getbit(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let field = Field::parse_single_bit(call.args.get(2))?;
+    let bit = field.read(stored_string_or_empty(call)?);
     call.reply.integer(bit);
     Ok(())
 }
 
-fn setbit(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let field = Field::bit(call.args.get(2))?.check_writable(call.keyspace.value_bytes_max())?;
-    let Ok(bit @ (0 | 1)) = integer(call.args.get(3)) else { return Err(BadArgument::InvalidBit) };
-    let old = field.read(string_of(call)?);
+fn setbit(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let field = Field::parse_single_bit(call.args.get(2))?
+        .check_writable(call.keyspace.value_bytes_max())?;
+    let Ok(bit @ (0 | 1)) = parse_integer(call.args.get(3)) else {
+        return Err(BadArgument::InvalidBit);
+    };
+    let old = field.read(stored_string_or_empty(call)?);
     call.reply.integer(old);
-    write(call, field, bit)
+    store_field_value(call, field, bit)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -58,7 +61,7 @@ enum Operator {
 }
 
 /// `AND | OR | XOR | NOT destination source [source ...]`. Shorter sources are zero-padded.
-fn bitop(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn bitop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     use Operator::{And, Not, Or, Xor};
     let Call { args, keyspace, reply, .. } = call;
     let operator =

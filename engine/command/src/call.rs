@@ -7,7 +7,7 @@ use super::bad_argument::BadArgument;
 use super::key_at;
 
 /// `Ok` if the handler has written its reply. After `Err` it has changed nothing.
-pub(crate) type Outcome = Result<(), BadArgument>;
+pub(crate) type HandlerResult = Result<(), BadArgument>;
 
 /// A handler's context: the arguments, the first of them as a key, the keyspace and the reply.
 pub(crate) struct Call<'a, 'k, 'r> {
@@ -21,7 +21,7 @@ pub(crate) struct Call<'a, 'k, 'r> {
 #[inline]
 pub(crate) fn run_or_write_error<'r>(
     reply: &mut Reply<'r>,
-    run: impl FnOnce(&mut Reply<'r>) -> Outcome,
+    run: impl FnOnce(&mut Reply<'r>) -> HandlerResult,
 ) {
     let start = reply.written();
     if let Err(error) = run(reply) {
@@ -36,7 +36,7 @@ pub(crate) fn run_handler(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
-    handler: impl FnOnce(&mut Call<'_, '_, '_>) -> Outcome,
+    handler: impl FnOnce(&mut Call<'_, '_, '_>) -> HandlerResult,
 ) {
     let key = key_at(args, keyspace, 1);
     run_or_write_error(reply, |reply| handler(&mut Call { args, key, keyspace, reply }));

@@ -19,7 +19,7 @@ use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::keyspace::Keyspace;
 
 use super::bad_argument::BadArgument;
-use super::call::{Outcome, run_or_write_error};
+use super::call::{HandlerResult, run_or_write_error};
 use super::registry::find;
 use super::row::{Row, commands, tip};
 use super::spec::Place::Slot;
@@ -27,7 +27,7 @@ use algebra::Operator::{Difference, Intersection, Union};
 use operands::Operands;
 
 /// Executes a command on its operands, whether they are in this slot or were gathered.
-pub(super) type Combiner = fn(&mut Operands<'_, '_>, &mut Reply<'_>) -> Outcome;
+pub(super) type Combiner = fn(&mut Operands<'_, '_>, &mut Reply<'_>) -> HandlerResult;
 
 /// Builds the `combiner` column from a function and its arguments before the operands.
 macro_rules! combiner {
@@ -114,7 +114,7 @@ fn run_in_slot(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'
 }
 
 /// Runs the combiner of the command that the operands' arguments call.
-fn run(mut operands: Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
+fn run(mut operands: Operands<'_, '_>, reply: &mut Reply<'_>) -> HandlerResult {
     let command = find(operands.args.get(0)).filter(|found| found.arity_ok(operands.args.len()));
     let combiner = command.and_then(|command| command.row().combiner);
     combiner.ok_or(BadArgument::Malformed)?(&mut operands, reply)

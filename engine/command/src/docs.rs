@@ -51,11 +51,11 @@ fn write_details(command: &Command, reply: &mut Reply<'_>) {
     reply.array(10);
     reply.bulk(command.name.as_bytes());
     reply.integer(i64::from(command.arity));
-    write_statuses(command.flags.names(), reply);
+    write_simple_string_set(command.flags.names(), reply);
     reply.integer(i64::from(keys.first));
     reply.integer(i64::from(keys.last));
     reply.integer(i64::from(keys.step));
-    write_statuses(categories(command).into_iter(), reply);
+    write_simple_string_set(categories(command).into_iter(), reply);
     let tips = tips(command);
     reply.set(tips.len());
     for tip in tips {
@@ -69,7 +69,7 @@ fn write_details(command: &Command, reply: &mut Reply<'_>) {
     }
 }
 
-fn write_statuses(names: impl Iterator<Item = &'static str>, reply: &mut Reply<'_>) {
+fn write_simple_string_set(names: impl Iterator<Item = &'static str>, reply: &mut Reply<'_>) {
     let names: Vec<_> = names.collect();
     reply.set(names.len());
     for name in names {
@@ -78,7 +78,7 @@ fn write_statuses(names: impl Iterator<Item = &'static str>, reply: &mut Reply<'
 }
 
 /// The `begin_search` or `find_keys` step of a key specification: its type and its numeric fields.
-type KeySearch = (&'static str, Vec<(&'static str, i64)>);
+type KeySpecSearchStep = (&'static str, Vec<(&'static str, i64)>);
 
 /// Writes the key specifications of Redis 7: for each run of keys, how to find its start
 /// (`begin_search`) and its end (`find_keys`).
@@ -88,12 +88,12 @@ fn write_key_specs(command: &Command, reply: &mut Reply<'_>) {
         [] => &["RO access"],
         stated => stated,
     };
-    let runs = key_searches(command, flags.len());
+    let runs = key_spec_search_steps(command, flags.len());
     reply.set(runs.len());
     for (run, flags) in runs.into_iter().zip(flags.iter().cycle()) {
         reply.map(3);
         reply.bulk(b"flags");
-        write_statuses(flags.split(' '), reply);
+        write_simple_string_set(flags.split(' '), reply);
         for (step, (kind, numbers)) in ["begin_search", "find_keys"].into_iter().zip(run) {
             reply.bulk(step.as_bytes());
             reply.map(2);
@@ -116,7 +116,7 @@ fn write_key_specs(command: &Command, reply: &mut Reply<'_>) {
 
 /// The search steps of each key specification. `count` is the number of specifications, if the
 /// command has keys: the first key gets its own if its flags differ from those of the other keys.
-fn key_searches(command: &Command, count: usize) -> Vec<[KeySearch; 2]> {
+fn key_spec_search_steps(command: &Command, count: usize) -> Vec<[KeySpecSearchStep; 2]> {
     let index = |at: u8| ("index", vec![("index", at.into())]);
     let KeySpec { first, last, step, .. } = command.keys.without_movable();
     let range = |first: u8, last: i8| {

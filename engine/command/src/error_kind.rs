@@ -10,7 +10,7 @@ pub const MEMBER_TOO_OLD_ERROR: &str = "ERR a member of the cluster runs a versi
      command. Nothing was changed; upgrade every node first.";
 
 /// The start of each error about an old member. Releases differ in the rest of the text.
-const OLD_MEMBER: &str = "ERR a member of the cluster runs a version";
+const OLD_MEMBER_ERROR_PREFIX: &str = "ERR a member of the cluster runs a version";
 
 /// The start of the error for a request that does not fit in a frame between nodes.
 pub const REQUEST_TOO_LONG_PREFIX: &str = "ERR a request of";
@@ -57,7 +57,7 @@ impl ReplyErrorKind {
             b"EXECABORT" => Self::TransactionDiscarded,
             b"WRONGTYPE" => Self::WrongType,
             _ if text.starts_with(REQUEST_TOO_LONG_PREFIX.as_bytes()) => Self::RequestTooLong,
-            _ if text.starts_with(OLD_MEMBER.as_bytes()) => Self::UpgradeNeeded,
+            _ if text.starts_with(OLD_MEMBER_ERROR_PREFIX.as_bytes()) => Self::UpgradeNeeded,
             _ => GENERIC_ERROR_KINDS
                 .iter()
                 .find(|(known, _)| known.as_bytes() == text)

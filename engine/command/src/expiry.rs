@@ -4,9 +4,9 @@ use piccolo_resp::{Args, Reply};
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::{Key, Keyspace};
 
-use super::bad_argument::{BadArgument, integer, write_integer};
+use super::bad_argument::{BadArgument, parse_integer, write_integer};
 use super::key_at;
-use super::options::Unit;
+use super::options::ExpiryUnit;
 
 /// The reply for a key without an expiry.
 const NO_EXPIRY_REPLY: i64 = -1;
@@ -15,19 +15,19 @@ const NO_EXPIRY_REPLY: i64 = -1;
 const MISSING_KEY_REPLY: i64 = -2;
 
 pub(super) fn expire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    write_integer(set_expiry(Unit::Seconds, "expire", args, keyspace), reply);
+    write_integer(set_expiry(ExpiryUnit::Seconds, "expire", args, keyspace), reply);
 }
 
 pub(super) fn pexpire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    write_integer(set_expiry(Unit::Millis, "pexpire", args, keyspace), reply);
+    write_integer(set_expiry(ExpiryUnit::Millis, "pexpire", args, keyspace), reply);
 }
 
 pub(super) fn expireat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    write_integer(set_expiry(Unit::UnixSeconds, "expireat", args, keyspace), reply);
+    write_integer(set_expiry(ExpiryUnit::UnixSeconds, "expireat", args, keyspace), reply);
 }
 
 pub(super) fn pexpireat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    write_integer(set_expiry(Unit::UnixMillis, "pexpireat", args, keyspace), reply);
+    write_integer(set_expiry(ExpiryUnit::UnixMillis, "pexpireat", args, keyspace), reply);
 }
 
 pub(super) fn ttl(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
@@ -102,14 +102,14 @@ impl Conditions {
 }
 
 fn set_expiry(
-    unit: Unit,
+    unit: ExpiryUnit,
     name: &'static str,
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
 ) -> Result<i64, BadArgument> {
     let key = key_at(args, keyspace, 1);
     let conditions = Conditions::parse(args)?;
-    let number = integer(args.get(2))?;
+    let number = parse_integer(args.get(2))?;
     let at =
         unit.unix_millis(number, keyspace.now()).ok_or(BadArgument::InvalidExpireTime(name))?;
     Ok(i64::from(expire_at(key, at, conditions, keyspace)))

@@ -7,7 +7,7 @@ use piccolo_store::keyspace::Keyspace;
 use super::spec::{Command, Place, Sweep};
 use super::sweep::{self, ScanOptions, check_flush_mode};
 
-const SPREAD_DATABASE_ERROR: &str = "CROSSSLOT A script can access only one slot, but this \
+const MULTI_SLOT_DATABASE_ERROR: &str = "CROSSSLOT A script can access only one slot, but this \
      database is spread over all slots: use a single-slot database (16 to 31)";
 
 /// Runs `command`. `random_counter` is incremented for each random choice, which it seeds.
@@ -48,7 +48,7 @@ fn run_in_single_slot_database(
                 "CROSSSLOT A script can access only one slot, but FLUSHALL affects all slots",
             );
         }
-        _ if keyspace.database().slot().is_none() => return Err(SPREAD_DATABASE_ERROR),
+        _ if keyspace.database().slot().is_none() => return Err(MULTI_SLOT_DATABASE_ERROR),
         Sweep::DbSize => sweep::count(args, keyspace, reply),
         Sweep::Keys => sweep::keys(args, keyspace, reply),
         Sweep::Scan => {

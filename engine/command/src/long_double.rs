@@ -4,7 +4,7 @@
 
 use std::cmp::Ordering;
 
-use natural::Natural;
+use natural::BigUint;
 
 /// Limit on the length of a number's text, in bytes (source: redis `MAX_LONG_DOUBLE_CHARS`).
 const TEXT_BYTES_MAX: usize = 5 * 1024;
@@ -58,9 +58,9 @@ impl LongDouble {
     }
 
     fn parse_decimal(negative: bool, text: &[u8]) -> Option<Self> {
-        let NumberText { digits, fraction_digits, power } =
+        let NumberText { digits, fraction_digit_count, exponent: power } =
             NumberText::of(text, b'e', u8::is_ascii_digit)?;
-        let exponent = power - fraction_digits;
+        let exponent = power - fraction_digit_count;
         let significant = digits.iter().position(|digit| *digit != b'0');
         let Some(start) = significant else { return Some(Self::ZERO) };
         let digits = &digits[start..];
@@ -70,16 +70,16 @@ impl LongDouble {
             return None;
         }
         let (mut numerator, mut denominator) =
-            (Natural::from_decimal(digits), Natural::from_decimal(b"1"));
+            (BigUint::from_decimal(digits), BigUint::from_decimal(b"1"));
         let scaled = if exponent < 0 { &mut denominator } else { &mut numerator };
-        scaled.scale_by_ten(exponent.unsigned_abs());
+        scaled.multiply_by_power_of_ten(exponent.unsigned_abs());
         let (quotient, sticky, exponent) = numerator.divide(denominator);
         Self::rounded(negative, quotient, sticky, exponent)
     }
 
     /// Parses `1.8p3`, where the exponent is a power of two, written in decimal.
     fn parse_hexadecimal(negative: bool, text: &[u8]) -> Option<Self> {
-        let NumberText { digits, fraction_digits, power } =
+        let NumberText { digits, fraction_digit_count, exponent: power } =
             NumberText::of(text, b'p', u8::is_ascii_hexdigit)?;
         let (mut magnitude, mut sticky, mut dropped) = (0_u128, false, 0);
         for digit in digits {
@@ -90,7 +90,7 @@ impl LongDouble {
                 (sticky, dropped) = (sticky || value > 0, dropped + 1);
             }
         }
-        let exponent = power + 4 * (dropped - fraction_digits);
+        let exponent = power + 4 * (dropped - fraction_digit_count);
         Self::rounded(negative, magnitude, sticky, exponent as i32)
     }
 
@@ -122,11 +122,11 @@ impl LongDouble {
         let Self::Finite { negative, mantissa, exponent } = self else { return "inf".to_owned() };
         let sign = if negative { "-" } else { "" };
         let Some(shift) = exponent.checked_neg().filter(|shift| *shift > 0) else {
-            let mut integer = Natural::from_u64(mantissa);
+            let mut integer = BigUint::from_u64(mantissa);
             integer.shift_left(exponent.unsigned_abs() as usize);
             return format!("{sign}{}", integer.into_decimal());
         };
-        let (integer, fraction) = fixed_point(mantissa, shift.unsigned_abs());
+        let (integer, fraction) = to_integer_and_fraction(mantissa, shift.unsigned_abs());
         let text = format!("{sign}{integer}.{fraction:017}");
         match text.trim_end_matches('0').trim_end_matches('.') {
             "-0" => "0".to_owned(),
@@ -157,14 +157,14 @@ impl LongDouble {
 }
 
 /// Rounds `mantissa / 2^shift` to an integer part and 17 fractional digits.
-fn fixed_point(mantissa: u64, shift: u32) -> (u128, u128) {
-    const ONE: u128 = 10_u128.pow(FRACTION_DIGITS);
+fn to_integer_and_fraction(mantissa: u64, shift: u32) -> (u128, u128) {
+    const FRACTION_SCALE: u128 = 10_u128.pow(FRACTION_DIGITS);
     // Below 2^-64, all 17 digits are zero.
     if shift > 127 {
         return (0, 0);
     }
     let integer = u128::from(mantissa) >> shift;
-    let scaled = (u128::from(mantissa) - (integer << shift)) * ONE;
+    let scaled = (u128::from(mantissa) - (integer << shift)) * FRACTION_SCALE;
     let (fraction, rest) = (scaled >> shift, scaled & ((1 << shift) - 1));
     let up = match rest.cmp(&(1 << (shift - 1))) {
         Ordering::Less => false,
@@ -172,22 +172,22 @@ fn fixed_point(mantissa: u64, shift: u32) -> (u128, u128) {
         Ordering::Greater => true,
     };
     let fraction = fraction + u128::from(up);
-    (integer + fraction / ONE, fraction % ONE)
+    (integer + fraction / FRACTION_SCALE, fraction % FRACTION_SCALE)
 }
 
 /// The text of a number, split into digits and exponent.
 struct NumberText {
     /// Without the radix point.
     digits: Vec<u8>,
-    fraction_digits: i64,
+    fraction_digit_count: i64,
     /// The exponent, which follows `e` or `p`.
-    power: i64,
+    exponent: i64,
 }
 
 impl NumberText {
     fn of(text: &[u8], mark: u8, is_digit: fn(&u8) -> bool) -> Option<Self> {
         let marked = text.iter().position(|byte| byte.eq_ignore_ascii_case(&mark));
-        let (number, power) = match marked {
+        let (number, exponent) = match marked {
             Some(at) => (&text[..at], parse_exponent(&text[at + 1..])?),
             None => (text, 0),
         };
@@ -195,7 +195,11 @@ impl NumberText {
         let (integer, fraction) = (&number[..point], number.get(point + 1..).unwrap_or_default());
         let digits = [integer, fraction].concat();
         let well_formed = !digits.is_empty() && digits.iter().all(is_digit);
-        well_formed.then_some(Self { digits, fraction_digits: fraction.len() as i64, power })
+        well_formed.then_some(Self {
+            digits,
+            fraction_digit_count: fraction.len() as i64,
+            exponent,
+        })
     }
 }
 
@@ -217,16 +221,16 @@ fn parse_exponent(text: &[u8]) -> Option<i64> {
 mod natural {
     use std::cmp::Ordering;
 
-    const CHUNK: u32 = 1_000_000_000;
+    const DECIMAL_CHUNK_BASE: u32 = 1_000_000_000;
     const CHUNK_DIGITS: usize = 9;
 
     /// 32-bit limbs, least significant first. The most significant limb is not zero.
     #[derive(Clone, PartialEq, Eq, Debug)]
-    pub(super) struct Natural(Vec<u32>);
+    pub(super) struct BigUint(Vec<u32>);
 
-    impl Natural {
+    impl BigUint {
         pub(super) fn from_u64(value: u64) -> Self {
-            Self(vec![value as u32, (value >> 32) as u32]).trimmed()
+            Self(vec![value as u32, (value >> 32) as u32]).without_leading_zero_limbs()
         }
 
         /// `digits` must contain only ASCII decimal digits.
@@ -242,7 +246,7 @@ mod natural {
         pub(super) fn into_decimal(mut self) -> String {
             let mut chunks = Vec::new();
             while !self.0.is_empty() {
-                chunks.push(self.divide_small(CHUNK));
+                chunks.push(self.divide_small(DECIMAL_CHUNK_BASE));
             }
             let highest = chunks.pop().unwrap_or(0).to_string();
             let others = chunks.iter().rev().map(|chunk| format!("{chunk:09}"));
@@ -250,9 +254,9 @@ mod natural {
         }
 
         /// Multiplies by ten to the power of `by`.
-        pub(super) fn scale_by_ten(&mut self, by: u64) {
+        pub(super) fn multiply_by_power_of_ten(&mut self, by: u64) {
             for _ in 0..by / CHUNK_DIGITS as u64 {
-                self.multiply_add(CHUNK, 0);
+                self.multiply_add(DECIMAL_CHUNK_BASE, 0);
             }
             self.multiply_add(10_u32.pow((by % CHUNK_DIGITS as u64) as u32), 0);
         }
@@ -265,17 +269,17 @@ mod natural {
         /// Divides two nonzero numbers. Returns at least the top 66 bits of the quotient, whether
         /// there is a remainder, and the exponent `e` such that the quotient is about `bits * 2^e`.
         pub(super) fn divide(mut self, mut by: Self) -> (u128, bool, i32) {
-            const BITS: i32 = 67;
-            // Scale so that the dividend is `BITS` bits longer than the divisor.
-            let shift = BITS - (self.bits() as i32 - by.bits() as i32);
+            const QUOTIENT_BITS: i32 = 67;
+            // Scale so that the dividend is `QUOTIENT_BITS` bits longer than the divisor.
+            let shift = QUOTIENT_BITS - (self.bit_length() as i32 - by.bit_length() as i32);
             if shift >= 0 {
                 self.shift_left(shift as usize);
             } else {
                 by.shift_left(shift.unsigned_abs() as usize);
             }
-            by.shift_left(BITS as usize);
+            by.shift_left(QUOTIENT_BITS as usize);
             let mut quotient = 0;
-            for _ in 0..=BITS {
+            for _ in 0..=QUOTIENT_BITS {
                 quotient <<= 1;
                 if self.compare(&by) != Ordering::Less {
                     self.subtract(&by);
@@ -286,7 +290,7 @@ mod natural {
             (quotient, !self.0.is_empty(), -shift)
         }
 
-        fn bits(&self) -> usize {
+        fn bit_length(&self) -> usize {
             let last = self.0.last().map_or(0, |limb| limb.leading_zeros() as usize);
             self.0.len() * 32 - last
         }
@@ -311,7 +315,7 @@ mod natural {
                 *limb = (rest / u64::from(by)) as u32;
                 rest %= u64::from(by);
             }
-            self.trim();
+            self.trim_leading_zero_limbs();
             rest as u32
         }
 
@@ -329,17 +333,17 @@ mod natural {
                 let (less, second) = less.overflowing_sub(u32::from(borrow));
                 (*limb, borrow) = (less, first || second);
             }
-            self.trim();
+            self.trim_leading_zero_limbs();
         }
 
-        fn trim(&mut self) {
+        fn trim_leading_zero_limbs(&mut self) {
             while self.0.last() == Some(&0) {
                 self.0.pop();
             }
         }
 
-        fn trimmed(mut self) -> Self {
-            self.trim();
+        fn without_leading_zero_limbs(mut self) -> Self {
+            self.trim_leading_zero_limbs();
             self
         }
     }

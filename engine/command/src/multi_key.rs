@@ -42,7 +42,7 @@ pub(super) fn msetnx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 }
 
 pub(super) fn del(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    count(args, keyspace, reply, remove);
+    write_matching_key_count(args, keyspace, reply, remove);
 }
 
 /// The same as DEL: even a large collection has few allocations to free.
@@ -51,12 +51,12 @@ pub(super) fn unlink(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 }
 
 pub(super) fn exists(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    count(args, keyspace, reply, key_exists);
+    write_matching_key_count(args, keyspace, reply, key_exists);
 }
 
 /// Like EXISTS, but counts an access to each key for the eviction policy.
 pub(super) fn touch(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    count(args, keyspace, reply, |keyspace, key| keyspace.get(key).is_some());
+    write_matching_key_count(args, keyspace, reply, |keyspace, key| keyspace.get(key).is_some());
 }
 
 fn put_all(args: &Args<'_>, keyspace: &mut Keyspace<'_>) {
@@ -74,7 +74,7 @@ fn key_exists(keyspace: &mut Keyspace<'_>, key: Key<'_>) -> bool {
 }
 
 /// Replies with the number of keys for which `predicate` is true. A repeated key counts again.
-fn count(
+fn write_matching_key_count(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,

@@ -28,7 +28,7 @@ use super::{Command, key_at, strings, table};
 
 /// The name of each single-slot native operation, and the internal command that implements it.
 pub fn operations() -> impl Iterator<Item = (&'static str, &'static Command)> {
-    table::INTERNAL.iter().filter_map(|command| Some((command.native_op()?, command)))
+    table::INTERNAL_COMMANDS.iter().filter_map(|command| Some((command.native_op()?, command)))
 }
 
 /// Encodes `op` on `key` as an internal command. `value` holds the value's bytes if they followed
@@ -88,7 +88,7 @@ fn expiry_text(expiry: Expiry) -> String {
     }
 }
 
-fn condition(text: &[u8]) -> Result<Condition, BadArgument> {
+fn parse_condition(text: &[u8]) -> Result<Condition, BadArgument> {
     match text {
         b"always" => Ok(Condition::Always),
         b"absent" => Ok(Condition::Absent),
@@ -98,7 +98,7 @@ fn condition(text: &[u8]) -> Result<Condition, BadArgument> {
 }
 
 /// Parses an expiry argument into the entry's new expiry. `old` is its current expiry.
-fn expires(
+fn parse_expiry(
     text: &[u8],
     old: Option<UnixMillis>,
     now: UnixMillis,
@@ -158,13 +158,13 @@ fn try_set(
     reply: &mut Reply<'_>,
 ) -> Result<(), BadArgument> {
     let (key, value, meta) = (checked_key(args, keyspace)?, args.get(2), args.get(5));
-    let condition = condition(args.get(3))?;
+    let condition = parse_condition(args.get(3))?;
     if value.len() > keyspace.value_bytes_max() || meta.len() > META_BYTES_MAX {
         return Err(BadArgument::StringTooLong);
     }
     let now = keyspace.now();
     let old = keyspace.get(key);
-    let expires = expires(args.get(4), old.and_then(|entry| entry.expires), now, "set")?;
+    let expires = parse_expiry(args.get(4), old.and_then(|entry| entry.expires), now, "set")?;
     if !condition_holds(condition, old.as_ref()) {
         write_condition_failed(old.as_ref(), reply);
         return Ok(());
@@ -180,7 +180,7 @@ fn try_set(
 }
 
 pub(super) fn delete(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    let (key, condition) = match (checked_key(args, keyspace), condition(args.get(2))) {
+    let (key, condition) = match (checked_key(args, keyspace), parse_condition(args.get(2))) {
         (Ok(key), Ok(condition)) => (key, condition),
         (Err(error), _) | (_, Err(error)) => return error.write(reply),
     };
@@ -197,14 +197,14 @@ pub(super) fn delete(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 pub(super) fn incr(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let result = checked_key(args, keyspace).and_then(|key| {
         let by = number::parse_i64(args.get(2)).ok_or(BadArgument::Syntax)?;
-        Ok((key, strings::add(key, by, keyspace)?))
+        Ok((key, strings::increment_integer(key, by, keyspace)?))
     });
     write_number_and_version(result, keyspace, reply);
 }
 
 pub(super) fn append(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let result = checked_key(args, keyspace)
-        .and_then(|key| Ok((key, strings::write_at(key, None, args.get(2), keyspace)?)));
+        .and_then(|key| Ok((key, strings::overwrite_or_append(key, None, args.get(2), keyspace)?)));
     write_number_and_version(result, keyspace, reply);
 }
 
@@ -219,11 +219,11 @@ fn try_expire(
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), BadArgument> {
-    let (key, condition) = (checked_key(args, keyspace)?, condition(args.get(3))?);
+    let (key, condition) = (checked_key(args, keyspace)?, parse_condition(args.get(3))?);
     let now = keyspace.now();
     let old = keyspace.get(key);
     let old_expires = old.and_then(|entry| entry.expires);
-    let expires = expires(args.get(2), old_expires, now, "expire")?;
+    let expires = parse_expiry(args.get(2), old_expires, now, "expire")?;
     if !condition_holds(condition, old.as_ref()) {
         write_condition_failed(old.as_ref(), reply);
         return Ok(());

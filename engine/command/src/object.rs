@@ -4,7 +4,7 @@ use piccolo_resp::{Args, Reply, number};
 use piccolo_store::collection::{Collection, Kind};
 use piccolo_store::keyspace::Keyspace;
 
-use super::bad_argument::{BadArgument, integer};
+use super::bad_argument::{BadArgument, parse_integer};
 use super::key_at;
 
 /// The longest value, in bytes, that Redis encodes as `embstr` (source: redis, object.c).
@@ -56,7 +56,7 @@ pub(super) fn refcount(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
 /// OBJECT FREQ: the number of accesses since the eviction clock hand passed the key, at most 3.
 pub(super) fn freq(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     if !keyspace.policy().is_lfu() {
-        return write_error_or_null(&BadArgument::FrequencyNotTracked, args, keyspace, reply);
+        return write_error_if_key_exists(&BadArgument::FrequencyNotTracked, args, keyspace, reply);
     }
     match keyspace.use_count(key_at(args, keyspace, 2)) {
         Some(uses) => reply.integer(i64::from(uses)),
@@ -66,7 +66,7 @@ pub(super) fn freq(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
 
 /// OBJECT IDLETIME: not supported, since entries store no access time.
 pub(super) fn idletime(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    write_error_or_null(&BadArgument::IdleTimeNotTracked, args, keyspace, reply);
+    write_error_if_key_exists(&BadArgument::IdleTimeNotTracked, args, keyspace, reply);
 }
 
 /// MEMORY USAGE key [SAMPLES count]: the entry's bytes as `used_memory` counts them, without the 8
@@ -88,7 +88,7 @@ fn check_samples_option(args: &Args<'_>) -> Result<(), BadArgument> {
         if !args.get(index).eq_ignore_ascii_case(b"samples") || index + 1 == args.len() {
             return Err(BadArgument::Syntax);
         }
-        if integer(args.get(index + 1))? < 0 {
+        if parse_integer(args.get(index + 1))? < 0 {
             return Err(BadArgument::Syntax);
         }
         index += 2;
@@ -97,7 +97,7 @@ fn check_samples_option(args: &Args<'_>) -> Result<(), BadArgument> {
 }
 
 /// Replies with the error `why`, or with null if the key does not exist.
-fn write_error_or_null(
+fn write_error_if_key_exists(
     why: &BadArgument,
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,

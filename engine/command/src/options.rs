@@ -3,7 +3,7 @@
 use piccolo_resp::Args;
 use piccolo_schema::time::UnixMillis;
 
-use super::bad_argument::{BadArgument, integer};
+use super::bad_argument::{BadArgument, parse_integer};
 
 /// The condition under which SET writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,13 +50,13 @@ pub(super) enum Expiry {
 pub(super) struct Options<'a> {
     pub(super) condition: Condition<'a>,
     /// GET: reply with the old value.
-    pub(super) get: bool,
+    pub(super) returns_old_value: bool,
     pub(super) expiry: Expiry,
 }
 
 /// The unit and origin of an expire time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Unit {
+pub(super) enum ExpiryUnit {
     /// EX: seconds from now.
     Seconds,
     /// PX: milliseconds from now.
@@ -67,7 +67,7 @@ pub(super) enum Unit {
     UnixMillis,
 }
 
-impl Unit {
+impl ExpiryUnit {
     /// The Unix time in milliseconds that `number` stands for; `None` if it overflows.
     #[inline]
     pub(super) fn unix_millis(self, number: i64, now: UnixMillis) -> Option<i64> {
@@ -83,21 +83,21 @@ enum RawExpiry<'a> {
     Unspecified,
     Keep,
     Never,
-    At(Unit, &'a [u8]),
+    At(ExpiryUnit, &'a [u8]),
 }
 
 impl<'a> Options<'a> {
     /// Parses the options of SET.
     pub(super) fn parse_set(args: &Args<'a>, now: UnixMillis) -> Result<Self, BadArgument> {
         let mut condition = Condition::Always;
-        let (mut get, mut raw_expiry) = (false, RawExpiry::Unspecified);
+        let (mut returns_old_value, mut raw_expiry) = (false, RawExpiry::Unspecified);
         let mut index = 3;
         while index < args.len() {
             let word = args.get(index);
             let operand = (index + 1 < args.len()).then(|| args.get(index + 1));
             let requested = parse_condition(word, operand);
             if word.eq_ignore_ascii_case(b"get") {
-                get = true;
+                returns_old_value = true;
             } else if word.eq_ignore_ascii_case(b"keepttl") {
                 raw_expiry = merge_expiry(raw_expiry, RawExpiry::Keep)?;
             } else if let Some(requested) = requested {
@@ -115,7 +115,7 @@ impl<'a> Options<'a> {
             }
             index += 1;
         }
-        Ok(Self { condition, get, expiry: raw_expiry.validate("set", now)? })
+        Ok(Self { condition, returns_old_value, expiry: raw_expiry.validate("set", now)? })
     }
 }
 
@@ -154,11 +154,11 @@ impl RawExpiry<'_> {
 /// Parses an expire time into a Unix time. The number must be positive.
 pub(super) fn parse_expire_time(
     text: &[u8],
-    unit: Unit,
+    unit: ExpiryUnit,
     now: UnixMillis,
     command: &'static str,
 ) -> Result<UnixMillis, BadArgument> {
-    let number = integer(text)?;
+    let number = parse_integer(text)?;
     match unit.unix_millis(number, now) {
         Some(at) if number > 0 => Ok(UnixMillis(at as u64)),
         _ => Err(BadArgument::InvalidExpireTime(command)),
@@ -183,11 +183,11 @@ fn parse_time_option<'a>(
     word: &[u8],
     operand: Option<&'a [u8]>,
 ) -> Result<RawExpiry<'a>, BadArgument> {
-    const UNITS: [(&[u8], Unit); 4] = [
-        (b"ex", Unit::Seconds),
-        (b"px", Unit::Millis),
-        (b"exat", Unit::UnixSeconds),
-        (b"pxat", Unit::UnixMillis),
+    const UNITS: [(&[u8], ExpiryUnit); 4] = [
+        (b"ex", ExpiryUnit::Seconds),
+        (b"px", ExpiryUnit::Millis),
+        (b"exat", ExpiryUnit::UnixSeconds),
+        (b"pxat", ExpiryUnit::UnixMillis),
     ];
     let unit = UNITS.iter().find(|(name, _)| word.eq_ignore_ascii_case(name));
     match (unit, operand) {

@@ -5,24 +5,24 @@ use piccolo_schema::limits::KEY_BYTES_MAX;
 
 use super::missing;
 use super::spec::{Command, Place, ResolveError};
-use super::table::{CLIENT, CLIENT_COUNT, INTERNAL};
+use super::table::{CLIENT_COMMAND_COUNT, CLIENT_COMMANDS, INTERNAL_COMMANDS};
 
-/// The buckets of an [`Index`]: a power of two, at least twice the number of commands.
-const BUCKETS: usize = (2 * CLIENT_COUNT).next_power_of_two();
+/// The buckets of a [`CommandHashTable`]: a power of two, at least twice the number of commands.
+const INDEX_BUCKET_COUNT: usize = (2 * CLIENT_COMMAND_COUNT).next_power_of_two();
 
 /// The longest name, in bytes, of which a [`LowercaseName`] holds every byte.
 const PACKED_NAME_BYTES_MAX: usize = 16;
 
 /// How many bytes of an unknown command's name, and of its arguments, the error quotes (source:
 /// redis).
-const QUOTED_BYTES_MAX: usize = 128;
+const ERROR_QUOTE_BYTES_MAX: usize = 128;
 
-static CLIENT_INDEX: Index = Index::new(&CLIENT);
-static INTERNAL_INDEX: Index = Index::new(&INTERNAL);
+static CLIENT_COMMANDS_BY_NAME: CommandHashTable = CommandHashTable::new(&CLIENT_COMMANDS);
+static INTERNAL_COMMANDS_BY_NAME: CommandHashTable = CommandHashTable::new(&INTERNAL_COMMANDS);
 
 /// Looks up a client command by `name`, ignoring case.
 pub fn find(name: &[u8]) -> Option<&'static Command> {
-    CLIENT_INDEX.find(name)
+    CLIENT_COMMANDS_BY_NAME.find(name)
 }
 
 /// Looks up an internal command, which only shards send to each other: `EXPECT key version` at the
@@ -31,12 +31,12 @@ pub fn find(name: &[u8]) -> Option<&'static Command> {
 /// `SLOT.RANDOM seed` and `SLOT.CLEAR`; and the commands of [`super::native`] and
 /// `combine::gathering`.
 pub fn find_internal(name: &[u8]) -> Option<&'static Command> {
-    INTERNAL_INDEX.find(name)
+    INTERNAL_COMMANDS_BY_NAME.find(name)
 }
 
 /// Every command that clients can call.
 pub fn all() -> &'static [Command] {
-    &CLIENT
+    &CLIENT_COMMANDS
 }
 
 /// Looks up the client command that `args` call, and checks its arity and the lengths of its keys.
@@ -48,8 +48,8 @@ pub fn all() -> &'static [Command] {
 #[inline]
 pub fn resolve(args: &Args<'_>) -> Result<&'static Command, ResolveError> {
     // Fast path: nearly every name fits in one `u64`.
-    let found = match args.word(0) {
-        Some((word, name_bytes)) => CLIENT_INDEX.find_lowercase(LowercaseName {
+    let found = match args.short_arg_as_u64(0) {
+        Some((word, name_bytes)) => CLIENT_COMMANDS_BY_NAME.find_lowercase(LowercaseName {
             head: ascii_lowercase_u64(word),
             tail: 0,
             name_bytes,
@@ -118,7 +118,7 @@ pub fn find_full(name: &[u8]) -> Option<&'static Command> {
 #[cold]
 fn unknown_subcommand_error(container: &Command, args: &Args<'_>) -> ResolveError {
     let (name, container) =
-        (truncate(args.get(1), QUOTED_BYTES_MAX), container.name.to_uppercase());
+        (truncate(args.get(1), ERROR_QUOTE_BYTES_MAX), container.name.to_uppercase());
     ResolveError::Subcommand { name, container }
 }
 
@@ -128,33 +128,35 @@ fn truncate(bytes: &[u8], bytes_max: usize) -> String {
 
 #[cold]
 fn unknown_command_error(args: &Args<'_>) -> ResolveError {
-    let name = truncate(args.get(0), QUOTED_BYTES_MAX);
+    let name = truncate(args.get(0), ERROR_QUOTE_BYTES_MAX);
     if let Some(hint) = missing::hint(args.get(0)) {
         return ResolveError::Unsupported { name, hint };
     }
     let mut arguments = String::new();
     for argument in args.iter().skip(1) {
-        let Some(bytes_left @ 1..) = QUOTED_BYTES_MAX.checked_sub(arguments.len()) else { break };
+        let Some(bytes_left @ 1..) = ERROR_QUOTE_BYTES_MAX.checked_sub(arguments.len()) else {
+            break;
+        };
         arguments.extend(["'", &truncate(argument, bytes_left), "' "]);
     }
     ResolveError::Unknown { name, arguments }
 }
 
 /// An open-addressing hash table of command names, built at compile time.
-struct Index {
-    buckets: [Option<(LowercaseName, &'static Command)>; BUCKETS],
+struct CommandHashTable {
+    buckets: [Option<(LowercaseName, &'static Command)>; INDEX_BUCKET_COUNT],
 }
 
-impl Index {
+impl CommandHashTable {
     const fn new(commands: &'static [Command]) -> Self {
-        assert!(2 * commands.len() <= BUCKETS);
-        let mut buckets = [None; BUCKETS];
+        assert!(2 * commands.len() <= INDEX_BUCKET_COUNT);
+        let mut buckets = [None; INDEX_BUCKET_COUNT];
         let mut next = 0;
         while next < commands.len() {
             let name = LowercaseName::new(commands[next].name.as_bytes());
             let mut bucket = name.first_bucket();
             while buckets[bucket].is_some() {
-                bucket = (bucket + 1) % BUCKETS;
+                bucket = (bucket + 1) % INDEX_BUCKET_COUNT;
             }
             buckets[bucket] = Some((name, &commands[next]));
             next += 1;
@@ -176,7 +178,7 @@ impl Index {
             if name == *other {
                 return Some(command);
             }
-            bucket = (bucket + 1) % BUCKETS;
+            bucket = (bucket + 1) % INDEX_BUCKET_COUNT;
         }
         None
     }
@@ -214,7 +216,7 @@ impl LowercaseName {
     const fn first_bucket(self) -> usize {
         const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
         ((self.head ^ self.tail.rotate_left(32)).wrapping_mul(HASH_MULTIPLIER)
-            >> (u64::BITS - BUCKETS.ilog2())) as usize
+            >> (u64::BITS - INDEX_BUCKET_COUNT.ilog2())) as usize
     }
 }
 
@@ -238,7 +240,7 @@ mod tests {
 
     #[test]
     fn every_command_is_found_by_its_own_name_only_ignoring_case() {
-        for command in &CLIENT {
+        for command in &CLIENT_COMMANDS {
             let name = command.name.as_bytes();
             for spelling in [name.to_vec(), name.to_ascii_uppercase()] {
                 assert_eq!(find(&spelling).unwrap().name, command.name);
@@ -246,7 +248,7 @@ mod tests {
             assert!(find(&[name, b"?"].concat()).is_none());
             assert!(find_internal(name).is_none());
         }
-        for command in &INTERNAL {
+        for command in &INTERNAL_COMMANDS {
             assert_eq!(find_internal(command.name.as_bytes()).unwrap().name, command.name);
             assert!(find(command.name.as_bytes()).is_none());
         }
@@ -257,8 +259,8 @@ mod tests {
 
     #[test]
     fn a_long_name_is_compared_in_full() {
-        let command = Command { name: "georadiusbymember_ro", ..CLIENT[0] };
-        let index = Index::new(vec![command].leak());
+        let command = Command { name: "georadiusbymember_ro", ..CLIENT_COMMANDS[0] };
+        let index = CommandHashTable::new(vec![command].leak());
         assert!(index.find(b"GEORADIUSBYMEMBER_RO").is_some());
         assert!(index.find(b"georadiuXXXXember_ro").is_none());
     }

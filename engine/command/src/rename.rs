@@ -35,7 +35,13 @@ pub(super) fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
     let (from, to) = source_and_destination(args, keyspace);
     match parse_copy_options(args, keyspace.database()) {
         Ok((database, replace)) => {
-            transfer_if_free(from, (database, to), Transfer::Copy { replace }, keyspace, reply);
+            move_or_copy_if_allowed(
+                from,
+                (database, to),
+                MoveOrCopy::Copy { replace },
+                keyspace,
+                reply,
+            );
         }
         Err(text) => reply.error(text),
     }
@@ -47,21 +53,21 @@ pub(super) fn move_key(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
         Ok(database) => database,
         Err(text) => return reply.error(text),
     };
-    transfer_if_free(key, (database, key), Transfer::Move, keyspace, reply);
+    move_or_copy_if_allowed(key, (database, key), MoveOrCopy::Move, keyspace, reply);
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Transfer {
+enum MoveOrCopy {
     Move,
     Copy { replace: bool },
 }
 
 /// Moves or copies the entry if the source exists and the destination is free or may be replaced.
 /// Replies 1 if it did, else 0.
-fn transfer_if_free(
+fn move_or_copy_if_allowed(
     from: Key<'_>,
     (database, to): (Database, Key<'_>),
-    transfer: Transfer,
+    transfer: MoveOrCopy,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
 ) {
@@ -72,12 +78,12 @@ fn transfer_if_free(
     let exists = keyspace.get(from).is_some();
     keyspace.select(database);
     let can_transfer =
-        exists && (transfer == Transfer::Copy { replace: true } || keyspace.get(to).is_none());
+        exists && (transfer == MoveOrCopy::Copy { replace: true } || keyspace.get(to).is_none());
     keyspace.select(current);
     match transfer {
-        Transfer::Move if can_transfer => keyspace.rename(from, database, to),
-        Transfer::Copy { .. } if can_transfer => keyspace.copy(from, database, to),
-        Transfer::Move | Transfer::Copy { .. } => {}
+        MoveOrCopy::Move if can_transfer => keyspace.rename(from, database, to),
+        MoveOrCopy::Copy { .. } if can_transfer => keyspace.copy(from, database, to),
+        MoveOrCopy::Move | MoveOrCopy::Copy { .. } => {}
     }
     reply.integer(can_transfer.into());
 }

@@ -110,7 +110,7 @@ macro_rules! commands {
 pub(super) use commands;
 
 /// The number of rows in `tables`, and the number of their subcommands.
-pub(super) const fn count(mut tables: &[&[Row]]) -> (usize, usize) {
+pub(super) const fn count_rows_and_subcommands(mut tables: &[&[Row]]) -> (usize, usize) {
     let (mut rows, mut subcommands) = (0, 0);
     while let [table, other_tables @ ..] = tables {
         let mut table = *table;

@@ -8,7 +8,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::keyspace::Keyspace;
 
-use super::script::{ScriptLimits, Scripts};
+use super::script::{ScriptLimits, ScriptingState};
 use super::spec::Flags;
 use super::{Command, Place, ScriptGivenBy, databases, in_slot};
 
@@ -47,15 +47,15 @@ pub struct Execution<'a> {
     /// Set if memory is full: the error for commands that need memory.
     pub oom_error: Option<&'static str>,
     /// Whether all members support databases. A requester on an old version cannot have checked.
-    pub has_databases: bool,
+    pub cluster_supports_databases: bool,
     /// Scratch space for the parsed arguments.
-    pub spans: &'a mut Vec<Span>,
+    pub argument_spans: &'a mut Vec<Span>,
     /// The shard's scripting state.
-    pub scripts: &'a mut Scripts,
+    pub scripts: &'a mut ScriptingState,
 }
 
 /// The known commands of a request.
-fn commands(kind: RequestKind, body: &[u8]) -> impl Iterator<Item = &'static Command> {
+fn parse_known_commands(kind: RequestKind, body: &[u8]) -> impl Iterator<Item = &'static Command> {
     let (mut parser, mut at, mut spans) = (Parser::new(Limits::default()), 0, Vec::new());
     let next = move || {
         spans.clear();
@@ -75,13 +75,13 @@ fn commands(kind: RequestKind, body: &[u8]) -> impl Iterator<Item = &'static Com
 /// Whether `predicate` is true for any command of a request.
 #[cold]
 pub fn any_command(kind: RequestKind, body: &[u8], predicate: impl Fn(&Command) -> bool) -> bool {
-    commands(kind, body).any(predicate)
+    parse_known_commands(kind, body).any(predicate)
 }
 
 /// The feature bits that the commands of a request [require](Command::requires).
 #[cold]
 pub fn required_features(kind: RequestKind, body: &[u8]) -> u64 {
-    commands(kind, body).fold(0, |features, command| features | command.requires())
+    parse_known_commands(kind, body).fold(0, |features, command| features | command.requires())
 }
 
 /// Whether a transaction contains a script.
@@ -109,7 +109,7 @@ impl Execution<'_> {
         }
         match self.oom_error.filter(|_| any_command(kind, self.body, Command::needs_memory)) {
             Some(text) => reply.error(&execabort_error(text)),
-            None if has_script(self.body, self.spans) => {
+            None if has_script(self.body, self.argument_spans) => {
                 self.scripts.execution.begin(keyspace);
                 self.run_transaction(keyspace, reply);
                 self.scripts.execution.finish(keyspace);
@@ -123,7 +123,7 @@ impl Execution<'_> {
         let mut replies = Vec::new();
         let resp3 = reply.resp3();
         while at < self.body.len() {
-            self.spans.clear();
+            self.argument_spans.clear();
             let start = replies.len();
             let mut command_reply = Reply::new(&mut replies, resp3).after(start);
             let is_internal =
@@ -162,13 +162,21 @@ impl Execution<'_> {
         keyspace: &mut Keyspace<'_>,
         reply: &mut Reply<'_>,
     ) -> usize {
-        let Self { slot, body, oom_error, has_databases, ref mut spans, ref mut scripts } = *self;
-        let Ok(Parsed::Command { end, .. }) = Parser::new(Limits::default()).next(body, at, spans)
+        let Self {
+            slot,
+            body,
+            oom_error,
+            cluster_supports_databases,
+            ref mut argument_spans,
+            ref mut scripts,
+        } = *self;
+        let Ok(Parsed::Command { end, .. }) =
+            Parser::new(Limits::default()).next(body, at, argument_spans)
         else {
             reply.error("ERR malformed request");
             return at;
         };
-        let args = Args::new(body, spans);
+        let args = Args::new(body, argument_spans);
         let name = args.get(0);
         let command = if internal {
             super::find_internal(name).filter(|command| command.arity_ok(args.len()))
@@ -179,7 +187,8 @@ impl Execution<'_> {
         match (command, oom_error) {
             (Some(command), Some(text)) if command.needs_memory() => reply.error(text),
             (Some(command), _)
-                if !has_databases && databases::needs_databases_feature(command, &args) =>
+                if !cluster_supports_databases
+                    && databases::needs_databases_feature(command, &args) =>
             {
                 reply.error(databases::UPGRADE_NEEDED_ERROR);
             }
@@ -194,7 +203,7 @@ impl Execution<'_> {
                 {
                     scripts.flush_cache();
                 }
-                in_slot::run(command, &args, &mut scripts.random_counter, keyspace, reply);
+                in_slot::run(command, &args, &mut scripts.next_random_seed, keyspace, reply);
             }
             (None, _) => reply.error("ERR malformed request"),
         }

@@ -23,7 +23,7 @@ use piccolo_text::log_limiter::LogLimiter;
 
 use super::time::TimeSource;
 use cache::{ScriptCache, ScriptSha};
-use calls::{BUFFER_BYTES_KEPT, CallBuffers, KILLED, ScriptHost, ScriptRun};
+use calls::{BUFFER_BYTES_KEPT, CallBuffers, SCRIPT_KILLED_ERROR, ScriptHost, ScriptRun};
 use execution::ScriptExecution;
 use gauges::ScriptGauges;
 use timer::Timer;
@@ -35,7 +35,7 @@ const SCRIPTS_DISABLED: &str =
 
 /// A shard's scripting state.
 #[derive(Debug, Default)]
-pub struct Scripts {
+pub struct ScriptingState {
     /// The sources of scripts, by SHA-1.
     pub cache: ScriptCache,
     /// The time limit.
@@ -43,10 +43,10 @@ pub struct Scripts {
     /// The clock of TIME, both inside and outside scripts.
     pub time: TimeSource,
     /// The reply to LASTSAVE. The shard updates it 20 times a second.
-    pub last_save: u64,
+    pub lastsave_reply: u64,
     pub(super) execution: ScriptExecution,
     /// Seeds random choices, and is incremented for each. Its start value differs between shards.
-    pub(super) random_counter: u64,
+    pub(super) next_random_seed: u64,
     /// The Lua VM, created for the first script.
     vm: Option<Machine>,
     gauges: Arc<ScriptGauges>,
@@ -54,7 +54,7 @@ pub struct Scripts {
     abort_warning: Option<String>,
     warning_limiter: LogLimiter,
     buffers: CallBuffers,
-    reply: Vec<u8>,
+    reply_buffer: Vec<u8>,
 }
 
 /// The argument indices of a script's keys. `count` is the `numkeys` argument, and `arguments` the
@@ -72,10 +72,15 @@ pub fn declared_keys(count: &[u8], arguments: usize) -> Result<Range<usize>, &'s
     }
 }
 
-impl Scripts {
+impl ScriptingState {
     /// `seed` starts the random choices. LASTSAVE replies with `start_time` until it is updated.
     pub fn new(seed: u64, start_time: UnixMillis, gauges: Arc<ScriptGauges>) -> Self {
-        Self { random_counter: seed, last_save: start_time.0 / 1000, gauges, ..Self::default() }
+        Self {
+            next_random_seed: seed,
+            lastsave_reply: start_time.0 / 1000,
+            gauges,
+            ..Self::default()
+        }
     }
 
     /// Compiles a script's source.
@@ -83,8 +88,8 @@ impl Scripts {
     /// # Errors
     ///
     /// The error reply if scripts are turned off, or the source does not compile.
-    pub fn check(&mut self, text: &[u8]) -> Result<(), String> {
-        get_or_start_vm(&mut self.vm, &mut self.random_counter, &self.timer)?.load(text).map(drop)
+    pub fn check_compiles(&mut self, text: &[u8]) -> Result<(), String> {
+        get_or_start_vm(&mut self.vm, &mut self.next_random_seed, &self.timer)?.load(text).map(drop)
     }
 
     /// Adds a source to the script cache.
@@ -114,7 +119,7 @@ impl Scripts {
             return Duration::ZERO;
         }
         self.execution.has_run = false;
-        *now = self.time.take_reached_time().max(*now);
+        *now = self.time.take_time_lower_bound().max(*now);
         self.timer.restart()
     }
 
@@ -142,12 +147,12 @@ impl Scripts {
             self.execution.finish(keyspace);
         }
         match &outcome {
-            Ok(None) => reply.raw(&self.reply),
+            Ok(None) => reply.raw(&self.reply_buffer),
             Ok(Some(_)) => {}
             Err(text) => reply.error(text),
         }
-        self.reply.clear();
-        self.reply.shrink_to(BUFFER_BYTES_KEPT);
+        self.reply_buffer.clear();
+        self.reply_buffer.shrink_to(BUFFER_BYTES_KEPT);
         self.buffers.shrink();
         outcome.ok().flatten()
     }
@@ -160,9 +165,19 @@ impl Scripts {
         keyspace: &mut Keyspace<'_>,
         resp3: bool,
     ) -> Result<Option<Slot>, String> {
-        let Self { timer, time, random_counter, vm, gauges, buffers, execution, reply, .. } = self;
+        let Self {
+            timer,
+            time,
+            next_random_seed,
+            vm,
+            gauges,
+            buffers,
+            execution,
+            reply_buffer,
+            ..
+        } = self;
         let keys = declared_keys(args.get(2), args.len())?;
-        let script = get_or_start_vm(vm, random_counter, timer)?.load(text)?;
+        let script = get_or_start_vm(vm, next_random_seed, timer)?.load(text)?;
         let (limits, word) = (limits.with_header(script.header)?, |index| args.get(index));
         let has_key_in_slot = !keys.is_empty();
         let input =
@@ -172,8 +187,8 @@ impl Scripts {
             limits,
             timer,
             time,
-            last_save: self.last_save,
-            random_counter,
+            lastsave_reply: self.lastsave_reply,
+            next_random_seed,
             gauges,
             slot_bytes_before_writes: &mut execution.slot_bytes_before_writes,
             has_written: false,
@@ -182,13 +197,16 @@ impl Scripts {
             has_key_in_slot,
             first_key_slot: None,
         };
-        let was_stopped =
-            script.run(input, &mut ScriptHost { script_run: &mut script_run, buffers }, reply);
-        execution.is_aborted = was_stopped || script_run.has_failed_at_limit(reply);
+        let was_stopped = script.run(
+            input,
+            &mut ScriptHost { script_run: &mut script_run, buffers },
+            reply_buffer,
+        );
+        execution.is_aborted = was_stopped || script_run.has_failed_at_limit(reply_buffer);
         let ScriptRun { has_written, first_key_slot, .. } = script_run;
         if has_written && !execution.is_aborted && !gauges.finish_unless_killed() {
             execution.is_aborted = true;
-            return Err(KILLED.to_owned());
+            return Err(SCRIPT_KILLED_ERROR.to_owned());
         }
         if has_written && execution.is_aborted && !gauges.is_killed() {
             self.abort_warning = Some(abort_warning_text(text, keyspace.database()));
@@ -211,7 +229,7 @@ fn get_or_start_vm<'a>(
     random_counter: &mut u64,
     timer: &Timer,
 ) -> Result<&'a mut Machine, &'static str> {
-    if timer.time.max.is_zero() {
+    if timer.time_limit.max.is_zero() {
         return Err(SCRIPTS_DISABLED);
     }
     Ok(machine.get_or_insert_with(|| {

@@ -6,10 +6,10 @@ use piccolo_store::collection::CollectionError;
 use piccolo_store::keyspace::{Key, Keyspace};
 use piccolo_store::{Entry, LONG_VALUE_BYTES_MIN};
 
-use super::bad_argument::{BadArgument, integer, write_integer, write_wrong_type};
+use super::bad_argument::{BadArgument, parse_integer, write_integer, write_wrong_type};
 use super::key_at;
 use super::long_double::LongDouble;
-use super::options::{self, Condition, Expiry, Options, Unit};
+use super::options::{self, Condition, Expiry, ExpiryUnit, Options};
 
 pub(super) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     write_value(keyspace, key_at(args, keyspace, 1), reply);
@@ -37,15 +37,19 @@ pub(super) fn setnx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
 }
 
 pub(super) fn setex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    set_with_ttl(Unit::Seconds, "setex", args, keyspace, reply);
+    set_with_ttl(ExpiryUnit::Seconds, "setex", args, keyspace, reply);
 }
 
 pub(super) fn psetex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    set_with_ttl(Unit::Millis, "psetex", args, keyspace, reply);
+    set_with_ttl(ExpiryUnit::Millis, "psetex", args, keyspace, reply);
 }
 
 pub(super) fn getset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    let options = Options { condition: Condition::Always, get: true, expiry: Expiry::Unspecified };
+    let options = Options {
+        condition: Condition::Always,
+        returns_old_value: true,
+        expiry: Expiry::Unspecified,
+    };
     set_with_options(key_at(args, keyspace, 1), args.get(2), &options, keyspace, reply);
 }
 
@@ -121,26 +125,26 @@ pub(super) fn append(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
         // As in Redis, this counts as a modification for WATCH.
         keyspace.set_expires(key, expires);
     }
-    write_integer(write_at(key, None, more, keyspace), reply);
+    write_integer(overwrite_or_append(key, None, more, keyspace), reply);
 }
 
 pub(super) fn setrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let (key, patch) = (key_at(args, keyspace, 1), args.get(3));
-    let result = integer(args.get(2))
+    let result = parse_integer(args.get(2))
         .and_then(|offset| usize::try_from(offset).map_err(|_| BadArgument::OffsetOutOfRange))
-        .and_then(|offset| write_at(key, Some(offset), patch, keyspace));
+        .and_then(|offset| overwrite_or_append(key, Some(offset), patch, keyspace));
     write_integer(result, reply);
 }
 
 pub(super) fn getrange(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let key = key_at(args, keyspace, 1);
-    let (start, end) = match (integer(args.get(2)), integer(args.get(3))) {
+    let (start, end) = match (parse_integer(args.get(2)), parse_integer(args.get(3))) {
         (Ok(start), Ok(end)) => (start, end),
         (Err(error), _) | (_, Err(error)) => return error.write(reply),
     };
     let Ok(entry) = keyspace.string(key) else { return write_wrong_type(reply) };
     let value = entry.map_or(&b""[..], |entry| entry.value);
-    reply.bulk(range(value, start, end));
+    reply.bulk(inclusive_substring(value, start, end));
 }
 
 /// The old name of GETRANGE.
@@ -191,9 +195,11 @@ fn set_with_options(
     let old = keyspace.get(key);
     let Ok(holds) = holds(options.condition, old) else { return write_wrong_type(reply) };
     match old {
-        Some(old) if options.get && old.is_collection => return write_wrong_type(reply),
-        Some(old) if options.get => reply.bulk(old.value),
-        None if options.get => reply.null(),
+        Some(old) if options.returns_old_value && old.is_collection => {
+            return write_wrong_type(reply);
+        }
+        Some(old) if options.returns_old_value => reply.bulk(old.value),
+        None if options.returns_old_value => reply.null(),
         _ if holds => reply.ok(),
         _ => reply.null(),
     }
@@ -208,7 +214,7 @@ fn set_with_options(
 }
 
 fn set_with_ttl(
-    unit: Unit,
+    unit: ExpiryUnit,
     name: &'static str,
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
@@ -240,7 +246,7 @@ fn put_unless_expired(
 
 /// Overwrites the value with `patch` at `offset`, or appends if there is no offset. A gap is filled
 /// with zeros. Returns the new length. An empty patch at an offset changes nothing.
-pub(super) fn write_at(
+pub(super) fn overwrite_or_append(
     key: Key<'_>,
     offset: Option<usize>,
     patch: &[u8],
@@ -260,7 +266,7 @@ pub(super) fn write_at(
 }
 
 /// The bytes from `start` to `end` inclusive. Negative indices count from the end.
-fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
+fn inclusive_substring(value: &[u8], start: i64, end: i64) -> &[u8] {
     if start < 0 && end < 0 && start > end {
         return b"";
     }
@@ -271,35 +277,42 @@ fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
 }
 
 pub(super) fn incr(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    write_integer(add(key_at(args, keyspace, 1), 1, keyspace), reply);
+    write_integer(increment_integer(key_at(args, keyspace, 1), 1, keyspace), reply);
 }
 
 pub(super) fn decr(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    write_integer(add(key_at(args, keyspace, 1), -1, keyspace), reply);
+    write_integer(increment_integer(key_at(args, keyspace, 1), -1, keyspace), reply);
 }
 
 pub(super) fn incrby(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let key = key_at(args, keyspace, 1);
-    write_integer(integer(args.get(2)).and_then(|by| add(key, by, keyspace)), reply);
+    write_integer(
+        parse_integer(args.get(2)).and_then(|by| increment_integer(key, by, keyspace)),
+        reply,
+    );
 }
 
 pub(super) fn decrby(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let key = key_at(args, keyspace, 1);
-    let by =
-        integer(args.get(2)).and_then(|by| by.checked_neg().ok_or(BadArgument::DecrementOverflow));
-    write_integer(by.and_then(|by| add(key, by, keyspace)), reply);
+    let by = parse_integer(args.get(2))
+        .and_then(|by| by.checked_neg().ok_or(BadArgument::DecrementOverflow));
+    write_integer(by.and_then(|by| increment_integer(key, by, keyspace)), reply);
 }
 
 pub(super) fn incrbyfloat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    match add_float(key_at(args, keyspace, 1), args.get(2), keyspace) {
+    match increment_float(key_at(args, keyspace, 1), args.get(2), keyspace) {
         Ok(text) => reply.bulk(text.as_bytes()),
         Err(error) => error.write(reply),
     }
 }
 
-pub(super) fn add(key: Key<'_>, by: i64, keyspace: &mut Keyspace<'_>) -> Result<i64, BadArgument> {
+pub(super) fn increment_integer(
+    key: Key<'_>,
+    by: i64,
+    keyspace: &mut Keyspace<'_>,
+) -> Result<i64, BadArgument> {
     let (value, expires) = match keyspace.string(key)? {
-        Some(entry) => (integer(entry.value)?, entry.expires),
+        Some(entry) => (parse_integer(entry.value)?, entry.expires),
         None => (0, None),
     };
     let value = value.checked_add(by).ok_or(BadArgument::Overflow)?;
@@ -307,7 +320,11 @@ pub(super) fn add(key: Key<'_>, by: i64, keyspace: &mut Keyspace<'_>) -> Result<
     Ok(value)
 }
 
-fn add_float(key: Key<'_>, by: &[u8], keyspace: &mut Keyspace<'_>) -> Result<String, BadArgument> {
+fn increment_float(
+    key: Key<'_>,
+    by: &[u8],
+    keyspace: &mut Keyspace<'_>,
+) -> Result<String, BadArgument> {
     let parse = |text| LongDouble::parse(text).ok_or(BadArgument::NotAFloat);
     let (value, expires) = match keyspace.string(key)? {
         Some(entry) => (parse(entry.value)?, entry.expires),

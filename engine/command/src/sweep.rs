@@ -9,7 +9,7 @@ use piccolo_store::{Entry, WALK_BITS};
 use super::bad_argument::BadArgument;
 use super::glob;
 
-const SYNTAX: &str = "ERR syntax error";
+const SYNTAX_ERROR: &str = "ERR syntax error";
 
 /// Maximum number of entries that one SCAN step visits, whatever its COUNT: about a millisecond of
 /// work.
@@ -45,8 +45,9 @@ pub(super) fn scan_single_slot_database(
 ) {
     const STEP: u64 = 1 << (u64::BITS - WALK_BITS);
     let from = options.cursor.checked_mul(STEP);
-    let scan =
-        from.and_then(|from| ScanStep::new(from, options.count, options.filter.iter().copied()));
+    let scan = from.and_then(|from| {
+        ScanStep::new(from, options.count, options.match_and_type_args.iter().copied())
+    });
     let (next, found) = scan.map(|scan| scan.run(keyspace)).unwrap_or_default();
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next.unwrap_or(0) / STEP).as_bytes());
@@ -108,7 +109,7 @@ pub(super) fn clear_all(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 }
 
 struct ScanStep<'a> {
-    from: u64,
+    start_cursor: u64,
     entries_max: usize,
     pattern: Option<&'a [u8]>,
     type_name: Option<&'a [u8]>,
@@ -121,9 +122,13 @@ impl<'a> ScanStep<'a> {
         Self::new(from, count, args.iter().skip(3))
     }
 
-    fn new(from: u64, count: usize, mut filter: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
+    fn new(
+        start_cursor: u64,
+        count: usize,
+        mut filter: impl Iterator<Item = &'a [u8]>,
+    ) -> Option<Self> {
         let entries_max = count.clamp(1, SCAN_ENTRIES_MAX);
-        let mut scan = Self { from, entries_max, pattern: None, type_name: None };
+        let mut scan = Self { start_cursor, entries_max, pattern: None, type_name: None };
         while let Some(word) = filter.next() {
             let operand = filter.next()?;
             if word.eq_ignore_ascii_case(b"match") {
@@ -140,15 +145,16 @@ impl<'a> ScanStep<'a> {
     /// Runs the step. Returns the hash to continue from, and the keys.
     fn run(&self, keyspace: &Keyspace<'_>) -> (Option<u64>, FoundKeys) {
         let mut found = FoundKeys::default();
-        let next = keyspace.walk(self.from, self.entries_max, |entry @ Entry { key, .. }| {
-            let is_type = |name: &[u8]| name.eq_ignore_ascii_case(entry.type_name().as_bytes());
-            if self.type_name.is_none_or(is_type)
-                && self.pattern.is_none_or(|pattern| glob::matches(pattern, key))
-            {
-                found.push(key);
-            }
-            found.encoded_keys.len() < SCAN_BYTES_MAX
-        });
+        let next =
+            keyspace.walk(self.start_cursor, self.entries_max, |entry @ Entry { key, .. }| {
+                let is_type = |name: &[u8]| name.eq_ignore_ascii_case(entry.type_name().as_bytes());
+                if self.type_name.is_none_or(is_type)
+                    && self.pattern.is_none_or(|pattern| glob::matches(pattern, key))
+                {
+                    found.push(key);
+                }
+                found.encoded_keys.len() < SCAN_BYTES_MAX
+            });
         (next, found)
     }
 }
@@ -180,7 +186,7 @@ pub struct ScanOptions<'a> {
     /// About how many entries to visit.
     pub count: usize,
     /// MATCH and TYPE, each followed by its operand.
-    pub filter: Vec<&'a [u8]>,
+    pub match_and_type_args: Vec<&'a [u8]>,
 }
 
 impl<'a> ScanOptions<'a> {
@@ -190,23 +196,24 @@ impl<'a> ScanOptions<'a> {
     ///
     /// The error reply for the client.
     pub fn parse(args: &Args<'a>) -> Result<Self, &'static str> {
-        let cursor = cursor(args.get(1)).ok_or("ERR invalid cursor")?;
-        let (mut count, mut filter) = (10, Vec::new());
+        let cursor = parse_cursor(args.get(1)).ok_or("ERR invalid cursor")?;
+        let (mut count, mut match_and_type_args) = (10, Vec::new());
         let mut rest = args.iter().skip(2);
         while let (Some(option), value) = (rest.next(), rest.next()) {
-            let value = value.ok_or(SYNTAX)?;
+            let value = value.ok_or(SYNTAX_ERROR)?;
             if option.eq_ignore_ascii_case(b"count") {
                 let given = number::parse_i64(value)
                     .ok_or("ERR value is not an integer or out of range")?;
-                count = usize::try_from(given).ok().filter(|count| *count > 0).ok_or(SYNTAX)?;
+                count =
+                    usize::try_from(given).ok().filter(|count| *count > 0).ok_or(SYNTAX_ERROR)?;
             } else if option.eq_ignore_ascii_case(b"match") || option.eq_ignore_ascii_case(b"type")
             {
-                filter.extend([option, value]);
+                match_and_type_args.extend([option, value]);
             } else {
-                return Err(SYNTAX);
+                return Err(SYNTAX_ERROR);
             }
         }
-        Ok(Self { cursor, count, filter })
+        Ok(Self { cursor, count, match_and_type_args })
     }
 }
 
@@ -218,12 +225,14 @@ impl<'a> ScanOptions<'a> {
 pub fn check_flush_mode(args: &Args<'_>, index: usize) -> Result<(), &'static str> {
     let is_mode =
         |word: &[u8]| word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async");
-    (args.len() <= index + 1 && args.iter().skip(index).all(is_mode)).then_some(()).ok_or(SYNTAX)
+    (args.len() <= index + 1 && args.iter().skip(index).all(is_mode))
+        .then_some(())
+        .ok_or(SYNTAX_ERROR)
 }
 
 /// Parses a cursor as Redis does: an empty string is 0, and a negative number wraps around, which
 /// puts it past every key.
-pub(super) fn cursor(text: &[u8]) -> Option<u64> {
+pub(super) fn parse_cursor(text: &[u8]) -> Option<u64> {
     match text {
         b"" => Some(0),
         [b'-', digits @ ..] => number::parse_u64(digits).map(u64::wrapping_neg),

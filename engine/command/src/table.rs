@@ -22,7 +22,7 @@ use super::{
 };
 
 /// The rows of each data type are defined next to its handlers.
-const TABLES: &[&[Row]] = &[
+const COMMAND_TABLES: &[&[Row]] = &[
     BASIC,
     bits::ROWS,
     hashes::ROWS,
@@ -34,19 +34,20 @@ const TABLES: &[&[Row]] = &[
     INTERNAL_ROWS,
 ];
 
-const TOP_LEVEL_COUNT: usize = row::count(TABLES).0;
-const SUBCOMMAND_COUNT: usize = row::count(TABLES).1;
-pub(super) const CLIENT_COUNT: usize = TOP_LEVEL_COUNT - INTERNAL_ROWS.len();
+const TOP_LEVEL_COUNT: usize = row::count_rows_and_subcommands(COMMAND_TABLES).0;
+const SUBCOMMAND_COUNT: usize = row::count_rows_and_subcommands(COMMAND_TABLES).1;
+pub(super) const CLIENT_COMMAND_COUNT: usize = TOP_LEVEL_COUNT - INTERNAL_ROWS.len();
 pub(super) const ROW_COUNT: usize = TOP_LEVEL_COUNT + SUBCOMMAND_COUNT;
 
 /// Every row, at the index of its command's number: client commands, internal commands, and then
 /// subcommands.
-static ROWS: [Row; ROW_COUNT] = row::flatten(TABLES);
+static ROWS: [Row; ROW_COUNT] = row::flatten(COMMAND_TABLES);
 
 /// The commands that clients can call.
-pub(super) static CLIENT: [Command; CLIENT_COUNT] = row::numbered_commands(&ROWS, 0, &SUBCOMMANDS);
-pub(super) static INTERNAL: [Command; INTERNAL_ROWS.len()] =
-    row::numbered_commands(&ROWS, CLIENT_COUNT, &[]);
+pub(super) static CLIENT_COMMANDS: [Command; CLIENT_COMMAND_COUNT] =
+    row::numbered_commands(&ROWS, 0, &SUBCOMMANDS);
+pub(super) static INTERNAL_COMMANDS: [Command; INTERNAL_ROWS.len()] =
+    row::numbered_commands(&ROWS, CLIENT_COMMAND_COUNT, &[]);
 static SUBCOMMANDS: [Command; SUBCOMMAND_COUNT] =
     row::numbered_commands(&ROWS, TOP_LEVEL_COUNT, &[]);
 
@@ -62,12 +63,12 @@ impl Command {
     }
 
     /// The arguments that are passwords: each keyword, and how many of them follow it.
-    pub fn secrets(&self) -> &'static [(&'static str, usize)] {
+    pub fn password_arguments(&self) -> &'static [(&'static str, usize)] {
         self.row().secrets
     }
 
     /// The name of the whole-keyspace command that this internal command runs on one slot.
-    pub fn part_of(&self) -> Option<&'static str> {
+    pub fn whole_keyspace_command(&self) -> Option<&'static str> {
         Some(self.row().part_of).filter(|name| !name.is_empty())
     }
 
@@ -403,7 +404,10 @@ mod tests {
     use crate::spec::Flags;
 
     fn every_command() -> impl Iterator<Item = &'static Command> {
-        CLIENT.iter().chain(&INTERNAL).chain(CLIENT.iter().flat_map(Command::subcommands))
+        CLIENT_COMMANDS
+            .iter()
+            .chain(&INTERNAL_COMMANDS)
+            .chain(CLIENT_COMMANDS.iter().flat_map(Command::subcommands))
     }
 
     #[test]

@@ -10,7 +10,7 @@ use piccolo_resp::Reply;
 use piccolo_schema::time::UnixMillis;
 
 /// Microseconds by which the wall clock may go back without TIME following it.
-const STEP_BACK_MICROS_MAX: u64 = 1_000_000;
+const IGNORED_CLOCK_REWIND_MICROS_MAX: u64 = 1_000_000;
 /// How often the clock is read at most while waiting for the next microsecond.
 const CLOCK_READS_MAX: usize = 64;
 
@@ -19,7 +19,7 @@ const CLOCK_READS_MAX: usize = 64;
 pub struct TimeSource {
     /// Reads the wall clock. Without it, microseconds are counted from the time of the turn.
     pub clock: Option<fn() -> Duration>,
-    last: Cell<u64>,
+    last_reply_micros: Cell<u64>,
     /// The earliest millisecond in which the next value can lie.
     next_millis_min: Cell<UnixMillis>,
 }
@@ -27,23 +27,24 @@ pub struct TimeSource {
 impl TimeSource {
     /// Replies to TIME. `now` is the time that adjacent commands use for expiry and stream ids.
     pub fn write(&self, now: UnixMillis, reply: &mut Reply<'_>) {
-        reply.time_micros(self.next(now));
+        reply.time_micros(self.next_unix_micros(now));
     }
 
     /// The time that later commands should use to agree with TIME; zero if TIME was not called
     /// since the previous call of this method.
-    pub(crate) fn take_reached_time(&self) -> UnixMillis {
+    pub(crate) fn take_time_lower_bound(&self) -> UnixMillis {
         self.next_millis_min.take()
     }
 
-    fn next(&self, UnixMillis(now): UnixMillis) -> u64 {
-        let last = self.last.get();
+    fn next_unix_micros(&self, UnixMillis(now): UnixMillis) -> u64 {
+        let last = self.last_reply_micros.get();
         let real = self.clock.map_or(now * 1000, |clock| read_clock_after(clock, last));
-        let lowest_allowed = if last > real + STEP_BACK_MICROS_MAX { 0 } else { last + 1 };
+        let lowest_allowed =
+            if last > real + IGNORED_CLOCK_REWIND_MICROS_MAX { 0 } else { last + 1 };
         // Stay in the millisecond of `now` if possible: a script's XADD must not precede its TIME.
         let end = now * 1000 + 999;
         let time = if lowest_allowed <= end { real.min(end) } else { real }.max(lowest_allowed);
-        self.last.set(time);
+        self.last_reply_micros.set(time);
         self.next_millis_min.set(UnixMillis(real.max(time + 1) / 1000));
         time
     }
@@ -72,7 +73,7 @@ mod tests {
     fn a_burst_gets_distinct_microseconds_that_the_clock_has_reached() {
         let source = source_at(5_000_123);
         for expected in 5_000_123..5_003_000 {
-            assert_eq!(source.next(UnixMillis(5000)), expected);
+            assert_eq!(source.next_unix_micros(UnixMillis(5000)), expected);
             assert!(expected <= NANOS.get() / 1000);
         }
     }
@@ -80,15 +81,16 @@ mod tests {
     #[test]
     fn the_first_value_lies_in_the_millisecond_of_the_execution() {
         let source = source_at(5_002_345);
-        assert_eq!(source.next(UnixMillis(5000)), 5_000_999);
-        assert_eq!(source.take_reached_time(), UnixMillis(5002));
-        assert_eq!(source.next(UnixMillis(5002)), 5_002_345);
+        assert_eq!(source.next_unix_micros(UnixMillis(5000)), 5_000_999);
+        assert_eq!(source.take_time_lower_bound(), UnixMillis(5002));
+        assert_eq!(source.next_unix_micros(UnixMillis(5002)), 5_002_345);
     }
 
     #[test]
     fn only_a_large_step_back_is_followed() {
         let source = TimeSource::default();
-        let times = [9000, 9000, 8500, 7000, 7000].map(|now| source.next(UnixMillis(now)));
+        let times =
+            [9000, 9000, 8500, 7000, 7000].map(|now| source.next_unix_micros(UnixMillis(now)));
         assert_eq!(times, [9_000_000, 9_000_001, 9_000_002, 7_000_000, 7_000_001]);
     }
 }

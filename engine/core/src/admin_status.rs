@@ -37,12 +37,12 @@ impl Default for RouteTable {
 
 impl RouteTable {
     /// Records a route and returns the previous leader. Shards report their own slots, in order.
-    pub fn learn(&mut self, route: &Route) -> NodeId {
+    pub fn replace_leader(&mut self, route: &Route) -> NodeId {
         self.leader_ranges.take();
         std::mem::replace(&mut self.leaders[route.slot.index()], route.leader)
     }
 
-    fn ranges(&self, names: &BTreeMap<NodeId, String>) -> Vec<SlotRangeStatus> {
+    fn named_leader_ranges(&self, names: &BTreeMap<NodeId, String>) -> Vec<SlotRangeStatus> {
         let range = |&(first, last): &(u16, u16)| {
             let leader = self.leaders[usize::from(first)];
             let name = || names.get(&leader).cloned().unwrap_or_else(|| leader.to_string());
@@ -61,7 +61,7 @@ impl RouteTable {
     }
 }
 
-fn state(node: &Node, member: &Member) -> MemberState {
+fn displayed_member_state(node: &Node, member: &Member) -> MemberState {
     match member.state {
         _ if node.is_replaying(member) => MemberState::Joining,
         _ if node.is_overdue(member) => MemberState::Dead,
@@ -166,7 +166,7 @@ fn node_health(
 }
 
 /// The health of each live member that has reported, and of each member that replays its WAL.
-fn nodes(node: &Node) -> Vec<NodeHealth> {
+fn collect_node_health(node: &Node) -> Vec<NodeHealth> {
     let reports: BTreeMap<NodeId, &Report> = node.reports().collect();
     let replay = Report { loading: true, ..Report::default() };
     let free_bytes = |database: Database| {
@@ -249,11 +249,11 @@ pub fn status(
             })
             .collect(),
         ring_digest: format!("{:016x}", placement.digest()),
-        slots: routes.ranges(&leaders),
+        slots: routes.named_leader_ranges(&leaders),
         shards: (0..).zip(shared).map(|(shard, shared)| shard_status(shard, shared)).collect(),
         copies: placement.replicas() as u32,
         moves_paused: node.is_rebalancing_paused(),
-        nodes: nodes(node),
+        nodes: collect_node_health(node),
         unreachable: unreachable.map(|member| member.name.clone()).collect(),
         links_down: links_down(node),
         counts: *counts,
@@ -265,7 +265,7 @@ fn member_status(node: &Node, member: &Member) -> MemberStatus {
     MemberStatus {
         name: member.name.clone(),
         id: format!("{:032x}", member.id.0),
-        state: state(node, member),
+        state: displayed_member_state(node, member),
         lapsed: node.has_grace_expired_without_data(member),
         peer: member.peer.to_string(),
         client: address_if_known(member, member.client),

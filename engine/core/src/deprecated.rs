@@ -11,8 +11,8 @@ use piccolo_wal::{DiskSettings, DiskStatus};
 use crate::lease::{PeerLease, PeerLeases};
 use crate::node::{MigrationTotals, Node, PendingMigrations, Progress};
 use crate::shard::{
-    CallResult, ConnectionId, ListenerSettings, MeshBatch, MigrationBudget, Path, Probe,
-    ProcessStats, Proto, Shard, ShardConfig, SharedCounters, Siblings, TargetPlacement,
+    CallResult, ChangeListener, ConnectionId, ListenerSettings, MeshBatch, MigrationBudget, Path,
+    Probe, ProcessStats, Proto, Shard, ShardConfig, SharedCounters, Siblings, TargetPlacement,
 };
 
 impl CallResult {
@@ -54,6 +54,12 @@ impl Path {
 }
 
 impl Node {
+    #[deprecated = "renamed to `leave_without_draining`"]
+    #[doc(hidden)]
+    pub fn abandon(&mut self, now: Moment) {
+        self.leave_without_draining(now);
+    }
+
     #[deprecated = "renamed to `leases`"]
     #[doc(hidden)]
     pub fn bonds(&self) -> &PeerLeases {
@@ -131,6 +137,18 @@ impl MigrationBudget {
 }
 
 impl Shard {
+    #[deprecated = "renamed to `record_turn_duration`"]
+    #[doc(hidden)]
+    pub fn turn_took(&mut self, took: Duration) {
+        self.record_turn_duration(took);
+    }
+
+    #[deprecated = "renamed to `set_change_listener`"]
+    #[doc(hidden)]
+    pub fn listen(&mut self, listener: Box<dyn ChangeListener>) {
+        self.set_change_listener(listener);
+    }
+
     #[deprecated = "renamed to `set_listener_settings`"]
     #[doc(hidden)]
     pub fn set_doors(&mut self, listener_settings: ListenerSettings) {

@@ -36,36 +36,36 @@ pub const LEASE: Duration = Duration::from_millis(900);
 #[derive(Debug)]
 pub struct PeerLease {
     /// This node's grant to the peer.
-    granted: AtomicLease,
+    granted_to_peer: AtomicLease,
     /// The peer's grant to this node.
-    held: AtomicLease,
+    held_from_peer: AtomicLease,
 }
 
 impl PeerLease {
     fn new() -> Self {
-        Self { granted: AtomicLease::new(), held: AtomicLease::new() }
+        Self { granted_to_peer: AtomicLease::new(), held_from_peer: AtomicLease::new() }
     }
 
     /// Renews the grant to the peer from `now` on, and returns its epoch.
     fn renew_grant(&self, now: Moment) -> u64 {
         // Round up: the grant must last as long as the peer may rely on it.
-        self.granted.renew((now + LEASE_GRANT).0.div_ceil(1000))
+        self.granted_to_peer.renew((now + LEASE_GRANT).0.div_ceil(1000))
     }
 
     /// Records the peer's grant from its reply to the heartbeat sent at `sent`. Returns the
     /// previous epoch.
     fn record_grant(&self, epoch: u64, sent: Moment) -> u64 {
-        self.held.record(epoch, (sent + LEASE).0 / 1000)
+        self.held_from_peer.record(epoch, (sent + LEASE).0 / 1000)
     }
 
     /// Whether this node holds an unexpired grant from the peer.
     pub fn is_held(&self, now: Moment) -> bool {
-        self.held.get().1 > now.0 / 1000
+        self.held_from_peer.get().1 > now.0 / 1000
     }
 
     /// Until when this node may rely on what the peer acknowledged under `epoch`.
     pub fn valid_until(&self, epoch: u64) -> Moment {
-        match self.held.get() {
+        match self.held_from_peer.get() {
             (current, until) if current == epoch && epoch > 0 => Moment(until * 1000),
             _ => Moment(0),
         }
@@ -117,18 +117,20 @@ pub struct PeerLeasesAt<'a> {
 /// A peer that never had a grant from this node relies on nothing, under any epoch.
 impl LeaseGrants for PeerLeasesAt<'_> {
     fn epoch(&self, node: NodeId) -> u64 {
-        self.leases.get(node).map_or(0, |lease| lease.granted.get().0)
+        self.leases.get(node).map_or(0, |lease| lease.granted_to_peer.get().0)
     }
 
     fn has_lapsed(&self, node: NodeId, epoch: u64) -> bool {
         self.leases.get(node).is_none_or(|lease| {
-            let (current, until) = lease.granted.get();
+            let (current, until) = lease.granted_to_peer.get();
             current > epoch || until <= self.now.0 / 1000
         })
     }
 
     fn withdraw(&self, node: NodeId, epoch: u64) -> bool {
-        self.leases.get(node).is_none_or(|lease| lease.granted.withdraw(epoch, self.now.0 / 1000))
+        self.leases
+            .get(node)
+            .is_none_or(|lease| lease.granted_to_peer.withdraw(epoch, self.now.0 / 1000))
     }
 }
 

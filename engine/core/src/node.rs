@@ -107,10 +107,10 @@ pub struct Node {
     config: NodeConfig,
     gossip: Gossip,
     actions: VecDeque<NodeAction>,
-    instances: Instances,
+    member_instances: Instances,
     heartbeats: Heartbeats,
-    majority: Majority,
-    warnings: Warnings,
+    majority_tracker: Majority,
+    warning_state: Warnings,
     /// When this node entered its cluster.
     entered_cluster_at: Option<Moment>,
     /// This node has bootstrapped a cluster of three or more, and does not know three members yet.
@@ -118,21 +118,21 @@ pub struct Node {
     /// This node has been ready at least once since it started.
     was_ready: bool,
     /// Since when no member has been serving, though this node is in a cluster.
-    none_serving_since: Option<Moment>,
+    no_serving_member_since: Option<Moment>,
     members: Arc<Members>,
     target: Arc<TargetPlacement>,
     ring: RingTracker,
     last_tick: Moment,
     needs_view_refresh: bool,
     leave: DepartureState,
-    observed: Observed,
+    shard_totals: Observed,
     reports: Reports,
     roster_state: RosterState,
     disk_health: DiskHealth,
     links: Links,
-    replays: WalReplayAnnouncements,
-    failovers: Failovers,
-    replication_log: LoggedReplicationState,
+    wal_replay_announcements: WalReplayAnnouncements,
+    failovers_to_log: Failovers,
+    logged_replication_state: LoggedReplicationState,
     /// Since when the leader of some slot that this node follows has been unreachable.
     leaderless_since: Option<Moment>,
 }
@@ -145,28 +145,28 @@ impl Node {
             config,
             gossip,
             actions: VecDeque::new(),
-            instances: Instances::default(),
+            member_instances: Instances::default(),
             heartbeats,
-            majority: Majority::default(),
-            warnings: Warnings::new(now),
+            majority_tracker: Majority::default(),
+            warning_state: Warnings::new(now),
             entered_cluster_at: None,
             awaits_bootstrap_nodes: false,
             was_ready: false,
-            none_serving_since: None,
+            no_serving_member_since: None,
             members: Arc::default(),
             target: Arc::default(),
             ring: RingTracker::new(now),
             last_tick: now,
             needs_view_refresh: true,
             leave: DepartureState::default(),
-            observed: Observed::default(),
+            shard_totals: Observed::default(),
             reports: Reports::default(),
             roster_state: RosterState::default(),
             disk_health: DiskHealth::default(),
             links: Links::default(),
-            replays: WalReplayAnnouncements::default(),
-            failovers: Failovers::default(),
-            replication_log: LoggedReplicationState::default(),
+            wal_replay_announcements: WalReplayAnnouncements::default(),
+            failovers_to_log: Failovers::default(),
+            logged_replication_state: LoggedReplicationState::default(),
             leaderless_since: None,
         }
     }
@@ -177,7 +177,7 @@ impl Node {
             self.roster_state = RosterState::resume(roster.clone());
             self.gossip.resume(roster.clone(), has_entries, now);
             for listed in &roster.members {
-                self.instances.observe(&listed.name, listed.id, false);
+                self.member_instances.observe(&listed.name, listed.id, false);
             }
         }
     }
@@ -268,7 +268,7 @@ impl Node {
     /// Why the member was not removed. Nothing has changed.
     pub fn remove(&mut self, now: Moment, name: &str) -> Result<(), RemoveError> {
         self.gossip.remove(now, name)?;
-        self.majority.skip_hold_down();
+        self.majority_tracker.skip_hold_down();
         self.needs_view_refresh = true;
         self.drain_gossip_actions(now);
         Ok(())
@@ -276,7 +276,7 @@ impl Node {
 
     /// Updates the node with the shards' current counts.
     pub fn observe(&mut self, now: Moment, observed: Observed) {
-        self.observed = observed;
+        self.shard_totals = observed;
         self.leaderless_since =
             (observed.leaderless > 0).then(|| self.leaderless_since.unwrap_or(now));
         self.roster_state.is_resuming &= observed.unrouted > 0;
@@ -284,7 +284,7 @@ impl Node {
         let inside = self.gossip.cluster().is_some() && !self.leave.is_requested;
         if inside && self.gossip.me().said == State::Joining {
             let knows_all = observed.unrouted == 0;
-            if knows_all || self.is_slot_creator_lost(now) {
+            if knows_all || self.is_bootstrap_node_lost(now) {
                 self.gossip.ready(now);
                 self.drain_gossip_actions(now);
             }
@@ -295,16 +295,16 @@ impl Node {
     /// Whether no member has served for a whole grace period, though a majority is present. Then
     /// the cluster's creator died before it migrated any slot, and the others must start without
     /// it.
-    fn is_slot_creator_lost(&mut self, now: Moment) -> bool {
+    fn is_bootstrap_node_lost(&mut self, now: Moment) -> bool {
         let serves = |m: &Member| m.state.is_live() && m.said != State::Joining;
         if self.gossip.members().any(serves)
             || !self.members.majority
             || self.members.roll.calls != PollMode::Never
         {
-            self.none_serving_since = None;
+            self.no_serving_member_since = None;
             return false;
         }
-        let since = *self.none_serving_since.get_or_insert(now);
+        let since = *self.no_serving_member_since.get_or_insert(now);
         now.since(since) >= self.config.down_grace
     }
 
@@ -314,7 +314,7 @@ impl Node {
         if now >= self.gossip.deadline() {
             self.gossip.advance(now);
         }
-        for Heartbeat { to, address, request } in self.heartbeats.due(now) {
+        for Heartbeat { to, address, request } in self.heartbeats.take_due_heartbeats(now) {
             let question = Some(self.heartbeat_request(request));
             self.gossip.send_heartbeat(address, to, HeartbeatMessage { question, answer: None });
         }
@@ -325,7 +325,7 @@ impl Node {
         self.drain_gossip_actions(now);
         if !self.leave.is_finished {
             self.actions.extend(
-                self.warnings.take_no_cluster_warning(now, &self.gossip).map(NodeAction::Warn),
+                self.warning_state.take_no_cluster_warning(now, &self.gossip).map(NodeAction::Warn),
             );
         }
         self.depart_if_done(now);
@@ -388,7 +388,9 @@ impl Node {
             Event::CreateRefused { by } => {
                 self.actions.push_back(NodeAction::Stop(Stop::CreateRefused { by }));
             }
-            Event::Full { by, members_max } => self.warnings.record_cluster_full(by, members_max),
+            Event::Full { by, members_max } => {
+                self.warning_state.record_cluster_full(by, members_max);
+            }
             Event::Disputed { cluster, by } => {
                 let member = self.gossip.members().find(|member| member.peer == by);
                 let name = member.map(|member| member.name.clone());
@@ -398,7 +400,7 @@ impl Node {
             }
             Event::ForeignSeed { cluster, by } => {
                 let keeps = self.config.keeps;
-                self.warnings.record_foreign_seed(now, by);
+                self.warning_state.record_foreign_seed(now, by);
                 self.warn_of_cluster_conflict(now, || {
                     advice::foreign_seed_warning(cluster, by, keeps)
                 });
@@ -420,7 +422,7 @@ impl Node {
     }
 
     fn on_member_changed(&mut self, member: &Member, was: Option<State>) {
-        self.instances.observe(&member.name, member.id, member.state.is_live());
+        self.member_instances.observe(&member.name, member.id, member.state.is_live());
         if was != Some(member.state) {
             let how = match member.state {
                 _ if member.has_stopped() => "is stopped".to_owned(),
@@ -436,7 +438,7 @@ impl Node {
     }
 
     fn warn_of_cluster_conflict(&mut self, now: Moment, what: impl FnOnce() -> String) {
-        if self.warnings.should_warn_of_cluster_conflict(now) {
+        if self.warning_state.should_warn_of_cluster_conflict(now) {
             self.actions.push_back(NodeAction::Warn(what()));
         }
     }

@@ -52,7 +52,7 @@ pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};
 pub use piccolo_command::script::timer::ScriptTime;
 pub use probe::{Probe, SlotProbe};
 pub use slots::change_feed::{ChangeListener, Delta, SlotChange};
-pub(crate) use slots::eviction::FULL_UNTIL_PERCENT;
+pub(crate) use slots::eviction::STAYS_FULL_ABOVE_PERCENT;
 pub use slots::fast_path::{NoSiblings, Sibling, Siblings};
 pub use transport::ConnectionId;
 
@@ -72,12 +72,12 @@ use clients::Clients;
 use clients::batch::Batch;
 use context::Context;
 use env::ShardEnv;
-use inbound::{Inbound, InboundBuffers};
+use inbound::{InboundBuffers, InboundHandler};
 use maintenance::Maintenance;
 use server_commands::ServerCommands;
 use slots::Slots;
 use slots::wal::WalState;
-use transport::RemoteKind;
+use transport::ClientOrPeer;
 
 /// A sample of the statistics of the process, for INFO and defragmentation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -102,7 +102,7 @@ pub struct Shard {
     /// Peers, mesh and context, which are borrowed together.
     env: ShardEnv,
     /// Reusable buffers for client commands and for messages from other nodes.
-    batch: Batch,
+    command_batch: Batch,
     inbound_buffers: InboundBuffers,
     /// When the last periodic tick ran.
     last_tick: Moment,
@@ -119,7 +119,7 @@ impl Shard {
             maintenance: Maintenance::new(now.moment),
             slots: Slots::new(&context),
             env: ShardEnv::new(context),
-            batch: Batch::default(),
+            command_batch: Batch::default(),
             inbound_buffers: InboundBuffers::default(),
             last_tick: now.moment,
         }
@@ -137,7 +137,7 @@ impl Shard {
 
     /// Sets the time limit of scripts and their clock. The default is [`ScriptTime::default`].
     pub fn set_script_time(&mut self, time: ScriptTime) {
-        self.slots.scripts.timer.time = time;
+        self.slots.scripts.timer.time_limit = time;
     }
 
     /// Gives TIME a clock that returns the time since 1970. Without one, TIME counts microseconds
@@ -154,12 +154,12 @@ impl Shard {
 
     /// Overrides the oldest and newest protocol version of this build, to test future versions.
     pub fn set_protocol(&mut self, protocol: (u16, u16)) {
-        self.env.peers.handshake.protocol = protocol;
+        self.env.peers.handshake.protocol_version_range = protocol;
     }
 
     /// Registers `listener` for every later change to this shard's slots.
-    pub fn listen(&mut self, listener: Box<dyn ChangeListener>) {
-        self.slots.feed.listen(listener);
+    pub fn set_change_listener(&mut self, listener: Box<dyn ChangeListener>) {
+        self.slots.feed.add_listener(listener);
     }
 
     /// Sets the current time. Call it before passing in the input that arrived at that time.
@@ -170,8 +170,8 @@ impl Shard {
 
     /// Publishes the statistics of the process.
     pub fn set_process_stats(&mut self, stats: ProcessStats) {
-        let process = &self.env.context.published().info().process;
-        process.id.set(stats.id);
+        let process = &self.env.context.own_shared_counters().info().process;
+        process.pid.set(stats.id);
         process.resident_bytes.set(stats.resident_bytes);
         process.user_micros.set(stats.user_micros);
         process.system_micros.set(stats.system_micros);
@@ -209,7 +209,7 @@ impl Shard {
                 maintenance.on_target_changed(slots, env);
             }
             Control::PauseMoves(paused) => maintenance.migrations.queue.is_paused = paused,
-            Control::EndClients => clients.drain_all(slots, env),
+            Control::EndClients => clients.close_all_gracefully(slots, env),
         }
         self.dispatch_events();
     }
@@ -268,7 +268,7 @@ impl Shard {
     #[inline]
     pub fn take_block(&mut self, all: bool) -> Option<Block> {
         if all {
-            self.slots.flush_wal();
+            self.slots.seal_wal_for_shutdown();
         }
         self.slots.feed.disk.as_mut()?.wal.take_block()
     }
@@ -308,22 +308,22 @@ impl Shard {
     /// How many more bytes the shard accepts from a connection right now.
     pub fn read_capacity(&mut self, connection_id: ConnectionId) -> usize {
         match connection_id.remote_kind() {
-            RemoteKind::Client => {
+            ClientOrPeer::Client => {
                 let Clients { backpressure, connections, .. } = &mut self.clients;
                 backpressure.read_limit(connections, &self.env.context, connection_id)
             }
-            RemoteKind::Peer => self.env.peers.read_limit(connection_id),
+            ClientOrPeer::Peer => self.env.peers.read_limit(connection_id),
         }
     }
 
     /// Passes in bytes that were read from a connection.
     pub fn received(&mut self, connection_id: ConnectionId, bytes: &[u8]) {
         match connection_id.remote_kind() {
-            RemoteKind::Client => {
+            ClientOrPeer::Client => {
                 self.clients.on_received(&mut self.env.context, connection_id, bytes);
             }
-            RemoteKind::Peer => {
-                self.with_inbound(|inbound| inbound.read_link(connection_id, bytes));
+            ClientOrPeer::Peer => {
+                self.with_peer_message_handler(|inbound| inbound.read_link(connection_id, bytes));
             }
         }
     }
@@ -332,8 +332,8 @@ impl Shard {
     /// shard first answers the commands that it has received.
     pub fn received_eof(&mut self, connection_id: ConnectionId) -> bool {
         match connection_id.remote_kind() {
-            RemoteKind::Client => self.clients.on_eof(connection_id),
-            RemoteKind::Peer => self.env.peers.on_eof(connection_id),
+            ClientOrPeer::Client => self.clients.on_eof(connection_id),
+            ClientOrPeer::Peer => self.env.peers.on_eof(connection_id),
         }
         self.clients.connections.get(connection_id).is_none()
     }
@@ -341,8 +341,8 @@ impl Shard {
     /// Reports that a connection is closed, by either side.
     pub fn closed(&mut self, connection_id: ConnectionId) {
         match connection_id.remote_kind() {
-            RemoteKind::Client => self.clients.on_closed(&mut self.env, connection_id),
-            RemoteKind::Peer => self.env.peers.on_closed(connection_id),
+            ClientOrPeer::Client => self.clients.on_closed(&mut self.env, connection_id),
+            ClientOrPeer::Peer => self.env.peers.on_closed(connection_id),
         }
         self.dispatch_events();
     }
@@ -351,18 +351,21 @@ impl Shard {
     /// links come first, so that other nodes can work while clients are written to.
     #[inline]
     pub fn next_with_output(&mut self) -> Option<ConnectionId> {
-        self.env.peers.next_dirty().or_else(|| self.clients.next_dirty(self.env.context.now.moment))
+        self.env
+            .peers
+            .pop_link_with_output()
+            .or_else(|| self.clients.next_with_output(self.env.context.now.moment))
     }
 
     /// The next bytes to send on a connection. More may follow once these are sent.
     pub fn output(&self, connection_id: ConnectionId) -> &[u8] {
         match connection_id.remote_kind() {
-            RemoteKind::Client => self
+            ClientOrPeer::Client => self
                 .clients
                 .connections
                 .get(connection_id)
-                .map_or(&[], |client| client.outbox.unsent()),
-            RemoteKind::Peer => self.env.peers.output(connection_id),
+                .map_or(&[], |client| client.outbox.next_unsent_slice()),
+            ClientOrPeer::Peer => self.env.peers.output(connection_id),
         }
     }
 
@@ -370,14 +373,18 @@ impl Shard {
     /// connection now, because its last reply is out.
     pub fn sent(&mut self, connection_id: ConnectionId, bytes: usize) -> bool {
         match connection_id.remote_kind() {
-            RemoteKind::Client => self.clients.on_sent(&mut self.env.context, connection_id, bytes),
-            RemoteKind::Peer => self.env.peers.on_sent(&mut self.env.context, connection_id, bytes),
+            ClientOrPeer::Client => {
+                self.clients.on_sent(&mut self.env.context, connection_id, bytes)
+            }
+            ClientOrPeer::Peer => {
+                self.env.peers.on_sent(&mut self.env.context, connection_id, bytes)
+            }
         }
     }
 
     /// Handles a batch from a sibling shard.
     pub fn receive_batch(&mut self, from: u16, batch: MeshBatch) {
-        self.with_inbound(|inbound| inbound.receive_batch(from, batch));
+        self.with_peer_message_handler(|inbound| inbound.receive_batch(from, batch));
     }
 
     /// Returns the pending batch for a sibling shard, if any.
@@ -392,7 +399,7 @@ impl Shard {
     }
 
     #[inline(never)]
-    fn with_inbound(&mut self, handle: impl FnOnce(&mut Inbound<'_>)) {
+    fn with_peer_message_handler(&mut self, handle: impl FnOnce(&mut InboundHandler<'_>)) {
         let Self {
             server_commands,
             clients,
@@ -402,7 +409,7 @@ impl Shard {
             inbound_buffers: buffers,
             ..
         } = self;
-        handle(&mut Inbound { server_commands, clients, maintenance, slots, env, buffers });
+        handle(&mut InboundHandler { server_commands, clients, maintenance, slots, env, buffers });
         self.dispatch_events();
     }
 }

@@ -16,14 +16,14 @@ const COMPRESSION_MAGICS: [(&[u8], &str); 6] = [
 
 /// Redis and Valkey diverged after RDB version 11, and give later type codes different meanings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Format {
+pub(super) enum RdbDialect {
     /// Redis 8.8 writes version 14.
     Redis(u16),
     /// Version 80, which Valkey 9 writes.
     Valkey,
 }
 
-impl Format {
+impl RdbDialect {
     /// Detects the format from the first [`HEADER_BYTES`] of a file, or all of a shorter file.
     pub(super) fn of(header: &[u8]) -> Result<Self, RdbError> {
         let version = |name: &[u8]| str::from_utf8(header.strip_prefix(name)?).ok()?.parse().ok();
@@ -42,7 +42,7 @@ impl Format {
 }
 
 /// Whether the bytes start like an AOF (a command or a timestamp) or an AOF manifest.
-pub(super) fn is_append_only(bytes: &[u8]) -> bool {
+pub(super) fn starts_like_aof(bytes: &[u8]) -> bool {
     matches!(bytes, [b'*', b'1'..=b'9', ..])
         || bytes.starts_with(b"#TS:")
         || bytes.starts_with(b"file ")
@@ -53,7 +53,7 @@ fn identify_other_format(header: &[u8]) -> RdbError {
         RdbError::Empty
     } else if b"REDIS".starts_with(header) || b"VALKEY".starts_with(header) {
         RdbError::Truncated(header.len() as u64)
-    } else if is_append_only(header) {
+    } else if starts_like_aof(header) {
         RdbError::AppendOnly
     } else {
         let compressor = COMPRESSION_MAGICS.iter().find(|(start, _)| header.starts_with(start));

@@ -25,7 +25,7 @@ impl<R: BufRead> Input<R> {
         self.checksum
     }
 
-    pub(super) fn damage_error(&self, what: &'static str) -> RdbError {
+    pub(super) fn corruption_error(&self, what: &'static str) -> RdbError {
         RdbError::Damaged { at: self.position, what }
     }
 
@@ -38,7 +38,7 @@ impl<R: BufRead> Input<R> {
         }
     }
 
-    pub(super) fn array<const BYTES: usize>(&mut self) -> Result<[u8; BYTES], RdbError> {
+    pub(super) fn read_array<const BYTES: usize>(&mut self) -> Result<[u8; BYTES], RdbError> {
         let (mut array, mut filled) = ([0; BYTES], 0);
         self.consume_chunks(BYTES as u64, |chunk| {
             array[filled..][..chunk.len()].copy_from_slice(chunk);
@@ -47,8 +47,8 @@ impl<R: BufRead> Input<R> {
         Ok(array)
     }
 
-    pub(super) fn byte(&mut self) -> Result<u8, RdbError> {
-        self.array().map(|[byte]| byte)
+    pub(super) fn read_byte(&mut self) -> Result<u8, RdbError> {
+        self.read_array().map(|[byte]| byte)
     }
 
     pub(super) fn skip(&mut self, count: u64) -> Result<(), RdbError> {
@@ -56,47 +56,49 @@ impl<R: BufRead> Input<R> {
     }
 
     /// Reads a number in RDB's length encoding, of 1, 2, 5 or 9 bytes.
-    pub(super) fn number(&mut self) -> Result<u64, RdbError> {
-        let first = self.byte()?;
-        self.read_number_after(first)
+    pub(super) fn read_length_encoded(&mut self) -> Result<u64, RdbError> {
+        let first = self.read_byte()?;
+        self.read_length_with_first_byte(first)
     }
 
     /// Reads a string in any encoding. Skips it and returns `None` if it exceeds `bytes_max`.
-    pub(super) fn string(&mut self, bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
-        let integer = match self.byte()? {
-            0xc0 => i8::from_le_bytes(self.array()?).into(),
-            0xc1 => i16::from_le_bytes(self.array()?).into(),
-            0xc2 => i32::from_le_bytes(self.array()?),
-            0xc3 => return self.compressed(bytes_max),
+    pub(super) fn read_string(&mut self, bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
+        let integer = match self.read_byte()? {
+            0xc0 => i8::from_le_bytes(self.read_array()?).into(),
+            0xc1 => i16::from_le_bytes(self.read_array()?).into(),
+            0xc2 => i32::from_le_bytes(self.read_array()?),
+            0xc3 => return self.read_lzf_string(bytes_max),
             first => {
-                let count = self.read_number_after(first)?;
+                let count = self.read_length_with_first_byte(first)?;
                 return self.read_or_skip(count <= bytes_max as u64, count);
             }
         };
         Ok(Some(integer.to_string().into_bytes()).filter(|text| text.len() <= bytes_max))
     }
 
-    fn compressed(&mut self, bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
-        let (compressed, uncompressed) = (self.number()?, self.number()?);
+    fn read_lzf_string(&mut self, bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
+        let (compressed, uncompressed) = (self.read_length_encoded()?, self.read_length_encoded()?);
         // At worst, LZF adds one control byte for each literal byte.
         if compressed / 2 > uncompressed {
-            return Err(self.damage_error("a compressed string is too long"));
+            return Err(self.corruption_error("a compressed string is too long"));
         }
         let Some(compressed) = self.read_or_skip(uncompressed <= bytes_max as u64, compressed)?
         else {
             return Ok(None);
         };
         let uncompressed = lzf::decompress(&compressed, uncompressed as usize);
-        uncompressed.map(Some).ok_or_else(|| self.damage_error("a string cannot be decompressed"))
+        uncompressed
+            .map(Some)
+            .ok_or_else(|| self.corruption_error("a string cannot be decompressed"))
     }
 
-    fn read_number_after(&mut self, first: u8) -> Result<u64, RdbError> {
+    fn read_length_with_first_byte(&mut self, first: u8) -> Result<u64, RdbError> {
         Ok(match first {
             0..0x40 => first.into(),
-            0x40..0x80 => u16::from_be_bytes([first & 0x3f, self.byte()?]).into(),
-            0x80 => u32::from_be_bytes(self.array()?).into(),
-            0x81 => u64::from_be_bytes(self.array()?),
-            _ => return Err(self.damage_error("expected a length")),
+            0x40..0x80 => u16::from_be_bytes([first & 0x3f, self.read_byte()?]).into(),
+            0x80 => u32::from_be_bytes(self.read_array()?).into(),
+            0x81 => u64::from_be_bytes(self.read_array()?),
+            _ => return Err(self.corruption_error("expected a length")),
         })
     }
 

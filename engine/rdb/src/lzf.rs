@@ -1,11 +1,12 @@
 //! LZF decompression. Redis compresses strings of more than 20 bytes with LZF.
 
 /// The maximum expansion ratio: a back-reference of three bytes yields up to 264.
-const EXPANSION_MAX: usize = 88;
+const EXPANSION_RATIO_MAX: usize = 88;
 
 /// Decompresses the input; `None` if it is corrupt or the result is not exactly `bytes` long.
 pub(super) fn decompress(mut compressed: &[u8], bytes: usize) -> Option<Vec<u8>> {
-    let mut output = Vec::with_capacity(bytes.min(compressed.len().saturating_mul(EXPANSION_MAX)));
+    let mut output =
+        Vec::with_capacity(bytes.min(compressed.len().saturating_mul(EXPANSION_RATIO_MAX)));
     while output.len() < bytes {
         let mut next = || compressed.split_off_first().map(|byte| usize::from(*byte));
         let control = next()?;

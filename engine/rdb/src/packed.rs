@@ -5,7 +5,7 @@ const END_MARKER: u8 = 0xff;
 const LONG_LENGTH_MARKER: u8 = 0xfe;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Packing {
+pub(super) enum CompactEncoding {
     /// Hashes before Redis 2.6.
     Zipmap,
     /// Before Redis 7.0.
@@ -20,50 +20,53 @@ pub(super) struct Corrupt;
 
 /// Yields the strings one by one, since all at once could take many times the packed size.
 #[derive(Debug)]
-pub(super) struct Packed {
-    packing: Packing,
+pub(super) struct PackedCollectionReader {
+    packing: CompactEncoding,
     bytes: Vec<u8>,
-    at: usize,
+    read_offset: usize,
     strings_read: usize,
     /// The number of strings according to the header; `None` if it is too large for the header.
-    count: Option<usize>,
+    declared_string_count: Option<usize>,
 }
 
-impl Packed {
-    pub(super) fn open(packing: Packing, bytes: Vec<u8>) -> Result<Self, Corrupt> {
-        let mut packed = Self { packing, bytes, at: 0, strings_read: 0, count: None };
-        packed.count = packed.read_header()?;
+impl PackedCollectionReader {
+    pub(super) fn open(packing: CompactEncoding, bytes: Vec<u8>) -> Result<Self, Corrupt> {
+        let mut packed =
+            Self { packing, bytes, read_offset: 0, strings_read: 0, declared_string_count: None };
+        packed.declared_string_count = packed.read_header()?;
         Ok(packed)
     }
 
     /// The next string, with an integer as decimal text; `None` at the end.
-    pub(super) fn string(&mut self) -> Result<Option<Vec<u8>>, Corrupt> {
-        let end: &[u8] = if self.packing == Packing::Intset { &[] } else { &[END_MARKER] };
-        if self.bytes[self.at..] == *end {
-            return ensure(self.count.is_none_or(|count| count == self.strings_read))
-                .map(|()| None);
+    pub(super) fn read_next_string(&mut self) -> Result<Option<Vec<u8>>, Corrupt> {
+        let end: &[u8] = if self.packing == CompactEncoding::Intset { &[] } else { &[END_MARKER] };
+        if self.bytes[self.read_offset..] == *end {
+            return ensure(
+                self.declared_string_count.is_none_or(|count| count == self.strings_read),
+            )
+            .map(|()| None);
         }
         self.strings_read += 1;
         Ok(Some(match self.packing {
-            Packing::Zipmap => self.read_zipmap_string()?,
-            Packing::Ziplist => self.read_ziplist_string()?,
-            Packing::Listpack => self.read_listpack_string()?,
-            Packing::Intset => self.read_integer_as_text(self.bytes[0].into())?,
+            CompactEncoding::Zipmap => self.read_zipmap_string()?,
+            CompactEncoding::Ziplist => self.read_ziplist_string()?,
+            CompactEncoding::Listpack => self.read_listpack_string()?,
+            CompactEncoding::Intset => self.read_integer_as_text(self.bytes[0].into())?,
         }))
     }
 
     fn read_header(&mut self) -> Result<Option<usize>, Corrupt> {
         match self.packing {
-            Packing::Zipmap => {
-                self.byte().map(|pairs| (pairs < LONG_LENGTH_MARKER).then_some(2 * pairs as usize))
-            }
-            Packing::Intset => {
+            CompactEncoding::Zipmap => self
+                .read_byte()
+                .map(|pairs| (pairs < LONG_LENGTH_MARKER).then_some(2 * pairs as usize)),
+            CompactEncoding::Intset => {
                 ensure(matches!(self.read_unsigned(4)?, 2 | 4 | 8))?;
                 self.read_unsigned(4).map(Some)
             }
-            Packing::Ziplist | Packing::Listpack => {
+            CompactEncoding::Ziplist | CompactEncoding::Listpack => {
                 ensure(self.read_unsigned(4)? == self.bytes.len())?;
-                if self.packing == Packing::Ziplist {
+                if self.packing == CompactEncoding::Ziplist {
                     let last_entry_at = self.read_unsigned(4)?;
                     ensure(last_entry_at < self.bytes.len())?;
                 }
@@ -80,8 +83,8 @@ impl Packed {
 
     fn read_ziplist_string(&mut self) -> Result<Vec<u8>, Corrupt> {
         let previous_entry_length = self.read_zip_length()?;
-        ensure(previous_entry_length < self.at)?;
-        let code = self.byte()?;
+        ensure(previous_entry_length < self.read_offset)?;
+        let code = self.read_byte()?;
         let length = match code {
             0..0x40 => code.into(),
             0x40..0x80 => usize::from(code & 0x3f) << 8 | self.read_unsigned(1)?,
@@ -98,7 +101,7 @@ impl Packed {
     }
 
     fn read_zip_length(&mut self) -> Result<usize, Corrupt> {
-        match self.byte()? {
+        match self.read_byte()? {
             END_MARKER => Err(Corrupt),
             LONG_LENGTH_MARKER => self.read_unsigned(4),
             short => Ok(short.into()),
@@ -107,23 +110,23 @@ impl Packed {
 
     /// Each listpack entry is followed by its length (`backlen`), at seven bits per byte.
     fn read_listpack_string(&mut self) -> Result<Vec<u8>, Corrupt> {
-        let start = self.at;
-        let string = self.listpack_entry()?;
-        let (length, mut backlen) = (self.at - start, 0);
+        let start = self.read_offset;
+        let string = self.read_listpack_entry()?;
+        let (length, mut backlen) = (self.read_offset - start, 0);
         while backlen < length {
-            backlen = backlen << 7 | usize::from(self.byte()? & 0x7f);
+            backlen = backlen << 7 | usize::from(self.read_byte()? & 0x7f);
         }
         ensure(backlen == length).map(|()| string)
     }
 
-    fn listpack_entry(&mut self) -> Result<Vec<u8>, Corrupt> {
-        let code = self.byte()?;
+    fn read_listpack_entry(&mut self) -> Result<Vec<u8>, Corrupt> {
+        let code = self.read_byte()?;
         let length = match code {
             0..0x80 => return Ok(signed_decimal_text(code.into(), 8)),
             0x80..0xc0 => usize::from(code & 0x3f),
             0xc0..0xe0 => {
                 return Ok(signed_decimal_text(
-                    u16::from_be_bytes([code, self.byte()?]).into(),
+                    u16::from_be_bytes([code, self.read_byte()?]).into(),
                     13,
                 ));
             }
@@ -139,20 +142,20 @@ impl Packed {
     }
 
     fn read_integer_as_text(&mut self, width: usize) -> Result<Vec<u8>, Corrupt> {
-        self.take(width).map(|bytes| signed_decimal_text(little_endian(bytes), 8 * width))
+        self.take(width).map(|bytes| signed_decimal_text(decode_little_endian(bytes), 8 * width))
     }
 
     fn read_unsigned(&mut self, width: usize) -> Result<usize, Corrupt> {
-        self.take(width).map(|bytes| little_endian(bytes) as usize)
+        self.take(width).map(|bytes| decode_little_endian(bytes) as usize)
     }
 
-    fn byte(&mut self) -> Result<u8, Corrupt> {
+    fn read_byte(&mut self) -> Result<u8, Corrupt> {
         self.take(1).map(|bytes| bytes[0])
     }
 
     fn take(&mut self, count: usize) -> Result<&[u8], Corrupt> {
-        let taken = self.bytes[self.at..].get(..count).ok_or(Corrupt)?;
-        self.at += count;
+        let taken = self.bytes[self.read_offset..].get(..count).ok_or(Corrupt)?;
+        self.read_offset += count;
         Ok(taken)
     }
 }
@@ -161,7 +164,7 @@ fn ensure(condition: bool) -> Result<(), Corrupt> {
     condition.then_some(()).ok_or(Corrupt)
 }
 
-fn little_endian(bytes: &[u8]) -> u64 {
+fn decode_little_endian(bytes: &[u8]) -> u64 {
     bytes.iter().rfold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 

@@ -5,28 +5,28 @@ use std::io::BufRead;
 use piccolo_schema::collection::Kind;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
-use super::elements::{Element, Elements};
+use super::elements::{CollectionReader, Element};
 use super::error::RdbError;
-use super::header::{Format, HEADER_BYTES, is_append_only};
+use super::header::{HEADER_BYTES, RdbDialect, starts_like_aof};
 use super::input::Input;
-use super::layout::Part::{self, Bytes, Module, Numbers, Repeated, Text};
+use super::layout::FieldLayout::{self, Bytes, Module, Numbers, Repeated, Text};
 use super::layout::{layout_of_type, skip};
 
-const STRING: u8 = 0;
-const VALKEY_SLOT_IMPORT: u8 = 243;
+const TYPE_STRING: u8 = 0;
+const OPCODE_VALKEY_SLOT_IMPORT: u8 = 243;
 /// Redis 8.6: metadata that modules have attached to the next key.
-const KEY_METADATA: u8 = 243;
-const SLOT_INFO: u8 = 244;
-const FUNCTIONS: u8 = 245;
-const MODULE_DATA: u8 = 247;
-const IDLE_TIME: u8 = 248;
-const FREQUENCY: u8 = 249;
-const AUX_FIELD: u8 = 250;
-const RESIZE_DB: u8 = 251;
-const EXPIRY_MILLIS: u8 = 252;
-const EXPIRY_SECONDS: u8 = 253;
-const SELECT_DB: u8 = 254;
-const END: u8 = 255;
+const OPCODE_KEY_METADATA: u8 = 243;
+const OPCODE_SLOT_INFO: u8 = 244;
+const OPCODE_FUNCTION_LIBRARY: u8 = 245;
+const OPCODE_MODULE_DATA: u8 = 247;
+const OPCODE_LRU_IDLE_TIME: u8 = 248;
+const OPCODE_LFU_FREQUENCY: u8 = 249;
+const OPCODE_AUX_FIELD: u8 = 250;
+const OPCODE_RESIZE_DB: u8 = 251;
+const OPCODE_EXPIRY_MILLIS: u8 = 252;
+const OPCODE_EXPIRY_SECONDS: u8 = 253;
+const OPCODE_SELECT_DB: u8 = 254;
+const OPCODE_EOF: u8 = 255;
 
 /// The maximum length of the names and values of the auxiliary fields that the reader uses.
 const AUX_FIELD_BYTES_MAX: usize = 16;
@@ -37,11 +37,11 @@ const EOF_MARK_BYTES: usize = 40;
 #[derive(Debug)]
 pub struct Reader<R> {
     input: Input<R>,
-    format: Format,
+    format: RdbDialect,
     database: u64,
     string_bytes_max: usize,
     /// The elements of the most recent record, if that is a collection.
-    elements: Option<Elements>,
+    elements: Option<CollectionReader>,
 }
 
 /// A record of an RDB file.
@@ -94,7 +94,7 @@ impl<R: BufRead> Reader<R> {
     /// If the header is not that of an RDB file of a known version.
     pub fn new(source: R, string_bytes_max: usize) -> Result<Self, RdbError> {
         let mut input = Input::new(source);
-        let format = Format::of(&input.read_up_to(HEADER_BYTES)?)?;
+        let format = RdbDialect::of(&input.read_up_to(HEADER_BYTES)?)?;
         Ok(Self { input, format, database: 0, string_bytes_max, elements: None })
     }
 
@@ -112,30 +112,30 @@ impl<R: BufRead> Reader<R> {
         while self.element()?.is_some() {}
         let mut expiry = None;
         loop {
-            match self.input.byte()? {
-                EXPIRY_MILLIS => expiry = Some(i64::from_le_bytes(self.input.array()?)),
-                EXPIRY_SECONDS => {
-                    expiry = Some(i64::from(i32::from_le_bytes(self.input.array()?)) * 1000);
+            match self.input.read_byte()? {
+                OPCODE_EXPIRY_MILLIS => expiry = Some(i64::from_le_bytes(self.input.read_array()?)),
+                OPCODE_EXPIRY_SECONDS => {
+                    expiry = Some(i64::from(i32::from_le_bytes(self.input.read_array()?)) * 1000);
                 }
-                SELECT_DB => self.database = self.input.number()?,
-                FREQUENCY => self.input.skip(1)?,
-                IDLE_TIME => self.skip(&[Numbers(1)])?,
-                RESIZE_DB => self.skip(&[Numbers(2)])?,
-                MODULE_DATA => self.skip(&[Numbers(1), Module])?,
-                VALKEY_SLOT_IMPORT if self.format == Format::Valkey => {
+                OPCODE_SELECT_DB => self.database = self.input.read_length_encoded()?,
+                OPCODE_LFU_FREQUENCY => self.input.skip(1)?,
+                OPCODE_LRU_IDLE_TIME => self.skip(&[Numbers(1)])?,
+                OPCODE_RESIZE_DB => self.skip(&[Numbers(2)])?,
+                OPCODE_MODULE_DATA => self.skip(&[Numbers(1), Module])?,
+                OPCODE_VALKEY_SLOT_IMPORT if self.format == RdbDialect::Valkey => {
                     self.skip(&[Text, Repeated(&[Numbers(2)])])?;
                 }
-                KEY_METADATA => self.skip(&[Repeated(&[Bytes(4), Module])])?,
-                SLOT_INFO => return self.skip(&[Numbers(3)]).map(|()| Record::OfCluster),
-                FUNCTIONS => return self.skip(&[Text]).map(|()| Record::Functions),
-                AUX_FIELD => {
+                OPCODE_KEY_METADATA => self.skip(&[Repeated(&[Bytes(4), Module])])?,
+                OPCODE_SLOT_INFO => return self.skip(&[Numbers(3)]).map(|()| Record::OfCluster),
+                OPCODE_FUNCTION_LIBRARY => return self.skip(&[Text]).map(|()| Record::Functions),
+                OPCODE_AUX_FIELD => {
                     if let Some(record) = self.read_aux_field()? {
                         return Ok(record);
                     }
                 }
-                END => return self.read_trailer(),
+                OPCODE_EOF => return self.read_trailer(),
                 code => {
-                    let content = self.content(code)?;
+                    let content = self.read_key_and_value(code)?;
                     return Ok(Record::Entry(Entry { database: self.database, expiry, content }));
                 }
             }
@@ -151,17 +151,17 @@ impl<R: BufRead> Reader<R> {
         self.elements.as_mut().map_or(Ok(None), |elements| elements.read(&mut self.input))
     }
 
-    fn content(&mut self, code: u8) -> Result<Content, RdbError> {
+    fn read_key_and_value(&mut self, code: u8) -> Result<Content, RdbError> {
         let key_bytes_max = self.string_bytes_max.min(KEY_BYTES_MAX);
-        self.elements = Elements::of_type(code, self.format);
+        self.elements = CollectionReader::for_rdb_type(code, self.format);
         if let Some(elements) = &mut self.elements {
-            let key = self.input.string(key_bytes_max)?;
-            elements.begin(&mut self.input)?;
+            let key = self.input.read_string(key_bytes_max)?;
+            elements.read_collection_header(&mut self.input)?;
             return Ok(key.map_or(Content::TooLong, |key| Content::Collection(key, elements.kind)));
         }
-        if code == STRING {
-            let key = self.input.string(key_bytes_max)?;
-            let pair = key.zip(self.input.string(self.string_bytes_max)?);
+        if code == TYPE_STRING {
+            let key = self.input.read_string(key_bytes_max)?;
+            let pair = key.zip(self.input.read_string(self.string_bytes_max)?);
             return Ok(pair.map_or(Content::TooLong, |(key, value)| Content::String(key, value)));
         }
         let at = self.position() - 1;
@@ -172,8 +172,8 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn read_aux_field(&mut self) -> Result<Option<Record>, RdbError> {
-        let name = self.input.string(AUX_FIELD_BYTES_MAX)?;
-        let value = self.input.string(AUX_FIELD_BYTES_MAX)?;
+        let name = self.input.read_string(AUX_FIELD_BYTES_MAX)?;
+        let value = self.input.read_string(AUX_FIELD_BYTES_MAX)?;
         Ok(match (name.as_deref(), value.as_deref()) {
             (Some(b"aof-base"), Some(b"1")) => Some(Record::OfAppendOnly),
             (Some(b"slot-info"), _) => Some(Record::OfCluster),
@@ -184,8 +184,11 @@ impl<R: BufRead> Reader<R> {
     fn read_trailer(&mut self) -> Result<Record, RdbError> {
         let found = self.input.checksum();
         // A server with `rdbchecksum no` writes zero.
-        let written =
-            if self.format.has_checksum() { u64::from_le_bytes(self.input.array()?) } else { 0 };
+        let written = if self.format.has_checksum() {
+            u64::from_le_bytes(self.input.read_array()?)
+        } else {
+            0
+        };
         if written != 0 && written != found {
             return Err(RdbError::Checksum);
         }
@@ -193,14 +196,14 @@ impl<R: BufRead> Reader<R> {
         let is_mark = rest.len() == EOF_MARK_BYTES && rest.iter().all(u8::is_ascii_hexdigit);
         if rest.is_empty() || is_mark {
             Ok(Record::End { verified: written != 0 })
-        } else if is_append_only(&rest) {
+        } else if starts_like_aof(&rest) {
             Err(RdbError::AppendOnly)
         } else {
-            Err(self.input.damage_error("data follows the end marker"))
+            Err(self.input.corruption_error("data follows the end marker"))
         }
     }
 
-    fn skip(&mut self, parts: &[Part]) -> Result<(), RdbError> {
+    fn skip(&mut self, parts: &[FieldLayout]) -> Result<(), RdbError> {
         skip(&mut self.input, parts)
     }
 }

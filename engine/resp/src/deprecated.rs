@@ -5,6 +5,12 @@ use piccolo_schema::lender::Lender;
 use crate::{Args, OwnedArgs, Reply, ValueChunk};
 
 impl Args<'_> {
+    #[deprecated = "renamed to `short_arg_as_u64`"]
+    #[doc(hidden)]
+    pub fn word(&self, index: usize) -> Option<(u64, usize)> {
+        self.short_arg_as_u64(index)
+    }
+
     #[deprecated = "renamed to `owned`"]
     #[doc(hidden)]
     pub fn kept(&self, lender: &Lender) -> OwnedArgs {

@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use std::ops::Deref;
 
 /// Integers up to this value are written with all their digits.
-const PLAIN_INTEGER_MAX: u64 = 1 << 62;
+const INTEGER_WITHOUT_EXPONENT_MAX: u64 = 1 << 62;
 
 /// The text of a double.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,7 +28,9 @@ impl Shortest {
 
     fn write_number(&mut self, number: f64) -> fmt::Result {
         let exact = Some(number as i64).filter(|integer| *integer as f64 - number == 0.0);
-        match exact.filter(|integer| (1..=PLAIN_INTEGER_MAX).contains(&integer.unsigned_abs())) {
+        match exact
+            .filter(|integer| (1..=INTEGER_WITHOUT_EXPONENT_MAX).contains(&integer.unsigned_abs()))
+        {
             Some(integer) => self.write_str(itoa::Buffer::new().format(integer)),
             None if number.is_nan() => self.write_str("nan"),
             // Fast path: numbers of ordinary size need no exponent, however many digits they have.

@@ -107,7 +107,7 @@ fn take_quoted<'a>(
             (b'"', [b'\\', b'x', high, low, after @ ..])
                 if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
             {
-                (nibble(*high) << 4 | nibble(*low), after)
+                (hex_digit_value(*high) << 4 | hex_digit_value(*low), after)
             }
             (b'"', [b'\\', escaped, after @ ..]) => (unescape(*escaped), after),
             (b'\'', [b'\\', b'\'', after @ ..]) => (b'\'', after),
@@ -129,7 +129,7 @@ fn unescape(byte: u8) -> u8 {
     }
 }
 
-fn nibble(digit: u8) -> u8 {
+fn hex_digit_value(digit: u8) -> u8 {
     match digit {
         b'0'..=b'9' => digit - b'0',
         _ => (digit | 0x20) - b'a' + 10,

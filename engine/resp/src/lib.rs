@@ -33,19 +33,19 @@ pub struct Args<'a> {
     buffer: &'a [u8],
     spans: &'a [Span],
     /// Index and hash of the first key, if the hash is known.
-    first: Option<(u16, u64)>,
+    first_key_index_and_hash: Option<(u16, u64)>,
 }
 
 impl<'a> Args<'a> {
     /// The arguments at `spans` of `buffer`.
     pub fn new(buffer: &'a [u8], spans: &'a [Span]) -> Self {
-        Self { buffer, spans, first: None }
+        Self { buffer, spans, first_key_index_and_hash: None }
     }
 
     /// Attaches the precomputed hash of the argument at `index`.
     #[must_use]
     pub fn with_hash(self, index: u16, hash: u64) -> Self {
-        Self { first: Some((index, hash)), ..self }
+        Self { first_key_index_and_hash: Some((index, hash)), ..self }
     }
 
     /// The command whose name is the argument at `index`, which must be below [`Self::len`].
@@ -76,7 +76,7 @@ impl<'a> Args<'a> {
     /// The argument at `index` as a zero-padded little-endian `u64`, and its length. `None` if it
     /// is longer than eight bytes, or too close to the end of the buffer.
     #[inline]
-    pub fn word(&self, index: usize) -> Option<(u64, usize)> {
+    pub fn short_arg_as_u64(&self, index: usize) -> Option<(u64, usize)> {
         let Span { start, bytes } = self.spans[index];
         let window = self.buffer.get(start as usize..)?.first_chunk()?;
         let unused = 8_u32.checked_sub(bytes)?;
@@ -89,7 +89,7 @@ impl<'a> Args<'a> {
     #[inline]
     pub fn key(&self, index: usize, hash: impl FnOnce(&[u8]) -> u64) -> Key<'a> {
         let bytes = self.get(index);
-        let hash = match self.first {
+        let hash = match self.first_key_index_and_hash {
             Some((at, hash)) if usize::from(at) == index => hash,
             _ => hash(bytes),
         };

@@ -7,10 +7,10 @@ use super::{Span, number};
 
 /// The maximum size of a count or length line. The longest integer fits easily with its type byte
 /// and CRLF, and a sender that never ends the line is detected early.
-const HEADER_BYTES_MAX: usize = 32;
+const LENGTH_LINE_BYTES_MAX: usize = 32;
 
 /// The capacity, in spans, that the buffer for incomplete commands keeps between commands.
-const PARTIAL_SPANS_KEPT: usize = 1024;
+const PARTIAL_SPANS_KEPT_CAPACITY: usize = 1024;
 
 /// Limits on the size of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -110,18 +110,23 @@ pub enum ProtocolError {
 pub struct Parser {
     limits: Limits,
     /// Bytes of the incomplete command already parsed; for an inline command, already searched.
-    read: usize,
+    partial_command_parsed_bytes: usize,
     /// Arguments of the incomplete command not yet read.
     arguments_missing: usize,
     /// Arguments already read.
-    partial_spans: Vec<Span>,
+    partial_command_arg_spans: Vec<Span>,
 }
 
 impl Parser {
     /// A parser for a new connection.
     pub fn new(limits: Limits) -> Self {
         assert!(limits.command_bytes_max < u32::MAX as usize, "spans are 32 bits wide");
-        Self { limits, read: 0, arguments_missing: 0, partial_spans: Vec::new() }
+        Self {
+            limits,
+            partial_command_parsed_bytes: 0,
+            arguments_missing: 0,
+            partial_command_arg_spans: Vec::new(),
+        }
     }
 
     /// Changes the limits for further input.
@@ -149,7 +154,7 @@ impl Parser {
         match buffer.get(from) {
             None => Ok(Parsed::Incomplete { bytes_wanted: 1 }),
             Some(b'*') => self.parse_array(buffer, from, spans),
-            Some(_) => self.line(buffer, from, spans),
+            Some(_) => self.parse_inline_command(buffer, from, spans),
         }
     }
 
@@ -159,7 +164,7 @@ impl Parser {
         from: usize,
         spans: &mut Vec<Span>,
     ) -> Result<Parsed, ProtocolError> {
-        let Some((count, at)) = header(buffer, from, ProtocolError::Count)? else {
+        let Some((count, at)) = parse_length_line(buffer, from, ProtocolError::Count)? else {
             return Ok(Parsed::Incomplete { bytes_wanted: 1 });
         };
         let Ok(count) = usize::try_from(count) else { return Ok(Parsed::Nothing { end: at }) };
@@ -170,13 +175,13 @@ impl Parser {
             return Err(ProtocolError::Count);
         }
         let before = spans.len();
-        match arguments(&self.limits, buffer, 0, from, at, count, spans) {
+        match parse_arguments(&self.limits, buffer, 0, from, at, count, spans) {
             Ok(ArgumentsProgress::Complete { end }) => {
                 Ok(Parsed::Command { end, arguments: count })
             }
             Ok(ArgumentsProgress::Incomplete { at, missing, bytes_wanted }) => {
-                (self.read, self.arguments_missing) = (at - from, missing);
-                self.partial_spans.extend(
+                (self.partial_command_parsed_bytes, self.arguments_missing) = (at - from, missing);
+                self.partial_command_arg_spans.extend(
                     spans.drain(before..).map(|s| Span { start: s.start - from as u32, ..s }),
                 );
                 Ok(Parsed::Incomplete { bytes_wanted })
@@ -205,7 +210,7 @@ impl Parser {
         }
         let (before, at) = (spans.len(), (name.start + name.bytes) as usize + 2);
         spans.push(name);
-        let read = arguments(&self.limits, buffer, 0, from, at, count - 1, spans);
+        let read = parse_arguments(&self.limits, buffer, 0, from, at, count - 1, spans);
         if let Ok(ArgumentsProgress::Complete { end }) = read {
             return Some(end);
         }
@@ -219,26 +224,36 @@ impl Parser {
         from: usize,
         spans: &mut Vec<Span>,
     ) -> Result<Parsed, ProtocolError> {
-        let (at, count) = (from + self.read, self.arguments_missing);
-        match arguments(&self.limits, buffer, from, from, at, count, &mut self.partial_spans)? {
+        let (at, count) = (from + self.partial_command_parsed_bytes, self.arguments_missing);
+        match parse_arguments(
+            &self.limits,
+            buffer,
+            from,
+            from,
+            at,
+            count,
+            &mut self.partial_command_arg_spans,
+        )? {
             ArgumentsProgress::Complete { end } => {
-                let arguments = self.partial_spans.len();
-                let moved =
-                    self.partial_spans.iter().map(|s| Span { start: s.start + from as u32, ..*s });
+                let arguments = self.partial_command_arg_spans.len();
+                let moved = self
+                    .partial_command_arg_spans
+                    .iter()
+                    .map(|s| Span { start: s.start + from as u32, ..*s });
                 spans.extend(moved);
-                self.partial_spans.clear();
-                self.partial_spans.shrink_to(PARTIAL_SPANS_KEPT);
-                (self.read, self.arguments_missing) = (0, 0);
+                self.partial_command_arg_spans.clear();
+                self.partial_command_arg_spans.shrink_to(PARTIAL_SPANS_KEPT_CAPACITY);
+                (self.partial_command_parsed_bytes, self.arguments_missing) = (0, 0);
                 Ok(Parsed::Command { end, arguments })
             }
             ArgumentsProgress::Incomplete { at, missing, bytes_wanted } => {
-                (self.read, self.arguments_missing) = (at - from, missing);
+                (self.partial_command_parsed_bytes, self.arguments_missing) = (at - from, missing);
                 Ok(Parsed::Incomplete { bytes_wanted })
             }
         }
     }
 
-    fn line(
+    fn parse_inline_command(
         &mut self,
         buffer: &[u8],
         from: usize,
@@ -246,17 +261,17 @@ impl Parser {
     ) -> Result<Parsed, ProtocolError> {
         let line = &buffer[from..];
         let window = &line[..line.len().min(self.limits.inline_bytes_max)];
-        let unread = &window[self.read.min(window.len())..];
+        let unread = &window[self.partial_command_parsed_bytes.min(window.len())..];
         let Some(bytes) = unread.iter().position(|byte| *byte == b'\n') else {
             if window.len() == self.limits.inline_bytes_max {
                 return Err(ProtocolError::Inline);
             }
-            self.read = window.len();
+            self.partial_command_parsed_bytes = window.len();
             return Ok(Parsed::Incomplete { bytes_wanted: 1 });
         };
-        let bytes = self.read + bytes;
+        let bytes = self.partial_command_parsed_bytes + bytes;
         let end = from + bytes + 1;
-        self.read = 0;
+        self.partial_command_parsed_bytes = 0;
         let line = &line[..bytes];
         let words = inline::split(line.strip_suffix(b"\r").unwrap_or(line))?;
         if words.len() > self.limits.arguments_max {
@@ -291,7 +306,7 @@ enum ArgumentsProgress {
 /// `spans`, as positions relative to `base`.
 #[expect(clippy::inline_always, reason = "a call costs every command 20 instructions")]
 #[inline(always)]
-fn arguments(
+fn parse_arguments(
     limits: &Limits,
     buffer: &[u8],
     base: usize,
@@ -307,7 +322,7 @@ fn arguments(
         if *first != b'$' {
             return Err(ProtocolError::NotBulk(*first));
         }
-        let Some((length, start)) = header(buffer, at, ProtocolError::Length)? else {
+        let Some((length, start)) = parse_length_line(buffer, at, ProtocolError::Length)? else {
             return Ok(ArgumentsProgress::Incomplete { at, missing, bytes_wanted: 1 });
         };
         let bytes = usize::try_from(length).map_err(|_| ProtocolError::Length)?;
@@ -336,21 +351,21 @@ fn arguments(
 /// Parses the line at `buffer[at..]`: a type byte and an integer. Returns the integer and the
 /// offset after the line; `None` if the line is incomplete.
 #[inline]
-fn header(
+fn parse_length_line(
     buffer: &[u8],
     at: usize,
     error: ProtocolError,
 ) -> Result<Option<(i64, usize)>, ProtocolError> {
-    match short_header(buffer, at) {
+    match parse_short_length_line(buffer, at) {
         Some((value, end)) => Ok(Some((value as i64, end))),
-        None => header_of_any_length(buffer, at, error),
+        None => parse_length_line_slow(buffer, at, error),
     }
 }
 
-/// The fast path of [`header`] for up to three digits, the common case: the digits and the CRLF fit
-/// into one `u64`.
+/// The fast path of [`parse_length_line`] for up to three digits, the common case: the digits and
+/// the CRLF fit into one `u64`.
 #[inline]
-fn short_header(buffer: &[u8], at: usize) -> Option<(u64, usize)> {
+fn parse_short_length_line(buffer: &[u8], at: usize) -> Option<(u64, usize)> {
     let word = u64::from_le_bytes(*buffer.get(at..)?.first_chunk()?);
     let digit = |byte_index: u32| (word >> (8 * byte_index) & 0xff).wrapping_sub(u64::from(b'0'));
     let ends_at = |byte_index: u32| word >> (8 * byte_index) & 0xffff == LINE_END;
@@ -371,23 +386,23 @@ fn short_header(buffer: &[u8], at: usize) -> Option<(u64, usize)> {
 const LINE_END: u64 = u16::from_le_bytes(*b"\r\n") as u64;
 
 #[cold]
-fn header_of_any_length(
+fn parse_length_line_slow(
     buffer: &[u8],
     at: usize,
     error: ProtocolError,
 ) -> Result<Option<(i64, usize)>, ProtocolError> {
     let rest = &buffer[at + 1..];
-    let window = &rest[..rest.len().min(HEADER_BYTES_MAX)];
+    let window = &rest[..rest.len().min(LENGTH_LINE_BYTES_MAX)];
     match window.iter().position(|byte| *byte == b'\r') {
         Some(digits) => match window.get(digits + 1) {
             Some(b'\n') => {
                 let value = number::parse_i64(&window[..digits]).ok_or(error)?;
                 Ok(Some((value, at + digits + 3)))
             }
-            None if window.len() < HEADER_BYTES_MAX => Ok(None),
+            None if window.len() < LENGTH_LINE_BYTES_MAX => Ok(None),
             _ => Err(error),
         },
-        None if window.len() < HEADER_BYTES_MAX => Ok(None),
+        None if window.len() < LENGTH_LINE_BYTES_MAX => Ok(None),
         None => Err(error),
     }
 }

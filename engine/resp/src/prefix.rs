@@ -4,7 +4,7 @@ use super::parse::{Parsed, Parser};
 use super::{Args, Span};
 
 /// The number of bytes compared at once, which is also the longest prefix that is cached.
-const BYTES_MAX: usize = size_of::<u128>();
+const CACHED_PREFIX_BYTES_MAX: usize = size_of::<u128>();
 
 /// The encoded argument count and name of a command, with the result of looking the name up. The
 /// next command usually starts with the same bytes, and then skips that parsing and lookup.
@@ -14,7 +14,7 @@ pub struct CommandPrefix<T> {
     /// The bits of `bytes` that belong to the prefix.
     mask: u128,
     /// The number of arguments, including the name.
-    arguments: u32,
+    argument_count: u32,
     /// The position of the name, relative to the start of the command.
     name: Span,
     /// The cached result for commands with this prefix.
@@ -28,13 +28,13 @@ impl<T> CommandPrefix<T> {
         let name = args.span(0);
         let start = (name.start as usize).checked_sub(from)?;
         let length = start + name.bytes as usize + 2;
-        if buffer[from] != b'*' || length > BYTES_MAX {
+        if buffer[from] != b'*' || length > CACHED_PREFIX_BYTES_MAX {
             return None;
         }
-        let mask = u128::MAX >> (8 * (BYTES_MAX - length));
+        let mask = u128::MAX >> (8 * (CACHED_PREFIX_BYTES_MAX - length));
         let name = Span { start: start as u32, ..name };
-        let bytes = word(buffer, from)? & mask;
-        Some(Self { bytes, mask, arguments: args.len() as u32, name, meaning })
+        let bytes = load_u128_at(buffer, from)? & mask;
+        Some(Self { bytes, mask, argument_count: args.len() as u32, name, meaning })
     }
 
     /// Parses the command at `buffer[from..]` if it has this prefix and is complete. Appends to
@@ -47,18 +47,18 @@ impl<T> CommandPrefix<T> {
         from: usize,
         spans: &mut Vec<Span>,
     ) -> Option<Parsed> {
-        if word(buffer, from)? & self.mask != self.bytes {
+        if load_u128_at(buffer, from)? & self.mask != self.bytes {
             return None;
         }
         let name = Span { start: self.name.start + from as u32, ..self.name };
-        let arguments = self.arguments as usize;
+        let arguments = self.argument_count as usize;
         let end = parser.parse_after_name(buffer, from, name, arguments, spans)?;
         Some(Parsed::Command { end, arguments })
     }
 }
 
 #[inline]
-fn word(buffer: &[u8], from: usize) -> Option<u128> {
+fn load_u128_at(buffer: &[u8], from: usize) -> Option<u128> {
     Some(u128::from_le_bytes(*buffer.get(from..)?.first_chunk()?))
 }
 

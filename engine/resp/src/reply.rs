@@ -123,7 +123,7 @@ impl<'a> Reply<'a> {
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.out.reserve(bytes.len() + HEADER_BYTES_MAX + 2);
-        self.header(b'$', bytes.len() as i64);
+        self.write_header(b'$', bytes.len() as i64);
         self.out.extend_from_slice(bytes);
         self.write_crlf();
     }
@@ -162,7 +162,7 @@ impl<'a> Reply<'a> {
     /// Writes an integer.
     #[inline]
     pub fn integer(&mut self, value: i64) {
-        self.header(b':', value);
+        self.write_header(b':', value);
     }
 
     /// Writes a count as an integer.
@@ -173,13 +173,13 @@ impl<'a> Reply<'a> {
 
     /// Writes the header of an array of `items` values, which must follow.
     pub fn array(&mut self, items: usize) {
-        self.header(b'*', items as i64);
+        self.write_header(b'*', items as i64);
     }
 
     /// Writes the header of a map of `pairs` pairs, which must follow; a flat array in RESP2.
     pub fn map(&mut self, pairs: usize) {
         if self.resp3 {
-            self.header(b'%', pairs as i64);
+            self.write_header(b'%', pairs as i64);
         } else {
             self.array(2 * pairs);
         }
@@ -187,7 +187,7 @@ impl<'a> Reply<'a> {
 
     /// Writes the header of a set of `items` values, which must follow; an array in RESP2.
     pub fn set(&mut self, items: usize) {
-        self.header(if self.resp3 { b'~' } else { b'*' }, items as i64);
+        self.write_header(if self.resp3 { b'~' } else { b'*' }, items as i64);
     }
 
     /// Writes a boolean; 1 or 0 in RESP2.
@@ -226,7 +226,7 @@ impl<'a> Reply<'a> {
     /// Writes a verbatim string whose format is `kind`, such as `txt`; a bulk string in RESP2.
     pub fn verbatim(&mut self, kind: [u8; 3], text: &str) {
         if self.resp3 {
-            self.header(b'=', text.len() as i64 + 4);
+            self.write_header(b'=', text.len() as i64 + 4);
             self.out.extend_from_slice(&kind);
             self.out.push(b':');
             self.out.extend_from_slice(text.as_bytes());
@@ -254,9 +254,9 @@ impl<'a> Reply<'a> {
     }
 
     #[inline]
-    fn header(&mut self, kind: u8, value: i64) {
+    fn write_header(&mut self, kind: u8, value: i64) {
         if let 0..1000 = value {
-            return self.short_header(kind, value as u16);
+            return self.write_short_header(kind, value as u16);
         }
         let mut digits = itoa::Buffer::new();
         self.out.push(kind);
@@ -266,7 +266,7 @@ impl<'a> Reply<'a> {
 
     /// Writes eight bytes and truncates the excess, which is faster than a variable-length copy.
     #[inline]
-    fn short_header(&mut self, kind: u8, value: u16) {
+    fn write_short_header(&mut self, kind: u8, value: u16) {
         let digit = |at: u16| b'0' + (value / at % 10) as u8;
         let (word, bytes) = match value {
             0..10 => ([kind, digit(1), b'\r', b'\n', 0, 0, 0, 0], 4),

@@ -20,7 +20,7 @@ pub fn skip(bytes: &[u8]) -> Result<Option<usize>, NotAReply> {
     let mut at = 0;
     let mut values = 1_u64;
     while values > 0 {
-        let Some((header, end)) = line(bytes, at)? else { return Ok(None) };
+        let Some((header, end)) = parse_header_line(bytes, at)? else { return Ok(None) };
         values -= 1;
         at = end;
         match header {
@@ -37,7 +37,9 @@ pub fn skip(bytes: &[u8]) -> Result<Option<usize>, NotAReply> {
 
 /// The encoded items of the array or set in `array`; `None` if it is neither.
 pub fn array_items(array: &[u8]) -> Option<Items<'_>> {
-    let (b'*' | b'~', Ok(Some((Header::Values(_), end)))) = (array.first()?, line(array, 0)) else {
+    let (b'*' | b'~', Ok(Some((Header::Values(_), end)))) =
+        (array.first()?, parse_header_line(array, 0))
+    else {
         return None;
     };
     Some(Items { rest: &array[end..] })
@@ -67,7 +69,7 @@ pub fn integer(reply: &[u8]) -> Option<i64> {
 
 /// The contents of `reply`, if it is exactly one bulk string.
 pub fn bulk(reply: &[u8]) -> Option<&[u8]> {
-    match (reply.first()?, line(reply, 0)) {
+    match (reply.first()?, parse_header_line(reply, 0)) {
         (b'$', Ok(Some((Header::Bulk(_), end)))) => reply[end..].strip_suffix(b"\r\n"),
         _ => None,
     }
@@ -99,7 +101,7 @@ pub enum Token<'a> {
 /// The bytes do not start like a [`Token`].
 #[inline]
 pub fn first_token(bytes: &[u8]) -> Result<Option<(Token<'_>, usize)>, NotAReply> {
-    let Some((header, after_line)) = line(bytes, 0)? else { return Ok(None) };
+    let Some((header, after_line)) = parse_header_line(bytes, 0)? else { return Ok(None) };
     let text = &bytes[1..after_line - 2];
     let token = match (bytes[0], header) {
         (b'$', Header::Bulk(length)) => {
@@ -135,7 +137,7 @@ enum Header {
 }
 
 /// The header line at `bytes[at..]` and the offset after it; `None` if it is incomplete.
-fn line(bytes: &[u8], at: usize) -> Result<Option<(Header, usize)>, NotAReply> {
+fn parse_header_line(bytes: &[u8], at: usize) -> Result<Option<(Header, usize)>, NotAReply> {
     let Some((kind, rest)) = bytes.get(at..).and_then(<[u8]>::split_first) else {
         return Ok(None);
     };

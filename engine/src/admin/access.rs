@@ -19,8 +19,8 @@ use super::reply::{Reply, problem};
 const PROBE_PATHS: [&str; 3] = ["/livez", "/readyz", "/metrics"];
 
 /// Headers that identify a browser. A page can change some, but cannot omit `Accept-Language`.
-const BROWSER_HEADERS: [HeaderName; 4] = [ACCEPT_LANGUAGE, ORIGIN, REFERER, FETCH_SITE];
-const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+const BROWSER_HEADERS: [HeaderName; 4] = [ACCEPT_LANGUAGE, ORIGIN, REFERER, SEC_FETCH_SITE_HEADER];
+const SEC_FETCH_SITE_HEADER: HeaderName = HeaderName::from_static("sec-fetch-site");
 
 /// What `/etc/hosts` calls 127.0.0.1 and ::1 on usual systems. These names cannot be registered.
 const LOOPBACK_NAMES: [&str; 6] = [
@@ -58,7 +58,7 @@ impl Access {
             // The page holds no data, and must load in order to prompt for the token.
             Some(_) if path == "/" => None,
             // Any `Host` is fine: a DNS rebinding page does not have the token.
-            Some(token) => unauthorized(request, token),
+            Some(token) => refuse_without_valid_token(request, token),
             None if from.to_canonical().is_loopback() => refuse_unknown_host(request, members),
             None => {
                 let detail = "this path is served only to loopback clients: connect from the \
@@ -69,9 +69,11 @@ impl Access {
     }
 }
 
-fn unauthorized<B>(request: &Request<B>, token: &Token) -> Option<Reply> {
+fn refuse_without_valid_token<B>(request: &Request<B>, token: &Token) -> Option<Reply> {
     let detail = match request.headers().get(AUTHORIZATION).map(HeaderValue::to_str) {
-        Some(Ok(given)) if bearer::carries(given.as_bytes(), token.secret()) => return None,
+        Some(Ok(given)) if bearer::header_carries_token(given.as_bytes(), token.secret()) => {
+            return None;
+        }
         Some(_) => "wrong token: send the token that the node read from --admin-token at startup",
         None => "a token is needed: give --admin-token FILE, or `Authorization: Bearer TOKEN`",
     };
@@ -83,14 +85,14 @@ fn unauthorized<B>(request: &Request<B>, token: &Token) -> Option<Reply> {
 
 /// Refuses a request without exactly one valid `Host` header. HTTP/1.0 may omit it.
 fn refuse_missing_host<B>(request: &Request<B>) -> Option<Reply> {
-    let is_valid = host::has_one(request, |host| host.to_str().is_ok());
+    let is_valid = host::has_one_valid_host_header(request, |host| host.to_str().is_ok());
     (!is_valid).then(|| problem(StatusCode::BAD_REQUEST, "send one Host header"))
 }
 
 /// Whether the request comes from a page of another origin. Pages cannot set these headers.
 pub(super) fn is_cross_origin(headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or_default());
-    match (text(FETCH_SITE), text(ORIGIN)) {
+    match (text(SEC_FETCH_SITE_HEADER), text(ORIGIN)) {
         // Correct even behind a proxy that rewrites `Host`, but sent only to HTTPS and loopback.
         (Some(site), _) => site != "same-origin",
         (None, Some(origin)) => origin.split_once("://").is_none_or(|at| Some(at.1) != text(HOST)),
@@ -103,7 +105,7 @@ pub(super) fn is_cross_origin(headers: &HeaderMap) -> bool {
 fn refuse_unknown_host<B>(request: &Request<B>, members: &[MemberStatus]) -> Option<Reply> {
     let host = request.headers().get(HOST).and(host::of(request))?;
     let open = PROBE_PATHS.contains(&request.uri().path()) || !is_from_browser(request.headers());
-    if open || is_known(host, members) {
+    if open || is_known_host(host, members) {
         return None;
     }
     let detail = "unknown Host: in a browser, use an IP address, localhost or the name of a node";
@@ -116,7 +118,7 @@ fn is_from_browser(headers: &HeaderMap) -> bool {
 }
 
 /// Whether `host` is known, with or without a port.
-fn is_known(host: &str, members: &[MemberStatus]) -> bool {
+fn is_known_host(host: &str, members: &[MemberStatus]) -> bool {
     let name = host::without_port(host);
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
     host::is_literal(&name)
@@ -245,7 +247,7 @@ mod tests {
     fn only_the_admin_page_itself_is_same_origin() {
         let crosses = |origin, site: Option<&str>| {
             let lines = [(HOST, "node:7381"), (ORIGIN, origin)].into_iter();
-            let lines = lines.chain(site.map(|site| (FETCH_SITE, site)));
+            let lines = lines.chain(site.map(|site| (SEC_FETCH_SITE_HEADER, site)));
             is_cross_origin(&lines.map(|(name, text)| (name, text.parse().unwrap())).collect())
         };
         assert!(

@@ -19,12 +19,12 @@ pub(super) struct Event {
 
 /// The events, newest first, each with the node's uptime in seconds when it happened.
 #[derive(Debug, Default)]
-pub(super) struct Events(VecDeque<(u64, String)>);
+pub(super) struct ClusterEventHistory(VecDeque<(u64, String)>);
 
-impl Events {
+impl ClusterEventHistory {
     pub(super) fn record_changes(&mut self, before: &Status, after: &Status) {
-        let mut texts = member_changes(&before.members, &after.members);
-        for topic in [migration_text, pause_text] {
+        let mut texts = describe_member_changes(&before.members, &after.members);
+        for topic in [migration_text, rebalancing_pause_text] {
             texts.extend((topic(before) != topic(after)).then(|| topic(after).to_owned()));
         }
         if let (Some(was), Some(is)) = (&before.disk, &after.disk)
@@ -38,7 +38,7 @@ impl Events {
         self.0.truncate(EVENTS_MAX);
     }
 
-    pub(super) fn with_ages(&self, uptime_seconds: u64) -> Vec<Event> {
+    pub(super) fn events_with_seconds_ago(&self, uptime_seconds: u64) -> Vec<Event> {
         let event = |(with_ages, text): &(u64, String)| Event {
             seconds_ago: uptime_seconds.saturating_sub(*with_ages),
             text: text.clone(),
@@ -47,7 +47,7 @@ impl Events {
     }
 }
 
-fn member_changes(before: &[MemberStatus], after: &[MemberStatus]) -> Vec<String> {
+fn describe_member_changes(before: &[MemberStatus], after: &[MemberStatus]) -> Vec<String> {
     // The common case, which skips the quadratic search below.
     if before == after {
         return Vec::new();
@@ -70,7 +70,7 @@ fn migration_text(status: &Status) -> &'static str {
     if any { "slots are pending migration" } else { "no slots are left to migrate" }
 }
 
-fn pause_text(status: &Status) -> &'static str {
+fn rebalancing_pause_text(status: &Status) -> &'static str {
     if status.moves_paused { "rebalancing is paused" } else { "rebalancing resumed" }
 }
 
@@ -83,13 +83,13 @@ mod tests {
 
     #[test]
     fn each_change_is_recorded_once_and_the_oldest_are_dropped() {
-        let (mut events, mut after) = (Events::default(), status());
+        let (mut events, mut after) = (ClusterEventHistory::default(), status());
         after.members[0].id = "another".into();
         after.members[1].state = MemberState::Dead;
         after.moves_paused = true;
         events.record_changes(&status(), &after);
         events.record_changes(&after, &after);
-        let recorded = events.with_ages(after.uptime_seconds + 3);
+        let recorded = events.events_with_seconds_ago(after.uptime_seconds + 3);
         let texts: Vec<&str> = recorded.iter().map(|event| event.text.as_str()).collect();
         let restarted = "anna restarted and is alive";
         assert_eq!(texts, ["rebalancing is paused", "ben is dead", restarted]);

@@ -31,7 +31,7 @@ use super::timeouts::{IdleTimeoutStream, Limits, RequestState};
 use super::view::View;
 
 /// Maximum size of a request head. It fits a key of 10 KiB with every byte percent-encoded.
-const HEAD_BYTES_MAX: usize = 32 << 10;
+const REQUEST_HEAD_BYTES_MAX: usize = 32 << 10;
 
 /// Pause after a failed `accept`, for example when out of descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -104,7 +104,7 @@ pub fn start_with(
     };
     let (stop, stopped) = watch::channel(());
     let metrics = Arc::new(metrics);
-    let context = Context { access, view, requests, metrics, limits, stopped };
+    let context = AdminServerState { access, view, requests, metrics, limits, stopped };
     let thread = std::thread::Builder::new()
         .name("admin".into())
         .spawn(move || runtime.block_on(context.accept_until_stopped(listener)))?;
@@ -113,7 +113,7 @@ pub fn start_with(
 
 /// What every connection shares.
 #[derive(Clone)]
-struct Context {
+struct AdminServerState {
     access: Access,
     view: Arc<View>,
     requests: Arc<Requests>,
@@ -122,7 +122,7 @@ struct Context {
     stopped: watch::Receiver<()>,
 }
 
-impl Context {
+impl AdminServerState {
     async fn accept_until_stopped(self, listener: tokio::net::TcpListener) {
         let mut connections = JoinSet::new();
         let mut stopped = self.stopped.clone();
@@ -140,7 +140,7 @@ impl Context {
             match accepted.await {
                 None => break,
                 Some(Ok((stream, _))) if connections.len() >= self.limits.connections_max => {
-                    refuse(&stream);
+                    refuse_excess_connection(&stream);
                     warnings.warn(format_args!("too many connections, refused one"));
                 }
                 Some(Ok((stream, from))) => {
@@ -179,7 +179,7 @@ impl Context {
             .timer(TokioTimer::new())
             .header_read_timeout(None)
             .half_close(true)
-            .max_buf_size(HEAD_BYTES_MAX)
+            .max_buf_size(REQUEST_HEAD_BYTES_MAX)
             .serve_connection(TokioIo::new(stream), answer);
         let mut connection = pin!(connection);
         let mut stopped = self.stopped.clone();
@@ -205,7 +205,7 @@ async fn wait_for_stop(stopped: &mut watch::Receiver<()>) {
 
 /// Replies 503 to a connection over the limit. The few bytes fit the send buffer of a new socket;
 /// if not, just closing is enough.
-fn refuse(stream: &TcpStream) {
+fn refuse_excess_connection(stream: &TcpStream) {
     let detail = "too many connections: close some, or retry later";
     let result = stream.try_write(&encode_problem(StatusCode::SERVICE_UNAVAILABLE, detail));
     tracing::debug!("admin: refused a connection ({result:?})");

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use piccolo_core::shard::SharedCounters;
-use piccolo_core::stats::slowlog::{SHOWN_MAX, SlowEntry};
+use piccolo_core::stats::slowlog::{PUBLISHED_ENTRIES_MAX, SlowEntry};
 use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
 
 use super::reply::{self, Reply};
@@ -28,28 +28,29 @@ use process::ProcessCollector;
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    shared: Arc<[SharedCounters]>,
+    shard_counters: Arc<[SharedCounters]>,
 }
 
 impl Metrics {
-    /// The metrics of the node that publishes `view` and `shared`.
-    pub fn new(view: Arc<View>, shared: Arc<[SharedCounters]>) -> Self {
+    /// The metrics of the node that publishes `view` and `shard_counters`.
+    pub fn new(view: Arc<View>, shard_counters: Arc<[SharedCounters]>) -> Self {
         let registry = Registry::new();
-        let node = NodeCollector::new(view, Arc::clone(&shared));
+        let node = NodeCollector::new(view, Arc::clone(&shard_counters));
         let added = registry
             .register(Box::new(node))
             .and_then(|()| registry.register(Box::new(ProcessCollector::new())));
         if let Err(error) = added {
             unreachable!("metric family names must be valid and unique: {error}");
         }
-        Self { registry, shared }
+        Self { registry, shard_counters }
     }
 
     /// The slow log of all shards, the latest entry first.
     pub(super) fn slowlog(&self) -> Vec<SlowEntry> {
-        let mut all: Vec<_> = self.shared.iter().flat_map(|of| of.slowlog.entries()).collect();
+        let mut all: Vec<_> =
+            self.shard_counters.iter().flat_map(|of| of.slowlog.entries()).collect();
         all.sort_by_key(|entry| Reverse(entry.unix_millis));
-        all.truncate(SHOWN_MAX);
+        all.truncate(PUBLISHED_ENTRIES_MAX);
         all
     }
 

@@ -5,7 +5,7 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use super::reply::{Reply, text};
 
 /// Each part uses only those before it.
-const SCRIPT: &str = concat!(
+const PAGE_JAVASCRIPT: &str = concat!(
     include_str!("page/elements.js"),
     include_str!("page/pictures.js"),
     include_str!("page/panels.js"),
@@ -15,7 +15,7 @@ const SCRIPT: &str = concat!(
 pub(super) fn reply() -> Reply {
     let document = include_str!("page/index.html")
         .replace("/* style */", include_str!("page/style.css"))
-        .replace("/* script */", SCRIPT);
+        .replace("/* script */", PAGE_JAVASCRIPT);
     let mut reply = text("text/html; charset=utf-8", document);
     // Prevents clickjacking. The rest of the policy is in the document, where `frame-ancestors`
     // would have no effect.

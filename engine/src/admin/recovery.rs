@@ -13,7 +13,7 @@ pub use crate::deprecated::admin_recovery::*;
 /// Removes the members that `query` names, all at once. The names make sure that only members that
 /// the operator saw in a `RecoveryReply` are removed, and none that died since.
 pub(super) fn recover(query: Option<&str>, status: &Status, requests: &Requests) -> Reply {
-    let given: Vec<&str> = query::values(query, "dead").collect();
+    let given: Vec<&str> = query::parameter_values(query, "dead").collect();
     if given.is_empty() {
         let detail = "name the dead members: /v1/cluster/recover?dead=NAME&dead=NAME";
         return problem(StatusCode::BAD_REQUEST, detail);

@@ -4,7 +4,7 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode};
-use piccolo_http::problem::{MEDIA_TYPE, closing_response};
+use piccolo_http::problem::{MEDIA_TYPE, connection_close_response};
 use serde::Serialize;
 
 pub use crate::deprecated::admin_reply::*;
@@ -19,15 +19,15 @@ pub fn json(status: StatusCode, body: &impl Serialize) -> Reply {
 
 /// What went wrong and what to do about it, as `application/problem+json`.
 pub fn problem(status: StatusCode, detail: &str) -> Reply {
-    build_reply(status, MEDIA_TYPE, problem_text(status, detail))
+    build_reply(status, MEDIA_TYPE, problem_json_body(status, detail))
 }
 
 /// Encodes a [`problem`] as a raw HTTP reply with `connection: close`.
 pub fn encode_problem(status: StatusCode, detail: &str) -> Vec<u8> {
-    closing_response(status, "", &problem_text(status, detail))
+    connection_close_response(status, "", &problem_json_body(status, detail))
 }
 
-fn problem_text(status: StatusCode, detail: &str) -> Vec<u8> {
+fn problem_json_body(status: StatusCode, detail: &str) -> Vec<u8> {
     json_line(&serde_json::json!({
         "type": "about:blank",
         "title": status.canonical_reason().unwrap_or("Error"),

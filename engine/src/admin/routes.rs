@@ -6,7 +6,7 @@ use piccolo_admin_api::health::{ClusterReply, MovesReply};
 use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_admin_api::verdict::Verdict;
-use piccolo_admin_api::{FORCE, WATCH_LEAVE, ring};
+use piccolo_admin_api::{AWAIT_LEAVE_OUTCOME_QUERY, FORCE_REMOVAL_QUERY, ring};
 use piccolo_http::{percent, query};
 use piccolo_schema::key_slot::slot_of;
 use serde_json::json;
@@ -32,7 +32,7 @@ pub fn answer(
     if request.body().size_hint().upper().is_none_or(|bytes| bytes > BODY_BYTES_MAX) {
         return problem(StatusCode::PAYLOAD_TOO_LARGE, "the admin API takes no request body");
     }
-    if let Some(reply) = handle_change(request, &view.status(), requests) {
+    if let Some(reply) = handle_mutating_route(request, &view.status(), requests) {
         return reply;
     }
     let Some(reply) = handle_read(request.uri().path(), request.uri().query(), view, metrics)
@@ -47,7 +47,7 @@ pub fn answer(
 }
 
 /// Handles the routes that change state; `None` for any other path.
-fn handle_change(
+fn handle_mutating_route(
     request: &Request<impl Body>,
     status: &Status,
     requests: &Requests,
@@ -70,10 +70,10 @@ fn handle_change(
         return Some(problem(StatusCode::FORBIDDEN, &detail));
     }
     Some(match (member, path) {
-        (Some(encoded), _) => remove(encoded, query, status, requests),
-        (None, "/v1/node/leave") => leave(status, requests),
+        (Some(encoded), _) => handle_remove_member(encoded, query, status, requests),
+        (None, "/v1/node/leave") => handle_leave(status, requests),
         (None, "/v1/cluster/recover") => recovery::recover(query, status, requests),
-        (None, path) => pause_moves(path.ends_with("pause"), status, requests),
+        (None, path) => handle_pause_rebalancing(path.ends_with("pause"), status, requests),
     })
 }
 
@@ -83,7 +83,7 @@ fn handle_read(path: &str, query: Option<&str>, view: &View, metrics: &Metrics) 
     Some(match path {
         "/" => page::reply(),
         "/livez" => json(ok, &json!({ "live": true })),
-        "/readyz" => ready(status),
+        "/readyz" => handle_readyz(status),
         "/version" => json(ok, &json!({ "name": "piccolo", "version": status.version })),
         "/metrics" => metrics.reply(),
         "/v1/cluster" => json(ok, &ClusterReply::of(status)),
@@ -97,11 +97,11 @@ fn handle_read(path: &str, query: Option<&str>, view: &View, metrics: &Metrics) 
             let (digest, ranges) = (status.ring_digest.clone(), status.ring.clone());
             json(ok, &ring::RingReply { digest, ranges })
         }
-        "/v1/cluster/ring/locate" => locate(query, status),
+        "/v1/cluster/ring/locate" => handle_locate_key(query, status),
         "/v1/cluster/slots" => json(ok, &status.slots),
         "/v1/node" => {
-            if query == Some(WATCH_LEAVE) {
-                view.record_departure_watcher(status);
+            if query == Some(AWAIT_LEAVE_OUTCOME_QUERY) {
+                view.record_leave_status_poll(status);
             }
             node(status)
         }
@@ -110,7 +110,7 @@ fn handle_read(path: &str, query: Option<&str>, view: &View, metrics: &Metrics) 
     })
 }
 
-fn ready(status: &Status) -> Reply {
+fn handle_readyz(status: &Status) -> Reply {
     if status.ready {
         return json(StatusCode::OK, &json!({ "ready": true }));
     }
@@ -130,8 +130,8 @@ fn node(status: &Status) -> Reply {
     json(StatusCode::OK, &own)
 }
 
-fn locate(query: Option<&str>, status: &Status) -> Reply {
-    let Some(encoded) = query::values(query, "key").next() else {
+fn handle_locate_key(query: Option<&str>, status: &Status) -> Reply {
+    let Some(encoded) = query::parameter_values(query, "key").next() else {
         return problem(StatusCode::BAD_REQUEST, "name the key: /v1/cluster/ring/locate?key=KEY");
     };
     let Ok(key) = percent::decode(encoded.as_bytes()) else {
@@ -152,7 +152,7 @@ fn locate(query: Option<&str>, status: &Status) -> Reply {
     json(StatusCode::OK, &reply)
 }
 
-fn leave(status: &Status, requests: &Requests) -> Reply {
+fn handle_leave(status: &Status, requests: &Requests) -> Reply {
     if !status.leaving {
         if status.cluster.is_none() {
             return problem(StatusCode::CONFLICT, NO_CLUSTER_MESSAGE);
@@ -167,7 +167,7 @@ fn leave(status: &Status, requests: &Requests) -> Reply {
     json(StatusCode::ACCEPTED, &json!({ "leaving": status.name }))
 }
 
-fn pause_moves(paused: bool, status: &Status, requests: &Requests) -> Reply {
+fn handle_pause_rebalancing(paused: bool, status: &Status, requests: &Requests) -> Reply {
     if status.cluster.is_none() {
         let detail = "this node is in no cluster yet: send the request to a cluster member";
         return problem(StatusCode::CONFLICT, detail);
@@ -189,41 +189,46 @@ const NO_MAJORITY_MESSAGE: &str = "may only be partitioned from this node, which
                            of the members: retry on a node that does, or, if the member is \
                            permanently down, use --force (HTTP: ?force=true)";
 
-const DISK_AWAITED_MESSAGE: &str = "may have writes on its disk that no other node has, and slots \
-                       wait for it: start it, or see what `piccolo recover` would keep";
+const DEAD_NODE_DISK_NEEDED_MESSAGE: &str = "may have writes on its disk that no other node has, \
+                       and slots wait for it: start it, or see what `piccolo recover` would keep";
 
-const NOT_DEAD_MESSAGE: &str = "is not dead: run `piccolo leave` on that node, or, if it has \
-                        failed, retry when `piccolo members` shows it dead, after about 5 s, or up \
-                        to about 25 s if several nodes failed at once";
+const CANNOT_REMOVE_LIVE_MESSAGE: &str = "is not dead: run `piccolo leave` on that node, or, if it \
+                        has failed, retry when `piccolo members` shows it dead, after about 5 s, \
+                        or up to about 25 s if several nodes failed at once";
 
-const STOPPED_MESSAGE: &str = "is stopped and expected to restart: it can be removed once it has \
-                       been down for --down-grace (default 30 s)";
+const CANNOT_REMOVE_STOPPED_MESSAGE: &str = "is stopped and expected to restart: it can be removed \
+                       once it has been down for --down-grace (default 30 s)";
 
-const NOT_DEAD_YET_MESSAGE: &str = "is not dead yet, but suspect: retry when `piccolo members` \
-                            shows it dead, within about 5 s, or up to about 25 s if several nodes \
-                            failed at once";
+const CANNOT_REMOVE_SUSPECT_MESSAGE: &str = "is not dead yet, but suspect: retry when `piccolo \
+                            members` shows it dead, within about 5 s, or up to about 25 s if \
+                            several nodes failed at once";
 
-fn remove(encoded: &str, query: Option<&str>, status: &Status, requests: &Requests) -> Reply {
+fn handle_remove_member(
+    encoded: &str,
+    query: Option<&str>,
+    status: &Status,
+    requests: &Requests,
+) -> Reply {
     let name = percent::decode(encoded.as_bytes()).ok();
     let name = name.and_then(|name| String::from_utf8(name.into_owned()).ok());
     let member = status.members.iter().find(|member| Some(&member.name) == name.as_ref());
     let refusal = match member.map(|member| member.state) {
-        Some(MemberState::Dead) if !status.majority && query != Some(FORCE) => {
+        Some(MemberState::Dead) if !status.majority && query != Some(FORCE_REMOVAL_QUERY) => {
             Some((StatusCode::CONFLICT, NO_MAJORITY_MESSAGE))
         }
         Some(MemberState::Dead)
-            if query != Some(FORCE)
+            if query != Some(FORCE_REMOVAL_QUERY)
                 && status.disk.is_some()
                 && RecoveryReply::of(status).is_needed() =>
         {
-            Some((StatusCode::CONFLICT, DISK_AWAITED_MESSAGE))
+            Some((StatusCode::CONFLICT, DEAD_NODE_DISK_NEEDED_MESSAGE))
         }
         Some(MemberState::Dead) => None,
         Some(MemberState::Left) => Some((StatusCode::CONFLICT, "has left already")),
         Some(MemberState::Stopped) if member.is_some_and(|member| member.lapsed) => None,
-        Some(MemberState::Stopped) => Some((StatusCode::CONFLICT, STOPPED_MESSAGE)),
-        Some(MemberState::Suspect) => Some((StatusCode::CONFLICT, NOT_DEAD_YET_MESSAGE)),
-        Some(_) => Some((StatusCode::CONFLICT, NOT_DEAD_MESSAGE)),
+        Some(MemberState::Stopped) => Some((StatusCode::CONFLICT, CANNOT_REMOVE_STOPPED_MESSAGE)),
+        Some(MemberState::Suspect) => Some((StatusCode::CONFLICT, CANNOT_REMOVE_SUSPECT_MESSAGE)),
+        Some(_) => Some((StatusCode::CONFLICT, CANNOT_REMOVE_LIVE_MESSAGE)),
         None => Some((StatusCode::NOT_FOUND, "is not a member: see `piccolo members`")),
     };
     let name = name.unwrap_or_else(|| encoded.to_owned());

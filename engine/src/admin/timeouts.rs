@@ -74,7 +74,7 @@ pub(super) struct IdleTimeoutStream {
     /// When a read or write last made progress.
     activity: Instant,
     /// When the first byte of the latest request head arrived; `None` before the first request.
-    head_started: Option<Instant>,
+    request_head_started_at: Option<Instant>,
     request_state: Arc<RequestState>,
     /// The unwritten rest of the reply that replaces hyper's own error reply.
     unwritten_error_reply: Bytes,
@@ -89,7 +89,7 @@ impl IdleTimeoutStream {
             stream,
             limits,
             activity,
-            head_started: None,
+            request_head_started_at: None,
             request_state,
             unwritten_error_reply: Bytes::new(),
             deadline,
@@ -98,7 +98,7 @@ impl IdleTimeoutStream {
 
     /// When the connection times out.
     fn expires_at(&self) -> Instant {
-        match self.head_started {
+        match self.request_head_started_at {
             None => self.activity + self.limits.first_byte,
             Some(_) if self.request_state.is_head_complete.load(Ordering::Relaxed) => {
                 self.activity + self.limits.idle
@@ -126,7 +126,11 @@ impl IdleTimeoutStream {
 
     /// Writes a problem+json reply instead of `hyper_reply`. Any write without a pending request is
     /// hyper's own empty reply to a malformed request.
-    fn poll_refuse(&mut self, cx: &mut Context<'_>, hyper_reply: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write_bad_request_reply(
+        &mut self,
+        cx: &mut Context<'_>,
+        hyper_reply: &[u8],
+    ) -> Poll<io::Result<usize>> {
         if self.unwritten_error_reply.is_empty() {
             let detail = "the request is not valid HTTP/1.1, or its headers are too long";
             self.unwritten_error_reply =
@@ -151,10 +155,10 @@ impl AsyncRead for IdleTimeoutStream {
     ) -> Poll<io::Result<()>> {
         let activity = Pin::new(&mut self.stream).poll_read(cx, buffer);
         let is_head_complete = self.request_state.is_head_complete.load(Ordering::Relaxed);
-        if activity.is_ready() && (self.head_started.is_none() || is_head_complete) {
+        if activity.is_ready() && (self.request_head_started_at.is_none() || is_head_complete) {
             // Bytes after a complete head start the next request: no route accepts a body.
             self.request_state.is_head_complete.store(false, Ordering::Relaxed);
-            self.head_started = Some(Instant::now());
+            self.request_head_started_at = Some(Instant::now());
         }
         self.check_timeout(cx, activity)
     }
@@ -167,7 +171,7 @@ impl AsyncWrite for IdleTimeoutStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         if !self.request_state.is_reply_pending.load(Ordering::Relaxed) {
-            return self.poll_refuse(cx, bytes);
+            return self.poll_write_bad_request_reply(cx, bytes);
         }
         let activity = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.check_timeout(cx, activity)

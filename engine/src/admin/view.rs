@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use piccolo_admin_api::status::Status;
 
-use super::events::{Event, Events};
+use super::events::{ClusterEventHistory, Event};
 
 /// The latest status of the node, shared between the reactor and the admin server.
 ///
@@ -13,23 +13,25 @@ use super::events::{Event, Events};
 /// sees a mix of two.
 #[derive(Debug)]
 pub struct View {
-    published: RwLock<Published>,
+    published: RwLock<StatusAndEvents>,
     /// `piccolo leave` polls this node, and has not read the outcome yet.
     is_departure_watched: AtomicBool,
 }
 
 /// Always consistent, even if a holder of the lock panicked.
 #[derive(Debug)]
-struct Published {
+struct StatusAndEvents {
     status: Arc<Status>,
-    events: Events,
+    events: ClusterEventHistory,
 }
 
 impl View {
     /// A view that shows `status` until the next one is published.
     pub fn new(status: Status) -> Self {
-        let published =
-            RwLock::new(Published { status: Arc::new(status), events: Events::default() });
+        let published = RwLock::new(StatusAndEvents {
+            status: Arc::new(status),
+            events: ClusterEventHistory::default(),
+        });
         Self { published, is_departure_watched: AtomicBool::new(false) }
     }
 
@@ -51,7 +53,7 @@ impl View {
     }
 
     /// Records that `piccolo leave` is being sent `status`.
-    pub(super) fn record_departure_watcher(&self, status: &Status) {
+    pub(super) fn record_leave_status_poll(&self, status: &Status) {
         let is_final = status.departure.as_ref().is_some_and(|departure| departure.finished);
         self.is_departure_watched.store(!is_final, Relaxed);
     }
@@ -59,10 +61,10 @@ impl View {
     /// The recent events, newest first.
     pub(super) fn events(&self) -> Vec<Event> {
         let published = self.published();
-        published.events.with_ages(published.status.uptime_seconds)
+        published.events.events_with_seconds_ago(published.status.uptime_seconds)
     }
 
-    fn published(&self) -> RwLockReadGuard<'_, Published> {
+    fn published(&self) -> RwLockReadGuard<'_, StatusAndEvents> {
         self.published.read().unwrap_or_else(PoisonError::into_inner)
     }
 }

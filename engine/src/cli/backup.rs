@@ -14,7 +14,7 @@ use piccolo_wal::backup::Backup;
 use crate::io::FsDirectory;
 
 /// Maximum number of open segments: 8 TiB of WAL.
-const FILES_MAX: u64 = 1 << 16;
+const OPEN_WAL_SEGMENTS_MAX: u64 = 1 << 16;
 
 /// The flags of `piccolo backup`.
 #[derive(Args, Debug, Clone)]
@@ -45,7 +45,7 @@ pub fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
         return Err(failed(data_dir, DiskError::Unused));
     }
     // If the limit stays too low for this WAL, opening it reports that.
-    drop(open_files::raise(FILES_MAX));
+    drop(open_files::raise(OPEN_WAL_SEGMENTS_MAX));
     let mut source = FsDirectory::open_read_only(data_dir);
     let mut backup = Backup::verify(&mut source).map_err(|error| failed(data_dir, error))?;
     if let Some(damage) = backup.damage.take_if(|_| !up_to_damage) {

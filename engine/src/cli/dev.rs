@@ -29,7 +29,7 @@ use piccolo_text::plural::names_phrase;
 
 use self::events::{Event, Events};
 use self::node::{Node, State};
-use self::plan::{Planner, ProcessPlan};
+use self::plan::{CommandLineBuilder, ProcessPlan};
 use self::process::{Child, ProcessGroup};
 use self::startup::Interruption;
 use self::supervisor::Supervisor;
@@ -78,13 +78,13 @@ pub struct DevFlags {
 /// [`Cluster::run`]: stopping takes time.
 #[derive(Debug)]
 pub struct Cluster {
-    planner: Planner,
+    planner: CommandLineBuilder,
     events: Events,
-    group: ProcessGroup,
+    process_group: ProcessGroup,
     /// The nodes, in the order of their ports.
     nodes: Vec<Node>,
     /// The REST gateway, while it runs.
-    cerializer: Option<Child>,
+    rest_gateway: Option<Child>,
 }
 
 impl Cluster {
@@ -94,13 +94,13 @@ impl Cluster {
     ///
     /// If signal handlers cannot be installed, or this program's file cannot be found.
     pub fn of(flags: DevFlags) -> Result<Self, CliError> {
-        let (planner, events) = (Planner::new(flags)?, Events::new()?);
+        let (planner, events) = (CommandLineBuilder::new(flags)?, Events::new()?);
         Ok(Self {
             planner,
             events,
-            group: ProcessGroup::new(),
+            process_group: ProcessGroup::new(),
             nodes: Vec::new(),
-            cerializer: None,
+            rest_gateway: None,
         })
     }
 
@@ -117,15 +117,15 @@ impl Cluster {
             Err(Interruption::Signal) => return Ok(()),
             Err(Interruption::Failed(error)) => return Err(error),
         }
-        input::watch(self.events.sender())?;
+        input::spawn_stdin_reader(self.events.sender())?;
         Supervisor::new(self, out).run()
     }
 
     /// Sends every child SIGTERM and waits for it; kills them after a while or a second signal.
     pub fn stop(mut self, out: &mut dyn Write) {
-        let external = self.names(|node| matches!(node.state, State::External));
+        let external = self.node_names_where(|node| matches!(node.state, State::External));
         let nodes = self.nodes.iter_mut().filter_map(Node::child_mut);
-        let mut children: Vec<&mut Child> = nodes.chain(&mut self.cerializer).collect();
+        let mut children: Vec<&mut Child> = nodes.chain(&mut self.rest_gateway).collect();
         // Each node would warn that the others stop, and that the keys are lost.
         for child in &children {
             child.mute_warnings();
@@ -161,11 +161,11 @@ impl Cluster {
     }
 
     fn spawn(&self, plan: ProcessPlan) -> Result<Child, CliError> {
-        Child::start(plan, &self.group, self.events.sender())
+        Child::start(plan, &self.process_group, self.events.sender())
     }
 
     /// Names of the nodes that satisfy `predicate`.
-    fn names(&self, predicate: impl Fn(&Node) -> bool) -> Vec<String> {
+    fn node_names_where(&self, predicate: impl Fn(&Node) -> bool) -> Vec<String> {
         self.nodes.iter().filter(|node| predicate(node)).map(Node::name).collect()
     }
 
@@ -182,7 +182,7 @@ impl Cluster {
     }
 
     /// The index of the node whose process has that id.
-    fn index_of(&self, pid: u32) -> Option<usize> {
+    fn node_index_of_pid(&self, pid: u32) -> Option<usize> {
         self.nodes.iter().position(|node| node.pid() == Some(pid))
     }
 }

@@ -6,7 +6,7 @@ use super::Config;
 use super::error::ConfigError;
 use super::flags::Settings;
 use super::host::{Address, Host};
-use super::resolve::{Lookup, wildcard};
+use super::resolve::{HostResolver, wildcard_ip_of_same_family};
 
 const CLIENT_PORT: u16 = 7379;
 const PEER_PORT: u16 = 7380;
@@ -26,21 +26,30 @@ pub(super) struct Addresses {
 
 impl Addresses {
     /// Resolves the addresses of `settings`, for which [`missing_flags`] must be empty.
-    pub(super) fn resolve(settings: &Settings, lookup: &Lookup<'_>) -> Result<Self, ConfigError> {
+    pub(super) fn resolve(
+        settings: &Settings,
+        lookup: &HostResolver<'_>,
+    ) -> Result<Self, ConfigError> {
         let host = match &settings.host {
             Some(host) => lookup.resolve_listen_address("host", &host.with_port(PEER_PORT))?.ip(),
             None => LOOPBACK,
         };
         // Listen on the wildcard address, so that local clients can still use localhost.
-        let client_ip = if host.is_loopback() { host } else { wildcard(host) };
-        let admin_ip =
-            if is_admin_guarded(settings) || host.is_loopback() { client_ip } else { LOOPBACK };
+        let client_ip = if host.is_loopback() { host } else { wildcard_ip_of_same_family(host) };
+        let admin_ip = if has_admin_access_setting(settings) || host.is_loopback() {
+            client_ip
+        } else {
+            LOOPBACK
+        };
         let listen = |flag, given: &Option<Address>, default: SocketAddr| {
             given.as_ref().map_or(Ok(default), |given| lookup.resolve_listen_address(flag, given))
         };
         let client = listen("client", &settings.client, (client_ip, CLIENT_PORT).into())?;
-        let cluster_client =
-            listen("cluster-client", &settings.cluster_client, default_cluster_address(client))?;
+        let cluster_client = listen(
+            "cluster-client",
+            &settings.cluster_client,
+            default_cluster_client_address(client),
+        )?;
         let peer = listen("peer", &settings.peer, (host, PEER_PORT).into())?;
         let admin = listen("admin", &settings.admin, (admin_ip, ADMIN_PORT).into())?;
         check_distinct(&[
@@ -52,7 +61,7 @@ impl Addresses {
         let advertise = |flag, given: &Option<Address>, default| {
             let address =
                 given.as_ref().map_or(Ok(default), |given| lookup.resolve(flag, given))?;
-            check_port(flag, address).map(|()| address)
+            check_port_is_nonzero(flag, address).map(|()| address)
         };
         let advertise_client = advertise(
             "advertise-client",
@@ -112,19 +121,22 @@ pub(super) fn missing_flags(settings: &Settings) -> Vec<ConfigError> {
         given
             .clone()
             .or_else(|| Some(settings.host.as_ref()?.with_port(port)))
-            .filter(Address::is_open)
+            .filter(Address::is_non_loopback)
     };
     let mut missing_flags = Vec::new();
     if settings.requirepass.is_none() {
         let client = open(&settings.client, CLIENT_PORT).map(|address| ("client", address));
-        let cluster = settings.cluster_client.clone().filter(Address::is_open);
+        let cluster = settings.cluster_client.clone().filter(Address::is_non_loopback);
         let open_listener = client.or(cluster.map(|address| ("cluster-client", address)));
         missing_flags
             .extend(open_listener.map(|(flag, address)| ConfigError::OpenClient { flag, address }));
         let peer = open(&settings.peer, PEER_PORT).filter(|_| settings.cluster_key.is_none());
         missing_flags.extend(peer.map(|address| ConfigError::OpenPeer { address }));
     }
-    let admin = settings.admin.clone().filter(|at| at.is_open() && !is_admin_guarded(settings));
+    let admin = settings
+        .admin
+        .clone()
+        .filter(|at| at.is_non_loopback() && !has_admin_access_setting(settings));
     missing_flags.extend(admin.map(|address| ConfigError::OpenAdmin { address }));
     for (flag, advertised, listener) in [
         ("client", &settings.advertise_client, &settings.client),
@@ -140,7 +152,7 @@ pub(super) fn missing_flags(settings: &Settings) -> Vec<ConfigError> {
     missing_flags
 }
 
-fn is_admin_guarded(settings: &Settings) -> bool {
+fn has_admin_access_setting(settings: &Settings) -> bool {
     settings.admin_token.is_some() || settings.admin_open_probes == Some(true)
 }
 
@@ -150,14 +162,14 @@ fn reachable_address(listener: SocketAddr, host: IpAddr) -> SocketAddr {
 }
 
 /// The default cluster port: the client port plus 3, so that nodes on one machine do not collide.
-fn default_cluster_address(client: SocketAddr) -> SocketAddr {
+fn default_cluster_client_address(client: SocketAddr) -> SocketAddr {
     SocketAddr::new(client.ip(), client.port().checked_add(3).unwrap_or(CLIENT_PORT + 3))
 }
 
 /// Checks that no listener has port 0, and that no two have the same address.
 fn check_distinct(listeners: &[(&'static str, SocketAddr)]) -> Result<(), ConfigError> {
     for (index, &(one, address)) in listeners.iter().enumerate() {
-        check_port(one, address)?;
+        check_port_is_nonzero(one, address)?;
         if let Some(&(other, _)) = listeners[index + 1..].iter().find(|(_, a)| *a == address) {
             return Err(ConfigError::SamePort { one, other, address });
         }
@@ -165,6 +177,6 @@ fn check_distinct(listeners: &[(&'static str, SocketAddr)]) -> Result<(), Config
     Ok(())
 }
 
-fn check_port(flag: &'static str, address: SocketAddr) -> Result<(), ConfigError> {
+fn check_port_is_nonzero(flag: &'static str, address: SocketAddr) -> Result<(), ConfigError> {
     if address.port() == 0 { Err(ConfigError::NoPort { flag, address }) } else { Ok(()) }
 }

@@ -35,17 +35,17 @@ pub(super) fn read_with_log_format(file: &Path) -> Result<FileSettings, ConfigEr
 fn parse(file: &Path, text: &str) -> Result<FileSettings, ConfigError> {
     let command = Settings::augment_args(Command::new("settings"));
     config_file::parse_with_log_format(file, text, "piccolo serve", |key, value| {
-        as_flag(file, key, value, is_switch(&command, key))
+        toml_entry_to_flag(file, key, value, is_flag_without_value(&command, key))
     })
 }
 
-fn is_switch(command: &Command, key: &str) -> bool {
+fn is_flag_without_value(command: &Command, key: &str) -> bool {
     let mut flags = command.get_arguments();
     flags.any(|flag| flag.get_long() == Some(key) && !flag.get_action().takes_values())
 }
 
 /// Converts a key and its value to a flag; `None` for a boolean flag that is `false`.
-fn as_flag(
+fn toml_entry_to_flag(
     file: &Path,
     key: &str,
     value: &Value,

@@ -36,7 +36,7 @@ impl Host {
 impl Address {
     /// Whether other machines may reach it. Any name but `localhost` counts, since its address can
     /// change between two starts.
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn is_non_loopback(&self) -> bool {
         match self {
             Self::Known(address) => !address.ip().is_loopback(),
             Self::Named(name, _) => !name.eq_ignore_ascii_case("localhost"),
@@ -55,7 +55,7 @@ impl FromStr for Host {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
             Ok(ip) if !ip.is_unspecified() => Ok(Self::Ip(ip)),
-            Err(_) if is_name(text) => Ok(Self::Name(text.into())),
+            Err(_) if is_host_name(text) => Ok(Self::Name(text.into())),
             _ => Err("write the name or the IP address by which others reach this machine, \
                       without a port, such as db1"),
         }
@@ -67,7 +67,7 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let named = || {
-            let (name, port) = text.rsplit_once(':').filter(|(name, _)| is_name(name))?;
+            let (name, port) = text.rsplit_once(':').filter(|(name, _)| is_host_name(name))?;
             Some(Self::Named(name.into(), port.parse().ok()?))
         };
         let known = text.parse().ok().map(Self::Known);
@@ -76,7 +76,7 @@ impl FromStr for Address {
 }
 
 /// Digits and dots alone are a mistyped IP address, which the OS would expand in its own way.
-fn is_name(text: &str) -> bool {
+fn is_host_name(text: &str) -> bool {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     !is_number && is_host_and_port(&format!("{text}:1"))
 }

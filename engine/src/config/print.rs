@@ -11,7 +11,7 @@ impl Config {
     /// As TOML, one key to a line. The password is not shown, only that there is one.
     pub fn to_toml(&self) -> String {
         let mut text = String::new();
-        for (key, value) in self.entries() {
+        for (key, value) in self.toml_key_values() {
             // Writing to a String cannot fail.
             writeln!(text, "{key} = {value}").unwrap_or_default();
         }
@@ -25,7 +25,7 @@ impl Config {
         text
     }
 
-    fn entries(&self) -> Vec<(&'static str, Value)> {
+    fn toml_key_values(&self) -> Vec<(&'static str, Value)> {
         let text = |text: &dyn ToString| Value::String(text.to_string());
         let number = |number: u64| Value::Integer(number.cast_signed());
         let mut entries = match &self.start {

@@ -41,7 +41,7 @@ impl Network for SystemNetwork {
     }
 
     fn source_ip_for(&self, other: IpAddr) -> Option<IpAddr> {
-        let socket = UdpSocket::bind((wildcard(other), 0)).ok()?;
+        let socket = UdpSocket::bind((wildcard_ip_of_same_family(other), 0)).ok()?;
         // This chooses a route, and sends nothing.
         socket.connect((other, 1)).ok()?;
         Some(socket.local_addr().ok()?.ip())
@@ -58,12 +58,12 @@ impl Network for SystemNetwork {
 }
 
 /// Resolves names for a node that will join `seeds`.
-pub(super) struct Lookup<'a> {
+pub(super) struct HostResolver<'a> {
     pub(super) network: &'a dyn Network,
     pub(super) seeds: &'a [String],
 }
 
-impl Lookup<'_> {
+impl HostResolver<'_> {
     /// Resolves an address to listen on, which must be this machine's: a container's name may still
     /// resolve to its previous address.
     pub(super) fn resolve_listen_address(
@@ -89,7 +89,7 @@ impl Lookup<'_> {
         let (name, port) = match address {
             Address::Known(known) => return Ok(*known),
             // `localhost` needs no password, so it must be loopback whatever `/etc/hosts` says.
-            Address::Named(_, port) if !address.is_open() => {
+            Address::Named(_, port) if !address.is_non_loopback() => {
                 return Ok((Ipv4Addr::LOCALHOST, *port).into());
             }
             Address::Named(name, port) => (name.clone(), *port),
@@ -105,7 +105,7 @@ impl Lookup<'_> {
 
     /// Whether a seed may be this machine, which others reach at `advertised`. A name and an IP
     /// address always count as a possible match: a container's name resolves only after a while.
-    pub(super) fn may_be_seed(&self, host: &Host, advertised: IpAddr) -> bool {
+    pub(super) fn may_be_in_seed_list(&self, host: &Host, advertised: IpAddr) -> bool {
         let may_mean_host = |seed: &String| match (host, seed.parse()) {
             (Host::Name(resolve_listen_address), Ok(Address::Named(name, _))) => {
                 without_domain(resolve_listen_address).eq_ignore_ascii_case(without_domain(&name))
@@ -145,7 +145,7 @@ impl Lookup<'_> {
 }
 
 /// The wildcard address in the family of `ip`.
-pub(super) fn wildcard(ip: IpAddr) -> IpAddr {
+pub(super) fn wildcard_ip_of_same_family(ip: IpAddr) -> IpAddr {
     if ip.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }
 }
 
@@ -198,7 +198,7 @@ mod tests {
     }
 
     fn own(hosts: &'static str) -> Result<String, ConfigError> {
-        let lookup = Lookup { network: &Hosts(hosts), seeds: &["a:1".into(), "b:1".into()] };
+        let lookup = HostResolver { network: &Hosts(hosts), seeds: &["a:1".into(), "b:1".into()] };
         Ok(lookup.resolve_listen_address("host", &"a:1".parse().unwrap())?.ip().to_string())
     }
 
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn localhost_is_loopback_whatever_the_system_says() {
-        let lookup = Lookup { network: &Hosts("localhost=10.0.0.1"), seeds: &[] };
+        let lookup = HostResolver { network: &Hosts("localhost=10.0.0.1"), seeds: &[] };
         let found = lookup.resolve_listen_address("host", &"localhost:1".parse().unwrap()).unwrap();
         assert_eq!(found.to_string(), "127.0.0.1:1");
     }
@@ -236,8 +236,8 @@ mod tests {
             ("a", "unknown:1", false),
             ("10.0.0.1", "10.0.0.2:1", false),
         ] {
-            let lookup = Lookup { network, seeds: &[seed.into()] };
-            let found = lookup.may_be_seed(&host.parse().unwrap(), [10, 0, 0, 7].into());
+            let lookup = HostResolver { network, seeds: &[seed.into()] };
+            let found = lookup.may_be_in_seed_list(&host.parse().unwrap(), [10, 0, 0, 7].into());
             assert_eq!(found, may_be, "{host} in {seed}");
         }
     }

@@ -12,7 +12,7 @@ pub(super) const CLUSTER: &str = "Cluster";
 
 /// The flags as clap parses them, from the command line or the environment.
 #[derive(Args, Debug)]
-struct ClapFlags {
+struct RawStartFlags {
     /// Bootstrap a new one-node cluster
     #[arg(long, help_heading = CLUSTER, env = "PICCOLO_CREATE")]
     create: bool,
@@ -53,7 +53,7 @@ impl StartFlags {
 
     /// The flags that came from `source`: the command line or the environment.
     fn from_source(matches: &ArgMatches, source: ValueSource) -> Result<Self, clap::Error> {
-        let ClapFlags { create, join, expect } = ClapFlags::from_arg_matches(matches)?;
+        let RawStartFlags { create, join, expect } = RawStartFlags::from_arg_matches(matches)?;
         let is_from_source = |name| matches.value_source(name) == Some(source);
         Ok(Self {
             create: is_from_source("create").then_some(create),
@@ -65,11 +65,11 @@ impl StartFlags {
 
 impl Args for StartFlags {
     fn augment_args(command: Command) -> Command {
-        ClapFlags::augment_args(command)
+        RawStartFlags::augment_args(command)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
-        ClapFlags::augment_args_for_update(command)
+        RawStartFlags::augment_args_for_update(command)
     }
 }
 

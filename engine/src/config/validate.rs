@@ -14,23 +14,23 @@ use piccolo_wal::DiskSettings;
 use super::addresses::{self, Addresses};
 use super::error::ConfigError;
 use super::flags::{Pin, Settings};
-use super::resolve::{Lookup, SystemNetwork};
+use super::resolve::{HostResolver, SystemNetwork};
 use super::start::StartFlags;
 use super::{Config, Start};
 
 /// Maximum of `--drain` and `--down-grace`: anything longer is a typo.
-const SECONDS_MAX: u64 = 3600;
+const DRAIN_AND_GRACE_SECONDS_MAX: u64 = 3600;
 
 /// Minimum of `--max-memory`: a lower value must be a forgotten suffix.
 const MAX_MEMORY_MIN: u64 = 1 << 20;
 
 /// Minimum of `--move-bytes-per-second`, one snapshot chunk: less must be a forgotten suffix.
-const MIGRATION_BYTES_MIN: u64 = 64 << 10;
+const MIGRATION_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 
 /// Minimum of `--value-bytes-max`: a lower value must be a forgotten suffix.
 const VALUE_BYTES_MAX_LOWEST: u64 = 1 << 10;
 
-const BYTES_UNIT: &str = "bytes, optionally with a suffix k, m or g";
+const BYTES_UNIT_HELP_TEXT: &str = "bytes, optionally with a suffix k, m or g";
 
 impl Config {
     /// Checks `settings` and fills in what they leave out.
@@ -41,19 +41,19 @@ impl Config {
         }
         let zone = settings.zone.clone().unwrap_or_default();
         let pin = settings.pin.clone().unwrap_or_default();
-        let max_memory = max_memory(settings.max_memory)?;
-        let value_bytes_max = value_bytes_max(settings.value_bytes_max)?;
+        let max_memory = validate_max_memory(settings.max_memory)?;
+        let value_bytes_max = validate_value_bytes_max(settings.value_bytes_max)?;
         let weight = settings.weight.unwrap_or(1);
         within("weight", weight.into(), 1, Self::WEIGHT_MAX.into(), "times the default share")?;
         let replicas = settings.replicas.unwrap_or(3);
         within("replicas", replicas.into(), 1, Self::REPLICAS_MAX.into(), "replicas of each key")?;
         let clients_max = settings.clients_max.unwrap_or(10_000);
         within("clients-max", clients_max.into(), 1, 1_000_000, "connections")?;
-        let shards = shards(settings.shards, &pin, cores)?;
-        let migration_budget = migration_budget(&settings, shards)?;
-        let lookup = Lookup { network: &SystemNetwork, seeds: start.seeds() };
+        let shards = validate_shard_count(settings.shards, &pin, cores)?;
+        let migration_budget = validate_migration_budget(&settings, shards)?;
+        let lookup = HostResolver { network: &SystemNetwork, seeds: start.seeds() };
         let addresses = Addresses::resolve(&settings, &lookup)?;
-        let is_seed = |host| lookup.may_be_seed(host, addresses.advertise_peer.ip());
+        let is_seed = |host| lookup.may_be_in_seed_list(host, addresses.advertise_peer.ip());
         let default_name =
             || addresses::default_name(settings.host.as_ref(), addresses.advertise_peer);
         Ok(Self {
@@ -84,8 +84,8 @@ impl Config {
             weight,
             drain: seconds("drain", settings.drain, 0)?,
             down_grace: seconds("down-grace", settings.down_grace, 1)?,
-            script_time_max: script_time_max(settings.script_time_max)?,
-            leader_wait: leader_wait(settings.leader_wait)?,
+            script_time_max: validate_script_time_max(settings.script_time_max)?,
+            leader_wait: validate_leader_wait(settings.leader_wait)?,
             moves: migration_budget,
             clients_max,
             log_level: settings.log_level.unwrap_or(LevelFilter::Info),
@@ -98,8 +98,8 @@ impl Config {
 /// Validates the start mode and the disk settings. An error names all missing flags at once.
 fn check_required(settings: &Settings) -> Result<(Start, Option<DiskSettings>), ConfigError> {
     let mut errors = Vec::new();
-    let start = start(&settings.start).map_err(|error| errors.push(error));
-    let disk = disk(settings).map_err(|error| errors.push(error));
+    let start = validate_start_flags(&settings.start).map_err(|error| errors.push(error));
+    let disk = validate_disk_settings(settings).map_err(|error| errors.push(error));
     errors.extend(addresses::missing_flags(settings));
     match (start, disk, errors.len()) {
         (Ok(start), Ok(disk), 0) => Ok((start, disk)),
@@ -108,31 +108,37 @@ fn check_required(settings: &Settings) -> Result<(Start, Option<DiskSettings>), 
     }
 }
 
-fn leader_wait(given: Option<u64>) -> Result<Duration, ConfigError> {
+fn validate_leader_wait(given: Option<u64>) -> Result<Duration, ConfigError> {
     let Some(millis) = given else { return Ok(DEADLINE) };
     within("leader-wait", millis, 100, LEADER_WAIT_MAX.as_millis() as u64, "milliseconds")?;
     Ok(Duration::from_millis(millis))
 }
 
-fn script_time_max(given: Option<u64>) -> Result<Duration, ConfigError> {
+fn validate_script_time_max(given: Option<u64>) -> Result<Duration, ConfigError> {
     let Some(millis) = given else { return Ok(ScriptTime::default().max) };
     within("script-time-max", millis, 0, 60_000, "milliseconds")?;
     Ok(Duration::from_millis(millis))
 }
 
-fn max_memory(given: Option<ByteCount>) -> Result<u64, ConfigError> {
+fn validate_max_memory(given: Option<ByteCount>) -> Result<u64, ConfigError> {
     let Some(ByteCount(bytes @ 1..)) = given else { return Ok(0) };
-    within("max-memory", bytes, MAX_MEMORY_MIN, 1 << 50, BYTES_UNIT)?;
+    within("max-memory", bytes, MAX_MEMORY_MIN, 1 << 50, BYTES_UNIT_HELP_TEXT)?;
     Ok(bytes)
 }
 
-fn value_bytes_max(given: Option<ByteCount>) -> Result<usize, ConfigError> {
+fn validate_value_bytes_max(given: Option<ByteCount>) -> Result<usize, ConfigError> {
     let Some(ByteCount(bytes)) = given else { return Ok(VALUE_BYTES_MAX) };
-    within("value-bytes-max", bytes, VALUE_BYTES_MAX_LOWEST, VALUE_BYTES_MAX as u64, BYTES_UNIT)?;
+    within(
+        "value-bytes-max",
+        bytes,
+        VALUE_BYTES_MAX_LOWEST,
+        VALUE_BYTES_MAX as u64,
+        BYTES_UNIT_HELP_TEXT,
+    )?;
     Ok(bytes as usize)
 }
 
-fn disk(settings: &Settings) -> Result<Option<DiskSettings>, ConfigError> {
+fn validate_disk_settings(settings: &Settings) -> Result<Option<DiskSettings>, ConfigError> {
     for (flag, path) in [("data-dir", &settings.data_dir), ("members-dir", &settings.members_dir)] {
         if path.as_ref().is_some_and(|path| path.starts_with("~")) {
             return Err(ConfigError::Tilde(flag));
@@ -148,7 +154,7 @@ fn disk(settings: &Settings) -> Result<Option<DiskSettings>, ConfigError> {
     }
 }
 
-fn start(flags: &StartFlags) -> Result<Start, ConfigError> {
+fn validate_start_flags(flags: &StartFlags) -> Result<Start, ConfigError> {
     match (flags.create == Some(true), &flags.join, flags.expect) {
         (true, Some(_), _) => Err(ConfigError::TwoStarts),
         (false, None, None) => Err(ConfigError::NoStart),
@@ -181,7 +187,11 @@ fn check_printable(flag: &'static str, text: String) -> Result<String, ConfigErr
     }
 }
 
-fn shards(given: Option<u16>, pin: &Pin, cores: usize) -> Result<NonZeroU16, ConfigError> {
+fn validate_shard_count(
+    given: Option<u16>,
+    pin: &Pin,
+    cores: usize,
+) -> Result<NonZeroU16, ConfigError> {
     let max = Config::SHARDS_MAX;
     let default = match pin {
         Pin::Cores(list) => list.len(),
@@ -204,7 +214,7 @@ fn shards(given: Option<u16>, pin: &Pin, cores: usize) -> Result<NonZeroU16, Con
     Ok(NonZeroU16::new(count).unwrap_or(NonZeroU16::MIN))
 }
 
-fn migration_budget(
+fn validate_migration_budget(
     settings: &Settings,
     shards: NonZeroU16,
 ) -> Result<MigrationBudget, ConfigError> {
@@ -217,9 +227,9 @@ fn migration_budget(
         within(
             "move-bytes-per-second",
             bytes_per_second,
-            MIGRATION_BYTES_MIN,
+            MIGRATION_BYTES_PER_SECOND_MIN,
             1 << 40,
-            BYTES_UNIT,
+            BYTES_UNIT_HELP_TEXT,
         )?;
     }
     let steps_per_second =
@@ -233,6 +243,6 @@ fn migration_budget(
 
 fn seconds(flag: &'static str, given: Option<u64>, lowest: u64) -> Result<Duration, ConfigError> {
     let seconds = given.unwrap_or(30);
-    within(flag, seconds, lowest, SECONDS_MAX, "seconds")?;
+    within(flag, seconds, lowest, DRAIN_AND_GRACE_SECONDS_MAX, "seconds")?;
     Ok(Duration::from_secs(seconds))
 }

@@ -8,7 +8,7 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 use rustix::time::{ClockId, clock_gettime};
 
-const CPU_READING_AGE_MAX: Duration = Duration::from_micros(250);
+const CACHED_CPU_TIME_AGE_MAX: Duration = Duration::from_micros(250);
 
 /// Reads monotonic and wall-clock time. The monotonic time keeps running while the machine is
 /// suspended (`CLOCK_BOOTTIME`): a lease must expire even if its holder was suspended.
@@ -40,7 +40,7 @@ pub(super) fn wall_time() -> Duration {
 /// CPU time of the calling thread, for the script time limit: a stalled process uses none.
 ///
 /// That clock needs a system call, and scripts check it every few steps. So it is read once per
-/// [`CPU_READING_AGE_MAX`] and extrapolated in between, which may overstate it by that much.
+/// [`CACHED_CPU_TIME_AGE_MAX`] and extrapolated in between, which may overstate it by that much.
 pub(super) fn thread_cpu_time() -> Duration {
     thread_local! {
         /// The monotonic clock and the CPU clock at the last reading of the latter.
@@ -48,7 +48,7 @@ pub(super) fn thread_cpu_time() -> Duration {
     }
     let (now, [read_at, cpu]) = (read(ClockId::Monotonic), LAST_CPU_READING.get());
     let age = now.saturating_sub(read_at);
-    if age < CPU_READING_AGE_MAX {
+    if age < CACHED_CPU_TIME_AGE_MAX {
         return cpu + age;
     }
     let cpu = read(ClockId::ThreadCPUTime);
@@ -81,6 +81,6 @@ mod tests {
         assert!(receiver.recv_timeout(5 * time).is_err());
         assert!(thread_cpu_time() < began + time);
         while thread_cpu_time() < began + time {}
-        assert!(read(ClockId::ThreadCPUTime) + CPU_READING_AGE_MAX >= began + time);
+        assert!(read(ClockId::ThreadCPUTime) + CACHED_CPU_TIME_AGE_MAX >= began + time);
     }
 }

@@ -12,7 +12,7 @@ use piccolo_gossip::{KeyFault, Keys, Reject};
 use piccolo_schema::time::Moment;
 
 use super::error::ServeError;
-use auth_warnings::{AuthWarnings, OwnState};
+use auth_warnings::{AuthWarnings, LocalKeyAndClusterState};
 
 /// Maximum file size: enough for two keys and some comments.
 const FILE_BYTES_MAX: u64 = 4 << 10;
@@ -32,9 +32,9 @@ pub(super) struct ClusterKeys {
 impl ClusterKeys {
     /// Reads `file`, if there is one, and also returns its keys.
     pub(super) fn load(file: Option<PathBuf>) -> Result<(Self, Option<Keys>), ServeError> {
-        let keys = file.as_deref().map(read).transpose()?;
+        let keys = file.as_deref().map(read_key_file).transpose()?;
         if let (Some(keys), Some(file)) = (&keys, &file) {
-            tracing::info!("--cluster-key {}: {}", file.display(), describe(keys));
+            tracing::info!("--cluster-key {}: {}", file.display(), describe_key_fingerprints(keys));
         }
         let fingerprints = keys.as_ref().map(Keys::fingerprints).unwrap_or_default();
         Ok((Self { file, fingerprints, warnings: AuthWarnings::default() }, keys))
@@ -49,8 +49,12 @@ impl ClusterKeys {
             return None;
         };
         let unchanged = |error: &_| tracing::warn!("the cluster keys are unchanged: {error}");
-        let keys = read(file).inspect_err(unchanged).ok()?;
-        tracing::info!("reloaded the cluster keys from {}: {}", file.display(), describe(&keys));
+        let keys = read_key_file(file).inspect_err(unchanged).ok()?;
+        tracing::info!(
+            "reloaded the cluster keys from {}: {}",
+            file.display(),
+            describe_key_fingerprints(&keys)
+        );
         self.fingerprints = keys.fingerprints();
         Some(keys)
     }
@@ -61,7 +65,7 @@ impl ClusterKeys {
     }
 
     /// Logs a rejected datagram, with a warning if the cause may be a key mismatch.
-    pub(super) fn log_rejected(
+    pub(super) fn log_rejected_datagram(
         &mut self,
         now: Moment,
         from: SocketAddr,
@@ -69,7 +73,7 @@ impl ClusterKeys {
         in_cluster: bool,
     ) {
         tracing::debug!("dropped a datagram from {from}: {reject}");
-        let own_state = OwnState { has_key: self.file.is_some(), in_cluster };
+        let own_state = LocalKeyAndClusterState { has_key: self.file.is_some(), in_cluster };
         if let Some(text) = self.warnings.warning_for(now, from, reject, own_state) {
             tracing::warn!("{text}");
         }
@@ -81,7 +85,7 @@ impl ClusterKeys {
 /// # Errors
 ///
 /// The file cannot be read, or does not hold valid keys.
-fn read(path: &Path) -> Result<Keys, ServeError> {
+fn read_key_file(path: &Path) -> Result<Keys, ServeError> {
     let fault = |why: String| ServeError::KeyFile { path: path.to_owned(), why };
     let file = File::open(path).map_err(|error| fault(describe_io_error(&error)))?;
     let mode = file.metadata().map_or(0, |metadata| metadata.permissions().mode());
@@ -135,7 +139,7 @@ fn describe_key_fault(fault: KeyFault) -> String {
 }
 
 /// Describes the keys by fingerprint only. Operators compare nodes by it during key rotation.
-fn describe(keys: &Keys) -> String {
+fn describe_key_fingerprints(keys: &Keys) -> String {
     match keys.fingerprints().as_slice() {
         [only] => format!("1 key, fingerprint {only}"),
         [first, others @ ..] => {
@@ -158,10 +162,10 @@ mod tests {
         let both = Keys::parse(&format!("{old}\n{new}")).unwrap();
         let [first, second] = both.fingerprints().try_into().unwrap();
         assert_eq!(
-            describe(&both),
+            describe_key_fingerprints(&both),
             format!("2 keys, fingerprints {first} (signs), {second} (accepted)")
         );
-        let one = describe(&Keys::parse(new).unwrap());
+        let one = describe_key_fingerprints(&Keys::parse(new).unwrap());
         assert_eq!(one, format!("1 key, fingerprint {second}"));
     }
 
@@ -169,7 +173,7 @@ mod tests {
     fn errors_name_the_file_and_the_cause() {
         let name = format!("piccolo-key-{}", std::process::id());
         let path = std::env::temp_dir().join(name);
-        let fault = || read(&path).unwrap_err().to_string();
+        let fault = || read_key_file(&path).unwrap_err().to_string();
         assert!(fault().contains(path.to_str().unwrap()), "{}", fault());
         assert!(fault().contains("openssl rand -hex 16 >FILE"), "{}", fault());
         for (text, why) in [
@@ -187,10 +191,10 @@ mod tests {
         for text in ["KEY # since May\n", "\u{feff}# saved by an editor\r\nKEY\r\n", "\u{feff}KEY"]
         {
             std::fs::write(&path, text.replace("KEY", KEY)).unwrap();
-            assert!(read(&path).is_ok(), "{text}");
+            assert!(read_key_file(&path).is_ok(), "{text}");
         }
         std::fs::remove_file(&path).unwrap();
-        let folder = read(&std::env::temp_dir()).unwrap_err().to_string();
+        let folder = read_key_file(&std::env::temp_dir()).unwrap_err().to_string();
         assert!(folder.ends_with("is it the right file?"), "{folder}");
     }
 

@@ -43,11 +43,11 @@ impl DataDirectory {
         }
         let names = folder.names()?;
         let wal_loader = WalLoader::new(folder, &config.name)?;
-        if !config.can_adopt_name(&wal_loader.node.name) {
-            return Err(DiskError::OtherNode(wal_loader.node.name));
+        if !config.can_adopt_name(&wal_loader.node_file.name) {
+            return Err(DiskError::OtherNode(wal_loader.node_file.name));
         }
         match (persistence, wal_loader.reader.bytes()) {
-            (Persistence::Keys, 0) => log_empty_start(&path, &names),
+            (Persistence::Keys, 0) => log_start_without_wal(&path, &names),
             (Persistence::Members, 1..) => return Err(DiskError::HasKeys),
             _ => {}
         }
@@ -58,7 +58,7 @@ impl DataDirectory {
 
 /// Logs that the directory has no WAL, and warns of entries in `names` that the operator may have
 /// expected to be loaded: a nested data directory, or an RDB file.
-fn log_empty_start(path: &Path, names: &[String]) {
+fn log_start_without_wal(path: &Path, names: &[String]) {
     tracing::info!("{} has no WAL yet: the node starts without keys", path.display());
     for entry in names.iter().map(|name| path.join(name)) {
         let shown = entry.to_string_lossy().escape_debug().to_string();

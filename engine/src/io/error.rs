@@ -110,7 +110,7 @@ impl ServeError {
     }
 
     /// Maps the reason why the node stopped to the result of the process.
-    pub(super) fn from_stop(stop: Stop) -> Result<(), Self> {
+    pub(super) fn result_for_stop_reason(stop: Stop) -> Result<(), Self> {
         match stop {
             Stop::Left => Ok(()),
             Stop::CreateRefused { by } => Err(Self::CreateRefused { by }),

@@ -11,7 +11,7 @@ use piccolo_program::open_files;
 const RESERVED_FDS_MAX: u64 = 1024;
 
 /// Under a low limit, the reserve is the limit divided by this.
-const RESERVED_FDS_DIVISOR: u64 = 8;
+const LIMIT_TO_RESERVED_FDS_RATIO: u64 = 8;
 
 /// Descriptors of the node itself: listeners, signals, standard streams, and each thread's event
 /// queue and waker.
@@ -22,7 +22,7 @@ const FDS_PER_SHARD: u64 = 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FdBudget {
     /// The soft limit on open files.
-    limit: u64,
+    open_files_soft_limit: u64,
     /// Descriptors that clients may not use.
     reserved_fds: u64,
     /// Descriptors that the node itself keeps open.
@@ -40,17 +40,18 @@ impl FdBudget {
         Self::new(limit, shards)
     }
 
-    fn new(limit: u64, shards: u16) -> Self {
+    fn new(open_files_soft_limit: u64, shards: u16) -> Self {
         Self {
-            limit,
-            reserved_fds: RESERVED_FDS_MAX.min(limit / RESERVED_FDS_DIVISOR),
+            open_files_soft_limit,
+            reserved_fds: RESERVED_FDS_MAX.min(open_files_soft_limit / LIMIT_TO_RESERVED_FDS_RATIO),
             internal_fds: internal_fds(shards),
         }
     }
 
     /// `wanted`, lowered to the number of clients that there are descriptors for, at least one.
     pub(super) fn clients_max(self, wanted: u32) -> u32 {
-        let available = self.limit.saturating_sub(self.reserved_fds + self.internal_fds).max(1);
+        let available =
+            self.open_files_soft_limit.saturating_sub(self.reserved_fds + self.internal_fds).max(1);
         u32::try_from(available).map_or(wanted, |available| available.min(wanted))
     }
 
@@ -66,7 +67,7 @@ impl FdBudget {
     }
 
     fn has_room_for_fd(self, fd: u64) -> bool {
-        fd < self.limit - self.reserved_fds
+        fd < self.open_files_soft_limit - self.reserved_fds
     }
 
     /// The warning to log if there are descriptors for fewer clients than `wanted`.
@@ -76,7 +77,7 @@ impl FdBudget {
             format!(
                 "--clients-max is {clients_max}, not {wanted}: this process may open {} files; to \
                  allow more, raise the hard limit (`ulimit -Hn`, or systemd's LimitNOFILE)",
-                self.limit
+                self.open_files_soft_limit
             )
         })
     }

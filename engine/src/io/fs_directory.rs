@@ -23,7 +23,7 @@ use super::signals::ignore_sigxfsz;
 const LOCK_TRIES: u32 = 200;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The last partial chunk of this size stays in the page cache, since more is appended there.
-const PAGE_CACHE_TAIL_BYTES: u64 = 1 << 20;
+const CACHED_FILE_TAIL_BYTES_MAX: u64 = 1 << 20;
 /// Risky file systems by magic number (source: statfs(2)), and the warning for each.
 const FILE_SYSTEM_WARNINGS: [(i128, &str); 3] = [
     (0x0102_1994, "is in memory (tmpfs): its data is lost when the machine or the container stops"),
@@ -58,8 +58,8 @@ pub(crate) struct FsDirectory {
 /// The background thread that calls fsync while the WAL thread keeps writing.
 #[derive(Debug)]
 struct FsyncThread {
-    files: Sender<Arc<File>>,
-    results: Receiver<io::Result<u64>>,
+    files_to_fsync: Sender<Arc<File>>,
+    fsync_micros_results: Receiver<io::Result<u64>>,
 }
 
 impl FsDirectory {
@@ -80,12 +80,16 @@ impl FsDirectory {
         ignore_sigxfsz()?;
         let file = create_dir_durably(path)
             .and_then(|()| options(true).create(true).open(path.join("lock")));
-        let file =
-            file.map_err(|error| explain_permission_error(path, directory_error(error).into()))?;
+        let file = file.map_err(|error| {
+            explain_permission_error(path, add_damaged_directory_advice(error).into())
+        })?;
         for tried in 0..LOCK_TRIES {
             match file.try_lock() {
                 Ok(()) => {
-                    return Ok(Self { lock: Some(with_pid(file)), ..Self::open_read_only(path) });
+                    return Ok(Self {
+                        lock: Some(write_pid_to_lock_file(file)),
+                        ..Self::open_read_only(path)
+                    });
                 }
                 Err(TryLockError::Error(error)) => return Err(error.into()),
                 Err(TryLockError::WouldBlock) if tried == 0 => {
@@ -120,19 +124,20 @@ impl FsDirectory {
         if !path.exists() {
             let file = options(true).create_new(true).open(path)?;
             file.try_lock()?;
-            self.lock = Some(with_pid(file));
+            self.lock = Some(write_pid_to_lock_file(file));
         }
         Ok(())
     }
 
-    fn file(&mut self, name: &str, create: bool) -> io::Result<&Arc<File>> {
+    fn get_or_open_file(&mut self, name: &str, create: bool) -> io::Result<&Arc<File>> {
         if !self.files.contains_key(name) {
             if create {
                 self.verify_lock()?;
             }
             let file = options(self.lock.is_some()).create(create).open(self.path.join(name));
-            let file =
-                file.map_err(|error| io::Error::new(kind_of(&error), format!("{name}: {error}")))?;
+            let file = file.map_err(|error| {
+                io::Error::new(classify_io_error(&error), format!("{name}: {error}"))
+            })?;
             self.files.insert(name.to_owned(), Arc::new(file));
         }
         Ok(&self.files[name])
@@ -142,14 +147,14 @@ impl FsDirectory {
 impl Directory for FsDirectory {
     fn names(&mut self) -> io::Result<Vec<String>> {
         self.verify_lock()?;
-        let entries = fs::read_dir(&self.path).map_err(directory_error)?;
+        let entries = fs::read_dir(&self.path).map_err(add_damaged_directory_advice)?;
         let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
-        entries.map(|entry| entry.map(name).map_err(directory_error)).collect()
+        entries.map(|entry| entry.map(name).map_err(add_damaged_directory_advice)).collect()
     }
 
     fn open(&mut self, name: &str) -> io::Result<u64> {
-        let metadata = self.file(name, false)?.metadata();
-        Ok(metadata.map_err(|error| read_error(name, &error))?.len())
+        let metadata = self.get_or_open_file(name, false)?.metadata();
+        Ok(metadata.map_err(|error| name_and_log_read_error(name, &error))?.len())
     }
 
     fn close(&mut self, name: &str) {
@@ -157,38 +162,42 @@ impl Directory for FsDirectory {
     }
 
     fn read(&mut self, name: &str, at: u64, bytes: &mut [u8]) -> io::Result<()> {
-        self.file(name, false)?.read_exact_at(bytes, at).map_err(|error| read_error(name, &error))
+        self.get_or_open_file(name, false)?
+            .read_exact_at(bytes, at)
+            .map_err(|error| name_and_log_read_error(name, &error))
     }
 
     fn write(&mut self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
-        self.file(name, true)?.write_all_at(bytes, at).map_err(|error| match error.kind() {
-            kind @ ErrorKind::FileTooLarge => io::Error::new(
-                kind,
-                format!("{name}: {error}: remove the limit of `ulimit -f` or LimitFSIZE="),
-            ),
-            _ => error,
+        self.get_or_open_file(name, true)?.write_all_at(bytes, at).map_err(|error| {
+            match error.kind() {
+                kind @ ErrorKind::FileTooLarge => io::Error::new(
+                    kind,
+                    format!("{name}: {error}: remove the limit of `ulimit -f` or LimitFSIZE="),
+                ),
+                _ => error,
+            }
         })
     }
 
     fn truncate(&mut self, name: &str, bytes: u64) -> io::Result<()> {
-        self.file(name, false)?.set_len(bytes)
+        self.get_or_open_file(name, false)?.set_len(bytes)
     }
 
     fn sync(&mut self, name: &str) -> io::Result<()> {
-        sync(self.file(name, false)?).map(|took| self.fsync_durations.add(took, 1))
+        sync(self.get_or_open_file(name, false)?).map(|took| self.fsync_durations.add(took, 1))
     }
 
     fn begin_sync(&mut self, name: &str) -> io::Result<()> {
-        let file = Arc::clone(self.file(name, false)?);
+        let file = Arc::clone(self.get_or_open_file(name, false)?);
         let fsync_thread = match &mut self.fsync_thread {
             Some(fsync_thread) => fsync_thread,
             none => none.insert(FsyncThread::start(thread::current())?),
         };
-        fsync_thread.files.send(file).map_err(|_| ErrorKind::BrokenPipe.into())
+        fsync_thread.files_to_fsync.send(file).map_err(|_| ErrorKind::BrokenPipe.into())
     }
 
     fn end_sync(&mut self, wait: bool) -> Option<io::Result<()>> {
-        let results = &self.fsync_thread.as_ref()?.results;
+        let results = &self.fsync_thread.as_ref()?.fsync_micros_results;
         let result = if wait { results.recv().ok() } else { results.try_recv().ok() };
         Some(result?.map(|took| self.fsync_durations.add(took, 1)))
     }
@@ -218,14 +227,14 @@ impl Directory for FsDirectory {
 impl FsyncThread {
     /// Starts the thread, which unparks `writer` after each fsync.
     fn start(writer: Thread) -> io::Result<Self> {
-        let ((files, requests), (result_sender, results)) =
+        let ((files_to_fsync, requests), (result_sender, fsync_micros_results)) =
             (mpsc::channel::<Arc<File>>(), mpsc::channel());
         thread::Builder::new().name("log-sync".into()).spawn(move || {
             while requests.recv().is_ok_and(|file| result_sender.send(sync(&file)).is_ok()) {
                 writer.unpark();
             }
         })?;
-        Ok(Self { files, results })
+        Ok(Self { files_to_fsync, fsync_micros_results })
     }
 }
 
@@ -236,7 +245,7 @@ fn sync(file: &File) -> io::Result<u64> {
     let began = clock.now().moment;
     file.sync_data()?;
     let took = clock.now().moment.0 - began.0;
-    if let Some(done) = NonZeroU64::new(bytes - bytes % PAGE_CACHE_TAIL_BYTES) {
+    if let Some(done) = NonZeroU64::new(bytes - bytes % CACHED_FILE_TAIL_BYTES_MAX) {
         fadvise(file, 0, Some(done), Advice::DontNeed).unwrap_or_default();
     }
     Ok(took)
@@ -254,7 +263,7 @@ fn sync_directory(path: &Path) -> io::Result<()> {
 }
 
 /// The kind of an error as a [`Directory`] reports it.
-fn kind_of(error: &io::Error) -> ErrorKind {
+fn classify_io_error(error: &io::Error) -> ErrorKind {
     let is_lost =
         Errno::from_io_error(error).is_some_and(|errno| DATA_LOSS_ERRNOS.contains(&errno));
     if is_lost { ErrorKind::InvalidData } else { error.kind() }
@@ -262,8 +271,8 @@ fn kind_of(error: &io::Error) -> ErrorKind {
 
 /// Adds the file name to a read error. If data is lost, the OS error is also logged, since a damage
 /// report has only file and offset, and a bad copy of the file `node` is not reported at all.
-fn read_error(name: &str, error: &io::Error) -> io::Error {
-    let named = io::Error::new(kind_of(error), format!("{name} cannot be read: {error}"));
+fn name_and_log_read_error(name: &str, error: &io::Error) -> io::Error {
+    let named = io::Error::new(classify_io_error(error), format!("{name} cannot be read: {error}"));
     if named.kind() == ErrorKind::InvalidData {
         tracing::warn!("{named}; check the disk");
     }
@@ -271,8 +280,8 @@ fn read_error(name: &str, error: &io::Error) -> io::Error {
 }
 
 /// Adds advice if the directory itself cannot be read.
-fn directory_error(error: io::Error) -> io::Error {
-    match kind_of(&error) {
+fn add_damaged_directory_advice(error: io::Error) -> io::Error {
+    match classify_io_error(&error) {
         kind @ ErrorKind::InvalidData => {
             io::Error::new(kind, format!("{error}: {DAMAGED_DIRECTORY_ADVICE}"))
         }
@@ -287,7 +296,7 @@ fn is_replaced(file: &File, path: &Path) -> bool {
 }
 
 /// Writes this process's id into the lock file. Best effort: the disk may be full.
-fn with_pid(lock: File) -> File {
+fn write_pid_to_lock_file(lock: File) -> File {
     drop(lock.write_all_at(format!("{:<10}\n", std::process::id()).as_bytes(), 0));
     lock
 }
@@ -311,7 +320,7 @@ fn create_dir_durably(path: &Path) -> io::Result<()> {
 /// if a file of another user is the cause.
 pub(super) fn explain_permission_error(path: &Path, error: DiskError) -> DiskError {
     let user = rustix::process::geteuid().as_raw();
-    match (error, find_foreign_owner(path, user)) {
+    match (error, find_path_owned_by_other_user(path, user)) {
         (DiskError::Io(error), Some((path, owner)))
             if error.kind() == ErrorKind::PermissionDenied =>
         {
@@ -323,7 +332,7 @@ pub(super) fn explain_permission_error(path: &Path, error: DiskError) -> DiskErr
 
 /// Finds a path that `user` does not own, and its owner. Checks the nearest existing ancestor of
 /// `path` (or `path` itself), then the files in `path`.
-fn find_foreign_owner(path: &Path, user: u32) -> Option<(PathBuf, u32)> {
+fn find_path_owned_by_other_user(path: &Path, user: u32) -> Option<(PathBuf, u32)> {
     let nearest =
         std::path::absolute(path).ok()?.ancestors().find(|path| path.exists())?.to_owned();
     let entries = path.read_dir().into_iter().flatten().flatten();
@@ -349,7 +358,10 @@ mod tests {
         for (errno, is_transient) in
             [(Errno::IO, false), (Errno::UCLEAN, false), (Errno::NOMEM, true)]
         {
-            for error in [read_error("node", &errno.into()), directory_error(errno.into())] {
+            for error in [
+                name_and_log_read_error("node", &errno.into()),
+                add_damaged_directory_advice(errno.into()),
+            ] {
                 assert_eq!(DiskError::Io(error).is_transient(), is_transient, "{errno}");
             }
         }

@@ -10,22 +10,22 @@ use piccolo_core::shard::{Control, ListenerKind, MeshBatch};
 use piccolo_schema::slot_message::Route;
 
 use super::thread_waker::ThreadWaker;
-use super::wal_thread::{WalEndpoint, WalThread};
+use super::wal_thread::{ShardWalChannelEnd, WalThread};
 use crate::admin::Requests;
 
 /// Capacity of the queue from the reactor to a shard; further items wait in the reactor.
-const QUEUED_HANDOFFS_MAX: usize = 1024;
+const REACTOR_TO_SHARD_QUEUE_CAPACITY: usize = 1024;
 
 /// Capacity of the queue from one shard to another; later messages join one batch that waits in the
 /// sender.
-const QUEUED_BATCHES_MAX: usize = 256;
+const SHARD_TO_SHARD_QUEUE_CAPACITY: usize = 256;
 
 /// Capacity of the queue from a shard to the reactor, in batches of routes.
-const QUEUED_ROUTE_BATCHES_MAX: usize = 256;
+const ROUTE_UPDATE_QUEUE_CAPACITY: usize = 256;
 
 /// A message from the reactor to a shard.
 #[derive(Debug)]
-pub(super) enum Handoff {
+pub(super) enum ReactorToShardMessage {
     Client(TcpStream, SocketAddr, ListenerKind),
     Link(TcpStream),
     Control(Control),
@@ -35,32 +35,32 @@ pub(super) enum Handoff {
 /// The reactor's ends of the queues, each indexed by shard.
 #[derive(Debug)]
 pub(super) struct ReactorQueues {
-    handoffs: Vec<Arc<ArrayQueue<Handoff>>>,
+    to_shards: Vec<Arc<ArrayQueue<ReactorToShardMessage>>>,
     /// The messages that are not in their queue yet, for example because it was full.
-    pending: Vec<VecDeque<Handoff>>,
+    unsent_by_shard: Vec<VecDeque<ReactorToShardMessage>>,
     shard_wakers: Vec<Arc<ThreadWaker>>,
-    routes: Vec<Arc<ArrayQueue<Vec<Route>>>>,
+    route_updates_from_shards: Vec<Arc<ArrayQueue<Vec<Route>>>>,
     /// The shard that got the last connection.
     last_assigned_shard: usize,
 }
 
 impl ReactorQueues {
     /// Assigns a connection to the next shard, round-robin. It stays there until it closes.
-    pub(super) fn assign(&mut self, connection: Handoff) {
-        self.last_assigned_shard = (self.last_assigned_shard + 1) % self.pending.len();
-        self.pending[self.last_assigned_shard].push_back(connection);
+    pub(super) fn assign_to_next_shard(&mut self, connection: ReactorToShardMessage) {
+        self.last_assigned_shard = (self.last_assigned_shard + 1) % self.unsent_by_shard.len();
+        self.unsent_by_shard[self.last_assigned_shard].push_back(connection);
     }
 
     pub(super) fn broadcast(&mut self, control: &Control) {
-        for pending in &mut self.pending {
-            pending.push_back(Handoff::Control(control.clone()));
+        for pending in &mut self.unsent_by_shard {
+            pending.push_back(ReactorToShardMessage::Control(control.clone()));
         }
     }
 
     /// Sends the pending messages, as far as the queues have room.
     pub(super) fn flush(&mut self) {
         for ((pending, queue), waker) in
-            self.pending.iter_mut().zip(&self.handoffs).zip(&self.shard_wakers)
+            self.unsent_by_shard.iter_mut().zip(&self.to_shards).zip(&self.shard_wakers)
         {
             let has_pending = !pending.is_empty();
             while let Some(handoff) = pending.pop_front() {
@@ -75,10 +75,11 @@ impl ReactorQueues {
         }
     }
 
-    /// Sends [`Handoff::Stop`] to each shard, and waits for room if its queue is full.
+    /// Sends [`ReactorToShardMessage::Stop`] to each shard, and waits for room if its queue is
+    /// full.
     pub(super) fn stop(&self) {
-        for (queue, waker) in self.handoffs.iter().zip(&self.shard_wakers) {
-            while queue.push(Handoff::Stop).is_err() {
+        for (queue, waker) in self.to_shards.iter().zip(&self.shard_wakers) {
+            while queue.push(ReactorToShardMessage::Stop).is_err() {
                 waker.wake();
                 std::thread::yield_now();
             }
@@ -88,12 +89,15 @@ impl ReactorQueues {
 
     /// Takes the route updates of all shards.
     pub(super) fn take_routes(&self) -> impl Iterator<Item = Route> {
-        self.routes.iter().flat_map(|queue| std::iter::from_fn(|| queue.pop())).flatten()
+        self.route_updates_from_shards
+            .iter()
+            .flat_map(|queue| std::iter::from_fn(|| queue.pop()))
+            .flatten()
     }
 
     /// Whether all queues to the reactor are empty.
     pub(super) fn is_idle(&self) -> bool {
-        self.routes.iter().all(|queue| queue.is_empty())
+        self.route_updates_from_shards.iter().all(|queue| queue.is_empty())
     }
 }
 
@@ -101,24 +105,24 @@ impl ReactorQueues {
 #[derive(Debug)]
 pub(super) struct ShardQueues {
     pub(super) own_waker: Arc<ThreadWaker>,
-    pub(super) handoffs: Arc<ArrayQueue<Handoff>>,
-    pub(super) routes: Arc<ArrayQueue<Vec<Route>>>,
+    pub(super) from_reactor: Arc<ArrayQueue<ReactorToShardMessage>>,
+    pub(super) route_updates_to_reactor: Arc<ArrayQueue<Vec<Route>>>,
     pub(super) reactor_waker: Arc<ThreadWaker>,
     /// Requests to the reactor: client commands that affect the whole node (SHUTDOWN).
-    pub(super) requests: Arc<Requests>,
+    pub(super) admin_requests: Arc<Requests>,
     /// One queue from each sibling; the queue at the shard's own index is never used.
-    pub(super) inbound: Vec<Arc<ArrayQueue<MeshBatch>>>,
-    pub(super) outbound: Vec<Arc<ArrayQueue<MeshBatch>>>,
+    pub(super) from_siblings: Vec<Arc<ArrayQueue<MeshBatch>>>,
+    pub(super) to_siblings: Vec<Arc<ArrayQueue<MeshBatch>>>,
     pub(super) sibling_wakers: Vec<Arc<ThreadWaker>>,
-    pub(super) wal: Option<WalEndpoint>,
+    pub(super) wal: Option<ShardWalChannelEnd>,
 }
 
 impl ShardQueues {
     /// Whether all queues to the shard are empty.
     pub(super) fn is_idle(&self) -> bool {
-        self.handoffs.is_empty()
-            && self.inbound.iter().all(|queue| queue.is_empty())
-            && self.wal.as_ref().is_none_or(WalEndpoint::is_idle)
+        self.from_reactor.is_empty()
+            && self.from_siblings.iter().all(|queue| queue.is_empty())
+            && self.wal.as_ref().is_none_or(ShardWalChannelEnd::is_idle)
     }
 }
 
@@ -130,33 +134,39 @@ pub(super) fn create_queues(
     wal: Option<&WalThread>,
 ) -> (ReactorQueues, Vec<ShardQueues>) {
     let count = shard_wakers.len();
-    let handoffs: Vec<_> =
-        shard_wakers.iter().map(|_| Arc::new(ArrayQueue::new(QUEUED_HANDOFFS_MAX))).collect();
-    let routes: Vec<_> =
-        shard_wakers.iter().map(|_| Arc::new(ArrayQueue::new(QUEUED_ROUTE_BATCHES_MAX))).collect();
+    let to_shards: Vec<_> = shard_wakers
+        .iter()
+        .map(|_| Arc::new(ArrayQueue::new(REACTOR_TO_SHARD_QUEUE_CAPACITY)))
+        .collect();
+    let route_updates_from_shards: Vec<_> = shard_wakers
+        .iter()
+        .map(|_| Arc::new(ArrayQueue::new(ROUTE_UPDATE_QUEUE_CAPACITY)))
+        .collect();
     let mesh: Vec<Vec<_>> = (0..count)
-        .map(|_| (0..count).map(|_| Arc::new(ArrayQueue::new(QUEUED_BATCHES_MAX))).collect())
+        .map(|_| {
+            (0..count).map(|_| Arc::new(ArrayQueue::new(SHARD_TO_SHARD_QUEUE_CAPACITY))).collect()
+        })
         .collect();
     let shard_queues = (0..count)
         .map(|index| ShardQueues {
             own_waker: shard_wakers[index].clone(),
-            handoffs: handoffs[index].clone(),
-            routes: routes[index].clone(),
+            from_reactor: to_shards[index].clone(),
+            route_updates_to_reactor: route_updates_from_shards[index].clone(),
             reactor_waker: reactor.clone(),
-            requests: requests.clone(),
-            inbound: mesh.iter().map(|row| row[index].clone()).collect(),
-            outbound: mesh[index].clone(),
+            admin_requests: requests.clone(),
+            from_siblings: mesh.iter().map(|row| row[index].clone()).collect(),
+            to_siblings: mesh[index].clone(),
             wal: wal.and_then(|wal| wal.endpoint_for(index as u16)),
             sibling_wakers: shard_wakers.to_vec(),
         })
         .collect();
-    let pending = shard_wakers.iter().map(|_| VecDeque::new()).collect();
+    let unsent_by_shard = shard_wakers.iter().map(|_| VecDeque::new()).collect();
     (
         ReactorQueues {
-            handoffs,
-            pending,
+            to_shards,
+            unsent_by_shard,
             shard_wakers: shard_wakers.to_vec(),
-            routes,
+            route_updates_from_shards,
             last_assigned_shard: 0,
         },
         shard_queues,

@@ -49,7 +49,7 @@ pub(super) struct AutoPinning {
     /// The shards' thread ids; empty if automatic pinning is off.
     threads: Vec<Pid>,
     /// The cores that the process may use.
-    cores: CpuSet,
+    allowed_cores: CpuSet,
     policy: PinPolicy,
     /// The shards' total scheduler times at the last check.
     sched_times: SchedTimes,
@@ -59,14 +59,14 @@ pub(super) struct AutoPinning {
 impl AutoPinning {
     /// Starts with the shards' `threads` unpinned. It stays inactive unless `pin` is `auto`.
     pub(super) fn new(pin: &Pin, mut threads: Vec<Pid>) -> Self {
-        let cores = sched_getaffinity(None).unwrap_or_else(|_| CpuSet::new());
-        let count = cores.count() as usize;
+        let allowed_cores = sched_getaffinity(None).unwrap_or_else(|_| CpuSet::new());
+        let count = allowed_cores.count() as usize;
         // A CPU quota grants only part of each core's time, so no core is exclusive.
         let has_cpu_quota = std::thread::available_parallelism().is_ok_and(|own| own.get() < count);
         if *pin != Pin::Auto || count < 2 || count < threads.len() || has_cpu_quota {
             threads.clear();
         }
-        Self { threads, cores, ..Self::default() }
+        Self { threads, allowed_cores, ..Self::default() }
     }
 
     /// Pins or unpins the shards according to their recent waiting time, if a check is due.
@@ -95,7 +95,7 @@ impl AutoPinning {
     /// Pins each shard to the core that the scheduler has chosen for it.
     fn pin_all(&mut self) {
         let running = self.threads.iter().map(|thread| core_of(*thread)).collect::<Vec<_>>();
-        let cores = assign_cores(&running, |core| self.cores.is_set(core));
+        let cores = assign_cores(&running, |core| self.allowed_cores.is_set(core));
         tracing::debug!("pinning the shards, whose cores are uncontended: {cores:?}");
         for (thread, core) in self.threads.iter().zip(cores) {
             let mut only = CpuSet::new();
@@ -107,7 +107,7 @@ impl AutoPinning {
     fn unpin_all(&self) {
         tracing::debug!("unpinning the shards, whose cores are contended");
         for thread in &self.threads {
-            set_affinity(*thread, &self.cores);
+            set_affinity(*thread, &self.allowed_cores);
         }
     }
 }

@@ -55,9 +55,9 @@ pub(super) struct Reactor {
     keys: ClusterKeys,
     resolver: Resolver,
     signals: Signals,
-    requests: Arc<Requests>,
+    admin_requests: Arc<Requests>,
     shards: ReactorQueues,
-    shared: Arc<[SharedCounters]>,
+    shard_counters: Arc<[SharedCounters]>,
     pinning: AutoPinning,
     wal: Option<WalThread>,
     publisher: StatusPublisher,
@@ -73,10 +73,10 @@ pub(super) struct ReactorResources {
     pub(super) sockets: Sockets,
     pub(super) fd_budget: FdBudget,
     pub(super) keys: ClusterKeys,
-    pub(super) requests: Arc<Requests>,
-    pub(super) view: Arc<View>,
+    pub(super) admin_requests: Arc<Requests>,
+    pub(super) admin_status_view: Arc<View>,
     pub(super) shards: ReactorQueues,
-    pub(super) shared: Arc<[SharedCounters]>,
+    pub(super) shard_counters: Arc<[SharedCounters]>,
     pub(super) pinning: AutoPinning,
     pub(super) wal: Option<WalThread>,
 }
@@ -84,8 +84,12 @@ pub(super) struct ReactorResources {
 impl Reactor {
     pub(super) fn new(config: &Config, mut node: Node, with: ReactorResources) -> io::Result<Self> {
         let (registry, Sockets { listeners, gossip }) = (with.poll.registry(), with.sockets);
-        let mut acceptor =
-            Acceptor::new(listeners, with.fd_budget, config.clients_max, with.shared.clone());
+        let mut acceptor = Acceptor::new(
+            listeners,
+            with.fd_budget,
+            config.clients_max,
+            with.shard_counters.clone(),
+        );
         acceptor.register(registry)?;
         let resolver = Resolver::new(config.start.seeds().to_vec(), with.waker.clone());
         node.set_seeds(&resolver.literal_addresses(), with.clock.now().moment);
@@ -94,7 +98,7 @@ impl Reactor {
             // Handle SIGHUP even without a key file: a closing terminal must not kill a node and
             // lose its data.
             signals: Signals::watch(registry, STOP_SIGNAL_TOKEN, SIGHUP_TOKEN)?,
-            publisher: StatusPublisher::new(with.view, with.shared.clone()),
+            publisher: StatusPublisher::new(with.admin_status_view, with.shard_counters.clone()),
             shutdown: Shutdown::new(config.drain, TICK_INTERVAL),
             last_tick: Moment(0),
             node,
@@ -104,9 +108,9 @@ impl Reactor {
             waker: with.waker,
             clock: with.clock,
             keys: with.keys,
-            requests: with.requests,
+            admin_requests: with.admin_requests,
             shards: with.shards,
-            shared: with.shared,
+            shard_counters: with.shard_counters,
             pinning: with.pinning,
             wal: with.wal,
         })
@@ -121,7 +125,7 @@ impl Reactor {
             self.receive_datagrams();
             let now = self.clock.now().moment;
             self.acceptor.accept(now, &self.shutdown, &mut self.shards);
-            self.receive_messages(now);
+            self.receive_from_other_threads(now);
             if now.since(self.last_tick) >= TICK_INTERVAL {
                 self.tick(now);
             }
@@ -132,10 +136,10 @@ impl Reactor {
             } else {
                 self.node.advance_replay(now);
             }
-            self.run_actions(now);
+            self.run_node_actions(now);
             self.shards.flush();
             if let Some(stop) = self.poll_exit(now) {
-                return ServeError::from_stop(stop);
+                return ServeError::result_for_stop_reason(stop);
             }
         }
     }
@@ -190,28 +194,32 @@ impl Reactor {
             if is_replaying(self.wal.as_ref()) {
                 self.node.receive_during_replay(now, from, datagram);
             } else if let Err(reject) = self.node.receive(now, from, datagram) {
-                self.keys.log_rejected(now, from, &reject, self.node.cluster().is_some());
+                self.keys.log_rejected_datagram(now, from, &reject, self.node.cluster().is_some());
             }
         });
     }
 
     /// Handles what other threads have sent: route updates, resolved seeds and admin requests.
-    fn receive_messages(&mut self, now: Moment) {
+    fn receive_from_other_threads(&mut self, now: Moment) {
         for route in self.shards.take_routes() {
-            self.node.observe_leader(now, self.publisher.routes.learn(&route), route.leader);
+            self.node.observe_leader(
+                now,
+                self.publisher.routes.replace_leader(&route),
+                route.leader,
+            );
         }
-        if let Some(seeds) = self.resolver.answer(now) {
+        if let Some(seeds) = self.resolver.take_resolved_seeds(now) {
             self.node.set_seeds(&seeds, now);
         }
-        while let Some(request) = self.requests.pop() {
+        while let Some(request) = self.admin_requests.pop() {
             match request {
                 AdminRequest::Leave => self.leave(now),
                 AdminRequest::Stop if self.shutdown.is_requested() => {}
                 AdminRequest::Stop => self.stop(now),
-                AdminRequest::Remove(name) => self.remove(now, &name),
+                AdminRequest::Remove(name) => self.remove_dead_member(now, &name),
                 AdminRequest::Recover(names) => {
                     for name in names {
-                        self.remove(now, &name);
+                        self.remove_dead_member(now, &name);
                     }
                 }
                 AdminRequest::PauseMoves(paused) => self.node.pause_rebalancing(paused),
@@ -231,15 +239,18 @@ impl Reactor {
         if let Some(wal) = wal {
             self.node.roster_written(now, wal.written_roster_number());
         }
-        self.node.observe(now, Observed::of(&self.shared, self.acceptor.cluster_clients()));
-        self.node.observe_links(now, &self.shared);
-        self.publisher.report(now, &mut self.node, is_replaying(wal));
+        self.node.observe(
+            now,
+            Observed::of(&self.shard_counters, self.acceptor.cluster_port_clients_bound()),
+        );
+        self.node.observe_links(now, &self.shard_counters);
+        self.publisher.update_health_report(now, &mut self.node, is_replaying(wal));
         let (refusals, fingerprints) = (self.acceptor.refusals, self.keys.fingerprints());
         self.publisher.publish(now, &self.node, refusals, fingerprints, wal);
-        self.acceptor.retry_failed();
+        self.acceptor.retry_failed_listeners();
     }
 
-    fn run_actions(&mut self, now: Moment) {
+    fn run_node_actions(&mut self, now: Moment) {
         while let Some(action) = self.node.next_action() {
             match action {
                 NodeAction::Send { to, datagram } => self.gossip.send(&datagram, to),
@@ -260,7 +271,7 @@ impl Reactor {
         }
     }
 
-    fn remove(&mut self, now: Moment, name: &str) {
+    fn remove_dead_member(&mut self, now: Moment, name: &str) {
         match self.node.remove(now, name) {
             Ok(()) => tracing::info!("{name} was removed permanently by an operator"),
             Err(why) => tracing::warn!("cannot remove {name}: {why}"),
@@ -291,8 +302,8 @@ impl Reactor {
             tracing::info!("{}", self.shutdown.drain_message(states, keeps, was_leaving));
         } else {
             tracing::warn!("stopping at once");
-            self.node.abandon(now);
-            self.run_actions(now);
+            self.node.leave_without_draining(now);
+            self.run_node_actions(now);
             self.shutdown.exit_at_once(now);
         }
     }
@@ -301,14 +312,14 @@ impl Reactor {
     fn poll_exit(&mut self, now: Moment) -> Option<Stop> {
         if self.shutdown.has_drain_expired(now) {
             tracing::info!("the shutdown timeout has expired (--drain)");
-            self.node.abandon(now);
-            self.run_actions(now);
+            self.node.leave_without_draining(now);
+            self.run_node_actions(now);
         }
         if !self.shutdown.is_exiting() {
             return None;
         }
         let is_watched = self.publisher.view.is_departure_watched();
-        self.shutdown.poll_exit(now, is_watched, self.acceptor.connections())
+        self.shutdown.poll_exit(now, is_watched, self.acceptor.published_client_count())
     }
 }
 

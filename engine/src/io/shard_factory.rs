@@ -17,7 +17,7 @@ use super::data_directory::DataDirectory;
 use super::error::ServeError;
 use super::handoff::{self, ReactorQueues};
 use super::pin::{self, AutoPinning};
-use super::shards::{OwnShard, Shards};
+use super::shards::{Shards, ThreadShardHandle};
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
 use super::worker::Worker;
@@ -29,8 +29,8 @@ use crate::config::Config;
 pub(super) struct ShardFactory<'a> {
     pub(super) config: &'a Config,
     pub(super) me: NodeId,
-    pub(super) keys: Option<&'a Keys>,
-    pub(super) shared: &'a Arc<[SharedCounters]>,
+    pub(super) cluster_keys: Option<&'a Keys>,
+    pub(super) shard_counters: &'a Arc<[SharedCounters]>,
     pub(super) clock: Clock,
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Threads {
 
 impl ShardFactory<'_> {
     fn build_shard(self, index: u16, directory: Option<&DataDirectory>) -> Shard {
-        let Self { config, me, keys, shared, clock } = self;
+        let Self { config, me, cluster_keys, shard_counters, clock } = self;
         let mut shard = Shard::new(
             ShardConfig {
                 index,
@@ -54,7 +54,7 @@ impl ShardFactory<'_> {
                 memory_max: config.max_memory as usize,
                 policy: config.evict,
                 acks: config.acks,
-                shared: shared.clone(),
+                shared: shard_counters.clone(),
             },
             clock.now(),
         );
@@ -69,7 +69,7 @@ impl ShardFactory<'_> {
             max: config.script_time_max,
             clock: Some(clock::thread_cpu_time),
         });
-        if let Some(keys) = keys {
+        if let Some(keys) = cluster_keys {
             shard.control(Control::Keys(keys.clone()));
         }
         if let Some(DataDirectory { settings, wal_loader, persistence: Persistence::Keys }) =
@@ -78,7 +78,7 @@ impl ShardFactory<'_> {
             shard.enable_wal(
                 settings,
                 wal_loader.roster().cluster,
-                wal_loader.segment_bytes as usize / shared.len(),
+                wal_loader.segment_bytes as usize / shard_counters.len(),
             );
         }
         shard
@@ -91,7 +91,7 @@ impl ShardFactory<'_> {
         reactor: &Arc<ThreadWaker>,
         requests: &Arc<Requests>,
     ) -> Result<Threads, ServeError> {
-        let Self { config, me, shared, clock, .. } = self;
+        let Self { config, me, shard_counters, clock, .. } = self;
         let shards = config.shards.get();
         let polls: Vec<mio::Poll> = (0..shards)
             .map(|_| mio::Poll::new())
@@ -105,8 +105,9 @@ impl ShardFactory<'_> {
         let cores = pin::listed_cores(&config.pin)?;
         let all =
             Shards::leak((0..shards).map(|index| self.build_shard(index, directory.as_ref())));
-        let wal = directory
-            .map(|directory| WalThread::start(directory, me, &shard_wakers, shared.clone(), clock));
+        let wal = directory.map(|directory| {
+            WalThread::start(directory, me, &shard_wakers, shard_counters.clone(), clock)
+        });
         let wal = wal.transpose().map_err(ServeError::System)?;
         let (queues, shard_queues) =
             handoff::create_queues(&shard_wakers, reactor, requests, wal.as_ref());
@@ -117,7 +118,7 @@ impl ShardFactory<'_> {
             let spawned = thread.stack_size(piccolo_script::STACK_BYTES).spawn(move || {
                 pin::pin(core);
                 tid_sender.send(gettid()).unwrap_or_default();
-                Worker::new(OwnShard::new(all, index), poll, own_queues, clock).run();
+                Worker::new(ThreadShardHandle::new(all, index), poll, own_queues, clock).run();
             });
             threads.push(spawned.map_err(ServeError::System)?);
         }

@@ -38,13 +38,13 @@ impl Shards {
 
 /// A thread's own shard, and its siblings.
 #[derive(Debug)]
-pub(super) struct OwnShard {
+pub(super) struct ThreadShardHandle {
     shards: &'static Shards,
     index: u16,
     guard: Option<MutexGuard<'static, Shard>>,
 }
 
-impl OwnShard {
+impl ThreadShardHandle {
     pub(super) fn new(shards: &'static Shards, index: u16) -> Self {
         Self { shards, index, guard: None }
     }

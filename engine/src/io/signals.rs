@@ -12,7 +12,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 #[derive(Debug)]
 pub(super) struct Signals {
     stops: UnixStream,
-    hangups: UnixStream,
+    sighup_pipe: UnixStream,
 }
 
 impl Signals {
@@ -21,7 +21,7 @@ impl Signals {
         ignore_sigxfsz()?;
         Ok(Self {
             stops: watch(&[SIGTERM, SIGINT], registry, stops)?,
-            hangups: watch(&[SIGHUP], registry, hangups)?,
+            sighup_pipe: watch(&[SIGHUP], registry, hangups)?,
         })
     }
 
@@ -32,7 +32,7 @@ impl Signals {
 
     /// Discards the pending SIGHUPs.
     pub(super) fn clear_hangups(&mut self) {
-        drain_and_count(&mut self.hangups);
+        drain_and_count(&mut self.sighup_pipe);
     }
 }
 

@@ -32,7 +32,7 @@ const READ_AHEAD_BATCHES_MAX: usize = 4;
 pub(super) struct WalThread {
     /// The roster that was on disk at startup.
     pub(super) roster: Roster,
-    pub(super) had_entries_at_start: bool,
+    pub(super) wal_was_nonempty_at_start: bool,
     pub(super) persistence: Persistence,
     pub(super) path: PathBuf,
     worker: Arc<WalWorker>,
@@ -43,7 +43,7 @@ pub(super) struct WalThread {
 #[derive(Debug)]
 struct WalWorker {
     channels: Vec<Arc<WalChannel>>,
-    shared: Arc<[SharedCounters]>,
+    shard_counters: Arc<[SharedCounters]>,
     clock: Clock,
     /// The latest roster to write, with its number; and the number of the last one on disk.
     pending_roster: ArrayQueue<(u64, Roster)>,
@@ -58,21 +58,21 @@ impl WalThread {
         directory: DataDirectory,
         me: NodeId,
         shard_wakers: &[Arc<ThreadWaker>],
-        shared: Arc<[SharedCounters]>,
+        shard_counters: Arc<[SharedCounters]>,
         clock: Clock,
     ) -> std::io::Result<Self> {
         let (persistence, roster) = (directory.persistence, directory.wal_loader.roster().clone());
-        let (path, had_entries_at_start) =
+        let (path, wal_was_nonempty_at_start) =
             (directory.settings.path.clone(), directory.wal_loader.has_entries());
         let shard_wakers = if persistence == Persistence::Keys { shard_wakers } else { &[] };
-        shared[0].wal_writer.bytes_to_read.set(directory.wal_loader.reader.bytes());
+        shard_counters[0].wal_writer.replay_total_bytes.set(directory.wal_loader.reader.bytes());
         let channels = shard_wakers
             .iter()
             .map(|shard_waker| Arc::new(WalChannel::new(shard_waker.clone())))
             .collect();
         let worker = Arc::new(WalWorker {
             channels,
-            shared,
+            shard_counters,
             clock,
             pending_roster: ArrayQueue::new(1),
             written_roster_number: 0.into(),
@@ -83,13 +83,13 @@ impl WalThread {
         let thread = thread::Builder::new()
             .name("log-write".into())
             .spawn(move || thread_worker.run(directory, me))?;
-        Ok(Self { roster, had_entries_at_start, persistence, path, worker, thread })
+        Ok(Self { roster, wal_was_nonempty_at_start, persistence, path, worker, thread })
     }
 
     /// A shard's end of its channel; `None` if the node keeps no keys on disk.
-    pub(super) fn endpoint_for(&self, shard: u16) -> Option<WalEndpoint> {
+    pub(super) fn endpoint_for(&self, shard: u16) -> Option<ShardWalChannelEnd> {
         let channel = self.worker.channels.get(usize::from(shard))?.clone();
-        Some(WalEndpoint { channel, writer: self.thread.thread().clone() })
+        Some(ShardWalChannelEnd { channel, wal_thread: self.thread.thread().clone() })
     }
 
     pub(super) fn write_roster(&self, number: u64, roster: Roster) {
@@ -136,7 +136,7 @@ struct WalChannel {
     /// Holds only the latest disk status.
     disk_status: ArrayQueue<DiskStatus>,
     /// Bounded by backpressure in the shard, whose writes wait while too much is not on disk.
-    blocks: SegQueue<Block>,
+    blocks_to_write: SegQueue<Block>,
 }
 
 impl WalChannel {
@@ -147,19 +147,19 @@ impl WalChannel {
             batches_applied: AtomicUsize::new(0),
             has_replay_failed: AtomicBool::new(false),
             disk_status: ArrayQueue::new(1),
-            blocks: SegQueue::new(),
+            blocks_to_write: SegQueue::new(),
         }
     }
 }
 
 /// The shard's end of a [`WalChannel`].
 #[derive(Debug)]
-pub(super) struct WalEndpoint {
+pub(super) struct ShardWalChannelEnd {
     channel: Arc<WalChannel>,
-    writer: Thread,
+    wal_thread: Thread,
 }
 
-impl WalEndpoint {
+impl ShardWalChannelEnd {
     /// Whether both queues to the shard are empty.
     pub(super) fn is_idle(&self) -> bool {
         self.channel.replay_batches.is_empty() && self.channel.disk_status.is_empty()
@@ -167,11 +167,11 @@ impl WalEndpoint {
 
     /// Passes replayed items and the disk status to the shard. Replays only one batch per turn, so
     /// that clients still get replies during replay.
-    pub(super) fn receive(&self, shard: &mut Shard) {
+    pub(super) fn deliver_replay_and_disk_status(&self, shard: &mut Shard) {
         if let Some(items) = self.channel.replay_batches.pop() {
             self.channel.has_replay_failed.fetch_or(shard.replay(&items).is_err(), SeqCst);
             self.channel.batches_applied.fetch_add(1, SeqCst);
-            self.writer.unpark();
+            self.wal_thread.unpark();
         }
         if let Some(disk_status) = self.channel.disk_status.pop() {
             shard.on_disk_status(disk_status);
@@ -181,8 +181,8 @@ impl WalEndpoint {
     /// Sends the blocks that are due to the WAL thread; all blocks, in the shard's `last` turn.
     pub(super) fn send_blocks(&self, shard: &mut Shard, last: bool) {
         while let Some(block) = shard.take_block(last) {
-            self.channel.blocks.push(block);
-            self.writer.unpark();
+            self.channel.blocks_to_write.push(block);
+            self.wal_thread.unpark();
         }
     }
 }
@@ -201,13 +201,13 @@ impl WalWorker {
             self.channels.len() as u16,
         )?;
         self.is_replayed.store(true, SeqCst);
-        self.write(writer)
+        self.run_write_loop(writer)
     }
 
     /// Sends every item to every shard, which applies those of its slots, and waits for all shards.
     fn replay(&self, directory: &mut DataDirectory) -> Result<(), DiskError> {
         let DataDirectory { settings, wal_loader, .. } = directory;
-        let (gauges, began) = (&self.shared[0].wal_writer, self.clock.now().moment);
+        let (gauges, began) = (&self.shard_counters[0].wal_writer, self.clock.now().moment);
         let (mut last_logged, mut batches) = (began, 0);
         while !self.should_stop.load(SeqCst)
             && let Some(batch) = wal_loader.next_batch()?
@@ -217,11 +217,14 @@ impl WalWorker {
                 channel.shard_waker.wake();
             }
             batches += 1;
-            gauges.bytes_read.set(wal_loader.reader.bytes() - wal_loader.reader.bytes_left());
+            gauges.replayed_bytes.set(wal_loader.reader.bytes() - wal_loader.reader.bytes_left());
             let now = self.clock.now().moment;
             if now.since(last_logged) >= PROGRESS_LOG_INTERVAL {
                 last_logged = now;
-                tracing::info!("replaying the WAL: {:.0} %", 100.0 * gauges.read_ratio());
+                tracing::info!(
+                    "replaying the WAL: {:.0} %",
+                    100.0 * gauges.replay_progress_ratio()
+                );
             }
         }
         self.wait_until(|| {
@@ -234,7 +237,7 @@ impl WalWorker {
             let (bytes, seconds) =
                 (wal_loader.reader.bytes(), self.clock.now().moment.since(began).as_secs_f64());
             let (path, sync) = (settings.path.display(), settings.sync);
-            gauges.bytes_read.set(bytes);
+            gauges.replayed_bytes.set(bytes);
             tracing::info!(
                 "{path}: replayed {bytes} bytes of WAL in {seconds:.1} s; --sync {sync}"
             );
@@ -253,14 +256,15 @@ impl WalWorker {
         }
     }
 
-    fn write(&self, mut writer: Writer<FsDirectory>) -> Result<(), DiskError> {
+    fn run_write_loop(&self, mut writer: Writer<FsDirectory>) -> Result<(), DiskError> {
         let (mut last_sent, mut error_limiter) =
             (vec![DiskStatus::default(); self.channels.len()], LogLimiter::default());
         loop {
             let (should_stop, now, previous_fault) =
                 (self.should_stop.load(SeqCst), self.clock.now(), writer.fault());
             for channel in &self.channels {
-                std::iter::from_fn(|| channel.blocks.pop()).for_each(|block| writer.push(block));
+                std::iter::from_fn(|| channel.blocks_to_write.pop())
+                    .for_each(|block| writer.push(block));
             }
             if let Some((number, roster)) = self.pending_roster.pop() {
                 writer.push_roster(number, roster);
@@ -268,7 +272,8 @@ impl WalWorker {
             if should_stop {
                 return writer.close(now).map_err(DiskError::Unsaved);
             }
-            if let Err(error) = writer.work(now, SharedCounters::checkpoint_bytes(&self.shared))
+            if let Err(error) =
+                writer.work(now, SharedCounters::checkpoint_bytes(&self.shard_counters))
                 && error_limiter.allow(now.moment)
             {
                 tracing::error!(
@@ -283,24 +288,28 @@ impl WalWorker {
                     channel.shard_waker.wake();
                 }
             }
-            self.publish(&writer, previous_fault);
+            self.publish_gauges_and_log_faults(&writer, previous_fault);
             // Waiting for an fsync may have consumed an unpark that was meant for new blocks.
-            if self.channels.iter().all(|channel| channel.blocks.is_empty()) {
+            if self.channels.iter().all(|channel| channel.blocks_to_write.is_empty()) {
                 thread::park_timeout(writer.deadline().since(self.clock.now().moment));
             }
         }
     }
 
-    fn publish(&self, writer: &Writer<FsDirectory>, previous_fault: Option<DiskFault>) {
-        let (gauges, report) = (&self.shared[0].wal_writer, &writer.stats);
-        gauges.bytes.set(report.wal_bytes);
+    fn publish_gauges_and_log_faults(
+        &self,
+        writer: &Writer<FsDirectory>,
+        previous_fault: Option<DiskFault>,
+    ) {
+        let (gauges, report) = (&self.shard_counters[0].wal_writer, &writer.stats);
+        gauges.size_on_disk_bytes.set(report.wal_bytes);
         gauges.free_bytes.set(report.free_bytes);
-        gauges.change_bytes.set(report.change_bytes);
-        gauges.checkpoint_bytes.set(report.checkpoint_bytes);
-        gauges.syncs.publish(&writer.directory().fsync_durations);
+        gauges.change_bytes_written.set(report.change_bytes);
+        gauges.checkpoint_bytes_written.set(report.checkpoint_bytes);
+        gauges.fsync_durations.publish(&writer.directory().fsync_durations);
         self.written_roster_number.store(writer.roster_written(), SeqCst);
-        gauges.failures.set(report.failures);
-        gauges.rewriting.set(writer.is_rewriting().into());
+        gauges.write_and_fsync_failures.set(report.failure_count);
+        gauges.is_rewriting_wal.set(writer.is_rewriting().into());
         match (previous_fault, writer.fault()) {
             (None | Some(DiskFault::Failed | DiskFault::Exhausted), Some(DiskFault::Full)) => {
                 tracing::warn!(
@@ -309,7 +318,7 @@ impl WalWorker {
                     report.free_bytes
                 );
             }
-            (None, Some(_)) if report.lacks_segments => {
+            (None, Some(_)) if report.has_missing_segments => {
                 tracing::error!(
                     "WAL segments were deleted: do not stop the node until it accepts writes again"
                 );

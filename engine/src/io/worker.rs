@@ -14,15 +14,15 @@ use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
 use super::clock::Clock;
-use super::handoff::{Handoff, ShardQueues};
-use super::shards::OwnShard;
+use super::handoff::{ReactorToShardMessage, ShardQueues};
+use super::shards::ThreadShardHandle;
 use crate::admin::AdminRequest;
 use connections::Connections;
 use process_stats::ProcessSampler;
 use socket::Socket;
 
 /// Maximum events returned by one poll.
-const EVENTS_MAX: usize = 1024;
+const EVENTS_PER_POLL_MAX: usize = 1024;
 
 /// Delay before retrying a push to a full queue.
 const QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -30,14 +30,14 @@ const QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_millis(1);
 /// Drives one shard.
 #[derive(Debug)]
 pub(super) struct Worker {
-    shard: OwnShard,
+    shard: ThreadShardHandle,
     connections: Connections,
     queues: ShardQueues,
     clock: Clock,
     /// Per sibling, the batch that did not fit into its queue.
-    pending_batches: Vec<Option<MeshBatch>>,
+    unsent_batch_by_sibling: Vec<Option<MeshBatch>>,
     /// Route updates that are not yet sent to the reactor.
-    pending_routes: Vec<Route>,
+    unsent_route_updates: Vec<Route>,
     /// Start of the turn whose duration is not yet recorded.
     busy_since: Option<Moment>,
     process_sampler: ProcessSampler,
@@ -45,24 +45,29 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(shard: OwnShard, poll: Poll, queues: ShardQueues, clock: Clock) -> Self {
-        let pending_batches = queues.outbound.iter().map(|_| None).collect();
+    pub(super) fn new(
+        shard: ThreadShardHandle,
+        poll: Poll,
+        queues: ShardQueues,
+        clock: Clock,
+    ) -> Self {
+        let unsent_batch_by_sibling = queues.to_siblings.iter().map(|_| None).collect();
         Self {
             shard,
             connections: Connections::new(poll, clock),
             queues,
             clock,
-            pending_batches,
-            pending_routes: Vec::new(),
+            unsent_batch_by_sibling,
+            unsent_route_updates: Vec::new(),
             busy_since: None,
             process_sampler: ProcessSampler::default(),
             is_stopped: false,
         }
     }
 
-    /// Runs until the reactor sends [`Handoff::Stop`].
+    /// Runs until the reactor sends [`ReactorToShardMessage::Stop`].
     pub(super) fn run(mut self) {
-        let mut events = Events::with_capacity(EVENTS_MAX);
+        let mut events = Events::with_capacity(EVENTS_PER_POLL_MAX);
         while !self.is_stopped {
             self.wait(&mut events);
             // Lock before reading the clock: waiting for a sibling does not count as busy time.
@@ -72,10 +77,10 @@ impl Worker {
             self.busy_since = Some(now.moment);
             self.shard.lock().set_now(now);
             self.connections.handle_events(self.shard.lock(), &events);
-            self.receive_handoffs();
-            self.receive_batches();
+            self.receive_from_reactor();
+            self.receive_from_siblings();
             if let Some(wal) = &self.queues.wal {
-                wal.receive(self.shard.lock());
+                wal.deliver_replay_and_disk_status(self.shard.lock());
             }
             if let Some(process) = self.process_sampler.sample_if_due(now.moment) {
                 self.shard.lock().set_process_stats(process);
@@ -86,14 +91,14 @@ impl Worker {
             if let Some(wal) = &self.queues.wal {
                 wal.send_blocks(self.shard.lock(), self.is_stopped);
             }
-            self.run_actions();
+            self.run_shard_actions();
             self.connections.flush(self.shard.lock());
-            self.send_batches();
+            self.send_to_siblings();
         }
     }
 
     fn wait(&mut self, events: &mut Events) {
-        let timeout = self.timeout();
+        let timeout = self.next_poll_timeout();
         self.queues.own_waker.announce_sleep();
         let timeout = if self.queues.is_idle() { timeout } else { Duration::ZERO };
         self.shard.unlock();
@@ -105,38 +110,38 @@ impl Worker {
     /// sleep it is not, and the start of the next turn counts as the end of the last.
     fn record_busy_time(&mut self, now: Moment) {
         if let Some(since) = self.busy_since.take() {
-            self.shard.lock().turn_took(now.since(since));
+            self.shard.lock().record_turn_duration(now.since(since));
         }
     }
 
-    fn timeout(&mut self) -> Duration {
+    fn next_poll_timeout(&mut self) -> Duration {
         if self.connections.has_work(self.shard.lock()) {
             return Duration::ZERO;
         }
         let now = self.clock.now().moment;
         self.record_busy_time(now);
         let due = self.shard.lock().deadline().since(now);
-        let full =
-            self.pending_batches.iter().any(Option::is_some) || !self.pending_routes.is_empty();
+        let full = self.unsent_batch_by_sibling.iter().any(Option::is_some)
+            || !self.unsent_route_updates.is_empty();
         if full { due.min(QUEUE_FULL_RETRY_DELAY) } else { due }
     }
 
-    fn receive_handoffs(&mut self) {
-        while let Some(handoff) = self.queues.handoffs.pop() {
+    fn receive_from_reactor(&mut self) {
+        while let Some(handoff) = self.queues.from_reactor.pop() {
             match handoff {
-                Handoff::Client(stream, address, listener_kind) => {
+                ReactorToShardMessage::Client(stream, address, listener_kind) => {
                     let local = stream.local_addr().unwrap_or_else(|_| ([0; 4], 0).into());
                     let descriptor = stream.as_raw_fd();
                     let client = NewClient { address, local, door: listener_kind, descriptor };
                     let connection_id = self.shard.lock().accept(client);
                     self.register(Socket::new(connection_id, stream, false, false));
                 }
-                Handoff::Link(stream) => {
+                ReactorToShardMessage::Link(stream) => {
                     let connection_id = self.shard.lock().accept_link();
                     self.register(Socket::new(connection_id, stream, false, true));
                 }
-                Handoff::Control(control) => self.shard.lock().control(control),
-                Handoff::Stop => self.is_stopped = true,
+                ReactorToShardMessage::Control(control) => self.shard.lock().control(control),
+                ReactorToShardMessage::Stop => self.is_stopped = true,
             }
         }
     }
@@ -147,9 +152,9 @@ impl Worker {
         self.shard.lock().set_now(self.clock.now());
     }
 
-    fn receive_batches(&mut self) {
-        for from in 0..self.queues.inbound.len() {
-            while let Some(batch) = self.queues.inbound[from].pop() {
+    fn receive_from_siblings(&mut self) {
+        for from in 0..self.queues.from_siblings.len() {
+            while let Some(batch) = self.queues.from_siblings[from].pop() {
                 self.refresh_clock();
                 self.shard.lock().receive_batch(from as u16, batch);
             }
@@ -160,7 +165,7 @@ impl Worker {
         self.connections.register(self.shard.lock(), socket);
     }
 
-    fn run_actions(&mut self) {
+    fn run_shard_actions(&mut self) {
         while let Some(action) = self.shard.lock().next_action() {
             match action {
                 Action::Connect { stream: connection_id, address } => {
@@ -175,35 +180,35 @@ impl Worker {
                 Action::Close(connection_id) => self.connections.close(connection_id),
                 Action::Stop => {
                     tracing::info!("a client sent SHUTDOWN");
-                    if self.queues.requests.push(AdminRequest::Stop).is_err() {
+                    if self.queues.admin_requests.push(AdminRequest::Stop).is_err() {
                         tracing::debug!("dropped a SHUTDOWN: the reactor's request queue is full");
                     }
                 }
                 Action::Warn(text) => tracing::warn!("{text}"),
             }
         }
-        self.pending_routes.append(&mut self.shard.lock().take_routes());
-        if !self.pending_routes.is_empty() {
-            let pending_routes = std::mem::take(&mut self.pending_routes);
-            if let Err(rejected) = self.queues.routes.push(pending_routes) {
-                self.pending_routes = rejected;
+        self.unsent_route_updates.append(&mut self.shard.lock().take_routes());
+        if !self.unsent_route_updates.is_empty() {
+            let pending_routes = std::mem::take(&mut self.unsent_route_updates);
+            if let Err(rejected) = self.queues.route_updates_to_reactor.push(pending_routes) {
+                self.unsent_route_updates = rejected;
             }
             self.queues.reactor_waker.wake();
         }
     }
 
     /// Sends each sibling its pending messages in one batch, and wakes the sibling if it sleeps.
-    fn send_batches(&mut self) {
-        for to in 0..self.queues.outbound.len() {
-            let batch = match self.pending_batches[to].take() {
+    fn send_to_siblings(&mut self) {
+        for to in 0..self.queues.to_siblings.len() {
+            let batch = match self.unsent_batch_by_sibling[to].take() {
                 Some(batch) => Some(batch),
                 None => self.shard.lock().take_outbound(to as u16),
             };
             let Some(batch) = batch else { continue };
             // A full queue is no reason to stop reading: the batch waits here, and later messages
             // accumulate in the shard.
-            if let Err(rejected) = self.queues.outbound[to].push(batch) {
-                self.pending_batches[to] = Some(rejected);
+            if let Err(rejected) = self.queues.to_siblings[to].push(batch) {
+                self.unsent_batch_by_sibling[to] = Some(rejected);
             }
             self.queues.sibling_wakers[to].wake();
         }

@@ -22,16 +22,16 @@ use spares::{Mapping, SpareMappings};
 
 /// Allocations of at least this size get their own mapping: from four huge pages on, they are
 /// faster to fill and free than small pages. 64 MiB take 22 ms instead of 74 ms.
-const MAPPED_BYTES_MIN: usize = 8 << 20;
+const MMAP_THRESHOLD_BYTES: usize = 8 << 20;
 
 /// The alignment of every mapping: the smallest page size.
-const ALIGN_MAX: usize = 4096;
+const MMAP_ALIGNMENT_BYTES: usize = 4096;
 
 /// The size of a huge page.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 
 /// Mappings are rounded up to a multiple of this: the largest base page size.
-const PAGE_BYTES_MAX: usize = 64 << 10;
+const OS_PAGE_BYTES_MAX: usize = 64 << 10;
 
 /// The allocator that a program declares as its `#[global_allocator]`.
 #[derive(Clone, Copy, Default, Debug)]
@@ -51,7 +51,7 @@ unsafe extern "C" {
 }
 
 /// A mimalloc page is sparse if less than this percentage of its blocks is in use.
-const USED_PERCENT_MIN: usize = 80;
+const SPARSE_PAGE_USED_PERCENT_LIMIT: usize = 80;
 
 /// Returns this thread's freed memory to the kernel. On its own, mimalloc does so only during later
 /// allocations and frees, which may never come.
@@ -61,14 +61,14 @@ pub fn release_free_memory() {
 
 /// Unmaps spare mappings that were not reused in time. Call several times a second.
 pub fn age_spares() {
-    let old = spares().age();
+    let old = lock_spare_mappings().age();
     for Mapping { address, bytes } in old.into_iter().flatten() {
         // SAFETY: a spare is a mapping of that length, and removing it gives exclusive ownership.
         unsafe { unmap(ptr::with_exposed_provenance_mut(address), bytes) };
     }
 }
 
-fn spares() -> MutexGuard<'static, SpareMappings> {
+fn lock_spare_mappings() -> MutexGuard<'static, SpareMappings> {
     static SPARES: Mutex<SpareMappings> = Mutex::new(SpareMappings::NONE);
     SPARES.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -84,23 +84,29 @@ pub fn is_sparse(start: *const u8) -> bool {
     // SAFETY: mimalloc looks the address up, and finds nothing if it does not own it. If another
     // thread allocates in the page meanwhile, the answer may be wrong. That is harmless: the caller
     // moves an entry needlessly, or later.
-    unsafe { mi_unsafe_heap_page_is_under_utilized(ptr::null(), start.cast(), USED_PERCENT_MIN) }
+    unsafe {
+        mi_unsafe_heap_page_is_under_utilized(
+            ptr::null(),
+            start.cast(),
+            SPARSE_PAGE_USED_PERCENT_LIMIT,
+        )
+    }
 }
 
-fn is_mapped(bytes: usize, layout: Layout) -> bool {
-    bytes >= MAPPED_BYTES_MIN && layout.align() <= ALIGN_MAX
+fn needs_own_mmap(bytes: usize, layout: Layout) -> bool {
+    bytes >= MMAP_THRESHOLD_BYTES && layout.align() <= MMAP_ALIGNMENT_BYTES
 }
 
 /// The size of the mapping for an allocation of `bytes`.
 fn mapped_bytes(bytes: usize) -> usize {
-    bytes.next_multiple_of(PAGE_BYTES_MAX)
+    bytes.next_multiple_of(OS_PAGE_BYTES_MAX)
 }
 
 /// A spare mapping, not zeroed, trimmed to the size that [`map`] would give; or else a new one.
 #[cold]
 fn reuse_or_map(bytes: usize) -> *mut u8 {
     let bytes = mapped_bytes(bytes);
-    let spare = spares().take(bytes);
+    let spare = lock_spare_mappings().take_best_fit(bytes);
     let Some(spare) = spare else { return map(bytes) };
     let start = ptr::with_exposed_provenance_mut::<c_void>(spare.address);
     if spare.bytes > bytes {
@@ -138,7 +144,7 @@ fn map(bytes: usize) -> *mut u8 {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        if is_mapped(layout.size(), layout) {
+        if needs_own_mmap(layout.size(), layout) {
             return reuse_or_map(layout.size());
         }
         // SAFETY: same contract.
@@ -147,7 +153,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        if is_mapped(layout.size(), layout) {
+        if needs_own_mmap(layout.size(), layout) {
             return map(layout.size());
         }
         // SAFETY: as above.
@@ -156,7 +162,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
-        if is_mapped(layout.size(), layout) {
+        if needs_own_mmap(layout.size(), layout) {
             // SAFETY: it came from `map` with the same layout, and the caller no longer uses it.
             unsafe { keep_spare_or_unmap(start.cast(), layout.size()) }
         } else {
@@ -167,7 +173,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn realloc(&self, start: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
-        match (is_mapped(layout.size(), layout), is_mapped(bytes, layout)) {
+        match (needs_own_mmap(layout.size(), layout), needs_own_mmap(bytes, layout)) {
             // SAFETY: as above; it came from mimalloc, with the same layout.
             (false, false) => unsafe { MiMalloc.realloc(start, layout, bytes) },
             // SAFETY: it came from `map` with the same layout.
@@ -207,7 +213,7 @@ impl Allocator {
 #[cold]
 unsafe fn keep_spare_or_unmap(start: *mut c_void, bytes: usize) {
     let mapping = Mapping { address: start.expose_provenance(), bytes: mapped_bytes(bytes) };
-    if !spares().keep(mapping) {
+    if !lock_spare_mappings().try_insert(mapping) {
         // SAFETY: same contract.
         unsafe { unmap(start, bytes) };
     }
@@ -369,7 +375,7 @@ mod tests {
     }
 
     fn bytes() -> impl Strategy<Value = usize> {
-        let large = MAPPED_BYTES_MIN;
+        let large = MMAP_THRESHOLD_BYTES;
         prop_oneof![1_usize..10_000, large - 5_000..large + 5_000, large..3 * large]
     }
 

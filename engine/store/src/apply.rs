@@ -55,8 +55,8 @@ pub fn apply_record(
                 None => table.put(hash, entry),
             };
         }
-        Record::Patch(patch) => apply_patch(table, hasher, patch)?,
-        Record::Alter(alter) => apply_alter(tables, hasher, alter)?,
+        Record::Patch(patch) => apply_partial_write(table, hasher, patch)?,
+        Record::Alter(alter) => apply_collection_edit(tables, hasher, alter)?,
         Record::Rename(rename) => apply_rename(tables, hasher, rename)?,
         Record::Delete(key) => {
             table.remove(hasher.hash(key), key);
@@ -66,7 +66,7 @@ pub fn apply_record(
     Ok(None)
 }
 
-fn apply_alter(
+fn apply_collection_edit(
     tables: &mut Tables,
     hasher: KeyHasher,
     alter: &Alter<'_>,
@@ -104,7 +104,7 @@ fn apply_rename(
 }
 
 /// Applies a partial write to an entry, which must be the same as the leader's was.
-fn apply_patch(
+fn apply_partial_write(
     table: &mut SlotTable,
     hasher: KeyHasher,
     patch: &Patch<'_>,

@@ -26,12 +26,12 @@ unsafe impl Sync for Buckets {}
 
 impl Buckets {
     /// An empty array; allocates nothing.
-    pub(super) const NONE: Self = Self { first: NonNull::dangling(), count: 0 };
+    pub(super) const EMPTY: Self = Self { first: NonNull::dangling(), count: 0 };
 
     /// An array of `count` empty buckets.
     pub(super) fn new(count: u32) -> Self {
         if count == 0 {
-            return Self::NONE;
+            return Self::EMPTY;
         }
         let layout = Self::layout(count);
         // SAFETY: the size is not zero. Zeros are `None`, since `EntryHandle` is a transparent
@@ -42,7 +42,7 @@ impl Buckets {
     }
 
     /// The size of `count` buckets.
-    pub(super) const fn bytes(count: usize) -> usize {
+    pub(super) const fn allocation_bytes(count: usize) -> usize {
         count * size_of::<Option<EntryHandle>>()
     }
 
@@ -56,7 +56,7 @@ impl Buckets {
     fn layout(count: u32) -> Layout {
         let align = align_of::<Option<EntryHandle>>();
         // SAFETY: the alignment is that of a type, and 8 * 2^32 is below `isize::MAX`.
-        unsafe { Layout::from_size_align_unchecked(Self::bytes(count as usize), align) }
+        unsafe { Layout::from_size_align_unchecked(Self::allocation_bytes(count as usize), align) }
     }
 }
 

@@ -38,21 +38,22 @@ struct TtlCandidate {
 pub struct Victims {
     /// The total size of the entries.
     pub bytes: usize,
-    keys: Vec<u8>,
+    concatenated_keys: Vec<u8>,
     /// For each victim: its table, its hash and the range of its key in `keys`.
-    found: Vec<(usize, u64, Range<usize>)>,
+    table_hash_and_key_ranges: Vec<(usize, u64, Range<usize>)>,
 }
 
 impl Victims {
     /// Whether there are no victims.
     pub fn is_empty(&self) -> bool {
-        self.found.is_empty()
+        self.table_hash_and_key_ranges.is_empty()
     }
 
     /// The victims grouped by table: the table's number, and the hash and key of each victim.
     pub fn by_table(&self) -> impl Iterator<Item = (usize, impl Iterator<Item = (u64, &[u8])>)> {
-        self.found.chunk_by(|one, next| one.0 == next.0).map(|found| {
-            let victim_keys = found.iter().map(|(_, hash, key)| (*hash, &self.keys[key.clone()]));
+        self.table_hash_and_key_ranges.chunk_by(|one, next| one.0 == next.0).map(|found| {
+            let victim_keys =
+                found.iter().map(|(_, hash, key)| (*hash, &self.concatenated_keys[key.clone()]));
             (found[0].0, victim_keys)
         })
     }
@@ -60,14 +61,14 @@ impl Victims {
     /// Empties the list for reuse.
     pub fn clear(&mut self) {
         self.bytes = 0;
-        self.keys.clear();
-        self.found.clear();
+        self.concatenated_keys.clear();
+        self.table_hash_and_key_ranges.clear();
     }
 
     fn push(&mut self, table: usize, hash: u64, key: &[u8], bytes: usize) {
-        let start = self.keys.len();
-        self.keys.extend_from_slice(key);
-        self.found.push((table, hash, start..self.keys.len()));
+        let start = self.concatenated_keys.len();
+        self.concatenated_keys.extend_from_slice(key);
+        self.table_hash_and_key_ranges.push((table, hash, start..self.concatenated_keys.len()));
         self.bytes += bytes;
     }
 }
@@ -94,7 +95,7 @@ impl ClockHand {
         let next = table.scan_mut(self.cursor, &mut bucket_scratch, |handle| {
             *visits_left = visits_left.saturating_sub(1);
             may_expire = may_expire || handle.entry().expires.is_some();
-            self.visit(policy, hasher, number, handle, victims);
+            self.consider_for_eviction(policy, hasher, number, handle, victims);
             *visits_left > 0 && victims.bytes < bytes_wanted
         });
         self.bucket_scratch = bucket_scratch;
@@ -120,7 +121,7 @@ impl ClockHand {
         }
     }
 
-    fn visit(
+    fn consider_for_eviction(
         &mut self,
         policy: Policy,
         hasher: &KeyHasher,
@@ -131,7 +132,7 @@ impl ClockHand {
         if policy.counts_uses() && handle.use_count() > 0 {
             return handle.set_use_count(handle.use_count() - 1);
         }
-        let (entry, bytes) = (handle.entry(), handle.bytes());
+        let (entry, bytes) = (handle.entry(), handle.bytes_with_out_of_line());
         match entry.expires {
             None if policy.is_volatile() => {}
             Some(expiry) if policy == Policy::VolatileTtl => {

@@ -11,7 +11,7 @@ use super::out_of_line::OutOfLine;
 
 /// The value length in the shape of a string that grows in place. No real value has this length, so
 /// none is mistaken to fit into such an entry.
-const GROWING_SHAPE_BYTES: usize = VALUE_BYTES_MAX + 1;
+const GROWING_STRING_LENGTH_MARKER: usize = VALUE_BYTES_MAX + 1;
 
 /// The source of a value.
 pub(super) enum Value<'a> {
@@ -33,7 +33,7 @@ impl Value<'_> {
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Large(_) => LONG_VALUE_BYTES_MIN,
-            Self::Growing(_) => GROWING_SHAPE_BYTES,
+            Self::Growing(_) => GROWING_STRING_LENGTH_MARKER,
             _ => self.bytes().len(),
         }
     }
@@ -60,7 +60,7 @@ impl Value<'_> {
             Self::Copy(bytes) | Self::Small(bytes) => Bytes::copy_from_slice(bytes).into(),
             Self::Share(string) => string,
             Self::Growing(stored) => return OutOfLine::String(*stored),
-            Self::Large(large) => return OutOfLine::collection(large),
+            Self::Large(large) => return OutOfLine::from_large_collection(large),
         };
         OutOfLine::String(StoredValue::from(string))
     }

@@ -11,7 +11,7 @@ const VISIT_COST_BYTES: usize = 256;
 /// The position and progress of defragmentation in a table.
 #[derive(Debug, Default)]
 pub struct Defragmenter {
-    cursor: u64,
+    hash_cursor: u64,
     bucket_scratch: Vec<usize>,
     /// Bytes moved since the caller last reset this field.
     pub moved: usize,
@@ -22,14 +22,14 @@ impl Defragmenter {
     /// what it uses. Returns whether it has reached the end of the table.
     pub fn advance(&mut self, table: &mut SlotTable, work: &mut usize) -> bool {
         let mut bucket_scratch = std::mem::take(&mut self.bucket_scratch);
-        let next = table.scan_mut(self.cursor, &mut bucket_scratch, |handle| {
+        let next = table.scan_mut(self.hash_cursor, &mut bucket_scratch, |handle| {
             let bytes = handle.reallocate_if_sparse();
             self.moved += bytes;
             *work = work.saturating_sub(VISIT_COST_BYTES + bytes);
             *work > 0
         });
         self.bucket_scratch = bucket_scratch;
-        self.cursor = next.unwrap_or(0);
+        self.hash_cursor = next.unwrap_or(0);
         next.is_none()
     }
 }

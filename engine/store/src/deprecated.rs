@@ -6,6 +6,12 @@ use crate::keyspace::{Key, Keyspace};
 use crate::{ClockHand, Defragmenter, Entry, KeyHasher, Policy, SlotTable, Victims};
 
 impl Keyspace<'_> {
+    #[deprecated = "renamed to `expired_key_count`"]
+    #[doc(hidden)]
+    pub fn expired(&self) -> u32 {
+        self.expired_key_count()
+    }
+
     #[deprecated = "renamed to `use_count`"]
     #[doc(hidden)]
     pub fn uses(&mut self, key: Key<'_>) -> Option<u8> {

@@ -1,6 +1,6 @@
 //! The directory of a table with several parts, indexed by the top hash bits (extendible hashing).
 
-use super::part::{DEPTH_MAX, DROPPED_BYTES_TARGET, ENTRIES_MAX, Part};
+use super::part::{DEPTH_MAX, ENTRIES_MAX, LAZY_FREE_STEP_BYTES_TARGET, Part};
 
 /// The parts of a table, with one cell for each value of the top `depth` bits of the hash.
 ///
@@ -9,8 +9,8 @@ use super::part::{DEPTH_MAX, DROPPED_BYTES_TARGET, ENTRIES_MAX, Part};
 pub(super) struct Directory {
     cells: Vec<Part>,
     /// At least 1.
-    depth: u8,
-    len: usize,
+    global_depth: u8,
+    entry_count: usize,
     bucket_bytes: usize,
     first_expiry: u64,
 }
@@ -18,15 +18,15 @@ pub(super) struct Directory {
 impl Directory {
     /// Splits the only part.
     pub(super) fn new(part: Part) -> Self {
-        let (len, first_expiry) = (part.len(), part.first_expiry());
+        let (entry_count, first_expiry) = (part.len(), part.first_expiry());
         let (lower, upper) = part.split();
         let bucket_bytes = lower.bucket_bytes() + upper.bucket_bytes();
-        Self { cells: vec![lower, upper], depth: 1, len, bucket_bytes, first_expiry }
+        Self { cells: vec![lower, upper], global_depth: 1, entry_count, bucket_bytes, first_expiry }
     }
 
     /// Number of entries.
-    pub(super) fn len(&self) -> usize {
-        self.len
+    pub(super) fn entry_count(&self) -> usize {
+        self.entry_count
     }
 
     /// The size of the directory and all buckets, without the entries.
@@ -70,12 +70,16 @@ impl Directory {
 
     /// Runs `change` on the part of a hash, and updates the totals of entries and bucket bytes.
     #[inline]
-    pub(super) fn change<R>(&mut self, hash: u64, change: impl FnOnce(&mut Part) -> R) -> R {
+    pub(super) fn modify_part_and_totals<R>(
+        &mut self,
+        hash: u64,
+        change: impl FnOnce(&mut Part) -> R,
+    ) -> R {
         let cell_index = self.cell_index(hash);
         let part = &mut self.cells[cell_index];
         let (len, bytes) = (part.len(), part.bucket_bytes());
         let result = change(part);
-        self.len = self.len - len + part.len();
+        self.entry_count = self.entry_count - len + part.len();
         self.bucket_bytes = self.bucket_bytes - bytes + part.bucket_bytes();
         result
     }
@@ -83,55 +87,55 @@ impl Directory {
     /// The first hash of the part of `hash`, and the first hash of the next part.
     pub(super) fn hash_range_of_part(&self, hash: u64) -> (u64, Option<u64>) {
         let cell_index = self.cell_index(hash);
-        let width = 1 << (self.depth - self.cells[cell_index].depth());
+        let width = 1 << (self.global_depth - self.cells[cell_index].local_depth());
         let hash_of =
-            |cell_index: usize| (cell_index as u64) << (u64::BITS - u32::from(self.depth));
+            |cell_index: usize| (cell_index as u64) << (u64::BITS - u32::from(self.global_depth));
         let next_cell = cell_index + width;
         (hash_of(cell_index), (next_cell < self.cells.len()).then(|| hash_of(next_cell)))
     }
 
     /// Makes room in the full part of a hash. It does at most one split and one resize, so that
     /// colliding hashes cannot make it slow.
-    pub(super) fn make_room(&mut self, hash: u64) {
+    pub(super) fn grow_or_split_part(&mut self, hash: u64) {
         let part = self.part(hash);
-        if part.len() >= usize::from(ENTRIES_MAX) && part.depth() < DEPTH_MAX {
-            self.split(hash);
+        if part.len() >= usize::from(ENTRIES_MAX) && part.local_depth() < DEPTH_MAX {
+            self.split_part(hash);
         }
         if self.part(hash).is_full() {
-            self.change(hash, Part::grow);
+            self.modify_part_and_totals(hash, Part::grow);
         }
     }
 
     /// Drops at most `entries_max` entries. Returns number and bytes of those dropped.
-    pub(super) fn drop_step(&mut self, entries_max: usize) -> (usize, usize) {
+    pub(super) fn drop_entries_up_to(&mut self, entries_max: usize) -> (usize, usize) {
         let (mut dropped, mut bytes) = (0, 0);
         while let Some(part) = self.cells.last_mut()
             && dropped < entries_max
-            && bytes < DROPPED_BYTES_TARGET
+            && bytes < LAZY_FREE_STEP_BYTES_TARGET
         {
             self.bucket_bytes -= part.bucket_bytes();
-            let step = part.drop_step(entries_max - dropped);
+            let step = part.drop_entries_up_to(entries_max - dropped);
             (dropped, bytes) = (dropped + step.0, bytes + step.1);
             self.bucket_bytes += part.bucket_bytes();
             if part.len() == 0 {
                 self.cells.pop();
             }
         }
-        self.len -= dropped;
+        self.entry_count -= dropped;
         (dropped, bytes)
     }
 
-    fn split(&mut self, hash: u64) {
-        if self.part(hash).depth() == self.depth {
-            self.double();
+    fn split_part(&mut self, hash: u64) {
+        if self.part(hash).local_depth() == self.global_depth {
+            self.double_cells();
         }
         let first = self.cell_index(hash);
-        let depth = self.cells[first].depth();
-        let cells = &mut self.cells[first..][..1 << (self.depth - depth)];
+        let depth = self.cells[first].local_depth();
+        let cells = &mut self.cells[first..][..1 << (self.global_depth - depth)];
         let part = std::mem::replace(&mut cells[0], Part::new(depth));
         self.bucket_bytes -= part.bucket_bytes();
         for cell_index in &mut *cells {
-            cell_index.set_depth(depth + 1);
+            cell_index.set_local_depth(depth + 1);
         }
         let (lower, upper) = part.split();
         self.bucket_bytes += lower.bucket_bytes() + upper.bucket_bytes();
@@ -139,20 +143,20 @@ impl Directory {
         (cells[0], cells[half]) = (lower, upper);
     }
 
-    fn double(&mut self) {
+    fn double_cells(&mut self) {
         let mut cells = Vec::with_capacity(2 * self.cells.len());
         for part in self.cells.drain(..) {
-            let depth = part.depth();
+            let depth = part.local_depth();
             cells.extend([part, Part::new(depth)]);
         }
         self.cells = cells;
-        self.depth += 1;
+        self.global_depth += 1;
     }
 
     #[inline]
     fn cell_index(&self, hash: u64) -> usize {
-        let cell_index = (hash >> (u64::BITS - u32::from(self.depth))) as usize;
-        let width = 1 << (self.depth - self.cells[cell_index].depth());
+        let cell_index = (hash >> (u64::BITS - u32::from(self.global_depth))) as usize;
+        let width = 1 << (self.global_depth - self.cells[cell_index].local_depth());
         cell_index & !(width - 1)
     }
 }

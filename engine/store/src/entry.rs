@@ -3,7 +3,7 @@
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
-use super::collection::{Kind, kind_of};
+use super::collection::{Kind, kind_from_first_byte};
 
 /// A key with its value, metadata, expiry and version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,7 +32,7 @@ impl<'a> Entry<'a> {
     /// The kind of its collection; `None` for a string.
     #[inline]
     pub fn kind(&self) -> Option<Kind> {
-        self.is_collection.then(|| kind_of(self.value[0]))?
+        self.is_collection.then(|| kind_from_first_byte(self.value[0]))?
     }
 
     /// The type name that TYPE returns.

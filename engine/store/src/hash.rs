@@ -16,7 +16,7 @@ pub struct KeyHasher {
     secrets: [u64; 3],
     /// An AND mask and an OR mask with which tests force partial or full collisions.
     #[cfg(test)]
-    collision_masks: (u64, u64),
+    forced_collision_masks: (u64, u64),
 }
 
 impl KeyHasher {
@@ -30,7 +30,7 @@ impl KeyHasher {
             seed: last.seed,
             secrets: [last.secrets[0], last.secrets[1] ^ high.secrets[1], low.secrets[2]],
             #[cfg(test)]
-            collision_masks: (u64::MAX, 0),
+            forced_collision_masks: (u64::MAX, 0),
         }
     }
 
@@ -42,21 +42,21 @@ impl KeyHasher {
         let secrets = RapidSecrets { seed: self.seed, secrets: [a, b, c, 0, 0, 0, 0] };
         let hash = rapidhash_v3_nano_inline::<true, true>(key, &secrets);
         #[cfg(test)]
-        let hash = (hash & self.collision_masks.0) | self.collision_masks.1;
+        let hash = (hash & self.forced_collision_masks.0) | self.forced_collision_masks.1;
         hash
     }
 
     /// This hasher, with only the masked bits of each hash left.
     #[cfg(test)]
-    pub(crate) const fn masked(mut self, mask: u64) -> Self {
-        self.collision_masks.0 = mask;
+    pub(crate) const fn with_hash_mask(mut self, mask: u64) -> Self {
+        self.forced_collision_masks.0 = mask;
         self
     }
 
     /// This hasher, with these bits of each hash set.
     #[cfg(test)]
     pub(crate) const fn with_bits_set(mut self, bits: u64) -> Self {
-        self.collision_masks.1 = bits;
+        self.forced_collision_masks.1 = bits;
         self
     }
 }

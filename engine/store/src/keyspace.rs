@@ -41,7 +41,7 @@ pub struct Keyspace<'a> {
     version: Version,
     changes: Option<&'a mut Changes>,
     dirty: bool,
-    expired: u32,
+    expired_key_count: u32,
     /// The number of random seeds drawn so far.
     seeds_drawn: u32,
     /// Counts the lookups of the current command.
@@ -76,7 +76,7 @@ impl<'a> Keyspace<'a> {
             version,
             changes,
             dirty: false,
-            expired: 0,
+            expired_key_count: 0,
             seeds_drawn: 0,
             lookups: None,
             paused_lookups: None,
@@ -184,8 +184,8 @@ impl<'a> Keyspace<'a> {
     }
 
     /// The number of expired entries that this execution has deleted.
-    pub fn expired(&self) -> u32 {
-        self.expired
+    pub fn expired_key_count(&self) -> u32 {
+        self.expired_key_count
     }
 
     /// The recent use count of the live entry under `key`, at most 3. This call is not a use.
@@ -265,7 +265,7 @@ impl<'a> Keyspace<'a> {
         if value.len() < LONG_VALUE_BYTES_MIN {
             self.tables.selected.put(key.hash, &entry);
         } else {
-            self.put_long(key, &entry);
+            self.put_long_value(key, &entry);
         }
         self.record_change(key.hash, &Record::Put(entry));
     }
@@ -285,7 +285,7 @@ impl<'a> Keyspace<'a> {
     }
 
     #[cold]
-    fn put_long(&mut self, key: Key<'_>, entry: &Entry<'_>) {
+    fn put_long_value(&mut self, key: Key<'_>, entry: &Entry<'_>) {
         match self.lender.and_then(|lender| lender.lend(entry.value)) {
             Some(value) => self.tables.selected.put_shared(key.hash, entry, value),
             None => self.tables.selected.put(key.hash, entry),
@@ -352,7 +352,7 @@ impl<'a> Keyspace<'a> {
         let entry = self.tables.selected.get(key.hash, key.bytes);
         if entry.and_then(|entry| entry.expires).is_some_and(|at| at <= self.now) {
             self.remove_stored(key);
-            self.expired += 1;
+            self.expired_key_count += 1;
         }
     }
 

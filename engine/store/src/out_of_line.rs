@@ -12,7 +12,7 @@ pub(super) enum OutOfLine {
 }
 
 impl OutOfLine {
-    pub(super) fn collection(large: Box<LargeCollection>) -> Self {
+    pub(super) fn from_large_collection(large: Box<LargeCollection>) -> Self {
         Self::Collection([Collection::large(&large).kind() as u8], Some(large))
     }
 
@@ -24,14 +24,14 @@ impl OutOfLine {
         }
     }
 
-    pub(super) fn string(&self) -> Option<&LongValue> {
+    pub(super) fn as_long_string(&self) -> Option<&LongValue> {
         match self {
             Self::String(stored) => Some(stored.value()),
             Self::Collection(..) => None,
         }
     }
 
-    pub(super) fn large(&self) -> Option<&LargeCollection> {
+    pub(super) fn as_large_collection(&self) -> Option<&LargeCollection> {
         match self {
             Self::String(_) => None,
             Self::Collection(_, large) => large.as_deref(),
@@ -40,11 +40,11 @@ impl OutOfLine {
 
     /// The total bytes requested from the allocator.
     #[cold]
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn allocated_bytes(&self) -> usize {
         match self {
             Self::String(stored) => StoredValue::EXTRA_BYTES + stored.capacity(),
             Self::Collection(..) => {
-                size_of::<Self>() + self.large().map_or(0, LargeCollection::bytes)
+                size_of::<Self>() + self.as_large_collection().map_or(0, LargeCollection::bytes)
             }
         }
     }

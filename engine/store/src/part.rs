@@ -26,25 +26,25 @@ pub(super) const ENTRIES_MAX: u16 = 3072;
 pub(super) const DEPTH_MAX: u8 = 14;
 /// A step of lazy freeing stops after this many bytes, even with few entries: a collection consists
 /// of many allocations.
-pub(super) const DROPPED_BYTES_TARGET: usize = 8 << 20;
+pub(super) const LAZY_FREE_STEP_BYTES_TARGET: usize = 8 << 20;
 
 /// Entries whose hashes share their top bits.
 pub(super) struct Part {
     buckets: Buckets,
     entry_count: u16,
-    depth: u8,
+    local_depth: u8,
     /// A lower bound on the earliest expiry; `u64::MAX` if no entry expires.
     first_expiry: u64,
 }
 
 /// The empty bucket into which an absent key can be inserted.
 #[derive(Clone, Copy)]
-pub(super) struct Vacant(usize);
+pub(super) struct VacantBucket(usize);
 
 impl Part {
     /// No entries; allocates nothing.
-    pub(super) const fn new(depth: u8) -> Self {
-        Self { buckets: Buckets::NONE, entry_count: 0, depth, first_expiry: u64::MAX }
+    pub(super) const fn new(local_depth: u8) -> Self {
+        Self { buckets: Buckets::EMPTY, entry_count: 0, local_depth, first_expiry: u64::MAX }
     }
 
     /// Number of entries.
@@ -53,19 +53,19 @@ impl Part {
     }
 
     /// Number of top bits of the hash that its entries share.
-    pub(super) fn depth(&self) -> u8 {
-        self.depth
+    pub(super) fn local_depth(&self) -> u8 {
+        self.local_depth
     }
 
     /// Sets the depth of an empty part.
-    pub(super) fn set_depth(&mut self, depth: u8) {
+    pub(super) fn set_local_depth(&mut self, depth: u8) {
         assert!(self.entry_count == 0, "the tags of entries depend on the depth");
-        self.depth = depth;
+        self.local_depth = depth;
     }
 
     /// Bytes of its buckets.
     pub(super) fn bucket_bytes(&self) -> usize {
-        Buckets::bytes(self.buckets.len())
+        Buckets::allocation_bytes(self.buckets.len())
     }
 
     /// A lower bound on the earliest expiry; `u64::MAX` if no entry expires.
@@ -78,7 +78,7 @@ impl Part {
         self.first_expiry = at;
     }
 
-    /// The entry in a bucket that [`Self::collect_run`] found.
+    /// The entry in a bucket that [`Self::collect_next_bucket_run`] found.
     #[inline]
     pub(super) fn entry(&self, index: usize) -> Option<Entry<'_>> {
         self.buckets[index].as_ref().map(EntryHandle::entry)
@@ -87,13 +87,13 @@ impl Part {
     /// Prefetches the bucket where probing starts.
     #[inline]
     pub(super) fn prefetch_bucket(&self, hash: u64) {
-        self.buckets.prefetch(self.home(self.tag(hash)));
+        self.buckets.prefetch(self.home_bucket_of_tag(self.tag_of_hash(hash)));
     }
 
     /// Prefetches the first entry that a probe will compare.
     #[inline]
     pub(super) fn prefetch_entry(&self, hash: u64) {
-        if let Ok(at) = self.probe(self.tag(hash), |_| true)
+        if let Ok(at) = self.probe(self.tag_of_hash(hash), |_| true)
             && let Some(handle) = &self.buckets[at]
         {
             handle.prefetch();
@@ -122,7 +122,7 @@ impl Part {
         self.handle(hash, key).map(EntryHandle::use_count)
     }
 
-    /// The handle in a bucket that [`Self::collect_run`] found.
+    /// The handle in a bucket that [`Self::collect_next_bucket_run`] found.
     pub(super) fn handle_mut(&mut self, index: usize) -> Option<&mut EntryHandle> {
         self.buckets[index].as_mut()
     }
@@ -135,7 +135,7 @@ impl Part {
 
     /// Bytes of the entry under `key`.
     pub(super) fn entry_bytes_of(&self, hash: u64, key: &[u8]) -> Option<usize> {
-        self.handle(hash, key).map(EntryHandle::bytes)
+        self.handle(hash, key).map(EntryHandle::bytes_with_out_of_line)
     }
 
     /// The handle of the entry under `key`, or else the bucket for it, which is valid until the
@@ -149,7 +149,7 @@ impl Part {
         &mut self,
         hash: u64,
         key: &[u8],
-    ) -> Result<&mut EntryHandle, Option<Vacant>> {
+    ) -> Result<&mut EntryHandle, Option<VacantBucket>> {
         match self.probe_key(hash, key) {
             Ok(at) => self.buckets[at].as_mut().ok_or(None),
             Err(vacant) => Err((!self.is_full()).then_some(vacant)),
@@ -157,8 +157,8 @@ impl Part {
     }
 
     /// The bucket for an absent key, valid until the part changes.
-    pub(super) fn vacant(&self, hash: u64) -> Vacant {
-        Vacant(self.first_empty_bucket(self.tag(hash)))
+    pub(super) fn find_vacant_bucket(&self, hash: u64) -> VacantBucket {
+        VacantBucket(self.first_empty_bucket(self.tag_of_hash(hash)))
     }
 
     /// Whether one more entry needs [`Self::grow`] or [`Self::split`] first.
@@ -171,15 +171,15 @@ impl Part {
     #[inline]
     pub(super) fn put(
         &mut self,
-        vacant: Vacant,
+        vacant: VacantBucket,
         hash: u64,
         key: &[u8],
         content: Content<'_>,
     ) -> usize {
         // A new entry has no uses yet.
         let hash_bits = (hash >> 32) as u16 & !u16::from(USES_MAX);
-        let handle = EntryHandle::new(self.tag(hash), hash_bits, key, content);
-        let bytes = handle.bytes();
+        let handle = EntryHandle::new(self.tag_of_hash(hash), hash_bits, key, content);
+        let bytes = handle.bytes_with_out_of_line();
         self.buckets[vacant.0] = Some(handle);
         self.entry_count += 1;
         bytes
@@ -189,11 +189,11 @@ impl Part {
     pub(super) fn remove(&mut self, hash: u64, key: &[u8]) -> Option<EntryHandle> {
         let at = self.probe_key(hash, key).ok()?;
         let handle = self.buckets[at].take()?;
-        self.close_gap(at);
+        self.backward_shift_into_gap(at);
         self.entry_count -= 1;
         let count = self.buckets.len() as u32;
         if self.entry_count == 0 {
-            (self.buckets, self.first_expiry) = (Buckets::NONE, u64::MAX);
+            (self.buckets, self.first_expiry) = (Buckets::EMPTY, u64::MAX);
         } else if u32::from(self.entry_count) * 8 < count && count > 2 * BUCKETS_MIN {
             self.resize(count / 2);
         }
@@ -202,19 +202,19 @@ impl Part {
 
     /// One step of lazy freeing: drops at most `entries_max` entries, and returns their number and
     /// size. The part no longer supports lookups afterwards.
-    pub(super) fn drop_step(&mut self, entries_max: usize) -> (usize, usize) {
+    pub(super) fn drop_entries_up_to(&mut self, entries_max: usize) -> (usize, usize) {
         let (mut dropped, mut bytes) = (0, 0);
         let handles = self.buckets.iter_mut().filter_map(Option::take);
         for handle in handles.take(entries_max) {
             dropped += 1;
-            bytes += handle.bytes();
-            if bytes >= DROPPED_BYTES_TARGET {
+            bytes += handle.bytes_with_out_of_line();
+            if bytes >= LAZY_FREE_STEP_BYTES_TARGET {
                 break;
             }
         }
         self.entry_count -= dropped as u16;
         if self.entry_count == 0 {
-            (self.buckets, self.first_expiry) = (Buckets::NONE, u64::MAX);
+            (self.buckets, self.first_expiry) = (Buckets::EMPTY, u64::MAX);
         }
         (dropped, bytes)
     }
@@ -237,16 +237,16 @@ impl Part {
         let upper_count = self.handles().filter(|handle| handle.tag() >> 15 == 1).count();
         let lower_count = usize::from(self.entry_count) - upper_count;
         let mut halves = [lower_count, upper_count].map(|count| Self {
-            buckets: Buckets::new(buckets_for(count)),
+            buckets: Buckets::new(bucket_count_for(count)),
             entry_count: count as u16,
-            depth: self.depth + 1,
+            local_depth: self.local_depth + 1,
             first_expiry: if count == 0 { u64::MAX } else { self.first_expiry },
         });
-        let next_bit = 15 - u32::from(self.depth);
+        let next_bit = 15 - u32::from(self.local_depth);
         for bucket in self.buckets.iter_mut() {
             if let Some(mut handle) = bucket.take() {
                 let tag = handle.tag();
-                handle.set_tag((tag << 1) | ((handle.hash_bits() >> next_bit) & 1));
+                handle.set_tag((tag << 1) | ((handle.stored_hash_bits() >> next_bit) & 1));
                 halves[usize::from(tag >> 15)].reinsert(handle);
             }
         }
@@ -254,21 +254,21 @@ impl Part {
         (lower, upper)
     }
 
-    /// The home bucket of `hash`, from which [`Self::collect_run`] finds this and all higher
-    /// hashes.
-    pub(super) fn position(&self, hash: u64) -> usize {
-        self.home(self.tag(hash))
+    /// The home bucket of `hash`, from which [`Self::collect_next_bucket_run`] finds this and all
+    /// higher hashes.
+    pub(super) fn home_bucket_of_hash(&self, hash: u64) -> usize {
+        self.home_bucket_of_tag(self.tag_of_hash(hash))
     }
 
     /// The lowest hash whose home is at `position` or later, without the bits that all entries
     /// share; `None` past the last bucket.
-    pub(super) fn first_hash(&self, position: usize) -> Option<u64> {
+    pub(super) fn first_hash_from_bucket(&self, position: usize) -> Option<u64> {
         let count = self.buckets.len();
         if position >= count {
             return None;
         }
         let tag = (position << TAG_BITS).div_ceil(count) as u64;
-        Some(tag << (u64::BITS - TAG_BITS - u32::from(self.depth)))
+        Some(tag << (u64::BITS - TAG_BITS - u32::from(self.local_depth)))
     }
 
     /// Collects into `group` the buckets of the next run of entries whose home is at or after
@@ -277,7 +277,11 @@ impl Part {
     ///
     /// An entry lies between its home and the next empty bucket, so all hashes in one run of full
     /// buckets are lower than those in the next run. The last run wraps around to the start.
-    pub(super) fn collect_run(&self, position: usize, group: &mut Vec<usize>) -> Option<usize> {
+    pub(super) fn collect_next_bucket_run(
+        &self,
+        position: usize,
+        group: &mut Vec<usize>,
+    ) -> Option<usize> {
         group.clear();
         let count = self.buckets.len();
         let mut index = position;
@@ -304,7 +308,7 @@ impl Part {
         group: &mut Vec<usize>,
     ) {
         if let Some(handle) = &self.buckets[index] {
-            let home = self.home(handle.tag());
+            let home = self.home_bucket_of_tag(handle.tag());
             if home >= position && (home > index) == wrapped {
                 handle.prefetch();
                 group.push(index);
@@ -314,27 +318,31 @@ impl Part {
 
     /// The 16 bits of `hash` after those that all entries of this part share.
     #[inline]
-    fn tag(&self, hash: u64) -> u16 {
-        (hash >> (u64::BITS - TAG_BITS - u32::from(self.depth))) as u16
+    fn tag_of_hash(&self, hash: u64) -> u16 {
+        (hash >> (u64::BITS - TAG_BITS - u32::from(self.local_depth))) as u16
     }
 
     /// The bucket where probing for `tag` starts. It increases with the tag.
     #[inline]
-    fn home(&self, tag: u16) -> usize {
+    fn home_bucket_of_tag(&self, tag: u16) -> usize {
         (usize::from(tag) * self.buckets.len()) >> TAG_BITS
     }
 
     /// Probes for an entry with this tag that matches. Returns its bucket, or the first empty one.
     #[inline]
-    fn probe(&self, tag: u16, is_match: impl Fn(&EntryHandle) -> bool) -> Result<usize, Vacant> {
+    fn probe(
+        &self,
+        tag: u16,
+        is_match: impl Fn(&EntryHandle) -> bool,
+    ) -> Result<usize, VacantBucket> {
         let buckets = &*self.buckets;
-        let mut index = self.home(tag);
+        let mut index = self.home_bucket_of_tag(tag);
         if buckets.is_empty() {
-            return Err(Vacant(0));
+            return Err(VacantBucket(0));
         }
         loop {
             match &buckets[index] {
-                None => return Err(Vacant(index)),
+                None => return Err(VacantBucket(index)),
                 Some(handle) if handle.tag() == tag && is_match(handle) => return Ok(index),
                 Some(_) => {}
             }
@@ -346,19 +354,19 @@ impl Part {
     }
 
     #[inline]
-    fn probe_key(&self, hash: u64, key: &[u8]) -> Result<usize, Vacant> {
-        self.probe(self.tag(hash), |handle| handle.key() == key)
+    fn probe_key(&self, hash: u64, key: &[u8]) -> Result<usize, VacantBucket> {
+        self.probe(self.tag_of_hash(hash), |handle| handle.key() == key)
     }
 
     /// Backward-shift deletion: moves later entries of the run into the gap, but not before their
     /// home.
-    fn close_gap(&mut self, mut gap: usize) {
+    fn backward_shift_into_gap(&mut self, mut gap: usize) {
         let count = self.buckets.len();
         let mut index = gap;
         loop {
             index = if index + 1 == count { 0 } else { index + 1 };
             let Some(handle) = &self.buckets[index] else { return };
-            let home = self.home(handle.tag());
+            let home = self.home_bucket_of_tag(handle.tag());
             let distance =
                 |from: usize| if index >= from { index - from } else { index + count - from };
             if distance(home) >= distance(gap) {
@@ -384,7 +392,7 @@ impl Part {
 
     fn first_empty_bucket(&self, tag: u16) -> usize {
         match self.probe(tag, |_| false) {
-            Ok(at) | Err(Vacant(at)) => at,
+            Ok(at) | Err(VacantBucket(at)) => at,
         }
     }
 
@@ -404,7 +412,7 @@ fn next_bucket_count(count: u32) -> u32 {
 }
 
 /// The bucket count for this many entries plus one.
-fn buckets_for(entries: usize) -> u32 {
+fn bucket_count_for(entries: usize) -> u32 {
     let mut count = 0;
     while (entries + 1) * 4 > count as usize * 3 {
         count = next_bucket_count(count);

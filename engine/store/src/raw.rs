@@ -47,7 +47,8 @@ impl EntryHandle {
         assert!(meta.len() <= META_BYTES_MAX, "the metadata is too long");
         let shape = Shape::new(key.len(), value.len(), expires.is_some(), !meta.is_empty());
         let shape = if value.is_collection() { shape.for_collection() } else { shape };
-        let word = shape.pack() | (u64::from(hash_bits) << (8 * shape.lengths_bytes));
+        let word =
+            shape.to_lengths_word() | (u64::from(hash_bits) << (8 * shape.lengths_word_bytes));
         let (value, out_of_line) = if shape.is_out_of_line() {
             (Value::Copy(&[]), Some(Box::new(value.into_out_of_line())))
         } else {
@@ -83,18 +84,18 @@ impl EntryHandle {
                 at.add(1).copy_from_nonoverlapping(meta.as_ptr(), meta.len());
             }
         }
-        Self(start.map_addr(|address| address | tag_bits(tag)))
+        Self(start.map_addr(|address| address | tag_as_pointer_bits(tag)))
     }
 
     /// Allocates a new entry with the same key and hash bits, to replace this one.
-    pub(super) fn replacement(&self, content: Content<'_>) -> Self {
+    pub(super) fn allocate_replacement(&self, content: Content<'_>) -> Self {
         let Content { expires, version, meta, value } = content;
         let meta = match meta {
             Meta::Keep => Meta::Set(self.meta()),
             Meta::Set(bytes) => Meta::Set(bytes),
         };
         let content = Content { expires, version, meta, value };
-        Self::new(self.tag(), self.hash_bits(), self.key(), content)
+        Self::new(self.tag(), self.stored_hash_bits(), self.key(), content)
     }
 
     /// The 16 hash bits stored in the pointer.
@@ -105,21 +106,22 @@ impl EntryHandle {
 
     /// Changes the tag.
     pub(super) fn set_tag(&mut self, tag: u16) {
-        let start = self.start();
+        let start = self.untagged_pointer();
         // SAFETY: the start of an allocation is not null, and setting bits does not make it so.
-        self.0 = unsafe { NonNull::new_unchecked(start.map_addr(|a| a | tag_bits(tag))) };
+        self.0 =
+            unsafe { NonNull::new_unchecked(start.map_addr(|a| a | tag_as_pointer_bits(tag))) };
     }
 
     /// The 14 further hash bits stored in the entry, above the 2 bits of the use count.
-    pub(super) fn hash_bits(&self) -> u16 {
-        let word = self.word();
-        (word >> (8 * Shape::unpack(word).lengths_bytes)) as u16
+    pub(super) fn stored_hash_bits(&self) -> u16 {
+        let word = self.read_lengths_word();
+        (word >> (8 * Shape::from_lengths_word(word).lengths_word_bytes)) as u16
     }
 
     /// Sets the low byte of [`Self::hash_bits`].
     pub(super) fn set_hash_bits_low(&mut self, low: u8) {
         // SAFETY: the byte directly follows the lengths, within the allocation, which `self` owns.
-        unsafe { self.start().add(self.shape().lengths_bytes).write(low) };
+        unsafe { self.untagged_pointer().add(self.shape().lengths_word_bytes).write(low) };
     }
 
     /// The key.
@@ -127,14 +129,16 @@ impl EntryHandle {
     pub(super) fn key(&self) -> &[u8] {
         let shape = self.shape();
         // SAFETY: the key lies within the allocation, which lives as long as `self`.
-        unsafe { slice::from_raw_parts(self.start().add(shape.key_offset()), shape.key_bytes) }
+        unsafe {
+            slice::from_raw_parts(self.untagged_pointer().add(shape.key_offset()), shape.key_bytes)
+        }
     }
 
     /// A view of the whole entry.
     #[inline]
     pub(super) fn entry(&self) -> Entry<'_> {
         let shape = self.shape();
-        let at = self.start().cast_const();
+        let at = self.untagged_pointer().cast_const();
         // SAFETY: fields and slices lie within the allocation, which is initialized, lives as
         // long as `self` and is not written to while `self` is borrowed.
         unsafe {
@@ -148,7 +152,7 @@ impl EntryHandle {
                 },
                 is_collection: shape.is_collection,
                 meta: self.meta(),
-                expires: self.expires_of(shape),
+                expires: self.read_expiry(shape),
                 version: Version::unpacked(version),
             }
         }
@@ -169,14 +173,18 @@ impl EntryHandle {
         // SAFETY: `new` stored a pointer here to a value that this entry owns, which is read only
         // while `self` is borrowed.
         unsafe {
-            &*self.start().add(shape.value_offset()).cast::<*mut OutOfLine>().read_unaligned()
+            &*self
+                .untagged_pointer()
+                .add(shape.value_offset())
+                .cast::<*mut OutOfLine>()
+                .read_unaligned()
         }
     }
 
     /// The total bytes requested from the allocator, including an out-of-line value.
     #[inline]
-    pub(super) fn bytes(&self) -> usize {
-        self.allocation_bytes() + self.out_of_line().map_or(0, OutOfLine::bytes)
+    pub(super) fn bytes_with_out_of_line(&self) -> usize {
+        self.allocation_bytes() + self.out_of_line().map_or(0, OutOfLine::allocated_bytes)
     }
 
     /// Whether it has a time to live.
@@ -219,7 +227,7 @@ impl EntryHandle {
     pub(super) fn set_expiry_and_version(&mut self, expires: Option<UnixMillis>, version: Version) {
         let shape = self.shape();
         assert!(shape.has_expiry == expires.is_some(), "room for an expiry");
-        let at = self.start();
+        let at = self.untagged_pointer();
         // SAFETY: both fields lie within the allocation, which `self` owns: the shape has an
         // expiry if there is one to write.
         unsafe {
@@ -248,7 +256,11 @@ impl EntryHandle {
 
     /// Modifies the string in place, at a length of at least `bytes`, unless it is shared or lacks
     /// the capacity. Returns whether it was modified.
-    pub(super) fn change_string(&mut self, bytes: usize, change: impl FnOnce(&mut [u8])) -> bool {
+    pub(super) fn try_modify_string_in_place(
+        &mut self,
+        bytes: usize,
+        change: impl FnOnce(&mut [u8]),
+    ) -> bool {
         let shape = self.shape();
         match self.out_of_line_mut() {
             Some(OutOfLine::String(stored)) => stored.grow_and_change(bytes, change),
@@ -268,16 +280,19 @@ impl EntryHandle {
     unsafe fn value_mut(&mut self, shape: Shape) -> &mut [u8] {
         // SAFETY: the value lies within the allocation, which is initialized, and `self` owns.
         unsafe {
-            slice::from_raw_parts_mut(self.start().add(shape.value_offset()), shape.value_bytes)
+            slice::from_raw_parts_mut(
+                self.untagged_pointer().add(shape.value_offset()),
+                shape.value_bytes,
+            )
         }
     }
 
     /// Reallocates the entry if it is in a sparse allocator page. Returns the bytes moved.
     pub(super) fn reallocate_if_sparse(&mut self) -> usize {
-        if !allocator::is_sparse(self.start()) {
+        if !allocator::is_sparse(self.untagged_pointer()) {
             return 0;
         }
-        let (bytes, tag) = (self.allocation_bytes(), tag_bits(self.tag()));
+        let (bytes, tag) = (self.allocation_bytes(), tag_as_pointer_bits(self.tag()));
         // SAFETY: an entry has at least 12 bytes.
         let Some(new) = NonNull::new(unsafe { alloc(layout_of(bytes)) }) else { return 0 };
         assert!(new.addr().get() >> ADDRESS_BITS == 0, "an address of more than 48 bits");
@@ -285,8 +300,8 @@ impl EntryHandle {
         // one, which `new` made with this layout, is not used again: the copy now owns any
         // out-of-line value.
         unsafe {
-            new.as_ptr().copy_from_nonoverlapping(self.start(), bytes);
-            dealloc(self.start(), layout_of(bytes));
+            new.as_ptr().copy_from_nonoverlapping(self.untagged_pointer(), bytes);
+            dealloc(self.untagged_pointer(), layout_of(bytes));
         }
         self.0 = new.map_addr(|address| address | tag);
         bytes
@@ -295,21 +310,21 @@ impl EntryHandle {
     /// Prefetches the first two cache lines: the key, and most of a typical value.
     #[inline]
     pub(super) fn prefetch(&self) {
-        prefetch_line(self.start());
-        prefetch_line(self.start().wrapping_add(64));
+        prefetch_line(self.untagged_pointer());
+        prefetch_line(self.untagged_pointer().wrapping_add(64));
     }
 
     /// Prefetches three cache lines, which an entry with a 100-byte value and its key can span.
     #[inline]
     pub(super) fn prefetch_for_copy(&self) {
         self.prefetch();
-        prefetch_line(self.start().wrapping_add(128));
+        prefetch_line(self.untagged_pointer().wrapping_add(128));
     }
 
     /// The value, if it is stored out of line. The caller must not change a string's capacity.
     #[inline]
     pub(super) fn out_of_line_mut(&mut self) -> Option<&mut OutOfLine> {
-        let (shape, at) = (self.shape(), self.start());
+        let (shape, at) = (self.shape(), self.untagged_pointer());
         // SAFETY: the shape says that the value is out of line, so there is a pointer to it. `self`
         // owns the value and is borrowed mutably.
         shape.is_out_of_line().then(|| unsafe {
@@ -326,7 +341,7 @@ impl EntryHandle {
         // SAFETY: the shape says that there is metadata, so its length and bytes follow the value,
         // within the allocation, which is initialized and lives as long as `self`.
         unsafe {
-            let at = self.start().add(shape.value_end());
+            let at = self.untagged_pointer().add(shape.value_end());
             slice::from_raw_parts(at.add(1), usize::from(at.read()))
         }
     }
@@ -339,33 +354,36 @@ impl EntryHandle {
         }
         // SAFETY: this many bytes of metadata follow their length byte, within the allocation. They
         // are initialized, and borrowed as long as `self`, which owns them.
-        unsafe { slice::from_raw_parts_mut(self.start().add(shape.value_end() + 1), bytes) }
+        unsafe {
+            slice::from_raw_parts_mut(self.untagged_pointer().add(shape.value_end() + 1), bytes)
+        }
     }
 
     #[inline]
-    fn expires_of(&self, shape: Shape) -> Option<UnixMillis> {
+    fn read_expiry(&self, shape: Shape) -> Option<UnixMillis> {
         if !shape.has_expiry {
             return None;
         }
         // SAFETY: the shape says that there is an expiry, so it lies within the allocation.
-        let expiry =
-            unsafe { self.start().add(shape.expiry_offset()).cast::<u64>().read_unaligned() };
+        let expiry = unsafe {
+            self.untagged_pointer().add(shape.expiry_offset()).cast::<u64>().read_unaligned()
+        };
         Some(UnixMillis(expiry))
     }
 
     #[inline]
     fn shape(&self) -> Shape {
-        Shape::unpack(self.word())
+        Shape::from_lengths_word(self.read_lengths_word())
     }
 
     #[inline]
-    fn word(&self) -> u64 {
+    fn read_lengths_word(&self) -> u64 {
         // SAFETY: an entry has at least 12 bytes, all initialized.
-        u64::from_le(unsafe { self.start().cast::<u64>().read_unaligned() })
+        u64::from_le(unsafe { self.untagged_pointer().cast::<u64>().read_unaligned() })
     }
 
     #[inline]
-    fn start(&self) -> *mut u8 {
+    fn untagged_pointer(&self) -> *mut u8 {
         self.0.as_ptr().map_addr(|address| address & ((1 << ADDRESS_BITS) - 1))
     }
 }
@@ -377,7 +395,7 @@ impl Drop for EntryHandle {
             // SAFETY: the pointer in place of the value is from `Box::into_raw`, and owned.
             drop(unsafe {
                 Box::from_raw(
-                    self.start()
+                    self.untagged_pointer()
                         .add(shape.value_offset())
                         .cast::<*mut OutOfLine>()
                         .read_unaligned(),
@@ -386,7 +404,7 @@ impl Drop for EntryHandle {
         }
         // SAFETY: `new` allocated it with the layout of these lengths, which never change. It is
         // uniquely owned, so it is not freed twice.
-        unsafe { dealloc(self.start(), layout_of(self.allocation_bytes())) }
+        unsafe { dealloc(self.untagged_pointer(), layout_of(self.allocation_bytes())) }
     }
 }
 
@@ -397,7 +415,7 @@ fn layout_of(entry_bytes: usize) -> Layout {
 }
 
 #[inline]
-fn tag_bits(tag: u16) -> usize {
+fn tag_as_pointer_bits(tag: u16) -> usize {
     usize::from(tag) << ADDRESS_BITS
 }
 
@@ -436,7 +454,7 @@ mod tests {
                         version,
                     };
                     assert_eq!(handle.entry(), entry);
-                    assert_eq!((handle.tag(), handle.hash_bits()), (0xfedc, 0xba98));
+                    assert_eq!((handle.tag(), handle.stored_hash_bits()), (0xfedc, 0xba98));
                 }
             }
         }
@@ -449,9 +467,13 @@ mod tests {
             let new = || EntryHandle::new(1, 2, b"key", content(b"value", meta, expires));
             let (mut moved, original) = (new(), new());
             assert!(
-                moved.reallocate_if_sparse() == moved.bytes() || !allocator::memcheck::is_enabled()
+                moved.reallocate_if_sparse() == moved.bytes_with_out_of_line()
+                    || !allocator::memcheck::is_enabled()
             );
-            assert_eq!((moved.entry(), moved.tag(), moved.hash_bits()), (original.entry(), 1, 2));
+            assert_eq!(
+                (moved.entry(), moved.tag(), moved.stored_hash_bits()),
+                (original.entry(), 1, 2)
+            );
         }
     }
 
@@ -469,14 +491,14 @@ mod tests {
                 EntryHandle::new(1, 2, b"key", content(&[0; 64][..value_bytes], b"", None));
             let end = handle.entry().value.as_ptr_range().end.addr();
             // SAFETY: none, on purpose. The byte lies in valgrind's red zone.
-            unsafe { handle.start().with_addr(end).write_volatile(0) };
+            unsafe { handle.untagged_pointer().with_addr(end).write_volatile(0) };
         }
     }
 
     #[test]
     fn a_small_entry_has_twelve_bytes_of_header() {
         let handle = EntryHandle::new(1, 2, &[0; 16], content(&[1; 100], b"", None));
-        assert_eq!(handle.bytes(), 128);
+        assert_eq!(handle.bytes_with_out_of_line(), 128);
     }
 
     #[test]
@@ -484,7 +506,7 @@ mod tests {
         for (meta_bytes, bytes) in [(0, 128), (1, 128 + 4 + 2), (255, 128 + 4 + 256)] {
             let handle =
                 EntryHandle::new(1, 2, &[0; 16], content(&[1; 100], &[2; 255][..meta_bytes], None));
-            assert_eq!(handle.bytes(), bytes);
+            assert_eq!(handle.bytes_with_out_of_line(), bytes);
         }
     }
 
@@ -497,7 +519,7 @@ mod tests {
     #[test]
     fn overwriting_keeps_key_and_address() {
         let mut handle = EntryHandle::new(1, 2, b"key", content(b"old", b"text", None));
-        let address = handle.start();
+        let address = handle.untagged_pointer();
         let fits = |value, meta, expires| handle.fits_in_place(&content(value, meta, expires));
         assert!(fits(b"new", b"html", None) && !fits(b"four", b"html", None));
         assert!(!fits(b"new", b"html", Some(UnixMillis(3))));
@@ -505,7 +527,10 @@ mod tests {
         handle.overwrite(content(b"new", b"html", None));
         handle.set_expiry_and_version(None, Version::ZERO.next());
         handle.set_tag(0xffff);
-        assert_eq!((handle.start(), handle.tag(), handle.hash_bits()), (address, 0xffff, 2));
+        assert_eq!(
+            (handle.untagged_pointer(), handle.tag(), handle.stored_hash_bits()),
+            (address, 0xffff, 2)
+        );
         let version = Version::ZERO.next();
         let entry = Entry {
             key: b"key",
@@ -524,11 +549,16 @@ mod tests {
     fn a_replacement_keeps_metadata_on_request() {
         for meta in [&b""[..], b"m", &[7; META_BYTES_MAX]] {
             let old = EntryHandle::new(1, 2, b"key", content(b"old", meta, None));
-            let kept =
-                old.replacement(Content { meta: Meta::Keep, ..content(b"longer", b"", None) });
+            let kept = old.allocate_replacement(Content {
+                meta: Meta::Keep,
+                ..content(b"longer", b"", None)
+            });
             assert_eq!((kept.entry().value, kept.entry().meta), (&b"longer"[..], meta));
-            let cleared = kept.replacement(content(b"new", b"", None));
-            assert_eq!((cleared.entry().meta, cleared.bytes()), (&b""[..], 12 + 6));
+            let cleared = kept.allocate_replacement(content(b"new", b"", None));
+            assert_eq!(
+                (cleared.entry().meta, cleared.bytes_with_out_of_line()),
+                (&b""[..], 12 + 6)
+            );
         }
     }
 }

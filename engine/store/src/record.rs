@@ -24,13 +24,13 @@ use piccolo_schema::time::UnixMillis;
 use super::Entry;
 use super::collection::Kind;
 
-const PUT: u8 = 1;
-const DELETE: u8 = 2;
-const CLEAR: u8 = 3;
-const PATCH: u8 = 4;
+const PUT_TAG: u8 = 1;
+const DELETE_TAG: u8 = 2;
+const CLEAR_TAG: u8 = 3;
+const PATCH_TAG: u8 = 4;
 const DATABASE_PREFIX: u8 = 5;
-const ALTER: u8 = 6;
-const RENAME: u8 = 7;
+const ALTER_COLLECTION_TAG: u8 = 6;
+const RENAME_TAG: u8 = 7;
 const EXPIRES_FLAG: u8 = 1;
 const META_FLAG: u8 = 2;
 
@@ -127,11 +127,11 @@ impl<'a> Record<'a> {
             Self::Alter(alter) => write_alter(alter, to),
             Self::Rename(rename) => write_rename(rename, to),
             Self::Delete(key) => {
-                to.push(DELETE);
+                to.push(DELETE_TAG);
                 to.extend((key.len() as u32).to_le_bytes());
                 to.extend_from_slice(key);
             }
-            Self::Clear => to.push(CLEAR),
+            Self::Clear => to.push(CLEAR_TAG),
         }
     }
 }
@@ -140,7 +140,7 @@ fn write_put(entry: &Entry<'_>, to: &mut Vec<u8>) {
     debug_assert!(entry.meta.len() <= META_BYTES_MAX, "the metadata is too long");
     debug_assert!(!entry.is_collection, "a collection cannot be written as a string record");
     let meta = if entry.meta.is_empty() { 0 } else { META_FLAG };
-    write_header([PUT, meta], entry.version, entry.expires, to);
+    write_header([PUT_TAG, meta], entry.version, entry.expires, to);
     to.extend((entry.key.len() as u32).to_le_bytes());
     to.extend((entry.value.len() as u32).to_le_bytes());
     if meta != 0 {
@@ -152,7 +152,7 @@ fn write_put(entry: &Entry<'_>, to: &mut Vec<u8>) {
 }
 
 fn write_patch(patch: &Patch<'_>, to: &mut Vec<u8>) {
-    write_header([PATCH, 0], patch.version, patch.expires, to);
+    write_header([PATCH_TAG, 0], patch.version, patch.expires, to);
     for number in [patch.key.len(), patch.offset, patch.bytes.len()] {
         to.extend((number as u32).to_le_bytes());
     }
@@ -162,7 +162,7 @@ fn write_patch(patch: &Patch<'_>, to: &mut Vec<u8>) {
 
 #[inline(never)]
 fn write_alter(alter: &Alter<'_>, to: &mut Vec<u8>) {
-    write_header([ALTER, 0], alter.version, alter.expires, to);
+    write_header([ALTER_COLLECTION_TAG, 0], alter.version, alter.expires, to);
     to.push(alter.kind as u8);
     to.extend((alter.key.len() as u32).to_le_bytes());
     to.extend((alter.operations.len() as u32).to_le_bytes());
@@ -172,7 +172,7 @@ fn write_alter(alter: &Alter<'_>, to: &mut Vec<u8>) {
 
 #[inline(never)]
 fn write_rename(rename: &Rename<'_>, to: &mut Vec<u8>) {
-    write_header([RENAME, 0], rename.version, rename.expires, to);
+    write_header([RENAME_TAG, 0], rename.version, rename.expires, to);
     to.push(rename.database.number());
     to.extend((rename.key.len() as u32).to_le_bytes());
     to.extend((rename.target.len() as u32).to_le_bytes());
@@ -256,16 +256,16 @@ pub fn first_key(mut bytes: &[u8]) -> Option<&[u8]> {
 pub fn read(bytes: &[u8]) -> Result<Option<(Record<'_>, &[u8])>, NotARecord> {
     let Some((tag, rest)) = bytes.split_first() else { return Ok(None) };
     let (record, rest) = match *tag {
-        PUT => read_put(rest)?,
-        DELETE => {
+        PUT_TAG => read_put(rest)?,
+        DELETE_TAG => {
             let (length, rest) = take_u32(rest)?;
-            let (key, rest) = take(rest, length)?;
+            let (key, rest) = split_off_bytes(rest, length)?;
             (Record::Delete(key), rest)
         }
-        CLEAR => (Record::Clear, rest),
-        PATCH => read_patch(rest)?,
-        ALTER => read_alter(rest)?,
-        RENAME => read_rename(rest)?,
+        CLEAR_TAG => (Record::Clear, rest),
+        PATCH_TAG => read_patch(rest)?,
+        ALTER_COLLECTION_TAG => read_alter(rest)?,
+        RENAME_TAG => read_rename(rest)?,
         _ => return Err(NotARecord),
     };
     Ok(Some((record, rest)))
@@ -294,8 +294,8 @@ fn read_patch(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     if key_length as usize > KEY_BYTES_MAX || end > VALUE_BYTES_MAX {
         return Err(NotARecord);
     }
-    let (key, rest) = take(rest, key_length)?;
-    let (bytes, rest) = take(rest, length)?;
+    let (key, rest) = split_off_bytes(rest, key_length)?;
+    let (bytes, rest) = split_off_bytes(rest, length)?;
     let offset = offset as usize;
     Ok((Record::Patch(Patch { key, offset, bytes, expires, version }), rest))
 }
@@ -309,8 +309,8 @@ fn read_alter(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     if flags & !EXPIRES_FLAG != 0 || key_length as usize > KEY_BYTES_MAX {
         return Err(NotARecord);
     }
-    let (key, rest) = take(rest, key_length)?;
-    let (operations, rest) = take(rest, length)?;
+    let (key, rest) = split_off_bytes(rest, key_length)?;
+    let (operations, rest) = split_off_bytes(rest, length)?;
     Ok((Record::Alter(Alter { key, kind, operations, expires, version }), rest))
 }
 
@@ -324,8 +324,8 @@ fn read_rename(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     if flags & !EXPIRES_FLAG != 0 || key_length.max(target_length) as usize > KEY_BYTES_MAX {
         return Err(NotARecord);
     }
-    let (key, rest) = take(rest, key_length)?;
-    let (target, rest) = take(rest, target_length)?;
+    let (key, rest) = split_off_bytes(rest, key_length)?;
+    let (target, rest) = split_off_bytes(rest, target_length)?;
     Ok((Record::Rename(Rename { key, database, target, expires, version }), rest))
 }
 
@@ -341,13 +341,13 @@ fn read_put(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     if key_length as usize > KEY_BYTES_MAX || value_length as usize > VALUE_BYTES_MAX {
         return Err(NotARecord);
     }
-    let (key, rest) = take(rest, key_length)?;
-    let (value, rest) = take(rest, value_length)?;
-    let (meta, rest) = take(rest, u32::from(meta_length))?;
+    let (key, rest) = split_off_bytes(rest, key_length)?;
+    let (value, rest) = split_off_bytes(rest, value_length)?;
+    let (meta, rest) = split_off_bytes(rest, u32::from(meta_length))?;
     Ok((Record::Put(Entry { key, value, is_collection: false, meta, expires, version }), rest))
 }
 
-fn take(bytes: &[u8], length: u32) -> Result<(&[u8], &[u8]), NotARecord> {
+fn split_off_bytes(bytes: &[u8], length: u32) -> Result<(&[u8], &[u8]), NotARecord> {
     bytes.split_at_checked(length as usize).ok_or(NotARecord)
 }
 

@@ -30,7 +30,7 @@ use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
 
 const VERSION_BYTES: usize = 8;
 const EXPIRES_BYTES: usize = 8;
-const HASH_BYTES: usize = 2;
+const STORED_HASH_BYTES: usize = 2;
 
 const _: () = assert!(KEY_BYTES_MAX < 1 << 17 && VALUE_BYTES_MAX + 1 < 1 << 27);
 const _: () = assert!(META_BYTES_MAX == u8::MAX as usize);
@@ -39,7 +39,7 @@ const _: () = assert!(META_BYTES_MAX == u8::MAX as usize);
 const META_WIDTH_CODE: u64 = 3;
 
 /// All of these bits are set in the lengths of a collection, and never all in other lengths.
-const COLLECTION_BITS: u64 = 1 << 47 | 2;
+const COLLECTION_MARKER_BITS: u64 = 1 << 47 | 2;
 
 /// The lengths and flags that determine the offsets of an entry's fields.
 #[derive(Clone, Copy)]
@@ -48,7 +48,7 @@ pub(super) struct Shape {
     pub(super) value_bytes: usize,
     pub(super) has_expiry: bool,
     /// The size of the lengths word: 2, 4 or 6 bytes.
-    pub(super) lengths_bytes: usize,
+    pub(super) lengths_word_bytes: usize,
     /// Whether metadata follows the value. Its length is stored there.
     pub(super) has_meta: bool,
     pub(super) is_collection: bool,
@@ -65,63 +65,73 @@ impl Shape {
         has_meta: bool,
     ) -> Self {
         assert!(key_bytes < 1 << 17 && value_bytes < 1 << 27, "the key or value is too long");
-        let lengths_bytes = match (key_bytes, value_bytes) {
+        let lengths_word_bytes = match (key_bytes, value_bytes) {
             (..0x40, ..0x80) if !has_meta => 2,
             (..0x800, ..0x4_0000) if !has_meta => 4,
             _ => 6,
         };
-        Self { key_bytes, value_bytes, has_expiry, lengths_bytes, has_meta, is_collection: false }
+        Self {
+            key_bytes,
+            value_bytes,
+            has_expiry,
+            lengths_word_bytes,
+            has_meta,
+            is_collection: false,
+        }
     }
 
     /// The same lengths for a collection.
     pub(super) fn for_collection(self) -> Self {
-        Self { lengths_bytes: 6, is_collection: true, ..self }
+        Self { lengths_word_bytes: 6, is_collection: true, ..self }
     }
 
     #[inline]
-    pub(super) fn pack(self) -> u64 {
-        let key_bits = match self.lengths_bytes {
+    pub(super) fn to_lengths_word(self) -> u64 {
+        let key_bits = match self.lengths_word_bytes {
             2 => 6,
             4 => 11,
             _ => 17,
         };
         let code =
-            if self.has_meta { META_WIDTH_CODE } else { (self.lengths_bytes as u64) / 2 - 1 };
-        let code = if self.is_collection { code | COLLECTION_BITS } else { code };
+            if self.has_meta { META_WIDTH_CODE } else { (self.lengths_word_bytes as u64) / 2 - 1 };
+        let code = if self.is_collection { code | COLLECTION_MARKER_BITS } else { code };
         code | (u64::from(self.has_expiry) << 2)
             | ((self.key_bytes as u64) << 3)
             | ((self.value_bytes as u64) << (3 + key_bits))
     }
 
     #[inline]
-    pub(super) fn unpack(word: u64) -> Self {
+    pub(super) fn from_lengths_word(word: u64) -> Self {
         // Most entries are short, and for them each shift and mask is a constant.
         if word.trailing_zeros() >= 2 {
             return Self {
                 has_meta: false,
                 is_collection: false,
-                ..Self::unpack_as(word, (2, 6, 7))
+                ..Self::unpack_with_widths(word, (2, 6, 7))
             };
         }
-        Self::unpack_as(word, if word & 3 == 1 { (4, 11, 18) } else { (6, 17, 27) })
+        Self::unpack_with_widths(word, if word & 3 == 1 { (4, 11, 18) } else { (6, 17, 27) })
     }
 
     #[inline]
-    fn unpack_as(word: u64, (lengths_bytes, key_bits, value_bits): (usize, u32, u32)) -> Self {
+    fn unpack_with_widths(
+        word: u64,
+        (lengths_word_bytes, key_bits, value_bits): (usize, u32, u32),
+    ) -> Self {
         let field = |at: u32, bits: u32| ((word >> at) & ((1 << bits) - 1)) as usize;
         Self {
             key_bytes: field(3, key_bits),
             value_bytes: field(3 + key_bits, value_bits),
             has_expiry: word & 4 != 0,
-            lengths_bytes,
+            lengths_word_bytes,
             has_meta: word & 3 == META_WIDTH_CODE,
-            is_collection: word & COLLECTION_BITS == COLLECTION_BITS,
+            is_collection: word & COLLECTION_MARKER_BITS == COLLECTION_MARKER_BITS,
         }
     }
 
     #[inline]
     pub(super) fn version_offset(self) -> usize {
-        self.lengths_bytes + HASH_BYTES
+        self.lengths_word_bytes + STORED_HASH_BYTES
     }
 
     #[inline]

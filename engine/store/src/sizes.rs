@@ -16,19 +16,19 @@ pub struct Size {
 
 /// Written by the thread that runs the shard, and read by any thread.
 #[derive(Clone, Debug, Default)]
-pub struct DatabaseSizes(Arc<Counts>);
+pub struct DatabaseSizes(Arc<AtomicSizeCounters>);
 
 #[derive(Debug, Default)]
-struct Counts {
+struct AtomicSizeCounters {
     /// Entries and bytes in slots that are led here.
-    led: [[AtomicUsize; 2]; Database::COUNT],
+    led_entries_and_bytes: [[AtomicUsize; 2]; Database::COUNT],
     unevictable_bytes: AtomicUsize,
 }
 
 impl DatabaseSizes {
     /// The size of a database in the slots that are led here.
-    pub fn led(&self, database: Database) -> Size {
-        let [entries, bytes] = &self.0.led[usize::from(database.number())];
+    pub fn size_in_led_slots(&self, database: Database) -> Size {
+        let [entries, bytes] = &self.0.led_entries_and_bytes[usize::from(database.number())];
         Size { entries: entries.load(Relaxed), bytes: bytes.load(Relaxed) }
     }
 
@@ -40,14 +40,20 @@ impl DatabaseSizes {
     /// Accounts for a change in a table's size.
     #[cold]
     #[inline(never)]
-    pub(super) fn count(&self, database: Database, is_led: bool, before: Size, after: Size) {
+    pub(super) fn record_size_change(
+        &self,
+        database: Database,
+        is_led: bool,
+        before: Size,
+        after: Size,
+    ) {
         let change = |sum: &AtomicUsize, before, after| {
             sum.store(sum.load(Relaxed) + after - before, Relaxed);
         };
         if !database.is_cache() {
             change(&self.0.unevictable_bytes, before.bytes, after.bytes);
         }
-        let led = self.0.led.get(usize::from(database.number()));
+        let led = self.0.led_entries_and_bytes.get(usize::from(database.number()));
         if let Some([entries, bytes]) = led.filter(|_| is_led && database != Database::FIRST) {
             change(entries, before.entries, after.entries);
             change(bytes, before.bytes, after.bytes);

@@ -11,12 +11,16 @@ pub struct SlotSet {
     words: Box<[u64]>,
     len: usize,
     /// All words before this index are zero.
-    low: usize,
+    zero_word_prefix_len: usize,
 }
 
 impl Default for SlotSet {
     fn default() -> Self {
-        Self { words: vec![0; usize::from(Slot::COUNT) / WORD_BITS].into(), len: 0, low: 0 }
+        Self {
+            words: vec![0; usize::from(Slot::COUNT) / WORD_BITS].into(),
+            len: 0,
+            zero_word_prefix_len: 0,
+        }
     }
 }
 
@@ -42,7 +46,7 @@ impl SlotSet {
     #[inline]
     pub fn insert(&mut self, slot: Slot) {
         let index = slot.index() / WORD_BITS;
-        self.low = self.low.min(index);
+        self.zero_word_prefix_len = self.zero_word_prefix_len.min(index);
         let word = &mut self.words[index];
         self.len += usize::from(*word & bit(slot) == 0);
         *word |= bit(slot);
@@ -67,8 +71,8 @@ impl SlotSet {
         if self.is_empty() {
             return None;
         }
-        let slot = self.first_from(self.low * WORD_BITS)?;
-        self.low = slot.index() / WORD_BITS;
+        let slot = self.first_from(self.zero_word_prefix_len * WORD_BITS)?;
+        self.zero_word_prefix_len = slot.index() / WORD_BITS;
         self.remove(slot);
         Some(slot)
     }

@@ -16,19 +16,19 @@ use super::Entry;
 use super::content::{Content, Meta, Value};
 use super::directory::Directory;
 use super::out_of_line::OutOfLine;
-use super::part::{ENTRIES_MAX, Part, Vacant};
+use super::part::{ENTRIES_MAX, Part, VacantBucket};
 use super::record::Patch;
 use expiry::Sweep;
 
 pub use walk::WALK_BITS;
 
 /// A growing string of at least this size gets spare capacity. A shorter one is copied each time.
-const GROWING_BYTES_MIN: usize = 4 << 10;
+const GROWABLE_STRING_BYTES_MIN: usize = 4 << 10;
 
 /// The spare capacity of a growing string: a fraction of its length, so that appends take amortized
 /// constant time. A long string gets a smaller fraction, or a string that just fits the memory
 /// limit would cause every key to be evicted.
-fn spare_bytes(length: usize) -> usize {
+fn spare_capacity_for_appends(length: usize) -> usize {
     (length / 8).min(128 << 10).max(length / 32)
 }
 
@@ -46,7 +46,7 @@ pub struct SlotTable {
     parts: Parts,
     entry_bytes: usize,
     /// The state of an expiry sweep in progress.
-    sweep: Option<Box<Sweep>>,
+    expiry_sweep: Option<Box<Sweep>>,
     /// Entries with a time to live.
     entries_with_ttl: usize,
 }
@@ -61,7 +61,12 @@ enum Parts {
 impl SlotTable {
     /// No entries; allocates nothing.
     pub const fn new() -> Self {
-        Self { parts: Parts::One(Part::new(0)), entry_bytes: 0, sweep: None, entries_with_ttl: 0 }
+        Self {
+            parts: Parts::One(Part::new(0)),
+            entry_bytes: 0,
+            expiry_sweep: None,
+            entries_with_ttl: 0,
+        }
     }
 
     /// Number of entries, expired ones included.
@@ -69,7 +74,7 @@ impl SlotTable {
     pub fn len(&self) -> usize {
         match &self.parts {
             Parts::One(part) => part.len(),
-            Parts::Many(directory) => directory.len(),
+            Parts::Many(directory) => directory.entry_count(),
         }
     }
 
@@ -86,7 +91,7 @@ impl SlotTable {
             Parts::One(part) => part.bucket_bytes(),
             Parts::Many(directory) => directory.table_bytes(),
         };
-        let sweep = if self.sweep.is_some() { size_of::<Sweep>() } else { 0 };
+        let sweep = if self.expiry_sweep.is_some() { size_of::<Sweep>() } else { 0 };
         self.entry_bytes + table + sweep
     }
 
@@ -118,20 +123,28 @@ impl SlotTable {
     pub fn put(&mut self, hash: u64, entry: &Entry<'_>) -> bool {
         let Entry { key, value, meta, expires, version, .. } = *entry;
         let value = Value::Copy(value);
-        self.write(hash, key, Content { expires, version, meta: Meta::Set(meta), value })
+        self.insert_or_overwrite(
+            hash,
+            key,
+            Content { expires, version, meta: Meta::Set(meta), value },
+        )
     }
 
     /// The string under `key`, if it is stored out of line, as it always is from
     /// [`LONG_VALUE_BYTES_MIN`](super::LONG_VALUE_BYTES_MIN) on.
     pub fn long_value(&self, hash: u64, key: &[u8]) -> Option<&LongValue> {
-        self.parts.part(hash).handle(hash, key)?.out_of_line()?.string()
+        self.parts.part(hash).handle(hash, key)?.out_of_line()?.as_long_string()
     }
 
     /// Like [`Self::put`], with `value` as the value, which is not copied if it is long.
     pub fn put_shared(&mut self, hash: u64, entry: &Entry<'_>, value: Bytes) -> bool {
         let Entry { key, meta, expires, version, .. } = *entry;
         let value = Value::Share(value.into());
-        self.write(hash, key, Content { expires, version, meta: Meta::Set(meta), value })
+        self.insert_or_overwrite(
+            hash,
+            key,
+            Content { expires, version, meta: Meta::Set(meta), value },
+        )
     }
 
     /// Writes a string, keeping the metadata of any existing entry. Returns whether the key
@@ -145,7 +158,7 @@ impl SlotTable {
         version: Version,
     ) -> bool {
         let value = Value::Copy(value);
-        self.write(hash, key, Content { expires, version, meta: Meta::Keep, value })
+        self.insert_or_overwrite(hash, key, Content { expires, version, meta: Meta::Keep, value })
     }
 
     /// Overwrites part of a string, or of an empty string if the key is absent. The rest is copied
@@ -155,22 +168,25 @@ impl SlotTable {
         let part = offset..offset + bytes.len();
         if let Ok(handle) = self.parts.part_mut(hash).find(hash, key)
             && handle.entry().expires == expires
-            && handle.change_string(part.end, |string| string[part.clone()].copy_from_slice(bytes))
+            && handle.try_modify_string_in_place(part.end, |string| {
+                string[part.clone()].copy_from_slice(bytes);
+            })
         {
             return handle.set_expiry_and_version(expires, version);
         }
         let old = self.get(hash, key).map_or(&b""[..], |entry| entry.value);
         let length = old.len().max(part.end);
-        let spare = spare_bytes(length).min(VALUE_BYTES_MAX.saturating_sub(length));
-        let mut string = vec![0; length + if length < GROWING_BYTES_MIN { 0 } else { spare }];
+        let spare = spare_capacity_for_appends(length).min(VALUE_BYTES_MAX.saturating_sub(length));
+        let mut string =
+            vec![0; length + if length < GROWABLE_STRING_BYTES_MIN { 0 } else { spare }];
         string.truncate(length);
         string[..old.len()].copy_from_slice(old);
         string[part].copy_from_slice(bytes);
         let value = match length {
-            ..GROWING_BYTES_MIN => Value::Copy(&string),
+            ..GROWABLE_STRING_BYTES_MIN => Value::Copy(&string),
             _ => Value::Growing(Box::new(string.into())),
         };
-        self.write(hash, key, Content { expires, version, meta: Meta::Keep, value });
+        self.insert_or_overwrite(hash, key, Content { expires, version, meta: Meta::Keep, value });
     }
 
     /// Changes only the expiry and version of an entry. Returns whether the entry exists.
@@ -186,7 +202,7 @@ impl SlotTable {
             return true;
         }
         let (entry_bytes, entries_with_ttl) = (&mut self.entry_bytes, &mut self.entries_with_ttl);
-        let exists = self.parts.change(hash, |part| {
+        let exists = self.parts.modify_part_and_totals(hash, |part| {
             let Ok(handle) = part.find(hash, key) else { return false };
             if handle.entry().expires.is_some() == expires.is_some() {
                 handle.set_expiry_and_version(expires, version);
@@ -196,8 +212,10 @@ impl SlotTable {
                 Some(OutOfLine::String(stored)) => Value::Growing(Box::new(stored.clone())),
                 _ => Value::Copy(handle.entry().value),
             };
-            let new = handle.replacement(Content { expires, version, meta: Meta::Keep, value });
-            *entry_bytes = *entry_bytes - handle.bytes() + new.bytes();
+            let new =
+                handle.allocate_replacement(Content { expires, version, meta: Meta::Keep, value });
+            *entry_bytes =
+                *entry_bytes - handle.bytes_with_out_of_line() + new.bytes_with_out_of_line();
             *entries_with_ttl += usize::from(new.has_ttl());
             *entries_with_ttl -= usize::from(handle.has_ttl());
             *handle = new;
@@ -211,10 +229,11 @@ impl SlotTable {
 
     /// Deletes an entry. Returns whether there was one.
     pub fn remove(&mut self, hash: u64, key: &[u8]) -> bool {
-        let Some(handle) = self.parts.change(hash, |part| part.remove(hash, key)) else {
+        let Some(handle) = self.parts.modify_part_and_totals(hash, |part| part.remove(hash, key))
+        else {
             return false;
         };
-        self.entry_bytes -= handle.bytes();
+        self.entry_bytes -= handle.bytes_with_out_of_line();
         self.entries_with_ttl -= usize::from(handle.has_ttl());
         if self.is_empty() {
             *self = Self::new();
@@ -227,8 +246,8 @@ impl SlotTable {
     /// [`Self::bytes`] are meaningful.
     pub fn drop_step(&mut self, entries_max: usize) -> bool {
         let (_, bytes) = match &mut self.parts {
-            Parts::One(part) => part.drop_step(entries_max),
-            Parts::Many(directory) => directory.drop_step(entries_max),
+            Parts::One(part) => part.drop_entries_up_to(entries_max),
+            Parts::Many(directory) => directory.drop_entries_up_to(entries_max),
         };
         self.entry_bytes -= bytes;
         let empty = self.is_empty();
@@ -239,32 +258,40 @@ impl SlotTable {
     }
 
     #[inline]
-    fn write(&mut self, hash: u64, key: &[u8], content: Content<'_>) -> bool {
+    fn insert_or_overwrite(&mut self, hash: u64, key: &[u8], content: Content<'_>) -> bool {
         self.lower_first_expiry(hash, content.expires);
         match self.parts.part_mut(hash).find(hash, key) {
             Ok(handle) if handle.fits_in_place(&content) => handle.overwrite(content),
             Ok(handle) => {
-                let new = handle.replacement(content);
-                self.entry_bytes = self.entry_bytes - handle.bytes() + new.bytes();
+                let new = handle.allocate_replacement(content);
+                self.entry_bytes = self.entry_bytes - handle.bytes_with_out_of_line()
+                    + new.bytes_with_out_of_line();
                 self.entries_with_ttl += usize::from(new.has_ttl());
                 self.entries_with_ttl -= usize::from(handle.has_ttl());
                 *handle = new;
             }
             Err(vacant) => {
-                self.add(vacant, hash, key, content);
+                self.insert_new_entry(vacant, hash, key, content);
                 return false;
             }
         }
         true
     }
 
-    fn add(&mut self, vacant: Option<Vacant>, hash: u64, key: &[u8], content: Content<'_>) {
+    fn insert_new_entry(
+        &mut self,
+        vacant: Option<VacantBucket>,
+        hash: u64,
+        key: &[u8],
+        content: Content<'_>,
+    ) {
         let vacant = vacant.unwrap_or_else(|| {
-            self.parts.make_room(hash);
-            self.parts.part(hash).vacant(hash)
+            self.parts.grow_or_split_part(hash);
+            self.parts.part(hash).find_vacant_bucket(hash)
         });
         self.entries_with_ttl += usize::from(content.expires.is_some());
-        self.entry_bytes += self.parts.change(hash, |part| part.put(vacant, hash, key, content));
+        self.entry_bytes +=
+            self.parts.modify_part_and_totals(hash, |part| part.put(vacant, hash, key, content));
     }
 
     /// Counts one more use of the entry under `key`, if there is one.
@@ -290,10 +317,10 @@ impl Parts {
     }
 
     #[inline]
-    fn change<R>(&mut self, hash: u64, change: impl FnOnce(&mut Part) -> R) -> R {
+    fn modify_part_and_totals<R>(&mut self, hash: u64, change: impl FnOnce(&mut Part) -> R) -> R {
         match self {
             Self::One(part) => change(part),
-            Self::Many(directory) => directory.change(hash, change),
+            Self::Many(directory) => directory.modify_part_and_totals(hash, change),
         }
     }
 
@@ -315,18 +342,18 @@ impl Parts {
     }
 
     #[cold]
-    fn make_room(&mut self, hash: u64) {
+    fn grow_or_split_part(&mut self, hash: u64) {
         match self {
             Self::One(part) if part.len() < usize::from(ENTRIES_MAX) => part.grow(),
             Self::One(part) => {
                 let part = std::mem::replace(part, Part::new(0));
                 let mut directory = Box::new(Directory::new(part));
                 if directory.part(hash).is_full() {
-                    directory.change(hash, Part::grow);
+                    directory.modify_part_and_totals(hash, Part::grow);
                 }
                 *self = Self::Many(directory);
             }
-            Self::Many(directory) => directory.make_room(hash),
+            Self::Many(directory) => directory.grow_or_split_part(hash),
         }
     }
 }

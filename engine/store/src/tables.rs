@@ -18,7 +18,7 @@ use super::{KeyHasher, SlotTable};
 pub struct Tables {
     /// The other tables. None of them is empty, and neither is the list.
     #[expect(clippy::box_collection, reason = "one word instead of three in every slot")]
-    unselected: Option<Box<Vec<(Database, SlotTable)>>>,
+    unselected_databases: Option<Box<Vec<(Database, SlotTable)>>>,
     database: Database,
     had_collections: bool,
     /// The table of the selected database.
@@ -51,15 +51,15 @@ impl Tables {
     #[cold]
     #[inline(never)]
     fn switch_database(&mut self, to: Database) {
-        let wanted = self.unselected.as_mut().and_then(|unselected| {
+        let wanted = self.unselected_databases.as_mut().and_then(|unselected| {
             let at = unselected.iter().position(|(database, _)| *database == to)?;
             Some(unselected.swap_remove(at).1)
         });
         let before = std::mem::replace(&mut self.selected, wanted.unwrap_or_default());
         if before.is_empty() {
-            self.unselected.take_if(|unselected| unselected.is_empty());
+            self.unselected_databases.take_if(|unselected| unselected.is_empty());
         } else {
-            let unselected = self.unselected.get_or_insert_default();
+            let unselected = self.unselected_databases.get_or_insert_default();
             unselected.reserve_exact(1);
             unselected.push((self.database, before));
         }
@@ -69,13 +69,13 @@ impl Tables {
     /// Whether the first database is selected, and no other has entries.
     #[inline]
     pub(super) fn has_only_first_database(&self) -> bool {
-        self.unselected.is_none() && self.database == Database::FIRST
+        self.unselected_databases.is_none() && self.database == Database::FIRST
     }
 
     /// Every non-empty table, in arbitrary order.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = (Database, &SlotTable)> {
-        let unselected = self.unselected.as_deref().map_or(&[][..], Vec::as_slice);
+        let unselected = self.unselected_databases.as_deref().map_or(&[][..], Vec::as_slice);
         let selected = (!self.selected.is_empty()).then_some((self.database, &self.selected));
         selected.into_iter().chain(unselected.iter().map(|(database, table)| (*database, table)))
     }
@@ -95,7 +95,7 @@ impl Tables {
 
     /// Whether there are neither keys nor scripts.
     pub fn is_empty(&self) -> bool {
-        self.selected.is_empty() && self.unselected.is_none()
+        self.selected.is_empty() && self.unselected_databases.is_none()
     }
 
     /// Bytes of all [tables](SlotTable::bytes).
@@ -107,7 +107,7 @@ impl Tables {
     /// A lower bound on the earliest expiry in any table.
     #[inline]
     pub fn first_expiry(&self) -> Option<UnixMillis> {
-        match self.unselected {
+        match self.unselected_databases {
             None => self.selected.first_expiry(),
             Some(_) => self.iter().filter_map(|(_, table)| table.first_expiry()).min(),
         }

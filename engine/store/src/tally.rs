@@ -22,9 +22,9 @@ pub struct ShardTotals {
     /// The size of the slots that other nodes lead.
     followed: Size,
     /// The size of slots when this shard gained their leadership, minus their size when it lost it.
-    leader_transfer_bytes: usize,
+    net_leadership_gained_bytes: usize,
     /// Slots that are led here.
-    leads: SlotSet,
+    led_slots: SlotSet,
     /// Counts every change of a table: equal counts mean equal tables.
     change_count: u64,
     /// The sizes by database.
@@ -45,8 +45,8 @@ impl ShardTotals {
 
     /// The net bytes that changes have added to slots while they were led here. It wraps around, so
     /// only the difference between two readings is meaningful.
-    pub fn grown_bytes(&self) -> usize {
-        self.led.bytes.wrapping_sub(self.leader_transfer_bytes)
+    pub fn net_led_growth_bytes(&self) -> usize {
+        self.led.bytes.wrapping_sub(self.net_leadership_gained_bytes)
     }
 
     /// Bytes requested from the allocator for entries and tables, including followed slots.
@@ -62,30 +62,31 @@ impl ShardTotals {
 
     /// Slots that are led here.
     #[inline]
-    pub fn leads(&self) -> &SlotSet {
-        &self.leads
+    pub fn led_slots(&self) -> &SlotSet {
+        &self.led_slots
     }
 
     /// Records that this shard has gained or lost the leadership of a slot with these tables.
     pub fn set_leadership(&mut self, slot: Slot, leads: bool, table: &CountedTable) {
-        let (before, was_led) = (self.led.bytes, self.leads.contains(slot));
+        let (before, was_led) = (self.led.bytes, self.led_slots.contains(slot));
         for (database, table) in table.iter() {
-            self.count(database, was_led, measure(table), Size::default());
-            self.count(database, leads, Size::default(), measure(table));
+            self.record_size_change(database, was_led, table_size(table), Size::default());
+            self.record_size_change(database, leads, Size::default(), table_size(table));
         }
-        self.leads.set(slot, leads);
+        self.led_slots.set(slot, leads);
         let leader_transfer_bytes = self.led.bytes.wrapping_sub(before);
-        self.leader_transfer_bytes = self.leader_transfer_bytes.wrapping_add(leader_transfer_bytes);
+        self.net_leadership_gained_bytes =
+            self.net_leadership_gained_bytes.wrapping_add(leader_transfer_bytes);
     }
 
     /// Accounts for a change in a table's size.
     #[expect(clippy::inline_always, reason = "a call costs every write 10 instructions")]
     #[inline(always)]
-    fn count(&mut self, database: Database, is_led: bool, before: Size, after: Size) {
+    fn record_size_change(&mut self, database: Database, is_led: bool, before: Size, after: Size) {
         let side = if is_led { &mut self.led } else { &mut self.followed };
         side.bytes = side.bytes + after.bytes - before.bytes;
         if database != Database::FIRST {
-            self.databases.count(database, is_led, before, after);
+            self.databases.record_size_change(database, is_led, before, after);
         }
         if database != Database::SCRIPTS {
             side.entries = side.entries + after.entries - before.entries;
@@ -94,14 +95,14 @@ impl ShardTotals {
 
     /// Accounts for a change of any of a slot's tables, whose sizes were `before`.
     #[cold]
-    fn count_all(&mut self, is_led: bool, mut before: TableSizes, tables: &Tables) {
+    fn record_slot_size_changes(&mut self, is_led: bool, mut before: TableSizes, tables: &Tables) {
         for (database, table) in tables.iter() {
             let at = before.iter().position(|(table_database, _)| *table_database == database);
             let was = at.map(|at| before.swap_remove(at).1).unwrap_or_default();
-            self.count(database, is_led, was, measure(table));
+            self.record_size_change(database, is_led, was, table_size(table));
         }
         for (database, was) in before {
-            self.count(database, is_led, was, Size::default());
+            self.record_size_change(database, is_led, was, Size::default());
         }
     }
 }
@@ -110,7 +111,7 @@ type TableSizes = SmallVec<[(Database, Size); 4]>;
 
 #[expect(clippy::inline_always, reason = "a call costs every command 13 instructions")]
 #[inline(always)]
-fn measure(table: &SlotTable) -> Size {
+fn table_size(table: &SlotTable) -> Size {
     Size { entries: table.len(), bytes: table.bytes() }
 }
 
@@ -121,28 +122,34 @@ pub struct CountedTable(Tables);
 impl CountedTable {
     /// Runs `change` on the tables of `slot`, and updates the totals.
     #[inline]
-    pub fn change<R>(
+    pub fn modify_and_update_totals<R>(
         &mut self,
         tally: &mut ShardTotals,
         slot: Slot,
         change: impl FnOnce(&mut Tables) -> R,
     ) -> R {
-        let (is_led, selected_size) = (tally.leads.contains(slot), measure(&self.0.selected));
-        let all = || self.0.iter().map(|(database, table)| (database, measure(table))).collect();
+        let (is_led, selected_size) =
+            (tally.led_slots.contains(slot), table_size(&self.0.selected));
+        let all = || self.0.iter().map(|(database, table)| (database, table_size(table))).collect();
         let before: Option<TableSizes> = (!self.0.has_only_first_database()).then(all);
         let result = change(&mut self.0);
         match before {
             None if self.0.has_only_first_database() => {
-                tally.count(Database::FIRST, is_led, selected_size, measure(&self.0.selected));
+                tally.record_size_change(
+                    Database::FIRST,
+                    is_led,
+                    selected_size,
+                    table_size(&self.0.selected),
+                );
             }
             None => {
-                tally.count_all(
+                tally.record_slot_size_changes(
                     is_led,
                     TableSizes::from_elem((Database::FIRST, selected_size), 1),
                     &self.0,
                 );
             }
-            Some(before) => tally.count_all(is_led, before, &self.0),
+            Some(before) => tally.record_slot_size_changes(is_led, before, &self.0),
         }
         tally.change_count += 1;
         result
@@ -158,15 +165,18 @@ impl CountedTable {
         slot: Slot,
         run: impl FnOnce(&mut Tables) -> bool,
     ) -> bool {
-        let before = measure(&self.0.selected);
+        let before = table_size(&self.0.selected);
         let changed = run(&mut self.0);
         debug_assert!(
-            changed || before == measure(&self.0.selected),
+            changed || before == table_size(&self.0.selected),
             "the table changed, but the closure reported no change"
         );
-        debug_assert!(tally.leads.contains(slot), "the slot is counted as followed, not as led");
+        debug_assert!(
+            tally.led_slots.contains(slot),
+            "the slot is counted as followed, not as led"
+        );
         if changed {
-            tally.count(self.0.database(), true, before, measure(&self.0.selected));
+            tally.record_size_change(self.0.database(), true, before, table_size(&self.0.selected));
             tally.change_count += 1;
         }
         changed
@@ -180,15 +190,18 @@ impl CountedTable {
 
     /// Runs a `change` that affects no total, such as updating use counts or moving entries.
     #[inline]
-    pub fn change_uncounted<R>(
+    pub fn modify_without_totals<R>(
         &mut self,
         database: Database,
         change: impl FnOnce(&mut SlotTable) -> R,
     ) -> R {
         let table = self.0.select(database);
-        let before = measure(table);
+        let before = table_size(table);
         let result = change(table);
-        debug_assert!(before == measure(table), "an uncounted change altered the table's counts");
+        debug_assert!(
+            before == table_size(table),
+            "an uncounted change altered the table's counts"
+        );
         result
     }
 
@@ -199,7 +212,7 @@ impl CountedTable {
 
     /// Replaces the tables, and returns the old ones.
     pub fn replace(&mut self, tally: &mut ShardTotals, slot: Slot, with: Tables) -> Tables {
-        self.change(tally, slot, |table| std::mem::replace(table, with))
+        self.modify_and_update_totals(tally, slot, |table| std::mem::replace(table, with))
     }
 }
 

@@ -9,14 +9,14 @@ impl EntryHandle {
     /// The recent use count, up to [`USES_MAX`].
     #[inline]
     pub(super) fn use_count(&self) -> u8 {
-        self.hash_bits() as u8 & USES_MAX
+        self.stored_hash_bits() as u8 & USES_MAX
     }
 
     /// Sets the use count.
     #[inline]
     pub(super) fn set_use_count(&mut self, use_count: u8) {
         debug_assert!(use_count <= USES_MAX);
-        self.set_hash_bits_low(self.hash_bits() as u8 & !USES_MAX | use_count);
+        self.set_hash_bits_low(self.stored_hash_bits() as u8 & !USES_MAX | use_count);
     }
 
     /// Increments the use count. Writes nothing if it is saturated.
@@ -49,10 +49,10 @@ mod tests {
                 handle.count_use();
                 handle.use_count()
             });
-            assert_eq!((counted, handle.hash_bits()), ([1, 2, 3, 3, 3], 0xba9b));
-            assert_eq!(handle.replacement(content(b"")).use_count(), 3);
+            assert_eq!((counted, handle.stored_hash_bits()), ([1, 2, 3, 3, 3], 0xba9b));
+            assert_eq!(handle.allocate_replacement(content(b"")).use_count(), 3);
             handle.set_use_count(0);
-            assert_eq!((handle.hash_bits(), handle.key()), (0xba98, &b"key"[..]));
+            assert_eq!((handle.stored_hash_bits(), handle.key()), (0xba98, &b"key"[..]));
             assert_eq!(handle.entry().value, value);
         }
     }

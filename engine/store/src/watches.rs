@@ -13,16 +13,16 @@ use piccolo_schema::ids::Term;
 pub struct Watches {
     /// Records of another term are invalid: another leader may have modified their keys.
     term: Term,
-    records: BTreeMap<(Database, u64), Record>,
+    records: BTreeMap<(Database, u64), WatchRecord>,
     /// Records that became recent since [`Self::take_renewed_count`].
     renewed_count: usize,
 }
 
 #[derive(Debug)]
-struct Record {
+struct WatchRecord {
     token: u64,
     /// Whether the key was watched since [`Watches::drop_stale_records`].
-    is_recent: bool,
+    is_recently_watched: bool,
 }
 
 impl Watches {
@@ -31,8 +31,10 @@ impl Watches {
         if std::mem::replace(&mut self.term, term) != term {
             self.records.clear();
         }
-        let record = self.records.entry(key).or_insert(Record { token, is_recent: false });
-        self.renewed_count += usize::from(!std::mem::replace(&mut record.is_recent, true));
+        let record =
+            self.records.entry(key).or_insert(WatchRecord { token, is_recently_watched: false });
+        self.renewed_count +=
+            usize::from(!std::mem::replace(&mut record.is_recently_watched, true));
         record.token
     }
 
@@ -64,6 +66,6 @@ impl Watches {
 
     /// Drops the records of keys that were not watched since the last call.
     pub fn drop_stale_records(&mut self) {
-        self.records.retain(|_, record| std::mem::take(&mut record.is_recent));
+        self.records.retain(|_, record| std::mem::take(&mut record.is_recently_watched));
     }
 }

@@ -21,7 +21,7 @@ pub struct Backup {
     pub node: NodeFile,
     reader: Reader,
     /// For each segment that will be copied: the offset at which its verified blocks end.
-    verified_ends: Vec<u64>,
+    verified_segment_end_offsets: Vec<u64>,
     /// The damage that stopped verification before the end of the WAL.
     pub damage: Option<DiskError>,
 }
@@ -37,20 +37,23 @@ impl Backup {
             let node = NodeFile::read(source)?.ok_or(DiskError::Unused)?;
             let reader = Reader::open(source, &node)?;
             // Retry if a rewrite has just finished and deleted segments, or the format has changed.
-            let is_same = |it: NodeFile| it.segments == node.segments && it.format == node.format;
+            let is_same = |it: NodeFile| {
+                it.live_segment_numbers == node.live_segment_numbers && it.format == node.format
+            };
             if NodeFile::read(source)?.is_some_and(is_same) {
                 break (node, reader);
             }
         };
-        if node.segments.is_empty() {
+        if node.live_segment_numbers.is_empty() {
             return Err(DiskError::Unused);
         }
         let has_any = !reader.segments.is_empty();
-        let mut verified_ends = Vec::new();
+        let mut verified_segment_end_offsets = Vec::new();
         let damage = loop {
-            let has_more = reader.next(source).map(|items| items.is_some());
-            verified_ends.resize(reader.segment_index + 1, SEGMENT_HEADER_BYTES as u64);
-            verified_ends[reader.segment_index] = reader.at;
+            let has_more = reader.read_next_block_items(source).map(|items| items.is_some());
+            verified_segment_end_offsets
+                .resize(reader.segment_index + 1, SEGMENT_HEADER_BYTES as u64);
+            verified_segment_end_offsets[reader.segment_index] = reader.offset_in_segment;
             match has_more {
                 Ok(true) => {}
                 Ok(false) => break None,
@@ -58,7 +61,7 @@ impl Backup {
                 Err(error) => return Err(error),
             }
         };
-        Ok(Self { node, reader, verified_ends, damage })
+        Ok(Self { node, reader, verified_segment_end_offsets, damage })
     }
 
     /// Copies all verified blocks and fsyncs them. Returns the number of bytes copied.
@@ -72,7 +75,8 @@ impl Backup {
         target: &mut impl Directory,
     ) -> Result<u64, DiskError> {
         let (mut buffer, mut copied) = (vec![0; COPY_BUFFER_BYTES as usize], 0);
-        for (segment, &bytes) in self.reader.segments.iter().zip(&self.verified_ends) {
+        for (segment, &bytes) in self.reader.segments.iter().zip(&self.verified_segment_end_offsets)
+        {
             let name = segment_name(segment.header.number);
             for at in (0..bytes).step_by(buffer.len()) {
                 let part = &mut buffer[..COPY_BUFFER_BYTES.min(bytes - at) as usize];
@@ -84,11 +88,12 @@ impl Backup {
             target.sync(&name)?;
             target.close(&name);
             source.close(&name);
-            (copied, self.node.segments.end) = (copied + bytes, segment.header.number + 1);
+            (copied, self.node.live_segment_numbers.end) =
+                (copied + bytes, segment.header.number + 1);
         }
         // The `node` file is written last, so that no node starts on an incomplete backup.
         target.sync_names()?;
-        self.node.last_durable_block = self.reader.next_block - 1;
+        self.node.last_durable_block = self.reader.next_block_number - 1;
         // The source may be used again before the backup is.
         self.node.last_instance = Some(NodeId::NONE);
         self.node.write(target)?;

@@ -50,7 +50,7 @@ impl<'a> FieldReader<'a> {
     }
 
     /// Reads a length-prefixed UTF-8 string.
-    pub(super) fn text(&mut self) -> Option<&'a str> {
+    pub(super) fn length_prefixed_str(&mut self) -> Option<&'a str> {
         str::from_utf8(self.length_prefixed()?).ok()
     }
 }

@@ -5,12 +5,12 @@ use piccolo_schema::ids::{Era, Slot, Version};
 use super::bytes::{FieldReader, write_length_prefixed};
 use super::position::SlotPosition;
 
-const CHANGE: u8 = 1;
-const CHECKPOINT_BEGIN: u8 = 2;
-const CHUNK: u8 = 3;
-const CHECKPOINT_END: u8 = 4;
-const POSITION: u8 = 5;
-const DROPPED: u8 = 6;
+const CHANGE_TAG: u8 = 1;
+const CHECKPOINT_BEGIN_TAG: u8 = 2;
+const CHECKPOINT_CHUNK_TAG: u8 = 3;
+const CHECKPOINT_END_TAG: u8 = 4;
+const SLOT_POSITION_TAG: u8 = 5;
+const SLOT_DROPPED_TAG: u8 = 6;
 /// The database byte of an item is always 0: records name their own database.
 const UNUSED_DATABASE_BYTE: u8 = 0;
 
@@ -46,24 +46,28 @@ impl<'a> WalItem<'a> {
         let mut begin = |kind| to.extend([kind, low, high, UNUSED_DATABASE_BYTE]);
         match *self {
             Self::Change { version, records } => {
-                begin(CHANGE);
+                begin(CHANGE_TAG);
                 to.extend(version.packed().to_le_bytes());
                 write_length_prefixed(records, to);
             }
             Self::CheckpointBegin { replaces_state } => {
-                begin(CHECKPOINT_BEGIN);
+                begin(CHECKPOINT_BEGIN_TAG);
                 to.push(replaces_state.into());
             }
             Self::Chunk { cursor, records } => {
-                begin(CHUNK);
+                begin(CHECKPOINT_CHUNK_TAG);
                 // The upper 8 bytes are unused: replay needs no position within a collection.
                 to.extend(u128::from(cursor).to_le_bytes());
                 write_length_prefixed(records, to);
             }
-            Self::Dropped => begin(DROPPED),
+            Self::Dropped => begin(SLOT_DROPPED_TAG),
             Self::CheckpointEnd(SlotPosition { era, last })
             | Self::Position(SlotPosition { era, last }) => {
-                begin(if matches!(self, Self::Position(_)) { POSITION } else { CHECKPOINT_END });
+                begin(if matches!(self, Self::Position(_)) {
+                    SLOT_POSITION_TAG
+                } else {
+                    CHECKPOINT_END_TAG
+                });
                 to.extend(era.0.to_le_bytes());
                 to.extend(last.packed().to_le_bytes());
             }
@@ -76,18 +80,18 @@ impl<'a> WalItem<'a> {
         let (kind, slot) = (from.u8()?, Slot::new(from.u16()?)?);
         from.u8().filter(|database| *database == UNUSED_DATABASE_BYTE)?;
         let item = match kind {
-            CHANGE => Self::Change {
+            CHANGE_TAG => Self::Change {
                 version: Version::unpacked(from.u64()?),
                 records: from.length_prefixed()?,
             },
-            CHECKPOINT_BEGIN => Self::CheckpointBegin { replaces_state: from.u8()? != 0 },
-            CHUNK => Self::Chunk {
+            CHECKPOINT_BEGIN_TAG => Self::CheckpointBegin { replaces_state: from.u8()? != 0 },
+            CHECKPOINT_CHUNK_TAG => Self::Chunk {
                 cursor: from.u128()?.try_into().ok()?,
                 records: from.length_prefixed()?,
             },
-            CHECKPOINT_END => Self::CheckpointEnd(read_position(from)?),
-            POSITION => Self::Position(read_position(from)?),
-            DROPPED => Self::Dropped,
+            CHECKPOINT_END_TAG => Self::CheckpointEnd(read_position(from)?),
+            SLOT_POSITION_TAG => Self::Position(read_position(from)?),
+            SLOT_DROPPED_TAG => Self::Dropped,
             _ => return None,
         };
         Some((slot, item))

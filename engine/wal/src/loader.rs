@@ -10,7 +10,7 @@ use super::node_file::NodeFile;
 use super::policy::SyncPolicy;
 use super::reader::Reader;
 use super::segment::SEGMENT_HEADER_BYTES;
-use super::space::segment_bytes;
+use super::space::segment_bytes_for_disk;
 use super::writer::{SegmentChain, Writer};
 
 /// A data directory whose WAL is being read. Nothing in it has been modified yet.
@@ -18,7 +18,7 @@ use super::writer::{SegmentChain, Writer};
 pub struct WalLoader<D> {
     directory: D,
     /// The directory's `node` file.
-    pub node: NodeFile,
+    pub node_file: NodeFile,
     /// Reads the blocks that are not replayed yet.
     pub reader: Reader,
     /// The target size of new segments, which is also the node's limit on unsynced bytes.
@@ -32,28 +32,28 @@ impl<D: Directory> WalLoader<D> {
     ///
     /// Its files are missing or damaged, or belong to another node or a newer release.
     pub fn new(mut directory: D, name: &str) -> Result<Self, DiskError> {
-        let node = NodeFile::read(&mut directory)?.unwrap_or_else(|| NodeFile::blank(name));
-        let reader = Reader::open(&mut directory, &node)?.require_all_segments()?;
-        let segment_bytes = segment_bytes(directory.free_bytes()? + reader.bytes());
-        Ok(Self { directory, node, reader, segment_bytes })
+        let node_file = NodeFile::read(&mut directory)?.unwrap_or_else(|| NodeFile::blank(name));
+        let reader = Reader::open(&mut directory, &node_file)?.require_all_segments()?;
+        let segment_bytes = segment_bytes_for_disk(directory.free_bytes()? + reader.bytes());
+        Ok(Self { directory, node_file, reader, segment_bytes })
     }
 
     /// The persisted cluster id and members; empty if the directory is new.
     pub fn roster(&self) -> &Roster {
-        &self.node.roster
+        &self.node_file.roster
     }
 
     /// The id for a process that opens this directory: `random`, with a reference to the last
     /// process that started on it.
     pub fn next_instance_id(&self, random: NodeId) -> NodeId {
         let last_writer = self.reader.segments.last().map(|last| last.header.instance);
-        let last = self.node.last_instance.or(last_writer).filter(|last| last.is_some());
+        let last = self.node_file.last_instance.or(last_writer).filter(|last| last.is_some());
         last.map_or(random, |last| random.following(last))
     }
 
     /// Whether anything was ever written to its log.
     pub fn has_entries(&self) -> bool {
-        self.reader.segments.iter().any(|segment| segment.bytes > SEGMENT_HEADER_BYTES as u64)
+        self.reader.segments.iter().any(|segment| segment.file_bytes > SEGMENT_HEADER_BYTES as u64)
     }
 
     /// The next batch of WAL items, for all shards; `None` at the end of the WAL.
@@ -76,7 +76,7 @@ impl<D: Directory> WalLoader<D> {
         policy: SyncPolicy,
         shards: u16,
     ) -> Result<Writer<D>, DiskError> {
-        let chain = SegmentChain::resume(self.directory, self.node, &self.reader, instance)?;
+        let chain = SegmentChain::resume(self.directory, self.node_file, &self.reader, instance)?;
         Ok(Writer::new(chain, policy, self.segment_bytes, shards))
     }
 }

@@ -31,7 +31,7 @@ pub struct NodeFile {
     pub roster: Roster,
     pub name: String,
     /// The numbers of the live segments. Other segments await deletion or have no block yet.
-    pub(super) segments: Range<u64>,
+    pub(super) live_segment_numbers: Range<u64>,
     /// The first segment of the latest rewrite, which is unfinished only if older segments are
     /// live.
     pub(super) rewrite_first_segment: u64,
@@ -53,7 +53,7 @@ impl NodeFile {
             format,
             roster,
             name,
-            segments: 1..1,
+            live_segment_numbers: 1..1,
             rewrite_first_segment: 0,
             last_durable_block: 0,
             last_instance,
@@ -86,20 +86,22 @@ impl NodeFile {
                 None => {}
             }
         }
-        let is_used = directory.names()?.iter().any(|name| segment::segment_number(name).is_some());
+        let is_used =
+            directory.names()?.iter().any(|name| segment::parse_segment_number(name).is_some());
         if is_used || has_unreadable { Err(DiskError::NodeFile) } else { Ok(None) }
     }
 
     fn parse(format: u16, mut fields: FieldReader<'_>, first_copy_to_write: usize) -> Option<Self> {
-        let (cluster, segments) = (ClusterId(fields.u128()?), fields.u64()?..fields.u64()?);
+        let (cluster, live_segment_numbers) =
+            (ClusterId(fields.u128()?), fields.u64()?..fields.u64()?);
         let (rewrite_first_segment, last_durable_block) = (fields.u64()?, fields.u64()?);
-        let name = fields.text()?.to_owned();
+        let name = fields.length_prefixed_str()?.to_owned();
         let roster = Roster { cluster, members: read_members(fields)? };
         Some(Self {
             format,
             roster,
             name,
-            segments,
+            live_segment_numbers,
             rewrite_first_segment,
             last_durable_block,
             last_instance: None,
@@ -108,9 +110,10 @@ impl NodeFile {
     }
 
     /// The first segment of the rewrite in progress, if any.
-    pub(super) fn unfinished_rewrite(&self) -> Option<u64> {
-        Some(self.rewrite_first_segment)
-            .filter(|first| (self.segments.start + 1..self.segments.end).contains(first))
+    pub(super) fn unfinished_rewrite_segment(&self) -> Option<u64> {
+        Some(self.rewrite_first_segment).filter(|first| {
+            (self.live_segment_numbers.start + 1..self.live_segment_numbers.end).contains(first)
+        })
     }
 
     /// Fsyncs the copy that was read: its writer may have been killed before the fsync.
@@ -128,13 +131,13 @@ impl NodeFile {
 
     /// Writes and fsyncs both copies, one after the other.
     pub(crate) fn write(&mut self, directory: &mut impl Directory) -> io::Result<()> {
-        let Range { start, end } = self.segments;
+        let Range { start, end } = self.live_segment_numbers;
         let numbers =
             [start, end, self.rewrite_first_segment, self.last_durable_block].map(u64::to_le_bytes);
         let mut content = [&self.roster.cluster.0.to_le_bytes(), numbers.as_flattened()].concat();
         write_length_prefixed(self.name.as_bytes(), &mut content);
         write_members(&self.roster.members, &mut content);
-        let mut bytes = framed(self.format, &content);
+        let mut bytes = frame_with_checksum(self.format, &content);
         if let Some(last_instance) = self.last_instance {
             bytes.extend(last_instance.0.to_le_bytes());
             bytes.extend(checksum(&bytes, 0).to_le_bytes());
@@ -159,7 +162,7 @@ fn read_copy(directory: &mut impl Directory, name: &str) -> io::Result<Vec<u8>> 
 
 /// Adds magic, format, length and checksum. This framing is the same in every format, so that a
 /// newer format can be distinguished from damage.
-pub(super) fn framed(format: u16, content: &[u8]) -> Vec<u8> {
+pub(super) fn frame_with_checksum(format: u16, content: &[u8]) -> Vec<u8> {
     let mut bytes = [MAGIC, &format.to_le_bytes()].concat();
     write_length_prefixed(content, &mut bytes);
     bytes.extend(checksum(&bytes, 0).to_le_bytes());
@@ -201,8 +204,8 @@ fn read_members(mut fields: FieldReader<'_>) -> Option<Vec<RosterEntry>> {
             features: fields.u64()?,
             fate: *[RosterStatus::Expected, RosterStatus::Left, RosterStatus::Removed]
                 .get(usize::from(fields.u8()?))?,
-            name: fields.text().filter(|name| check_name(name).is_ok())?.to_owned(),
-            peer: fields.text()?.parse().ok()?,
+            name: fields.length_prefixed_str().filter(|name| check_name(name).is_ok())?.to_owned(),
+            peer: fields.length_prefixed_str()?.parse().ok()?,
         });
     }
     Some(members)

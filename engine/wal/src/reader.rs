@@ -25,7 +25,7 @@ const READ_AHEAD_BYTES: u64 = 1 << 20;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SegmentInfo {
     pub(super) header: SegmentHeader,
-    pub(super) bytes: u64,
+    pub(super) file_bytes: u64,
 }
 
 /// Reads a WAL, starting at its oldest segment.
@@ -39,12 +39,12 @@ pub struct Reader {
     last_durable_block: u64,
     /// The index of the current segment, and the offset of the next block in it.
     pub(super) segment_index: usize,
-    pub(super) at: u64,
-    pub(super) next_block: u64,
+    pub(super) offset_in_segment: u64,
+    pub(super) next_block_number: u64,
     checksum_seed: u64,
     /// Buffered bytes of the current segment, and their offset.
-    window: Vec<u8>,
-    window_offset: u64,
+    read_buffer: Vec<u8>,
+    read_buffer_offset: u64,
     /// Read-ahead is off below this offset, because a read-ahead has hit an unreadable sector.
     no_read_ahead_until: u64,
 }
@@ -53,7 +53,7 @@ impl Reader {
     /// Opens all live segments. Later writes and deletions are not seen.
     pub(crate) fn open(directory: &mut impl Directory, node: &NodeFile) -> Result<Self, DiskError> {
         let (mut segments, mut segment_error) = (Vec::new(), None);
-        for number in node.segments.clone() {
+        for number in node.live_segment_numbers.clone() {
             match open_segment(directory, node, number) {
                 Ok(segment) => segments.push(segment),
                 Err(error) if error.is_damage() => {
@@ -63,21 +63,21 @@ impl Reader {
                 Err(error) => return Err(error),
             }
         }
-        let (next_block, checksum_seed) = segments
+        let (next_block_number, checksum_seed) = segments
             .first()
-            .map_or((1, 0), |first| (first.header.first_block, first.header.seed()));
-        let at = SEGMENT_HEADER_BYTES as u64;
+            .map_or((1, 0), |first| (first.header.first_block, first.header.block_checksum_seed()));
+        let offset_in_segment = SEGMENT_HEADER_BYTES as u64;
         Ok(Self {
             segments,
             segment_error,
-            rewrite_first_segment: node.unfinished_rewrite(),
+            rewrite_first_segment: node.unfinished_rewrite_segment(),
             last_durable_block: node.last_durable_block,
             segment_index: 0,
-            at,
-            next_block,
+            offset_in_segment,
+            next_block_number,
             checksum_seed,
-            window: Vec::new(),
-            window_offset: 0,
+            read_buffer: Vec::new(),
+            read_buffer_offset: 0,
             no_read_ahead_until: 0,
         })
     }
@@ -89,14 +89,14 @@ impl Reader {
 
     /// The total size of all segments.
     pub fn bytes(&self) -> u64 {
-        self.segments.iter().map(|segment| segment.bytes).sum()
+        self.segments.iter().map(|segment| segment.file_bytes).sum()
     }
 
     /// Bytes not yet read. At the end of the WAL, this is the size of the torn tail.
     pub fn bytes_left(&self) -> u64 {
         let left: u64 =
-            self.segments[self.segment_index..].iter().map(|segment| segment.bytes).sum();
-        left.saturating_sub(self.at)
+            self.segments[self.segment_index..].iter().map(|segment| segment.file_bytes).sum();
+        left.saturating_sub(self.offset_in_segment)
     }
 
     /// The items of the next blocks of one segment; `None` at the end of the WAL.
@@ -104,12 +104,12 @@ impl Reader {
         &mut self,
         directory: &mut impl Directory,
     ) -> Result<Option<ReplayBatch>, DiskError> {
-        let Some(first) = self.next(directory)? else { return Ok(None) };
+        let Some(first) = self.read_next_block_items(directory)? else { return Ok(None) };
         let mut items = Vec::with_capacity(BATCH_BYTES + BATCH_BYTES / 2);
         items.extend_from_slice(first);
         while items.len() < BATCH_BYTES
             && self.next_segment().is_none()
-            && let Some(more) = self.next(directory)?
+            && let Some(more) = self.read_next_block_items(directory)?
         {
             items.extend_from_slice(more);
         }
@@ -124,28 +124,32 @@ impl Reader {
         self.segments
             .get(self.segment_index + 1)
             .copied()
-            .filter(|next| next.header.first_block == self.next_block)
+            .filter(|next| next.header.first_block == self.next_block_number)
     }
 
     /// The items of the next block; `None` at the end.
-    pub(crate) fn next(
+    pub(crate) fn read_next_block_items(
         &mut self,
         directory: &mut impl Directory,
     ) -> Result<Option<&[u8]>, DiskError> {
         while let Some(next) = self.next_segment() {
-            (self.segment_index, self.at, self.checksum_seed) =
-                (self.segment_index + 1, SEGMENT_HEADER_BYTES as u64, next.header.seed());
-            self.window.clear();
+            (self.segment_index, self.offset_in_segment, self.checksum_seed) = (
+                self.segment_index + 1,
+                SEGMENT_HEADER_BYTES as u64,
+                next.header.block_checksum_seed(),
+            );
+            self.read_buffer.clear();
             self.no_read_ahead_until = 0;
         }
-        let (at, wanted) = (self.at, self.next_block);
+        let (at, wanted) = (self.offset_in_segment, self.next_block_number);
         let number =
             self.segments.get(self.segment_index).map_or(0, |segment| segment.header.number);
         let failed = |error| DiskError::from_read_error(error, segment_name(number), at);
         let block =
             self.block_at(directory, at, |header| header.number == wanted).map_err(failed)?;
         if let Some(header) = block {
-            (self.at, self.next_block) = (at + header.block_bytes() as u64, wanted + 1);
+            (self.offset_in_segment, self.next_block_number) =
+                (at + header.block_bytes() as u64, wanted + 1);
             let items =
                 self.read_bytes(directory, at + BLOCK_HEADER_BYTES as u64, header.item_bytes);
             return items.map_err(failed);
@@ -154,20 +158,23 @@ impl Reader {
             && self.segment_error.is_none()
             && !self.segments.is_empty();
         let is_last = self.segment_index + 1 >= self.segments.len();
-        if is_truncated || !is_last || self.is_known_durable(directory).map_err(failed)? {
+        if is_truncated
+            || !is_last
+            || self.is_next_block_known_durable(directory).map_err(failed)?
+        {
             return Err(DiskError::Damaged { file: segment_name(number), at });
         }
         self.segment_error.take().map_or(Ok(None), Err)
     }
 
     /// Whether a later block records that the next block was durable.
-    fn is_known_durable(&mut self, directory: &mut impl Directory) -> io::Result<bool> {
-        let (bad, left) = (self.next_block, self.bytes_left());
+    fn is_next_block_known_durable(&mut self, directory: &mut impl Directory) -> io::Result<bool> {
+        let (bad, left) = (self.next_block_number, self.bytes_left());
         let proves_durable = |header: &BlockHeader| {
             header.last_durable_block >= bad
                 && header.number - bad <= left / BLOCK_HEADER_BYTES as u64
         };
-        for at in (self.at..self.at + left).step_by(ALIGNMENT) {
+        for at in (self.offset_in_segment..self.offset_in_segment + left).step_by(ALIGNMENT) {
             if self.block_at(directory, at, proves_durable)?.is_some() {
                 return Ok(true);
             }
@@ -199,39 +206,41 @@ impl Reader {
     ) -> io::Result<Option<&[u8]>> {
         let end = at + bytes as u64;
         let Some(segment) =
-            self.segments.get(self.segment_index).filter(|segment| end <= segment.bytes)
+            self.segments.get(self.segment_index).filter(|segment| end <= segment.file_bytes)
         else {
             return Ok(None);
         };
-        if at < self.window_offset || end > self.window_offset + self.window.len() as u64 {
+        if at < self.read_buffer_offset
+            || end > self.read_buffer_offset + self.read_buffer.len() as u64
+        {
             let name = segment_name(segment.header.number);
             let ahead = if at < self.no_read_ahead_until {
                 0
             } else {
-                READ_AHEAD_BYTES.min(segment.bytes - at)
+                READ_AHEAD_BYTES.min(segment.file_bytes - at)
             };
-            match self.fill_window(directory, &name, at, bytes.max(ahead as usize)) {
+            match self.fill_read_buffer(directory, &name, at, bytes.max(ahead as usize)) {
                 // The bad sector may lie after valid blocks.
                 Err(error) if is_unreadable(&error) && ahead as usize > bytes => {
                     self.no_read_ahead_until = at + ahead;
-                    self.fill_window(directory, &name, at, bytes)?;
+                    self.fill_read_buffer(directory, &name, at, bytes)?;
                 }
                 result => result?,
             }
         }
-        Ok(Some(&self.window[(at - self.window_offset) as usize..][..bytes]))
+        Ok(Some(&self.read_buffer[(at - self.read_buffer_offset) as usize..][..bytes]))
     }
 
-    fn fill_window(
+    fn fill_read_buffer(
         &mut self,
         directory: &mut impl Directory,
         name: &str,
         at: u64,
         bytes: usize,
     ) -> io::Result<()> {
-        self.window.resize(bytes, 0);
-        self.window_offset = at;
-        directory.read(name, at, &mut self.window).inspect_err(|_| self.window.clear())
+        self.read_buffer.resize(bytes, 0);
+        self.read_buffer_offset = at;
+        directory.read(name, at, &mut self.read_buffer).inspect_err(|_| self.read_buffer.clear())
     }
 }
 
@@ -242,15 +251,15 @@ fn open_segment(
 ) -> Result<SegmentInfo, DiskError> {
     let file = segment_name(number);
     let failed = |error| DiskError::from_read_error(error, segment_name(number), 0);
-    let bytes = match directory.open(&file) {
+    let file_bytes = match directory.open(&file) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Err(DiskError::Missing(file)),
         bytes => bytes.map_err(failed)?,
     };
-    let mut header = vec![0; SEGMENT_HEADER_BYTES.min(bytes as usize)];
+    let mut header = vec![0; SEGMENT_HEADER_BYTES.min(file_bytes as usize)];
     directory.read(&file, 0, &mut header).map_err(failed)?;
     match SegmentHeader::read(&header) {
         Some(header) if (header.cluster, header.number) == (node.roster.cluster, number) => {
-            Ok(SegmentInfo { header, bytes })
+            Ok(SegmentInfo { header, file_bytes })
         }
         Some(_) => Err(DiskError::Foreign(file)),
         None => Err(DiskError::Damaged { file, at: 0 }),

@@ -29,18 +29,18 @@ pub struct ReplayedSlot {
     pub table: Option<Tables>,
     /// The era and last version that the entries reflect.
     pub position: SlotPosition,
-    checkpoint: Option<Box<Checkpoint>>,
+    partial_checkpoint: Option<Box<PartialCheckpoint>>,
     /// Whether a checkpoint has started in a rewrite that must be resumed.
-    began_in_rewrite: bool,
+    checkpoint_began_in_rewrite: bool,
     /// Whether a checkpoint has completed in that rewrite.
     pub is_rewritten: bool,
 }
 
 /// A checkpoint that has not completed, and may never complete.
 #[derive(Debug, Default)]
-struct Checkpoint {
+struct PartialCheckpoint {
     table: Tables,
-    cursor: u64,
+    hash_cursor: u64,
     replaces_state: bool,
     /// A change with a rename was skipped: the next chunk carries its effect on the checkpoint.
     awaits_chunk: bool,
@@ -107,35 +107,41 @@ impl ReplayedSlot {
                 self.position.last = version;
                 // A change item within a replacing checkpoint, or in place of an expected chunk,
                 // means that the checkpoint was abandoned.
-                self.checkpoint
+                self.partial_checkpoint
                     .take_if(|checkpoint| checkpoint.replaces_state || checkpoint.awaits_chunk);
                 if let Some(table) = &mut self.table {
-                    apply(table, hasher, records, None)?;
-                } else if let Some(checkpoint) = &mut self.checkpoint {
+                    apply_records_below_hash(table, hasher, records, None)?;
+                } else if let Some(checkpoint) = &mut self.partial_checkpoint {
                     checkpoint.awaits_chunk = record::has_rename(records);
                     if !checkpoint.awaits_chunk {
-                        apply(&mut checkpoint.table, hasher, records, Some(checkpoint.cursor))?;
+                        apply_records_below_hash(
+                            &mut checkpoint.table,
+                            hasher,
+                            records,
+                            Some(checkpoint.hash_cursor),
+                        )?;
                     }
                 }
             }
             // A checkpoint that only repeats a loaded slot is skipped: no slot is in memory twice.
             WalItem::CheckpointBegin { replaces_state } => {
-                self.checkpoint = (replaces_state || self.table.is_none())
-                    .then(|| Box::new(Checkpoint { replaces_state, ..Checkpoint::default() }));
-                self.began_in_rewrite = of_rewrite;
+                self.partial_checkpoint = (replaces_state || self.table.is_none()).then(|| {
+                    Box::new(PartialCheckpoint { replaces_state, ..PartialCheckpoint::default() })
+                });
+                self.checkpoint_began_in_rewrite = of_rewrite;
             }
             WalItem::Chunk { cursor, records } => {
-                if let Some(checkpoint) = &mut self.checkpoint {
-                    apply(&mut checkpoint.table, hasher, records, None)?;
-                    (checkpoint.cursor, checkpoint.awaits_chunk) = (cursor, false);
+                if let Some(checkpoint) = &mut self.partial_checkpoint {
+                    apply_records_below_hash(&mut checkpoint.table, hasher, records, None)?;
+                    (checkpoint.hash_cursor, checkpoint.awaits_chunk) = (cursor, false);
                 }
             }
             WalItem::Position(position) => self.position = position,
             WalItem::Dropped => *self = Self::default(),
             WalItem::CheckpointEnd(position) => {
                 self.position = position;
-                self.is_rewritten = self.began_in_rewrite;
-                if let Some(checkpoint) = self.checkpoint.take() {
+                self.is_rewritten = self.checkpoint_began_in_rewrite;
+                if let Some(checkpoint) = self.partial_checkpoint.take() {
                     self.table = Some(checkpoint.table);
                 }
             }
@@ -145,7 +151,7 @@ impl ReplayedSlot {
 }
 
 /// Applies records. If `below` is given, skips keys whose hash is not below it.
-fn apply(
+fn apply_records_below_hash(
     table: &mut Tables,
     hasher: KeyHasher,
     mut records: &[u8],

@@ -21,7 +21,7 @@ pub(super) fn segment_name(number: u64) -> String {
 }
 
 /// The segment number in a file name; `None` if the file is not a segment.
-pub(super) fn segment_number(name: &str) -> Option<u64> {
+pub(super) fn parse_segment_number(name: &str) -> Option<u64> {
     let number = u64::from_str_radix(name.strip_suffix(EXTENSION)?, 16).ok()?;
     (segment_name(number) == name).then_some(number)
 }
@@ -47,19 +47,19 @@ impl SegmentHeader {
 
     /// The header's checksum. It seeds the block checksums, so no block of another file is
     /// accepted.
-    pub(super) fn seed(&self) -> u64 {
+    pub(super) fn block_checksum_seed(&self) -> u64 {
         checksum(&self.checksummed_bytes(), 0)
     }
 
-    pub(super) fn bytes(&self) -> Vec<u8> {
-        [&self.checksummed_bytes()[..], &self.seed().to_le_bytes()].concat()
+    pub(super) fn encode(&self) -> Vec<u8> {
+        [&self.checksummed_bytes()[..], &self.block_checksum_seed().to_le_bytes()].concat()
     }
 
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader(bytes.get(16..)?);
         let (cluster, instance) = (ClusterId(fields.u128()?), NodeId(fields.u128()?));
         let header = Self { cluster, instance, number: fields.u64()?, first_block: fields.u64()? };
-        (header.bytes() == bytes).then_some(header)
+        (header.encode() == bytes).then_some(header)
     }
 }
 
@@ -82,7 +82,7 @@ impl BlockHeader {
     }
 
     /// Pads `block`, and writes the header and checksum into the space in front of its items.
-    pub(super) fn seal(&self, block: &mut Vec<u8>, seed: u64) {
+    pub(super) fn pad_and_write_header(&self, block: &mut Vec<u8>, seed: u64) {
         block.resize(self.block_bytes(), 0);
         let sizes = self.item_bytes as u64 | u64::from(self.shard) << 32;
         let words =

@@ -24,20 +24,20 @@ impl Rng {
 
 /// A simulated disk. Clones share the same state.
 #[derive(Clone, Debug, Default)]
-pub struct Disk(pub(super) Rc<RefCell<State>>);
+pub struct Disk(pub(super) Rc<RefCell<DiskState>>);
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct State {
+pub(super) struct DiskState {
     files: Vec<File>,
-    names: BTreeMap<String, usize>,
-    synced_names: BTreeMap<String, usize>,
+    file_index_by_name: BTreeMap<String, usize>,
+    durable_file_index_by_name: BTreeMap<String, usize>,
     /// The file with an fsync in progress, and the number of writes that the fsync covers.
-    syncing: Option<(usize, usize)>,
+    syncing_file_and_write_count: Option<(usize, usize)>,
     /// The number of mutating calls so far.
-    pub(super) calls: usize,
+    pub(super) mutating_call_count: usize,
     /// The index of a call that fails, and of the call from which on the process is dead.
-    pub(super) fails_at: Option<usize>,
-    pub(super) dies_at: Option<usize>,
+    pub(super) failing_call_index: Option<usize>,
+    pub(super) crash_call_index: Option<usize>,
     pub(super) capacity: Option<usize>,
     /// A write in place needs free space too, as on btrfs and ZFS.
     pub(super) is_copy_on_write: bool,
@@ -68,14 +68,15 @@ fn write_at(file: &mut Vec<u8>, at: usize, bytes: &[u8]) {
     file[at..at + bytes.len()].copy_from_slice(bytes);
 }
 
-impl State {
+impl DiskState {
     pub(super) fn is_dead(&self) -> bool {
-        self.dies_at.is_some_and(|at| self.calls > at)
+        self.crash_call_index.is_some_and(|at| self.mutating_call_count > at)
     }
 
     /// Simulates a killed process: its writes remain in the page cache.
     pub(super) fn kill(&mut self) {
-        (self.dies_at, self.fails_at, self.syncing) = (None, None, None);
+        (self.crash_call_index, self.failing_call_index, self.syncing_file_and_write_count) =
+            (None, None, None);
     }
 
     /// Simulates a power loss: each unsynced sector is new, old or garbage, and each unsynced
@@ -101,32 +102,33 @@ impl State {
             }
             file.cached.clone_from(&file.synced);
         }
-        let (new, rng) = (std::mem::take(&mut self.names), &mut self.rng);
-        self.synced_names.retain(|name, _| new.contains_key(name) || rng.below(2) == 0);
+        let (new, rng) = (std::mem::take(&mut self.file_index_by_name), &mut self.rng);
+        self.durable_file_index_by_name
+            .retain(|name, _| new.contains_key(name) || rng.below(2) == 0);
         for (name, file) in new.into_iter().filter(|_| rng.below(2) == 0) {
-            self.synced_names.retain(|_, renamed| *renamed != file);
-            self.synced_names.insert(name, file);
+            self.durable_file_index_by_name.retain(|_, renamed| *renamed != file);
+            self.durable_file_index_by_name.insert(name, file);
         }
-        self.names = self.synced_names.clone();
+        self.file_index_by_name = self.durable_file_index_by_name.clone();
     }
 
     /// The bytes of a file, for a test to corrupt.
-    pub(super) fn bytes(&mut self, name: &str) -> &mut Vec<u8> {
-        &mut self.files[self.names[name]].cached
+    pub(super) fn file_bytes_mut(&mut self, name: &str) -> &mut Vec<u8> {
+        &mut self.files[self.file_index_by_name[name]].cached
     }
 
-    pub(super) fn used(&self) -> usize {
-        self.names.values().map(|file| self.files[*file].cached.len()).sum()
+    pub(super) fn used_bytes(&self) -> usize {
+        self.file_index_by_name.values().map(|file| self.files[*file].cached.len()).sum()
     }
 
     fn count_call(&mut self) -> io::Result<()> {
-        self.calls += 1;
-        let fails = self.is_dead() || self.fails_at == Some(self.calls - 1);
+        self.mutating_call_count += 1;
+        let fails = self.is_dead() || self.failing_call_index == Some(self.mutating_call_count - 1);
         if fails { Err(ErrorKind::Other.into()) } else { Ok(()) }
     }
 
-    fn find(&self, name: &str) -> io::Result<usize> {
-        Ok(*self.names.get(name).ok_or(ErrorKind::NotFound)?)
+    fn file_index(&self, name: &str) -> io::Result<usize> {
+        Ok(*self.file_index_by_name.get(name).ok_or(ErrorKind::NotFound)?)
     }
 
     /// A failed fsync discards the pending writes, as on Linux.
@@ -145,7 +147,7 @@ impl State {
 impl Disk {
     /// An empty disk whose faults are determined by `seed`.
     pub fn new(seed: u64) -> Self {
-        Self(Rc::new(RefCell::new(State { rng: Rng(seed), ..State::default() })))
+        Self(Rc::new(RefCell::new(DiskState { rng: Rng(seed), ..DiskState::default() })))
     }
 
     /// Simulates a killed process: its writes remain in the page cache.
@@ -161,13 +163,13 @@ impl Disk {
     /// Limits the free space to `bytes`; `None` means practically unlimited.
     pub fn leave_free(&self, bytes: Option<usize>) {
         let mut state = self.0.borrow_mut();
-        state.capacity = bytes.map(|bytes| state.used() + bytes);
+        state.capacity = bytes.map(|bytes| state.used_bytes() + bytes);
     }
 
     /// Puts a bad sector under one byte of an existing file.
     pub fn make_unreadable(&self, name: &str, at: u64) {
         let state = &mut *self.0.borrow_mut();
-        state.files[state.names[name]].bad_byte = Some(at);
+        state.files[state.file_index_by_name[name]].bad_byte = Some(at);
     }
 
     /// An independent disk with the same contents.
@@ -179,19 +181,19 @@ impl Disk {
 
 impl Directory for Disk {
     fn names(&mut self) -> io::Result<Vec<String>> {
-        Ok(self.0.borrow().names.keys().cloned().collect())
+        Ok(self.0.borrow().file_index_by_name.keys().cloned().collect())
     }
 
     fn open(&mut self, name: &str) -> io::Result<u64> {
         let state = self.0.borrow();
-        Ok(state.files[state.find(name)?].cached.len() as u64)
+        Ok(state.files[state.file_index(name)?].cached.len() as u64)
     }
 
     fn close(&mut self, _: &str) {}
 
     fn read(&mut self, name: &str, at: u64, bytes: &mut [u8]) -> io::Result<()> {
         let state = self.0.borrow();
-        let file = &state.files[state.find(name)?];
+        let file = &state.files[state.file_index(name)?];
         file.check_readable(at, bytes.len())?;
         bytes.copy_from_slice(&file.cached[at as usize..][..bytes.len()]);
         Ok(())
@@ -203,7 +205,7 @@ impl Directory for Disk {
         let available = self.free_bytes()? + if is_copy_on_write { 0 } else { overwritable };
         let state = &mut *self.0.borrow_mut();
         state.count_call()?;
-        let file = *state.names.entry(name.into()).or_insert_with(|| {
+        let file = *state.file_index_by_name.entry(name.into()).or_insert_with(|| {
             state.files.push(File::default());
             state.files.len() - 1
         });
@@ -216,51 +218,56 @@ impl Directory for Disk {
 
     fn truncate(&mut self, name: &str, bytes: u64) -> io::Result<()> {
         let mut state = self.0.borrow_mut();
-        state.count_call().map(|()| state.bytes(name).truncate(bytes as usize))
+        state.count_call().map(|()| state.file_bytes_mut(name).truncate(bytes as usize))
     }
 
     fn sync(&mut self, name: &str) -> io::Result<()> {
         let mut state = self.0.borrow_mut();
-        let file = state.find(name)?;
-        assert!(state.syncing.is_none_or(|(other, _)| other != file), "two syncs of {name}");
+        let file = state.file_index(name)?;
+        assert!(
+            state.syncing_file_and_write_count.is_none_or(|(other, _)| other != file),
+            "two syncs of {name}"
+        );
         let writes = state.files[file].unsynced.len();
         state.sync(file, writes)
     }
 
     fn begin_sync(&mut self, name: &str) -> io::Result<()> {
         let mut state = self.0.borrow_mut();
-        let file = state.find(name)?;
-        state.syncing = Some((file, state.files[file].unsynced.len()));
+        let file = state.file_index(name)?;
+        state.syncing_file_and_write_count = Some((file, state.files[file].unsynced.len()));
         Ok(())
     }
 
     fn end_sync(&mut self, wait: bool) -> Option<io::Result<()>> {
         let mut state = self.0.borrow_mut();
         let ends = wait || !state.is_stuck && state.rng.below(2) == 0;
-        let (file, writes) = state.syncing.take_if(|_| ends)?;
+        let (file, writes) = state.syncing_file_and_write_count.take_if(|_| ends)?;
         Some(state.sync(file, writes))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        let file = self.0.borrow().find(from)?;
+        let file = self.0.borrow().file_index(from)?;
         self.remove(from)?;
-        self.0.borrow_mut().names.insert(to.into(), file);
+        self.0.borrow_mut().file_index_by_name.insert(to.into(), file);
         Ok(())
     }
 
     fn remove(&mut self, name: &str) -> io::Result<()> {
         let mut state = self.0.borrow_mut();
         state.count_call()?;
-        state.names.remove(name).map(drop).ok_or(ErrorKind::NotFound.into())
+        state.file_index_by_name.remove(name).map(drop).ok_or(ErrorKind::NotFound.into())
     }
 
     fn sync_names(&mut self) -> io::Result<()> {
         let mut state = self.0.borrow_mut();
-        state.count_call().map(|()| state.synced_names = state.names.clone())
+        state
+            .count_call()
+            .map(|()| state.durable_file_index_by_name = state.file_index_by_name.clone())
     }
 
     fn free_bytes(&mut self) -> io::Result<u64> {
         let state = self.0.borrow();
-        Ok(state.capacity.unwrap_or(1 << 40).saturating_sub(state.used()) as u64)
+        Ok(state.capacity.unwrap_or(1 << 40).saturating_sub(state.used_bytes()) as u64)
     }
 }

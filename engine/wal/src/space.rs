@@ -6,14 +6,14 @@ const SEGMENT_BYTES_MIN: u64 = 2 << 20;
 /// The space of a small disk is divided into this many segments.
 const SEGMENTS_MIN: u64 = 32;
 /// Extra segments tolerated beyond what the WAL's size needs: each start of the node adds one.
-const SHORT_SEGMENTS_MAX: u64 = 256;
+const EXTRA_SEGMENTS_MAX: u64 = 256;
 
 /// Largest ratio of WAL size to data size when space is plentiful: twice what a rewrite under load
 /// leaves.
 const WAL_TO_DATA_RATIO_MAX: u64 = 3;
 
 /// The segment size for a WAL that may use this many bytes of disk.
-pub(crate) fn segment_bytes(disk_bytes: u64) -> u64 {
+pub(crate) fn segment_bytes_for_disk(disk_bytes: u64) -> u64 {
     (disk_bytes / SEGMENTS_MIN).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
 }
 
@@ -36,7 +36,7 @@ impl Space {
     pub(super) fn wants_rewrite(&self, files: u64) -> bool {
         let Self { segment_bytes, change_bytes_max, wal_bytes, free_bytes, data_bytes } = *self;
         let is_long = wal_bytes > WAL_TO_DATA_RATIO_MAX * data_bytes.max(segment_bytes)
-            || files > wal_bytes / segment_bytes + SHORT_SEGMENTS_MAX;
+            || files > wal_bytes / segment_bytes + EXTRA_SEGMENTS_MAX;
         let is_space_low = free_bytes
             < data_bytes + data_bytes / 2 + 6 * segment_bytes + 3 * change_bytes_max
             && wal_bytes > data_bytes + data_bytes / 4 + segment_bytes;
@@ -60,7 +60,7 @@ mod tests {
     /// Overwrites ten times the disk's capacity. Returns the peak WAL size; `None` if the disk
     /// fills.
     fn overwrite(data_bytes: u64, disk: u64) -> Option<u64> {
-        let (segment, step) = (segment_bytes(disk), data_bytes / 1000);
+        let (segment, step) = (segment_bytes_for_disk(disk), data_bytes / 1000);
         let (mut wal_bytes, mut longest, mut checkpointed) = (data_bytes, 0, None);
         for _ in 0..10 * disk / step {
             let space = Space {

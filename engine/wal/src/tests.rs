@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use super::backup::Backup;
 use super::item::WalItem;
 use super::message::{DiskFault, ReplayBatch};
-use super::node_file::{NodeFile, framed};
+use super::node_file::{NodeFile, frame_with_checksum};
 use super::replay::Replay;
 use super::segment::{BLOCK_HEADER_BYTES, segment_name};
 use super::simulated::{Disk, Rng};
@@ -42,7 +42,7 @@ fn fail_at_each_call(at: impl Fn(&Disk, usize), then: impl Fn(&Disk, Option<Inst
         };
         let (mut undisturbed, _) = run_scenario(usize::MAX);
         assert!(undisturbed.open(&segment_name(1)).is_err(), "old segments have gone");
-        for call in 0..undisturbed.0.borrow().calls {
+        for call in 0..undisturbed.0.borrow().mutating_call_count {
             let (disk, instance) = run_scenario(call);
             disk.0.borrow_mut().rng = Rng(call as u64);
             assert!(then(&disk, instance), "{policy}, call {call}");
@@ -54,7 +54,7 @@ fn fail_at_each_call(at: impl Fn(&Disk, usize), then: impl Fn(&Disk, Option<Inst
 #[ignore = "needs more time than `cargo test` has"]
 fn a_power_loss_at_any_call_loses_nothing_reported_durable() {
     fail_at_each_call(
-        |disk, call| disk.0.borrow_mut().dies_at = Some(call),
+        |disk, call| disk.0.borrow_mut().crash_call_index = Some(call),
         |disk, before| {
             disk.cut_power();
             let mut next = start(disk).unwrap();
@@ -72,13 +72,13 @@ fn a_power_loss_at_any_call_loses_nothing_reported_durable() {
 #[ignore = "needs more time than `cargo test` has"]
 fn a_failure_of_any_call_loses_nothing_at_all() {
     fail_at_each_call(
-        |disk, call| disk.0.borrow_mut().fails_at = Some(call),
+        |disk, call| disk.0.borrow_mut().failing_call_index = Some(call),
         |disk, instance| {
             let Some(mut instance) = instance else { return start(disk).is_ok() };
             let recovers = instance.settle() && instance.writer.fault().is_none();
             disk.cut_power();
             recovers
-                && instance.writer.stats.failures == 1
+                && instance.writer.stats.failure_count == 1
                 && start(disk).is_ok_and(|next| next.recovered_from(&instance))
         },
     );
@@ -96,9 +96,9 @@ proptest! {
         disk.0.borrow_mut().rng = Rng(seed);
         let mut instance = start(&disk).unwrap();
         for (number, (policy, dies, fails, end)) in (0..).zip(instances) {
-            let calls = disk.0.borrow().calls;
-            disk.0.borrow_mut().dies_at = Some(calls + dies);
-            disk.0.borrow_mut().fails_at = Some(calls + fails);
+            let calls = disk.0.borrow().mutating_call_count;
+            disk.0.borrow_mut().crash_call_index = Some(calls + dies);
+            disk.0.borrow_mut().failing_call_index = Some(calls + fails);
             instance.run(&disk, TURNS);
             if end == 0 { disk.kill() } else { disk.cut_power() }
             let next = Instance::start(&disk, POLICIES[policy], seed ^ number).unwrap();
@@ -159,7 +159,7 @@ fn no_flipped_bit_is_served() {
         let bytes = disk.open(&name).unwrap() as usize;
         for at in (0..bytes).step_by(3) {
             let damaged = disk.fork();
-            damaged.0.borrow_mut().bytes(&name)[at] ^= 1 << (at % 8);
+            damaged.0.borrow_mut().file_bytes_mut(&name)[at] ^= 1 << (at % 8);
             let is_spare = name.starts_with("node")
                 || name == segment_name(2) && at >= bytes - BLOCK_HEADER_BYTES;
             match start(&damaged) {
@@ -178,9 +178,9 @@ fn missing_truncated_foreign_or_newer_files_are_reported_and_left_unchanged() {
     let error_after = |corrupt: &dyn Fn(&mut Disk) -> std::io::Result<()>| {
         let (mut disk, _) = short_wal();
         corrupt(&mut disk).unwrap();
-        let calls = disk.0.borrow().calls;
+        let calls = disk.0.borrow().mutating_call_count;
         let error = start(&disk).err().unwrap().to_string();
-        assert_eq!(disk.0.borrow().calls, calls);
+        assert_eq!(disk.0.borrow().mutating_call_count, calls);
         error
     };
     for name in [segment_name(1), segment_name(2)] {
@@ -190,7 +190,8 @@ fn missing_truncated_foreign_or_newer_files_are_reported_and_left_unchanged() {
         error_after(&|disk| disk.truncate(&segment_name(1), 72)).contains("damaged at byte 72")
     );
     assert!(
-        error_after(&|disk| disk.write("node", 0, &framed(99, b"?"))).starts_with("has format 99")
+        error_after(&|disk| disk.write("node", 0, &frame_with_checksum(99, b"?")))
+            .starts_with("has format 99")
     );
     assert!(
         error_after(&|disk| disk.remove("node").and(disk.remove("node.copy"))).contains("`node`")
@@ -210,7 +211,7 @@ fn a_backup_has_everything_before_the_damage() {
     second.run(&disk, 2);
     assert!(second.settle());
     for (instance, is_damaged) in [(second, false), (first, true)] {
-        disk.0.borrow_mut().bytes(&segment_name(3))[80] ^= u8::from(is_damaged);
+        disk.0.borrow_mut().file_bytes_mut(&segment_name(3))[80] ^= u8::from(is_damaged);
         let (mut backup, mut copy) = (Backup::verify(&mut disk).unwrap(), Disk::default());
         assert_eq!(backup.damage.is_some(), is_damaged);
         backup.copy(&mut disk, &mut copy).unwrap();
@@ -270,7 +271,7 @@ fn a_full_disk_accepts_writes_again_once_space_is_freed() {
     let disk = Disk::default();
     let mut instance = start(&disk).unwrap();
     instance.run(&disk, 5);
-    let used = disk.0.borrow().used();
+    let used = disk.0.borrow().used_bytes();
     disk.0.borrow_mut().capacity = Some(used + 1000);
     instance.run(&disk, 200);
     assert!(instance.wals[0].fault().is_some());
@@ -296,7 +297,10 @@ fn with_a_stalled_disk_writes_wait_after_two_seconds_and_are_refused_after_seven
     assert_eq!(after(1), (false, Some(DiskFault::Stalled)));
     disk.0.borrow_mut().is_stuck = false;
     assert!(instance.settle());
-    assert_eq!((instance.wals[0].lag(), instance.wals[0].fault()), (Duration::ZERO, None));
+    assert_eq!(
+        (instance.wals[0].oldest_unsynced_age(), instance.wals[0].fault()),
+        (Duration::ZERO, None)
+    );
 }
 
 /// A rewrite that started over would need the space that its first checkpoints have taken.
@@ -311,7 +315,7 @@ fn a_rewrite_resumes_after_a_restart_with_the_remaining_slots() {
     assert!(instance.writer.is_rewriting());
     let mut next = start(&disk).unwrap();
     assert!(next.writer.is_rewriting() && !next.wals[1].rewritten_slots.is_empty());
-    assert!(next.settle() && !next.writer.is_rewriting() && next.writer.stats.rewrites == 1);
+    assert!(next.settle() && !next.writer.is_rewriting() && next.writer.stats.rewrite_count == 1);
     assert!(start(&disk).unwrap().recovered_from(&instance));
 }
 

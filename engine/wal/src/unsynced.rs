@@ -72,23 +72,23 @@ pub struct UnsyncedChanges {
     /// Each with its block sequence number, oldest first.
     changes: VecDeque<(u64, Slot, Version)>,
     /// For each slot with such changes: their count, and the last version that became durable.
-    slots: BTreeMap<Slot, (usize, Version)>,
+    count_and_durable_by_slot: BTreeMap<Slot, (usize, Version)>,
 }
 
 impl UnsyncedChanges {
     pub(super) fn push(&mut self, block_seq: u64, slot: Slot, version: Version) {
         self.changes.push_back((block_seq, slot, version));
-        self.slots.entry(slot).or_default().0 += 1;
+        self.count_and_durable_by_slot.entry(slot).or_default().0 += 1;
     }
 
     /// Marks the next change as durable, if its block has at most this sequence number. Returns the
     /// slot of the change.
-    pub fn pop(&mut self, block_seq: u64) -> Option<Slot> {
+    pub fn pop_if_durable(&mut self, block_seq: u64) -> Option<Slot> {
         let (_, slot, version) =
             self.changes.pop_front_if(|(block_of_change, ..)| *block_of_change <= block_seq)?;
-        match self.slots.get_mut(&slot) {
+        match self.count_and_durable_by_slot.get_mut(&slot) {
             Some((count @ 2.., durable)) => (*count, *durable) = (*count - 1, version),
-            _ => drop(self.slots.remove(&slot)),
+            _ => drop(self.count_and_durable_by_slot.remove(&slot)),
         }
         Some(slot)
     }
@@ -96,6 +96,6 @@ impl UnsyncedChanges {
     /// The last durable version of a slot, or `None` if all of it is durable.
     #[inline]
     pub(super) fn last_durable_version(&self, slot: Slot) -> Option<Version> {
-        self.slots.get(&slot).map(|(_, durable)| *durable)
+        self.count_and_durable_by_slot.get(&slot).map(|(_, durable)| *durable)
     }
 }

@@ -20,7 +20,7 @@ use super::position::{SlotPosition, SlotSource};
 use super::segment::BLOCK_HEADER_BYTES;
 use super::unsynced::{UnsyncedBlocks, UnsyncedChanges};
 use backoff::Backoff;
-use checkpoints::Rewrite;
+use checkpoints::ShardRewriteProgress;
 use incremental::IncrementalCheckpoint;
 
 /// How long changes are batched unless a caller waits for them. A killed process loses the batch,
@@ -29,9 +29,9 @@ const BATCH_DELAY: Duration = Duration::from_millis(4);
 /// Size at which a block is sealed immediately.
 const BLOCK_BYTES_TARGET: usize = 256 << 10;
 /// Writes wait (backpressure) once the oldest non-durable change is this old.
-const LAG_MAX: Duration = Duration::from_secs(2);
+const UNSYNCED_AGE_MAX: Duration = Duration::from_secs(2);
 /// How long writes wait for a stalled disk before they are refused.
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A follower may exceed the limit on unsynced bytes by the slot's size divided by this: once a
 /// single change is skipped, the whole slot has to be written again.
 const FOLLOWER_SLACK_DIVISOR: usize = 8;
@@ -46,12 +46,12 @@ pub struct WalBuffer {
     open_block: Block,
     /// When the open block must be sealed. Set at the end of the first turn that adds to it.
     seal_deadline: Option<Moment>,
-    sealed: VecDeque<Block>,
+    sealed_blocks: VecDeque<Block>,
     unsynced: UnsyncedBlocks,
     /// Since when writes have been waiting without any progress by the disk.
     stalled_since: Option<Moment>,
     status: DiskStatus,
-    rewrite: Option<Rewrite>,
+    rewrite: Option<ShardRewriteProgress>,
     /// The changes whose replies wait for an fsync.
     pub unsynced_changes: UnsyncedChanges,
     /// *Unlogged* slots: their changes are not written to the WAL, because the disk fell behind
@@ -62,7 +62,7 @@ pub struct WalBuffer {
     unlogged_since: UnixMillis,
     /// The unlogged slots that are too large to checkpoint in one turn.
     incremental_checkpoints: BTreeMap<Slot, IncrementalCheckpoint>,
-    backoff: Backoff,
+    checkpoint_backoff: Backoff,
     /// Slots that already have a checkpoint in the current rewrite.
     pub rewritten_slots: SlotSet,
     /// Scratch buffer for the records of one chunk.
@@ -83,7 +83,7 @@ impl WalBuffer {
             hasher,
             open_block: Block::new(shard, 1, 0),
             seal_deadline: None,
-            sealed: VecDeque::new(),
+            sealed_blocks: VecDeque::new(),
             unsynced: UnsyncedBlocks::new(unsynced_bytes_max),
             stalled_since: None,
             status: DiskStatus::default(),
@@ -93,7 +93,7 @@ impl WalBuffer {
             unlogged_slots: SlotSet::default(),
             unlogged_since: UnixMillis(0),
             incremental_checkpoints: BTreeMap::new(),
-            backoff: Backoff::default(),
+            checkpoint_backoff: Backoff::default(),
             chunk_scratch: Vec::new(),
             now: Now::default(),
         }
@@ -175,11 +175,11 @@ impl WalBuffer {
     /// to wait for.
     pub fn request_sync(&mut self) -> u64 {
         self.open_block.is_urgent |= self.policy != SyncPolicy::Always;
-        self.block_seq()
+        self.last_nonempty_block_seq()
     }
 
     /// The sequence number of the last non-empty block.
-    pub(crate) fn block_seq(&self) -> u64 {
+    pub(crate) fn last_nonempty_block_seq(&self) -> u64 {
         self.open_block.block_seq - u64::from(!self.has_items())
     }
 
@@ -222,7 +222,7 @@ impl WalBuffer {
     }
 
     /// Seals the open block now, unless it is empty.
-    pub fn flush(&mut self) {
+    pub fn seal_if_not_empty(&mut self) {
         if self.has_items() {
             self.seal();
         }
@@ -234,7 +234,7 @@ impl WalBuffer {
         let next = Block::new(shard, block_seq + 1, bytes.min(BLOCK_BYTES_TARGET) / 8 * 9);
         let block = std::mem::replace(&mut self.open_block, next);
         let (item_bytes, wall_time) = (bytes - BLOCK_HEADER_BYTES, self.now.wall);
-        self.sealed.push_back(Block { item_bytes, wall_time, ..block });
+        self.sealed_blocks.push_back(Block { item_bytes, wall_time, ..block });
         self.unsynced.push(block_seq, bytes, self.now);
         self.seal_deadline = None;
     }
@@ -242,7 +242,7 @@ impl WalBuffer {
     /// The next block for the writer.
     #[inline]
     pub fn take_block(&mut self) -> Option<Block> {
-        self.sealed.pop_front()
+        self.sealed_blocks.pop_front()
     }
 
     /// Handles a status from the writer. Returns the sequence number of the last durable block.
@@ -251,7 +251,7 @@ impl WalBuffer {
             self.stalled_since = None;
         }
         if status.rewrites != self.status.rewrites {
-            self.rewrite = Some(Rewrite::default());
+            self.rewrite = Some(ShardRewriteProgress::default());
         }
         self.status = status;
         status.synced
@@ -261,7 +261,8 @@ impl WalBuffer {
     #[inline]
     pub fn begin_turn(&mut self, now: Now) -> bool {
         self.now = now;
-        let is_late = self.policy != SyncPolicy::Never && self.lag() >= LAG_MAX;
+        let is_late =
+            self.policy != SyncPolicy::Never && self.oldest_unsynced_age() >= UNSYNCED_AGE_MAX;
         let is_behind = is_late || self.is_over_unsynced_limit();
         self.stalled_since = is_behind.then(|| self.stalled_since.unwrap_or(now.moment));
         is_behind && matches!(self.fault(), None | Some(DiskFault::Full))
@@ -279,7 +280,7 @@ impl WalBuffer {
     }
 
     /// Whether another change is still logged for a followed slot of this size.
-    pub fn has_capacity_for(&self, slot_bytes: usize) -> bool {
+    pub fn can_log_follower_change(&self, slot_bytes: usize) -> bool {
         self.unsynced.excess_bytes() <= slot_bytes / FOLLOWER_SLACK_DIVISOR
     }
 
@@ -292,8 +293,9 @@ impl WalBuffer {
     /// The fault for which writes are refused, if any.
     #[inline]
     pub fn fault(&self) -> Option<DiskFault> {
-        let is_stuck =
-            self.stalled_since.is_some_and(|since| self.now.moment.since(since) >= STALL_TIMEOUT);
+        let is_stuck = self
+            .stalled_since
+            .is_some_and(|since| self.now.moment.since(since) >= DISK_STALL_TIMEOUT);
         match self.status.fault {
             None | Some(DiskFault::Full) if is_stuck => Some(DiskFault::Stalled),
             reported => reported,
@@ -301,18 +303,18 @@ impl WalBuffer {
     }
 
     /// Whether the disk is so far behind that writes wait or are refused.
-    pub fn is_behind(&self) -> bool {
+    pub fn is_disk_blocking_writes(&self) -> bool {
         self.stalled_since.is_some()
     }
 
     /// Whether a turn is already scheduled to seal the open block, including anything added later.
     #[inline]
-    pub fn is_batching(&self) -> bool {
+    pub fn is_seal_scheduled(&self) -> bool {
         self.seal_deadline.is_some()
     }
 
     /// Age of the oldest block that is not yet durable.
-    pub fn lag(&self) -> Duration {
+    pub fn oldest_unsynced_age(&self) -> Duration {
         self.unsynced
             .oldest_sealed_at()
             .map_or(Duration::ZERO, |sealed| self.now.moment.since(sealed.moment))

@@ -21,7 +21,7 @@ const SYNC_INTERVAL_EVERYSEC: Duration = Duration::from_millis(200);
 const SYNC_INTERVAL_NEVER: Duration = Duration::from_secs(30);
 /// An fsync starts early once the unsynced bytes reach a shard's limit divided by this, since
 /// blocks stay in memory until they are durable.
-const EARLY_SYNC_DIVISOR: u64 = 16;
+const EARLY_SYNC_BYTES_DIVISOR: u64 = 16;
 /// Time between retries after a disk failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between checks of the free space, unless much is written.
@@ -32,22 +32,22 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Writer<D> {
     chain: SegmentChain<D>,
     /// The roster waiting to be written, with its number; and the number of the last durable one.
-    roster: Option<(u64, Roster)>,
+    queued_roster: Option<(u64, Roster)>,
     roster_written: u64,
     policy: SyncPolicy,
     segment_bytes: u64,
     /// Size of the largest block so far: as much may arrive again before writes can be refused.
     largest_block_bytes: u64,
     /// Blocks not known to be durable. After a failure they are written again, to a new segment.
-    blocks: VecDeque<Block>,
+    unsynced_blocks: VecDeque<Block>,
     /// How many of these blocks are written, and how many the running fsync covers.
-    written_blocks: usize,
-    syncing_blocks: Option<usize>,
+    written_block_count: usize,
+    syncing_block_count: Option<usize>,
     next_sync_at: Moment,
     /// When an empty block is due, which records that the previous block was durable.
     next_sync_marker_at: Moment,
     /// For each shard: the sequence number of its last durable block.
-    synced: Vec<u64>,
+    durable_block_seq_by_shard: Vec<u64>,
     rewrite: Option<Rewrite>,
     next_space_check_at: Moment,
     /// When to retry after a disk failure.
@@ -73,11 +73,11 @@ pub struct WalStats {
     pub free_bytes: u64,
     pub change_bytes: u64,
     pub checkpoint_bytes: u64,
-    pub(crate) rewrites: u64,
-    pub failures: u64,
+    pub(crate) rewrite_count: u64,
+    pub failure_count: u64,
     pub(crate) is_full: bool,
     /// Segments were deleted externally: only memory has all data until the WAL is rewritten.
-    pub lacks_segments: bool,
+    pub has_missing_segments: bool,
 }
 
 impl<D: Directory> Writer<D> {
@@ -95,23 +95,23 @@ impl<D: Directory> Writer<D> {
             checkpoint_bytes: bytes / 3 * 2,
         });
         let stats = WalStats {
-            rewrites: rewrite.is_some().into(),
+            rewrite_count: rewrite.is_some().into(),
             wal_bytes: chain.bytes(),
             ..WalStats::default()
         };
         Self {
             chain,
-            roster: None,
+            queued_roster: None,
             roster_written: 0,
             largest_block_bytes: 0,
             policy,
             segment_bytes,
-            blocks: VecDeque::new(),
-            written_blocks: 0,
-            syncing_blocks: None,
+            unsynced_blocks: VecDeque::new(),
+            written_block_count: 0,
+            syncing_block_count: None,
             next_sync_at: Moment(0),
             next_sync_marker_at: Moment::NEVER,
-            synced: vec![0; shards.into()],
+            durable_block_seq_by_shard: vec![0; shards.into()],
             rewrite,
             next_space_check_at: Moment(0),
             retry_at: None,
@@ -122,7 +122,7 @@ impl<D: Directory> Writer<D> {
 
     /// Queues the roster with this number for writing, replacing any queued roster.
     pub fn push_roster(&mut self, number: u64, roster: Roster) {
-        self.roster = Some((number, roster));
+        self.queued_roster = Some((number, roster));
     }
 
     /// The number of the last durable roster.
@@ -141,21 +141,21 @@ impl<D: Directory> Writer<D> {
             rewrite.checkpoint_bytes += block.checkpoint_bytes as u64;
         }
         self.largest_block_bytes = self.largest_block_bytes.max(block.item_bytes as u64);
-        self.blocks.push_back(block);
+        self.unsynced_blocks.push_back(block);
     }
 
     /// The status to send to a shard.
     pub fn status(&self, shard: usize) -> DiskStatus {
         DiskStatus {
-            synced: self.synced[shard],
-            rewrites: self.stats.rewrites,
+            synced: self.durable_block_seq_by_shard[shard],
+            rewrites: self.stats.rewrite_count,
             fault: self.fault(),
         }
     }
 
     /// Why writes are refused, if they are.
     pub fn fault(&self) -> Option<DiskFault> {
-        let lack = self.stats.lacks_segments.then_some(DiskFault::Failed);
+        let lack = self.stats.has_missing_segments.then_some(DiskFault::Failed);
         self.failure.or(lack).or(self.stats.is_full.then_some(DiskFault::Full))
     }
 
@@ -171,7 +171,7 @@ impl<D: Directory> Writer<D> {
 
     /// When the writer next has work, even if no block arrives and no fsync completes.
     pub fn deadline(&self) -> Moment {
-        let waits = self.written_blocks > 0 && self.syncing_blocks.is_none();
+        let waits = self.written_block_count > 0 && self.syncing_block_count.is_none();
         self.retry_at.unwrap_or(if waits {
             self.next_sync_at.min(self.next_space_check_at)
         } else {
@@ -195,7 +195,7 @@ impl<D: Directory> Writer<D> {
             if is_out_of_space(error) { DiskFault::Exhausted } else { DiskFault::Failed }
         });
         if result.is_err() {
-            self.stats.failures += 1;
+            self.stats.failure_count += 1;
             self.abandon_segment();
         }
         result
@@ -209,22 +209,29 @@ impl<D: Directory> Writer<D> {
             return Ok(());
         }
         self.end_sync(false)?;
-        if self.blocks.iter().skip(self.written_blocks).any(|block| block.item_bytes > 0) {
+        if self
+            .unsynced_blocks
+            .iter()
+            .skip(self.written_block_count)
+            .any(|block| block.item_bytes > 0)
+        {
             self.next_sync_marker_at = now.moment + SYNC_INTERVAL_EVERYSEC;
-        } else if self.blocks.is_empty() && self.next_sync_marker_at <= now.moment {
+        } else if self.unsynced_blocks.is_empty() && self.next_sync_marker_at <= now.moment {
             self.push_sync_marker(now);
         }
         self.write_queued_blocks()?;
         let is_sync_early = self.chain.unsynced_bytes()
-            >= self.segment_bytes / self.synced.len() as u64 / EARLY_SYNC_DIVISOR;
+            >= self.segment_bytes
+                / self.durable_block_seq_by_shard.len() as u64
+                / EARLY_SYNC_BYTES_DIVISOR;
         if self.policy == SyncPolicy::Always || self.retry_at.is_some() {
             self.sync()?;
-        } else if self.written_blocks > 0
-            && self.syncing_blocks.is_none()
+        } else if self.written_block_count > 0
+            && self.syncing_block_count.is_none()
             && (is_sync_early || self.next_sync_at <= now.moment)
         {
             self.chain.begin_sync()?;
-            self.syncing_blocks = Some(self.written_blocks);
+            self.syncing_block_count = Some(self.written_block_count);
             let pause = if self.policy == SyncPolicy::Never {
                 SYNC_INTERVAL_NEVER
             } else {
@@ -233,12 +240,12 @@ impl<D: Directory> Writer<D> {
             self.next_sync_at = now.moment + pause;
         }
         if let Some(rewrite) = self.rewrite.filter(|rewrite| rewrite.shards_left == 0) {
-            self.chain.delete_before(rewrite.first_segment)?;
+            self.chain.delete_segments_before(rewrite.first_segment)?;
             (self.rewrite, self.next_space_check_at) = (None, now.moment);
         }
         let grown = self.chain.bytes().saturating_sub(self.stats.wal_bytes);
         if self.next_space_check_at <= now.moment
-            || grown >= self.segment_bytes / EARLY_SYNC_DIVISOR
+            || grown >= self.segment_bytes / EARLY_SYNC_BYTES_DIVISOR
         {
             self.next_space_check_at = now.moment + SPACE_CHECK_INTERVAL;
             match data_bytes {
@@ -250,15 +257,15 @@ impl<D: Directory> Writer<D> {
     }
 
     fn write_roster(&mut self) -> io::Result<()> {
-        if let Some((number, roster)) = &self.roster {
+        if let Some((number, roster)) = &self.queued_roster {
             self.chain.write_roster(roster)?;
-            (self.roster_written, self.roster) = (*number, None);
+            (self.roster_written, self.queued_roster) = (*number, None);
         }
         Ok(())
     }
 
     fn has_wal(&self) -> bool {
-        self.chain.has_cluster() && !self.synced.is_empty()
+        self.chain.has_cluster() && !self.durable_block_seq_by_shard.is_empty()
     }
 
     /// Makes everything durable, for a node that is stopping.
@@ -271,7 +278,7 @@ impl<D: Directory> Writer<D> {
         if !self.has_wal() {
             return Ok(());
         }
-        if !self.blocks.is_empty() || self.next_sync_marker_at != Moment::NEVER {
+        if !self.unsynced_blocks.is_empty() || self.next_sync_marker_at != Moment::NEVER {
             self.write_queued_blocks()?;
             self.sync()?;
             self.push_sync_marker(now);
@@ -287,7 +294,7 @@ impl<D: Directory> Writer<D> {
     }
 
     fn push_sync_marker(&mut self, now: Now) {
-        self.blocks.push_back(Block { wall_time: now.wall, ..Block::new(0, 0, 0) });
+        self.unsynced_blocks.push_back(Block { wall_time: now.wall, ..Block::new(0, 0, 0) });
         self.next_sync_marker_at = Moment::NEVER;
     }
 
@@ -295,13 +302,13 @@ impl<D: Directory> Writer<D> {
         if self.chain.open_segment_bytes().is_none() {
             self.chain.begin_segment()?;
         }
-        while self.written_blocks < self.blocks.len() {
+        while self.written_block_count < self.unsynced_blocks.len() {
             if self.chain.open_segment_bytes() >= Some(self.segment_bytes) {
                 self.sync()?;
                 self.chain.begin_segment()?;
             }
-            self.chain.append(&mut self.blocks[self.written_blocks])?;
-            self.written_blocks += 1;
+            self.chain.append(&mut self.unsynced_blocks[self.written_block_count])?;
+            self.written_block_count += 1;
         }
         Ok(())
     }
@@ -311,18 +318,18 @@ impl<D: Directory> Writer<D> {
         // The kernel reports a write error only once, possibly to the other of two concurrent
         // fsyncs.
         self.end_sync(true)?;
-        if self.written_blocks > 0 {
+        if self.written_block_count > 0 {
             self.chain.sync()?;
-            self.mark_synced(self.written_blocks);
+            self.mark_synced(self.written_block_count);
         }
         Ok(())
     }
 
     fn end_sync(&mut self, wait: bool) -> io::Result<()> {
-        if let Some(count) = self.syncing_blocks
+        if let Some(count) = self.syncing_block_count
             && let Some(result) = self.chain.directory.end_sync(wait)
         {
-            self.syncing_blocks = None;
+            self.syncing_block_count = None;
             result?;
             self.mark_synced(count);
         }
@@ -330,10 +337,10 @@ impl<D: Directory> Writer<D> {
     }
 
     fn mark_synced(&mut self, count: usize) {
-        self.written_blocks -= count;
-        for block in self.blocks.drain(..count) {
+        self.written_block_count -= count;
+        for block in self.unsynced_blocks.drain(..count) {
             self.chain.on_block_synced(&block);
-            let synced = &mut self.synced[usize::from(block.shard)];
+            let synced = &mut self.durable_block_seq_by_shard[usize::from(block.shard)];
             *synced = block.block_seq.max(*synced);
             if let Some(rewrite) = &mut self.rewrite {
                 rewrite.shards_left -= usize::from(block.ends_rewrite);
@@ -347,7 +354,7 @@ impl<D: Directory> Writer<D> {
         // Whatever the result, blocks that are not known to be durable are written again.
         drop(self.end_sync(true));
         self.chain.abandon_segment();
-        self.written_blocks = 0;
+        self.written_block_count = 0;
     }
 
     fn check_space(&mut self, data_bytes: u64) -> io::Result<()> {
@@ -363,13 +370,15 @@ impl<D: Directory> Writer<D> {
         (self.stats.wal_bytes, self.stats.free_bytes) = (wal_bytes, free_bytes);
         self.stats.is_full =
             space.is_full(self.rewrite.map_or(0, |rewrite| rewrite.checkpoint_bytes));
-        self.stats.lacks_segments = !self.chain.has_all_segments()?;
-        let is_due = self.stats.lacks_segments || space.wants_rewrite(self.chain.segment_count());
+        self.stats.has_missing_segments = !self.chain.has_all_segments()?;
+        let is_due =
+            self.stats.has_missing_segments || space.wants_rewrite(self.chain.segment_count());
         if self.rewrite.is_none() && is_due {
             self.sync()?;
-            let (first_segment, shards_left) = (self.chain.begin_rewrite()?, self.synced.len());
+            let (first_segment, shards_left) =
+                (self.chain.begin_rewrite()?, self.durable_block_seq_by_shard.len());
             self.rewrite = Some(Rewrite { first_segment, shards_left, checkpoint_bytes: 0 });
-            self.stats.rewrites += 1;
+            self.stats.rewrite_count += 1;
         }
         Ok(())
     }

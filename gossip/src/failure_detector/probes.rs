@@ -20,26 +20,26 @@ pub(crate) const OUT_OF_ROUND_PINGS_MAX: usize = 256;
 #[derive(Clone, Debug)]
 pub(crate) struct Probes {
     /// Members still to be probed in this round, the next one last.
-    round: Vec<String>,
+    targets_left_in_round: Vec<String>,
     /// Members to probe before the rest of the round.
     urgent_targets: BTreeSet<String>,
     pub(crate) current: Option<Probe>,
     out_of_round_pings: VecDeque<OutOfRoundPing>,
-    sequence: u32,
+    last_sequence: u32,
 }
 
 /// One probe of a member, direct at first and then indirect.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
     pub(crate) sequence: u32,
-    pub(crate) name: String,
-    pub(crate) id: NodeId,
-    pub(crate) to: SocketAddr,
+    pub(crate) target_name: String,
+    pub(crate) target_id: NodeId,
+    pub(crate) target_address: SocketAddr,
     pub(super) started_at: Moment,
     pub(crate) is_acked: bool,
     /// Number of ping-reqs sent, and of nacks received for them.
     pub(crate) ping_requests_sent: u32,
-    pub(super) nacks: u32,
+    pub(super) nack_count: u32,
 }
 
 /// A ping outside the probe round.
@@ -47,26 +47,26 @@ pub(crate) struct Probe {
 struct OutOfRoundPing {
     sequence: u32,
     /// The target's id, if known.
-    to: NodeId,
+    target_id: NodeId,
     started_at: Moment,
 }
 
 impl OutOfRoundPing {
     fn is_acked_by(&self, sequence: u32, by: NodeId) -> bool {
-        self.sequence == sequence && (self.to == by || !self.to.is_some())
+        self.sequence == sequence && (self.target_id == by || !self.target_id.is_some())
     }
 }
 
 impl Probes {
     /// `sequence` is the initial sequence number. It is random, so that acks to an earlier instance
     /// do not match.
-    pub(super) const fn new(sequence: u32) -> Self {
+    pub(super) const fn new(last_sequence: u32) -> Self {
         Self {
-            round: Vec::new(),
+            targets_left_in_round: Vec::new(),
             urgent_targets: BTreeSet::new(),
             current: None,
             out_of_round_pings: VecDeque::new(),
-            sequence,
+            last_sequence,
         }
     }
 
@@ -76,13 +76,13 @@ impl Probes {
     }
 
     #[cfg(test)]
-    pub(crate) fn round(&self) -> &[String] {
-        &self.round
+    pub(crate) fn targets_left_in_round(&self) -> &[String] {
+        &self.targets_left_in_round
     }
 
     pub(crate) fn next_sequence(&mut self) -> u32 {
-        self.sequence = self.sequence.wrapping_add(1);
-        self.sequence
+        self.last_sequence = self.last_sequence.wrapping_add(1);
+        self.last_sequence
     }
 
     /// Starts a probe of the next live member other than `own_name`, if there is one.
@@ -93,17 +93,18 @@ impl Probes {
         own_name: &str,
         rng: &mut impl Rng,
     ) -> Option<&Probe> {
-        let Member { ref name, id, peer: to, .. } = *self.next_target(table, own_name, rng)?;
-        let (sequence, name) = (self.next_sequence(), name.clone());
+        let Member { ref name, id: target_id, peer: target_address, .. } =
+            *self.next_target(table, own_name, rng)?;
+        let (sequence, target_name) = (self.next_sequence(), name.clone());
         let probe = Probe {
             sequence,
-            name,
-            id,
-            to,
+            target_name,
+            target_id,
+            target_address,
             started_at: now,
             is_acked: false,
             ping_requests_sent: 0,
-            nacks: 0,
+            nack_count: 0,
         };
         Some(self.current.insert(probe))
     }
@@ -118,38 +119,43 @@ impl Probes {
         let target = |name: String| {
             table.get(&name).filter(|member| member.state.is_live() && name != own_name)
         };
-        let mut queued =
-            iter::from_fn(|| self.urgent_targets.pop_first().or_else(|| self.round.pop()));
+        let mut queued = iter::from_fn(|| {
+            self.urgent_targets.pop_first().or_else(|| self.targets_left_in_round.pop())
+        });
         queued.find_map(target).or_else(|| {
             let live = table.iter().filter(|member| member.state.is_live());
-            self.round = live.map(|member| member.name.clone()).collect();
-            self.round.shuffle(rng);
-            iter::from_fn(|| self.round.pop()).find_map(target)
+            self.targets_left_in_round = live.map(|member| member.name.clone()).collect();
+            self.targets_left_in_round.shuffle(rng);
+            iter::from_fn(|| self.targets_left_in_round.pop()).find_map(target)
         })
     }
 
     /// Whether this ack from `by` is expected.
     pub(super) fn expects_ack(&self, sequence: u32, by: NodeId) -> bool {
-        self.current.as_ref().is_some_and(|probe| (probe.sequence, probe.id) == (sequence, by))
+        self.current
+            .as_ref()
+            .is_some_and(|probe| (probe.sequence, probe.target_id) == (sequence, by))
             || self.out_of_round_pings.iter().any(|ping| ping.is_acked_by(sequence, by))
     }
 
     /// Whether a nack with this sequence number is expected.
     pub(crate) fn expects_nack(&self, sequence: u32) -> bool {
         self.current.as_ref().is_some_and(|probe| {
-            probe.sequence == sequence && !probe.is_acked && probe.nacks < probe.ping_requests_sent
+            probe.sequence == sequence
+                && !probe.is_acked
+                && probe.nack_count < probe.ping_requests_sent
         })
     }
 
     /// Counts a nack for the current probe.
     pub(crate) fn count_nack(&mut self) {
         if let Some(probe) = &mut self.current {
-            probe.nacks += 1;
+            probe.nack_count += 1;
         }
     }
 
     /// Probes a member before the rest of the round.
-    pub(crate) fn probe_next(&mut self, name: &str) {
+    pub(crate) fn prioritize_target(&mut self, name: &str) {
         self.urgent_targets.insert(name.to_owned());
     }
 
@@ -157,22 +163,22 @@ impl Probes {
     /// had to wait for the next round, a node that joined together with many others would be probed
     /// by few of them during their first round.
     pub(crate) fn add_to_round(&mut self, name: &str, rng: &mut impl Rng) {
-        let at = rng.random_range(0..=self.round.len());
-        self.round.insert(at, name.to_owned());
+        let at = rng.random_range(0..=self.targets_left_in_round.len());
+        self.targets_left_in_round.insert(at, name.to_owned());
     }
 
     /// Removes a member from the round, so that a flapping member is in the round only once.
     pub(crate) fn remove_from_round(&mut self, name: &str) {
-        self.round.retain(|known| known != name);
+        self.targets_left_in_round.retain(|known| known != name);
     }
 
     /// Registers a ping outside the round, and returns its sequence number.
-    pub(crate) fn register_out_of_round_ping(&mut self, now: Moment, to: NodeId) -> u32 {
+    pub(crate) fn register_out_of_round_ping(&mut self, now: Moment, target_id: NodeId) -> u32 {
         let sequence = self.next_sequence();
         if self.out_of_round_pings.len() >= OUT_OF_ROUND_PINGS_MAX {
             self.out_of_round_pings.pop_front();
         }
-        self.out_of_round_pings.push_back(OutOfRoundPing { sequence, to, started_at: now });
+        self.out_of_round_pings.push_back(OutOfRoundPing { sequence, target_id, started_at: now });
         sequence
     }
 

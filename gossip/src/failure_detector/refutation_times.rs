@@ -10,7 +10,7 @@ use piccolo_schema::time::Moment;
 use crate::member::{Member, State};
 
 /// A member's minimum timeout is this multiple of the time that it took to refute.
-const TIMEOUT_MULTIPLIER: u32 = 3;
+const TIMEOUT_PER_REFUTATION_TIME: u32 = 3;
 
 /// A learned timeout expires after this long without a slow refutation.
 const LEARNED_TIMEOUT_TTL: Duration = Duration::from_mins(10);
@@ -24,7 +24,7 @@ const SLOW_REFUTATION_DIVISOR: u32 = 4;
 pub(super) struct RefutationTimes {
     /// Since when each member has been suspect or dead.
     suspected_since: BTreeMap<String, (NodeId, Moment)>,
-    learned: BTreeMap<String, LearnedTimeout>,
+    learned_timeouts_by_name: BTreeMap<String, LearnedTimeout>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +36,7 @@ struct LearnedTimeout {
 impl RefutationTimes {
     /// Records a member's new state. A refutation that took longer than `max` is not counted as a
     /// pause.
-    pub(super) fn observe(&mut self, now: Moment, update: &Member, max: Duration) {
+    pub(super) fn record_member_state(&mut self, now: Moment, update: &Member, max: Duration) {
         match update.state {
             State::Suspect | State::Dead => {
                 let suspected =
@@ -49,20 +49,21 @@ impl RefutationTimes {
                 let Some((id, since)) = self.suspected_since.remove(&update.name) else { return };
                 let took = now.since(since);
                 if id == update.id && took <= max {
-                    self.learn(now, &update.name, took, max);
+                    self.learn_suspicion_timeout(now, &update.name, took, max);
                 }
             }
             State::Left => {
                 self.suspected_since.remove(&update.name);
-                self.learned.remove(&update.name);
+                self.learned_timeouts_by_name.remove(&update.name);
             }
         }
     }
 
-    fn learn(&mut self, now: Moment, name: &str, took: Duration, max: Duration) {
-        let (time, known) = ((took * TIMEOUT_MULTIPLIER).min(max), self.timeout_min(now, name));
+    fn learn_suspicion_timeout(&mut self, now: Moment, name: &str, took: Duration, max: Duration) {
+        let (time, known) =
+            ((took * TIMEOUT_PER_REFUTATION_TIME).min(max), self.timeout_min(now, name));
         if time >= known || took >= known / SLOW_REFUTATION_DIVISOR {
-            self.learned.insert(
+            self.learned_timeouts_by_name.insert(
                 name.to_owned(),
                 LearnedTimeout { timeout: time.max(known), learned_at: now },
             );
@@ -72,7 +73,7 @@ impl RefutationTimes {
     /// The minimum suspicion timeout learned for a member; zero if there is none.
     pub(super) fn timeout_min(&self, now: Moment, name: &str) -> Duration {
         let learned = self
-            .learned
+            .learned_timeouts_by_name
             .get(name)
             .filter(|learned| now.since(learned.learned_at) < LEARNED_TIMEOUT_TTL);
         learned.map_or(Duration::ZERO, |learned| learned.timeout)
@@ -91,16 +92,16 @@ mod tests {
         let suspect = Member { state: State::Suspect, ..member("x", 1) };
         let dead = Member { state: State::Dead, ..member("x", 1) };
         assert_eq!(times.timeout_min(at(0), "x"), Duration::ZERO);
-        times.observe(at(1), &suspect, max);
-        times.observe(at(3), &dead, max);
-        times.observe(at(5), &member("x", 1), max);
+        times.record_member_state(at(1), &suspect, max);
+        times.record_member_state(at(3), &dead, max);
+        times.record_member_state(at(5), &member("x", 1), max);
         assert_eq!(times.timeout_min(at(6), "x"), Duration::from_secs(12));
         // A quicker refutation does not lower the timeout; a slower one raises it up to the limit.
-        times.observe(at(10), &suspect, max);
-        times.observe(at(11), &member("x", 1), max);
+        times.record_member_state(at(10), &suspect, max);
+        times.record_member_state(at(11), &member("x", 1), max);
         assert_eq!(times.timeout_min(at(12), "x"), Duration::from_secs(12));
-        times.observe(at(20), &suspect, max);
-        times.observe(at(30), &member("x", 1), max);
+        times.record_member_state(at(20), &suspect, max);
+        times.record_member_state(at(30), &member("x", 1), max);
         assert_eq!(times.timeout_min(at(31), "x"), max);
         assert_eq!(times.timeout_min(at(31 + 600), "x"), Duration::ZERO, "it is forgotten");
     }
@@ -113,10 +114,10 @@ mod tests {
         let suspect = Member { state: State::Suspect, ..member("x", 1) };
         for (took, kept) in [(3, true), (2, false)] {
             let mut times = RefutationTimes::default();
-            times.observe(at(0), &suspect, max);
-            times.observe(at(3), &member("x", 1), max);
-            times.observe(at(500), &suspect, max);
-            times.observe(at(500 + took), &member("x", 1), max);
+            times.record_member_state(at(0), &suspect, max);
+            times.record_member_state(at(3), &member("x", 1), max);
+            times.record_member_state(at(500), &suspect, max);
+            times.record_member_state(at(500 + took), &member("x", 1), max);
             let later = times.timeout_min(at(700), "x");
             assert_eq!(later, Duration::from_secs(if kept { 9 } else { 0 }), "{took} s");
         }
@@ -126,11 +127,11 @@ mod tests {
     fn no_timeout_is_learned_from_a_partition_or_a_restart() {
         let (mut times, max) = (RefutationTimes::default(), Duration::from_secs(15));
         let dead = Member { state: State::Dead, ..member("x", 1) };
-        times.observe(Moment(0), &dead, max);
-        times.observe(Moment(60_000_000), &member("x", 1), max);
+        times.record_member_state(Moment(0), &dead, max);
+        times.record_member_state(Moment(60_000_000), &member("x", 1), max);
         assert_eq!(times.timeout_min(Moment(60_000_000), "x"), Duration::ZERO);
-        times.observe(Moment(70_000_000), &dead, max);
-        times.observe(Moment(72_000_000), &member("x", 2), max);
+        times.record_member_state(Moment(70_000_000), &dead, max);
+        times.record_member_state(Moment(72_000_000), &member("x", 2), max);
         assert_eq!(times.timeout_min(Moment(72_000_000), "x"), Duration::ZERO);
     }
 }

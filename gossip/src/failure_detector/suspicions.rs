@@ -14,7 +14,7 @@ use crate::member::{Member, State};
 /// The suspects by name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Suspicions {
-    running: BTreeMap<String, Suspicion>,
+    by_member_name: BTreeMap<String, Suspicion>,
     refutation_times: RefutationTimes,
 }
 
@@ -27,7 +27,7 @@ struct Suspicion {
     /// The timeout, given the confirmations so far.
     timeout: Duration,
     /// When to ping the suspect once more; never once that is done.
-    ping_at: Moment,
+    extra_ping_at: Moment,
 }
 
 impl Suspicion {
@@ -39,9 +39,15 @@ impl Suspicion {
 impl Suspicions {
     /// Starts, shortens or cancels a member's suspicion timeout to match its update. `live` is the
     /// number of live members.
-    pub(crate) fn update(&mut self, now: Moment, update: &Member, live: usize, config: &Config) {
-        self.refutation_times.observe(now, update, config.patience_max);
-        let running = &mut self.running;
+    pub(crate) fn apply_member_update(
+        &mut self,
+        now: Moment,
+        update: &Member,
+        live: usize,
+        config: &Config,
+    ) {
+        self.refutation_times.record_member_state(now, update, config.patience_max);
+        let running = &mut self.by_member_name;
         if update.state != State::Suspect {
             running.remove(&update.name);
             return;
@@ -55,35 +61,38 @@ impl Suspicions {
             same.timeout = timeout;
             return;
         }
-        let ping_at = now + min / 2;
-        let suspicion = Suspicion { id, incarnation, started_at: now, timeout, ping_at };
+        let extra_ping_at = now + min / 2;
+        let suspicion = Suspicion { id, incarnation, started_at: now, timeout, extra_ping_at };
         running.insert(update.name.clone(), suspicion);
     }
 
     pub(crate) fn next_deadline(&self) -> Moment {
-        let next =
-            self.running.values().map(|running| running.ping_at.min(running.deadline())).min();
+        let next = self
+            .by_member_name
+            .values()
+            .map(|running| running.extra_ping_at.min(running.deadline()))
+            .min();
         next.unwrap_or(Moment::NEVER)
     }
 
     pub(crate) fn take_due_ping(&mut self, now: Moment) -> Option<String> {
         let (name, running) =
-            self.running.iter_mut().find(|(_, running)| running.ping_at <= now)?;
-        running.ping_at = Moment::NEVER;
+            self.by_member_name.iter_mut().find(|(_, running)| running.extra_ping_at <= now)?;
+        running.extra_ping_at = Moment::NEVER;
         Some(name.clone())
     }
 
     pub(crate) fn take_expired(&mut self, now: Moment) -> Option<String> {
-        let due = self.running.iter().find(|(_, running)| running.deadline() <= now);
+        let due = self.by_member_name.iter().find(|(_, running)| running.deadline() <= now);
         let name = due.map(|(name, _)| name.clone())?;
-        self.running.remove(&name);
+        self.by_member_name.remove(&name);
         Some(name)
     }
 
     pub(super) fn extend_timeouts(&mut self, by: Duration) {
-        for running in self.running.values_mut() {
+        for running in self.by_member_name.values_mut() {
             running.started_at = running.started_at + by;
-            running.ping_at = running.ping_at + by;
+            running.extra_ping_at = running.extra_ping_at + by;
         }
     }
 }

@@ -25,10 +25,10 @@ impl Gossip {
     ) -> Result<(), Reject> {
         let id = update.id;
         if self.is_own_name(&update.name) {
-            self.refuse(from, id, Refusal::NameTaken(self.peer));
+            self.refuse(from, id, Refusal::NameTaken(self.own_peer_address));
             return Ok(());
         }
-        if self.has_resumed_without(&update) {
+        if self.has_resumed_without_member(&update) {
             self.refuse(from, id, Refusal::NotInRoster);
             return Ok(());
         }
@@ -39,7 +39,7 @@ impl Gossip {
         }
         let known = self.table.get(&update.name);
         let members_max = self.config.members_max;
-        if known.is_none() && !self.table.has_room(members_max) {
+        if known.is_none() && !self.table.has_room_for_member(members_max) {
             self.refuse(from, id, Refusal::Full(u32::try_from(members_max).unwrap_or(u32::MAX)));
             return Err(Reject::Full { members_max });
         }
@@ -59,7 +59,7 @@ impl Gossip {
             Some(_) | None => {}
         }
         self.name_checks.end(id);
-        self.resumed_alone = false;
+        self.resumed_as_only_member = false;
         self.merge(now, id, vec![update], UpdateSource::Gossip);
         self.send_table((from, id), &Body::Welcome);
         Ok(())

@@ -13,7 +13,7 @@ use super::Gossip;
 use crate::config::Config;
 use crate::member::{Member, State};
 use crate::protocol::message::Body;
-use crate::table::{DIGEST_RANGES, range};
+use crate::table::{DIGEST_RANGES, digest_range_of_name};
 use crate::timers::Timer;
 
 /// Members offered to the encoder for one datagram: more than can fit.
@@ -23,7 +23,7 @@ impl Gossip {
     /// Starts an anti-entropy round with one random member.
     pub(super) fn start_anti_entropy(&mut self, now: Moment) {
         let Config { exchange_interval, exchange_retry, .. } = self.config;
-        let settled = self.is_settled();
+        let settled = self.check_table_settled();
         let next = self.with_jitter(if settled { exchange_interval } else { exchange_retry });
         self.timers.set(Timer::AntiEntropy, now + next);
         let partner = self.random_peers(1, |member| member.state != State::Suspect);
@@ -34,11 +34,11 @@ impl Gossip {
 
     /// Whether the table has been unchanged between two rounds since this node joined. Until then
     /// other nodes may be joining too, and this node misses some updates about them.
-    fn is_settled(&mut self) -> bool {
+    fn check_table_settled(&mut self) -> bool {
         let digest = self.table.digest();
-        self.unsettled_digest =
-            self.unsettled_digest.filter(|previous| *previous != digest).map(|_| digest);
-        self.unsettled_digest.is_none()
+        self.last_round_table_digest =
+            self.last_round_table_digest.filter(|previous| *previous != digest).map(|_| digest);
+        self.last_round_table_digest.is_none()
     }
 
     pub(super) fn send_digest(&mut self, to: SocketAddr, id: NodeId) {
@@ -49,12 +49,12 @@ impl Gossip {
     /// Replies with the digests of our ranges if the sender's table differs.
     pub(super) fn handle_digest(&mut self, from: (SocketAddr, NodeId), digest: u64) {
         if digest != self.table.digest() {
-            self.send_ranges(from, false);
+            self.send_range_digests(from, false);
         }
     }
 
-    fn send_ranges(&mut self, (to, id): (SocketAddr, NodeId), is_reply: bool) {
-        let digests = Box::new(*self.table.digests());
+    fn send_range_digests(&mut self, (to, id): (SocketAddr, NodeId), is_reply: bool) {
+        let digests = Box::new(*self.table.range_digests());
         self.send(to, id, Body::RangeDigests { digests, is_reply }, Vec::new());
     }
 
@@ -66,17 +66,17 @@ impl Gossip {
         digests: &[u64; DIGEST_RANGES],
         is_reply: bool,
     ) {
-        let ours = self.table.digests();
+        let ours = self.table.range_digests();
         let differ: Vec<bool> =
             ours.iter().zip(digests).map(|(ours, theirs)| ours != theirs).collect();
         if !differ.contains(&true) {
             return;
         }
-        let wanted = |member: &Member| differ[range(&member.name)];
+        let wanted = |member: &Member| differ[digest_range_of_name(&member.name)];
         let part: Vec<Member> = self.table.iter().filter(|m| wanted(m)).cloned().collect();
         if !is_reply {
             // Sent before our members, so that the peer compares its table before merging them.
-            self.send_ranges(from, true);
+            self.send_range_digests(from, true);
         }
         self.send_members(from, &Body::Table, part);
         let soon = self.with_jitter(self.config.exchange_retry);
@@ -118,14 +118,15 @@ impl Gossip {
 
     /// Pings one absent member and one seed that is not a live member. Also forgets members that
     /// left long ago.
-    pub(super) fn reconnect(&mut self, now: Moment) {
+    pub(super) fn ping_absent_and_forget_left(&mut self, now: Moment) {
         let next = self.with_jitter(self.config.dead_retry);
         self.timers.set(Timer::Reconnect, now + next);
         let memory = self.config.left_memory;
-        self.table
-            .forget(|member| member.state == State::Left && now.since(member.since) >= memory);
+        self.table.forget_left_members_if(|member| {
+            member.state == State::Left && now.since(member.since) >= memory
+        });
         let away =
-            self.table.iter().filter(|member| !member.state.is_live() && member.is_expected());
+            self.table.iter().filter(|member| !member.state.is_live() && member.is_name_reserved());
         let away: Vec<_> = away.map(|member| (member.peer, member.id)).collect();
         if let Some((to, id)) = away.choose(&mut self.rng).copied() {
             self.ping(now, to, id);

@@ -19,7 +19,7 @@ impl Gossip {
     /// side stops. Member states are no evidence, because after a pause all members still look
     /// alive.
     pub fn set_reachable_until(&mut self, reachable_until: Vec<Moment>) {
-        self.conflicts.reachable_until = reachable_until;
+        self.conflicts.members_reachable_until = reachable_until;
     }
 
     /// Handles a message from a member of another cluster.
@@ -32,10 +32,16 @@ impl Gossip {
         let Message { cluster, to, ref updates, .. } = *message;
         match (&message.body, message.sender_update()) {
             (Body::MembershipClaim(quorum_size), _) if to == self.id => {
-                self.handle_claim(now, cluster, (from, message.from), updates, *quorum_size);
+                self.handle_foreign_membership_claim(
+                    now,
+                    cluster,
+                    (from, message.from),
+                    updates,
+                    *quorum_size,
+                );
             }
             (Body::Ping(_), Some(update)) if to == self.id => {
-                self.handle_introduction(now, from, cluster, &update);
+                self.handle_foreign_introduction(now, from, cluster, &update);
                 // Not rejected: it may have changed a member, and a rejected message changes none.
                 return Ok(());
             }
@@ -58,7 +64,7 @@ impl Gossip {
 
     /// Handles the introduction of a node from another cluster. If that node is also one of our
     /// members, one of the two clusters is a mistake or defunct.
-    fn handle_introduction(
+    fn handle_foreign_introduction(
         &mut self,
         now: Moment,
         from: SocketAddr,
@@ -80,7 +86,7 @@ impl Gossip {
             // after it had entered the other.
             return self.apply_update(now, Member { state: State::Left, ..listed });
         }
-        self.conflicts.record_sighting(now, &self.table, &listed, cluster);
+        self.conflicts.record_member_in_other_cluster(now, &self.table, &listed, cluster);
         if listed.state.is_live() {
             self.stats.deaths += 1;
             self.apply_update(now, Member { state: State::Dead, ..listed.clone() });
@@ -100,7 +106,7 @@ impl Gossip {
     /// Handles a claim: a member of another cluster lists this node. If that cluster keeps having a
     /// quorum and no fewer reachable members than ours, this node is in the wrong cluster and
     /// stops.
-    fn handle_claim(
+    fn handle_foreign_membership_claim(
         &mut self,
         now: Moment,
         cluster: ClusterId,
@@ -126,7 +132,7 @@ impl Gossip {
         if let Some(fatal) = self.conflicts.confirm_defunct(now, &self.table) {
             self.stop_with_fatal(fatal);
         }
-        if let Some((to, id)) = self.conflicts.claimant(now) {
+        if let Some((to, id)) = self.conflicts.outranking_claim_sender(now) {
             self.send_introduction(to, id);
         }
     }

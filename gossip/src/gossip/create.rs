@@ -8,7 +8,7 @@ use piccolo_schema::time::Moment;
 
 use super::join::ATTEMPTS_PER_CREATE_WAIT;
 use super::merge::UpdateSource;
-use super::{Gossip, Phase};
+use super::{Gossip, LifecyclePhase};
 use crate::member::{Member, common_versions};
 use crate::protocol::message::{Body, Join};
 use crate::protocol::reject::Reject;
@@ -17,13 +17,13 @@ use crate::timers::Timer;
 impl Gossip {
     /// `--create`: pings the seeds to check for an existing cluster, and creates one after the
     /// wait.
-    pub(super) fn try_create(&mut self, now: Moment) {
-        let Phase::Creating { until } = self.phase else { return };
+    pub(super) fn try_create_cluster(&mut self, now: Moment) {
+        let LifecyclePhase::Creating { until } = self.phase else { return };
         let until = until.unwrap_or(now + self.config.create_wait);
         if self.seeds.is_empty() || now >= until {
             return self.enter_cluster(now, self.own_proposed_cluster);
         }
-        self.phase = Phase::Creating { until: Some(until) };
+        self.phase = LifecyclePhase::Creating { until: Some(until) };
         for seed in self.seeds.clone() {
             self.ping(now, seed, NodeId::NONE);
         }
@@ -48,7 +48,7 @@ impl Gossip {
             return Err(Reject::Version { theirs, ours });
         }
         self.bootstrap.drop_silent_nodes(now, self.config.founder_silence);
-        if !self.bootstrap.can_record(&member) {
+        if !self.bootstrap.can_record_node(&member) {
             return Err(Reject::NoCluster);
         }
         let to = member.id;
@@ -58,7 +58,7 @@ impl Gossip {
             && join.expected_nodes > 0
             && !self.has_chosen_cluster(now);
         let changed = takes_part && self.bootstrap.promise_and_accept(now, to, &join, backoff);
-        self.bootstrap.record(now, member, join);
+        self.bootstrap.record_node_and_join(now, member, join);
         self.contact_new_nodes(others);
         let broadcast = self.advance_bootstrap(now);
         if self.cluster.is_some() {
@@ -67,9 +67,11 @@ impl Gossip {
         if broadcast {
             self.send_joins(now);
         } else if changed || !join.is_reply {
-            let reply =
-                Body::Join(self.bootstrap.join(true, self.join.wanted_cluster(now, &self.config)));
-            let updates = self.join_updates();
+            let reply = Body::Join(
+                self.bootstrap
+                    .build_join_message(true, self.join_state.wanted_cluster(now, &self.config)),
+            );
+            let updates = self.updates_for_join_message();
             self.send(from, to, reply, updates);
         }
         Ok(())
@@ -79,7 +81,7 @@ impl Gossip {
     fn contact_new_nodes(&mut self, others: &[Member]) {
         for other in others {
             let known = self.is_own_name(&other.name)
-                || other.peer == self.peer
+                || other.peer == self.own_peer_address
                 || self.seeds.contains(&other.peer);
             if !known && self.bootstrap.record_listed_node(other) {
                 self.send_join(other.peer, NodeId::NONE, ClusterId::NONE);
@@ -89,7 +91,7 @@ impl Gossip {
 
     /// Advances the bootstrap as far as possible. Returns whether our state has to be broadcast.
     pub(super) fn advance_bootstrap(&mut self, now: Moment) -> bool {
-        let Phase::Seeking { since } = self.phase else { return false };
+        let LifecyclePhase::Seeking { since } = self.phase else { return false };
         // Give an existing cluster time to reply before creating a new one.
         let has_waited = now.since(since) >= self.config.create_wait;
         let may_have_cluster =
@@ -101,14 +103,14 @@ impl Gossip {
         let opened = self.bootstrap.open_ballot(now, &me);
         let proposed = self.bootstrap.propose(&me, self.own_proposed_cluster);
         if let Some(cluster) = self.bootstrap.decided_cluster(&me) {
-            self.enter_and_admit(now, cluster);
+            self.enter_bootstrapped_cluster(now, cluster);
         }
         opened || proposed
     }
 
     /// Enters the decided cluster, and admits the other bootstrap nodes at once.
-    pub(super) fn enter_and_admit(&mut self, now: Moment, cluster: ClusterId) {
-        let nodes = self.bootstrap.candidates_for(cluster);
+    pub(super) fn enter_bootstrapped_cluster(&mut self, now: Moment, cluster: ClusterId) {
+        let nodes = self.bootstrap.nodes_willing_to_join(cluster);
         self.enter_cluster(now, cluster);
         self.merge(now, self.id, nodes.clone(), UpdateSource::Gossip);
         for node in nodes {
@@ -176,6 +178,6 @@ mod tests {
         };
         let from = update.peer;
         assert_eq!(gossip.handle_bootstrap_join(Moment(1), from, update, &[], join), Ok(()));
-        assert_eq!(gossip.bootstrap.join(false, ClusterId::NONE).accepted, None);
+        assert_eq!(gossip.bootstrap.build_join_message(false, ClusterId::NONE).accepted, None);
     }
 }

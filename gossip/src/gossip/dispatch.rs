@@ -12,7 +12,7 @@ use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
 use super::merge::UpdateSource;
-use super::{Gossip, Phase};
+use super::{Gossip, LifecyclePhase};
 use crate::member::State;
 use crate::protocol::auth::AuthFault;
 use crate::protocol::message::{Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Message};
@@ -62,17 +62,19 @@ impl Gossip {
     fn challenge_unknown_sender(&mut self, now: Moment, from: SocketAddr, message: &Message) {
         let is_member = message.cluster.is_some();
         match self.phase {
-            Phase::Stopped => {}
+            LifecyclePhase::Stopped => {}
             // Meant for the previous node at our address. A reply would draw us into that cluster.
-            Phase::Seeking { .. } | Phase::Creating { .. }
+            LifecyclePhase::Seeking { .. } | LifecyclePhase::Creating { .. }
                 if is_member && !self.is_about_this_node(message.to, &message.updates) => {}
-            Phase::Seeking { .. } => self.send_join(from, message.from, ClusterId::NONE),
+            LifecyclePhase::Seeking { .. } => self.send_join(from, message.from, ClusterId::NONE),
             // By the time the sender replies it may be in a cluster, which would make `--create`
             // fail.
-            Phase::Creating { .. } if !is_member => {}
-            Phase::Member if !is_member => self.advertise_cluster(now, from, message.from),
+            LifecyclePhase::Creating { .. } if !is_member => {}
+            LifecyclePhase::Member if !is_member => self.advertise_cluster(now, from, message.from),
             // A sender that still addresses our previous instance learns of this one.
-            Phase::Creating { .. } | Phase::Member => self.send_introduction(from, message.from),
+            LifecyclePhase::Creating { .. } | LifecyclePhase::Member => {
+                self.send_introduction(from, message.from);
+            }
         }
     }
 
@@ -82,7 +84,7 @@ impl Gossip {
         from: SocketAddr,
         message: Message,
     ) -> Result<(), Reject> {
-        if self.phase == Phase::Stopped {
+        if self.phase == LifecyclePhase::Stopped {
             return Err(Reject::Stopped);
         }
         match (self.cluster.is_some(), message.cluster.is_some()) {
@@ -103,7 +105,7 @@ impl Gossip {
         from: SocketAddr,
         message: &Message,
     ) -> Result<(), Reject> {
-        let (Body::Join(join), Phase::Seeking { .. }) = (&message.body, self.phase) else {
+        let (Body::Join(join), LifecyclePhase::Seeking { .. }) = (&message.body, self.phase) else {
             return Err(Reject::NoCluster);
         };
         self.check_addressee(message.to)?;
@@ -119,7 +121,7 @@ impl Gossip {
         from: SocketAddr,
         message: Message,
     ) -> Result<(), Reject> {
-        let seeking = matches!(self.phase, Phase::Seeking { .. });
+        let seeking = matches!(self.phase, LifecyclePhase::Seeking { .. });
         match message.body {
             Body::Welcome | Body::Refuse(_) if !seeking || message.to != self.id => {
                 Err(Reject::NoCluster)
@@ -221,7 +223,7 @@ impl Gossip {
         let sender = (from, message.from);
         let was_dead = self.is_considered_dead(&message.from_name, message.from);
         self.merge(now, message.from, message.updates, source);
-        if self.phase == Phase::Stopped {
+        if self.phase == LifecyclePhase::Stopped {
             return Ok(());
         }
         self.handle_body(now, sender, &message.body);
@@ -367,6 +369,6 @@ mod tests {
         let (datagram, _) = encode_fitting(&message, 1400);
         let mapped = "[::ffff:10.0.0.9]:7380".parse().unwrap();
         assert_eq!(gossip.receive(Moment(1), mapped, &datagram), Ok(()));
-        assert_eq!(gossip.phase, Phase::Stopped, "the seed's refusal is fatal");
+        assert_eq!(gossip.phase, LifecyclePhase::Stopped, "the seed's refusal is fatal");
     }
 }

@@ -80,7 +80,7 @@ impl Gossip {
         let peers = self.table.iter().filter(|member| {
             member.state.is_live()
                 && member.id != self.id
-                && self.retransmits.is_pending_for(member.id)
+                && self.retransmits.is_unsent_to(member.id)
         });
         peers.map(|member| (member.peer, member.id)).collect()
     }

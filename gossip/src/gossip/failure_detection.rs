@@ -16,19 +16,19 @@ use crate::timers::Timer;
 
 impl Gossip {
     /// Ends the current probe and starts the next.
-    pub(super) fn probe(&mut self, now: Moment) {
+    pub(super) fn end_probe_and_start_next(&mut self, now: Moment) {
         if let Some(failed) = self.detector.end_probe() {
             self.stats.probes_failed += 1;
-            self.suspect(now, &failed.name, failed.id);
+            self.suspect(now, &failed.target_name, failed.target_id);
         }
         let health = self.detector.health;
         self.timers.set(Timer::Probe, now + health.scale(self.config.probe_interval));
         self.check_cluster_conflicts(now);
         let probe = self.detector.probes.start(now, &self.table, &self.name, &mut self.rng);
-        let Some(&Probe { sequence, id, to, .. }) = probe else { return };
+        let Some(&Probe { sequence, target_id, target_address, .. }) = probe else { return };
         self.stats.probes += 1;
         self.timers.set(Timer::ProbeTimeout, now + health.scale(self.config.probe_timeout));
-        self.send_piggybacked(to, id, Body::Ping(sequence));
+        self.send_piggybacked(target_address, target_id, Body::Ping(sequence));
     }
 
     /// Sends ping-reqs for a probe that timed out, and repeats the direct ping.
@@ -37,7 +37,7 @@ impl Gossip {
         if probe.is_acked {
             return;
         }
-        let (sequence, target, address) = (probe.sequence, probe.id, probe.to);
+        let (sequence, target, address) = (probe.sequence, probe.target_id, probe.target_address);
         self.send_piggybacked(address, target, Body::Ping(sequence));
         let helpers = self.send_ping_requests(sequence, target, address);
         if let Some(probe) = &mut self.detector.probes.current {
@@ -162,7 +162,12 @@ impl Gossip {
         }
         self.stats.suspicions_confirmed += 1;
         self.table.put(update.clone());
-        self.detector.suspicions.update(now, &update, self.table.live_count(), &self.config);
+        self.detector.suspicions.apply_member_update(
+            now,
+            &update,
+            self.table.live_count(),
+            &self.config,
+        );
         self.retransmits.add(name, sender);
         self.schedule_gossip(now);
     }
@@ -224,7 +229,7 @@ mod tests {
             let update = Member { incarnation: number / 2, state, ..member("x", 1) };
             gossip.merge(Moment(1), NodeId(9), vec![update], UpdateSource::Gossip);
         }
-        assert_eq!(gossip.detector.probes.round(), ["x"]);
+        assert_eq!(gossip.detector.probes.targets_left_in_round(), ["x"]);
     }
 
     #[test]

@@ -24,7 +24,7 @@ impl Gossip {
         let known = self.table.with_id(id);
         let reads_short = known.is_some_and(|member| member.features & SHORT_HEARTBEATS != 0);
         if reads_short && beat.question.is_none_or(|question| question.asks) {
-            let pair_tag = pair_tag(self.id, id, self.cluster);
+            let pair_tag = sender_receiver_cluster_tag(self.id, id, self.cluster);
             self.send(to, id, Body::ShortHeartbeat { pair_tag, beat }, Vec::new());
             return;
         }
@@ -35,7 +35,7 @@ impl Gossip {
             self.send(
                 to,
                 id,
-                Body::LongHeartbeat { sent, requests_lease, report: self.report },
+                Body::LongHeartbeat { sent, requests_lease, report: self.own_status_report },
                 Vec::new(),
             );
         }
@@ -43,7 +43,7 @@ impl Gossip {
 
     /// Sets this node's status, which every long-form heartbeat request carries.
     pub fn set_report(&mut self, report: Report) {
-        self.report = report;
+        self.own_status_report = report;
     }
 
     /// Turns a member's heartbeat into events for the caller.
@@ -69,7 +69,7 @@ impl Gossip {
     /// The sender is not a known member, or the heartbeat is not for this instance.
     pub(super) fn resolve_short_heartbeat(&self, message: Message) -> Result<Message, Reject> {
         let Body::ShortHeartbeat { pair_tag: tag, .. } = message.body else { return Ok(message) };
-        let id_prefix = tag ^ pair_tag(NodeId::NONE, self.id, self.cluster);
+        let id_prefix = tag ^ sender_receiver_cluster_tag(NodeId::NONE, self.id, self.cluster);
         let from = self.table.with_id_prefix(id_prefix).ok_or(Reject::Nameless)?;
         let (from, from_name) = (from.id, from.name.clone());
         Ok(Message { cluster: self.cluster, from, from_name, to: self.id, ..message })
@@ -77,7 +77,7 @@ impl Gossip {
 }
 
 /// Identifies sender, receiver and cluster. Ids are random, so collisions are negligible.
-const fn pair_tag(from: NodeId, to: NodeId, cluster: ClusterId) -> u64 {
+const fn sender_receiver_cluster_tag(from: NodeId, to: NodeId, cluster: ClusterId) -> u64 {
     id_prefix(from.0) ^ id_prefix(to.0).rotate_left(21) ^ id_prefix(cluster.0).rotate_left(42)
 }
 

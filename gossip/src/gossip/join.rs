@@ -9,7 +9,7 @@ use piccolo_schema::time::Moment;
 use rand::seq::SliceRandom;
 
 use super::merge::UpdateSource;
-use super::{Gossip, Phase};
+use super::{Gossip, LifecyclePhase};
 use crate::action::{Event, Fatal};
 use crate::join_state::{ClusterChoice, ClusterRank, JoinDecision, choice_wait};
 use crate::member::{Member, State};
@@ -29,7 +29,7 @@ pub(super) const ATTEMPTS_PER_CREATE_WAIT: u32 = 5;
 impl Gossip {
     /// `--join`: sends joins to the seeds and to other nodes without a cluster. Retries forever.
     pub(super) fn try_join(&mut self, now: Moment) {
-        let Phase::Seeking { since } = self.phase else { return };
+        let LifecyclePhase::Seeking { since } = self.phase else { return };
         self.request_seed_resolution();
         self.bootstrap.drop_silent_nodes(now, self.config.founder_silence);
         self.advance_bootstrap(now);
@@ -58,8 +58,8 @@ impl Gossip {
     /// Sends joins to the chosen cluster and to a random sample of the other known addresses.
     pub(super) fn send_joins(&mut self, now: Moment) {
         let mut addresses = self.join_addresses();
-        let wanted = self.join.wanted_cluster(now, &self.config);
-        if let Some(choice) = self.join.current_choice(now, &self.config) {
+        let wanted = self.join_state.wanted_cluster(now, &self.config);
+        if let Some(choice) = self.join_state.current_choice(now, &self.config) {
             addresses.retain(|address| *address != choice.advertised_by);
             self.send_join(choice.advertised_by, choice.advertiser_id, wanted);
         }
@@ -72,13 +72,13 @@ impl Gossip {
     /// Requests to join the cluster `wanted`. If that is none, queries the receiver for its
     /// cluster.
     pub(super) fn send_join(&mut self, to: SocketAddr, to_id: NodeId, wanted: ClusterId) {
-        let join = self.bootstrap.join(false, wanted);
-        let updates = self.join_updates();
+        let join = self.bootstrap.build_join_message(false, wanted);
+        let updates = self.updates_for_join_message();
         self.send(to, to_id, Body::Join(join), updates);
     }
 
     /// The updates for a join: this node, and a few of the bootstrap nodes that it has found.
-    pub(super) fn join_updates(&mut self) -> Vec<Member> {
+    pub(super) fn updates_for_join_message(&mut self) -> Vec<Member> {
         let mut bootstrap_nodes: Vec<Member> = self.bootstrap.members().collect();
         let (drawn, _) = bootstrap_nodes.partial_shuffle(&mut self.rng, NODES_LISTED_PER_JOIN_MAX);
         let mut updates = vec![self.me().clone()];
@@ -91,9 +91,9 @@ impl Gossip {
     /// node elsewhere with our name.
     pub(super) fn is_about_this_node(&self, to: NodeId, updates: &[Member]) -> bool {
         to == self.id
-            || updates
-                .iter()
-                .any(|update| self.is_own_name(&update.name) && update.peer == self.peer)
+            || updates.iter().any(|update| {
+                self.is_own_name(&update.name) && update.peer == self.own_peer_address
+            })
     }
 
     /// Handles a message that reveals a cluster while this node is in none. Delays the join
@@ -106,17 +106,17 @@ impl Gossip {
         has_quorum: bool,
     ) {
         match self.phase {
-            Phase::Creating { .. } => self.stop(Event::CreateRefused { by: by.0 }),
-            Phase::Seeking { .. } => {
+            LifecyclePhase::Creating { .. } => self.stop(Event::CreateRefused { by: by.0 }),
+            LifecyclePhase::Seeking { .. } => {
                 let known = self
-                    .join
+                    .join_state
                     .current_choice(now, &self.config)
                     .is_some_and(|choice| choice.cluster == cluster);
                 if self.choose_cluster(now, by, cluster, has_quorum) && !known {
                     self.schedule_join(now);
                 }
             }
-            Phase::Member | Phase::Stopped => {}
+            LifecyclePhase::Member | LifecyclePhase::Stopped => {}
         }
     }
 
@@ -128,11 +128,11 @@ impl Gossip {
         cluster: ClusterId,
         has_quorum: bool,
     ) -> bool {
-        if self.rejects_cluster(cluster, by.0) {
+        if self.check_differs_from_roster(cluster, by.0) {
             return false;
         }
         let rank = ClusterRank { is_seed: self.seeds.contains(&by.0), has_quorum };
-        match self.join.consider_cluster(now, by, cluster, rank, &self.config) {
+        match self.join_state.consider_cluster(now, by, cluster, rank, &self.config) {
             JoinDecision::Chosen => return true,
             JoinDecision::Replaces(earlier) => {
                 self.withdraw_join(earlier);
@@ -150,7 +150,7 @@ impl Gossip {
 
     /// Whether there is a cluster to join, in which case this node must not bootstrap one.
     pub(super) fn has_chosen_cluster(&self, now: Moment) -> bool {
-        self.join.current_choice(now, &self.config).is_some()
+        self.join_state.current_choice(now, &self.config).is_some()
     }
 
     /// Schedules a join attempt for as soon as other seeds have had time to reply.
@@ -181,7 +181,8 @@ impl Gossip {
         cluster: ClusterId,
         members: Vec<Member>,
     ) {
-        let Some(members) = self.join.collect_welcome(by, members, self.config.members_max) else {
+        let Some(members) = self.join_state.collect_welcome(by, members, self.config.members_max)
+        else {
             return self.schedule_join(now);
         };
         self.enter_cluster(now, cluster);
@@ -200,7 +201,7 @@ impl Gossip {
         let is_join_address = self.join_addresses().contains(&from);
         match why {
             Refusal::NameTaken(_) | Refusal::Version(_) if !is_join_address => {
-                self.join.take_choice();
+                self.join_state.take_choice();
             }
             Refusal::NameTaken(by) => self.stop_with_fatal(Fatal::NameTaken { by }),
             Refusal::Version(theirs) => {
@@ -212,7 +213,7 @@ impl Gossip {
                 let mut update = self.me().clone();
                 update.generation = update.generation.max(generation.saturating_add(1));
                 self.apply_update(now, update);
-                self.send_join(from, id, self.join.wanted_cluster(now, &self.config));
+                self.send_join(from, id, self.join_state.wanted_cluster(now, &self.config));
             }
             // Keep retrying: removing dead members makes room.
             Refusal::Full(members_max) => {
@@ -261,7 +262,7 @@ mod tests {
             for by in [first, seed, stray] {
                 gossip.choose_cluster(Moment(1), by, ClusterId(by.1.0), true);
             }
-            assert_eq!(gossip.join.wanted_cluster(Moment(1), &gossip.config), ClusterId(9));
+            assert_eq!(gossip.join_state.wanted_cluster(Moment(1), &gossip.config), ClusterId(9));
         }
         let mut gossip = bootstrap_node("me");
         gossip.set_seeds(&[seed.0, stray.0]);
@@ -272,13 +273,17 @@ mod tests {
         {
             gossip.choose_cluster(at(time), by, ClusterId(by.1.0), true);
             assert_eq!(
-                gossip.join.wanted_cluster(at(time), &gossip.config),
+                gossip.join_state.wanted_cluster(at(time), &gossip.config),
                 ClusterId(wanted_cluster)
             );
-            assert_ne!(gossip.phase, Phase::Stopped, "the first cluster has not replied again");
+            assert_ne!(
+                gossip.phase,
+                LifecyclePhase::Stopped,
+                "the first cluster has not replied again"
+            );
         }
         gossip.choose_cluster(at(11), seed, ClusterId(9), true);
-        assert_eq!(gossip.phase, Phase::Stopped, "the seeds are in two live clusters");
+        assert_eq!(gossip.phase, LifecyclePhase::Stopped, "the seeds are in two live clusters");
     }
 
     /// The first cluster goes silent, so it is defunct and the second one is chosen.
@@ -296,7 +301,7 @@ mod tests {
             "the node must not bootstrap a third cluster"
         );
         assert!(gossip.choose_cluster(end, new, ClusterId(8), true));
-        assert_eq!(gossip.join.wanted_cluster(end, &gossip.config), ClusterId(8));
+        assert_eq!(gossip.join_state.wanted_cluster(end, &gossip.config), ClusterId(8));
     }
 
     /// When all nodes restart into a new cluster, an address advertises it soon after the old one.
@@ -307,7 +312,10 @@ mod tests {
         gossip.set_seeds(&[by.0]);
         for (cluster, id) in [(7, 9), (8, 10)] {
             assert!(gossip.choose_cluster(Moment(1), (by.0, NodeId(id)), ClusterId(cluster), true));
-            assert_eq!(gossip.join.wanted_cluster(Moment(1), &gossip.config), ClusterId(cluster));
+            assert_eq!(
+                gossip.join_state.wanted_cluster(Moment(1), &gossip.config),
+                ClusterId(cluster)
+            );
         }
     }
 

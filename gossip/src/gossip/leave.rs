@@ -2,7 +2,7 @@
 
 use piccolo_schema::time::Moment;
 
-use super::{Gossip, Phase};
+use super::{Gossip, LifecyclePhase};
 use crate::member::{Member, State};
 use crate::protocol::message::Body;
 use crate::timers::Timer;
@@ -40,14 +40,15 @@ impl Gossip {
     /// Sends the leave message in eight datagrams at once, and stops. If all of them are lost, this
     /// node is declared dead instead.
     pub fn finish_leave(&mut self, now: Moment) {
-        if self.phase == Phase::Member {
+        if self.phase == LifecyclePhase::Member {
             self.announce_state(now, State::Left);
             self.send_leave();
-        } else if let (Phase::Seeking { .. }, Some(choice)) = (self.phase, self.join.take_choice())
+        } else if let (LifecyclePhase::Seeking { .. }, Some(choice)) =
+            (self.phase, self.join_state.take_choice())
         {
             self.withdraw_join(choice);
         }
-        self.phase = Phase::Stopped;
+        self.phase = LifecyclePhase::Stopped;
     }
 
     /// Sends our final update to several members.

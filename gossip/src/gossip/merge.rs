@@ -85,7 +85,7 @@ impl Gossip {
     /// from a partition, in which each side declared the whole other side dead. So the update is
     /// not disseminated: the member is probed next, and is sent the update so that it can refute.
     fn verify_reported_death(&mut self, update: Member) {
-        self.detector.probes.probe_next(&update.name);
+        self.detector.probes.prioritize_target(&update.name);
         self.send(update.peer, update.id, Body::Gossip, vec![update]);
     }
 
@@ -95,7 +95,7 @@ impl Gossip {
         if update.may_be_forgotten() {
             return;
         }
-        if !self.table.has_room(self.config.members_max) {
+        if !self.table.has_room_for_member(self.config.members_max) {
             self.stats.claims_ignored += 1;
             return;
         }
@@ -128,7 +128,7 @@ impl Gossip {
             // No other node can have our address, and none can have joined and died since we
             // joined. So this is an earlier instance with a faster clock, unknown to the member
             // that admitted us.
-            let is_new = self.unsettled_digest.is_some() && !update.state.is_live();
+            let is_new = self.last_round_table_digest.is_some() && !update.state.is_live();
             if update.peer == me.peer || is_new {
                 self.refute(now, update.generation.saturating_add(1), 0);
             } else {
@@ -189,7 +189,12 @@ impl Gossip {
             self.outbox.push_event(Event::Changed { member, was });
         }
         self.table.put(update.clone());
-        self.detector.suspicions.update(now, &update, self.table.live_count(), &self.config);
+        self.detector.suspicions.apply_member_update(
+            now,
+            &update,
+            self.table.live_count(),
+            &self.config,
+        );
         self.retransmits.add(&update.name, update.id);
         self.schedule_gossip(now);
         if changed {

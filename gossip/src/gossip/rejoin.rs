@@ -8,7 +8,7 @@ use piccolo_schema::features::{KEPT_DIRECTORY, RESTARTED_WITH_WAL};
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use super::{Gossip, Phase};
+use super::{Gossip, LifecyclePhase};
 use crate::action::{Event, Fatal};
 use crate::join_state::Rejoin;
 use crate::member::{Member, State, UNKNOWN_PORT};
@@ -28,7 +28,7 @@ impl Gossip {
             peer: member.peer,
             features: member.features,
             fate: match member.said {
-                _ if member.is_expected() => RosterStatus::Expected,
+                _ if member.is_name_reserved() => RosterStatus::Expected,
                 State::Left => RosterStatus::Left,
                 _ => RosterStatus::Removed,
             },
@@ -45,10 +45,10 @@ impl Gossip {
         let features = self.me().features | KEPT_DIRECTORY | entries;
         self.table.put(Member { features, ..self.me().clone() });
         (self.bootstrap.expected_nodes, self.own_proposed_cluster) = (0, ClusterId::NONE);
-        self.phase = Phase::Seeking { since: now };
+        self.phase = LifecyclePhase::Seeking { since: now };
         self.timers = Timers::new();
         self.timers.set(Timer::Join, now);
-        self.join.rejoin = Some(Rejoin { roster, first_attempt_at: None });
+        self.join_state.rejoin = Some(Rejoin { roster, first_attempt_at: None });
     }
 
     /// Notifies the roster's members that this node is replaying its WAL, during which it must not
@@ -72,7 +72,8 @@ impl Gossip {
     }
 
     fn announce_replay_to(&mut self, now: Moment, address: SocketAddr, id: NodeId) {
-        let Some(cluster) = self.join.rejoin.as_ref().map(|rejoin| rejoin.roster.cluster) else {
+        let Some(cluster) = self.join_state.rejoin.as_ref().map(|rejoin| rejoin.roster.cluster)
+        else {
             return;
         };
         let report = Report { loading: true, ..Report::default() };
@@ -85,7 +86,7 @@ impl Gossip {
         if let Body::LongHeartbeat { report: Report { loading: true, .. }, .. } = message.body
             && let Some(known) = self.table.get(&message.from_name)
             && known.id != message.from
-            && known.is_expected()
+            && known.is_name_reserved()
         {
             self.outbox.push_event(Event::Replaying { former: known.id });
         }
@@ -93,15 +94,15 @@ impl Gossip {
 
     /// The last known addresses of the roster's members.
     pub(super) fn roster_addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        let expected = self.join.rejoin.iter().flat_map(|rejoin| rejoin.roster.expected());
-        expected.map(|listed| listed.peer).filter(|peer| *peer != self.peer)
+        let expected = self.join_state.rejoin.iter().flat_map(|rejoin| rejoin.roster.expected());
+        expected.map(|listed| listed.peer).filter(|peer| *peer != self.own_peer_address)
     }
 
     /// Enters the roster's cluster once its members have had time to reply.
     pub(super) fn advance_rejoin(&mut self, now: Moment) {
         let has_found_cluster = self.has_chosen_cluster(now);
         let Some(Rejoin { roster, first_attempt_at }) =
-            self.join.rejoin.as_mut().filter(|_| !has_found_cluster)
+            self.join_state.rejoin.as_mut().filter(|_| !has_found_cluster)
         else {
             return;
         };
@@ -109,9 +110,9 @@ impl Gossip {
         let has_waited = now.since(*first_attempt_at.get_or_insert(now)) >= self.config.create_wait;
         let addresses = self.join_addresses();
         if has_waited || was_alone && !self.has_seed_names {
-            self.resumed_alone = was_alone;
+            self.resumed_as_only_member = was_alone;
             self.own_proposed_cluster = if was_alone { cluster } else { ClusterId::NONE };
-            self.enter_and_admit(now, cluster);
+            self.enter_bootstrapped_cluster(now, cluster);
         }
         // Members reply to this even during a name conflict check. It also reaches members that
         // have just entered the cluster by themselves.
@@ -162,15 +163,15 @@ impl Gossip {
     pub fn seeks_former_members(&self) -> bool {
         let is_missing =
             |member: &Member| member.state == State::Dead && member.is_known_only_from_roster();
-        self.phase == Phase::Member
+        self.phase == LifecyclePhase::Member
             && self.me().said == State::Joining
             && self.table.iter().any(is_missing)
     }
 
     /// Whether `cluster` differs from the roster's cluster. Emits an event if a seed is in it.
-    pub(super) fn rejects_cluster(&mut self, cluster: ClusterId, by: SocketAddr) -> bool {
+    pub(super) fn check_differs_from_roster(&mut self, cluster: ClusterId, by: SocketAddr) -> bool {
         let rejects_cluster =
-            self.join.rejoin.as_ref().is_some_and(|rejoin| rejoin.roster.cluster != cluster);
+            self.join_state.rejoin.as_ref().is_some_and(|rejoin| rejoin.roster.cluster != cluster);
         if rejects_cluster && self.seeds.contains(&by) {
             self.outbox.push_event(Event::ForeignSeed { cluster, by });
         }
@@ -180,7 +181,7 @@ impl Gossip {
     /// Whether the update is about a node that returns with stored entries, which the cluster
     /// neither waited for nor abandoned. This node then serves from an older roster, and would
     /// overwrite them.
-    pub(super) fn has_resumed_without(&self, update: &Member) -> bool {
+    pub(super) fn has_resumed_without_member(&self, update: &Member) -> bool {
         let comes_back =
             update.state == State::Joining && update.features & RESTARTED_WITH_WAL != 0;
         comes_back && self.me().said != State::Joining && self.table.get(&update.name).is_none()
@@ -191,12 +192,12 @@ impl Gossip {
     pub(super) fn prevent_stale_merge(&mut self, by: SocketAddr, message: &Message) -> bool {
         let is_unknown = |name| self.table.get(name).is_none();
         let mut updates = message.updates.iter();
-        if self.resumed_alone
+        if self.resumed_as_only_member
             && self.table.live_count() == 1
             && updates.clone().any(|update| update.said == State::Alive && is_unknown(&update.name))
         {
             self.stop_with_fatal(Fatal::Outdated { by });
-        } else if updates.any(|update| self.has_resumed_without(update))
+        } else if updates.any(|update| self.has_resumed_without_member(update))
             && is_unknown(&message.from_name)
         {
             self.refuse(by, message.from, Refusal::NotInRoster);

@@ -21,8 +21,8 @@ const KEYS_MAX: usize = 2;
 
 /// Size of a replay window in 64-bit words. It tolerates reordering by as many datagrams as it has
 /// bits.
-const WINDOW_WORDS: usize = 16;
-const WINDOW_BITS: u64 = WINDOW_WORDS as u64 * 64;
+const REPLAY_WINDOW_WORDS: usize = 16;
+const REPLAY_WINDOW_BITS: u64 = REPLAY_WINDOW_WORDS as u64 * 64;
 
 /// The keys that the nodes of a cluster share. The first one signs; any of them verifies.
 ///
@@ -117,7 +117,8 @@ impl Keys {
     /// equal fingerprints on every node.
     pub fn fingerprints(&self) -> Vec<String> {
         let of = |key| {
-            let [a, b, c, d, ..] = mac(key, FINGERPRINT_PURPOSE, b"piccolo key fingerprint");
+            let [a, b, c, d, ..] =
+                mac(key, KEY_FINGERPRINT_MAC_PURPOSE, b"piccolo key fingerprint");
             format!("{:08x}", u32::from_be_bytes([a, b, c, d]))
         };
         self.keys.iter().map(of).collect()
@@ -144,18 +145,18 @@ fn mac(key: &[u8; KEY_BYTES], purpose: u8, message: &[u8]) -> [u8; MAC_BYTES] {
 }
 
 /// The MAC purpose for datagrams.
-const DATAGRAM_PURPOSE: u8 = b'd';
+const DATAGRAM_MAC_PURPOSE: u8 = b'd';
 
 /// The MAC purpose for fingerprints, so that they reveal nothing about any other MAC.
-const FINGERPRINT_PURPOSE: u8 = b'f';
+const KEY_FINGERPRINT_MAC_PURPOSE: u8 = b'f';
 
 /// Signs outgoing datagrams, and verifies incoming ones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Authenticator {
     keys: Option<Keys>,
     /// Sequence number of the last signed datagram. Numbers are per node id, which is never reused.
-    number: u64,
-    windows: BTreeMap<NodeId, ReplayWindow>,
+    last_signed_sequence: u64,
+    replay_windows: BTreeMap<NodeId, ReplayWindow>,
 }
 
 /// A sliding anti-replay window: the sequence numbers received from one sender.
@@ -163,7 +164,7 @@ pub(crate) struct Authenticator {
 struct ReplayWindow {
     highest_sequence: u64,
     /// Bit `n % WINDOW_BITS` for each number `n` of the window.
-    seen: [u64; WINDOW_WORDS],
+    seen_bitmap: [u64; REPLAY_WINDOW_WORDS],
 }
 
 impl Authenticator {
@@ -179,9 +180,9 @@ impl Authenticator {
     /// Appends the sequence number and the MAC, if there are keys.
     pub(crate) fn sign(&mut self, datagram: &mut Vec<u8>) {
         if let Some(keys) = &self.keys {
-            self.number += 1;
-            datagram.extend_from_slice(&self.number.to_le_bytes());
-            let mac = keys.mac(DATAGRAM_PURPOSE, datagram);
+            self.last_signed_sequence += 1;
+            datagram.extend_from_slice(&self.last_signed_sequence.to_le_bytes());
+            let mac = keys.mac(DATAGRAM_MAC_PURPOSE, datagram);
             datagram.extend_from_slice(&mac);
         }
     }
@@ -201,7 +202,7 @@ impl Authenticator {
         };
         let (signed, mac) = split(datagram, MAC_BYTES).ok_or(AuthFault::Key)?;
         let (message, number) = split(signed, 8).ok_or(AuthFault::Key)?;
-        if !keys.verify(DATAGRAM_PURPOSE, signed, mac) {
+        if !keys.verify(DATAGRAM_MAC_PURPOSE, signed, mac) {
             return Err(AuthFault::Key);
         }
         let number = number.try_into().map_err(|_| AuthFault::Key)?;
@@ -223,13 +224,13 @@ impl Authenticator {
         if self.keys.is_none() {
             return Ok(());
         }
-        let window = match self.windows.entry(from) {
+        let window = match self.replay_windows.entry(from) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(_) if !addressed => return Err(AuthFault::Undated),
             // Treat all lower numbers as seen: they may be recordings.
             Entry::Vacant(new) => new.insert(ReplayWindow {
                 highest_sequence: number.saturating_sub(1),
-                seen: [u64::MAX; WINDOW_WORDS],
+                seen_bitmap: [u64::MAX; REPLAY_WINDOW_WORDS],
             }),
         };
         if window.insert(number) { Ok(()) } else { Err(AuthFault::Replayed) }
@@ -241,8 +242,8 @@ impl Authenticator {
         windows_max: usize,
         is_known: impl Fn(NodeId) -> bool,
     ) {
-        if self.windows.len() > windows_max {
-            self.windows.retain(|id, _| is_known(*id));
+        if self.replay_windows.len() > windows_max {
+            self.replay_windows.retain(|id, _| is_known(*id));
         }
     }
 }
@@ -251,37 +252,37 @@ impl ReplayWindow {
     /// Records a sequence number. Returns whether it is new.
     fn insert(&mut self, number: u64) -> bool {
         if number > self.highest_sequence {
-            if number - self.highest_sequence >= WINDOW_BITS {
-                self.seen = [0; WINDOW_WORDS];
+            if number - self.highest_sequence >= REPLAY_WINDOW_BITS {
+                self.seen_bitmap = [0; REPLAY_WINDOW_WORDS];
             } else {
                 for passed in self.highest_sequence + 1..number {
-                    self.set(passed, false);
+                    self.set_seen(passed, false);
                 }
             }
             self.highest_sequence = number;
-        } else if self.highest_sequence - number >= WINDOW_BITS || self.has(number) {
+        } else if self.highest_sequence - number >= REPLAY_WINDOW_BITS || self.is_seen(number) {
             return false;
         }
-        self.set(number, true);
+        self.set_seen(number, true);
         true
     }
 
     const fn bit_position(number: u64) -> (usize, u64) {
-        let bit = number % WINDOW_BITS;
+        let bit = number % REPLAY_WINDOW_BITS;
         ((bit / 64) as usize, 1 << (bit % 64))
     }
 
-    const fn has(&self, number: u64) -> bool {
+    const fn is_seen(&self, number: u64) -> bool {
         let (word, bit) = Self::bit_position(number);
-        self.seen[word] & bit != 0
+        self.seen_bitmap[word] & bit != 0
     }
 
-    const fn set(&mut self, number: u64, seen: bool) {
+    const fn set_seen(&mut self, number: u64, seen: bool) {
         let (word, bit) = Self::bit_position(number);
         if seen {
-            self.seen[word] |= bit;
+            self.seen_bitmap[word] |= bit;
         } else {
-            self.seen[word] &= !bit;
+            self.seen_bitmap[word] &= !bit;
         }
     }
 }

@@ -179,7 +179,7 @@ pub struct ShortIds([u32; SHORT_IDS_MAX]);
 impl ShortIds {
     /// Whether the list contains this member.
     pub fn contains(&self, id: NodeId) -> bool {
-        self.0.contains(&shorten(id))
+        self.0.contains(&short_node_id(id))
     }
 
     /// Whether the list is empty.
@@ -197,22 +197,22 @@ impl ShortIds {
     }
 
     fn read(list: capnp::Result<primitive_list::Reader<'_, u32>>) -> Self {
-        Self::from_short(list.into_iter().flatten().map(|id| id | 1))
+        Self::from_short_ids(list.into_iter().flatten().map(|id| id | 1))
     }
 
-    fn from_short(mut ids: impl Iterator<Item = u32>) -> Self {
+    fn from_short_ids(mut ids: impl Iterator<Item = u32>) -> Self {
         Self([(); SHORT_IDS_MAX].map(|()| ids.next().unwrap_or(0)))
     }
 }
 
 impl FromIterator<NodeId> for ShortIds {
     fn from_iter<I: IntoIterator<Item = NodeId>>(ids: I) -> Self {
-        Self::from_short(ids.into_iter().map(shorten).fuse())
+        Self::from_short_ids(ids.into_iter().map(short_node_id).fuse())
     }
 }
 
 /// Never zero, which marks an unused element.
-const fn shorten(id: NodeId) -> u32 {
+const fn short_node_id(id: NodeId) -> u32 {
     (id.0 >> 96) as u32 | 1
 }
 

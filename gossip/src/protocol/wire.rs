@@ -15,17 +15,19 @@ use super::message::{
 };
 use super::reject::Malformed;
 use super::report::Report;
-use crate::member::{ACCUSERS_MAX, Member, State, TextFault, check_name, check_zone, is_reachable};
+use crate::member::{
+    ACCUSERS_MAX, Member, State, TextFault, check_name, check_zone, is_unicast_destination,
+};
 use crate::table::DIGEST_RANGES;
 
 /// Maximum number of updates in a datagram: more of the shortest than 1400 bytes can hold.
 const UPDATES_MAX: u32 = 64;
 
 /// Words of a message without updates. Range digests are the largest body.
-const SEGMENT_WORDS: u32 = 96;
+const BASE_MESSAGE_CAPNP_WORDS: u32 = 96;
 
 /// Words of a typical update.
-const UPDATE_WORDS: u32 = 40;
+const TYPICAL_UPDATE_CAPNP_WORDS: u32 = 40;
 
 /// Traversal limit for one datagram, in words. Packed zeros expand up to a thousandfold, and no
 /// valid message needs as much.
@@ -46,7 +48,7 @@ pub(crate) fn encode_fitting(message: &Message, bytes_max: usize) -> (Vec<u8>, u
 
 fn encode(message: &Message, count: usize) -> Vec<u8> {
     // The default first segment is 8 KiB of zeros, and most datagrams take a tenth of it.
-    let words = SEGMENT_WORDS + count as u32 * UPDATE_WORDS;
+    let words = BASE_MESSAGE_CAPNP_WORDS + count as u32 * TYPICAL_UPDATE_CAPNP_WORDS;
     let mut builder = Builder::new(HeapAllocator::new().first_segment_words(words));
     let datagram = builder.init_root::<wire::datagram::Builder<'_>>();
     if matches!(message.body, Body::ShortHeartbeat { .. }) {
@@ -175,8 +177,8 @@ fn write_member(mut to: wire::update::Builder<'_>, member: &Member) {
     write_id(to.reborrow().init_id(), member.id.0);
     to.set_generation(member.generation);
     to.set_incarnation(member.incarnation);
-    to.set_state(write_state(member.state));
-    to.set_said(write_state(member.said));
+    to.set_state(state_to_wire(member.state));
+    to.set_said(state_to_wire(member.said));
     write_address(to.reborrow().init_peer(), member.peer);
     write_address(to.reborrow().init_client(), member.client);
     write_address(to.reborrow().init_cluster_client(), member.cluster_client);
@@ -195,7 +197,7 @@ fn write_member(mut to: wire::update::Builder<'_>, member: &Member) {
     }
 }
 
-fn write_state(state: State) -> wire::State {
+fn state_to_wire(state: State) -> wire::State {
     match state {
         State::Joining => wire::State::Joining,
         State::Alive => wire::State::Alive,
@@ -284,13 +286,13 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
             Body::PingRequest {
                 sequence: request.get_sequence(),
                 target: NodeId(read_id(request.get_target()?)),
-                address: read_peer(request.get_address()?)?,
+                address: read_unicast_address(request.get_address()?)?,
             }
         }
         Which::Join(join) => Body::Join(read_join(join?)?),
         Which::Welcome(()) => Body::Welcome,
         Which::Refuse(refuse) => Body::Refuse(match refuse?.which()? {
-            wire::refuse::NameTaken(by) => Refusal::NameTaken(read_peer(by?)?),
+            wire::refuse::NameTaken(by) => Refusal::NameTaken(read_unicast_address(by?)?),
             wire::refuse::Stale(generation) => Refusal::StaleGeneration(generation),
             wire::refuse::Version(versions) => {
                 let versions = versions?;
@@ -374,7 +376,7 @@ fn read_member(update: wire::update::Reader<'_>) -> Result<Member, Malformed> {
         incarnation: update.get_incarnation(),
         state: read_state(update.get_state()?),
         said: read_state(update.get_said()?),
-        peer: read_peer(update.get_peer()?)?,
+        peer: read_unicast_address(update.get_peer()?)?,
         client: read_address(update.get_client()?)?,
         cluster_client: read_address(update.get_cluster_client()?)?,
         admin: read_address(update.get_admin()?)?,
@@ -391,7 +393,7 @@ fn read_member(update: wire::update::Reader<'_>) -> Result<Member, Malformed> {
     if !member.id.is_some() {
         return Err(Malformed::NoId);
     }
-    if is_consistent(&member) { Ok(member) } else { Err(Malformed::Update) }
+    if is_state_consistent(&member) { Ok(member) } else { Err(Malformed::Update) }
 }
 
 fn read_accusers(update: wire::update::Reader<'_>) -> Result<Vec<NodeId>, Malformed> {
@@ -404,7 +406,7 @@ fn read_accusers(update: wire::update::Reader<'_>) -> Result<Vec<NodeId>, Malfor
 
 /// Other members may mark a member suspect, dead or removed. Any other state must be the one that
 /// the member announced itself.
-fn is_consistent(member: &Member) -> bool {
+fn is_state_consistent(member: &Member) -> bool {
     let said = member.said < State::Suspect;
     match member.state {
         State::Suspect => said,
@@ -432,9 +434,9 @@ fn read_name(name: capnp::text::Reader<'_>) -> Result<String, Malformed> {
 }
 
 /// Reads an address that this node may have to send to.
-fn read_peer(address: wire::address::Reader<'_>) -> Result<SocketAddr, Malformed> {
+fn read_unicast_address(address: wire::address::Reader<'_>) -> Result<SocketAddr, Malformed> {
     let address = read_address(address)?;
-    if is_reachable(address) { Ok(address) } else { Err(Malformed::Update) }
+    if is_unicast_destination(address) { Ok(address) } else { Err(Malformed::Update) }
 }
 
 fn read_address(address: wire::address::Reader<'_>) -> Result<SocketAddr, Malformed> {

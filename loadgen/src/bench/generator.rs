@@ -5,15 +5,15 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::plan::Plan;
 use crate::keys::{KeyFormatter, KeyPicker};
-use crate::mix::{Mix, Op};
+use crate::mix::{Op, OperationMix};
 use crate::protocol::{Action, Request};
 use crate::values::ValuePool;
 
 /// Picks operations, keys and values at random; the same seed gives the same sequence.
 #[derive(Debug)]
 pub(super) struct RequestGenerator {
-    mix: Mix,
-    picker: KeyPicker,
+    mix: OperationMix,
+    key_picker: KeyPicker,
     values: ValuePool,
     random: Xoshiro256PlusPlus,
     key_formatters: [KeyFormatter; 2],
@@ -25,7 +25,12 @@ impl RequestGenerator {
         let seed = plan.seed.wrapping_add(worker as u64);
         Ok(Self {
             mix: plan.mix.clone(),
-            picker: KeyPicker::new(plan.dist, plan.keys, worker as u64, plan.threads as u64),
+            key_picker: KeyPicker::new(
+                plan.key_distribution,
+                plan.key_count,
+                worker as u64,
+                plan.thread_count as u64,
+            ),
             values: ValuePool::new(plan.value_size, seed),
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
             key_formatters: plan.key_formatters()?,
@@ -35,20 +40,20 @@ impl RequestGenerator {
 
     /// The next operation and its key number.
     #[inline]
-    pub(super) fn next(&mut self) -> (Op, u64) {
+    pub(super) fn next_op_and_key_number(&mut self) -> (Op, u64) {
         let op = self.mix.pick(self.random.next_u64());
-        (op, self.picker.draw(&mut self.random))
+        (op, self.key_picker.pick_key_number(&mut self.random))
     }
 
     /// The bytes of a key.
     #[inline]
-    pub(super) fn key(&mut self, op: Op, key: u64) -> &[u8] {
+    pub(super) fn format_key(&mut self, op: Op, key: u64) -> &[u8] {
         self.key_formatters[usize::from(op == Op::Increment)].render(key)
     }
 
     /// The request; a set gets a new value each time.
     #[inline]
-    pub(super) fn request(&mut self, op: Op, key: u64) -> Request<'_> {
+    pub(super) fn build_request(&mut self, op: Op, key: u64) -> Request<'_> {
         let action = match op {
             Op::Get => Action::Get,
             Op::Increment => Action::Increment,

@@ -6,10 +6,10 @@ use piccolo_client::{UNANSWERED_BYTES_MAX, UNANSWERED_MAX};
 
 use crate::clock::SECOND;
 use crate::keys::{KeyDistribution, KeyFormatter};
-use crate::mix::{Mix, Op};
+use crate::mix::{Op, OperationMix};
 use crate::protocol::HandshakeSettings;
 use crate::slot_map::SlotMap;
-use crate::target::{Kind, Target};
+use crate::target::{ProtocolKind, Target};
 use crate::values::ValueSizeRange;
 
 /// One run.
@@ -18,19 +18,19 @@ pub(crate) struct Plan {
     pub(crate) target: Target,
     pub(crate) handshake: HandshakeSettings,
     /// The number of clients; in a cluster, each has a connection to every node.
-    pub(crate) connections: usize,
+    pub(crate) client_count: usize,
     /// Maximum requests in flight per client.
-    pub(crate) pipeline: u32,
-    pub(crate) threads: usize,
-    pub(crate) mix: Mix,
-    pub(crate) keys: u64,
+    pub(crate) pipeline_depth: u32,
+    pub(crate) thread_count: usize,
+    pub(crate) mix: OperationMix,
+    pub(crate) key_count: u64,
     pub(crate) key_size: usize,
-    pub(crate) dist: KeyDistribution,
+    pub(crate) key_distribution: KeyDistribution,
     pub(crate) value_size: ValueSizeRange,
     /// The TTL of written keys in seconds; 0 for none.
     pub(crate) ttl_seconds: u32,
     pub(crate) seed: u64,
-    pub(crate) length: RunLength,
+    pub(crate) run_length: RunLength,
     /// Nanoseconds before the measurement window.
     pub(crate) warmup_nanos: u64,
     /// Requests per second of an open loop. `None` is a closed loop: a client sends after an
@@ -58,36 +58,36 @@ impl Plan {
     /// Says which option to change.
     pub(crate) fn check(&self) -> Result<(), String> {
         self.key_formatters()?;
-        if self.threads > self.connections {
+        if self.thread_count > self.client_count {
             return Err(format!(
                 "{} threads for {} connections: -c must be at least -t",
-                self.threads, self.connections
+                self.thread_count, self.client_count
             ));
         }
-        let in_flight = self.connections * self.pipeline as usize;
+        let in_flight = self.client_count * self.pipeline_depth as usize;
         if in_flight > IN_FLIGHT_MAX {
             return Err(format!("-c times -P is {in_flight}; the limit is {IN_FLIGHT_MAX}"));
         }
         check_in_flight_limits(
             &self.target,
-            self.pipeline,
+            self.pipeline_depth,
             self.key_size + self.value_size.bytes_max,
         )
     }
 
     /// The key formats for values and for counters.
     pub(crate) fn key_formatters(&self) -> Result<[KeyFormatter; 2], String> {
-        let text = |prefix| KeyFormatter::new(prefix, self.key_size, self.keys);
+        let text = |prefix| KeyFormatter::new(prefix, self.key_size, self.key_count);
         // Counters need their own keys: INCR fails on any other value.
         let counter = if self.mix.has(Op::Increment) { text("ctr:")? } else { text("key:")? };
         Ok([text("key:")?, counter])
     }
 
     /// The slot map. Only a cluster target is queried for it.
-    pub(crate) fn slots(&self, address: SocketAddr) -> Result<SlotMap, String> {
-        match self.target.kind {
-            Kind::RespCluster => SlotMap::query(address, &self.handshake),
-            _ => Ok(SlotMap::of(vec![address])),
+    pub(crate) fn load_slot_map(&self, address: SocketAddr) -> Result<SlotMap, String> {
+        match self.target.protocol {
+            ProtocolKind::RespCluster => SlotMap::query(address, &self.handshake),
+            _ => Ok(SlotMap::with_first_node_as_leader(vec![address])),
         }
     }
 }
@@ -101,7 +101,7 @@ pub(crate) fn check_in_flight_limits(
 ) -> Result<(), String> {
     let pipeline = pipeline as usize;
     let fits = pipeline <= UNANSWERED_MAX && pipeline * bytes <= UNANSWERED_BYTES_MAX;
-    if target.kind != Kind::Native || pipeline == 1 || fits {
+    if target.protocol != ProtocolKind::Native || pipeline == 1 || fits {
         return Ok(());
     }
     Err(format!(

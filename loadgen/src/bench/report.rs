@@ -9,7 +9,7 @@ use super::Measurements;
 use super::plan::{Plan, RunLength};
 use super::tally::Tally;
 use crate::clock::SECOND;
-use crate::error::LoadError;
+use crate::error::LoadgenError;
 use crate::keys::KeyDistribution;
 use crate::mix::Op;
 
@@ -35,11 +35,11 @@ pub(crate) struct Report {
     pub(crate) operations_per_second: f64,
     pub(crate) misses: u64,
     pub(crate) moved: u64,
-    pub(crate) errors: Errors,
-    pub(crate) by_operation: Vec<ByOperation>,
+    pub(crate) errors: ErrorCounts,
+    pub(crate) by_operation: Vec<OperationLatencies>,
     pub(crate) own_cpu_us_per_operation: f64,
     pub(crate) server_cpu_us_per_operation: Option<f64>,
-    pub(crate) generator: Generator,
+    pub(crate) generator: GeneratorSaturation,
     /// Whether the figures are a valid measurement of the target. If not, `reasons` says why.
     pub(crate) valid: bool,
     pub(crate) reasons: Vec<String>,
@@ -47,7 +47,7 @@ pub(crate) struct Report {
 
 /// Requests that failed.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Errors {
+pub(crate) struct ErrorCounts {
     pub(crate) total: u64,
     /// Error replies.
     pub(crate) refused: u64,
@@ -69,18 +69,18 @@ pub(crate) struct Errors {
 
 /// Latencies of one kind of operation.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct ByOperation {
+pub(crate) struct OperationLatencies {
     pub(crate) operation: &'static str,
     pub(crate) count: u64,
     /// From the scheduled send in open loop, else from the send.
-    pub(crate) latency_us: Percentiles,
+    pub(crate) latency_us: LatencyPercentiles,
     /// From the send, in open loop.
-    pub(crate) service_us: Option<Percentiles>,
+    pub(crate) service_us: Option<LatencyPercentiles>,
 }
 
 /// Percentiles with three significant digits, from 1 us to 60 s.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Percentiles {
+pub(crate) struct LatencyPercentiles {
     pub(crate) mean: f64,
     pub(crate) p50: u64,
     pub(crate) p90: u64,
@@ -92,7 +92,7 @@ pub(crate) struct Percentiles {
 
 /// Shows whether the load generator itself was the bottleneck.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Generator {
+pub(crate) struct GeneratorSaturation {
     pub(crate) busiest_thread_cpu_percent: f64,
     /// How late requests were sent although a connection was free, in an open loop.
     pub(crate) lag_p99_us: u64,
@@ -101,7 +101,7 @@ pub(crate) struct Generator {
     pub(crate) crowded: u64,
 }
 
-impl Errors {
+impl ErrorCounts {
     fn summary(&self) -> String {
         let first = self.first.as_deref().unwrap_or("no reply received");
         let hint = if first.contains("NOAUTH") { " (give the password with -a)" } else { "" };
@@ -109,7 +109,7 @@ impl Errors {
     }
 }
 
-impl Percentiles {
+impl LatencyPercentiles {
     fn of(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| histogram.value_at_quantile(quantile);
         Self {
@@ -127,11 +127,11 @@ impl Percentiles {
 impl Report {
     pub(super) fn new(plan: &Plan, measured: &Measurements) -> Self {
         let tally = &measured.tally;
-        let operations = tally.operations();
-        let seconds = seconds(plan, measured);
+        let operations = tally.successful_requests();
+        let seconds = measured_seconds(plan, measured);
         let micros_per_operation = |nanos: u64| nanos as f64 / 1000.0 / operations.max(1) as f64;
-        let (cpu, nanos) = measured.busiest_thread_nanos;
-        let generator = Generator {
+        let (cpu, nanos) = measured.busiest_cpu_and_wall_nanos;
+        let generator = GeneratorSaturation {
             busiest_thread_cpu_percent: 100.0 * cpu as f64 / nanos.max(1) as f64,
             lag_p99_us: tally.send_lag.value_at_quantile(0.99),
             lag_max_us: tally.send_lag.max(),
@@ -141,14 +141,14 @@ impl Report {
             if plan.requests_per_second.is_some() { reasons(&generator) } else { Vec::new() };
         let mut report = Self {
             target: plan.target.to_string(),
-            ratio: plan.mix.text(),
+            ratio: plan.mix.to_ratio_string(),
             model: if plan.requests_per_second.is_some() { "open" } else { "closed" },
             rate: plan.requests_per_second,
-            connections: plan.connections,
-            pipeline: plan.pipeline,
-            threads: plan.threads,
-            keys: plan.keys,
-            dist: plan.dist.to_string(),
+            connections: plan.client_count,
+            pipeline: plan.pipeline_depth,
+            threads: plan.thread_count,
+            keys: plan.key_count,
+            dist: plan.key_distribution.to_string(),
             value_size: plan.value_size.to_string(),
             seed: plan.seed,
             seconds,
@@ -156,8 +156,8 @@ impl Report {
             operations_per_second: operations as f64 / seconds,
             misses: tally.misses,
             moved: tally.moved_redirects,
-            errors: errors(tally),
-            by_operation: by_operation(plan, tally),
+            errors: error_counts(tally),
+            by_operation: latencies_by_operation(plan, tally),
             own_cpu_us_per_operation: micros_per_operation(measured.own_cpu_nanos),
             server_cpu_us_per_operation: (!plan.server_pids.is_empty())
                 .then(|| micros_per_operation(measured.server_cpu_nanos)),
@@ -165,14 +165,14 @@ impl Report {
             valid: false,
             reasons,
         };
-        report.reasons.extend(report.shortfall());
+        report.reasons.extend(report.describe_load_shortfall());
         report.valid = report.reasons.is_empty();
         report
     }
 
     /// Describes how the achieved load falls short of the requested load, if it does.
-    fn shortfall(&self) -> Option<String> {
-        let Errors { total, unsent, .. } = self.errors;
+    fn describe_load_shortfall(&self) -> Option<String> {
+        let ErrorCounts { total, unsent, .. } = self.errors;
         let reached = self.operations_per_second;
         // A stall delays some sends; a rate that is too high delays most.
         let is_saturated = self.generator.crowded > self.operations / 2;
@@ -191,14 +191,14 @@ impl Report {
     }
 
     /// Whether the run of `plan` has failed, for the exit code.
-    pub(crate) fn outcome(&self, plan: &Plan) -> Result<(), LoadError> {
+    pub(crate) fn check_run_succeeded(&self, plan: &Plan) -> Result<(), LoadgenError> {
         let errors = &self.errors;
-        let has_gaps = plan.dist == KeyDistribution::Sequence && errors.total > 0;
-        let is_cut_short = matches!(plan.length, RunLength::Requests(_)) && errors.unsent > 0;
+        let has_gaps = plan.key_distribution == KeyDistribution::Sequence && errors.total > 0;
+        let is_cut_short = matches!(plan.run_length, RunLength::Requests(_)) && errors.unsent > 0;
         if self.operations == 0 || has_gaps || is_cut_short || errors.target_gone {
-            return Err(LoadError::Runtime(errors.summary()));
+            return Err(LoadgenError::Runtime(errors.summary()));
         }
-        self.shortfall().map(LoadError::Invalid).map_or(Ok(()), Err)
+        self.describe_load_shortfall().map(LoadgenError::Invalid).map_or(Ok(()), Err)
     }
 
     /// Prints the human-readable table.
@@ -222,12 +222,12 @@ impl Report {
             out,
             "{:12} {}",
             "latency, us",
-            HEADINGS.map(|head| format!("{head:>9}")).join("")
+            LATENCY_COLUMN_HEADINGS.map(|head| format!("{head:>9}")).join("")
         )?;
         for one in &self.by_operation {
-            print_row(out, one.operation, &one.latency_us)?;
+            print_latency_row(out, one.operation, &one.latency_us)?;
             if let Some(service) = &one.service_us {
-                print_row(out, "  service", service)?;
+                print_latency_row(out, "  service", service)?;
             }
         }
         let server = self.server_cpu_us_per_operation;
@@ -281,14 +281,14 @@ impl Report {
     }
 }
 
-const HEADINGS: [&str; 7] = ["mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
+const LATENCY_COLUMN_HEADINGS: [&str; 7] = ["mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
 
 /// The plural suffix of a noun after `count`.
 fn plural_suffix(count: usize) -> &'static str {
     if count == 1 { "" } else { "s" }
 }
 
-fn print_row(out: &mut dyn Write, name: &str, p: &Percentiles) -> io::Result<()> {
+fn print_latency_row(out: &mut dyn Write, name: &str, p: &LatencyPercentiles) -> io::Result<()> {
     let cells = [p.p50, p.p90, p.p99, p.p99_9, p.p99_99, p.max];
     write!(out, "{name:12} {:>9.1}", p.mean)?;
     cells.iter().try_for_each(|cell| write!(out, "{cell:>9}"))?;
@@ -297,9 +297,9 @@ fn print_row(out: &mut dyn Write, name: &str, p: &Percentiles) -> io::Result<()>
 
 /// The length of the measurement: until the last answer, and at least as planned. A `--requests`
 /// run whose answers stopped lasts until it timed out.
-fn seconds(plan: &Plan, measured: &Measurements) -> f64 {
+fn measured_seconds(plan: &Plan, measured: &Measurements) -> f64 {
     let until_last = measured.tally.last_answer_at.saturating_sub(measured.window.start);
-    let nanos = match plan.length {
+    let nanos = match plan.run_length {
         RunLength::Time(nanos) => nanos.max(until_last),
         RunLength::Requests(_) => {
             until_last.max(measured.tally.timed_out_at.saturating_sub(measured.window.start))
@@ -308,39 +308,39 @@ fn seconds(plan: &Plan, measured: &Measurements) -> f64 {
     nanos.max(1) as f64 / SECOND as f64
 }
 
-fn errors(tally: &Tally) -> Errors {
-    let unanswered = tally.unanswered.iter().sum();
-    Errors {
-        total: tally.refused
+fn error_counts(tally: &Tally) -> ErrorCounts {
+    let unanswered = tally.unanswered_by_op.iter().sum();
+    ErrorCounts {
+        total: tally.error_replies
             + tally.unknown_outcomes
             + tally.lost_to_disconnect
             + unanswered
-            + tally.unsent,
-        refused: tally.refused,
+            + tally.unsent_requests,
+        refused: tally.error_replies,
         unknown: tally.unknown_outcomes,
         lost: tally.lost_to_disconnect,
         unanswered,
-        unsent: tally.unsent,
+        unsent: tally.unsent_requests,
         disconnects: tally.disconnects,
         target_gone: tally.open_connections == 0,
-        first: tally.error.clone(),
+        first: tally.first_error.clone(),
     }
 }
 
-fn by_operation(plan: &Plan, tally: &Tally) -> Vec<ByOperation> {
-    let row = |op: Op| ByOperation {
+fn latencies_by_operation(plan: &Plan, tally: &Tally) -> Vec<OperationLatencies> {
+    let row = |op: Op| OperationLatencies {
         operation: op.name(),
-        count: tally.operations_of(op as usize),
-        latency_us: Percentiles::of(&tally.latency[op as usize]),
+        count: tally.successful_requests_of(op as usize),
+        latency_us: LatencyPercentiles::of(&tally.latency[op as usize]),
         service_us: plan
             .requests_per_second
-            .map(|_| Percentiles::of(&tally.service_time[op as usize])),
+            .map(|_| LatencyPercentiles::of(&tally.service_time[op as usize])),
     };
     Op::ALL.into_iter().filter(|op| plan.mix.has(*op)).map(row).collect()
 }
 
 /// The reasons why an open loop measured the generator rather than the target.
-fn reasons(generator: &Generator) -> Vec<String> {
+fn reasons(generator: &GeneratorSaturation) -> Vec<String> {
     let mut reasons = Vec::new();
     if generator.lag_p99_us > SEND_LAG_P99_US_MAX {
         let lag = generator.lag_p99_us;
@@ -349,11 +349,11 @@ fn reasons(generator: &Generator) -> Vec<String> {
              (limit {SEND_LAG_P99_US_MAX} us): lower --rate, or give -t more threads and cores"
         ));
     }
-    if generator.busiest_thread_cpu_percent > CPU_PERCENT_MAX {
+    if generator.busiest_thread_cpu_percent > GENERATOR_CPU_PERCENT_MAX {
         let cpu = generator.busiest_thread_cpu_percent;
         reasons.push(format!(
             "the generator's busiest thread used {cpu:.0} % of a core, more than \
-             {CPU_PERCENT_MAX} %: give -t more threads, or lower --rate"
+             {GENERATOR_CPU_PERCENT_MAX} %: give -t more threads, or lower --rate"
         ));
     }
     reasons
@@ -364,14 +364,19 @@ const ACHIEVED_RATE_FRACTION_MIN: f64 = 0.9;
 /// Maximum p99 of the generator's own send lag.
 const SEND_LAG_P99_US_MAX: u64 = 1000;
 /// Above this CPU use, a thread may have been too busy to send on time.
-const CPU_PERCENT_MAX: f64 = 90.0;
+const GENERATOR_CPU_PERCENT_MAX: f64 = 90.0;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn generator(lag_p99_us: u64, busiest_thread_cpu_percent: f64) -> Generator {
-        Generator { busiest_thread_cpu_percent, lag_p99_us, lag_max_us: 90_000, crowded: 0 }
+    fn generator(lag_p99_us: u64, busiest_thread_cpu_percent: f64) -> GeneratorSaturation {
+        GeneratorSaturation {
+            busiest_thread_cpu_percent,
+            lag_p99_us,
+            lag_max_us: 90_000,
+            crowded: 0,
+        }
     }
 
     #[test]

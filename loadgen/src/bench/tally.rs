@@ -18,7 +18,7 @@ pub(super) struct InFlight {
 
 /// The measurement window, in nanoseconds. A request counts if it is due within it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Window {
+pub(super) struct MeasurementWindow {
     pub(super) start: u64,
     /// Exclusive; `u64::MAX` if the run is limited by the number of requests.
     pub(super) end: u64,
@@ -27,7 +27,7 @@ pub(super) struct Window {
 /// Counts and latencies of one worker, or merged over all workers.
 #[derive(Debug)]
 pub(super) struct Tally {
-    window: Window,
+    window: MeasurementWindow,
     open_loop: bool,
     pub(super) latency: [Histogram<u64>; OP_KIND_COUNT],
     pub(super) service_time: [Histogram<u64>; OP_KIND_COUNT],
@@ -37,37 +37,37 @@ pub(super) struct Tally {
     pub(super) sends_delayed_by_full_pipelines: u64,
     pub(super) misses: u64,
     pub(super) moved_redirects: u64,
-    pub(super) refused: u64,
+    pub(super) error_replies: u64,
     pub(super) unknown_outcomes: u64,
     pub(super) lost_to_disconnect: u64,
     /// Requests without an answer; their age at the end is among the latencies.
-    pub(super) unanswered: [u64; OP_KIND_COUNT],
+    pub(super) unanswered_by_op: [u64; OP_KIND_COUNT],
     /// When waiting for the unanswered requests timed out.
     pub(super) timed_out_at: u64,
     /// In an open loop, requests never sent because every pipeline was full until long after the
     /// end. In a `--requests` run, the requests left after a stall.
-    pub(super) unsent: u64,
+    pub(super) unsent_requests: u64,
     pub(super) disconnects: u64,
     /// Connections that were open at the end; 0 unless all requests were answered by then.
     pub(super) open_connections: u64,
     /// The first error message.
-    pub(super) error: Option<String>,
+    pub(super) first_error: Option<String>,
     /// When the last counted answer came.
     pub(super) last_answer_at: u64,
     /// Answers so far, for the progress line; includes those outside the window.
     pub(super) answer_count: u64,
     /// Answers with the same due time and arrival time, which are not yet in a histogram.
-    group: AnswerGroup,
+    unrecorded_answers: SimultaneousAnswers,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct AnswerGroup {
+struct SimultaneousAnswers {
     scheduled_at: u64,
-    counts: [u32; OP_KIND_COUNT],
+    count_by_op: [u32; OP_KIND_COUNT],
 }
 
 impl Tally {
-    pub(super) fn new(window: Window, open_loop: bool) -> Self {
+    pub(super) fn new(window: MeasurementWindow, open_loop: bool) -> Self {
         Self {
             window,
             open_loop,
@@ -77,31 +77,31 @@ impl Tally {
             sends_delayed_by_full_pipelines: 0,
             misses: 0,
             moved_redirects: 0,
-            refused: 0,
+            error_replies: 0,
             unknown_outcomes: 0,
             lost_to_disconnect: 0,
-            unanswered: [0; OP_KIND_COUNT],
+            unanswered_by_op: [0; OP_KIND_COUNT],
             timed_out_at: 0,
-            unsent: 0,
+            unsent_requests: 0,
             disconnects: 0,
             open_connections: 0,
-            error: None,
+            first_error: None,
             last_answer_at: 0,
             answer_count: 0,
-            group: AnswerGroup::default(),
+            unrecorded_answers: SimultaneousAnswers::default(),
         }
     }
 
-    pub(super) fn is_measured(&self, due: u64) -> bool {
+    pub(super) fn is_in_measurement_window(&self, due: u64) -> bool {
         (self.window.start..self.window.end).contains(&due)
     }
 
-    /// Records an answer that arrived at `now`. [`Self::flush_group`] must follow, with the same
-    /// `now`.
+    /// Records an answer that arrived at `now`. [`Self::flush_answers_to_histograms`] must follow,
+    /// with the same `now`.
     #[inline]
     pub(super) fn record(&mut self, request: &InFlight, answer: Answer<'_>, now: u64) {
         self.answer_count += 1;
-        if !self.is_measured(request.scheduled_at) {
+        if !self.is_in_measurement_window(request.scheduled_at) {
             return;
         }
         match answer {
@@ -121,21 +121,21 @@ impl Tally {
             return;
         }
         // Pipelined requests share their timestamps, so they are recorded together.
-        if request.scheduled_at != self.group.scheduled_at {
-            self.flush_group(now);
-            self.group.scheduled_at = request.scheduled_at;
+        if request.scheduled_at != self.unrecorded_answers.scheduled_at {
+            self.flush_answers_to_histograms(now);
+            self.unrecorded_answers.scheduled_at = request.scheduled_at;
         }
-        self.group.counts[request.op as usize] += 1;
+        self.unrecorded_answers.count_by_op[request.op as usize] += 1;
     }
 
     /// Records a request that timed out at `now`. Its age counts as its latency, since omitting it
     /// would hide the slowest requests.
     pub(super) fn record_timeout(&mut self, request: &InFlight, now: u64) {
-        if !self.is_measured(request.scheduled_at) {
+        if !self.is_in_measurement_window(request.scheduled_at) {
             return;
         }
         let op = request.op as usize;
-        self.unanswered[op] += 1;
+        self.unanswered_by_op[op] += 1;
         self.timed_out_at = now;
         self.latency[op].saturating_record(elapsed_micros(now, request.scheduled_at));
         if self.open_loop {
@@ -145,9 +145,11 @@ impl Tally {
 
     /// Moves the group of answers that arrived at `now` into the histograms.
     #[inline]
-    pub(super) fn flush_group(&mut self, now: u64) {
-        let value = elapsed_micros(now, self.group.scheduled_at);
-        for (count, histogram) in self.group.counts.iter_mut().zip(&mut self.latency) {
+    pub(super) fn flush_answers_to_histograms(&mut self, now: u64) {
+        let value = elapsed_micros(now, self.unrecorded_answers.scheduled_at);
+        for (count, histogram) in
+            self.unrecorded_answers.count_by_op.iter_mut().zip(&mut self.latency)
+        {
             if *count > 0 {
                 histogram.saturating_record_n(value, u64::from(*count));
                 *count = 0;
@@ -163,7 +165,7 @@ impl Tally {
                 text
             }
             Answer::Refused(text) => {
-                self.refused += 1;
+                self.error_replies += 1;
                 text
             }
             _ => {
@@ -176,20 +178,20 @@ impl Tally {
 
     /// Stores `error` if it is the first.
     pub(super) fn keep_first_error(&mut self, error: &str) {
-        self.error.get_or_insert_with(|| error.to_owned());
+        self.first_error.get_or_insert_with(|| error.to_owned());
     }
 
     /// Requests that succeeded.
-    pub(super) fn operations(&self) -> u64 {
-        (0..OP_KIND_COUNT).map(|op| self.operations_of(op)).sum()
+    pub(super) fn successful_requests(&self) -> u64 {
+        (0..OP_KIND_COUNT).map(|op| self.successful_requests_of(op)).sum()
     }
 
     /// Requests of one kind that succeeded.
-    pub(super) fn operations_of(&self, op: usize) -> u64 {
-        self.latency[op].len() - self.unanswered[op]
+    pub(super) fn successful_requests_of(&self, op: usize) -> u64 {
+        self.latency[op].len() - self.unanswered_by_op[op]
     }
 
-    pub(super) fn add(&mut self, other: &Self) {
+    pub(super) fn merge(&mut self, other: &Self) {
         let pairs = self.latency.iter_mut().zip(&other.latency);
         let pairs = pairs.chain(self.service_time.iter_mut().zip(&other.service_time));
         for (mine, theirs) in pairs.chain([(&mut self.send_lag, &other.send_lag)]) {
@@ -199,17 +201,17 @@ impl Tally {
         self.sends_delayed_by_full_pipelines += other.sends_delayed_by_full_pipelines;
         self.misses += other.misses;
         self.moved_redirects += other.moved_redirects;
-        self.refused += other.refused;
+        self.error_replies += other.error_replies;
         self.unknown_outcomes += other.unknown_outcomes;
         self.lost_to_disconnect += other.lost_to_disconnect;
-        for (mine, theirs) in self.unanswered.iter_mut().zip(other.unanswered) {
+        for (mine, theirs) in self.unanswered_by_op.iter_mut().zip(other.unanswered_by_op) {
             *mine += theirs;
         }
         self.timed_out_at = self.timed_out_at.max(other.timed_out_at);
-        self.unsent += other.unsent;
+        self.unsent_requests += other.unsent_requests;
         self.disconnects += other.disconnects;
         self.open_connections += other.open_connections;
-        self.error = self.error.take().or_else(|| other.error.clone());
+        self.first_error = self.first_error.take().or_else(|| other.first_error.clone());
         self.last_answer_at = self.last_answer_at.max(other.last_answer_at);
     }
 }
@@ -235,22 +237,22 @@ mod tests {
 
     #[test]
     fn only_requests_of_the_window_count_by_when_they_were_due() {
-        let mut tally = Tally::new(Window { start: 1000, end: 5000 }, false);
+        let mut tally = Tally::new(MeasurementWindow { start: 1000, end: 5000 }, false);
         for due in [999, 1000, 4999, 5000] {
             tally.record(&request(due, due, Op::Get), Answer::Done, 9_000_000);
         }
-        tally.flush_group(9_000_000);
-        assert_eq!((tally.operations(), tally.answer_count), (2, 4));
+        tally.flush_answers_to_histograms(9_000_000);
+        assert_eq!((tally.successful_requests(), tally.answer_count), (2, 4));
         assert_eq!(tally.latency[0].max(), 8999);
     }
 
     #[test]
     fn simultaneous_answers_are_recorded_together_per_operation() {
-        let mut tally = Tally::new(Window { start: 0, end: u64::MAX }, false);
+        let mut tally = Tally::new(MeasurementWindow { start: 0, end: u64::MAX }, false);
         for (due, op) in [(0, Op::Get), (0, Op::Delete), (0, Op::Get), (50_000, Op::Get)] {
             tally.record(&request(due, due, op), Answer::Absent, 100_000);
         }
-        tally.flush_group(100_000);
+        tally.flush_answers_to_histograms(100_000);
         assert_eq!((tally.latency[0].len(), tally.latency[3].len()), (3, 1));
         assert_eq!((tally.latency[0].min(), tally.latency[0].max()), (50, 100));
         assert_eq!(tally.misses, 4);
@@ -258,27 +260,31 @@ mod tests {
 
     #[test]
     fn open_loop_counts_latency_from_when_it_was_due_and_service_from_when_it_was_sent() {
-        let mut tally = Tally::new(Window { start: 0, end: u64::MAX }, true);
+        let mut tally = Tally::new(MeasurementWindow { start: 0, end: u64::MAX }, true);
         tally.record(&request(1_000_000, 3_000_000, Op::Set), Answer::Done, 4_000_000);
         assert_eq!((tally.latency[1].max(), tally.service_time[1].max()), (3001, 1000));
     }
 
     #[test]
     fn a_write_that_finds_nothing_was_not_stored() {
-        let mut tally = Tally::new(Window { start: 0, end: u64::MAX }, false);
+        let mut tally = Tally::new(MeasurementWindow { start: 0, end: u64::MAX }, false);
         tally.record(&request(1, 1, Op::Set), Answer::Absent, 2);
-        assert_eq!((tally.misses, tally.refused), (0, 1));
+        assert_eq!((tally.misses, tally.error_replies), (0, 1));
     }
 
     #[test]
     fn errors_do_not_count_as_operations() {
-        let mut tally = Tally::new(Window { start: 0, end: u64::MAX }, false);
+        let mut tally = Tally::new(MeasurementWindow { start: 0, end: u64::MAX }, false);
         for answer in [Answer::Refused(b"ERR one"), Answer::Unknown(b"two"), Answer::Lost] {
             tally.record(&request(1, 1, Op::Get), answer, 2);
         }
-        let counts =
-            (tally.operations(), tally.refused, tally.unknown_outcomes, tally.lost_to_disconnect);
+        let counts = (
+            tally.successful_requests(),
+            tally.error_replies,
+            tally.unknown_outcomes,
+            tally.lost_to_disconnect,
+        );
         assert_eq!(counts, (0, 1, 1, 1));
-        assert_eq!(tally.error.as_deref(), Some("ERR one"));
+        assert_eq!(tally.first_error.as_deref(), Some("ERR one"));
     }
 }

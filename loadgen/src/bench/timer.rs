@@ -15,15 +15,15 @@ use crate::clock::SECOND;
 /// A one-shot kernel timer.
 #[derive(Debug)]
 pub(super) struct Timer {
-    file: OwnedFd,
+    timerfd: OwnedFd,
     armed_deadline: u64,
 }
 
 impl Timer {
     pub(super) fn new(registry: &Registry, token: Token) -> io::Result<Self> {
-        let file = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK)?;
-        registry.register(&mut SourceFd(&file.as_raw_fd()), token, Interest::READABLE)?;
-        Ok(Self { file, armed_deadline: 0 })
+        let timerfd = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK)?;
+        registry.register(&mut SourceFd(&timerfd.as_raw_fd()), token, Interest::READABLE)?;
+        Ok(Self { timerfd, armed_deadline: 0 })
     }
 
     /// Fires at `deadline`, on the clock of [`crate::clock::now`]. Rearming clears an earlier
@@ -39,7 +39,7 @@ impl Timer {
             tv_nsec: (deadline % SECOND) as rustix::time::Nsecs,
         };
         let once = Itimerspec { it_interval: Timespec { tv_sec: 0, tv_nsec: 0 }, it_value: value };
-        timerfd_settime(&self.file, TimerfdTimerFlags::ABSTIME, &once)?;
+        timerfd_settime(&self.timerfd, TimerfdTimerFlags::ABSTIME, &once)?;
         Ok(())
     }
 }

@@ -5,29 +5,29 @@ use mio::{Events, Token};
 
 use super::generator::RequestGenerator;
 use super::plan::{Plan, RunLength};
-use super::tally::{InFlight, Tally, Window};
+use super::tally::{InFlight, MeasurementWindow, Tally};
 use super::timer::Timer;
 use crate::clock::{self, MILLISECOND, SECOND};
 use crate::link::LinkError;
-use crate::pool::{EVENTS_MAX, LinkOwner, LinkPool, RECONNECT_DELAY_NANOS};
+use crate::pool::{EVENTS_PER_POLL_MAX, LinkEventHandler, LinkPool, RECONNECT_DELAY_NANOS};
 use crate::protocol::{Answer, Protocol};
-use crate::schedule::Schedule;
+use crate::schedule::OpenLoopSchedule;
 use crate::slot_map::SlotMap;
-use crate::target::Kind;
+use crate::target::ProtocolKind;
 
 /// Everything that one thread owns.
 #[derive(Debug)]
 pub(super) struct Worker<'a, P> {
     plan: &'a Plan,
-    number: usize,
+    thread_index: usize,
     pool: LinkPool<P, InFlight>,
     timer: Timer,
     /// Requests without an answer, for each client. A client has its own pipeline.
     client_in_flight: Vec<u32>,
     generator: RequestGenerator,
     tally: Tally,
-    window: Window,
-    schedule: Option<Schedule>,
+    window: MeasurementWindow,
+    schedule: Option<OpenLoopSchedule>,
     /// Requests that may still be sent in the measurement window.
     requests_left: u64,
     /// Requests without an answer, of all clients.
@@ -35,7 +35,7 @@ pub(super) struct Worker<'a, P> {
     /// The round-robin position among the clients, in an open loop.
     next_client: usize,
     /// Whether every pipeline is full, or else since when one has had capacity.
-    saturation: PipelineCapacity,
+    pipeline_capacity: PipelineSaturation,
     /// Clients with scheduled requests to flush.
     clients_to_flush: Vec<usize>,
     /// When to reconnect, and which link.
@@ -44,38 +44,42 @@ pub(super) struct Worker<'a, P> {
 
 /// Whether every client's pipeline is full.
 #[derive(Clone, Copy, Debug)]
-enum PipelineCapacity {
+enum PipelineSaturation {
     Full,
     FreeSince(u64),
 }
 
 impl<'a, P: Protocol> Worker<'a, P> {
     /// Creates the clients and waits until all their links are open.
-    pub(super) fn connect(plan: &'a Plan, number: usize, slots: SlotMap) -> Result<Self, String> {
-        let share = (plan.connections + number) / plan.threads;
+    pub(super) fn connect(
+        plan: &'a Plan,
+        thread_index: usize,
+        slots: SlotMap,
+    ) -> Result<Self, String> {
+        let share = (plan.client_count + thread_index) / plan.thread_count;
         let pool = LinkPool::new(share, slots, plan.handshake.clone())?;
         let timer = Timer::new(pool.registry(), TIMER_TOKEN).map_err(|error| error.to_string())?;
-        let window = Window { start: u64::MAX, end: u64::MAX };
+        let window = MeasurementWindow { start: u64::MAX, end: u64::MAX };
         let mut worker = Self {
             plan,
-            number,
+            thread_index,
             pool,
             timer,
             client_in_flight: vec![0; share],
-            generator: RequestGenerator::new(plan, number)?,
+            generator: RequestGenerator::new(plan, thread_index)?,
             tally: Tally::new(window, false),
             window,
             schedule: None,
             requests_left: 0,
             in_flight: 0,
             next_client: 0,
-            saturation: PipelineCapacity::FreeSince(0),
+            pipeline_capacity: PipelineSaturation::FreeSince(0),
             clients_to_flush: Vec::new(),
             pending_reconnects: Vec::new(),
         };
         for client in 0..share {
             for node in 0..worker.pool.slots.nodes().len() {
-                worker.link_of(client, node);
+                worker.find_or_connect_link(client, node);
             }
         }
         worker.wait_until_links_open()?;
@@ -83,16 +87,16 @@ impl<'a, P: Protocol> Worker<'a, P> {
     }
 
     fn wait_until_links_open(&mut self) -> Result<(), String> {
-        let until = clock::now() + CONNECT_TIMEOUT_NANOS;
-        let mut events = Events::with_capacity(EVENTS_MAX);
+        let until = clock::monotonic_nanos() + CONNECT_TIMEOUT_NANOS;
+        let mut events = Events::with_capacity(EVENTS_PER_POLL_MAX);
         while self.pool.links.iter().any(|link| !link.is_open()) {
             let failed =
                 |what: &str| format!("cannot connect to {what}; is the target running there?");
             if !self.pending_reconnects.is_empty() {
                 // The recorded error includes the link's address.
-                return Err(failed(self.tally.error.as_deref().unwrap_or("it")));
+                return Err(failed(self.tally.first_error.as_deref().unwrap_or("it")));
             }
-            if clock::now() > until {
+            if clock::monotonic_nanos() > until {
                 let address = self.pool.links[0].address;
                 return Err(failed(&format!("{address}: no answer within 10 s")));
             }
@@ -106,24 +110,24 @@ impl<'a, P: Protocol> Worker<'a, P> {
     pub(super) fn run(
         mut self,
         start: u64,
-        window: Window,
+        window: MeasurementWindow,
         report_progress: &dyn Fn(u64),
     ) -> Result<Tally, String> {
-        let workers = self.plan.threads as u64;
+        let workers = self.plan.thread_count as u64;
         self.window = window;
         self.tally = Tally::new(window, self.plan.requests_per_second.is_some());
-        let schedule = |rate| Schedule::new(rate, start, self.number as u64, workers);
+        let schedule = |rate| OpenLoopSchedule::new(rate, start, self.thread_index as u64, workers);
         self.schedule = self.plan.requests_per_second.map(schedule);
-        self.requests_left = match self.plan.length {
+        self.requests_left = match self.plan.run_length {
             RunLength::Time(_) => u64::MAX,
             // Split like the keys of a sequential run, so that each key is used once.
-            RunLength::Requests(all) => (all + workers - 1 - self.number as u64) / workers,
+            RunLength::Requests(all) => (all + workers - 1 - self.thread_index as u64) / workers,
         };
-        self.begin();
-        let mut events = Events::with_capacity(EVENTS_MAX);
-        let mut last_answer_at = clock::now();
+        self.start_sending();
+        let mut events = Events::with_capacity(EVENTS_PER_POLL_MAX);
+        let mut last_answer_at = clock::monotonic_nanos();
         loop {
-            let now = clock::now();
+            let now = clock::monotonic_nanos();
             if !self.has_more_to_send(now) && self.in_flight == 0 {
                 let up = self.pool.links.iter().filter(|link| link.is_open());
                 self.tally.open_connections = up.count() as u64;
@@ -142,11 +146,11 @@ impl<'a, P: Protocol> Worker<'a, P> {
             let before = self.tally.answer_count;
             self.handle_events(link_events(&events))?;
             if self.tally.answer_count != before || self.in_flight == 0 {
-                last_answer_at = clock::now();
+                last_answer_at = clock::monotonic_nanos();
                 report_progress(self.tally.answer_count);
             }
         }
-        self.finish();
+        self.count_unanswered_and_unsent();
         Ok(self.tally)
     }
 
@@ -154,7 +158,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
     /// window of a timed run, a stall is measured and never times out. A `--requests` run has no
     /// end time, so it would wait forever.
     fn has_timed_out(&self, now: u64, last_answer_at: u64) -> bool {
-        let from = match self.plan.length {
+        let from = match self.plan.run_length {
             RunLength::Time(_) => last_answer_at.max(self.window.end),
             RunLength::Requests(_) => last_answer_at,
         };
@@ -162,41 +166,43 @@ impl<'a, P: Protocol> Worker<'a, P> {
     }
 
     /// Starts sending. In a closed loop, every client fills its pipeline.
-    fn begin(&mut self) {
+    fn start_sending(&mut self) {
         if self.schedule.is_none() {
-            let now = clock::now();
+            let now = clock::monotonic_nanos();
             (0..self.client_in_flight.len()).for_each(|client| self.fill_pipeline(client, now));
         }
-        (0..self.pool.links.len()).for_each(|link| self.flush(link));
+        (0..self.pool.links.len()).for_each(|link| self.flush_link(link));
     }
 
-    fn on_completed(&mut self, client: usize, count: u32, now: u64) {
+    fn on_requests_completed(&mut self, client: usize, count: u32, now: u64) {
         self.client_in_flight[client] -= count;
         self.in_flight -= count as usize;
-        if count > 0 && matches!(self.saturation, PipelineCapacity::Full) {
-            self.saturation = PipelineCapacity::FreeSince(now);
+        if count > 0 && matches!(self.pipeline_capacity, PipelineSaturation::Full) {
+            self.pipeline_capacity = PipelineSaturation::FreeSince(now);
         }
     }
 
     /// Resends the requests that were redirected with MOVED.
     fn follow_redirects(&mut self, client: usize) {
-        for (request, to) in std::mem::take(&mut self.pool.redirected) {
+        for (request, to) in std::mem::take(&mut self.pool.redirected_requests) {
             self.tally.moved_redirects += 1;
             let node = self.pool.slots.apply_moved(&to);
             let text = || String::from_utf8_lossy(&to).into_owned();
-            if node.is_none() || self.plan.target.kind != Kind::RespCluster {
+            if node.is_none() || self.plan.target.protocol != ProtocolKind::RespCluster {
                 let text = format!("MOVED {}; use resp+cluster:// for a cluster", text());
                 self.tally.record(&request, Answer::Refused(text.as_bytes()), request.scheduled_at);
-                self.on_completed(client, 1, request.scheduled_at);
+                self.on_requests_completed(client, 1, request.scheduled_at);
                 continue;
             }
-            self.route(client, request);
+            self.enqueue_to_key_leader(client, request);
         }
     }
 
     /// Closed loop: sends until the client's pipeline is full.
     fn fill_pipeline(&mut self, client: usize, now: u64) {
-        while self.client_in_flight[client] < self.plan.pipeline && self.may_send(now) {
+        while self.client_in_flight[client] < self.plan.pipeline_depth
+            && self.is_within_run_limits(now)
+        {
             self.queue_next_request(client, now, now);
         }
     }
@@ -205,9 +211,9 @@ impl<'a, P: Protocol> Worker<'a, P> {
     /// after the window, but for no longer than the window lasted.
     fn has_more_to_send(&self, now: u64) -> bool {
         let end = match &self.schedule {
-            Some(schedule) if schedule.due() >= self.window.end => return false,
+            Some(schedule) if schedule.next_send_at_nanos() >= self.window.end => return false,
             Some(_) => {
-                let Window { start, end } = self.window;
+                let MeasurementWindow { start, end } = self.window;
                 end.saturating_add((end - start).min(self.plan.answer_timeout_nanos))
             }
             None => self.window.end,
@@ -216,7 +222,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
     }
 
     #[inline]
-    fn may_send(&self, due: u64) -> bool {
+    fn is_within_run_limits(&self, due: u64) -> bool {
         due < self.window.end && (self.requests_left > 0 || due < self.window.start)
     }
 
@@ -225,37 +231,38 @@ impl<'a, P: Protocol> Worker<'a, P> {
         if scheduled_at >= self.window.start {
             self.requests_left -= 1;
         }
-        let (op, key) = self.generator.next();
+        let (op, key) = self.generator.next_op_and_key_number();
         self.client_in_flight[client] += 1;
         self.in_flight += 1;
-        self.route(client, InFlight { scheduled_at, sent_at, key, op });
+        self.enqueue_to_key_leader(client, InFlight { scheduled_at, sent_at, key, op });
     }
 
     /// Queues a request on the link to the leader of its key.
     #[inline]
-    fn route(&mut self, client: usize, request: InFlight) {
-        let node = match self.plan.target.kind {
-            Kind::RespCluster => {
-                self.pool.slots.leader_of(self.generator.key(request.op, request.key))
+    fn enqueue_to_key_leader(&mut self, client: usize, request: InFlight) {
+        let node = match self.plan.target.protocol {
+            ProtocolKind::RespCluster => {
+                self.pool.slots.leader_of(self.generator.format_key(request.op, request.key))
             }
             _ => 0,
         };
-        let link = self.link_of(client, node);
-        self.pool.links[link].enqueue(&self.generator.request(request.op, request.key), request);
+        let link = self.find_or_connect_link(client, node);
+        self.pool.links[link]
+            .enqueue(&self.generator.build_request(request.op, request.key), request);
     }
 
     /// The client's link to a node, which is created on first use.
     #[inline]
-    fn link_of(&mut self, client: usize, node: usize) -> usize {
-        self.pool.find(client, node).unwrap_or_else(|| self.new_link(client, node))
+    fn find_or_connect_link(&mut self, client: usize, node: usize) -> usize {
+        self.pool.find_link(client, node).unwrap_or_else(|| self.new_link(client, node))
     }
 
     #[cold]
     fn new_link(&mut self, client: usize, node: usize) -> usize {
-        let link = self.pool.add(client, node);
+        let link = self.pool.add_link(client, node);
         if let Err(error) = self.pool.connect(link) {
             self.tally.keep_first_error(&error.to_string());
-            self.pending_reconnects.push((clock::now() + RECONNECT_DELAY_NANOS, link));
+            self.pending_reconnects.push((clock::monotonic_nanos() + RECONNECT_DELAY_NANOS, link));
         }
         link
     }
@@ -263,14 +270,14 @@ impl<'a, P: Protocol> Worker<'a, P> {
     /// Open loop: sends the requests that are due.
     fn send_scheduled_requests(&mut self, now: u64) -> Result<(), String> {
         let Some(mut schedule) = self.schedule.take() else { return Ok(()) };
-        let mut due = schedule.due();
-        while due <= now && self.may_send(due) {
+        let mut due = schedule.next_send_at_nanos();
+        while due <= now && self.is_within_run_limits(due) {
             let Some(client) = self.next_free_client() else {
-                self.saturation = PipelineCapacity::Full;
+                self.pipeline_capacity = PipelineSaturation::Full;
                 break;
             };
-            let PipelineCapacity::FreeSince(free) = self.saturation else { break };
-            if self.tally.is_measured(due) {
+            let PipelineSaturation::FreeSince(free) = self.pipeline_capacity else { break };
+            if self.tally.is_in_measurement_window(due) {
                 let lag = now.saturating_sub(due.max(free)) / 1000;
                 self.tally.send_lag.saturating_record(lag.max(1));
                 self.tally.sends_delayed_by_full_pipelines += u64::from(free > due);
@@ -278,13 +285,15 @@ impl<'a, P: Protocol> Worker<'a, P> {
             self.queue_next_request(client, due, now);
             self.clients_to_flush.push(client);
             schedule.advance();
-            due = schedule.due();
+            due = schedule.next_send_at_nanos();
         }
         while let Some(client) = self.clients_to_flush.pop() {
             self.flush_client(client);
         }
         self.schedule = Some(schedule);
-        if !matches!(self.saturation, PipelineCapacity::Full) && self.may_send(due) {
+        if !matches!(self.pipeline_capacity, PipelineSaturation::Full)
+            && self.is_within_run_limits(due)
+        {
             self.timer.arm(due).map_err(|error| format!("timerfd: {error}"))?;
         }
         Ok(())
@@ -293,11 +302,11 @@ impl<'a, P: Protocol> Worker<'a, P> {
     /// The next client, round-robin, whose pipeline is not full.
     fn next_free_client(&mut self) -> Option<usize> {
         let count = self.client_in_flight.len();
-        let has_capacity = self.in_flight < count * self.plan.pipeline as usize;
+        let has_capacity = self.in_flight < count * self.plan.pipeline_depth as usize;
         let turns = (0..count).map(|step| (self.next_client + step) % count);
         let found = turns
             .filter(|_| has_capacity)
-            .find(|client| self.client_in_flight[*client] < self.plan.pipeline)?;
+            .find(|client| self.client_in_flight[*client] < self.plan.pipeline_depth)?;
         self.next_client = (found + 1) % count;
         Some(found)
     }
@@ -310,7 +319,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
 
     /// A write error is only recorded here; the next read finds the link broken.
     #[inline]
-    fn flush(&mut self, link: usize) {
+    fn flush_link(&mut self, link: usize) {
         if let Err(error) = self.pool.links[link].flush() {
             self.tally.keep_first_error(&error.to_string());
         }
@@ -331,28 +340,28 @@ impl<'a, P: Protocol> Worker<'a, P> {
     }
 
     /// Counts the requests that are still unanswered or unsent.
-    fn finish(&mut self) {
-        let now = clock::now();
+    fn count_unanswered_and_unsent(&mut self) {
+        let now = clock::monotonic_nanos();
         for link in 0..self.pool.links.len() {
             self.pool.close(link, |request, _| self.tally.record_timeout(&request, now));
         }
-        if matches!(self.plan.length, RunLength::Requests(_)) {
-            self.tally.unsent = self.requests_left;
+        if matches!(self.plan.run_length, RunLength::Requests(_)) {
+            self.tally.unsent_requests = self.requests_left;
         }
-        if let (Some(schedule), RunLength::Time(_)) = (&self.schedule, &self.plan.length) {
-            let Window { start, end } = self.window;
-            self.tally.unsent =
+        if let (Some(schedule), RunLength::Time(_)) = (&self.schedule, &self.plan.run_length) {
+            let MeasurementWindow { start, end } = self.window;
+            self.tally.unsent_requests =
                 schedule.count_scheduled_before(end) - schedule.count_scheduled_before(start);
         }
     }
 }
 
-impl<P: Protocol> LinkOwner for Worker<'_, P> {
+impl<P: Protocol> LinkEventHandler for Worker<'_, P> {
     fn on_writable(&mut self, link: usize) -> Result<(), LinkError> {
         if !self.pool.links[link].is_open() {
             return self.pool.links[link].on_writable();
         }
-        self.flush(link);
+        self.flush_link(link);
         Ok(())
     }
 
@@ -363,16 +372,16 @@ impl<P: Protocol> LinkOwner for Worker<'_, P> {
         let done = self.pool.read(link, |request, answer| {
             // One clock reading for all answers of a read.
             if now == 0 {
-                now = clock::now();
+                now = clock::monotonic_nanos();
             }
             completed += 1;
             self.tally.record(&request, answer, now);
         });
-        self.tally.flush_group(now);
+        self.tally.flush_answers_to_histograms(now);
         let client = self.pool.client_of(link);
-        self.on_completed(client, completed, now);
-        if !self.pool.redirected.is_empty() {
-            now = clock::now();
+        self.on_requests_completed(client, completed, now);
+        if !self.pool.redirected_requests.is_empty() {
+            now = clock::monotonic_nanos();
             self.follow_redirects(client);
         }
         if self.schedule.is_none() && now > 0 {
@@ -389,7 +398,7 @@ impl<P: Protocol> LinkOwner for Worker<'_, P> {
         if broken.is_permanent() {
             return Err(format!("{address}: {broken}"));
         }
-        let now = clock::now();
+        let now = clock::monotonic_nanos();
         self.tally.disconnects += 1;
         self.tally.keep_first_error(&format!("{address}: {broken}"));
         let mut completed = 0;
@@ -397,9 +406,9 @@ impl<P: Protocol> LinkOwner for Worker<'_, P> {
             self.tally.record(&request, answer, now);
             completed += 1;
         });
-        self.on_completed(self.pool.client_of(link), completed, now);
+        self.on_requests_completed(self.pool.client_of(link), completed, now);
         self.pending_reconnects.push((now + RECONNECT_DELAY_NANOS, link));
-        if self.plan.target.kind == Kind::RespCluster {
+        if self.plan.target.protocol == ProtocolKind::RespCluster {
             self.pool.refresh_slot_map(address, now);
         }
         Ok(())

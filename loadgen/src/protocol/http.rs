@@ -71,18 +71,18 @@ fn parse_reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolErro
         Ok(Status::Complete(head)) => head,
         Ok(Status::Partial) if input.len() < HEAD_BYTES_MAX => return Ok(None),
         Ok(Status::Partial) => {
-            return Err(ProtocolError::malformed_quoting("headers too long", input));
+            return Err(ProtocolError::malformed_with_excerpt("headers too long", input));
         }
-        Err(error) => return Err(ProtocolError::malformed_quoting(&error.to_string(), input)),
+        Err(error) => return Err(ProtocolError::malformed_with_excerpt(&error.to_string(), input)),
     };
     let status = response.code.unwrap_or(0);
     // Interim responses are unexpected, since loadgen never sends `Expect`.
     if (100..200).contains(&status) {
-        return Err(ProtocolError::malformed_quoting("unexpected 1xx response", input));
+        return Err(ProtocolError::malformed_with_excerpt("unexpected 1xx response", input));
     }
     let length = body_length(status, response.headers, input)?;
     let Some(body) = input.get(head..head + length) else { return Ok(None) };
-    Ok(Some((head + length, answer(status, body))))
+    Ok(Some((head + length, answer_from_status(status, body))))
 }
 
 fn body_length(
@@ -95,12 +95,12 @@ fn body_length(
     }
     let length = headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"));
     let length = length.and_then(|header| str::from_utf8(header.value).ok()?.trim().parse().ok());
-    length
-        .filter(|length| *length <= super::REPLY_BYTES_MAX)
-        .ok_or_else(|| ProtocolError::malformed_quoting("missing or invalid Content-Length", input))
+    length.filter(|length| *length <= super::REPLY_BYTES_MAX).ok_or_else(|| {
+        ProtocolError::malformed_with_excerpt("missing or invalid Content-Length", input)
+    })
 }
 
-fn answer(status: u16, body: &[u8]) -> Answer<'_> {
+fn answer_from_status(status: u16, body: &[u8]) -> Answer<'_> {
     match status {
         200 => Answer::Value(body),
         201 | 204 => Answer::Done,

@@ -7,14 +7,14 @@ use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request}
 
 /// One Cap'n Proto connection. The requests of one event-loop turn share a frame.
 #[derive(Debug)]
-pub(crate) struct Native {
+pub(crate) struct NativeProtocol {
     greeting: Greeting,
     conversation: Conversation,
     /// Why the last request could not be encoded, which makes the connection unusable.
     encode_error: Option<String>,
 }
 
-impl Protocol for Native {
+impl Protocol for NativeProtocol {
     fn new(setup: &HandshakeSettings) -> Self {
         let password = setup.password.clone().unwrap_or_default().into_bytes();
         let greeting = Greeting { password, name: "loadgen".to_owned(), pieces: false };
@@ -63,7 +63,7 @@ impl Protocol for Native {
         }
         let done = self.conversation.received(input, |event| {
             if let Event::Answer { answer, .. } = event {
-                sink(answer_of(&answer));
+                sink(convert_native_answer(&answer));
             }
         });
         match done {
@@ -80,7 +80,7 @@ impl Protocol for Native {
     }
 }
 
-fn answer_of<'a>(answer: &kv::Answer<'a>) -> Answer<'a> {
+fn convert_native_answer<'a>(answer: &kv::Answer<'a>) -> Answer<'a> {
     match answer {
         kv::Answer::Entry(entry) => match entry.value {
             Some(Value::Here(value)) => Answer::Value(value),
@@ -113,8 +113,8 @@ mod tests {
     }
 
     /// A connection that has sent `count` gets, and the bytes that a node sends back.
-    fn with_pending_gets(count: u64) -> (Native, Vec<u8>) {
-        let mut native = Native::new(&HandshakeSettings::default());
+    fn with_pending_gets(count: u64) -> (NativeProtocol, Vec<u8>) {
+        let mut native = NativeProtocol::new(&HandshakeSettings::default());
         let mut stream = welcome();
         for id in 1..=count {
             native.encode(&Request { key: b"k", action: Action::Get }, &mut Vec::new());
@@ -137,7 +137,7 @@ mod tests {
         Entry { version: 1, expires_at_ms: 0, meta: b"", value_bytes, value }
     }
 
-    fn answers(native: &mut Native, chunks: &[&[u8]]) -> Vec<String> {
+    fn answers(native: &mut NativeProtocol, chunks: &[&[u8]]) -> Vec<String> {
         let mut found = Vec::new();
         for chunk in chunks {
             let consumed = native.decode(chunk, &mut |answer| found.push(format!("{answer:?}")));
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn requests_of_one_turn_share_a_frame_after_the_handshake() {
-        let mut native = Native::new(&HandshakeSettings::default());
+        let mut native = NativeProtocol::new(&HandshakeSettings::default());
         let mut out = Vec::new();
         native.write_handshake(&mut out);
         native.encode(
@@ -190,11 +190,11 @@ mod tests {
     #[test]
     fn a_leaving_or_full_node_is_not_a_permanent_error() {
         for line in ["-ERR this node is leaving\r\n", "-ERR max number of clients reached\r\n"] {
-            let mut native = Native::new(&HandshakeSettings::default());
+            let mut native = NativeProtocol::new(&HandshakeSettings::default());
             let fault = native.decode(line.as_bytes(), &mut |_| ()).unwrap_err();
             assert!(!fault.is_permanent(), "{fault}");
         }
-        let mut native = Native::new(&HandshakeSettings::default());
+        let mut native = NativeProtocol::new(&HandshakeSettings::default());
         let fault = native.decode(b"-ERR unknown command\r\n", &mut |_| ()).unwrap_err();
         assert!(fault.is_permanent(), "{fault}");
     }

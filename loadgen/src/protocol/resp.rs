@@ -52,7 +52,7 @@ impl Protocol for Resp {
         sink: &mut S,
     ) -> Result<usize, ProtocolError> {
         let mut consumed = 0;
-        while let Some((bytes, answer)) = reply(&input[consumed..])? {
+        while let Some((bytes, answer)) = parse_reply(&input[consumed..])? {
             consumed += bytes;
             if self.pending_handshake_replies == 0 {
                 sink(answer);
@@ -72,7 +72,7 @@ impl Protocol for Resp {
 /// Encodes any command as an array of bulk strings.
 pub(crate) fn encode_command(args: &[&[u8]], out: &mut Vec<u8>) {
     out.push(b'*');
-    number(args.len(), out);
+    write_length_line(args.len(), out);
     for arg in args {
         write_bulk_string(arg, out);
     }
@@ -81,14 +81,14 @@ pub(crate) fn encode_command(args: &[&[u8]], out: &mut Vec<u8>) {
 #[inline]
 fn write_bulk_string(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'$');
-    number(bytes.len(), out);
+    write_length_line(bytes.len(), out);
     out.extend_from_slice(bytes);
     out.extend_from_slice(b"\r\n");
 }
 
 /// Writes a length and CRLF.
 #[inline]
-fn number(value: usize, out: &mut Vec<u8>) {
+fn write_length_line(value: usize, out: &mut Vec<u8>) {
     let mut text = [0; 22];
     let mut at = 20;
     let mut rest = value;
@@ -106,29 +106,29 @@ fn number(value: usize, out: &mut Vec<u8>) {
 
 /// The length and content of the first reply in `input`, if it is complete.
 #[inline]
-fn reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
+fn parse_reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
     // Fast path for most replies to writes: one comparison.
     if input.starts_with(b"+OK\r\n") {
         return Ok(Some((5, Answer::Done)));
     }
-    let invalid = |_| ProtocolError::malformed_quoting("invalid RESP reply", input);
+    let invalid = |_| ProtocolError::malformed_with_excerpt("invalid RESP reply", input);
     let Some((token, bytes)) = first_token(input).map_err(invalid)? else {
-        return check_incomplete(input).map(|()| None);
+        return validate_partial_reply(input).map(|()| None);
     };
     let answer = match token {
         Token::Bulk(value) => Answer::Value(value),
         Token::Null => Answer::Absent,
         Token::Status(_) | Token::Integer(_) => Answer::Done,
-        Token::Error(text) => error(text),
+        Token::Error(text) => classify_error_reply(text),
         Token::Array(_) => {
-            return Err(ProtocolError::malformed_quoting("unexpected RESP type", input));
+            return Err(ProtocolError::malformed_with_excerpt("unexpected RESP type", input));
         }
     };
     Ok(Some((bytes, answer)))
 }
 
 /// Refuses the start of a reply whose rest is not worth waiting for.
-fn check_incomplete(input: &[u8]) -> Result<(), ProtocolError> {
+fn validate_partial_reply(input: &[u8]) -> Result<(), ProtocolError> {
     let line_end = input.iter().take(LINE_BYTES_MAX).position(|&byte| byte == b'\r');
     let is_too_long = |digits| parse_u64(digits) > Some(super::REPLY_BYTES_MAX as u64);
     let what = match line_end.map(|end| input.split_at(end)) {
@@ -137,13 +137,13 @@ fn check_incomplete(input: &[u8]) -> Result<(), ProtocolError> {
         None if input.len() < LINE_BYTES_MAX => return Ok(()),
         _ => "invalid RESP line",
     };
-    Err(ProtocolError::malformed_quoting(what, input))
+    Err(ProtocolError::malformed_with_excerpt(what, input))
 }
 
 /// Maximum length of a line, as in Redis.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-fn error(text: &[u8]) -> Answer<'_> {
+fn classify_error_reply(text: &[u8]) -> Answer<'_> {
     if let Some(to) = text.strip_prefix(b"MOVED ") {
         return Answer::Moved(to);
     }
@@ -217,9 +217,9 @@ mod tests {
     #[test]
     fn a_reply_that_would_be_too_long_is_refused_before_its_end() {
         for input in [&b"$99999999999\r\n"[..], &vec![b'+'; LINE_BYTES_MAX]] {
-            assert!(reply(input).is_err());
+            assert!(parse_reply(input).is_err());
         }
-        assert_eq!(reply(&vec![b'+'; LINE_BYTES_MAX - 1]), Ok(None));
+        assert_eq!(parse_reply(&vec![b'+'; LINE_BYTES_MAX - 1]), Ok(None));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use super::findings::Findings;
-use super::register::{ReadBounds, Register, Verdict};
+use super::register::{KeyRegisterModel, ReadLowerBounds, ReadVerdict};
 use super::stamp::ValueHeader;
 use crate::protocol::Answer;
 
@@ -22,7 +22,7 @@ pub(super) enum RequestKind {
     /// Writes this number.
     Write(u64),
     /// A read, with the lower bounds on its result at the time it was sent.
-    Read(ReadBounds),
+    Read(ReadLowerBounds),
 }
 
 /// The checker for all keys of one worker.
@@ -30,8 +30,8 @@ pub(super) enum RequestKind {
 pub(super) struct Checker {
     run_id: u64,
     /// The global number of this worker's first key.
-    first_key: u64,
-    registers: Vec<Register>,
+    first_key_number: u64,
+    registers: Vec<KeyRegisterModel>,
     key_names: Vec<Vec<u8>>,
     /// For each client and key, the newest write number that the client has seen.
     newest_write_seen: Vec<u64>,
@@ -41,12 +41,12 @@ pub(super) struct Checker {
 }
 
 impl Checker {
-    pub(super) fn new(run_id: u64, first_key: u64, keys: u64, clients: usize) -> Self {
-        let format_key = |key| ValueHeader::key_text(run_id, first_key + key).into_bytes();
+    pub(super) fn new(run_id: u64, first_key_number: u64, keys: u64, clients: usize) -> Self {
+        let format_key = |key| ValueHeader::key_text(run_id, first_key_number + key).into_bytes();
         Self {
             run_id,
-            first_key,
-            registers: vec![Register::default(); keys as usize],
+            first_key_number,
+            registers: vec![KeyRegisterModel::default(); keys as usize],
             key_names: (0..keys).map(format_key).collect(),
             newest_write_seen: vec![0; keys as usize * clients],
             findings: Findings::default(),
@@ -58,8 +58,12 @@ impl Checker {
         &self.key_names[key]
     }
 
-    pub(super) fn stamp(&self, key: usize, write_number: u64) -> ValueHeader {
-        ValueHeader { run_id: self.run_id, key: self.first_key + key as u64, write_number }
+    pub(super) fn value_header(&self, key: usize, write_number: u64) -> ValueHeader {
+        ValueHeader {
+            run_id: self.run_id,
+            key_number: self.first_key_number + key as u64,
+            write_number,
+        }
     }
 
     /// Starts the final read-back: later reads are counted as part of it.
@@ -77,14 +81,14 @@ impl Checker {
     /// Begins a read by a client.
     pub(super) fn begin_read(&self, key: usize, client: usize) -> RequestKind {
         let newest_write_seen = self.newest_write_seen[client * self.registers.len() + key];
-        RequestKind::Read(ReadBounds {
+        RequestKind::Read(ReadLowerBounds {
             newest_executed: self.registers[key].newest_executed(),
             newest_seen_by_reader: newest_write_seen,
         })
     }
 
     /// Checks and counts an answer that `client` received from `address`.
-    pub(super) fn record(
+    pub(super) fn check_and_count_answer(
         &mut self,
         request: &InFlight,
         client: usize,
@@ -113,7 +117,7 @@ impl Checker {
             (RequestKind::Read(bounds), Answer::Value(value)) => {
                 let number = ValueHeader::parse_write_number(
                     self.run_id,
-                    self.first_key + request.key as u64,
+                    self.first_key_number + request.key as u64,
                     value,
                 );
                 self.check_read(request.key, client, address, bounds, number);
@@ -154,13 +158,13 @@ impl Checker {
         key: usize,
         client: usize,
         address: SocketAddr,
-        bounds: ReadBounds,
+        bounds: ReadLowerBounds,
         number: Option<u64>,
     ) {
         self.findings.reads += 1;
         self.findings.read_back += u64::from(self.is_reading_back);
         let verdict = number.map(|number| self.registers[key].check_read(bounds, number));
-        if let (Some(number), Some(Verdict::Consistent)) = (number, verdict) {
+        if let (Some(number), Some(ReadVerdict::Consistent)) = (number, verdict) {
             let newest_write_seen =
                 &mut self.newest_write_seen[client * self.registers.len() + key];
             *newest_write_seen = number.max(*newest_write_seen);
@@ -168,14 +172,14 @@ impl Checker {
         }
         let findings = &mut self.findings;
         let (count, what) = match verdict {
-            Some(Verdict::Lost) => (&mut findings.lost, "lost"),
-            Some(Verdict::Stale) => (&mut findings.stale, "stale"),
+            Some(ReadVerdict::Lost) => (&mut findings.lost, "lost"),
+            Some(ReadVerdict::Stale) => (&mut findings.stale, "stale"),
             _ => (&mut findings.corrupt, "corrupt"),
         };
         *count += 1;
         let name = String::from_utf8_lossy(&self.key_names[key]);
         let number = number.map_or("a damaged value".to_owned(), |n| format!("write {n}"));
-        let ReadBounds { newest_executed, newest_seen_by_reader } = bounds;
+        let ReadLowerBounds { newest_executed, newest_seen_by_reader } = bounds;
         findings.add_violation(format!(
             "{what}: {address} has {number} in {name}; {newest_executed} was \
              acknowledged, {newest_seen_by_reader} seen before"
@@ -194,7 +198,12 @@ mod tests {
         let mut checker = Checker::new(7, 0, 1, 2);
         for _ in 0..3 {
             let kind = checker.begin_write(0).unwrap();
-            checker.record(&InFlight { key: 0, kind, sent_at: 0 }, 0, AT, Answer::Done);
+            checker.check_and_count_answer(
+                &InFlight { key: 0, kind, sent_at: 0 },
+                0,
+                AT,
+                Answer::Done,
+            );
         }
         checker
     }
@@ -203,13 +212,13 @@ mod tests {
     fn receive_read(checker: &mut Checker, client: usize, value: &[u8]) -> [u64; 3] {
         let request = InFlight { key: 0, kind: checker.begin_read(0, client), sent_at: 0 };
         let answer = if value.is_empty() { Answer::Absent } else { Answer::Value(value) };
-        checker.record(&request, client, AT, answer);
+        checker.check_and_count_answer(&request, client, AT, answer);
         [checker.findings.lost, checker.findings.stale, checker.findings.corrupt]
     }
 
     fn value(checker: &Checker, number: u64) -> Vec<u8> {
         let mut out = Vec::new();
-        checker.stamp(0, number).write(100, &mut out);
+        checker.value_header(0, number).write_full_value(100, &mut out);
         out
     }
 
@@ -240,9 +249,9 @@ mod tests {
         let (new, old) = (value(&checker, 4), value(&checker, 3));
         let early = InFlight { key: 0, kind: checker.begin_read(0, 1), sent_at: 0 };
         assert_eq!(receive_read(&mut checker, 0, &new), [0, 0, 0]);
-        checker.record(&early, 1, AT, Answer::Value(&old));
+        checker.check_and_count_answer(&early, 1, AT, Answer::Value(&old));
         assert!(!checker.findings.has_violations());
-        checker.record(&InFlight { key: 0, kind, sent_at: 0 }, 0, AT, Answer::Done);
+        checker.check_and_count_answer(&InFlight { key: 0, kind, sent_at: 0 }, 0, AT, Answer::Done);
         assert_eq!(receive_read(&mut checker, 0, &old), [1, 0, 0]);
     }
 
@@ -261,16 +270,16 @@ mod tests {
         let mut checker = checker();
         for answer in [Answer::Refused(b"ERR no"), Answer::Unknown(b"UNKNOWN"), Answer::Lost] {
             let kind = checker.begin_write(0).unwrap();
-            checker.record(&InFlight { key: 0, kind, sent_at: 0 }, 0, AT, answer);
+            checker.check_and_count_answer(&InFlight { key: 0, kind, sent_at: 0 }, 0, AT, answer);
         }
         let Findings { errors, refused, unknown, .. } = checker.findings;
         assert_eq!((errors, refused, unknown), (1, 1, 2));
         for (number, corrupt) in [(3, 0), (5, 0), (6, 0), (4, 1)] {
             let value = value(&checker, number);
             let bounds =
-                RequestKind::Read(ReadBounds { newest_executed: 3, newest_seen_by_reader: 0 });
+                RequestKind::Read(ReadLowerBounds { newest_executed: 3, newest_seen_by_reader: 0 });
             let request = InFlight { key: 0, kind: bounds, sent_at: 0 };
-            checker.record(&request, 0, AT, Answer::Value(&value));
+            checker.check_and_count_answer(&request, 0, AT, Answer::Value(&value));
             assert_eq!(checker.findings.corrupt, corrupt, "{:?}", checker.findings.faults);
         }
     }
@@ -281,7 +290,12 @@ mod tests {
         let kind = checker.begin_write(0).unwrap();
         let value = value(&checker, 4);
         assert_eq!(receive_read(&mut checker, 0, &value), [0, 0, 0]);
-        checker.record(&InFlight { key: 0, kind, sent_at: 0 }, 0, AT, Answer::Refused(b"ERR no"));
+        checker.check_and_count_answer(
+            &InFlight { key: 0, kind, sent_at: 0 },
+            0,
+            AT,
+            Answer::Refused(b"ERR no"),
+        );
         assert_eq!(checker.findings.corrupt, 1);
     }
 }

@@ -51,7 +51,7 @@ impl Findings {
         push_bounded(&mut self.notes, text);
     }
 
-    pub(crate) fn add(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
         self.lost += other.lost;
         self.stale += other.stale;
         self.corrupt += other.corrupt;
@@ -71,13 +71,13 @@ impl Findings {
     }
 
     /// The verdict in one line.
-    pub(crate) fn verdict(&self) -> String {
+    pub(crate) fn violation_summary(&self) -> String {
         format!("{} lost, {} stale, {} corrupt", self.lost, self.stale, self.corrupt)
     }
 
     pub(crate) fn print(&self, out: &mut dyn Write) -> io::Result<()> {
         let Self { attempted, acknowledged, refused, unknown, reads, read_back, .. } = self;
-        writeln!(out, "verdict   {}, {} errors", self.verdict(), self.errors)?;
+        writeln!(out, "verdict   {}, {} errors", self.violation_summary(), self.errors)?;
         writeln!(
             out,
             "writes    {attempted} sent: {acknowledged} acknowledged, {refused} refused, \

@@ -9,21 +9,21 @@
 
 /// The combined knowledge of one key's writer and readers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Register {
+pub(crate) struct KeyRegisterModel {
     /// The newest number known to be executed.
     newest_executed: u64,
-    last_attempted: u64,
+    last_attempted_write: u64,
     /// Writes with an unknown outcome, in order.
-    unknown: Vec<UnknownWrite>,
+    unknown_outcome_writes: Vec<UnknownOutcomeWrite>,
     /// The refused numbers, as sorted inclusive ranges.
-    refused: Vec<(u64, u64)>,
+    refused_write_ranges: Vec<(u64, u64)>,
     is_write_in_flight: bool,
 }
 
 /// A write with an unknown outcome.
 #[derive(Clone, Copy, Debug)]
-struct UnknownWrite {
-    number: u64,
+struct UnknownOutcomeWrite {
+    write_number: u64,
     /// The last attempted write at the time when a read first saw this write, executed after later
     /// ones. This write's value stays valid until a write that began after that time is executed.
     last_attempted_when_first_read: Option<u64>,
@@ -31,7 +31,7 @@ struct UnknownWrite {
 
 /// The lower bounds on a read's result, taken when the read was sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ReadBounds {
+pub(crate) struct ReadLowerBounds {
     /// The newest number known to be executed.
     pub(crate) newest_executed: u64,
     /// The newest number that this reader had seen.
@@ -40,7 +40,7 @@ pub(crate) struct ReadBounds {
 
 /// How a read is judged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ReadVerdict {
     Consistent,
     /// Older than the last acknowledged write.
     Lost,
@@ -50,32 +50,33 @@ pub(crate) enum Verdict {
     Corrupt,
 }
 
-impl Register {
+impl KeyRegisterModel {
     /// Begins the next write. `None` while a write is in flight, or if too many are unknown.
     pub(crate) fn begin_write(&mut self) -> Option<u64> {
         if self.is_write_in_flight
-            || self.unknown.len() + self.refused.len() >= UNACKNOWLEDGED_RECORDS_MAX
+            || self.unknown_outcome_writes.len() + self.refused_write_ranges.len()
+                >= UNACKNOWLEDGED_RECORDS_MAX
         {
             return None;
         }
         self.is_write_in_flight = true;
-        self.last_attempted += 1;
-        Some(self.last_attempted)
+        self.last_attempted_write += 1;
+        Some(self.last_attempted_write)
     }
 
     /// Records that the write in flight was acknowledged.
     pub(crate) fn mark_acknowledged(&mut self) {
         self.is_write_in_flight = false;
-        self.newest_executed = self.newest_executed.max(self.last_attempted);
+        self.newest_executed = self.newest_executed.max(self.last_attempted_write);
     }
 
     /// Records that the write in flight has an unknown outcome.
     pub(crate) fn mark_unknown(&mut self) {
         self.is_write_in_flight = false;
         // If a read has already seen the write, it is known to be executed.
-        if self.newest_executed < self.last_attempted {
-            self.unknown.push(UnknownWrite {
-                number: self.last_attempted,
+        if self.newest_executed < self.last_attempted_write {
+            self.unknown_outcome_writes.push(UnknownOutcomeWrite {
+                write_number: self.last_attempted_write,
                 last_attempted_when_first_read: None,
             });
         }
@@ -84,10 +85,10 @@ impl Register {
     /// Records that the write in flight was refused. Returns whether a read saw it anyway.
     pub(crate) fn mark_refused(&mut self) -> bool {
         self.is_write_in_flight = false;
-        let number = self.last_attempted;
-        match self.refused.last_mut() {
+        let number = self.last_attempted_write;
+        match self.refused_write_ranges.last_mut() {
             Some((_, last)) if *last + 1 == number => *last = number,
-            _ => self.refused.push((number, number)),
+            _ => self.refused_write_ranges.push((number, number)),
         }
         self.newest_executed >= number
     }
@@ -98,35 +99,37 @@ impl Register {
     }
 
     /// Checks a read that returned `number` (0 for a missing key) against its `bounds`.
-    pub(crate) fn check_read(&mut self, bounds: ReadBounds, number: u64) -> Verdict {
+    pub(crate) fn check_read(&mut self, bounds: ReadLowerBounds, number: u64) -> ReadVerdict {
         let refused = |(first, last): &(u64, u64)| (*first..=*last).contains(&number);
-        if number > self.last_attempted || self.refused.iter().any(refused) {
-            return Verdict::Corrupt;
+        if number > self.last_attempted_write || self.refused_write_ranges.iter().any(refused) {
+            return ReadVerdict::Corrupt;
         }
-        let unknown = self.unknown.binary_search_by_key(&number, |unknown| unknown.number);
+        let unknown = self
+            .unknown_outcome_writes
+            .binary_search_by_key(&number, |unknown| unknown.write_number);
         let mut excused = false;
         if let Ok(index) = unknown {
             // Once a write that began after the first sighting is executed, this value is invalid.
-            let seen = self.unknown[index]
+            let seen = self.unknown_outcome_writes[index]
                 .last_attempted_when_first_read
-                .get_or_insert(self.last_attempted);
+                .get_or_insert(self.last_attempted_write);
             excused = bounds.newest_executed <= *seen;
         }
         if number > self.newest_executed {
             // Later reads must not return anything older, whatever answer the writer got.
             self.newest_executed = number;
             if let Ok(index) = unknown {
-                self.unknown.remove(index);
+                self.unknown_outcome_writes.remove(index);
             }
         }
         if excused {
-            Verdict::Consistent
+            ReadVerdict::Consistent
         } else if number < bounds.newest_executed {
-            Verdict::Lost
+            ReadVerdict::Lost
         } else if number < bounds.newest_seen_by_reader {
-            Verdict::Stale
+            ReadVerdict::Stale
         } else {
-            Verdict::Consistent
+            ReadVerdict::Consistent
         }
     }
 }
@@ -140,8 +143,8 @@ mod tests {
     use proptest::prelude::*;
 
     /// A key with writes 1 to `count` acknowledged.
-    fn written(count: u64) -> Register {
-        let mut register = Register::default();
+    fn written(count: u64) -> KeyRegisterModel {
+        let mut register = KeyRegisterModel::default();
         for number in 1..=count {
             assert_eq!(register.begin_write(), Some(number));
             register.mark_acknowledged();
@@ -149,32 +152,32 @@ mod tests {
         register
     }
 
-    fn bounds(newest_executed: u64, newest_seen_by_reader: u64) -> ReadBounds {
-        ReadBounds { newest_executed, newest_seen_by_reader }
+    fn bounds(newest_executed: u64, newest_seen_by_reader: u64) -> ReadLowerBounds {
+        ReadLowerBounds { newest_executed, newest_seen_by_reader }
     }
 
     #[test]
     fn a_read_older_than_the_last_acknowledged_write_is_lost() {
         let mut register = written(5);
-        assert_eq!(register.check_read(bounds(5, 0), 5), Verdict::Consistent);
-        assert_eq!(register.check_read(bounds(5, 0), 4), Verdict::Lost);
-        assert_eq!(register.check_read(bounds(5, 5), 0), Verdict::Lost);
+        assert_eq!(register.check_read(bounds(5, 0), 5), ReadVerdict::Consistent);
+        assert_eq!(register.check_read(bounds(5, 0), 4), ReadVerdict::Lost);
+        assert_eq!(register.check_read(bounds(5, 5), 0), ReadVerdict::Lost);
         // The read was sent when only 3 was acknowledged, and may have been executed back then.
-        assert_eq!(register.check_read(bounds(3, 3), 4), Verdict::Consistent);
+        assert_eq!(register.check_read(bounds(3, 3), 4), ReadVerdict::Consistent);
     }
 
     #[test]
     fn a_reader_that_goes_back_is_stale() {
         let mut register = written(3);
         assert_eq!(register.begin_write(), Some(4));
-        assert_eq!(register.check_read(bounds(3, 3), 4), Verdict::Consistent);
-        assert_eq!(register.check_read(bounds(3, 4), 3), Verdict::Stale);
+        assert_eq!(register.check_read(bounds(3, 3), 4), ReadVerdict::Consistent);
+        assert_eq!(register.check_read(bounds(3, 4), 3), ReadVerdict::Stale);
     }
 
     #[test]
     fn a_number_that_nobody_has_written_is_corrupt() {
         let mut register = written(3);
-        assert_eq!(register.check_read(bounds(3, 3), 4), Verdict::Corrupt);
+        assert_eq!(register.check_read(bounds(3, 3), 4), ReadVerdict::Corrupt);
     }
 
     #[test]
@@ -182,12 +185,16 @@ mod tests {
         let mut register = written(3);
         assert_eq!(register.begin_write(), Some(4));
         register.mark_unknown();
-        assert_eq!(register.check_read(bounds(3, 3), 3), Verdict::Consistent);
+        assert_eq!(register.check_read(bounds(3, 3), 3), ReadVerdict::Consistent);
         assert_eq!(register.begin_write(), Some(5));
         register.mark_acknowledged();
-        assert_eq!(register.check_read(bounds(5, 5), 4), Verdict::Consistent, "executed late");
-        assert_eq!(register.check_read(bounds(5, 5), 4), Verdict::Consistent, "and still there");
-        assert_eq!(register.check_read(bounds(5, 5), 3), Verdict::Lost);
+        assert_eq!(register.check_read(bounds(5, 5), 4), ReadVerdict::Consistent, "executed late");
+        assert_eq!(
+            register.check_read(bounds(5, 5), 4),
+            ReadVerdict::Consistent,
+            "and still there"
+        );
+        assert_eq!(register.check_read(bounds(5, 5), 3), ReadVerdict::Lost);
     }
 
     #[test]
@@ -199,13 +206,17 @@ mod tests {
         register.mark_acknowledged();
         // Write 6 began before 4 was seen, so it may have been executed before 4.
         assert_eq!(register.begin_write(), Some(6));
-        assert_eq!(register.check_read(bounds(5, 5), 4), Verdict::Consistent);
+        assert_eq!(register.check_read(bounds(5, 5), 4), ReadVerdict::Consistent);
         register.mark_acknowledged();
-        assert_eq!(register.check_read(bounds(6, 5), 4), Verdict::Consistent);
+        assert_eq!(register.check_read(bounds(6, 5), 4), ReadVerdict::Consistent);
         assert_eq!(register.begin_write(), Some(7));
         register.mark_acknowledged();
-        assert_eq!(register.check_read(bounds(6, 5), 4), Verdict::Consistent, "sent before that");
-        assert_eq!(register.check_read(bounds(7, 5), 4), Verdict::Lost);
+        assert_eq!(
+            register.check_read(bounds(6, 5), 4),
+            ReadVerdict::Consistent,
+            "sent before that"
+        );
+        assert_eq!(register.check_read(bounds(7, 5), 4), ReadVerdict::Lost);
     }
 
     #[test]
@@ -218,9 +229,9 @@ mod tests {
         assert_eq!(register.begin_write(), Some(6));
         register.mark_acknowledged();
         for number in [4, 5] {
-            assert_eq!(register.check_read(bounds(3, 3), number), Verdict::Corrupt);
+            assert_eq!(register.check_read(bounds(3, 3), number), ReadVerdict::Corrupt);
         }
-        assert_eq!(register.check_read(bounds(3, 3), 6), Verdict::Consistent);
+        assert_eq!(register.check_read(bounds(3, 3), 6), ReadVerdict::Consistent);
     }
 
     #[test]
@@ -228,32 +239,32 @@ mod tests {
         let mut register = written(3);
         assert_eq!(register.begin_write(), Some(4));
         register.mark_unknown();
-        assert_eq!(register.check_read(bounds(3, 3), 4), Verdict::Consistent);
+        assert_eq!(register.check_read(bounds(3, 3), 4), ReadVerdict::Consistent);
         assert_eq!(register.newest_executed(), 4);
-        assert_eq!(register.check_read(bounds(4, 4), 3), Verdict::Lost);
+        assert_eq!(register.check_read(bounds(4, 4), 3), ReadVerdict::Lost);
         assert_eq!(register.begin_write(), Some(5));
         register.mark_acknowledged();
-        assert_eq!(register.check_read(bounds(5, 4), 4), Verdict::Lost);
+        assert_eq!(register.check_read(bounds(5, 4), 4), ReadVerdict::Lost);
     }
 
     #[test]
     fn a_write_that_was_seen_before_its_connection_ended_is_not_unknown() {
         let mut register = written(1);
         assert_eq!(register.begin_write(), Some(2));
-        assert_eq!(register.check_read(bounds(1, 1), 2), Verdict::Consistent);
+        assert_eq!(register.check_read(bounds(1, 1), 2), ReadVerdict::Consistent);
         register.mark_unknown();
-        assert_eq!(register.check_read(bounds(2, 2), 1), Verdict::Lost);
+        assert_eq!(register.check_read(bounds(2, 2), 1), ReadVerdict::Lost);
     }
 
     #[test]
     fn one_write_at_a_time_and_a_bound_on_the_unknown() {
-        let mut register = Register::default();
+        let mut register = KeyRegisterModel::default();
         assert_eq!((register.begin_write(), register.begin_write()), (Some(1), None));
         register.mark_unknown();
         while register.begin_write().is_some() {
             register.mark_unknown();
         }
-        assert_eq!(register.unknown.len(), UNACKNOWLEDGED_RECORDS_MAX);
+        assert_eq!(register.unknown_outcome_writes.len(), UNACKNOWLEDGED_RECORDS_MAX);
     }
 
     /// One step in the history of a correct store.
@@ -283,15 +294,15 @@ mod tests {
     }
 
     /// Plays a history. Returns each read's verdict, and the final register and stored number.
-    fn play(steps: &[Step]) -> (Vec<Verdict>, Register, u64) {
-        let (mut register, mut store, mut late) = (Register::default(), 0, Vec::new());
+    fn play(steps: &[Step]) -> (Vec<ReadVerdict>, KeyRegisterModel, u64) {
+        let (mut register, mut store, mut late) = (KeyRegisterModel::default(), 0, Vec::new());
         let (mut newest_seen_by_reader, mut verdicts) = (0, Vec::new());
         for step in steps {
             match step {
                 Step::Arrive if !late.is_empty() => store = late.remove(0),
                 Step::Arrive => {}
                 Step::Read => {
-                    let bounds = ReadBounds {
+                    let bounds = ReadLowerBounds {
                         newest_executed: register.newest_executed(),
                         newest_seen_by_reader,
                     };
@@ -320,7 +331,7 @@ mod tests {
         #[test]
         fn a_correct_store_has_no_violations(steps in steps()) {
             let (verdicts, ..) = play(&steps);
-            let is_consistent = verdicts.iter().all(|verdict| *verdict == Verdict::Consistent);
+            let is_consistent = verdicts.iter().all(|verdict| *verdict == ReadVerdict::Consistent);
             prop_assert!(is_consistent, "{verdicts:?}");
         }
 
@@ -329,14 +340,16 @@ mod tests {
             let (_, mut register, _) = play(&steps);
             let Some(number) = register.begin_write() else { return Ok(()) };
             register.mark_acknowledged();
-            let bounds = ReadBounds { newest_executed: number, newest_seen_by_reader: 0 };
+            let bounds = ReadLowerBounds { newest_executed: number, newest_seen_by_reader: 0 };
             let excused = |old| {
-                let mut writes = register.unknown.iter();
-                writes.any(|one| one.number == old && one.last_attempted_when_first_read.is_none())
+                let mut writes = register.unknown_outcome_writes.iter();
+                writes.any(|one| {
+                    one.write_number == old && one.last_attempted_when_first_read.is_none()
+                })
             };
             let old = (0..number).rev().find(|old| !excused(*old));
-            prop_assert_eq!(register.check_read(bounds, old.unwrap()), Verdict::Lost);
-            prop_assert_eq!(register.check_read(bounds, number + 1), Verdict::Corrupt);
+            prop_assert_eq!(register.check_read(bounds, old.unwrap()), ReadVerdict::Lost);
+            prop_assert_eq!(register.check_read(bounds, number + 1), ReadVerdict::Corrupt);
         }
     }
 }

@@ -5,7 +5,7 @@
 pub(crate) struct ValueHeader {
     /// Unique to this run, so that values of another run are never accepted.
     pub(crate) run_id: u64,
-    pub(crate) key: u64,
+    pub(crate) key_number: u64,
     pub(crate) write_number: u64,
 }
 
@@ -19,11 +19,11 @@ impl ValueHeader {
     }
 
     /// A value of `length` bytes, at least [`VALUE_BYTES_MIN`].
-    pub(crate) fn write(&self, length: usize, out: &mut Vec<u8>) {
+    pub(crate) fn write_full_value(&self, length: usize, out: &mut Vec<u8>) {
         out.clear();
         let head = format!(
             "{VALUE_PREFIX}{:016x}:{:016x}:{:016x}:",
-            self.run_id, self.key, self.write_number
+            self.run_id, self.key_number, self.write_number
         );
         out.extend_from_slice(head.as_bytes());
         // The padding differs from write to write, so that a torn write is detected.
@@ -37,8 +37,9 @@ impl ValueHeader {
     pub(crate) fn parse_write_number(run_id: u64, key: u64, value: &[u8]) -> Option<u64> {
         let (body, sum) = value.split_at_checked(value.len().checked_sub(CHECKSUM_BYTES)?)?;
         let head = body.get(VALUE_PREFIX.len()..HEAD_BYTES)?;
-        let mut parts = head.split(|byte| *byte == b':').map(hex);
-        let is_intact = body.starts_with(VALUE_PREFIX.as_bytes()) && hex(sum)? == checksum(body);
+        let mut parts = head.split(|byte| *byte == b':').map(parse_hex);
+        let is_intact =
+            body.starts_with(VALUE_PREFIX.as_bytes()) && parse_hex(sum)? == checksum(body);
         let ours = parts.next()?? == run_id && parts.next()?? == key;
         (is_intact && ours).then(|| parts.next())??
     }
@@ -48,7 +49,7 @@ const VALUE_PREFIX: &str = "v:";
 const HEAD_BYTES: usize = VALUE_PREFIX.len() + 3 * 17;
 const CHECKSUM_BYTES: usize = 16;
 
-fn hex(text: &[u8]) -> Option<u64> {
+fn parse_hex(text: &[u8]) -> Option<u64> {
     u64::from_str_radix(str::from_utf8(text).ok()?, 16).ok()
 }
 
@@ -65,7 +66,7 @@ mod tests {
 
     fn value(write_number: u64, length: usize) -> Vec<u8> {
         let mut out = Vec::new();
-        ValueHeader { run_id: 7, key: 3, write_number }.write(length, &mut out);
+        ValueHeader { run_id: 7, key_number: 3, write_number }.write_full_value(length, &mut out);
         out
     }
 

@@ -12,7 +12,7 @@ use super::checker::{Checker, InFlight, RequestKind};
 use super::findings::Findings;
 use crate::clock::{self, MILLISECOND, SECOND};
 use crate::link::LinkError;
-use crate::pool::{EVENTS_MAX, LinkOwner, LinkPool, RECONNECT_DELAY_NANOS};
+use crate::pool::{EVENTS_PER_POLL_MAX, LinkEventHandler, LinkPool, RECONNECT_DELAY_NANOS};
 use crate::protocol::{Action, Answer, HandshakeSettings, Protocol, Request};
 use crate::slot_map::SlotMap;
 
@@ -24,20 +24,20 @@ pub(super) struct Plan {
     pub(super) routes_by_slot: bool,
     /// The targets, or in a cluster the nodes.
     pub(super) slots: SlotMap,
-    pub(super) clients: usize,
-    pub(super) keys: u64,
-    pub(super) pipeline: usize,
+    pub(super) client_count: usize,
+    pub(super) key_count: u64,
+    pub(super) pipeline_depth: usize,
     pub(super) value_bytes: usize,
     pub(super) run_id: u64,
     pub(super) seed: u64,
     /// When writing stops.
     pub(super) writes_end_at: u64,
     /// Set to stop writing early.
-    pub(super) stop: Arc<AtomicBool>,
+    pub(super) stop_writing_flag: Arc<AtomicBool>,
     /// Nanoseconds that an answer may take.
     pub(super) answer_timeout_nanos: u64,
     /// Nanoseconds that reading everything back may take.
-    pub(super) read_back: u64,
+    pub(super) read_back_timeout_nanos: u64,
 }
 
 /// Everything that one thread owns.
@@ -50,7 +50,7 @@ pub(super) struct Worker<P> {
     clients: Vec<Client>,
     checker: Checker,
     random: Xoshiro256PlusPlus,
-    value: Vec<u8>,
+    value_buffer: Vec<u8>,
     answer_count: u64,
     is_reading_back: bool,
 }
@@ -58,34 +58,40 @@ pub(super) struct Worker<P> {
 #[derive(Debug, Default)]
 struct Client {
     /// The client's current target, unless requests are routed by slot.
-    target: usize,
+    target_node_index: usize,
     in_flight: usize,
     /// Keys that the client still has to read back.
     keys_to_read_back: Vec<usize>,
     /// Keys whose read-back failed, and is retried at the next tick.
-    retry_keys: Vec<usize>,
+    read_back_retry_keys: Vec<usize>,
 }
 
 impl Client {
     /// Read-back reads that are not yet complete.
     fn pending_read_backs(&self) -> usize {
-        self.keys_to_read_back.len() + self.retry_keys.len() + self.in_flight
+        self.keys_to_read_back.len() + self.read_back_retry_keys.len() + self.in_flight
     }
 }
 
 impl<P: Protocol> Worker<P> {
     /// Creates worker `number`, which has its own keys.
     pub(super) fn new(plan: Plan, number: usize) -> Result<Self, String> {
-        let pool = LinkPool::new(plan.clients, plan.slots.clone(), plan.handshake.clone())?;
+        let pool = LinkPool::new(plan.client_count, plan.slots.clone(), plan.handshake.clone())?;
         let targets = plan.slots.nodes().len();
-        let client = |at| Client { target: (at + number) % targets, ..Client::default() };
+        let client =
+            |at| Client { target_node_index: (at + number) % targets, ..Client::default() };
         Ok(Self {
             pool,
             reconnect_at: Vec::new(),
-            clients: (0..plan.clients).map(client).collect(),
-            checker: Checker::new(plan.run_id, (number as u64) << 32, plan.keys, plan.clients),
+            clients: (0..plan.client_count).map(client).collect(),
+            checker: Checker::new(
+                plan.run_id,
+                (number as u64) << 32,
+                plan.key_count,
+                plan.client_count,
+            ),
             random: Xoshiro256PlusPlus::seed_from_u64(plan.seed.wrapping_add(number as u64)),
-            value: Vec::new(),
+            value_buffer: Vec::new(),
             answer_count: 0,
             is_reading_back: false,
             plan,
@@ -95,7 +101,7 @@ impl<P: Protocol> Worker<P> {
     /// Writes and reads until the planned end, waits for the requests in flight, and then reads
     /// every key back from several clients.
     pub(super) fn run(mut self, progress: &dyn Fn(u64)) -> Result<Findings, String> {
-        let start = clock::now();
+        let start = clock::monotonic_nanos();
         self.run_until(progress, |worker, now| {
             if worker.answer_count == 0 && now > start + FIRST_ANSWER_TIMEOUT_NANOS {
                 return Err("no target replied within 10 s: are they running?".to_owned());
@@ -105,7 +111,7 @@ impl<P: Protocol> Worker<P> {
         self.is_reading_back = true;
         self.checker.start_read_back();
         self.assign_read_back_keys();
-        let until = clock::now() + self.plan.read_back;
+        let until = clock::monotonic_nanos() + self.plan.read_back_timeout_nanos;
         self.run_until(
             progress,
             |worker, now| Ok(now > until || worker.pending_read_backs() == 0),
@@ -120,7 +126,7 @@ impl<P: Protocol> Worker<P> {
 
     /// Whether the write phase is over.
     fn is_write_phase_over(&self, now: u64) -> bool {
-        now >= self.plan.writes_end_at || self.plan.stop.load(Ordering::Relaxed)
+        now >= self.plan.writes_end_at || self.plan.stop_writing_flag.load(Ordering::Relaxed)
     }
 
     fn in_flight(&self) -> usize {
@@ -131,7 +137,7 @@ impl<P: Protocol> Worker<P> {
     fn assign_read_back_keys(&mut self) {
         let count = self.clients.len();
         let readers = (self.pool.slots.nodes().len() + 2).min(count);
-        for key in 0..self.plan.keys as usize {
+        for key in 0..self.plan.key_count as usize {
             for reader in 0..readers {
                 self.clients[(key + reader) % count].keys_to_read_back.push(key);
             }
@@ -143,16 +149,16 @@ impl<P: Protocol> Worker<P> {
         progress: &dyn Fn(u64),
         mut is_done: impl FnMut(&Self, u64) -> Result<bool, String>,
     ) -> Result<(), String> {
-        let mut events = Events::with_capacity(EVENTS_MAX);
+        let mut events = Events::with_capacity(EVENTS_PER_POLL_MAX);
         let mut next_tick = 0;
         loop {
-            let now = clock::now();
+            let now = clock::monotonic_nanos();
             if is_done(self, now)? {
                 return Ok(());
             }
             if now >= next_tick {
                 next_tick = now + TIMEOUT_CHECK_INTERVAL_NANOS;
-                self.tick(now)?;
+                self.check_timeouts_and_refill(now)?;
                 progress(self.answer_count);
             }
             self.pool.wait(&mut events, TIMEOUT_CHECK_INTERVAL_NANOS)?;
@@ -161,7 +167,7 @@ impl<P: Protocol> Worker<P> {
     }
 
     /// Closes the connections that have timed out, and refills the clients' pipelines.
-    fn tick(&mut self, now: u64) -> Result<(), String> {
+    fn check_timeouts_and_refill(&mut self, now: u64) -> Result<(), String> {
         for link in 0..self.pool.links.len() {
             let oldest = self.pool.links[link].oldest_in_flight();
             if oldest.is_some_and(|request| now > request.sent_at + self.plan.answer_timeout_nanos)
@@ -171,8 +177,8 @@ impl<P: Protocol> Worker<P> {
             }
         }
         for client in 0..self.clients.len() {
-            let Client { keys_to_read_back, retry_keys, .. } = &mut self.clients[client];
-            keys_to_read_back.append(retry_keys);
+            let Client { keys_to_read_back, read_back_retry_keys, .. } = &mut self.clients[client];
+            keys_to_read_back.append(read_back_retry_keys);
             self.fill_pipeline(client, now);
         }
         Ok(())
@@ -180,32 +186,33 @@ impl<P: Protocol> Worker<P> {
 
     /// Resends the requests that were redirected with MOVED, and so were not executed.
     fn follow_redirects(&mut self, client: usize, from: SocketAddr) {
-        for (request, to) in std::mem::take(&mut self.pool.redirected) {
+        for (request, to) in std::mem::take(&mut self.pool.redirected_requests) {
             self.checker.findings.moved += 1;
             let is_redirected =
                 self.plan.routes_by_slot && self.pool.slots.apply_moved(&to).is_some();
-            let link =
-                is_redirected.then(|| self.link_for(client, request.key, clock::now())).flatten();
+            let link = is_redirected
+                .then(|| self.link_for(client, request.key, clock::monotonic_nanos()))
+                .flatten();
             if let Some(link) = link {
                 self.send(link, request);
                 continue;
             }
             let text = [b"MOVED ", &to[..]].concat();
-            self.checker.record(&request, client, from, Answer::Refused(&text));
+            self.checker.check_and_count_answer(&request, client, from, Answer::Refused(&text));
             self.clients[client].in_flight -= 1;
             if self.is_reading_back {
-                self.clients[client].retry_keys.push(request.key);
+                self.clients[client].read_back_retry_keys.push(request.key);
             }
         }
     }
 
     /// Sends until the client's pipeline is full.
     fn fill_pipeline(&mut self, client: usize, now: u64) {
-        while self.clients[client].in_flight < self.plan.pipeline {
+        while self.clients[client].in_flight < self.plan.pipeline_depth {
             let Some(key) = self.next_key(client, now) else { break };
             let Some(link) = self.link_for(client, key, now) else {
                 if self.is_reading_back {
-                    self.clients[client].retry_keys.push(key);
+                    self.clients[client].read_back_retry_keys.push(key);
                 }
                 break;
             };
@@ -228,7 +235,7 @@ impl<P: Protocol> Worker<P> {
         if self.is_write_phase_over(now) {
             return None;
         }
-        let (count, keys) = (self.clients.len(), self.plan.keys as usize);
+        let (count, keys) = (self.clients.len(), self.plan.key_count as usize);
         let own = (keys + count - 1 - client) / count;
         if own == 0 || self.random.random_bool(0.5) {
             return Some(self.random.random_range(0..keys));
@@ -242,9 +249,9 @@ impl<P: Protocol> Worker<P> {
             RequestKind::Read(_) => Action::Get,
             RequestKind::Write(number) => {
                 self.checker
-                    .stamp(request.key, number)
-                    .write(self.plan.value_bytes, &mut self.value);
-                Action::Set { value: &self.value, ttl_seconds: 0 }
+                    .value_header(request.key, number)
+                    .write_full_value(self.plan.value_bytes, &mut self.value_buffer);
+                Action::Set { value: &self.value_buffer, ttl_seconds: 0 }
             }
         };
         self.pool.links[link].enqueue(&Request { key, action }, request);
@@ -255,11 +262,11 @@ impl<P: Protocol> Worker<P> {
         let node = if self.plan.routes_by_slot {
             self.pool.slots.leader_of(self.checker.key_name(key))
         } else {
-            self.clients[client].target
+            self.clients[client].target_node_index
         };
-        let link = self.pool.find(client, node).unwrap_or_else(|| {
+        let link = self.pool.find_link(client, node).unwrap_or_else(|| {
             self.reconnect_at.push(0);
-            self.pool.add(client, node)
+            self.pool.add_link(client, node)
         });
         if self.pool.links[link].is_open_or_connecting() {
             return Some(link);
@@ -272,7 +279,7 @@ impl<P: Protocol> Worker<P> {
     }
 }
 
-impl<P: Protocol> LinkOwner for Worker<P> {
+impl<P: Protocol> LinkEventHandler for Worker<P> {
     fn on_writable(&mut self, link: usize) -> Result<(), LinkError> {
         self.pool.links[link].on_writable()
     }
@@ -281,20 +288,20 @@ impl<P: Protocol> LinkOwner for Worker<P> {
         let client = self.pool.client_of(link);
         let Self { pool, checker, clients, is_reading_back, .. } = self;
         let address = pool.links[link].address;
-        let retry_keys = &mut clients[client].retry_keys;
+        let retry_keys = &mut clients[client].read_back_retry_keys;
         let mut completed = 0;
         let done = pool.read(link, |request, answer| {
             completed += 1;
             if *is_reading_back && !matches!(answer, Answer::Value(_) | Answer::Absent) {
                 retry_keys.push(request.key);
             }
-            checker.record(&request, client, address, answer);
+            checker.check_and_count_answer(&request, client, address, answer);
         });
         self.answer_count += completed as u64;
         self.clients[client].in_flight -= completed;
         self.follow_redirects(client, address);
         if done.is_ok() {
-            self.fill_pipeline(client, clock::now());
+            self.fill_pipeline(client, clock::monotonic_nanos());
         }
         done
     }
@@ -305,7 +312,7 @@ impl<P: Protocol> LinkOwner for Worker<P> {
         if broken.is_permanent() {
             return Err(format!("{address}: {broken}"));
         }
-        let now = clock::now();
+        let now = clock::monotonic_nanos();
         let (was_open, in_flight) =
             (self.pool.links[link].is_open(), self.pool.links[link].in_flight_count());
         let findings = &mut self.checker.findings;
@@ -320,17 +327,18 @@ impl<P: Protocol> LinkOwner for Worker<P> {
         let Self { pool, checker, clients, is_reading_back, .. } = self;
         pool.close(link, |request, answer| {
             if *is_reading_back {
-                clients[client].retry_keys.push(request.key);
+                clients[client].read_back_retry_keys.push(request.key);
             }
             clients[client].in_flight -= 1;
-            checker.record(&request, client, address, answer);
+            checker.check_and_count_answer(&request, client, address, answer);
         });
         self.reconnect_at[link] = now + RECONNECT_DELAY_NANOS;
         if self.plan.routes_by_slot {
             self.pool.refresh_slot_map(address, now);
         } else {
             let targets = self.pool.slots.nodes().len();
-            self.clients[client].target = (self.clients[client].target + 1) % targets;
+            self.clients[client].target_node_index =
+                (self.clients[client].target_node_index + 1) % targets;
         }
         Ok(())
     }
@@ -381,17 +389,17 @@ mod tests {
         let plan = Plan {
             handshake: HandshakeSettings::default(),
             routes_by_slot: false,
-            slots: SlotMap::of(vec![address]),
-            clients: 1,
-            keys: 5,
-            pipeline: 1,
+            slots: SlotMap::with_first_node_as_leader(vec![address]),
+            client_count: 1,
+            key_count: 5,
+            pipeline_depth: 1,
             value_bytes: 100,
             run_id: 1,
             seed: 1,
             writes_end_at: 0,
-            stop: Arc::default(),
+            stop_writing_flag: Arc::default(),
             answer_timeout_nanos: READ_BACK_TIMEOUT_NANOS,
-            read_back: limit,
+            read_back_timeout_nanos: limit,
         };
         Worker::<Resp>::new(plan, 0).unwrap().run(&|_| ()).unwrap()
     }

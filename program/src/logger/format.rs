@@ -10,7 +10,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use crate::text::escaped;
 
-const FLAG: &str = "log-format";
+const LOG_FORMAT_FLAG: &str = "log-format";
 
 /// The format of the log. In both formats a record is one line without control characters.
 ///
@@ -29,8 +29,8 @@ pub enum LogFormat {
 impl LogFormat {
     /// The flag `--log-format`, with its environment variable.
     pub fn flag(variable: &'static str) -> Arg {
-        Arg::new(FLAG)
-            .long(FLAG)
+        Arg::new(LOG_FORMAT_FLAG)
+            .long(LOG_FORMAT_FLAG)
             .env(variable)
             .value_name("text|json")
             .value_parser(Self::from_str)
@@ -44,24 +44,24 @@ impl LogFormat {
     /// A usage error, or a request for help or the version.
     pub fn parse_with<P: Parser>() -> Result<(P, Option<Self>), clap::Error> {
         let matches = P::command().try_get_matches()?;
-        Ok((P::from_arg_matches(&matches)?, Self::given_in(&matches)))
+        Ok((P::from_arg_matches(&matches)?, Self::from_parsed_args(&matches)))
     }
 
     /// The value of [`Self::flag`] in a command or its subcommand.
-    pub(crate) fn given_in(matches: &ArgMatches) -> Option<Self> {
+    pub(crate) fn from_parsed_args(matches: &ArgMatches) -> Option<Self> {
         let matches = matches.subcommand().map_or(matches, |(_, subcommand)| subcommand);
-        matches.try_get_one(FLAG).ok().flatten().copied()
+        matches.try_get_one(LOG_FORMAT_FLAG).ok().flatten().copied()
     }
 
     /// Its line in a configuration file. The default is a comment, because release 0.2.0 refuses
     /// the key.
     pub fn to_toml(self) -> String {
         let comment = if self == Self::default() { "# " } else { "" };
-        format!("{comment}{FLAG} = \"{self}\"\n")
+        format!("{comment}{LOG_FORMAT_FLAG} = \"{self}\"\n")
     }
 
     /// Formats a record with the current time, and ends it with a newline.
-    pub(super) fn line(self, level: Level, target: &str, message: &str) -> String {
+    pub(super) fn format_line(self, level: Level, target: &str, message: &str) -> String {
         let time = timestamp();
         match self {
             Self::Text => format!("{time} {:5} {}\n", level.as_str(), escaped(message)),
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_text_line_has_time_level_and_message() {
-        let line = |level| masked_digits(&LogFormat::Text.line(level, "a::b", "ready"));
+        let line = |level| masked_digits(&LogFormat::Text.format_line(level, "a::b", "ready"));
         assert_eq!(line(Level::INFO), "0000-00-00T00:00:00.000Z INFO  ready\n");
         assert_eq!(line(Level::ERROR), "0000-00-00T00:00:00.000Z ERROR ready\n");
     }
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn a_json_line_has_time_level_target_and_message() {
         assert_eq!(
-            masked_digits(&LogFormat::Json.line(Level::WARN, "a::b", "late")),
+            masked_digits(&LogFormat::Json.format_line(Level::WARN, "a::b", "late")),
             "{\"time\":\"0000-00-00T00:00:00.000Z\",\"level\":\"WARN\",\"target\":\"a::b\",\
              \"message\":\"late\"}\n"
         );
@@ -145,14 +145,14 @@ mod tests {
     #[test]
     fn the_only_control_character_of_a_line_is_its_newline() {
         for format in [LogFormat::Text, LogFormat::Json] {
-            let line = format.line(Level::INFO, AWKWARD, AWKWARD);
+            let line = format.format_line(Level::INFO, AWKWARD, AWKWARD);
             assert_eq!(line.find(char::is_control), Some(line.len() - 1), "{line}");
         }
     }
 
     #[test]
     fn a_json_parser_gets_the_message_back() {
-        let line = LogFormat::Json.line(Level::INFO, "a", AWKWARD);
+        let line = LogFormat::Json.format_line(Level::INFO, "a", AWKWARD);
         assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap()["message"], AWKWARD);
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct Queue {
 #[derive(Debug, Default)]
 struct State {
     lines: VecDeque<String>,
-    bytes: usize,
+    queued_bytes: usize,
     /// Lines dropped and not reported yet.
     unreported_drops: u64,
     /// Lines queued and written since the start.
@@ -44,7 +44,7 @@ impl Queue {
     /// again, so that the log has one gap instead of many.
     pub(super) fn push(&self, line: String) {
         let mut state = self.lock();
-        if state.unreported_drops > 0 || state.bytes >= QUEUE_BYTES_MAX {
+        if state.unreported_drops > 0 || state.queued_bytes >= QUEUE_BYTES_MAX {
             state.unreported_drops += 1;
         } else {
             self.enqueue(&mut state, line);
@@ -94,7 +94,7 @@ impl Queue {
                 self.report_dropped(&mut state);
             }
             if let Some(line) = state.lines.pop_front() {
-                state.bytes -= line.len();
+                state.queued_bytes -= line.len();
                 return line;
             }
             state = self.line_queued.wait(state).unwrap_or_else(PoisonError::into_inner);
@@ -105,12 +105,12 @@ impl Queue {
         let dropped = std::mem::take(&mut state.unreported_drops);
         if dropped > 0 {
             let message = format!("log lines dropped while standard error was blocked: {dropped}");
-            self.enqueue(state, self.format.line(Level::WARN, module_path!(), &message));
+            self.enqueue(state, self.format.format_line(Level::WARN, module_path!(), &message));
         }
     }
 
     fn enqueue(&self, state: &mut State, line: String) {
-        state.bytes += line.len();
+        state.queued_bytes += line.len();
         state.lines_queued += 1;
         state.lines.push_back(line);
         self.line_queued.notify_one();

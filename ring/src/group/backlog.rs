@@ -20,13 +20,13 @@ const LEADER_BACKLOG_DIVISOR: usize = 8;
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
 /// A follower keeps a backlog from this slot size on. A smaller snapshot takes milliseconds.
-const FOLLOWER_SLOT_BYTES_MIN: usize = 1 << 20;
+const FOLLOWER_BACKLOG_SLOT_BYTES_MIN: usize = 1 << 20;
 /// A follower cannot see what the other followers have, so its backlog is always full. It keeps a
 /// smaller fraction of the slot's size: enough for the changes in flight when a leader fails.
 const FOLLOWER_BACKLOG_DIVISOR: usize = 64;
 const FOLLOWER_BACKLOG_BYTES_MAX: usize = 8 << 20;
 /// Shorter records may be a part of an arena's chunk, and would keep the whole chunk allocated.
-const UNSHARED_BYTES_MIN: usize = 8 << 10;
+const UNCOPIED_RECORDS_BYTES_MIN: usize = 8 << 10;
 
 /// The last changes of a slot, each with the version before it. They have no gap, and the newest
 /// is the replica's last change.
@@ -43,7 +43,7 @@ impl Group {
     pub fn set_slot_bytes(&mut self, bytes: usize) {
         match &mut self.role {
             Role::Leader(leader_state) => leader_state.backlog.slot_bytes = bytes,
-            _ if bytes < FOLLOWER_SLOT_BYTES_MIN => self.follower_backlog = None,
+            _ if bytes < FOLLOWER_BACKLOG_SLOT_BYTES_MIN => self.follower_backlog = None,
             _ => self.follower_backlog.get_or_insert_default().slot_bytes = bytes,
         }
     }
@@ -59,7 +59,7 @@ impl Group {
     /// A leader that steps down keeps a follower's share of its backlog.
     pub(super) fn shrink_backlog_for_follower(&mut self) {
         if let Role::Leader(leader_state) = &mut self.role
-            && leader_state.backlog.slot_bytes >= FOLLOWER_SLOT_BYTES_MIN
+            && leader_state.backlog.slot_bytes >= FOLLOWER_BACKLOG_SLOT_BYTES_MIN
         {
             let mut backlog = std::mem::take(&mut leader_state.backlog);
             backlog.limit_to(backlog.follower_bytes_max());
@@ -75,7 +75,7 @@ impl Group {
 }
 
 impl Backlog {
-    pub(super) fn push(&mut self, prev: Version, change: Change) {
+    pub(super) fn push_as_leader(&mut self, prev: Version, change: Change) {
         self.append(prev, change);
         self.limit_to(
             (self.slot_bytes / LEADER_BACKLOG_DIVISOR).clamp(BACKLOG_BYTES_MIN, BACKLOG_BYTES_MAX),
@@ -84,7 +84,7 @@ impl Backlog {
 
     fn push_as_follower(&mut self, prev: Version, change: &Change) {
         let kind = match &change.kind {
-            ChangeKind::Data(records) if records.len() < UNSHARED_BYTES_MIN => {
+            ChangeKind::Data(records) if records.len() < UNCOPIED_RECORDS_BYTES_MIN => {
                 ChangeKind::Data(Records::copy_from_slice(records))
             }
             other => other.clone(),
@@ -110,14 +110,14 @@ impl Backlog {
     #[inline]
     fn limit_to(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max {
-            self.pop();
+            self.drop_oldest();
         }
     }
 
     /// Drops the changes that every follower has acknowledged.
-    pub(super) fn trim(&mut self, acked_by_all: Version) {
+    pub(super) fn drop_acknowledged(&mut self, acked_by_all: Version) {
         while self.changes.front().is_some_and(|(_, change)| change.version <= acked_by_all) {
-            self.pop();
+            self.drop_oldest();
         }
     }
 
@@ -137,7 +137,7 @@ impl Backlog {
         Some(self.changes.range(start..).map(|(_, change)| change.clone()).collect())
     }
 
-    fn pop(&mut self) {
+    fn drop_oldest(&mut self) {
         if let Some((_, change)) = self.changes.pop_front() {
             self.bytes -= change_bytes(&change);
         }

@@ -20,11 +20,11 @@ pub(super) struct Candidacy {
     /// The voters that have granted their vote, including the candidate.
     votes: Vec<NodeId>,
     /// The leader that resigned in favor of this candidate, and its term.
-    resignation: Resignation,
+    resignation: ResignedLeaderAndTerm,
 }
 
 /// [`NodeId::NONE`] and [`NO_RESIGNED_TERM`], except in a leader transfer.
-type Resignation = (NodeId, Term);
+type ResignedLeaderAndTerm = (NodeId, Term);
 
 impl Group {
     /// Campaigns for leadership, because the leader has failed or none was elected. It starts with
@@ -66,7 +66,7 @@ impl Group {
     fn request_vote(
         &mut self,
         pre_vote: bool,
-        resignation: Resignation,
+        resignation: ResignedLeaderAndTerm,
         grants: &dyn LeaseGrants,
         out: &mut Vec<Effect>,
     ) {

@@ -64,7 +64,7 @@ impl Group {
 
     fn apply(&mut self, change: Change, out: &mut Vec<Effect>) {
         self.keep_in_backlog(&change);
-        self.advance_last(change.version);
+        self.advance_last_version(change.version);
         match change.kind {
             ChangeKind::Empty => {}
             ChangeKind::Data(records) => out.push(Effect::Apply(change.version, records)),

@@ -55,7 +55,7 @@ impl LeaderState {
     }
 
     /// The link that messages to this follower must take.
-    fn lane(&self, node: NodeId) -> Lane {
+    fn lane_to_follower(&self, node: NodeId) -> Lane {
         let progress = self.followers.iter().find(|progress| progress.node == node);
         progress.map_or(Lane::Ordinary, |progress| progress.lane)
     }
@@ -85,11 +85,11 @@ impl Group {
     /// [`CHANGE_BYTES_MAX`]: piccolo_schema::limits::CHANGE_BYTES_MAX
     pub fn append_unsent(&mut self, out: &mut Vec<Effect>) {
         debug_assert!(self.serves());
-        self.advance_last(self.next_version());
+        self.advance_last_version(self.next_version());
         let Role::Leader(leader_state) = &mut self.role else { return };
         leader_state.backlog.clear();
         leader_state.followers.iter_mut().for_each(|progress| progress.stage = Stage::Lacks);
-        self.commit(out);
+        self.commit_majority_acked(out);
     }
 
     pub(super) fn replicate(
@@ -99,7 +99,7 @@ impl Group {
         out: &mut Vec<Effect>,
     ) {
         let prev = self.last;
-        self.advance_last(change.version);
+        self.advance_last_version(change.version);
         let (era, term, slot, committed) = (self.era, self.term, self.slot, self.committed);
         let Role::Leader(leader_state) = &mut self.role else { return };
         let mut send = |to, lane, body| {
@@ -124,14 +124,14 @@ impl Group {
             }
         }
         if !leader_state.followers.is_empty() {
-            leader_state.backlog.push(prev, change);
+            leader_state.backlog.push_as_leader(prev, change);
         }
-        self.commit(out);
+        self.commit_majority_acked(out);
     }
 
     /// Advances the commit version to the highest change of this term that a majority of the voters
     /// holds. As in Raft, a change of an earlier term is never committed by counting.
-    pub(super) fn commit(&mut self, out: &mut Vec<Effect>) {
+    pub(super) fn commit_majority_acked(&mut self, out: &mut Vec<Effect>) {
         let Role::Leader(leader_state) = &self.role else { return };
         let held = |voter: &NodeId| {
             if *voter == self.me {
@@ -168,38 +168,38 @@ impl Group {
             }
             return;
         };
-        let Some(FollowerPosition { last, epoch, config }) = position else {
+        let Some(FollowerPosition { last_version, lease_epoch, config_version }) = position else {
             // The follower refused the snapshot or lost the slot. The caller starts a new snapshot.
             (progress.stage, progress.acked) = (Stage::Lacks, Version::ZERO);
             return;
         };
-        if config < progress.added_in_config {
+        if config_version < progress.added_in_config {
             // From a replica of an earlier config, which may have been dropped since.
             if progress.stage == Stage::Asked {
                 progress.stage = Stage::Lacks;
             }
             return;
         }
-        if last.term == term {
+        if last_version.term == term {
             // One acknowledgement may overtake another on the other link.
-            progress.epoch = progress.epoch.max(Some(epoch));
+            progress.acked_lease_epoch = progress.acked_lease_epoch.max(Some(lease_epoch));
         }
         match progress.stage {
             Stage::Follows => {
                 // A repeated position does not count as progress: after a lost change, a follower
                 // answers every later change with the same position.
-                if last <= progress.sent && last > progress.acked {
-                    (progress.acked, progress.has_advanced) = (last, true);
+                if last_version <= progress.sent && last_version > progress.acked {
+                    (progress.acked, progress.has_advanced_since_tick) = (last_version, true);
                 }
                 if progress.acked == progress.sent {
                     progress.lane = Lane::Ordinary;
                 }
             }
-            Stage::Asked => self.catch_up(from, last, out),
+            Stage::Asked => self.catch_up(from, last_version, out),
             Stage::Lacks | Stage::Snapshot { .. } => {}
         }
         self.trim_backlog();
-        self.commit(out);
+        self.commit_majority_acked(out);
     }
 
     /// Sends a follower at version `last` the missing changes from the backlog, or marks it as
@@ -217,9 +217,9 @@ impl Group {
             progress.stage = Stage::Lacks;
             return;
         };
-        let Progress { epoch, added_in_config, .. } = *progress;
+        let Progress { acked_lease_epoch, added_in_config, .. } = *progress;
         let follows = Progress::replicating_from(node, last);
-        *progress = Progress { added_in_config, epoch, sent: current, ..follows };
+        *progress = Progress { added_in_config, acked_lease_epoch, sent: current, ..follows };
         let mut prev = last;
         for part in changes.chunks(CATCH_UP_CHANGES_MAX) {
             let body = Body::Append { prev, committed, changes: part.into() };
@@ -232,7 +232,7 @@ impl Group {
         if let Role::Leader(leader_state) = &mut self.role
             && let Some(acked) = leader_state.followers.iter().map(|progress| progress.acked).min()
         {
-            leader_state.backlog.trim(acked);
+            leader_state.backlog.drop_acknowledged(acked);
         }
     }
 
@@ -240,20 +240,20 @@ impl Group {
     /// removal is committed.
     pub(super) fn probe_or_dismiss(&self, node: NodeId, out: &mut Vec<Effect>) {
         if self.config.has(node) {
-            self.probe(node, out);
+            self.send_empty_append(node, out);
         } else if self.config_committed() {
             self.send(node, Lane::Ordinary, Body::Dismiss(self.config.version), out);
         }
     }
 
     /// Sends an empty append, which the follower answers with its position.
-    pub(super) fn probe(&self, node: NodeId, out: &mut Vec<Effect>) {
+    pub(super) fn send_empty_append(&self, node: NodeId, out: &mut Vec<Effect>) {
         let body =
             Body::Append { prev: self.last, committed: self.committed, changes: Changes::new() };
         // Use the lane of the messages in flight. A probe that overtook the end of a snapshot would
         // make the follower appear to need another.
         let lane = match &self.role {
-            Role::Leader(leader_state) => leader_state.lane(node),
+            Role::Leader(leader_state) => leader_state.lane_to_follower(node),
             Role::Follower { .. } | Role::Candidate(_) => Lane::Ordinary,
         };
         self.send(node, lane, body, out);
@@ -270,7 +270,7 @@ impl Group {
         };
         progress.lane = Lane::Ordinary;
         if progress.stage == Stage::Asked {
-            self.probe(node, out);
+            self.send_empty_append(node, out);
         }
     }
 
@@ -281,19 +281,20 @@ impl Group {
         let Role::Leader(leader_state) = &mut self.role else { return };
         let mut to_probe = Vec::new();
         for progress in &mut leader_state.followers {
-            let has_advanced = std::mem::take(&mut progress.has_advanced);
+            let has_advanced = std::mem::take(&mut progress.has_advanced_since_tick);
             let has_unacked = progress.stage == Stage::Follows && progress.acked != progress.sent;
             if has_unacked && !has_advanced {
                 progress.stage = Stage::Asked;
             }
             // Also probe a replicating follower whose lease epoch is unknown.
-            let unconfirmed = progress.stage == Stage::Follows && progress.epoch.is_none();
+            let unconfirmed =
+                progress.stage == Stage::Follows && progress.acked_lease_epoch.is_none();
             if progress.stage == Stage::Asked || unconfirmed {
                 to_probe.push(progress.node);
             }
         }
         for node in to_probe {
-            self.probe(node, out);
+            self.send_empty_append(node, out);
         }
         self.abort_overdue_transfer(out);
     }
@@ -304,7 +305,9 @@ impl Group {
         match &self.role {
             Role::Leader(leader_state) => {
                 let has_all = |p: &Progress| {
-                    p.stage == Stage::Follows && p.acked == self.last && p.epoch.is_some()
+                    p.stage == Stage::Follows
+                        && p.acked == self.last
+                        && p.acked_lease_epoch.is_some()
                 };
                 leader_state.transfer.is_none() && leader_state.followers.iter().all(has_all)
             }

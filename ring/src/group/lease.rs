@@ -65,7 +65,7 @@ impl Group {
                 return Moment::NEVER;
             }
             let progress = leader_state.followers.iter().find(|progress| progress.node == *voter);
-            let epoch = progress.and_then(|progress| progress.epoch);
+            let epoch = progress.and_then(|progress| progress.acked_lease_epoch);
             epoch.map_or(Moment(0), |epoch| until(*voter, epoch))
         };
         let (majority, count) = (self.config.majority(), self.config.voters.len());
@@ -81,9 +81,9 @@ impl Group {
     pub fn epoch_changed(&mut self, voter: NodeId, epoch: u64, out: &mut Vec<Effect>) {
         let Role::Leader(leader_state) = &mut self.role else { return };
         let Some(progress) = leader_state.progress_mut(voter) else { return };
-        if progress.epoch != Some(epoch) {
-            progress.epoch = None;
-            self.probe(voter, out);
+        if progress.acked_lease_epoch != Some(epoch) {
+            progress.acked_lease_epoch = None;
+            self.send_empty_append(voter, out);
         }
     }
 
@@ -106,7 +106,7 @@ impl Group {
     }
 
     /// `from` no longer leads in `term` or any earlier term.
-    pub(super) fn receive_release(&mut self, from: NodeId, term: Term) {
+    pub(super) fn receive_lease_release(&mut self, from: NodeId, term: Term) {
         self.acknowledged_leader
             .take_if(|acknowledged| acknowledged.leader == from && acknowledged.term <= term);
     }
@@ -114,7 +114,7 @@ impl Group {
     /// Any message implies a release: its sender no longer leads in an earlier term.
     pub(super) fn release_earlier_terms(&mut self, from: NodeId, era: Era, term: Term) {
         if era == self.era && term > Term(0) {
-            self.receive_release(from, Term(term.0 - 1));
+            self.receive_lease_release(from, Term(term.0 - 1));
         }
     }
 }

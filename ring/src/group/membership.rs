@@ -49,7 +49,7 @@ impl Group {
         self.is_alone = false;
         self.cached_lease_end = Moment(0);
         self.advance_config(config.clone(), self.next_version());
-        self.abandon_unreplicated(out);
+        self.abandon_unreplicated_writes(out);
         self.append_change(ChangeKind::Config(config), None, out);
     }
 

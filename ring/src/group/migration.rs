@@ -213,7 +213,9 @@ impl Group {
         match step {
             Step::Settled | Step::Wait | Step::Resync(_) => return,
             Step::Transfer(to) => return self.begin_transfer(to, out),
-            Step::Reserve { node, informs } => return self.reserve_vote(node, informs, out),
+            Step::Reserve { node, informs } => {
+                return self.replace_voter_by_placeholder(node, informs, out);
+            }
             Step::Learn(node) => learners.push(node),
             Step::Promote(node) => {
                 learners = without(&learners, node);

@@ -29,12 +29,13 @@ impl Group {
     pub(super) fn advance_era(&mut self, era: Era, term: Term) {
         assert!(era > self.era, "the era does not increase");
         let Self { is_new_to_slot, safeguards, .. } = *self;
-        *self = Self { is_new_to_slot, safeguards, ..Self::blank(self.me, self.slot, era, term) };
+        *self =
+            Self { is_new_to_slot, safeguards, ..Self::new_empty(self.me, self.slot, era, term) };
     }
 
     /// Versions strictly increase, and none belongs to a term that the replica has not reached.
     #[inline]
-    pub(super) fn advance_last(&mut self, version: Version) {
+    pub(super) fn advance_last_version(&mut self, version: Version) {
         assert!(
             version_sort_key(version) > version_sort_key(self.last),
             "the last version does not increase"
@@ -74,7 +75,7 @@ impl Group {
     #[cold]
     #[inline(never)]
     fn advance_last_then_commit(&mut self, version: Version) {
-        self.advance_last(version);
+        self.advance_last_version(version);
         self.advance_commit(version);
     }
 
@@ -83,7 +84,7 @@ impl Group {
         assert!(at > self.config_at, "the config goes backwards");
         self.config_at = at;
         self.config = config;
-        self.reservation = VoteReservation::Replicated;
+        self.vote_reservation = VoteReservation::Replicated;
     }
 
     /// A leader adds or removes at most one voter per config, so that majorities of consecutive

@@ -51,7 +51,12 @@ impl Group {
     }
 
     /// Replaces `node`, one of three voters, by its placeholder. The change is never reverted.
-    pub(super) fn reserve_vote(&mut self, node: NodeId, informs: bool, out: &mut Vec<Effect>) {
+    pub(super) fn replace_voter_by_placeholder(
+        &mut self,
+        node: NodeId,
+        informs: bool,
+        out: &mut Vec<Effect>,
+    ) {
         assert!(self.config_committed(), "the previous config is not committed");
         assert!(self.config.voters.len() == 3, "a vote can be reserved only with three voters");
         // A node that holds its own replacement neither campaigns nor votes for a replica that
@@ -62,7 +67,7 @@ impl Group {
         }
         replace_voter(&mut self.config, node, placeholder_for(node));
         self.replicate_config(out);
-        self.reservation = VoteReservation::Proposed;
+        self.vote_reservation = VoteReservation::Proposed;
     }
 
     /// If the remaining follower is silent, sends the replaced voter its replacement to
@@ -76,7 +81,7 @@ impl Group {
         let is_needed = |_: &mut NodeId| leader_state.followers.iter().any(|it| is_silent(it.node));
         if let Some(node) = leader_state.replaced_voter.take_if(is_needed) {
             leader_state.followers.push(Progress::probing(node));
-            self.probe(node, out);
+            self.send_empty_append(node, out);
         }
     }
 
@@ -87,7 +92,7 @@ impl Group {
         let Some(placeholder) = self.placeholder() else { return false };
         let is_committed = self.config_committed();
         // A follower that holds the placeholder forms a majority of three with the sender.
-        let is_on_majority = is_committed || self.reservation != VoteReservation::Proposed;
+        let is_on_majority = is_committed || self.vote_reservation != VoteReservation::Proposed;
         if !is_on_majority || !self.has_vote() || self.config.has_voter(successor) {
             return false;
         }
@@ -104,7 +109,7 @@ impl Group {
         if self.is_leader() {
             self.replicate_config(out);
         } else {
-            self.reservation = VoteReservation::PassedToSuccessor;
+            self.vote_reservation = VoteReservation::PassedToSuccessor;
         }
         true
     }
@@ -125,7 +130,7 @@ impl Group {
     pub fn has_diverged_from(&self, config: &Config) -> bool {
         // A vote that only this replica has passed on changes the voters, and not the version.
         let differs =
-            *config != self.config && self.reservation != VoteReservation::PassedToSuccessor;
+            *config != self.config && self.vote_reservation != VoteReservation::PassedToSuccessor;
         let is_other = config.version == self.config.version && differs;
         self.config_committed() && (config.version < self.config.version || is_other)
     }
@@ -140,7 +145,7 @@ impl Group {
     #[cold]
     pub(super) fn replaced_voter_version(&self, voter: NodeId, followers: &[Progress]) -> Version {
         // A node that was only partitioned may return as a follower, and must not count twice.
-        if self.reservation != VoteReservation::Proposed {
+        if self.vote_reservation != VoteReservation::Proposed {
             return Version::ZERO;
         }
         let replaced = followers.iter().find(|progress| placeholder_for(progress.node) == voter);
@@ -174,7 +179,7 @@ impl Group {
             // The dropped replica may have voted in this term.
             (Body::Canvass { .. }, Some(dropped_at)) if dropped_at == message_era_term => Err(None),
             (Body::Canvass { .. }, _) => {
-                Ok(Self::blank(me, slot, message_era_term.0, message_era_term.1))
+                Ok(Self::new_empty(me, slot, message_era_term.0, message_era_term.1))
             }
             _ => Self::handle_without_replica(me, from, message, dropped_at),
         }?;

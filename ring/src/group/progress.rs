@@ -47,11 +47,11 @@ impl From<u64> for Cursor {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct FollowerPosition {
     /// Its last change.
-    pub(super) last: Version,
+    pub(super) last_version: Version,
     /// The epoch of its node's lease grant to the leader's node.
-    pub(super) epoch: u64,
+    pub(super) lease_epoch: u64,
     /// Version of the config that it knows.
-    pub(super) config: u32,
+    pub(super) config_version: u32,
 }
 
 /// The replication progress of one follower.
@@ -70,9 +70,9 @@ pub(super) struct Progress {
     /// the ordinary link they could overtake the snapshot.
     pub(super) lane: Lane,
     /// The epoch of its node's lease grant when it acknowledged a change of this term.
-    pub(super) epoch: Option<u64>,
+    pub(super) acked_lease_epoch: Option<u64>,
     /// It has made progress since the last [`super::Group::tick`].
-    pub(super) has_advanced: bool,
+    pub(super) has_advanced_since_tick: bool,
 }
 
 impl Progress {
@@ -84,8 +84,8 @@ impl Progress {
             sent: Version::ZERO,
             added_in_config: 0,
             lane: Lane::Ordinary,
-            epoch: None,
-            has_advanced: true,
+            acked_lease_epoch: None,
+            has_advanced_since_tick: true,
         }
     }
 

@@ -26,7 +26,9 @@ impl Group {
             Body::Inquire(term) if era == self.era => {
                 return self.receive_release_request(from, term, out);
             }
-            Body::Released(term) if era == self.era => return self.receive_release(from, term),
+            Body::Released(term) if era == self.era => {
+                return self.receive_lease_release(from, term);
+            }
             _ => {}
         }
         if (era, term) < (self.era, self.term) {
@@ -45,10 +47,19 @@ impl Group {
                 self.receive_append(from, prev, committed, changes, out);
                 self.send_ack(from, grants, out);
             }
-            Body::Ack { last, member, epoch, config } => {
+            Body::Ack {
+                last: last_version,
+                member,
+                epoch: lease_epoch,
+                config: config_version,
+            } => {
                 self.receive_ack(
                     from,
-                    member.then_some(FollowerPosition { last, epoch, config }),
+                    member.then_some(FollowerPosition {
+                        last_version,
+                        lease_epoch,
+                        config_version,
+                    }),
                     out,
                 );
             }

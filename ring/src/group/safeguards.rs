@@ -24,7 +24,7 @@ impl Group {
 
     /// The config has changed. If this leader is its only voter, the next commit includes writes
     /// that no other replica may hold, so those must not be acknowledged.
-    pub(super) fn abandon_unreplicated(&self, out: &mut Vec<Effect>) {
+    pub(super) fn abandon_unreplicated_writes(&self, out: &mut Vec<Effect>) {
         if self.is_leader() && !self.takes_writes() && self.committed < self.last {
             out.push(Effect::Abandon);
         }

@@ -71,7 +71,7 @@ impl Group {
             progress.stage = Stage::Follows;
             (progress.acked, progress.sent) = (Version::ZERO, last);
             // Give the follower one more tick to install the snapshot before it is probed.
-            progress.has_advanced = true;
+            progress.has_advanced_since_tick = true;
         }
         if !records.is_empty() {
             self.send(node, Lane::Bulk, Body::Piece { snapshot, records }, out);
@@ -131,7 +131,7 @@ impl Group {
             self.committed = committed.min(last);
             self.config_at = last;
             self.config = config;
-            self.reservation = VoteReservation::Replicated;
+            self.vote_reservation = VoteReservation::Replicated;
             (self.entries_discarded, self.is_new_to_slot) = (false, false);
             self.follower_backlog = None;
             out.push(Effect::InstallAside);

@@ -21,7 +21,7 @@ pub(super) struct Transfer {
 /// The term from which this replica resigned, kept until it knows the next leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct ResignedTerm {
-    to: NodeId,
+    transfer_target: NodeId,
     term: Term,
     /// `TimeoutNow` has been retransmitted once.
     has_resent_timeout_now: bool,
@@ -52,19 +52,28 @@ impl Group {
     /// Resigns and sends `TimeoutNow` once the target holds every change and all are committed.
     pub(super) fn send_timeout_now_if_ready(&mut self, out: &mut Vec<Effect>) {
         let Role::Leader(leader_state) = &mut self.role else { return };
-        let Some(Transfer { to, .. }) = leader_state.transfer else { return };
+        let Some(Transfer { to: transfer_target, .. }) = leader_state.transfer else { return };
         let ready = leader_state
-            .progress_mut(to)
+            .progress_mut(transfer_target)
             .is_some_and(|target| target.stage == Stage::Follows && target.acked == self.last);
         if !ready || self.committed != self.last || self.config_at > self.committed {
             return;
         }
         let resigned_term = self.term;
         self.become_follower(resigned_term.next(), NodeId::NONE, out);
-        self.voted_for = to;
-        self.resigned =
-            Some(ResignedTerm { to, term: resigned_term, has_resent_timeout_now: false });
-        self.send_in_term(resigned_term, to, Lane::Ordinary, Body::Stand(self.last), out);
+        self.voted_for = transfer_target;
+        self.resigned = Some(ResignedTerm {
+            transfer_target,
+            term: resigned_term,
+            has_resent_timeout_now: false,
+        });
+        self.send_in_term(
+            resigned_term,
+            transfer_target,
+            Lane::Ordinary,
+            Body::Stand(self.last),
+            out,
+        );
     }
 
     /// Aborts a transfer whose target has not acknowledged everything within a whole interval of
@@ -82,11 +91,13 @@ impl Group {
     /// term: no other replica has led since, so a replica that lacks what they saw is behind this
     /// one.
     pub(super) fn resend_timeout_now(&mut self, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) {
-        let Some(ResignedTerm { to, term, has_resent_timeout_now }) = &mut self.resigned else {
+        let Some(ResignedTerm { transfer_target, term, has_resent_timeout_now }) =
+            &mut self.resigned
+        else {
             return;
         };
         let (to, resigned_term, late) =
-            (*to, *term, std::mem::replace(has_resent_timeout_now, true));
+            (*transfer_target, *term, std::mem::replace(has_resent_timeout_now, true));
         if late || self.term != resigned_term.next() {
             return self.campaign(grants, out);
         }

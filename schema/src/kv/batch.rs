@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use super::flat::{self, EntryRow, FlatRun, GetRow};
+use super::flat::{self, EntryRow, FlatFrameBuffer, GetRow};
 use super::write::{
-    HEAD_BYTES, message, put_reply, put_request, reply_bytes, request_bytes, write_reply,
-    write_request_in,
+    MESSAGE_OVERHEAD_BYTES, new_message_builder, put_reply, put_request, reply_bytes,
+    request_bytes, write_reply, write_request_in,
 };
 use super::{Answer, Condition, Entry, Expiry, GetKind, Op, Reply, Request, Set, Value};
 use crate::database::Database;
@@ -17,9 +17,9 @@ use crate::limits::{FRAME_BYTES_TARGET, FRAME_ITEMS_MAX, INLINE_BYTES_MAX};
 #[derive(Debug, Default)]
 pub struct RequestBatch {
     payloads: Payloads,
-    heads: Vec<RequestHead>,
+    non_flat_requests: Vec<BufferedRequest>,
     /// The flat run that follows `heads`.
-    flat_run: FlatRun<GetRow>,
+    flat_run: FlatFrameBuffer<GetRow>,
     database: Database,
 }
 
@@ -27,16 +27,16 @@ pub struct RequestBatch {
 #[derive(Debug, Default)]
 pub struct ReplyBatch {
     payloads: Payloads,
-    heads: Vec<ReplyHead>,
+    non_flat_replies: Vec<BufferedReply>,
     /// The flat run that follows `heads`.
-    flat_run: FlatRun<EntryRow>,
+    flat_run: FlatFrameBuffer<EntryRow>,
 }
 
 impl RequestBatch {
     /// Enables flat frames for runs of gets. The reader must have advertised
     /// [`FLAT_READS`](crate::features::FLAT_READS).
     pub fn allow_flat(&mut self) {
-        self.flat_run.peer_reads_flat = true;
+        self.flat_run.peer_accepts_flat_frames = true;
     }
 
     /// Selects the database of the requests that are added from now on.
@@ -46,12 +46,12 @@ impl RequestBatch {
 
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.heads.is_empty() && self.flat_run.is_empty()
+        self.non_flat_requests.is_empty() && self.flat_run.is_empty()
     }
 
     /// The number of buffered requests.
     pub fn len(&self) -> usize {
-        self.heads.len() + self.flat_run.len()
+        self.non_flat_requests.len() + self.flat_run.len()
     }
 
     /// Adds a request and copies its bytes. A long request is written to `buffer` at once, after
@@ -61,7 +61,7 @@ impl RequestBatch {
     pub fn push(&mut self, request: &Request<'_>, buffer: &mut Vec<u8>) {
         let is_flat = self.flat_run.should_be_flat(matches!(request.op, Op::Get(_)));
         let (true, Op::Get(kind)) = (is_flat, &request.op) else {
-            return self.push_head(request, buffer);
+            return self.push_non_flat(request, buffer);
         };
         if self.flat_run.is_full() {
             self.write(buffer);
@@ -70,9 +70,11 @@ impl RequestBatch {
     }
 
     #[inline(never)]
-    fn push_head(&mut self, request: &Request<'_>, buffer: &mut Vec<u8>) {
+    fn push_non_flat(&mut self, request: &Request<'_>, buffer: &mut Vec<u8>) {
         let bytes = request_bytes(request);
-        if !self.flat_run.is_empty() || self.payloads.is_full(bytes, self.heads.len()) {
+        if !self.flat_run.is_empty()
+            || self.payloads.would_overflow_frame(bytes, self.non_flat_requests.len())
+        {
             self.write(buffer);
         }
         let op = match request.op {
@@ -80,49 +82,56 @@ impl RequestBatch {
                 if value.len() <= INLINE_BYTES_MAX =>
             {
                 let (value, meta) = (self.payloads.push(value), self.payloads.push(meta));
-                OpHead::Set { value, condition, expiry, meta }
+                BufferedOp::Set { value, condition, expiry, meta }
             }
             Op::Append(value) if value.len() <= INLINE_BYTES_MAX => {
-                OpHead::Append(self.payloads.push(value))
+                BufferedOp::Append(self.payloads.push(value))
             }
-            Op::Get(kind) => OpHead::Get(kind),
-            Op::Delete(condition) => OpHead::Delete(condition),
-            Op::Increment(by) => OpHead::Increment(by),
-            Op::Expire { expiry, condition } => OpHead::Expire { expiry, condition },
-            Op::Topology => OpHead::Topology,
+            Op::Get(kind) => BufferedOp::Get(kind),
+            Op::Delete(condition) => BufferedOp::Delete(condition),
+            Op::Increment(by) => BufferedOp::Increment(by),
+            Op::Expire { expiry, condition } => BufferedOp::Expire { expiry, condition },
+            Op::Topology => BufferedOp::Topology,
             Op::Set(_) | Op::Append(_) | Op::Scan(_) => {
                 self.write(buffer);
                 return write_request_in(self.database, request, buffer);
             }
         };
         let key = self.payloads.push(request.key);
-        self.heads.push(RequestHead { id: request.id, database: self.database, key, op });
+        self.non_flat_requests.push(BufferedRequest {
+            id: request.id,
+            database: self.database,
+            key,
+            op,
+        });
     }
 
     /// Appends the batch to `buffer` and clears it: one frame, plus one for a flat run. An empty
     /// batch writes nothing.
     pub fn write(&mut self, buffer: &mut Vec<u8>) {
-        self.write_heads(buffer);
+        self.write_non_flat_frame(buffer);
         self.flat_run.write(buffer);
     }
 
-    fn write_heads(&mut self, buffer: &mut Vec<u8>) {
-        if self.heads.is_empty() {
+    fn write_non_flat_frame(&mut self, buffer: &mut Vec<u8>) {
+        if self.non_flat_requests.is_empty() {
             return;
         }
-        let mut message = message(self.payloads.bytes.len() + HEAD_BYTES * self.heads.len());
+        let mut message = new_message_builder(
+            self.payloads.bytes.len() + MESSAGE_OVERHEAD_BYTES * self.non_flat_requests.len(),
+        );
         let frame = message.init_root::<wire::frame::Builder<'_>>();
-        let mut list = frame.init_requests(self.heads.len() as u32);
-        for (i, head) in self.heads.iter().enumerate() {
+        let mut list = frame.init_requests(self.non_flat_requests.len() as u32);
+        for (i, head) in self.non_flat_requests.iter().enumerate() {
             put_request(
                 list.reborrow().get(i as u32),
                 head.database,
-                &head.view(&self.payloads),
+                &head.to_request(&self.payloads),
                 0,
             );
         }
         framing::append(&message, buffer);
-        self.heads.clear();
+        self.non_flat_requests.clear();
         self.payloads.clear();
     }
 }
@@ -131,17 +140,17 @@ impl ReplyBatch {
     /// Enables flat frames for runs of entries. The reader must have advertised
     /// [`FLAT_READS`](crate::features::FLAT_READS).
     pub fn allow_flat(&mut self) {
-        self.flat_run.peer_reads_flat = true;
+        self.flat_run.peer_accepts_flat_frames = true;
     }
 
     /// Whether there is nothing to write.
     pub fn is_empty(&self) -> bool {
-        self.heads.is_empty() && self.flat_run.is_empty()
+        self.non_flat_replies.is_empty() && self.flat_run.is_empty()
     }
 
     /// The number of buffered replies.
     pub fn len(&self) -> usize {
-        self.heads.len() + self.flat_run.len()
+        self.non_flat_replies.len() + self.flat_run.len()
     }
 
     /// Adds a reply and copies its bytes. A long reply is written to `buffer` at once, after
@@ -150,7 +159,7 @@ impl ReplyBatch {
     #[inline(always)]
     pub fn push(&mut self, reply: &Reply<'_>, buffer: &mut Vec<u8>) {
         if !self.flat_run.should_be_flat(flat::fits_flat_row(&reply.answer)) {
-            return self.push_head(reply, buffer);
+            return self.push_non_flat(reply, buffer);
         }
         if self.flat_run.is_full() {
             self.write(buffer);
@@ -159,9 +168,11 @@ impl ReplyBatch {
     }
 
     #[inline(never)]
-    fn push_head(&mut self, reply: &Reply<'_>, buffer: &mut Vec<u8>) {
+    fn push_non_flat(&mut self, reply: &Reply<'_>, buffer: &mut Vec<u8>) {
         let bytes = reply_bytes(reply);
-        if !self.flat_run.is_empty() || self.payloads.is_full(bytes, self.heads.len()) {
+        if !self.flat_run.is_empty()
+            || self.payloads.would_overflow_frame(bytes, self.non_flat_replies.len())
+        {
             self.write(buffer);
         }
         let answer = match &reply.answer {
@@ -172,12 +183,12 @@ impl ReplyBatch {
                 });
                 let meta = self.payloads.push(entry.meta);
                 let entry = Entry { meta: &[], value: None, ..*entry };
-                AnswerHead::Entry { entry, meta, value }
+                BufferedAnswer::Entry { entry, meta, value }
             }
-            Answer::Absent => AnswerHead::Absent,
-            Answer::Written { version, created } => AnswerHead::Written(*version, *created),
-            Answer::Number { value, version } => AnswerHead::Number(*value, *version),
-            Answer::Unmet(version) => AnswerHead::Unmet(*version),
+            Answer::Absent => BufferedAnswer::Absent,
+            Answer::Written { version, created } => BufferedAnswer::Written(*version, *created),
+            Answer::Number { value, version } => BufferedAnswer::Number(*value, *version),
+            Answer::Unmet(version) => BufferedAnswer::Unmet(*version),
             Answer::Entry(_)
             | Answer::Page { .. }
             | Answer::Topology(_)
@@ -187,28 +198,30 @@ impl ReplyBatch {
                 return write_reply(reply, buffer);
             }
         };
-        self.heads.push(ReplyHead { id: reply.id, answer });
+        self.non_flat_replies.push(BufferedReply { id: reply.id, answer });
     }
 
     /// Appends the batch to `buffer` and clears it: one frame, plus one for a flat run. An empty
     /// batch writes nothing.
     pub fn write(&mut self, buffer: &mut Vec<u8>) {
-        self.write_heads(buffer);
+        self.write_non_flat_frame(buffer);
         self.flat_run.write(buffer);
     }
 
-    fn write_heads(&mut self, buffer: &mut Vec<u8>) {
-        if self.heads.is_empty() {
+    fn write_non_flat_frame(&mut self, buffer: &mut Vec<u8>) {
+        if self.non_flat_replies.is_empty() {
             return;
         }
-        let mut message = message(self.payloads.bytes.len() + HEAD_BYTES * self.heads.len());
+        let mut message = new_message_builder(
+            self.payloads.bytes.len() + MESSAGE_OVERHEAD_BYTES * self.non_flat_replies.len(),
+        );
         let frame = message.init_root::<wire::frame::Builder<'_>>();
-        let mut list = frame.init_replies(self.heads.len() as u32);
-        for (i, head) in self.heads.iter().enumerate() {
-            put_reply(list.reborrow().get(i as u32), &head.view(&self.payloads), 0);
+        let mut list = frame.init_replies(self.non_flat_replies.len() as u32);
+        for (i, head) in self.non_flat_replies.iter().enumerate() {
+            put_reply(list.reborrow().get(i as u32), &head.to_reply(&self.payloads), 0);
         }
         framing::append(&message, buffer);
-        self.heads.clear();
+        self.non_flat_replies.clear();
         self.payloads.clear();
     }
 }
@@ -231,8 +244,8 @@ impl Payloads {
     }
 
     /// Whether a frame with `items` messages has no room for another message of `bytes` bytes.
-    fn is_full(&self, bytes: usize, items: usize) -> bool {
-        self.bytes.len() + HEAD_BYTES * items + bytes > FRAME_BYTES_TARGET
+    fn would_overflow_frame(&self, bytes: usize, items: usize) -> bool {
+        self.bytes.len() + MESSAGE_OVERHEAD_BYTES * items + bytes > FRAME_BYTES_TARGET
             || items >= FRAME_ITEMS_MAX
     }
 
@@ -242,15 +255,15 @@ impl Payloads {
 }
 
 #[derive(Debug)]
-struct RequestHead {
+struct BufferedRequest {
     id: u64,
     database: Database,
     key: Range<usize>,
-    op: OpHead,
+    op: BufferedOp,
 }
 
 #[derive(Debug)]
-enum OpHead {
+enum BufferedOp {
     Get(GetKind),
     Set { value: Range<usize>, condition: Condition, expiry: Expiry, meta: Range<usize> },
     Delete(Condition),
@@ -260,36 +273,36 @@ enum OpHead {
     Topology,
 }
 
-impl RequestHead {
-    fn view<'a>(&self, payloads: &'a Payloads) -> Request<'a> {
+impl BufferedRequest {
+    fn to_request<'a>(&self, payloads: &'a Payloads) -> Request<'a> {
         let op = match &self.op {
-            OpHead::Get(kind) => Op::Get(*kind),
-            OpHead::Set { value, condition, expiry, meta } => Op::Set(Set {
+            BufferedOp::Get(kind) => Op::Get(*kind),
+            BufferedOp::Set { value, condition, expiry, meta } => Op::Set(Set {
                 value: Value::Here(payloads.get(value)),
                 condition: *condition,
                 expiry: *expiry,
                 meta: payloads.get(meta),
             }),
-            OpHead::Delete(condition) => Op::Delete(*condition),
-            OpHead::Increment(by) => Op::Increment(*by),
-            OpHead::Append(value) => Op::Append(payloads.get(value)),
-            OpHead::Expire { expiry, condition } => {
+            BufferedOp::Delete(condition) => Op::Delete(*condition),
+            BufferedOp::Increment(by) => Op::Increment(*by),
+            BufferedOp::Append(value) => Op::Append(payloads.get(value)),
+            BufferedOp::Expire { expiry, condition } => {
                 Op::Expire { expiry: *expiry, condition: *condition }
             }
-            OpHead::Topology => Op::Topology,
+            BufferedOp::Topology => Op::Topology,
         };
         Request { id: self.id, key: payloads.get(&self.key), op }
     }
 }
 
 #[derive(Debug)]
-struct ReplyHead {
+struct BufferedReply {
     id: u64,
-    answer: AnswerHead,
+    answer: BufferedAnswer,
 }
 
 #[derive(Debug)]
-enum AnswerHead {
+enum BufferedAnswer {
     /// The entry without its metadata and value, which are given as ranges.
     Entry {
         entry: Entry<'static>,
@@ -302,22 +315,22 @@ enum AnswerHead {
     Unmet(u64),
 }
 
-impl ReplyHead {
-    fn view<'a>(&self, payloads: &'a Payloads) -> Reply<'a> {
+impl BufferedReply {
+    fn to_reply<'a>(&self, payloads: &'a Payloads) -> Reply<'a> {
         let answer = match &self.answer {
-            AnswerHead::Entry { entry, meta, value } => Answer::Entry(Entry {
+            BufferedAnswer::Entry { entry, meta, value } => Answer::Entry(Entry {
                 meta: payloads.get(meta),
                 value: value.as_ref().map(|value| Value::Here(payloads.get(value))),
                 ..*entry
             }),
-            AnswerHead::Absent => Answer::Absent,
-            AnswerHead::Written(version, created) => {
+            BufferedAnswer::Absent => Answer::Absent,
+            BufferedAnswer::Written(version, created) => {
                 Answer::Written { version: *version, created: *created }
             }
-            AnswerHead::Number(value, version) => {
+            BufferedAnswer::Number(value, version) => {
                 Answer::Number { value: *value, version: *version }
             }
-            AnswerHead::Unmet(version) => Answer::Unmet(*version),
+            BufferedAnswer::Unmet(version) => Answer::Unmet(*version),
         };
         Reply { id: self.id, answer }
     }

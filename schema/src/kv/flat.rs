@@ -1,7 +1,7 @@
 //! Flat frames for runs of gets and of their replies: one fixed-size row per message, and the bytes
 //! of all messages in one blob. Pointers are what is expensive in Cap'n Proto, and a row has none.
 
-use super::write::message;
+use super::write::new_message_builder;
 use super::{Answer, Entry, GetKind, Reply, Value};
 use crate::database::Database;
 use crate::framing;
@@ -10,17 +10,17 @@ use crate::limits::INLINE_BYTES_MAX;
 
 /// After this many consecutive reads, further reads are flat. Each switch between the two encodings
 /// takes another frame, which costs as much as several flat reads save.
-pub(super) const READS_BEFORE_FLAT: usize = 16;
+pub(super) const READS_BEFORE_FLAT_ENCODING: usize = 16;
 
 /// The size at which a flat frame is full. It stays in the CPU cache from one copy to the next.
 const FLAT_FRAME_BYTES_TARGET: usize = 32 << 10;
 
 /// The buffered rows of the next flat frame.
 #[derive(Debug)]
-pub(super) struct FlatRun<R> {
+pub(super) struct FlatFrameBuffer<R> {
     /// The other side reads flat frames.
-    pub(super) peer_reads_flat: bool,
-    /// The number of consecutive reads, saturating at [`READS_BEFORE_FLAT`].
+    pub(super) peer_accepts_flat_frames: bool,
+    /// The number of consecutive reads, saturating at [`READS_BEFORE_FLAT_ENCODING`].
     consecutive_reads: usize,
     rows: Vec<R>,
     payloads: Vec<u8>,
@@ -44,10 +44,10 @@ pub(super) struct EntryRow {
     is_absent: bool,
 }
 
-impl<R> Default for FlatRun<R> {
+impl<R> Default for FlatFrameBuffer<R> {
     fn default() -> Self {
         Self {
-            peer_reads_flat: false,
+            peer_accepts_flat_frames: false,
             consecutive_reads: 0,
             rows: Vec::new(),
             payloads: Vec::new(),
@@ -55,13 +55,13 @@ impl<R> Default for FlatRun<R> {
     }
 }
 
-impl<R> FlatRun<R> {
+impl<R> FlatFrameBuffer<R> {
     /// Counts the next message, and returns whether to encode it flat.
     pub(super) fn should_be_flat(&mut self, is_read: bool) -> bool {
-        let is_long = self.consecutive_reads == READS_BEFORE_FLAT;
+        let is_long = self.consecutive_reads == READS_BEFORE_FLAT_ENCODING;
         self.consecutive_reads =
-            if is_read { READS_BEFORE_FLAT.min(self.consecutive_reads + 1) } else { 0 };
-        is_read && is_long && self.peer_reads_flat
+            if is_read { READS_BEFORE_FLAT_ENCODING.min(self.consecutive_reads + 1) } else { 0 };
+        is_read && is_long && self.peer_accepts_flat_frames
     }
 
     pub(super) fn len(&self) -> usize {
@@ -84,7 +84,7 @@ impl<R> FlatRun<R> {
         if self.is_empty() {
             return;
         }
-        let mut message = message(self.bytes());
+        let mut message = new_message_builder(self.bytes());
         put(self, message.init_root());
         framing::append(&message, buffer);
         self.rows.clear();
@@ -92,7 +92,7 @@ impl<R> FlatRun<R> {
     }
 }
 
-impl FlatRun<GetRow> {
+impl FlatFrameBuffer<GetRow> {
     #[inline]
     pub(super) fn push(&mut self, id: u64, database: Database, key: &[u8], kind: GetKind) {
         self.payloads.extend_from_slice(key);
@@ -119,7 +119,7 @@ impl FlatRun<GetRow> {
     }
 }
 
-impl FlatRun<EntryRow> {
+impl FlatFrameBuffer<EntryRow> {
     /// Adds a reply whose answer [`fits_flat_row`].
     #[inline]
     pub(super) fn push(&mut self, reply: &Reply<'_>) {

@@ -103,7 +103,7 @@ pub fn extent(buffer: &[u8], frame_bytes_max: usize) -> Result<Option<Extent>, M
         return Err(Malformed::FrameTooLong { bytes, max: frame_bytes_max });
     }
     let Some(frame) = buffer.get(..bytes) else { return Ok(None) };
-    Ok(Some(Extent { frame: bytes, behind: behind(frame)? }))
+    Ok(Some(Extent { frame: bytes, behind: trailing_value_bytes(frame)? }))
 }
 
 /// Decodes one whole frame and passes each item to `take`, in order.
@@ -207,11 +207,11 @@ pub fn read_keys(frame: &[u8], first: u32, mut take: impl FnMut(&[u8]) -> bool) 
 fn open(frame: &[u8]) -> capnp::Result<Reader<BufferSegments<&[u8]>>> {
     // Twice what a well-formed frame needs, which is read once. Data that many pointers share
     // counts each time it is read.
-    framing::open_within(frame, frame.len() / 4 + 64)
+    framing::open_with_traversal_limit(frame, frame.len() / 4 + 64)
 }
 
 /// The length of the value that follows a frame.
-fn behind(frame: &[u8]) -> Result<usize, Malformed> {
+fn trailing_value_bytes(frame: &[u8]) -> Result<usize, Malformed> {
     let message = open(frame)?;
     let bytes = match message.get_root::<wire::frame::Reader<'_>>()?.which()? {
         wire::frame::Requests(list) => match list?.try_get(0).map(wire::request::Reader::which) {

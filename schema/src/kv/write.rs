@@ -12,7 +12,7 @@ use crate::kv_capnp as wire;
 use crate::limits::INLINE_BYTES_MAX;
 
 /// The approximate size of a request or reply without its key, value and metadata.
-pub(super) const HEAD_BYTES: usize = 160;
+pub(super) const MESSAGE_OVERHEAD_BYTES: usize = 160;
 
 /// Appends one request as its own frame. A value too long for a frame follows it. For
 /// [`Value::Behind`], the caller must send the value next on this connection.
@@ -25,7 +25,7 @@ pub(super) fn write_request_in(database: Database, request: &Request<'_>, buffer
         Op::Set(set) => trailing_value(set.value),
         _ => (0, &[][..]),
     };
-    let mut message = message(request_bytes(request) - raw.len());
+    let mut message = new_message_builder(request_bytes(request) - raw.len());
     let frame = message.init_root::<wire::frame::Builder<'_>>();
     put_request(frame.init_requests(1).get(0), database, request, trailing_bytes);
     framing::append(&message, buffer);
@@ -38,7 +38,7 @@ pub fn write_reply(reply: &Reply<'_>, buffer: &mut Vec<u8>) {
         Answer::Entry(Entry { value: Some(value), .. }) => trailing_value(*value),
         _ => (0, &[][..]),
     };
-    let mut message = message(reply_bytes(reply) - raw.len());
+    let mut message = new_message_builder(reply_bytes(reply) - raw.len());
     let frame = message.init_root::<wire::frame::Builder<'_>>();
     put_reply(frame.init_replies(1).get(0), reply, trailing_bytes);
     framing::append(&message, buffer);
@@ -87,7 +87,7 @@ fn trailing_value(value: Value<'_>) -> (u32, &[u8]) {
     }
 }
 
-pub(super) fn message(bytes: usize) -> Builder<HeapAllocator> {
+pub(super) fn new_message_builder(bytes: usize) -> Builder<HeapAllocator> {
     let words = (bytes / 8 + 32) as u32;
     Builder::new(HeapAllocator::new().first_segment_words(words))
 }
@@ -95,7 +95,7 @@ pub(super) fn message(bytes: usize) -> Builder<HeapAllocator> {
 pub(super) fn request_bytes(request: &Request<'_>) -> usize {
     let inline_bytes =
         |value: Value<'_>| if let Value::Here(bytes) = value { bytes.len() } else { 0 };
-    HEAD_BYTES
+    MESSAGE_OVERHEAD_BYTES
         + request.key.len()
         + match request.op {
             Op::Set(set) => inline_bytes(set.value) + set.meta.len(),
@@ -106,7 +106,7 @@ pub(super) fn request_bytes(request: &Request<'_>) -> usize {
 }
 
 pub(super) fn reply_bytes(reply: &Reply<'_>) -> usize {
-    HEAD_BYTES
+    MESSAGE_OVERHEAD_BYTES
         + match &reply.answer {
             Answer::Entry(Entry { value: Some(Value::Here(bytes)), meta, .. }) => {
                 bytes.len() + meta.len()

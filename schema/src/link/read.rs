@@ -181,7 +181,7 @@ fn read_slot_message(
         }
         w::Follow(follow) => read_short_append(term, follow, arena)?,
         w::Ack(ack) => Body::Ack {
-            last: version(ack.get_last_term(), ack.get_last_seq())?,
+            last: validated_version(ack.get_last_term(), ack.get_last_seq())?,
             member: true,
             epoch: ack.get_epoch(),
             config: ack.get_config(),
@@ -236,10 +236,10 @@ fn read_short_append(
     arena: &mut Arena,
 ) -> Result<Body, Malformed> {
     let kind = ChangeKind::Data(arena.keep(follow.get_records()?));
-    let change = Change { version: version(term.0, follow.get_seq())?, kind };
+    let change = Change { version: validated_version(term.0, follow.get_seq())?, kind };
     Ok(Body::Append {
-        prev: version(follow.get_prev_term(), follow.get_prev_seq())?,
-        committed: version(follow.get_committed_term(), follow.get_committed_seq())?,
+        prev: validated_version(follow.get_prev_term(), follow.get_prev_seq())?,
+        committed: validated_version(follow.get_committed_term(), follow.get_committed_seq())?,
         changes: Changes::from_buf([change]),
     })
 }
@@ -291,10 +291,10 @@ fn read_era(era: u64) -> Result<Era, Malformed> {
 }
 
 fn read_version(from: wire::version::Reader<'_>) -> Result<Version, Malformed> {
-    version(from.get_term(), from.get_seq())
+    validated_version(from.get_term(), from.get_seq())
 }
 
-fn version(term: u32, seq: u64) -> Result<Version, Malformed> {
+fn validated_version(term: u32, seq: u64) -> Result<Version, Malformed> {
     if seq >= 1 << 39 {
         return Err(Malformed::Number(seq));
     }

@@ -15,9 +15,9 @@ use crate::slot_message::{Body, Change, ChangeKind, Config, Route, SlotMessage};
 /// The messages of one turn of a shard for one link, buffered until they are written as a frame.
 #[derive(Debug, Default)]
 pub struct Batch {
-    arena: Vec<u8>,
-    requests: Vec<RequestHead>,
-    replies: Vec<(u64, OutcomeHead)>,
+    body_buffer: Vec<u8>,
+    requests: Vec<BufferedRequest>,
+    replies: Vec<(u64, BufferedOutcome)>,
     slot_messages: Vec<SlotMessage>,
     slot_message_bytes: usize,
     routes: Vec<Route>,
@@ -33,7 +33,7 @@ pub struct Batch {
 const RETAINED_SCRATCH_BYTES: usize = 256 << 10;
 
 #[derive(Debug)]
-struct RequestHead {
+struct BufferedRequest {
     id: u64,
     slot: Slot,
     database: Database,
@@ -45,13 +45,13 @@ struct RequestHead {
 }
 
 #[derive(Debug)]
-enum OutcomeHead {
+enum BufferedOutcome {
     Done(Range<usize>),
     Bounced(Route),
     Unknown,
 }
 
-impl OutcomeHead {
+impl BufferedOutcome {
     fn bytes(&self) -> usize {
         64 + match self {
             Self::Done(body) => body.len(),
@@ -63,13 +63,13 @@ impl OutcomeHead {
 /// A frame boundary: how many items of each list have been written.
 #[derive(Clone, Copy, Debug, Default)]
 struct FrameBoundary {
-    routes: usize,
-    slot_messages: usize,
-    requests: usize,
-    replies: usize,
-    digests: usize,
-    offers: usize,
-    fetches: usize,
+    routes_written: usize,
+    slot_messages_written: usize,
+    requests_written: usize,
+    replies_written: usize,
+    route_digests_written: usize,
+    reply_offers_written: usize,
+    reply_fetches_written: usize,
     reply_chunks: usize,
 }
 
@@ -88,7 +88,7 @@ impl Batch {
 
     /// The approximate size of the batch, for comparing with `FRAME_BYTES_TARGET`.
     pub fn bytes(&self) -> usize {
-        self.arena.len()
+        self.body_buffer.len()
             + self.slot_message_bytes
             + 64 * (self.requests.len() + self.replies.len())
             + 40 * self.routes.len()
@@ -98,7 +98,7 @@ impl Batch {
     pub fn push_request(&mut self, request: &Request<'_>) {
         let body = self.copy_body(request.body);
         let Request { id, slot, database, kind, resp3, fence, patience_ms, body: _ } = *request;
-        self.requests.push(RequestHead {
+        self.requests.push(BufferedRequest {
             id,
             slot,
             database,
@@ -113,9 +113,9 @@ impl Batch {
     /// Adds a reply; its body is copied.
     pub fn push_reply(&mut self, id: u64, outcome: &Outcome<'_>) {
         let head = match outcome {
-            Outcome::Done(body) => OutcomeHead::Done(self.copy_body(body)),
-            Outcome::Bounced(route) => OutcomeHead::Bounced(*route),
-            Outcome::Unknown => OutcomeHead::Unknown,
+            Outcome::Done(body) => BufferedOutcome::Done(self.copy_body(body)),
+            Outcome::Bounced(route) => BufferedOutcome::Bounced(*route),
+            Outcome::Unknown => BufferedOutcome::Unknown,
         };
         self.replies.push((id, head));
     }
@@ -181,22 +181,31 @@ impl Batch {
                 *next += 1;
             }
         };
-        take(&mut to.routes, &mut self.routes[from.routes..].iter().map(|_| 40));
+        take(&mut to.routes_written, &mut self.routes[from.routes_written..].iter().map(|_| 40));
         take(
-            &mut to.slot_messages,
-            &mut self.slot_messages[from.slot_messages..].iter().map(slot_message_bytes),
+            &mut to.slot_messages_written,
+            &mut self.slot_messages[from.slot_messages_written..].iter().map(slot_message_bytes),
         );
         take(
-            &mut to.requests,
-            &mut self.requests[from.requests..].iter().map(|head| 64 + head.body.len()),
+            &mut to.requests_written,
+            &mut self.requests[from.requests_written..].iter().map(|head| 64 + head.body.len()),
         );
         take(
-            &mut to.replies,
-            &mut self.replies[from.replies..].iter().map(|(_, head)| head.bytes()),
+            &mut to.replies_written,
+            &mut self.replies[from.replies_written..].iter().map(|(_, head)| head.bytes()),
         );
-        take(&mut to.digests, &mut self.route_digests.iter().skip(from.digests).map(|_| 600));
-        take(&mut to.offers, &mut self.reply_offers[from.offers..].iter().map(|_| 16));
-        take(&mut to.fetches, &mut self.reply_fetches[from.fetches..].iter().map(|_| 16));
+        take(
+            &mut to.route_digests_written,
+            &mut self.route_digests.iter().skip(from.route_digests_written).map(|_| 600),
+        );
+        take(
+            &mut to.reply_offers_written,
+            &mut self.reply_offers[from.reply_offers_written..].iter().map(|_| 16),
+        );
+        take(
+            &mut to.reply_fetches_written,
+            &mut self.reply_fetches[from.reply_fetches_written..].iter().map(|_| 16),
+        );
         take(
             &mut to.reply_chunks,
             &mut self.reply_chunks[from.reply_chunks..].iter().map(|(_, part)| 32 + part.len()),
@@ -216,38 +225,40 @@ impl Batch {
         let mut message = Builder::new(ScratchSpaceHeapAllocator::new(&mut scratch[..words * 8]));
         let frame = message.init_root::<wire::frame::Builder<'_>>();
         let mut batch = frame.init_batch();
-        self.write_requests(&self.requests[from.requests..to.requests], &mut batch);
-        self.write_replies(&self.replies[from.replies..to.replies], &mut batch);
-        let messages = &self.slot_messages[from.slot_messages..to.slot_messages];
+        self.write_requests(&self.requests[from.requests_written..to.requests_written], &mut batch);
+        self.write_replies(&self.replies[from.replies_written..to.replies_written], &mut batch);
+        let messages = &self.slot_messages[from.slot_messages_written..to.slot_messages_written];
         let mut slot_messages = batch.reborrow().init_slots(messages.len() as u32);
         for (i, slot_message) in messages.iter().enumerate() {
             write_slot_message(slot_messages.reborrow().get(i as u32), slot_message);
         }
-        let known = &self.routes[from.routes..to.routes];
+        let known = &self.routes[from.routes_written..to.routes_written];
         let mut routes = batch.reborrow().init_routes(known.len() as u32);
         for (i, route) in known.iter().enumerate() {
             write_route(routes.reborrow().get(i as u32), route);
         }
-        if let Some(route_digests) =
-            self.route_digests.as_ref().filter(|_| from.digests < to.digests)
+        if let Some(route_digests) = self
+            .route_digests
+            .as_ref()
+            .filter(|_| from.route_digests_written < to.route_digests_written)
         {
             let mut list = batch.reborrow().init_route_digests(ROUTE_RANGES as u32);
             for (i, digest) in route_digests.iter().enumerate() {
                 list.set(i as u32, *digest);
             }
         }
-        self.write_offers(from, to, &mut batch);
+        self.write_long_reply_messages(from, to, &mut batch);
         framing::append(&message, buffer);
     }
 
     /// Writes the offers, fetches and chunks of long replies between two frame boundaries.
-    fn write_offers(
+    fn write_long_reply_messages(
         &self,
         from: &FrameBoundary,
         to: &FrameBoundary,
         batch: &mut wire::batch::Builder<'_>,
     ) {
-        let reply_offers = &self.reply_offers[from.offers..to.offers];
+        let reply_offers = &self.reply_offers[from.reply_offers_written..to.reply_offers_written];
         if !reply_offers.is_empty() {
             let mut list = batch.reborrow().init_offers(reply_offers.len() as u32);
             for (i, offer) in reply_offers.iter().enumerate() {
@@ -256,7 +267,8 @@ impl Batch {
                 to.set_bytes(offer.bytes);
             }
         }
-        let reply_fetches = &self.reply_fetches[from.fetches..to.fetches];
+        let reply_fetches =
+            &self.reply_fetches[from.reply_fetches_written..to.reply_fetches_written];
         if !reply_fetches.is_empty() {
             let mut list = batch.reborrow().init_fetches(reply_fetches.len() as u32);
             for (i, fetch) in reply_fetches.iter().enumerate() {
@@ -271,12 +283,12 @@ impl Batch {
             for (i, (id, bytes)) in reply_chunks.iter().enumerate() {
                 let mut to = list.reborrow().get(i as u32);
                 to.set_id(*id);
-                to.set_bytes(&self.arena[bytes.clone()]);
+                to.set_bytes(&self.body_buffer[bytes.clone()]);
             }
         }
     }
 
-    fn write_requests(&self, heads: &[RequestHead], batch: &mut wire::batch::Builder<'_>) {
+    fn write_requests(&self, heads: &[BufferedRequest], batch: &mut wire::batch::Builder<'_>) {
         let mut list = batch.reborrow().init_requests(heads.len() as u32);
         for (i, head) in heads.iter().enumerate() {
             let mut request = list.reborrow().get(i as u32);
@@ -291,31 +303,35 @@ impl Batch {
             request.set_resp3(head.resp3);
             request.set_fence(head.fence);
             request.set_patience_ms(head.patience_ms);
-            request.set_body(&self.arena[head.body.clone()]);
+            request.set_body(&self.body_buffer[head.body.clone()]);
         }
     }
 
-    fn write_replies(&self, heads: &[(u64, OutcomeHead)], batch: &mut wire::batch::Builder<'_>) {
+    fn write_replies(
+        &self,
+        heads: &[(u64, BufferedOutcome)],
+        batch: &mut wire::batch::Builder<'_>,
+    ) {
         let mut list = batch.reborrow().init_replies(heads.len() as u32);
         for (i, (id, head)) in heads.iter().enumerate() {
             let mut reply = list.reborrow().get(i as u32);
             reply.set_id(*id);
             match head {
-                OutcomeHead::Done(body) => reply.set_done(&self.arena[body.clone()]),
-                OutcomeHead::Bounced(route) => write_route(reply.init_bounced(), route),
-                OutcomeHead::Unknown => reply.set_unknown(()),
+                BufferedOutcome::Done(body) => reply.set_done(&self.body_buffer[body.clone()]),
+                BufferedOutcome::Bounced(route) => write_route(reply.init_bounced(), route),
+                BufferedOutcome::Unknown => reply.set_unknown(()),
             }
         }
     }
 
     fn copy_body(&mut self, body: &[u8]) -> Range<usize> {
-        let start = self.arena.len();
-        self.arena.extend_from_slice(body);
-        start..self.arena.len()
+        let start = self.body_buffer.len();
+        self.body_buffer.extend_from_slice(body);
+        start..self.body_buffer.len()
     }
 
     fn clear(&mut self) {
-        self.arena.clear();
+        self.body_buffer.clear();
         self.requests.clear();
         self.replies.clear();
         self.slot_messages.clear();
@@ -326,7 +342,7 @@ impl Batch {
         self.reply_fetches.clear();
         self.reply_chunks.clear();
         // Do not retain the memory of one huge value forever.
-        self.arena.shrink_to(4 * FRAME_BYTES_TARGET);
+        self.body_buffer.shrink_to(4 * FRAME_BYTES_TARGET);
         if self.scratch.len() > RETAINED_SCRATCH_BYTES {
             self.scratch = Vec::new();
         }

@@ -9,35 +9,35 @@ use std::ffi::CStr;
 use super::arguments::{RESULTS_MAX, text};
 use crate::luau::{Stack, Value};
 use crate::number::truncated;
-use crate::run::{NativeError, Run};
+use crate::run::{NativeError, ScriptRun};
 
-type Adapter = fn(&mut Stack, &mut Run<'_>) -> Result<(), NativeError>;
+type Lua51ArgumentAdapter = fn(&mut Stack, &mut ScriptRun<'_>) -> Result<(), NativeError>;
 
-/// Limit of the string length times the pattern length beyond [`UNCHARGED_PATTERN_BYTES`]. A search
+/// Limit of the string length times the pattern length beyond [`COST_FREE_PATTERN_BYTES`]. A search
 /// cannot be interrupted while it matches one item of the pattern.
 const SEARCH_COST_MAX: usize = 1 << 28;
-const UNCHARGED_PATTERN_BYTES: usize = 32;
+const COST_FREE_PATTERN_BYTES: usize = 32;
 
 /// From this length on, `%s` does not pass a string through C's `sprintf` (source: Lua 5.1,
 /// `str_format`).
 const VERBATIM_STRING_BYTES_MIN: usize = 100;
 
 /// Each adapter, with the library and the name of the function that it wraps.
-pub(super) const ADAPTERS: &[(&CStr, &CStr, Adapter)] = &[
-    (c"_G", c"tostring", tostring),
-    (c"_G", c"unpack", unpack),
+pub(super) const ADAPTERS: &[(&CStr, &CStr, Lua51ArgumentAdapter)] = &[
+    (c"_G", c"tostring", adapt_tostring_arguments),
+    (c"_G", c"unpack", adapt_unpack_arguments),
     (c"math", c"ldexp", |stack, _| wrap_to_32_bits(stack, &[2])),
-    (c"math", c"log", log),
-    (c"string", c"byte", clamp_positions),
-    (c"string", c"find", find),
-    (c"string", c"format", format),
+    (c"math", c"log", adapt_math_log_arguments),
+    (c"string", c"byte", clamp_string_positions),
+    (c"string", c"find", adapt_string_find_arguments),
+    (c"string", c"format", adapt_string_format_arguments),
     (c"string", c"gmatch", |stack, _| pattern(stack)),
-    (c"string", c"gsub", gsub),
-    (c"string", c"match", |stack, _| clamp_start(stack).and_then(|()| pattern(stack))),
+    (c"string", c"gsub", adapt_string_gsub_arguments),
+    (c"string", c"match", |stack, _| clamp_search_start(stack).and_then(|()| pattern(stack))),
     (c"string", c"rep", |stack, _| wrap_to_32_bits(stack, &[2])),
-    (c"string", c"sub", clamp_positions),
+    (c"string", c"sub", clamp_string_positions),
     (c"table", c"concat", |stack, _| wrap_to_32_bits(stack, &[3, 4])),
-    (c"table", c"insert", insert),
+    (c"table", c"insert", adapt_table_insert_arguments),
     (c"table", c"remove", |stack, _| wrap_to_32_bits(stack, &[2])),
 ];
 
@@ -50,7 +50,7 @@ fn wrap_to_32_bits(stack: &mut Stack, stack_indices: &[usize]) -> Result<(), Nat
 }
 
 /// Lua 5.1 keeps all 64 bits of a position in a string, so these are clamped, not wrapped.
-fn clamp_positions(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
+fn clamp_string_positions(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result<(), NativeError> {
     for stack_index in [2, 3] {
         narrow_argument(stack, stack_index, |position| {
             position.clamp(i32::MIN.into(), i32::MAX.into()) as i32
@@ -60,7 +60,7 @@ fn clamp_positions(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError
 }
 
 /// A search that starts beyond the end starts at the end.
-fn clamp_start(stack: &mut Stack) -> Result<(), NativeError> {
+fn clamp_search_start(stack: &mut Stack) -> Result<(), NativeError> {
     let end = text(stack, 1).map_or(0, |text| text.len()) as i64 + 1;
     narrow_argument(stack, 3, |position| position.clamp(i32::MIN.into(), end) as i32);
     Ok(())
@@ -80,7 +80,7 @@ fn narrow_argument(
     Some(narrowed)
 }
 
-fn tostring(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
+fn adapt_tostring_arguments(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result<(), NativeError> {
     if stack.at(1) == Value::Null {
         stack.replace(1, Value::Text(b"userdata: (nil)"));
     }
@@ -88,19 +88,19 @@ fn tostring(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
 }
 
 /// Lua 5.1's `math.log` takes no base.
-fn log(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
+fn adapt_math_log_arguments(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result<(), NativeError> {
     stack.truncate(1);
     Ok(())
 }
 
 /// Luau returns up to a million values, Redis 7999. Dramatiq probes for this limit at each start.
-fn unpack(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
+fn adapt_unpack_arguments(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result<(), NativeError> {
     let [first, last] =
         [2, 3].map(|stack_index| narrow_argument(stack, stack_index, |index| index as i32));
     if stack.at(1) != Value::Table {
         return Ok(());
     }
-    let last = last.map_or_else(|| stack.length(1) as i64, i64::from);
+    let last = last.map_or_else(|| stack.table_length(1) as i64, i64::from);
     if last - i64::from(first.unwrap_or(1)) + 1 >= RESULTS_MAX as i64 {
         return Err("too many results to unpack".into());
     }
@@ -108,20 +108,26 @@ fn unpack(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
 }
 
 /// Below position 1, Luau does not move the other items up.
-fn insert(stack: &mut Stack, run: &mut Run<'_>) -> Result<(), NativeError> {
+fn adapt_table_insert_arguments(
+    stack: &mut Stack,
+    run: &mut ScriptRun<'_>,
+) -> Result<(), NativeError> {
     if (stack.top_index(), stack.at(1)) == (3, Value::Table)
         && let Some(position @ ..1) = narrow_argument(stack, 2, |position| position as i32)
     {
-        for from in (position..=stack.length(1) as i32).rev() {
+        for from in (position..=stack.table_length(1) as i32).rev() {
             run.check_limits(stack, 0)?;
-            stack.copy_item(1, from, from + 1);
+            stack.copy_table_element(1, from, from + 1);
         }
     }
     Ok(())
 }
 
-fn find(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
-    clamp_start(stack)?;
+fn adapt_string_find_arguments(
+    stack: &mut Stack,
+    _: &mut ScriptRun<'_>,
+) -> Result<(), NativeError> {
+    clamp_search_start(stack)?;
     let Value::Text(sought) = stack.at(2) else { return Ok(()) };
     let is_special = before_nul(sought).iter().any(|byte| b"^$*+?.([%-".contains(byte));
     if is_special && matches!(stack.at(4), Value::Nil | Value::Boolean(false)) {
@@ -137,7 +143,10 @@ fn find(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
 
 /// In a Lua 5.1 replacement, `%` before anything but a digit stands for that byte. At the end it
 /// stands for NUL.
-fn gsub(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
+fn adapt_string_gsub_arguments(
+    stack: &mut Stack,
+    _: &mut ScriptRun<'_>,
+) -> Result<(), NativeError> {
     wrap_to_32_bits(stack, &[4])?;
     if let Value::Text(replacement) = stack.at(3)
         && replacement.contains(&b'%')
@@ -160,13 +169,13 @@ fn pattern(stack: &mut Stack) -> Result<(), NativeError> {
     if let Value::Text(pattern) = stack.at(2)
         && (pattern.contains(&0) || pattern.windows(2).any(|pair| matches!(pair, b"%g" | b"%G")))
     {
-        let new = without_graph_class(before_nul(pattern));
+        let new = replace_percent_g_by_literal(before_nul(pattern));
         stack.replace(2, Value::Text(&new));
     }
     Ok(())
 }
 
-fn without_graph_class(mut rest: &[u8]) -> Vec<u8> {
+fn replace_percent_g_by_literal(mut rest: &[u8]) -> Vec<u8> {
     let (mut new, mut is_in_set) = (Vec::new(), false);
     while !rest.is_empty() {
         let bytes = match (rest, is_in_set) {
@@ -198,7 +207,7 @@ fn without_graph_class(mut rest: &[u8]) -> Vec<u8> {
 
 fn check_search_cost(stack: &Stack) -> Result<(), NativeError> {
     if let (Value::Text(text), Value::Text(pattern)) = (stack.at(1), stack.at(2))
-        && text.len() * pattern.len().saturating_sub(UNCHARGED_PATTERN_BYTES) > SEARCH_COST_MAX
+        && text.len() * pattern.len().saturating_sub(COST_FREE_PATTERN_BYTES) > SEARCH_COST_MAX
     {
         return Err("the pattern is too long for a string of this length".into());
     }
@@ -206,7 +215,10 @@ fn check_search_cost(stack: &Stack) -> Result<(), NativeError> {
 }
 
 /// In Lua 5.1 the output of `%s` and `%c` ends at a NUL byte, like a C string.
-fn format(stack: &mut Stack, _: &mut Run<'_>) -> Result<(), NativeError> {
+fn adapt_string_format_arguments(
+    stack: &mut Stack,
+    _: &mut ScriptRun<'_>,
+) -> Result<(), NativeError> {
     let has_zero = |stack_index| match stack.at(stack_index) {
         Value::Text(text) => text.len() < VERBATIM_STRING_BYTES_MIN && text.contains(&0),
         _ => false,

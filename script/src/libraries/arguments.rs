@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use crate::luau::{Stack, Value};
-use crate::number::{exact_integer, format_g, truncated};
-use crate::run::{NativeError, Run};
+use crate::number::{exact_integer, format_like_printf_g, truncated};
+use crate::run::{NativeError, ScriptRun};
 
 /// How many of the top stack values a function returns.
 pub(super) type ResultCount = Result<usize, NativeError>;
@@ -14,34 +14,38 @@ pub(super) const RESULTS_MAX: usize = 8000;
 
 /// Returns one value.
 #[expect(clippy::unnecessary_wraps, reason = "library functions return its result")]
-pub(super) fn result(stack: &mut Stack, value: Value<'_>) -> ResultCount {
+pub(super) fn return_one_value(stack: &mut Stack, value: Value<'_>) -> ResultCount {
     stack.push(value);
     Ok(1)
 }
 
-pub(super) fn number(stack: &Stack, index: usize) -> Result<f64, NativeError> {
+pub(super) fn number_argument(stack: &Stack, index: usize) -> Result<f64, NativeError> {
     stack.number(index).ok_or_else(|| type_error(stack, index, "number"))
 }
 
-pub(super) fn integer(stack: &Stack, index: usize) -> Result<i64, NativeError> {
-    number(stack, index).map(truncated)
+pub(super) fn integer_argument(stack: &Stack, index: usize) -> Result<i64, NativeError> {
+    number_argument(stack, index).map(truncated)
 }
 
-pub(super) fn integer_or(stack: &Stack, index: usize, default: i64) -> Result<i64, NativeError> {
-    if stack.at(index) == Value::Nil { Ok(default) } else { integer(stack, index) }
+pub(super) fn integer_argument_or(
+    stack: &Stack,
+    index: usize,
+    default: i64,
+) -> Result<i64, NativeError> {
+    if stack.at(index) == Value::Nil { Ok(default) } else { integer_argument(stack, index) }
 }
 
 /// A string argument, or a number converted to a string.
 pub(super) fn text(stack: &Stack, index: usize) -> Result<Cow<'_, [u8]>, NativeError> {
     match stack.at(index) {
         Value::Text(text) => Ok(text.into()),
-        Value::Number(number) => Ok(format_g(number, 14).into_bytes().into()),
+        Value::Number(number) => Ok(format_like_printf_g(number, 14).into_bytes().into()),
         _ => Err(type_error(stack, index, "string")),
     }
 }
 
 /// Raises an error about the argument at `index` unless the condition holds, like `luaL_argcheck`.
-pub(super) fn require(holds: bool, index: usize, why: &str) -> Result<(), NativeError> {
+pub(super) fn check_argument(holds: bool, index: usize, why: &str) -> Result<(), NativeError> {
     if holds { Ok(()) } else { Err(NativeError::Argument(index, why.to_owned())) }
 }
 
@@ -49,7 +53,7 @@ pub(super) fn require(holds: bool, index: usize, why: &str) -> Result<(), Native
 pub(super) fn count_keys(
     stack: &mut Stack,
     table: usize,
-    run: &mut Run<'_>,
+    run: &mut ScriptRun<'_>,
 ) -> Result<(usize, Option<usize>), NativeError> {
     let (mut keys, mut highest) = (0, Some(0));
     stack.for_pairs(table, |stack, key| {

@@ -2,10 +2,10 @@
 
 use std::ffi::CStr;
 
-use super::arguments::{ResultCount, integer, require, result, text};
+use super::arguments::{ResultCount, check_argument, integer_argument, return_one_value, text};
 use crate::luau::{Stack, Value};
 use crate::preprocess::{dialect, nesting};
-use crate::run::{NativeError, Run};
+use crate::run::{NativeError, ScriptRun};
 
 /// Maximum size of a script: nothing else limits the compiler's time and memory.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
@@ -22,22 +22,22 @@ pub(crate) fn compile(stack: &mut Stack, name: &CStr, code: &[u8]) -> Result<(),
         return Err("the script is in UTF-16: save it as UTF-8".to_owned());
     }
     let code = code.strip_prefix(b"\xef\xbb\xbf").unwrap_or(code);
-    let source = dialect::translate(code);
+    let source = dialect::translate_lua51_to_luau(code);
     if source.code.len() > 2 * TEXT_BYTES_MAX {
         return Err("the script has too many uses of `#` or `arg`: split it".to_owned());
     }
-    nesting::check(&source.code)?;
-    stack.push_code(Some(name), &source.code, source.may_optimize)
+    nesting::check_syntax_tree_depth(&source.code)?;
+    stack.compile_and_push_function(Some(name), &source.code, source.may_optimize)
 }
 
 /// The error handler: records the line of an uncaught error before the stack unwinds.
 #[expect(clippy::unnecessary_wraps, reason = "library functions share one signature")]
-pub(super) fn record_error_line(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+pub(super) fn record_error_line(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     run.error_line = (1..8).find_map(|level| stack.caller_line(level));
     Ok(1)
 }
 
-pub(super) fn loadstring(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+pub(super) fn loadstring(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     let code = text(stack, 1)?.into_owned();
     run.poll_abort();
     run.check_limits(stack, 0)?;
@@ -48,36 +48,40 @@ pub(super) fn loadstring(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
 }
 
 /// Supports counting and collecting. A script cannot tune the collector, which all scripts share.
-pub(super) fn collectgarbage(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
+pub(super) fn collectgarbage(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     let mut kibibytes = 0.0;
     match stack.at(1) {
         Value::Text(b"count") => kibibytes = stack.memory_bytes() as f64 / 1024.0,
         Value::Text(b"collect") | Value::Nil => stack.collect_garbage(),
-        Value::Text(b"step") => return result(stack, Value::Boolean(false)),
+        Value::Text(b"step") => return return_one_value(stack, Value::Boolean(false)),
         // The defaults of Lua 5.1, as the previous values.
-        Value::Text(b"setpause" | b"setstepmul") => return result(stack, Value::Number(200.0)),
+        Value::Text(b"setpause" | b"setstepmul") => {
+            return return_one_value(stack, Value::Number(200.0));
+        }
         Value::Text(b"stop" | b"restart") => {}
         _ => return Err(NativeError::Argument(1, "invalid option".to_owned())),
     }
-    result(stack, Value::Number(kibibytes))
+    return_one_value(stack, Value::Number(kibibytes))
 }
 
 /// Uses POSIX `lrand48`, so that a seed gives the same numbers as in Redis.
-pub(super) fn random(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+pub(super) fn random(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     *run.random_state = run.random_state.wrapping_mul(0x5_deec_e66d).wrapping_add(11) % (1 << 48);
     let fraction = f64::from((*run.random_state >> 17) as i32 % i32::MAX) / f64::from(i32::MAX);
-    let int = |stack: &Stack, index| integer(stack, index).map(|integer| f64::from(integer as i32));
+    let int = |stack: &Stack, index| {
+        integer_argument(stack, index).map(|integer| f64::from(integer as i32))
+    };
     let (least, most) = match stack.top_index() {
-        0 => return result(stack, Value::Number(fraction)),
+        0 => return return_one_value(stack, Value::Number(fraction)),
         1 => (1.0, int(stack, 1)?),
         2 => (int(stack, 1)?, int(stack, 2)?),
         _ => return Err("wrong number of arguments".into()),
     };
-    require(least <= most, stack.top_index(), "interval is empty")?;
-    result(stack, Value::Number((fraction * (most - least + 1.0)).floor() + least))
+    check_argument(least <= most, stack.top_index(), "interval is empty")?;
+    return_one_value(stack, Value::Number((fraction * (most - least + 1.0)).floor() + least))
 }
 
-pub(super) fn randomseed(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    *run.random_state = u64::from(integer(stack, 1)? as u32) << 16 | 0x330e;
+pub(super) fn randomseed(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    *run.random_state = u64::from(integer_argument(stack, 1)? as u32) << 16 | 0x330e;
     Ok(0)
 }

@@ -1,40 +1,43 @@
 //! The `bit` library: operations on 32-bit integers, with signed results.
 
-use super::arguments::{ResultCount, number, result};
+use super::arguments::{ResultCount, number_argument, return_one_value};
 use crate::luau::{Stack, Value};
 use crate::run::NativeError;
 
 /// Adding this to a double leaves the rounded integer in the lowest bits of the mantissa.
 const ROUNDING_BIAS: f64 = (3_u64 << 51) as f64;
 
-pub(super) fn map(stack: &mut Stack, change: fn(u32) -> u32) -> ResultCount {
-    return_signed(change(bits(stack, 1)?), stack)
+pub(super) fn apply_unary_op(stack: &mut Stack, change: fn(u32) -> u32) -> ResultCount {
+    return_signed(change(argument_as_u32(stack, 1)?), stack)
 }
 
-pub(super) fn fold(stack: &mut Stack, join: fn(u32, u32) -> u32) -> ResultCount {
-    let mut all = bits(stack, 1)?;
+pub(super) fn fold_arguments(stack: &mut Stack, join: fn(u32, u32) -> u32) -> ResultCount {
+    let mut all = argument_as_u32(stack, 1)?;
     for index in (2..=stack.top_index()).rev() {
-        all = join(all, bits(stack, index)?);
+        all = join(all, argument_as_u32(stack, index)?);
     }
     return_signed(all, stack)
 }
 
 pub(super) fn shift(stack: &mut Stack, by: fn(u32, u32) -> u32) -> ResultCount {
-    return_signed(by(bits(stack, 1)?, bits(stack, 2)?), stack)
+    return_signed(by(argument_as_u32(stack, 1)?, argument_as_u32(stack, 2)?), stack)
 }
 
 /// Returns the last `n` hexadecimal digits, in uppercase if `n` is negative.
 pub(super) fn tohex(stack: &mut Stack) -> ResultCount {
-    let value = bits(stack, 1)?;
-    let digits = if stack.top_index() < 2 { 8 } else { bits(stack, 2)? as i32 };
+    let value = argument_as_u32(stack, 1)?;
+    let digits = if stack.top_index() < 2 { 8 } else { argument_as_u32(stack, 2)? as i32 };
     let all = if digits < 0 { format!("{value:08X}") } else { format!("{value:08x}") };
-    result(stack, Value::Text(&all.as_bytes()[8 - digits.unsigned_abs().min(8) as usize..]))
+    return_one_value(
+        stack,
+        Value::Text(&all.as_bytes()[8 - digits.unsigned_abs().min(8) as usize..]),
+    )
 }
 
-fn bits(stack: &Stack, index: usize) -> Result<u32, NativeError> {
-    Ok((number(stack, index)? + ROUNDING_BIAS).to_bits() as u32)
+fn argument_as_u32(stack: &Stack, index: usize) -> Result<u32, NativeError> {
+    Ok((number_argument(stack, index)? + ROUNDING_BIAS).to_bits() as u32)
 }
 
 fn return_signed(bits: u32, stack: &mut Stack) -> ResultCount {
-    result(stack, Value::Number(f64::from(bits as i32)))
+    return_one_value(stack, Value::Number(f64::from(bits as i32)))
 }

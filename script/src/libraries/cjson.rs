@@ -2,13 +2,15 @@
 
 use std::ops::RangeInclusive;
 
-use super::arguments::{ResultCount, count_keys, integer_or, require, result, text};
+use super::arguments::{
+    ResultCount, check_argument, count_keys, integer_argument_or, return_one_value, text,
+};
 use crate::luau::{Stack, Value};
-use crate::number::{format_g, parse_leading_number};
-use crate::run::{DEPTH_MAX, JsonSettings, NativeError, Run};
+use crate::number::{format_like_printf_g, parse_leading_number};
+use crate::run::{JsonSettings, NativeError, ScriptRun, TABLE_NESTING_DEPTH_MAX};
 
 /// Bytes of a string that are encoded per step.
-const STEP_BYTES: usize = 4096;
+const STRING_BYTES_PER_LIMIT_CHECK: usize = 4096;
 
 const LITERALS: [(&[u8], Value<'static>); 3] =
     [(b"true", Value::Boolean(true)), (b"false", Value::Boolean(false)), (b"null", Value::Null)];
@@ -16,46 +18,46 @@ const LITERALS: [(&[u8], Value<'static>); 3] =
 /// The highest value of a numeric setting.
 const SETTING_MAX: i64 = i32::MAX as i64;
 
-pub(super) fn encode(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    require(stack.top_index() == 1, 1, "expected 1 argument")?;
+pub(super) fn encode(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    check_argument(stack.top_index() == 1, 1, "expected 1 argument")?;
     let mut encoder = Encoder { run, out: Vec::new() };
-    encoder.encode_top(stack, 1)?;
-    result(stack, Value::Text(&encoder.out))
+    encoder.encode_top_of_stack(stack, 1)?;
+    return_one_value(stack, Value::Text(&encoder.out))
 }
 
 struct Encoder<'a, 'r> {
-    run: &'a mut Run<'r>,
+    run: &'a mut ScriptRun<'r>,
     out: Vec<u8>,
 }
 
 impl Encoder<'_, '_> {
     /// Writes the top value of the stack.
-    fn encode_top(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
+    fn encode_top_of_stack(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
         self.run.check_limits(stack, self.out.len())?;
         match stack.top_value() {
             Value::Nil | Value::Null => self.out.extend(b"null"),
             Value::Boolean(true) => self.out.extend(b"true"),
             Value::Boolean(false) => self.out.extend(b"false"),
-            Value::Number(number) => self.out.extend(self.number(number)?.bytes()),
-            Value::Text(text) => self.string(stack, text)?,
-            Value::Table => self.table(stack, depth)?,
+            Value::Number(number) => self.out.extend(self.format_number(number)?.bytes()),
+            Value::Text(text) => self.encode_string(stack, text)?,
+            Value::Table => self.encode_table(stack, depth)?,
             Value::Other(name) => return Err(cannot_serialize(name, "type not supported")),
         }
         Ok(())
     }
 
-    fn number(&self, number: f64) -> Result<String, NativeError> {
-        match (number.is_finite(), self.run.json.encode_invalid_numbers) {
+    fn format_number(&self, number: f64) -> Result<String, NativeError> {
+        match (number.is_finite(), self.run.cjson_settings.encode_invalid_numbers) {
             (false, 0) => Err(cannot_serialize("number", "must not be NaN or Inf")),
             (false, 2) => Ok("null".to_owned()),
             _ if number.is_nan() => Ok("nan".to_owned()),
-            _ => Ok(format_g(number, self.run.json.precision)),
+            _ => Ok(format_like_printf_g(number, self.run.cjson_settings.encode_number_precision)),
         }
     }
 
-    fn string(&mut self, stack: &Stack, text: &[u8]) -> Result<(), NativeError> {
+    fn encode_string(&mut self, stack: &Stack, text: &[u8]) -> Result<(), NativeError> {
         self.out.push(b'"');
-        for chunk in text.chunks(STEP_BYTES) {
+        for chunk in text.chunks(STRING_BYTES_PER_LIMIT_CHECK) {
             self.run.check_limits(stack, self.out.len())?;
             for &byte in chunk {
                 match byte {
@@ -70,44 +72,51 @@ impl Encoder<'_, '_> {
         Ok(())
     }
 
-    fn table(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
-        if depth > self.run.json.encode_depth.min(DEPTH_MAX) {
+    fn encode_table(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
+        if depth > self.run.cjson_settings.encode_depth_max.min(TABLE_NESTING_DEPTH_MAX) {
             return Err(NativeError::Text(format!(
                 "Cannot serialise, excessive nesting ({depth})"
             )));
         }
-        let [converts, ratio, safe] = self.run.json.sparse_array_options;
+        let [converts, ratio, safe] = self.run.cjson_settings.sparse_array_options;
         match count_keys(stack, stack.top_index(), self.run)? {
             (keys @ 1.., Some(length)) if ratio == 0 || length <= safe.max(keys * ratio) => {
-                self.array(stack, length, depth + 1)
+                self.encode_array(stack, length, depth + 1)
             }
             (1.., Some(_)) if converts == 0 => {
                 Err(cannot_serialize("table", "excessively sparse array"))
             }
-            _ => self.object(stack, depth + 1),
+            _ => self.encode_object(stack, depth + 1),
         }
     }
 
-    fn array(&mut self, stack: &mut Stack, length: usize, depth: usize) -> Result<(), NativeError> {
+    fn encode_array(
+        &mut self,
+        stack: &mut Stack,
+        length: usize,
+        depth: usize,
+    ) -> Result<(), NativeError> {
         let table = stack.top_index();
         for number in 1..=length {
             self.out.push(if number == 1 { b'[' } else { b',' });
-            stack.push_item(table, number);
-            self.encode_top(stack, depth)?;
+            stack.push_table_element(table, number);
+            self.encode_top_of_stack(stack, depth)?;
             stack.truncate(table);
         }
         self.out.push(b']');
         Ok(())
     }
 
-    fn object(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
+    fn encode_object(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
         self.out.push(b'{');
         let mut comma = None;
         stack.for_pairs(stack.top_index(), |stack, key| {
             self.out.extend(comma.replace(b','));
             match stack.at(key) {
-                Value::Text(name) => self.string(stack, name)?,
-                Value::Number(number) => self.string(stack, self.number(number)?.as_bytes())?,
+                Value::Text(name) => self.encode_string(stack, name)?,
+                Value::Number(number) => {
+                    self.encode_string(stack, self.format_number(number)?.as_bytes())?;
+                }
                 key => {
                     return Err(cannot_serialize(
                         key.type_name(),
@@ -116,7 +125,7 @@ impl Encoder<'_, '_> {
                 }
             }
             self.out.push(b':');
-            self.encode_top(stack, depth)
+            self.encode_top_of_stack(stack, depth)
         })?;
         self.out.push(b'}');
         Ok(())
@@ -128,35 +137,42 @@ fn cannot_serialize(what: &str, why: &str) -> NativeError {
 }
 
 /// Unlike a strict JSON parser, it accepts any bytes in strings and any number that `strtod` reads.
-pub(super) fn decode(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    require(stack.top_index() == 1, 1, "expected 1 argument")?;
+pub(super) fn decode(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    check_argument(stack.top_index() == 1, 1, "expected 1 argument")?;
     let json = text(stack, 1)?.into_owned();
     if matches!(json[..], [0, _, ..] | [_, 0, ..]) {
         return Err("JSON parser does not support UTF-16 or UTF-32".into());
     }
-    let mut decoder = Decoder { run, json: &json, at: 0, string: Vec::new() };
-    decoder.value(stack, 1)?;
+    let mut decoder = Decoder { run, json: &json, read_offset: 0, unescaped_string: Vec::new() };
+    decoder.decode_and_push_value(stack, 1)?;
     decoder.expect(0, "the end").map(|()| 1)
 }
 
 struct Decoder<'a, 'r> {
-    run: &'a mut Run<'r>,
+    run: &'a mut ScriptRun<'r>,
     json: &'a [u8],
-    at: usize,
+    read_offset: usize,
     /// Reused buffer for the string that is being read.
-    string: Vec<u8>,
+    unescaped_string: Vec<u8>,
 }
 
 impl Decoder<'_, '_> {
-    fn value(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
+    fn decode_and_push_value(
+        &mut self,
+        stack: &mut Stack,
+        depth: usize,
+    ) -> Result<(), NativeError> {
         self.run.check_limits(stack, 0)?;
         let is_object = self.consume(b'{');
         if !is_object && !self.consume(b'[') {
             return self.push_scalar(stack, "value");
         }
-        if depth > self.run.json.decode_depth.min(DEPTH_MAX) {
+        if depth > self.run.cjson_settings.decode_depth_max.min(TABLE_NESTING_DEPTH_MAX) {
             let what = "Found too many nested data structures";
-            return Err(NativeError::Text(format!("{what} ({depth}) at character {}", self.at)));
+            return Err(NativeError::Text(format!(
+                "{what} ({depth}) at character {}",
+                self.read_offset
+            )));
         }
         stack.push(Value::Table);
         let (end, wanted) =
@@ -172,7 +188,7 @@ impl Decoder<'_, '_> {
             } else {
                 stack.push(Value::Number(items.into()));
             }
-            self.value(stack, depth + 1)?;
+            self.decode_and_push_value(stack, depth + 1)?;
             stack.raw_set();
         }
         Ok(())
@@ -180,29 +196,29 @@ impl Decoder<'_, '_> {
 
     fn push_object_key(&mut self, stack: &mut Stack) -> Result<(), NativeError> {
         if self.peek() != b'"' {
-            return Err(self.unexpected("object key string"));
+            return Err(self.unexpected_token_error("object key string"));
         }
         self.push_scalar(stack, "object key string")?;
         self.expect(b':', "colon")
     }
 
     fn push_scalar(&mut self, stack: &mut Stack, wanted: &str) -> Result<(), NativeError> {
-        let pushed = self.scalar().map(|value| stack.push(value));
-        pushed.map_err(|found| mismatch(wanted, found, self.at))
+        let pushed = self.parse_scalar().map(|value| stack.push(value));
+        pushed.map_err(|found| expected_but_found_error(wanted, found, self.read_offset))
     }
 
     /// Parses the next value if it is a scalar. Otherwise returns the token's name in cjson's
     /// errors.
-    fn scalar(&mut self) -> Result<Value<'_>, &'static str> {
-        let (first, rest) = (self.peek(), &self.json[self.at..]);
+    fn parse_scalar(&mut self) -> Result<Value<'_>, &'static str> {
+        let (first, rest) = (self.peek(), &self.json[self.read_offset..]);
         if let Some((word, value)) = LITERALS.iter().find(|(word, _)| rest.starts_with(word)) {
-            self.at += word.len();
+            self.read_offset += word.len();
             return Ok(*value);
         }
         Err(match first {
-            b'"' => return self.string(),
-            b'-' | b'+' | b'0'..=b'9' => return self.number().ok_or("invalid number"),
-            b'i' | b'I' | b'n' | b'N' => return self.number().ok_or("invalid token"),
+            b'"' => return self.unescaped_string(),
+            b'-' | b'+' | b'0'..=b'9' => return self.parse_number().ok_or("invalid number"),
+            b'i' | b'I' | b'n' | b'N' => return self.parse_number().ok_or("invalid token"),
             b'{' => "T_OBJ_BEGIN",
             b'}' => "T_OBJ_END",
             b'[' => "T_ARR_BEGIN",
@@ -214,22 +230,22 @@ impl Decoder<'_, '_> {
         })
     }
 
-    fn number(&mut self) -> Option<Value<'static>> {
-        let rest = &self.json[self.at..];
+    fn parse_number(&mut self) -> Option<Value<'static>> {
+        let rest = &self.json[self.read_offset..];
         let size = rest.strip_prefix(b"-").unwrap_or(rest);
         let is_invalid =
             matches!(size, [b'+' | b'A'..=b'z', ..] | [b'0', b'0'..=b'9' | b'x' | b'X', ..]);
         let (number, bytes) = parse_leading_number(rest)
-            .filter(|_| !is_invalid || self.run.json.decode_invalid_numbers > 0)?;
-        self.at += bytes;
+            .filter(|_| !is_invalid || self.run.cjson_settings.decode_invalid_numbers > 0)?;
+        self.read_offset += bytes;
         Some(Value::Number(number))
     }
 
-    fn string(&mut self) -> Result<Value<'_>, &'static str> {
-        self.string.clear();
-        self.at += 1;
+    fn unescaped_string(&mut self) -> Result<Value<'_>, &'static str> {
+        self.unescaped_string.clear();
+        self.read_offset += 1;
         loop {
-            let (byte, bytes) = match self.json[self.at..] {
+            let (byte, bytes) = match self.json[self.read_offset..] {
                 [] | [0, ..] => return Err("unexpected end of string"),
                 [b'"', ..] => break,
                 [b'\\', b'u', ..] => {
@@ -245,56 +261,61 @@ impl Decoder<'_, '_> {
                 [b'\\', ..] => return Err("invalid escape code"),
                 [byte, ..] => (byte, 1),
             };
-            self.string.push(byte);
-            self.at += bytes;
+            self.unescaped_string.push(byte);
+            self.read_offset += bytes;
         }
-        self.at += 1;
-        Ok(Value::Text(&self.string))
+        self.read_offset += 1;
+        Ok(Value::Text(&self.unescaped_string))
     }
 
     /// Decodes a character written as one `\uXXXX` escape, or as a surrogate pair of two.
     fn decode_unicode_escape(&mut self) -> Option<()> {
-        let units = self.json[self.at..].as_chunks::<6>().0.iter().map_while(|escape| {
+        let units = self.json[self.read_offset..].as_chunks::<6>().0.iter().map_while(|escape| {
             let mut digits = escape.strip_prefix(b"\\u")?.iter();
             digits.try_fold(0, |unit, digit| {
                 Some(unit << 4 | char::from(*digit).to_digit(16)? as u16)
             })
         });
         let character = char::decode_utf16(units).next()?.ok()?;
-        self.string.extend(character.encode_utf8(&mut [0; 4]).bytes());
-        self.at += 6 * character.len_utf16();
+        self.unescaped_string.extend(character.encode_utf8(&mut [0; 4]).bytes());
+        self.read_offset += 6 * character.len_utf16();
         Some(())
     }
 
     /// Skips whitespace and returns the next byte; zero at the end.
     fn peek(&mut self) -> u8 {
-        self.at += self.json[self.at..].iter().take_while(|byte| b" \t\n\r".contains(byte)).count();
-        self.json.get(self.at).copied().unwrap_or(0)
+        self.read_offset += self.json[self.read_offset..]
+            .iter()
+            .take_while(|byte| b" \t\n\r".contains(byte))
+            .count();
+        self.json.get(self.read_offset).copied().unwrap_or(0)
     }
 
     fn consume(&mut self, expected: u8) -> bool {
         let is_next = self.peek() == expected;
-        self.at += usize::from(is_next);
+        self.read_offset += usize::from(is_next);
         is_next
     }
 
     fn expect(&mut self, expected: u8, wanted: &str) -> Result<(), NativeError> {
-        if self.consume(expected) { Ok(()) } else { Err(self.unexpected(wanted)) }
+        if self.consume(expected) { Ok(()) } else { Err(self.unexpected_token_error(wanted)) }
     }
 
-    fn unexpected(&mut self, wanted: &str) -> NativeError {
-        let start = self.at;
-        match self.scalar() {
-            Ok(Value::Null) => mismatch(wanted, "T_NULL", start),
-            Ok(value) => {
-                mismatch(wanted, &format!("T_{}", value.type_name().to_uppercase()), start)
-            }
-            Err(found) => mismatch(wanted, found, self.at),
+    fn unexpected_token_error(&mut self, wanted: &str) -> NativeError {
+        let start = self.read_offset;
+        match self.parse_scalar() {
+            Ok(Value::Null) => expected_but_found_error(wanted, "T_NULL", start),
+            Ok(value) => expected_but_found_error(
+                wanted,
+                &format!("T_{}", value.type_name().to_uppercase()),
+                start,
+            ),
+            Err(found) => expected_but_found_error(wanted, found, self.read_offset),
         }
     }
 }
 
-fn mismatch(wanted: &str, found: &str, at: usize) -> NativeError {
+fn expected_but_found_error(wanted: &str, found: &str, at: usize) -> NativeError {
     NativeError::Text(format!("Expected {wanted} but found {found} at character {}", at + 1))
 }
 
@@ -302,15 +323,15 @@ fn mismatch(wanted: &str, found: &str, at: usize) -> NativeError {
 
 /// For the instances of `cjson.new`: returns the settings as a string, and replaces them with those
 /// of such a string, or with the defaults.
-pub(super) fn swap_settings(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+pub(super) fn swap_settings(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     let mut new = JsonSettings::default();
     if let Value::Text(packed) = stack.at(1) {
         for (field, bytes) in settings_fields(&mut new).into_iter().zip(packed.as_chunks().0) {
             *field = usize::from_le_bytes(*bytes);
         }
     }
-    let mut old = std::mem::replace(&mut run.json, new);
-    result(
+    let mut old = std::mem::replace(&mut run.cjson_settings, new);
+    return_one_value(
         stack,
         Value::Text(settings_fields(&mut old).map(|field| field.to_le_bytes()).as_flattened()),
     )
@@ -322,33 +343,36 @@ fn settings_fields(settings: &mut JsonSettings) -> [&mut usize; 9] {
         converts,
         ratio,
         safe,
-        &mut settings.encode_depth,
-        &mut settings.decode_depth,
-        &mut settings.precision,
+        &mut settings.encode_depth_max,
+        &mut settings.decode_depth_max,
+        &mut settings.encode_number_precision,
         &mut settings.encode_invalid_numbers,
         &mut settings.decode_invalid_numbers,
-        &mut settings.keeps_buffer,
+        &mut settings.ignored_encode_keep_buffer,
     ]
 }
 
-pub(super) fn sparse_array(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    let [converts, ratio, safe] = &mut run.json.sparse_array_options;
+pub(super) fn configure_sparse_arrays(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    let [converts, ratio, safe] = &mut run.cjson_settings.sparse_array_options;
     // Pad with nils, so that a pushed result is not mistaken for an argument.
     (0..3).for_each(|_| stack.push(Value::Nil));
-    Ok(switch_setting(stack, converts)?
-        + integer_setting(stack, 2, 0..=SETTING_MAX, ratio)?
-        + integer_setting(stack, 3, 0..=SETTING_MAX, safe)?)
+    Ok(configure_on_off_setting(stack, converts)?
+        + configure_integer_setting(stack, 2, 0..=SETTING_MAX, ratio)?
+        + configure_integer_setting(stack, 3, 0..=SETTING_MAX, safe)?)
 }
 
-pub(super) fn depth(stack: &mut Stack, setting: &mut usize) -> ResultCount {
-    integer_setting(stack, 1, 1..=SETTING_MAX, setting)
+pub(super) fn configure_max_depth(stack: &mut Stack, setting: &mut usize) -> ResultCount {
+    configure_integer_setting(stack, 1, 1..=SETTING_MAX, setting)
 }
 
-pub(super) fn precision(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    integer_setting(stack, 1, 1..=14, &mut run.json.precision)
+pub(super) fn configure_number_precision(
+    stack: &mut Stack,
+    run: &mut ScriptRun<'_>,
+) -> ResultCount {
+    configure_integer_setting(stack, 1, 1..=14, &mut run.cjson_settings.encode_number_precision)
 }
 
-pub(super) fn switch_setting(stack: &mut Stack, setting: &mut usize) -> ResultCount {
+pub(super) fn configure_on_off_setting(stack: &mut Stack, setting: &mut usize) -> ResultCount {
     *setting = match stack.at(1) {
         Value::Nil => *setting,
         Value::Boolean(false) | Value::Text(b"off") => 0,
@@ -356,18 +380,21 @@ pub(super) fn switch_setting(stack: &mut Stack, setting: &mut usize) -> ResultCo
         Value::Text(b"null") => 2,
         _ => return Err(NativeError::Argument(1, "invalid option".to_owned())),
     };
-    result(stack, [Value::Boolean(false), Value::Boolean(true), Value::Text(b"null")][*setting])
+    return_one_value(
+        stack,
+        [Value::Boolean(false), Value::Boolean(true), Value::Text(b"null")][*setting],
+    )
 }
 
-fn integer_setting(
+fn configure_integer_setting(
     stack: &mut Stack,
     index: usize,
     range: RangeInclusive<i64>,
     setting: &mut usize,
 ) -> ResultCount {
-    let given = integer_or(stack, index, *setting as i64)?;
+    let given = integer_argument_or(stack, index, *setting as i64)?;
     let why = format!("expected integer between {} and {}", range.start(), range.end());
-    require(range.contains(&given), index, &why)?;
+    check_argument(range.contains(&given), index, &why)?;
     *setting = given as usize;
-    result(stack, Value::Number(given as f64))
+    return_one_value(stack, Value::Number(given as f64))
 }

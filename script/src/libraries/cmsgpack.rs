@@ -1,34 +1,40 @@
 //! The `cmsgpack` library: MessagePack encoding and decoding.
 
 use super::arguments::{
-    RESULTS_MAX, ResultCount, count_keys, integer, integer_or, require, result, text,
+    RESULTS_MAX, ResultCount, check_argument, count_keys, integer_argument, integer_argument_or,
+    return_one_value, text,
 };
 use crate::luau::{Stack, Value};
 use crate::number::exact_integer;
-use crate::run::{DEPTH_MAX, NativeError, Run};
+use crate::run::{NativeError, ScriptRun, TABLE_NESTING_DEPTH_MAX};
 
 /// A table nested more deeply is packed as nil (source: lua-cmsgpack).
 const PACK_DEPTH_MAX: usize = 16;
 
 /// Writes each value in the shortest form that MessagePack has for it.
-pub(super) fn pack(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    require(stack.top_index() > 0, 0, "MessagePack pack needs input.")?;
+pub(super) fn pack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    check_argument(stack.top_index() > 0, 0, "MessagePack pack needs input.")?;
     let mut packer = Packer { run, out: Vec::new() };
-    (1..=stack.top_index()).try_for_each(|index| packer.value(stack, index, 0))?;
-    result(stack, Value::Text(&packer.out))
+    (1..=stack.top_index()).try_for_each(|index| packer.pack_value(stack, index, 0))?;
+    return_one_value(stack, Value::Text(&packer.out))
 }
 
 struct Packer<'a, 'r> {
-    run: &'a mut Run<'r>,
+    run: &'a mut ScriptRun<'r>,
     out: Vec<u8>,
 }
 
 impl Packer<'_, '_> {
-    fn value(&mut self, stack: &mut Stack, index: usize, depth: usize) -> Result<(), NativeError> {
+    fn pack_value(
+        &mut self,
+        stack: &mut Stack,
+        index: usize,
+        depth: usize,
+    ) -> Result<(), NativeError> {
         self.run.check_limits(stack, self.out.len())?;
         match stack.at(index) {
             Value::Boolean(boolean) => self.out.push(0xc2 + u8::from(boolean)),
-            Value::Number(number) => self.number(number),
+            Value::Number(number) => self.pack_number(number),
             Value::Text(text) => {
                 match text.len() {
                     bytes @ ..32 => self.out.push(0xa0 + bytes as u8),
@@ -36,13 +42,13 @@ impl Packer<'_, '_> {
                 }
                 self.out.extend_from_slice(text);
             }
-            Value::Table if depth < PACK_DEPTH_MAX => self.table(stack, index, depth + 1)?,
+            Value::Table if depth < PACK_DEPTH_MAX => self.pack_table(stack, index, depth + 1)?,
             _ => self.out.push(0xc0),
         }
         Ok(())
     }
 
-    fn number(&mut self, number: f64) {
+    fn pack_number(&mut self, number: f64) {
         match exact_integer(number) {
             Some(small @ -32..128) => self.out.push(small as u8),
             Some(integer) => {
@@ -59,7 +65,12 @@ impl Packer<'_, '_> {
         }
     }
 
-    fn table(&mut self, stack: &mut Stack, table: usize, depth: usize) -> Result<(), NativeError> {
+    fn pack_table(
+        &mut self,
+        stack: &mut Stack,
+        table: usize,
+        depth: usize,
+    ) -> Result<(), NativeError> {
         let (top, (keys, highest)) = (stack.top_index(), count_keys(stack, table, self.run)?);
         let is_array = highest == Some(keys);
         let (short, long) = if is_array { (0x90, 0xdc) } else { (0x80, 0xde) };
@@ -69,13 +80,13 @@ impl Packer<'_, '_> {
         }
         if !is_array {
             return stack.for_pairs(table, |stack, key| {
-                self.value(stack, key, depth)?;
-                self.value(stack, key + 1, depth)
+                self.pack_value(stack, key, depth)?;
+                self.pack_value(stack, key + 1, depth)
             });
         }
         for number in 1..=keys {
-            stack.push_item(table, number);
-            self.value(stack, top + 1, depth)?;
+            stack.push_table_element(table, number);
+            self.pack_value(stack, top + 1, depth)?;
             stack.truncate(top);
         }
         Ok(())
@@ -92,21 +103,26 @@ impl Packer<'_, '_> {
     }
 }
 
-pub(super) fn unpack(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+pub(super) fn unpack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     unpack_values(0, 0, stack, run)
 }
 
-pub(super) fn unpack_one(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    unpack_values(1, integer_or(stack, 2, 0)?, stack, run)
+pub(super) fn unpack_one(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    unpack_values(1, integer_argument_or(stack, 2, 0)?, stack, run)
 }
 
-pub(super) fn unpack_limit(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    unpack_values(integer(stack, 2)?, integer_or(stack, 3, 0)?, stack, run)
+pub(super) fn unpack_limit(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    unpack_values(integer_argument(stack, 2)?, integer_argument_or(stack, 3, 0)?, stack, run)
 }
 
 /// A limit and an offset of zero unpack everything. Otherwise the first result is the next offset,
 /// or -1 at the end.
-fn unpack_values(limit: i64, offset: i64, stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+fn unpack_values(
+    limit: i64,
+    offset: i64,
+    stack: &mut Stack,
+    run: &mut ScriptRun<'_>,
+) -> ResultCount {
     let packed = text(stack, 1)?.into_owned();
     let (bytes, wants_all) = (packed.len(), (limit, offset) == (0, 0));
     if offset < 0 || limit < 0 {
@@ -120,7 +136,7 @@ fn unpack_values(limit: i64, offset: i64, stack: &mut Stack, run: &mut Run<'_>) 
     let mut unpacker = Unpacker { run, rest: packed.get(offset as usize..).ok_or_else(beyond)? };
     stack.truncate(1);
     while !unpacker.rest.is_empty() && (wants_all || stack.top_index() <= limit as usize) {
-        unpacker.value(stack, 0)?;
+        unpacker.unpack_and_push_value(stack, 0)?;
     }
     let next = if unpacker.rest.is_empty() { -1.0 } else { (bytes - unpacker.rest.len()) as f64 };
     stack.replace(1, Value::Number(next));
@@ -128,26 +144,30 @@ fn unpack_values(limit: i64, offset: i64, stack: &mut Stack, run: &mut Run<'_>) 
 }
 
 struct Unpacker<'a, 'r> {
-    run: &'a mut Run<'r>,
+    run: &'a mut ScriptRun<'r>,
     rest: &'a [u8],
 }
 
 impl<'a> Unpacker<'a, '_> {
-    fn value(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
+    fn unpack_and_push_value(
+        &mut self,
+        stack: &mut Stack,
+        depth: usize,
+    ) -> Result<(), NativeError> {
         self.run.check_limits(stack, 0)?;
-        if depth > DEPTH_MAX || stack.top_index() > RESULTS_MAX {
+        if depth > TABLE_NESTING_DEPTH_MAX || stack.top_index() > RESULTS_MAX {
             return Err("stack overflow (too many values at once, or too deep)".into());
         }
         let tag = self.take(1)?[0];
         let (items, is_map) = match tag {
             0x80..0xa0 => (u64::from(tag & 15), tag < 0x90),
-            0xdc..0xe0 => (self.unsigned(2 << (tag & 1))?, tag >= 0xde),
-            _ => return self.scalar(tag).map(|value| stack.push(value)),
+            0xdc..0xe0 => (self.read_big_endian_uint(2 << (tag & 1))?, tag >= 0xde),
+            _ => return self.unpack_scalar(tag).map(|value| stack.push(value)),
         };
         stack.push(Value::Table);
         for number in 1..=items {
             if is_map {
-                self.value(stack, depth + 1)?;
+                self.unpack_and_push_value(stack, depth + 1)?;
             } else {
                 stack.push(Value::Number(number as f64));
             }
@@ -156,7 +176,7 @@ impl<'a> Unpacker<'a, '_> {
             } else {
                 "table index is NaN"
             };
-            self.value(stack, depth + 1)?;
+            self.unpack_and_push_value(stack, depth + 1)?;
             if !stack.raw_set() {
                 stack.push(Value::Text(why.as_bytes()));
                 return Err(NativeError::TopOfStack);
@@ -165,29 +185,32 @@ impl<'a> Unpacker<'a, '_> {
         Ok(())
     }
 
-    fn scalar(&mut self, tag: u8) -> Result<Value<'a>, NativeError> {
+    fn unpack_scalar(&mut self, tag: u8) -> Result<Value<'a>, NativeError> {
         Ok(match tag {
             ..0x80 | 0xe0.. => Value::Number((tag as i8).into()),
             0xa0..0xc0 => Value::Text(self.take(usize::from(tag & 31))?),
             0xc0 => Value::Nil,
             0xc2 | 0xc3 => Value::Boolean(tag == 0xc3),
-            0xca => Value::Number(f32::from_bits(self.unsigned(4)? as u32).into()),
-            0xcb => Value::Number(f64::from_bits(self.unsigned(8)?)),
+            0xca => Value::Number(f32::from_bits(self.read_big_endian_uint(4)? as u32).into()),
+            0xcb => Value::Number(f64::from_bits(self.read_big_endian_uint(8)?)),
             // As in Redis, the highest of 64 bits is read as a sign.
-            0xcc..0xd0 => Value::Number(self.unsigned(1 << (tag & 3))? as i64 as f64),
+            0xcc..0xd0 => Value::Number(self.read_big_endian_uint(1 << (tag & 3))? as i64 as f64),
             0xd0..0xd4 => {
                 let unused = 64 - (8 << (tag & 3));
-                Value::Number(((self.unsigned(1 << (tag & 3))? << unused) as i64 >> unused) as f64)
+                Value::Number(
+                    ((self.read_big_endian_uint(1 << (tag & 3))? << unused) as i64 >> unused)
+                        as f64,
+                )
             }
             0xd9..0xdc => {
-                let bytes = self.unsigned(1 << (tag - 0xd9))?;
+                let bytes = self.read_big_endian_uint(1 << (tag - 0xd9))?;
                 Value::Text(self.take(bytes as usize)?)
             }
             _ => return Err("Bad data format in input.".into()),
         })
     }
 
-    fn unsigned(&mut self, bytes: usize) -> Result<u64, NativeError> {
+    fn read_big_endian_uint(&mut self, bytes: usize) -> Result<u64, NativeError> {
         Ok(self.take(bytes)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 

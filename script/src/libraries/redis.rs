@@ -4,18 +4,18 @@ use piccolo_resp::double::Shortest;
 use tracing::Level;
 use tracing::level_filters::LevelFilter;
 
-use super::arguments::{ResultCount, integer, result, text};
+use super::arguments::{ResultCount, integer_argument, return_one_value, text};
 use crate::luau::{Stack, Value};
-use crate::reply::{push_reply, push_tagged};
-use crate::run::{NativeError, OUT_OF_MEMORY, Run};
+use crate::reply::{push_reply, push_single_field_table};
+use crate::run::{NativeError, OUT_OF_MEMORY, ScriptRun};
 
 /// Maximum number of log lines per run, and of bytes per line.
-const LOG_LINES_MAX: usize = 100;
-const LOG_BYTES_MAX: usize = 1024;
+const LOG_LINES_PER_RUN_MAX: usize = 100;
+const LOG_LINE_BYTES_MAX: usize = 1024;
 
 const WRONG_ARGUMENTS_ERROR: &[u8] = b"ERR wrong number or type of arguments";
 
-pub(super) fn call(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+pub(super) fn call(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     let bytes = stringify_arguments(stack)?;
     run.check_limits(stack, bytes)?;
     let word = |index| if let Value::Text(word) = stack.at(index) { Some(word) } else { None };
@@ -32,7 +32,7 @@ pub(super) fn call(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     Ok(1)
 }
 
-pub(super) fn pcall(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+pub(super) fn pcall(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     match call(stack, run) {
         Err(NativeError::Reply(text)) => push_error_reply(stack, text),
         Err(NativeError::TopOfStack) => {}
@@ -43,10 +43,10 @@ pub(super) fn pcall(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
 
 /// Converts all arguments to strings. Returns the total size of those that were strings already.
 fn stringify_arguments(stack: &mut Stack) -> Result<usize, NativeError> {
-    const NONE: &str = "Please specify at least one argument for this redis lib call";
-    const OTHER: &str = "Lua redis lib command arguments must be strings or integers";
+    const NO_ARGUMENTS_ERROR: &str = "Please specify at least one argument for this redis lib call";
+    const ARGUMENT_TYPE_ERROR: &str = "Lua redis lib command arguments must be strings or integers";
     if stack.top_index() == 0 {
-        return Err(NativeError::Reply(NONE));
+        return Err(NativeError::Reply(NO_ARGUMENTS_ERROR));
     }
     let mut bytes = 0;
     for index in 1..=stack.top_index() {
@@ -54,25 +54,25 @@ fn stringify_arguments(stack: &mut Stack) -> Result<usize, NativeError> {
             Value::Text(word) => bytes += word.len(),
             // Adding 0.0 turns -0 into 0: no command accepts -0 as an integer.
             Value::Number(number) => stack.replace(index, Value::Text(&Shortest::of(number + 0.0))),
-            _ => return Err(NativeError::Reply(OTHER)),
+            _ => return Err(NativeError::Reply(ARGUMENT_TYPE_ERROR)),
         }
     }
     Ok(bytes)
 }
 
 pub(super) fn push_error_reply(stack: &mut Stack, text: &str) {
-    push_tagged(stack, "err", Value::Text(format!("ERR {text}").as_bytes()));
+    push_single_field_table(stack, "err", Value::Text(format!("ERR {text}").as_bytes()));
 }
 
 /// A message of a single word gets the error code `ERR`.
-pub(super) fn error_reply(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
+pub(super) fn error_reply(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     return_tagged_table(stack, "err", |text| {
         let text = text.strip_prefix(b"-").unwrap_or(text);
         if text.contains(&b' ') { text.to_vec() } else { [b"ERR ", text].concat() }
     })
 }
 
-pub(super) fn status_reply(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
+pub(super) fn status_reply(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     return_tagged_table(stack, "ok", <[u8]>::to_vec)
 }
 
@@ -82,20 +82,20 @@ fn return_tagged_table(stack: &mut Stack, tag: &str, make: fn(&[u8]) -> Vec<u8>)
         (1, Value::Text(text)) => (tag, make(text)),
         _ => ("err", WRONG_ARGUMENTS_ERROR.to_vec()),
     };
-    push_tagged(stack, tag, Value::Text(&text));
+    push_single_field_table(stack, tag, Value::Text(&text));
     Ok(1)
 }
 
-pub(super) fn sha1hex(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
+pub(super) fn sha1hex(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     if stack.top_index() != 1 {
         return Err(NativeError::Reply("wrong number of arguments"));
     }
     let digest = sha1_smol::Sha1::from(text(stack, 1).unwrap_or_default()).digest();
-    result(stack, Value::Text(digest.to_string().as_bytes()))
+    return_one_value(stack, Value::Text(digest.to_string().as_bytes()))
 }
 
-pub(super) fn log(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    let level = match integer(stack, 1) {
+pub(super) fn log(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    let level = match integer_argument(stack, 1) {
         _ if stack.top_index() < 2 => Err("redis.log() requires two arguments or more."),
         Ok(level @ 0..4) => {
             Ok([Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN][level as usize])
@@ -104,13 +104,13 @@ pub(super) fn log(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
         Err(_) => Err("First argument must be a number (log level)."),
     };
     let level = level.map_err(NativeError::Reply)?;
-    if level <= LevelFilter::current() && run.lines_logged < LOG_LINES_MAX {
+    if level <= LevelFilter::current() && run.lines_logged < LOG_LINES_PER_RUN_MAX {
         let mut line = Vec::new();
         for word in (2..=stack.top_index()).filter_map(|index| text(stack, index).ok()) {
-            line.extend(b" ".iter().chain(&*word).take(LOG_BYTES_MAX - line.len()));
+            line.extend(b" ".iter().chain(&*word).take(LOG_LINE_BYTES_MAX - line.len()));
         }
         run.lines_logged += 1;
-        let last = if run.lines_logged == LOG_LINES_MAX {
+        let last = if run.lines_logged == LOG_LINES_PER_RUN_MAX {
             " (further lines of this run are dropped)"
         } else {
             ""
@@ -127,8 +127,8 @@ pub(super) fn log(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
     Ok(0)
 }
 
-pub(super) fn setresp(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    run.resp3 = match (stack.top_index(), integer(stack, 1)) {
+pub(super) fn setresp(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    run.resp3 = match (stack.top_index(), integer_argument(stack, 1)) {
         (1, Ok(version @ (2 | 3))) => version == 3,
         (1, _) => return Err(NativeError::Reply("RESP version must be 2 or 3.")),
         _ => return Err(NativeError::Reply("redis.setresp() requires one argument.")),
@@ -137,8 +137,8 @@ pub(super) fn setresp(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
 }
 
 /// Has no effect: every write goes to every replica.
-pub(super) fn set_repl(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
-    match (stack.top_index(), integer(stack, 1).unwrap_or(0)) {
+pub(super) fn set_repl(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
+    match (stack.top_index(), integer_argument(stack, 1).unwrap_or(0)) {
         (1, 0..4) => Ok(0),
         (1, _) => Err(NativeError::Reply(
             "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
@@ -148,10 +148,10 @@ pub(super) fn set_repl(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
 }
 
 /// There is only one user, which may run every command.
-pub(super) fn acl_check_cmd(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
+pub(super) fn acl_check_cmd(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     stringify_arguments(stack)?;
     if !run.host.knows(&text(stack, 1)?) {
         return Err(NativeError::Reply("Invalid command passed to redis.acl_check_cmd()"));
     }
-    result(stack, Value::Boolean(true))
+    return_one_value(stack, Value::Boolean(true))
 }

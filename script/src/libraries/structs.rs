@@ -1,29 +1,35 @@
 //! The `struct` library: packs values with the C layout of a 64-bit little-endian machine.
 
-use super::arguments::{RESULTS_MAX, ResultCount, integer_or, number, require, result, text};
+use super::arguments::{
+    RESULTS_MAX, ResultCount, check_argument, integer_argument_or, number_argument,
+    return_one_value, text,
+};
 use crate::luau::{Stack, Value};
 use crate::number::truncated;
-use crate::run::{NativeError, Run};
+use crate::run::{NativeError, ScriptRun};
 
 /// Maximum size of an integer field.
 const INTEGER_BYTES_MAX: usize = 32;
 
-pub(super) fn pack(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    let (mut format, mut out, mut index) = (Format::of(stack)?, Vec::new(), 1);
-    while let Some(Field { letter, start, bytes }) = format.next_field(out.len())? {
+pub(super) fn pack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    let (mut format, mut out, mut index) =
+        (FormatStringParser::from_first_argument(stack)?, Vec::new(), 1);
+    while let Some(Field { format_char, start, bytes }) = format.next_field(out.len())? {
         run.check_limits(stack, out.len())?;
         out.resize(start, 0);
-        index += usize::from(letter != b'x');
-        match letter {
+        index += usize::from(format_char != b'x');
+        match format_char {
             b'x' => out.push(0),
             b'c' | b's' => {
                 let text = text(stack, index)?;
-                require(text.len() >= bytes, index + 1, "string too short")?;
+                check_argument(text.len() >= bytes, index + 1, "string too short")?;
                 out.extend_from_slice(if bytes == 0 { &text } else { &text[..bytes] });
-                out.extend((letter == b's').then_some(0));
+                out.extend((format_char == b's').then_some(0));
             }
             _ => {
-                out.extend(bits_of(letter, number(stack, index)?).to_le_bytes());
+                out.extend(
+                    number_to_field_bits(format_char, number_argument(stack, index)?).to_le_bytes(),
+                );
                 out.resize(start + bytes, 0);
                 if format.is_big_endian {
                     out[start..].reverse();
@@ -31,55 +37,66 @@ pub(super) fn pack(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
             }
         }
     }
-    result(stack, Value::Text(&out))
+    return_one_value(stack, Value::Text(&out))
 }
 
 /// Returns the values, and the position after them.
-pub(super) fn unpack(stack: &mut Stack, run: &mut Run<'_>) -> ResultCount {
-    let (mut format, data) = (Format::of(stack)?, text(stack, 2)?.into_owned());
-    let position = integer_or(stack, 3, 1)?;
-    require(position > 0, 3, "offset must be 1 or greater")?;
+pub(super) fn unpack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
+    let (mut format, data) =
+        (FormatStringParser::from_first_argument(stack)?, text(stack, 2)?.into_owned());
+    let position = integer_argument_or(stack, 3, 1)?;
+    check_argument(position > 0, 3, "offset must be 1 or greater")?;
     let mut at = position as usize - 1;
     stack.truncate(0);
-    while let Some(Field { letter, start, mut bytes }) = format.next_field(at)? {
+    while let Some(Field { format_char, start, mut bytes }) = format.next_field(at)? {
         run.check_limits(stack, 0)?;
-        require(stack.top_index() < RESULTS_MAX, 1, "too many results")?;
-        if (letter, bytes) == (b'c', 0) {
+        check_argument(stack.top_index() < RESULTS_MAX, 1, "too many results")?;
+        if (format_char, bytes) == (b'c', 0) {
             bytes = truncated(
                 stack.number(stack.top_index()).ok_or("format 'c0' needs a previous size")?,
             ) as usize;
             stack.truncate(stack.top_index() - 1);
         }
-        require(start.saturating_add(bytes) <= data.len(), 2, "data string too short")?;
-        if letter == b's' {
+        check_argument(start.saturating_add(bytes) <= data.len(), 2, "data string too short")?;
+        if format_char == b's' {
             bytes = data[start..]
                 .iter()
                 .position(|byte| *byte == 0)
                 .ok_or("unfinished string in data")?;
         }
         let field = &data[start..start + bytes];
-        match letter {
+        match format_char {
             b'x' => {}
             b'c' | b's' => stack.push(Value::Text(field)),
-            _ => stack.push(Value::Number(number_of(letter, field, format.is_big_endian))),
+            _ => stack.push(Value::Number(decode_number_field(
+                format_char,
+                field,
+                format.is_big_endian,
+            ))),
         }
-        at = start + bytes + usize::from(letter == b's');
+        at = start + bytes + usize::from(format_char == b's');
     }
     stack.push(Value::Number(at as f64 + 1.0));
     Ok(stack.top_index())
 }
 
-pub(super) fn size(stack: &mut Stack, _: &mut Run<'_>) -> ResultCount {
-    let (mut format, mut end) = (Format { skips_unknown_letters: true, ..Format::of(stack)? }, 0);
-    while let Some(Field { letter, start, bytes }) = format.next_field(end)? {
-        require(letter != b's', 1, "option 's' has no fixed size")?;
-        require((letter, bytes) != (b'c', 0), 1, "option 'c0' has no fixed size")?;
+pub(super) fn size(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
+    let (mut format, mut end) = (
+        FormatStringParser {
+            skips_unknown_letters: true,
+            ..FormatStringParser::from_first_argument(stack)?
+        },
+        0,
+    );
+    while let Some(Field { format_char, start, bytes }) = format.next_field(end)? {
+        check_argument(format_char != b's', 1, "option 's' has no fixed size")?;
+        check_argument((format_char, bytes) != (b'c', 0), 1, "option 'c0' has no fixed size")?;
         end = start + bytes;
     }
-    result(stack, Value::Number(end as f64))
+    return_one_value(stack, Value::Number(end as f64))
 }
 
-fn bits_of(letter: u8, number: f64) -> u64 {
+fn number_to_field_bits(letter: u8, number: f64) -> u64 {
     match letter {
         b'f' => (number as f32).to_bits().into(),
         b'd' => number.to_bits(),
@@ -88,7 +105,7 @@ fn bits_of(letter: u8, number: f64) -> u64 {
     }
 }
 
-fn number_of(letter: u8, field: &[u8], is_big_endian: bool) -> f64 {
+fn decode_number_field(letter: u8, field: &[u8], is_big_endian: bool) -> f64 {
     let append = |bits: u64, byte: &u8| bits << 8 | u64::from(*byte);
     let bits =
         if is_big_endian { field.iter().fold(0, append) } else { field.iter().rfold(0, append) };
@@ -102,8 +119,8 @@ fn number_of(letter: u8, field: &[u8], is_big_endian: bool) -> f64 {
 }
 
 /// The rest of a format string, and the options that it has set so far.
-struct Format {
-    letters: std::iter::Peekable<std::vec::IntoIter<u8>>,
+struct FormatStringParser {
+    remaining_format_chars: std::iter::Peekable<std::vec::IntoIter<u8>>,
     is_big_endian: bool,
     alignment: usize,
     /// Whether unknown letters are skipped.
@@ -111,31 +128,42 @@ struct Format {
 }
 
 struct Field {
-    letter: u8,
+    format_char: u8,
     start: usize,
     /// Zero for a string of any length.
     bytes: usize,
 }
 
-impl Format {
-    fn of(stack: &Stack) -> Result<Self, NativeError> {
-        let letters = text(stack, 1)?.into_owned().into_iter().peekable();
-        Ok(Self { letters, is_big_endian: false, alignment: 1, skips_unknown_letters: false })
+impl FormatStringParser {
+    fn from_first_argument(stack: &Stack) -> Result<Self, NativeError> {
+        let remaining_format_chars = text(stack, 1)?.into_owned().into_iter().peekable();
+        Ok(Self {
+            remaining_format_chars,
+            is_big_endian: false,
+            alignment: 1,
+            skips_unknown_letters: false,
+        })
     }
 
     /// Parses the next field, which starts at or after `offset`.
     fn next_field(&mut self, offset: usize) -> Result<Option<Field>, NativeError> {
-        while let Some(letter) = self.letters.next() {
-            let bytes = match letter {
+        while let Some(format_char) = self.remaining_format_chars.next() {
+            let bytes = match format_char {
                 b's' => 0,
                 b'b' | b'B' | b'x' => 1,
                 b'h' | b'H' => 2,
                 b'f' => 4,
                 b'l' | b'L' | b'T' | b'd' => 8,
-                b'i' | b'I' => self.count(4)?,
-                b'c' => return Ok(Some(Field { letter, start: offset, bytes: self.count(1)? })),
+                b'i' | b'I' => self.parse_size_or(4)?,
+                b'c' => {
+                    return Ok(Some(Field {
+                        format_char,
+                        start: offset,
+                        bytes: self.parse_size_or(1)?,
+                    }));
+                }
                 _ => {
-                    self.apply_option(letter)?;
+                    self.apply_option(format_char)?;
                     continue;
                 }
             };
@@ -146,7 +174,7 @@ impl Format {
             }
             let mask = bytes.clamp(1, self.alignment) - 1;
             let start = offset + ((mask + 1 - (offset & mask)) & mask);
-            return Ok(Some(Field { letter, start, bytes }));
+            return Ok(Some(Field { format_char, start, bytes }));
         }
         Ok(None)
     }
@@ -155,7 +183,7 @@ impl Format {
         match letter {
             b' ' => {}
             b'<' | b'>' => self.is_big_endian = letter == b'>',
-            b'!' => self.alignment = self.count(8)?,
+            b'!' => self.alignment = self.parse_size_or(8)?,
             _ if self.skips_unknown_letters && letter.is_ascii_alphanumeric() => {}
             _ => {
                 return Err(NativeError::Argument(
@@ -173,9 +201,9 @@ impl Format {
         Ok(())
     }
 
-    fn count(&mut self, default: usize) -> Result<usize, NativeError> {
+    fn parse_size_or(&mut self, default: usize) -> Result<usize, NativeError> {
         let mut count = None;
-        while let Some(digit) = self.letters.next_if(u8::is_ascii_digit) {
+        while let Some(digit) = self.remaining_format_chars.next_if(u8::is_ascii_digit) {
             count = Some(count.unwrap_or(0) * 10 + usize::from(digit - b'0'));
             if count > Some(i32::MAX as usize) {
                 return Err("integral size overflow".into());

@@ -29,9 +29,9 @@ const DISABLED_BUILTINS: [&CStr; 13] = [
 ];
 /// Prepended to all code. After a statement, `--!optimize` is an ordinary comment. Mentioning
 /// `setfenv` makes each evaluation of a function expression create a new closure, as in Lua 5.1.
-const PREAMBLE: &[u8] = b"if false then setfenv() end ";
+const SOURCE_PREAMBLE: &[u8] = b"if false then setfenv() end ";
 /// Maximum length of a string that is converted to a number: one call may convert very many.
-const NUMBER_BYTES_MAX: usize = 512;
+const NUMERIC_STRING_BYTES_MAX: usize = 512;
 
 /// The stack of a Luau thread.
 ///
@@ -98,7 +98,7 @@ impl Stack {
     }
 
     pub(crate) fn at(&self, stack_index: usize) -> Value<'_> {
-        let Some(index) = self.index(stack_index) else { return Value::Nil };
+        let Some(index) = self.checked_index(stack_index) else { return Value::Nil };
         // SAFETY: each value is read as its own type. A string stays valid while it is on the
         // stack, and nothing is popped while the stack is borrowed.
         unsafe {
@@ -126,13 +126,16 @@ impl Stack {
 
     /// The number at an index, converting a numeric string.
     pub(crate) fn number(&self, stack_index: usize) -> Option<f64> {
-        if matches!(self.at(stack_index), Value::Text(text) if text.len() > NUMBER_BYTES_MAX) {
+        if let Value::Text(text) = self.at(stack_index)
+            && text.len() > NUMERIC_STRING_BYTES_MAX
+        {
             return None;
         }
         let mut is_number = 0;
         // SAFETY: the index is valid, and the value is not modified.
-        let number =
-            unsafe { ffi::lua_tonumberx(self.0, self.index(stack_index)?, &raw mut is_number) };
+        let number = unsafe {
+            ffi::lua_tonumberx(self.0, self.checked_index(stack_index)?, &raw mut is_number)
+        };
         (is_number != 0).then_some(number)
     }
 
@@ -166,35 +169,35 @@ impl Stack {
 
     /// Replaces the value at an index.
     pub(crate) fn replace(&mut self, stack_index: usize, value: Value<'_>) {
-        let Some(index) = self.index(stack_index) else { return };
+        let Some(index) = self.checked_index(stack_index) else { return };
         self.push(value);
         // SAFETY: the index is valid, and below the value.
         unsafe { ffi::lua_replace(self.0, index) }
     }
 
     /// Pushes `table[name]`, without metamethods.
-    pub(crate) fn push_field(&mut self, table: usize, name: &CStr) -> Value<'_> {
+    pub(crate) fn push_table_field(&mut self, table: usize, name: &CStr) -> Value<'_> {
         // SAFETY: it is a table.
-        unsafe { ffi::lua_rawgetfield(self.0, self.table(table), name.as_ptr()) };
+        unsafe { ffi::lua_rawgetfield(self.0, self.assert_table_index(table), name.as_ptr()) };
         self.top_value()
     }
 
     /// Pushes `table[number]`, without metamethods.
-    pub(crate) fn push_item(&mut self, table: usize, number: usize) -> Value<'_> {
+    pub(crate) fn push_table_element(&mut self, table: usize, number: usize) -> Value<'_> {
         // SAFETY: it is a table.
-        unsafe { ffi::lua_rawgeti_(self.0, self.table(table), number as c_int) };
+        unsafe { ffi::lua_rawgeti_(self.0, self.assert_table_index(table), number as c_int) };
         self.top_value()
     }
 
     /// The length of a table, without metamethods.
-    pub(crate) fn length(&self, table: usize) -> usize {
+    pub(crate) fn table_length(&self, table: usize) -> usize {
         // SAFETY: it is a table.
-        unsafe { ffi::lua_objlen(self.0, self.table(table)) }
+        unsafe { ffi::lua_objlen(self.0, self.assert_table_index(table)) }
     }
 
     /// Sets `table[to] = table[from]`, unless the table is read-only.
-    pub(crate) fn copy_item(&mut self, table: usize, from: i32, to: i32) {
-        let index = self.table(table);
+    pub(crate) fn copy_table_element(&mut self, table: usize, from: i32, to: i32) {
+        let index = self.assert_table_index(table);
         // SAFETY: it is a table, and is written only if it is not read-only.
         unsafe {
             if ffi::lua_getreadonly(self.0, index) == 0 {
@@ -213,7 +216,7 @@ impl Stack {
         let (top_index, mut next) = (self.top_index(), 0);
         loop {
             // SAFETY: it is a table, and any non-negative iterator position is valid.
-            next = unsafe { ffi::lua_rawiter(self.0, self.table(table), next) };
+            next = unsafe { ffi::lua_rawiter(self.0, self.assert_table_index(table), next) };
             if next < 0 {
                 return Ok(());
             }
@@ -227,7 +230,7 @@ impl Stack {
     /// nothing, if the key is invalid or the table is read-only.
     pub(crate) fn raw_set(&mut self) -> bool {
         let table = self.top_index().saturating_sub(2);
-        let (index, key) = (self.table(table), self.at(table + 1));
+        let (index, key) = (self.assert_table_index(table), self.at(table + 1));
         let is_key = !matches!(key, Value::Nil | Value::Other(_))
             && !matches!(key, Value::Number(number) if number.is_nan());
         // SAFETY: it is a table, and is written only if it is writable and the key is valid.
@@ -267,7 +270,7 @@ impl Stack {
     }
 
     /// Compiles code and pushes it as a function. Without a name, its errors have no line numbers.
-    pub(crate) fn push_code(
+    pub(crate) fn compile_and_push_function(
         &mut self,
         name: Option<&CStr>,
         code: &[u8],
@@ -281,7 +284,7 @@ impl Stack {
         options.mutableGlobals = mutable_globals.as_ptr();
         options.disabledBuiltins = disabled_builtins.as_ptr();
         (options.optimizationLevel, options.debugLevel) = (optimizes.into(), name.is_some().into());
-        let code = &[PREAMBLE, code].concat();
+        let code = &[SOURCE_PREAMBLE, code].concat();
         // SAFETY: the lists are null-terminated and outlive the call. Only the compiler's own
         // output is loaded, and both functions catch their own errors.
         let status = unsafe {
@@ -321,11 +324,11 @@ impl Stack {
         unsafe { ffi::lua_gc(self.0, ffi::LUA_GCCOLLECT, 0) };
     }
 
-    fn index(&self, stack_index: usize) -> Option<c_int> {
+    fn checked_index(&self, stack_index: usize) -> Option<c_int> {
         (1..=self.top_index()).contains(&stack_index).then_some(stack_index as c_int)
     }
 
-    fn table(&self, stack_index: usize) -> c_int {
+    fn assert_table_index(&self, stack_index: usize) -> c_int {
         assert!(matches!(self.at(stack_index), Value::Table), "no table at {stack_index}");
         stack_index as c_int
     }

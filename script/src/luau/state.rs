@@ -19,10 +19,10 @@ const GC_THRESHOLD_BYTES: usize = MEMORY_BYTES_MAX / 4 * 5;
 pub(crate) const HEAP_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 /// While a larger allocation exists, every instruction counts as a step: one instruction on a long
 /// string takes milliseconds.
-const SMALL_BLOCK_BYTES_MAX: usize = 128 << 10;
+const SMALL_ALLOCATION_BYTES_MAX: usize = 128 << 10;
 /// Steps (calls, returns and loop iterations) between two timeout checks. A short script is never
 /// checked, and one step may take milliseconds.
-pub(crate) const STEPS_PER_CHECK: c_int = 16;
+pub(crate) const STEPS_PER_ABORT_CHECK: c_int = 16;
 /// Maximum number of arguments of a native function. Luau raises an error at a million values in
 /// one call.
 const ARGUMENTS_MAX: usize = 500_000;
@@ -43,7 +43,7 @@ pub(crate) trait Embedder {
     /// results; `None` raises the top value as an error.
     fn call(&mut self, function: usize, stack: &mut Stack) -> Option<usize>;
 
-    /// Whether to abort the script. Called every [`STEPS_PER_CHECK`] steps. While a large
+    /// Whether to abort the script. Called every [`STEPS_PER_ABORT_CHECK`] steps. While a large
     /// allocation exists, every instruction is a step.
     fn must_abort(&mut self) -> bool;
 }
@@ -52,33 +52,33 @@ pub(crate) trait Embedder {
 #[derive(Debug)]
 pub(crate) struct State {
     stack: Stack,
-    control: NonNull<Control>,
+    callback_context: NonNull<CallbackContext>,
 }
 
 /// The data shared with Luau's callbacks. `raise.c` reads the first four fields.
 #[repr(C)]
-struct Control {
+struct CallbackContext {
     call: unsafe extern "C" fn(*mut ffi::lua_State) -> c_int,
     must_end: unsafe extern "C" fn(*mut ffi::lua_State, c_int) -> c_int,
     adapted: unsafe extern "C" fn(*mut ffi::lua_State) -> Option<ffi::lua_CFunction>,
     /// Steps until the next abort check. `raise.c` counts it down to 1.
-    steps_left: Cell<c_int>,
+    steps_until_abort_check: Cell<c_int>,
     /// Points to a `&mut dyn Embedder` while Lua code runs. Taken out while a callback runs.
     embedder: Cell<Option<NonNull<c_void>>>,
-    bytes: Cell<usize>,
+    allocated_bytes: Cell<usize>,
     is_out_of_memory: Cell<bool>,
-    large_blocks: Cell<usize>,
+    large_allocation_count: Cell<usize>,
     /// Luau's callback table, while the state is alive.
     callbacks: Cell<Option<NonNull<ffi::lua_Callbacks>>>,
 }
 
-impl Control {
+impl CallbackContext {
     /// Tracks large allocations, and enables single-stepping while there is one.
-    fn count_large_blocks(&self, old_bytes: usize, new_bytes: usize) {
+    fn track_large_allocations(&self, old_bytes: usize, new_bytes: usize) {
         let [old, new] =
-            [old_bytes, new_bytes].map(|bytes| usize::from(bytes > SMALL_BLOCK_BYTES_MAX));
-        let blocks = self.large_blocks.get() + new - old;
-        self.large_blocks.set(blocks);
+            [old_bytes, new_bytes].map(|bytes| usize::from(bytes > SMALL_ALLOCATION_BYTES_MAX));
+        let blocks = self.large_allocation_count.get() + new - old;
+        self.large_allocation_count.set(blocks);
         if let Some(callbacks) = self.callbacks.get() {
             // SAFETY: the state is alive, and Luau allows changing its callbacks while it runs.
             unsafe { (*callbacks.as_ptr()).debugstep = (blocks > 0).then_some(piccolo_step) };
@@ -93,30 +93,36 @@ impl State {
     /// Creates a state with Luau's standard libraries.
     pub(crate) fn new() -> Self {
         piccolo_link_numbers();
-        let (steps_left, embedder, bytes, is_out_of_memory, large_blocks, callbacks) =
-            Default::default();
-        let control = Box::new(Control {
+        let (
+            steps_until_abort_check,
+            embedder,
+            allocated_bytes,
+            is_out_of_memory,
+            large_allocation_count,
+            callbacks,
+        ) = Default::default();
+        let control = Box::new(CallbackContext {
             call,
             must_end,
             adapted,
-            steps_left,
+            steps_until_abort_check,
             embedder,
-            bytes,
+            allocated_bytes,
             is_out_of_memory,
-            large_blocks,
+            large_allocation_count,
             callbacks,
         });
-        let control = NonNull::from(Box::leak(control));
+        let callback_context = NonNull::from(Box::leak(control));
         // SAFETY: the control outlives the state, and fails no allocation while no script runs.
         unsafe {
-            let thread = ffi::lua_newstate(allocate, control.as_ptr().cast());
+            let thread = ffi::lua_newstate(allocate, callback_context.as_ptr().cast());
             let callbacks = ffi::lua_callbacks(thread);
-            (*callbacks).userdata = control.as_ptr().cast();
+            (*callbacks).userdata = callback_context.as_ptr().cast();
             (*callbacks).interrupt = Some(piccolo_interrupt);
-            control.as_ref().callbacks.set(NonNull::new(callbacks));
+            callback_context.as_ref().callbacks.set(NonNull::new(callbacks));
             ffi::lua_singlestep(thread, 1);
             ffi::luaL_openlibs(thread);
-            Self { stack: Stack::of(thread), control }
+            Self { stack: Stack::of(thread), callback_context }
         }
     }
 
@@ -125,7 +131,7 @@ impl State {
     }
 
     /// Pushes the native function that [`Embedder::call`] knows by this number.
-    pub(crate) fn push_function(&mut self, number: usize) {
+    pub(crate) fn push_native_function(&mut self, number: usize) {
         self.stack.push(Value::Number(number as f64));
         // SAFETY: its one upvalue is on the stack.
         unsafe { ffi::lua_pushcclosure(self.stack.thread(), piccolo_call, 1) }
@@ -138,7 +144,7 @@ impl State {
         // SAFETY: the globals are a table.
         unsafe { ffi::lua_rawgetfield(thread, ffi::LUA_GLOBALSINDEX, library.as_ptr()) };
         self.stack.push(Value::Number(number as f64));
-        self.stack.push_field(top + 1, name);
+        self.stack.push_table_field(top + 1, name);
         // SAFETY: the two upvalues are on the stack, above a table that is not frozen yet. Luau
         // copies the name.
         unsafe {
@@ -153,7 +159,7 @@ impl State {
     }
 
     /// Sandboxes the state: makes the globals, and the tables that they hold, read-only.
-    pub(crate) fn freeze(&mut self) {
+    pub(crate) fn make_globals_read_only(&mut self) {
         // SAFETY: the state is alive.
         unsafe { ffi::luaL_sandbox_(self.stack.thread()) }
     }
@@ -162,9 +168,9 @@ impl State {
     /// function. On an error this returns false, and the handler's result is there instead.
     pub(crate) fn call(&mut self, mut embedder: Option<&mut dyn Embedder>) -> bool {
         assert_eq!(self.stack.top_index(), 2, "expected an error handler and a function");
-        let control = self.control();
+        let control = self.callback_context();
         control.is_out_of_memory.set(false);
-        control.steps_left.set(STEPS_PER_CHECK);
+        control.steps_until_abort_check.set(STEPS_PER_ABORT_CHECK);
         control.embedder.set(embedder.as_mut().map(|embedder| NonNull::from(embedder).cast()));
         // SAFETY: both values are there, errors are caught here, and the embedder outlives the
         // call.
@@ -175,39 +181,39 @@ impl State {
 
     /// Whether the last call exceeded the memory limit.
     pub(crate) fn is_out_of_memory(&self) -> bool {
-        self.control().is_out_of_memory.get()
+        self.callback_context().is_out_of_memory.get()
     }
 
     /// Bytes that the state has allocated.
-    pub(crate) fn bytes(&self) -> usize {
-        self.control().bytes.get()
+    pub(crate) fn allocated_bytes(&self) -> usize {
+        self.callback_context().allocated_bytes.get()
     }
 
-    fn control(&self) -> &Control {
+    fn callback_context(&self) -> &CallbackContext {
         // SAFETY: the control lives until `self` is dropped, and is never borrowed mutably.
-        unsafe { self.control.as_ref() }
+        unsafe { self.callback_context.as_ref() }
     }
 }
 
 impl Drop for State {
     fn drop(&mut self) {
-        self.control().callbacks.set(None);
+        self.callback_context().callbacks.set(None);
         // SAFETY: neither is used again, and the control came from a box.
         let control = unsafe {
             ffi::lua_close(self.stack.thread());
-            Box::from_raw(self.control.as_ptr())
+            Box::from_raw(self.callback_context.as_ptr())
         };
-        debug_assert_eq!(control.bytes.get(), 0, "the Lua state leaked memory");
+        debug_assert_eq!(control.allocated_bytes.get(), 0, "the Lua state leaked memory");
     }
 }
 
 /// Borrows the [`Embedder`] of a thread's state, unless it is already borrowed.
 unsafe fn with_embedder<R>(
     thread: *mut ffi::lua_State,
-    use_it: impl FnOnce(&mut dyn Embedder, &Control) -> R,
+    use_it: impl FnOnce(&mut dyn Embedder, &CallbackContext) -> R,
 ) -> Option<R> {
     // SAFETY: `State::new` stored the control there.
-    let control = unsafe { &*(*ffi::lua_callbacks(thread)).userdata.cast::<Control>() };
+    let control = unsafe { &*(*ffi::lua_callbacks(thread)).userdata.cast::<CallbackContext>() };
     let embedder = control.embedder.take()?;
     // SAFETY: `State::call` has not returned, and the only pointer to its embedder is taken.
     let result = use_it(unsafe { *embedder.cast::<&mut dyn Embedder>().as_mut() }, control);
@@ -216,7 +222,7 @@ unsafe fn with_embedder<R>(
 }
 
 unsafe extern "C" fn call(thread: *mut ffi::lua_State) -> c_int {
-    let run = |embedder: &mut dyn Embedder, control: &Control| {
+    let run = |embedder: &mut dyn Embedder, control: &CallbackContext| {
         // SAFETY: the thread is blocked in this call, the embedder is taken out, and each native
         // function has its number as an upvalue.
         let (mut stack, function) =
@@ -230,7 +236,7 @@ unsafe extern "C" fn call(thread: *mut ffi::lua_State) -> c_int {
         assert!(results.unwrap_or(1) <= stack.top_index(), "more results than values on the stack");
         if results.is_none() {
             // Check at once: the error may be an abort, which the script must not catch.
-            control.steps_left.set(0);
+            control.steps_until_abort_check.set(0);
         }
         results.map_or(-1, |results| results as c_int)
     };
@@ -245,18 +251,18 @@ unsafe extern "C" fn adapted(thread: *mut ffi::lua_State) -> Option<ffi::lua_CFu
 }
 
 unsafe extern "C" fn must_end(thread: *mut ffi::lua_State, may_collect: c_int) -> c_int {
-    let check = |embedder: &mut dyn Embedder, control: &Control| {
-        if control.bytes.get() > GC_THRESHOLD_BYTES
+    let check = |embedder: &mut dyn Embedder, control: &CallbackContext| {
+        if control.allocated_bytes.get() > GC_THRESHOLD_BYTES
             && may_collect != 0
             && !control.is_out_of_memory.get()
         {
             // SAFETY: the thread is blocked in this call, and the embedder is taken out.
             unsafe { Stack::of(thread) }.collect_garbage();
-            control.is_out_of_memory.set(control.bytes.get() > MEMORY_BYTES_MAX);
+            control.is_out_of_memory.set(control.allocated_bytes.get() > MEMORY_BYTES_MAX);
         }
         let must_end = control.is_out_of_memory.get() || embedder.must_abort();
-        let is_urgent = must_end || control.bytes.get() > GC_THRESHOLD_BYTES;
-        control.steps_left.set(if is_urgent { 0 } else { STEPS_PER_CHECK });
+        let is_urgent = must_end || control.allocated_bytes.get() > GC_THRESHOLD_BYTES;
+        control.steps_until_abort_check.set(if is_urgent { 0 } else { STEPS_PER_ABORT_CHECK });
         must_end
     };
     // SAFETY: Luau calls this with a thread of the state.
@@ -272,12 +278,12 @@ unsafe extern "C" fn allocate(
     new_bytes: usize,
 ) -> *mut c_void {
     // SAFETY: this is the pointer that `State::new` passed to Luau.
-    let control = unsafe { &*control.cast::<Control>() };
+    let control = unsafe { &*control.cast::<CallbackContext>() };
     let layout = |bytes| Layout::from_size_align(bytes, ALIGNMENT);
     let (Ok(old), Ok(new)) = (layout(old_bytes), layout(new_bytes)) else { return ptr::null_mut() };
-    let bytes = control.bytes.get() - old_bytes + new_bytes;
+    let bytes = control.allocated_bytes.get() - old_bytes + new_bytes;
     if bytes > GC_THRESHOLD_BYTES {
-        control.steps_left.set(0);
+        control.steps_until_abort_check.set(0);
     }
     if bytes > HEAP_BYTES_MAX && new_bytes > old_bytes {
         control.is_out_of_memory.set(true);
@@ -285,8 +291,8 @@ unsafe extern "C" fn allocate(
             return ptr::null_mut();
         }
     }
-    control.bytes.set(bytes);
-    control.count_large_blocks(old_bytes, new_bytes);
+    control.allocated_bytes.set(bytes);
+    control.track_large_allocations(old_bytes, new_bytes);
     // SAFETY: Luau passes the size with which it allocated the block, and zero for no block.
     let moved = unsafe {
         match (old_bytes, new_bytes) {

@@ -9,13 +9,13 @@ use super::lexer::{Token, next_token};
 
 /// Longer code is not optimized. Constant folding takes time and memory quadratic in the length,
 /// and no other limit covers it.
-const OPTIMIZED_BYTES_MAX: usize = 8 << 10;
+const OPTIMIZED_SOURCE_BYTES_MAX: usize = 8 << 10;
 /// Code with more functions is not optimized. Luau follows every path through their upvalues, and
 /// each function can double the number of paths.
 const OPTIMIZED_FUNCTIONS_MAX: usize = 18;
 
 /// Code for Luau's compiler.
-pub(crate) struct Source<'a> {
+pub(crate) struct TranslatedSource<'a> {
     pub(crate) code: Cow<'a, [u8]>,
     pub(crate) may_optimize: bool,
 }
@@ -23,15 +23,15 @@ pub(crate) struct Source<'a> {
 /// Replaces `bytes` bytes at the offset `at` with `text`.
 struct Edit {
     at: usize,
-    bytes: usize,
-    text: &'static str,
+    replaced_bytes: usize,
+    replacement: &'static str,
 }
 
 /// A function whose `end` has not been read yet.
 #[derive(Default)]
-struct Function {
+struct OpenLuaFunction {
     /// Open blocks outside it.
-    outer_blocks: usize,
+    enclosing_block_count: usize,
     /// The offset after its parameters, once they are read.
     body_offset: Option<usize>,
     is_vararg: bool,
@@ -42,13 +42,13 @@ struct Function {
 #[derive(Default)]
 struct Rewriter {
     edits: Vec<Edit>,
-    open_functions: Vec<Function>,
-    open_blocks: usize,
+    open_functions: Vec<OpenLuaFunction>,
+    open_block_count: usize,
     function_count: usize,
 }
 
 /// Returns code that means in Luau what `code` means in Lua 5.1.
-pub(crate) fn translate(code: &[u8]) -> Source<'_> {
+pub(crate) fn translate_lua51_to_luau(code: &[u8]) -> TranslatedSource<'_> {
     let mentions_len = code.windows(5).any(|word| word == b"__len");
     let (mut rewriter, mut rest, mut previous) = (Rewriter::default(), code, &b""[..]);
     // For each open bracket: whether it belongs to an interpolated string.
@@ -59,7 +59,7 @@ pub(crate) fn translate(code: &[u8]) -> Source<'_> {
         match (token, text) {
             (Token::Open | Token::Interpolation, _) => brackets.push(token != Token::Open),
             (Token::Close, _) => _ = brackets.pop(),
-            (Token::String, [b'"' | b'\'', ..]) => rewriter.remove_new_escapes(at, text),
+            (Token::String, [b'"' | b'\'', ..]) => rewriter.remove_luau_only_escapes(at, text),
             // Lua 5.1 ignores `__len` of tables. `^` takes the same operand as `#`.
             (Token::Operator, b"#") if mentions_len => rewriter.edit(at, 1, " __length^"),
             _ => {}
@@ -70,19 +70,19 @@ pub(crate) fn translate(code: &[u8]) -> Source<'_> {
         previous = text;
     }
     // The optimizer turns `x^3` into two multiplications, which round twice.
-    let may_optimize = code.len() <= OPTIMIZED_BYTES_MAX
+    let may_optimize = code.len() <= OPTIMIZED_SOURCE_BYTES_MAX
         && rewriter.function_count <= OPTIMIZED_FUNCTIONS_MAX
         && !(has_three && has_exponent);
-    Source { code: rewriter.apply(code), may_optimize }
+    TranslatedSource { code: rewriter.apply(code), may_optimize }
 }
 
 impl Rewriter {
-    fn edit(&mut self, at: usize, bytes: usize, text: &'static str) {
-        self.edits.push(Edit { at, bytes, text });
+    fn edit(&mut self, at: usize, replaced_bytes: usize, replacement: &'static str) {
+        self.edits.push(Edit { at, replaced_bytes, replacement });
     }
 
     /// In Lua 5.1 `\u`, `\x` and `\z` stand for their letters.
-    fn remove_new_escapes(&mut self, at: usize, string: &[u8]) {
+    fn remove_luau_only_escapes(&mut self, at: usize, string: &[u8]) {
         let mut bytes = (at..).zip(string);
         while let Some((backslash, _)) = bytes.find(|(_, byte)| **byte == b'\\') {
             if let Some((_, b'u' | b'x' | b'z')) = bytes.next() {
@@ -95,19 +95,21 @@ impl Rewriter {
     fn track_functions(&mut self, text: &[u8], at: usize, rest: &[u8]) {
         match (text, self.open_functions.last_mut()) {
             (b"function", _) => {
-                self.open_functions
-                    .push(Function { outer_blocks: self.open_blocks, ..Function::default() });
+                self.open_functions.push(OpenLuaFunction {
+                    enclosing_block_count: self.open_block_count,
+                    ..OpenLuaFunction::default()
+                });
                 self.function_count += 1;
-                self.open_blocks += 1;
+                self.open_block_count += 1;
             }
-            (b"do" | b"if" | b"repeat", _) => self.open_blocks += 1,
+            (b"do" | b"if" | b"repeat", _) => self.open_block_count += 1,
             (b"end" | b"until", _) => self.end_block(),
             (b"arg", Some(function)) => function.mentions_arg = true,
             (b"..", Some(function)) if rest.starts_with(b".") => match function.body_offset {
                 Some(_) => function.uses_ellipsis = true,
                 None => function.is_vararg = true,
             },
-            (b")", Some(function @ Function { body_offset: None, .. })) => {
+            (b")", Some(function @ OpenLuaFunction { body_offset: None, .. })) => {
                 function.body_offset = Some(at + 1);
                 // Nothing can be inserted before one of Luau's return types.
                 function.is_vararg &= !rest.trim_ascii_start().starts_with(b":");
@@ -118,17 +120,19 @@ impl Rewriter {
 
     /// In Lua 5.1 a vararg function has a local `arg`: its arguments, or nil if it uses `...`.
     fn end_block(&mut self) {
-        self.open_blocks = self.open_blocks.saturating_sub(1);
-        let open_blocks = self.open_blocks;
-        let Some(function) = self.open_functions.pop_if(|open| open.outer_blocks == open_blocks)
+        self.open_block_count = self.open_block_count.saturating_sub(1);
+        let open_blocks = self.open_block_count;
+        let Some(function) =
+            self.open_functions.pop_if(|open| open.enclosing_block_count == open_blocks)
         else {
             return;
         };
         if let Some(outer) = self.open_functions.last_mut() {
             outer.mentions_arg |= function.mentions_arg;
         }
-        if let Function { body_offset: Some(at), is_vararg: true, mentions_arg: true, .. } =
-            function
+        if let OpenLuaFunction {
+            body_offset: Some(at), is_vararg: true, mentions_arg: true, ..
+        } = function
         {
             let text = if function.uses_ellipsis { "local arg;" } else { "local arg=__pack(...);" };
             self.edit(at, 0, text);
@@ -139,12 +143,12 @@ impl Rewriter {
         if self.edits.is_empty() {
             return code.into();
         }
-        self.edits.sort_by_key(|edit| (edit.at, edit.bytes));
+        self.edits.sort_by_key(|edit| (edit.at, edit.replaced_bytes));
         let (mut edited, mut copied) = (Vec::with_capacity(code.len()), 0);
-        for Edit { at, bytes, text } in self.edits {
+        for Edit { at, replaced_bytes, replacement } in self.edits {
             edited.extend_from_slice(&code[copied..at]);
-            edited.extend_from_slice(text.as_bytes());
-            copied = at + bytes;
+            edited.extend_from_slice(replacement.as_bytes());
+            copied = at + replaced_bytes;
         }
         edited.extend_from_slice(&code[copied..]);
         edited.into()

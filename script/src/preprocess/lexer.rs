@@ -34,18 +34,18 @@ pub(super) fn next_token<'a>(
             [..=b' ', rest @ ..] => (None, rest),
             [b'-', b'-', rest @ ..] => {
                 let line = || skip_while(rest, |byte| !b"\r\n".contains(byte));
-                (None, after_long_string(rest).unwrap_or_else(line))
+                (None, skip_long_bracket_string(rest).unwrap_or_else(line))
             }
-            [b'[', rest @ ..] => after_long_string(code)
+            [b'[', rest @ ..] => skip_long_bracket_string(code)
                 .map_or((Some(Token::Open), rest), |rest| (Some(Token::String), rest)),
             [quote @ (b'"' | b'\''), rest @ ..] => {
-                (Some(Token::String), after_string(rest, &[*quote]).1)
+                (Some(Token::String), skip_quoted_string(rest, &[*quote]).1)
             }
-            [b'}', rest @ ..] if is_in_interpolation => match after_string(rest, b"`{") {
+            [b'}', rest @ ..] if is_in_interpolation => match skip_quoted_string(rest, b"`{") {
                 (b'{', rest) => (Some(Token::Separator), rest),
                 (_, rest) => (Some(Token::Close), rest),
             },
-            [b'`', rest @ ..] => match after_string(rest, b"`{") {
+            [b'`', rest @ ..] => match skip_quoted_string(rest, b"`{") {
                 (b'{', rest) => (Some(Token::Interpolation), rest),
                 (_, rest) => (Some(Token::String), rest),
             },
@@ -81,7 +81,7 @@ fn skip_while(code: &[u8], is_skipped: impl Fn(&u8) -> bool) -> &[u8] {
 }
 
 /// The first of `ends` that is not escaped, and the code after it.
-fn after_string<'a>(mut code: &'a [u8], ends: &[u8]) -> (u8, &'a [u8]) {
+fn skip_quoted_string<'a>(mut code: &'a [u8], ends: &[u8]) -> (u8, &'a [u8]) {
     loop {
         code = match code {
             [] => return (0, code),
@@ -92,7 +92,7 @@ fn after_string<'a>(mut code: &'a [u8], ends: &[u8]) -> (u8, &'a [u8]) {
 }
 
 /// The code after `[[...]]` or `[==[...]==]`, if it begins with such a string.
-fn after_long_string(code: &[u8]) -> Option<&[u8]> {
+fn skip_long_bracket_string(code: &[u8]) -> Option<&[u8]> {
     let is_equals = |byte: &u8| *byte == b'=';
     let opening = code.strip_prefix(b"[")?;
     let mut rest = skip_while(opening, is_equals).strip_prefix(b"[")?;

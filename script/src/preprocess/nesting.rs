@@ -9,22 +9,22 @@
 use super::lexer::{Token, next_token};
 
 /// Maximum number of links above one operand. Luau itself allows 1000 in one chain.
-pub(crate) const LINKS_MAX: usize = 3000;
+pub(crate) const EXPRESSION_DEPTH_MAX: usize = 3000;
 
 /// The code between a pair of brackets, or outside all brackets.
 #[derive(Default)]
 struct BracketLevel {
     /// Links of the expression that is being read.
-    links: usize,
-    /// The maximum of `links` so far.
-    deepest: usize,
+    expression_depth: usize,
+    /// The maximum of `expression_depth` so far.
+    deepest_expression_depth: usize,
     /// Types may hold commas and names in mid-expression, so all that follows counts as one chain.
-    has_types: bool,
+    has_type_annotations: bool,
     is_interpolation: bool,
 }
 
 /// Refuses code that could overflow the compiler's stack.
-pub(crate) fn check(mut code: &[u8]) -> Result<(), String> {
+pub(crate) fn check_syntax_tree_depth(mut code: &[u8]) -> Result<(), String> {
     let (mut level, mut outer, mut previous) =
         (BracketLevel::default(), Vec::new(), Token::Separator);
     while let Some((token, _)) = next_token(&mut code, level.is_interpolation) {
@@ -32,15 +32,16 @@ pub(crate) fn check(mut code: &[u8]) -> Result<(), String> {
             matches!(previous, Token::Word | Token::String | Token::End | Token::Close);
         match token {
             // Only a new statement or an `if` expression has a word after an operand.
-            Token::Word if follows_operand => level.links = 0,
-            Token::Separator => level.links = 0,
+            Token::Word if follows_operand => level.expression_depth = 0,
+            Token::Separator => level.expression_depth = 0,
             Token::Word => {}
-            Token::String => level.links += usize::from(follows_operand),
+            Token::String => level.expression_depth += usize::from(follows_operand),
             // This may end a function that is an operand, with any of the chains so far inside.
-            Token::End => level.links = level.deepest,
+            Token::End => level.expression_depth = level.deepest_expression_depth,
             Token::Operator | Token::Less | Token::Cast => {
-                level.has_types |= token == Token::Cast || [previous, token] == [Token::Less; 2];
-                level.links += 1;
+                level.has_type_annotations |=
+                    token == Token::Cast || [previous, token] == [Token::Less; 2];
+                level.expression_depth += 1;
             }
             Token::Open | Token::Interpolation => {
                 let is_interpolation = token == Token::Interpolation;
@@ -48,20 +49,21 @@ pub(crate) fn check(mut code: &[u8]) -> Result<(), String> {
                 outer.push(std::mem::replace(&mut level, inner));
             }
             Token::Close => {
-                let inside = level.deepest;
+                let inside = level.deepest_expression_depth;
                 level = outer.pop().unwrap_or(level);
-                level.links = level.links.max(inside) + 1;
+                level.expression_depth = level.expression_depth.max(inside) + 1;
             }
             // `@native` turns on the optimizer, whose recursion and time have no bound.
             Token::Attribute => return Err("unexpected symbol near '@'".to_owned()),
         }
-        level.deepest = level.deepest.max(level.links);
-        if level.has_types {
-            level.links = level.deepest;
+        level.deepest_expression_depth = level.deepest_expression_depth.max(level.expression_depth);
+        if level.has_type_annotations {
+            level.expression_depth = level.deepest_expression_depth;
         }
-        if level.deepest.max(outer.len()) > LINKS_MAX {
+        if level.deepest_expression_depth.max(outer.len()) > EXPRESSION_DEPTH_MAX {
             return Err(format!(
-                "an expression nests more than {LINKS_MAX} operators, calls or fields: split it"
+                "an expression nests more than {EXPRESSION_DEPTH_MAX} operators, calls or \
+                 fields: split it"
             ));
         }
         previous = token;

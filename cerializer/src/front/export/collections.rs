@@ -4,8 +4,8 @@ use piccolo_schema::collection::{self, Chunk, PageCursor};
 
 use super::Export;
 use crate::clock::wall_ms;
-use crate::front::admission::Reservation;
-use crate::front::errors::check_replies;
+use crate::front::admission::MemoryReservation;
+use crate::front::errors::fail_on_error_reply;
 use crate::http::collection::{append_left_out, append_line};
 use crate::http::problem::{Kind, Problem};
 use crate::http::query;
@@ -15,12 +15,12 @@ use crate::resp::{self, Commands, Token};
 impl Export {
     /// Writes one line per page of the collection.
     pub(super) async fn write_collection(&mut self, key: &[u8]) -> Result<(), Problem> {
-        let Some((mut chunk, mut walk)) = self.inspect_collection(key).await? else {
+        let Some((mut chunk, mut walk)) = self.fetch_collection_header(key).await? else {
             return Ok(());
         };
         let service = std::rc::Rc::clone(&self.service);
         loop {
-            let mut reservation = service.admission.reservation();
+            let mut reservation = service.admission.empty_memory_reservation();
             let reply = self
                 .run_read_commands(
                     key,
@@ -39,7 +39,7 @@ impl Export {
             reservation.grow_to(4 * reply.len())?;
             if !strings.is_empty() {
                 append_line(&chunk, &strings, wall_ms(), &mut self.text);
-                self.write(b"").await?;
+                self.buffer_output(b"").await?;
             }
             chunk.offset += (strings.len() / chunk.kind.width()) as u64;
             let Some(next) = walk.advance(cursor, &strings) else { return Ok(()) };
@@ -49,7 +49,7 @@ impl Export {
 
     /// The header of the first chunk, and the paging state. `None` if the key is gone, or is a
     /// stream, for which only a marker line is written.
-    async fn inspect_collection<'a>(
+    async fn fetch_collection_header<'a>(
         &mut self,
         key: &'a [u8],
     ) -> Result<Option<(Chunk<'a>, PageCursor)>, Problem> {
@@ -57,7 +57,11 @@ impl Export {
         commands.push(&[b"PEXPIRETIME", key]);
         commands.push(&[b"MEMORY".as_slice(), b"USAGE", key]);
         let replies = self
-            .run_read_commands(key, &commands, &mut self.service.admission.reservation())
+            .run_read_commands(
+                key,
+                &commands,
+                &mut self.service.admission.empty_memory_reservation(),
+            )
             .await?;
         let tokens: Vec<_> = resp::tokens(&replies).collect();
         let [Token::Status(name), Token::Integer(expires_at_ms @ -1..), Token::Integer(bytes)] =
@@ -67,7 +71,7 @@ impl Export {
         };
         if name == collection::Kind::Stream.name().as_bytes() {
             append_left_out(key, &mut self.text);
-            return self.write(b"").await.map(|()| None);
+            return self.buffer_output(b"").await.map(|()| None);
         }
         let kind = collection::Kind::plain_named(name)
             .ok_or_else(|| unreadable_key_problem(key, "its type changed"))?;
@@ -80,15 +84,15 @@ impl Export {
         &self,
         name: &[u8],
         commands: &Commands,
-        reservation: &mut Reservation<'_>,
+        reservation: &mut MemoryReservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
         let key = Key { database: self.database, name };
-        let replies = match self.service.execute(key, commands, reservation).await {
-            Err(_) => self.service.execute(key, commands, reservation).await,
+        let replies = match self.service.execute_resp_commands(key, commands, reservation).await {
+            Err(_) => self.service.execute_resp_commands(key, commands, reservation).await,
             replies => replies,
         };
         replies
-            .and_then(check_replies)
+            .and_then(fail_on_error_reply)
             .map_err(|problem| unreadable_key_problem(name, &problem.detail))
     }
 }

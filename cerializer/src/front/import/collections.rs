@@ -4,7 +4,7 @@ use piccolo_schema::collection::Chunk;
 
 use super::Import;
 use crate::clock::wall_ms;
-use crate::front::errors::check_replies;
+use crate::front::errors::fail_on_error_reply;
 use crate::front::sub_batch::check_value_bytes;
 use crate::http::collection::{LINE_BYTES_MAX, Line};
 use crate::http::problem::{Kind, Problem};
@@ -14,7 +14,7 @@ use crate::resp::{self, Commands, Token};
 /// The collection whose first chunk was seen most recently.
 pub(super) struct CurrentCollection {
     key: Vec<u8>,
-    is_existing_kept: bool,
+    is_skipped_as_existing: bool,
 }
 
 impl Import<'_> {
@@ -24,7 +24,7 @@ impl Import<'_> {
             return Err(Problem::new(Kind::BodyTooLarge, "the collection line exceeds 32 MiB"));
         }
         // Memory for the line's strings, and for the commands built from them.
-        let mut reservation = self.service.admission.reservation();
+        let mut reservation = self.service.admission.empty_memory_reservation();
         reservation.grow_to(2 * text.len())?;
         let line = Line::parse(text, wall_ms())?;
         let bytes_max = self.service.body_bytes_max;
@@ -44,19 +44,19 @@ impl Import<'_> {
         chunk: &Chunk<'_>,
         transaction: &Commands,
     ) -> Result<(), Problem> {
-        let is_existing_kept = if self.keep_existing {
+        let is_skipped_as_existing = if self.keep_existing {
             let key = Key { database: self.database, name: chunk.key };
             !self.service.execute_if_absent(key, transaction).await?
         } else {
             self.run_transaction(chunk, transaction).await.map(|_| false)?
         };
-        if is_existing_kept {
+        if is_skipped_as_existing {
             self.counts.kept += 1;
         } else {
-            self.counts.add(chunk.has_expired(wall_ms()));
+            self.counts.count_imported_key(chunk.has_expired(wall_ms()));
         }
         self.current_collection =
-            Some(CurrentCollection { key: chunk.key.to_vec(), is_existing_kept });
+            Some(CurrentCollection { key: chunk.key.to_vec(), is_skipped_as_existing });
         Ok(())
     }
 
@@ -67,7 +67,7 @@ impl Import<'_> {
     ) -> Result<(), Problem> {
         let is_contiguous =
             match self.current_collection.as_ref().filter(|current| current.key == chunk.key) {
-                Some(current) if current.is_existing_kept => true,
+                Some(current) if current.is_skipped_as_existing => true,
                 None if self.keep_existing => false,
                 _ => {
                     self.append_if_contiguous(chunk, transaction).await?
@@ -97,8 +97,14 @@ impl Import<'_> {
         transaction: &Commands,
     ) -> Result<u64, Problem> {
         let (service, key) = (self.service, Key { database: self.database, name: chunk.key });
-        let replies = check_replies(
-            service.execute(key, transaction, &mut service.admission.reservation()).await?,
+        let replies = fail_on_error_reply(
+            service
+                .execute_resp_commands(
+                    key,
+                    transaction,
+                    &mut service.admission.empty_memory_reservation(),
+                )
+                .await?,
         )?;
         let first = resp::tokens(&replies).nth(transaction.count);
         Ok(if let Some(Token::Integer(found)) = first { found as u64 } else { 0 })

@@ -15,10 +15,10 @@ pub(super) struct Backlog {
     feed_id: u64,
     events: VecDeque<BacklogEvent>,
     /// The number of events dropped from the front.
-    dropped_events: u64,
+    dropped_event_count: u64,
     bytes: usize,
     pub(super) waiters: RefCell<Waiters>,
-    pub(super) is_ready: bool,
+    pub(super) is_feed_ready: bool,
     /// Why the feed has closed.
     pub(super) close_reason: Option<Problem>,
 }
@@ -51,27 +51,28 @@ impl Backlog {
         Self { feed_id, ..Self::default() }
     }
 
-    pub(super) fn id(&self, number: u64) -> EventId {
+    pub(super) fn event_id(&self, number: u64) -> EventId {
         EventId { feed: self.feed_id, number }
     }
 
     /// The number of the latest event.
     pub(super) fn last_event_number(&self) -> u64 {
-        self.dropped_events + self.events.len() as u64
+        self.dropped_event_count + self.events.len() as u64
     }
 
     /// The events after event `number`; `None` if some of them were dropped.
     pub(super) fn events_after(&self, number: u64) -> Option<impl Iterator<Item = &BacklogEvent>> {
-        Some(self.events.range(number.checked_sub(self.dropped_events)? as usize..))
+        Some(self.events.range(number.checked_sub(self.dropped_event_count)? as usize..))
     }
 
     pub(super) fn push(&mut self, notice: Notice, now_ms: u64) {
         let backlog_event = match notice {
-            Notice::Ready => return self.is_ready = true,
+            Notice::Ready => return self.is_feed_ready = true,
             Notice::Reset(Cause::Flushed) => BacklogEvent::Reset(Reset::Flushed),
             Notice::Reset(_) => BacklogEvent::Reset(Reset::Gap),
             Notice::Change(change) => {
-                let text = event::change(self.id(self.last_event_number() + 1), &change, now_ms);
+                let text =
+                    event::change(self.event_id(self.last_event_number() + 1), &change, now_ms);
                 BacklogEvent::Change { key: change.key.into(), text: text.into() }
             }
         };
@@ -93,7 +94,7 @@ impl Backlog {
     pub(super) fn trim(&mut self, bytes_max: usize) {
         while let Some(oldest) = self.events.pop_front_if(|_| self.bytes > bytes_max) {
             self.bytes -= oldest.bytes();
-            self.dropped_events += 1;
+            self.dropped_event_count += 1;
         }
     }
 }

@@ -33,7 +33,7 @@ const EMPTY_BATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a client waits for a feed to start. The watch itself times out sooner on an
 /// unresponsive member, and its error names the member.
-const START_TIMEOUT: Duration = Duration::from_secs(15);
+const FEED_START_TIMEOUT: Duration = Duration::from_secs(15);
 
 type NoticeBatch = Result<Vec<Notice>, Error>;
 
@@ -84,8 +84,8 @@ impl Feeds {
         let running = self.backlogs.borrow().get(&database).map(watch::Sender::subscribe);
         let mut backlog = running.map_or_else(|| self.start_feed(database, cluster), Ok)?;
         let started_or_failed =
-            backlog.wait_for(|backlog| backlog.is_ready || backlog.close_reason.is_some());
-        let problem = match tokio::time::timeout(START_TIMEOUT, started_or_failed).await {
+            backlog.wait_for(|backlog| backlog.is_feed_ready || backlog.close_reason.is_some());
+        let problem = match tokio::time::timeout(FEED_START_TIMEOUT, started_or_failed).await {
             Ok(Ok(backlog)) => backlog.close_reason.clone(),
             _ => Some(Problem::new(Kind::NoNode, "timed out starting the watch on a live node")),
         };
@@ -101,7 +101,7 @@ impl Feeds {
         let (to_feed, batches) = mpsc::channel(2);
         let listen = move || {
             let mut watch = Watch::new(watcher);
-            while to_feed.blocking_send(next_batch(&mut watch)).is_ok() {}
+            while to_feed.blocking_send(wait_for_notice_batch(&mut watch)).is_ok() {}
         };
         let thread = std::thread::Builder::new().name(format!("watch-{database}")).spawn(listen);
         thread.map_err(|error| {
@@ -151,7 +151,7 @@ impl Feeds {
     }
 }
 
-fn next_batch(watch: &mut Watch) -> NoticeBatch {
+fn wait_for_notice_batch(watch: &mut Watch) -> NoticeBatch {
     let first = watch.wait_for(EMPTY_BATCH_INTERVAL)?;
     // Errors are sticky, so one that is ignored here is returned by the next call.
     let rest = std::iter::from_fn(|| watch.wait_for(Duration::ZERO).ok().flatten());

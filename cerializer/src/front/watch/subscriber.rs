@@ -21,21 +21,21 @@ pub(super) struct Subscriber {
     pub(super) backlog: watch::Receiver<Backlog>,
     pub(super) prefix: Vec<u8>,
     /// The export path at which the client reads its keys.
-    pub(super) export_path: String,
+    pub(super) resync_export_url_path: String,
     /// The number of the last event that was sent to the client or skipped.
-    pub(super) position: u64,
+    pub(super) last_consumed_event_number: u64,
     pub(super) keepalive_interval: Duration,
 }
 
 impl Subscriber {
     /// Sets the position: after `last_id`, or else at the end. Returns the first message.
-    pub(super) fn begin(&mut self, last_id: Option<&[u8]>) -> Vec<u8> {
-        self.position = self.backlog.borrow().last_event_number();
+    pub(super) fn seek_and_encode_first_event(&mut self, last_id: Option<&[u8]>) -> Vec<u8> {
+        self.last_consumed_event_number = self.backlog.borrow().last_event_number();
         let end = self.id();
         match last_id.map(EventId::parse) {
-            None => event::read_now(end, None, &self.export_path),
+            None => event::read_now(end, None, &self.resync_export_url_path),
             Some(Some(id)) if id.feed == end.feed && id.number <= end.number => {
-                self.position = id.number;
+                self.last_consumed_event_number = id.number;
                 event::progress(id)
             }
             Some(_) => self.reset(Reset::UnknownId),
@@ -64,11 +64,15 @@ impl Subscriber {
     async fn wait_for_events(&mut self, limit: Duration) {
         let mut waiter = {
             let backlog = self.backlog.borrow();
-            let Some(events) = backlog.events_after(self.position) else { return };
-            self.position += events
+            let Some(events) = backlog.events_after(self.last_consumed_event_number) else {
+                return;
+            };
+            self.last_consumed_event_number += events
                 .take_while(|backlog_event| !backlog_event.matches_prefix(&self.prefix))
                 .count() as u64;
-            if self.position < backlog.last_event_number() || backlog.close_reason.is_some() {
+            if self.last_consumed_event_number < backlog.last_event_number()
+                || backlog.close_reason.is_some()
+            {
                 return;
             }
             backlog.waiters.borrow_mut().register(&self.prefix)
@@ -76,12 +80,12 @@ impl Subscriber {
         let _fired_or_timed_out = tokio::time::timeout(limit, waiter.changed()).await;
         let backlog = self.backlog.borrow();
         let fired_at = backlog.waiters.borrow_mut().unregister(&self.prefix, waiter);
-        self.position = fired_at.unwrap_or_else(|| backlog.last_event_number());
+        self.last_consumed_event_number = fired_at.unwrap_or_else(|| backlog.last_event_number());
     }
 
     /// The next events, or else a keepalive with the position. `Err` is the final problem event.
     fn next_chunk(&mut self) -> Result<Vec<u8>, Vec<u8>> {
-        let events = self.take_events();
+        let events = self.take_encoded_events();
         match &self.backlog.borrow().close_reason {
             _ if !events.is_empty() => Ok(events),
             Some(problem) => Err(event::problem(problem)),
@@ -89,20 +93,20 @@ impl Subscriber {
         }
     }
 
-    fn take_events(&mut self) -> Vec<u8> {
+    fn take_encoded_events(&mut self) -> Vec<u8> {
         let backlog = self.backlog.borrow();
-        let Some(mut events) = backlog.events_after(self.position) else {
-            self.position = backlog.last_event_number();
+        let Some(mut events) = backlog.events_after(self.last_consumed_event_number) else {
+            self.last_consumed_event_number = backlog.last_event_number();
             return self.reset(Reset::TooSlow);
         };
         let mut chunk = Vec::new();
         while chunk.len() < CHUNK_BYTES
             && let Some(backlog_event) = events.next()
         {
-            self.position += 1;
+            self.last_consumed_event_number += 1;
             match backlog_event {
                 BacklogEvent::Change { text, .. } if backlog_event.matches_prefix(&self.prefix) => {
-                    self.feeds.metrics.events.inc();
+                    self.feeds.metrics.change_events_sent.inc();
                     chunk.extend_from_slice(text);
                 }
                 BacklogEvent::Change { .. } => {}
@@ -113,11 +117,11 @@ impl Subscriber {
     }
 
     fn reset(&self, reset: Reset) -> Vec<u8> {
-        self.feeds.metrics.resets.with_label_values(&[reset.label()]).inc();
-        event::read_now(self.id(), Some(reset), &self.export_path)
+        self.feeds.metrics.reset_events_sent.with_label_values(&[reset.label()]).inc();
+        event::read_now(self.id(), Some(reset), &self.resync_export_url_path)
     }
 
     fn id(&self) -> EventId {
-        self.backlog.borrow().id(self.position)
+        self.backlog.borrow().event_id(self.last_consumed_event_number)
     }
 }

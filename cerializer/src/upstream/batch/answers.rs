@@ -19,7 +19,7 @@ const SHORT_VALUE_BYTES_MAX: usize = 1 << 10;
 #[derive(Debug, Default)]
 pub struct Answers {
     by_request: Vec<StoredAnswer>,
-    short_buffer: Vec<u8>,
+    short_values_buffer: Vec<u8>,
 }
 
 #[derive(Debug)]
@@ -42,14 +42,15 @@ impl Answers {
             return None;
         };
         let [start, middle, end] = bounds.map(|bound| bound as usize);
-        let (meta, value) = (&self.short_buffer[start..middle], &self.short_buffer[middle..end]);
+        let (meta, value) =
+            (&self.short_values_buffer[start..middle], &self.short_values_buffer[middle..end]);
         let (value_bytes, value) = (value.len() as u32, Some(Value::Here(value)));
         Some(kv::Entry { version, expires_at_ms, meta, value_bytes, value })
     }
 
     /// Total bytes of all short values and their metadata.
     pub fn short_bytes(&self) -> usize {
-        self.short_buffer.len()
+        self.short_values_buffer.len()
     }
 
     /// The answer at this index, unless it is [short](Self::short).
@@ -78,16 +79,16 @@ impl Answers {
             kv::Answer::Entry(entry @ kv::Entry { value: Some(Value::Here(value)), .. })
                 if value.len() <= SHORT_VALUE_BYTES_MAX =>
             {
-                let start = self.short_buffer.len();
+                let start = self.short_values_buffer.len();
                 if start == 0 {
                     // Values that are read together usually have similar lengths.
-                    self.short_buffer.reserve(
+                    self.short_values_buffer.reserve(
                         (entry.meta.len() + value.len()) * (self.by_request.len() - index),
                     );
                 }
-                self.short_buffer.extend_from_slice(entry.meta);
-                self.short_buffer.extend_from_slice(value);
-                let bounds = [start, start + entry.meta.len(), self.short_buffer.len()];
+                self.short_values_buffer.extend_from_slice(entry.meta);
+                self.short_values_buffer.extend_from_slice(value);
+                let bounds = [start, start + entry.meta.len(), self.short_values_buffer.len()];
                 let bounds = bounds.map(|bound| bound as u32);
                 StoredAnswer::Short {
                     version: entry.version,
@@ -100,10 +101,10 @@ impl Answers {
     }
 
     /// Placeholders for `count` unanswered requests.
-    pub(crate) fn all_missing(count: usize) -> Self {
+    pub(crate) fn all_unanswered(count: usize) -> Self {
         Self {
             by_request: (0..count).map(|_| StoredAnswer::Missing).collect(),
-            short_buffer: Vec::new(),
+            short_values_buffer: Vec::new(),
         }
     }
 }
@@ -126,13 +127,13 @@ impl AnswerCollector {
     }
 
     /// Registers requests whose answers will arrive in this order.
-    pub(crate) fn register(&self, requests: Vec<RequestRef>) -> PendingRequests {
+    pub(crate) fn register(&self, requests: Vec<RequestIndexAndSlot>) -> PendingRequests {
         self.0.borrow_mut().pending_count += requests.len();
-        PendingRequests { state: Rc::downgrade(&self.0), remaining: requests.into_iter() }
+        PendingRequests { collector_state: Rc::downgrade(&self.0), remaining: requests.into_iter() }
     }
 
     /// Records why a request could not be sent.
-    pub(crate) fn fail(&self, request_ref: RequestRef, failure: Failure) {
+    pub(crate) fn fail(&self, request_ref: RequestIndexAndSlot, failure: Failure) {
         self.register(vec![request_ref]).complete_next(Err(failure));
     }
 
@@ -152,13 +153,13 @@ impl AnswerCollector {
 
 /// Identifies one request of a batch by its index.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RequestRef {
+pub(crate) struct RequestIndexAndSlot {
     index: u32,
     /// The slot of the request's key, if it has a key.
     slot: Option<Slot>,
 }
 
-impl RequestRef {
+impl RequestIndexAndSlot {
     pub(crate) fn new(index: usize, slot: Option<Slot>) -> Self {
         Self { index: index as u32, slot }
     }
@@ -172,8 +173,8 @@ impl RequestRef {
 #[derive(Debug)]
 #[must_use = "the batch waits until these requests are completed"]
 pub(crate) struct PendingRequests {
-    state: Weak<RefCell<CollectorState>>,
-    remaining: std::vec::IntoIter<RequestRef>,
+    collector_state: Weak<RefCell<CollectorState>>,
+    remaining: std::vec::IntoIter<RequestIndexAndSlot>,
 }
 
 impl PendingRequests {
@@ -181,14 +182,16 @@ impl PendingRequests {
         self.remaining.len() == 0
     }
 
-    pub(crate) fn next_slot(&self) -> Option<Slot> {
+    pub(crate) fn oldest_request_slot(&self) -> Option<Slot> {
         self.remaining.as_slice().first()?.slot
     }
 
     #[expect(clippy::inline_always, reason = "mostly optimized out for a short entry")]
     #[inline(always)]
     pub(crate) fn complete_next(&mut self, result: Result<&kv::Answer<'_>, Failure>) {
-        let (Some(request_ref), Some(state)) = (self.remaining.next(), self.state.upgrade()) else {
+        let (Some(request_ref), Some(state)) =
+            (self.remaining.next(), self.collector_state.upgrade())
+        else {
             return;
         };
         let mut state = state.borrow_mut();
@@ -235,9 +238,10 @@ mod tests {
             Ok(kv::Answer::Absent),
             Ok(entry(b"")),
         ];
-        let collector = AnswerCollector::new(Answers::all_missing(result.len()));
-        let mut requests = collector
-            .register((0..result.len()).rev().map(|index| RequestRef::new(index, None)).collect());
+        let collector = AnswerCollector::new(Answers::all_unanswered(result.len()));
+        let mut requests = collector.register(
+            (0..result.len()).rev().map(|index| RequestIndexAndSlot::new(index, None)).collect(),
+        );
         let mut complete = pin!(collector.wait_for_all());
         let mut poll = || complete.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         for result in result.iter().rev() {

@@ -9,15 +9,15 @@ use piccolo_schema::database::Database;
 
 use super::error::ImportError;
 
-const SOURCE_PORT: u16 = 6379;
-const TARGET_PORT: u16 = 7379;
+const DEFAULT_SOURCE_PORT: u16 = 6379;
+const DEFAULT_TARGET_PORT: u16 = 7379;
 const MALFORMED_ADDRESS_MESSAGE: &str =
     "is not a valid address: write redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]";
 
 /// Not `Debug`, so that the password is never printed.
 #[derive(Clone)]
 pub(super) struct Address {
-    role: &'static str,
+    source_or_target_label: &'static str,
     pub(super) host_and_port: String,
     /// The arguments of `AUTH`: none, a password, or a user and a password.
     pub(super) credentials: Vec<Vec<u8>>,
@@ -31,7 +31,7 @@ impl Address {
         database: Option<u64>,
     ) -> Result<Option<Self>, ImportError> {
         let Some(url) = text.to_str().filter(|text| text.contains("://")) else { return Ok(None) };
-        let address = Self::parse("the source", url, SOURCE_PORT)?;
+        let address = Self::parse("the source", url, DEFAULT_SOURCE_PORT)?;
         if address.database.zip(database).is_some_and(|(one, other)| one != other) {
             return Err(ImportError::Usage("the source and --database name different databases"));
         }
@@ -39,7 +39,7 @@ impl Address {
     }
 
     pub(super) fn parse_target(text: &str) -> Result<Self, ImportError> {
-        let address = Self::parse("the target", text, TARGET_PORT)?;
+        let address = Self::parse("the target", text, DEFAULT_TARGET_PORT)?;
         match address.database.map(Database::new) {
             Some(None) => Err(address.unusable_error("has only databases 0 to 31")),
             _ => Ok(address),
@@ -50,8 +50,12 @@ impl Address {
         ImportError::Unfit(self.to_string(), why)
     }
 
-    fn parse(role: &'static str, text: &str, port: u16) -> Result<Self, ImportError> {
-        let unusable_error = |why| ImportError::Unfit(role.to_owned(), why);
+    fn parse(
+        source_or_target_label: &'static str,
+        text: &str,
+        port: u16,
+    ) -> Result<Self, ImportError> {
+        let unusable_error = |why| ImportError::Unfit(source_or_target_label.to_owned(), why);
         let (scheme, rest) = text.split_once("://").unwrap_or(("redis", text));
         match scheme.to_ascii_lowercase().as_str() {
             "redis" | "valkey" => {}
@@ -73,13 +77,18 @@ impl Address {
         };
         let credentials =
             login.splitn(2, ':').skip_while(|word| word.is_empty()).map(percent_decode);
-        Ok(Self { role, host_and_port, credentials: credentials.collect(), database })
+        Ok(Self {
+            source_or_target_label,
+            host_and_port,
+            credentials: credentials.collect(),
+            database,
+        })
     }
 }
 
 impl fmt::Display for Address {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} {}", self.role, self.host_and_port)
+        write!(out, "{} {}", self.source_or_target_label, self.host_and_port)
     }
 }
 

@@ -5,7 +5,7 @@ use piccolo_schema::collection::{CHUNK_BYTES_TARGET, CHUNK_ELEMENTS_TARGET, Chun
 
 use super::error::ImportError;
 use super::progress::unix_millis;
-use super::socket::{Request, command};
+use super::socket::{Request, encode_command};
 use super::summary::SkipReason;
 use super::target::Target;
 
@@ -14,15 +14,15 @@ const ELEMENT_BYTES_MAX: usize = 63 << 20;
 
 /// A collection that fits one chunk is batched with other keys. For a larger one each chunk waits
 /// for the reply to the previous chunk, since retries could reorder them.
-pub(super) struct Collection<'a> {
+pub(super) struct CollectionWriter<'a> {
     target: &'a mut Target,
     chunk: Chunk<'a>,
-    strings: Vec<Vec<u8>>,
+    buffered_element_strings: Vec<Vec<u8>>,
     bytes: usize,
     skip_reason: Option<SkipReason>,
 }
 
-impl<'a> Collection<'a> {
+impl<'a> CollectionWriter<'a> {
     pub(super) fn new(
         target: &'a mut Target,
         key: &'a [u8],
@@ -30,7 +30,7 @@ impl<'a> Collection<'a> {
         expiry: Option<i64>,
     ) -> Self {
         let chunk = Chunk { key, kind, offset: 0, expires_at_ms: expiry.map(|at| at as u64) };
-        Self { target, chunk, strings: Vec::new(), bytes: 0, skip_reason: None }
+        Self { target, chunk, buffered_element_strings: Vec::new(), bytes: 0, skip_reason: None }
     }
 
     /// Adds the next element, given as its strings.
@@ -40,19 +40,20 @@ impl<'a> Collection<'a> {
         if bytes > ELEMENT_BYTES_MAX || lengths().any(|one| one > self.target.string_bytes_max) {
             self.skip_as_too_long();
         }
-        let is_full = self.element_count() >= CHUNK_ELEMENTS_TARGET
+        let is_full = self.buffered_element_count() >= CHUNK_ELEMENTS_TARGET
             || self.bytes + bytes > CHUNK_BYTES_TARGET;
-        if is_full && self.is_wanted() && !self.strings.is_empty() {
+        if is_full && self.is_not_skipped() && !self.buffered_element_strings.is_empty() {
             self.write_chunk()?;
         }
-        if self.is_wanted() {
-            self.strings.extend(element.iter().map(|string| string.as_ref().to_vec()));
+        if self.is_not_skipped() {
+            self.buffered_element_strings
+                .extend(element.iter().map(|string| string.as_ref().to_vec()));
             self.bytes += bytes;
         }
         Ok(())
     }
 
-    pub(super) fn is_wanted(&self) -> bool {
+    pub(super) fn is_not_skipped(&self) -> bool {
         self.skip_reason.is_none()
     }
 
@@ -67,12 +68,16 @@ impl<'a> Collection<'a> {
     /// Writes the last chunk. If the collection is skipped, deletes what was already written.
     pub(super) fn finish(mut self) -> Result<(), ImportError> {
         let (key, expires) = (self.chunk.key, self.chunk.expires_at_ms.is_some());
-        if self.strings.is_empty() {
+        if self.buffered_element_strings.is_empty() {
             self.skip(SkipReason::Expired);
         }
-        if self.is_wanted() {
+        if self.is_not_skipped() {
             if self.chunk.offset == 0 {
-                return self.target.queue(self.request(), key.len() + self.bytes, expires);
+                return self.target.queue_key_write(
+                    self.request(),
+                    key.len() + self.bytes,
+                    expires,
+                );
             }
             self.write_chunk()?;
         }
@@ -82,9 +87,9 @@ impl<'a> Collection<'a> {
             return Ok(());
         };
         if self.chunk.offset > 0 {
-            self.target.write_now(command(&[b"DEL", key]))?;
+            self.target.write_now(encode_command(&[b"DEL", key]))?;
         }
-        self.target.skip(reason);
+        self.target.count_skipped_key(reason);
         Ok(())
     }
 
@@ -98,19 +103,19 @@ impl<'a> Collection<'a> {
         {
             self.skip(SkipReason::LostByTarget);
         }
-        self.chunk.offset += self.element_count() as u64;
+        self.chunk.offset += self.buffered_element_count() as u64;
         self.target.summary.bytes += std::mem::take(&mut self.bytes) as u64;
-        self.strings.clear();
+        self.buffered_element_strings.clear();
         Ok(())
     }
 
     fn request(&self) -> Request {
         let mut request = Request::default();
-        self.chunk.write(&self.strings, |words| request.push(words));
+        self.chunk.write(&self.buffered_element_strings, |words| request.push(words));
         request
     }
 
-    fn element_count(&self) -> usize {
-        self.strings.len() / self.chunk.kind.width()
+    fn buffered_element_count(&self) -> usize {
+        self.buffered_element_strings.len() / self.chunk.kind.width()
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::address::Address;
 use super::error::ImportError;
 use super::progress::print_line;
-use super::socket::{Request, RespSocket, command, error_code, words};
+use super::socket::{Request, RespSocket, encode_command, error_code, status_or_error_text};
 use crate::deadline::{Deadline, pause};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -17,12 +17,12 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const TRANSIENT_ERRORS: [&str; 8] =
     ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "OOM", "TRYAGAIN", "UNKNOWN"];
 
-pub(super) struct Connection {
+pub(super) struct RetryingConnection {
     pub(super) address: Address,
     /// `None` until connected, and after an I/O error, when replies may still be in flight.
     socket: Option<RespSocket>,
     /// Until the server has replied once, a failed connection is taken for a wrong address.
-    has_answered: bool,
+    has_server_ever_replied: bool,
     timeout: Duration,
 }
 
@@ -39,10 +39,10 @@ impl From<io::Error> for AttemptError {
     }
 }
 
-impl Connection {
+impl RetryingConnection {
     /// Connects lazily. Fails after `timeout` in which no command got through.
     pub(super) fn new(address: Address, timeout: Duration) -> Self {
-        Self { address, socket: None, has_answered: false, timeout }
+        Self { address, socket: None, has_server_ever_replied: false, timeout }
     }
 
     pub(super) fn database(&self) -> u64 {
@@ -57,7 +57,7 @@ impl Connection {
     }
 
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, ImportError> {
-        Ok(self.call_all(&[command(words)])?.concat())
+        Ok(self.call_all(&[encode_command(words)])?.concat())
     }
 
     /// Returns the replies in order, including permanent errors.
@@ -77,7 +77,7 @@ impl Connection {
         let (mut deadline, mut has_printed) = (Deadline::after(self.timeout), false);
         loop {
             let before = pending.len();
-            let Err(failure) = self.attempt(requests, &mut pending, &mut each) else {
+            let Err(failure) = self.try_pending_requests(requests, &mut pending, &mut each) else {
                 return Ok(());
             };
             let (reason, seconds) = (self.retry_reason(failure)?, self.timeout.as_secs());
@@ -102,12 +102,12 @@ impl Connection {
                 .address
                 .unusable_error("requires a password: write redis://:PASSWORD@HOST:PORT"),
             Some("MOVED" | "ASK") => ImportError::Changed(server, "migrated slots"),
-            Some(_) => ImportError::Refused(server, words(reply)),
+            Some(_) => ImportError::Refused(server, status_or_error_text(reply)),
             None => ImportError::NotRedis(server),
         }
     }
 
-    fn attempt(
+    fn try_pending_requests(
         &mut self,
         requests: &[Request],
         pending: &mut VecDeque<usize>,
@@ -118,7 +118,7 @@ impl Connection {
         let mut outcome = Ok(());
         for _ in 0..pending.len() {
             let reply = &*socket.receive_result(&requests[pending[0]])?;
-            self.has_answered = true;
+            self.has_server_ever_replied = true;
             if let Some(failure) = transient_error(reply) {
                 outcome = Err(failure);
                 pending.rotate_left(1);
@@ -136,13 +136,13 @@ impl Connection {
         if !credentials.is_empty() {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
             words.extend(credentials.iter().map(Vec::as_slice));
-            socket.send([&command(&words)])?;
-            if let Some(why) = login_refusal(socket.receive()?) {
+            socket.send([&encode_command(&words)])?;
+            if let Some(why) = describe_auth_error(socket.receive()?) {
                 return Err(AttemptError::Permanent(self.address.unusable_error(why)));
             }
         }
         if let Some(database @ 1..) = database {
-            socket.send([&command(&[b"SELECT", database.to_string().as_bytes()])])?;
+            socket.send([&encode_command(&[b"SELECT", database.to_string().as_bytes()])])?;
             let reply = socket.receive()?;
             if error_code(reply).is_some() {
                 let permanent = || AttemptError::Permanent(self.unexpected_reply_error(reply));
@@ -158,7 +158,7 @@ impl Connection {
             AttemptError::Transient(reason) => return Ok(reason),
             AttemptError::Permanent(error) => return Err(error),
         };
-        match (error.kind(), self.has_answered) {
+        match (error.kind(), self.has_server_ever_replied) {
             (ErrorKind::InvalidData, _)
             | (
                 ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::WouldBlock,
@@ -175,15 +175,15 @@ impl Connection {
 fn transient_error(reply: &[u8]) -> Option<AttemptError> {
     let code = error_code(reply).filter(|code| TRANSIENT_ERRORS.contains(code))?;
     Some(AttemptError::Transient(match code {
-        "OOM" => words(reply) + " (it is full: raise --max-memory, or add nodes)",
+        "OOM" => status_or_error_text(reply) + " (it is full: raise --max-memory, or add nodes)",
         // The server's message advises against retrying the write, which is harmless here.
         "UNKNOWN" => "one of its nodes did not answer a write".to_owned(),
-        _ => words(reply),
+        _ => status_or_error_text(reply),
     }))
 }
 
 /// Describes an `AUTH` error in our own words: the server's message may repeat the password.
-fn login_refusal(reply: &[u8]) -> Option<&'static str> {
+fn describe_auth_error(reply: &[u8]) -> Option<&'static str> {
     Some(match error_code(reply)? {
         "WRONGPASS" => "does not accept this user and password",
         _ if reply.starts_with(b"-ERR max number of clients") => "has too many clients",

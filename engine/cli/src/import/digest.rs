@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// Keys that expire this long after the start of the import share one sum, which bounds memory.
-const EXPIRY_HORIZON_SECONDS: i64 = 7 * 86_400;
+const EXPIRY_BUCKET_RANGE_SECONDS: i64 = 7 * 86_400;
 
 /// Checksums by the second in which keys expire, so expiry between two passes is not a change.
-pub(super) struct Digest {
-    sums_by_expiry: BTreeMap<i64, u64>,
-    expiry_horizon: i64,
+pub(super) struct KeyspaceChecksum {
+    hash_sums_by_expiry_second: BTreeMap<i64, u64>,
+    last_expiry_bucket_second: i64,
 }
 
-impl Digest {
+impl KeyspaceChecksum {
     /// Times are Unix milliseconds. Digests that are compared must have the same `start`.
     pub(super) fn new(start: i64) -> Self {
         Self {
-            sums_by_expiry: BTreeMap::new(),
-            expiry_horizon: start / 1000 + EXPIRY_HORIZON_SECONDS,
+            hash_sums_by_expiry_second: BTreeMap::new(),
+            last_expiry_bucket_second: start / 1000 + EXPIRY_BUCKET_RANGE_SECONDS,
         }
     }
 
     pub(super) fn add(&mut self, key_and_value: impl Hash, expiry: Option<i64>) {
-        let second = expiry.map_or(i64::MAX, |at| self.expiry_horizon.min(at / 1000));
-        let sum = self.sums_by_expiry.entry(second).or_default();
+        let second = expiry.map_or(i64::MAX, |at| self.last_expiry_bucket_second.min(at / 1000));
+        let sum = self.hash_sums_by_expiry_second.entry(second).or_default();
         *sum = sum.wrapping_add(hash(key_and_value));
     }
 
@@ -31,7 +31,7 @@ impl Digest {
     pub(super) fn matches(&self, other: &Self, now: i64) -> bool {
         // The clock of the source may be a little ahead.
         let live = |digest: &Self| {
-            let sums_by_expiry = digest.sums_by_expiry.range(now / 1000 + 2..);
+            let sums_by_expiry = digest.hash_sums_by_expiry_second.range(now / 1000 + 2..);
             sums_by_expiry.fold(0_u64, |total, (_, sum)| total.wrapping_add(*sum))
         };
         live(self) == live(other)
@@ -49,8 +49,8 @@ pub(super) fn hash(value: impl Hash) -> u64 {
 mod tests {
     use super::*;
 
-    fn digest(keys: &[(&str, Option<i64>)]) -> Digest {
-        let mut digest = Digest::new(0);
+    fn digest(keys: &[(&str, Option<i64>)]) -> KeyspaceChecksum {
+        let mut digest = KeyspaceChecksum::new(0);
         for (key, expiry) in keys {
             digest.add(key, *expiry);
         }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use piccolo_rdb::{Content, Element, Entry, RdbError, Reader, Record};
 
-use super::collection::Collection;
+use super::collection::CollectionWriter;
 use super::error::ImportError;
 use super::progress::{Progress, unix_millis};
 use super::summary::SkipReason;
@@ -43,7 +43,7 @@ impl RdbFile {
     }
 
     /// The checksum comes last, so a file is read twice: then a damaged file overwrites no keys.
-    pub(super) fn copy(&self, target: &mut Target) -> Result<(), ImportError> {
+    pub(super) fn import_into(&self, target: &mut Target) -> Result<(), ImportError> {
         if self.bytes.is_some() {
             let mut check = self.pass("checking", target)?;
             while !matches!(check.record()?, Record::End { .. }) {}
@@ -58,11 +58,11 @@ impl RdbFile {
         }
     }
 
-    fn pass(&self, verb: &'static str, target: &Target) -> Result<FilePass<'_>, ImportError> {
+    fn pass(&self, verb: &'static str, target: &Target) -> Result<RdbReadPass<'_>, ImportError> {
         let source = BufReader::with_capacity(BUFFER_BYTES, &self.file);
         let reader =
             Reader::new(source, target.string_bytes_max).map_err(|error| self.error(error))?;
-        Ok(FilePass {
+        Ok(RdbReadPass {
             file: self,
             reader,
             progress: Progress::start(verb, self.bytes.unwrap_or(0)),
@@ -75,13 +75,13 @@ impl RdbFile {
 }
 
 /// One sequential pass over a file.
-struct FilePass<'a> {
+struct RdbReadPass<'a> {
     file: &'a RdbFile,
     reader: Reader<BufReader<&'a File>>,
     progress: Progress,
 }
 
-impl FilePass<'_> {
+impl RdbReadPass<'_> {
     fn record(&mut self) -> Result<Record, ImportError> {
         let before = self.reader.position();
         let record = self.reader.record().map_err(|error| self.file.error(error))?;
@@ -121,19 +121,19 @@ impl FilePass<'_> {
             Content::String(key, value) => return target.queue_string(&key, &value, entry.expiry),
             Content::Collection(key, kind) => {
                 let has_field_ttl =
-                    self.copy_elements(Collection::new(target, &key, kind, entry.expiry))?;
+                    self.copy_elements(CollectionWriter::new(target, &key, kind, entry.expiry))?;
                 target.summary.hashes_with_field_ttl += usize::from(has_field_ttl);
                 return Ok(());
             }
             Content::TooLong => SkipReason::TooLong(target.string_bytes_max),
             Content::Other(name) => SkipReason::Type(name.to_owned()),
         };
-        target.skip(reason);
+        target.count_skipped_key(reason);
         Ok(())
     }
 
     /// Copies a collection's elements. Returns whether it has an unexpired field with a TTL.
-    fn copy_elements(&mut self, mut collection: Collection<'_>) -> Result<bool, ImportError> {
+    fn copy_elements(&mut self, mut collection: CollectionWriter<'_>) -> Result<bool, ImportError> {
         let mut has_field_ttl = false;
         while let Some(element) = self.element()? {
             match element {

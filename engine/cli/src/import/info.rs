@@ -2,7 +2,7 @@
 
 use piccolo_resp::value;
 
-use super::connection::Connection;
+use super::connection::RetryingConnection;
 use super::error::ImportError;
 
 /// The reply to `INFO`.
@@ -10,7 +10,7 @@ pub(super) struct Info(String);
 
 impl Info {
     /// Waits until the server has loaded its keys: before that it counts too few.
-    pub(super) fn fetch(connection: &mut Connection) -> Result<Self, ImportError> {
+    pub(super) fn fetch(connection: &mut RetryingConnection) -> Result<Self, ImportError> {
         connection.call(&[b"PING"])?;
         let reply = connection.call(&[b"INFO"])?;
         let text = value::bulk(&reply).ok_or_else(|| connection.unexpected_reply_error(&reply))?;
@@ -31,7 +31,7 @@ impl Info {
     }
 
     /// Whether both are the same server, or nodes of the same Piccolo cluster.
-    pub(super) fn shares_keys_with(&self, other: &Self) -> bool {
+    pub(super) fn is_same_server_or_cluster(&self, other: &Self) -> bool {
         let is_same = |name| self.field(name).is_some() && self.field(name) == other.field(name);
         is_same("run_id") || is_same("piccolo_cluster")
     }
@@ -55,12 +55,12 @@ impl Info {
         (!has_saved && (writes > 0 || !self.is_replica())).then_some(writes)
     }
 
-    pub(super) fn evicted_keys(&self) -> Option<&str> {
+    pub(super) fn evicted_key_count(&self) -> Option<&str> {
         self.field("evicted_keys")
     }
 
     /// The number of each database that has keys, and how many.
-    pub(super) fn databases(&self) -> impl Iterator<Item = (u64, usize)> {
+    pub(super) fn key_counts_by_database(&self) -> impl Iterator<Item = (u64, usize)> {
         self.0.lines().filter_map(|line| {
             let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
             Some((number.parse().ok()?, rest.split(',').next()?.parse().ok()?))

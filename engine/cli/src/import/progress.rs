@@ -19,15 +19,15 @@ const BAR_COLUMNS: usize = 24;
 
 /// The bars on stderr. Global, so that [`print_line`] can print above the current bar.
 static BARS: LazyLock<MultiProgress> = LazyLock::new(|| {
-    MultiProgress::with_draw_target(progress_bar::target(Term::buffered_stderr()))
+    MultiProgress::with_draw_target(progress_bar::draw_target(Term::buffered_stderr()))
 });
 
 /// The progress of one pass over a source.
 pub(super) struct Progress {
-    verb: &'static str,
+    phase_label: &'static str,
     /// In bytes of a file or keys of a server; zero if it is not known.
-    total: u64,
-    done: u64,
+    total_bytes_or_keys: u64,
+    done_bytes_or_keys: u64,
     keys: usize,
     start_millis: i64,
     next_output_at: Deadline,
@@ -40,42 +40,59 @@ impl Progress {
         Self::with_bar(verb, total, BARS.add(ProgressBar::hidden()))
     }
 
-    fn with_bar(verb: &'static str, total: u64, bar: ProgressBar) -> Self {
-        let bar = progress_bar::styled(bar, verb, if total == 0 { 0 } else { BAR_COLUMNS });
+    fn with_bar(phase_label: &'static str, total_bytes_or_keys: u64, bar: ProgressBar) -> Self {
+        let bar = progress_bar::apply_bar_style(
+            bar,
+            phase_label,
+            if total_bytes_or_keys == 0 { 0 } else { BAR_COLUMNS },
+        );
         let next_output_at =
             Deadline::after(if bar.is_hidden() { FIRST_LINE_AFTER } else { Duration::ZERO });
-        Self { verb, total, done: 0, keys: 0, start_millis: unix_millis(), next_output_at, bar }
+        Self {
+            phase_label,
+            total_bytes_or_keys,
+            done_bytes_or_keys: 0,
+            keys: 0,
+            start_millis: unix_millis(),
+            next_output_at,
+            bar,
+        }
     }
 
     /// Records `keys` more keys, which add `share` to the amount done, in the unit of `total`.
     pub(super) fn advance(&mut self, keys: usize, share: u64) {
         self.keys += keys;
-        self.done += share;
+        self.done_bytes_or_keys += share;
         if self.next_output_at.remaining().is_some() {
             return;
         }
         let passed_millis = unix_millis() - self.start_millis;
         if self.bar.is_hidden() {
-            print_line(&self.line(passed_millis));
+            print_line(&self.format_line(passed_millis));
             self.next_output_at = Deadline::after(LINE_INTERVAL);
         } else {
-            progress_bar::draw(&self.bar, self.done, self.total, self.text(passed_millis));
+            progress_bar::draw(
+                &self.bar,
+                self.done_bytes_or_keys,
+                self.total_bytes_or_keys,
+                self.text(passed_millis),
+            );
             self.next_output_at = Deadline::after(BAR_REDRAW_INTERVAL);
         }
     }
 
-    fn line(&self, passed_millis: i64) -> String {
-        format!("{} {}", self.verb, self.text(passed_millis))
+    fn format_line(&self, passed_millis: i64) -> String {
+        format!("{} {}", self.phase_label, self.text(passed_millis))
     }
 
     fn text(&self, passed_millis: i64) -> String {
         let keys = count_phrase(self.keys, "key", "keys");
-        if self.total == 0 {
+        if self.total_bytes_or_keys == 0 {
             return keys;
         }
-        let part = (self.done as f64 / self.total as f64).min(1.0);
+        let part = (self.done_bytes_or_keys as f64 / self.total_bytes_or_keys as f64).min(1.0);
         let text = format!("{}%, {keys}", (part * 100.0) as u8);
-        if passed_millis < 1000 || self.done == 0 {
+        if passed_millis < 1000 || self.done_bytes_or_keys == 0 {
             return text;
         }
         let seconds = passed_millis as f64 / 1000.0 * (1.0 - part) / part;
@@ -123,7 +140,7 @@ mod tests {
     #[test]
     fn other_output_gets_a_line() {
         let mut progress = Progress::with_bar("importing", 400, ProgressBar::hidden());
-        (progress.done, progress.keys) = (100, 7);
-        assert_eq!(progress.line(2000), "importing 25%, 7 keys, 6 s left");
+        (progress.done_bytes_or_keys, progress.keys) = (100, 7);
+        assert_eq!(progress.format_line(2000), "importing 25%, 7 keys, 6 s left");
     }
 }

@@ -4,17 +4,17 @@ use piccolo_resp::{number, value};
 use piccolo_schema::collection::{Kind, PageCursor};
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
-use super::collection::Collection;
-use super::connection::Connection;
-use super::digest::{Digest, hash};
+use super::collection::CollectionWriter;
+use super::connection::RetryingConnection;
+use super::digest::{KeyspaceChecksum, hash};
 use super::error::ImportError;
 use super::progress::{Progress, unix_millis};
-use super::socket::{Request, command, error_code, words};
+use super::socket::{Request, encode_command, error_code, status_or_error_text};
 use super::summary::SkipReason;
 use super::target::{BATCH_BYTES_TARGET, Target};
 
 /// The `COUNT` of `SCAN`: low enough that the source's other clients hardly wait.
-const PAGE_KEYS_TARGET: &[u8] = b"1000";
+const SCAN_COUNT_ARGUMENT: &[u8] = b"1000";
 /// The replies of `PTTL` and `PEXPIRETIME` for a key without a TTL, and for a missing key.
 const TTL_NONE: i64 = -1;
 const TTL_KEY_MISSING: i64 = -2;
@@ -24,19 +24,19 @@ const COLLECTION_BYTES_GUESS: usize = 64 << 10;
 /// The reply to a read of a key, and the key's expiry time; `None` if the key is gone.
 type ReplyWithExpiry = Option<(Vec<u8>, Option<i64>)>;
 
-pub(super) struct Scan<'a> {
-    source: &'a mut Connection,
+pub(super) struct SourceScan<'a> {
+    source: &'a mut RetryingConnection,
     target: &'a mut Target,
-    digest: &'a mut Digest,
+    digest: &'a mut KeyspaceChecksum,
     /// Whether the source has `PEXPIRETIME`, which came with Redis 7.0.
     has_pexpiretime: bool,
 }
 
-impl<'a> Scan<'a> {
+impl<'a> SourceScan<'a> {
     pub(super) fn new(
-        source: &'a mut Connection,
+        source: &'a mut RetryingConnection,
         target: &'a mut Target,
-        digest: &'a mut Digest,
+        digest: &'a mut KeyspaceChecksum,
     ) -> Result<Self, ImportError> {
         let reply = source.call(&[b"PEXPIRETIME", b"any"])?;
         let has_pexpiretime = !matches!(error_code(&reply), Some("ERR" | "NOPERM"));
@@ -50,10 +50,10 @@ impl<'a> Scan<'a> {
                 b"SCAN",
                 cursor.to_string().as_bytes(),
                 b"COUNT",
-                PAGE_KEYS_TARGET,
+                SCAN_COUNT_ARGUMENT,
             ])?;
-            let (next, keys) =
-                page(&reply).ok_or_else(|| self.source.unexpected_reply_error(&reply))?;
+            let (next, keys) = parse_scan_reply(&reply)
+                .ok_or_else(|| self.source.unexpected_reply_error(&reply))?;
             self.copy_page(&keys)?;
             progress.advance(keys.len(), keys.len() as u64);
             if next == 0 {
@@ -68,11 +68,14 @@ impl<'a> Scan<'a> {
         let (mut strings, mut others, mut bytes) = (Vec::new(), Vec::new(), 0);
         for (&key, reply) in keys.iter().zip(self.call_for_each_key(&[b"STRLEN"], keys)?) {
             match value::integer(&reply).map(|length| length as usize) {
-                Some(length) if self.fits_target(key, length) => {
+                Some(length) if self.fits_target_size_limits(key, length) => {
                     strings.push(key);
                     bytes += length;
                 }
-                Some(_) => self.target.skip(SkipReason::TooLong(self.target.string_bytes_max)),
+                Some(_) => {
+                    self.target
+                        .count_skipped_key(SkipReason::TooLong(self.target.string_bytes_max));
+                }
                 None if error_code(&reply) == Some("WRONGTYPE") => others.push(key),
                 None => return Err(self.source.unexpected_reply_error(&reply)),
             }
@@ -86,20 +89,23 @@ impl<'a> Scan<'a> {
     }
 
     fn copy_strings(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
-        let reads = keys.iter().map(|&key| (key, command(&[b"GET", key])));
+        let reads = keys.iter().map(|&key| (key, encode_command(&[b"GET", key])));
         for (key, timed) in keys.iter().zip(self.read_with_expiry(reads)?) {
             // The key may have changed in any way since its length was read.
             let Some((got, expiry)) = timed.filter(|(got, _)| got != b"$-1\r\n") else {
-                self.target.skip(SkipReason::Expired);
+                self.target.count_skipped_key(SkipReason::Expired);
                 continue;
             };
             match value::bulk(&got) {
-                Some(value) if self.fits_target(key, value.len()) => {
+                Some(value) if self.fits_target_size_limits(key, value.len()) => {
                     let identity = self.identity(key, expiry);
                     self.digest.add((identity, value), expiry);
                     self.target.queue_string(key, value, expiry)?;
                 }
-                Some(_) => self.target.skip(SkipReason::TooLong(self.target.string_bytes_max)),
+                Some(_) => {
+                    self.target
+                        .count_skipped_key(SkipReason::TooLong(self.target.string_bytes_max));
+                }
                 None if error_code(&got) == Some("WRONGTYPE") => self.copy_non_strings(&[key])?,
                 None => return Err(self.source.unexpected_reply_error(&got)),
             }
@@ -114,16 +120,21 @@ impl<'a> Scan<'a> {
         for ((&key, reply), size) in keys.iter().zip(types).zip(sizes) {
             let size = value::integer(&size).map_or(COLLECTION_BYTES_GUESS, |size| size as usize);
             match (parse_collection_kind(&reply), reply.as_slice()) {
-                (Some(kind), _) if self.fits_target(key, 0) => {
+                (Some(kind), _) if self.fits_target_size_limits(key, 0) => {
                     collections.push((key, kind, PageCursor::new(kind, size)));
                     bytes += size.min(BATCH_BYTES_TARGET);
                 }
                 (Some(_), _) => {
-                    self.target.skip(SkipReason::TooLong(self.target.string_bytes_max));
+                    self.target
+                        .count_skipped_key(SkipReason::TooLong(self.target.string_bytes_max));
                 }
                 // If it is a string now, it was recreated, and SCAN need not return new keys.
-                (_, b"+none\r\n" | b"+string\r\n") => self.target.skip(SkipReason::Expired),
-                (_, [b'+', ..]) => self.target.skip(SkipReason::Type(words(&reply))),
+                (_, b"+none\r\n" | b"+string\r\n") => {
+                    self.target.count_skipped_key(SkipReason::Expired);
+                }
+                (_, [b'+', ..]) => {
+                    self.target.count_skipped_key(SkipReason::Type(status_or_error_text(&reply)));
+                }
                 _ => return Err(self.source.unexpected_reply_error(&reply)),
             }
             if bytes >= BATCH_BYTES_TARGET {
@@ -136,11 +147,12 @@ impl<'a> Scan<'a> {
 
     /// Pipelines the reads of their first pages: most collections have only one page.
     fn copy_collections(&mut self, all: &[(&[u8], Kind, PageCursor)]) -> Result<(), ImportError> {
-        let reads = all.iter().map(|&(key, _, walk)| (key, walk.next_page_command(key, command)));
+        let reads =
+            all.iter().map(|&(key, _, walk)| (key, walk.next_page_command(key, encode_command)));
         for (&one, timed) in all.iter().zip(self.read_with_expiry(reads)?) {
             match timed {
                 Some((first, expiry)) => self.copy_collection(one, first, expiry)?,
-                None => self.target.skip(SkipReason::Expired),
+                None => self.target.count_skipped_key(SkipReason::Expired),
             }
         }
         Ok(())
@@ -154,8 +166,8 @@ impl<'a> Scan<'a> {
     ) -> Result<(), ImportError> {
         let identity = (self.identity(key, expiry), kind as u8);
         let (mut content, mut position) = (0_u64, 0_usize);
-        let mut collection = Collection::new(self.target, key, kind, expiry);
-        while collection.is_wanted() && error_code(&reply) != Some("WRONGTYPE") {
+        let mut collection = CollectionWriter::new(self.target, key, kind, expiry);
+        while collection.is_not_skipped() && error_code(&reply) != Some("WRONGTYPE") {
             let (cursor, strings) = parse_collection_page(kind, &reply)
                 .ok_or_else(|| self.source.unexpected_reply_error(&reply))?;
             // A key that is deleted during the scan looks like one with no more elements.
@@ -171,7 +183,7 @@ impl<'a> Scan<'a> {
                 content = content.wrapping_add(hash((position, element)));
             }
             let Some(next) = walk.advance(cursor, &strings) else {
-                if collection.is_wanted() {
+                if collection.is_not_skipped() {
                     self.digest.add((identity, content), expiry);
                 }
                 return collection.finish();
@@ -189,7 +201,7 @@ impl<'a> Scan<'a> {
         let (time, since): (&[u8], _) =
             if self.has_pexpiretime { (b"PEXPIRETIME", 0) } else { (b"PTTL", unix_millis()) };
         let requests: Vec<_> =
-            reads.flat_map(|(key, read)| [read, command(&[time, key])]).collect();
+            reads.flat_map(|(key, read)| [read, encode_command(&[time, key])]).collect();
         let mut replies = self.source.call_all(&requests)?;
         let timed = replies.as_chunks_mut().0.iter_mut().map(|[got, time]| {
             let millis =
@@ -205,7 +217,7 @@ impl<'a> Scan<'a> {
         name: &[&[u8]],
         keys: &[&[u8]],
     ) -> Result<Vec<Vec<u8>>, ImportError> {
-        let commands = keys.iter().map(|&key| command(&[name, &[key]].concat()));
+        let commands = keys.iter().map(|&key| encode_command(&[name, &[key]].concat()));
         self.source.call_all(&commands.collect::<Vec<_>>())
     }
 
@@ -215,7 +227,7 @@ impl<'a> Scan<'a> {
         hash((self.source.database(), key, expiry.map(|at| self.has_pexpiretime.then_some(at))))
     }
 
-    fn fits_target(&self, key: &[u8], value_bytes: usize) -> bool {
+    fn fits_target_size_limits(&self, key: &[u8], value_bytes: usize) -> bool {
         key.len() <= KEY_BYTES_MAX && key.len().max(value_bytes) <= self.target.string_bytes_max
     }
 }
@@ -228,17 +240,17 @@ fn parse_collection_kind(reply: &[u8]) -> Option<Kind> {
 /// Parses a page of a collection. A page of a list has no cursor.
 fn parse_collection_page(kind: Kind, reply: &[u8]) -> Option<(Option<u64>, Vec<&[u8]>)> {
     match kind {
-        Kind::List => Some((None, strings(reply)?)),
-        _ => page(reply).map(|(cursor, strings)| (Some(cursor), strings)),
+        Kind::List => Some((None, parse_bulk_string_array(reply)?)),
+        _ => parse_scan_reply(reply).map(|(cursor, strings)| (Some(cursor), strings)),
     }
 }
 
 /// The next cursor and the strings in a reply to a scan.
-fn page(reply: &[u8]) -> Option<(u64, Vec<&[u8]>)> {
+fn parse_scan_reply(reply: &[u8]) -> Option<(u64, Vec<&[u8]>)> {
     let mut items = value::array_items(reply)?;
-    Some((number::parse_u64(value::bulk(items.next()?)?)?, strings(items.next()?)?))
+    Some((number::parse_u64(value::bulk(items.next()?)?)?, parse_bulk_string_array(items.next()?)?))
 }
 
-fn strings(array: &[u8]) -> Option<Vec<&[u8]>> {
+fn parse_bulk_string_array(array: &[u8]) -> Option<Vec<&[u8]>> {
     value::array_items(array)?.map(value::bulk).collect()
 }

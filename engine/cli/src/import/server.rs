@@ -8,21 +8,21 @@ use piccolo_schema::database::Database;
 use piccolo_text::plural::count_phrase;
 
 use super::address::Address;
-use super::connection::Connection;
-use super::digest::Digest;
+use super::connection::RetryingConnection;
+use super::digest::KeyspaceChecksum;
 use super::error::{ImportError, writes};
 use super::info::Info;
 use super::progress::{Progress, print_line, unix_millis};
-use super::scan::Scan;
+use super::scan::SourceScan;
 use super::summary::SkipReason;
 use super::target::Target;
 
 /// Fields of a line of `CLUSTER NODES` in front of its slots.
-const FIELDS_BEFORE_SLOTS: usize = 8;
+const CLUSTER_NODES_SLOTS_COLUMN: usize = 8;
 
-pub(super) struct Server {
+pub(super) struct SourceDeployment {
     /// Each server that has keys, and its `INFO` at the start.
-    nodes: Vec<(Connection, Info)>,
+    nodes: Vec<(RetryingConnection, Info)>,
     /// The cluster's masters at the start; empty outside of a cluster.
     masters: Vec<Master>,
     database: u64,
@@ -34,11 +34,11 @@ struct Master {
     host_and_port: String,
 }
 
-impl Server {
+impl SourceDeployment {
     /// Connects to every node that will be needed, before any key is written.
     pub(super) fn open(address: Address, timeout: Duration) -> Result<Self, ImportError> {
         let reach = |address| {
-            let mut connection = Connection::new(address, timeout);
+            let mut connection = RetryingConnection::new(address, timeout);
             Info::fetch(&mut connection).map(|info| (connection, info))
         };
         let database = address.database.unwrap_or(0);
@@ -64,17 +64,17 @@ impl Server {
     }
 
     /// `allows_stale`: a copy that differs from the source gets a note instead of an error.
-    pub(super) fn copy(
+    pub(super) fn import_into(
         mut self,
         target: &mut Target,
         allows_stale: bool,
     ) -> Result<(), ImportError> {
-        if self.nodes.iter().any(|(_, info)| target.is_same_as(info)) {
+        if self.nodes.iter().any(|(_, info)| target.is_same_server_or_cluster(info)) {
             let why = "the source and the target are the same server, or nodes of one cluster";
             return Err(ImportError::Usage(why));
         }
         for (connection, info) in &self.nodes {
-            check_replica(connection, info, target, allows_stale)?;
+            check_source_not_stale_replica(connection, info, target, allows_stale)?;
         }
         let key_counts = self.key_counts()?;
         for (&database, &keys) in &key_counts {
@@ -82,13 +82,13 @@ impl Server {
                 let timed = self.nodes.iter().map(|(_, info)| info.hashes_with_field_ttl(database));
                 target.summary.hashes_with_field_ttl += timed.sum::<usize>();
             } else if keys > 0 {
-                target.summary.skip(SkipReason::Database(database), keys);
+                target.summary.count_skipped_keys(SkipReason::Database(database), keys);
             }
         }
         let start = unix_millis();
-        let copied = self.read("importing", &key_counts, target, start)?;
+        let copied = self.scan_all_databases("importing", &key_counts, target, start)?;
         target.flush()?;
-        let count = self.verify(target, allows_stale)?;
+        let count = self.check_stable_and_count_writes(target, allows_stale)?;
         if count == Some(0) {
             return Ok(());
         }
@@ -100,8 +100,8 @@ impl Server {
             return Ok(());
         }
         let key_counts = self.key_counts()?;
-        let present =
-            target.dry_run(|target| self.read("verifying", &key_counts, target, start))?;
+        let present = target
+            .dry_run(|target| self.scan_all_databases("verifying", &key_counts, target, start))?;
         if !copied.matches(&present, unix_millis()) {
             return Err(ImportError::Written(count));
         }
@@ -117,7 +117,7 @@ impl Server {
         let mut key_counts = BTreeMap::from([(self.database, 0)]);
         for (connection, _) in &mut self.nodes {
             let info = Info::fetch(connection)?;
-            let mut own: BTreeMap<u64, usize> = info.databases().collect();
+            let mut own: BTreeMap<u64, usize> = info.key_counts_by_database().collect();
             if info.is_piccolo() && !info.is_cluster() {
                 own.extend(piccolo_key_counts(connection)?);
             }
@@ -129,24 +129,24 @@ impl Server {
     }
 
     /// Makes one pass over the databases that are imported.
-    fn read(
+    fn scan_all_databases(
         &mut self,
         verb: &'static str,
         key_counts: &BTreeMap<u64, usize>,
         target: &mut Target,
         start: i64,
-    ) -> Result<Digest, ImportError> {
+    ) -> Result<KeyspaceChecksum, ImportError> {
         let taken: Vec<_> = key_counts
             .iter()
             .filter(|(database, _)| target.target_database(**database).is_some())
             .collect();
         let mut progress = Progress::start(verb, taken.iter().map(|(_, keys)| **keys as u64).sum());
-        let mut digest = Digest::new(start);
+        let mut digest = KeyspaceChecksum::new(start);
         for (&database, _) in taken {
             target.select_source_database(database)?;
             for (connection, _) in &mut self.nodes {
                 connection.select(database);
-                Scan::new(connection, target, &mut digest)?.run(&mut progress)?;
+                SourceScan::new(connection, target, &mut digest)?.run(&mut progress)?;
             }
         }
         Ok(digest)
@@ -155,7 +155,7 @@ impl Server {
     /// Fails after a restart, which invalidates cursors, or a slot migration, which may move a key
     /// to a node already read. Returns the number of writes since the start, if all nodes count
     /// them.
-    fn verify(
+    fn check_stable_and_count_writes(
         &mut self,
         target: &mut Target,
         allows_stale: bool,
@@ -169,15 +169,15 @@ impl Server {
             if at_start.is_cluster() && !are_slots_stable(&self.masters, &masters(connection)?) {
                 return Err(ImportError::Changed(name, "migrated slots"));
             }
-            check_replica(connection, &now, target, allows_stale)?;
+            check_source_not_stale_replica(connection, &now, target, allows_stale)?;
             total = total.zip(now.writes_since(at_start)).map(|(total, writes)| total + writes);
         }
         Ok(total)
     }
 }
 
-fn check_replica(
-    source: &Connection,
+fn check_source_not_stale_replica(
+    source: &RetryingConnection,
     info: &Info,
     target: &mut Target,
     allows_stale: bool,
@@ -194,7 +194,9 @@ fn check_replica(
 
 /// Counts keys with `DBSIZE`: Piccolo's INFO omits the keys of other nodes up to release 0.2.0, and
 /// in later releases the keys of nodes that do not respond.
-fn piccolo_key_counts(connection: &mut Connection) -> Result<Vec<(u64, usize)>, ImportError> {
+fn piccolo_key_counts(
+    connection: &mut RetryingConnection,
+) -> Result<Vec<(u64, usize)>, ImportError> {
     let (mut sizes, selected) = (Vec::new(), connection.database());
     for database in 0..Database::COUNT as u64 {
         connection.select(database);
@@ -211,7 +213,7 @@ fn piccolo_key_counts(connection: &mut Connection) -> Result<Vec<(u64, usize)>, 
     Ok(sizes)
 }
 
-fn masters(connection: &mut Connection) -> Result<Vec<Master>, ImportError> {
+fn masters(connection: &mut RetryingConnection) -> Result<Vec<Master>, ImportError> {
     let reply = connection.call(&[b"CLUSTER", b"NODES"])?;
     let text = value::bulk(&reply).ok_or_else(|| connection.unexpected_reply_error(&reply))?;
     Ok(parse_masters(&String::from_utf8_lossy(text)))
@@ -221,8 +223,8 @@ fn parse_masters(nodes: &str) -> Vec<Master> {
     let master = |line: &str| {
         let slots = line
             .trim_end()
-            .splitn(FIELDS_BEFORE_SLOTS + 1, ' ')
-            .nth(FIELDS_BEFORE_SLOTS)?
+            .splitn(CLUSTER_NODES_SLOTS_COLUMN + 1, ' ')
+            .nth(CLUSTER_NODES_SLOTS_COLUMN)?
             .to_owned();
         Some(Master { slots, host_and_port: line.split([' ', '@']).nth(1)?.to_owned() })
     };

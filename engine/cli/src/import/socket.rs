@@ -12,7 +12,7 @@ use piccolo_schema::limits::VALUE_BYTES_MAX;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Twice the longest time that a command waits in a node for a leader.
 const IO_TIMEOUT: Duration = Duration::from_secs(30);
-const CHUNK_BYTES: usize = 64 << 10;
+const IO_BUFFER_BYTES: usize = 64 << 10;
 /// Room for the longest value, or for a page of the longest keys.
 const REPLY_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
@@ -41,7 +41,7 @@ impl RespSocket {
         &mut self,
         requests: impl IntoIterator<Item = &'a Request>,
     ) -> io::Result<()> {
-        let mut out = BufWriter::with_capacity(CHUNK_BYTES, &self.stream);
+        let mut out = BufWriter::with_capacity(IO_BUFFER_BYTES, &self.stream);
         requests.into_iter().try_for_each(|request| out.write_all(&request.bytes))?;
         out.flush()
     }
@@ -76,7 +76,7 @@ impl RespSocket {
 
     fn read(&mut self) -> io::Result<()> {
         self.received.drain(..std::mem::take(&mut self.consumed_bytes));
-        let mut chunk = vec![0; CHUNK_BYTES];
+        let mut chunk = vec![0; IO_BUFFER_BYTES];
         let bytes = self.stream.read(&mut chunk)?;
         self.received.extend_from_slice(&chunk[..bytes]);
         if bytes == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
@@ -129,7 +129,7 @@ impl Request {
     }
 }
 
-pub(super) fn command(words: &[&[u8]]) -> Request {
+pub(super) fn encode_command(words: &[&[u8]]) -> Request {
     let mut request = Request::default();
     request.push(words);
     request
@@ -143,7 +143,7 @@ pub(super) fn error_code(reply: &[u8]) -> Option<&str> {
 }
 
 /// The text of a status or error reply, without control characters.
-pub(super) fn words(reply: &[u8]) -> String {
+pub(super) fn status_or_error_text(reply: &[u8]) -> String {
     let text = String::from_utf8_lossy(reply.get(1..).unwrap_or_default());
     text.trim_end().trim_end_matches('.').replace(char::is_control, " ")
 }

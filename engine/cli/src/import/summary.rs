@@ -19,9 +19,9 @@ pub(super) struct Summary {
     /// Hashes of which a field has a time to live.
     pub(super) hashes_with_field_ttl: usize,
     pub(super) bytes: u64,
-    pub(super) seconds: u32,
+    pub(super) duration_seconds: u32,
     pub(super) notes: BTreeSet<String>,
-    skipped: BTreeMap<SkipReason, usize>,
+    skipped_keys_by_reason: BTreeMap<SkipReason, usize>,
 }
 
 /// Why a key is skipped.
@@ -37,17 +37,20 @@ pub(super) enum SkipReason {
 }
 
 impl Summary {
-    pub(super) fn skip(&mut self, reason: SkipReason, keys: usize) {
-        let has_line = self.skipped.len() < SKIP_REASONS_MAX
-            || self.skipped.contains_key(&reason)
+    pub(super) fn count_skipped_keys(&mut self, reason: SkipReason, keys: usize) {
+        let has_line = self.skipped_keys_by_reason.len() < SKIP_REASONS_MAX
+            || self.skipped_keys_by_reason.contains_key(&reason)
             || reason == SkipReason::Expired;
-        *self.skipped.entry(if has_line { reason } else { SkipReason::Other }).or_default() += keys;
+        *self
+            .skipped_keys_by_reason
+            .entry(if has_line { reason } else { SkipReason::Other })
+            .or_default() += keys;
     }
 
     /// The number of skipped keys that count as a loss. Expired keys do not, nor do keys of other
     /// databases if the user chose one.
     pub(super) fn missed(&self, database_is_chosen: bool) -> usize {
-        let missed = self.skipped.iter().map(|(reason, keys)| match reason {
+        let missed = self.skipped_keys_by_reason.iter().map(|(reason, keys)| match reason {
             SkipReason::Expired => 0,
             SkipReason::Database(_) if database_is_chosen => 0,
             _ => *keys,
@@ -59,9 +62,10 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let keys = count_phrase(self.keys_imported, "key", "keys");
-        let (bytes, time) = (output::bytes(self.bytes), output::format_duration(self.seconds));
+        let (bytes, time) =
+            (output::bytes(self.bytes), output::format_duration(self.duration_seconds));
         writeln!(out, "imported {keys} ({bytes}) in {time}, {} with a TTL", self.keys_with_ttl)?;
-        for (reason, keys) in &self.skipped {
+        for (reason, keys) in &self.skipped_keys_by_reason {
             writeln!(out, "skipped {} {reason}", count_phrase(*keys, "key", "keys"))?;
         }
         if self.hashes_with_field_ttl > 0 {

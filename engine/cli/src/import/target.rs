@@ -7,11 +7,11 @@ use piccolo_schema::database::Database;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
 use super::address::Address;
-use super::connection::Connection;
+use super::connection::RetryingConnection;
 use super::error::ImportError;
 use super::info::Info;
 use super::progress::unix_millis;
-use super::socket::{Request, command, error_code};
+use super::socket::{Request, encode_command, error_code};
 use super::summary::{SkipReason, Summary};
 
 /// A batch is sent whole before any reply is read, so this is half of a node's pipeline limit.
@@ -27,12 +27,12 @@ pub(super) struct Target {
     pub(super) is_dry_run: bool,
     /// The number of databases; a Redis has 16 unless configured otherwise.
     databases: usize,
-    connection: Connection,
+    connection: RetryingConnection,
     info_at_start: Info,
     /// The only source database to import. If `None`, each database keeps its number.
     only_source_database: Option<u64>,
     batch: Vec<Request>,
-    batch_commands: usize,
+    batch_command_count: usize,
     batch_bytes: usize,
 }
 
@@ -43,7 +43,7 @@ impl Target {
         timeout: Duration,
     ) -> Result<Self, ImportError> {
         let only_source_database = only_source_database.or(address.database.map(|_| 0));
-        let mut connection = Connection::new(address, timeout);
+        let mut connection = RetryingConnection::new(address, timeout);
         let info_at_start = Info::fetch(&mut connection)?;
         if info_at_start.is_cluster() {
             let why = "is a cluster port: give --to the client port, which accepts all keys";
@@ -57,7 +57,7 @@ impl Target {
             let reply = connection.call(&[b"CONFIG", b"GET", b"databases"])?;
             databases = parse_config_number(&reply).unwrap_or(databases);
         }
-        let (summary, batch, batch_commands, batch_bytes) = Default::default();
+        let (summary, batch, batch_command_count, batch_bytes) = Default::default();
         Ok(Self {
             summary,
             string_bytes_max,
@@ -67,7 +67,7 @@ impl Target {
             info_at_start,
             only_source_database,
             batch,
-            batch_commands,
+            batch_command_count,
             batch_bytes,
         })
     }
@@ -78,10 +78,13 @@ impl Target {
         copy: impl FnOnce(&mut Self) -> Result<(), ImportError>,
     ) -> Result<Summary, ImportError> {
         let start = unix_millis();
-        let outcome = copy(&mut self).and_then(|()| self.flush()).and_then(|()| self.verify());
+        let outcome = copy(&mut self)
+            .and_then(|()| self.flush())
+            .and_then(|()| self.check_restart_and_eviction());
         outcome
             .map_err(|cause| ImportError::Stopped(Box::new(cause), self.summary.keys_imported))?;
-        self.summary.seconds = ((unix_millis() - start).max(1) as u64).div_ceil(1000) as u32;
+        self.summary.duration_seconds =
+            ((unix_millis() - start).max(1) as u64).div_ceil(1000) as u32;
         Ok(self.summary)
     }
 
@@ -98,8 +101,8 @@ impl Target {
         outcome
     }
 
-    pub(super) fn is_same_as(&self, server: &Info) -> bool {
-        server.shares_keys_with(&self.info_at_start)
+    pub(super) fn is_same_server_or_cluster(&self, server: &Info) -> bool {
+        server.is_same_server_or_cluster(&self.info_at_start)
     }
 
     /// The target database for a source database; `None` if it is not imported.
@@ -142,14 +145,14 @@ impl Target {
         expiry: Option<i64>,
     ) -> Result<(), ImportError> {
         let request = match expiry {
-            Some(at) => command(&[b"SET", key, value, b"PXAT", at.to_string().as_bytes()]),
-            None => command(&[b"SET", key, value]),
+            Some(at) => encode_command(&[b"SET", key, value, b"PXAT", at.to_string().as_bytes()]),
+            None => encode_command(&[b"SET", key, value]),
         };
-        self.queue(request, key.len() + value.len(), expiry.is_some())
+        self.queue_key_write(request, key.len() + value.len(), expiry.is_some())
     }
 
     /// Adds a request that writes one whole key of size `bytes` to the batch.
-    pub(super) fn queue(
+    pub(super) fn queue_key_write(
         &mut self,
         request: Request,
         bytes: usize,
@@ -158,12 +161,12 @@ impl Target {
         if self.is_dry_run {
             return Ok(());
         }
-        self.batch_commands += request.command_count;
+        self.batch_command_count += request.command_count;
         self.batch_bytes += bytes;
         self.batch.push(request);
         self.summary.keys_with_ttl += usize::from(expires);
-        let is_full =
-            self.batch_commands >= BATCH_COMMANDS_TARGET || self.batch_bytes >= BATCH_BYTES_TARGET;
+        let is_full = self.batch_command_count >= BATCH_COMMANDS_TARGET
+            || self.batch_bytes >= BATCH_BYTES_TARGET;
         if is_full { self.flush() } else { Ok(()) }
     }
 
@@ -181,8 +184,8 @@ impl Target {
         }
     }
 
-    pub(super) fn skip(&mut self, reason: SkipReason) {
-        self.summary.skip(reason, 1);
+    pub(super) fn count_skipped_key(&mut self, reason: SkipReason) {
+        self.summary.count_skipped_keys(reason, 1);
     }
 
     pub(super) fn flush(&mut self) -> Result<(), ImportError> {
@@ -192,13 +195,13 @@ impl Target {
             _ => refusal = Some(reply.to_vec()),
         })?;
         self.batch.clear();
-        self.batch_commands = 0;
+        self.batch_command_count = 0;
         self.summary.bytes += std::mem::take(&mut self.batch_bytes) as u64;
         refusal.map_or(Ok(()), |reply| Err(self.connection.unexpected_reply_error(&reply)))
     }
 
     /// Checks whether the target has lost acknowledged keys by a restart or by eviction.
-    fn verify(&mut self) -> Result<(), ImportError> {
+    fn check_restart_and_eviction(&mut self) -> Result<(), ImportError> {
         let now = Info::fetch(&mut self.connection)?;
         if now.run_id() != self.info_at_start.run_id() {
             if self.key_count()? < self.summary.keys_imported as i64 {
@@ -206,7 +209,7 @@ impl Target {
                 return Err(ImportError::Changed(target, "was restarted"));
             }
             self.summary.notes.insert("the target was restarted during the import".into());
-        } else if now.evicted_keys() != self.info_at_start.evicted_keys() {
+        } else if now.evicted_key_count() != self.info_at_start.evicted_key_count() {
             self.summary
                 .notes
                 .insert("the target is full, and has evicted keys to make room".into());

@@ -6,30 +6,35 @@ use indicatif::{ProgressBar, ProgressDrawTarget};
 use piccolo_admin_api::status::Status;
 use piccolo_text::plural::count_phrase;
 
-use super::slots_left;
+use super::slots_left_to_hand_over;
 use crate::{output, progress_bar};
 
 const BAR_COLUMNS: usize = 16;
 const LINE_INTERVAL_SECONDS: u64 = 5;
 
 /// Seconds of progress that an estimate of the remaining time needs.
-const ESTIMATE_AFTER_SECONDS: u64 = 5;
+const SECONDS_BEFORE_FIRST_ETA: u64 = 5;
 
 /// What has been shown of one leave. Times are the node's uptime in seconds.
 pub(super) struct Progress {
     /// Hidden unless the output is a terminal.
     bar: ProgressBar,
     /// The highest number of remaining slots, and when it was first seen.
-    start: (u32, u64),
-    next_line_at: u64,
+    peak_slots_left_and_uptime: (u32, u64),
+    next_line_at_uptime_seconds: u64,
     blocked_because: Option<String>,
 }
 
 impl Progress {
     pub(super) fn new(name: &str, terminal: ProgressDrawTarget) -> Self {
         let bar = ProgressBar::with_draw_target(None, terminal);
-        let bar = progress_bar::styled(bar, &format!("{name}:"), BAR_COLUMNS);
-        Self { bar, start: (0, 0), next_line_at: 0, blocked_because: None }
+        let bar = progress_bar::apply_bar_style(bar, &format!("{name}:"), BAR_COLUMNS);
+        Self {
+            bar,
+            peak_slots_left_and_uptime: (0, 0),
+            next_line_at_uptime_seconds: 0,
+            blocked_because: None,
+        }
     }
 
     pub(super) fn show(&mut self, status: &Status, out: &mut dyn Write) -> io::Result<()> {
@@ -37,8 +42,9 @@ impl Progress {
         if !status.leaving {
             return Ok(());
         }
-        if slots_left(status) > self.start.0 {
-            self.start = (slots_left(status), status.uptime_seconds);
+        if slots_left_to_hand_over(status) > self.peak_slots_left_and_uptime.0 {
+            self.peak_slots_left_and_uptime =
+                (slots_left_to_hand_over(status), status.uptime_seconds);
         }
         let blocked = status.departure.as_ref().and_then(|of| of.blocked_because.clone());
         if let Some(reason) = blocked.as_ref().filter(|_| blocked != self.blocked_because) {
@@ -49,17 +55,24 @@ impl Progress {
         }
         self.blocked_because = blocked;
         if !self.bar.is_hidden() {
-            let (total, left) = (self.start.0, slots_left(status));
-            progress_bar::draw(&self.bar, (total - left).into(), total.into(), self.text(status));
-        } else if status.uptime_seconds >= self.next_line_at {
-            self.next_line_at = status.uptime_seconds + LINE_INTERVAL_SECONDS;
-            writeln!(out, "{}: {}", status.name, self.text(status))?;
+            let (total, left) =
+                (self.peak_slots_left_and_uptime.0, slots_left_to_hand_over(status));
+            progress_bar::draw(
+                &self.bar,
+                (total - left).into(),
+                total.into(),
+                self.format_progress(status),
+            );
+        } else if status.uptime_seconds >= self.next_line_at_uptime_seconds {
+            self.next_line_at_uptime_seconds = status.uptime_seconds + LINE_INTERVAL_SECONDS;
+            writeln!(out, "{}: {}", status.name, self.format_progress(status))?;
         }
         out.flush()
     }
 
-    fn text(&self, status: &Status) -> String {
-        let ((total, since), left) = (self.start, slots_left(status));
+    fn format_progress(&self, status: &Status) -> String {
+        let ((total, since), left) =
+            (self.peak_slots_left_and_uptime, slots_left_to_hand_over(status));
         let done = u64::from(total - left);
         let percent = (done * 100).checked_div(total.into()).unwrap_or(100);
         let slots = count_phrase(left as usize, "slot", "slots");
@@ -68,7 +81,7 @@ impl Progress {
         let sent: u64 = status.nodes.iter().map(|node| node.moves.bytes_done).sum();
         parts.extend((sent > 0).then(|| format!("{} sent", output::bytes(sent))));
         let passed = status.uptime_seconds.saturating_sub(since);
-        if passed >= ESTIMATE_AFTER_SECONDS && done > 0 && left > 0 {
+        if passed >= SECONDS_BEFORE_FIRST_ETA && done > 0 && left > 0 {
             let seconds = (passed * u64::from(left)).div_ceil(done);
             parts.push(format!(
                 "{} left",
@@ -82,12 +95,12 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use indicatif::InMemoryTerm;
-    use piccolo_admin_api::status::Departure;
+    use piccolo_admin_api::status::LeaveProgress;
 
     use super::*;
 
     fn leaving(slots_left: u32, uptime_seconds: u64) -> Status {
-        let departure = Some(Departure { slots_left, ..Departure::default() });
+        let departure = Some(LeaveProgress { slots_left, ..LeaveProgress::default() });
         Status {
             name: "anna".into(),
             leaving: true,

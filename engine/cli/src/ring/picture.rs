@@ -13,12 +13,12 @@ const SLOTS_PER_ROW: usize = Slot::COUNT as usize / ROWS;
 const ROW_LABEL_COLUMNS: usize = 8;
 
 /// Candidate distances between scale marks, in slots; the first that leaves enough room is used.
-const SCALE_STEPS: [usize; 4] = [64, 128, 256, 512];
+const AXIS_TICK_INTERVALS_SLOTS: [usize; 4] = [64, 128, 256, 512];
 /// Minimum columns between two scale marks: the longest label, and a gap.
-const SCALE_COLUMNS_MIN: usize = 8;
+const AXIS_TICK_GAP_COLUMNS_MIN: usize = 8;
 
 /// ANSI 256-color codes that most people can tell apart; none is black or white.
-const COLORS: [u8; 12] = [33, 208, 35, 201, 220, 45, 160, 118, 99, 180, 30, 213];
+const NODE_ANSI_COLORS: [u8; 12] = [33, 208, 35, 201, 220, 45, 160, 118, 99, 180, 30, 213];
 
 /// The letter of the node at `index`. After 26 nodes the letters repeat, in other colors.
 pub fn letter(index: usize) -> char {
@@ -52,7 +52,7 @@ enum Leadership {
 }
 
 impl SlotCell {
-    fn letter(self) -> char {
+    fn leader_symbol(self) -> char {
         match (self.desired_leader, self.leadership) {
             (Some(index), Leadership::DesiredLeader) => letter(index),
             (Some(index), Leadership::OtherLeader) => letter(index).to_ascii_lowercase(),
@@ -106,7 +106,7 @@ impl Picture {
     pub fn draw(&self, columns: usize, colored: bool, out: &mut dyn Write) -> io::Result<()> {
         let cells = columns.saturating_sub(ROW_LABEL_COLUMNS).clamp(16, SLOTS_PER_ROW);
         self.draw_rows(cells, colored, out)?;
-        writeln!(out, "{:ROW_LABEL_COLUMNS$}{}", "", scale(cells))?;
+        writeln!(out, "{:ROW_LABEL_COLUMNS$}{}", "", format_slot_axis(cells))?;
         let about = if SLOTS_PER_ROW.is_multiple_of(cells) { "" } else { "about " };
         let slots = SLOTS_PER_ROW / cells;
         write!(out, "  a letter is the node that should lead {about}{slots} slots, ")?;
@@ -123,13 +123,14 @@ impl Picture {
                 let painted = most_frequent(slots.get(from..to).unwrap_or_default());
                 if colored && painted.desired_leader != color {
                     color = painted.desired_leader;
-                    let code = color.and_then(|index| COLORS.get(index % COLORS.len()));
+                    let code = color
+                        .and_then(|index| NODE_ANSI_COLORS.get(index % NODE_ANSI_COLORS.len()));
                     match code {
                         Some(code) => write!(out, "\x1b[38;5;{code}m")?,
                         None => write!(out, "\x1b[0m")?,
                     }
                 }
-                write!(out, "{}", painted.letter())?;
+                write!(out, "{}", painted.leader_symbol())?;
             }
             writeln!(out, "{}", if colored { "\x1b[0m" } else { "" })?;
         }
@@ -138,9 +139,9 @@ impl Picture {
 }
 
 /// The scale line, which labels columns with their slot offset within a row.
-fn scale(cells: usize) -> String {
-    let roomy = |step: &&usize| *step * cells / SLOTS_PER_ROW >= SCALE_COLUMNS_MIN;
-    let step = SCALE_STEPS.iter().find(roomy).copied().unwrap_or(SLOTS_PER_ROW);
+fn format_slot_axis(cells: usize) -> String {
+    let roomy = |step: &&usize| *step * cells / SLOTS_PER_ROW >= AXIS_TICK_GAP_COLUMNS_MIN;
+    let step = AXIS_TICK_INTERVALS_SLOTS.iter().find(roomy).copied().unwrap_or(SLOTS_PER_ROW);
     // The last column that begins at or before a slot; where columns begin is rounded down.
     let column = |slot: usize| ((slot + 1) * cells - 1) / SLOTS_PER_ROW;
     let mut line = String::new();

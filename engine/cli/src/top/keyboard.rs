@@ -37,7 +37,7 @@ impl Keyboard {
                 }
                 pause(POLL_INTERVAL);
             }
-            configure(&restored);
+            apply_terminal_settings(&restored);
             signal_hook::low_level::emulate_default_handler(caught.load(Relaxed) as i32)
         };
         std::thread::Builder::new().name("keyboard".into()).spawn(watch).ok()?;
@@ -46,18 +46,18 @@ impl Keyboard {
         }
         let mut unbuffered = original_settings.clone();
         unbuffered.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
-        configure(&unbuffered).then(|| Self { original_settings, quit })
+        apply_terminal_settings(&unbuffered).then(|| Self { original_settings, quit })
     }
 
     /// Waits up to `duration`. Returns whether the user has pressed `q`.
-    pub(super) fn quits_within(&self, duration: Duration) -> bool {
+    pub(super) fn wait_for_quit_key(&self, duration: Duration) -> bool {
         self.quit.recv_timeout(duration).is_ok()
     }
 }
 
 impl Drop for Keyboard {
     fn drop(&mut self) {
-        configure(&self.original_settings);
+        apply_terminal_settings(&self.original_settings);
     }
 }
 
@@ -75,6 +75,6 @@ fn is_foreground() -> bool {
 }
 
 /// Applies the terminal settings, and returns whether that succeeded.
-fn configure(settings: &Termios) -> bool {
+fn apply_terminal_settings(settings: &Termios) -> bool {
     is_foreground() && tcsetattr(stdin(), OptionalActions::Now, settings).is_ok()
 }

@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use crate::arguments::{is_keyword, match_keyword, parse_non_negative};
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult};
 
 /// Redis rejects offsets from this value on. Below it, a read past the end of the string sees
 /// zeros.
-const OFFSET_END: usize = 1 << 32;
+const BIT_OFFSET_LIMIT: usize = 1 << 32;
 
 const OVERFLOW_KEYWORDS: [(&str, Overflow); 3] =
     [("wrap", Overflow::Wrap), ("sat", Overflow::Saturate), ("fail", Overflow::Fail)];
@@ -21,16 +21,16 @@ enum Operation {
 }
 
 /// `key [GET type offset | SET type offset n | INCRBY type offset n | OVERFLOW how ...]`
-pub(super) fn bitfield(call: &mut Call<'_, '_, '_>, may_write: bool) -> Outcome {
+pub(super) fn bitfield(call: &mut Call<'_, '_, '_>, may_write: bool) -> HandlerResult {
     let words: Vec<_> = call.args.iter().skip(2).collect();
     let operations = parse(&words, call.keyspace.value_bytes_max())?;
     let written = operations.iter().filter(|(_, operation)| !matches!(operation, Operation::Get));
-    let end = written.map(|(field, _)| field.bytes().end).max().unwrap_or(0);
+    let end = written.map(|(field, _)| field.byte_range().end).max().unwrap_or(0);
     if end > 0 && !may_write {
         return Err(BadArgument::BitFieldReadOnly);
     }
     // Grow the string once. As in Redis, it grows even for an operation that fails.
-    if string_of(call)?.len() < end {
+    if stored_string_or_empty(call)?.len() < end {
         call.keyspace.patch(call.key, end - 1, &[0]);
     }
     call.reply.array(operations.len());
@@ -51,7 +51,7 @@ pub(super) fn bitfield(call: &mut Call<'_, '_, '_>, may_write: bool) -> Outcome 
             (Some(_), _) => call.reply.integer(old),
         }
         if let Some(new) = new.filter(|new| *new != old) {
-            write(call, field, new)?;
+            store_field_value(call, field, new)?;
         }
     }
     Ok(())
@@ -78,7 +78,7 @@ fn parse(mut words: &[&[u8]], bytes_max: usize) -> Result<Vec<(Field, Operation)
                     if is_keyword(word, "set") { Operation::Set } else { Operation::Add };
                 operations.push((
                     Field::parse(kind, offset)?.check_writable(bytes_max)?,
-                    operation(integer(number)?, overflow),
+                    operation(parse_integer(number)?, overflow),
                 ));
                 rest
             }
@@ -88,13 +88,19 @@ fn parse(mut words: &[&[u8]], bytes_max: usize) -> Result<Vec<(Field, Operation)
 }
 
 /// The string stored at the command's key; empty if the key does not exist.
-pub(super) fn string_of<'a>(call: &'a mut Call<'_, '_, '_>) -> Result<&'a [u8], BadArgument> {
+pub(super) fn stored_string_or_empty<'a>(
+    call: &'a mut Call<'_, '_, '_>,
+) -> Result<&'a [u8], BadArgument> {
     Ok(call.keyspace.string(call.key)?.map_or(&[], |entry| entry.value))
 }
 
 /// Sets `field` to `number`. Writes nothing if the string already has those bytes.
-pub(super) fn write(call: &mut Call<'_, '_, '_>, field: Field, number: i64) -> Outcome {
-    let (string, part) = (string_of(call)?, field.bytes());
+pub(super) fn store_field_value(
+    call: &mut Call<'_, '_, '_>,
+    field: Field,
+    number: i64,
+) -> HandlerResult {
+    let (string, part) = (stored_string_or_empty(call)?, field.byte_range());
     let bytes = &field.window_with_value(string, number)[..part.len()];
     if string.get(part.clone()) != Some(bytes) {
         call.keyspace.patch(call.key, part.start, bytes);
@@ -105,8 +111,8 @@ pub(super) fn write(call: &mut Call<'_, '_, '_>, field: Field, number: i64) -> O
 /// The offset, width and signedness of a bit field.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Field {
-    offset: usize,
-    bits: usize,
+    bit_offset: usize,
+    width_bits: usize,
     is_signed: bool,
 }
 
@@ -120,7 +126,7 @@ enum Overflow {
 
 impl Field {
     /// A single bit.
-    pub(super) fn bit(offset: &[u8]) -> Result<Self, BadArgument> {
+    pub(super) fn parse_single_bit(offset: &[u8]) -> Result<Self, BadArgument> {
         Self::new(parse_non_negative(offset), 1, false)
     }
 
@@ -140,14 +146,14 @@ impl Field {
         )
     }
 
-    fn new(offset: Option<usize>, bits: usize, is_signed: bool) -> Result<Self, BadArgument> {
-        let offset = offset.filter(|offset| *offset < OFFSET_END);
-        Ok(Self { offset: offset.ok_or(BadArgument::InvalidBitOffset)?, bits, is_signed })
+    fn new(offset: Option<usize>, width_bits: usize, is_signed: bool) -> Result<Self, BadArgument> {
+        let offset = offset.filter(|offset| *offset < BIT_OFFSET_LIMIT);
+        Ok(Self { bit_offset: offset.ok_or(BadArgument::InvalidBitOffset)?, width_bits, is_signed })
     }
 
     /// Returns the field if it lies within the first `bytes_max` bytes, the maximum string length.
     pub(super) fn check_writable(self, bytes_max: usize) -> Result<Self, BadArgument> {
-        if self.bytes().end > bytes_max {
+        if self.byte_range().end > bytes_max {
             Err(BadArgument::BitOffsetTooLarge(bytes_max))
         } else {
             Ok(self)
@@ -155,18 +161,19 @@ impl Field {
     }
 
     /// The range of bytes that the field overlaps.
-    pub(super) fn bytes(self) -> Range<usize> {
-        self.offset / 8..(self.offset + self.bits).div_ceil(8)
+    pub(super) fn byte_range(self) -> Range<usize> {
+        self.bit_offset / 8..(self.bit_offset + self.width_bits).div_ceil(8)
     }
 
     pub(super) fn read(self, string: &[u8]) -> i64 {
-        self.wrap((self.window(string) >> self.trailing_bits()) as i128)
+        self.wrap((self.read_16_byte_window(string) >> self.window_bits_after_field()) as i128)
     }
 
     /// The 16 bytes of `string` from the start of [`Self::bytes`], with the field set to `number`.
     pub(super) fn window_with_value(self, string: &[u8], number: i64) -> [u8; 16] {
-        let mask = ((1 << self.bits) - 1) << self.trailing_bits();
-        (self.window(string) & !mask | (number as u128) << self.trailing_bits() & mask)
+        let mask = ((1 << self.width_bits) - 1) << self.window_bits_after_field();
+        (self.read_16_byte_window(string) & !mask
+            | (number as u128) << self.window_bits_after_field() & mask)
             .to_be_bytes()
     }
 
@@ -178,7 +185,7 @@ impl Field {
 
     /// The value to store for `number`; `None` if it overflows under OVERFLOW FAIL.
     fn apply_overflow(self, number: i128, overflow: Overflow) -> Option<i64> {
-        let nearest = number.clamp(self.min_value(), self.min_value() + (1 << self.bits) - 1);
+        let nearest = number.clamp(self.min_value(), self.min_value() + (1 << self.width_bits) - 1);
         match overflow {
             Overflow::Wrap => Some(self.wrap(number)),
             Overflow::Saturate => Some(nearest as i64),
@@ -187,21 +194,21 @@ impl Field {
     }
 
     fn min_value(self) -> i128 {
-        if self.is_signed { -1 << (self.bits - 1) } else { 0 }
+        if self.is_signed { -1 << (self.width_bits - 1) } else { 0 }
     }
 
     fn wrap(self, number: i128) -> i64 {
-        ((number - self.min_value()).rem_euclid(1 << self.bits) + self.min_value()) as i64
+        ((number - self.min_value()).rem_euclid(1 << self.width_bits) + self.min_value()) as i64
     }
 
     /// The 16 bytes from the field's first byte, padded with zeros past the end of the string.
-    fn window(self, string: &[u8]) -> u128 {
-        let byte = |at| string.get(self.offset / 8 + at).copied().unwrap_or(0);
+    fn read_16_byte_window(self, string: &[u8]) -> u128 {
+        let byte = |at| string.get(self.bit_offset / 8 + at).copied().unwrap_or(0);
         u128::from_be_bytes(std::array::from_fn(byte))
     }
 
-    /// The number of bits that follow the field in [`Self::window`].
-    fn trailing_bits(self) -> usize {
-        128 - self.offset % 8 - self.bits
+    /// The number of bits that follow the field in [`Self::read_16_byte_window`].
+    fn window_bits_after_field(self) -> usize {
+        128 - self.bit_offset % 8 - self.width_bits
     }
 }

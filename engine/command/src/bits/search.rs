@@ -5,22 +5,22 @@ use std::ops::Range;
 use piccolo_resp::Args;
 
 use crate::arguments::match_keyword;
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult};
 
 /// `key [first last [BYTE | BIT]]`. As in Redis, the range is parsed only if the key exists.
-pub(super) fn bitcount(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn bitcount(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (args, entry) = (call.args, call.keyspace.string(call.key)?);
     let string = entry.map_or(&b""[..], |entry| entry.value);
     let bits = match args.len() {
         len if len == 2 || entry.is_none() => 0..8 * string.len(),
-        4 | 5 => match (integer(args.get(2))?, integer(args.get(3))?) {
+        4 | 5 => match (parse_integer(args.get(2))?, parse_integer(args.get(3))?) {
             (first @ ..0, last) if first > last => 0..0,
-            (first, last) => bits_between(first, last, unit(args, 4)?, string),
+            (first, last) => resolve_bit_range(first, last, parse_bits_per_unit(args, 4)?, string),
         },
         _ => return Err(BadArgument::Syntax),
     };
-    let [before, bytes, after] = split(bits);
+    let [before, bytes, after] = split_at_byte_boundaries(bits);
     let (words, rest) = string[bytes].as_chunks();
     let in_words: u32 = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones()).sum();
     let in_rest: u32 = rest.iter().map(|byte| byte.count_ones()).sum();
@@ -30,9 +30,11 @@ pub(super) fn bitcount(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `key bit [first [last [BYTE | BIT]]]`. Without `last`, the string counts as zero-padded.
-pub(super) fn bitpos(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn bitpos(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let args = call.args;
-    let wanted @ (0 | 1) = integer(args.get(2))? else { return Err(BadArgument::BitNotZeroOrOne) };
+    let wanted @ (0 | 1) = parse_integer(args.get(2))? else {
+        return Err(BadArgument::BitNotZeroOrOne);
+    };
     let Some(entry) = call.keyspace.string(call.key)? else {
         call.reply.integer(-wanted);
         return Ok(());
@@ -40,18 +42,21 @@ pub(super) fn bitpos(call: &mut Call<'_, '_, '_>) -> Outcome {
     if args.len() > 6 {
         return Err(BadArgument::Syntax);
     }
-    let number = |at, default| if at < args.len() { integer(args.get(at)) } else { Ok(default) };
-    let (first, unit, last) = (number(3, 0)?, unit(args, 5)?, number(4, -1)?);
-    let bits = bits_between(first, last, unit, entry.value);
+    let number =
+        |at, default| if at < args.len() { parse_integer(args.get(at)) } else { Ok(default) };
+    let (first, unit, last) = (number(3, 0)?, parse_bits_per_unit(args, 5)?, number(4, -1)?);
+    let bits = resolve_bit_range(first, last, unit, entry.value);
     let first_padding_bit = (wanted == 0 && args.len() < 5 && !bits.is_empty()).then_some(bits.end);
     call.reply.integer(
-        find(entry.value, bits, wanted == 1).or(first_padding_bit).map_or(-1, |at| at as i64),
+        find_first_bit(entry.value, bits, wanted == 1)
+            .or(first_padding_bit)
+            .map_or(-1, |at| at as i64),
     );
     Ok(())
 }
 
-fn find(string: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
-    let [before, bytes, _] = split(bits.clone());
+fn find_first_bit(string: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
+    let [before, bytes, _] = split_at_byte_boundaries(bits.clone());
     let skipped_byte = if wanted { 0 } else { u8::MAX };
     let skipped = string[bytes].iter().take_while(|byte| **byte == skipped_byte).count();
     let remaining = before.end + 8 * skipped..bits.end;
@@ -59,7 +64,7 @@ fn find(string: &[u8], bits: Range<usize>, wanted: bool) -> Option<usize> {
 }
 
 /// Parses the optional `BYTE | BIT` argument at `index`. Returns the bits per unit of the range.
-fn unit(args: &Args<'_>, index: usize) -> Result<usize, BadArgument> {
+fn parse_bits_per_unit(args: &Args<'_>, index: usize) -> Result<usize, BadArgument> {
     if index < args.len() {
         match_keyword(args.get(index), [("byte", 8), ("bit", 1)])
     } else {
@@ -69,7 +74,7 @@ fn unit(args: &Args<'_>, index: usize) -> Result<usize, BadArgument> {
 
 /// Converts an inclusive range of units to a range of bits. Negative indices count from the end of
 /// the string and are clamped to its start.
-fn bits_between(first: i64, last: i64, unit: usize, string: &[u8]) -> Range<usize> {
+fn resolve_bit_range(first: i64, last: i64, unit: usize, string: &[u8]) -> Range<usize> {
     let units = 8 * string.len() / unit;
     let from_start = |at: i64| (if at < 0 { at + units as i64 } else { at }).max(0) as usize;
     let end = units.min(from_start(last) + 1);
@@ -78,7 +83,7 @@ fn bits_between(first: i64, last: i64, unit: usize, string: &[u8]) -> Range<usiz
 
 /// Splits a range of bits into the leading bits, the whole bytes (as byte indices), and the
 /// trailing bits.
-fn split(Range { start, end }: Range<usize>) -> [Range<usize>; 3] {
+fn split_at_byte_boundaries(Range { start, end }: Range<usize>) -> [Range<usize>; 3] {
     let first = start.next_multiple_of(8).min(end);
     let last = (end - end % 8).max(first);
     [start..first, first / 8..last / 8, last..end]

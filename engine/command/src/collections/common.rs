@@ -5,30 +5,34 @@ use piccolo_store::collection::{Editor, Kind};
 
 use super::reply_format::{ReplyFormat, write_popped};
 use crate::arguments::{End, is_keyword};
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult};
 use crate::{glob, sweep};
 
 /// `key`
-pub(super) fn len(call: &mut Call<'_, '_, '_>, kind: Kind) -> Outcome {
+pub(super) fn len(call: &mut Call<'_, '_, '_>, kind: Kind) -> HandlerResult {
     call.reply.count(call.keyspace.collection(call.key, kind)?.len());
     Ok(())
 }
 
 /// `key`
-pub(super) fn get_all(call: &mut Call<'_, '_, '_>, kind: Kind, format: ReplyFormat) -> Outcome {
+pub(super) fn get_all(
+    call: &mut Call<'_, '_, '_>,
+    kind: Kind,
+    format: ReplyFormat,
+) -> HandlerResult {
     format.write(call.keyspace.collection(call.key, kind)?.iter(), call.reply)
 }
 
 /// `key name`
-pub(super) fn contains(call: &mut Call<'_, '_, '_>, kind: Kind) -> Outcome {
+pub(super) fn contains(call: &mut Call<'_, '_, '_>, kind: Kind) -> HandlerResult {
     let found = call.keyspace.collection(call.key, kind)?.get(call.args.get(2));
     call.reply.integer(found.is_some().into());
     Ok(())
 }
 
 /// `key name [name ...]`
-pub(super) fn remove(call: &mut Call<'_, '_, '_>, kind: Kind) -> Outcome {
+pub(super) fn remove(call: &mut Call<'_, '_, '_>, kind: Kind) -> HandlerResult {
     let names = call.args.iter().skip(2);
     let removed = call
         .keyspace
@@ -44,16 +48,16 @@ pub(crate) fn pop_many(
     count: usize,
     format: ReplyFormat,
     reply: &mut Reply<'_>,
-) -> Outcome {
-    let indices = end.take_range(0..editor.read().len(), 0, count);
+) -> HandlerResult {
+    let indices = end.take_range_from_end(0..editor.read().len(), 0, count);
     format.with_pop_limit().write_range(editor.read(), indices.clone(), end, reply)?;
     editor.cut(indices);
     Ok(())
 }
 
 /// Pops one element into the reply, or writes null if the collection is empty.
-pub(super) fn pop_one(editor: &mut Editor<'_>, end: End, reply: &mut Reply<'_>) -> Outcome {
-    let indices = end.take_range(0..editor.read().len(), 0, 1);
+pub(super) fn pop_one(editor: &mut Editor<'_>, end: End, reply: &mut Reply<'_>) -> HandlerResult {
+    let indices = end.take_range_from_end(0..editor.read().len(), 0, 1);
     match editor.read().at(indices.start) {
         Some(element) => write_popped(element.name, reply)?,
         None => reply.null(),
@@ -63,13 +67,13 @@ pub(super) fn pop_one(editor: &mut Editor<'_>, end: End, reply: &mut Reply<'_>) 
 }
 
 /// `key cursor [MATCH pattern] [COUNT count]`
-pub(super) fn scan(call: &mut Call<'_, '_, '_>, kind: Kind, format: ReplyFormat) -> Outcome {
-    let cursor = sweep::cursor(call.args.get(2)).ok_or(BadArgument::InvalidCursor)?;
+pub(super) fn scan(call: &mut Call<'_, '_, '_>, kind: Kind, format: ReplyFormat) -> HandlerResult {
+    let cursor = sweep::parse_cursor(call.args.get(2)).ok_or(BadArgument::InvalidCursor)?;
     let collection = call.keyspace.collection(call.key, kind)?;
     let (mut found, mut next) = (Vec::new(), 0);
     // Redis parses the options only if the key exists.
     if !collection.is_empty() {
-        let (pattern, count) = pattern_and_count(call.args)?;
+        let (pattern, count) = parse_match_and_count(call.args)?;
         next = collection.scan(cursor, count, |element| {
             if glob::matches(pattern, element.name) {
                 found.push(element);
@@ -81,14 +85,14 @@ pub(super) fn scan(call: &mut Call<'_, '_, '_>, kind: Kind, format: ReplyFormat)
     format.write(found.iter().copied(), call.reply)
 }
 
-fn pattern_and_count<'a>(args: &Args<'a>) -> Result<(&'a [u8], usize), BadArgument> {
+fn parse_match_and_count<'a>(args: &Args<'a>) -> Result<(&'a [u8], usize), BadArgument> {
     let (mut pattern, mut count) = (&b"*"[..], 10);
     let mut words = args.iter().skip(3);
     while let Some(option) = words.next() {
         match words.next() {
             Some(word) if is_keyword(option, "match") => pattern = word,
-            Some(word) if is_keyword(option, "count") && integer(word)? > 0 => {
-                count = integer(word)?;
+            Some(word) if is_keyword(option, "count") && parse_integer(word)? > 0 => {
+                count = parse_integer(word)?;
             }
             _ => return Err(BadArgument::Syntax),
         }

@@ -8,9 +8,9 @@ use smallvec::SmallVec;
 
 use super::common::{contains, get_all, len, remove, scan};
 use super::random::random_elements;
-use super::reply_format::{ReplyFormat, count_fitting};
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome, slot};
+use super::reply_format::{ReplyFormat, count_if_all_fit_reply};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult, slot};
 use crate::long_double::LongDouble;
 use crate::row::{Row, commands, tip};
 
@@ -63,11 +63,11 @@ pub(crate) const ROWS: &[Row] = commands! {
         tips: &[tip::NONDETERMINISTIC];
 };
 
-fn hset(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn hset(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     set_fields(call, "hset").map(|new| call.reply.count(new))
 }
 
-fn hmset(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn hmset(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     set_fields(call, "hmset").map(|_| call.reply.ok())
 }
 
@@ -82,7 +82,7 @@ fn set_fields(call: &mut Call<'_, '_, '_>, command: &'static str) -> Result<usiz
     })?)
 }
 
-fn hsetnx(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn hsetnx(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (field, value) = (call.args.get(2), call.args.get(3));
     let is_set = call
         .keyspace
@@ -91,30 +91,30 @@ fn hsetnx(call: &mut Call<'_, '_, '_>) -> Outcome {
     Ok(())
 }
 
-fn hget(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn hget(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     call.reply.bulk_or_null(call.keyspace.collection(call.key, Hash)?.get(call.args.get(2)));
     Ok(())
 }
 
-fn hmget(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn hmget(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let hash = call.keyspace.collection(call.key, Hash)?;
     let values: SmallVec<[_; 16]> = call.args.iter().skip(2).map(|field| hash.get(field)).collect();
     let lengths = values.iter().map(|value| bulk_bytes(value.unwrap_or_default().len()));
-    call.reply.array(count_fitting(lengths, call.reply)?);
+    call.reply.array(count_if_all_fit_reply(lengths, call.reply)?);
     for value in values {
         call.reply.bulk_or_null(value);
     }
     Ok(())
 }
 
-fn hstrlen(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn hstrlen(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let value = call.keyspace.collection(call.key, Hash)?.get(call.args.get(2));
     call.reply.count(value.unwrap_or_default().len());
     Ok(())
 }
 
-fn hincrby(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let (field, by) = (call.args.get(2), integer(call.args.get(3))?);
+fn hincrby(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let (field, by) = (call.args.get(2), parse_integer(call.args.get(3))?);
     call.keyspace.alter(call.key, Hash, |hash| {
         let old = hash.read().get(field).map_or(Some(0), parse_i64);
         let sum = old.ok_or(BadArgument::HashValueNotAnInteger)?.checked_add(by);
@@ -125,7 +125,7 @@ fn hincrby(call: &mut Call<'_, '_, '_>) -> Outcome {
     })?
 }
 
-fn hincrbyfloat(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn hincrbyfloat(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let field = call.args.get(2);
     let by = LongDouble::parse(call.args.get(3)).ok_or(BadArgument::NotAFloat)?;
     if by == LongDouble::Infinite {

@@ -6,14 +6,14 @@ use piccolo_store::collection::Kind::List;
 use piccolo_store::collection::{Collection, Editor, Element};
 
 use super::common::{self, len};
-use super::reply_format::{ReplyFormat, count_fitting};
+use super::reply_format::{ReplyFormat, count_if_all_fit_reply};
 use crate::arguments::End::{self, Head, Tail};
 use crate::arguments::{
-    Indices, index, is_keyword, match_keyword, parse_negatable, parse_non_negative,
+    InclusiveIndexRange, index, is_keyword, match_keyword, parse_negatable, parse_non_negative,
     parse_optional_count,
 };
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome, slot};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult, slot};
 use crate::key_at;
 use crate::row::{Row, commands};
 
@@ -66,7 +66,7 @@ pub(crate) const ROWS: &[Row] = commands! {
         key_flags: &["RW access delete", "RW insert"];
 };
 
-fn push(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {
+fn push(call: &mut Call<'_, '_, '_>, end: End) -> HandlerResult {
     let len = call.keyspace.alter(call.key, List, |list| {
         call.args.iter().skip(2).for_each(|element| push_element(list, end, element));
         list.read().len()
@@ -75,7 +75,7 @@ fn push(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {
     Ok(())
 }
 
-fn push_if_exists(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {
+fn push_if_exists(call: &mut Call<'_, '_, '_>, end: End) -> HandlerResult {
     if call.keyspace.collection(call.key, List)?.is_empty() {
         call.reply.count(0);
         return Ok(());
@@ -88,7 +88,7 @@ fn push_element(list: &mut Editor<'_>, end: End, element: &[u8]) {
 }
 
 /// `key [count]`
-fn pop_elements(call: &mut Call<'_, '_, '_>, end: End, command: &'static str) -> Outcome {
+fn pop_elements(call: &mut Call<'_, '_, '_>, end: End, command: &'static str) -> HandlerResult {
     if call.args.len() > 3 {
         return Err(BadArgument::Arity(command));
     }
@@ -103,7 +103,7 @@ fn pop_elements(call: &mut Call<'_, '_, '_>, end: End, command: &'static str) ->
     })?
 }
 
-fn lindex(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn lindex(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let list = call.keyspace.collection(call.key, List)?;
     // Redis parses the index only if the key exists.
     let index = if list.is_empty() { None } else { index(call.args.get(2), list.len())? };
@@ -111,13 +111,13 @@ fn lindex(call: &mut Call<'_, '_, '_>) -> Outcome {
     Ok(())
 }
 
-fn lrange(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let indices = Indices::parse(call.args.get(2), call.args.get(3))?;
+fn lrange(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let indices = InclusiveIndexRange::parse(call.args.get(2), call.args.get(3))?;
     let list = call.keyspace.collection(call.key, List)?;
     ReplyFormat::NAMES.write(list.range(indices.to_range(list.len())), call.reply)
 }
 
-fn lset(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn lset(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     call.keyspace.alter(call.key, List, |list| {
         if list.read().is_empty() {
             return Err(BadArgument::NoSuchKey);
@@ -130,8 +130,8 @@ fn lset(call: &mut Call<'_, '_, '_>) -> Outcome {
     })?
 }
 
-fn ltrim(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let indices = Indices::parse(call.args.get(2), call.args.get(3))?;
+fn ltrim(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let indices = InclusiveIndexRange::parse(call.args.get(2), call.args.get(3))?;
     call.keyspace.alter(call.key, List, |list| {
         let len = list.read().len();
         let kept = indices.to_range(len);
@@ -145,7 +145,7 @@ fn ltrim(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `source destination LEFT | RIGHT LEFT | RIGHT`
-fn lmove(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn lmove(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     move_element(
         call,
         End::parse_left_or_right(call.args.get(3))?,
@@ -155,14 +155,15 @@ fn lmove(call: &mut Call<'_, '_, '_>) -> Outcome {
 
 /// Pushes before it pops. So an error at the destination changes nothing, and a list that is both
 /// source and destination never becomes empty and keeps its TTL.
-fn move_element(call: &mut Call<'_, '_, '_>, from: End, to: End) -> Outcome {
+fn move_element(call: &mut Call<'_, '_, '_>, from: End, to: End) -> HandlerResult {
     let destination = key_at(call.args, call.keyspace, 2);
     let source = call.keyspace.collection(call.key, List)?;
-    let element = source.at(from.index(0, source.len())).map(|element| element.name.to_vec());
+    let element =
+        source.at(from.index_at_distance(0, source.len())).map(|element| element.name.to_vec());
     if let Some(element) = &element {
         call.keyspace.alter(destination, List, |list| push_element(list, to, element))?;
         call.keyspace.alter(call.key, List, |list| {
-            list.cut(from.take_range(0..list.read().len(), 0, 1));
+            list.cut(from.take_range_from_end(0..list.read().len(), 0, 1));
         })?;
     }
     call.reply.bulk_or_null(element.as_deref());
@@ -170,12 +171,12 @@ fn move_element(call: &mut Call<'_, '_, '_>, from: End, to: End) -> Outcome {
 }
 
 /// `key element [RANK rank] [COUNT count] [MAXLEN len]`
-fn lpos(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn lpos(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let search = ElementSearch::parse(call.args)?;
-    let found = search.indices(call.keyspace.collection(call.key, List)?);
+    let found = search.matching_indices(call.keyspace.collection(call.key, List)?);
     if search.count.is_some() {
         let bytes = |index: &usize| ":0\r\n".len() + index.max(&1).ilog10() as usize;
-        call.reply.array(count_fitting(found.iter().map(bytes), call.reply)?);
+        call.reply.array(count_if_all_fit_reply(found.iter().map(bytes), call.reply)?);
     } else if found.is_empty() {
         call.reply.null();
     }
@@ -186,7 +187,7 @@ fn lpos(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `key BEFORE | AFTER pivot element`
-fn linsert(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn linsert(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let offset = match_keyword(call.args.get(2), [("before", 0), ("after", 1)])?;
     let (pivot, element) = (call.args.get(3), call.args.get(4));
     let len = call.keyspace.alter(call.key, List, |list| {
@@ -201,15 +202,15 @@ fn linsert(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `key count element`
-fn lrem(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let (from, count) = split_direction(integer(call.args.get(2))?);
+fn lrem(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let (from, count) = end_and_magnitude(parse_integer(call.args.get(2))?);
     let search = ElementSearch {
         from,
-        count: Some(all_if_zero(count)),
-        ..ElementSearch::first(call.args.get(3))
+        count: Some(unlimited_if_zero(count)),
+        ..ElementSearch::for_first_match(call.args.get(3))
     };
     let removed = call.keyspace.alter(call.key, List, |list| {
-        let mut found = search.indices(list.read());
+        let mut found = search.matching_indices(list.read());
         found.sort_unstable();
         // Remove from the tail first, so that the remaining indices stay valid.
         for run in found.chunk_by(|index, next| index + 1 == *next).rev() {
@@ -229,24 +230,24 @@ struct ElementSearch<'a> {
     /// The maximum number of matches to return (COUNT); one by default.
     count: Option<usize>,
     /// The maximum number of elements to compare (MAXLEN).
-    max_len: usize,
+    comparisons_max: usize,
 }
 
 impl<'a> ElementSearch<'a> {
-    fn first(wanted: &'a [u8]) -> Self {
-        Self { wanted, from: Head, matches_to_skip: 0, count: None, max_len: usize::MAX }
+    fn for_first_match(wanted: &'a [u8]) -> Self {
+        Self { wanted, from: Head, matches_to_skip: 0, count: None, comparisons_max: usize::MAX }
     }
 
     fn parse(args: &Args<'a>) -> Result<Self, BadArgument> {
-        let mut search = Self::first(args.get(2));
+        let mut search = Self::for_first_match(args.get(2));
         let limit = |word, name| {
-            parse_non_negative(word).map(all_if_zero).ok_or(BadArgument::Negative(name))
+            parse_non_negative(word).map(unlimited_if_zero).ok_or(BadArgument::Negative(name))
         };
         let mut words = args.iter().skip(3);
         while let Some(option) = words.next() {
             match words.next() {
                 Some(word) if is_keyword(option, "rank") => {
-                    let (from, rank) = split_direction(parse_negatable(word)?);
+                    let (from, rank) = end_and_magnitude(parse_negatable(word)?);
                     search.from = from;
                     search.matches_to_skip = rank.checked_sub(1).ok_or(BadArgument::RankZero)?;
                 }
@@ -254,7 +255,7 @@ impl<'a> ElementSearch<'a> {
                     search.count = Some(limit(word, "COUNT")?);
                 }
                 Some(word) if is_keyword(option, "maxlen") => {
-                    search.max_len = limit(word, "MAXLEN")?;
+                    search.comparisons_max = limit(word, "MAXLEN")?;
                 }
                 _ => return Err(BadArgument::Syntax),
             }
@@ -263,8 +264,8 @@ impl<'a> ElementSearch<'a> {
     }
 
     /// The indices of the matches, in search order.
-    fn indices(&self, list: Collection<'_>) -> Vec<usize> {
-        let searched = self.from.take_range(0..list.len(), 0, self.max_len);
+    fn matching_indices(&self, list: Collection<'_>) -> Vec<usize> {
+        let searched = self.from.take_range_from_end(0..list.len(), 0, self.comparisons_max);
         match self.from {
             Head => self.find_matches(list.range(searched.clone()).zip(searched)),
             Tail => self.find_matches(list.range_back(searched.clone()).zip(searched.rev())),
@@ -278,10 +279,10 @@ impl<'a> ElementSearch<'a> {
 }
 
 /// Splits a number into a direction and a magnitude: a negative number counts from the tail.
-fn split_direction(number: i64) -> (End, usize) {
+fn end_and_magnitude(number: i64) -> (End, usize) {
     (if number < 0 { Tail } else { Head }, number.unsigned_abs() as usize)
 }
 
-fn all_if_zero(count: usize) -> usize {
+fn unlimited_if_zero(count: usize) -> usize {
     if count == 0 { usize::MAX } else { count }
 }

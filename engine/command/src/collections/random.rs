@@ -8,14 +8,14 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::reply_format::{ReplyFormat, write_popped};
 use crate::arguments::{has_trailing_option, parse_negatable, parse_optional_count};
 use crate::bad_argument::BadArgument;
-use crate::call::{Call, Outcome};
+use crate::call::{Call, HandlerResult};
 
 /// Maximum number of elements for a negative count, which allows repeats. The collection's size
 /// does not bound such a reply, and building it blocks the shard.
 const REPEATS_MAX: usize = 1_000_000;
 
 /// `key [count [WITHVALUES | WITHSCORES]]`
-pub(super) fn random_elements(call: &mut Call<'_, '_, '_>, kind: Kind) -> Outcome {
+pub(super) fn random_elements(call: &mut Call<'_, '_, '_>, kind: Kind) -> HandlerResult {
     let wanted =
         (call.args.len() > 2).then(|| parse_count_and_format(call.args, kind)).transpose()?;
     let mut sampler = Sampler::of(call);
@@ -50,7 +50,7 @@ fn parse_count_and_format(args: &Args<'_>, kind: Kind) -> Result<(i64, ReplyForm
 }
 
 /// `key [count]`
-pub(super) fn spop(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn spop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (count, mut sampler) = (parse_optional_count(call.args)?, Sampler::of(call));
     call.keyspace.alter(call.key, Kind::Set, |set| match count {
         Some(count) => pop_several(set, count, &mut sampler, call.reply),
@@ -58,7 +58,7 @@ pub(super) fn spop(call: &mut Call<'_, '_, '_>) -> Outcome {
     })?
 }
 
-fn pop_one(set: &mut Editor<'_>, sampler: &mut Sampler, reply: &mut Reply<'_>) -> Outcome {
+fn pop_one(set: &mut Editor<'_>, sampler: &mut Sampler, reply: &mut Reply<'_>) -> HandlerResult {
     let Some(member) = sampler.pick_one(set.read()).map(|member| member.name.to_vec()) else {
         reply.null();
         return Ok(());
@@ -73,7 +73,7 @@ fn pop_several(
     count: usize,
     sampler: &mut Sampler,
     reply: &mut Reply<'_>,
-) -> Outcome {
+) -> HandlerResult {
     let picked = sampler.pick_distinct(set.read(), count);
     ReplyFormat::SET.with_pop_limit().write(picked.iter().copied(), reply)?;
     let members: Vec<_> = picked.iter().map(|member| member.name.to_vec()).collect();

@@ -9,7 +9,7 @@ use piccolo_store::collection::{Collection, Element};
 
 use crate::arguments::End;
 use crate::bad_argument::BadArgument;
-use crate::call::Outcome;
+use crate::call::HandlerResult;
 
 /// Maximum size of a reply with popped elements. The longest element fits, and the reply fits in
 /// one frame between nodes. A longer reply would be lost, and its elements with it.
@@ -76,7 +76,7 @@ impl ReplyFormat {
         indices: Range<usize>,
         from: End,
         reply: &mut Reply<'_>,
-    ) -> Outcome {
+    ) -> HandlerResult {
         match from {
             End::Head => self.write(collection.range(indices), reply),
             End::Tail => self.write(collection.range_back(indices), reply),
@@ -88,12 +88,12 @@ impl ReplyFormat {
         self,
         elements: impl Iterator<Item = Element<'e>> + Clone,
         reply: &mut Reply<'_>,
-    ) -> Outcome {
-        let lengths = elements.clone().map(|element| self.parts.bytes(element));
+    ) -> HandlerResult {
+        let lengths = elements.clone().map(|element| self.parts.reply_bytes_max(element));
         let count = if self.has_pop_limit {
-            count_within(reply.budget(POPPED_BYTES_MAX), lengths, BadArgument::PopTooLong)?
+            count_if_all_fit(reply.budget(POPPED_BYTES_MAX), lengths, BadArgument::PopTooLong)?
         } else {
-            count_fitting(lengths, reply)?
+            count_if_all_fit_reply(lengths, reply)?
         };
         let in_pairs = self.aggregate == Aggregate::Pairs
             || self.aggregate == Aggregate::PairsInResp3 && reply.resp3();
@@ -115,14 +115,16 @@ impl ReplyFormat {
 
 impl ElementParts {
     /// An upper bound on the reply bytes of `element`.
-    fn bytes(self, element: Element<'_>) -> usize {
-        const PAIR: usize = "*2\r\n".len();
+    fn reply_bytes_max(self, element: Element<'_>) -> usize {
+        const PAIR_HEADER_BYTES: usize = "*2\r\n".len();
         let (name, value) = (bulk_bytes(element.name.len()), bulk_bytes(element.value.len()));
         match self {
             Self::Name => name,
             Self::Value => value,
-            Self::NameAndValue => PAIR + name + value,
-            Self::NameAndScore | Self::NameAndScoreText => PAIR + name + DOUBLE_BYTES_MAX,
+            Self::NameAndValue => PAIR_HEADER_BYTES + name + value,
+            Self::NameAndScore | Self::NameAndScoreText => {
+                PAIR_HEADER_BYTES + name + DOUBLE_BYTES_MAX
+            }
         }
     }
 
@@ -140,14 +142,14 @@ impl ElementParts {
 }
 
 /// Counts the items, given their lengths in bytes. Fails if they do not all fit in `reply`.
-pub(crate) fn count_fitting(
+pub(crate) fn count_if_all_fit_reply(
     lengths: impl Iterator<Item = usize>,
     reply: &Reply<'_>,
 ) -> Result<usize, BadArgument> {
-    count_within(reply.budget(REPLY_BYTES_MAX), lengths, BadArgument::ReplyTooLong)
+    count_if_all_fit(reply.budget(REPLY_BYTES_MAX), lengths, BadArgument::ReplyTooLong)
 }
 
-fn count_within(
+fn count_if_all_fit(
     capacity: usize,
     mut lengths: impl Iterator<Item = usize>,
     make_error: fn(usize) -> BadArgument,
@@ -158,9 +160,9 @@ fn count_within(
 
 /// Writes one element that is about to be popped. Fails if earlier replies of the same transaction
 /// have used up the size limit.
-pub(super) fn write_popped(name: &[u8], reply: &mut Reply<'_>) -> Outcome {
+pub(super) fn write_popped(name: &[u8], reply: &mut Reply<'_>) -> HandlerResult {
     let length = std::iter::once(bulk_bytes(name.len()));
-    count_within(reply.budget(POPPED_BYTES_MAX), length, BadArgument::PopTooLong)?;
+    count_if_all_fit(reply.budget(POPPED_BYTES_MAX), length, BadArgument::PopTooLong)?;
     reply.bulk(name);
     Ok(())
 }

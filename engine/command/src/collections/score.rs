@@ -9,7 +9,7 @@ pub(crate) fn parse(text: &[u8]) -> Option<f64> {
     if let Some(integer) = parse_i64(text) {
         return Some(integer as f64);
     }
-    parse_nearest(text)
+    parse_to_nearest_f64(text)
         .filter(|score| score.is_finite() && *score != 0.0 || is_zero_or_infinity(text))
 }
 
@@ -25,11 +25,11 @@ fn is_zero_or_infinity(text: &[u8]) -> bool {
 pub(crate) fn parse_lenient(text: &[u8]) -> Option<f64> {
     match text.split(|byte| *byte == 0).next() {
         None | Some([]) => Some(0.0),
-        Some(text) => parse_nearest(text.trim_ascii_start()),
+        Some(text) => parse_to_nearest_f64(text.trim_ascii_start()),
     }
 }
 
-fn parse_nearest(text: &[u8]) -> Option<f64> {
+fn parse_to_nearest_f64(text: &[u8]) -> Option<f64> {
     let decimal = std::str::from_utf8(text).ok()?.parse::<f64>().ok();
     decimal.or_else(|| parse_hexadecimal(text)).filter(|score| !score.is_nan())
 }

@@ -7,7 +7,7 @@ use piccolo_store::collection::Kind::Set;
 use super::common::{contains, len, remove, scan};
 use super::random::{random_elements, spop};
 use super::reply_format::ReplyFormat;
-use crate::call::{Call, Outcome, slot};
+use crate::call::{Call, HandlerResult, slot};
 use crate::key_at;
 use crate::row::{Row, commands, tip};
 
@@ -49,14 +49,14 @@ pub(crate) const ROWS: &[Row] = commands! {
         tips: &[tip::NONDETERMINISTIC];
 };
 
-fn sadd(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn sadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let members = call.args.iter().skip(2);
     let new = call.keyspace.alter(call.key, Set, |set| members.filter(|it| set.add(it)).count())?;
     call.reply.count(new);
     Ok(())
 }
 
-fn smembers(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn smembers(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let set = call.keyspace.collection(call.key, Set)?;
     let are_integers = || set.iter().all(|member| parse_i64(member.name).is_some());
     if !(set.is_large() && set.len() <= INTSET_ENTRIES_MAX && are_integers()) {
@@ -67,7 +67,7 @@ fn smembers(call: &mut Call<'_, '_, '_>) -> Outcome {
     ReplyFormat::SET.write(members.iter().copied(), call.reply)
 }
 
-fn smismember(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn smismember(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let set = call.keyspace.collection(call.key, Set)?;
     call.reply.array(call.args.len() - 2);
     for member in call.args.iter().skip(2) {
@@ -77,7 +77,7 @@ fn smismember(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `source destination member`
-fn smove(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn smove(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (destination, member) = (key_at(call.args, call.keyspace, 2), call.args.get(3));
     let source = call.keyspace.collection(call.key, Set)?;
     let is_member = source.get(member).is_some();

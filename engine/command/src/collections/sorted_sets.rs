@@ -13,7 +13,7 @@ use super::zrange::{Interval, RangeQuery};
 use crate::arguments::End::{self, Head, Tail};
 use crate::arguments::{has_trailing_option, parse_optional_count};
 use crate::bad_argument::BadArgument;
-use crate::call::{Call, Outcome, slot};
+use crate::call::{Call, HandlerResult, slot};
 use crate::row::{Row, commands, tip};
 
 pub(crate) const ROWS: &[Row] = commands! {
@@ -78,13 +78,13 @@ pub(crate) const ROWS: &[Row] = commands! {
         tips: &[tip::NONDETERMINISTIC];
 };
 
-fn zscore(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn zscore(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let set = call.keyspace.collection(call.key, SortedSet)?;
     call.reply.double_or_null(set.score(call.args.get(2)));
     Ok(())
 }
 
-fn zmscore(call: &mut Call<'_, '_, '_>) -> Outcome {
+fn zmscore(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let set = call.keyspace.collection(call.key, SortedSet)?;
     call.reply.array(call.args.len() - 2);
     call.args.iter().skip(2).for_each(|member| call.reply.double_or_null(set.score(member)));
@@ -92,13 +92,13 @@ fn zmscore(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `key member [WITHSCORE]`
-fn rank(call: &mut Call<'_, '_, '_>, from: End, command: &'static str) -> Outcome {
+fn rank(call: &mut Call<'_, '_, '_>, from: End, command: &'static str) -> HandlerResult {
     if call.args.len() > 4 {
         return Err(BadArgument::Arity(command));
     }
     let (member, with_score) = (call.args.get(2), has_trailing_option(call.args, 3, "withscore")?);
     let set = call.keyspace.collection(call.key, SortedSet)?;
-    match set.rank(member).map(|rank| from.index(rank, set.len())) {
+    match set.rank(member).map(|rank| from.index_at_distance(rank, set.len())) {
         Some(rank) if with_score => {
             call.reply.array(2);
             call.reply.count(rank);
@@ -112,20 +112,20 @@ fn rank(call: &mut Call<'_, '_, '_>, from: End, command: &'static str) -> Outcom
 }
 
 /// `key min max`
-fn count(call: &mut Call<'_, '_, '_>, by: RangeBy) -> Outcome {
+fn count(call: &mut Call<'_, '_, '_>, by: RangeBy) -> HandlerResult {
     let interval = Interval::parse(by, call.args.get(2), call.args.get(3))?;
     call.reply.count(interval.ranks(call.keyspace.collection(call.key, SortedSet)?).len());
     Ok(())
 }
 
-fn range(call: &mut Call<'_, '_, '_>, syntax: RangeSyntax) -> Outcome {
+fn range(call: &mut Call<'_, '_, '_>, syntax: RangeSyntax) -> HandlerResult {
     let query = RangeQuery::parse(call.args, syntax)?;
     let set = call.keyspace.collection(call.key, SortedSet)?;
-    query.format.write_range(set, query.ranks(set), query.from, call.reply)
+    query.format.write_range(set, query.ranks(set), query.start_from_end, call.reply)
 }
 
 /// `key min max`
-fn remove_range(call: &mut Call<'_, '_, '_>, by: RangeBy) -> Outcome {
+fn remove_range(call: &mut Call<'_, '_, '_>, by: RangeBy) -> HandlerResult {
     let interval = Interval::parse(by, call.args.get(2), call.args.get(3))?;
     Ok(call.keyspace.alter(call.key, SortedSet, |set| {
         let ranks = interval.ranks(set.read());
@@ -135,7 +135,7 @@ fn remove_range(call: &mut Call<'_, '_, '_>, by: RangeBy) -> Outcome {
 }
 
 /// `key [count]`
-fn pop_members(call: &mut Call<'_, '_, '_>, end: End) -> Outcome {
+fn pop_members(call: &mut Call<'_, '_, '_>, end: End) -> HandlerResult {
     let (count, format) = match parse_optional_count(call.args)? {
         Some(count) => (count, ReplyFormat::SCORED),
         None => (1, ReplyFormat::SCORED_FLAT),

@@ -6,19 +6,19 @@ use smallvec::SmallVec;
 use super::score;
 use crate::arguments::match_keyword;
 use crate::bad_argument::BadArgument;
-use crate::call::{Call, Outcome};
+use crate::call::{Call, HandlerResult};
 
 /// `key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]`
-pub(super) fn zadd(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn zadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     add_members(call, ZaddOptions::default())
 }
 
 /// `key increment member`
-pub(super) fn zincrby(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn zincrby(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     add_members(call, ZaddOptions { is_increment: true, ..ZaddOptions::default() })
 }
 
-fn add_members(call: &mut Call<'_, '_, '_>, mut flags: ZaddOptions) -> Outcome {
+fn add_members(call: &mut Call<'_, '_, '_>, mut flags: ZaddOptions) -> HandlerResult {
     let args = call.args;
     let first = 2 + args.iter().skip(2).take_while(|word| flags.parse_option(word)).count();
     flags.check(args.len() - first)?;
@@ -64,7 +64,7 @@ impl ZaddOptions {
 
     /// Checks that the options are compatible with each other and with the number of arguments that
     /// follow them.
-    fn check(self, argument_count: usize) -> Outcome {
+    fn check(self, argument_count: usize) -> HandlerResult {
         if argument_count == 0 || !argument_count.is_multiple_of(2) {
             Err(BadArgument::Syntax)
         } else if self.only_new && self.only_present {

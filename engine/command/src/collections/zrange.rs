@@ -8,8 +8,8 @@ use piccolo_store::collection::Collection;
 
 use super::reply_format::ReplyFormat;
 use super::score;
-use crate::arguments::{End, Indices, is_keyword};
-use crate::bad_argument::{BadArgument, integer};
+use crate::arguments::{End, InclusiveIndexRange, is_keyword};
+use crate::bad_argument::{BadArgument, parse_integer};
 
 /// `start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`
 #[derive(Clone, Copy, Debug)]
@@ -17,7 +17,7 @@ pub(crate) struct RangeQuery<'a> {
     interval: Interval<'a>,
     members_to_skip: usize,
     count: usize,
-    pub(super) from: End,
+    pub(super) start_from_end: End,
     pub(super) format: ReplyFormat,
 }
 
@@ -34,15 +34,15 @@ pub(super) enum RangeSyntax {
 
 impl<'a> RangeQuery<'a> {
     /// Parses `ZRANGESTORE destination source start stop ...`.
-    pub(crate) fn for_store(args: &Args<'a>) -> Result<Self, BadArgument> {
+    pub(crate) fn parse_zrangestore(args: &Args<'a>) -> Result<Self, BadArgument> {
         Self::parse(&args.starting_at(1), RangeSyntax::Store)
     }
 
     pub(super) fn parse(args: &Args<'a>, syntax: RangeSyntax) -> Result<Self, BadArgument> {
         let Options { by, from, limit, with_scores } = Options::parse(args, syntax)?;
-        let (by, from) = (by.unwrap_or(RangeBy::Rank), from.unwrap_or(End::Head));
+        let (by, start_from_end) = (by.unwrap_or(RangeBy::Rank), from.unwrap_or(End::Head));
         let (offset, count) = limit.unwrap_or((0, -1));
-        let (min, max) = match (by, from) {
+        let (min, max) = match (by, start_from_end) {
             (RangeBy::Rank, _) if count != -1 => return Err(BadArgument::LimitByRank),
             (RangeBy::Lex, _) if with_scores => return Err(BadArgument::WithScoresByLex),
             (RangeBy::Rank, _) | (_, End::Head) => (2, 3),
@@ -53,7 +53,7 @@ impl<'a> RangeQuery<'a> {
             interval: Interval::parse(by, args.get(min), args.get(max))?,
             members_to_skip: all_if_negative(offset),
             count: all_if_negative(count),
-            from,
+            start_from_end,
             format: if with_scores { ReplyFormat::SCORED } else { ReplyFormat::NAMES },
         })
     }
@@ -62,8 +62,12 @@ impl<'a> RangeQuery<'a> {
     pub(crate) fn ranks(&self, set: Collection<'_>) -> Range<usize> {
         let ranks = self.interval.ranks(set);
         match self.interval {
-            Interval::Ranks(_) => self.from.take_range(0..set.len(), ranks.start, ranks.len()),
-            Interval::Between(..) => self.from.take_range(ranks, self.members_to_skip, self.count),
+            Interval::Ranks(_) => {
+                self.start_from_end.take_range_from_end(0..set.len(), ranks.start, ranks.len())
+            }
+            Interval::Between(..) => {
+                self.start_from_end.take_range_from_end(ranks, self.members_to_skip, self.count)
+            }
         }
     }
 }
@@ -89,7 +93,7 @@ impl Options {
                 options.with_scores = true;
             } else if is_keyword(word, "limit") {
                 let (offset, count) = words.next().zip(words.next()).ok_or(BadArgument::Syntax)?;
-                options.limit = Some((integer(offset)?, integer(count)?));
+                options.limit = Some((parse_integer(offset)?, parse_integer(count)?));
             } else if is_keyword(word, "rev") && options.from.is_none() {
                 options.from = Some(End::Tail);
             } else if is_keyword(word, "byscore") && options.by.is_none() {
@@ -116,7 +120,7 @@ pub(super) enum RangeBy {
 /// A range of members, given by its lower and upper bound.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Interval<'a> {
-    Ranks(Indices),
+    Ranks(InclusiveIndexRange),
     Between(Boundary<'a>, Boundary<'a>),
 }
 
@@ -124,14 +128,14 @@ pub(super) enum Interval<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Boundary<'a> {
     BelowAll,
-    Score(f64, Side),
-    Name(&'a [u8], Side),
+    Score(f64, BoundarySide),
+    Name(&'a [u8], BoundarySide),
     AboveAll,
 }
 
 /// Whether a boundary lies below or above the members that have exactly its score or name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Side {
+pub(super) enum BoundarySide {
     Below,
     Above,
 }
@@ -139,11 +143,14 @@ pub(super) enum Side {
 impl<'a> Interval<'a> {
     pub(super) fn parse(by: RangeBy, min: &'a [u8], max: &'a [u8]) -> Result<Self, BadArgument> {
         let parse_boundary = match by {
-            RangeBy::Rank => return Indices::parse(min, max).map(Self::Ranks),
+            RangeBy::Rank => return InclusiveIndexRange::parse(min, max).map(Self::Ranks),
             RangeBy::Score => Boundary::parse_score,
             RangeBy::Lex => Boundary::parse_lex,
         };
-        Ok(Self::Between(parse_boundary(min, Side::Below)?, parse_boundary(max, Side::Above)?))
+        Ok(Self::Between(
+            parse_boundary(min, BoundarySide::Below)?,
+            parse_boundary(max, BoundarySide::Above)?,
+        ))
     }
 
     pub(super) fn ranks(self, set: Collection<'_>) -> Range<usize> {
@@ -159,7 +166,7 @@ impl<'a> Interval<'a> {
 
 impl<'a> Boundary<'a> {
     /// `score | (score`
-    fn parse_score(word: &'a [u8], inclusive_side: Side) -> Result<Self, BadArgument> {
+    fn parse_score(word: &'a [u8], inclusive_side: BoundarySide) -> Result<Self, BadArgument> {
         let (text, side) = match word {
             [b'(', text @ ..] => (text, inclusive_side.opposite()),
             text => (text, inclusive_side),
@@ -168,7 +175,7 @@ impl<'a> Boundary<'a> {
     }
 
     /// `- | + | [name | (name`
-    fn parse_lex(word: &'a [u8], inclusive_side: Side) -> Result<Self, BadArgument> {
+    fn parse_lex(word: &'a [u8], inclusive_side: BoundarySide) -> Result<Self, BadArgument> {
         match word {
             b"-" => Ok(Self::BelowAll),
             b"+" => Ok(Self::AboveAll),
@@ -181,16 +188,18 @@ impl<'a> Boundary<'a> {
     fn members_below(self, set: Collection<'_>) -> usize {
         match self {
             Self::BelowAll => 0,
-            Self::Score(score, Side::Below) => set.partition_point(|it| it.score() < score),
-            Self::Score(score, Side::Above) => set.partition_point(|it| it.score() <= score),
-            Self::Name(name, Side::Below) => set.partition_point(|it| it.name < name),
-            Self::Name(name, Side::Above) => set.partition_point(|it| it.name <= name),
+            Self::Score(score, BoundarySide::Below) => set.partition_point(|it| it.score() < score),
+            Self::Score(score, BoundarySide::Above) => {
+                set.partition_point(|it| it.score() <= score)
+            }
+            Self::Name(name, BoundarySide::Below) => set.partition_point(|it| it.name < name),
+            Self::Name(name, BoundarySide::Above) => set.partition_point(|it| it.name <= name),
             Self::AboveAll => set.len(),
         }
     }
 }
 
-impl Side {
+impl BoundarySide {
     fn opposite(self) -> Self {
         if self == Self::Below { Self::Above } else { Self::Below }
     }

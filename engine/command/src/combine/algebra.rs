@@ -19,7 +19,7 @@ pub(super) enum Operator {
 
 /// The AGGREGATE option: how a member's scores from several sources are combined.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Aggregate {
+pub(super) enum ScoreAggregate {
     Sum,
     Min,
     Max,
@@ -36,19 +36,19 @@ pub(super) struct WeightedSource<'a> {
 #[derive(Debug)]
 pub(super) struct SetOperation<'a> {
     pub(super) inputs: Vec<WeightedSource<'a>>,
-    pub(super) aggregate: Aggregate,
+    pub(super) aggregate: ScoreAggregate,
 }
 
 impl<'a> SetOperation<'a> {
     pub(super) fn new(sources: Vec<Source<'a>>) -> Self {
         let inputs =
             sources.into_iter().map(|source| WeightedSource { source, weight: 1.0 }).collect();
-        Self { inputs, aggregate: Aggregate::Sum }
+        Self { inputs, aggregate: ScoreAggregate::Sum }
     }
 
     /// The members of the result, in any order. Fails as soon as the result is known to have more
     /// than `members_max` members.
-    pub(super) fn members(
+    pub(super) fn compute_result_members(
         self,
         operator: Operator,
         members_max: usize,
@@ -74,9 +74,10 @@ impl<'a> SetOperation<'a> {
     /// Iterates lazily over the smallest source, so the cost is at most that source's length.
     pub(super) fn intersection(self) -> impl Iterator<Item = Member<'a>> {
         let Self { inputs, aggregate } = self.sort_by_len();
-        inputs[0].members().filter_map(move |(name, first)| {
-            let join =
-                |score, input: &WeightedSource<'_>| Some(aggregate.join(score, input.score(name)?));
+        inputs[0].weighted_members().filter_map(move |(name, first)| {
+            let join = |score, input: &WeightedSource<'_>| {
+                Some(aggregate.combine_scores(score, input.score(name)?))
+            };
             Some((name, inputs[1..].iter().try_fold(first, join)?))
         })
     }
@@ -85,8 +86,10 @@ impl<'a> SetOperation<'a> {
     fn union(self, stop_at: usize) -> Vec<Member<'a>> {
         let Self { inputs, aggregate } = self.sort_by_len();
         let mut all = BTreeMap::new();
-        for (name, score) in inputs.into_iter().flat_map(WeightedSource::members) {
-            all.entry(name).and_modify(|old| *old = aggregate.join(*old, score)).or_insert(score);
+        for (name, score) in inputs.into_iter().flat_map(WeightedSource::weighted_members) {
+            all.entry(name)
+                .and_modify(|old| *old = aggregate.combine_scores(*old, score))
+                .or_insert(score);
             if all.len() == stop_at {
                 break;
             }
@@ -95,7 +98,7 @@ impl<'a> SetOperation<'a> {
     }
 
     fn difference(self) -> Vec<Member<'a>> {
-        let mut left: BTreeMap<_, _> = self.inputs[0].members().collect();
+        let mut left: BTreeMap<_, _> = self.inputs[0].weighted_members().collect();
         for WeightedSource { source, .. } in &self.inputs[1..] {
             // Iterate over the smaller of the two.
             if source.len() < left.len() {
@@ -115,7 +118,7 @@ impl<'a> SetOperation<'a> {
 }
 
 impl<'a> WeightedSource<'a> {
-    fn members(self) -> impl Iterator<Item = Member<'a>> {
+    fn weighted_members(self) -> impl Iterator<Item = Member<'a>> {
         self.source
             .iter()
             .map(move |element| (element.name, nan_to_zero(self.weighted_score(element))))
@@ -130,8 +133,8 @@ impl<'a> WeightedSource<'a> {
     }
 }
 
-impl Aggregate {
-    fn join(self, score: f64, next: f64) -> f64 {
+impl ScoreAggregate {
+    fn combine_scores(self, score: f64, next: f64) -> f64 {
         match self {
             Self::Sum => nan_to_zero(score + next),
             Self::Min if next < score => next,

@@ -13,7 +13,7 @@ use super::operands::{Operands, SET_KINDS};
 use super::packed::{PackedCollection, TransferSize, pack};
 use crate::arguments::parse_non_negative;
 use crate::bad_argument::BadArgument;
-use crate::call::{Outcome, run_or_write_error};
+use crate::call::{HandlerResult, run_or_write_error};
 use crate::key_spec::KeySpec;
 use crate::spec::{Command, Flags};
 
@@ -45,12 +45,16 @@ pub fn destination(command: &Command, args: &Args<'_>) -> Option<usize> {
 /// their [weight](TransferSize::normalized_size).
 pub(crate) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     run_or_write_error(reply, |reply| {
-        let mut budget = TransferSize { elements: number(args, 1)?, bytes: number(args, 2)? };
+        let mut budget = TransferSize {
+            elements: parse_count_argument(args, 1)?,
+            bytes: parse_count_argument(args, 2)?,
+        };
         let keys: Vec<_> = args.iter().skip(3).map(|key| keyspace.key(key)).collect();
         for key in &keys {
             keyspace.get(*key);
         }
-        let sources: Vec<_> = keys.into_iter().map(|key| source(key, keyspace)).collect();
+        let sources: Vec<_> =
+            keys.into_iter().map(|key| collection_to_transfer(key, keyspace)).collect();
         let elements = sources.iter().map(|source| source.len()).sum();
         let packed_sources = sources.iter().map(|source| pack(*source, &mut budget));
         let Some(packed_sources) = packed_sources.collect::<Option<Vec<_>>>() else {
@@ -70,7 +74,7 @@ pub(crate) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Repl
 
 /// The collection to transfer for `key`. An empty list stands for any wrong type: the command
 /// itself returns WRONGTYPE, after the argument checks that Redis does first.
-fn source<'k>(key: Key<'_>, keyspace: &'k Keyspace<'_>) -> Collection<'k> {
+fn collection_to_transfer<'k>(key: Key<'_>, keyspace: &'k Keyspace<'_>) -> Collection<'k> {
     match keyspace.peek(key) {
         Ok(None) => Collection::empty(Kind::Set),
         Ok(Some(set)) if SET_KINDS.contains(&set.kind()) => set,
@@ -80,12 +84,12 @@ fn source<'k>(key: Key<'_>, keyspace: &'k Keyspace<'_>) -> Collection<'k> {
 
 /// `GATHER.READ count [key packed ...] command ...`
 pub(crate) fn read(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    run_or_write_error(reply, |reply| run(false, args, keyspace, reply));
+    run_or_write_error(reply, |reply| run_with_gathered_sources(false, args, keyspace, reply));
 }
 
 /// `GATHER.STORE count [key packed ...] command ...`
 pub(crate) fn store(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    run_or_write_error(reply, |reply| run(true, args, keyspace, reply));
+    run_or_write_error(reply, |reply| run_with_gathered_sources(true, args, keyspace, reply));
 }
 
 /// `GATHER.PUT key packed`: stores the collection and replies with its number of elements.
@@ -96,26 +100,26 @@ pub(crate) fn put(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Repl
     });
 }
 
-fn run(
+fn run_with_gathered_sources(
     stores: bool,
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
-) -> Outcome {
-    let name = 2 + 2 * number(args, 1)?.min(args.len());
+) -> HandlerResult {
+    let name = 2 + 2 * parse_count_argument(args, 1)?.min(args.len());
     if name >= args.len() {
         return Err(BadArgument::Malformed);
     }
     let opened = |index| Ok((args.get(index), PackedCollection::parse(args.get(index + 1))?));
     let fetched_sources = (2..name).step_by(2).map(opened).collect::<Result<_, BadArgument>>()?;
-    let result_budget = (!stores).then_some(TransferSize::MAX);
+    let result_size_limit = (!stores).then_some(TransferSize::MAX);
     super::run(
-        Operands { args: args.starting_at(name), keyspace, fetched_sources, result_budget },
+        Operands { args: args.starting_at(name), keyspace, fetched_sources, result_size_limit },
         reply,
     )
 }
 
-fn number(args: &Args<'_>, index: usize) -> Result<usize, BadArgument> {
+fn parse_count_argument(args: &Args<'_>, index: usize) -> Result<usize, BadArgument> {
     parse_non_negative(args.get(index)).ok_or(BadArgument::Malformed)
 }
 
@@ -156,11 +160,11 @@ mod tests {
                 (&format!("ZADD z 1 {}", 100 + number), ":1"),
             ]);
         }
-        let result_budget = Some(TransferSize { elements: 400, ..TransferSize::MAX });
+        let result_size_limit = Some(TransferSize { elements: 400, ..TransferSize::MAX });
         let mut run_with_budget = |line: &str| {
             with_args(format!("{line}\n").as_bytes(), |args| {
                 slot.keyspace(|keyspace| {
-                    let operands = Operands { result_budget, ..Operands::new(*args, keyspace) };
+                    let operands = Operands { result_size_limit, ..Operands::new(*args, keyspace) };
                     let mut out = Vec::new();
                     steps_of(|| crate::combine::run(operands, &mut Reply::new(&mut out, false)))
                 })

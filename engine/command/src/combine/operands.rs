@@ -9,7 +9,7 @@ use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::packed::{PackedCollection, TransferSize, pack};
 use crate::bad_argument::BadArgument;
-use crate::call::Outcome;
+use crate::call::HandlerResult;
 use crate::key_at;
 
 /// The source types of the sorted set operations. No other type is fetched from another slot.
@@ -22,13 +22,13 @@ pub(crate) struct Operands<'a, 'k> {
     /// The sources fetched from other slots, by key.
     pub(super) fetched_sources: BTreeMap<&'a [u8], PackedCollection<'a>>,
     /// The size limit of the result, if the destination is in another slot.
-    pub(super) result_budget: Option<TransferSize>,
+    pub(super) result_size_limit: Option<TransferSize>,
 }
 
 impl<'a, 'k> Operands<'a, 'k> {
     /// The operands of a command whose keys are all in this slot.
     pub(super) fn new(args: Args<'a>, keyspace: &'a mut Keyspace<'k>) -> Self {
-        Self { args, keyspace, fetched_sources: BTreeMap::new(), result_budget: None }
+        Self { args, keyspace, fetched_sources: BTreeMap::new(), result_size_limit: None }
     }
 
     /// The collections at the keys with these argument indices. Each key must be missing or hold
@@ -64,7 +64,7 @@ impl<'a, 'k> Operands<'a, 'k> {
 
     /// Maximum number of elements in a stored result. Commands check it before doing the work.
     pub(super) fn stored_elements_max(&self) -> usize {
-        self.result_budget.map_or(usize::MAX, |result_budget| result_budget.elements)
+        self.result_size_limit.map_or(usize::MAX, |result_budget| result_budget.elements)
     }
 
     fn collection_of_kinds(
@@ -83,8 +83,8 @@ impl<'a, 'k> Operands<'a, 'k> {
         destination: &[u8],
         result: OwnedCollection,
         reply: &mut Reply<'_>,
-    ) -> Outcome {
-        if let Some(mut result_budget) = self.result_budget {
+    ) -> HandlerResult {
+        if let Some(mut result_budget) = self.result_size_limit {
             reply.bulk(
                 &pack(result.read(), &mut result_budget).ok_or(BadArgument::TransferTooLarge)?,
             );

@@ -6,7 +6,7 @@ use piccolo_store::keyspace::Keyspace;
 
 use crate::arguments::{End, is_keyword, match_keyword, parse_positive};
 use crate::bad_argument::BadArgument;
-use crate::call::{Outcome, run_or_write_error};
+use crate::call::{HandlerResult, run_or_write_error};
 use crate::collections::common;
 use crate::collections::reply_format::ReplyFormat;
 use crate::key_at;
@@ -27,7 +27,7 @@ fn pop_from_first_nonempty(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
-) -> Outcome {
+) -> HandlerResult {
     parse_positive(args.get(1), "numkeys")?;
     let keys = keys_after_count(args, 1).ok_or(BadArgument::Syntax)?;
     let mut options = args.iter().skip(keys.end);

@@ -7,7 +7,7 @@ use super::algebra::{Operator, SetOperation};
 use super::operands::Operands;
 use crate::arguments::{limit, parse_positive};
 use crate::bad_argument::BadArgument;
-use crate::call::Outcome;
+use crate::call::HandlerResult;
 use crate::collections::reply_format::ReplyFormat;
 use crate::collections::sets::INTSET_ENTRIES_MAX;
 use crate::key_spec::keys_after_count;
@@ -17,9 +17,9 @@ pub(super) fn write_result(
     operator: Operator,
     operands: &mut Operands<'_, '_>,
     reply: &mut Reply<'_>,
-) -> Outcome {
+) -> HandlerResult {
     let (sources, _) = operands.sources(1..operands.args.len(), &[Kind::Set])?;
-    let mut members = SetOperation::new(sources).members(operator, usize::MAX)?;
+    let mut members = SetOperation::new(sources).compute_result_members(operator, usize::MAX)?;
     if members.len() <= INTSET_ENTRIES_MAX {
         members.sort_by_cached_key(|(name, _)| number::parse_i64(name));
     }
@@ -31,10 +31,10 @@ pub(super) fn store(
     operator: Operator,
     operands: &mut Operands<'_, '_>,
     reply: &mut Reply<'_>,
-) -> Outcome {
+) -> HandlerResult {
     let members_max = operands.stored_elements_max();
     let (sources, keyspace) = operands.sources(2..operands.args.len(), &[Kind::Set])?;
-    let members = SetOperation::new(sources).members(operator, members_max)?;
+    let members = SetOperation::new(sources).compute_result_members(operator, members_max)?;
     let (result, ()) = keyspace.build(Kind::Set, |editor| {
         for (name, _) in members {
             editor.add(name);
@@ -44,7 +44,7 @@ pub(super) fn store(
 }
 
 /// `numkeys key [key ...] [LIMIT count]`
-pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
+pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> HandlerResult {
     let args = operands.args;
     parse_positive(args.get(1), "numkeys")?;
     let keys = keys_after_count(&args, 1).ok_or(BadArgument::TooFewKeys)?;

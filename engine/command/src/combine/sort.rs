@@ -12,9 +12,9 @@ use piccolo_store::keyspace::Keyspace;
 
 use super::operands::Operands;
 use crate::arguments::is_keyword;
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::Outcome;
-use crate::collections::reply_format::count_fitting;
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::HandlerResult;
+use crate::collections::reply_format::count_if_all_fit_reply;
 use crate::collections::score;
 
 /// Maximum total bytes that GET patterns may yield: a short command can refer to one long value
@@ -45,7 +45,7 @@ pub(super) fn sort(
     may_store: bool,
     operands: &mut Operands<'_, '_>,
     reply: &mut Reply<'_>,
-) -> Outcome {
+) -> HandlerResult {
     let mut options = Options::parse(&operands.args, may_store)?;
     let slot = operands.keyspace.database().home(operands.args.get(1));
     let stored_max = options.destination.map_or(usize::MAX, |_| operands.stored_elements_max());
@@ -55,25 +55,27 @@ pub(super) fn sort(
     {
         return Err(BadArgument::TransferTooLarge);
     }
-    options.adjust_for_set(source.kind(), reply.is_for_script());
+    options.adjust_for_unordered_set(source.kind(), reply.is_for_script());
     // Copy the elements: looking up another key may delete it as expired, which moves this entry.
-    let copies = options.candidates(source);
+    let copies = options.copy_candidate_elements(source);
     let (mut elements, keyspace): (Vec<_>, _) =
         (copies.iter().map(Vec::as_slice).collect(), &mut *operands.keyspace);
     if let Some(by) = options.by_pattern {
         by.check_and_expire_keys(elements.iter().copied(), slot, keyspace)?;
-        elements = options.sorted(&elements, by, keyspace)?;
+        elements = options.sort_and_limit(&elements, by, keyspace)?;
     }
     let mut bytes = 0;
     for get in &options.get_patterns {
         get.check_and_expire_keys(elements.iter().copied(), slot, keyspace)?;
-        bytes += elements.iter().map(|it| reply_bytes(get.find(it, keyspace))).sum::<usize>();
+        bytes +=
+            elements.iter().map(|it| reply_bytes(get.look_up_value(it, keyspace))).sum::<usize>();
         if bytes > GET_RESULT_BYTES_MAX {
             return Err(BadArgument::GetResultTooLarge);
         }
     }
     let (gets, keyspace) = (options.output_patterns(), &*keyspace);
-    let found = elements.iter().flat_map(|it| gets.iter().map(|get| get.find(it, keyspace)));
+    let found =
+        elements.iter().flat_map(|it| gets.iter().map(|get| get.look_up_value(it, keyspace)));
     let Some(destination) = options.destination else { return write_values(found, reply) };
     let (result, ()) = keyspace.build(Kind::List, |editor| {
         found
@@ -86,8 +88,8 @@ pub(super) fn sort(
 fn write_values<'a>(
     found: impl Iterator<Item = Option<&'a [u8]>> + Clone,
     reply: &mut Reply<'_>,
-) -> Outcome {
-    reply.array(count_fitting(found.clone().map(reply_bytes), reply)?);
+) -> HandlerResult {
+    reply.array(count_if_all_fit_reply(found.clone().map(reply_bytes), reply)?);
     for value in found {
         reply.bulk_or_null(value);
     }
@@ -99,7 +101,7 @@ fn reply_bytes(value: Option<&[u8]>) -> usize {
 }
 
 impl<'a> Options<'a> {
-    const NONE: Self = Self {
+    const DEFAULT: Self = Self {
         by_pattern: Some(Pattern::Itself),
         offset: 0,
         count: usize::MAX,
@@ -110,7 +112,7 @@ impl<'a> Options<'a> {
     };
 
     fn parse(args: &Args<'a>, may_store: bool) -> Result<Self, BadArgument> {
-        let (mut options, mut words) = (Self::NONE, args.iter().skip(2));
+        let (mut options, mut words) = (Self::DEFAULT, args.iter().skip(2));
         while let Some(option) = words.next() {
             let mut next = || words.next().ok_or(BadArgument::Syntax);
             if is_keyword(option, "asc") || is_keyword(option, "desc") {
@@ -119,8 +121,8 @@ impl<'a> Options<'a> {
                 options.is_alpha = true;
             } else if is_keyword(option, "limit") {
                 let (offset, count) = (next()?, next()?);
-                options.offset = integer(offset)?.try_into().unwrap_or(0);
-                options.count = integer(count)?.try_into().unwrap_or(usize::MAX);
+                options.offset = parse_integer(offset)?.try_into().unwrap_or(0);
+                options.count = parse_integer(count)?.try_into().unwrap_or(usize::MAX);
             } else if is_keyword(option, "by") {
                 let by_pattern = Pattern::parse(next()?);
                 options.by_pattern = options
@@ -139,7 +141,7 @@ impl<'a> Options<'a> {
 
     /// A set has no order to keep or to reverse, so for STORE and in scripts it is sorted as with
     /// ALPHA, which makes the result deterministic.
-    fn adjust_for_set(&mut self, kind: Kind, is_for_script: bool) {
+    fn adjust_for_unordered_set(&mut self, kind: Kind, is_for_script: bool) {
         match (kind, self.by_pattern, self.destination.is_some() || is_for_script) {
             (Kind::Set, None, true) => {
                 (self.by_pattern, self.is_alpha) = (Some(Pattern::Itself), true);
@@ -160,7 +162,7 @@ impl<'a> Options<'a> {
     }
 
     /// All elements if they must be sorted; otherwise only those that LIMIT selects.
-    fn candidates(&self, source: Collection<'_>) -> Vec<Vec<u8>> {
+    fn copy_candidate_elements(&self, source: Collection<'_>) -> Vec<Vec<u8>> {
         let (len, copy) = (source.len(), |element: Element<'_>| element.name.to_vec());
         let Range { start, end } = self.limit_range(len);
         match (self.by_pattern, self.is_descending) {
@@ -171,14 +173,15 @@ impl<'a> Options<'a> {
     }
 
     /// Sorts the elements and applies LIMIT.
-    fn sorted<'e>(
+    fn sort_and_limit<'e>(
         &self,
         elements: &[&'e [u8]],
         by_pattern: Pattern<'_>,
         keyspace: &Keyspace<'_>,
     ) -> Result<Vec<&'e [u8]>, BadArgument> {
-        let keyed =
-            elements.iter().map(|it| Ok((self.sort_key(it, by_pattern.find(it, keyspace))?, *it)));
+        let keyed = elements
+            .iter()
+            .map(|it| Ok((self.sort_key(it, by_pattern.look_up_value(it, keyspace))?, *it)));
         let mut keyed = keyed.collect::<Result<Vec<_>, BadArgument>>()?;
         keyed.sort_by(|(one, _), (other, _)| {
             let order = one.partial_cmp(other).unwrap_or(Ordering::Equal);
@@ -240,8 +243,8 @@ impl<'a> Pattern<'a> {
             (database.home(key) == slot).then_some(()).ok_or(BadArgument::CrossSlotPattern)
         };
         // Reject a pattern without the hash tag even if there are no elements.
-        self.key(b"*").map_or(Ok(()), |key| check(&key))?;
-        for key in elements.filter_map(|element| self.key(element)) {
+        self.key_for_element(b"*").map_or(Ok(()), |key| check(&key))?;
+        for key in elements.filter_map(|element| self.key_for_element(element)) {
             check(&key)?;
             keyspace.get(keyspace.key(&key));
         }
@@ -249,17 +252,17 @@ impl<'a> Pattern<'a> {
     }
 
     /// Looks up the value for `element`. Call [`Self::check_and_expire_keys`] first.
-    fn find<'v>(self, element: &'v [u8], keyspace: &'v Keyspace<'_>) -> Option<&'v [u8]> {
+    fn look_up_value<'v>(self, element: &'v [u8], keyspace: &'v Keyspace<'_>) -> Option<&'v [u8]> {
         let Self::Key { field, .. } = self else {
             return matches!(self, Self::Itself).then_some(element);
         };
-        let key = self.key(element)?;
+        let key = self.key_for_element(element)?;
         let key = keyspace.key(&key);
         let Some(field) = field else { return keyspace.peek_string(key) };
         keyspace.peek(key).ok()?.filter(|found| found.kind() == Kind::Hash)?.get(field)
     }
 
-    fn key(self, element: &[u8]) -> Option<Vec<u8>> {
+    fn key_for_element(self, element: &[u8]) -> Option<Vec<u8>> {
         let Self::Key { prefix, suffix, .. } = self else { return None };
         let can_exist = prefix.len() + element.len() + suffix.len() <= KEY_BYTES_MAX;
         can_exist.then(|| [prefix, element, suffix].concat())

@@ -7,12 +7,12 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::collection::{Element, Kind, OwnedCollection};
 use piccolo_store::keyspace::Keyspace;
 
-use super::algebra::Aggregate::{Max, Min, Sum};
+use super::algebra::ScoreAggregate::{Max, Min, Sum};
 use super::algebra::{Member, Operator, SetOperation};
 use super::operands::{Operands, SET_KINDS, Source};
 use crate::arguments::{is_keyword, limit, match_keyword};
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::Outcome;
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::HandlerResult;
 use crate::collections::reply_format::ReplyFormat;
 use crate::collections::score;
 use crate::collections::zrange::RangeQuery;
@@ -23,9 +23,9 @@ pub(super) fn write_result(
     operator: Operator,
     operands: &mut Operands<'_, '_>,
     reply: &mut Reply<'_>,
-) -> Outcome {
+) -> HandlerResult {
     let (args, mut format) = (operands.args, ReplyFormat::NAMES);
-    let keys = keys(&args, 1)?;
+    let keys = parse_numkeys_range(&args, 1)?;
     let options = args.iter().skip(keys.end);
     let (sources, _) = operands.sources(keys, SET_KINDS)?;
     let members = combine(operator, sources, options, Some(&mut format), usize::MAX)?;
@@ -39,9 +39,9 @@ pub(super) fn store(
     operator: Operator,
     operands: &mut Operands<'_, '_>,
     reply: &mut Reply<'_>,
-) -> Outcome {
+) -> HandlerResult {
     let args = operands.args;
-    let keys = keys(&args, 2)?;
+    let keys = parse_numkeys_range(&args, 2)?;
     let options = args.iter().skip(keys.end);
     let members_max = operands.stored_elements_max();
     let (sources, keyspace) = operands.sources(keys, SET_KINDS)?;
@@ -51,9 +51,9 @@ pub(super) fn store(
 }
 
 /// `numkeys key [key ...] [LIMIT count]`
-pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
+pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> HandlerResult {
     let args = operands.args;
-    let keys = keys(&args, 1)?;
+    let keys = parse_numkeys_range(&args, 1)?;
     let options = args.iter().skip(keys.end);
     let (sources, _) = operands.sources(keys, SET_KINDS)?;
     reply.integer(SetOperation::new(sources).intersection().take(limit(options)?).count() as i64);
@@ -61,8 +61,8 @@ pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> O
 }
 
 /// `destination source start stop [options]`
-pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> Outcome {
-    let query = RangeQuery::for_store(&operands.args)?;
+pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> HandlerResult {
+    let query = RangeQuery::parse_zrangestore(&operands.args)?;
     let members_max = operands.stored_elements_max();
     let (source, keyspace) = operands.local_source(2, &[Kind::SortedSet])?;
     let ranks = query.ranks(source);
@@ -75,8 +75,8 @@ pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>
 }
 
 /// The argument indices of the keys that follow `numkeys` at `index`.
-fn keys(args: &Args<'_>, index: usize) -> Result<Range<usize>, BadArgument> {
-    if integer(args.get(index))? < 1 {
+fn parse_numkeys_range(args: &Args<'_>, index: usize) -> Result<Range<usize>, BadArgument> {
+    if parse_integer(args.get(index))? < 1 {
         return Err(BadArgument::NoKeys(String::from_utf8_lossy(args.get(0)).to_lowercase()));
     }
     keys_after_count(args, index).ok_or(BadArgument::Syntax)
@@ -109,7 +109,7 @@ fn combine<'a, 'w>(
             return Err(BadArgument::Syntax);
         }
     }
-    let mut members = operation.members(operator, members_max)?;
+    let mut members = operation.compute_result_members(operator, members_max)?;
     members.sort_unstable_by(|(one, score_of_one), (other, score_of_other)| {
         (score_of_one, one).partial_cmp(&(score_of_other, other)).unwrap_or(Ordering::Equal)
     });

@@ -45,7 +45,7 @@ impl ScriptCache {
     }
 
     /// The cached copy of this source.
-    pub fn find(&self, text: &[u8]) -> Option<&Arc<[u8]>> {
+    pub fn get_by_source(&self, text: &[u8]) -> Option<&Arc<[u8]>> {
         self.sources.get(text)
     }
 

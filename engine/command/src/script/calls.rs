@@ -25,7 +25,7 @@ pub(super) const BUFFER_BYTES_KEPT: usize = 64 << 10;
 
 /// How many bytes the scripts of one execution may add to their slot: twice Lua's memory limit, so
 /// that a script can store all that it has read or built. Data that is only moved does not count.
-const GROWTH_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
+const SLOT_GROWTH_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 const GROWTH_LIMIT_ERROR: &str =
     "LIMIT Script aborted: it added more than 128 MiB. Nothing was changed.";
 
@@ -40,12 +40,12 @@ const LIMIT_ERROR_CODES: [&[u8]; 2] = [b"LIMIT ", b"CROSSSLOT "];
 /// The start of the error of a command whose reply would not fit in Lua's memory.
 const REPLY_TOO_LONG_PREFIX: &[u8] = b"-ERR the reply is longer";
 
-pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
+pub(super) const SCRIPT_KILLED_ERROR: &str = "ERR Script killed by user with SCRIPT KILL...";
 const CROSS_SLOT_ERROR: &str = "CROSSSLOT Script attempted to access keys that do not hash to the \
      same slot: give them the same {hashtag}, or use a single-slot database (16 to 31)";
-const NONDETERMINISTIC_KEY: &str = "CROSSSLOT Script declares no keys, and its first key depends \
-     on randomness or time: declare the key, give it a fixed {hashtag}, or use a single-slot \
-     database (16 to 31)";
+const NONDETERMINISTIC_KEY_ERROR: &str = "CROSSSLOT Script declares no keys, and its first key \
+     depends on randomness or time: declare the key, give it a fixed {hashtag}, or use a \
+     single-slot database (16 to 31)";
 
 /// The restrictions under which a script runs.
 #[derive(Clone, Copy, Debug)]
@@ -76,27 +76,32 @@ impl ScriptLimits {
 /// Reusable buffers for one command and its reply.
 #[derive(Debug, Default)]
 pub(super) struct CallBuffers {
-    words: Vec<u8>,
-    spans: Vec<Span>,
+    argument_bytes: Vec<u8>,
+    argument_spans: Vec<Span>,
     reply: Vec<u8>,
 }
 
 impl CallBuffers {
     pub(super) fn shrink(&mut self) {
-        if self.words.capacity().max(self.spans.capacity()).max(self.reply.capacity())
+        if self
+            .argument_bytes
+            .capacity()
+            .max(self.argument_spans.capacity())
+            .max(self.reply.capacity())
             > BUFFER_BYTES_KEPT
         {
             *self = Self::default();
         }
     }
 
-    fn begin(&mut self, words: &mut dyn Iterator<Item = &[u8]>) {
-        self.words.clear();
-        self.spans.clear();
+    fn load_arguments(&mut self, words: &mut dyn Iterator<Item = &[u8]>) {
+        self.argument_bytes.clear();
+        self.argument_spans.clear();
         self.reply.clear();
         for word in words {
-            self.spans.push(Span { start: self.words.len() as u32, bytes: word.len() as u32 });
-            self.words.extend_from_slice(word);
+            self.argument_spans
+                .push(Span { start: self.argument_bytes.len() as u32, bytes: word.len() as u32 });
+            self.argument_bytes.extend_from_slice(word);
         }
     }
 }
@@ -107,8 +112,8 @@ pub(super) struct ScriptRun<'a, 'k> {
     pub(super) limits: ScriptLimits,
     pub(super) timer: &'a mut Timer,
     pub(super) time: &'a TimeSource,
-    pub(super) last_save: u64,
-    pub(super) random_counter: &'a mut u64,
+    pub(super) lastsave_reply: u64,
+    pub(super) next_random_seed: &'a mut u64,
     pub(super) gauges: &'a ScriptGauges,
     /// The slot's size before the first write of this script, or of any script in its transaction.
     pub(super) slot_bytes_before_writes: &'a mut Option<usize>,
@@ -133,9 +138,11 @@ pub(super) struct ScriptHost<'r, 'a, 'k> {
 impl Host for ScriptHost<'_, '_, '_> {
     fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
         let Self { script_run, buffers } = self;
-        buffers.begin(words);
+        buffers.load_arguments(words);
         let reply = &mut Reply::new(&mut buffers.reply, resp3).for_script();
-        if let Err(text) = script_run.execute(&Args::new(&buffers.words, &buffers.spans), reply) {
+        if let Err(text) =
+            script_run.execute(&Args::new(&buffers.argument_bytes, &buffers.argument_spans), reply)
+        {
             reply.error(&text);
         } else if buffers.reply.starts_with(REPLY_TOO_LONG_PREFIX) {
             buffers.reply.splice(.."-ERR".len(), *b"-LIMIT");
@@ -165,14 +172,14 @@ impl ScriptRun<'_, '_> {
 
     fn abort_reason(&mut self) -> Option<String> {
         if self.first_key_slot.is_some() || self.gauges.is_killed() {
-            return Some(KILLED.to_owned());
+            return Some(SCRIPT_KILLED_ERROR.to_owned());
         }
         if let Some(text) = self.limit_error {
             return Some(text.to_owned());
         }
         self.timer.has_expired().then(|| {
             self.gauges.count_timeout();
-            let millis = self.timer.time.max.as_millis();
+            let millis = self.timer.time_limit.max.as_millis();
             format!(
                 "LIMIT Script aborted: it ran longer than {millis} ms of CPU time \
                  (--script-time-max). Nothing was changed."
@@ -186,7 +193,9 @@ impl ScriptRun<'_, '_> {
             registry::resolve(args).map_err(|error| resolve_error_text(&error, args.get(0)))?;
         match (command.place, args.len()) {
             // Check the time limit first: after a slow command, the next check would come too late.
-            _ if may_take_long(command) && self.timer.has_expired() => return Err(KILLED.into()),
+            _ if may_take_long(command) && self.timer.has_expired() => {
+                return Err(SCRIPT_KILLED_ERROR.into());
+            }
             (Place::Slot(_) | Place::Split(..) | Place::Across(_) | Place::Sweep(_), _) => {
                 self.check_keys(command, args)?;
                 if command.is_write() {
@@ -195,12 +204,12 @@ impl ScriptRun<'_, '_> {
                 {
                     self.check_mget_size(args)?;
                 }
-                in_slot::run(command, args, self.random_counter, self.keyspace, reply);
+                in_slot::run(command, args, self.next_random_seed, self.keyspace, reply);
             }
             (Place::Session(C::Ping), 1) => reply.status("PONG"),
             (Place::Session(C::Ping | C::Echo), 2) => reply.bulk(args.get(1)),
             (Place::Session(C::Time), _) => self.time.write(self.keyspace.now(), reply),
-            (Place::Session(C::LastSave), _) => reply.integer(self.last_save as i64),
+            (Place::Session(C::LastSave), _) => reply.integer(self.lastsave_reply as i64),
             (Place::Session(C::Info), _) => info::write(args, reply)?,
             // COMMAND is the only container that resolves without a subcommand.
             (Place::Session(C::Command) | Place::Container(_), _) => docs::command(args, reply),
@@ -223,7 +232,7 @@ impl ScriptRun<'_, '_> {
                 return Err(if self.has_key_in_slot {
                     CROSS_SLOT_ERROR
                 } else {
-                    NONDETERMINISTIC_KEY
+                    NONDETERMINISTIC_KEY_ERROR
                 });
             }
             self.has_key_in_slot = true;
@@ -252,7 +261,7 @@ impl ScriptRun<'_, '_> {
         }
         let bytes = self.keyspace.slot_bytes();
         let before = *self.slot_bytes_before_writes.get_or_insert(bytes);
-        if command.needs_memory() && bytes > before + GROWTH_BYTES_MAX {
+        if command.needs_memory() && bytes > before + SLOT_GROWTH_BYTES_MAX {
             self.limit_error = Some(GROWTH_LIMIT_ERROR);
         } else if self.keyspace.undo_bytes() > UNDO_BYTES_MAX {
             self.limit_error = Some(UNDO_LIMIT_ERROR);
@@ -269,14 +278,14 @@ impl ScriptRun<'_, '_> {
 
 #[cold]
 fn resolve_error_text(error: &ResolveError, name: &[u8]) -> String {
-    const UNKNOWN: &str = "ERR Unknown Redis command called from script";
+    const UNKNOWN_COMMAND_ERROR: &str = "ERR Unknown Redis command called from script";
     match (error, missing::hint(name)) {
         (ResolveError::Arity(_), _) => {
             "ERR Wrong number of args calling Redis command from script".into()
         }
         (ResolveError::Key { .. }, _) => error.to_string(),
-        (_, None) => UNKNOWN.to_owned(),
-        (_, Some(hint)) => format!("{UNKNOWN}: '{}'. {hint}.", name.escape_ascii()),
+        (_, None) => UNKNOWN_COMMAND_ERROR.to_owned(),
+        (_, Some(hint)) => format!("{UNKNOWN_COMMAND_ERROR}: '{}'. {hint}.", name.escape_ascii()),
     }
 }
 

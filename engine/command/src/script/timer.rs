@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The time charged for each check if there is no clock.
-const TIME_PER_CHECK: Duration = Duration::from_micros(100);
+const SIMULATED_TIME_PER_CHECK: Duration = Duration::from_micros(100);
 
 /// The time limit of scripts, and the clock that measures it.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +26,7 @@ impl Default for ScriptTime {
 #[derive(Debug, Default)]
 pub struct Timer {
     /// The limit and its clock.
-    pub time: ScriptTime,
+    pub time_limit: ScriptTime,
     /// The time of the first check. A short script finishes before any check.
     started_at: Option<Duration>,
     elapsed: Duration,
@@ -34,11 +34,11 @@ pub struct Timer {
 
 impl Timer {
     pub(super) fn has_expired(&mut self) -> bool {
-        self.elapsed = match self.time.clock.map(|read| read()) {
+        self.elapsed = match self.time_limit.clock.map(|read| read()) {
             Some(now) => now.saturating_sub(*self.started_at.get_or_insert(now)).max(self.elapsed),
-            None => self.elapsed + TIME_PER_CHECK,
+            None => self.elapsed + SIMULATED_TIME_PER_CHECK,
         };
-        self.elapsed > self.time.max
+        self.elapsed > self.time_limit.max
     }
 
     /// Resets the timer, and returns how long scripts have run since the previous reset.

@@ -4,13 +4,13 @@ use piccolo_resp::Reply;
 
 use super::groups::{self, CallingConsumer};
 use super::id::Id;
-use super::layout::{Group, Pending, Stream, Writer, edit_groups};
+use super::layout::{Group, PendingEntry, Stream, StreamEditor, edit_groups};
 use super::pending::idle_ms;
 use super::reply_budget::{ReplyBudget, write_delivered};
 use crate::arguments::{is_keyword, parse_non_negative};
 use crate::bad_argument::streams::{BadStreamArgument, truncate_for_error};
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult};
 
 /// The default and the maximum COUNT of XAUTOCLAIM (source: redis).
 const COUNT_DEFAULT: usize = 100;
@@ -20,7 +20,7 @@ const COUNT_MAX: usize = i64::MAX as usize / 16;
 const ATTEMPTS_PER_CLAIM: usize = 10;
 
 /// The claiming consumer and the command's options.
-struct Claim<'a> {
+struct ClaimRequest<'a> {
     caller: CallingConsumer<'a>,
     idle_ms_min: i64,
     delivered_at_ms: i64,
@@ -31,16 +31,16 @@ struct Claim<'a> {
     just_id: bool,
 }
 
-impl<'a> Claim<'a> {
+impl<'a> ClaimRequest<'a> {
     /// `key group consumer min-idle-time`
     fn parse(call: &Call<'a, '_, '_>, command: &'static str) -> Result<Self, BadStreamArgument> {
         let (caller, bad) = (
-            CallingConsumer::at(call, 2)?,
+            CallingConsumer::parse_at_argument(call, 2)?,
             BadStreamArgument::InvalidArgument("min-idle-time", command),
         );
         Ok(Self {
             caller,
-            idle_ms_min: integer(call.args.get(4)).or(Err(bad))?,
+            idle_ms_min: parse_integer(call.args.get(4)).or(Err(bad))?,
             delivered_at_ms: caller.now_ms,
             delivery_count: None,
             is_forced: false,
@@ -58,7 +58,8 @@ impl<'a> Claim<'a> {
             let unknown = || BadStreamArgument::UnknownClaimOption(truncate_for_error(option));
             let mut operand = || words.next().ok_or_else(unknown);
             let mut number = |name| {
-                integer(operand()?).or(Err(BadStreamArgument::InvalidArgument(name, "XCLAIM")))
+                parse_integer(operand()?)
+                    .or(Err(BadStreamArgument::InvalidArgument(name, "XCLAIM")))
             };
             match option.to_ascii_lowercase().as_slice() {
                 b"force" => self.is_forced = true,
@@ -78,14 +79,14 @@ impl<'a> Claim<'a> {
         Ok(last)
     }
 
-    fn is_idle_enough(&self, pending: Pending<'_>) -> bool {
+    fn is_idle_enough(&self, pending: PendingEntry<'_>) -> bool {
         idle_ms(pending.delivered_at_ms, self.caller.now_ms) >= self.idle_ms_min
     }
 
     /// Claims the eligible entries among `ids` and writes them to the reply. Returns the other ids.
     fn claim_all(
         &self,
-        stream: &mut Writer<'_, '_>,
+        stream: &mut StreamEditor<'_, '_>,
         ids: &[Id],
         reply: &mut Reply<'_>,
     ) -> Result<Vec<Id>, BadArgument> {
@@ -93,7 +94,7 @@ impl<'a> Claim<'a> {
         if self.just_id {
             budget.charge_ids(ids.len())?;
         } else {
-            ids.iter().try_for_each(|id| budget.charge_entry(stream.read(), *id))?;
+            ids.iter().try_for_each(|id| budget.charge_entry(stream.as_stream(), *id))?;
         }
         let (claimed, others): (Vec<_>, _) =
             ids.iter().partition(|id| self.claim_one(stream, **id));
@@ -101,34 +102,34 @@ impl<'a> Claim<'a> {
         if self.just_id {
             write_ids(&claimed, reply);
         } else {
-            write_delivered(stream.read(), &claimed, reply);
+            write_delivered(stream.as_stream(), &claimed, reply);
         }
         Ok(others)
     }
 
     /// Returns whether the entry was claimed. A deleted entry is removed from the pending entries.
-    fn claim_one(&self, stream: &mut Writer<'_, '_>, id: Id) -> bool {
+    fn claim_one(&self, stream: &mut StreamEditor<'_, '_>, id: Id) -> bool {
         let Self { caller: CallingConsumer { group, consumer, .. }, delivered_at_ms, .. } = *self;
-        if stream.read().entry(id).is_none() {
+        if stream.as_stream().entry(id).is_none() {
             stream.remove_pending(group, id);
             return false;
         }
-        let before = match stream.read().pending(group, id) {
+        let before = match stream.as_stream().pending(group, id) {
             Some(pending) if self.is_idle_enough(pending) => pending.delivery_count,
             None if self.is_forced => 1,
             _ => return false,
         };
         let delivery_count =
             self.delivery_count.unwrap_or(before.saturating_add((!self.just_id).into()));
-        stream.set_pending(group, Pending { id, delivered_at_ms, delivery_count, consumer });
+        stream.set_pending(group, PendingEntry { id, delivered_at_ms, delivery_count, consumer });
         true
     }
 }
 
 /// `key group consumer min-idle-time id [id ...] [option ...]`
-pub(super) fn xclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let group = groups::group_of_command(Stream::at(call.keyspace, call.key)?, call.args)?;
-    let mut claim = Claim::parse(call, "XCLAIM")?;
+pub(super) fn xclaim(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let group = groups::group_of_command(Stream::look_up(call.keyspace, call.key)?, call.args)?;
+    let mut claim = ClaimRequest::parse(call, "XCLAIM")?;
     let ids: Vec<_> = call.args.iter().skip(5).map_while(|word| Id::parse(word).ok()).collect();
     let last_delivered = claim.parse_options(call.args.iter().skip(5 + ids.len()))?;
     edit_groups(call.keyspace, call.key, |stream| {
@@ -141,8 +142,8 @@ pub(super) fn xclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `key group consumer min-idle-time start [COUNT count] [JUSTID]`
-pub(super) fn xautoclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let mut claim = Claim::parse(call, "XAUTOCLAIM")?;
+pub(super) fn xautoclaim(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let mut claim = ClaimRequest::parse(call, "XAUTOCLAIM")?;
     let ids = Id::parse_range(call.args.get(5), b"+")?;
     let (mut words, mut count) = (call.args.iter().skip(6), COUNT_DEFAULT);
     while let Some(option) = words.next() {
@@ -156,7 +157,7 @@ pub(super) fn xautoclaim(call: &mut Call<'_, '_, '_>) -> Outcome {
                 .ok_or(BadStreamArgument::CountNotPositive)?;
         }
     }
-    let stream = Stream::at(call.keyspace, call.key)?;
+    let stream = Stream::look_up(call.keyspace, call.key)?;
     let mut rest =
         stream.pending_in_range(groups::group_of_command(stream, call.args)?.name, None, ids);
     let scanned = rest.by_ref().take(count * ATTEMPTS_PER_CLAIM);

@@ -10,11 +10,11 @@ use super::reply_budget::{ReplyBudget, fields_bytes};
 use super::trim::Trim;
 use crate::arguments::{End, is_keyword};
 use crate::bad_argument::streams::BadStreamArgument;
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult};
 
 /// `key [NOMKSTREAM] [trimming] id field value [field value ...]`
-pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (args, mut trim, mut creates) = (call.args, Trim::default(), true);
     let mut at = trim.parse_options(args, 2)?;
     while at < args.len() && is_keyword(args.get(at), "nomkstream") {
@@ -28,11 +28,11 @@ pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> Outcome {
     }
     let now = call.keyspace.now();
     edit_stream(call.keyspace, call.key, |stream| {
-        if !creates && !stream.read().exists() {
+        if !creates && !stream.as_stream().exists() {
             call.reply.null();
             return Ok(());
         }
-        let metadata = stream.read().metadata();
+        let metadata = stream.as_stream().metadata();
         let id = id_spec.assign(metadata.last_id, now)?;
         stream.set_metadata(StreamMetadata {
             last_id: id,
@@ -64,13 +64,13 @@ fn fields<'a>(
     Ok(fields)
 }
 
-pub(super) fn xlen(call: &mut Call<'_, '_, '_>) -> Outcome {
-    call.reply.count(Stream::at(call.keyspace, call.key)?.len());
+pub(super) fn xlen(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    call.reply.count(Stream::look_up(call.keyspace, call.key)?.len());
     Ok(())
 }
 
 /// `key start end [COUNT count]`; XREVRANGE has `end` before `start`.
-pub(super) fn xrange(call: &mut Call<'_, '_, '_>, from: End) -> Outcome {
+pub(super) fn xrange(call: &mut Call<'_, '_, '_>, from: End) -> HandlerResult {
     let ids = match from {
         End::Head => Id::parse_range(call.args.get(2), call.args.get(3))?,
         End::Tail => Id::parse_range(call.args.get(3), call.args.get(2))?,
@@ -79,10 +79,10 @@ pub(super) fn xrange(call: &mut Call<'_, '_, '_>, from: End) -> Outcome {
     while let Some(option) = words.next() {
         let word =
             words.next().filter(|_| is_keyword(option, "count")).ok_or(BadArgument::Syntax)?;
-        count = integer(word)?.max(0) as usize;
+        count = parse_integer(word)?.max(0) as usize;
     }
     let (stream, mut budget) =
-        (Stream::at(call.keyspace, call.key)?, ReplyBudget::for_read(call.reply));
+        (Stream::look_up(call.keyspace, call.key)?, ReplyBudget::for_read(call.reply));
     match from {
         _ if count == 0 && stream.exists() => call.reply.null_array(),
         End::Head => budget.write_entries(stream.entries(ids).take(count), call.reply)?,
@@ -92,16 +92,16 @@ pub(super) fn xrange(call: &mut Call<'_, '_, '_>, from: End) -> Outcome {
 }
 
 /// `key id [id ...]`
-pub(super) fn xdel(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn xdel(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     edit_stream(call.keyspace, call.key, |stream| {
-        let mut ids = if stream.read().exists() {
+        let mut ids = if stream.as_stream().exists() {
             Id::parse_all(call.args.iter().skip(2))?
         } else {
             Vec::new()
         };
         ids.retain(|id| stream.remove_entry(*id));
         call.reply.count(ids.len());
-        let metadata = stream.read().metadata();
+        let metadata = stream.as_stream().metadata();
         if let Some(id) = ids.into_iter().max().filter(|id| *id > metadata.max_deleted_id) {
             stream.set_metadata(StreamMetadata { max_deleted_id: id, ..metadata });
         }
@@ -110,10 +110,10 @@ pub(super) fn xdel(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `key id [ENTRIESADDED count] [MAXDELETEDID id]`
-pub(super) fn xsetid(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn xsetid(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let last_id = Id::parse(call.args.get(2))?;
     let (added, deleted) = parse_xsetid_options(call.args, last_id)?;
-    let stream = Stream::at(call.keyspace, call.key)?;
+    let stream = Stream::look_up(call.keyspace, call.key)?;
     let old = stream.metadata();
     if !stream.exists() {
         return Err(BadArgument::NoSuchKey);
@@ -139,7 +139,7 @@ fn parse_xsetid_options(args: &Args<'_>, last: Id) -> Result<(Option<i64>, Id), 
     let (mut words, mut added, mut deleted) = (args.iter().skip(3), None, Id::ZERO);
     while let Some(option) = words.next() {
         match words.next() {
-            Some(word) if is_keyword(option, "entriesadded") => added = Some(integer(word)?),
+            Some(word) if is_keyword(option, "entriesadded") => added = Some(parse_integer(word)?),
             Some(word) if is_keyword(option, "maxdeletedid") => deleted = Id::parse(word)?,
             _ => return Err(BadArgument::Syntax),
         }

@@ -3,16 +3,18 @@
 use piccolo_resp::{Args, Reply};
 
 use super::id::Id;
-use super::layout::{Consumer, Group, NAME_BYTES_MAX, Stream, UNKNOWN, Writer, edit_groups};
+use super::layout::{
+    Consumer, Group, NAME_BYTES_MAX, Stream, StreamEditor, UNKNOWN_COUNT_OR_TIME, edit_groups,
+};
 use crate::arguments::is_keyword;
 use crate::bad_argument::streams::{BadStreamArgument, truncate_for_error};
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult};
 use crate::key_at;
 
 /// How often empty reads update a consumer's seen time. Consumers cannot block here, so they poll,
 /// and each update is replicated and written to the WAL.
-const SEEN_UPDATE_INTERVAL_MS: u64 = 1000;
+const SEEN_TIME_UPDATE_INTERVAL_MS: u64 = 1000;
 
 /// The consumer on whose behalf a command runs.
 #[derive(Clone, Copy, Debug)]
@@ -24,20 +26,23 @@ pub(super) struct CallingConsumer<'a> {
 
 impl<'a> CallingConsumer<'a> {
     /// Takes the group name from the argument at `index`, and the consumer name from the next.
-    pub(super) fn at(call: &Call<'a, '_, '_>, index: usize) -> Result<Self, BadStreamArgument> {
+    pub(super) fn parse_at_argument(
+        call: &Call<'a, '_, '_>,
+        index: usize,
+    ) -> Result<Self, BadStreamArgument> {
         let (group, consumer) =
             (call.args.get(index), check_name_length(call.args.get(index + 1))?);
         Ok(Self { group, consumer, now_ms: call.keyspace.now().0 as i64 })
     }
 
     /// Updates the consumer's seen time and active time, and creates the consumer if necessary.
-    pub(super) fn record_seen(self, stream: &mut Writer<'_, '_>, got_entries: bool) {
+    pub(super) fn record_seen(self, stream: &mut StreamEditor<'_, '_>, got_entries: bool) {
         let Self { group, consumer: name, now_ms } = self;
-        let active_at_ms = match stream.read().consumer(group, name) {
+        let active_at_ms = match stream.as_stream().consumer(group, name) {
             _ if got_entries => now_ms,
-            Some(old) if old.seen_at_ms.abs_diff(now_ms) < SEEN_UPDATE_INTERVAL_MS => return,
+            Some(old) if old.seen_at_ms.abs_diff(now_ms) < SEEN_TIME_UPDATE_INTERVAL_MS => return,
             Some(old) => old.active_at_ms,
-            None => UNKNOWN,
+            None => UNKNOWN_COUNT_OR_TIME,
         };
         stream.set_consumer(group, Consumer { name, seen_at_ms: now_ms, active_at_ms });
     }
@@ -48,11 +53,11 @@ pub(super) fn group_of_command<'a>(
     stream: Stream<'_>,
     args: &Args<'a>,
 ) -> Result<Group<'a>, BadStreamArgument> {
-    find(stream, args.get(1), args.get(2), "")
+    find_group(stream, args.get(1), args.get(2), "")
 }
 
 /// Looks up a group by name. The NOGROUP error ends with `context`.
-pub(super) fn find<'a>(
+pub(super) fn find_group<'a>(
     stream: Stream<'_>,
     key: &[u8],
     name: &'a [u8],
@@ -79,13 +84,13 @@ pub(super) fn group_of_subcommand<'a>(
 }
 
 /// `key group id [MKSTREAM] [ENTRIESREAD count]`
-pub(super) fn create(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let (entries_read, creates) = options(call.args, true)?;
-    edit(call, creates, |stream, args, reply| {
-        let (name, metadata) = (check_name_length(args.get(3))?, stream.read().metadata());
+pub(super) fn create(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let (entries_read, creates) = parse_entriesread_and_mkstream(call.args, true)?;
+    edit_xgroup_stream(call, creates, |stream, args, reply| {
+        let (name, metadata) = (check_name_length(args.get(3))?, stream.as_stream().metadata());
         let last_delivered =
             if args.get(4) == b"$" { metadata.last_id } else { Id::parse(args.get(4))? };
-        if stream.read().group(name).is_some() {
+        if stream.as_stream().group(name).is_some() {
             return Err(BadStreamArgument::GroupExists.into());
         }
         stream.set_metadata(metadata);
@@ -96,12 +101,15 @@ pub(super) fn create(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `key group id [ENTRIESREAD count]`
-pub(super) fn set_id(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let (entries_read, _) = options(call.args, false)?;
-    edit(call, false, |stream, args, reply| {
-        let (name, id) = (group_of_subcommand(stream.read(), args)?.name, args.get(4));
-        let last_delivered =
-            if id == b"$" { stream.read().metadata().last_id } else { Id::parse_bound(id, 0)? };
+pub(super) fn set_id(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let (entries_read, _) = parse_entriesread_and_mkstream(call.args, false)?;
+    edit_xgroup_stream(call, false, |stream, args, reply| {
+        let (name, id) = (group_of_subcommand(stream.as_stream(), args)?.name, args.get(4));
+        let last_delivered = if id == b"$" {
+            stream.as_stream().metadata().last_id
+        } else {
+            Id::parse_bound(id, 0)?
+        };
         stream.set_group(Group { name, last_delivered, entries_read });
         reply.ok();
         Ok(())
@@ -109,19 +117,19 @@ pub(super) fn set_id(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `key group`
-pub(super) fn destroy(call: &mut Call<'_, '_, '_>) -> Outcome {
-    edit(call, false, |stream, args, reply| {
+pub(super) fn destroy(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    edit_xgroup_stream(call, false, |stream, args, reply| {
         reply.integer(stream.remove_group(args.get(3)).into());
         Ok(())
     })
 }
 
 /// `key group consumer`
-pub(super) fn add_consumer(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let caller = CallingConsumer::at(call, 3)?;
-    edit(call, false, |stream, args, reply| {
-        group_of_subcommand(stream.read(), args)?;
-        let is_new = stream.read().consumer(caller.group, caller.consumer).is_none();
+pub(super) fn add_consumer(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let caller = CallingConsumer::parse_at_argument(call, 3)?;
+    edit_xgroup_stream(call, false, |stream, args, reply| {
+        group_of_subcommand(stream.as_stream(), args)?;
+        let is_new = stream.as_stream().consumer(caller.group, caller.consumer).is_none();
         if is_new {
             caller.record_seen(stream, false);
         }
@@ -131,23 +139,23 @@ pub(super) fn add_consumer(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `key group consumer`
-pub(super) fn remove_consumer(call: &mut Call<'_, '_, '_>) -> Outcome {
-    edit(call, false, |stream, args, reply| {
-        let group = group_of_subcommand(stream.read(), args)?;
+pub(super) fn remove_consumer(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    edit_xgroup_stream(call, false, |stream, args, reply| {
+        let group = group_of_subcommand(stream.as_stream(), args)?;
         reply.count(stream.remove_consumer(group.name, args.get(4)));
         Ok(())
     })
 }
 
 /// Runs `change` on the stream of an XGROUP subcommand. The stream must exist unless `creates`.
-fn edit(
+fn edit_xgroup_stream(
     call: &mut Call<'_, '_, '_>,
     creates: bool,
-    change: impl FnOnce(&mut Writer<'_, '_>, &Args<'_>, &mut Reply<'_>) -> Outcome,
-) -> Outcome {
+    change: impl FnOnce(&mut StreamEditor<'_, '_>, &Args<'_>, &mut Reply<'_>) -> HandlerResult,
+) -> HandlerResult {
     let key = key_at(call.args, call.keyspace, 2);
     edit_groups(call.keyspace, key, |stream| {
-        if !creates && !stream.read().exists() {
+        if !creates && !stream.as_stream().exists() {
             return Err(BadStreamArgument::NoStream.into());
         }
         change(stream, call.args, call.reply)
@@ -155,14 +163,17 @@ fn edit(
 }
 
 /// Returns the value of ENTRIESREAD, and whether MKSTREAM was given.
-fn options(args: &Args<'_>, may_create: bool) -> Result<(i64, bool), BadArgument> {
-    let (mut words, mut read, mut creates) = (args.iter().skip(5), UNKNOWN, false);
+fn parse_entriesread_and_mkstream(
+    args: &Args<'_>,
+    may_create: bool,
+) -> Result<(i64, bool), BadArgument> {
+    let (mut words, mut read, mut creates) = (args.iter().skip(5), UNKNOWN_COUNT_OR_TIME, false);
     while let Some(option) = words.next() {
         if may_create && is_keyword(option, "mkstream") {
             creates = true;
         } else if let Some(word) = words.next().filter(|_| is_keyword(option, "entriesread")) {
-            read = Some(integer(word)?)
-                .filter(|it| *it >= UNKNOWN)
+            read = Some(parse_integer(word)?)
+                .filter(|it| *it >= UNKNOWN_COUNT_OR_TIME)
                 .ok_or(BadStreamArgument::InvalidEntriesRead)?;
         } else {
             return Err(BadStreamArgument::UnknownSubcommand(

@@ -12,13 +12,13 @@ use crate::bad_argument::streams::BadStreamArgument;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Id(pub(super) u128);
 
-pub(super) type Ids = RangeInclusive<Id>;
+pub(super) type IdRange = RangeInclusive<Id>;
 
 impl Id {
     /// `0-0`, which no entry can have.
     pub(super) const ZERO: Self = Self(0);
     pub(super) const MAX: Self = Self(u128::MAX);
-    pub(super) const ALL: Ids = Self::ZERO..=Self::MAX;
+    pub(super) const ALL: IdRange = Self::ZERO..=Self::MAX;
 
     fn new(millis: u64, sequence: u64) -> Self {
         Self(u128::from(millis) << u64::BITS | u128::from(sequence))
@@ -33,7 +33,7 @@ impl Id {
     }
 
     /// The range of all greater ids.
-    pub(super) fn greater_ids(self) -> Ids {
+    pub(super) fn greater_ids(self) -> IdRange {
         self.next().map_or(Self::MAX..=Self::ZERO, |next| next..=Self::MAX)
     }
 
@@ -67,7 +67,7 @@ impl Id {
     }
 
     /// Parses an id range. A bound that starts with `(` is exclusive.
-    pub(super) fn parse_range(start: &[u8], end: &[u8]) -> Result<Ids, BadStreamArgument> {
+    pub(super) fn parse_range(start: &[u8], end: &[u8]) -> Result<IdRange, BadStreamArgument> {
         let first = match start.strip_prefix(b"(") {
             Some(word) => {
                 Self::parse(word)?.next().ok_or(BadStreamArgument::InvalidInterval("start"))?

@@ -5,13 +5,13 @@ use piccolo_resp::{Args, Reply};
 use super::groups::group_of_subcommand;
 use super::id::Id;
 use super::lag::StreamStats;
-use super::layout::{Group, Stream, UNKNOWN};
+use super::layout::{Group, Stream, UNKNOWN_COUNT_OR_TIME};
 use super::pending::idle_ms;
 use super::reply_budget::{ReplyBudget, write_entry};
 use crate::arguments::is_keyword;
 use crate::bad_argument::streams::{BadStreamArgument, truncate_for_error};
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult};
 use crate::key_at;
 
 /// The default COUNT of XINFO STREAM FULL, which limits each list (source: redis).
@@ -21,55 +21,61 @@ const FULL_COUNT_DEFAULT: usize = 10;
 const ENTRIES_PER_RADIX_KEY: usize = 100;
 
 /// An upper bound on the reply bytes of the field names of one group or consumer.
-const LABELS_BYTES: usize = 160;
+const FIELD_NAMES_BYTES_MAX: usize = 160;
 
 /// `key`
-pub(super) fn groups(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn groups(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let mut info = InfoWriter::of(call)?;
     let stream = info.stream;
     info.write_list_header(stream.groups().map(|group| group.name))?;
     for group in stream.groups() {
         info.reply.map(6);
-        info.field("name").bulk(group.name);
-        info.field("consumers").count(stream.consumer_count(group.name));
-        info.field("pending").count(stream.pending_count(group.name, None));
-        info.write_progress(group);
+        info.write_field_name("name").bulk(group.name);
+        info.write_field_name("consumers").count(stream.consumer_count(group.name));
+        info.write_field_name("pending").count(stream.pending_count(group.name, None));
+        info.write_group_position_and_lag(group);
     }
     Ok(())
 }
 
 /// `key group`
-pub(super) fn consumers(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn consumers(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (args, now_ms) = (call.args, call.keyspace.now().0 as i64);
     let mut info = InfoWriter::of(call)?;
     let (stream, group) = (info.stream, group_of_subcommand(info.stream, args)?.name);
-    let since = |then_ms| if then_ms == UNKNOWN { UNKNOWN } else { idle_ms(then_ms, now_ms) };
+    let since = |then_ms| {
+        if then_ms == UNKNOWN_COUNT_OR_TIME {
+            UNKNOWN_COUNT_OR_TIME
+        } else {
+            idle_ms(then_ms, now_ms)
+        }
+    };
     info.write_list_header(stream.consumers(group).map(|consumer| consumer.name))?;
     for consumer in stream.consumers(group) {
         info.reply.map(4);
-        info.field("name").bulk(consumer.name);
-        info.field("pending").count(stream.pending_count(group, Some(consumer.name)));
-        info.field("idle").integer(since(consumer.seen_at_ms));
-        info.field("inactive").integer(since(consumer.active_at_ms));
+        info.write_field_name("name").bulk(consumer.name);
+        info.write_field_name("pending").count(stream.pending_count(group, Some(consumer.name)));
+        info.write_field_name("idle").integer(since(consumer.seen_at_ms));
+        info.write_field_name("inactive").integer(since(consumer.active_at_ms));
     }
     Ok(())
 }
 
 /// `key [FULL [COUNT count]]`
-pub(super) fn stream(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn stream(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let args = call.args;
     let mut info = InfoWriter::of(call)?;
     let (full, StreamStats { metadata, first_id, len }) = (parse_full_count(args)?, info.stats);
     info.reply.map(if full.is_some() { 9 } else { 10 });
-    info.field("length").integer(len);
+    info.write_field_name("length").integer(len);
     // There is no radix tree, but clients expect these fields.
     let tree_keys = (len as usize).div_ceil(ENTRIES_PER_RADIX_KEY);
-    info.field("radix-tree-keys").count(tree_keys);
-    info.field("radix-tree-nodes").count(tree_keys + 1);
-    metadata.last_id.write(info.field("last-generated-id"));
-    metadata.max_deleted_id.write(info.field("max-deleted-entry-id"));
-    info.field("entries-added").integer(metadata.entries_added);
-    first_id.write(info.field("recorded-first-entry-id"));
+    info.write_field_name("radix-tree-keys").count(tree_keys);
+    info.write_field_name("radix-tree-nodes").count(tree_keys + 1);
+    metadata.last_id.write(info.write_field_name("last-generated-id"));
+    metadata.max_deleted_id.write(info.write_field_name("max-deleted-entry-id"));
+    info.write_field_name("entries-added").integer(metadata.entries_added);
+    first_id.write(info.write_field_name("recorded-first-entry-id"));
     match full {
         Some(count) => info.write_full(count),
         None => info.write_summary(),
@@ -81,7 +87,7 @@ fn parse_full_count(args: &Args<'_>) -> Result<Option<usize>, BadArgument> {
         3 => None,
         4 if is_keyword(args.get(3), "full") => Some(FULL_COUNT_DEFAULT),
         6 if is_keyword(args.get(3), "full") && is_keyword(args.get(4), "count") => {
-            match integer(args.get(5))? {
+            match parse_integer(args.get(5))? {
                 ..0 => Some(FULL_COUNT_DEFAULT),
                 0 => Some(usize::MAX),
                 count => Some(count as usize),
@@ -108,78 +114,86 @@ struct InfoWriter<'a, 'r> {
 impl<'a, 'r> InfoWriter<'a, 'r> {
     fn of(call: &'a mut Call<'_, '_, 'r>) -> Result<Self, BadArgument> {
         let key = key_at(call.args, call.keyspace, 2);
-        let stream = Stream::at(call.keyspace, key)?;
+        let stream = Stream::look_up(call.keyspace, key)?;
         let (stats, budget) = (StreamStats::of(stream), ReplyBudget::for_read(call.reply));
         let info = Self { stream, stats, budget, reply: call.reply };
         if stream.exists() { Ok(info) } else { Err(BadArgument::NoSuchKey) }
     }
 
     /// Writes a field name. Returns the reply, to which the caller writes the value.
-    fn field(&mut self, label: &str) -> &mut Reply<'r> {
+    fn write_field_name(&mut self, label: &str) -> &mut Reply<'r> {
         self.reply.bulk(label.as_bytes());
         self.reply
     }
 
     /// Writes the array header for the groups or consumers with these names, if they fit the reply.
-    fn write_list_header(&mut self, names: impl Iterator<Item = &'a [u8]>) -> Outcome {
-        self.budget.charge_and_begin_array(names.map(|name| LABELS_BYTES + name.len()), self.reply)
+    fn write_list_header(&mut self, names: impl Iterator<Item = &'a [u8]>) -> HandlerResult {
+        self.budget.charge_and_begin_array(
+            names.map(|name| FIELD_NAMES_BYTES_MAX + name.len()),
+            self.reply,
+        )
     }
 
-    fn write_progress(&mut self, group: Group<'_>) {
-        group.last_delivered.write(self.field("last-delivered-id"));
-        let read = Some(group.entries_read).filter(|read| *read != UNKNOWN);
+    fn write_group_position_and_lag(&mut self, group: Group<'_>) {
+        group.last_delivered.write(self.write_field_name("last-delivered-id"));
+        let read = Some(group.entries_read).filter(|read| *read != UNKNOWN_COUNT_OR_TIME);
         for (label, count) in [("entries-read", read), ("lag", self.stats.lag(group))] {
             match count {
-                Some(count) => self.field(label).integer(count),
-                None => self.field(label).null(),
+                Some(count) => self.write_field_name(label).integer(count),
+                None => self.write_field_name(label).null(),
             }
         }
     }
 
-    fn write_summary(&mut self) -> Outcome {
+    fn write_summary(&mut self) -> HandlerResult {
         let stream = self.stream;
-        self.field("groups").count(stream.groups().count());
+        self.write_field_name("groups").count(stream.groups().count());
         let (first, last) = (stream.entries(Id::ALL).next(), stream.entries_back(Id::ALL).next());
         for (label, entry) in [("first-entry", first), ("last-entry", last)] {
             if let Some(entry) = entry {
                 self.budget.charge_entry(stream, entry.id)?;
-                write_entry(entry, self.field(label));
+                write_entry(entry, self.write_field_name(label));
             } else {
-                self.field(label).null();
+                self.write_field_name(label).null();
             }
         }
         Ok(())
     }
 
-    fn write_full(&mut self, count: usize) -> Outcome {
-        self.field("entries");
+    fn write_full(&mut self, count: usize) -> HandlerResult {
+        self.write_field_name("entries");
         self.budget.write_entries(self.stream.entries(Id::ALL).take(count), self.reply)?;
-        self.field("groups");
+        self.write_field_name("groups");
         self.write_list_header(self.stream.groups().map(|group| group.name))?;
         self.stream.groups().try_for_each(|group| self.write_group_full(group, count))
     }
 
-    fn write_group_full(&mut self, group: Group<'_>, count: usize) -> Outcome {
+    fn write_group_full(&mut self, group: Group<'_>, count: usize) -> HandlerResult {
         self.reply.map(7);
-        self.field("name").bulk(group.name);
-        self.write_progress(group);
-        self.pending(group.name, None, count)?;
-        self.field("consumers");
+        self.write_field_name("name").bulk(group.name);
+        self.write_group_position_and_lag(group);
+        self.write_pending_entries(group.name, None, count)?;
+        self.write_field_name("consumers");
         self.write_list_header(self.stream.consumers(group.name).map(|consumer| consumer.name))?;
         for consumer in self.stream.consumers(group.name) {
             self.reply.map(5);
-            self.field("name").bulk(consumer.name);
-            self.field("seen-time").integer(consumer.seen_at_ms);
-            self.field("active-time").integer(consumer.active_at_ms);
-            self.pending(group.name, Some(consumer.name), count)?;
+            self.write_field_name("name").bulk(consumer.name);
+            self.write_field_name("seen-time").integer(consumer.seen_at_ms);
+            self.write_field_name("active-time").integer(consumer.active_at_ms);
+            self.write_pending_entries(group.name, Some(consumer.name), count)?;
         }
         Ok(())
     }
 
-    fn pending(&mut self, group: &[u8], consumer: Option<&[u8]>, count: usize) -> Outcome {
+    fn write_pending_entries(
+        &mut self,
+        group: &[u8],
+        consumer: Option<&[u8]>,
+        count: usize,
+    ) -> HandlerResult {
         let stream = self.stream;
-        self.field("pel-count").count(stream.pending_count(group, consumer));
-        self.field("pending");
+        self.write_field_name("pel-count").count(stream.pending_count(group, consumer));
+        self.write_field_name("pending");
         let listed = stream.pending_in_range(group, consumer, Id::ALL).take(count);
         self.budget.charge_and_begin_array(
             listed.clone().map(|pending| pending.consumer.len()),

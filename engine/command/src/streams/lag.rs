@@ -2,7 +2,7 @@
 //! left gaps.
 
 use super::id::Id;
-use super::layout::{Group, Stream, StreamMetadata, UNKNOWN};
+use super::layout::{Group, Stream, StreamMetadata, UNKNOWN_COUNT_OR_TIME};
 
 /// The figures of a stream from which the lag is computed.
 #[derive(Clone, Copy, Debug)]
@@ -20,11 +20,13 @@ impl StreamStats {
     }
 
     /// Returns `group` as it is after the delivery of its next entry, `id`.
-    pub(super) fn advance(self, group: Group<'_>, id: Id) -> Group<'_> {
-        let counted = self.counted(group).map(|read| read.saturating_add(1));
+    pub(super) fn group_after_delivery(self, group: Group<'_>, id: Id) -> Group<'_> {
+        let counted = self.entries_read_if_valid(group).map(|read| read.saturating_add(1));
         Group {
             last_delivered: id,
-            entries_read: counted.or_else(|| self.entries_added_up_to(id)).unwrap_or(UNKNOWN),
+            entries_read: counted
+                .or_else(|| self.entries_added_up_to(id))
+                .unwrap_or(UNKNOWN_COUNT_OR_TIME),
             ..group
         }
     }
@@ -36,17 +38,18 @@ impl StreamStats {
         {
             return Some(self.len);
         }
-        let read =
-            self.counted(group).or_else(|| self.entries_added_up_to(group.last_delivered))?;
+        let read = self
+            .entries_read_if_valid(group)
+            .or_else(|| self.entries_added_up_to(group.last_delivered))?;
         Some(self.metadata.entries_added.saturating_sub(read))
     }
 
     /// The group's `entries-read` counter, unless entries that it has not read may have been
     /// removed.
-    fn counted(self, group: Group<'_>) -> Option<i64> {
+    fn entries_read_if_valid(self, group: Group<'_>) -> Option<i64> {
         let is_valid =
             group.last_delivered >= self.first_id && !self.has_deletions_from(group.last_delivered);
-        Some(group.entries_read).filter(|read| is_valid && *read != UNKNOWN)
+        Some(group.entries_read).filter(|read| is_valid && *read != UNKNOWN_COUNT_OR_TIME)
     }
 
     fn has_deletions_from(self, id: Id) -> bool {

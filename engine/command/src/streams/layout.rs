@@ -25,13 +25,13 @@ use piccolo_store::collection::{
 use piccolo_store::keyspace::{Key, Keyspace};
 use smallvec::{SmallVec, smallvec};
 
-use super::id::{Id, Ids};
+use super::id::{Id, IdRange};
 
 /// Maximum length of a group or consumer name, in bytes: each pending entry repeats both names.
 pub(super) const NAME_BYTES_MAX: usize = 1024;
 
 /// Stands for an unknown count or time.
-pub(super) const UNKNOWN: i64 = -1;
+pub(super) const UNKNOWN_COUNT_OR_TIME: i64 = -1;
 
 const METADATA_TAG: u8 = 0;
 const ENTRY_TAG: u8 = 1;
@@ -60,7 +60,8 @@ pub(super) struct Group<'a> {
     pub(super) name: &'a [u8],
     /// Redis' `last-delivered-id`.
     pub(super) last_delivered: Id,
-    /// Redis' `entries-read`: how many entries had been added up to that id, or [`UNKNOWN`].
+    /// Redis' `entries-read`: how many entries had been added up to that id, or
+    /// [`UNKNOWN_COUNT_OR_TIME`].
     pub(super) entries_read: i64,
 }
 
@@ -69,13 +70,13 @@ pub(super) struct Consumer<'a> {
     pub(super) name: &'a [u8],
     /// When the consumer last tried to read or claim entries.
     pub(super) seen_at_ms: i64,
-    /// When the consumer last got entries, or [`UNKNOWN`].
+    /// When the consumer last got entries, or [`UNKNOWN_COUNT_OR_TIME`].
     pub(super) active_at_ms: i64,
 }
 
 /// An entry that was delivered and not acknowledged. It may have been deleted since.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pending<'a> {
+pub(super) struct PendingEntry<'a> {
     pub(super) id: Id,
     pub(super) delivered_at_ms: i64,
     pub(super) delivery_count: i64,
@@ -87,7 +88,7 @@ pub(super) struct Pending<'a> {
 pub(super) struct Stream<'a>(Collection<'a>);
 
 impl<'a> Stream<'a> {
-    pub(super) fn at(
+    pub(super) fn look_up(
         keyspace: &'a mut Keyspace<'_>,
         key: Key<'_>,
     ) -> Result<Self, CollectionError> {
@@ -99,11 +100,11 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn metadata(self) -> StreamMetadata {
-        let mut value = Unpacker(self.0.get(&[METADATA_TAG]).unwrap_or_default());
+        let mut value = ElementDecoder(self.0.get(&[METADATA_TAG]).unwrap_or_default());
         StreamMetadata {
-            last_id: value.id(),
-            max_deleted_id: value.id(),
-            entries_added: value.number(),
+            last_id: value.read_id(),
+            max_deleted_id: value.read_id(),
+            entries_added: value.read_i64(),
         }
     }
 
@@ -112,53 +113,68 @@ impl<'a> Stream<'a> {
         self.prefix_range(&[ENTRY_TAG]).len()
     }
 
-    pub(super) fn count_before(self, id: Id) -> usize {
-        self.id_range(Packer::name(ENTRY_TAG, &[]), id..=id).start
+    pub(super) fn count_entries_before(self, id: Id) -> usize {
+        self.id_range(ElementEncoder::name_prefix(ENTRY_TAG, &[]), id..=id).start
             - self.prefix_range(&[ENTRY_TAG]).start
     }
 
     pub(super) fn entry(self, id: Id) -> Option<Entry<'a>> {
         Some(Entry {
             id,
-            fields: PackedElements(self.0.get(&Packer::name(ENTRY_TAG, &[]).id(id).0)?),
+            fields: PackedElements(
+                self.0.get(&ElementEncoder::name_prefix(ENTRY_TAG, &[]).append_id(id).0)?,
+            ),
         })
     }
 
-    pub(super) fn entries(self, ids: Ids) -> impl Iterator<Item = Entry<'a>> + Clone {
-        self.0.range(self.id_range(Packer::name(ENTRY_TAG, &[]), ids)).map(entry)
+    pub(super) fn entries(self, ids: IdRange) -> impl Iterator<Item = Entry<'a>> + Clone {
+        self.0
+            .range(self.id_range(ElementEncoder::name_prefix(ENTRY_TAG, &[]), ids))
+            .map(decode_entry)
     }
 
-    pub(super) fn entries_back(self, ids: Ids) -> impl Iterator<Item = Entry<'a>> + Clone {
-        self.0.range_back(self.id_range(Packer::name(ENTRY_TAG, &[]), ids)).map(entry)
+    pub(super) fn entries_back(self, ids: IdRange) -> impl Iterator<Item = Entry<'a>> + Clone {
+        self.0
+            .range_back(self.id_range(ElementEncoder::name_prefix(ENTRY_TAG, &[]), ids))
+            .map(decode_entry)
     }
 
     pub(super) fn group(self, name: &[u8]) -> Option<Group<'_>> {
-        Some(group(name, self.0.get(&Packer::name(GROUP_TAG, &[]).rest(name).0)?))
+        Some(decode_group(
+            name,
+            self.0.get(&ElementEncoder::name_prefix(GROUP_TAG, &[]).append_bytes(name).0)?,
+        ))
     }
 
     pub(super) fn groups(self) -> impl Iterator<Item = Group<'a>> + Clone {
-        self.0.range(self.prefix_range(&[GROUP_TAG])).map(|it| group(&it.name[1..], it.value))
+        self.0
+            .range(self.prefix_range(&[GROUP_TAG]))
+            .map(|it| decode_group(&it.name[1..], it.value))
     }
 
     pub(super) fn consumer<'n>(self, group: &[u8], name: &'n [u8]) -> Option<Consumer<'n>> {
-        Some(consumer(name, self.0.get(&Packer::name(CONSUMER_TAG, &[group]).rest(name).0)?))
+        Some(decode_consumer(
+            name,
+            self.0
+                .get(&ElementEncoder::name_prefix(CONSUMER_TAG, &[group]).append_bytes(name).0)?,
+        ))
     }
 
     pub(super) fn consumers(self, group: &[u8]) -> impl Iterator<Item = Consumer<'a>> + Clone {
-        let Packer(prefix) = Packer::name(CONSUMER_TAG, &[group]);
+        let ElementEncoder(prefix) = ElementEncoder::name_prefix(CONSUMER_TAG, &[group]);
         self.0
             .range(self.prefix_range(&prefix))
-            .map(move |it| consumer(&it.name[prefix.len()..], it.value))
+            .map(move |it| decode_consumer(&it.name[prefix.len()..], it.value))
     }
 
     pub(super) fn consumer_count(self, group: &[u8]) -> usize {
-        self.prefix_range(&Packer::name(CONSUMER_TAG, &[group]).0).len()
+        self.prefix_range(&ElementEncoder::name_prefix(CONSUMER_TAG, &[group]).0).len()
     }
 
     /// The number of pending entries per consumer, sorted by name. Consumers without pending
     /// entries are omitted and cost no time.
     pub(super) fn pending_counts(self, group: &[u8]) -> Vec<(&'a [u8], usize)> {
-        let Packer(prefix) = Packer::name(CONSUMER_PENDING_TAG, &[group]);
+        let ElementEncoder(prefix) = ElementEncoder::name_prefix(CONSUMER_PENDING_TAG, &[group]);
         let (mut rest, mut counts) = (self.prefix_range(&prefix), Vec::new());
         while let Some(Element { name, .. }) = self.0.range(rest.clone()).next() {
             let owner = &name[..name.len().saturating_sub(size_of::<u128>())];
@@ -172,8 +188,11 @@ impl<'a> Stream<'a> {
         counts
     }
 
-    pub(super) fn pending(self, group: &[u8], id: Id) -> Option<Pending<'a>> {
-        Some(pending(id, self.0.get(&Packer::pending(group, None).id(id).0)?))
+    pub(super) fn pending(self, group: &[u8], id: Id) -> Option<PendingEntry<'a>> {
+        Some(decode_pending_entry(
+            id,
+            self.0.get(&ElementEncoder::pending_list_prefix(group, None).append_id(id).0)?,
+        ))
     }
 
     /// The pending entries in `ids`, of the whole group or of one consumer.
@@ -181,22 +200,23 @@ impl<'a> Stream<'a> {
         self,
         group: &[u8],
         consumer: Option<&[u8]>,
-        ids: Ids,
-    ) -> impl Iterator<Item = Pending<'a>> + Clone {
-        let elements = self.0.range(self.id_range(Packer::pending(group, consumer), ids));
+        ids: IdRange,
+    ) -> impl Iterator<Item = PendingEntry<'a>> + Clone {
+        let elements =
+            self.0.range(self.id_range(ElementEncoder::pending_list_prefix(group, consumer), ids));
         elements.filter_map(move |element| match consumer {
             Some(_) => self.pending(group, id_of(element)),
-            None => Some(pending(id_of(element), element.value)),
+            None => Some(decode_pending_entry(id_of(element), element.value)),
         })
     }
 
     pub(super) fn pending_count(self, group: &[u8], consumer: Option<&[u8]>) -> usize {
-        self.prefix_range(&Packer::pending(group, consumer).0).len()
+        self.prefix_range(&ElementEncoder::pending_list_prefix(group, consumer).0).len()
     }
 
     /// The smallest and the greatest pending id.
     pub(super) fn pending_bounds(self, group: &[u8]) -> Option<[Id; 2]> {
-        let all = self.prefix_range(&Packer::pending(group, None).0);
+        let all = self.prefix_range(&ElementEncoder::pending_list_prefix(group, None).0);
         Some([self.0.range(all.clone()).next()?, self.0.at(all.end - 1)?].map(id_of))
     }
 
@@ -211,109 +231,128 @@ impl<'a> Stream<'a> {
     }
 
     /// The indices of the elements whose names are `prefix` followed by an id in `ids`.
-    fn id_range(self, prefix: Packer, ids: Ids) -> Range<usize> {
+    fn id_range(self, prefix: ElementEncoder, ids: IdRange) -> Range<usize> {
         let (first, last) = ids.into_inner();
-        let (Packer(first), Packer(last)) = (prefix.clone().id(first), prefix.id(last));
+        let (ElementEncoder(first), ElementEncoder(last)) =
+            (prefix.clone().append_id(first), prefix.append_id(last));
         let end = self.0.partition_point(|it| it.name <= &last[..]);
         self.0.partition_point(|it| it.name < &first[..])..end
     }
 }
 
 /// Changes a stream, and keeps the group's and the consumers' pending entries lists consistent.
-pub(super) struct Writer<'a, 'e>(&'a mut Editor<'e>);
+pub(super) struct StreamEditor<'a, 'e>(&'a mut Editor<'e>);
 
 /// Runs `edit` on the stream at `key`. For a new stream, `edit` must set the metadata.
 pub(super) fn edit_stream<R>(
     keyspace: &mut Keyspace<'_>,
     key: Key<'_>,
-    edit: impl FnOnce(&mut Writer<'_, '_>) -> R,
+    edit: impl FnOnce(&mut StreamEditor<'_, '_>) -> R,
 ) -> Result<R, CollectionError> {
-    keyspace.alter(key, Kind::Stream, |editor| edit(&mut Writer(editor)))
+    keyspace.alter(key, Kind::Stream, |editor| edit(&mut StreamEditor(editor)))
 }
 
 /// Like [`edit_stream`], for changes to consumer groups: as in Redis, WATCH ignores them.
 pub(super) fn edit_groups<R>(
     keyspace: &mut Keyspace<'_>,
     key: Key<'_>,
-    edit: impl FnOnce(&mut Writer<'_, '_>) -> R,
+    edit: impl FnOnce(&mut StreamEditor<'_, '_>) -> R,
 ) -> Result<R, CollectionError> {
-    keyspace.edit_unwatched(key, Kind::Stream, |editor| edit(&mut Writer(editor)))
+    keyspace.edit_unwatched(key, Kind::Stream, |editor| edit(&mut StreamEditor(editor)))
 }
 
-impl Writer<'_, '_> {
-    pub(super) fn read(&self) -> Stream<'_> {
+impl StreamEditor<'_, '_> {
+    pub(super) fn as_stream(&self) -> Stream<'_> {
         Stream(self.0.read())
     }
 
     pub(super) fn set_metadata(&mut self, metadata: StreamMetadata) {
-        let value = Packer::default()
-            .id(metadata.last_id)
-            .id(metadata.max_deleted_id)
-            .number(metadata.entries_added);
+        let value = ElementEncoder::default()
+            .append_id(metadata.last_id)
+            .append_id(metadata.max_deleted_id)
+            .append_i64(metadata.entries_added);
         self.0.set(&[METADATA_TAG], &value.0);
     }
 
     pub(super) fn add_entry<'f>(&mut self, id: Id, fields: impl Iterator<Item = Element<'f>>) {
         let mut packed = Vec::new();
         fields.for_each(|field| field.write(&mut packed));
-        self.0.set(&Packer::name(ENTRY_TAG, &[]).id(id).0, &packed);
+        self.0.set(&ElementEncoder::name_prefix(ENTRY_TAG, &[]).append_id(id).0, &packed);
     }
 
     /// Returns whether the entry existed.
     pub(super) fn remove_entry(&mut self, id: Id) -> bool {
-        self.0.remove(&Packer::name(ENTRY_TAG, &[]).id(id).0)
+        self.0.remove(&ElementEncoder::name_prefix(ENTRY_TAG, &[]).append_id(id).0)
     }
 
     pub(super) fn remove_oldest(&mut self, count: usize) {
-        let all = self.read().prefix_range(&[ENTRY_TAG]);
+        let all = self.as_stream().prefix_range(&[ENTRY_TAG]);
         self.0.cut(all.start..all.start + count.min(all.len()));
     }
 
     pub(super) fn set_group(&mut self, group: Group<'_>) {
-        let value = Packer::default().id(group.last_delivered).number(group.entries_read);
-        self.0.set(&Packer::name(GROUP_TAG, &[]).rest(group.name).0, &value.0);
+        let value = ElementEncoder::default()
+            .append_id(group.last_delivered)
+            .append_i64(group.entries_read);
+        self.0
+            .set(&ElementEncoder::name_prefix(GROUP_TAG, &[]).append_bytes(group.name).0, &value.0);
     }
 
     /// Returns whether the group existed.
     pub(super) fn remove_group(&mut self, group: &[u8]) -> bool {
         for tag in [CONSUMER_TAG, PENDING_TAG, CONSUMER_PENDING_TAG] {
-            self.0.cut(self.read().prefix_range(&Packer::name(tag, &[group]).0));
+            self.0
+                .cut(self.as_stream().prefix_range(&ElementEncoder::name_prefix(tag, &[group]).0));
         }
-        self.0.remove(&Packer::name(GROUP_TAG, &[]).rest(group).0)
+        self.0.remove(&ElementEncoder::name_prefix(GROUP_TAG, &[]).append_bytes(group).0)
     }
 
     pub(super) fn set_consumer(&mut self, group: &[u8], consumer: Consumer<'_>) {
-        let value = Packer::default().number(consumer.seen_at_ms).number(consumer.active_at_ms);
-        self.0.set(&Packer::name(CONSUMER_TAG, &[group]).rest(consumer.name).0, &value.0);
+        let value = ElementEncoder::default()
+            .append_i64(consumer.seen_at_ms)
+            .append_i64(consumer.active_at_ms);
+        self.0.set(
+            &ElementEncoder::name_prefix(CONSUMER_TAG, &[group]).append_bytes(consumer.name).0,
+            &value.0,
+        );
     }
 
     /// Returns how many pending entries the consumer had.
     pub(super) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
-        self.0.remove(&Packer::name(CONSUMER_TAG, &[group]).rest(name).0);
-        let own = self.read().prefix_range(&Packer::pending(group, Some(name)).0);
+        self.0.remove(&ElementEncoder::name_prefix(CONSUMER_TAG, &[group]).append_bytes(name).0);
+        let own = self
+            .as_stream()
+            .prefix_range(&ElementEncoder::pending_list_prefix(group, Some(name)).0);
         let ids: Vec<_> = self.0.read().range(own.clone()).map(id_of).collect();
         self.0.cut(own);
-        self.0.remove_all(ids.iter().map(|id| Packer::pending(group, None).id(*id).0));
+        self.0.remove_all(
+            ids.iter().map(|id| ElementEncoder::pending_list_prefix(group, None).append_id(*id).0),
+        );
         ids.len()
     }
 
-    pub(super) fn set_pending(&mut self, group: &[u8], pending: Pending<'_>) {
-        let Pending { id, delivered_at_ms, delivery_count, consumer } = pending;
+    pub(super) fn set_pending(&mut self, group: &[u8], pending: PendingEntry<'_>) {
+        let PendingEntry { id, delivered_at_ms, delivery_count, consumer } = pending;
         self.remove_consumer_pending(group, id);
-        let value = Packer::default().number(delivered_at_ms).number(delivery_count).rest(consumer);
-        self.0.set(&Packer::pending(group, None).id(id).0, &value.0);
-        self.0.add(&Packer::pending(group, Some(consumer)).id(id).0);
+        let value = ElementEncoder::default()
+            .append_i64(delivered_at_ms)
+            .append_i64(delivery_count)
+            .append_bytes(consumer);
+        self.0.set(&ElementEncoder::pending_list_prefix(group, None).append_id(id).0, &value.0);
+        self.0.add(&ElementEncoder::pending_list_prefix(group, Some(consumer)).append_id(id).0);
     }
 
     /// Returns whether the entry was pending.
     pub(super) fn remove_pending(&mut self, group: &[u8], id: Id) -> bool {
         self.remove_consumer_pending(group, id);
-        self.0.remove(&Packer::pending(group, None).id(id).0)
+        self.0.remove(&ElementEncoder::pending_list_prefix(group, None).append_id(id).0)
     }
 
     fn remove_consumer_pending(&mut self, group: &[u8], id: Id) {
-        if let Some(pending) = self.read().pending(group, id) {
-            self.0.remove(&Packer::pending(group, Some(pending.consumer)).id(id).0);
+        if let Some(pending) = self.as_stream().pending(group, id) {
+            self.0.remove(
+                &ElementEncoder::pending_list_prefix(group, Some(pending.consumer)).append_id(id).0,
+            );
         }
     }
 }
@@ -322,70 +361,72 @@ fn id_of(element: Element<'_>) -> Id {
     element.name.last_chunk().map_or(Id::ZERO, |bytes| Id(u128::from_be_bytes(*bytes)))
 }
 
-fn entry(element: Element<'_>) -> Entry<'_> {
+fn decode_entry(element: Element<'_>) -> Entry<'_> {
     Entry { id: id_of(element), fields: PackedElements(element.value) }
 }
 
-fn group<'n>(name: &'n [u8], value: &[u8]) -> Group<'n> {
-    let mut value = Unpacker(value);
-    Group { name, last_delivered: value.id(), entries_read: value.number() }
+fn decode_group<'n>(name: &'n [u8], value: &[u8]) -> Group<'n> {
+    let mut value = ElementDecoder(value);
+    Group { name, last_delivered: value.read_id(), entries_read: value.read_i64() }
 }
 
-fn consumer<'n>(name: &'n [u8], value: &[u8]) -> Consumer<'n> {
-    let mut value = Unpacker(value);
-    Consumer { name, seen_at_ms: value.number(), active_at_ms: value.number() }
+fn decode_consumer<'n>(name: &'n [u8], value: &[u8]) -> Consumer<'n> {
+    let mut value = ElementDecoder(value);
+    Consumer { name, seen_at_ms: value.read_i64(), active_at_ms: value.read_i64() }
 }
 
-fn pending(id: Id, value: &[u8]) -> Pending<'_> {
-    let mut value = Unpacker(value);
-    Pending {
+fn decode_pending_entry(id: Id, value: &[u8]) -> PendingEntry<'_> {
+    let mut value = ElementDecoder(value);
+    PendingEntry {
         id,
-        delivered_at_ms: value.number(),
-        delivery_count: value.number(),
+        delivered_at_ms: value.read_i64(),
+        delivery_count: value.read_i64(),
         consumer: value.0,
     }
 }
 
 /// Builds the name or the value of an element.
 #[derive(Clone, Default)]
-struct Packer(SmallVec<[u8; 64]>);
+struct ElementEncoder(SmallVec<[u8; 64]>);
 
-impl Packer {
-    fn name(tag: u8, owners: &[&[u8]]) -> Self {
-        let add = |name: Self, it: &&[u8]| name.rest(&(it.len() as u16).to_be_bytes()).rest(it);
+impl ElementEncoder {
+    fn name_prefix(tag: u8, owners: &[&[u8]]) -> Self {
+        let add = |name: Self, it: &&[u8]| {
+            name.append_bytes(&(it.len() as u16).to_be_bytes()).append_bytes(it)
+        };
         owners.iter().fold(Self(smallvec![tag]), add)
     }
 
-    fn pending(group: &[u8], consumer: Option<&[u8]>) -> Self {
+    fn pending_list_prefix(group: &[u8], consumer: Option<&[u8]>) -> Self {
         match consumer {
-            Some(consumer) => Self::name(CONSUMER_PENDING_TAG, &[group, consumer]),
-            None => Self::name(PENDING_TAG, &[group]),
+            Some(consumer) => Self::name_prefix(CONSUMER_PENDING_TAG, &[group, consumer]),
+            None => Self::name_prefix(PENDING_TAG, &[group]),
         }
     }
 
-    fn id(self, id: Id) -> Self {
-        self.rest(&id.0.to_be_bytes())
+    fn append_id(self, id: Id) -> Self {
+        self.append_bytes(&id.0.to_be_bytes())
     }
 
-    fn number(self, number: i64) -> Self {
-        self.rest(&number.to_be_bytes())
+    fn append_i64(self, number: i64) -> Self {
+        self.append_bytes(&number.to_be_bytes())
     }
 
-    fn rest(mut self, bytes: &[u8]) -> Self {
+    fn append_bytes(mut self, bytes: &[u8]) -> Self {
         self.0.extend_from_slice(bytes);
         self
     }
 }
 
 /// The unread remainder of an element's value.
-struct Unpacker<'a>(&'a [u8]);
+struct ElementDecoder<'a>(&'a [u8]);
 
-impl Unpacker<'_> {
-    fn id(&mut self) -> Id {
+impl ElementDecoder<'_> {
+    fn read_id(&mut self) -> Id {
         Id(u128::from_be_bytes(self.take()))
     }
 
-    fn number(&mut self) -> i64 {
+    fn read_i64(&mut self) -> i64 {
         i64::from_be_bytes(self.take())
     }
 
@@ -407,10 +448,10 @@ mod tests {
         let (mut owned, hasher) =
             (OwnedCollection::new(Kind::Stream), KeyHasher::new(ClusterId(7)));
         let mut editor = Editor::new(&mut owned, &hasher, None);
-        let mut writer = Writer(&mut editor);
+        let mut writer = StreamEditor(&mut editor);
         writer.set_pending(
             b"g",
-            Pending { id: Id(1), delivered_at_ms: 7, delivery_count: 8, consumer: b"c" },
+            PendingEntry { id: Id(1), delivered_at_ms: 7, delivery_count: 8, consumer: b"c" },
         );
         writer.set_consumer(b"g", Consumer { name: b"c", seen_at_ms: 6, active_at_ms: 9 });
         writer.set_group(Group { name: b"g", last_delivered: Id(1), entries_read: 5 });

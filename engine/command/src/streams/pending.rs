@@ -5,8 +5,8 @@ use super::id::Id;
 use super::layout::{Stream, edit_groups};
 use super::reply_budget::ReplyBudget;
 use crate::arguments::is_keyword;
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult};
 
 /// The idle time. It is never negative, although an earlier leader's clock may have been ahead.
 pub(super) fn idle_ms(since_ms: i64, now_ms: i64) -> i64 {
@@ -14,10 +14,10 @@ pub(super) fn idle_ms(since_ms: i64, now_ms: i64) -> i64 {
 }
 
 /// `key group id [id ...]`
-pub(super) fn xack(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn xack(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let group = call.args.get(2);
     edit_groups(call.keyspace, call.key, |stream| {
-        let ids = match stream.read().group(group) {
+        let ids = match stream.as_stream().group(group) {
             Some(_) => Id::parse_all(call.args.iter().skip(3))?,
             None => Vec::new(),
         };
@@ -27,18 +27,22 @@ pub(super) fn xack(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// `key group [[IDLE millis] start end count [consumer]]`
-pub(super) fn xpending(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn xpending(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let words: Vec<_> = call.args.iter().skip(3).collect();
     match words.len() {
-        0 => summary(call),
-        3..=6 if is_keyword(words[0], "idle") => list(call, integer(words[1])?, &words[2..]),
-        3..=6 => list(call, 0, &words),
+        0 => write_xpending_summary(call),
+        3..=6 if is_keyword(words[0], "idle") => {
+            write_xpending_entries(call, parse_integer(words[1])?, &words[2..])
+        }
+        3..=6 => write_xpending_entries(call, 0, &words),
         _ => Err(BadArgument::Syntax),
     }
 }
 
-fn summary(Call { args, key, keyspace, reply }: &mut Call<'_, '_, '_>) -> Outcome {
-    let stream = Stream::at(keyspace, *key)?;
+fn write_xpending_summary(
+    Call { args, key, keyspace, reply }: &mut Call<'_, '_, '_>,
+) -> HandlerResult {
+    let stream = Stream::look_up(keyspace, *key)?;
     let group = groups::group_of_command(stream, args)?.name;
     reply.array(4);
     reply.count(stream.pending_count(group, None));
@@ -61,11 +65,15 @@ fn summary(Call { args, key, keyspace, reply }: &mut Call<'_, '_, '_>) -> Outcom
     Ok(())
 }
 
-fn list(call: &mut Call<'_, '_, '_>, idle_ms_min: i64, words: &[&[u8]]) -> Outcome {
+fn write_xpending_entries(
+    call: &mut Call<'_, '_, '_>,
+    idle_ms_min: i64,
+    words: &[&[u8]],
+) -> HandlerResult {
     let [start, end, count, consumer @ ..] = words else { return Err(BadArgument::Syntax) };
-    let (count, ids) = (integer(count)?.max(0) as usize, Id::parse_range(start, end)?);
+    let (count, ids) = (parse_integer(count)?.max(0) as usize, Id::parse_range(start, end)?);
     let now_ms = call.keyspace.now().0 as i64;
-    let stream = Stream::at(call.keyspace, call.key)?;
+    let stream = Stream::look_up(call.keyspace, call.key)?;
     let group = groups::group_of_command(stream, call.args)?.name;
     let all = stream.pending_in_range(group, consumer.first().copied(), ids);
     let listed = all.filter(|it| idle_ms(it.delivered_at_ms, now_ms) >= idle_ms_min).take(count);

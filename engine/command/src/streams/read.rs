@@ -6,31 +6,35 @@ use piccolo_store::keyspace::Key;
 use super::groups::{self, CallingConsumer};
 use super::id::Id;
 use super::lag::StreamStats;
-use super::layout::{Group, Pending, Stream, Writer, edit_groups};
+use super::layout::{Group, PendingEntry, Stream, StreamEditor, edit_groups};
 use super::reply_budget::{ITEM_OVERHEAD_BYTES, ReplyBudget, write_delivered};
 use crate::arguments::is_keyword;
 use crate::bad_argument::streams::BadStreamArgument;
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult};
 
 /// The id that stands for `>`, as in Redis: the entries never delivered to the group.
-const UNDELIVERED: Id = Id::MAX;
+const NEW_ENTRIES_SENTINEL_ID: Id = Id::MAX;
 
 const XREADGROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
 
 /// `[GROUP group consumer] [COUNT count] [NOACK] STREAMS key [key ...] id [id ...]`
-struct Request<'a> {
+struct XreadRequest<'a> {
     caller: Option<CallingConsumer<'a>>,
     count: usize,
     needs_ack: bool,
     /// Each stream's key, and the id after which to read.
-    streams: Vec<(Key<'a>, Id)>,
+    keys_and_after_ids: Vec<(Key<'a>, Id)>,
 }
 
-impl<'a> Request<'a> {
+impl<'a> XreadRequest<'a> {
     fn parse(call: &mut Call<'a, '_, '_>, in_group: bool) -> Result<Self, BadArgument> {
-        let mut request =
-            Self { caller: None, count: usize::MAX, needs_ack: true, streams: Vec::new() };
+        let mut request = Self {
+            caller: None,
+            count: usize::MAX,
+            needs_ack: true,
+            keys_and_after_ids: Vec::new(),
+        };
         let first = request.parse_options(call, in_group)?;
         let words = call.args.len() - first;
         match (words % 2, in_group) {
@@ -41,18 +45,18 @@ impl<'a> Request<'a> {
         }?;
         for at in first..first + words / 2 {
             let key = call.keyspace.key(call.args.get(at));
-            let stream = Stream::at(call.keyspace, key)?;
+            let stream = Stream::look_up(call.keyspace, key)?;
             if let Some(caller) = request.caller {
-                groups::find(stream, key.bytes, caller.group, XREADGROUP_ERROR_SUFFIX)?;
+                groups::find_group(stream, key.bytes, caller.group, XREADGROUP_ERROR_SUFFIX)?;
             }
             let id = match (call.args.get(at + words / 2), in_group) {
                 (b"$", true) => Err(BadStreamArgument::LastIdInXreadgroup),
                 (b"$", false) => Ok(stream.metadata().last_id),
-                (b">", true) => Ok(UNDELIVERED),
+                (b">", true) => Ok(NEW_ENTRIES_SENTINEL_ID),
                 (b">", false) => Err(BadStreamArgument::NewIdInXread),
                 (word, _) => Id::parse(word),
             };
-            request.streams.push((key, id?));
+            request.keys_and_after_ids.push((key, id?));
         }
         Ok(request)
     }
@@ -74,11 +78,12 @@ impl<'a> Request<'a> {
             } else if has("block", 1) {
                 return Err(BadStreamArgument::BlockUnsupported.into());
             } else if has("count", 1) {
-                let count = integer(args.get(at + 1))?;
+                let count = parse_integer(args.get(at + 1))?;
                 (self.count, at) = (if count > 0 { count as usize } else { usize::MAX }, at + 2);
             } else if has("group", 2) {
                 allow("GROUP")?;
-                (self.caller, at) = (Some(CallingConsumer::at(call, at + 1)?), at + 3);
+                (self.caller, at) =
+                    (Some(CallingConsumer::parse_at_argument(call, at + 1)?), at + 3);
             } else if has("noack", 0) {
                 allow("NOACK")?;
                 (self.needs_ack, at) = (false, at + 1);
@@ -89,13 +94,14 @@ impl<'a> Request<'a> {
     }
 }
 
-pub(super) fn xread(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let request = Request::parse(call, false)?;
+pub(super) fn xread(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let request = XreadRequest::parse(call, false)?;
     let (mut replies, mut budget) = (StreamReplies::default(), ReplyBudget::for_read(call.reply));
     // Parsing has already counted the keyspace hits and misses.
     call.keyspace.set_reading(false);
-    for (key, id) in request.streams {
-        let entries = Stream::at(call.keyspace, key)?.entries(id.greater_ids()).take(request.count);
+    for (key, id) in request.keys_and_after_ids {
+        let entries =
+            Stream::look_up(call.keyspace, key)?.entries(id.greater_ids()).take(request.count);
         if entries.clone().next().is_some() {
             budget.charge(ITEM_OVERHEAD_BYTES + key.bytes.len())?;
             budget.write_entries(entries, &mut replies.begin(key, call.reply))?;
@@ -106,18 +112,21 @@ pub(super) fn xread(call: &mut Call<'_, '_, '_>) -> Outcome {
 }
 
 /// Delivers as many entries as fit in the reply, and fails only if not even one fits.
-pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> Outcome {
-    let Request { caller, count, needs_ack, streams } = Request::parse(call, true)?;
+pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let XreadRequest { caller, count, needs_ack, keys_and_after_ids } =
+        XreadRequest::parse(call, true)?;
     let caller = caller.ok_or(BadStreamArgument::MissingGroupOption)?;
     let (mut replies, mut budget) =
         (StreamReplies::default(), ReplyBudget::for_delivery(call.reply, caller));
-    budget.charge(streams.iter().map(|(key, _)| ITEM_OVERHEAD_BYTES + key.bytes.len()).sum())?;
+    budget.charge(
+        keys_and_after_ids.iter().map(|(key, _)| ITEM_OVERHEAD_BYTES + key.bytes.len()).sum(),
+    )?;
     // A later stream can still fail the command, which must then have changed nothing.
     let mut without_entries = Vec::new();
-    for (key, id) in streams {
-        let stream = Stream::at(call.keyspace, key)?;
-        let group = groups::find(stream, key.bytes, caller.group, XREADGROUP_ERROR_SUFFIX)?;
-        let ids = if id == UNDELIVERED {
+    for (key, id) in keys_and_after_ids {
+        let stream = Stream::look_up(call.keyspace, key)?;
+        let group = groups::find_group(stream, key.bytes, caller.group, XREADGROUP_ERROR_SUFFIX)?;
+        let ids = if id == NEW_ENTRIES_SENTINEL_ID {
             ids_that_fit(
                 stream,
                 stream.entries(group.last_delivered.greater_ids()).map(|it| it.id).take(count),
@@ -129,10 +138,10 @@ pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> Outcome {
             ids_that_fit(stream, own.map(|it| it.id).take(count), &mut budget)
         };
         let ids = match ids {
-            Err(_) if replies.count > 0 => break,
+            Err(_) if replies.key_count > 0 => break,
             ids => ids?,
         };
-        if id != UNDELIVERED || !ids.is_empty() {
+        if id != NEW_ENTRIES_SENTINEL_ID || !ids.is_empty() {
             write_delivered(stream, &ids, &mut replies.begin(key, call.reply));
         }
         if ids.is_empty() {
@@ -140,8 +149,8 @@ pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> Outcome {
             continue;
         }
         edit_groups(call.keyspace, key, |stream| match id {
-            UNDELIVERED => {
-                advance(stream, group, &ids);
+            NEW_ENTRIES_SENTINEL_ID => {
+                advance_last_delivered(stream, group, &ids);
                 deliver(stream, caller, if needs_ack { &ids } else { &[] });
             }
             _ => deliver_again(stream, caller, &ids),
@@ -171,30 +180,30 @@ fn ids_that_fit(
     Ok(taken)
 }
 
-fn advance(stream: &mut Writer<'_, '_>, group: Group<'_>, ids: &[Id]) {
-    let stats = StreamStats::of(stream.read());
-    stream.set_group(ids.iter().fold(group, |group, id| stats.advance(group, *id)));
+fn advance_last_delivered(stream: &mut StreamEditor<'_, '_>, group: Group<'_>, ids: &[Id]) {
+    let stats = StreamStats::of(stream.as_stream());
+    stream.set_group(ids.iter().fold(group, |group, id| stats.group_after_delivery(group, *id)));
 }
 
-fn deliver(stream: &mut Writer<'_, '_>, caller: CallingConsumer<'_>, ids: &[Id]) {
+fn deliver(stream: &mut StreamEditor<'_, '_>, caller: CallingConsumer<'_>, ids: &[Id]) {
     let CallingConsumer { group, consumer, now_ms } = caller;
     for &id in ids {
         stream.set_pending(
             group,
-            Pending { id, delivered_at_ms: now_ms, delivery_count: 1, consumer },
+            PendingEntry { id, delivered_at_ms: now_ms, delivery_count: 1, consumer },
         );
     }
     caller.record_seen(stream, !ids.is_empty());
 }
 
-fn deliver_again(stream: &mut Writer<'_, '_>, caller: CallingConsumer<'_>, ids: &[Id]) {
+fn deliver_again(stream: &mut StreamEditor<'_, '_>, caller: CallingConsumer<'_>, ids: &[Id]) {
     let CallingConsumer { group, consumer, now_ms } = caller;
     for &id in ids {
-        if let Some(old) = stream.read().entry(id).and(stream.read().pending(group, id)) {
+        if let Some(old) = stream.as_stream().entry(id).and(stream.as_stream().pending(group, id)) {
             let delivery_count = old.delivery_count.saturating_add(1);
             stream.set_pending(
                 group,
-                Pending { id, delivered_at_ms: now_ms, delivery_count, consumer },
+                PendingEntry { id, delivered_at_ms: now_ms, delivery_count, consumer },
             );
         }
     }
@@ -205,13 +214,13 @@ fn deliver_again(stream: &mut Writer<'_, '_>, caller: CallingConsumer<'_>, ids: 
 #[derive(Default)]
 struct StreamReplies {
     bytes: Vec<u8>,
-    count: usize,
+    key_count: usize,
 }
 
 impl StreamReplies {
     /// Starts the reply of one more stream. The caller writes the entries to the result.
     fn begin(&mut self, key: Key<'_>, whole: &Reply<'_>) -> Reply<'_> {
-        self.count += 1;
+        self.key_count += 1;
         let mut part = Reply::new(&mut self.bytes, whole.resp3());
         if !whole.resp3() {
             part.array(2);
@@ -221,7 +230,7 @@ impl StreamReplies {
     }
 
     fn write(self, reply: &mut Reply<'_>) {
-        match self.count {
+        match self.key_count {
             0 => reply.null_array(),
             count if reply.resp3() => reply.map(count),
             count => reply.array(count),

@@ -8,7 +8,7 @@ use super::groups::CallingConsumer;
 use super::id::Id;
 use super::layout::{Entry, Stream};
 use crate::bad_argument::streams::BadStreamArgument;
-use crate::call::Outcome;
+use crate::call::HandlerResult;
 
 /// An upper bound on the reply bytes of one list item apart from its names or fields: an id and
 /// some numbers.
@@ -41,7 +41,7 @@ impl ReplyBudget {
         }
     }
 
-    pub(super) fn charge(&mut self, bytes: usize) -> Outcome {
+    pub(super) fn charge(&mut self, bytes: usize) -> HandlerResult {
         self.bytes_left = self
             .bytes_left
             .checked_sub(bytes)
@@ -50,12 +50,12 @@ impl ReplyBudget {
     }
 
     /// Charges for `count` entries that are delivered without their fields (JUSTID).
-    pub(super) fn charge_ids(&mut self, count: usize) -> Outcome {
+    pub(super) fn charge_ids(&mut self, count: usize) -> HandlerResult {
         self.charge(self.overhead_bytes_per_delivery * count)
     }
 
     /// Charges for one entry that [`write_delivered`] will write.
-    pub(super) fn charge_entry(&mut self, stream: Stream<'_>, id: Id) -> Outcome {
+    pub(super) fn charge_entry(&mut self, stream: Stream<'_>, id: Id) -> HandlerResult {
         self.charge(
             self.overhead_bytes_per_delivery
                 + stream.entry(id).map_or(0, |entry| fields_bytes(entry.fields)),
@@ -67,7 +67,7 @@ impl ReplyBudget {
         &mut self,
         lengths: impl Iterator<Item = usize>,
         reply: &mut Reply<'_>,
-    ) -> Outcome {
+    ) -> HandlerResult {
         let mut count = 0;
         for bytes in lengths {
             self.charge(ITEM_OVERHEAD_BYTES + bytes)?;
@@ -81,7 +81,7 @@ impl ReplyBudget {
         &mut self,
         entries: impl Iterator<Item = Entry<'e>> + Clone,
         reply: &mut Reply<'_>,
-    ) -> Outcome {
+    ) -> HandlerResult {
         self.charge_and_begin_array(
             entries.clone().map(|entry| fields_bytes(entry.fields)),
             reply,

@@ -3,11 +3,11 @@
 use piccolo_resp::Args;
 
 use super::id::Id;
-use super::layout::{Writer, edit_stream};
+use super::layout::{StreamEditor, edit_stream};
 use crate::arguments::is_keyword;
 use crate::bad_argument::streams::BadStreamArgument;
-use crate::bad_argument::{BadArgument, integer};
-use crate::call::{Call, Outcome};
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult};
 
 /// The default LIMIT of approximate (`~`) trimming, in entries (source: redis).
 const APPROXIMATE_LIMIT: usize = 10_000;
@@ -72,10 +72,10 @@ impl Trim {
     }
 
     /// Trims the stream. Returns the number of entries removed.
-    pub(super) fn apply(self, stream: &mut Writer<'_, '_>) -> usize {
+    pub(super) fn apply(self, stream: &mut StreamEditor<'_, '_>) -> usize {
         let surplus = match self.threshold {
-            Some(Threshold::MaxLen(len)) => stream.read().len().saturating_sub(len),
-            Some(Threshold::MinId(id)) => stream.read().count_before(id),
+            Some(Threshold::MaxLen(len)) => stream.as_stream().len().saturating_sub(len),
+            Some(Threshold::MinId(id)) => stream.as_stream().count_entries_before(id),
             None => return 0,
         };
         let count = match self.limit.or(self.is_approximate.then_some(APPROXIMATE_LIMIT)) {
@@ -88,10 +88,10 @@ impl Trim {
 }
 
 fn parse_non_negative(word: &[u8], option: &'static str) -> Result<usize, BadArgument> {
-    usize::try_from(integer(word)?).map_err(|_| BadStreamArgument::Negative(option).into())
+    usize::try_from(parse_integer(word)?).map_err(|_| BadStreamArgument::Negative(option).into())
 }
 
-pub(super) fn xtrim(call: &mut Call<'_, '_, '_>) -> Outcome {
+pub(super) fn xtrim(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let mut trim = Trim::default();
     if trim.parse_options(call.args, 2)? < call.args.len() {
         return Err(BadArgument::Syntax);

@@ -14,7 +14,7 @@ use piccolo_store::keyspace::{Changes, Keyspace};
 use piccolo_store::{KeyHasher, Tables};
 
 use crate::run::Execution;
-use crate::script::Scripts;
+use crate::script::ScriptingState;
 
 const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
 const SEEDS: u64 = 4;
@@ -98,7 +98,7 @@ impl Random {
 /// A leader's slot, a follower, and a snapshot of the slot in progress.
 struct Group {
     database: Database,
-    scripts: Scripts,
+    scripts: ScriptingState,
     version: Version,
     now: UnixMillis,
     leader: Tables,
@@ -112,7 +112,7 @@ impl Group {
         piccolo_store::collection::testing::use_small_pages();
         let mut group = Self {
             database: Database::new(database).unwrap(),
-            scripts: Scripts::new(0, UnixMillis(0), Arc::default()),
+            scripts: ScriptingState::new(0, UnixMillis(0), Arc::default()),
             version: Version::ZERO,
             now: UnixMillis(1000),
             leader: Tables::new(),
@@ -126,7 +126,7 @@ impl Group {
             assert!(collection.unwrap().unwrap().is_large());
         }
         // Without a clock, this limit means about 5000 steps.
-        group.scripts.timer.time.max = Duration::from_millis(30);
+        group.scripts.timer.time_limit.max = Duration::from_millis(30);
         group
     }
 
@@ -137,12 +137,16 @@ impl Group {
         let mut keyspace =
             Keyspace::new(&mut self.leader, HASHER, self.now, version, Some(&mut changes));
         keyspace.select(self.database);
-        let (spans, scripts) = (&mut Vec::new(), &mut self.scripts);
-        Execution { slot, body, oom_error: None, has_databases: true, spans, scripts }.run(
-            kind,
-            &mut keyspace,
-            &mut Reply::new(&mut reply, false),
-        );
+        let (argument_spans, scripts) = (&mut Vec::new(), &mut self.scripts);
+        Execution {
+            slot,
+            body,
+            oom_error: None,
+            cluster_supports_databases: true,
+            argument_spans,
+            scripts,
+        }
+        .run(kind, &mut keyspace, &mut Reply::new(&mut reply, false));
         let is_dirty = keyspace.dirty();
         assert!(is_dirty || keyspace.take_cleared().is_empty() && changes.records.is_empty());
         self.scripts.end_execution(&mut self.now);

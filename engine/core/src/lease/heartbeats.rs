@@ -23,8 +23,8 @@ pub(crate) struct Heartbeats {
     /// No heartbeat is due before this time.
     next_due: Moment,
     /// The number of this node's current status report, and of the latest urgent one.
-    report_number: u64,
-    urgent_report_number: u64,
+    status_report_seq: u64,
+    last_urgent_report_seq: u64,
 }
 
 /// A heartbeat to be sent.
@@ -44,8 +44,8 @@ impl Heartbeats {
             leases,
             peers,
             next_due: Moment::NEVER,
-            report_number: 0,
-            urgent_report_number: 0,
+            status_report_seq: 0,
+            last_urgent_report_seq: 0,
         }
     }
 
@@ -75,7 +75,7 @@ impl Heartbeats {
     }
 
     /// When the latest heartbeat that `node` answered was sent.
-    pub(crate) fn answered_at(&self, node: NodeId) -> Option<Moment> {
+    pub(crate) fn last_answered_send_time(&self, node: NodeId) -> Option<Moment> {
         self.peers.get(&node)?.last_answered_send()
     }
 
@@ -90,9 +90,9 @@ impl Heartbeats {
     /// Notes that this node has a new status report. An `urgent` report goes to all peers at the
     /// retry interval, without waiting for the regular heartbeats.
     pub(crate) fn on_new_report(&mut self, is_urgent: bool) {
-        self.report_number += 1;
+        self.status_report_seq += 1;
         if is_urgent {
-            self.urgent_report_number = self.report_number;
+            self.last_urgent_report_seq = self.status_report_seq;
             self.next_due = self.earliest_due_time();
         }
     }
@@ -103,20 +103,24 @@ impl Heartbeats {
     }
 
     fn earliest_due_time(&self) -> Moment {
-        let due = self.peers.values().map(|peer| peer.next_due(self.urgent_report_number));
+        let due =
+            self.peers.values().map(|peer| peer.next_heartbeat_at(self.last_urgent_report_seq));
         due.min().unwrap_or(Moment::NEVER)
     }
 
     /// The heartbeats to send now.
-    pub(crate) fn due(&mut self, now: Moment) -> Vec<Heartbeat> {
+    pub(crate) fn take_due_heartbeats(&mut self, now: Moment) -> Vec<Heartbeat> {
         if now < self.next_due {
             return Vec::new();
         }
-        let (report_number, urgent_report_number) = (self.report_number, self.urgent_report_number);
-        let due =
-            self.peers.iter_mut().filter(|(_, peer)| peer.next_due(urgent_report_number) <= now);
+        let (report_number, urgent_report_number) =
+            (self.status_report_seq, self.last_urgent_report_seq);
+        let due = self
+            .peers
+            .iter_mut()
+            .filter(|(_, peer)| peer.next_heartbeat_at(urgent_report_number) <= now);
         let heartbeat = |(to, peer): (&NodeId, &mut Peer)| {
-            let request = peer.next_request(now, report_number);
+            let request = peer.build_next_heartbeat(now, report_number);
             Heartbeat { to: *to, address: peer.address, request }
         };
         let heartbeats = due.map(heartbeat).collect();
@@ -143,8 +147,8 @@ impl Heartbeats {
         now: Moment,
     ) -> Option<HeartbeatContent> {
         let peer = self.peers.get_mut(&node).filter(|peer| peer.is_due_soon(now))?;
-        let request = peer.next_request(now, self.report_number);
-        self.next_due = self.next_due.min(peer.next_due(self.urgent_report_number));
+        let request = peer.build_next_heartbeat(now, self.status_report_seq);
+        self.next_due = self.next_due.min(peer.next_heartbeat_at(self.last_urgent_report_seq));
         Some(request)
     }
 

@@ -21,7 +21,7 @@ const PIGGYBACK_DELAY: Duration = Duration::from_millis(50);
 /// The content of a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct HeartbeatContent {
-    pub(crate) sent: Moment,
+    pub(crate) sent_at: Moment,
     /// It requests a lease grant, and not only a reply.
     pub(crate) requests_lease: bool,
     /// It carries this node's status report, which the peer may not have yet.
@@ -37,27 +37,27 @@ pub(super) struct Peer {
     /// The peer sends its heartbeat first, and this node piggybacks on the reply.
     is_initiator: bool,
     /// When the latest heartbeat was sent, and whether it requested a grant.
-    last_sent: Option<(Moment, bool)>,
+    last_send_and_lease_request: Option<(Moment, bool)>,
     /// When the first unanswered heartbeat was sent, or else the latest heartbeat.
     unanswered_since: Moment,
     /// When the latest answered heartbeat was sent.
     last_answered_send: Option<Moment>,
     /// The number of the report last sent to the peer, and when it was first sent.
-    last_sent_report: (u64, Moment),
+    sent_report_seq_and_time: (u64, Moment),
 }
 
 impl Peer {
     /// A peer that has not been sent a heartbeat yet.
     pub(super) const fn new(address: SocketAddr, is_initiator: bool) -> Self {
-        let (unanswered_since, last_sent_report) = (Moment(0), (0, Moment(0)));
+        let (unanswered_since, sent_report_seq_and_time) = (Moment(0), (0, Moment(0)));
         Self {
             address,
             is_link_down: false,
             is_initiator,
-            last_sent: None,
+            last_send_and_lease_request: None,
             unanswered_since,
             last_answered_send: None,
-            last_sent_report,
+            sent_report_seq_and_time,
         }
     }
 
@@ -78,13 +78,15 @@ impl Peer {
 
     /// When the next heartbeat is due. It is due early while the peer lacks report number
     /// `urgent_report` or a later one.
-    pub(super) fn next_due(&self, urgent_report: u64) -> Moment {
-        let Some((last_sent, requests_lease)) = self.last_sent else { return Moment(0) };
+    pub(super) fn next_heartbeat_at(&self, urgent_report: u64) -> Moment {
+        let Some((last_sent, requests_lease)) = self.last_send_and_lease_request else {
+            return Moment(0);
+        };
         match self.last_answered_send {
             Some(sent)
                 if sent >= self.unanswered_since
                     && requests_lease
-                    && self.confirmed_report_number() >= urgent_report =>
+                    && self.acked_status_report_seq() >= urgent_report =>
             {
                 sent + HEARTBEAT_INTERVAL
                     + if self.is_initiator { PIGGYBACK_DELAY } else { Duration::ZERO }
@@ -95,36 +97,37 @@ impl Peer {
 
     /// Whether the next heartbeat is due soon enough to piggyback it on a reply.
     pub(super) fn is_due_soon(&self, now: Moment) -> bool {
-        self.last_sent.is_none_or(|(last_sent, _)| now.since(last_sent) >= HEARTBEAT_INTERVAL / 2)
+        self.last_send_and_lease_request
+            .is_none_or(|(last_sent, _)| now.since(last_sent) >= HEARTBEAT_INTERVAL / 2)
     }
 
     /// The heartbeat to send now. It carries the report of this number, unless the peer has it.
-    pub(super) fn next_request(&mut self, now: Moment, report: u64) -> HeartbeatContent {
+    pub(super) fn build_next_heartbeat(&mut self, now: Moment, report: u64) -> HeartbeatContent {
         // Truncate to whole milliseconds, as the reply echoes it.
-        let sent = Moment(now.0 / 1000 * 1000);
+        let sent_at = Moment(now.0 / 1000 * 1000);
         if self
             .last_answered_send
             .is_some_and(|last_answered_send| last_answered_send >= self.unanswered_since)
         {
-            self.unanswered_since = sent;
+            self.unanswered_since = sent_at;
         }
         let is_responsive = self
             .last_answered_send
             .is_some_and(|last_answered_send| now.since(last_answered_send) < LEASE_GRANT);
         let requests_lease = is_responsive && !self.is_link_down;
-        self.last_sent = Some((sent, requests_lease));
-        let carries_report = !requests_lease || self.confirmed_report_number() != report;
-        if !requests_lease || self.last_sent_report.0 != report {
-            self.last_sent_report = (report, sent);
+        self.last_send_and_lease_request = Some((sent_at, requests_lease));
+        let carries_report = !requests_lease || self.acked_status_report_seq() != report;
+        if !requests_lease || self.sent_report_seq_and_time.0 != report {
+            self.sent_report_seq_and_time = (report, sent_at);
         }
-        HeartbeatContent { sent, requests_lease, carries_report }
+        HeartbeatContent { sent_at, requests_lease, carries_report }
     }
 
     /// The number of the report that the peer certainly has. Zero if it may have none, or may have
     /// forgotten it.
-    fn confirmed_report_number(&self) -> u64 {
-        if self.last_answered_send >= Some(self.last_sent_report.1) {
-            self.last_sent_report.0
+    fn acked_status_report_seq(&self) -> u64 {
+        if self.last_answered_send >= Some(self.sent_report_seq_and_time.1) {
+            self.sent_report_seq_and_time.0
         } else {
             0
         }

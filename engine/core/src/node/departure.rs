@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use piccolo_admin_api::status::Departure;
+use piccolo_admin_api::status::LeaveProgress;
 use piccolo_gossip::{Member, State};
 use piccolo_schema::time::Moment;
 use piccolo_text::plural::{count_phrase, join_names};
@@ -59,16 +59,18 @@ impl Node {
             self.needs_view_refresh = true;
             self.drain_gossip_actions(now);
             // A node in no cluster, or alone in one, has nowhere to migrate slots to.
-            if !self.gossip.cluster().is_some() || (self.leave.must_exit && self.is_last_member()) {
+            if !self.gossip.cluster().is_some()
+                || (self.leave.must_exit && self.no_member_can_take_slots())
+            {
                 self.depart_as_last_member(now);
             }
         }
     }
 
     /// The progress, once the node was asked to leave or stop.
-    pub fn departure(&self) -> Option<Departure> {
-        let Observed { replicas, shelved, sole, .. } = self.observed;
-        self.leave.is_requested.then(|| Departure {
+    pub fn departure(&self) -> Option<LeaveProgress> {
+        let Observed { replicas, shelved, sole, .. } = self.shard_totals;
+        self.leave.is_requested.then(|| LeaveProgress {
             slots_left: (replicas + shelved) as u32,
             slots_without_other_replica: sole as u32,
             stays_member: self.gossip.me().returns,
@@ -78,12 +80,12 @@ impl Node {
     }
 
     fn leave_blocked_because(&self) -> Option<String> {
-        if self.leave.is_finished || self.observed.replicas + self.observed.shelved == 0 {
+        if self.leave.is_finished || self.shard_totals.replicas + self.shard_totals.shelved == 0 {
             return None;
         }
-        let unlinked = self.unlinked_names();
+        let unlinked = self.peer_names_with_link_down();
         if unlinked.is_empty() {
-            self.is_last_member().then(|| NO_OTHER_MEMBER.to_owned())
+            self.no_member_can_take_slots().then(|| NO_OTHER_MEMBER.to_owned())
         } else {
             Some(format!("the link to {} is down: see `piccolo status`", join_names(&unlinked)))
         }
@@ -91,11 +93,11 @@ impl Node {
 
     /// Stops migrating slots away because the shutdown has timed out. Still sends the leave
     /// message, so that the other members need not detect a failure.
-    pub fn abandon(&mut self, now: Moment) {
-        if self.is_last_member() {
+    pub fn leave_without_draining(&mut self, now: Moment) {
+        if self.no_member_can_take_slots() {
             return self.depart_as_last_member(now);
         }
-        let slots = self.observed.sole as usize;
+        let slots = self.shard_totals.sole as usize;
         let left = count_phrase(slots, "slot has", "slots have");
         let warning = format!("{left} no other replica: the keys are lost with this node");
         self.depart_holding_slots(now, (slots > 0).then_some(warning));
@@ -108,10 +110,10 @@ impl Node {
         }
         if self.is_drained_and_lingered(now) {
             self.depart(now);
-        } else if self.leave.must_exit && self.is_last_member() {
+        } else if self.leave.must_exit && self.no_member_can_take_slots() {
             self.depart_as_last_member(now);
         } else if let Some(reason) = self.leave_blocked_because()
-            && self.warnings.should_warn_of_blocked_leave(now)
+            && self.warning_state.should_warn_of_blocked_leave(now)
         {
             let text = format!("this node cannot leave yet, and keeps serving: {reason}");
             self.actions.push_back(NodeAction::Warn(text));
@@ -119,24 +121,24 @@ impl Node {
     }
 
     /// Whether no other member can take slots, now or soon.
-    fn is_last_member(&self) -> bool {
+    fn no_member_can_take_slots(&self) -> bool {
         let me = self.gossip.me().id;
         let is_joining = |m: &Member| m.id != me && m.state.is_live() && m.said == State::Joining;
         // Joining members take no slots while they wait for a recovery poll.
-        let waits = self.roster_state.is_resuming && self.observed.replicas == 0;
+        let waits = self.roster_state.is_resuming && self.shard_totals.replicas == 0;
         self.ring.is_empty() && (waits || !self.gossip.members().any(is_joining))
     }
 
     /// Whether all slots have migrated away, and clients have had time to be redirected.
     fn is_drained_and_lingered(&mut self, now: Moment) -> bool {
-        let unsaved = if self.gossip.me().returns { 0 } else { self.observed.shelved };
-        let is_drained = self.target.settled && self.observed.replicas + unsaved == 0;
-        self.leave.has_lingered(now, is_drained, self.observed.visitors)
+        let unsaved = if self.gossip.me().returns { 0 } else { self.shard_totals.shelved };
+        let is_drained = self.target.settled && self.shard_totals.replicas + unsaved == 0;
+        self.leave.has_lingered(now, is_drained, self.shard_totals.visitors)
     }
 
     /// Departs because no member is there to take the remaining slots.
     fn depart_as_last_member(&mut self, now: Moment) {
-        let Observed { replicas: held, sole, .. } = self.observed;
+        let Observed { replicas: held, sole, .. } = self.shard_totals;
         let warning = advice::last_member_warning(sole as usize, held as usize);
         self.depart_holding_slots(now, warning);
     }
@@ -147,7 +149,7 @@ impl Node {
         if self.leave.is_finished {
             return;
         }
-        let held = (self.observed.replicas + self.observed.shelved) as usize;
+        let held = (self.shard_totals.replicas + self.shard_totals.shelved) as usize;
         if self.config.keeps != Persistence::Keys {
             self.actions.extend(warning.map(NodeAction::Warn));
         } else if held > 0 && !self.gossip.me().returns {

@@ -17,8 +17,8 @@ const LINK_DOWN_REPORT_DELAY: Duration = Duration::from_secs(3);
 
 /// How long a route digest proves that a peer is running. A shard sends digests to its peers in
 /// turn, so half a second is added per peer.
-const ROUTE_DIGEST_TTL: Duration = Duration::from_secs(3);
-const ROUTE_DIGEST_TTL_PER_PEER: Duration = Duration::from_millis(500);
+const DIGEST_LIVENESS_TTL: Duration = Duration::from_secs(3);
+const DIGEST_LIVENESS_TTL_PER_PEER: Duration = Duration::from_millis(500);
 
 /// Time within which gossip suspects a member that no node can reach. A member that is silent for
 /// longer and still alive is reachable from other nodes.
@@ -38,7 +38,7 @@ struct Fault {
 #[derive(Clone, Copy, Debug)]
 struct Link {
     /// When the peer became known.
-    known_since: Moment,
+    peer_known_since: Moment,
     is_reachable: bool,
     /// The current fault, and since when there has been any fault.
     fault: Option<(Fault, Moment)>,
@@ -68,7 +68,7 @@ impl Links {
 impl Link {
     fn new(now: Moment) -> Self {
         Self {
-            known_since: now,
+            peer_known_since: now,
             is_reachable: true,
             fault: None,
             is_down: false,
@@ -91,20 +91,21 @@ impl Node {
         self.links.has_stalled_shard =
             checked.min().is_some_and(|at| now.since(Moment(at)) >= SHARD_STALL_TIMEOUT);
         let mut over_tcp: BTreeMap<NodeId, (bool, Moment)> = BTreeMap::new();
-        for state in shared.iter().flat_map(|shared| shared.links.items()) {
+        for state in shared.iter().flat_map(|shared| shared.peer_link_states.items()) {
             let (is_down, received_at) = over_tcp.entry(state.node).or_default();
             (*is_down, *received_at) =
-                (*is_down || state.is_down, state.last_digest_at.max(*received_at));
+                (*is_down || state.is_down, state.route_digest_received_at.max(*received_at));
         }
         let digest_ttl =
-            ROUTE_DIGEST_TTL + ROUTE_DIGEST_TTL_PER_PEER * self.members.peers.len() as u32;
+            DIGEST_LIVENESS_TTL + DIGEST_LIVENESS_TTL_PER_PEER * self.members.peers.len() as u32;
         let before = std::mem::take(&mut self.links.peers);
         let is_peer = |member: &&Member| self.members.peers.iter().any(|peer| peer.id == member.id);
         for member in self.gossip.members().filter(is_peer).filter(|_| !self.leave.is_finished) {
             let mut link = before.get(&member.id).copied().unwrap_or(Link::new(now));
             let (is_tcp_down, digests_at) = over_tcp.get(&member.id).copied().unwrap_or_default();
             self.heartbeats.set_link_down(member.id, is_tcp_down);
-            let answered_at = self.heartbeats.answered_at(member.id).unwrap_or(link.known_since);
+            let answered_at =
+                self.heartbeats.last_answered_send_time(member.id).unwrap_or(link.peer_known_since);
             let is_udp_down = now.since(answered_at) >= LEASE_GRANT;
             // Only a running peer counts as a link fault; a crashed one does not.
             let runs = !is_udp_down
@@ -133,12 +134,12 @@ impl Node {
         (self.links.tcp_down_peers, self.links.udp_down_peers) =
             (peers_with(|of| of.is_tcp_down), peers_with(|of| of.is_udp_down));
         self.needs_view_refresh |=
-            self.unlinked_peers(&self.members.peers) != self.members.unlinked;
+            self.peers_with_link_down(&self.members.peers) != self.members.unlinked;
         self.log_failovers(now);
     }
 
     /// The running `peers` whose link has been down for a while, in either direction.
-    pub(super) fn unlinked_peers(&self, peers: &[PeerView]) -> BTreeSet<NodeId> {
+    pub(super) fn peers_with_link_down(&self, peers: &[PeerView]) -> BTreeSet<NodeId> {
         let is_down =
             |node: &NodeId| self.links.is_down(*node) || self.peer_reports_tcp_down(*node);
         peers.iter().map(|peer| peer.id).filter(is_down).collect()
@@ -152,16 +153,18 @@ impl Node {
 
     /// Whether a peer reports that it cannot open a link to this node.
     fn peer_reports_tcp_down(&self, node: NodeId) -> bool {
-        self.reports.of(node).is_some_and(|of| of.no_tcp.contains(self.me()))
+        self.reports.peer_report(node).is_some_and(|of| of.no_tcp.contains(self.me()))
     }
 
     /// Whether a peer has answered a heartbeat within the last second, so its report is recent.
     pub fn has_recent_reply(&self, node: NodeId) -> bool {
-        self.heartbeats.answered_at(node).is_some_and(|at| self.last_tick.since(at) < LEASE_GRANT)
+        self.heartbeats
+            .last_answered_send_time(node)
+            .is_some_and(|at| self.last_tick.since(at) < LEASE_GRANT)
     }
 
     /// Names of the running peers whose link has been down for a while.
-    pub(super) fn unlinked_names(&self) -> Vec<String> {
+    pub(super) fn peer_names_with_link_down(&self) -> Vec<String> {
         let down = self.members().filter(|member| self.links.is_down(member.id));
         down.map(|member| member.name.clone()).collect()
     }

@@ -41,7 +41,7 @@ impl Node {
         let is_new =
             self.entered_cluster_at.is_none_or(|entered| now.since(entered) < FAILOVER_LOG_AFTER);
         if before.is_some() && before != after && before != me && !is_new {
-            let changes = self.failovers.entry(before).or_default();
+            let changes = self.failovers_to_log.entry(before).or_default();
             if changes.slot_count == 0 || changes.has_leader_failed {
                 changes.log_at = now + FAILOVER_LOG_AFTER;
             }
@@ -51,7 +51,7 @@ impl Node {
     }
 
     pub(super) fn log_failovers(&mut self, now: Moment) {
-        for (node, mut changes) in std::mem::take(&mut self.failovers) {
+        for (node, mut changes) in std::mem::take(&mut self.failovers_to_log) {
             let member = self.members().find(|member| member.id == node);
             // It has transferred its slots, and a quick restart would make its id look lost.
             if !changes.has_leader_failed && member.is_some_and(|member| member.said == State::Left)
@@ -62,7 +62,7 @@ impl Node {
             let grants_lease = self.leases().get(node).is_some_and(|lease| lease.is_held(now));
             changes.has_leader_failed |= !grants_lease;
             if now < changes.log_at {
-                self.failovers.insert(node, changes);
+                self.failovers_to_log.insert(node, changes);
             } else if changes.has_leader_failed {
                 let name = member.map_or_else(|| format!("node {node}"), |of| of.name.clone());
                 let slots = count_phrase(changes.slot_count, "slot", "slots");
@@ -88,7 +88,12 @@ pub(super) enum LoggedReplicationState {
 impl LoggedReplicationState {
     /// The log line that this node's report calls for, if any. `replicas` is the replication
     /// factor.
-    pub(super) fn line(&mut self, now: Moment, report: &Report, replicas: usize) -> Option<String> {
+    pub(super) fn next_log_line(
+        &mut self,
+        now: Moment,
+        report: &Report,
+        replicas: usize,
+    ) -> Option<String> {
         let slots = || count_phrase(report.under_replicated.into(), "slot", "slots");
         let (next, line) = match (*self, report.under_replicated) {
             // Without a quorum no slot is counted.

@@ -27,7 +27,7 @@ const LEADERLESS_TIME_MAX: Duration = Duration::from_secs(5);
 impl Node {
     /// Why the node is not ready for its share of requests, if it is not.
     pub fn not_ready_because(&self) -> Option<String> {
-        let Observed { unrouted, missing, stranded, .. } = self.observed;
+        let Observed { unrouted, missing, stranded, .. } = self.shard_totals;
         if !self.gossip.cluster().is_some() {
             Some("no cluster found yet".into())
         } else if self.leave.is_requested {
@@ -43,7 +43,7 @@ impl Node {
             ))
         } else if self.gossip.me().said != State::Alive {
             Some("joining".into())
-        } else if !self.members.majority && self.majority.is_seen() {
+        } else if !self.members.majority && self.majority_tracker.sees_majority_now() {
             Some("a majority of the members is back, but must last 10 s".into())
         } else if !self.members.majority {
             Some("this node sees no majority of the members: see `piccolo members`".into())
@@ -73,7 +73,7 @@ impl Node {
     /// A voting follower cannot tell that it has missed changes; its leaders report that.
     fn stale_replicas_reason(&self) -> Option<String> {
         let leads_ahead = |member: &&Member| {
-            let report = self.reports.of(member.id);
+            let report = self.reports.peer_report(member.id);
             report.is_some_and(|report| report.behind.contains(self.me()))
                 && self.has_recent_reply(member.id)
         };
@@ -85,7 +85,7 @@ impl Node {
         self.leaderless_since
             .filter(|since| self.last_tick.since(*since) >= LEADERLESS_TIME_MAX)
             .map(|_| {
-                let slots = count_phrase(self.observed.leaderless as usize, "slot", "slots");
+                let slots = count_phrase(self.shard_totals.leaderless as usize, "slot", "slots");
                 format!("this node reaches no leader of {slots}: see `piccolo status`")
             })
     }
@@ -95,15 +95,15 @@ impl Node {
     fn missing_initial_replicas_reason(&self) -> Option<String> {
         let is_bootstrapping = !self.was_ready && self.gossip.expect() > 1;
         let can_replicate = self.target.placement.replicas() > 1 && !self.members.peers.is_empty();
-        (is_bootstrapping && can_replicate && self.observed.sole > 0).then(|| {
-            let slots = count_phrase(self.observed.sole as usize, "slot has", "slots have");
+        (is_bootstrapping && can_replicate && self.shard_totals.sole > 0).then(|| {
+            let slots = count_phrase(self.shard_totals.sole as usize, "slot has", "slots have");
             format!("{slots} no second replica yet")
         })
     }
 
     /// Describes the members that a recovery poll waits for, if slots are blocked on one.
     fn awaited_members_reason(&self) -> Option<String> {
-        let Observed { unrouted, stranded, .. } = self.observed;
+        let Observed { unrouted, stranded, .. } = self.shard_totals;
         if self.members.roll.calls == PollMode::Never || unrouted + stranded == 0 {
             return None;
         }
@@ -153,7 +153,7 @@ impl Node {
 
     /// A `--join` address that is in another cluster, and has not joined this one since.
     pub fn foreign_seed(&self) -> Option<SocketAddr> {
-        let seed = self.warnings.foreign_seed(self.last_tick)?;
+        let seed = self.warning_state.foreign_seed(self.last_tick)?;
         self.gossip.silent_seeds().contains(&seed).then_some(seed)
     }
 
@@ -196,7 +196,7 @@ impl Node {
             .awaited_members_reason()
             .or_else(|| has_no_replies.then(|| advice::no_replies_warning(me.peer)))
             && !is_waiting
-            && self.warnings.should_warn_of_no_replies(now)
+            && self.warning_state.should_warn_of_no_replies(now)
         {
             self.actions.push_back(NodeAction::Warn(warning));
         }

@@ -26,9 +26,9 @@ pub enum Persistence {
 pub(super) struct RosterState {
     /// The last roster submitted for writing, and how many have been submitted.
     roster: Roster,
-    submitted_count: u64,
+    submitted_write_count: u64,
     /// Names that are on disk, whichever of the submitted rosters is there.
-    durable_names: BTreeSet<String>,
+    member_names_on_disk: BTreeSet<String>,
     /// The node started with a roster, and has not yet known a leader for every slot.
     pub(super) is_resuming: bool,
 }
@@ -36,30 +36,36 @@ pub(super) struct RosterState {
 impl RosterState {
     /// The state of a node that found this roster on its disk.
     pub(super) fn resume(roster: Roster) -> Self {
-        Self { durable_names: names(&roster), roster, submitted_count: 0, is_resuming: true }
+        Self {
+            member_names_on_disk: expected_member_names(&roster),
+            roster,
+            submitted_write_count: 0,
+            is_resuming: true,
+        }
     }
 
     /// Returns the roster with its number if it differs from the last one, and so must be written.
     pub(super) fn update(&mut self, roster: Roster) -> Option<(u64, Roster)> {
         (roster != self.roster).then(|| {
-            self.durable_names = &self.durable_names & &names(&roster);
-            (self.submitted_count, self.roster) = (self.submitted_count + 1, roster);
-            (self.submitted_count, self.roster.clone())
+            self.member_names_on_disk =
+                &self.member_names_on_disk & &expected_member_names(&roster);
+            (self.submitted_write_count, self.roster) = (self.submitted_write_count + 1, roster);
+            (self.submitted_write_count, self.roster.clone())
         })
     }
 
     /// Records that the roster with this number is durable. Returns whether more names are now.
     pub(super) fn on_durable(&mut self, number: u64) -> bool {
-        let has_new_names = number == self.submitted_count
-            && self.durable_names.len() < self.roster.expected().count();
+        let has_new_names = number == self.submitted_write_count
+            && self.member_names_on_disk.len() < self.roster.expected().count();
         if has_new_names {
-            self.durable_names = names(&self.roster);
+            self.member_names_on_disk = expected_member_names(&self.roster);
         }
         has_new_names
     }
 
     pub(super) fn is_durable(&self, name: &str) -> bool {
-        self.durable_names.contains(name)
+        self.member_names_on_disk.contains(name)
     }
 
     /// The members that a recovery poll has to query before a leaderless slot can recover.
@@ -94,7 +100,8 @@ fn has_lost_replicas(member: &Member, instances: &Instances) -> bool {
         let was_removed = member.said != State::Left;
         return was_removed || member.has_stopped() && !member.has_disk();
     }
-    !has_kept_wal(member) && instances.successions().any(|(_, next)| next == member.id)
+    !has_kept_wal(member)
+        && instances.superseded_and_successor_ids().any(|(_, next)| next == member.id)
 }
 
 /// Whether a member started with the WAL of an earlier process.
@@ -103,6 +110,6 @@ pub(super) fn has_kept_wal(member: &Member) -> bool {
     member.has_disk() && member.features & marks != 0
 }
 
-fn names(roster: &Roster) -> BTreeSet<String> {
+fn expected_member_names(roster: &Roster) -> BTreeSet<String> {
     roster.expected().map(|listed| listed.name.clone()).collect()
 }

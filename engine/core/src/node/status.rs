@@ -56,7 +56,7 @@ impl Observed {
             leaderless: sum(|shared| &shared.slots_leaderless),
             replicas: sum(|shared| &shared.replicas),
             sole: sum(|shared| &shared.slots_sole),
-            shelved: sum(|shared| &shared.wal.inactive_replicas),
+            shelved: sum(|shared| &shared.wal.inactive_replica_count),
             has_disk_trouble: SharedCounters::disk_fault(shared) > 0,
             visitors,
         }
@@ -68,41 +68,41 @@ impl Observed {
 pub(super) struct DiskHealth {
     pub(super) is_unhealthy: bool,
     /// Since when the observations have contradicted that state.
-    contradicted_since: Option<Moment>,
+    health_change_pending_since: Option<Moment>,
 }
 
 impl DiskHealth {
     pub(super) fn observe(&mut self, now: Moment, has_fault: bool) {
-        self.contradicted_since =
-            (has_fault != self.is_unhealthy).then(|| self.contradicted_since.unwrap_or(now));
+        self.health_change_pending_since = (has_fault != self.is_unhealthy)
+            .then(|| self.health_change_pending_since.unwrap_or(now));
         let needed = if self.is_unhealthy { DISK_HEALTHY_AFTER } else { DISK_UNHEALTHY_AFTER };
         self.is_unhealthy ^=
-            self.contradicted_since.take_if(|since| now.since(*since) >= needed).is_some();
+            self.health_change_pending_since.take_if(|since| now.since(*since) >= needed).is_some();
     }
 }
 
 /// The latest report of this node and of each peer.
 #[derive(Debug, Default)]
 pub(super) struct Reports {
-    own: Report,
-    others: BTreeMap<NodeId, Report>,
+    own_report: Report,
+    by_peer: BTreeMap<NodeId, Report>,
 }
 
 impl Reports {
     /// A peer's latest report.
-    pub(super) fn of(&self, node: NodeId) -> Option<&Report> {
-        self.others.get(&node)
+    pub(super) fn peer_report(&self, node: NodeId) -> Option<&Report> {
+        self.by_peer.get(&node)
     }
 
     /// Drops the reports of nodes that are no longer peers.
     pub(super) fn retain(&mut self, is_peer: impl Fn(NodeId) -> bool) {
-        self.others.retain(|node, _| is_peer(*node));
+        self.by_peer.retain(|node, _| is_peer(*node));
     }
 }
 
 /// Whether other nodes act on this change, so that it must be sent at once. Informational numbers
 /// wait for the next heartbeat, since some change with every write.
-fn is_urgent(before: &Report, after: &Report) -> bool {
+fn is_urgent_report_change(before: &Report, after: &Report) -> bool {
     let actionable =
         |of: &Report| (of.pauses, of.ready, of.left > 0, of.stranded > 0, of.is_full(), of.ails);
     let faults = |of: &Report| (of.behind, of.no_tcp, of.no_udp, of.stalled);
@@ -113,7 +113,7 @@ impl Node {
     /// Sets this node's status. The node itself fills in readiness, the pause counter, and the
     /// health of its disk, links and shards.
     pub fn report(&mut self, report: Report) {
-        let (pauses, ready) = (self.reports.own.pauses, self.not_ready_because().is_none());
+        let (pauses, ready) = (self.reports.own_report.pauses, self.not_ready_because().is_none());
         let Links { tcp_down_peers, udp_down_peers, has_stalled_shard: stalled, .. } = self.links;
         let is_disk_unhealthy = self.disk_health.is_unhealthy;
         self.set_own_report(Report {
@@ -127,7 +127,8 @@ impl Node {
         });
         if self.was_ready && !self.leave.is_requested && !self.members.peers.is_empty() {
             let replicas = self.target.placement.replicas();
-            let line = self.replication_log.line(self.last_tick, &report, replicas);
+            let line =
+                self.logged_replication_state.next_log_line(self.last_tick, &report, replicas);
             self.actions.extend(line.map(NodeAction::Say));
         }
     }
@@ -135,9 +136,9 @@ impl Node {
     /// Updates the disk's health in the report, so that other nodes lead while the disk is
     /// unhealthy.
     pub(super) fn observe_disk(&mut self, now: Moment) {
-        self.disk_health.observe(now, self.observed.has_disk_trouble);
+        self.disk_health.observe(now, self.shard_totals.has_disk_trouble);
         let is_disk_unhealthy = self.disk_health.is_unhealthy;
-        if is_disk_unhealthy != self.reports.own.ails && !self.members.peers.is_empty() {
+        if is_disk_unhealthy != self.reports.own_report.ails && !self.members.peers.is_empty() {
             self.actions.push_back(if is_disk_unhealthy {
                 NodeAction::Warn(
                     "the disk is unhealthy: other nodes lead the slots of which they have replicas"
@@ -147,63 +148,63 @@ impl Node {
                 NodeAction::Say("the disk is healthy again: this node leads its slots".into())
             });
         }
-        self.set_own_report(Report { ails: is_disk_unhealthy, ..self.reports.own });
+        self.set_own_report(Report { ails: is_disk_unhealthy, ..self.reports.own_report });
     }
 
     #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
     fn set_own_report(&mut self, report: Report) {
-        let before = std::mem::replace(&mut self.reports.own, report);
+        let before = std::mem::replace(&mut self.reports.own_report, report);
         if report != before {
             self.gossip.set_report(report);
-            self.heartbeats.on_new_report(is_urgent(&before, &report));
+            self.heartbeats.on_new_report(is_urgent_report_change(&before, &report));
         }
     }
 
     /// Builds a heartbeat request, with this node's report if the peer needs it.
     pub(super) fn heartbeat_request(
         &self,
-        HeartbeatContent { sent, requests_lease, carries_report }: HeartbeatContent,
+        HeartbeatContent { sent_at, requests_lease, carries_report }: HeartbeatContent,
     ) -> HeartbeatQuery {
         HeartbeatQuery {
-            sent,
+            sent: sent_at,
             asks: requests_lease,
-            report: carries_report.then_some(self.reports.own),
+            report: carries_report.then_some(self.reports.own_report),
         }
     }
 
     /// The latest report of this node and of each peer.
     pub fn reports(&self) -> impl Iterator<Item = (NodeId, &Report)> {
-        let others = self.reports.others.iter().map(|(node, report)| (*node, report));
-        std::iter::once((self.me(), &self.reports.own)).chain(others)
+        let others = self.reports.by_peer.iter().map(|(node, report)| (*node, report));
+        std::iter::once((self.me(), &self.reports.own_report)).chain(others)
     }
 
     /// Whether another live member last reported slots to migrate.
     pub fn are_others_migrating(&self) -> bool {
         let mut live = self.members().filter(|member| member.state.is_live());
-        let others = &self.reports.others;
+        let others = &self.reports.by_peer;
         live.any(|member| others.get(&member.id).is_some_and(|report| report.left > 0))
     }
 
     /// Whether an operator has paused rebalancing in the whole cluster.
     pub fn is_rebalancing_paused(&self) -> bool {
-        !self.reports.own.pauses.is_multiple_of(2)
+        !self.reports.own_report.pauses.is_multiple_of(2)
     }
 
     /// Pauses or resumes rebalancing in the whole cluster. The reports spread the change.
     pub fn pause_rebalancing(&mut self, paused: bool) {
         if paused != self.is_rebalancing_paused() {
-            self.set_rebalancing_pause_count(self.reports.own.pauses.wrapping_add(1));
+            self.set_rebalancing_pause_count(self.reports.own_report.pauses.wrapping_add(1));
         }
     }
 
     /// Stores a peer's report.
     #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
     pub(super) fn on_peer_report(&mut self, from: NodeId, report: Report) {
-        let before = self.reports.others.insert(from, report);
+        let before = self.reports.by_peer.insert(from, report);
         // Refresh at once: leaders here evict for a full peer, and writes keep arriving.
         self.needs_view_refresh |=
             report.is_full() != before.is_some_and(|before| before.is_full());
-        if report.pauses > self.reports.own.pauses {
+        if report.pauses > self.reports.own_report.pauses {
             self.set_rebalancing_pause_count(report.pauses);
         }
     }
@@ -212,7 +213,7 @@ impl Node {
     /// previous one.
     fn set_rebalancing_pause_count(&mut self, pauses: u32) {
         let before = self.is_rebalancing_paused();
-        self.set_own_report(Report { pauses, ..self.reports.own });
+        self.set_own_report(Report { pauses, ..self.reports.own_report });
         let paused = self.is_rebalancing_paused();
         if paused != before {
             let what = if paused { "paused" } else { "resumed" };

@@ -18,7 +18,7 @@ use super::roster::has_kept_wal;
 use super::{Node, NodeAction, Persistence, advice};
 use crate::lease::{LEASE, PeerLeases};
 use crate::shard::{
-    Control, FULL_UNTIL_PERCENT, Members, NodeView, PeerView, PollMode, TargetPlacement,
+    Control, Members, NodeView, PeerView, PollMode, STAYS_FULL_ABOVE_PERCENT, TargetPlacement,
 };
 
 /// A full node with less memory than this one counts as full until it is down to this percentage of
@@ -32,7 +32,7 @@ impl Node {
         if !self.gossip.cluster().is_some() {
             return;
         }
-        self.instances
+        self.member_instances
             .retain_members(self.gossip.members().map(|member| (member.name.as_str(), member.id)));
         if self.config.keeps != Persistence::Nothing
             && let Some((number, roster)) = self.roster_state.update(self.gossip.roster())
@@ -41,7 +41,7 @@ impl Node {
         }
         self.awaits_bootstrap_nodes &= self.gossip.members().count() < 3
             && self.gossip.members().all(|member| member.state != State::Left);
-        let mut members = self.member_view(now);
+        let mut members = self.build_membership_view(now);
         self.heartbeats.set_peers(
             members.peers.iter().map(|peer| (peer.id, peer.address)),
             |node| {
@@ -55,7 +55,7 @@ impl Node {
         self.reports.retain(|node| members.peers.iter().any(|peer| peer.id == node));
         members.bonds = self.heartbeats.leases().clone();
         self.exclude_dead_from_majority(&members, now);
-        self.gossip.set_reachable_until(self.reachable_until());
+        self.gossip.set_reachable_until(self.peer_reachability_deadlines());
         if members != *self.members {
             self.members = Arc::new(members);
             self.actions.push_back(NodeAction::Control(Control::Members(self.members.clone())));
@@ -75,34 +75,34 @@ impl Node {
     }
 
     /// For each other member that counts, until when it is known to be reachable.
-    fn reachable_until(&self) -> Vec<Moment> {
+    fn peer_reachability_deadlines(&self) -> Vec<Moment> {
         let me = self.gossip.me().id;
-        let others = self
-            .gossip
-            .members()
-            .filter(|member| member.id != me && self.majority.is_counted(member));
-        let answered = others.map(|member| self.heartbeats.answered_at(member.id));
+        let others = self.gossip.members().filter(|member| {
+            member.id != me && self.majority_tracker.counts_toward_majority(member)
+        });
+        let answered = others.map(|member| self.heartbeats.last_answered_send_time(member.id));
         answered.map(|sent| sent.map_or(Moment(0), |sent| sent + LEASE)).collect()
     }
 
     /// Excludes long-dead members from the majority, and warns if the live ones are a minority.
     fn exclude_dead_from_majority(&mut self, members: &Members, now: Moment) {
-        self.majority.update_excluded(&self.gossip, |member| {
+        self.majority_tracker.update_excluded(&self.gossip, |member| {
             // A member that died before this node joined has been dead about as long as the others
             // think. Wait until the whole table has arrived: a part may look like a majority.
-            let died_before_join = !self.instances.was_live(member.id) && self.target.settled;
+            let died_before_join =
+                !self.member_instances.was_live(member.id) && self.target.settled;
             members.majority && (self.config.is_dead_past_grace(member, now) || died_before_join)
         });
         let absent = self.gossip.members().filter(|member| member.state == State::Dead).count();
         let is_minority = !members.majority && absent > 0 && !self.roster_state.is_resuming;
-        if self.warnings.should_warn_of_minority(is_minority) {
+        if self.warning_state.should_warn_of_minority(is_minority) {
             self.actions.push_back(NodeAction::Warn(advice::minority_warning(absent)));
         }
     }
 
-    fn member_view(&mut self, now: Moment) -> Members {
+    fn build_membership_view(&mut self, now: Moment) -> Members {
         let me = self.gossip.me().id;
-        let mut over: BTreeSet<_> = self.instances.superseded().collect();
+        let mut over: BTreeSet<_> = self.member_instances.superseded().collect();
         let mut gone = BTreeSet::new();
         let (mut nodes, mut peers) = (Vec::new(), Vec::new());
         for member in self.gossip.members() {
@@ -121,13 +121,13 @@ impl Node {
                 nodes.push(node_view(member));
             }
         }
-        let seen = self.majority.is_live_in(&self.gossip);
-        let roll = self.roster_state.recovery_poll_members(&self.gossip, &self.instances);
+        let seen = self.majority_tracker.are_most_members_live(&self.gossip);
+        let roll = self.roster_state.recovery_poll_members(&self.gossip, &self.member_instances);
         if roll.calls != PollMode::Never && self.absent_members().next().is_none() {
             // No member is absent, so there can be no other side of a partition.
-            self.majority.skip_hold_down();
+            self.majority_tracker.skip_hold_down();
         }
-        let majority = self.majority.observe(now, seen);
+        let majority = self.majority_tracker.observe(now, seen);
         gone.extend(&over);
         // Ignore the reports of dead members: they are stale when those come back.
         let is_live = |id| nodes.iter().any(|node| node.id == id && node.state.is_live());
@@ -145,7 +145,7 @@ impl Node {
             |member: &&Member| member.state.is_live() && member.features & COLLECTIONS == 0;
         let old = self.gossip.members().filter(is_old).map(|member| member.id).collect();
         Members {
-            unlinked: self.unlinked_peers(&peers),
+            unlinked: self.peers_with_link_down(&peers),
             nodes,
             peers,
             gone,
@@ -157,17 +157,17 @@ impl Node {
             old,
             bonds,
             roll,
-            has_three: self.has_three_members(now),
-            successors: self.successors(),
+            has_three: self.has_three_or_more_slot_holders(now),
+            successors: self.successors_by_placeholder(),
         }
     }
 
     /// The successor for each placeholder. A node that has its WAL succeeds only the process that
     /// used the directory last: a process in between may have used the vote, and crashed before its
     /// replicas were durable.
-    fn successors(&self) -> BTreeMap<NodeId, NodeId> {
+    fn successors_by_placeholder(&self) -> BTreeMap<NodeId, NodeId> {
         let has_wal = |id| self.gossip.members().any(|it| it.id == id && has_kept_wal(it));
-        let successions = self.instances.successions();
+        let successions = self.member_instances.superseded_and_successor_ids();
         let direct = successions.filter(|(id, next)| next.follows(*id) || !has_wal(*next));
         direct.map(|(id, next)| (placeholder_for(id), next)).collect()
     }
@@ -179,7 +179,8 @@ fn memory_percent_if_full(report: &Report, was_full: bool, own_max: u64) -> Opti
     let &Report { memory, memory_max, .. } = report;
     let percent = (u128::from(memory) * 100).div_ceil(u128::from(memory_max).max(1));
     let is_smaller = own_max == 0 || memory_max < own_max;
-    let relieved = if is_smaller { SMALLER_NODE_FULL_UNTIL_PERCENT } else { FULL_UNTIL_PERCENT };
+    let relieved =
+        if is_smaller { SMALLER_NODE_FULL_UNTIL_PERCENT } else { STAYS_FULL_ABOVE_PERCENT };
     let full = report.is_full() || was_full && percent > u128::from(relieved);
     (memory_max > 0 && full).then(|| u32::try_from(percent).unwrap_or(u32::MAX))
 }

@@ -28,9 +28,9 @@ pub(super) struct WalReplayAnnouncements {
 impl Node {
     /// Replaces [`Self::advance`] while this node replays its WAL.
     pub fn advance_replay(&mut self, now: Moment) {
-        self.warnings.restart_no_cluster_timer(now);
-        if now >= self.replays.announce_at && !self.leave.is_finished {
-            self.replays.announce_at = now + ANNOUNCE_EVERY;
+        self.warning_state.restart_no_cluster_timer(now);
+        if now >= self.wal_replay_announcements.announce_at && !self.leave.is_finished {
+            self.wal_replay_announcements.announce_at = now + ANNOUNCE_EVERY;
             self.gossip.announce_replay(now);
             self.drain_gossip_actions(now);
         }
@@ -43,8 +43,13 @@ impl Node {
     }
 
     pub(super) fn on_replay_announcement(&mut self, now: Moment, former: NodeId) {
-        self.replays.peers_replaying_until.retain(|_, until| now < *until);
-        if self.replays.peers_replaying_until.insert(former, now + ANNOUNCEMENT_TTL).is_none() {
+        self.wal_replay_announcements.peers_replaying_until.retain(|_, until| now < *until);
+        if self
+            .wal_replay_announcements
+            .peers_replaying_until
+            .insert(former, now + ANNOUNCEMENT_TTL)
+            .is_none()
+        {
             let name = self.members().find(|member| member.id == former).map(|of| &of.name);
             let text = name.map(|name| format!("{name} was restarted, and replays its WAL"));
             self.actions.extend(text.map(NodeAction::Say));
@@ -53,7 +58,7 @@ impl Node {
 
     /// Whether a member was restarted, and joins once it has replayed its WAL.
     pub fn is_replaying(&self, member: &Member) -> bool {
-        let until = self.replays.peers_replaying_until.get(&member.id);
+        let until = self.wal_replay_announcements.peers_replaying_until.get(&member.id);
         until.is_some_and(|until| self.last_tick < *until) && !self.has_recent_reply(member.id)
     }
 }

@@ -39,7 +39,7 @@ use backpressure::slow_clients::{self, StalledReaders};
 use connection::Connections;
 use cork::Corks;
 use forwarding::Forwarder;
-use native::NativeCall;
+use native::NativeInputHandler;
 use session::{NewClient, Session};
 use task_runner::TaskRunner;
 
@@ -53,9 +53,9 @@ pub(crate) struct Clients {
     pub(crate) backpressure: Backpressure,
     pub(crate) forwarder: Forwarder,
     pub(crate) tasks: TaskRunner,
-    corks: Corks,
+    corked_connections: Corks,
     /// When unused capacity was last freed.
-    shrunk_at: Moment,
+    buffers_shrunk_at: Moment,
 }
 
 /// Input and output of connections.
@@ -69,17 +69,18 @@ impl Clients {
             backpressure: Backpressure::new(context.shards),
             forwarder: Forwarder::default(),
             tasks: TaskRunner::default(),
-            corks: Corks::default(),
-            shrunk_at: context.now.moment,
+            corked_connections: Corks::default(),
+            buffers_shrunk_at: context.now.moment,
         }
     }
 
     /// Registers a new client. Its first commands may follow.
     pub(crate) fn accept(&mut self, context: &mut Context, new_client: NewClient) -> ConnectionId {
-        let port = &context.published().info().ports[new_client.door as usize];
+        let port = &context.own_shared_counters().info().client_and_cluster_ports
+            [new_client.door as usize];
         port.set(new_client.local.port().into());
         context.counters.connections_accepted += 1;
-        context.counters.connections += 1;
+        context.counters.open_client_connections += 1;
         let id = SharedCounters::next_client_id(&context.shared);
         self.connections.open(Session::new(id, new_client, &context.settings, context.now.moment))
     }
@@ -103,8 +104,8 @@ impl Clients {
 
     /// The next connection with output. Each connection is returned once.
     #[inline]
-    pub(crate) fn next_dirty(&mut self, now: Moment) -> Option<ConnectionId> {
-        self.corks.next_to_write(&mut self.connections, now)
+    pub(crate) fn next_with_output(&mut self, now: Moment) -> Option<ConnectionId> {
+        self.corked_connections.next_to_write(&mut self.connections, now)
     }
 
     /// Records that `bytes` of a connection's output were sent. Returns true if its last reply is
@@ -118,13 +119,14 @@ impl Clients {
     ) -> bool {
         let Some(connection) = self.connections.table.get_mut(connection_id) else { return false };
         let (was_full, whole) =
-            (connection.outbox.is_full(), connection.outbox.unsent().len() == bytes);
+            (connection.outbox.is_full(), connection.outbox.next_unsent_slice().len() == bytes);
         connection.on_sent(bytes, context.now.moment);
         context.counters.sent_bytes[connection.proto() as usize] += bytes as u64;
-        if connection.is_fetch_due() {
-            self.connections.fetches_due.push(connection_id);
+        if connection.should_fetch_long_reply() {
+            self.connections.long_reply_fetches_due.push(connection_id);
         }
-        let (is_finished, is_counted) = (connection.is_finished(), connection.charge.is_some());
+        let (is_finished, is_counted) =
+            (connection.is_finished(), connection.memory_budget_charge.is_some());
         let has_next_chunk = whole && connection.outbox.unsent_bytes() > 0;
         if was_full && !connection.outbox.is_full() {
             self.connections.mark_ready(connection_id);
@@ -149,12 +151,13 @@ impl Clients {
     /// Stops reading from all clients, answers the commands received, and then closes each
     /// connection between two replies. Native clients are notified and retry the remaining requests
     /// on another node. Redis clients are not, because they would pass the error on to the user.
-    pub(crate) fn drain_all(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(crate) fn close_all_gracefully(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         self.backpressure.unpause(&mut self.connections, &env.context);
         let clients: Vec<ConnectionId> =
             self.connections.iter().map(|connection| connection.id).collect();
         for connection_id in clients {
-            if !self.native_call(slots, env, connection_id).notify_of_leaving() {
+            if !self.native_call_context(slots, env, connection_id).notify_client_node_is_leaving()
+            {
                 self.on_eof(connection_id);
             }
         }
@@ -170,11 +173,11 @@ impl Clients {
     pub(crate) fn on_closed(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
         let Some(mut connection) = self.connections.close(connection_id) else { return };
         self.backpressure.input_limiter.remove(connection_id);
-        self.forwarder.decline_offers(env, &connection.session.replies);
+        self.forwarder.decline_long_reply_offers(env, &connection.session.replies);
         self.connections.task_queue.adopt_orphans(connection_id, &mut connection.session.replies);
         let Context { slowlog, counters, .. } = &mut env.context;
         slowlog.on_client_closed(connection_id, || connection.last_command());
-        counters.connections -= 1;
+        counters.open_client_connections -= 1;
         counters.native_connections -= u64::from(connection.session.native.is_some());
     }
 }
@@ -185,7 +188,7 @@ impl Clients {
     #[inline]
     pub(crate) fn begin_turn(&mut self, context: &Context) {
         self.tasks.resume_yielded(&mut self.connections.task_queue);
-        self.corks.expire(&mut self.connections, context.now.moment);
+        self.corked_connections.expire(&mut self.connections, context.now.moment);
         self.backpressure.expire_pause(&mut self.connections, context);
     }
 
@@ -197,18 +200,26 @@ impl Clients {
         env: &mut ShardEnv,
         connection_id: ConnectionId,
     ) {
-        self.native_call(slots, env, connection_id).run();
+        self.native_call_context(slots, env, connection_id).run();
     }
 
     #[inline]
-    fn native_call<'a>(
+    fn native_call_context<'a>(
         &'a mut self,
         slots: &'a mut Slots,
         env: &'a mut ShardEnv,
         connection_id: ConnectionId,
-    ) -> NativeCall<'a> {
+    ) -> NativeInputHandler<'a> {
         let Self { connections, backpressure, forwarder, tasks, .. } = self;
-        NativeCall { connection_id, connections, backpressure, forwarder, tasks, slots, env }
+        NativeInputHandler {
+            connection_id,
+            connections,
+            backpressure,
+            forwarder,
+            tasks,
+            slots,
+            env,
+        }
     }
 
     /// Retries parked requests, and times out overdue requests.
@@ -235,13 +246,15 @@ impl Clients {
         self.cut_off_stalled_readers(env);
         let blocked =
             self.connections.iter().filter(|connection| connection.awaits_unpause()).count();
-        env.context.published().info().paused_clients.set(blocked as u64);
-        if let Some(connection_id) = self.backpressure.stalled_upload(&self.connections, now) {
+        env.context.own_shared_counters().info().paused_clients.set(blocked as u64);
+        if let Some(connection_id) =
+            self.backpressure.stalled_long_command_sender(&self.connections, now)
+        {
             let why = "sends a large command too slowly while other clients wait";
             self.disconnect_slow_client(env, connection_id, why);
         }
-        if now.since(self.shrunk_at) >= SHRINK_INTERVAL {
-            self.shrunk_at = now;
+        if now.since(self.buffers_shrunk_at) >= SHRINK_INTERVAL {
+            self.buffers_shrunk_at = now;
             self.forwarder.shrink();
             self.tasks.shrink(&mut self.connections.task_queue);
         }
@@ -252,23 +265,23 @@ impl Clients {
     /// pending requests.
     #[inline]
     pub(crate) fn end_turn(&mut self, slots: &Slots, env: &mut ShardEnv) {
-        if !self.connections.unwritten_native_clients.is_empty() {
+        if !self.connections.with_unwritten_native_replies.is_empty() {
             self.connections.write_native_replies();
         }
         self.enforce_budget_if_overdrawn(slots, env);
-        env.context.published().asking.set(self.forwarder.pending_count() as u64);
+        env.context.own_shared_counters().asking.set(self.forwarder.pending_count() as u64);
     }
 
     /// When the next turn is due even if no input arrives.
     pub(crate) fn deadline(&self, now: Moment) -> Moment {
-        let Self { connections, backpressure, forwarder, tasks, corks, .. } = self;
+        let Self { connections, backpressure, forwarder, tasks, corked_connections, .. } = self;
         if connections.has_ready()
             || !tasks.is_idle(&connections.task_queue)
-            || !connections.fetches_due.is_empty()
+            || !connections.long_reply_fetches_due.is_empty()
         {
             return now;
         }
-        backpressure.deadline().min(corks.deadline()).min(forwarder.deadline())
+        backpressure.deadline().min(corked_connections.deadline()).min(forwarder.deadline())
     }
 }
 
@@ -306,7 +319,7 @@ impl Clients {
             self.disconnect_slow_client(env, connection_id, &why);
         }
         // Flushed tables are freed lazily: wait for that before returning memory to the OS.
-        let entry_bytes = env.context.counters.tally.bytes();
+        let entry_bytes = env.context.counters.entry_and_byte_totals.bytes();
         if !slots.has_dropped_tables()
             && self.connections.budget.release.is_due(entry_bytes, env.context.now.moment)
         {

@@ -75,7 +75,8 @@ impl Context {
             shared,
             actions: VecDeque::new(),
         };
-        context.counters.tally.databases = context.published().databases.clone();
+        context.counters.entry_and_byte_totals.databases =
+            context.own_shared_counters().databases.clone();
         context.update_memory_limit();
         context
     }
@@ -122,13 +123,13 @@ impl Context {
     pub(crate) fn update_memory_limit(&mut self) {
         self.memory.update_derived(&self.members, self.settings.limits);
         self.measure_memory();
-        self.published().memory_bytes_max.set(self.memory.node_bytes_max as u64);
-        self.published().evicts.set(u64::from(self.memory.policy.evicts()));
+        self.own_shared_counters().memory_bytes_max.set(self.memory.node_bytes_max as u64);
+        self.own_shared_counters().evicts.set(u64::from(self.memory.policy.evicts()));
     }
 
     /// This shard's counters as other threads see them.
     #[inline]
-    pub(crate) fn published(&self) -> &SharedCounters {
+    pub(crate) fn own_shared_counters(&self) -> &SharedCounters {
         &self.shared[usize::from(self.index)]
     }
 
@@ -145,8 +146,9 @@ impl Context {
         let counts = [*commands, client_bytes(received_bytes), client_bytes(sent_bytes)];
         let rates = self.counters.calls.rate_meter.sample(self.now.moment, counts);
         let bytes: u64 = self.shared.iter().map(|shared| shared.bytes.get()).sum();
-        let InfoGauges { rates: gauges, bytes_peak, .. } = self.published().info();
-        bytes_peak.set(bytes.max(bytes_peak.get()));
+        let InfoGauges { command_and_byte_rates: gauges, peak_entry_memory_bytes, .. } =
+            self.own_shared_counters().info();
+        peak_entry_memory_bytes.set(bytes.max(peak_entry_memory_bytes.get()));
         for (gauge, rate) in gauges.iter().zip(rates.into_iter().flatten()) {
             gauge.set(rate);
         }

@@ -6,17 +6,17 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::link::Outcome;
 
 use crate::shard::context::Context;
-use crate::shard::mesh::Mesh;
+use crate::shard::mesh::SiblingShardMesh;
 use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::mesh::work::{Requester, ReturnAddress, Source};
+use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress};
 use crate::shard::peers::Peers;
 
 /// The lower parts of a shard: shared state, and the channels to sibling shards and other nodes.
 #[derive(Debug)]
 pub(crate) struct ShardEnv {
     pub(crate) context: Context,
-    pub(crate) mesh: Mesh,
+    pub(crate) mesh: SiblingShardMesh,
     pub(crate) peers: Peers,
     /// The buffers of the long commands being executed, so that values can share them without a
     /// copy.
@@ -25,14 +25,14 @@ pub(crate) struct ShardEnv {
 
 impl ShardEnv {
     pub(crate) fn new(context: Context) -> Self {
-        let mesh = Mesh::new(context.index, context.shards);
+        let mesh = SiblingShardMesh::new(context.index, context.shards);
         Self { context, mesh, peers: Peers::new(), shared_command_buffers: Lender::default() }
     }
 
     /// This shard as the source of a request.
     #[inline]
-    pub(crate) fn request_source(&self) -> Source {
-        Source { node: self.context.me, shard: self.context.index }
+    pub(crate) fn request_source(&self) -> RequestingShard {
+        RequestingShard { node: self.context.me, shard: self.context.index }
     }
 
     /// Sends an answer to its requester: directly on a link of this shard, or through the mesh.
@@ -57,7 +57,7 @@ impl ShardEnv {
         if requester.is_remote() {
             self.reply(requester, &reply);
         } else {
-            self.mesh.answers_for(requester.shard).push_long(requester.address, reply);
+            self.mesh.answers_for(requester.shard).push_long_reply(requester.address, reply);
         }
     }
 
@@ -68,7 +68,7 @@ impl ShardEnv {
     }
 
     /// Whether another node is reachable, leaving or away, for deciding on migration steps.
-    pub(crate) fn presence(&self, node: NodeId) -> Presence {
+    pub(crate) fn node_availability(&self, node: NodeId) -> Presence {
         if !self.peers.is_reachable(node) {
             Presence::Away
         } else if self.context.members.is_leaving(node) {

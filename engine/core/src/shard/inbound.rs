@@ -13,8 +13,8 @@ use crate::shard::env::ShardEnv;
 use crate::shard::maintenance::Maintenance;
 use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::batch::MeshBatch;
-use crate::shard::mesh::work::{Requester, ReturnAddress, Source, Work};
-use crate::shard::peers::link::Remote;
+use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress, SlotWorkRequest};
+use crate::shard::peers::link::LinkRemoteEnd;
 use crate::shard::peers::unauthenticated::UNAUTHENTICATED_FRAME_BYTES_MAX;
 use crate::shard::server_commands::ServerCommands;
 use crate::shard::slots::Slots;
@@ -22,7 +22,7 @@ use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 
 /// The parts that handle inbound messages, borrowed for one call.
-pub(super) struct Inbound<'a> {
+pub(super) struct InboundHandler<'a> {
     pub(super) server_commands: &'a mut ServerCommands,
     pub(super) clients: &'a mut Clients,
     pub(super) maintenance: &'a mut Maintenance,
@@ -37,10 +37,10 @@ pub(super) struct InboundBuffers {
     /// The messages of one frame, collected so that their memory is prefetched together.
     messages: Vec<(NodeId, SlotMessage)>,
     /// The records in those messages.
-    records: Arena,
+    change_record_arena: Arena,
 }
 
-impl Inbound<'_> {
+impl InboundHandler<'_> {
     /// Buffers bytes from a link and handles every complete frame. A protocol error closes the
     /// link.
     pub(super) fn read_link(&mut self, connection_id: ConnectionId, bytes: &[u8]) {
@@ -59,7 +59,8 @@ impl Inbound<'_> {
     ) -> Result<(), String> {
         while let Some(bytes) = frame_bytes(inbox.unread()).map_err(|error| error.to_string())? {
             if bytes > UNAUTHENTICATED_FRAME_BYTES_MAX
-                && self.env.peers.remote(connection_id) == Some(Remote::Unauthenticated)
+                && self.env.peers.link_remote_end(connection_id)
+                    == Some(LinkRemoteEnd::Unauthenticated)
             {
                 return Err(format!("a frame of {bytes} bytes is too long for a handshake"));
             }
@@ -67,11 +68,11 @@ impl Inbound<'_> {
                 inbox.reserve_frame(bytes);
                 break;
             }
-            self.buffers.records.source =
+            self.buffers.change_record_arena.source =
                 inbox.has_long_command().then(|| inbox.share_buffer()).flatten();
             let read = self.read_frame(connection_id, &inbox.unread()[..bytes]);
             inbox.consume(bytes);
-            if self.buffers.records.source.take().is_some() {
+            if self.buffers.change_record_arena.source.take().is_some() {
                 inbox.unshare_buffer();
             }
             read?;
@@ -80,40 +81,45 @@ impl Inbound<'_> {
     }
 
     fn read_frame(&mut self, connection_id: ConnectionId, frame: &[u8]) -> Result<(), String> {
-        let (mut records, mut result) = (std::mem::take(&mut self.buffers.records), Ok(()));
+        let (mut records, mut result) =
+            (std::mem::take(&mut self.buffers.change_record_arena), Ok(()));
         let read = link::read(frame, &mut records, |item| {
             if !matches!(item, Item::Slot(_)) && !self.buffers.messages.is_empty() {
                 self.deliver_messages();
             }
             if result.is_ok() {
-                result = self.handle_item(connection_id, item);
+                result = self.handle_link_frame_item(connection_id, item);
             }
         });
-        self.buffers.records = records;
+        self.buffers.change_record_arena = records;
         self.deliver_messages();
         result.and(read.map_err(|error| error.to_string()))
     }
 
-    fn handle_item(&mut self, connection_id: ConnectionId, item: Item<'_>) -> Result<(), String> {
+    fn handle_link_frame_item(
+        &mut self,
+        connection_id: ConnectionId,
+        item: Item<'_>,
+    ) -> Result<(), String> {
         let Self { clients: Clients { forwarder, connections, .. }, slots, env, .. } = self;
-        let Some(remote) = env.peers.remote(connection_id) else { return Ok(()) };
+        let Some(remote) = env.peers.link_remote_end(connection_id) else { return Ok(()) };
         match (remote, item) {
-            (Remote::Requester(_), Item::Coming(slot, body)) => {
+            (LinkRemoteEnd::Requester(_), Item::Coming(slot, body)) => {
                 if slots.partition.sibling_shard_of(slot).is_none() {
                     slots.start_prefetch_for_request(&env.context, slot, body);
                 }
             }
-            (Remote::Requester(source), Item::Request(request)) => {
+            (LinkRemoteEnd::Requester(source), Item::Request(request)) => {
                 slots.finish_prefetch();
-                let work = Work::from_request(&request, source, env.context.now.moment);
+                let work = SlotWorkRequest::from_request(&request, source, env.context.now.moment);
                 let (shard, address) =
                     (env.context.index, ReturnAddress::Link(connection_id, request.id));
                 match slots.partition.sibling_shard_of(request.slot) {
                     None => slots.serve(env, &work, Requester { shard, address }),
-                    Some(sibling) => env.mesh.batch_for(sibling).push_work(address, &work),
+                    Some(sibling) => env.mesh.batch_for(sibling).push_slot_request(address, &work),
                 }
             }
-            (Remote::Requester(Source { node, .. }), Item::Slot(message)) => {
+            (LinkRemoteEnd::Requester(RequestingShard { node, .. }), Item::Slot(message)) => {
                 match slots.partition.sibling_shard_of(message.slot) {
                     None => self.buffers.messages.push((node, message)),
                     Some(sibling) => {
@@ -121,22 +127,26 @@ impl Inbound<'_> {
                     }
                 }
             }
-            (Remote::Requester(_), Item::Fetch(fetch)) => env.peers.on_fetch(connection_id, fetch),
-            (Remote::Requester(_), Item::Route(route)) => slots.learn_route(env, &route, true),
-            (Remote::Requester(source), Item::RouteDigests(theirs)) => {
+            (LinkRemoteEnd::Requester(_), Item::Fetch(fetch)) => {
+                env.peers.on_fetch(connection_id, fetch);
+            }
+            (LinkRemoteEnd::Requester(_), Item::Route(route)) => {
+                slots.learn_route(env, &route, true);
+            }
+            (LinkRemoteEnd::Requester(source), Item::RouteDigests(theirs)) => {
                 env.peers.on_route_digests(source.node, env.context.now.moment);
                 env.peers.send_routes(
                     source.node,
                     slots.routes.routes_in_differing_ranges(&theirs).copied(),
                 );
             }
-            (Remote::Responder(..), Item::Reply(id, outcome)) => {
+            (LinkRemoteEnd::Responder(..), Item::Reply(id, outcome)) => {
                 forwarder.on_answer(connections, slots, env, id, Answer::Outcome(outcome));
             }
-            (Remote::Responder(node, lane), Item::Offer(offer)) => {
+            (LinkRemoteEnd::Responder(node, lane), Item::Offer(offer)) => {
                 forwarder.on_offer(connections, env, node, lane, offer);
             }
-            (Remote::Responder(..), Item::Part(id, part)) => {
+            (LinkRemoteEnd::Responder(..), Item::Part(id, part)) => {
                 forwarder.on_chunk(connections, &mut env.context, id, part);
             }
             (_, item) => return env.peers.handle_handshake(&env.context, connection_id, &item),
@@ -167,7 +177,7 @@ impl Inbound<'_> {
         }
         self.buffers.messages.append(&mut batch.slot_messages);
         self.deliver_messages();
-        self.serve_batch(from, &batch);
+        self.serve_sibling_requests(from, &batch);
         let Self { server_commands, clients, slots, env, .. } = self;
         clients.forwarder.on_answers(&mut clients.connections, slots, env, &batch.answers);
         for (request_id, answer) in &batch.shard_replies {
@@ -180,7 +190,7 @@ impl Inbound<'_> {
         env.mesh.recycle(batch);
     }
 
-    fn serve_batch(&mut self, from: u16, batch: &MeshBatch) {
+    fn serve_sibling_requests(&mut self, from: u16, batch: &MeshBatch) {
         let Self { slots, env, .. } = self;
         for body in batch.long_bodies() {
             env.shared_command_buffers.open(body.clone());

@@ -38,9 +38,9 @@ pub(crate) struct Maintenance {
     pub(crate) migrations: Migrations,
     retransmits: Retransmits,
     recovery: Recovery,
-    digests: RouteDigestSender,
+    route_digest_sender: RouteDigestSender,
     census: Census,
-    pub(crate) slot_count: SlotCounter,
+    pub(crate) slot_counter: SlotCounter,
     expiry: Expiry,
     defrag: Defrag,
 }
@@ -52,9 +52,9 @@ impl Maintenance {
             migrations: Migrations::default(),
             retransmits: Retransmits::new(now),
             recovery: Recovery::default(),
-            digests: RouteDigestSender::new(now),
+            route_digest_sender: RouteDigestSender::new(now),
             census: Census::default(),
-            slot_count: SlotCounter::default(),
+            slot_counter: SlotCounter::default(),
             expiry: Expiry::default(),
             defrag: Defrag::new(),
         }
@@ -68,7 +68,9 @@ impl Maintenance {
         before: &Members,
     ) {
         self.recovery.on_members_changed(slots, context, before);
-        self.migrations.queue.recheck_non_urgent(&mut slots.pending_checks.may_migrate);
+        self.migrations
+            .queue
+            .recheck_non_urgent(&mut slots.pending_checks.slots_to_check_for_migration);
     }
 
     /// Handles a new target placement: all slots are checked again.
@@ -109,13 +111,14 @@ impl Maintenance {
                 // least as much.
                 ReplicaEvent::TakenOver { .. } if self.recovery.is_recovering(slot) => {}
                 ReplicaEvent::TakenOver { keys } | ReplicaEvent::OverwrittenBySnapshot { keys } => {
-                    self.recovery.on_taken_over(&mut env.context, slot, keys);
+                    self.recovery.on_keys_lost_to_takeover(&mut env.context, slot, keys);
                 }
             }
         }
     }
 
-    /// Runs the periodic checks. The work that they schedule is done by [`Self::turn`].
+    /// Runs the periodic checks. The work that they schedule is done by
+    /// [`Self::continue_due_jobs`].
     pub(crate) fn tick(
         &mut self,
         slots: &mut Slots,
@@ -123,23 +126,23 @@ impl Maintenance {
         liveness_changes: &LivenessChanges,
     ) {
         self.defrag.start_if_fragmented(&env.context);
-        for node in &liveness_changes.recovered {
+        for node in &liveness_changes.no_longer_silent {
             slots.mark_slots_shared_with(*node);
         }
-        for node in &liveness_changes.lost {
+        for node in &liveness_changes.newly_silent_or_removed {
             for slot_index in 0..slots.local_slots.len() {
                 self.elections.on_node_silent(slots, env, slot_index, *node);
             }
         }
         self.continue_census(slots, env);
-        self.recovery.poll_next_part(slots, env);
-        self.digests.send_if_due(slots, env);
+        self.recovery.poll_next_slot_range(slots, env);
+        self.route_digest_sender.send_if_due(slots, env);
         (self.elections.has_more_work, self.expiry.has_more_work) = (true, true);
     }
 
     /// Continues every job that is due.
     #[inline]
-    pub(crate) fn turn(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(crate) fn continue_due_jobs(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         if self.elections.has_more_work {
             self.elections.start_due_campaigns(slots, env);
@@ -168,7 +171,7 @@ impl Maintenance {
         self.census.scan_next_part(
             slots,
             env,
-            self.recovery.stranded(),
+            self.recovery.slots_awaiting_member_removal(),
             self.migrations.in_progress() > 0,
         );
     }
@@ -178,7 +181,9 @@ impl Maintenance {
         let now = env.context.now.moment;
         self.handle_replica_events(slots, env);
         if self.retransmits.is_idle() {
-            self.migrations.queue.retry_blocked(&mut slots.pending_checks.may_migrate, now);
+            self.migrations
+                .queue
+                .retry_blocked(&mut slots.pending_checks.slots_to_check_for_migration, now);
         }
         self.retransmits.continue_round(slots, env, |slots, env, slot| {
             self.recovery.check_quorum(slots, &env.context, slot);
@@ -186,7 +191,7 @@ impl Maintenance {
             self.census.check_for_lag(slots, env, slot);
         });
         if self.retransmits.is_idle() {
-            self.recovery.recover_lost_slots(slots, env, &self.slot_count.missing);
+            self.recovery.recover_lost_slots(slots, env, &self.slot_counter.slots_missing_here);
         }
     }
 
@@ -195,9 +200,9 @@ impl Maintenance {
     pub(crate) fn publish_slot_stats(&mut self, slots: &mut Slots, context: &mut Context) {
         if !slots.pending_checks.needs_recount.is_empty() {
             self.census.invalidate();
-            self.slot_count.recount_changed_slots(slots, context);
+            self.slot_counter.recount_changed_slots(slots, context);
         }
-        let published = context.published();
+        let published = context.own_shared_counters();
         published.slots_moving.set(self.migrations.in_progress() as u64);
         published.slots_waiting.set(self.migrations.queue.waiting_count() as u64);
     }

@@ -9,59 +9,72 @@ pub(crate) mod work;
 
 use piccolo_schema::slot_message::Route;
 
-use answers::Answers;
+use answers::AnswerBuffer;
 use batch::{MeshBatch, SPARE_BYTES_MAX, SPARE_ITEMS_MAX};
 
 /// A shard's outgoing messages to its siblings, and the answers for its own clients.
 #[derive(Debug)]
-pub(crate) struct Mesh {
+pub(crate) struct SiblingShardMesh {
     index: u16,
     /// Indexed by the sibling's shard index.
-    outbound: Vec<MeshBatch>,
+    outbound_batch_by_sibling: Vec<MeshBatch>,
     /// Processed batches from siblings, reused as outgoing batches to any sibling.
     spare_batches: Vec<MeshBatch>,
     /// Answers to requests that this shard sent to its own slots.
-    own: Answers,
+    answers_to_self: AnswerBuffer,
 }
 
-impl Mesh {
+impl SiblingShardMesh {
     /// The mesh of shard `index` in a node with `shards` shards.
     pub(crate) fn new(index: u16, shards: u16) -> Self {
-        let outbound = (0..shards).map(|_| MeshBatch::default()).collect();
-        Self { index, outbound, spare_batches: Vec::new(), own: Answers::default() }
+        let outbound_batch_by_sibling = (0..shards).map(|_| MeshBatch::default()).collect();
+        Self {
+            index,
+            outbound_batch_by_sibling,
+            spare_batches: Vec::new(),
+            answers_to_self: AnswerBuffer::default(),
+        }
     }
 
     /// The batch that is sent to a sibling at the end of the turn.
     #[inline]
     pub(crate) fn batch_for(&mut self, sibling: u16) -> &mut MeshBatch {
         debug_assert_ne!(sibling, self.index);
-        &mut self.outbound[usize::from(sibling)]
+        &mut self.outbound_batch_by_sibling[usize::from(sibling)]
     }
 
     /// The answers for a shard, which may be this one.
     #[inline]
-    pub(crate) fn answers_for(&mut self, shard: u16) -> &mut Answers {
-        if shard == self.index { &mut self.own } else { &mut self.batch_for(shard).answers }
+    pub(crate) fn answers_for(&mut self, shard: u16) -> &mut AnswerBuffer {
+        if shard == self.index {
+            &mut self.answers_to_self
+        } else {
+            &mut self.batch_for(shard).answers
+        }
     }
 
     /// Notifies every sibling of a slot's leader.
     pub(crate) fn broadcast_route(&mut self, route: Route) {
         let own = self.index;
-        for sibling in (0..self.outbound.len() as u16).filter(|shard| *shard != own) {
+        for sibling in
+            (0..self.outbound_batch_by_sibling.len() as u16).filter(|shard| *shard != own)
+        {
             self.batch_for(sibling).routes.push(route);
         }
     }
 
     /// Sends every sibling a request whose answer is ignored.
     pub(crate) fn broadcast(&mut self, request: &shard_request::ShardRequest) {
-        for (_, batch) in (0..).zip(&mut self.outbound).filter(|(shard, _)| *shard != self.index) {
+        for (_, batch) in
+            (0..).zip(&mut self.outbound_batch_by_sibling).filter(|(shard, _)| *shard != self.index)
+        {
             batch.shard_requests.push((usize::MAX, request.clone()));
         }
     }
 
     /// Takes the batch for a sibling, unless it is empty.
     pub(crate) fn take_outbound(&mut self, to: u16) -> Option<MeshBatch> {
-        let batch = &mut self.outbound[usize::from(to)];
+        let batch = &mut self.outbound_batch_by_sibling[usize::from(to)];
         let spare_batches = &mut self.spare_batches;
         (!batch.is_empty())
             .then(|| std::mem::replace(batch, spare_batches.pop().unwrap_or_default()))
@@ -69,28 +82,31 @@ impl Mesh {
 
     /// Keeps the memory of a processed batch for reuse, unless enough is kept already.
     pub(crate) fn recycle(&mut self, batch: MeshBatch) {
-        if self.spare_batches.len() < self.outbound.len() {
-            self.spare_batches.extend(batch.into_spare(self.outbound.len()));
+        if self.spare_batches.len() < self.outbound_batch_by_sibling.len() {
+            self.spare_batches.extend(batch.clear_for_reuse(self.outbound_batch_by_sibling.len()));
         }
     }
 
     /// Whether this shard's slots have answers for this shard's clients.
     #[inline]
     pub(crate) fn has_own_answers(&self) -> bool {
-        !self.own.is_empty()
+        !self.answers_to_self.is_empty()
     }
 
     /// Takes those answers. Pass them to [`Self::recycle_own_answers`] after delivery.
     #[inline]
-    pub(crate) fn take_own_answers(&mut self) -> Answers {
-        std::mem::take(&mut self.own)
+    pub(crate) fn take_own_answers(&mut self) -> AnswerBuffer {
+        std::mem::take(&mut self.answers_to_self)
     }
 
     #[inline]
-    pub(crate) fn recycle_own_answers(&mut self, mut answers: Answers) {
+    pub(crate) fn recycle_own_answers(&mut self, mut answers: AnswerBuffer) {
         let (answer_capacity, bytes) = answers.clear();
-        if self.own.is_empty() && answer_capacity <= SPARE_ITEMS_MAX && bytes <= SPARE_BYTES_MAX {
-            self.own = answers;
+        if self.answers_to_self.is_empty()
+            && answer_capacity <= SPARE_ITEMS_MAX
+            && bytes <= SPARE_BYTES_MAX
+        {
+            self.answers_to_self = answers;
         }
     }
 }

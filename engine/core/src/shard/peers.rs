@@ -22,7 +22,7 @@ use piccolo_schema::slot_message::{Route, SlotMessage};
 use piccolo_schema::time::Moment;
 
 use crate::shard::context::Context;
-use crate::shard::transport::{ConnectionId, ConnectionTable, RemoteKind};
+use crate::shard::transport::{ClientOrPeer, ConnectionId, ConnectionTable};
 use handshake::Handshake;
 use link::{BULK_QUEUED_BYTES_TARGET, Link};
 use peer::{OutboundLinkState, Peer};
@@ -43,7 +43,7 @@ pub(crate) struct Peers {
     links: ConnectionTable<Link>,
     pub(crate) handshake: Handshake,
     unauthenticated: UnauthenticatedLinks,
-    pub(crate) silence: PeerLiveness,
+    pub(crate) liveness: PeerLiveness,
     /// Inbound links with batched replies that are not written yet.
     links_with_replies: Vec<ConnectionId>,
     /// Inbound links on which more chunks of a long reply may be due.
@@ -67,10 +67,10 @@ impl Peers {
         Self {
             nodes: Vec::new(),
             without_rename_support: BTreeSet::new(),
-            links: ConnectionTable::new(RemoteKind::Peer),
+            links: ConnectionTable::new(ClientOrPeer::Peer),
             handshake: Handshake::default(),
             unauthenticated: UnauthenticatedLinks::default(),
-            silence: PeerLiveness::default(),
+            liveness: PeerLiveness::default(),
             links_with_replies: Vec::new(),
             links_with_chunks_due: Vec::new(),
             events: VecDeque::new(),
@@ -105,7 +105,7 @@ impl Peers {
     /// pile up.
     #[inline]
     pub(crate) fn send(&mut self, to: NodeId, lane: Lane, message: SlotMessage) {
-        if !self.silence.drops_messages_to(to)
+        if !self.liveness.drops_messages_to(to)
             && let Some(outbound_batch) = self.outbound_batch(to, lane)
         {
             outbound_batch.push_slot(message);
@@ -115,8 +115,8 @@ impl Peers {
     /// Notifies every peer of the leader of one of this shard's slots.
     pub(crate) fn broadcast_route(&mut self, route: Route) {
         for peer in &mut self.nodes {
-            if peer.ordinary.is_open {
-                peer.ordinary.batch.push_route(route);
+            if peer.ordinary_link.is_open {
+                peer.ordinary_link.batch.push_route(route);
             }
         }
     }
@@ -138,20 +138,21 @@ impl Peers {
 
     /// Whether a node is not silent and both links to it are open.
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
-        let open = |peer: &Peer| peer.id == node && peer.ordinary.is_open && peer.bulk.is_open;
-        !self.silence.is_silent(node) && self.nodes.iter().any(open)
+        let open =
+            |peer: &Peer| peer.id == node && peer.ordinary_link.is_open && peer.bulk_link.is_open;
+        !self.liveness.is_silent(node) && self.nodes.iter().any(open)
     }
 
     /// Finds the peers that have become silent or have recovered since the last check.
     pub(crate) fn check_liveness(&mut self, context: &Context) -> LivenessChanges {
         let peers = self.ids().collect();
-        self.silence.check(peers, &context.members.bonds, context.now.moment)
+        self.liveness.check(peers, &context.members.bonds, context.now.moment)
     }
 
     /// Nodes that are not silent and whose ordinary link is congested.
-    pub(crate) fn congested(&self) -> Vec<NodeId> {
+    pub(crate) fn congested_nodes(&self) -> Vec<NodeId> {
         let congested = |node: &NodeId| {
-            !self.silence.is_silent(*node)
+            !self.liveness.is_silent(*node)
                 && self
                     .queued_bytes(*node, Lane::Ordinary)
                     .is_some_and(|bytes| bytes > CONGESTED_BYTES)
@@ -161,7 +162,7 @@ impl Peers {
 
     /// Whether the bulk link to a node is open and accepts more. Nothing is sent to a silent node.
     pub(crate) fn has_bulk_capacity(&self, node: NodeId) -> bool {
-        !self.silence.is_silent(node)
+        !self.liveness.is_silent(node)
             && self
                 .queued_bytes(node, Lane::Bulk)
                 .is_some_and(|bytes| bytes <= BULK_QUEUED_BYTES_TARGET)
@@ -170,7 +171,7 @@ impl Peers {
     /// Bytes queued on a link to a peer; `None` if the link is not open.
     fn queued_bytes(&self, id: NodeId, lane: Lane) -> Option<usize> {
         let peer = self.nodes.iter().find(|peer| peer.id == id)?;
-        let link_state = if lane == Lane::Bulk { &peer.bulk } else { &peer.ordinary };
+        let link_state = if lane == Lane::Bulk { &peer.bulk_link } else { &peer.ordinary_link };
         let (batched, connection_id) =
             (link_state.batch.bytes(), link_state.connection_id.filter(|_| link_state.is_open)?);
         Some(batched + self.links.get(connection_id)?.outbox.unsent_bytes())

@@ -87,7 +87,7 @@ impl<'a> Probe<'a> {
         let migrations = &self.maintenance.migrations;
         migrations.in_progress()
             + migrations.queue.waiting_count()
-            + self.slots.pending_checks.may_migrate.len()
+            + self.slots.pending_checks.slots_to_check_for_migration.len()
     }
 
     /// Bytes of requests that are still held in this shard's slots although their deadline has
@@ -107,10 +107,10 @@ impl<'a> Probe<'a> {
 
     /// Whether the running totals match a recount of all tables.
     pub fn is_tally_correct(&self) -> bool {
-        let tally = &self.env.context.counters.tally;
+        let tally = &self.env.context.counters.entry_and_byte_totals;
         let (mut led, mut followed, mut bytes) = (0, 0, 0);
         for (slot_index, local_slot) in self.slots.local_slots.iter().enumerate() {
-            let leads = tally.leads().contains(self.slots.slot_at(slot_index));
+            let leads = tally.led_slots().contains(self.slots.slot_at(slot_index));
             *if leads { &mut led } else { &mut followed } += local_slot.table.len();
             bytes += local_slot.table.bytes();
         }
@@ -119,7 +119,7 @@ impl<'a> Probe<'a> {
 
     /// Whether a slot of this shard is counted correctly, or is marked for a recount.
     pub fn is_count_correct(&self, slot: Slot) -> bool {
-        self.maintenance.slot_count.is_correct(self.slots, &self.env.context, slot)
+        self.maintenance.slot_counter.is_slot_counted_correctly(self.slots, &self.env.context, slot)
     }
 }
 
@@ -155,13 +155,13 @@ mod tests {
                 let name = |number: usize| format!("{{{slot}}}{number}").into_bytes();
                 let set_with_ttl = |number: usize| {
                     let millis = (number % 7 * 50 + 1).to_string();
-                    task::command(&[b"SET", &name(number), b"v", b"PX", millis.as_bytes()])
+                    task::encode_command(&[b"SET", &name(number), b"v", b"PX", millis.as_bytes()])
                 };
                 let commands: Vec<u8> = match what {
                     0..3 => (0..count).flat_map(set_with_ttl).collect(),
-                    3 => task::command(&[b"SET", &name(0), &vec![b'x'; count * 200]]),
-                    4 => task::command(&[b"DEL", &name(0), &name(count)]),
-                    5 => task::command(&[b"FLUSHALL"]),
+                    3 => task::encode_command(&[b"SET", &name(0), &vec![b'x'; count * 200]]),
+                    4 => task::encode_command(&[b"DEL", &name(0), &name(count)]),
+                    5 => task::encode_command(&[b"FLUSHALL"]),
                     _ => Vec::new(),
                 };
                 shard.received(client, &commands);
@@ -173,9 +173,9 @@ mod tests {
                 wait(&mut shard, TICK_INTERVAL);
                 finish(&mut shard);
             }
-            shard.received(client, &task::command(&[b"DEL", b"{0}0", b"{1}0", b"{2}0"]));
+            shard.received(client, &task::encode_command(&[b"DEL", b"{0}0", b"{1}0", b"{2}0"]));
             finish(&mut shard);
-            let tally = &shard.env.context.counters.tally;
+            let tally = &shard.env.context.counters.entry_and_byte_totals;
             prop_assert_eq!((tally.led(), tally.bytes()), (0, 0));
         }
     }

@@ -15,16 +15,16 @@ mod slowlog;
 mod stateless;
 mod transaction;
 
-use crate::shard::mesh::shard_request::StatsBaseline;
+use crate::shard::mesh::shard_request::ResettableStatsSnapshot;
 use cluster::TopologyCache;
-pub(crate) use persistence::last_save;
+pub(crate) use persistence::last_save_unix_seconds;
 
 /// A shard's state for these commands.
 #[derive(Debug, Default)]
 pub(crate) struct ServerCommands {
     topology: TopologyCache,
     /// The values that INFO subtracts from the node's counters.
-    stats_baseline: StatsBaseline,
+    stats_baseline: ResettableStatsSnapshot,
 }
 
 impl ServerCommands {

@@ -30,7 +30,7 @@ pub(crate) mod watched_keys;
 
 use std::collections::BTreeMap;
 
-use piccolo_command::script::Scripts;
+use piccolo_command::script::ScriptingState;
 use piccolo_ring::group::{Group, Safeguards};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::slot_message::Route;
@@ -62,18 +62,18 @@ pub(crate) struct Slots {
     pub(crate) feed: ChangeFeed,
     pub(crate) eviction: Eviction,
     pub(crate) pending_checks: PendingChecks,
-    pub(crate) scripts: Box<Scripts>,
+    pub(crate) scripts: Box<ScriptingState>,
     pending_replies: PendingReplies,
     held_requests: HeldRequests,
     dropped_replicas: DroppedReplicas,
     /// The safeguards that apply to every replica in this shard.
-    safeguards: Safeguards,
+    replication_safeguards: Safeguards,
     /// Slots that refuse snapshots until the given time, because the last one could not be decoded.
     refuses_snapshots_until: BTreeMap<Slot, Moment>,
     pub(crate) lazy_free: LazyFree,
     scratch: Scratch,
     /// Keys watched since the records of watched keys were last counted.
-    keys_watched_since_count: usize,
+    keys_watched_since_last_count: usize,
 }
 
 impl Slots {
@@ -81,7 +81,7 @@ impl Slots {
     pub(crate) fn new(context: &Context) -> Self {
         let partition = SlotPartition::new(context.index, context.shards);
         // Until the first count, the node must not assume that all routes are known.
-        context.published().slots_unrouted.set(partition.len() as u64);
+        context.own_shared_counters().slots_unrouted.set(partition.len() as u64);
         let mut pending_checks = PendingChecks::default();
         pending_checks.needs_recount.extend(partition.slots());
         let seed = context.me.0 as u64 ^ u64::from(context.index) << 48;
@@ -93,19 +93,19 @@ impl Slots {
             feed: ChangeFeed::default(),
             eviction: Eviction::default(),
             pending_checks,
-            scripts: Box::new(Scripts::new(
+            scripts: Box::new(ScriptingState::new(
                 seed,
                 context.started_at_wall,
-                context.published().scripts.clone(),
+                context.own_shared_counters().scripts.clone(),
             )),
             pending_replies: PendingReplies::default(),
             held_requests: HeldRequests::default(),
             dropped_replicas: DroppedReplicas::default(),
-            safeguards: Safeguards::default(),
+            replication_safeguards: Safeguards::default(),
             refuses_snapshots_until: BTreeMap::new(),
             lazy_free: LazyFree::default(),
             scratch: Scratch::default(),
-            keys_watched_since_count: 0,
+            keys_watched_since_last_count: 0,
         }
     }
 

@@ -17,21 +17,21 @@ mod split;
 mod sweep;
 mod transaction;
 
-pub(crate) use broadcast::{Broadcast, ReplyFormat};
+pub(crate) use broadcast::{AnswerMergeFormat, Broadcast};
 pub(crate) use cross_slot::CrossSlot;
 pub(crate) use cursor::Cursor;
-pub(crate) use exec::{Exec, LocalReply, multi_key_task, with_args};
-pub(crate) use keyspace_info::{KEY_COUNT_WAIT, KeyCounts, KeyspaceInfo};
-pub(crate) use script_texts::{ScriptTexts, TextOperation};
+pub(crate) use exec::{Exec, QueueIndexAndReply, multi_key_task, with_args};
+pub(crate) use keyspace_info::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, KeyspaceInfo};
+pub(crate) use script_texts::{ScriptSourceOperation, ScriptSourceTask};
 pub(crate) use slot_query::{SlotQuery, SlotQueryKind};
 pub(crate) use slot_request::SlotRequest;
 #[cfg(test)]
-pub(crate) use slot_request::command;
+pub(crate) use slot_request::encode_command;
 pub(crate) use split::Split;
 pub(crate) use sweep::{Scan, Sweep, SweepKind};
 pub(crate) use transaction::{
-    QueuedCommand, TRANSACTION_BYTES_MAX, Transaction, WATCHED_KEY_OVERHEAD_BYTES, Watch,
-    WatchList, WatchedKey,
+    QueuedCommand, TRANSACTION_BYTES_MAX, Transaction, WATCHED_KEY_OVERHEAD_BYTES, WatchList,
+    WatchTask, WatchedKey,
 };
 
 use piccolo_resp::Reply;
@@ -44,10 +44,10 @@ pub(crate) enum Task {
     Sweep(Sweep),
     KeyspaceInfo(KeyspaceInfo),
     Exec(Exec),
-    Watch(Watch),
+    Watch(WatchTask),
     Broadcast(Broadcast),
     SlotQuery(SlotQuery),
-    ScriptTexts(ScriptTexts),
+    ScriptTexts(ScriptSourceTask),
 }
 
 impl Task {
@@ -69,7 +69,7 @@ impl Task {
     /// Renews the task's work budget for a new turn.
     pub(crate) fn begin_turn(&mut self) {
         match self {
-            Self::Split(split) => split.begin_turn(),
+            Self::Split(split) => split.reset_turn_key_budget(),
             Self::Exec(exec) => exec.begin_turn(),
             _ => {}
         }
@@ -109,7 +109,7 @@ impl Task {
 
     /// Whether the task keeps the answers that it has received.
     pub(crate) fn keeps_answers(&self) -> bool {
-        !matches!(self, Self::Split(split) if split.is_too_long())
+        !matches!(self, Self::Split(split) if split.is_reply_too_long())
     }
 
     /// Handles the answer to one of the task's requests.
@@ -150,10 +150,10 @@ impl Task {
             // Avoid a copy: this reply may take most of the available memory.
             Self::Split(split) => return split.take_reply(resp3),
             Self::CrossSlot(cross_slot) => return cross_slot.take_reply().unwrap_or_default(),
-            Self::Sweep(sweep) => sweep.write(reply),
+            Self::Sweep(sweep) => sweep.write_reply(reply),
             Self::KeyspaceInfo(info) => info.write(reply),
             Self::Exec(exec) => exec.write(reply),
-            Self::Watch(watch) => watch.write(reply),
+            Self::Watch(watch) => watch.write_reply(reply),
             Self::Broadcast(broadcast) => broadcast.write(reply),
             Self::SlotQuery(query) => query.write(reply),
             Self::ScriptTexts(texts) => texts.write(reply),

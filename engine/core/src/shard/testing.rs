@@ -16,9 +16,11 @@ use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::control::{Control, ShardConfig};
 use crate::shard::context::settings::Setting;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::mesh::work::{Requester, ReturnAddress, Source, Work, WorkHeader};
+use crate::shard::mesh::work::{
+    Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
+};
 use crate::shard::slots::fast_path::{Sibling, Siblings};
-use crate::shard::transport::{ConnectionId, ConnectionTable, RemoteKind};
+use crate::shard::transport::{ClientOrPeer, ConnectionId, ConnectionTable};
 use crate::stats::counters::SharedCounters;
 
 /// An address that belongs to no request.
@@ -157,7 +159,7 @@ pub(super) fn wait(shard: &mut Shard, time: Duration) {
 
 /// The number of key lookups so far.
 pub(super) fn lookups(shard: &Shard) -> u64 {
-    let lookups = &shard.env.context.counters.lookups;
+    let lookups = &shard.env.context.counters.key_hits_and_misses;
     lookups.hits + lookups.misses
 }
 
@@ -168,7 +170,7 @@ pub(super) fn connect(shard: &mut Shard) -> ConnectionId {
 
 /// Returns `count` distinct connection ids.
 pub(super) fn connection_ids(count: usize) -> Vec<ConnectionId> {
-    let mut connections = ConnectionTable::new(RemoteKind::Client);
+    let mut connections = ConnectionTable::new(ClientOrPeer::Client);
     (0..count).map(|_| connections.open(|_| ())).collect()
 }
 
@@ -184,15 +186,15 @@ pub(super) fn configure(shard: &mut Shard, setting: &Setting) {
 }
 
 /// A peer's request for the slot of `key`, without a deadline.
-pub(super) fn work<'a>(key: &[u8], kind: RequestKind, body: &'a [u8]) -> Work<'a> {
-    let (slot, source) = (slot_of(key), Source { node: NodeId(2), shard: 0 });
-    Work {
-        head: WorkHeader {
+pub(super) fn work<'a>(key: &[u8], kind: RequestKind, body: &'a [u8]) -> SlotWorkRequest<'a> {
+    let (slot, source) = (slot_of(key), RequestingShard { node: NodeId(2), shard: 0 });
+    SlotWorkRequest {
+        head: SlotRequestHeader {
             slot,
             database: Database::FIRST,
             kind,
             resp3: false,
-            fence: 0,
+            redirect_round: 0,
             source,
             deadline: Moment::NEVER,
         },
@@ -201,7 +203,7 @@ pub(super) fn work<'a>(key: &[u8], kind: RequestKind, body: &'a [u8]) -> Work<'a
 }
 
 /// Submits a request to the slots of shard 0.
-pub(super) fn serve(shard: &mut Shard, address: ReturnAddress, work: &Work<'_>) {
+pub(super) fn serve(shard: &mut Shard, address: ReturnAddress, work: &SlotWorkRequest<'_>) {
     shard.slots.serve(&mut shard.env, work, Requester { shard: 0, address });
 }
 

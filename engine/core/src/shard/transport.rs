@@ -20,11 +20,11 @@ pub struct ConnectionId {
 impl ConnectionId {
     /// Whether the remote end is a client or a peer.
     #[inline]
-    pub(crate) fn remote_kind(self) -> RemoteKind {
-        if self.index & 1 == RemoteKind::Client as u32 {
-            RemoteKind::Client
+    pub(crate) fn remote_kind(self) -> ClientOrPeer {
+        if self.index & 1 == ClientOrPeer::Client as u32 {
+            ClientOrPeer::Client
         } else {
-            RemoteKind::Peer
+            ClientOrPeer::Peer
         }
     }
 
@@ -36,32 +36,37 @@ impl ConnectionId {
 
 /// The kind of a connection's remote end, stored in the lowest bit of [`ConnectionId::index`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum RemoteKind {
+pub(crate) enum ClientOrPeer {
     Client,
     Peer,
 }
 
-/// A shard's connections of one [`RemoteKind`].
+/// A shard's connections of one [`ClientOrPeer`].
 #[derive(Debug)]
 pub(crate) struct ConnectionTable<T> {
-    remote_kind: RemoteKind,
+    remote_kind: ClientOrPeer,
     slab: Slab<SlabEntry<T>>,
     generation: u32,
     /// Connections that have output or must be closed, in FIFO order: a program with several
     /// connections may rely on the reply "lock acquired" arriving before the reply "lock taken".
-    dirty: VecDeque<ConnectionId>,
+    ids_to_flush_or_close: VecDeque<ConnectionId>,
 }
 
 #[derive(Debug)]
 struct SlabEntry<T> {
     connection_id: ConnectionId,
-    is_dirty: bool,
+    needs_flush_or_close: bool,
     connection: T,
 }
 
 impl<T> ConnectionTable<T> {
-    pub(crate) fn new(remote_kind: RemoteKind) -> Self {
-        Self { remote_kind, slab: Slab::new(), generation: 0, dirty: VecDeque::new() }
+    pub(crate) fn new(remote_kind: ClientOrPeer) -> Self {
+        Self {
+            remote_kind,
+            slab: Slab::new(),
+            generation: 0,
+            ids_to_flush_or_close: VecDeque::new(),
+        }
     }
 
     /// Adds the connection that `make` builds from its new id.
@@ -70,7 +75,11 @@ impl<T> ConnectionTable<T> {
         let entry = self.slab.vacant_entry();
         let index = (entry.key() as u32) << 1 | self.remote_kind as u32;
         let connection_id = ConnectionId { index, generation: self.generation };
-        entry.insert(SlabEntry { connection_id, is_dirty: false, connection: make(connection_id) });
+        entry.insert(SlabEntry {
+            connection_id,
+            needs_flush_or_close: false,
+            connection: make(connection_id),
+        });
         connection_id
     }
 
@@ -111,9 +120,9 @@ impl<T> ConnectionTable<T> {
             .slab
             .get_mut(connection_id.slab_index())
             .filter(|found| found.connection_id == connection_id)?;
-        if !found.is_dirty {
-            found.is_dirty = true;
-            self.dirty.push_back(connection_id);
+        if !found.needs_flush_or_close {
+            found.needs_flush_or_close = true;
+            self.ids_to_flush_or_close.push_back(connection_id);
         }
         Some(&mut found.connection)
     }
@@ -121,13 +130,13 @@ impl<T> ConnectionTable<T> {
     /// Pops the oldest dirty id, with its connection unless that has closed since.
     #[inline]
     pub(crate) fn pop_dirty(&mut self) -> Option<(ConnectionId, Option<&mut T>)> {
-        let connection_id = self.dirty.pop_front()?;
+        let connection_id = self.ids_to_flush_or_close.pop_front()?;
         let found = self
             .slab
             .get_mut(connection_id.slab_index())
             .filter(|found| found.connection_id == connection_id);
         let connection = found.map(|found| {
-            found.is_dirty = false;
+            found.needs_flush_or_close = false;
             &mut found.connection
         });
         Some((connection_id, connection))
@@ -140,7 +149,7 @@ mod tests {
 
     #[test]
     fn connections_are_written_to_in_the_order_of_their_replies() {
-        let mut clients = ConnectionTable::new(RemoteKind::Client);
+        let mut clients = ConnectionTable::new(ClientOrPeer::Client);
         let [a, b, c] = [(); 3].map(|()| clients.open(|_| ()));
         for connection_id in [b, a, b, c] {
             clients.mark_dirty(connection_id);
@@ -152,11 +161,11 @@ mod tests {
     #[test]
     fn a_connection_id_is_never_valid_for_another_connection() {
         let [mut clients, mut links] =
-            [RemoteKind::Client, RemoteKind::Peer].map(ConnectionTable::new);
+            [ClientOrPeer::Client, ClientOrPeer::Peer].map(ConnectionTable::new);
         let (client, link) = (clients.open(|_| 'c'), links.open(|_| 'l'));
         assert_eq!(
             [client.remote_kind(), link.remote_kind()],
-            [RemoteKind::Client, RemoteKind::Peer]
+            [ClientOrPeer::Client, ClientOrPeer::Peer]
         );
         assert_eq!((clients.get(link), links.get(client)), (None, None));
         assert_eq!(clients.close(client), Some('c'));

@@ -16,7 +16,7 @@ use crate::shard::clients::fast_path::run_fast_path;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::peers::LinkEvent;
-use crate::shard::server_commands::dispatch::ServerCall;
+use crate::shard::server_commands::dispatch::ServerCommandCall;
 use crate::shard::slots::fast_path::{NoSiblings, Siblings};
 use crate::shard::transport::ConnectionId;
 use crate::stats::durations::Path;
@@ -25,7 +25,7 @@ use crate::stats::durations::Path;
 pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Delay before writes that wait for the disk are tried again.
-const DISK_RETRY_DELAY: Duration = Duration::from_millis(5);
+const DISK_BACKPRESSURE_RETRY_DELAY: Duration = Duration::from_millis(5);
 /// Limit on the commands of one connection in one turn, for fairness.
 const CONNECTION_COMMANDS_PER_TURN_MAX: usize = 1024;
 
@@ -45,19 +45,19 @@ impl Shard {
         if self.env.context.now.moment.since(self.last_tick) >= TICK_INTERVAL {
             self.tick();
         }
-        self.maintenance.turn(&mut self.slots, &mut self.env);
+        self.maintenance.continue_due_jobs(&mut self.slots, &mut self.env);
         self.slots.resume_held_requests(&mut self.env);
         self.dispatch_events();
         self.clients.run_tasks(&mut self.slots, &mut self.env);
         self.clients.tick_fetches(&mut self.env);
-        self.env.peers.write(&mut self.env.context);
+        self.env.peers.encode_link_batches(&mut self.env.context);
         self.dispatch_events();
         self.clients.end_turn(&self.slots, &mut self.env);
         self.slots.write_wal(&self.env.context);
         self.slots.lazy_free.free_dropped_tables();
         let context = &mut self.env.context;
         self.maintenance.publish_slot_stats(&mut self.slots, context);
-        context.published().publish(&context.counters);
+        context.own_shared_counters().publish(&context.counters);
     }
 
     /// Applies backpressure to client writes while the disk is too far behind.
@@ -68,7 +68,9 @@ impl Shard {
             && disk.begin_turn(context.now, &context.shared, context.index)
             && context.counters.slots_led > 0
         {
-            self.clients.backpressure.pause_writes(context.now.moment + DISK_RETRY_DELAY);
+            self.clients
+                .backpressure
+                .pause_writes(context.now.moment + DISK_BACKPRESSURE_RETRY_DELAY);
         }
     }
 
@@ -76,29 +78,29 @@ impl Shard {
     #[cold]
     fn tick(&mut self) {
         self.last_tick = self.env.context.now.moment;
-        self.batch.shrink();
+        self.command_batch.shrink();
         self.env.peers.tick(&mut self.env.context);
         self.dispatch_events();
         let Self { clients, maintenance, slots, env, .. } = self;
         clients.tick(slots, env);
         let liveness_changes = env.peers.check_liveness(&env.context);
-        for node in &liveness_changes.lost {
+        for node in &liveness_changes.newly_silent_or_removed {
             clients.forwarder.retry_reads_sent_to(&clients.connections, env, *node);
         }
         maintenance.tick(slots, env, &liveness_changes);
         slots.drop_idle_history(env.context.now.moment);
-        slots.scripts.last_save = super::server_commands::last_save(&env.context);
+        slots.scripts.lastsave_reply = super::server_commands::last_save_unix_seconds(&env.context);
         if let Some(warning) = slots.scripts.take_warning(env.context.now.moment) {
             env.context.warn(warning);
         }
         if let Some(disk) = &slots.feed.disk {
-            disk.publish(&env.context.published().wal);
+            disk.publish(&env.context.own_shared_counters().wal);
         }
         env.context.update_memory_limit();
         env.context.sample_rates();
         let Context { slowlog, shared, index, .. } = &mut env.context;
         slowlog.publish(&shared[usize::from(*index)].slowlog);
-        env.context.published().publish_remaining_counters(&env.context.counters);
+        env.context.own_shared_counters().publish_periodic_counters(&env.context.counters);
     }
 
     /// Dispatches the events and answers that lower parts have queued to the parts that handle
@@ -109,7 +111,7 @@ impl Shard {
             self.dispatch_link_events();
         }
         let Clients { forwarder, connections, .. } = &mut self.clients;
-        forwarder.deliver_own_answers(connections, &mut self.slots, &mut self.env);
+        forwarder.deliver_same_shard_answers(connections, &mut self.slots, &mut self.env);
         if !self.slots.pending_checks.events.is_empty() {
             self.maintenance.handle_replica_events(&mut self.slots, &mut self.env);
         }
@@ -131,7 +133,7 @@ impl Shard {
     /// Records the duration of the last turn, including the caller's I/O. It is an upper bound on
     /// the latency, from read to write, of every command that was read and answered in that turn.
     #[inline]
-    pub fn turn_took(&mut self, took: Duration) {
+    pub fn record_turn_duration(&mut self, took: Duration) {
         let took = took.as_secs() * 1_000_000 + u64::from(took.subsec_micros());
         let Context { counters, slowlog, now, .. } = &mut self.env.context;
         let last_of = |connection_id| {
@@ -143,7 +145,7 @@ impl Shard {
         let commands = local_commands.saturating_sub(counters.commands_timed_by_turn);
         if commands > 0 {
             counters.commands_timed_by_turn = local_commands;
-            counters.durations[Path::Local as usize].add(took, commands);
+            counters.command_latency_by_path[Path::Local as usize].add(took, commands);
         }
     }
 
@@ -162,7 +164,7 @@ impl Shard {
 
     /// Executes the commands received on the connections that are marked ready.
     fn run_commands(&mut self, siblings: &mut dyn Siblings) {
-        let mut batch = std::mem::take(&mut self.batch);
+        let mut batch = std::mem::take(&mut self.command_batch);
         // A connection that becomes ready during this loop is read in the next turn.
         for _ in 0..self.clients.connections.ready() {
             let Some(client) = self.clients.connections.pop_ready() else { continue };
@@ -182,7 +184,7 @@ impl Shard {
                 self.run_batch(&mut batch, siblings);
                 taken += read;
                 if taken >= CONNECTION_COMMANDS_PER_TURN_MAX
-                    || self.clients.connections.must_yield(connection_id)
+                    || self.clients.connections.yield_if_over_turn_limit(connection_id)
                 {
                     self.clients.connections.mark_ready(connection_id);
                     break;
@@ -190,29 +192,29 @@ impl Shard {
             }
         }
         self.run_batch(&mut batch, siblings);
-        self.batch = batch;
+        self.command_batch = batch;
     }
 
     /// Prefetches the memory that the batch needs, then executes the batch in order.
     fn run_batch(&mut self, batch: &mut Batch, siblings: &mut dyn Siblings) {
-        self.slots.prefetch(batch.local_keys());
+        self.slots.prefetch(batch.led_slot_indices_and_hashes());
         if self.env.context.shards > 1 {
-            let keys = batch.keys().map(|keyed| (keyed.slot, keyed.hash));
+            let keys = batch.key_locations().map(|keyed| (keyed.slot, keyed.hash));
             self.slots.prefetch_at_siblings(&self.env.context, &keys, siblings);
         }
         let mut begin = 0;
-        for (connection_id, end) in batch.connections.drain(..) {
+        for (connection_id, end) in batch.connection_end_indices.drain(..) {
             self.run_connection_commands(
                 connection_id,
-                &batch.items[begin..end],
-                &batch.spans,
+                &batch.commands[begin..end],
+                &batch.argument_spans,
                 siblings,
             );
             begin = end;
             self.clients.enforce_budget_if_overdrawn(&self.slots, &mut self.env);
         }
-        batch.items.clear();
-        batch.spans.clear();
+        batch.commands.clear();
+        batch.argument_spans.clear();
         self.clients.run_tasks(&mut self.slots, &mut self.env);
     }
 
@@ -242,7 +244,7 @@ impl Shard {
                     run_fast_path(connections, slots, env, connection_id, rest, spans, siblings);
             }
             let Some(item) = items.get(done) else { break };
-            let waits = self.clients.connections.must_yield(connection_id)
+            let waits = self.clients.connections.yield_if_over_turn_limit(connection_id)
                 || !self.run_slow_path(connection_id, item, spans);
             done += usize::from(!waits);
             if waits || self.clients.is_paused(connection_id) {
@@ -274,16 +276,17 @@ impl Shard {
             ControlFlow::Break(done) => return done,
         };
         let args = Args::new(inbox.unread(), item.spans_of(spans));
-        let body = &inbox.unread()[item.start as usize..item.end as usize];
+        let resp_bytes =
+            &inbox.unread()[item.input_start_offset as usize..item.input_end_offset as usize];
         let slot = item.key_location.map(|keyed| keyed.slot);
-        let call = Invocation { connection_id, command, args, slot, body };
+        let call = Invocation { connection_id, command, args, slot, resp_bytes };
         let taken = match clients.dispatch(slots, env, &call) {
             DispatchResult::Accepted => true,
             DispatchResult::MustWait => false,
             DispatchResult::ServerCommand(which) => {
                 let mut server_call =
-                    ServerCall { connection_id, server_commands, clients, slots, env };
-                server_call.answer(which, &call.args, body.len())
+                    ServerCommandCall { connection_id, server_commands, clients, slots, env };
+                server_call.answer(which, &call.args, resp_bytes.len())
             }
         };
         clients.end_command(&mut env.context, connection_id, inbox, taken);

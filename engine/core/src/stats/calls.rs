@@ -47,21 +47,21 @@ impl CallResult {
 
 /// Call counts by command number and result.
 #[derive(Debug)]
-pub(crate) struct Calls {
+pub(crate) struct CommandCallCounts {
     /// A separate inline array, so that the fast path finds its counter without a pointer.
-    ok: [u64; COMMAND_NUMBER_COUNT],
-    others: Box<[[u64; CallResult::ALL.len()]; COMMAND_NUMBER_COUNT]>,
+    ok_by_command: [u64; COMMAND_NUMBER_COUNT],
+    failures_by_command: Box<[[u64; CallResult::ALL.len()]; COMMAND_NUMBER_COUNT]>,
     /// The total of all results other than `Ok`.
-    failures: u64,
+    failure_total: u64,
     /// Samples for the per-second rates in INFO.
     pub(crate) rate_meter: RateMeter,
 }
 
-impl Calls {
+impl CommandCallCounts {
     /// Counts a successful command.
     #[inline]
     pub(crate) fn count_ok(&mut self, number: CommandNumber) {
-        self.ok[usize::from(number)] += 1;
+        self.ok_by_command[usize::from(number)] += 1;
     }
 
     #[cold]
@@ -71,22 +71,22 @@ impl Calls {
 
     pub(crate) fn count(&mut self, number: CommandNumber, result: CallResult) {
         match result {
-            CallResult::Ok => self.ok[usize::from(number)] += 1,
+            CallResult::Ok => self.ok_by_command[usize::from(number)] += 1,
             other => {
-                self.others[usize::from(number)][other as usize] += 1;
-                self.failures += 1;
+                self.failures_by_command[usize::from(number)][other as usize] += 1;
+                self.failure_total += 1;
             }
         }
     }
 }
 
-impl Default for Calls {
+impl Default for CommandCallCounts {
     fn default() -> Self {
-        let others = Box::new([[0; CallResult::ALL.len()]; COMMAND_NUMBER_COUNT]);
+        let failures_by_command = Box::new([[0; CallResult::ALL.len()]; COMMAND_NUMBER_COUNT]);
         Self {
-            ok: [0; COMMAND_NUMBER_COUNT],
-            others,
-            failures: 0,
+            ok_by_command: [0; COMMAND_NUMBER_COUNT],
+            failures_by_command,
+            failure_total: 0,
             rate_meter: RateMeter::default(),
         }
     }
@@ -97,7 +97,7 @@ impl Default for Calls {
 pub struct SharedCalls {
     counts: Box<[[Gauge; CallResult::ALL.len()]]>,
     /// While this total is unchanged, only the `Ok` counts need to be published.
-    failures: Gauge,
+    failure_total: Gauge,
 }
 
 impl SharedCalls {
@@ -106,15 +106,15 @@ impl SharedCalls {
         self.counts[usize::from(number)][result as usize].get()
     }
 
-    pub(crate) fn publish(&self, calls: &Calls) {
-        for (gauges, ok) in self.counts.iter().zip(&calls.ok) {
+    pub(crate) fn publish(&self, calls: &CommandCallCounts) {
+        for (gauges, ok) in self.counts.iter().zip(&calls.ok_by_command) {
             gauges[CallResult::Ok as usize].set(*ok);
         }
-        if self.failures.get() == calls.failures {
+        if self.failure_total.get() == calls.failure_total {
             return;
         }
-        self.failures.set(calls.failures);
-        for (gauges, others) in self.counts.iter().zip(&*calls.others) {
+        self.failure_total.set(calls.failure_total);
+        for (gauges, others) in self.counts.iter().zip(&*calls.failures_by_command) {
             for result in [CallResult::Error, CallResult::Unserved] {
                 gauges[result as usize].set(others[result as usize]);
             }
@@ -125,7 +125,7 @@ impl SharedCalls {
 impl Default for SharedCalls {
     fn default() -> Self {
         let counts = (0..COMMAND_NUMBER_COUNT).map(|_| Default::default()).collect();
-        Self { counts, failures: Gauge::default() }
+        Self { counts, failure_total: Gauge::default() }
     }
 }
 

@@ -9,7 +9,7 @@ use piccolo_store::keyspace::Lookups;
 use piccolo_store::sizes::{DatabaseSizes, Size};
 use piccolo_store::tally::ShardTotals;
 
-use super::calls::{Calls, SharedCalls};
+use super::calls::{CommandCallCounts, SharedCalls};
 use super::disk::{WalBufferGauges, WalWriterGauges};
 use super::durations::{Durations, Path, SharedDurations};
 use super::gauge::Gauge;
@@ -46,30 +46,30 @@ impl Proto {
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) commands: u64,
-    pub(crate) tally: ShardTotals,
+    pub(crate) entry_and_byte_totals: ShardTotals,
     pub(crate) expired_keys: u64,
     pub(crate) evicted_keys: u64,
     pub(crate) connections_accepted: u64,
-    pub(crate) connections: u64,
+    pub(crate) open_client_connections: u64,
     /// How many of the accepted and of the open connections use the native protocol.
-    pub(crate) native_accepted: u64,
+    pub(crate) native_connections_accepted: u64,
     pub(crate) native_connections: u64,
     pub(crate) slow_clients_closed: u64,
     pub(crate) forwarded_commands: u64,
     pub(crate) redirected_commands: u64,
-    pub(crate) link_faults: u64,
+    pub(crate) links_closed_for_peer_fault: u64,
     pub(crate) slots_led: u64,
-    pub(crate) slots_lost: u64,
+    pub(crate) slots_with_data_loss: u64,
     /// Completed slot migrations.
     pub(crate) migrations_completed: u64,
     pub(crate) snapshots_sent: u64,
-    pub(crate) snapshot_bytes: u64,
+    pub(crate) snapshot_bytes_sent: u64,
     /// How many of `commands` could not be answered immediately.
     pub(crate) deferred_commands: u64,
     /// Commands whose duration was recorded as the duration of their turn.
     pub(crate) commands_timed_by_turn: u64,
     /// Key lookups by read-only commands.
-    pub(crate) lookups: Lookups,
+    pub(crate) key_hits_and_misses: Lookups,
     /// Bytes by [`Proto`].
     pub(crate) received_bytes: [u64; Proto::ALL.len()],
     pub(crate) sent_bytes: [u64; Proto::ALL.len()],
@@ -77,15 +77,15 @@ pub(crate) struct Counters {
     pub(crate) busy_micros: u64,
     /// Turns that reached the threshold of the slow log.
     pub(crate) slow_turns: u64,
-    pub(crate) calls: Calls,
+    pub(crate) calls: CommandCallCounts,
     /// By [`Path`].
-    pub(crate) durations: [Durations; Path::ALL.len()],
+    pub(crate) command_latency_by_path: [Durations; Path::ALL.len()],
 }
 
 impl Counters {
     /// Reclassifies a connection, and the `bytes` received on it so far, as native protocol.
     pub(crate) fn reclassify_as_native(&mut self, bytes: usize) {
-        self.native_accepted += 1;
+        self.native_connections_accepted += 1;
         self.native_connections += 1;
         self.received_bytes[Proto::Resp as usize] -= bytes as u64;
         self.received_bytes[Proto::Native as usize] += bytes as u64;
@@ -105,7 +105,7 @@ pub struct SharedCounters {
     /// Bytes buffered for clients: unread replies and queued commands.
     pub clients_bytes: Gauge,
     /// The unread reply bytes of the client that has the most.
-    pub(crate) largest_client_bytes: Gauge,
+    pub(crate) largest_client_output_bytes: Gauge,
     /// The node's memory limit for entries, above which writes are refused; 0 for no limit.
     pub memory_bytes_max: Gauge,
     /// 1 if entries are evicted at the limit instead.
@@ -179,9 +179,9 @@ pub struct SharedCounters {
     info: InfoGauges,
     pub(crate) databases: DatabaseSizes,
     /// Full rounds of the eviction clock hand over the shard's entries.
-    pub(crate) eviction_rounds: Gauge,
+    pub(crate) eviction_clock_revolutions: Gauge,
     /// 1 if eviction has found nothing to evict.
-    pub(crate) eviction_exhausted: Gauge,
+    pub(crate) has_nothing_to_evict: Gauge,
     /// The shard's Lua VM.
     pub scripts: Arc<ScriptGauges>,
     /// The latest slow turns.
@@ -196,7 +196,7 @@ pub struct SharedCounters {
     pub(crate) slots_leaderless: Gauge,
     /// Nodes whose replica of a slot led here is incomplete or out of reach.
     pub followers_behind: PeerList<NodeId>,
-    pub(crate) links: PeerList<LinkState>,
+    pub(crate) peer_link_states: PeerList<LinkState>,
     /// When the shard last checked its links, in microseconds; it does so every 50 ms.
     pub(crate) links_checked_at_micros: Gauge,
     /// How long commands took, by [`Path`].
@@ -206,7 +206,7 @@ pub struct SharedCounters {
 impl SharedCounters {
     /// The size of a database other than the first, in the slots that these shards lead.
     pub fn size_led(shared: &[Self], database: Database) -> Size {
-        let sizes = || shared.iter().map(|shared| shared.databases.led(database));
+        let sizes = || shared.iter().map(|shared| shared.databases.size_in_led_slots(database));
         Size {
             entries: sizes().map(|size| size.entries).sum(),
             bytes: sizes().map(|size| size.bytes).sum(),
@@ -242,7 +242,7 @@ impl SharedCounters {
     }
 
     /// Bytes received from clients, and sent to them.
-    pub(crate) fn client_bytes(&self) -> [u64; 2] {
+    pub(crate) fn client_bytes_in_and_out(&self) -> [u64; 2] {
         let of = |bytes: &[Gauge]| {
             bytes[Proto::Resp as usize].get() + bytes[Proto::Native as usize].get()
         };
@@ -257,34 +257,34 @@ impl SharedCounters {
     #[inline(always)]
     pub(crate) fn publish(&self, counters: &Counters) {
         self.commands.set(counters.commands);
-        self.publish_sizes(counters);
+        self.publish_keyspace_counters(counters);
         self.accepted.set(counters.connections_accepted);
         self.cut_off.set(counters.slow_clients_closed);
         self.forwarded.set(counters.forwarded_commands);
         self.bounced.set(counters.redirected_commands);
-        self.link_faults.set(counters.link_faults);
+        self.link_faults.set(counters.links_closed_for_peer_fault);
         self.slots_led.set(counters.slots_led);
-        self.slots_lost.set(counters.slots_lost);
+        self.slots_lost.set(counters.slots_with_data_loss);
         self.slots_moved.set(counters.migrations_completed);
         self.snapshots.set(counters.snapshots_sent);
-        self.snapshot_bytes.set(counters.snapshot_bytes);
-        self.connections.set(counters.connections);
-        self.native_accepted.set(counters.native_accepted);
+        self.snapshot_bytes.set(counters.snapshot_bytes_sent);
+        self.connections.set(counters.open_client_connections);
+        self.native_accepted.set(counters.native_connections_accepted);
         self.native_connections.set(counters.native_connections);
     }
 
     /// Publishes the counters that a write changes: a client may query them right after its reply.
     #[inline]
-    pub(crate) fn publish_sizes(&self, counters: &Counters) {
-        self.keys.set(counters.tally.led() as u64);
-        self.bytes.set(counters.tally.bytes() as u64);
+    pub(crate) fn publish_keyspace_counters(&self, counters: &Counters) {
+        self.keys.set(counters.entry_and_byte_totals.led() as u64);
+        self.bytes.set(counters.entry_and_byte_totals.bytes() as u64);
         self.expired.set(counters.expired_keys);
     }
 
     /// Publishes the remaining counters. There are many, so this is done only periodically.
-    pub(crate) fn publish_remaining_counters(&self, counters: &Counters) {
-        self.hits.set(counters.lookups.hits);
-        self.misses.set(counters.lookups.misses);
+    pub(crate) fn publish_periodic_counters(&self, counters: &Counters) {
+        self.hits.set(counters.key_hits_and_misses.hits);
+        self.misses.set(counters.key_hits_and_misses.misses);
         self.evicted.set(counters.evicted_keys);
         for proto in Proto::ALL {
             self.received[proto as usize].set(counters.received_bytes[proto as usize]);
@@ -293,7 +293,7 @@ impl SharedCounters {
         self.busy.set(counters.busy_micros);
         self.slow_turns.set(counters.slow_turns);
         self.calls.publish(&counters.calls);
-        for (shared, durations) in self.durations.iter().zip(&counters.durations) {
+        for (shared, durations) in self.durations.iter().zip(&counters.command_latency_by_path) {
             shared.publish(durations);
         }
     }

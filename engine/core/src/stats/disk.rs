@@ -6,25 +6,25 @@ use super::gauge::Gauge;
 /// The metrics of the WAL thread. They are stored with the counters of the first shard.
 #[derive(Debug, Default)]
 pub struct WalWriterGauges {
-    pub bytes: Gauge,
+    pub size_on_disk_bytes: Gauge,
     /// The size of the WAL at startup, and how much of it has been read.
-    pub bytes_to_read: Gauge,
-    pub bytes_read: Gauge,
+    pub replay_total_bytes: Gauge,
+    pub replayed_bytes: Gauge,
     pub free_bytes: Gauge,
-    pub change_bytes: Gauge,
-    pub checkpoint_bytes: Gauge,
+    pub change_bytes_written: Gauge,
+    pub checkpoint_bytes_written: Gauge,
     /// 1 while a WAL rewrite is in progress.
-    pub rewriting: Gauge,
-    pub failures: Gauge,
-    pub syncs: SharedDurations,
+    pub is_rewriting_wal: Gauge,
+    pub write_and_fsync_failures: Gauge,
+    pub fsync_durations: SharedDurations,
 }
 
 impl WalWriterGauges {
     /// The progress of WAL replay, from 0 to 1.
-    pub fn read_ratio(&self) -> f64 {
-        match self.bytes_to_read.get() {
+    pub fn replay_progress_ratio(&self) -> f64 {
+        match self.replay_total_bytes.get() {
             0 => 1.0,
-            all => self.bytes_read.get() as f64 / all as f64,
+            all => self.replayed_bytes.get() as f64 / all as f64,
         }
     }
 }
@@ -35,16 +35,16 @@ pub struct WalBufferGauges {
     /// The number of the disk fault; 0 if there is none.
     pub(crate) fault_code: Gauge,
     /// Age of the oldest change that is not yet durable.
-    pub lag_micros: Gauge,
+    pub oldest_unsynced_age_micros: Gauge,
     /// The recent peak of unsynced bytes: their memory returns to the kernel only slowly.
-    pub(crate) backlog_bytes: Gauge,
+    pub(crate) recent_peak_unsynced_bytes: Gauge,
     /// The Unix time in milliseconds up to which all changes are durable.
     pub(crate) durable_until_unix_millis: Gauge,
     /// 1 while writes wait for the disk (backpressure), and the number of times that began.
     pub(crate) is_delaying_writes: Gauge,
     pub(crate) backpressure_count: Gauge,
     /// The number of inactive replicas.
-    pub(crate) inactive_replicas: Gauge,
+    pub(crate) inactive_replica_count: Gauge,
     /// The size of all the shard's replicas plus one; zero until the WAL is replayed.
     replica_bytes_plus_one: Gauge,
 }
@@ -53,7 +53,7 @@ impl WalBufferGauges {
     #[inline]
     pub(crate) fn publish_replica_bytes(&self, bytes: usize, inactive_replicas: usize) {
         self.replica_bytes_plus_one.set(bytes as u64 + 1);
-        self.inactive_replicas.set(inactive_replicas as u64);
+        self.inactive_replica_count.set(inactive_replicas as u64);
     }
 
     /// The size of all the shard's replicas; `None` until the WAL is replayed.

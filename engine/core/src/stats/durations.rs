@@ -12,7 +12,7 @@ pub const BOUNDS_MICROSECONDS: [u64; 16] = [
 ];
 
 /// The number of buckets, including the unbounded one.
-pub(super) const BUCKETS: usize = BOUNDS_MICROSECONDS.len() + 1;
+pub(super) const HISTOGRAM_BUCKET_COUNT: usize = BOUNDS_MICROSECONDS.len() + 1;
 
 /// Where a command was executed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,8 +45,8 @@ impl Path {
 /// A latency histogram for one path.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Durations {
-    counts: [u64; BUCKETS],
-    microseconds: u64,
+    bucket_counts: [u64; HISTOGRAM_BUCKET_COUNT],
+    sum_micros: u64,
 }
 
 impl Durations {
@@ -55,21 +55,21 @@ impl Durations {
     pub fn add(&mut self, took: u64, commands: u64) {
         // A linear search, since nearly all durations are short.
         let bucket = BOUNDS_MICROSECONDS.iter().position(|bound| took <= *bound);
-        self.counts[bucket.unwrap_or(BUCKETS - 1)] += commands;
-        self.microseconds += took * commands;
+        self.bucket_counts[bucket.unwrap_or(HISTOGRAM_BUCKET_COUNT - 1)] += commands;
+        self.sum_micros += took * commands;
     }
 }
 
 /// A latency histogram as published to other threads.
 #[derive(Debug, Default)]
 pub struct SharedDurations {
-    counts: [Gauge; BUCKETS],
+    counts: [Gauge; HISTOGRAM_BUCKET_COUNT],
     microseconds: Gauge,
 }
 
 impl SharedDurations {
     /// The count of each bucket, not cumulative, with the unbounded bucket last.
-    pub fn counts(&self) -> [u64; BUCKETS] {
+    pub fn counts(&self) -> [u64; HISTOGRAM_BUCKET_COUNT] {
         from_fn(|bucket| self.counts[bucket].get())
     }
 
@@ -80,10 +80,10 @@ impl SharedDurations {
 
     /// Copies a shard's histogram for other threads.
     pub fn publish(&self, durations: &Durations) {
-        for (gauge, count) in self.counts.iter().zip(durations.counts) {
+        for (gauge, count) in self.counts.iter().zip(durations.bucket_counts) {
             gauge.set(count);
         }
-        self.microseconds.set(durations.microseconds);
+        self.microseconds.set(durations.sum_micros);
     }
 }
 

@@ -17,13 +17,13 @@ pub(crate) struct InfoGauges {
     pub(crate) rejected_connections: Gauge,
     pub(crate) process: ProcessGauges,
     /// The node's client port and cluster port, as clients see them.
-    pub(crate) ports: [Gauge; 2],
+    pub(crate) client_and_cluster_ports: [Gauge; 2],
     /// Clients whose commands wait for the end of CLIENT PAUSE.
     pub(crate) paused_clients: Gauge,
     /// The peak size of the whole node's entries, as seen by this shard.
-    pub(crate) bytes_peak: Gauge,
+    pub(crate) peak_entry_memory_bytes: Gauge,
     /// The recent per-second rates from the [`RateMeter`].
-    pub(crate) rates: [Gauge; RATE_COUNT],
+    pub(crate) command_and_byte_rates: [Gauge; PER_SECOND_METRIC_COUNT],
 }
 
 impl InfoGauges {
@@ -36,41 +36,41 @@ impl InfoGauges {
 /// The process id and resource usage, from the operating system.
 #[derive(Debug, Default)]
 pub(crate) struct ProcessGauges {
-    pub(crate) id: Gauge,
+    pub(crate) pid: Gauge,
     pub(crate) resident_bytes: Gauge,
     pub(crate) user_micros: Gauge,
     pub(crate) system_micros: Gauge,
 }
 
 /// The number of per-second rates in INFO: commands, bytes received and bytes sent.
-pub(crate) const RATE_COUNT: usize = 3;
+pub(crate) const PER_SECOND_METRIC_COUNT: usize = 3;
 
 /// The time between samples, and the number kept: INFO reports the mean of the last 1.6 s (source:
 /// redis, `STATS_METRIC_SAMPLES`).
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
-const SAMPLES_KEPT: usize = 17;
+const RATE_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+const RATE_SAMPLES_KEPT: usize = 17;
 
 /// Computes per-second rates from a shard's recent counter samples.
 #[derive(Debug, Default)]
-pub(crate) struct RateMeter(VecDeque<(Moment, [u64; RATE_COUNT])>);
+pub(crate) struct RateMeter(VecDeque<(Moment, [u64; PER_SECOND_METRIC_COUNT])>);
 
 impl RateMeter {
     /// Takes a sample if one is due, and then returns the per-second rates.
     pub(crate) fn sample(
         &mut self,
         now: Moment,
-        counts: [u64; RATE_COUNT],
-    ) -> Option<[u64; RATE_COUNT]> {
-        if self.0.back().is_some_and(|(at, _)| now.since(*at) < SAMPLE_INTERVAL) {
+        counts: [u64; PER_SECOND_METRIC_COUNT],
+    ) -> Option<[u64; PER_SECOND_METRIC_COUNT]> {
+        if self.0.back().is_some_and(|(at, _)| now.since(*at) < RATE_SAMPLE_INTERVAL) {
             return None;
         }
         self.0.push_back((now, counts));
-        if self.0.len() > SAMPLES_KEPT {
+        if self.0.len() > RATE_SAMPLES_KEPT {
             self.0.pop_front();
         }
         let (since, before) = self.0.front()?;
         let micros = now.since(*since).as_micros() as u64;
-        let mut rates = [0; RATE_COUNT];
+        let mut rates = [0; PER_SECOND_METRIC_COUNT];
         for (rate, (count, before)) in rates.iter_mut().zip(counts.iter().zip(before)) {
             *rate = (count.saturating_sub(*before) * 1_000_000).checked_div(micros).unwrap_or(0);
         }
@@ -90,7 +90,7 @@ mod tests {
             let (now, count) = (Moment(tenth * 100_000), tenth.min(30) * 100);
             rates.extend(meter.sample(now, [count, 2 * count, 0]));
             assert_eq!(
-                meter.sample(now + SAMPLE_INTERVAL / 2, [count; RATE_COUNT]),
+                meter.sample(now + RATE_SAMPLE_INTERVAL / 2, [count; PER_SECOND_METRIC_COUNT]),
                 None,
                 "too soon"
             );

@@ -8,17 +8,17 @@ use piccolo_gossip::Load;
 use piccolo_schema::time::Moment;
 
 use super::counters::SharedCounters;
-use super::durations::{BOUNDS_MICROSECONDS, BUCKETS};
+use super::durations::{BOUNDS_MICROSECONDS, HISTOGRAM_BUCKET_COUNT};
 
 /// Each new value is gossiped to all nodes, and operators need no faster updates.
-const WINDOW: Duration = Duration::from_secs(1);
+const MEASUREMENT_WINDOW: Duration = Duration::from_secs(1);
 
 /// The counters at the start of the current window, and the load of the previous window.
 #[derive(Debug, Default)]
 pub struct LoadMeter {
     window_start: Moment,
-    commands: u64,
-    durations: [u64; BUCKETS],
+    commands_at_window_start: u64,
+    histogram_at_window_start: [u64; HISTOGRAM_BUCKET_COUNT],
     load: Load,
 }
 
@@ -26,31 +26,35 @@ impl LoadMeter {
     /// The load of the last complete window.
     pub fn measure(&mut self, now: Moment, shards: &[SharedCounters]) -> Load {
         let window = now.since(self.window_start);
-        if window < WINDOW {
+        if window < MEASUREMENT_WINDOW {
             return self.load;
         }
-        let commands: u64 = shards.iter().map(|shard| shard.commands.get()).sum();
+        let commands_at_window_start: u64 = shards.iter().map(|shard| shard.commands.get()).sum();
         let paths = shards.iter().flat_map(|shard| &shard.durations);
-        let durations = paths.fold([0; BUCKETS], |sums, path| {
+        let histogram_at_window_start = paths.fold([0; HISTOGRAM_BUCKET_COUNT], |sums, path| {
             let counts = path.counts();
             from_fn(|at| sums[at] + counts[at])
         });
         // CONFIG RESETSTAT can decrease the counters.
-        let window_counts = from_fn(|at| durations[at].saturating_sub(self.durations[at]));
-        let rate = commands.saturating_sub(self.commands) as f64 / window.as_secs_f64();
+        let window_counts = from_fn(|at| {
+            histogram_at_window_start[at].saturating_sub(self.histogram_at_window_start[at])
+        });
+        let rate = commands_at_window_start.saturating_sub(self.commands_at_window_start) as f64
+            / window.as_secs_f64();
         let load = Load {
             commands_per_second: rate.round() as u32,
             p50_micros: quantile_micros(&window_counts, 0.5),
             p99_micros: quantile_micros(&window_counts, 0.99),
             connections: shards.iter().map(|shard| shard.connections.get() as u32).sum(),
         };
-        *self = Self { window_start: now, commands, durations, load };
+        *self =
+            Self { window_start: now, commands_at_window_start, histogram_at_window_start, load };
         load
     }
 }
 
 /// Estimated as `histogram_quantile` of Prometheus does, so that both agree; 0 without commands.
-fn quantile_micros(counts: &[u64; BUCKETS], quantile: f64) -> u32 {
+fn quantile_micros(counts: &[u64; HISTOGRAM_BUCKET_COUNT], quantile: f64) -> u32 {
     let mut rank = counts.iter().sum::<u64>() as f64 * quantile;
     let mut lower = 0.0;
     for (&count, upper) in counts.iter().zip(BOUNDS_MICROSECONDS) {

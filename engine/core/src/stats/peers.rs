@@ -12,7 +12,7 @@ pub(crate) struct LinkState {
     /// The shard keeps failing to open a link to the peer.
     pub(crate) is_down: bool,
     /// When the peer's periodic route digests last arrived.
-    pub(crate) last_digest_at: Moment,
+    pub(crate) route_digest_received_at: Moment,
 }
 
 /// A list with at most one item for each peer, written by a shard.

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use serde::Serialize;
 
 /// The maximum number of published entries.
-pub const SHOWN_MAX: usize = 32;
+pub const PUBLISHED_ENTRIES_MAX: usize = 32;
 
 /// A slow turn. Keys and values are omitted, since reading them requires the client password.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -28,7 +28,10 @@ pub struct SharedSlowlog(Mutex<Vec<SlowEntry>>);
 impl SharedSlowlog {
     /// Replaces the entries. Returns false if they are being read: a shard never blocks.
     pub(crate) fn try_publish(&self, entries: impl Iterator<Item = SlowEntry>) -> bool {
-        self.0.try_lock().map(|mut shown| *shown = entries.take(SHOWN_MAX).collect()).is_ok()
+        self.0
+            .try_lock()
+            .map(|mut shown| *shown = entries.take(PUBLISHED_ENTRIES_MAX).collect())
+            .is_ok()
     }
 
     /// A copy of the published entries.

@@ -264,11 +264,11 @@ fn a_slow_turn_is_logged_with_its_last_command() {
     let mut node = Node::new(None);
     let took = |node: &mut Node, lines: &str, micros| {
         node.send(lines);
-        node.shard.turn_took(Duration::from_micros(micros));
+        node.shard.record_turn_duration(Duration::from_micros(micros));
     };
     took(&mut node, "SET k v\n", 9_999);
     assert_eq!(node.send("SLOWLOG LEN\n").0, ":0\n");
-    node.shard.turn_took(Duration::ZERO);
+    node.shard.record_turn_duration(Duration::ZERO);
     took(&mut node, "CLIENT SETNAME me\nGET k\n", 10_000);
     took(&mut node, "", 20_000_000);
     took(&mut node, "GET k\n", 20_000);
@@ -297,7 +297,7 @@ fn the_slow_log_has_the_last_command_of_a_closed_connection() {
     let (_, closes) = node.send("CLIENT SETNAME me\nAUTH hush\nQUIT\n");
     assert!(closes);
     node.shard.closed(node.client);
-    node.shard.turn_took(Duration::from_secs(1));
+    node.shard.record_turn_duration(Duration::from_secs(1));
     let other = node.shard.accept_client(([127, 0, 0, 1], 2).into(), ListenerKind::Client);
     let entry = "*1\n*6\n:0\n:1700000000\n:1000000\n*2\n$4\nQUIT\n\
                  $33\n(last of 3 commands in this turn)\n$11\n127.0.0.1:1\n$2\nme\n";
@@ -308,7 +308,7 @@ fn the_slow_log_has_the_last_command_of_a_closed_connection() {
 fn the_slow_log_has_the_client_kill_that_closed_its_own_connection() {
     let mut node = Node::new(None);
     node.send("CLIENT KILL 127.0.0.1:1\n");
-    node.shard.turn_took(Duration::from_secs(1));
+    node.shard.record_turn_duration(Duration::from_secs(1));
     let other = node.shard.accept_client(([127, 0, 0, 1], 2).into(), ListenerKind::Client);
     let (replies, _) = node.send_as(other, "SLOWLOG GET\n");
     let words = "*3\n$6\nCLIENT\n$4\nKILL\n$11\n127.0.0.1:1\n$11\n127.0.0.1:1\n$0\n\n";
@@ -320,7 +320,7 @@ fn the_slow_log_omits_passwords() {
     let mut node = Node::new(Some("hush"));
     for lines in ["AUTH hush\n", "HELLO 2 AUTH default hush\n", "CONFIG SET requirepass hush\n"] {
         node.send(lines);
-        node.shard.turn_took(Duration::from_secs(1));
+        node.shard.record_turn_duration(Duration::from_secs(1));
     }
     let (replies, _) = node.send("SLOWLOG GET\n");
     assert!(replies.starts_with("*3\n") && !replies.contains("hush"), "{replies}");

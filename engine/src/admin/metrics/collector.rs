@@ -22,44 +22,45 @@ const MICROS_PER_SECOND: f64 = 1e6;
 #[derive(Debug)]
 pub(super) struct NodeCollector {
     view: Arc<View>,
-    shared: Arc<[SharedCounters]>,
+    shard_counters: Arc<[SharedCounters]>,
     descriptions: Vec<Desc>,
 }
 
 impl NodeCollector {
-    pub(super) fn new(view: Arc<View>, shared: Arc<[SharedCounters]>) -> Self {
-        let mut collector = Self { view, shared, descriptions: Vec::new() };
-        collector.descriptions = collector.families().descriptions();
+    pub(super) fn new(view: Arc<View>, shard_counters: Arc<[SharedCounters]>) -> Self {
+        let mut collector = Self { view, shard_counters, descriptions: Vec::new() };
+        collector.descriptions = collector.collect_families().descriptions();
         collector
     }
 
-    fn families(&self) -> Families {
+    fn collect_families(&self) -> Families {
         let status = self.view.status();
         let mut out = Families::default();
-        node(&status, &mut out);
-        self.commands(&mut out);
-        self.keyspace(&mut out);
-        self.connections(&status, &mut out);
-        self.shards(&mut out);
-        self.slots(&mut out);
-        wal(&self.shared, &mut out);
-        databases(&status, &self.shared, &mut out);
-        scripts(&self.shared, &mut out);
-        cluster(&status, &mut out);
-        gossip(&status.counts.gossip, &mut out);
+        add_node_metrics(&status, &mut out);
+        self.add_command_metrics(&mut out);
+        self.add_keyspace_metrics(&mut out);
+        self.add_connection_metrics(&status, &mut out);
+        self.add_shard_metrics(&mut out);
+        self.add_slot_metrics(&mut out);
+        add_wal_metrics(&self.shard_counters, &mut out);
+        add_database_metrics(&status, &self.shard_counters, &mut out);
+        add_script_metrics(&self.shard_counters, &mut out);
+        add_cluster_metrics(&status, &mut out);
+        add_gossip_metrics(&status.counts.gossip, &mut out);
         out
     }
 
-    fn sum(&self, field: impl Fn(&SharedCounters) -> &Gauge) -> u64 {
-        self.shared.iter().map(|shared| field(shared).get()).sum()
+    fn sum_over_shards(&self, field: impl Fn(&SharedCounters) -> &Gauge) -> u64 {
+        self.shard_counters.iter().map(|shared| field(shared).get()).sum()
     }
 
-    fn commands(&self, out: &mut Families) {
+    fn add_command_metrics(&self, out: &mut Families) {
         let help = "Client commands answered, by command, protocol and result.";
         let mut series = out.counter("piccolo_commands_total", help);
         for (proto, name, number) in command_labels() {
             for result in CallResult::ALL {
-                let calls: u64 = self.shared.iter().map(|s| s.calls.get(number, result)).sum();
+                let calls: u64 =
+                    self.shard_counters.iter().map(|s| s.calls.get(number, result)).sum();
                 let labels =
                     [("command", name), ("proto", proto.label()), ("result", result.label())];
                 series = series.with_sample(&labels, calls as f64);
@@ -68,50 +69,58 @@ impl NodeCollector {
         let help = "Time from receiving a command to replying.";
         let mut series = out.histogram("piccolo_command_duration_seconds", help);
         for path in Path::ALL {
-            let shards = self.shared.iter().map(|shared| &shared.durations[path as usize]);
+            let shards = self.shard_counters.iter().map(|shared| &shared.durations[path as usize]);
             series = series.add_duration_histogram(&[("path", path.label())], shards);
         }
         out.counter("piccolo_forwarded_commands_total", "Commands sent to other nodes.")
-            .set(self.sum(|shared| &shared.forwarded));
+            .set(self.sum_over_shards(|shared| &shared.forwarded));
         let help = "Forwarded commands that were redirected because their slot had migrated.";
-        out.counter("piccolo_bounced_commands_total", help).set(self.sum(|shared| &shared.bounced));
+        out.counter("piccolo_bounced_commands_total", help)
+            .set(self.sum_over_shards(|shared| &shared.bounced));
         let help = "Commands waiting for another shard, another node or a leader.";
-        out.gauge("piccolo_commands_waiting", help).set(self.sum(|shared| &shared.asking));
+        out.gauge("piccolo_commands_waiting", help)
+            .set(self.sum_over_shards(|shared| &shared.asking));
     }
 
-    fn keyspace(&self, out: &mut Families) {
+    fn add_keyspace_metrics(&self, out: &mut Families) {
         let help = "Successful key lookups by read-only commands on this node.";
-        out.counter("piccolo_keyspace_hits_total", help).set(self.sum(|shared| &shared.hits));
+        out.counter("piccolo_keyspace_hits_total", help)
+            .set(self.sum_over_shards(|shared| &shared.hits));
         let help = "Failed key lookups by read-only commands on this node.";
-        out.counter("piccolo_keyspace_misses_total", help).set(self.sum(|shared| &shared.misses));
+        out.counter("piccolo_keyspace_misses_total", help)
+            .set(self.sum_over_shards(|shared| &shared.misses));
         let help = "Keys deleted because they expired.";
-        out.counter("piccolo_expired_keys_total", help).set(self.sum(|shared| &shared.expired));
+        out.counter("piccolo_expired_keys_total", help)
+            .set(self.sum_over_shards(|shared| &shared.expired));
         let help = "Keys evicted from slots that this node leads.";
-        out.counter("piccolo_evicted_keys_total", help).set(self.sum(|shared| &shared.evicted));
-        out.gauge("piccolo_keys", "Keys in slots led here.").set(self.sum(|shared| &shared.keys));
+        out.counter("piccolo_evicted_keys_total", help)
+            .set(self.sum_over_shards(|shared| &shared.evicted));
+        out.gauge("piccolo_keys", "Keys in slots led here.")
+            .set(self.sum_over_shards(|shared| &shared.keys));
         let help = "Memory used by keys, values and hash tables.";
-        out.gauge("piccolo_memory_used_bytes", help).set(self.sum(|shared| &shared.bytes));
+        out.gauge("piccolo_memory_used_bytes", help)
+            .set(self.sum_over_shards(|shared| &shared.bytes));
         let help = "Memory above which keys are evicted or writes refused; 0 for no limit.";
         // Every shard has the limit of the whole node.
-        let limit = self.shared.first().map_or(0, |shared| shared.memory_bytes_max.get());
+        let limit = self.shard_counters.first().map_or(0, |shared| shared.memory_bytes_max.get());
         out.gauge("piccolo_memory_limit_bytes", help).set(limit);
         let help = "1 if keys are evicted at the memory limit, 0 if writes are refused.";
-        let evicts = self.shared.first().map_or(0, |shared| shared.evicts.get());
+        let evicts = self.shard_counters.first().map_or(0, |shared| shared.evicts.get());
         out.gauge("piccolo_memory_evicts", help).set(evicts);
         let help = "Memory used by unread replies and by commands queued in MULTI.";
         out.gauge("piccolo_clients_memory_bytes", help)
-            .set(self.sum(|shared| &shared.clients_bytes));
+            .set(self.sum_over_shards(|shared| &shared.clients_bytes));
     }
 
-    fn connections(&self, status: &Status, out: &mut Families) {
+    fn add_connection_metrics(&self, status: &Status, out: &mut Families) {
         let (resp, native) = (("proto", Proto::Resp.label()), ("proto", Proto::Native.label()));
-        let open = self.sum(|shared| &shared.connections);
-        let open_native = self.sum(|shared| &shared.native_connections);
+        let open = self.sum_over_shards(|shared| &shared.connections);
+        let open_native = self.sum_over_shards(|shared| &shared.native_connections);
         out.gauge("piccolo_connections", "Open client connections.")
             .with_sample(&[resp], open.saturating_sub(open_native) as f64)
             .with_sample(&[native], open_native as f64);
-        let accepted = self.sum(|shared| &shared.accepted);
-        let accepted_native = self.sum(|shared| &shared.native_accepted);
+        let accepted = self.sum_over_shards(|shared| &shared.accepted);
+        let accepted_native = self.sum_over_shards(|shared| &shared.native_accepted);
         out.counter("piccolo_connections_accepted_total", "Client connections accepted.")
             .with_sample(&[resp], accepted.saturating_sub(accepted_native) as f64)
             .with_sample(&[native], accepted_native as f64);
@@ -121,104 +130,137 @@ impl NodeCollector {
             .with_sample(&[("reason", "leaving")], counts.clients_refused_leaving as f64);
         let help = "Clients disconnected for not reading replies or not finishing a large command.";
         out.counter("piccolo_connections_cut_off_total", help)
-            .set(self.sum(|shared| &shared.cut_off));
+            .set(self.sum_over_shards(|shared| &shared.cut_off));
         let gossip = ("gossip", counts.gossip.bytes_in, counts.gossip.bytes_out);
-        let received = |proto: Proto| self.sum(|shared| &shared.received[proto as usize]);
+        let received =
+            |proto: Proto| self.sum_over_shards(|shared| &shared.received[proto as usize]);
         let help = "Bytes received.";
         let mut series = out.counter("piccolo_network_receive_bytes_total", help);
         for proto in Proto::ALL {
             series = series.with_sample(&[("proto", proto.label())], received(proto) as f64);
         }
         series.with_sample(&[("proto", gossip.0)], gossip.1 as f64);
-        let sent = |proto: Proto| self.sum(|shared| &shared.sent[proto as usize]);
+        let sent = |proto: Proto| self.sum_over_shards(|shared| &shared.sent[proto as usize]);
         let mut series = out.counter("piccolo_network_transmit_bytes_total", "Bytes sent.");
         for proto in Proto::ALL {
             series = series.with_sample(&[("proto", proto.label())], sent(proto) as f64);
         }
         series.with_sample(&[("proto", gossip.0)], gossip.2 as f64);
         let help = "Links between nodes closed because the peer violated the protocol.";
-        out.counter("piccolo_link_faults_total", help).set(self.sum(|shared| &shared.link_faults));
+        out.counter("piccolo_link_faults_total", help)
+            .set(self.sum_over_shards(|shared| &shared.link_faults));
     }
 
-    fn shards(&self, out: &mut Families) {
+    fn add_shard_metrics(&self, out: &mut Families) {
         let busy = |shared: &SharedCounters| shared.busy.get() as f64 / MICROS_PER_SECOND;
         let help = "Time spent working; its rate is the share of a core that the shard uses.";
-        self.per_shard(out, Kind::Counter, "piccolo_shard_busy_seconds_total", help, busy);
+        self.add_per_shard_family(
+            out,
+            CounterOrGauge::Counter,
+            "piccolo_shard_busy_seconds_total",
+            help,
+            busy,
+        );
         let slow = |shared: &SharedCounters| shared.slow_turns.get() as f64;
         let help = "Event-loop iterations that took slowlog-log-slower-than or longer.";
-        self.per_shard(out, Kind::Counter, "piccolo_shard_slow_turns_total", help, slow);
+        self.add_per_shard_family(
+            out,
+            CounterOrGauge::Counter,
+            "piccolo_shard_slow_turns_total",
+            help,
+            slow,
+        );
         let commands = |shared: &SharedCounters| shared.commands.get() as f64;
         let help = "Commands received from the shard's clients.";
-        self.per_shard(out, Kind::Counter, "piccolo_shard_commands_total", help, commands);
-        let keys = |shared: &SharedCounters| shared.keys.get() as f64;
-        self.per_shard(
+        self.add_per_shard_family(
             out,
-            Kind::Gauge,
+            CounterOrGauge::Counter,
+            "piccolo_shard_commands_total",
+            help,
+            commands,
+        );
+        let keys = |shared: &SharedCounters| shared.keys.get() as f64;
+        self.add_per_shard_family(
+            out,
+            CounterOrGauge::Gauge,
             "piccolo_shard_keys",
             "Keys in slots that the shard leads.",
             keys,
         );
         let bytes = |shared: &SharedCounters| shared.bytes.get() as f64;
         let help = "Memory used by the shard's keys, values and hash tables.";
-        self.per_shard(out, Kind::Gauge, "piccolo_shard_memory_bytes", help, bytes);
+        self.add_per_shard_family(
+            out,
+            CounterOrGauge::Gauge,
+            "piccolo_shard_memory_bytes",
+            help,
+            bytes,
+        );
         let open = |shared: &SharedCounters| shared.connections.get() as f64;
         let help = "Open client connections of the shard.";
-        self.per_shard(out, Kind::Gauge, "piccolo_shard_connections", help, open);
+        self.add_per_shard_family(
+            out,
+            CounterOrGauge::Gauge,
+            "piccolo_shard_connections",
+            help,
+            open,
+        );
     }
 
-    fn per_shard(
+    fn add_per_shard_family(
         &self,
         out: &mut Families,
-        kind: Kind,
+        kind: CounterOrGauge,
         name: &str,
         help: &str,
         value: impl Fn(&SharedCounters) -> f64,
     ) {
         let mut series = match kind {
-            Kind::Counter => out.counter(name, help),
-            Kind::Gauge => out.gauge(name, help),
+            CounterOrGauge::Counter => out.counter(name, help),
+            CounterOrGauge::Gauge => out.gauge(name, help),
         };
-        for (number, shared) in self.shared.iter().enumerate() {
+        for (number, shared) in self.shard_counters.iter().enumerate() {
             series = series.with_sample(&[("shard", &number.to_string())], value(shared));
         }
     }
 
-    fn slots(&self, out: &mut Families) {
+    fn add_slot_metrics(&self, out: &mut Families) {
         out.gauge("piccolo_slots_led", "Slots that this node leads.")
-            .set(self.sum(|shared| &shared.slots_led));
+            .set(self.sum_over_shards(|shared| &shared.slots_led));
         out.gauge("piccolo_slots_moving", "Slots led here that are migrating.")
-            .set(self.sum(|shared| &shared.slots_moving));
+            .set(self.sum_over_shards(|shared| &shared.slots_moving));
         out.gauge("piccolo_slots_waiting", "Slots led here that are queued for migration.")
-            .set(self.sum(|shared| &shared.slots_waiting));
+            .set(self.sum_over_shards(|shared| &shared.slots_waiting));
         let help = "Slots led here that have fewer live replicas than --replicas.";
         out.gauge("piccolo_slots_short_of_copies", help)
-            .set(self.sum(|shared| &shared.slots_short));
+            .set(self.sum_over_shards(|shared| &shared.slots_short));
         let help = "Slots that have lost their majority, and are not served: see piccolo recover.";
         out.gauge("piccolo_slots_without_majority", help)
-            .set(self.sum(|shared| &shared.slots_stranded));
+            .set(self.sum_over_shards(|shared| &shared.slots_stranded));
         out.gauge(
             "piccolo_slots_missing",
             "Slots that this node should lead or hold, and does not yet.",
         )
-        .set(self.sum(|shared| &shared.slots_missing));
+        .set(self.sum_over_shards(|shared| &shared.slots_missing));
         out.gauge("piccolo_slots_unrouted", "Slots with no leader known to this node.")
-            .set(self.sum(|shared| &shared.slots_unrouted));
+            .set(self.sum_over_shards(|shared| &shared.slots_unrouted));
         let help = "Slots that lost acknowledged writes, or may have: see DATA LOST in the log.";
-        out.counter("piccolo_slots_lost_total", help).set(self.sum(|shared| &shared.slots_lost));
+        out.counter("piccolo_slots_lost_total", help)
+            .set(self.sum_over_shards(|shared| &shared.slots_lost));
         let help = "Slot replicas on this node, as leader or follower.";
-        out.gauge("piccolo_slots_held", help).set(self.sum(|shared| &shared.replicas));
+        out.gauge("piccolo_slots_held", help).set(self.sum_over_shards(|shared| &shared.replicas));
         out.counter("piccolo_migration_slots_total", "Finished migrations of slots led here.")
-            .set(self.sum(|shared| &shared.slots_moved));
+            .set(self.sum_over_shards(|shared| &shared.slots_moved));
         out.counter("piccolo_migration_snapshots_total", "Snapshots of slots sent to other nodes.")
-            .set(self.sum(|shared| &shared.snapshots));
+            .set(self.sum_over_shards(|shared| &shared.snapshots));
         out.counter("piccolo_migration_bytes_total", "Bytes of snapshots sent to other nodes.")
-            .set(self.sum(|shared| &shared.snapshot_bytes));
+            .set(self.sum_over_shards(|shared| &shared.snapshot_bytes));
     }
 }
 
 /// The metric type of a family that has one series per shard.
 #[derive(Clone, Copy)]
-enum Kind {
+enum CounterOrGauge {
     Counter,
     Gauge,
 }
@@ -229,7 +271,7 @@ impl Collector for NodeCollector {
     }
 
     fn collect(&self) -> Vec<MetricFamily> {
-        self.families().into_inner()
+        self.collect_families().into_inner()
     }
 }
 
@@ -244,7 +286,7 @@ fn command_labels() -> impl Iterator<Item = (Proto, &'static str, u16)> {
     resp.chain(native.chain(rest).map(|(name, number)| (Proto::Native, name, number)))
 }
 
-fn node(status: &Status, out: &mut Families) {
+fn add_node_metrics(status: &Status, out: &mut Families) {
     out.gauge("piccolo_build_info", "Always 1; the version is in the label.")
         .with_sample(&[("version", &status.version)], 1.0);
     out.gauge("piccolo_uptime_seconds", "Time since the node started.").set(status.uptime_seconds);
@@ -252,7 +294,7 @@ fn node(status: &Status, out: &mut Families) {
     out.gauge("piccolo_ready", help).set(u64::from(status.ready));
 }
 
-fn cluster(status: &Status, out: &mut Families) {
+fn add_cluster_metrics(status: &Status, out: &mut Families) {
     let moves = MovesReply::of(status);
     let help = "1 if an operator has paused rebalancing in the cluster, else 0.";
     out.gauge("piccolo_migration_paused", help).set(u64::from(moves.paused));
@@ -271,15 +313,16 @@ fn cluster(status: &Status, out: &mut Families) {
         series = series.with_sample(&[("state", state.as_str())], count as f64);
     }
     let help = "A 48-bit hash of the ring; equal on nodes that agree on placement.";
-    out.gauge("piccolo_cluster_ring_digest", help).set(short_digest(&status.ring_digest));
+    out.gauge("piccolo_cluster_ring_digest", help)
+        .set(ring_digest_top_48_bits(&status.ring_digest));
 }
 
 /// The upper 48 bits, which an `f64` sample holds exactly. 0 before there is a ring.
-fn short_digest(digest: &str) -> u64 {
+fn ring_digest_top_48_bits(digest: &str) -> u64 {
     u64::from_str_radix(digest, 16).unwrap_or(0) >> 16
 }
 
-fn gossip(stats: &Stats, out: &mut Families) {
+fn add_gossip_metrics(stats: &Stats, out: &mut Families) {
     out.counter("piccolo_gossip_datagrams_total", "Gossip datagrams, including rejected ones.")
         .with_sample(&[("direction", "in")], stats.datagrams_in as f64)
         .with_sample(&[("direction", "out")], stats.datagrams_out as f64);
@@ -330,30 +373,32 @@ fn gossip(stats: &Stats, out: &mut Families) {
 }
 
 /// Adds the WAL metrics. Without a data directory they report a healthy state.
-fn wal(shared: &[SharedCounters], out: &mut Families) {
+fn add_wal_metrics(shared: &[SharedCounters], out: &mut Families) {
     let Some(SharedCounters { wal_writer, .. }) = shared.first() else { return };
     let wal_buffers = || shared.iter().map(|shared| &shared.wal);
-    out.gauge("piccolo_log_bytes", "Size of the WAL on disk.").set(wal_writer.bytes.get());
+    out.gauge("piccolo_log_bytes", "Size of the WAL on disk.")
+        .set(wal_writer.size_on_disk_bytes.get());
     out.counter("piccolo_log_written_bytes_total", "Bytes written to the WAL, by kind.")
-        .with_sample(&[("kind", "change")], wal_writer.change_bytes.get() as f64)
-        .with_sample(&[("kind", "image")], wal_writer.checkpoint_bytes.get() as f64);
-    let lag = wal_buffers().map(|buffer| buffer.lag_micros.get()).max().unwrap_or(0);
+        .with_sample(&[("kind", "change")], wal_writer.change_bytes_written.get() as f64)
+        .with_sample(&[("kind", "image")], wal_writer.checkpoint_bytes_written.get() as f64);
+    let lag =
+        wal_buffers().map(|buffer| buffer.oldest_unsynced_age_micros.get()).max().unwrap_or(0);
     out.gauge("piccolo_log_unsynced_seconds", "Age of the oldest change that is not durable.")
         .set_f64(lag as f64 / 1e6);
     out.histogram("piccolo_log_sync_seconds", "Duration of WAL fsync calls.")
-        .add_duration_histogram(&[], [&wal_writer.syncs].into_iter());
+        .add_duration_histogram(&[], [&wal_writer.fsync_durations].into_iter());
     out.counter("piccolo_log_failures_total", "Failed WAL writes and fsyncs.")
-        .set(wal_writer.failures.get());
+        .set(wal_writer.write_and_fsync_failures.get());
     out.gauge("piccolo_log_state", "Disk state: 0 healthy, 1 slow, 2 full, 3 failing.")
         .set(SharedCounters::disk_fault(shared));
     out.gauge("piccolo_log_read_ratio", "Progress of WAL replay at startup, from 0 to 1.")
-        .set_f64(wal_writer.read_ratio());
+        .set_f64(wal_writer.replay_progress_ratio());
     out.gauge("piccolo_disk_free_bytes", "Bytes free on the disk of the data directory.")
         .set(wal_writer.free_bytes.get());
 }
 
 /// Adds the sizes of database 0, and of each other database in which this node leads keys.
-fn databases(status: &Status, shared: &[SharedCounters], out: &mut Families) {
+fn add_database_metrics(status: &Status, shared: &[SharedCounters], out: &mut Families) {
     let sizes = || {
         Database::all()
             .map(|database| (database, SharedCounters::size_led(shared, database)))
@@ -376,7 +421,7 @@ fn databases(status: &Status, shared: &[SharedCounters], out: &mut Families) {
     }
 }
 
-fn scripts(shared: &[SharedCounters], out: &mut Families) {
+fn add_script_metrics(shared: &[SharedCounters], out: &mut Families) {
     let gauges = || shared.iter().map(|shared| &shared.scripts);
     out.gauge("piccolo_script_bytes", "Memory used by Lua.")
         .set(gauges().map(|gauges| gauges.bytes()).sum());

@@ -19,18 +19,18 @@ pub(super) struct Families(Vec<MetricFamily>);
 
 impl Families {
     /// Starts a counter family.
-    pub(super) fn counter(&mut self, name: &str, help: &str) -> Series<'_> {
-        self.begin(MetricType::COUNTER, name, help)
+    pub(super) fn counter(&mut self, name: &str, help: &str) -> SeriesBuilder<'_> {
+        self.start_family(MetricType::COUNTER, name, help)
     }
 
     /// Starts a gauge family.
-    pub(super) fn gauge(&mut self, name: &str, help: &str) -> Series<'_> {
-        self.begin(MetricType::GAUGE, name, help)
+    pub(super) fn gauge(&mut self, name: &str, help: &str) -> SeriesBuilder<'_> {
+        self.start_family(MetricType::GAUGE, name, help)
     }
 
     /// Starts a histogram family.
-    pub(super) fn histogram(&mut self, name: &str, help: &str) -> Series<'_> {
-        self.begin(MetricType::HISTOGRAM, name, help)
+    pub(super) fn histogram(&mut self, name: &str, help: &str) -> SeriesBuilder<'_> {
+        self.start_family(MetricType::HISTOGRAM, name, help)
     }
 
     pub(super) fn into_inner(self) -> Vec<MetricFamily> {
@@ -47,23 +47,23 @@ impl Families {
         self.0.into_iter().map(of).collect()
     }
 
-    fn begin(&mut self, kind: MetricType, name: &str, help: &str) -> Series<'_> {
+    fn start_family(&mut self, kind: MetricType, name: &str, help: &str) -> SeriesBuilder<'_> {
         let mut family = MetricFamily::default();
         family.set_name(name.to_owned());
         family.set_help(help.to_owned());
         family.set_field_type(kind);
         self.0.push(family);
-        Series { family: self.0.last_mut() }
+        SeriesBuilder { family: self.0.last_mut() }
     }
 }
 
 /// Adds series to the most recently started family.
 #[derive(Debug)]
-pub(super) struct Series<'f> {
+pub(super) struct SeriesBuilder<'f> {
     family: Option<&'f mut MetricFamily>,
 }
 
-impl Series<'_> {
+impl SeriesBuilder<'_> {
     /// Adds the family's only sample: an integer without labels.
     pub(super) fn set(self, value: u64) {
         self.with_sample(&[], value as f64);
@@ -78,7 +78,7 @@ impl Series<'_> {
     pub(super) fn with_sample(mut self, labels: Labels<'_>, value: f64) -> Self {
         let is_counter =
             self.family.as_ref().is_some_and(|f| f.get_field_type() == MetricType::COUNTER);
-        let mut metric = Metric::from_label(pairs(labels));
+        let mut metric = Metric::from_label(to_label_pairs(labels));
         if is_counter {
             let mut counter = Counter::default();
             counter.set_value(value);
@@ -130,7 +130,7 @@ impl Series<'_> {
         histogram.set_bucket(buckets);
         histogram.set_sample_count(counts.iter().sum());
         histogram.set_sample_sum(microseconds as f64 / MICROS_PER_SECOND);
-        let mut metric = Metric::from_label(pairs(labels));
+        let mut metric = Metric::from_label(to_label_pairs(labels));
         metric.set_histogram(histogram);
         self.push(metric);
         self
@@ -144,7 +144,7 @@ impl Series<'_> {
 }
 
 /// Converts `labels` in the given order. Callers sort them by name, as in the text format.
-fn pairs(labels: Labels<'_>) -> Vec<LabelPair> {
+fn to_label_pairs(labels: Labels<'_>) -> Vec<LabelPair> {
     let pair = |(name, value): &(&str, &str)| {
         let mut pair = LabelPair::default();
         pair.set_name((*name).to_owned());

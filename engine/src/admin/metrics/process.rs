@@ -20,7 +20,7 @@ pub(super) struct ProcessCollector {
 
 impl ProcessCollector {
     pub(super) fn new() -> Self {
-        Self { descriptions: families(&Sample::default()).descriptions() }
+        Self { descriptions: to_metric_families(&Sample::default()).descriptions() }
     }
 }
 
@@ -31,7 +31,8 @@ impl Collector for ProcessCollector {
 
     fn collect(&self) -> Vec<MetricFamily> {
         // Without /proc, report nothing rather than wrong values.
-        Sample::take().map_or_else(Vec::new, |sample| families(&sample).into_inner())
+        Sample::read_from_proc()
+            .map_or_else(Vec::new, |sample| to_metric_families(&sample).into_inner())
     }
 }
 
@@ -39,16 +40,16 @@ impl Collector for ProcessCollector {
 #[derive(Debug, Default, PartialEq)]
 struct Sample {
     cpu_seconds: f64,
-    start_seconds: f64,
+    start_time_unix_seconds: f64,
     threads: u64,
     virtual_bytes: u64,
     resident_bytes: u64,
-    descriptors: u64,
+    open_fd_count: u64,
     descriptors_max: u64,
 }
 
 impl Sample {
-    fn take() -> Option<Self> {
+    fn read_from_proc() -> Option<Self> {
         let read = |path: &str| fs::read_to_string(path).ok();
         let descriptors = fs::read_dir("/proc/self/fd").ok()?.count() as u64;
         let ticks = clock_ticks_per_second() as f64;
@@ -60,39 +61,39 @@ impl Sample {
             ticks,
         )?;
         // Listing the directory took one descriptor itself.
-        sample.descriptors = descriptors.saturating_sub(1);
+        sample.open_fd_count = descriptors.saturating_sub(1);
         Some(sample)
     }
 
     /// Parses the contents of the `/proc` files (source: proc(5)).
     fn parse(stat: &str, status: &str, limits: &str, system: &str, ticks: f64) -> Option<Self> {
         let field = |field: StatField| field.of::<u64>(stat);
-        let boot = number_after(system, "btime")?;
+        let boot = parse_number_after_label(system, "btime")?;
         Some(Self {
             cpu_seconds: (field(StatField::UserTicks)? + field(StatField::SystemTicks)?) as f64
                 / ticks,
-            start_seconds: boot as f64 + field(StatField::StartTicks)? as f64 / ticks,
-            threads: number_after(status, "Threads:")?,
-            virtual_bytes: number_after(status, "VmSize:")? << 10,
-            resident_bytes: number_after(status, "VmRSS:")? << 10,
-            descriptors: 0,
+            start_time_unix_seconds: boot as f64 + field(StatField::StartTicks)? as f64 / ticks,
+            threads: parse_number_after_label(status, "Threads:")?,
+            virtual_bytes: parse_number_after_label(status, "VmSize:")? << 10,
+            resident_bytes: parse_number_after_label(status, "VmRSS:")? << 10,
+            open_fd_count: 0,
             // The limit may be "unlimited".
-            descriptors_max: number_after(limits, "Max open files").unwrap_or(u64::MAX),
+            descriptors_max: parse_number_after_label(limits, "Max open files").unwrap_or(u64::MAX),
         })
     }
 }
 
 /// The number that follows `word` on the first line that starts with it.
-fn number_after(text: &str, word: &str) -> Option<u64> {
+fn parse_number_after_label(text: &str, word: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(word))?;
     rest.split_whitespace().next()?.parse().ok()
 }
 
-fn families(sample: &Sample) -> Families {
+fn to_metric_families(sample: &Sample) -> Families {
     let mut out = Families::default();
     out.counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.")
         .set_f64(sample.cpu_seconds);
-    out.gauge("process_open_fds", "Number of open file descriptors.").set(sample.descriptors);
+    out.gauge("process_open_fds", "Number of open file descriptors.").set(sample.open_fd_count);
     out.gauge("process_max_fds", "Maximum number of open file descriptors.")
         .set(sample.descriptors_max);
     out.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.")
@@ -100,7 +101,7 @@ fn families(sample: &Sample) -> Families {
     out.gauge("process_resident_memory_bytes", "Resident memory size in bytes.")
         .set(sample.resident_bytes);
     let help = "Start time of the process since unix epoch in seconds.";
-    out.gauge("process_start_time_seconds", help).set_f64(sample.start_seconds);
+    out.gauge("process_start_time_seconds", help).set_f64(sample.start_time_unix_seconds);
     out.gauge("process_threads", "Number of OS threads in the process.").set(sample.threads);
     out
 }
@@ -119,11 +120,11 @@ mod tests {
             Sample::parse(stat, status, limits, "cpu 1\nbtime 1700000000\n", 100.0).unwrap();
         let wanted = Sample {
             cpu_seconds: 2.0,
-            start_seconds: 1_700_000_012.34,
+            start_time_unix_seconds: 1_700_000_012.34,
             threads: 3,
             virtual_bytes: 100 << 10,
             resident_bytes: 10 << 10,
-            descriptors: 0,
+            open_fd_count: 0,
             descriptors_max: 1024,
         };
         assert_eq!(sample, wanted);
@@ -131,9 +132,9 @@ mod tests {
 
     #[test]
     fn this_process_has_memory_threads_and_a_start() {
-        let sample = Sample::take().unwrap();
+        let sample = Sample::read_from_proc().unwrap();
         assert!(sample.resident_bytes > 1 << 20 && sample.virtual_bytes > sample.resident_bytes);
-        assert!(sample.threads >= 1 && (1..sample.descriptors_max).contains(&sample.descriptors));
-        assert!(sample.start_seconds > 1.7e9, "{sample:?}");
+        assert!(sample.threads >= 1 && (1..sample.descriptors_max).contains(&sample.open_fd_count));
+        assert!(sample.start_time_unix_seconds > 1.7e9, "{sample:?}");
     }
 }

@@ -45,7 +45,7 @@ impl TestShard {
             let bytes = self.shard.output(connection_id).len();
             self.shard.sent(connection_id, bytes);
         }
-        self.shard.turn_took(Duration::from_micros(20));
+        self.shard.record_turn_duration(Duration::from_micros(20));
         self.now += 60_000;
         self.turn();
     }

@@ -6,18 +6,18 @@ use std::process::{Command, Stdio};
 
 use piccolo_text::shell::quoted;
 
-use super::plan::CERIALIZER;
+use super::plan::REST_GATEWAY_PROGRAM;
 
 /// A `cargo build` that puts cerializer beside this program.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Build {
+pub(super) struct GatewayBuildCommand {
     cargo: OsString,
     arguments: Vec<OsString>,
 }
 
-impl Build {
+impl GatewayBuildCommand {
     /// `None` unless `cargo run` of this package has started `program`.
-    pub(super) fn detect(program: &Path) -> Option<Self> {
+    pub(super) fn if_started_by_cargo_run(program: &Path) -> Option<Self> {
         let variable = std::env::var_os;
         let is_ours = variable("CARGO_PKG_NAME")? == env!("CARGO_PKG_NAME");
         let folder = program.parent()?;
@@ -34,7 +34,7 @@ impl Build {
         let mut command = Command::new(&self.cargo);
         command.args(&self.arguments).stdin(Stdio::null()).stdout(std::io::stderr());
         for (variable, _) in std::env::vars_os() {
-            if describes_package(&variable.to_string_lossy()) {
+            if is_cargo_package_env_var(&variable.to_string_lossy()) {
                 command.env_remove(&variable);
             }
         }
@@ -42,7 +42,7 @@ impl Build {
     }
 
     /// The command as a shell command line.
-    pub(super) fn line(&self) -> String {
+    pub(super) fn shell_command_line(&self) -> String {
         let words = self.arguments.iter().map(|word| quoted(&word.to_string_lossy()));
         format!("cargo {}", words.collect::<Vec<_>>().join(" "))
     }
@@ -55,11 +55,11 @@ fn arguments(manifest: &Path, folder: &Path) -> Option<Vec<OsString>> {
     let profile = if profile == "debug" { OsStr::new("dev") } else { profile };
     let mut arguments = vec![OsString::from("build")];
     let mut set = |flag: &str, value: &OsStr| arguments.extend([flag.into(), value.into()]);
-    set("--bin", CERIALIZER.as_ref());
+    set("--bin", REST_GATEWAY_PROGRAM.as_ref());
     set("--profile", profile);
     set("--manifest-path", manifest.as_ref());
     let mut target_dir = folder.parent()?;
-    if let Some(triple) = target_dir.file_name().filter(|name| is_triple(name)) {
+    if let Some(triple) = target_dir.file_name().filter(|name| is_target_triple(name)) {
         set("--target", triple);
         target_dir = target_dir.parent()?;
     }
@@ -67,14 +67,14 @@ fn arguments(manifest: &Path, folder: &Path) -> Option<Vec<OsString>> {
     Some(arguments)
 }
 
-fn is_triple(name: &OsStr) -> bool {
+fn is_target_triple(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     name.starts_with(std::env::consts::ARCH) && name.contains("-linux-")
 }
 
 /// Whether `cargo run` sets the variable to describe the package that it runs. A build script that
 /// watches one would run again, in this build and in the next one from a shell.
-fn describes_package(variable: &str) -> bool {
+fn is_cargo_package_env_var(variable: &str) -> bool {
     let names = ["CARGO_BIN_NAME", "CARGO_CRATE_NAME", "CARGO_PRIMARY_PACKAGE", "OUT_DIR"];
     variable.starts_with("CARGO_PKG_")
         || variable.starts_with("CARGO_MANIFEST_")
@@ -87,7 +87,7 @@ mod tests {
 
     fn line(folder: &str) -> String {
         let arguments = arguments(Path::new("/a b/Cargo.toml"), Path::new(folder)).unwrap();
-        Build { cargo: "cargo".into(), arguments }.line()
+        GatewayBuildCommand { cargo: "cargo".into(), arguments }.shell_command_line()
     }
 
     #[test]
@@ -109,8 +109,10 @@ mod tests {
 
     #[test]
     fn the_users_own_settings_reach_cargo() {
-        assert!(["CARGO_PKG_VERSION", "CARGO_MANIFEST_DIR"].into_iter().all(describes_package));
+        assert!(
+            ["CARGO_PKG_VERSION", "CARGO_MANIFEST_DIR"].into_iter().all(is_cargo_package_env_var)
+        );
         let settings = ["CARGO_HOME", "CARGO_PROFILE_RELEASE_LTO", "RUSTFLAGS", "RUSTUP_TOOLCHAIN"];
-        assert!(!settings.into_iter().any(describes_package));
+        assert!(!settings.into_iter().any(is_cargo_package_env_var));
     }
 }

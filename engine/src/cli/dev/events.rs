@@ -10,7 +10,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use piccolo_cli::CliError;
 
 /// Capacity of the event queue; senders block when it is full.
-const EVENTS_MAX: usize = 64;
+const EVENT_QUEUE_CAPACITY: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Event {
@@ -35,7 +35,7 @@ pub(super) struct Events {
 impl Events {
     /// Creates the queue. From now on, termination signals become events.
     pub(super) fn new() -> Result<Self, CliError> {
-        let (sender, receiver) = sync_channel(EVENTS_MAX);
+        let (sender, receiver) = sync_channel(EVENT_QUEUE_CAPACITY);
         watch_signals(sender.clone())
             .map_err(|error| CliError::System { what: "watch for signals", error })?;
         Ok(Self { sender, receiver })

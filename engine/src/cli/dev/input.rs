@@ -9,7 +9,7 @@ use piccolo_cli::deadline::pause;
 use piccolo_cli::terminal::may_read_terminal;
 
 use super::events::Event;
-use super::plan::CERIALIZER;
+use super::plan::REST_GATEWAY_PROGRAM;
 
 /// Maximum length of an input line; longer lines are split.
 const LINE_BYTES_MAX: u64 = 4096;
@@ -19,16 +19,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Command {
-    Kill(Target),
-    Stop(Target),
-    Restart(Target),
+    Kill(TargetProcess),
+    Stop(TargetProcess),
+    Restart(TargetProcess),
     Add,
     Help,
     Quit,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Target {
+pub(super) enum TargetProcess {
     /// By index, from 0.
     Node(usize),
     Cerializer,
@@ -40,7 +40,7 @@ impl Command {
         let words: Vec<&str> = line.split_whitespace().collect();
         let Some((&verb, arguments)) = words.split_first() else { return Ok(None) };
         let target = || {
-            let target = if let [word] = arguments { Target::parse(word) } else { None };
+            let target = if let [word] = arguments { TargetProcess::parse(word) } else { None };
             target.ok_or_else(|| format!("`{verb}` takes a node's number or `rest`: `{verb} 2`"))
         };
         Ok(Some(match (verb, arguments) {
@@ -60,9 +60,9 @@ impl Command {
     }
 }
 
-impl Target {
+impl TargetProcess {
     fn parse(word: &str) -> Option<Self> {
-        if word == "rest" || word == CERIALIZER {
+        if word == "rest" || word == REST_GATEWAY_PROGRAM {
             return Some(Self::Cerializer);
         }
         let number: usize = word.strip_prefix("node-").unwrap_or(word).parse().ok()?;
@@ -71,11 +71,11 @@ impl Target {
 }
 
 /// Makes each line of standard input an event, until the input ends or fails.
-pub(super) fn watch(events: SyncSender<Event>) -> Result<(), CliError> {
+pub(super) fn spawn_stdin_reader(events: SyncSender<Event>) -> Result<(), CliError> {
     let forward = move || {
         let stdin = std::io::stdin();
         let input: Box<dyn Read> =
-            if stdin.is_terminal() { Box::new(Terminal) } else { Box::new(stdin) };
+            if stdin.is_terminal() { Box::new(ForegroundTerminalReader) } else { Box::new(stdin) };
         let mut input = BufReader::new(input);
         loop {
             let mut line = Vec::new();
@@ -93,9 +93,9 @@ pub(super) fn watch(events: SyncSender<Event>) -> Result<(), CliError> {
 /// Standard input as a terminal. A background job that reads it is stopped by SIGTTIN, and so is
 /// one that was blocked in a read at Ctrl-Z and `bg`. So this reads only in the foreground, and
 /// only when a line is waiting.
-struct Terminal;
+struct ForegroundTerminalReader;
 
-impl Read for Terminal {
+impl Read for ForegroundTerminalReader {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         let stdin = std::io::stdin();
         loop {
@@ -120,9 +120,9 @@ mod tests {
     #[test]
     fn a_node_is_named_by_number_or_name() {
         for (line, command) in [
-            ("kill 2\n", Command::Kill(Target::Node(1))),
-            ("  stop node-1\r\n", Command::Stop(Target::Node(0))),
-            ("restart rest", Command::Restart(Target::Cerializer)),
+            ("kill 2\n", Command::Kill(TargetProcess::Node(1))),
+            ("  stop node-1\r\n", Command::Stop(TargetProcess::Node(0))),
+            ("restart rest", Command::Restart(TargetProcess::Cerializer)),
             ("add", Command::Add),
         ] {
             assert_eq!(Command::parse(line), Ok(Some(command)));

@@ -11,7 +11,7 @@ use super::ports::{Ports, loopback_address};
 use super::{DevFlags, node};
 
 /// The program that serves REST.
-pub(super) const CERIALIZER: &str = "cerializer";
+pub(super) const REST_GATEWAY_PROGRAM: &str = "cerializer";
 
 /// A process to start.
 #[derive(Debug)]
@@ -23,24 +23,29 @@ pub(super) struct ProcessPlan {
 }
 
 #[derive(Debug)]
-pub(super) struct Planner {
+pub(super) struct CommandLineBuilder {
     pub(super) flags: DevFlags,
     /// This program. Looked up once: the kernel no longer names a file that a build has replaced.
     pub(super) program: PathBuf,
     /// This program as a word for a shell in any directory.
-    pub(super) program_shell_word: String,
+    pub(super) program_as_typed_in_shell: String,
 }
 
-impl Planner {
+impl CommandLineBuilder {
     pub(super) fn new(flags: DevFlags) -> Result<Self, CliError> {
         let program = std::env::current_exe()
             .map_err(|error| CliError::System { what: "find this program", error })?;
-        let program_shell_word = shell_word(&program);
-        Ok(Self { flags, program, program_shell_word })
+        let program_as_typed_in_shell = program_name_for_shell(&program);
+        Ok(Self { flags, program, program_as_typed_in_shell })
     }
 
     /// The node of that index. Without `seeds` it creates the cluster.
-    pub(super) fn node(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> ProcessPlan {
+    pub(super) fn node_process_plan(
+        &self,
+        index: usize,
+        ports: Ports,
+        seeds: &[SocketAddr],
+    ) -> ProcessPlan {
         let mut arguments = self.serve_arguments(index, ports, seeds);
         let more = [
             format!("--cluster-client={}", ports.cluster_client()),
@@ -62,7 +67,7 @@ impl Planner {
     ) -> String {
         let arguments = self.serve_arguments(index, ports, seeds);
         let words: Vec<_> = arguments.iter().map(|word| quoted(&word.to_string_lossy())).collect();
-        format!("{} {}", self.program_shell_word, words.join(" "))
+        format!("{} {}", self.program_as_typed_in_shell, words.join(" "))
     }
 
     fn serve_arguments(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> Vec<OsString> {
@@ -79,7 +84,7 @@ impl Planner {
         } else {
             set("--join", with_commas(seeds.iter().copied()));
         }
-        if let Some(path) = self.directory(index) {
+        if let Some(path) = self.node_data_directory(index) {
             let path = std::path::absolute(&path).unwrap_or(path);
             arguments.extend(["--data-dir".into(), path.into()]);
         }
@@ -88,7 +93,7 @@ impl Planner {
 
     /// The data directory of the node with that index. If a single node has used `--data-dir`
     /// itself, that stays the first node's directory.
-    pub(super) fn directory(&self, index: usize) -> Option<PathBuf> {
+    pub(super) fn node_data_directory(&self, index: usize) -> Option<PathBuf> {
         let all = self.flags.data_dir.as_ref()?;
         let is_own = index == 0 && all.join("node").is_file();
         Some(if is_own { all.clone() } else { all.join(node::name(index)) })
@@ -100,12 +105,12 @@ impl Planner {
     }
 
     /// The plan for cerializer in front of these nodes; the error says how to get the program.
-    pub(super) fn cerializer(
+    pub(super) fn rest_gateway_plan(
         &self,
         listen: SocketAddr,
         nodes: &[node::Node],
     ) -> Result<ProcessPlan, String> {
-        let program = self.program.with_file_name(CERIALIZER);
+        let program = self.program.with_file_name(REST_GATEWAY_PROGRAM);
         if !program.is_file() {
             return Err(format!(
                 "there is no program `cerializer` beside this one ({}): install it as you \
@@ -119,7 +124,7 @@ impl Planner {
             format!("--log-level={}", self.flags.log_level),
         ];
         let arguments = arguments.map(OsString::from).to_vec();
-        Ok(ProcessPlan { name: CERIALIZER.to_owned(), program, arguments })
+        Ok(ProcessPlan { name: REST_GATEWAY_PROGRAM.to_owned(), program, arguments })
     }
 }
 
@@ -128,7 +133,7 @@ fn with_commas(addresses: impl Iterator<Item = SocketAddr>) -> String {
 }
 
 /// `piccolo` if the PATH leads to this very program, else its path.
-fn shell_word(program: &Path) -> String {
+fn program_name_for_shell(program: &Path) -> String {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut candidates = std::env::split_paths(&path).map(|folder| folder.join("piccolo"));
     let found = candidates.find(|file| file.is_file()).filter(|file| file.is_absolute());

@@ -49,12 +49,12 @@ impl Ports {
 
     /// Checks that none of the ports is in use.
     pub(super) fn check_free(self) -> Result<(), CliError> {
-        const FLAG: &str = "base-port";
+        const BASE_PORT_FLAG: &str = "base-port";
         for address in [self.client(), self.peer(), self.admin(), self.cluster_client()] {
-            check_free(address, FLAG)?;
+            check_free(address, BASE_PORT_FLAG)?;
         }
         let peer = self.peer();
-        UdpSocket::bind(peer).map(drop).map_err(|error| bind_error(peer, FLAG, &error))
+        UdpSocket::bind(peer).map(drop).map_err(|error| bind_error(peer, BASE_PORT_FLAG, &error))
     }
 }
 

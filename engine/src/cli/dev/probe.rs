@@ -22,14 +22,14 @@ fn get<T: DeserializeOwned>(admin: SocketAddr, path: &str) -> Option<T> {
 pub(super) fn not_ready_reason(address: SocketAddr) -> Option<String> {
     match http::exchange("GET", &address.to_string(), "/readyz", TIMEOUT) {
         Ok(answer) if answer.status == 200 => None,
-        Ok(answer) => Some(http::detail(&answer.body).unwrap_or_default()),
+        Ok(answer) => Some(http::parse_problem_detail(&answer.body).unwrap_or_default()),
         Err(CliError::Unreachable { reason, .. }) => Some(reason),
         Err(error) => Some(error.to_string()),
     }
 }
 
 /// Whether this node does not yet see `nodes` ready nodes and all slots fully replicated.
-pub(super) fn has_incomplete_view(admin: SocketAddr, nodes: usize) -> bool {
+pub(super) fn sees_cluster_as_not_ready(admin: SocketAddr, nodes: usize) -> bool {
     get::<ClusterReply>(admin, "/v1/cluster").is_none_or(|cluster| {
         let has_room = cluster.nodes.len() >= cluster.copies as usize;
         let is_short = has_room && cluster.slots_short_of_copies > 0;
@@ -39,12 +39,12 @@ pub(super) fn has_incomplete_view(admin: SocketAddr, nodes: usize) -> bool {
 }
 
 /// The members according to the first of these nodes that answers.
-pub(super) fn members(admins: &[SocketAddr]) -> Option<Vec<MemberStatus>> {
+pub(super) fn fetch_members(admins: &[SocketAddr]) -> Option<Vec<MemberStatus>> {
     admins.iter().find_map(|admin| get(*admin, "/v1/cluster/members"))
 }
 
 /// Whether a node of that name answers there.
-pub(super) fn answers_as(admin: SocketAddr, name: &str) -> bool {
+pub(super) fn is_node_with_name(admin: SocketAddr, name: &str) -> bool {
     get::<Status>(admin, "/v1/node").is_some_and(|status| status.name == name)
 }
 

@@ -24,7 +24,7 @@ const WATCHDOG_SCRIPT: &str = "trap '' HUP TERM; read -r line; kill -TERM 0; sle
 #[derive(Debug)]
 pub(super) struct Child {
     process: std::process::Child,
-    is_muted: Arc<AtomicBool>,
+    are_warnings_muted: Arc<AtomicBool>,
 }
 
 impl Child {
@@ -44,21 +44,21 @@ impl Child {
             .stdout(its_output.try_clone().map_err(failed)?)
             .stderr(its_output);
         for (variable, _) in std::env::vars_os() {
-            if is_hidden_from_children(&variable.to_string_lossy()) {
+            if is_env_var_hidden_from_children(&variable.to_string_lossy()) {
                 command.env_remove(&variable);
             }
         }
         let process = group.spawn(&mut command).map_err(failed)?;
         // Closes our write end of the pipe, so that reading ends when the child exits.
         drop(command);
-        let is_muted = Arc::default();
-        let (pid, prefix, muted) = (process.id(), name.clone(), Arc::clone(&is_muted));
+        let are_warnings_muted = Arc::default();
+        let (pid, prefix, muted) = (process.id(), name.clone(), Arc::clone(&are_warnings_muted));
         let copy = move || {
             let had_output = relay_output(output, &prefix, &muted);
             events.send(Event::Exited { pid, had_output }).unwrap_or_default();
         };
         std::thread::Builder::new().name(name).spawn(copy).map_err(failed)?;
-        Ok(Self { process, is_muted })
+        Ok(Self { process, are_warnings_muted })
     }
 
     pub(super) fn pid(&self) -> u32 {
@@ -71,7 +71,7 @@ impl Child {
 
     /// Hides its warnings from now on; errors are still shown.
     pub(super) fn mute_warnings(&self) {
-        self.is_muted.store(true, Relaxed);
+        self.are_warnings_muted.store(true, Relaxed);
     }
 
     /// Sends SIGTERM, unless the process has exited: its id may belong to another one by then.
@@ -156,7 +156,7 @@ fn relay_output(output: impl Read, name: &str, is_muted: &AtomicBool) -> bool {
 
 /// Whether to hide a variable from the children. Settings would conflict with the planned flags;
 /// only the CORS origins are passed on.
-fn is_hidden_from_children(variable: &str) -> bool {
+fn is_env_var_hidden_from_children(variable: &str) -> bool {
     let is_setting = variable.starts_with("PICCOLO_") || variable.starts_with("CERIALIZER_");
     is_setting && variable != "CERIALIZER_CORS_ORIGINS"
 }
@@ -181,6 +181,6 @@ mod tests {
     #[test]
     fn of_all_settings_only_the_origins_are_passed_on() {
         let variables = ["PICCOLO_JOIN", "CERIALIZER_TOKEN", "CERIALIZER_CORS_ORIGINS", "PATH"];
-        assert_eq!(variables.map(is_hidden_from_children), [true, true, false, false]);
+        assert_eq!(variables.map(is_env_var_hidden_from_children), [true, true, false, false]);
     }
 }

@@ -9,10 +9,10 @@ use piccolo_cli::CliError;
 use piccolo_cli::deadline::Deadline;
 use piccolo_text::plural::count_phrase;
 
-use super::cargo::Build;
+use super::cargo::GatewayBuildCommand;
 use super::events::Event;
 use super::node::{self, Node, State};
-use super::plan::CERIALIZER;
+use super::plan::REST_GATEWAY_PROGRAM;
 use super::ports::{Ports, check_free};
 use super::process::Child;
 use super::{Cluster, NODES_MAX, probe, text};
@@ -24,7 +24,7 @@ const READY_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Minimum interval between two "waiting for" lines.
-const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Why startup did not finish.
 #[derive(Debug)]
@@ -40,14 +40,14 @@ impl From<CliError> for Interruption {
 }
 
 pub(super) fn run(cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Interruption> {
-    Startup { cluster, out, quiet_until: Deadline::after(REPORT_INTERVAL) }.run()
+    Startup { cluster, out, next_progress_line_at: Deadline::after(PROGRESS_LINE_INTERVAL) }.run()
 }
 
 struct Startup<'a> {
     cluster: &'a mut Cluster,
     out: &'a mut dyn Write,
     /// No "waiting for" line is printed before this deadline.
-    quiet_until: Deadline,
+    next_progress_line_at: Deadline,
 }
 
 impl Startup<'_> {
@@ -56,14 +56,14 @@ impl Startup<'_> {
         let rest_address = self.cluster.planner.rest_address();
         let is_rest_port_free =
             rest_address.is_some_and(|listen| check_free(listen, "rest-port").is_ok());
-        let build_failure = if is_rest_port_free { self.build_cerializer()? } else { None };
+        let build_failure = if is_rest_port_free { self.build_rest_gateway()? } else { None };
         self.start_nodes(&ports)?;
         if let Some(listen) = rest_address {
             // The nodes are useful even without REST.
             let failure = if build_failure.is_some() {
                 build_failure
             } else {
-                self.start_cerializer(listen)?
+                self.start_rest_gateway(listen)?
             };
             if let Some(failure) = failure {
                 self.print(&format!("no REST: {failure}"))?;
@@ -75,7 +75,8 @@ impl Startup<'_> {
     fn check_ports_free(&self) -> Result<Vec<Ports>, CliError> {
         let planner = &self.cluster.planner;
         // The other nodes would wait for one that has a data directory and is left out.
-        let has_run = |index: &usize| planner.directory(*index).is_some_and(|path| path.is_dir());
+        let has_run =
+            |index: &usize| planner.node_data_directory(*index).is_some_and(|path| path.is_dir());
         let known = (0..NODES_MAX as usize).take_while(has_run).count() as u16;
         let ports = Ports::of_nodes(planner.flags.base_port, planner.flags.nodes.max(known))?;
         ports.iter().try_for_each(|ports| ports.check_free())?;
@@ -83,14 +84,18 @@ impl Startup<'_> {
     }
 
     /// Under `cargo run`, builds cerializer or brings it up to date. Returns why that failed.
-    fn build_cerializer(&mut self) -> Result<Option<String>, Interruption> {
-        let Some(build) = Build::detect(&self.cluster.planner.program) else { return Ok(None) };
+    fn build_rest_gateway(&mut self) -> Result<Option<String>, Interruption> {
+        let Some(build) =
+            GatewayBuildCommand::if_started_by_cargo_run(&self.cluster.planner.program)
+        else {
+            return Ok(None);
+        };
         self.print("Building cerializer, which serves REST (--rest-port 0 skips this)")?;
         let failure = |why: String| {
-            let line = build.line();
+            let line = build.shell_command_line();
             Ok(Some(format!("cerializer was not built ({why}): fix `{line}`, then `restart rest`")))
         };
-        let mut cargo = match self.cluster.group.spawn(&mut build.command()) {
+        let mut cargo = match self.cluster.process_group.spawn(&mut build.command()) {
             Ok(cargo) => cargo,
             Err(error) => return failure(format!("cannot run cargo: {error}")),
         };
@@ -101,7 +106,7 @@ impl Startup<'_> {
                 Err(error) => return failure(error.to_string()),
                 Ok(None) => {}
             }
-            if let Err(interruption) = self.pause() {
+            if let Err(interruption) = self.sleep_unless_interrupted() {
                 // Its compilers are killed with the process group.
                 drop(cargo.kill().and_then(|()| cargo.wait()));
                 return Err(interruption);
@@ -113,16 +118,18 @@ impl Startup<'_> {
         let first = all[0];
         for (index, &ports) in all.iter().enumerate() {
             let seeds = if index == 0 { &[][..] } else { &[first.peer()] };
-            let child = self.cluster.spawn(self.cluster.planner.node(index, ports, seeds))?;
+            let child =
+                self.cluster.spawn(self.cluster.planner.node_process_plan(index, ports, seeds))?;
             self.cluster.nodes.push(Node { index, ports, state: State::Child(child) });
         }
         self.print(&format!("Watch the cluster at http://{}/\n", first.admin()))?;
         self.print(&count_phrase(all.len(), "node is starting", "nodes are starting"))?;
-        self.quiet_until = Deadline::after(REPORT_INTERVAL);
+        self.next_progress_line_at = Deadline::after(PROGRESS_LINE_INTERVAL);
         for (index, ports) in all.iter().enumerate() {
             // Otherwise `piccolo status` would contradict the greeting.
-            let is_behind =
-                || index + 1 == all.len() && probe::has_incomplete_view(first.admin(), all.len());
+            let is_behind = || {
+                index + 1 == all.len() && probe::sees_cluster_as_not_ready(first.admin(), all.len())
+            };
             self.wait_for(&node::name(index), || {
                 probe::not_ready_reason(ports.admin())
                     .or_else(|| is_behind().then(|| "replicas are being counted".to_owned()))
@@ -132,16 +139,16 @@ impl Startup<'_> {
     }
 
     /// Starts cerializer and waits for it. Returns why it cannot be started.
-    fn start_cerializer(&mut self, listen: SocketAddr) -> Result<Option<String>, Interruption> {
+    fn start_rest_gateway(&mut self, listen: SocketAddr) -> Result<Option<String>, Interruption> {
         let plan = check_free(listen, "rest-port")
             .map_err(|taken| taken.to_string())
-            .and_then(|()| self.cluster.planner.cerializer(listen, &self.cluster.nodes));
+            .and_then(|()| self.cluster.planner.rest_gateway_plan(listen, &self.cluster.nodes));
         match plan {
-            Ok(plan) => self.cluster.cerializer = Some(self.cluster.spawn(plan)?),
+            Ok(plan) => self.cluster.rest_gateway = Some(self.cluster.spawn(plan)?),
             Err(failure) => return Ok(Some(failure)),
         }
-        self.quiet_until = Deadline::after(REPORT_INTERVAL);
-        self.wait_for(CERIALIZER, || probe::not_ready_reason(listen))?;
+        self.next_progress_line_at = Deadline::after(PROGRESS_LINE_INTERVAL);
+        self.wait_for(REST_GATEWAY_PROGRAM, || probe::not_ready_reason(listen))?;
         Ok(None)
     }
 
@@ -155,29 +162,31 @@ impl Startup<'_> {
         let mut deadline = Deadline::after(READY_TIMEOUT);
         let mut last_reason = None;
         while let Some(reason) = not_ready() {
-            if self.quiet_until.remaining().is_none() && last_reason.as_ref() != Some(&reason) {
+            if self.next_progress_line_at.remaining().is_none()
+                && last_reason.as_ref() != Some(&reason)
+            {
                 self.print(&format!("  waiting for {name}: {reason}"))?;
-                self.quiet_until = Deadline::after(REPORT_INTERVAL);
+                self.next_progress_line_at = Deadline::after(PROGRESS_LINE_INTERVAL);
                 (last_reason, deadline) = (Some(reason), Deadline::after(READY_TIMEOUT));
             } else if deadline.remaining().is_none() {
                 let (node, seconds) = (name.to_owned(), READY_TIMEOUT.as_secs());
                 return Err(CliError::NotReady { node, seconds, reason }.into());
             }
-            self.pause()?;
+            self.sleep_unless_interrupted()?;
         }
         Ok(())
     }
 
     /// Waits a moment, unless a signal arrives or a child exits.
-    fn pause(&mut self) -> Result<(), Interruption> {
+    fn sleep_unless_interrupted(&mut self) -> Result<(), Interruption> {
         let cluster = &mut *self.cluster;
         match cluster.events.next(POLL_INTERVAL) {
             None | Some(Event::Line(_)) => Ok(()),
             Some(Event::Signal) => Err(Interruption::Signal),
             Some(Event::Exited { pid, had_output }) => {
-                let (node, child) = match cluster.index_of(pid) {
+                let (node, child) = match cluster.node_index_of_pid(pid) {
                     Some(index) => (node::name(index), cluster.nodes[index].child_mut()),
-                    None => (CERIALIZER.to_owned(), cluster.cerializer.as_mut()),
+                    None => (REST_GATEWAY_PROGRAM.to_owned(), cluster.rest_gateway.as_mut()),
                 };
                 let status = child.map(Child::wait).and_then(Result::err);
                 let status = status.unwrap_or_else(|| "exit status: 0".to_owned());

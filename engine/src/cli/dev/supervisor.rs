@@ -13,9 +13,9 @@ use piccolo_schema::ids::Slot;
 use piccolo_text::plural::join_names;
 
 use super::events::Event;
-use super::input::{Command, Target};
+use super::input::{Command, TargetProcess};
 use super::node::{self, Node, State};
-use super::plan::CERIALIZER;
+use super::plan::REST_GATEWAY_PROGRAM;
 use super::ports::{Ports, check_free};
 use super::process::Child;
 use super::{Cluster, NODES_MAX, probe, text};
@@ -27,44 +27,45 @@ const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After how long the user is told that a failover or a join is still not complete.
-const OVERDUE_AFTER: Duration = Duration::from_secs(10);
+const SLOW_FAILOVER_OR_JOIN_AFTER: Duration = Duration::from_secs(10);
 
 pub(super) struct Supervisor<'a> {
     cluster: &'a mut Cluster,
     out: &'a mut dyn Write,
     /// The node whose web page URL was printed last.
-    web_page_node: usize,
+    printed_web_url_node_index: usize,
     /// Processes that were signalled and have not exited yet.
-    stopping: BTreeSet<Target>,
+    stopping: BTreeSet<TargetProcess>,
     /// The stopping processes that are to be restarted when they exit.
-    restarting: BTreeSet<Target>,
+    restarting: BTreeSet<TargetProcess>,
     /// Processes that are not ready yet.
-    starting: BTreeMap<Target, Wait>,
+    starting: BTreeMap<TargetProcess, OverdueTimer>,
     outage: Option<Outage>,
 }
 
 /// The time from the exit of a node until all slots are served.
 struct Outage {
     /// The node that exited last, unless it handed its slots over.
-    crashed: Option<usize>,
-    wait: Wait,
+    crashed_node_index: Option<usize>,
+    wait: OverdueTimer,
 }
 
-struct Wait {
+struct OverdueTimer {
     since: Instant,
-    is_reported: bool,
+    was_reported_overdue: bool,
 }
 
-impl Wait {
+impl OverdueTimer {
     #[expect(clippy::disallowed_methods, reason = "`dev` waits in real time; nodes never run this")]
     fn begin() -> Self {
-        Self { since: Instant::now(), is_reported: false }
+        Self { since: Instant::now(), was_reported_overdue: false }
     }
 
     /// True once, when the wait has become long.
     fn becomes_overdue(&mut self) -> bool {
-        let is_newly_overdue = !self.is_reported && self.since.elapsed() > OVERDUE_AFTER;
-        self.is_reported |= is_newly_overdue;
+        let is_newly_overdue =
+            !self.was_reported_overdue && self.since.elapsed() > SLOW_FAILOVER_OR_JOIN_AFTER;
+        self.was_reported_overdue |= is_newly_overdue;
         is_newly_overdue
     }
 }
@@ -73,7 +74,15 @@ impl<'a> Supervisor<'a> {
     pub(super) fn new(cluster: &'a mut Cluster, out: &'a mut dyn Write) -> Self {
         let (stopping, restarting) = (BTreeSet::new(), BTreeSet::new());
         let starting = BTreeMap::new();
-        Self { cluster, out, web_page_node: 0, stopping, restarting, starting, outage: None }
+        Self {
+            cluster,
+            out,
+            printed_web_url_node_index: 0,
+            stopping,
+            restarting,
+            starting,
+            outage: None,
+        }
     }
 
     /// Returns at a signal, at `quit`, or when no node is left.
@@ -108,12 +117,12 @@ impl<'a> Supervisor<'a> {
 
     fn execute(&mut self, command: Command) {
         // The user may have pasted a `piccolo serve` command a moment ago.
-        self.track_external_nodes();
+        self.detect_manually_run_nodes();
         let outcome = match command {
             Command::Kill(target) => self.signal(target, Child::kill),
             Command::Stop(target) => self.signal(target, Child::terminate),
             Command::Restart(target) => self.restart(target),
-            Command::Add => self.start(Target::Node(self.cluster.nodes.len())),
+            Command::Add => self.start(TargetProcess::Node(self.cluster.nodes.len())),
             Command::Help => {
                 self.print(&text::help(self.cluster));
                 Ok(())
@@ -126,8 +135,10 @@ impl<'a> Supervisor<'a> {
     }
 
     /// The process of `target`, or `None` if it is down.
-    fn child(&mut self, target: Target) -> Result<Option<&mut Child>, String> {
-        let Target::Node(index) = target else { return Ok(self.cluster.cerializer.as_mut()) };
+    fn child(&mut self, target: TargetProcess) -> Result<Option<&mut Child>, String> {
+        let TargetProcess::Node(index) = target else {
+            return Ok(self.cluster.rest_gateway.as_mut());
+        };
         let name = node::name(index);
         match self.cluster.nodes.get_mut(index) {
             None => Err(format!("there is no {name}: `help` lists the nodes")),
@@ -138,18 +149,18 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    fn signal(&mut self, target: Target, send: fn(&mut Child)) -> Result<(), String> {
+    fn signal(&mut self, target: TargetProcess, send: fn(&mut Child)) -> Result<(), String> {
         send(self.child(target)?.ok_or_else(|| format!("{} is already down", name(target)))?);
         self.stopping.insert(target);
         Ok(())
     }
 
-    fn restart(&mut self, target: Target) -> Result<(), String> {
+    fn restart(&mut self, target: TargetProcess) -> Result<(), String> {
         if self.child(target)?.is_none() {
             return self.start(target);
         }
         let stays = |node: &Node| {
-            let other = Target::Node(node.index);
+            let other = TargetProcess::Node(node.index);
             node.is_up() && other != target && !self.stopping.contains(&other)
         };
         if !self.cluster.nodes.iter().any(stays) {
@@ -163,13 +174,13 @@ impl<'a> Supervisor<'a> {
         if self.stopping.contains(&target) { Ok(()) } else { self.signal(target, Child::terminate) }
     }
 
-    fn start(&mut self, target: Target) -> Result<(), String> {
+    fn start(&mut self, target: TargetProcess) -> Result<(), String> {
         let started = match target {
-            Target::Node(index) => self.start_node(index),
-            Target::Cerializer => self.start_cerializer(),
+            TargetProcess::Node(index) => self.start_node(index),
+            TargetProcess::Cerializer => self.start_rest_gateway(),
         };
         let pid = started.map_err(|why| format!("cannot start {}: {why}", name(target)))?;
-        self.starting.insert(target, Wait::begin());
+        self.starting.insert(target, OverdueTimer::begin());
         self.print(&format!("{} is starting (pid {pid})", name(target)));
         Ok(())
     }
@@ -183,7 +194,14 @@ impl<'a> Supervisor<'a> {
         let start = || {
             let ports = Ports::of_node(cluster.planner.flags.base_port, index)?;
             ports.check_free()?;
-            Ok((ports, cluster.spawn(cluster.planner.node(index, ports, &cluster.seeds(index)))?))
+            Ok((
+                ports,
+                cluster.spawn(cluster.planner.node_process_plan(
+                    index,
+                    ports,
+                    &cluster.seeds(index),
+                ))?,
+            ))
         };
         let (ports, child) = start().map_err(|error: CliError| error.to_string())?;
         let pid = child.pid();
@@ -191,13 +209,13 @@ impl<'a> Supervisor<'a> {
         Ok(pid)
     }
 
-    fn start_cerializer(&mut self) -> Result<u32, String> {
+    fn start_rest_gateway(&mut self) -> Result<u32, String> {
         let cluster = &mut *self.cluster;
         let listen = cluster.planner.rest_address().ok_or("--rest-port 0 turns REST off")?;
         check_free(listen, "rest-port").map_err(|error| error.to_string())?;
-        let plan = cluster.planner.cerializer(listen, &cluster.nodes)?;
+        let plan = cluster.planner.rest_gateway_plan(listen, &cluster.nodes)?;
         let child = cluster.spawn(plan).map_err(|error| error.to_string())?;
-        Ok(cluster.cerializer.insert(child).pid())
+        Ok(cluster.rest_gateway.insert(child).pid())
     }
 
     /// Replaces the node of that index, or appends the next one.
@@ -209,7 +227,10 @@ impl<'a> Supervisor<'a> {
     }
 
     fn on_child_exited(&mut self, pid: u32) {
-        let target = self.cluster.index_of(pid).map_or(Target::Cerializer, Target::Node);
+        let target = self
+            .cluster
+            .node_index_of_pid(pid)
+            .map_or(TargetProcess::Cerializer, TargetProcess::Node);
         let Ok(Some(child)) = self.child(target) else { return };
         let exit = child.wait();
         self.stopping.remove(&target);
@@ -219,12 +240,12 @@ impl<'a> Supervisor<'a> {
             Err(status) => self.print(&format!("\n{} has exited ({status}).", name(target))),
         }
         match target {
-            Target::Node(index) => self.on_node_exited(index, Some(exit.is_ok())),
-            Target::Cerializer => self.cluster.cerializer = None,
+            TargetProcess::Node(index) => self.on_node_exited(index, Some(exit.is_ok())),
+            TargetProcess::Cerializer => self.cluster.rest_gateway = None,
         }
         if self.restarting.remove(&target) && self.cluster.nodes.iter().any(Node::is_up) {
             self.start(target).unwrap_or_else(|refusal| self.print(&refusal));
-        } else if target == Target::Cerializer {
+        } else if target == TargetProcess::Cerializer {
             self.print(
                 "REST is down; the nodes are not affected. Type `restart rest` to start it.",
             );
@@ -235,43 +256,49 @@ impl<'a> Supervisor<'a> {
     fn on_node_exited(&mut self, index: usize, is_clean: Option<bool>) {
         self.cluster.nodes[index].state = State::Down { is_clean: is_clean == Some(true) };
         let Some(survivor) = self.cluster.nodes.iter().position(Node::is_up) else { return };
-        let members = probe::members(&self.cluster.admin_addresses());
+        let members = probe::fetch_members(&self.cluster.admin_addresses());
         let is_crash = !is_clean.unwrap_or_else(|| {
-            state_of(members.as_deref(), index).is_some_and(MemberState::has_gone)
+            member_state_of_node(members.as_deref(), index).is_some_and(MemberState::has_gone)
         });
         // A node that has left, or never joined, holds no replicas.
         let is_member = |node: &Node| {
-            let state = state_of(members.as_deref(), node.index);
+            let state = member_state_of_node(members.as_deref(), node.index);
             members.is_none() || state.is_some_and(|state| state != MemberState::Left)
         };
         if is_member(&self.cluster.nodes[index]) || !is_crash {
-            self.outage = Some(Outage { crashed: is_crash.then_some(index), wait: Wait::begin() });
+            self.outage = Some(Outage {
+                crashed_node_index: is_crash.then_some(index),
+                wait: OverdueTimer::begin(),
+            });
             if is_crash {
-                let down = self.cluster.names(|node| !node.is_up() && is_member(node));
-                self.print(&text::describe_crash_effect(&self.cluster.names(Node::is_up), &down));
+                let down = self.cluster.node_names_where(|node| !node.is_up() && is_member(node));
+                self.print(&text::describe_crash_effect(
+                    &self.cluster.node_names_where(Node::is_up),
+                    &down,
+                ));
             }
         }
-        if self.web_page_node == index {
-            self.web_page_node = survivor;
+        if self.printed_web_url_node_index == index {
+            self.printed_web_url_node_index = survivor;
             let admin = self.cluster.nodes[survivor].ports.admin();
             self.print(&format!("Its web page is gone. Watch the cluster at http://{admin}/"));
         }
-        if !self.restarting.contains(&Target::Node(index)) {
+        if !self.restarting.contains(&TargetProcess::Node(index)) {
             self.print(&text::how_to_restart(self.cluster, &self.cluster.nodes[index]));
         }
     }
 
     fn poll(&mut self) {
-        self.track_external_nodes();
+        self.detect_manually_run_nodes();
         self.poll_outage();
         for (target, mut wait) in std::mem::take(&mut self.starting) {
             let (health, addresses) = match (target, self.cluster.planner.rest_address()) {
-                (Target::Node(index), _) => {
+                (TargetProcess::Node(index), _) => {
                     let ports = self.cluster.nodes[index].ports;
-                    (ports.admin(), text::addresses(ports))
+                    (ports.admin(), text::format_node_addresses(ports))
                 }
-                (Target::Cerializer, Some(listen)) => (listen, format!("http://{listen}/")),
-                (Target::Cerializer, None) => continue,
+                (TargetProcess::Cerializer, Some(listen)) => (listen, format!("http://{listen}/")),
+                (TargetProcess::Cerializer, None) => continue,
             };
             let Some(reason) = probe::not_ready_reason(health) else {
                 self.print(&format!("{} is ready: {addresses}", name(target)));
@@ -288,10 +315,10 @@ impl<'a> Supervisor<'a> {
         let Some(mut outage) = self.outage.take() else { return };
         let admins = self.cluster.admin_addresses();
         if probe::are_all_slots_served(&admins) {
-            let up = join_names(&self.cluster.names(Node::is_up));
+            let up = join_names(&self.cluster.node_names_where(Node::is_up));
             let served = format!("{} slots are served by {up}.", Slot::COUNT);
             let seconds = outage.wait.since.elapsed().as_secs_f64();
-            if outage.crashed.is_some_and(|index| !self.cluster.nodes[index].is_up()) {
+            if outage.crashed_node_index.is_some_and(|index| !self.cluster.nodes[index].is_up()) {
                 self.print(&format!("Failover complete after {seconds:.1} s: all {served}"));
             } else {
                 self.print(&format!("All {served}"));
@@ -301,36 +328,39 @@ impl<'a> Supervisor<'a> {
         if let Some(admin) = admins.first()
             && outage.wait.becomes_overdue()
         {
-            let status =
-                format!("{} status --admin {admin}", self.cluster.planner.program_shell_word);
+            let status = format!(
+                "{} status --admin {admin}",
+                self.cluster.planner.program_as_typed_in_shell
+            );
             self.print(&format!("Still waiting for all slots to be served. Details: {status}"));
         }
         self.outage = Some(outage);
     }
 
     /// Notices nodes that the user starts by the printed `piccolo serve` commands, and their exits.
-    fn track_external_nodes(&mut self) {
+    fn detect_manually_run_nodes(&mut self) {
         for index in 0..self.cluster.nodes.len() {
             let node = &self.cluster.nodes[index];
             if matches!(node.state, State::External) && probe::has_exited(node.ports.admin()) {
-                self.starting.remove(&Target::Node(index));
+                self.starting.remove(&TargetProcess::Node(index));
                 self.print(&format!("\n{} has exited.", node::name(index)));
                 self.on_node_exited(index, None);
             }
         }
-        let members = probe::members(&self.cluster.admin_addresses());
+        let members = probe::fetch_members(&self.cluster.admin_addresses());
         for index in 0..NODES_MAX as usize {
             let nodes = &self.cluster.nodes;
             let is_vacant = nodes.get(index).map_or(index == nodes.len(), |node| !node.is_up());
             // Only a member's port is probed: any other may belong to an unrelated program.
-            let is_listed = state_of(members.as_deref(), index).is_some_and(|it| !it.is_silent());
+            let is_listed =
+                member_state_of_node(members.as_deref(), index).is_some_and(|it| !it.is_silent());
             if is_vacant
                 && is_listed
                 && let Ok(ports) = Ports::of_node(self.cluster.planner.flags.base_port, index)
-                && probe::answers_as(ports.admin(), &node::name(index))
+                && probe::is_node_with_name(ports.admin(), &node::name(index))
             {
                 self.set_node(Node { index, ports, state: State::External });
-                self.starting.insert(Target::Node(index), Wait::begin());
+                self.starting.insert(TargetProcess::Node(index), OverdueTimer::begin());
                 let name = node::name(index);
                 self.print(&format!(
                     "{name} was started outside dev: Ctrl-C here will not stop it"
@@ -345,15 +375,15 @@ impl<'a> Supervisor<'a> {
     }
 }
 
-fn name(target: Target) -> String {
+fn name(target: TargetProcess) -> String {
     match target {
-        Target::Node(index) => node::name(index),
-        Target::Cerializer => CERIALIZER.to_owned(),
+        TargetProcess::Node(index) => node::name(index),
+        TargetProcess::Cerializer => REST_GATEWAY_PROGRAM.to_owned(),
     }
 }
 
 /// The state of the node of that index, if the cluster lists it.
-fn state_of(members: Option<&[MemberStatus]>, index: usize) -> Option<MemberState> {
+fn member_state_of_node(members: Option<&[MemberStatus]>, index: usize) -> Option<MemberState> {
     let name = node::name(index);
     members?.iter().find(|member| member.name == name).map(|member| member.state)
 }

@@ -21,18 +21,23 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
     let mut text = String::new();
     put!(text, "{}:\n", count_phrase(nodes.len(), "node is ready", "nodes are ready"));
     for node in nodes {
-        put!(text, "  {}  {}", node.name(), addresses(node.ports));
+        put!(text, "  {}  {}", node.name(), format_node_addresses(node.ports));
     }
     let (first, last) = (nodes[0].ports, nodes[nodes.len() - 1].ports);
     put!(text, "\nTry, in another terminal:\n");
     put!(text, "  redis-cli -p {} set greeting hello", first.client().port());
     put!(text, "  redis-cli -p {} get greeting", last.client().port());
     put!(text, "  redis-cli -c -p {} get greeting", first.cluster_client().port());
-    if let Some(rest) = cluster.planner.rest_address().filter(|_| cluster.cerializer.is_some()) {
+    if let Some(rest) = cluster.planner.rest_address().filter(|_| cluster.rest_gateway.is_some()) {
         put!(text, "  curl http://{rest}/v1/kv/greeting");
     }
     for command in ["status", "top", "ring", "locate greeting"] {
-        put!(text, "  {} {command} --admin {}", cluster.planner.program_shell_word, first.admin());
+        put!(
+            text,
+            "  {} {command} --admin {}",
+            cluster.planner.program_as_typed_in_shell,
+            first.admin()
+        );
     }
     put!(text, "\nMemory has no limit here. To make a cache that evicts, configure each node:\n");
     for node in nodes {
@@ -43,14 +48,14 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
         let path = piccolo_program::text::escaped(&path.to_string_lossy());
         put!(text, "\nKeys are kept in {path}; every node with a subdirectory there is started.");
     }
-    text + &failover_demo(cluster) + "\nCtrl-C ends it."
+    text + &failover_demo_instructions(cluster) + "\nCtrl-C ends it."
 }
 
-fn failover_demo(cluster: &Cluster) -> String {
+fn failover_demo_instructions(cluster: &Cluster) -> String {
     let mut text = String::new();
     // Not the first node, whose web page the user is watching.
     let victim = cluster.nodes.get(1).and_then(|node| Some((node, node.pid()?)));
-    let next = next_node(cluster);
+    let next = next_node_to_add(cluster);
     let heading = match cluster.nodes.len() {
         1 => "A failover needs three nodes, and dev exits with its last node. Type here:",
         2 => "A failover needs three nodes; with two, a crash makes keys unavailable. Type here:",
@@ -94,14 +99,14 @@ pub(super) fn help(cluster: &Cluster) -> String {
             State::External => "started outside dev".to_owned(),
             State::Down { .. } => "down".to_owned(),
         };
-        put!(text, "  {}  {}  {state}", node.name(), addresses(node.ports));
+        put!(text, "  {}  {}  {state}", node.name(), format_node_addresses(node.ports));
     }
-    if let (Some(listen), Some(child)) = (cluster.planner.rest_address(), &cluster.cerializer) {
+    if let (Some(listen), Some(child)) = (cluster.planner.rest_address(), &cluster.rest_gateway) {
         put!(text, "  cerializer  http://{listen}/  pid {}", child.pid());
     }
     let down = cluster.nodes.iter().filter(|node| !node.is_up());
     let startable: Vec<_> =
-        down.map(|node| (node.index, node.ports)).chain(next_node(cluster)).collect();
+        down.map(|node| (node.index, node.ports)).chain(next_node_to_add(cluster)).collect();
     if !startable.is_empty() {
         put!(text, "\nTo start a node in another terminal:\n");
     }
@@ -142,7 +147,7 @@ pub(super) fn describe_crash_effect(up: &[String], down: &[String]) -> String {
     }
 }
 
-pub(super) fn addresses(ports: Ports) -> String {
+pub(super) fn format_node_addresses(ports: Ports) -> String {
     let (client, cluster_client) = (ports.client(), ports.cluster_client());
     format!("clients {client}  cluster clients {cluster_client}  admin {}", ports.admin())
 }
@@ -152,7 +157,7 @@ fn serve_command_line(cluster: &Cluster, index: usize, ports: Ports) -> String {
 }
 
 /// The node that `add` would start.
-fn next_node(cluster: &Cluster) -> Option<(usize, Ports)> {
+fn next_node_to_add(cluster: &Cluster) -> Option<(usize, Ports)> {
     let index = Some(cluster.nodes.len()).filter(|count| *count < NODES_MAX as usize)?;
     Some((index, Ports::of_node(cluster.planner.flags.base_port, index).ok()?))
 }

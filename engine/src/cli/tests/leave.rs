@@ -1,6 +1,6 @@
 use clap::Parser;
 use piccolo_admin_api::Status;
-use piccolo_admin_api::status::Departure;
+use piccolo_admin_api::status::LeaveProgress;
 use piccolo_cli::Output;
 use piccolo_cli::leave::{LeaveFlags, run};
 
@@ -8,13 +8,13 @@ use super::{changing_node, query_flags, status};
 use crate::cli::{Cli, Command};
 
 fn leaving(slots_left: u32, uptime_seconds: u64) -> Status {
-    let departure = Some(Departure { slots_left, ..Departure::default() });
+    let departure = Some(LeaveProgress { slots_left, ..LeaveProgress::default() });
     Status { leaving: true, departure, uptime_seconds, shards: Vec::new(), ..status() }
 }
 
 /// Runs the command against a node that leads nothing, and whose final status has `last`. If that
 /// is `None`, the node exits without a final status.
-fn result_of(last: Option<Departure>) -> Result<(), String> {
+fn result_of(last: Option<LeaveProgress>) -> Result<(), String> {
     let (address, handle, _requests, view) = changing_node(leaving(1869, 1));
     let reactor = std::thread::spawn(move || {
         while !view.is_departure_watched() {
@@ -43,13 +43,19 @@ fn result_of(last: Option<Departure>) -> Result<(), String> {
 
 #[test]
 fn only_a_complete_leave_is_a_success() {
-    let complete = Departure { finished: true, ..Departure::default() };
+    let complete = LeaveProgress { finished: true, ..LeaveProgress::default() };
     assert_eq!(result_of(Some(complete.clone())), Ok(()));
-    let partial = Departure { slots_left: 1869, ..complete.clone() };
+    let partial = LeaveProgress { slots_left: 1869, ..complete.clone() };
     for (last, expected) in [
-        (Some(Departure { stays_member: true, ..partial.clone() }), "stays a member (1869 slots"),
-        (Some(Departure { stays_member: true, ..complete }), "stays a member: keep its data"),
-        (Some(Departure { slots_without_other_replica: 7, ..partial.clone() }), "7 slots were not"),
+        (
+            Some(LeaveProgress { stays_member: true, ..partial.clone() }),
+            "stays a member (1869 slots",
+        ),
+        (Some(LeaveProgress { stays_member: true, ..complete }), "stays a member: keep its data"),
+        (
+            Some(LeaveProgress { slots_without_other_replica: 7, ..partial.clone() }),
+            "7 slots were not",
+        ),
         (Some(partial), "replicas of 1869 slots were replaced; other members hold the keys"),
         (None, "is not known to have left (1869 slots were not handed over): keep its data"),
     ] {

@@ -17,12 +17,12 @@ const LOGGED_SENDERS_MAX: usize = 16;
 pub(super) struct AuthWarnings {
     /// The oldest first.
     logged_senders: VecDeque<(SocketAddr, Moment)>,
-    overflow_limiter: LogLimiter,
+    excess_senders_log_limiter: LogLimiter,
 }
 
 /// This node's own state, which decides the advice in a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct OwnState {
+pub(super) struct LocalKeyAndClusterState {
     /// Whether it has a key.
     pub(super) has_key: bool,
     /// Whether it is in a cluster.
@@ -36,9 +36,9 @@ impl AuthWarnings {
         now: Moment,
         from: SocketAddr,
         reject: &Reject,
-        own_state: OwnState,
+        own_state: LocalKeyAndClusterState,
     ) -> Option<String> {
-        let text = text(from, reject, own_state)?;
+        let text = key_mismatch_warning(from, reject, own_state)?;
         while self
             .logged_senders
             .front()
@@ -50,7 +50,7 @@ impl AuthWarnings {
             return None;
         }
         if self.logged_senders.len() >= LOGGED_SENDERS_MAX {
-            return self.overflow_limiter.allow(now).then(|| {
+            return self.excess_senders_log_limiter.allow(now).then(|| {
                 format!(
                     "more than {LOGGED_SENDERS_MAX} senders fail authentication: {from} and \
                      further senders are not logged for up to a minute"
@@ -69,20 +69,29 @@ fn is_same_sender(one: SocketAddr, other: SocketAddr) -> bool {
 }
 
 /// The warning for a rejected datagram; `None` unless the cause may be a key mismatch.
-fn text(from: SocketAddr, reject: &Reject, own_state: OwnState) -> Option<String> {
+fn key_mismatch_warning(
+    from: SocketAddr,
+    reject: &Reject,
+    own_state: LocalKeyAndClusterState,
+) -> Option<String> {
     match (reject, own_state) {
-        (Reject::Unauthentic(AuthFault::Key), OwnState { in_cluster: true, .. }) => Some(format!(
-            "gossip from {from} is not signed with a key in --cluster-key: if that node should be \
-             a member, give it the same key file"
-        )),
-        (Reject::Unauthentic(AuthFault::Key), OwnState { in_cluster: false, .. }) => Some(format!(
+        (Reject::Unauthentic(AuthFault::Key), LocalKeyAndClusterState { in_cluster: true, .. }) => {
+            Some(format!(
+                "gossip from {from} is not signed with a key in --cluster-key: if that node should \
+             be a member, give it the same key file"
+            ))
+        }
+        (
+            Reject::Unauthentic(AuthFault::Key),
+            LocalKeyAndClusterState { in_cluster: false, .. },
+        ) => Some(format!(
             "gossip from {from} is not signed with a key in --cluster-key, and this node has no \
              cluster yet: one of the two nodes has the wrong key; give both the same key file"
         )),
         // To a node without a key, the MAC looks like garbage after the message.
         (
             Reject::Malformed(Malformed::Encoding),
-            OwnState { has_key: false, in_cluster: false },
+            LocalKeyAndClusterState { has_key: false, in_cluster: false },
         ) => Some(format!(
             "gossip from {from} cannot be read, and this node has no cluster yet: if the other \
              nodes have a --cluster-key, give this node the same file"
@@ -98,7 +107,8 @@ mod tests {
     use super::*;
 
     const KEY: Reject = Reject::Unauthentic(AuthFault::Key);
-    const MEMBER: OwnState = OwnState { has_key: true, in_cluster: true };
+    const MEMBER: LocalKeyAndClusterState =
+        LocalKeyAndClusterState { has_key: true, in_cluster: true };
 
     fn sender(host: u8, port: u16) -> SocketAddr {
         SocketAddr::from(([10, 0, 0, host], port))
@@ -151,13 +161,14 @@ mod tests {
         let told = |reject: &Reject, own_state| {
             AuthWarnings::default().warning_for(Moment(0), sender(1, 1), reject, own_state)
         };
-        let without_cluster = told(&KEY, OwnState { has_key: true, in_cluster: false }).unwrap();
+        let without_cluster =
+            told(&KEY, LocalKeyAndClusterState { has_key: true, in_cluster: false }).unwrap();
         assert!(
             without_cluster.contains("one of the two nodes has the wrong key"),
             "{without_cluster}"
         );
         let sealed = Reject::Malformed(Malformed::Encoding);
-        let keyless = OwnState { has_key: false, in_cluster: false };
+        let keyless = LocalKeyAndClusterState { has_key: false, in_cluster: false };
         assert!(told(&sealed, keyless).unwrap().contains("give this node the same file"));
         assert_eq!(told(&sealed, MEMBER), None, "noise of the network");
         let replayed = Reject::Unauthentic(AuthFault::Replayed);

@@ -9,18 +9,18 @@ use std::iter::Sum;
 use std::time::Duration;
 
 /// How long shards must run without contention before they are first pinned.
-const UNCONTENDED_TIME_INITIAL: Duration = Duration::from_secs(10);
+const UNCONTENDED_TIME_TO_PIN_INITIAL: Duration = Duration::from_secs(10);
 
 /// Each unpinning doubles the required time without contention, up to this.
-const UNCONTENDED_TIME_MAX: Duration = Duration::from_hours(1);
+const UNCONTENDED_TIME_TO_PIN_MAX: Duration = Duration::from_hours(1);
 
 /// Waiting time that is normal on an exclusive core, from interrupts and kernel threads.
-const BASELINE_WAIT: Duration = Duration::from_millis(2);
+const NORMAL_RUN_QUEUE_WAIT: Duration = Duration::from_millis(2);
 
 /// Shards count as uncontended while they wait less than 1/200 of their run time, and are unpinned
 /// above 1/50. Waits of a few percent already raise the tail latency.
-const PIN_WAIT_DIVISOR: u32 = 200;
-const UNPIN_WAIT_DIVISOR: u32 = 50;
+const PIN_ABOVE_RUN_TO_WAIT_RATIO: u32 = 200;
+const UNPIN_BELOW_RUN_TO_WAIT_RATIO: u32 = 50;
 
 /// Scheduler times, summed over all shard threads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,8 +42,8 @@ impl Sum for SchedTimes {
 
 impl SchedTimes {
     /// Whether the waiting time exceeds the normal wait plus `1 / parts` of the run time.
-    fn waited_more_than_one_in(self, parts: u32) -> bool {
-        self.wait_time > BASELINE_WAIT + self.run_time / parts
+    fn wait_exceeds_run_time_fraction(self, parts: u32) -> bool {
+        self.wait_time > NORMAL_RUN_QUEUE_WAIT + self.run_time / parts
     }
 }
 
@@ -72,7 +72,7 @@ impl Default for PinPolicy {
         Self {
             is_pinned: false,
             uncontended_time: Duration::ZERO,
-            uncontended_time_required: UNCONTENDED_TIME_INITIAL,
+            uncontended_time_required: UNCONTENDED_TIME_TO_PIN_INITIAL,
         }
     }
 }
@@ -81,18 +81,20 @@ impl PinPolicy {
     /// Records the scheduler times since the last call, and returns the resulting action, if any.
     pub(super) fn observe(&mut self, spent: SchedTimes) -> Option<PinAction> {
         if self.is_pinned {
-            return spent.waited_more_than_one_in(UNPIN_WAIT_DIVISOR).then(|| {
-                *self = Self {
-                    is_pinned: false,
-                    uncontended_time: Duration::ZERO,
-                    uncontended_time_required: (2 * self.uncontended_time_required)
-                        .min(UNCONTENDED_TIME_MAX),
-                };
-                PinAction::Unpin
-            });
+            return spent.wait_exceeds_run_time_fraction(UNPIN_BELOW_RUN_TO_WAIT_RATIO).then(
+                || {
+                    *self = Self {
+                        is_pinned: false,
+                        uncontended_time: Duration::ZERO,
+                        uncontended_time_required: (2 * self.uncontended_time_required)
+                            .min(UNCONTENDED_TIME_TO_PIN_MAX),
+                    };
+                    PinAction::Unpin
+                },
+            );
         }
         self.uncontended_time += spent.run_time;
-        if spent.waited_more_than_one_in(PIN_WAIT_DIVISOR) {
+        if spent.wait_exceeds_run_time_fraction(PIN_ABOVE_RUN_TO_WAIT_RATIO) {
             self.uncontended_time = Duration::ZERO;
         }
         self.is_pinned = self.uncontended_time >= self.uncontended_time_required;

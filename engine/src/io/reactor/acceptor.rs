@@ -12,7 +12,7 @@ use piccolo_text::log_limiter::LogLimiter;
 
 use super::shutdown::Shutdown;
 use crate::io::fd_budget::FdBudget;
-use crate::io::handoff::{Handoff, ReactorQueues};
+use crate::io::handoff::{ReactorQueues, ReactorToShardMessage};
 use crate::io::listeners::{ConnectionKind, LISTENER_COUNT, Listener};
 
 /// Maximum connections accepted per listener in one pass, so that gossip is not starved.
@@ -25,18 +25,18 @@ pub(super) struct Acceptor {
     readiness: [Readiness; LISTENER_COUNT],
     fd_budget: FdBudget,
     clients_max: u64,
-    shared: Arc<[SharedCounters]>,
+    shard_counters: Arc<[SharedCounters]>,
     clients_accepted: u64,
     has_had_cluster_clients: bool,
-    error_limiter: LogLimiter,
-    pub(super) refusals: Refusals,
+    accept_error_log_limiter: LogLimiter,
+    pub(super) refusals: RefusedClientCounts,
 }
 
 /// The number of refused clients, by cause.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Refusals {
-    pub(super) at_connection_limit: u64,
-    pub(super) while_leaving: u64,
+pub(super) struct RefusedClientCounts {
+    pub(super) refused_at_connection_limit: u64,
+    pub(super) refused_while_leaving: u64,
 }
 
 /// What is known about a listener, whose events are edge-triggered.
@@ -52,18 +52,18 @@ impl Acceptor {
         listeners: [Listener; LISTENER_COUNT],
         fd_budget: FdBudget,
         clients_max: u32,
-        shared: Arc<[SharedCounters]>,
+        shard_counters: Arc<[SharedCounters]>,
     ) -> Self {
         Self {
             listeners,
             readiness: Default::default(),
             fd_budget,
             clients_max: clients_max.into(),
-            shared,
+            shard_counters,
             clients_accepted: 0,
             has_had_cluster_clients: false,
-            error_limiter: LogLimiter::default(),
-            refusals: Refusals::default(),
+            accept_error_log_limiter: LogLimiter::default(),
+            refusals: RefusedClientCounts::default(),
         }
     }
 
@@ -87,20 +87,20 @@ impl Acceptor {
     }
 
     /// Makes the next pass retry the listeners that lacked descriptors or memory.
-    pub(super) fn retry_failed(&mut self) {
+    pub(super) fn retry_failed_listeners(&mut self) {
         for readiness in &mut self.readiness {
             readiness.may_have_pending |= std::mem::take(&mut readiness.needs_retry);
         }
     }
 
     /// The number of client connections, as last published by the shards.
-    pub(super) fn connections(&self) -> u64 {
-        self.shared.iter().map(|shared| shared.connections.get()).sum()
+    pub(super) fn published_client_count(&self) -> u64 {
+        self.shard_counters.iter().map(|shared| shared.connections.get()).sum()
     }
 
     /// An upper bound on the number of clients of the cluster port.
-    pub(super) fn cluster_clients(&self) -> u64 {
-        if self.has_had_cluster_clients { self.connections() } else { 0 }
+    pub(super) fn cluster_port_clients_bound(&self) -> u64 {
+        if self.has_had_cluster_clients { self.published_client_count() } else { 0 }
     }
 
     /// Accepts the pending connections of all listeners.
@@ -112,14 +112,18 @@ impl Acceptor {
                 }
                 let listener = &self.listeners[index];
                 match (listener.socket.accept(), listener.kind) {
-                    (Ok((stream, _)), ConnectionKind::Peer) => shards.assign(Handoff::Link(stream)),
+                    (Ok((stream, _)), ConnectionKind::Peer) => {
+                        shards.assign_to_next_shard(ReactorToShardMessage::Link(stream));
+                    }
                     (Ok((stream, address)), ConnectionKind::Client(kind)) => {
                         if self.admit(&stream, kind, shutdown) {
-                            shards.assign(Handoff::Client(stream, address, kind));
+                            shards.assign_to_next_shard(ReactorToShardMessage::Client(
+                                stream, address, kind,
+                            ));
                         }
                     }
                     (Err(error), _) => {
-                        self.readiness[index] = self.readiness_after(now, &error);
+                        self.readiness[index] = self.readiness_after_accept_error(now, &error);
                         break;
                     }
                 }
@@ -128,14 +132,14 @@ impl Acceptor {
     }
 
     /// Decides when to retry after an `accept` error, and logs unexpected errors.
-    fn readiness_after(&mut self, now: Moment, error: &io::Error) -> Readiness {
+    fn readiness_after_accept_error(&mut self, now: Moment, error: &io::Error) -> Readiness {
         match error.kind() {
             ErrorKind::WouldBlock => Readiness::default(),
             ErrorKind::ConnectionAborted | ErrorKind::Interrupted => {
                 Readiness { may_have_pending: true, needs_retry: false }
             }
             _ => {
-                if self.error_limiter.allow(now) {
+                if self.accept_error_log_limiter.allow(now) {
                     tracing::warn!("cannot accept a connection: {error} (see `ulimit -n`)");
                 }
                 Readiness { may_have_pending: false, needs_retry: true }
@@ -149,13 +153,17 @@ impl Acceptor {
             // Cluster clients connect lazily, possibly while this node still leads slots or can
             // redirect, so they are accepted during a drain. At the very end the connection is just
             // closed, which makes them reload the slot map; an error reply would reach the user.
-            ListenerKind::Cluster if shutdown.is_exiting() => self.refusals.while_leaving += 1,
+            ListenerKind::Cluster if shutdown.is_exiting() => {
+                self.refusals.refused_while_leaving += 1;
+            }
             ListenerKind::Client if shutdown.is_requested() || shutdown.is_exiting() => {
-                self.refusals.while_leaving += 1;
+                self.refusals.refused_while_leaving += 1;
                 refuse(stream, Reason::Leaving, "this node is leaving");
             }
-            _ if self.clients() >= self.clients_max || !self.fd_budget.has_room_for(stream) => {
-                self.refusals.at_connection_limit += 1;
+            _ if self.current_client_count() >= self.clients_max
+                || !self.fd_budget.has_room_for(stream) =>
+            {
+                self.refusals.refused_at_connection_limit += 1;
                 refuse(stream, Reason::Busy, "max number of clients reached");
             }
             _ => {
@@ -168,9 +176,9 @@ impl Acceptor {
     }
 
     /// The number of client connections, including those that the shards have not counted yet.
-    fn clients(&self) -> u64 {
-        let counted = self.shared.iter().map(|shared| shared.accepted.get()).sum();
-        self.connections() + self.clients_accepted.saturating_sub(counted)
+    fn current_client_count(&self) -> u64 {
+        let counted = self.shard_counters.iter().map(|shared| shared.accepted.get()).sum();
+        self.published_client_count() + self.clients_accepted.saturating_sub(counted)
     }
 }
 

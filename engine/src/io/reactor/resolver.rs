@@ -23,7 +23,7 @@ type LookupResult = io::Result<Vec<SocketAddr>>;
 /// Resolves a fixed list of names on demand.
 #[derive(Debug)]
 pub(super) struct Resolver {
-    names: Arc<[String]>,
+    seed_names: Arc<[String]>,
     /// One answer for each name, in order.
     answers: Arc<ArrayQueue<Vec<LookupResult>>>,
     is_resolving: Arc<AtomicBool>,
@@ -42,7 +42,7 @@ impl Resolver {
         let answers = Arc::new(ArrayQueue::new(1));
         let (is_resolving, unresolved) = (Arc::default(), UnresolvedNames::default());
         Self {
-            names: names.into(),
+            seed_names: names.into(),
             answers,
             is_resolving,
             reactor_waker,
@@ -53,12 +53,12 @@ impl Resolver {
 
     /// The seeds that are IP addresses and need no lookup.
     pub(super) fn literal_addresses(&self) -> Vec<SocketAddr> {
-        self.names.iter().filter_map(|name| name.parse().ok()).collect()
+        self.seed_names.iter().filter_map(|name| name.parse().ok()).collect()
     }
 
     /// Starts resolving, unless a lookup is in progress.
     pub(super) fn start_lookup(&self) {
-        if self.names.iter().all(|name| name.parse::<SocketAddr>().is_ok()) {
+        if self.seed_names.iter().all(|name| name.parse::<SocketAddr>().is_ok()) {
             let literal_addresses =
                 self.literal_addresses().into_iter().map(|address| Ok(vec![address]));
             drop(self.answers.force_push(literal_addresses.collect()));
@@ -67,7 +67,7 @@ impl Resolver {
         if self.is_resolving.swap(true, Relaxed) {
             return;
         }
-        let (names, answers) = (self.names.clone(), self.answers.clone());
+        let (names, answers) = (self.seed_names.clone(), self.answers.clone());
         let (is_resolving, reactor_waker) = (self.is_resolving.clone(), self.reactor_waker.clone());
         let spawned = std::thread::Builder::new().name("resolver".into()).spawn(move || {
             let resolve = |name: &String| name.to_socket_addrs().map(Iterator::collect);
@@ -90,10 +90,10 @@ impl Resolver {
     }
 
     /// Takes the result of a finished lookup, if any. Logs names that could not be resolved.
-    pub(super) fn answer(&mut self, now: Moment) -> Option<Vec<SocketAddr>> {
+    pub(super) fn take_resolved_seeds(&mut self, now: Moment) -> Option<Vec<SocketAddr>> {
         let answers = self.answers.pop()?;
-        for (name, answer) in self.names.iter().zip(&answers) {
-            match self.unresolved.record(now, name, answer) {
+        for (name, answer) in self.seed_names.iter().zip(&answers) {
+            match self.unresolved.record_lookup_result(now, name, answer) {
                 Some((Level::INFO, text)) => tracing::info!("{text}"),
                 Some((_, text)) => tracing::warn!("{text}"),
                 None => {}
@@ -105,7 +105,7 @@ impl Resolver {
 
 impl UnresolvedNames {
     /// Records a lookup result, and returns the line to log, if any.
-    fn record(
+    fn record_lookup_result(
         &mut self,
         now: Moment,
         name: &str,
@@ -136,7 +136,7 @@ mod tests {
         let (mut unresolved, start) = (UnresolvedNames::default(), Moment(9));
         let failed = || LookupResult::Err(io::Error::other("no such host"));
         let mut at = |second, answer: LookupResult| {
-            unresolved.record(start + Duration::from_secs(second), "a:1", &answer)
+            unresolved.record_lookup_result(start + Duration::from_secs(second), "a:1", &answer)
         };
         let logged: Vec<u64> = (0..130).filter(|second| at(*second, failed()).is_some()).collect();
         assert_eq!(logged, [0, 60, 120]);
@@ -154,8 +154,9 @@ mod tests {
     #[test]
     fn one_name_does_not_hide_another() {
         let mut unresolved = UnresolvedNames::default();
-        let mut fails =
-            |name| unresolved.record(Moment(0), name, &Err(io::Error::other("x"))).is_some();
+        let mut fails = |name| {
+            unresolved.record_lookup_result(Moment(0), name, &Err(io::Error::other("x"))).is_some()
+        };
         assert!(fails("a:1") && fails("b:1") && !fails("a:1"));
     }
 }

@@ -19,7 +19,7 @@ const SIGNAL_DEBOUNCE: Duration = Duration::from_millis(300);
 const FINAL_REPLIES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Extra time that a node which has left waits for `piccolo leave` to read the outcome.
-const LEAVE_WATCHER_TIMEOUT: Duration = Duration::from_secs(8);
+const LEAVE_OUTCOME_READ_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How far a node is in its shutdown.
 #[derive(Debug)]
@@ -27,22 +27,22 @@ pub(super) struct Shutdown {
     /// `--drain`: the time allowed from the stop request to the exit.
     drain_timeout: Duration,
     /// How far the shards' connection gauges may lag.
-    connection_count_lag: Duration,
+    connection_gauge_staleness_max: Duration,
     last_signal: Option<Moment>,
     /// The node departs then, even if slots are still to be migrated.
     drain_until: Option<Moment>,
     /// Once the node has departed: the reason, and the deadline for the final replies.
-    exit: Option<(Stop, Moment)>,
+    exit_reason_and_deadline: Option<(Stop, Moment)>,
 }
 
 impl Shutdown {
-    pub(super) fn new(drain_timeout: Duration, connection_count_lag: Duration) -> Self {
+    pub(super) fn new(drain_timeout: Duration, connection_gauge_staleness_max: Duration) -> Self {
         Self {
             drain_timeout,
-            connection_count_lag,
+            connection_gauge_staleness_max,
             last_signal: None,
             drain_until: None,
-            exit: None,
+            exit_reason_and_deadline: None,
         }
     }
 
@@ -53,7 +53,7 @@ impl Shutdown {
 
     /// Whether only the final replies remain.
     pub(super) fn is_exiting(&self) -> bool {
-        self.exit.is_some()
+        self.exit_reason_and_deadline.is_some()
     }
 
     /// Records a stop signal. Returns `false` if it repeats the previous one.
@@ -78,7 +78,7 @@ impl Shutdown {
 
     /// Skips the drain and the final replies.
     pub(super) fn exit_at_once(&mut self, now: Moment) {
-        (self.exit, self.drain_until) = (Some((Stop::Left, now)), Some(now));
+        (self.exit_reason_and_deadline, self.drain_until) = (Some((Stop::Left, now)), Some(now));
     }
 
     /// Whether the node must now depart with the slots that it still has.
@@ -88,18 +88,19 @@ impl Shutdown {
 
     /// Starts the final replies. The first reason is kept.
     pub(super) fn on_departed(&mut self, now: Moment, stop: Stop) {
-        self.exit.get_or_insert((stop, now + FINAL_REPLIES_TIMEOUT));
+        self.exit_reason_and_deadline.get_or_insert((stop, now + FINAL_REPLIES_TIMEOUT));
     }
 
     /// The reason to exit, once it is time. `is_watched` is whether `piccolo leave` has yet to read
     /// the outcome.
     pub(super) fn poll_exit(&self, now: Moment, is_watched: bool, clients: u64) -> Option<Stop> {
-        let &(ref stop, until) = self.exit.as_ref()?;
-        let extra = if self.is_requested() { Duration::ZERO } else { LEAVE_WATCHER_TIMEOUT };
+        let &(ref stop, until) = self.exit_reason_and_deadline.as_ref()?;
+        let extra = if self.is_requested() { Duration::ZERO } else { LEAVE_OUTCOME_READ_TIMEOUT };
         if is_watched && now < until + extra {
             return None;
         }
-        let is_gauge_current = until + self.connection_count_lag <= now + FINAL_REPLIES_TIMEOUT;
+        let is_gauge_current =
+            until + self.connection_gauge_staleness_max <= now + FINAL_REPLIES_TIMEOUT;
         (until <= now || (clients == 0 && is_gauge_current)).then(|| stop.clone())
     }
 

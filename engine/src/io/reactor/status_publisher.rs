@@ -10,7 +10,7 @@ use piccolo_core::shard::SharedCounters;
 use piccolo_core::stats::load::LoadMeter;
 use piccolo_schema::time::Moment;
 
-use super::acceptor::Refusals;
+use super::acceptor::RefusedClientCounts;
 use crate::admin::{Status, View};
 use crate::io::wal_thread::WalThread;
 
@@ -19,22 +19,32 @@ use crate::io::wal_thread::WalThread;
 pub(super) struct StatusPublisher {
     pub(super) view: Arc<View>,
     pub(super) routes: RouteTable,
-    shared: Arc<[SharedCounters]>,
-    progress: Progress,
+    shard_counters: Arc<[SharedCounters]>,
+    migration_progress: Progress,
     load: LoadMeter,
 }
 
 impl StatusPublisher {
-    pub(super) fn new(view: Arc<View>, shared: Arc<[SharedCounters]>) -> Self {
-        let (routes, progress, load) = Default::default();
-        Self { view, routes, shared, progress, load }
+    pub(super) fn new(view: Arc<View>, shard_counters: Arc<[SharedCounters]>) -> Self {
+        let (routes, migration_progress, load) = Default::default();
+        Self { view, routes, shard_counters, migration_progress, load }
     }
 
     /// Gives `node` the health report that it sends to its peers.
-    pub(super) fn report(&mut self, now: Moment, node: &mut Node, is_replaying_wal: bool) {
+    pub(super) fn update_health_report(
+        &mut self,
+        now: Moment,
+        node: &mut Node,
+        is_replaying_wal: bool,
+    ) {
         let elsewhere = node.are_others_migrating();
-        let mut report = admin_status::report(&self.shared, elsewhere, &mut self.progress, now);
-        report.load = Some(self.load.measure(now, &self.shared));
+        let mut report = admin_status::report(
+            &self.shard_counters,
+            elsewhere,
+            &mut self.migration_progress,
+            now,
+        );
+        report.load = Some(self.load.measure(now, &self.shard_counters));
         report.loading = is_replaying_wal;
         node.report(report);
     }
@@ -44,18 +54,19 @@ impl StatusPublisher {
         &self,
         now: Moment,
         node: &Node,
-        refusals: Refusals,
+        refusals: RefusedClientCounts,
         key_fingerprints: &[String],
         wal: Option<&WalThread>,
     ) {
         let counts = ReactorCounts {
             gossip: node.gossip_stats(),
             supporters: node.lease_grant_count(now),
-            clients_refused_full: refusals.at_connection_limit,
-            clients_refused_leaving: refusals.while_leaving,
+            clients_refused_full: refusals.refused_at_connection_limit,
+            clients_refused_leaving: refusals.refused_while_leaving,
         };
         let uptime = now.since(Moment(0)).as_secs();
-        let mut status = admin_status::status(node, &self.routes, &self.shared, uptime, &counts);
+        let mut status =
+            admin_status::status(node, &self.routes, &self.shard_counters, uptime, &counts);
         status.cluster_keys = key_fingerprints.to_vec();
         if let Some(wal) = wal.filter(|wal| wal.persistence == Persistence::Keys) {
             self.add_disk_status(&mut status, wal);
@@ -65,15 +76,15 @@ impl StatusPublisher {
 
     /// Adds the state of the data directory, and the progress of WAL replay.
     fn add_disk_status(&self, status: &mut Status, wal: &WalThread) {
-        let gauges = &self.shared[0].wal_writer;
+        let gauges = &self.shard_counters[0].wal_writer;
         if !wal.is_replayed() {
             status.not_ready_because =
-                Some(format!("replaying its WAL: {:.0} %", 100.0 * gauges.read_ratio()));
+                Some(format!("replaying its WAL: {:.0} %", 100.0 * gauges.replay_progress_ratio()));
         }
         status.disk = Some(DiskStatus {
             directory: wal.path.display().to_string(),
-            state: DiskState::of(SharedCounters::disk_fault(&self.shared)),
-            log_bytes: gauges.bytes.get(),
+            state: DiskState::of(SharedCounters::disk_fault(&self.shard_counters)),
+            log_bytes: gauges.size_on_disk_bytes.get(),
             free_bytes: gauges.free_bytes.get(),
         });
     }

@@ -83,7 +83,7 @@ impl Connections {
                 match socket.connect_result() {
                     None => continue,
                     Some(false) => {
-                        self.drop_socket(shard, connection_id);
+                        self.close_and_notify_shard(shard, connection_id);
                         continue;
                     }
                     Some(true) => {
@@ -154,7 +154,7 @@ impl Connections {
         }
         match socket.read(&mut self.buffer[..wanted]) {
             ReadResult::Bytes(bytes) => {
-                let (more, is_link) = (socket.readable, socket.is_link);
+                let (more, is_link) = (socket.readable, socket.is_peer_link);
                 *budget = budget.saturating_sub(bytes);
                 // Requests from peers are executed at once, so they need a time read after they
                 // arrived. Those of clients are executed later in the turn.
@@ -167,12 +167,12 @@ impl Connections {
             ReadResult::WouldBlock => false,
             ReadResult::Eof => {
                 if shard.received_eof(connection_id) {
-                    self.drop_socket(shard, connection_id);
+                    self.close_and_notify_shard(shard, connection_id);
                 }
                 false
             }
             ReadResult::Failed => {
-                self.drop_socket(shard, connection_id);
+                self.close_and_notify_shard(shard, connection_id);
                 false
             }
         }
@@ -209,14 +209,14 @@ impl Connections {
         if socket.id != connection_id || socket.connecting || socket.is_write_queued {
             return 0;
         }
-        let bytes_max = if socket.is_link { usize::MAX } else { bytes_max };
+        let bytes_max = if socket.is_peer_link { usize::MAX } else { bytes_max };
         let mut written = 0;
         loop {
             let output = shard.output(connection_id);
             let chunk_len = output.len().min(bytes_max - written);
             let taken = socket.write(&output[..chunk_len]);
             let Some(bytes) = taken.filter(|bytes| !shard.sent(connection_id, *bytes)) else {
-                self.drop_socket(shard, connection_id);
+                self.close_and_notify_shard(shard, connection_id);
                 return written;
             };
             written += bytes;
@@ -232,7 +232,7 @@ impl Connections {
     }
 
     /// Closes a connection and notifies the shard.
-    fn drop_socket(&mut self, shard: &mut Shard, connection_id: ConnectionId) {
+    fn close_and_notify_shard(&mut self, shard: &mut Shard, connection_id: ConnectionId) {
         self.close(connection_id);
         shard.closed(connection_id);
     }

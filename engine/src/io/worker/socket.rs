@@ -16,7 +16,7 @@ const KEEPALIVE_IDLE_TIME: Duration = Duration::from_mins(1);
 
 /// `TCP_USER_TIMEOUT` of a link. It is shorter than gossip takes to declare a peer dead, so that
 /// links reconnect as soon as the peer is back.
-const LINK_TIMEOUT: Duration = Duration::from_secs(3);
+const PEER_TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A connection with its readiness state, which must be tracked because events are edge-triggered.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Socket {
     pub(super) id: ConnectionId,
     stream: TcpStream,
     /// It is a link to another node.
-    pub(super) is_link: bool,
+    pub(super) is_peer_link: bool,
     /// There may be unread bytes.
     pub(super) readable: bool,
     /// The send buffer has room, as far as known.
@@ -57,13 +57,13 @@ impl Socket {
         id: ConnectionId,
         stream: TcpStream,
         connecting: bool,
-        is_link: bool,
+        is_peer_link: bool,
     ) -> Self {
         // Replies are written once per turn: waiting for more to send would only delay them.
         let options = SockRef::from(&stream);
         let mut set = stream.set_nodelay(true);
-        if is_link {
-            set = set.and(options.set_tcp_user_timeout(Some(LINK_TIMEOUT)));
+        if is_peer_link {
+            set = set.and(options.set_tcp_user_timeout(Some(PEER_TCP_USER_TIMEOUT)));
         }
         let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE_IDLE_TIME);
         if let Err(error) = set.and(options.set_tcp_keepalive(&keepalive)) {
@@ -72,7 +72,7 @@ impl Socket {
         Self {
             id,
             stream,
-            is_link,
+            is_peer_link,
             readable: false,
             writable: !connecting,
             is_write_queued: false,

@@ -19,9 +19,9 @@ pub struct Editor<'a> {
     hasher: &'a KeyHasher,
     /// Receives the operations, if they are needed. Recording stops once they exceed a change's
     /// limit.
-    operations: Option<&'a mut Vec<u8>>,
+    recorded_operations: Option<&'a mut Vec<u8>>,
     /// Receives the inverse operations, if the edits may have to be undone.
-    inverse: Option<&'a mut InverseOperations>,
+    undo_log: Option<&'a mut InverseOperations>,
     has_changed: bool,
 }
 
@@ -30,14 +30,14 @@ impl<'a> Editor<'a> {
     pub fn new(
         collection: &'a mut OwnedCollection,
         hasher: &'a KeyHasher,
-        operations: Option<&'a mut Vec<u8>>,
+        recorded_operations: Option<&'a mut Vec<u8>>,
     ) -> Self {
-        Self { collection, hasher, operations, inverse: None, has_changed: false }
+        Self { collection, hasher, recorded_operations, undo_log: None, has_changed: false }
     }
 
     /// Also records the inverse of each operation.
-    pub(crate) fn with_inverse(self, inverse: Option<&'a mut InverseOperations>) -> Self {
-        Self { inverse, ..self }
+    pub(crate) fn with_undo_log(self, undo_log: Option<&'a mut InverseOperations>) -> Self {
+        Self { undo_log, ..self }
     }
 
     /// A view of the current elements.
@@ -64,7 +64,7 @@ impl<'a> Editor<'a> {
 
     /// Adds a member to a set. Returns whether it is new.
     pub fn add(&mut self, member: &[u8]) -> bool {
-        self.apply_if_len_changes(Operation::Set(Element::named(member)))
+        self.apply_and_record_if_resized(Operation::Set(Element::without_value(member)))
     }
 
     /// Sets the score of a sorted set member, which must not be NaN. Returns the old score.
@@ -81,12 +81,12 @@ impl<'a> Editor<'a> {
 
     /// Removes a field or a member. Returns whether it existed.
     pub fn remove(&mut self, name: &[u8]) -> bool {
-        self.apply_if_len_changes(Operation::Remove(name))
+        self.apply_and_record_if_resized(Operation::Remove(name))
     }
 
     /// Inserts a string into a list at `index`, which is at most the list's length.
     pub fn insert(&mut self, index: usize, string: &[u8]) {
-        self.apply_if_len_changes(Operation::Insert(index, string));
+        self.apply_and_record_if_resized(Operation::Insert(index, string));
     }
 
     /// Replaces the string at `index` of a list.
@@ -101,25 +101,25 @@ impl<'a> Editor<'a> {
         let kind = self.read().kind();
         if kind == Kind::List {
             let count = indices.end.min(self.read().len()).saturating_sub(indices.start);
-            self.apply_if_len_changes(Operation::Cut { index: indices.start, count });
+            self.apply_and_record_if_resized(Operation::Cut { index: indices.start, count });
             return;
         }
         if indices.start == 0 && indices.end >= self.read().len() {
             let all = std::mem::replace(self.collection, OwnedCollection::new(kind));
             all.read().iter().for_each(|removed| self.record(Operation::Remove(removed.name)));
-            if let Some(inverse) = self.inverse.take() {
-                inverse.before_emptying = Some(all);
+            if let Some(inverse) = self.undo_log.take() {
+                inverse.collection_before_clear = Some(all);
             }
             return;
         }
         if kind == Kind::Stream {
-            return self.cut_stream(indices);
+            return self.remove_stream_range(indices);
         }
         // Removed by name, because a replica may keep the elements in another order.
         let mut names = Vec::new();
         self.read()
             .range(indices)
-            .for_each(|removed| Element::named(removed.name).write(&mut names));
+            .for_each(|removed| Element::without_value(removed.name).write(&mut names));
         PackedElements(&names).for_each(|removed| _ = self.remove(removed.name));
     }
 
@@ -142,13 +142,13 @@ impl<'a> Editor<'a> {
 
     /// Replicated by name, because a replica that is receiving a snapshot has only part of the
     /// stream.
-    fn cut_stream(&mut self, indices: Range<usize>) {
+    fn remove_stream_range(&mut self, indices: Range<usize>) {
         let stream = self.collection.read();
         let count = indices.end.min(stream.len()).saturating_sub(indices.start);
         if count == 0 {
             return;
         }
-        if let Some(to) = &mut self.operations {
+        if let Some(to) = &mut self.recorded_operations {
             for removed in stream.range(indices.clone()) {
                 if to.len() > CHANGE_BYTES_MAX {
                     break;
@@ -197,7 +197,7 @@ impl<'a> Editor<'a> {
 
     /// Applies an operation that counts as a change only if the length changes. Returns whether it
     /// did.
-    fn apply_if_len_changes(&mut self, operation: Operation<'_>) -> bool {
+    fn apply_and_record_if_resized(&mut self, operation: Operation<'_>) -> bool {
         let is_change = self.apply(operation);
         if is_change {
             self.record(operation);
@@ -219,7 +219,7 @@ impl<'a> Editor<'a> {
             Operation::Cut { index, count } => *count = (len - *index).min(*count),
             _ => {}
         }
-        if let Some(inverse) = &mut self.inverse {
+        if let Some(inverse) = &mut self.undo_log {
             inverse.record(self.collection.read(), operation);
         }
         self.collection.apply(self.hasher, operation);
@@ -228,7 +228,9 @@ impl<'a> Editor<'a> {
 
     fn record(&mut self, operation: Operation<'_>) {
         self.has_changed = true;
-        if let Some(to) = self.operations.as_mut().filter(|to| to.len() <= CHANGE_BYTES_MAX) {
+        if let Some(to) =
+            self.recorded_operations.as_mut().filter(|to| to.len() <= CHANGE_BYTES_MAX)
+        {
             operation.write(to);
         }
     }

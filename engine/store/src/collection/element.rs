@@ -21,7 +21,7 @@ pub struct Element<'a> {
 
 impl<'a> Element<'a> {
     /// An element without a value.
-    pub(super) fn named(name: &'a [u8]) -> Self {
+    pub(super) fn without_value(name: &'a [u8]) -> Self {
         Self { name, value: b"" }
     }
 
@@ -33,7 +33,7 @@ impl<'a> Element<'a> {
     }
 
     /// The packed size.
-    pub(super) fn bytes(self) -> usize {
+    pub(super) fn packed_bytes(self) -> usize {
         let varint_bytes =
             |number: usize| number.checked_ilog2().map_or(0, |log| log as usize / 7 + 1);
         let (name, value) = (self.name.len(), self.value.len());
@@ -54,7 +54,7 @@ impl<'a> Element<'a> {
     pub(super) fn splice_into(self, replaced: Range<usize>, run: &mut Vec<u8>) {
         let tail = SmallVec::<[u8; 1024]>::from_slice(&run[replaced.end..]);
         run.truncate(replaced.start);
-        run.reserve_exact(self.bytes() + tail.len());
+        run.reserve_exact(self.packed_bytes() + tail.len());
         self.write(run);
         run.extend_from_slice(&tail);
     }
@@ -112,7 +112,7 @@ impl<'a> PackedElements<'a> {
 
     /// Reads a varint from the front.
     #[inline]
-    pub(super) fn varint(&mut self) -> Option<usize> {
+    pub(super) fn read_varint(&mut self) -> Option<usize> {
         let mut varint = 0;
         for shift in [0, 7, 14, 21, 28, 35] {
             let byte = *self.0.split_off_first()?;
@@ -130,8 +130,8 @@ impl<'a> Iterator for PackedElements<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Element<'a>> {
-        let head = self.varint()?;
-        let value_bytes = if head % 2 == 1 { self.varint()? } else { 0 };
+        let head = self.read_varint()?;
+        let value_bytes = if head % 2 == 1 { self.read_varint()? } else { 0 };
         Some(Element {
             name: self.0.split_off(..head / 2)?,
             value: self.0.split_off(..value_bytes)?,

@@ -3,9 +3,9 @@
 
 use super::element::{Element, PackedElements};
 use super::kind::Kind;
-use super::large::{LargeCollection, PlaceCounters};
+use super::large::{LargeCollection, ScanCursorCounters};
 use super::operation::Operation;
-use super::owned::{OwnedCollection, Representation};
+use super::owned::{OwnedCollection, SmallOrLarge};
 use super::view::Collection;
 use crate::hash::KeyHasher;
 
@@ -14,22 +14,22 @@ use crate::hash::KeyHasher;
 pub(crate) struct InverseOperations {
     kind: Kind,
     /// A snapshot's cursor depends on these, and the snapshot never learns of undone edits.
-    place_counters: PlaceCounters,
+    saved_cursor_counters: ScanCursorCounters,
     /// Each operation is followed by its 4-byte length, since they are applied in reverse order.
     operations: Vec<u8>,
     /// The collection as it was when all its elements were dropped at once.
-    pub(super) before_emptying: Option<OwnedCollection>,
+    pub(super) collection_before_clear: Option<OwnedCollection>,
 }
 
 impl InverseOperations {
     /// Starts recording; `None` if the collection is small.
     pub(crate) fn begin(collection: Collection<'_>) -> Option<Self> {
-        let place_counters = collection.large?.counters();
+        let saved_cursor_counters = collection.large?.cursor_counters();
         Some(Self {
             kind: collection.kind(),
-            place_counters,
+            saved_cursor_counters,
             operations: Vec::new(),
-            before_emptying: None,
+            collection_before_clear: None,
         })
     }
 
@@ -39,8 +39,8 @@ impl InverseOperations {
     }
 
     /// The size of the collection, if it was emptied at once. Later edits then need no inverse.
-    pub(crate) fn emptied_bytes(&self) -> Option<usize> {
-        self.before_emptying.as_ref().map(|collection| collection.read().bytes())
+    pub(crate) fn cleared_collection_bytes(&self) -> Option<usize> {
+        self.collection_before_clear.as_ref().map(|collection| collection.read().bytes())
     }
 
     /// Records the inverse of an operation that is about to be applied to `collection`.
@@ -77,8 +77,8 @@ impl InverseOperations {
         edited: Option<OwnedCollection>,
         hasher: KeyHasher,
     ) -> OwnedCollection {
-        let mut large = match self.before_emptying.or(edited) {
-            Some(OwnedCollection(Representation::Large(large))) => large,
+        let mut large = match self.collection_before_clear.or(edited) {
+            Some(OwnedCollection(SmallOrLarge::Large(large))) => large,
             _ => Box::new(LargeCollection::new(self.kind, hasher)),
         };
         let mut rest = &self.operations[..];
@@ -90,8 +90,8 @@ impl InverseOperations {
             );
             rest = front;
         }
-        large.set_counters(self.place_counters);
-        OwnedCollection(Representation::Large(large))
+        large.set_cursor_counters(self.saved_cursor_counters);
+        OwnedCollection(SmallOrLarge::Large(large))
     }
 
     fn push(&mut self, operation: Operation<'_>) {

@@ -9,15 +9,15 @@ use crate::hash::KeyHasher;
 
 /// The top bits of a name's hash that form its place. A cursor of this size survives clients that
 /// parse it as a double or as a signed integer.
-const PLACE_BITS: u32 = 48;
+const SCAN_CURSOR_BITS: u32 = 48;
 
 /// The place of the first element of a new list. No list grows or shrinks enough to overflow it.
-const NEW_LIST_HEAD_PLACE: u64 = 1 << 62;
+const NEW_LIST_HEAD_CURSOR: u64 = 1 << 62;
 
 /// The number of places in each *section* of a stream: the elements whose names have the same first
 /// byte. Sections count separately, or each acknowledged entry would make a snapshot resend two
 /// entries.
-const PLACES_PER_SECTION: u64 = 1 << 55;
+const CURSORS_PER_STREAM_SECTION: u64 = 1 << 55;
 
 /// The pages of a collection.
 #[derive(Clone, Debug)]
@@ -28,16 +28,16 @@ pub(crate) struct LargeCollection {
     /// For a sorted set: all elements again, by score.
     pub(super) by_score: Option<Sequence>,
     /// Place of the first element of a list.
-    head_place: u64,
+    list_head_cursor: u64,
     /// For each section of a stream: the number of elements removed so far.
-    removed: Vec<u64>,
+    removals_by_stream_section: Vec<u64>,
 }
 
 /// The counters on which the places in a list or stream depend, besides its elements.
 #[derive(Debug)]
-pub(super) struct PlaceCounters {
-    head_place: u64,
-    removed: Vec<u64>,
+pub(super) struct ScanCursorCounters {
+    list_head_cursor: u64,
+    removals_by_stream_section: Vec<u64>,
 }
 
 impl LargeCollection {
@@ -52,25 +52,31 @@ impl LargeCollection {
             kind,
             elements: Sequence::new(order),
             by_score,
-            head_place: NEW_LIST_HEAD_PLACE,
-            removed: Vec::new(),
+            list_head_cursor: NEW_LIST_HEAD_CURSOR,
+            removals_by_stream_section: Vec::new(),
         }
     }
 
     /// The bytes requested from the allocator.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
-            + self.removed.capacity() * size_of::<u64>()
-            + self.elements.bytes()
-            + self.by_score.as_ref().map_or(0, Sequence::bytes)
+            + self.removals_by_stream_section.capacity() * size_of::<u64>()
+            + self.elements.stored_bytes()
+            + self.by_score.as_ref().map_or(0, Sequence::stored_bytes)
     }
 
-    pub(super) fn counters(&self) -> PlaceCounters {
-        PlaceCounters { head_place: self.head_place, removed: self.removed.clone() }
+    pub(super) fn cursor_counters(&self) -> ScanCursorCounters {
+        ScanCursorCounters {
+            list_head_cursor: self.list_head_cursor,
+            removals_by_stream_section: self.removals_by_stream_section.clone(),
+        }
     }
 
-    pub(super) fn set_counters(&mut self, counters: PlaceCounters) {
-        PlaceCounters { head_place: self.head_place, removed: self.removed } = counters;
+    pub(super) fn set_cursor_counters(&mut self, counters: ScanCursorCounters) {
+        ScanCursorCounters {
+            list_head_cursor: self.list_head_cursor,
+            removals_by_stream_section: self.removals_by_stream_section,
+        } = counters;
     }
 
     /// The sequence whose order defines the indices of the elements.
@@ -91,15 +97,19 @@ impl LargeCollection {
     ) -> Option<u64> {
         let elements = &self.elements;
         if matches!(self.kind, Kind::List | Kind::Stream) {
-            let first = self.index_at(from);
-            let mut rest = (first..).zip(elements.after(elements.location(first)));
-            rest.find(|&(index, element)| !visit(Operation::recreating(self.kind, index, element)));
-            return rest.next().map(|(index, element)| self.place_at(index, element.name));
+            let first = self.index_at_cursor(from);
+            let mut rest = (first..).zip(elements.elements_from(elements.location_of_index(first)));
+            rest.find(|&(index, element)| {
+                !visit(Operation::to_recreate_element(self.kind, index, element))
+            });
+            return rest.next().map(|(index, element)| self.cursor_at_index(index, element.name));
         }
-        let place_of =
-            |element: Element<'_>| elements.order.sort_key(element) >> (u64::BITS - PLACE_BITS);
+        let place_of = |element: Element<'_>| {
+            elements.order.sort_key(element) >> (u64::BITS - SCAN_CURSOR_BITS)
+        };
         let mut last = None;
-        for element in elements.after(elements.partition_point(|element| place_of(element) < from))
+        for element in
+            elements.elements_from(elements.partition_point(|element| place_of(element) < from))
         {
             if last.is_some_and(|last| last != place_of(element)) {
                 return Some(place_of(element));
@@ -112,94 +122,105 @@ impl LargeCollection {
     }
 
     /// For a list or stream: the number of elements before a place.
-    fn index_at(&self, place: u64) -> usize {
+    fn index_at_cursor(&self, place: u64) -> usize {
         if self.kind == Kind::List {
-            return place.saturating_sub(self.head_place) as usize;
+            return place.saturating_sub(self.list_head_cursor) as usize;
         }
-        let section = (place / PLACES_PER_SECTION) as usize;
-        let ((start, first_place), (end, _)) =
-            (self.section_start(section), self.section_start(section + 1));
+        let section = (place / CURSORS_PER_STREAM_SECTION) as usize;
+        let ((start, first_place), (end, _)) = (
+            self.section_start_index_and_cursor(section),
+            self.section_start_index_and_cursor(section + 1),
+        );
         end.min(start + place.saturating_sub(first_place) as usize)
     }
 
-    fn place_at(&self, index: usize, name: &[u8]) -> u64 {
+    fn cursor_at_index(&self, index: usize, name: &[u8]) -> u64 {
         let (start, first_place) = if self.kind == Kind::List {
-            (0, self.head_place)
+            (0, self.list_head_cursor)
         } else {
-            self.section_start(section_of(name))
+            self.section_start_index_and_cursor(stream_section_of(name))
         };
         first_place + (index - start) as u64
     }
 
     /// Index and place of the first element of a section.
-    fn section_start(&self, section: usize) -> (usize, u64) {
-        let start = self.elements.partition_point(|element| section_of(element.name) < section);
-        let removed = self.removed.get(section).copied().unwrap_or(0);
-        (self.elements.index(start), section as u64 * PLACES_PER_SECTION + removed)
+    fn section_start_index_and_cursor(&self, section: usize) -> (usize, u64) {
+        let start =
+            self.elements.partition_point(|element| stream_section_of(element.name) < section);
+        let removed = self.removals_by_stream_section.get(section).copied().unwrap_or(0);
+        (
+            self.elements.index_of_location(start),
+            section as u64 * CURSORS_PER_STREAM_SECTION + removed,
+        )
     }
 
     /// Applies an operation whose indices are within bounds.
     pub(super) fn apply(&mut self, operation: Operation<'_>) {
         let elements = &mut self.elements;
         match operation {
-            Operation::Set(element) => self.set(element.name, Some(element)),
-            Operation::Remove(name) => self.set(name, None),
+            Operation::Set(element) => self.put_or_remove(element.name, Some(element)),
+            Operation::Remove(name) => self.put_or_remove(name, None),
             Operation::Insert(index, name) => {
-                self.head_place -= u64::from(index == 0);
-                elements.put(elements.location(index), false, Element::named(name));
+                self.list_head_cursor -= u64::from(index == 0);
+                elements.insert_or_replace(
+                    elements.location_of_index(index),
+                    false,
+                    Element::without_value(name),
+                );
             }
             Operation::Replace(index, name) => {
-                elements.put(
-                    elements.location(index),
+                elements.insert_or_replace(
+                    elements.location_of_index(index),
                     index < elements.len(),
-                    Element::named(name),
+                    Element::without_value(name),
                 );
             }
             Operation::Cut { index, count } if self.kind == Kind::Stream => {
-                self.cut_sections(index, count);
+                self.remove_stream_range(index, count);
             }
             Operation::Cut { index, count } => {
                 if index + count < elements.len() {
-                    self.head_place += count as u64;
+                    self.list_head_cursor += count as u64;
                 }
-                elements.cut_range(index, count);
+                elements.remove_range(index, count);
             }
         }
     }
 
     /// Removes elements from a stream, and counts the removals per section.
-    fn cut_sections(&mut self, index: usize, mut count: usize) {
+    fn remove_stream_range(&mut self, index: usize, mut count: usize) {
         while count > 0 {
-            let first = self.elements.after(self.elements.location(index)).next();
-            let Some(section) = first.map(|first| section_of(first.name)) else { return };
-            let in_section = count.min(self.section_start(section + 1).0 - index);
-            self.elements.cut_range(index, in_section);
-            self.count_removed(section, in_section);
+            let first = self.elements.elements_from(self.elements.location_of_index(index)).next();
+            let Some(section) = first.map(|first| stream_section_of(first.name)) else { return };
+            let in_section = count.min(self.section_start_index_and_cursor(section + 1).0 - index);
+            self.elements.remove_range(index, in_section);
+            self.record_stream_removals(section, in_section);
             count -= in_section;
         }
     }
 
-    fn count_removed(&mut self, section: usize, count: usize) {
-        self.removed.resize(self.removed.len().max(section + 1), 0);
-        self.removed[section] += count as u64;
+    fn record_stream_removals(&mut self, section: usize, count: usize) {
+        self.removals_by_stream_section
+            .resize(self.removals_by_stream_section.len().max(section + 1), 0);
+        self.removals_by_stream_section[section] += count as u64;
     }
 
-    fn set(&mut self, name: &[u8], new: Option<Element<'_>>) {
-        let (location, old) = self.elements.find(Element::named(name));
+    fn put_or_remove(&mut self, name: &[u8], new: Option<Element<'_>>) {
+        let (location, old) = self.elements.find(Element::without_value(name));
         if let Some(by_score) = &mut self.by_score {
             if let Some(old) = old {
-                by_score.cut(by_score.find(old).0, 1);
+                by_score.remove_within_page(by_score.find(old).0, 1);
             }
             if let Some(new) = new {
-                by_score.put(by_score.find(new).0, false, new);
+                by_score.insert_or_replace(by_score.find(new).0, false, new);
             }
         }
         match (old.is_some(), new) {
-            (replaces, Some(new)) => self.elements.put(location, replaces, new),
+            (replaces, Some(new)) => self.elements.insert_or_replace(location, replaces, new),
             (true, None) => {
-                self.elements.cut(location, 1);
+                self.elements.remove_within_page(location, 1);
                 if self.kind == Kind::Stream {
-                    self.count_removed(section_of(name), 1);
+                    self.record_stream_removals(stream_section_of(name), 1);
                 }
             }
             (false, None) => {}
@@ -207,6 +228,6 @@ impl LargeCollection {
     }
 }
 
-fn section_of(name: &[u8]) -> usize {
+fn stream_section_of(name: &[u8]) -> usize {
     name.first().map_or(0, |byte| usize::from(*byte))
 }

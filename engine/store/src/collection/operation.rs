@@ -3,11 +3,11 @@
 use super::element::{Element, PackedElements, write_varint};
 use super::kind::Kind;
 
-const SET: u8 = 1;
-const REMOVE: u8 = 2;
-const INSERT: u8 = 3;
-const REPLACE: u8 = 4;
-const CUT: u8 = 5;
+const TAG_SET: u8 = 1;
+const TAG_REMOVE: u8 = 2;
+const TAG_LIST_INSERT: u8 = 3;
+const TAG_LIST_REPLACE: u8 = 4;
+const TAG_REMOVE_RANGE: u8 = 5;
 
 /// One operation. It is encoded as a tag, its numbers, and its packed element.
 ///
@@ -31,17 +31,21 @@ pub(super) enum Operation<'a> {
 
 impl<'a> Operation<'a> {
     /// The operation that recreates the element at `index` on a replica.
-    pub(super) fn recreating(kind: Kind, index: usize, element: Element<'a>) -> Self {
+    pub(super) fn to_recreate_element(kind: Kind, index: usize, element: Element<'a>) -> Self {
         if kind == Kind::List { Self::Replace(index, element.name) } else { Self::Set(element) }
     }
 
     pub(super) fn write(self, to: &mut Vec<u8>) {
         let (tag, numbers, element) = match self {
-            Self::Set(element) => (SET, &[][..], Some(element)),
-            Self::Remove(name) => (REMOVE, &[][..], Some(Element::named(name))),
-            Self::Insert(index, name) => (INSERT, &[index][..], Some(Element::named(name))),
-            Self::Replace(index, name) => (REPLACE, &[index][..], Some(Element::named(name))),
-            Self::Cut { index, count } => (CUT, &[index, count][..], None),
+            Self::Set(element) => (TAG_SET, &[][..], Some(element)),
+            Self::Remove(name) => (TAG_REMOVE, &[][..], Some(Element::without_value(name))),
+            Self::Insert(index, name) => {
+                (TAG_LIST_INSERT, &[index][..], Some(Element::without_value(name)))
+            }
+            Self::Replace(index, name) => {
+                (TAG_LIST_REPLACE, &[index][..], Some(Element::without_value(name)))
+            }
+            Self::Cut { index, count } => (TAG_REMOVE_RANGE, &[index, count][..], None),
         };
         to.push(tag);
         for number in numbers {
@@ -55,11 +59,15 @@ impl<'a> Operation<'a> {
     /// Decodes the next operation; `None` if it is malformed or invalid for this kind.
     pub(super) fn read(kind: Kind, from: &mut PackedElements<'a>) -> Option<Self> {
         Some(match (*from.0.split_off_first()?, kind == Kind::List) {
-            (SET, false) => Self::Set(from.next().filter(|element| is_valid_for(kind, *element))?),
-            (REMOVE, false) => Self::Remove(from.next()?.name),
-            (INSERT, true) => Self::Insert(from.varint()?, from.next()?.name),
-            (REPLACE, true) => Self::Replace(from.varint()?, from.next()?.name),
-            (CUT, true) => Self::Cut { index: from.varint()?, count: from.varint()? },
+            (TAG_SET, false) => {
+                Self::Set(from.next().filter(|element| is_valid_for(kind, *element))?)
+            }
+            (TAG_REMOVE, false) => Self::Remove(from.next()?.name),
+            (TAG_LIST_INSERT, true) => Self::Insert(from.read_varint()?, from.next()?.name),
+            (TAG_LIST_REPLACE, true) => Self::Replace(from.read_varint()?, from.next()?.name),
+            (TAG_REMOVE_RANGE, true) => {
+                Self::Cut { index: from.read_varint()?, count: from.read_varint()? }
+            }
             _ => return None,
         })
     }

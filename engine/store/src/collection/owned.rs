@@ -9,11 +9,11 @@ use crate::hash::KeyHasher;
 
 /// A collection without a key.
 #[derive(Clone, Debug)]
-pub struct OwnedCollection(pub(crate) Representation);
+pub struct OwnedCollection(pub(crate) SmallOrLarge);
 
 /// The representation of a collection. A large collection never becomes small again.
 #[derive(Clone, Debug)]
-pub(crate) enum Representation {
+pub(crate) enum SmallOrLarge {
     Small(Vec<u8>),
     Large(Box<LargeCollection>),
 }
@@ -21,24 +21,24 @@ pub(crate) enum Representation {
 impl OwnedCollection {
     /// An empty collection.
     pub fn new(kind: Kind) -> Self {
-        Self(Representation::Small(small::empty(kind)))
+        Self(SmallOrLarge::Small(small::empty_packed(kind)))
     }
 
     /// A view of the elements.
     #[inline]
     pub fn read(&self) -> Collection<'_> {
         match &self.0 {
-            Representation::Small(packed) => Collection::small(packed),
-            Representation::Large(large) => Collection::large(large),
+            SmallOrLarge::Small(packed) => Collection::small(packed),
+            SmallOrLarge::Large(large) => Collection::large(large),
         }
     }
 
     /// Applies an operation whose indices are within bounds.
     pub(super) fn apply(&mut self, hasher: &KeyHasher, operation: Operation<'_>) {
         match &mut self.0 {
-            Representation::Large(large) => large.apply(operation),
-            Representation::Small(packed) => {
-                if !small::apply(packed, operation) {
+            SmallOrLarge::Large(large) => large.apply(operation),
+            SmallOrLarge::Small(packed) => {
+                if !small::apply_if_stays_small(packed, operation) {
                     self.convert_to_large(hasher);
                     self.apply(hasher, operation);
                 }
@@ -53,6 +53,6 @@ impl OwnedCollection {
             large.apply(operation);
             true
         });
-        self.0 = Representation::Large(large);
+        self.0 = SmallOrLarge::Large(large);
     }
 }

@@ -18,7 +18,7 @@ fn elements_max() -> usize {
 
 /// The maximum size of a page with several elements. A longer element gets its own page, so that
 /// changes to its neighbors do not copy it.
-const BYTES_MAX: usize = 1536;
+const PAGE_BYTES_MAX: usize = 1536;
 
 /// The sort order of elements.
 #[derive(Clone, Copy, Debug)]
@@ -72,7 +72,7 @@ impl Page {
     /// Prefetches the whole page, so that a search does not wait for one cache line after another.
     #[inline]
     pub(super) fn prefetch(&self) {
-        self.packed.iter().take(BYTES_MAX).step_by(64).for_each(prefetch);
+        self.packed.iter().take(PAGE_BYTES_MAX).step_by(64).for_each(prefetch);
     }
 
     #[inline]
@@ -85,25 +85,25 @@ impl Page {
         let kept_bytes = self.packed.len() - replaced_bytes;
         kept_bytes == 0
             || (self.len < elements_max() || replaced_bytes > 0)
-                && kept_bytes + element.bytes() <= BYTES_MAX
+                && kept_bytes + element.packed_bytes() <= PAGE_BYTES_MAX
     }
 
     /// Whether both pages together fill at most `1 / parts` of a page.
     pub(super) fn can_merge_with(&self, next: &Self, parts: usize) -> bool {
         self.len + next.len <= elements_max() / parts
-            && self.packed.len() + next.packed.len() <= BYTES_MAX / parts
+            && self.packed.len() + next.packed.len() <= PAGE_BYTES_MAX / parts
     }
 
     /// Writes an element over this byte range, which is one element or empty.
     pub(super) fn write(&mut self, order: &Order, removed: Range<usize>, element: Element<'_>) {
         self.len += usize::from(removed.is_empty());
-        self.change(order, removed.start, |packed| element.splice_into(removed, packed));
+        self.edit_packed_bytes(order, removed.start, |packed| element.splice_into(removed, packed));
     }
 
     /// Removes this byte range, which holds `count` elements.
-    pub(super) fn cut(&mut self, order: &Order, removed: Range<usize>, count: usize) {
+    pub(super) fn remove_range(&mut self, order: &Order, removed: Range<usize>, count: usize) {
         self.len -= count;
-        self.change(order, removed.start, |packed| drop(packed.drain(removed)));
+        self.edit_packed_bytes(order, removed.start, |packed| drop(packed.drain(removed)));
     }
 
     /// Moves the elements from `offset` on into a new page.
@@ -111,7 +111,7 @@ impl Page {
         let tail = &self.packed[offset..];
         let mut next = Self { sort_key: 0, len: PackedElements(tail).count(), packed: tail.into() };
         next.sort_key = order.sort_key(next.first());
-        self.cut(order, offset..self.packed.len(), next.len);
+        self.remove_range(order, offset..self.packed.len(), next.len);
         next
     }
 
@@ -120,7 +120,7 @@ impl Page {
         self.packed = [&self.packed[..], &next.packed].concat().into();
     }
 
-    fn change(&mut self, order: &Order, from: usize, change: impl FnOnce(&mut Vec<u8>)) {
+    fn edit_packed_bytes(&mut self, order: &Order, from: usize, change: impl FnOnce(&mut Vec<u8>)) {
         let mut packed = Vec::from(std::mem::take(&mut self.packed));
         change(&mut packed);
         self.packed = packed.into();

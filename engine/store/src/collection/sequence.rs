@@ -9,7 +9,7 @@ use super::page::{Order, Page};
 
 /// The maximum number of pages in a block: 8 KiB of page headers.
 #[inline]
-fn pages_max() -> usize {
+fn pages_per_block_max() -> usize {
     #[cfg(any(test, feature = "testing"))]
     if let Some(limit) = super::testing::small_limit() {
         return limit;
@@ -19,7 +19,7 @@ fn pages_max() -> usize {
 
 /// After removals, neighbors are merged when together they fill at most 1/this of the maximum, so
 /// that the result is far from being split again.
-const MERGE_DIVISOR: usize = 2;
+const MERGE_FILL_DIVISOR: usize = 2;
 
 /// An ordered sequence of elements. No block or page is empty.
 #[derive(Clone, Debug)]
@@ -28,26 +28,26 @@ pub(super) struct Sequence {
     blocks: Vec<Block>,
     len: usize,
     /// The size of the elements and of the page headers.
-    bytes: usize,
+    stored_bytes: usize,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Block {
-    len: usize,
+    element_count: usize,
     pages: Vec<Page>,
 }
 
 /// The start of an element, or the end of a page. It is valid until the next change.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Location {
-    block: usize,
-    page: usize,
-    offset: usize,
+    block_index: usize,
+    page_index: usize,
+    offset_in_page: usize,
 }
 
 impl Sequence {
     pub(super) fn new(order: Order) -> Self {
-        Self { order, blocks: Vec::new(), len: 0, bytes: 0 }
+        Self { order, blocks: Vec::new(), len: 0, stored_bytes: 0 }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -55,15 +55,15 @@ impl Sequence {
     }
 
     /// The bytes requested from the allocator.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes + self.blocks.capacity() * size_of::<Block>()
+    pub(super) fn stored_bytes(&self) -> usize {
+        self.stored_bytes + self.blocks.capacity() * size_of::<Block>()
     }
 
     /// Where an element belongs in the order, and the existing element of that name and sort key.
     #[inline]
     pub(super) fn find(&self, wanted: Element<'_>) -> (Location, Option<Element<'_>>) {
         let (sort_key, name) = (self.order.sort_key(wanted), wanted.name);
-        let (location, found) = self.seek(
+        let (location, found) = self.search_pages(
             |page| {
                 page.sort_key < sort_key || page.sort_key == sort_key && page.first().name <= name
             },
@@ -74,13 +74,13 @@ impl Sequence {
 
     /// The location of the first element for which `is_before` is false, as in `partition_point`.
     pub(super) fn partition_point(&self, is_before: impl Fn(Element<'_>) -> bool) -> Location {
-        self.seek(|page| is_before(page.first()), &is_before).0
+        self.search_pages(|page| is_before(page.first()), &is_before).0
     }
 
     /// Finds the last page for which `begins_before` holds, and its first element that fails
     /// `is_before`.
     #[inline]
-    fn seek(
+    fn search_pages(
         &self,
         begins_before: impl Fn(&Page) -> bool,
         is_before: impl Fn(Element<'_>) -> bool,
@@ -88,28 +88,30 @@ impl Sequence {
         #[cfg(any(test, feature = "testing"))]
         super::testing::count_step();
         let Some((_, later)) = self.blocks.split_first() else { return Default::default() };
-        let block = later.partition_point(|block| begins_before(&block.pages[0]));
-        let pages = &self.blocks[block].pages;
-        let page = pages[1..].partition_point(begins_before);
-        pages[page].prefetch();
-        let (offset, found) =
-            pages[page].elements().find_with_offset(|element| !is_before(element));
-        (Location { block, page, offset }, found)
+        let block_index = later.partition_point(|block| begins_before(&block.pages[0]));
+        let pages = &self.blocks[block_index].pages;
+        let page_index = pages[1..].partition_point(begins_before);
+        pages[page_index].prefetch();
+        let (offset_in_page, found) =
+            pages[page_index].elements().find_with_offset(|element| !is_before(element));
+        (Location { block_index, page_index, offset_in_page }, found)
     }
 
     /// The location of the element at `index`; the end if the index is out of range.
-    pub(super) fn location(&self, index: usize) -> Location {
+    pub(super) fn location_of_index(&self, index: usize) -> Location {
         if self.len == 0 {
             return Location::default();
         }
-        let (block, index) = locate(&self.blocks, |block| block.len, self.len, index);
-        let Block { len, pages } = &self.blocks[block];
-        let (page, index) = locate(pages, |page| page.len, *len, index);
-        let Page { len, packed, .. } = &pages[page];
+        let (block_index, index) =
+            find_part_and_inner_index(&self.blocks, |block| block.element_count, self.len, index);
+        let Block { element_count, pages } = &self.blocks[block_index];
+        let (page_index, index) =
+            find_part_and_inner_index(pages, |page| page.len, *element_count, index);
+        let Page { len, packed, .. } = &pages[page_index];
         Location {
-            block,
-            page,
-            offset: if index < *len {
+            block_index,
+            page_index,
+            offset_in_page: if index < *len {
                 PackedElements(packed).bytes_of_first(index)
             } else {
                 packed.len()
@@ -118,108 +120,128 @@ impl Sequence {
     }
 
     /// The number of elements before a location.
-    pub(super) fn index(&self, Location { block, page, offset }: Location) -> usize {
-        let Some(Block { pages, .. }) = self.blocks.get(block) else { return 0 };
-        let in_blocks: usize = self.blocks[..block].iter().map(|block| block.len).sum();
-        let in_pages: usize = pages[..page].iter().map(|page| page.len).sum();
-        in_blocks + in_pages + PackedElements(&pages[page].packed[..offset]).count()
+    pub(super) fn index_of_location(
+        &self,
+        Location { block_index, page_index, offset_in_page }: Location,
+    ) -> usize {
+        let Some(Block { pages, .. }) = self.blocks.get(block_index) else { return 0 };
+        let in_blocks: usize =
+            self.blocks[..block_index].iter().map(|block| block.element_count).sum();
+        let in_pages: usize = pages[..page_index].iter().map(|page| page.len).sum();
+        in_blocks + in_pages + PackedElements(&pages[page_index].packed[..offset_in_page]).count()
     }
 
     /// The elements from a location on.
-    pub(super) fn after(
+    pub(super) fn elements_from(
         &self,
-        Location { block, page, mut offset }: Location,
+        Location { block_index, page_index, mut offset_in_page }: Location,
     ) -> impl Iterator<Item = Element<'_>> + Clone {
-        let pages = self.blocks[block..].iter().flat_map(|block| &block.pages).skip(page);
-        pages.flat_map(move |page| PackedElements(&page.packed[std::mem::take(&mut offset)..]))
+        let pages =
+            self.blocks[block_index..].iter().flat_map(|block| &block.pages).skip(page_index);
+        pages.flat_map(move |page| {
+            PackedElements(&page.packed[std::mem::take(&mut offset_in_page)..])
+        })
     }
 
     /// The elements before a location, in reverse order.
-    pub(super) fn before(
+    pub(super) fn elements_before_reversed(
         &self,
-        Location { block, page, offset }: Location,
+        Location { block_index, page_index, offset_in_page }: Location,
     ) -> impl Iterator<Item = Element<'_>> + Clone {
-        let pages = self.blocks.get(block).map_or(&[][..], |block| &block.pages);
-        let earlier =
-            self.blocks[..block].iter().flat_map(|block| &block.pages).chain(&pages[..page]);
-        let nearest = pages.get(page).map(|page| PackedElements(&page.packed[..offset]));
+        let pages = self.blocks.get(block_index).map_or(&[][..], |block| &block.pages);
+        let earlier = self.blocks[..block_index]
+            .iter()
+            .flat_map(|block| &block.pages)
+            .chain(&pages[..page_index]);
+        let nearest =
+            pages.get(page_index).map(|page| PackedElements(&page.packed[..offset_in_page]));
         earlier.map(Page::elements).chain(nearest).rev().flat_map(PackedElements::backwards)
     }
 
     /// Inserts an element at a location, or overwrites the element there if `replaces` is set.
-    pub(super) fn put(&mut self, location: Location, replaces: bool, element: Element<'_>) {
+    pub(super) fn insert_or_replace(
+        &mut self,
+        location: Location,
+        replaces: bool,
+        element: Element<'_>,
+    ) {
         #[cfg(any(test, feature = "testing"))]
         super::testing::count_step();
         if self.blocks.is_empty() {
             self.blocks = vec![Block::default()];
             self.add_page(0, 0, Page::default());
         }
-        let block = &mut self.blocks[location.block];
-        let page = &mut block.pages[location.page];
+        let block = &mut self.blocks[location.block_index];
+        let page = &mut block.pages[location.page_index];
         let replaced_bytes =
-            PackedElements(&page.packed[location.offset..]).bytes_of_first(replaces.into());
-        let removed = location.offset..location.offset + replaced_bytes;
-        block.len += usize::from(!replaces);
+            PackedElements(&page.packed[location.offset_in_page..]).bytes_of_first(replaces.into());
+        let removed = location.offset_in_page..location.offset_in_page + replaced_bytes;
+        block.element_count += usize::from(!replaces);
         self.len += usize::from(!replaces);
-        self.bytes = self.bytes + element.bytes() - replaced_bytes;
+        self.stored_bytes = self.stored_bytes + element.packed_bytes() - replaced_bytes;
         if page.has_room(replaced_bytes, element) {
             page.write(&self.order, removed, element);
         } else {
             if replaces {
-                page.cut(&self.order, removed, 1);
+                page.remove_range(&self.order, removed, 1);
             }
             self.split_and_put(location, element);
         }
     }
 
     /// Splits a full page at the insertion point, so that pages stay full under sequential inserts.
-    fn split_and_put(&mut self, Location { block, page, offset }: Location, element: Element<'_>) {
-        let full = &mut self.blocks[block].pages[page];
-        if (1..full.packed.len()).contains(&offset) {
-            let after = full.split_off(&self.order, offset);
-            self.add_page(block, page + 1, after);
+    fn split_and_put(
+        &mut self,
+        Location { block_index, page_index, offset_in_page }: Location,
+        element: Element<'_>,
+    ) {
+        let full = &mut self.blocks[block_index].pages[page_index];
+        if (1..full.packed.len()).contains(&offset_in_page) {
+            let after = full.split_off(&self.order, offset_in_page);
+            self.add_page(block_index, page_index + 1, after);
         }
-        let (at, mut new_page) = (page + usize::from(offset > 0), Page::default());
+        let (at, mut new_page) = (page_index + usize::from(offset_in_page > 0), Page::default());
         new_page.write(&self.order, 0..0, element);
-        self.add_page(block, at, new_page);
-        self.merge_pages(block, at, 1);
-        let Block { len, pages } = &mut self.blocks[block];
-        if pages.len() > pages_max() {
+        self.add_page(block_index, at, new_page);
+        self.merge_pages(block_index, at, 1);
+        let Block { element_count, pages } = &mut self.blocks[block_index];
+        if pages.len() > pages_per_block_max() {
             let after = pages.split_off(pages.len() / 2);
             pages.shrink_to_fit();
-            let next = Block { len: after.iter().map(|page| page.len).sum(), pages: after };
-            *len -= next.len;
-            self.blocks.insert(block + 1, next);
+            let next =
+                Block { element_count: after.iter().map(|page| page.len).sum(), pages: after };
+            *element_count -= next.element_count;
+            self.blocks.insert(block_index + 1, next);
         }
     }
 
     /// Removes up to `count_max` elements from a location, within its page. Returns the number
     /// removed.
-    pub(super) fn cut(&mut self, location: Location, count_max: usize) -> usize {
+    pub(super) fn remove_within_page(&mut self, location: Location, count_max: usize) -> usize {
         #[cfg(any(test, feature = "testing"))]
         super::testing::count_step();
-        let block = &mut self.blocks[location.block];
-        let page = &mut block.pages[location.page];
-        let mut kept = PackedElements(&page.packed[location.offset..]);
+        let block = &mut self.blocks[location.block_index];
+        let page = &mut block.pages[location.page_index];
+        let mut kept = PackedElements(&page.packed[location.offset_in_page..]);
         let count = kept.by_ref().take(count_max).count();
-        let removed = location.offset..page.packed.len() - kept.0.len();
-        block.len -= count;
+        let removed = location.offset_in_page..page.packed.len() - kept.0.len();
+        block.element_count -= count;
         self.len -= count;
-        self.bytes -= removed.len();
+        self.stored_bytes -= removed.len();
         if count == page.len {
-            self.take_page(location.block, location.page);
+            self.take_page(location.block_index, location.page_index);
         } else {
-            page.cut(&self.order, removed, count);
-            self.merge_pages(location.block, location.page, MERGE_DIVISOR);
+            page.remove_range(&self.order, removed, count);
+            self.merge_pages(location.block_index, location.page_index, MERGE_FILL_DIVISOR);
         }
-        self.merge_blocks(location.block);
+        self.merge_blocks(location.block_index);
         count
     }
 
     /// Removes `count` elements from `index` on, which must exist.
-    pub(super) fn cut_range(&mut self, index: usize, mut count: usize) {
+    pub(super) fn remove_range(&mut self, index: usize, mut count: usize) {
         while count > 0 {
-            count -= self.cut(self.location(index), count);
+            count -= self.remove_within_page(self.location_of_index(index), count);
         }
     }
 
@@ -234,27 +256,27 @@ impl Sequence {
 
     fn merge_blocks(&mut self, at: usize) {
         let fit = |one: &Block, next: &Block| {
-            one.pages.len() + next.pages.len() <= pages_max() / MERGE_DIVISOR
+            one.pages.len() + next.pages.len() <= pages_per_block_max() / MERGE_FILL_DIVISOR
         };
         if self.blocks[at].pages.is_empty() {
             self.blocks.remove(at);
         } else if let Some(first) = find_mergeable_pair(&self.blocks, at, fit) {
             let next = self.blocks.remove(first + 1);
-            let Block { len, pages } = &mut self.blocks[first];
-            *len += next.len;
+            let Block { element_count, pages } = &mut self.blocks[first];
+            *element_count += next.element_count;
             pages.reserve_exact(next.pages.len());
             pages.extend(next.pages);
         }
     }
 
     fn add_page(&mut self, block: usize, at: usize, page: Page) {
-        self.bytes += size_of::<Page>();
+        self.stored_bytes += size_of::<Page>();
         self.blocks[block].pages.reserve_exact(1);
         self.blocks[block].pages.insert(at, page);
     }
 
     fn take_page(&mut self, block: usize, at: usize) -> Page {
-        self.bytes -= size_of::<Page>();
+        self.stored_bytes -= size_of::<Page>();
         let page = self.blocks[block].pages.remove(at);
         self.blocks[block].pages.shrink_to_fit();
         page
@@ -263,7 +285,12 @@ impl Sequence {
 
 /// Finds the part that contains element `index` of `all`, and the index within that part. It counts
 /// from the nearer end, so that queue operations stay cheap.
-fn locate<T>(parts: &[T], len: impl Fn(&T) -> usize, all: usize, index: usize) -> (usize, usize) {
+fn find_part_and_inner_index<T>(
+    parts: &[T],
+    len: impl Fn(&T) -> usize,
+    all: usize,
+    index: usize,
+) -> (usize, usize) {
     let (mut at, mut before) = if index < all / 2 {
         (0, 0)
     } else {
@@ -301,13 +328,13 @@ mod tests {
                 );
                 assert!(page.len == 1 || page.can_merge_with(&Page::default(), 1));
             }
-            for Block { len, pages } in &self.blocks {
-                assert!((1..=pages_max()).contains(&pages.capacity()));
-                assert_eq!(*len, pages.iter().map(|page| page.len).sum::<usize>());
+            for Block { element_count, pages } in &self.blocks {
+                assert!((1..=pages_per_block_max()).contains(&pages.capacity()));
+                assert_eq!(*element_count, pages.iter().map(|page| page.len).sum::<usize>());
             }
             assert_eq!(self.len, pages().map(|page| page.len).sum::<usize>());
             assert_eq!(
-                self.bytes,
+                self.stored_bytes,
                 pages().map(|page| size_of::<Page>() + page.packed.len()).sum::<usize>()
             );
         }
@@ -320,7 +347,11 @@ mod tests {
         for index in indices {
             let mut sequence = Sequence::new(Order::Insertion);
             for len in 0..1000 {
-                sequence.put(sequence.location(index(len)), false, Element::named(b"a"));
+                sequence.insert_or_replace(
+                    sequence.location_of_index(index(len)),
+                    false,
+                    Element::without_value(b"a"),
+                );
             }
             let pages: usize = sequence.blocks.iter().map(|block| block.pages.len()).sum();
             assert!(pages < 260, "{pages}");

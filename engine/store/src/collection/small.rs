@@ -26,26 +26,26 @@ const _: () = assert!(PACKED_FIELDS_MAX < 1 << (u16::BITS - KIND_BITS));
 
 /// Decodes the kind from the first value byte of a collection's entry, small or large.
 #[inline]
-pub(crate) fn kind_of(first: u8) -> Option<Kind> {
+pub(crate) fn kind_from_first_byte(first: u8) -> Option<Kind> {
     Kind::of_number(first & ((1 << KIND_BITS) - 1))
 }
 
-pub(super) fn empty(kind: Kind) -> Vec<u8> {
+pub(super) fn empty_packed(kind: Kind) -> Vec<u8> {
     vec![kind as u8, 0]
 }
 
 /// Decodes the kind, the length and the elements.
 #[inline]
-pub(super) fn read(packed: &[u8]) -> (Kind, usize, PackedElements<'_>) {
-    let kind = kind_of(packed[0]).expect("this module packed the collection");
+pub(super) fn decode_packed(packed: &[u8]) -> (Kind, usize, PackedElements<'_>) {
+    let kind = kind_from_first_byte(packed[0]).expect("this module packed the collection");
     let len = u16::from_le_bytes([packed[0], packed[1]]) >> KIND_BITS;
     (kind, usize::from(len), PackedElements(&packed[HEADER_BYTES..]))
 }
 
 /// Applies an operation whose indices are within bounds. Returns false, and changes nothing, if the
 /// collection would no longer be small.
-pub(super) fn apply(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
-    let (kind, len, elements) = read(packed);
+pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
+    let (kind, len, elements) = decode_packed(packed);
     let named = |name| {
         let (offset, found) = elements.clone().find_with_offset(|element| element.name == name);
         (offset, usize::from(found.is_some()))
@@ -54,9 +54,9 @@ pub(super) fn apply(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
     let ((offset, count), new) = match operation {
         Operation::Set(element) => (named(element.name), Some(element)),
         Operation::Remove(name) => (named(name), None),
-        Operation::Insert(index, name) => ((at(index), 0), Some(Element::named(name))),
+        Operation::Insert(index, name) => ((at(index), 0), Some(Element::without_value(name))),
         Operation::Replace(index, name) => {
-            ((at(index), usize::from(index < len)), Some(Element::named(name)))
+            ((at(index), usize::from(index < len)), Some(Element::without_value(name)))
         }
         Operation::Cut { index, count } => ((at(index), count), None),
     };
@@ -67,7 +67,7 @@ pub(super) fn apply(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
     let start = HEADER_BYTES + offset;
     let removed = start..start + PackedElements(&packed[start..]).bytes_of_first(count);
     let len = len - count + usize::from(new.is_some());
-    let bytes = packed.len() - removed.len() + new.map_or(0, Element::bytes);
+    let bytes = packed.len() - removed.len() + new.map_or(0, Element::packed_bytes);
     let is_short = |new: Element<'_>| new.name.len().max(new.value.len()) <= FIELD_BYTES_MAX;
     let is_small = len <= PACKED_ELEMENTS_MAX && bytes <= PACKED_BYTES_MAX
         || kind == Kind::Hash && len <= PACKED_FIELDS_MAX && new.is_none_or(is_short);
@@ -79,14 +79,19 @@ pub(super) fn apply(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
     packed.drain(removed);
     if let Some(new) = new {
         let start = HEADER_BYTES
-            + sorted_offset(kind, PackedElements(&packed[HEADER_BYTES..]), new).unwrap_or(offset);
+            + sorted_insertion_offset(kind, PackedElements(&packed[HEADER_BYTES..]), new)
+                .unwrap_or(offset);
         new.splice_into(start..start, packed);
     }
     true
 }
 
 /// The offset at which an element belongs; `None` if it is kept in insertion order.
-fn sorted_offset(kind: Kind, elements: PackedElements<'_>, new: Element<'_>) -> Option<usize> {
+fn sorted_insertion_offset(
+    kind: Kind,
+    elements: PackedElements<'_>,
+    new: Element<'_>,
+) -> Option<usize> {
     let integer = |element: Element<'_>| str::from_utf8(element.name).ok()?.parse::<i64>().ok();
     match kind {
         Kind::Hash | Kind::List => None,

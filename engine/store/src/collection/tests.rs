@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::element::PackedScore;
-use super::{Collection, Editor, Element, Kind, OwnedCollection, Representation};
+use super::{Collection, Editor, Element, Kind, OwnedCollection, SmallOrLarge};
 use crate::KeyHasher;
 
 const HASHER: KeyHasher = KeyHasher::new(ClusterId(7));
@@ -67,7 +67,7 @@ fn edit_named((action, name, number): Step, editor: &mut Editor<'_>, model: &mut
 }
 
 fn check(owned: &OwnedCollection, mut model: Vec<Pair>) {
-    if let Representation::Large(large) = &owned.0 {
+    if let SmallOrLarge::Large(large) = &owned.0 {
         large.elements.check();
         large.indexing_sequence().check();
     }
@@ -120,7 +120,7 @@ proptest! {
         hash_bits in select(&[u64::MAX, 7 << 61, 0]),
         steps in vec((0..8_u8, 0..300_usize, 0..1000_usize), 0..500),
     ) {
-        let hasher = HASHER.masked(hash_bits);
+        let hasher = HASHER.with_hash_mask(hash_bits);
         let (mut owned, mut replica) = (OwnedCollection::new(kind), OwnedCollection::new(kind));
         let edit = if kind == Kind::List { edit_list } else { edit_named };
         let removals: Vec<_> = steps.iter().map(|step| (0, step.1, step.2)).collect();
@@ -140,7 +140,7 @@ proptest! {
 
 #[test]
 fn a_scan_visits_each_lasting_element_once_while_others_come_and_go() {
-    let (mut owned, hasher) = (OwnedCollection::new(Kind::Set), HASHER.masked(0xff << 56));
+    let (mut owned, hasher) = (OwnedCollection::new(Kind::Set), HASHER.with_hash_mask(0xff << 56));
     let mut editor = Editor::new(&mut owned, &hasher, None);
     let stay: Vec<_> = (0..1000_u16).map(|number| number.to_be_bytes().to_vec()).collect();
     assert!(stay.iter().all(|name| editor.add(name)));
@@ -185,7 +185,7 @@ fn a_stream_is_sent_once_however_much_comes_and_goes_in_another_section() {
     assert!((0..200).all(|number| editor.add(&[1, number])));
     let mut place = Some(0);
     for _ in 0..200 {
-        place = editor.read().write(place.unwrap(), 1, &mut Vec::new());
+        place = editor.read().encode_as_operations(place.unwrap(), 1, &mut Vec::new());
         assert!(editor.add(&[4]) && editor.remove(&[4]));
     }
     assert_eq!(place, None);

@@ -29,7 +29,7 @@ impl<'a> Collection<'a> {
 
     #[inline]
     pub(crate) fn small(packed: &'a [u8]) -> Self {
-        let (kind, len, PackedElements(packed)) = small::read(packed);
+        let (kind, len, PackedElements(packed)) = small::decode_packed(packed);
         Self { kind, len, packed, large: None }
     }
 
@@ -74,7 +74,7 @@ impl<'a> Collection<'a> {
 
     fn find(self, name: &[u8]) -> Option<Element<'a>> {
         match self.large {
-            Some(large) => large.elements.find(Element::named(name)).1,
+            Some(large) => large.elements.find(Element::without_value(name)).1,
             None => PackedElements(self.packed).find(|element| element.name == name),
         }
     }
@@ -82,7 +82,7 @@ impl<'a> Collection<'a> {
     /// The index of a member of a sorted set.
     pub fn rank(self, name: &[u8]) -> Option<usize> {
         match self.large.map(LargeCollection::indexing_sequence) {
-            Some(sequence) => Some(sequence.index(sequence.find(self.find(name)?).0)),
+            Some(sequence) => Some(sequence.index_of_location(sequence.find(self.find(name)?).0)),
             None => PackedElements(self.packed).position(|element| element.name == name),
         }
     }
@@ -90,7 +90,7 @@ impl<'a> Collection<'a> {
     /// The number of leading elements for which `is_before` holds, as for a sorted slice.
     pub fn partition_point(self, is_before: impl Fn(Element<'_>) -> bool) -> usize {
         match self.large.map(LargeCollection::indexing_sequence) {
-            Some(sequence) => sequence.index(sequence.partition_point(is_before)),
+            Some(sequence) => sequence.index_of_location(sequence.partition_point(is_before)),
             None => PackedElements(self.packed).take_while(|element| is_before(*element)).count(),
         }
     }
@@ -108,7 +108,8 @@ impl<'a> Collection<'a> {
     /// The elements in this index range, clamped to the collection.
     pub fn range(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
         let sequence = self.large.map(LargeCollection::indexing_sequence);
-        let mut large = sequence.map(|sequence| sequence.after(sequence.location(indices.start)));
+        let mut large = sequence
+            .map(|sequence| sequence.elements_from(sequence.location_of_index(indices.start)));
         let mut small = PackedElements(self.packed).skip(indices.start);
         indices.map_while(move |_| large.as_mut().map_or_else(|| small.next(), Iterator::next))
     }
@@ -119,7 +120,7 @@ impl<'a> Collection<'a> {
         let large = self
             .large
             .map(LargeCollection::indexing_sequence)
-            .map(|sequence| sequence.before(sequence.location(end)));
+            .map(|sequence| sequence.elements_before_reversed(sequence.location_of_index(end)));
         let small = PackedElements(self.packed).backwards().skip(self.len - end);
         small.chain(large.into_iter().flatten()).take(end.saturating_sub(indices.start))
     }
@@ -139,7 +140,12 @@ impl<'a> Collection<'a> {
 
     /// Appends operations that recreate the elements from place `from` on, until `to` holds
     /// `bytes_target` bytes. Returns the next place, never 0; `None` at the end.
-    pub(crate) fn write(self, from: u64, bytes_target: usize, to: &mut Vec<u8>) -> Option<u64> {
+    pub(crate) fn encode_as_operations(
+        self,
+        from: u64,
+        bytes_target: usize,
+        to: &mut Vec<u8>,
+    ) -> Option<u64> {
         self.walk(from, |operation| {
             operation.write(to);
             to.len() < bytes_target
@@ -165,7 +171,7 @@ impl<'a> Collection<'a> {
         mut visit: impl FnMut(Operation<'a>) -> bool,
     ) -> Option<u64> {
         for (index, element) in PackedElements(self.packed).enumerate() {
-            visit(Operation::recreating(self.kind, index, element));
+            visit(Operation::to_recreate_element(self.kind, index, element));
         }
         self.large?.walk(from, visit)
     }

@@ -59,7 +59,7 @@ impl Keyspace<'_> {
     pub fn clear_and_keep(&mut self) {
         let old = self.clear();
         if !old.is_empty() {
-            self.save_cleared(old);
+            self.save_cleared_tables(old);
         }
     }
 

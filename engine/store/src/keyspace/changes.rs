@@ -12,10 +12,10 @@ use crate::record::{Alter, Patch, Record};
 use crate::{Entry, Tables};
 
 /// For values of at least this size, only the modified bytes are replicated.
-const PATCHED_BYTES_MIN: usize = 256;
+const PATCHABLE_VALUE_BYTES_MIN: usize = 256;
 
 /// The capacity that the operations buffer keeps between commands.
-const OPERATIONS_BYTES_KEPT: usize = 64 << 10;
+const OPERATIONS_CAPACITY_KEPT_BYTES: usize = 64 << 10;
 
 /// The records of one change, with the hash of each record's key: a snapshot in progress needs only
 /// the records behind its cursor.
@@ -33,7 +33,7 @@ pub struct Changes {
     /// [`Self::clear`].
     pub avoids_renames: bool,
     /// The operations applied so far to the collection that is being edited.
-    pub(super) operations: Vec<u8>,
+    pub(super) collection_operations: Vec<u8>,
 }
 
 impl Changes {
@@ -50,8 +50,8 @@ impl Changes {
     }
 
     pub(super) fn clear_operations(&mut self) {
-        self.operations.clear();
-        self.operations.shrink_to(OPERATIONS_BYTES_KEPT);
+        self.collection_operations.clear();
+        self.collection_operations.shrink_to(OPERATIONS_CAPACITY_KEPT_BYTES);
     }
 
     /// Empties the buffers for the next change.
@@ -85,7 +85,7 @@ impl Keyspace<'_> {
         if let Some(kind) = entry.kind() {
             return self.record_collection_edit(key, kind, entry.expires);
         }
-        if entry.value.len() < PATCHED_BYTES_MIN {
+        if entry.value.len() < PATCHABLE_VALUE_BYTES_MIN {
             return changes.push(self.tables.database(), key.hash, &Record::Put(entry));
         }
         let Entry { key: name, value, expires, version, .. } = entry;
@@ -106,10 +106,11 @@ impl Keyspace<'_> {
     ) {
         self.dirty = true;
         let Some(changes) = &mut self.changes else { return };
-        let (operations, version) = (std::mem::take(&mut changes.operations), self.version);
+        let (operations, version) =
+            (std::mem::take(&mut changes.collection_operations), self.version);
         let alter = Alter { key: key.bytes, kind, operations: &operations, expires, version };
         changes.push(self.tables.database(), key.hash, &Record::Alter(alter));
-        changes.operations = operations;
+        changes.collection_operations = operations;
     }
 
     pub(super) fn record_stored_entry(&mut self, key: Key<'_>) {

@@ -64,28 +64,28 @@ impl Keyspace<'_> {
             Some(_) => return Err(CollectionError::WrongType),
             None => return self.replace(key, kind, edit),
         };
-        let step = self.open_step(key);
+        let step = self.find_or_open_undo_step(key);
         let mut collection = self
             .tables
             .selected
             .take_collection(key.hash, key.bytes)
             .ok_or(CollectionError::WrongType)?;
-        let operations = self.changes.as_mut().map(|changes| &mut changes.operations);
+        let operations = self.changes.as_mut().map(|changes| &mut changes.collection_operations);
         let was_small = !collection.read().is_large();
-        let inverse = step.and_then(|step| self.undo.as_mut()?.inverse(step));
+        let inverse = step.and_then(|step| self.undo.as_mut()?.inverse_operations_mut(step));
         let inverse_bytes = inverse.as_ref().map_or(0, |inverse| inverse.bytes());
         let mut editor =
-            Editor::new(&mut collection, &self.hasher, operations).with_inverse(inverse);
+            Editor::new(&mut collection, &self.hasher, operations).with_undo_log(inverse);
         let result = edit(&mut editor);
         let has_changed = editor.has_changed();
         if let Some(step) = step {
-            self.end_edit(step, inverse_bytes, collection.read());
+            self.account_for_recorded_edit(step, inverse_bytes, collection.read());
         } else if has_changed && was_small {
             // The editor has worked on a copy, so the entry still has the old contents.
             self.save_for_undo(key);
         }
         if has_changed {
-            self.put_edited(key, collection, expires);
+            self.put_edited_collection(key, collection, expires);
         } else {
             self.tables.put_collection(key.hash, key.bytes, collection, expires, version);
         }
@@ -158,9 +158,13 @@ impl Keyspace<'_> {
             self.save_for_undo(key);
         }
         if let Some(changes) = self.changes.as_mut().filter(|changes| !changes.too_long) {
-            collection.read().write(0, CHANGE_BYTES_MAX + 1, &mut changes.operations);
+            collection.read().encode_as_operations(
+                0,
+                CHANGE_BYTES_MAX + 1,
+                &mut changes.collection_operations,
+            );
         }
-        self.put_edited(key, collection, expires);
+        self.put_edited_collection(key, collection, expires);
         self.save_move_target(key);
     }
 
@@ -177,7 +181,7 @@ impl Keyspace<'_> {
     }
 
     /// Stores an edited collection, and records the buffered operations.
-    fn put_edited(
+    fn put_edited_collection(
         &mut self,
         key: Key<'_>,
         collection: OwnedCollection,

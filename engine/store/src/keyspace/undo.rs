@@ -38,9 +38,9 @@ pub struct UndoLog {
     /// Keys, metadata and short strings of the steps.
     arena: Vec<u8>,
     /// Bytes that the steps own outside of the arena.
-    owned_bytes: usize,
+    bytes_outside_arena: usize,
     /// For each open step, by database, hash and index: the original size of its entry.
-    open_steps: BTreeMap<(Database, u64, usize), usize>,
+    original_bytes_by_open_step: BTreeMap<(Database, u64, usize), usize>,
     /// A large collection was taken from its key, and must be the next collection that is stored.
     awaits_move_target: bool,
 }
@@ -53,7 +53,7 @@ struct UndoStep {
     key: Range<usize>,
     expires: Option<UnixMillis>,
     version: Version,
-    old: OldValue,
+    old_value: OldValue,
 }
 
 #[derive(Debug)]
@@ -84,37 +84,48 @@ enum OldValue {
 }
 
 impl UndoLog {
-    fn push(&mut self, database: Database, key: Key<'_>, entry: Option<Entry<'_>>, old: OldValue) {
+    fn push(
+        &mut self,
+        database: Database,
+        key: Key<'_>,
+        entry: Option<Entry<'_>>,
+        old_value: OldValue,
+    ) {
         let start = self.arena.len();
         self.arena.extend_from_slice(key.bytes);
         let (expires, version) = entry.map_or((None, Version::ZERO), |it| (it.expires, it.version));
         let (hash, key) = (key.hash, start..self.arena.len());
-        self.steps.push(UndoStep { database, hash, key, expires, version, old });
+        self.steps.push(UndoStep { database, hash, key, expires, version, old_value });
     }
 
     /// The index of the key's open step.
     #[inline]
-    fn open_step(&self, database: Database, key: Key<'_>) -> Option<usize> {
-        if self.open_steps.is_empty() {
+    fn find_open_step(&self, database: Database, key: Key<'_>) -> Option<usize> {
+        if self.original_bytes_by_open_step.is_empty() {
             return None;
         }
-        let same_hash =
-            self.open_steps.range((database, key.hash, 0)..(database, key.hash, usize::MAX));
+        let same_hash = self
+            .original_bytes_by_open_step
+            .range((database, key.hash, 0)..(database, key.hash, usize::MAX));
         let mut indices = same_hash.map(|(&(.., index), _)| index);
         indices.find(|index| self.arena[self.steps[*index].key.clone()] == *key.bytes)
     }
 
     /// Closes an open step. The undo log keeps its value, now of size `bytes`, and counts its
     /// growth.
-    fn close(&mut self, index: usize, bytes: usize) {
+    fn close_step(&mut self, index: usize, bytes: usize) {
         let UndoStep { database, hash, .. } = self.steps[index];
-        let before = self.open_steps.remove(&(database, hash, index)).unwrap_or(bytes);
-        self.owned_bytes += bytes.saturating_sub(before);
+        let before =
+            self.original_bytes_by_open_step.remove(&(database, hash, index)).unwrap_or(bytes);
+        self.bytes_outside_arena += bytes.saturating_sub(before);
     }
 
     /// The inverse operations that the editor records for the step at `index`.
-    pub(super) fn inverse(&mut self, index: usize) -> Option<&mut InverseOperations> {
-        let OldValue::Edited(inverse) = &mut self.steps[index].old else { return None };
+    pub(super) fn inverse_operations_mut(
+        &mut self,
+        index: usize,
+    ) -> Option<&mut InverseOperations> {
+        let OldValue::Edited(inverse) = &mut self.steps[index].old_value else { return None };
         Some(inverse)
     }
 
@@ -123,22 +134,22 @@ impl UndoLog {
         self.steps.shrink_to(BUFFER_BYTES_KEPT / size_of::<UndoStep>());
         self.arena.clear();
         self.arena.shrink_to(BUFFER_BYTES_KEPT);
-        if !self.open_steps.is_empty() {
-            self.open_steps.clear();
+        if !self.original_bytes_by_open_step.is_empty() {
+            self.original_bytes_by_open_step.clear();
         }
-        (self.real_policy, self.owned_bytes, self.awaits_move_target) = (None, 0, false);
+        (self.real_policy, self.bytes_outside_arena, self.awaits_move_target) = (None, 0, false);
     }
 }
 
 /// The undo log, if it is recording.
 #[inline]
 #[expect(clippy::ref_option, reason = "it borrows one field of the keyspace")]
-fn recording(log: &Option<Box<UndoLog>>) -> Option<&UndoLog> {
+fn log_if_recording(log: &Option<Box<UndoLog>>) -> Option<&UndoLog> {
     log.as_deref().filter(|log| log.real_policy.is_some())
 }
 
 #[inline]
-fn recording_mut(log: &mut Option<Box<UndoLog>>) -> Option<&mut UndoLog> {
+fn log_if_recording_mut(log: &mut Option<Box<UndoLog>>) -> Option<&mut UndoLog> {
     log.as_deref_mut().filter(|log| log.real_policy.is_some())
 }
 
@@ -162,13 +173,13 @@ impl Keyspace<'_> {
 
     /// Whether writes are recorded.
     pub fn has_undo_log(&self) -> bool {
-        recording(&self.undo).is_some()
+        log_if_recording(&self.undo).is_some()
     }
 
     /// Bytes that the undo log has copied. Values that were only moved into it do not count.
     pub fn undo_bytes(&self) -> usize {
-        recording(&self.undo).map_or(0, |log| {
-            log.steps.len() * size_of::<UndoStep>() + log.arena.len() + log.owned_bytes
+        log_if_recording(&self.undo).map_or(0, |log| {
+            log.steps.len() * size_of::<UndoStep>() + log.arena.len() + log.bytes_outside_arena
         })
     }
 
@@ -187,13 +198,15 @@ impl Keyspace<'_> {
     }
 
     fn save_entry(&mut self, key: Key<'_>) {
-        let Some(log) = recording_mut(&mut self.undo) else { return };
+        let Some(log) = log_if_recording_mut(&mut self.undo) else { return };
         let (database, table) = (self.tables.database(), &mut self.tables.selected);
         let Some(entry) = table.get(key.hash, key.bytes) else {
             return log.push(database, key, None, OldValue::Absent);
         };
-        match log.open_step(database, key) {
-            Some(index) => log.close(index, table.entry_bytes_of(key.hash, key.bytes).unwrap_or(0)),
+        match log.find_open_step(database, key) {
+            Some(index) => {
+                log.close_step(index, table.entry_bytes_of(key.hash, key.bytes).unwrap_or(0));
+            }
             None if entry.version == self.version => return,
             None => {}
         }
@@ -201,7 +214,7 @@ impl Keyspace<'_> {
         if entry.is_collection {
             let stamp = Entry { expires: entry.expires, ..Entry::new(b"", b"", entry.version) };
             let Some(collection) = table.take_collection(key.hash, key.bytes) else { return };
-            log.owned_bytes += if collection.read().is_large() { 0 } else { value_bytes };
+            log.bytes_outside_arena += if collection.read().is_large() { 0 } else { value_bytes };
             log.push(database, key, Some(stamp), OldValue::Collection(collection));
         } else if value_bytes >= LONG_VALUE_BYTES_MIN
             && let Some(long) = table.long_value(key.hash, key.bytes)
@@ -219,14 +232,14 @@ impl Keyspace<'_> {
     /// Call before this range of a string is overwritten. Call with an empty range before the
     /// expiry of any entry changes.
     pub(super) fn save_range(&mut self, key: Key<'_>, range: Range<usize>) {
-        let Some(index) = self.open_step(key) else { return self.save_for_undo(key) };
+        let Some(index) = self.find_or_open_undo_step(key) else { return self.save_for_undo(key) };
         if let Some(log) = &mut self.undo
-            && let OldValue::Patched { len, parts } = &mut log.steps[index].old
+            && let OldValue::Patched { len, parts } = &mut log.steps[index].old_value
             && range.start < range.end.min(*len)
             && let Some(entry) = self.tables.selected.get(key.hash, key.bytes)
         {
             let old = &entry.value[range.start..range.end.min(*len)];
-            log.owned_bytes += size_of::<(usize, Box<[u8]>)>() + old.len();
+            log.bytes_outside_arena += size_of::<(usize, Box<[u8]>)>() + old.len();
             parts.push((range.start, old.into()));
         }
     }
@@ -234,13 +247,13 @@ impl Keyspace<'_> {
     /// The index of the step that collects the partial writes to `key`, which is opened if the key
     /// is untouched. `None` if the key is saved, or is to be saved whole.
     #[inline]
-    pub(super) fn open_step(&mut self, key: Key<'_>) -> Option<usize> {
-        let index = recording(&self.undo)?.open_step(self.database(), key);
+    pub(super) fn find_or_open_undo_step(&mut self, key: Key<'_>) -> Option<usize> {
+        let index = log_if_recording(&self.undo)?.find_open_step(self.database(), key);
         index.or_else(|| self.open_new_step(key, false))
     }
 
     fn open_new_step(&mut self, key: Key<'_>, was_moved: bool) -> Option<usize> {
-        let (log, table) = (recording_mut(&mut self.undo)?, &self.tables.selected);
+        let (log, table) = (log_if_recording_mut(&mut self.undo)?, &self.tables.selected);
         let entry = table.get(key.hash, key.bytes)?;
         if entry.version == self.version && !was_moved {
             return None;
@@ -251,28 +264,33 @@ impl Keyspace<'_> {
             Err(_) => OldValue::Patched { len: entry.value.len(), parts: Vec::new() },
         };
         let (database, index) = (self.tables.database(), log.steps.len());
-        log.open_steps
+        log.original_bytes_by_open_step
             .insert((database, key.hash, index), table.entry_bytes_of(key.hash, key.bytes)?);
         log.push(database, key, Some(entry), old);
         Some(index)
     }
 
     /// Call after an editor has recorded into the step at `index`, whose size was `bytes_before`.
-    pub(super) fn end_edit(&mut self, index: usize, bytes_before: usize, edited: Collection<'_>) {
+    pub(super) fn account_for_recorded_edit(
+        &mut self,
+        index: usize,
+        bytes_before: usize,
+        edited: Collection<'_>,
+    ) {
         let Some(log) = &mut self.undo else { return };
-        let Some(inverse) = log.inverse(index) else { return };
-        let (bytes, emptied_bytes) = (inverse.bytes(), inverse.emptied_bytes());
-        log.owned_bytes += bytes - bytes_before;
+        let Some(inverse) = log.inverse_operations_mut(index) else { return };
+        let (bytes, emptied_bytes) = (inverse.bytes(), inverse.cleared_collection_bytes());
+        log.bytes_outside_arena += bytes - bytes_before;
         if emptied_bytes.is_some() || edited.is_empty() {
-            log.close(index, emptied_bytes.unwrap_or(0));
+            log.close_step(index, emptied_bytes.unwrap_or(0));
         }
     }
 
     /// Call before the collection under `key` is taken out, to be stored under another key.
     pub(super) fn save_move_source(&mut self, key: Key<'_>) {
-        let Some(index) = self.open_step(key) else { return self.save_for_undo(key) };
+        let Some(index) = self.find_or_open_undo_step(key) else { return self.save_for_undo(key) };
         let Some(log) = &mut self.undo else { return };
-        log.close(index, 0);
+        log.close_step(index, 0);
         log.awaits_move_target = true;
         let entry = self.tables.selected.get(key.hash, key.bytes);
         log.push(self.tables.database(), key, entry, OldValue::MovedAway);
@@ -281,7 +299,7 @@ impl Keyspace<'_> {
     /// Call after a collection was stored under `key`, which was [saved](Self::save_for_undo)
     /// before.
     pub(super) fn save_move_target(&mut self, key: Key<'_>) {
-        if let Some(log) = recording_mut(&mut self.undo)
+        if let Some(log) = log_if_recording_mut(&mut self.undo)
             && std::mem::take(&mut log.awaits_move_target)
         {
             log.push(self.tables.database(), key, None, OldValue::MovedHere);
@@ -290,11 +308,12 @@ impl Keyspace<'_> {
     }
 
     /// Keeps the table that the selected database had before it was cleared.
-    pub(super) fn save_cleared(&mut self, table: Tables) {
+    pub(super) fn save_cleared_tables(&mut self, table: Tables) {
         let (database, log) = (self.tables.database(), self.undo.get_or_insert_default());
         log.cleared_tables.push(table);
         if log.real_policy.is_some() {
-            log.open_steps.retain(|(step_database, ..), _| *step_database != database);
+            log.original_bytes_by_open_step
+                .retain(|(step_database, ..), _| *step_database != database);
             log.push(database, Key { bytes: b"", hash: 0 }, None, OldValue::Cleared);
         }
     }

@@ -16,7 +16,7 @@ impl Keyspace<'_> {
     /// Returns a token that [`Self::is_unmodified`] accepts until `key` is modified. Until then
     /// further calls return the same token.
     pub fn watch(&mut self, key: Key<'_>) -> u64 {
-        let (token, needs_record) = self.current_token(key);
+        let (token, needs_record) = self.watch_token_and_needs_record(key);
         if !needs_record {
             return token;
         }
@@ -26,7 +26,7 @@ impl Keyspace<'_> {
 
     /// Whether `key` is known to be unmodified since [`Self::watch`] returned `token`.
     pub fn is_unmodified(&mut self, key: Key<'_>, token: u64) -> bool {
-        let (current, needs_record) = self.current_token(key);
+        let (current, needs_record) = self.watch_token_and_needs_record(key);
         let watches = self.tables.watches.as_ref().filter(|_| needs_record);
         let recorded = |key| watches?.token(self.version.term, key);
         current == token || recorded((self.database(), key.hash)) == Some(token)
@@ -80,7 +80,7 @@ impl Keyspace<'_> {
     }
 
     /// The token that `key` gets without a record, and whether it needs a record.
-    fn current_token(&mut self, key: Key<'_>) -> (u64, bool) {
+    fn watch_token_and_needs_record(&mut self, key: Key<'_>) -> (u64, bool) {
         let absent = (ABSENT_KEY_FLAG | self.version.packed(), true);
         let entry = self.get(key);
         entry.map_or(absent, |entry| (entry.version.packed(), entry.kind() == Some(Kind::Stream)))

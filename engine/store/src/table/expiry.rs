@@ -47,7 +47,7 @@ impl SlotTable {
         mut take: impl FnMut(u64, &[u8]),
     ) -> usize {
         let begin = Sweep { cursor: 0, first_expiry: u64::MAX };
-        let mut sweep = self.sweep.take().map_or(begin, |sweep| *sweep);
+        let mut sweep = self.expiry_sweep.take().map_or(begin, |sweep| *sweep);
         let entries_max = entries_max.max(1);
         let mut left = entries_max;
         loop {
@@ -63,7 +63,7 @@ impl SlotTable {
                 break;
             } else {
                 let exact = sweep.first_expiry;
-                self.parts.change(first, |part| part.set_first_expiry(exact));
+                self.parts.modify_part_and_totals(first, |part| part.set_first_expiry(exact));
             }
             sweep.first_expiry = u64::MAX;
             let Some(next_part) = next_part else {
@@ -77,7 +77,7 @@ impl SlotTable {
                 break;
             }
         }
-        self.sweep = Some(Box::new(sweep));
+        self.expiry_sweep = Some(Box::new(sweep));
         entries_max - left
     }
 
@@ -92,9 +92,9 @@ impl SlotTable {
         take: &mut impl FnMut(u64, &[u8]),
     ) -> Option<u64> {
         let part = self.parts.part(sweep.cursor);
-        let mut position = part.position(sweep.cursor);
+        let mut position = part.home_bucket_of_hash(sweep.cursor);
         let mut group = Vec::new();
-        while let Some(next) = part.collect_run(position, &mut group) {
+        while let Some(next) = part.collect_next_bucket_run(position, &mut group) {
             for entry in group.iter().filter_map(|index| part.entry(*index)) {
                 let Some(expiry) = entry.expires else { continue };
                 sweep.first_expiry = sweep.first_expiry.min(expiry.0);
@@ -106,7 +106,7 @@ impl SlotTable {
             *left = left.saturating_sub(group.len());
             if *left == 0 {
                 let (first, _) = self.parts.hash_range_of_part(sweep.cursor);
-                return part.first_hash(position).map(|hash| first | hash);
+                return part.first_hash_from_bucket(position).map(|hash| first | hash);
             }
         }
         None
@@ -115,11 +115,13 @@ impl SlotTable {
     #[inline]
     pub(super) fn lower_first_expiry(&mut self, hash: u64, expires: Option<UnixMillis>) {
         let Some(UnixMillis(at)) = expires else { return };
-        self.parts.change(hash, |part| part.set_first_expiry(part.first_expiry().min(at)));
+        self.parts.modify_part_and_totals(hash, |part| {
+            part.set_first_expiry(part.first_expiry().min(at));
+        });
         if let Parts::Many(directory) = &mut self.parts {
             directory.lower_first_expiry(at);
         }
-        if let Some(sweep) = &mut self.sweep {
+        if let Some(sweep) = &mut self.expiry_sweep {
             sweep.first_expiry = sweep.first_expiry.min(at);
         }
     }
@@ -129,7 +131,7 @@ impl SlotTable {
         let mut at = Some(0);
         while let Some(hash) = at {
             let (first, next_part) = self.parts.hash_range_of_part(hash);
-            self.parts.change(first, |part| part.set_first_expiry(u64::MAX));
+            self.parts.modify_part_and_totals(first, |part| part.set_first_expiry(u64::MAX));
             at = next_part;
         }
         if let Parts::Many(directory) = &mut self.parts {

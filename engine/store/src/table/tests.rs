@@ -100,7 +100,7 @@ struct TableAndModel {
 
 impl TableAndModel {
     fn new(mask: usize) -> Self {
-        let hasher = HASHER.masked(MASKS[mask]);
+        let hasher = HASHER.with_hash_mask(MASKS[mask]);
         let hasher = if mask == LAST_BUCKET { hasher.with_bits_set(0xffff << 48) } else { hasher };
         let many_max = if mask == 0 { u16::MAX } else { 200 };
         let (table, model) = (SlotTable::new(), BTreeMap::new());
@@ -279,7 +279,7 @@ impl TableAndModel {
         if let Parts::Many(directory) = &self.table.parts {
             table += directory.cells_bytes();
         }
-        let sweep = if self.table.sweep.is_some() { 16 } else { 0 };
+        let sweep = if self.table.expiry_sweep.is_some() { 16 } else { 0 };
         entries.sum::<usize>() + table + sweep
     }
 }

@@ -7,13 +7,13 @@ use piccolo_schema::ids::Version;
 use piccolo_schema::long_value::StoredValue;
 use piccolo_schema::time::UnixMillis;
 
-use super::{GROWING_BYTES_MIN, SlotTable};
-use crate::collection::{Collection, CollectionError, OwnedCollection, Representation};
+use super::{GROWABLE_STRING_BYTES_MIN, SlotTable};
+use crate::collection::{Collection, CollectionError, OwnedCollection, SmallOrLarge};
 use crate::content::{Content, Meta, Value};
 use crate::out_of_line::OutOfLine;
 
 /// Extra capacity for a small collection that is taken out, enough for most edits.
-const GROWTH_BYTES: usize = 128;
+const EDIT_HEADROOM_BYTES: usize = 128;
 
 /// The value and the metadata of an entry.
 pub(crate) struct SharedString {
@@ -34,7 +34,7 @@ impl SlotTable {
         key: &[u8],
     ) -> Result<Option<Collection<'_>>, CollectionError> {
         let Some(handle) = self.parts.part(hash).handle(hash, key) else { return Ok(None) };
-        match (handle.out_of_line().and_then(OutOfLine::large), handle.entry()) {
+        match (handle.out_of_line().and_then(OutOfLine::as_large_collection), handle.entry()) {
             (Some(large), _) => Ok(Some(Collection::large(large))),
             (None, entry) if entry.is_collection => Ok(Some(Collection::small(entry.value))),
             (None, _) => Err(CollectionError::WrongType),
@@ -48,12 +48,12 @@ impl SlotTable {
         if let Some(OutOfLine::Collection(_, large)) = handle.out_of_line_mut() {
             let large = large.take()?;
             self.entry_bytes -= large.bytes();
-            return Some(OwnedCollection(Representation::Large(large)));
+            return Some(OwnedCollection(SmallOrLarge::Large(large)));
         }
         let entry = Some(handle.entry()).filter(|entry| entry.is_collection)?;
-        let mut packed = Vec::with_capacity(entry.value.len() + GROWTH_BYTES);
+        let mut packed = Vec::with_capacity(entry.value.len() + EDIT_HEADROOM_BYTES);
         packed.extend_from_slice(entry.value);
-        Some(OwnedCollection(Representation::Small(packed)))
+        Some(OwnedCollection(SmallOrLarge::Small(packed)))
     }
 
     /// Stores a collection under `key`, or deletes the key if the collection is empty.
@@ -68,10 +68,12 @@ impl SlotTable {
         let content = |value| Content { expires, version, meta: Meta::Set(b""), value };
         match collection.0 {
             _ if collection.read().is_empty() => self.remove(hash, key),
-            Representation::Small(ref packed) => {
-                self.write(hash, key, content(Value::Small(packed)))
+            SmallOrLarge::Small(ref packed) => {
+                self.insert_or_overwrite(hash, key, content(Value::Small(packed)))
             }
-            Representation::Large(large) => self.write(hash, key, content(Value::Large(large))),
+            SmallOrLarge::Large(large) => {
+                self.insert_or_overwrite(hash, key, content(Value::Large(large)))
+            }
         };
     }
 
@@ -96,9 +98,13 @@ impl SlotTable {
         version: Version,
     ) {
         let value = match string.value.value().len() {
-            ..GROWING_BYTES_MIN => Value::Copy(string.value.value()),
+            ..GROWABLE_STRING_BYTES_MIN => Value::Copy(string.value.value()),
             _ => Value::Growing(Box::new(string.value)),
         };
-        self.write(hash, key, Content { expires, version, meta: Meta::Set(&string.meta), value });
+        self.insert_or_overwrite(
+            hash,
+            key,
+            Content { expires, version, meta: Meta::Set(&string.meta), value },
+        );
     }
 }

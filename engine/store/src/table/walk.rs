@@ -9,7 +9,7 @@ use crate::{Entry, KeyHasher};
 pub const WALK_BITS: u32 = 20;
 
 /// The mask of those bits.
-const WALK_MASK: u64 = !(u64::MAX >> WALK_BITS);
+const WALK_HASH_PREFIX_MASK: u64 = !(u64::MAX >> WALK_BITS);
 
 /// How many buckets ahead a walk prefetches entries.
 const PREFETCH_BUCKETS: usize = 16;
@@ -36,7 +36,7 @@ impl SlotTable {
         from: u64,
         visit: impl FnMut(u64, Entry<'_>) -> bool,
     ) -> Option<u64> {
-        self.walk_with_mask(WALK_MASK, hasher, from, visit)
+        self.walk_with_mask(WALK_HASH_PREFIX_MASK, hasher, from, visit)
     }
 
     /// Visits all entries in arbitrary order, which avoids hashing and sorting them. Meant for a
@@ -60,9 +60,9 @@ impl SlotTable {
         let (mut group, mut sorted) = (Vec::new(), Vec::new());
         loop {
             let part = self.parts.part(at);
-            let mut position = part.position(at);
+            let mut position = part.home_bucket_of_hash(at);
             let mut fetched = position;
-            while let Some(next) = part.collect_run(position, &mut group) {
+            while let Some(next) = part.collect_next_bucket_run(position, &mut group) {
                 part.prefetch_entries(fetched..next + PREFETCH_BUCKETS);
                 fetched = next + PREFETCH_BUCKETS;
                 position = next;
@@ -97,15 +97,18 @@ impl SlotTable {
         loop {
             let (first, next_part) = self.parts.hash_range_of_part(at);
             let part = self.parts.part_mut(at);
-            let mut position = part.position(at);
-            while let Some(next) = part.collect_run(position, group) {
+            let mut position = part.home_bucket_of_hash(at);
+            while let Some(next) = part.collect_next_bucket_run(position, group) {
                 position = next;
                 let mut keep_going = true;
                 for index in &*group {
                     keep_going &= part.handle_mut(*index).is_none_or(&mut visit);
                 }
                 if !keep_going {
-                    return part.first_hash(position).map(|hash| first | hash).or(next_part);
+                    return part
+                        .first_hash_from_bucket(position)
+                        .map(|hash| first | hash)
+                        .or(next_part);
                 }
             }
             at = next_part?;

@@ -20,25 +20,31 @@ impl Tables {
         hasher: &KeyHasher,
         from: Cursor,
         bytes_target: usize,
-        to: &mut Vec<u8>,
+        output: &mut Vec<u8>,
     ) -> Option<Cursor> {
-        let mut chunk =
-            Chunk { hasher, bytes_target, to, operations: Vec::new(), resume_cursor: None };
+        let mut chunk = ChunkWriter {
+            hasher,
+            bytes_target,
+            output,
+            operations: Vec::new(),
+            resume_cursor: None,
+        };
         let end = if from.place > 0 {
             self.iter().for_each(|source| chunk.resume_collections(source, from));
             Some(from.below)
         } else if from.below == 0 && self.bytes() <= bytes_target {
-            self.iter()
-                .for_each(|source| source.1.visit_all(|entry| chunk.write(source, entry, None)));
+            self.iter().for_each(|source| {
+                source.1.visit_all(|entry| chunk.write_entry(source, entry, None));
+            });
             None
-        } else if self.unselected.is_none() {
+        } else if self.unselected_databases.is_none() {
             self.selected.walk(hasher, from.below, |hash, entry| {
-                chunk.write(
+                chunk.write_entry(
                     (self.database, &self.selected),
                     entry,
                     hash.checked_add(1).map(Cursor::from),
                 );
-                chunk.to.len() < bytes_target
+                chunk.output.len() < bytes_target
             })
         } else {
             self.write_all_tables(&mut chunk, from.below)
@@ -47,14 +53,17 @@ impl Tables {
     }
 
     /// Writes the entries of several tables up to a common hash, and returns that hash.
-    fn write_all_tables(&self, chunk: &mut Chunk<'_>, from: u64) -> Option<u64> {
+    fn write_all_tables(&self, chunk: &mut ChunkWriter<'_>, from: u64) -> Option<u64> {
         let (hasher, share) = (chunk.hasher, chunk.bytes_target / self.iter().count());
-        let end = self.iter().filter_map(|(_, table)| hash_after(table, hasher, from, share)).min();
+        let end = self
+            .iter()
+            .filter_map(|(_, table)| hash_after_entry_bytes(table, hasher, from, share))
+            .min();
         for source in self.iter() {
             source.1.walk(hasher, from, |hash, entry| {
                 let is_inside = end.is_none_or(|end| hash < end);
                 if is_inside {
-                    chunk.write(
+                    chunk.write_entry(
                         source,
                         entry,
                         end.filter(|end| hash + 1 == *end).map(Cursor::from),
@@ -88,13 +97,13 @@ impl Tables {
     }
 }
 
-type Source<'a> = (Database, &'a SlotTable);
+type DatabaseAndTable<'a> = (Database, &'a SlotTable);
 
 /// A chunk that is being written.
-struct Chunk<'a> {
+struct ChunkWriter<'a> {
     hasher: &'a KeyHasher,
     bytes_target: usize,
-    to: &'a mut Vec<u8>,
+    output: &'a mut Vec<u8>,
     operations: Vec<u8>,
     /// Where to resume the collections that did not fit. Their keys share one hash, as the same key
     /// does in several databases. The lowest place wins, since sending an element twice is
@@ -102,29 +111,34 @@ struct Chunk<'a> {
     resume_cursor: Option<Cursor>,
 }
 
-impl Chunk<'_> {
+impl ChunkWriter<'_> {
     /// Writes an entry: whole, or from the place of `inside`, a cursor directly after its key.
     #[inline]
-    fn write(&mut self, (database, table): Source<'_>, entry: Entry<'_>, inside: Option<Cursor>) {
+    fn write_entry(
+        &mut self,
+        (database, table): DatabaseAndTable<'_>,
+        entry: Entry<'_>,
+        inside: Option<Cursor>,
+    ) {
         let Some(collection) = collection_of(table, self.hasher, entry) else {
-            return Record::Put(entry).write_in(database, self.to);
+            return Record::Put(entry).write_in(database, self.output);
         };
         let (from, bytes_target) =
             inside.map_or((0, usize::MAX), |cursor| (cursor.place, self.bytes_target));
         self.operations.clear();
-        let next = collection.write(from, bytes_target, &mut self.operations);
-        collection_edit_record(entry, collection, &self.operations).write_in(database, self.to);
+        let next = collection.encode_as_operations(from, bytes_target, &mut self.operations);
+        collection_edit_record(entry, collection, &self.operations).write_in(database, self.output);
         let next = inside.zip(next).map(|(cursor, place)| Cursor { place, ..cursor });
         self.resume_cursor = self.resume_cursor.into_iter().chain(next).min();
     }
 
-    fn resume_collections(&mut self, source: Source<'_>, from: Cursor) {
+    fn resume_collections(&mut self, source: DatabaseAndTable<'_>, from: Cursor) {
         let hasher = self.hasher;
         source.1.walk(hasher, from.below - 1, |hash, entry| {
             if hash < from.below
                 && collection_of(source.1, hasher, entry).is_some_and(Collection::is_large)
             {
-                self.write(source, entry, Some(from));
+                self.write_entry(source, entry, Some(from));
             }
             false
         });
@@ -150,7 +164,12 @@ pub(super) fn collection_of<'a>(
 }
 
 /// The hash just after the next `bytes` bytes of entries; `None` if fewer remain.
-fn hash_after(table: &SlotTable, hasher: &KeyHasher, from: u64, mut bytes: usize) -> Option<u64> {
+fn hash_after_entry_bytes(
+    table: &SlotTable,
+    hasher: &KeyHasher,
+    from: u64,
+    mut bytes: usize,
+) -> Option<u64> {
     let mut last = None;
     table.walk(hasher, from, |hash, entry| {
         let value_bytes =

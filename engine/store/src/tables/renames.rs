@@ -85,7 +85,7 @@ impl Tables {
             return Record::Put(entry).write_in(database, to);
         };
         let mut operations = Vec::new();
-        collection.write(0, CHANGE_BYTES_MAX + 1, &mut operations);
+        collection.encode_as_operations(0, CHANGE_BYTES_MAX + 1, &mut operations);
         collection_edit_record(entry, collection, &operations).write_in(database, to);
     }
 }

@@ -179,7 +179,11 @@ impl Instance {
             }
             _ => wal.log_change(slot, version, &records),
         }
-        history.record_state(if wal.is_unlogged(slot) { u64::MAX } else { wal.block_seq() });
+        history.record_state(if wal.is_unlogged(slot) {
+            u64::MAX
+        } else {
+            wal.last_nonempty_block_seq()
+        });
     }
 
     /// Advances the clock, and runs one turn of the shards and the writer.
@@ -195,10 +199,9 @@ impl Instance {
         for (index, history) in self.slots.iter_mut().enumerate() {
             let wal = &mut self.wals[index % SHARDS];
             if !wal.is_unlogged(history.state(index).slot) {
-                history
-                    .states
-                    .iter_mut()
-                    .for_each(|(block_seq, _)| *block_seq = wal.block_seq().min(*block_seq));
+                history.states.iter_mut().for_each(|(block_seq, _)| {
+                    *block_seq = wal.last_nonempty_block_seq().min(*block_seq);
+                });
             }
             let synced = wal.on_disk_status(self.writer.status(index % SHARDS));
             let durable_count =

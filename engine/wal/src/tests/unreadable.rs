@@ -30,7 +30,7 @@ fn an_unreadable_byte_is_handled_like_a_corrupt_one() {
         for at in (0..disk.open(&name).unwrap() - unconfirmed_bytes).step_by(37) {
             let (unreadable, wrong) = (disk.fork(), disk.fork());
             unreadable.make_unreadable(&name, at);
-            wrong.0.borrow_mut().bytes(&name)[at as usize] ^= 1;
+            wrong.0.borrow_mut().file_bytes_mut(&name)[at as usize] ^= 1;
             assert_eq!(outcome(unreadable), outcome(wrong), "{name} at {at}");
         }
     }
@@ -75,7 +75,7 @@ fn one_unreadable_copy_of_the_node_file_is_recreated_from_the_other() {
         let mut next = start(&disk).unwrap();
         assert!(next.recovered_from(&instance));
         next.run(&disk, 2);
-        assert!(next.settle() && next.writer.stats.failures == 0, "{name}");
+        assert!(next.settle() && next.writer.stats.failure_count == 0, "{name}");
         disk.read(name, 0, &mut [0; 8]).unwrap();
     }
 }

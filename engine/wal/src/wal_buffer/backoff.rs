@@ -15,20 +15,21 @@ const RESET_AFTER: Duration = Duration::from_mins(1);
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
     /// When the last checkpoint completed or was abandoned.
-    last_checkpoint: Option<Moment>,
+    last_checkpoint_ended_at: Option<Moment>,
     pause: Duration,
     paused_until: Moment,
 }
 
 impl Backoff {
     pub(super) fn on_checkpoint_ended(&mut self, now: Moment) {
-        self.last_checkpoint = Some(now);
+        self.last_checkpoint_ended_at = Some(now);
     }
 
     /// Call when another checkpoint is needed. Returns when it may start.
     pub(super) fn next_start_time(&mut self, now: Moment) -> Moment {
         if self.paused_until <= now {
-            let is_recent = self.last_checkpoint.is_some_and(|last| now.since(last) < RESET_AFTER);
+            let is_recent =
+                self.last_checkpoint_ended_at.is_some_and(|last| now.since(last) < RESET_AFTER);
             let doubled = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
             self.pause = if is_recent { doubled } else { Duration::ZERO };
             self.paused_until = now + self.pause;

@@ -19,7 +19,7 @@ const IDLE_CHECKPOINT_BYTES: usize = 128 << 10;
 
 /// A shard's progress in a WAL rewrite.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Rewrite {
+pub(super) struct ShardRewriteProgress {
     /// Index of the current slot among the shard's slots.
     slot_index: usize,
     /// That slot and its cursor, if its checkpoint has started.
@@ -29,7 +29,7 @@ pub(super) struct Rewrite {
     next_idle_chunk_at: Moment,
 }
 
-impl Rewrite {
+impl ShardRewriteProgress {
     /// Adds to the checkpoint bytes owed, for `bytes` of WAL growth outside of the rewrite.
     #[inline]
     pub(super) fn on_wal_growth(&mut self, bytes: usize) {
@@ -121,7 +121,7 @@ impl WalBuffer {
     pub(super) fn reset_slot(&mut self, slot: Slot) {
         self.unlogged_slots.remove(slot);
         if self.incremental_checkpoints.remove(&slot).is_some() {
-            self.backoff.on_checkpoint_ended(self.now.moment);
+            self.checkpoint_backoff.on_checkpoint_ended(self.now.moment);
         }
         if let Some(rewrite) = &mut self.rewrite {
             rewrite.current_checkpoint.take_if(|(in_progress, _)| *in_progress == slot);
@@ -181,7 +181,7 @@ impl WalBuffer {
             match slots.state(slot) {
                 _ if self.incremental_checkpoints.contains_key(&slot) => {}
                 // The slot has grown since it became unlogged, and this node may lead it by now.
-                Some(state) if self.is_large(state.table.bytes()) => {
+                Some(state) if self.is_large_slot(state.table.bytes()) => {
                     self.postpone_checkpoint(slot, state.table.bytes());
                     self.prioritize_checkpoint(slot);
                 }

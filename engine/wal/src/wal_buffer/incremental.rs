@@ -13,7 +13,7 @@ use piccolo_schema::time::Moment;
 use piccolo_store::record;
 
 use super::checkpoints::CHUNK_BYTES_TARGET;
-use super::{LAG_MAX, WalBuffer};
+use super::{UNSYNCED_AGE_MAX, WalBuffer};
 use crate::item::WalItem;
 use crate::position::{SlotSource, SlotState};
 
@@ -35,11 +35,11 @@ pub(super) struct IncrementalCheckpoint {
     is_due_to_disk_lag: bool,
     /// Clients or another node are waiting for the checkpoint.
     is_urgent: bool,
-    progress: Option<Progress>,
+    progress: Option<CheckpointProgress>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Progress {
+struct CheckpointProgress {
     cursor: Cursor,
     /// The number of rewrites that had started before this checkpoint.
     rewrites_at_start: u64,
@@ -64,19 +64,19 @@ impl IncrementalCheckpoint {
 
     /// Whether the slot has a non-durable change that is older than the sync policy allows.
     fn is_overdue(&self, now: Moment) -> bool {
-        self.is_due_to_disk_lag || now.since(self.unlogged_since) >= LAG_MAX
+        self.is_due_to_disk_lag || now.since(self.unlogged_since) >= UNSYNCED_AGE_MAX
     }
 }
 
 impl WalBuffer {
-    pub(super) fn is_large(&self, slot_bytes: usize) -> bool {
+    pub(super) fn is_large_slot(&self, slot_bytes: usize) -> bool {
         slot_bytes > self.unsynced.bytes_max() / LARGE_SLOT_DIVISOR
     }
 
     /// Call before a snapshot of this size replaces a slot's entries. A large slot is checkpointed
     /// over the next turns.
     pub fn expect_snapshot(&mut self, slot: Slot, slot_bytes: usize) {
-        if self.is_large(slot_bytes) {
+        if self.is_large_slot(slot_bytes) {
             let (unlogged_since, is_due_to_disk_lag) = (self.now.moment, self.is_unlogged(slot));
             let planned = IncrementalCheckpoint {
                 unlogged_since,
@@ -99,14 +99,14 @@ impl WalBuffer {
     /// restarts after a pause.
     pub(super) fn postpone_checkpoint(&mut self, slot: Slot, slot_bytes: usize) {
         match self.incremental_checkpoints.get(&slot) {
-            None if !self.is_large(slot_bytes) => return,
+            None if !self.is_large_slot(slot_bytes) => return,
             Some(IncrementalCheckpoint { progress: None, is_due_to_disk_lag: true, .. }) => return,
             Some(IncrementalCheckpoint { progress: Some(_), .. }) => {
-                self.backoff.on_checkpoint_ended(self.now.moment);
+                self.checkpoint_backoff.on_checkpoint_ended(self.now.moment);
             }
             _ => {}
         }
-        let resumes_at = self.backoff.next_start_time(self.now.moment);
+        let resumes_at = self.checkpoint_backoff.next_start_time(self.now.moment);
         let postponed = IncrementalCheckpoint {
             resumes_at,
             is_due_to_disk_lag: true,
@@ -240,7 +240,7 @@ impl WalBuffer {
         let progress = progress.unwrap_or_else(|| {
             WalItem::CheckpointBegin { replaces_state: true }
                 .write(slot, &mut self.open_block.bytes);
-            Progress {
+            CheckpointProgress {
                 cursor: Cursor::START,
                 rewrites_at_start: self.status.rewrites,
                 pending_checkpoint_bytes: 0,
@@ -248,7 +248,7 @@ impl WalBuffer {
         });
         let (next, bytes) = self.write_chunk(state, progress.cursor);
         if let Some(cursor) = next {
-            let progress = Progress {
+            let progress = CheckpointProgress {
                 cursor,
                 pending_checkpoint_bytes: progress.pending_checkpoint_bytes.saturating_sub(bytes),
                 ..progress

@@ -13,25 +13,25 @@ use crate::message::Block;
 use crate::node_file::{FILE_NAMES, NodeFile};
 use crate::reader::Reader;
 use crate::segment::{
-    BlockHeader, SEGMENT_HEADER_BYTES, SegmentHeader, segment_name, segment_number,
+    BlockHeader, SEGMENT_HEADER_BYTES, SegmentHeader, parse_segment_number, segment_name,
 };
 
 /// The temporary name of a new segment until its header is durable.
 const TEMP_SEGMENT_NAME: &str = "next.tmp";
 
 /// Only a copy-on-write file system needs free space to overwrite the `node` file.
-const START_UNRECORDED: &str =
+const START_NOT_RECORDED_MESSAGE: &str =
     "the node must record its start before it votes; free 1 MiB on this disk, and start it again";
 
 /// The segments of a WAL that is being written.
 #[derive(Debug)]
 pub(crate) struct SegmentChain<D> {
     pub(super) directory: D,
-    node: NodeFile,
+    node_file: NodeFile,
     instance: NodeId,
     /// The size of each closed, non-empty segment, by number.
     closed_segment_sizes: BTreeMap<u64, u64>,
-    open: Option<OpenSegment>,
+    open_segment: Option<OpenSegment>,
     /// The number of the last durable block.
     last_durable_block: u64,
 }
@@ -41,8 +41,8 @@ pub(crate) struct SegmentChain<D> {
 struct OpenSegment {
     number: u64,
     name: String,
-    seed: u64,
-    next_block: u64,
+    checksum_seed: u64,
+    next_block_number: u64,
     bytes: u64,
     synced_bytes: u64,
 }
@@ -51,23 +51,23 @@ impl<D: Directory> SegmentChain<D> {
     /// Resumes after the last block of `reader`, which must have read the whole WAL.
     pub(crate) fn resume(
         mut directory: D,
-        mut node: NodeFile,
+        mut node_file: NodeFile,
         reader: &Reader,
         instance: NodeId,
     ) -> io::Result<Self> {
         // The id must be durable before this process can vote: see `WalLoader::next_instance_id`.
-        node.last_instance = Some(instance);
+        node_file.last_instance = Some(instance);
         // A process that was killed may have left its last writes in the page cache only.
-        if node.roster.cluster.is_some() {
-            let is_alone = node.roster.expected().next().is_none();
-            node.sync_after_read(&mut directory)?;
-            match node.write(&mut directory) {
+        if node_file.roster.cluster.is_some() {
+            let is_alone = node_file.roster.expected().next().is_none();
+            node_file.sync_after_read(&mut directory)?;
+            match node_file.write(&mut directory) {
                 // A node without other members has no vote that a later process could use again.
                 Err(error) if is_out_of_space(&error) && is_alone => {}
                 Err(error) if is_out_of_space(&error) => {
                     return Err(io::Error::new(
                         error.kind(),
-                        format!("{error}: {START_UNRECORDED}"),
+                        format!("{error}: {START_NOT_RECORDED_MESSAGE}"),
                     ));
                 }
                 written => written?,
@@ -79,28 +79,29 @@ impl<D: Directory> SegmentChain<D> {
             directory.sync(&name)?;
             directory.close(&name);
             closed_segment_sizes.extend(
-                (segment.header.first_block < reader.next_block).then_some((number, segment.bytes)),
+                (segment.header.first_block < reader.next_block_number)
+                    .then_some((number, segment.file_bytes)),
             );
         }
         Ok(Self {
             directory,
-            node,
+            node_file,
             instance,
             closed_segment_sizes,
-            open: None,
-            last_durable_block: reader.next_block - 1,
+            open_segment: None,
+            last_durable_block: reader.next_block_number - 1,
         })
     }
 
     /// Whether the node has a cluster id, which every segment header needs.
     pub(super) fn has_cluster(&self) -> bool {
-        self.node.roster.cluster.is_some()
+        self.node_file.roster.cluster.is_some()
     }
 
     /// Writes the roster to the `node` file.
     pub(super) fn write_roster(&mut self, roster: &Roster) -> io::Result<()> {
-        self.node.roster.clone_from(roster);
-        self.node.write(&mut self.directory)
+        self.node_file.roster.clone_from(roster);
+        self.node_file.write(&mut self.directory)
     }
 
     /// The total size of all segments.
@@ -114,11 +115,11 @@ impl<D: Directory> SegmentChain<D> {
 
     /// The size of the open segment, if there is one.
     pub(super) fn open_segment_bytes(&self) -> Option<u64> {
-        self.open.as_ref().map(|open| open.bytes)
+        self.open_segment.as_ref().map(|open| open.bytes)
     }
 
     pub(super) fn unsynced_bytes(&self) -> u64 {
-        self.open.as_ref().map_or(0, |open| open.bytes - open.synced_bytes)
+        self.open_segment.as_ref().map_or(0, |open| open.bytes - open.synced_bytes)
     }
 
     /// Starts a segment after the last durable block and returns its number. It replaces an empty
@@ -128,24 +129,24 @@ impl<D: Directory> SegmentChain<D> {
         let number = self
             .closed_segment_sizes
             .last_key_value()
-            .map_or(self.node.segments.start, |(last, _)| last + 1);
-        let (cluster, first_block) = (self.node.roster.cluster, self.last_durable_block + 1);
+            .map_or(self.node_file.live_segment_numbers.start, |(last, _)| last + 1);
+        let (cluster, first_block) = (self.node_file.roster.cluster, self.last_durable_block + 1);
         let (header, name) = (
             SegmentHeader { cluster, instance: self.instance, number, first_block },
             segment_name(number),
         );
-        self.directory.write(TEMP_SEGMENT_NAME, 0, &header.bytes())?;
+        self.directory.write(TEMP_SEGMENT_NAME, 0, &header.encode())?;
         self.directory.sync(TEMP_SEGMENT_NAME)?;
         self.directory.rename(TEMP_SEGMENT_NAME, &name)?;
         self.directory.sync_names()?;
-        self.node.segments.end = number + 1;
-        self.delete_before(self.node.segments.start)?;
+        self.node_file.live_segment_numbers.end = number + 1;
+        self.delete_segments_before(self.node_file.live_segment_numbers.start)?;
         let bytes = SEGMENT_HEADER_BYTES as u64;
-        self.open = Some(OpenSegment {
+        self.open_segment = Some(OpenSegment {
             number,
             name,
-            seed: header.seed(),
-            next_block: first_block,
+            checksum_seed: header.block_checksum_seed(),
+            next_block_number: first_block,
             bytes,
             synced_bytes: bytes,
         });
@@ -155,19 +156,19 @@ impl<D: Directory> SegmentChain<D> {
     /// Starts the first segment of a rewrite, and records it for the next instance. Returns its
     /// number.
     pub(super) fn begin_rewrite(&mut self) -> io::Result<u64> {
-        self.node.rewrite_first_segment = self.begin_segment()?;
-        self.node.write(&mut self.directory)?;
-        Ok(self.node.rewrite_first_segment)
+        self.node_file.rewrite_first_segment = self.begin_segment()?;
+        self.node_file.write(&mut self.directory)?;
+        Ok(self.node_file.rewrite_first_segment)
     }
 
     /// The first segment of a rewrite that the previous instance started, and the bytes since.
     pub(super) fn unfinished_rewrite(&self) -> Option<(u64, u64)> {
-        let first = self.node.unfinished_rewrite()?;
+        let first = self.node_file.unfinished_rewrite_segment()?;
         Some((first, self.closed_segment_sizes.range(first..).map(|(_, bytes)| bytes).sum()))
     }
 
     fn close_segment(&mut self) {
-        let Some(open) = self.open.take() else { return };
+        let Some(open) = self.open_segment.take() else { return };
         self.directory.close(&open.name);
         if open.synced_bytes > SEGMENT_HEADER_BYTES as u64 {
             self.closed_segment_sizes.insert(open.number, open.synced_bytes);
@@ -177,7 +178,7 @@ impl<D: Directory> SegmentChain<D> {
     /// Closes the open segment and truncates it to its durable length: the page cache might show
     /// the rest to the next instance and yet never write it.
     pub(super) fn abandon_segment(&mut self) {
-        if let Some(open) = &self.open {
+        if let Some(open) = &self.open_segment {
             // If this fails too, the next segment's header marks the extra blocks as invalid.
             drop(self.directory.truncate(&open.name, open.synced_bytes));
         }
@@ -185,40 +186,40 @@ impl<D: Directory> SegmentChain<D> {
     }
 
     pub(super) fn append(&mut self, block: &mut Block) -> io::Result<()> {
-        if block.has_rename && self.node.format < FORMAT {
+        if block.has_rename && self.node_file.format < FORMAT {
             // The format is raised first, so that an older release refuses the directory instead of
             // reporting damage. After a failure, starting the next segment writes the file again.
-            self.node.format = FORMAT;
-            self.node.write(&mut self.directory)?;
+            self.node_file.format = FORMAT;
+            self.node_file.write(&mut self.directory)?;
         }
-        let open = self.open.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        let open = self.open_segment.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let Block { item_bytes, shard, wall_time, .. } = *block;
         let header = BlockHeader {
             item_bytes,
             shard,
-            number: open.next_block,
+            number: open.next_block_number,
             last_durable_block: self.last_durable_block,
             wall_time,
         };
-        header.seal(&mut block.bytes, open.seed);
+        header.pad_and_write_header(&mut block.bytes, open.checksum_seed);
         self.directory.write(&open.name, open.bytes, &block.bytes)?;
         open.bytes += block.bytes.len() as u64;
-        open.next_block += 1;
+        open.next_block_number += 1;
         Ok(())
     }
 
     pub(super) fn sync(&mut self) -> io::Result<()> {
-        self.directory.sync(&self.open.as_ref().ok_or(io::ErrorKind::NotFound)?.name)
+        self.directory.sync(&self.open_segment.as_ref().ok_or(io::ErrorKind::NotFound)?.name)
     }
 
     pub(super) fn begin_sync(&mut self) -> io::Result<()> {
-        self.directory.begin_sync(&self.open.as_ref().ok_or(io::ErrorKind::NotFound)?.name)
+        self.directory.begin_sync(&self.open_segment.as_ref().ok_or(io::ErrorKind::NotFound)?.name)
     }
 
     /// Records that the next block is durable.
     pub(super) fn on_block_synced(&mut self, block: &Block) {
         self.last_durable_block += 1;
-        if let Some(open) = &mut self.open {
+        if let Some(open) = &mut self.open_segment {
             open.synced_bytes += block.bytes.len() as u64;
         }
     }
@@ -226,7 +227,7 @@ impl<D: Directory> SegmentChain<D> {
     /// Whether all closed segments still exist. Fails if a file that is being written was deleted.
     pub(super) fn has_all_segments(&mut self) -> io::Result<bool> {
         let names = BTreeSet::from_iter(self.directory.names()?);
-        let mut written = self.open.iter().map(|open| open.name.as_str()).chain(FILE_NAMES);
+        let mut written = self.open_segment.iter().map(|open| open.name.as_str()).chain(FILE_NAMES);
         match written.find(|name| !names.contains(*name)) {
             Some(name) => Err(io::Error::other(format!("{name} has been deleted"))),
             None => Ok(self
@@ -238,17 +239,17 @@ impl<D: Directory> SegmentChain<D> {
 
     /// Records the end of the WAL in the `node` file, so that a truncated copy is detected.
     pub(super) fn record_wal_end(&mut self) -> io::Result<()> {
-        self.node.last_durable_block = self.last_durable_block;
-        self.node.write(&mut self.directory)
+        self.node_file.last_durable_block = self.last_durable_block;
+        self.node_file.write(&mut self.directory)
     }
 
     /// Records this segment as the first live one in the `node` file, then deletes older segments.
-    pub(super) fn delete_before(&mut self, number: u64) -> io::Result<()> {
-        self.node.segments.start = number;
-        self.node.write(&mut self.directory)?;
+    pub(super) fn delete_segments_before(&mut self, number: u64) -> io::Result<()> {
+        self.node_file.live_segment_numbers.start = number;
+        self.node_file.write(&mut self.directory)?;
         self.closed_segment_sizes = self.closed_segment_sizes.split_off(&number);
         for name in self.directory.names()? {
-            if segment_number(&name).is_some_and(|old| old < number) {
+            if parse_segment_number(&name).is_some_and(|old| old < number) {
                 self.directory.remove(&name)?;
             }
         }

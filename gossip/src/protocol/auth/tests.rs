@@ -124,7 +124,7 @@ proptest! {
             let number = if index % 3 == 0 { highest + step } else {
                 u64::saturating_sub(highest, step)
             };
-            let old = u64::saturating_sub(highest, number) >= WINDOW_BITS;
+            let old = u64::saturating_sub(highest, number) >= REPLAY_WINDOW_BITS;
             let fresh = !old && taken.insert(number);
             highest = highest.max(number);
             prop_assert_eq!(authenticator.check_replay(NodeId(7), number, true).is_ok(), fresh);

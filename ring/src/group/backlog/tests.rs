@@ -10,7 +10,7 @@ const ME: NodeId = NodeId(1);
 const OLD_LEADER: NodeId = NodeId(2);
 const SURVIVOR: NodeId = NodeId(3);
 const TERM: Term = Term(4);
-const LARGE: usize = FOLLOWER_SLOT_BYTES_MIN;
+const LARGE: usize = FOLLOWER_BACKLOG_SLOT_BYTES_MIN;
 
 const fn at(seq: u64) -> Version {
     Version { term: TERM, seq }
@@ -140,7 +140,7 @@ fn a_deposed_leader_that_is_elected_again_has_its_backlog() {
 
 #[test]
 fn a_follower_keeps_a_64th_of_the_slot_and_8_mib_at_most() {
-    let records = Records::from(vec![0; UNSHARED_BYTES_MIN]);
+    let records = Records::from(vec![0; UNCOPIED_RECORDS_BYTES_MIN]);
     for (slot_bytes, bytes_max) in [(64 << 20, 1 << 20), (1 << 30, 8 << 20)] {
         let mut group = follower(slot_bytes);
         (0..2000).for_each(|_| append(&mut group, &records));

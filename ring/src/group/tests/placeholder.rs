@@ -95,7 +95,7 @@ fn a_replaced_voter_commits_its_replacement_and_no_later_write() {
     world.group(0).set_safeguards(Safeguards { needs_two_voters: true, reserves_votes: true });
     converge(&mut world, &[0, 1, 2], &[]);
     let mut out = Vec::new();
-    world.group(0).reserve_vote(id(2), true, &mut out);
+    world.group(0).replace_voter_by_placeholder(id(2), true, &mut out);
     world.run_effects(0, out);
     world.write();
     // As if the acknowledgement of the replacement alone had been lost.

@@ -14,8 +14,8 @@ pub(super) fn read_gets(
     let rows = gets.get_rows()?;
     count("requests", rows.len(), FRAME_ITEMS_MAX)?;
     let before = first.checked_sub(1).and_then(|at| rows.try_get(at));
-    let start = before.map_or(0, wire::get_row::Reader::get_key_end);
-    let mut keys = Payloads { all: gets.get_keys()?, start };
+    let next_offset = before.map_or(0, wire::get_row::Reader::get_key_end);
+    let mut keys = Payloads { concatenated: gets.get_keys()?, next_offset };
     for at in first..rows.len() {
         let row = rows.get(at);
         let key = keys.take_up_to(row.get_key_end()).ok_or_else(out_of_bounds_error)?;
@@ -40,8 +40,8 @@ pub(super) fn read_entries(
     let rows = entries.get_rows()?;
     count("replies", rows.len(), FRAME_ITEMS_MAX)?;
     let before = first.checked_sub(1).and_then(|at| rows.try_get(at));
-    let start = before.map_or(0, wire::entry_row::Reader::get_texts_end);
-    let mut payloads = Payloads { all: entries.get_texts()?, start };
+    let next_offset = before.map_or(0, wire::entry_row::Reader::get_texts_end);
+    let mut payloads = Payloads { concatenated: entries.get_texts()?, next_offset };
     for at in first..rows.len() {
         let row = rows.get(at);
         let both = payloads.take_up_to(row.get_texts_end());
@@ -65,13 +65,13 @@ pub(super) fn read_entries(
 
 /// Each slice begins where the previous one ends, so that a short frame cannot expand to much data.
 struct Payloads<'a> {
-    all: &'a [u8],
-    start: u32,
+    concatenated: &'a [u8],
+    next_offset: u32,
 }
 
 impl<'a> Payloads<'a> {
     fn take_up_to(&mut self, end: u32) -> Option<&'a [u8]> {
-        self.all.get(std::mem::replace(&mut self.start, end) as usize..end as usize)
+        self.concatenated.get(std::mem::replace(&mut self.next_offset, end) as usize..end as usize)
     }
 }
 

@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::database::Database;
-use crate::kv::flat::READS_BEFORE_FLAT;
+use crate::kv::flat::READS_BEFORE_FLAT_ENCODING;
 use crate::{framing, kv_capnp as wire};
 
 /// Runs of reads, with anything between them.
 fn runs() -> impl Strategy<Value = (Vec<Sample>, bool)> {
     let one = (sample(), prop::bool::weighted(0.97));
-    (prop::collection::vec(one, 1..4 * READS_BEFORE_FLAT), any::<bool>()).prop_map(
+    (prop::collection::vec(one, 1..4 * READS_BEFORE_FLAT_ENCODING), any::<bool>()).prop_map(
         |(all, are_replies)| {
             let reads = if are_replies { [0, 8, 8] } else { [0, 1, 2] };
             let mostly_read = |(sample, is_read): (Sample, bool)| Sample {
@@ -80,7 +80,7 @@ proptest! {
     fn a_run_is_flat_only_if_the_reader_supports_it(
         sample in sample(), are_replies: bool, reads_flat: bool,
     ) {
-        let all = vec![Sample { op: 0, ..sample }; READS_BEFORE_FLAT + 1];
+        let all = vec![Sample { op: 0, ..sample }; READS_BEFORE_FLAT_ENCODING + 1];
         let frames = frames(&all, are_replies, reads_flat);
         prop_assert_eq!(frames.iter().any(|frame| is_flat(frame)), reads_flat);
     }

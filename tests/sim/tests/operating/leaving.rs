@@ -1,13 +1,13 @@
 //! `piccolo leave` waits for as long as migrating the data takes.
 
-use piccolo_admin_api::status::Departure;
+use piccolo_admin_api::status::LeaveProgress;
 use piccolo_sim::cluster::StartMode;
 use piccolo_sim::for_seeds;
 
 use super::*;
 
 /// Runs until a host's leave has finished, and returns its final state.
-fn outcome(world: &mut World, host: usize) -> Option<Departure> {
+fn outcome(world: &mut World, host: usize) -> Option<LeaveProgress> {
     world.run_until("the leave is over", 60 * SECOND, |world| {
         world.instance(host).node.departure().is_some_and(|departure| departure.finished)
     });
@@ -31,7 +31,7 @@ fn a_leave_without_another_live_node_waits_and_serves() {
         world.start(1, &StartMode::Join(vec![0]));
         assert_eq!(
             outcome(&mut world, 0),
-            Some(Departure { finished: true, ..Departure::default() })
+            Some(LeaveProgress { finished: true, ..LeaveProgress::default() })
         );
     });
 }
@@ -53,7 +53,7 @@ fn a_leave_outlasts_a_cut_and_loses_nothing() {
         world.network.heal();
         assert_eq!(
             outcome(&mut world, 0),
-            Some(Departure { finished: true, ..Departure::default() })
+            Some(LeaveProgress { finished: true, ..LeaveProgress::default() })
         );
         world.drain(&[0]);
         settle_and_assert_ok(&mut world);
@@ -72,7 +72,7 @@ fn a_leave_that_is_cut_short_says_that_the_node_stays_a_member() {
         world.run(SECOND);
         let now = world.time.now;
         let instance = world.instance(0);
-        instance.node.abandon(instance.clock(now).moment);
+        instance.node.leave_without_draining(instance.clock(now).moment);
         let departure = outcome(&mut world, 0).unwrap();
         assert!(departure.stays_member && departure.slots_left > 0, "{departure:?}");
     });

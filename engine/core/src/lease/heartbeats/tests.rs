@@ -43,11 +43,17 @@ fn simulate(
                 answers.push((now, answer));
             }
             if let Some(request) = request {
-                outgoing.push((1 - to, Some(request.sent), nodes[to].piggyback_request(from, now)));
+                outgoing.push((
+                    1 - to,
+                    Some(request.sent_at),
+                    nodes[to].piggyback_request(from, now),
+                ));
             }
         }
         for (index, node) in nodes.iter_mut().enumerate() {
-            outgoing.extend(node.due(now).iter().map(|it| (1 - index, None, Some(it.request))));
+            outgoing.extend(
+                node.take_due_heartbeats(now).iter().map(|it| (1 - index, None, Some(it.request))),
+            );
         }
         for (to, answer, request) in outgoing {
             sent += 1;
@@ -83,9 +89,9 @@ fn an_unanswered_heartbeat_is_retried_in_time() {
 #[test]
 fn after_a_pause_each_peer_gets_one_heartbeat() {
     let mut heartbeats = peers(&[1, 9]);
-    assert_eq!(heartbeats.due(Moment(60_000_000)).len(), 2);
-    assert_eq!(heartbeats.due(Moment(60_000_001)).len(), 0);
-    assert_eq!(heartbeats.due(Moment(90_000_000)).len(), 2);
+    assert_eq!(heartbeats.take_due_heartbeats(Moment(60_000_000)).len(), 2);
+    assert_eq!(heartbeats.take_due_heartbeats(Moment(60_000_001)).len(), 0);
+    assert_eq!(heartbeats.take_due_heartbeats(Moment(90_000_000)).len(), 2);
     assert_eq!(peers(&[]).deadline(), Moment::NEVER);
 }
 
@@ -95,7 +101,7 @@ fn epochs_continue_for_a_peer_that_may_return() {
     let node = NodeId(1);
     let lease = Arc::clone(&heartbeats.leases.0[&node]);
     assert_eq!(heartbeats.receive_heartbeat(node, true, Moment(1000)), Some(1));
-    assert!(lease.granted.withdraw(1, 2000));
+    assert!(lease.granted_to_peer.withdraw(1, 2000));
     set(&mut heartbeats, &[2], &[]);
     assert_eq!(heartbeats.receive_heartbeat(node, true, Moment(1000)), None, "it counts no more");
     set(&mut heartbeats, &[1, 2], &[]);
@@ -119,7 +125,9 @@ fn a_new_epoch_is_reported_once_and_only_from_a_valid_reply() {
 /// The next heartbeat to node 1, at the time it is due.
 fn next_heartbeat(heartbeats: &mut Heartbeats) -> HeartbeatContent {
     loop {
-        if let [heartbeat] = heartbeats.due(heartbeats.deadline().max(Moment(1_000_000)))[..] {
+        if let [heartbeat] =
+            heartbeats.take_due_heartbeats(heartbeats.deadline().max(Moment(1_000_000)))[..]
+        {
             return heartbeat.request;
         }
     }
@@ -131,14 +139,19 @@ fn a_lease_is_requested_only_from_a_peer_that_replies() {
     let node = NodeId(1);
     let first = next_heartbeat(&mut heartbeats);
     assert!(!first.requests_lease, "nothing is known of it");
-    assert_eq!(heartbeats.receive_heartbeat(node, false, first.sent), Some(0));
-    assert_eq!(heartbeats.leases().get(node).unwrap().granted.get(), (0, 0));
-    assert!(!heartbeats.receive_reply(node, first.sent, 0, first.sent), "heard is not supported");
+    assert_eq!(heartbeats.receive_heartbeat(node, false, first.sent_at), Some(0));
+    assert_eq!(heartbeats.leases().get(node).unwrap().granted_to_peer.get(), (0, 0));
+    assert!(
+        !heartbeats.receive_reply(node, first.sent_at, 0, first.sent_at),
+        "heard is not supported"
+    );
     let second = next_heartbeat(&mut heartbeats);
-    assert!(second.requests_lease && second.sent.since(first.sent) == Duration::from_millis(100));
+    assert!(
+        second.requests_lease && second.sent_at.since(first.sent_at) == Duration::from_millis(100)
+    );
     while next_heartbeat(&mut heartbeats).requests_lease {}
     assert_eq!(
-        next_heartbeat(&mut heartbeats).sent.since(first.sent),
+        next_heartbeat(&mut heartbeats).sent_at.since(first.sent_at),
         LEASE_GRANT + Duration::from_millis(100)
     );
 }
@@ -147,7 +160,7 @@ fn a_lease_is_requested_only_from_a_peer_that_replies() {
 fn a_report_is_resent_until_confirmed_and_again_after_an_outage() {
     let mut heartbeats = peers(&[1]);
     let answer = |heartbeats: &mut Heartbeats, request: HeartbeatContent| {
-        heartbeats.receive_reply(NodeId(1), request.sent, 1, request.sent);
+        heartbeats.receive_reply(NodeId(1), request.sent_at, 1, request.sent_at);
     };
     heartbeats.on_new_report(false);
     for carries_report in [true, false, false] {
@@ -170,7 +183,7 @@ fn a_report_is_resent_until_confirmed_and_again_after_an_outage() {
 fn an_urgent_report_is_sent_at_the_retry_interval() {
     let mut heartbeats = peers(&[1]);
     let answer = |heartbeats: &mut Heartbeats, request: HeartbeatContent| {
-        heartbeats.receive_reply(NodeId(1), request.sent, 1, request.sent);
+        heartbeats.receive_reply(NodeId(1), request.sent_at, 1, request.sent_at);
     };
     for _ in 0..3 {
         let heartbeat = next_heartbeat(&mut heartbeats);
@@ -182,11 +195,11 @@ fn an_urgent_report_is_sent_at_the_retry_interval() {
     let urgent_heartbeat = next_heartbeat(&mut heartbeats);
     assert!(
         urgent_heartbeat.carries_report
-            && urgent_heartbeat.sent.since(heartbeat.sent) == Duration::from_millis(100)
+            && urgent_heartbeat.sent_at.since(heartbeat.sent_at) == Duration::from_millis(100)
     );
     answer(&mut heartbeats, urgent_heartbeat);
     assert!(
-        next_heartbeat(&mut heartbeats).sent.since(urgent_heartbeat.sent)
+        next_heartbeat(&mut heartbeats).sent_at.since(urgent_heartbeat.sent_at)
             > Duration::from_millis(300)
     );
 }

@@ -27,9 +27,9 @@ pub(crate) struct Warnings {
     is_minority_logged: bool,
     /// The seed last seen in another cluster, and when.
     foreign_seed: Option<(SocketAddr, Moment)>,
-    cluster_conflict: LogLimiter,
-    no_replies: LogLimiter,
-    blocked_leave: LogLimiter,
+    cluster_conflict_limiter: LogLimiter,
+    no_replies_limiter: LogLimiter,
+    blocked_leave_limiter: LogLimiter,
 }
 
 impl Warnings {
@@ -40,9 +40,9 @@ impl Warnings {
             cluster_full_refusal: None,
             is_minority_logged: false,
             foreign_seed: None,
-            cluster_conflict: LogLimiter::default(),
-            no_replies: LogLimiter::default(),
-            blocked_leave: LogLimiter::default(),
+            cluster_conflict_limiter: LogLimiter::default(),
+            no_replies_limiter: LogLimiter::default(),
+            blocked_leave_limiter: LogLimiter::default(),
         }
     }
 
@@ -91,17 +91,17 @@ impl Warnings {
 
     /// Whether to warn that a member or a seed is in another cluster.
     pub(crate) fn should_warn_of_cluster_conflict(&mut self, now: Moment) -> bool {
-        self.cluster_conflict.allow(now)
+        self.cluster_conflict_limiter.allow(now)
     }
 
     /// Whether to warn that a leave makes no progress.
     pub(crate) fn should_warn_of_blocked_leave(&mut self, now: Moment) -> bool {
-        self.blocked_leave.allow(now)
+        self.blocked_leave_limiter.allow(now)
     }
 
     /// Whether to warn that no member replies, or that slots wait for absent members.
     pub(crate) fn should_warn_of_no_replies(&mut self, now: Moment) -> bool {
-        self.no_replies.allow(now)
+        self.no_replies_limiter.allow(now)
     }
 }
 

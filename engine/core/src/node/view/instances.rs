@@ -12,22 +12,22 @@ const SUPERSEDED_MAX: usize = 1024;
 /// The current and the recently superseded instances of members.
 #[derive(Debug, Default)]
 pub(crate) struct Instances {
-    latest: BTreeMap<String, NodeId>,
+    latest_id_by_name: BTreeMap<String, NodeId>,
     /// Each superseded id, with its successor.
     superseded: VecDeque<(NodeId, NodeId)>,
     /// Ids that this node has seen in a live state.
-    seen_live: BTreeSet<NodeId>,
+    ids_seen_live: BTreeSet<NodeId>,
 }
 
 impl Instances {
     /// Records a name's current instance, and whether it is live.
     pub(crate) fn observe(&mut self, name: &str, id: NodeId, live: bool) {
         if live {
-            self.seen_live.insert(id);
+            self.ids_seen_live.insert(id);
         }
-        let before = self.latest.insert(name.to_owned(), id);
+        let before = self.latest_id_by_name.insert(name.to_owned(), id);
         if let Some(before) = before.filter(|before| *before != id) {
-            self.seen_live.remove(&before);
+            self.ids_seen_live.remove(&before);
             // A late update about an earlier instance may have displaced the running one, until
             // that raised its generation.
             self.superseded.retain(|(gone, _)| *gone != id);
@@ -40,16 +40,16 @@ impl Instances {
 
     /// Whether this node has ever seen the id in a live state.
     pub(crate) fn was_live(&self, id: NodeId) -> bool {
-        self.seen_live.contains(&id)
+        self.ids_seen_live.contains(&id)
     }
 
     /// Ids that a newer instance with the same name has replaced.
     pub(crate) fn superseded(&self) -> impl Iterator<Item = NodeId> {
-        self.successions().map(|(gone, _)| gone)
+        self.superseded_and_successor_ids().map(|(gone, _)| gone)
     }
 
     /// Each superseded id, and the id that this node saw next under its name.
-    pub(crate) fn successions(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
+    pub(crate) fn superseded_and_successor_ids(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
         self.superseded.iter().copied()
     }
 
@@ -58,11 +58,11 @@ impl Instances {
         &mut self,
         members: impl Iterator<Item = (&'a str, NodeId)> + Clone,
     ) {
-        if self.latest.len() > members.clone().count() {
+        if self.latest_id_by_name.len() > members.clone().count() {
             let known: BTreeMap<_, _> = members.collect();
-            self.latest.retain(|name, _| known.contains_key(name.as_str()));
+            self.latest_id_by_name.retain(|name, _| known.contains_key(name.as_str()));
             let ids: BTreeSet<_> = known.into_values().collect();
-            self.seen_live.retain(|id| ids.contains(id));
+            self.ids_seen_live.retain(|id| ids.contains(id));
         }
     }
 }
@@ -97,6 +97,6 @@ mod tests {
             instances.retain_members([stays].into_iter());
         }
         assert!(instances.was_live(NodeId(5000)) && !instances.was_live(NodeId(10_000)));
-        assert_eq!((instances.latest.len(), instances.seen_live.len()), (1, 1));
+        assert_eq!((instances.latest_id_by_name.len(), instances.ids_seen_live.len()), (1, 1));
     }
 }

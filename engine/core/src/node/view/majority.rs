@@ -12,7 +12,7 @@ use piccolo_schema::time::Moment;
 /// dead, and finds them again one by one. The first few must not be a reason to recreate slots
 /// empty that the others still serve. Two halves of 500 nodes converge within 9.8 s (`sim
 /// membership --partition`).
-const HOLD_DOWN: Duration = Duration::from_secs(10);
+const REGAINED_MAJORITY_HOLD_DOWN: Duration = Duration::from_secs(10);
 
 /// Whether a majority is seen, and from when it counts.
 #[derive(Debug, Default)]
@@ -30,14 +30,14 @@ pub(crate) struct Majority {
 
 impl Majority {
     /// Whether a member counts toward the majority.
-    pub(super) fn is_counted(&self, member: &Member) -> bool {
+    pub(super) fn counts_toward_majority(&self, member: &Member) -> bool {
         member.state != State::Left && !self.excluded_dead_nodes.contains(&member.id)
     }
 
     /// Whether most members that count are live. With exactly half, the lowest name decides.
-    pub(super) fn is_live_in(&self, gossip: &Gossip) -> bool {
+    pub(super) fn are_most_members_live(&self, gossip: &Gossip) -> bool {
         let (mut live, mut all, mut lowest_is_live) = (0, 0, None);
-        for member in gossip.members().filter(|member| self.is_counted(member)) {
+        for member in gossip.members().filter(|member| self.counts_toward_majority(member)) {
             all += 1;
             live += usize::from(member.state.is_live());
             lowest_is_live.get_or_insert(member.state.is_live());
@@ -67,14 +67,14 @@ impl Majority {
     /// Records whether a majority is seen now, and returns whether it counts.
     pub(super) fn observe(&mut self, now: Moment, sees_majority: bool) -> bool {
         if !sees_majority {
-            self.hold_down_until = now + HOLD_DOWN;
+            self.hold_down_until = now + REGAINED_MAJORITY_HOLD_DOWN;
         }
         self.sees_majority = sees_majority;
         sees_majority && now >= self.hold_down_until
     }
 
     /// Whether a majority is seen now, even if not yet for long enough.
-    pub(crate) fn is_seen(&self) -> bool {
+    pub(crate) fn sees_majority_now(&self) -> bool {
         self.sees_majority
     }
 
@@ -97,13 +97,15 @@ mod tests {
         let lost = Moment(0) + Duration::from_mins(1);
         assert!(!majority.observe(lost, false));
         assert!(!majority.observe(lost + Duration::from_millis(9_999), true));
-        assert!(majority.is_seen(), "readiness reports it");
-        assert!(majority.observe(lost + HOLD_DOWN, true));
-        assert!(!majority.observe(lost + HOLD_DOWN, false), "lost once more");
-        assert!(!majority.observe(lost + HOLD_DOWN + Duration::from_secs(9), true));
+        assert!(majority.sees_majority_now(), "readiness reports it");
+        assert!(majority.observe(lost + REGAINED_MAJORITY_HOLD_DOWN, true));
+        assert!(!majority.observe(lost + REGAINED_MAJORITY_HOLD_DOWN, false), "lost once more");
+        assert!(
+            !majority.observe(lost + REGAINED_MAJORITY_HOLD_DOWN + Duration::from_secs(9), true)
+        );
         majority.skip_hold_down();
         assert!(
-            majority.observe(lost + HOLD_DOWN + Duration::from_secs(9), true),
+            majority.observe(lost + REGAINED_MAJORITY_HOLD_DOWN + Duration::from_secs(9), true),
             "an operator has removed a member"
         );
     }

@@ -23,13 +23,13 @@ const SETTLE_TIME_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct RingTracker {
     pub(super) members: RingMembers,
     /// When the layout last changed, and when it first changed after it was last settled.
-    changed_at: Moment,
+    layout_changed_at: Moment,
     unsettled_since: Moment,
 }
 
 impl RingTracker {
     pub(crate) fn new(now: Moment) -> Self {
-        Self { members: RingMembers::default(), changed_at: now, unsettled_since: now }
+        Self { members: RingMembers::default(), layout_changed_at: now, unsettled_since: now }
     }
 
     /// Whether no member on the ring can take slots.
@@ -50,10 +50,10 @@ impl RingTracker {
             if settled {
                 self.unsettled_since = now;
             }
-            self.changed_at = now;
+            self.layout_changed_at = now;
             settled = false;
         } else if !settled {
-            settled = now.since(self.changed_at) >= SETTLE_TIME
+            settled = now.since(self.layout_changed_at) >= SETTLE_TIME
                 || now.since(self.unsettled_since) >= SETTLE_TIME_MAX;
             has_changed |= settled;
         }
@@ -72,12 +72,12 @@ pub(super) struct RingMembers {
     /// Members whose disks are unhealthy.
     unhealthy_disks: BTreeSet<NodeId>,
     /// The replication factor: the highest that any of the members requests.
-    replicas: usize,
+    replication_factor: usize,
 }
 
 impl RingMembers {
     pub(super) fn placement(&self) -> Placement {
-        let placement = Placement::new(&self.candidates, self.replicas);
+        let placement = Placement::new(&self.candidates, self.replication_factor);
         let placement = if self.unhealthy_disks.is_empty() {
             placement
         } else {
@@ -89,7 +89,7 @@ impl RingMembers {
     /// Whether the ring has the same layout. Instances, restarts and disk health may differ.
     fn has_same_layout(&self, other: &Self) -> bool {
         let layout = |of: &Candidate| (of.name.clone(), of.zone.clone(), of.weight);
-        self.replicas == other.replicas
+        self.replication_factor == other.replication_factor
             && self.candidates.iter().map(layout).eq(other.candidates.iter().map(layout))
     }
 }
@@ -99,7 +99,8 @@ impl Node {
     pub(super) fn compute_ring_members(&self, now: Moment) -> RingMembers {
         let unhealthy_disks =
             self.reports().filter(|(_, report)| report.ails).map(|(node, _)| node).collect();
-        let mut ring = RingMembers { replicas: 1, unhealthy_disks, ..RingMembers::default() };
+        let mut ring =
+            RingMembers { replication_factor: 1, unhealthy_disks, ..RingMembers::default() };
         for member in self.gossip.members() {
             let (id, restarting) = if self.is_serving(member, now) {
                 (member.id, false)
@@ -110,7 +111,8 @@ impl Node {
             } else {
                 continue;
             };
-            ring.replicas = ring.replicas.max(usize::from(member.copies).min(VOTERS_MAX));
+            ring.replication_factor =
+                ring.replication_factor.max(usize::from(member.copies).min(VOTERS_MAX));
             ring.restarting.extend(restarting.then_some(id));
             ring.candidates.push(Candidate {
                 name: member.name.clone(),
@@ -120,14 +122,14 @@ impl Node {
             });
         }
         if ring.candidates.is_empty() {
-            ring.replicas = usize::from(self.gossip.me().copies).clamp(1, VOTERS_MAX);
+            ring.replication_factor = usize::from(self.gossip.me().copies).clamp(1, VOTERS_MAX);
         }
         ring
     }
 
     /// Whether three members or more can hold slots. A dead member counts until it is removed,
     /// since this node may be the one that is cut off.
-    pub(super) fn has_three_members(&self, now: Moment) -> bool {
+    pub(super) fn has_three_or_more_slot_holders(&self, now: Moment) -> bool {
         let stays = |member: &&Member| match member.state {
             State::Left => member.may_hold_data() || self.is_restarting(member, now),
             State::Dead => true,
@@ -143,7 +145,7 @@ impl Node {
             && member.state != State::Left
             && !self.config.is_dead_past_grace(member, now)
             // A member that died before this node joined is past its grace period, or nearly.
-            && (member.state.is_live() || self.instances.was_live(member.id))
+            && (member.state.is_live() || self.member_instances.was_live(member.id))
             // A dead member may return within its grace period, but a leaving node cannot wait.
             && (!self.leave.is_requested || member.state.is_live())
     }
@@ -153,7 +155,7 @@ impl Node {
     fn is_restarting(&self, member: &Member, now: Moment) -> bool {
         let removed = member.state == State::Left && member.said != State::Left;
         let soon = member.state.is_live()
-            || (self.instances.was_live(member.id)
+            || (self.member_instances.was_live(member.id)
                 && now.since(member.since) < self.config.down_grace);
         member.returns && !removed && soon
     }

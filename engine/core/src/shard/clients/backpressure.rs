@@ -55,7 +55,7 @@ impl Backpressure {
         if connection.cut_off_at.is_some() {
             return usize::MAX;
         }
-        let wanted = connection.inbox.read_limit();
+        let wanted = connection.inbox.next_read_bytes_max();
         let waits = connection.inbox.len() >= WAITING_CLIENT_INPUT_BYTES_MAX
             && (connection.is_in_ready_queue || !connection.accepts_commands());
         if waits
@@ -83,7 +83,7 @@ impl Backpressure {
     }
 
     /// The connection whose stalled long command blocks the long commands of others, if any.
-    pub(super) fn stalled_upload(
+    pub(super) fn stalled_long_command_sender(
         &mut self,
         connections: &Connections,
         now: Moment,
@@ -113,7 +113,7 @@ impl Backpressure {
             .filter(|connection| connection.awaits_unpause())
             .map(|connection| connection.id)
             .collect();
-        context.published().info().paused_clients.set(0);
+        context.own_shared_counters().info().paused_clients.set(0);
         for connection_id in connection_ids {
             if let Some(session) = connections.session(connection_id) {
                 session.pause = Pause::No;

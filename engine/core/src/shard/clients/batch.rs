@@ -23,10 +23,10 @@ const SPANS_CAPACITY_KEPT: usize = 64 << 10;
 /// The commands of a batch. Reused between batches to avoid allocations.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    pub(crate) items: Vec<ParsedCommand>,
-    pub(crate) spans: Vec<Span>,
+    pub(crate) commands: Vec<ParsedCommand>,
+    pub(crate) argument_spans: Vec<Span>,
     /// The connections in order, each with the end index of its commands in `items`.
-    pub(crate) connections: Vec<(ConnectionId, usize)>,
+    pub(crate) connection_end_indices: Vec<(ConnectionId, usize)>,
     /// The prefix of the last command that was identified by its name alone.
     pub(super) last_command_prefix: Option<CommandPrefix<&'static Command>>,
 }
@@ -36,10 +36,10 @@ pub(crate) struct Batch {
 pub(crate) struct ParsedCommand {
     pub(crate) command: Result<&'static Command, Box<Rejection>>,
     /// The range of its arguments in the batch's spans.
-    pub(super) spans: (u32, u32),
+    pub(super) argument_span_range: (u32, u32),
     /// Its offset in the connection's unread bytes as of the start of the batch.
-    pub(crate) start: u32,
-    pub(crate) end: u32,
+    pub(crate) input_start_offset: u32,
+    pub(crate) input_end_offset: u32,
     /// `None` if it has no keys or keys in several slots.
     pub(crate) key_location: Option<KeyLocation>,
 }
@@ -70,13 +70,13 @@ pub(crate) enum Rejection {
 
 impl Batch {
     /// The batch length at which to stop when reading up to `read_ahead` more commands.
-    pub(super) fn len_limit(&self, read_ahead: u8) -> usize {
-        BATCH_COMMANDS_MAX.min(self.items.len() + usize::from(read_ahead))
+    pub(super) fn command_count_limit(&self, read_ahead: u8) -> usize {
+        BATCH_COMMANDS_MAX.min(self.commands.len() + usize::from(read_ahead))
     }
 
     /// Frees memory after a command with very many arguments.
     pub(crate) fn shrink(&mut self) {
-        self.spans.shrink_to(SPANS_CAPACITY_KEPT);
+        self.argument_spans.shrink_to(SPANS_CAPACITY_KEPT);
     }
 
     /// Parses the command at `unread[at..]` if it has the same prefix as the last one.
@@ -88,19 +88,19 @@ impl Batch {
         at: usize,
     ) -> Option<(Parsed, &'static Command)> {
         let last_command_prefix = self.last_command_prefix.as_ref()?;
-        let parsed = last_command_prefix.read(parser, unread, at, &mut self.spans)?;
+        let parsed = last_command_prefix.read(parser, unread, at, &mut self.argument_spans)?;
         Some((parsed, last_command_prefix.meaning))
     }
 
     /// Slot index and hash of each key whose slot this shard leads.
-    pub(crate) fn local_keys(&self) -> impl Iterator<Item = (usize, u64)> + Clone {
-        self.keys()
+    pub(crate) fn led_slot_indices_and_hashes(&self) -> impl Iterator<Item = (usize, u64)> + Clone {
+        self.key_locations()
             .filter_map(|key_location| Some((key_location.slot_index? as usize, key_location.hash)))
     }
 
     /// The key locations of the batch's commands.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = KeyLocation> + Clone {
-        self.items.iter().filter_map(|item| item.key_location)
+    pub(crate) fn key_locations(&self) -> impl Iterator<Item = KeyLocation> + Clone {
+        self.commands.iter().filter_map(|item| item.key_location)
     }
 }
 
@@ -172,12 +172,12 @@ impl ParsedCommand {
         spans: Range<usize>,
         bytes: Range<usize>,
     ) -> Self {
-        let (start, end) = (bytes.start as u32, bytes.end as u32);
+        let (input_start_offset, input_end_offset) = (bytes.start as u32, bytes.end as u32);
         Self {
             command,
-            spans: (spans.start as u32, spans.end as u32),
-            start,
-            end,
+            argument_span_range: (spans.start as u32, spans.end as u32),
+            input_start_offset,
+            input_end_offset,
             key_location: None,
         }
     }
@@ -187,13 +187,13 @@ impl ParsedCommand {
     #[inline]
     pub(crate) fn has_long_command(items: &[Self]) -> bool {
         let is_long = |bytes: u32| bytes as usize >= LONG_VALUE_BYTES_MIN;
-        items.last().is_some_and(|last| is_long(last.end))
-            && items.iter().any(|item| is_long(item.end - item.start))
+        items.last().is_some_and(|last| is_long(last.input_end_offset))
+            && items.iter().any(|item| is_long(item.input_end_offset - item.input_start_offset))
     }
 
     /// Its argument spans.
     #[inline]
     pub(crate) fn spans_of<'a>(&self, spans: &'a [Span]) -> &'a [Span] {
-        &spans[self.spans.0 as usize..self.spans.1 as usize]
+        &spans[self.argument_span_range.0 as usize..self.argument_span_range.1 as usize]
     }
 }

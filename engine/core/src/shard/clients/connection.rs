@@ -12,7 +12,7 @@ use crate::shard::peers::offers::LONG_REPLY_QUEUED_BYTES_MAX;
 use crate::shard::task::Transaction;
 use crate::shard::transport::inbox::Inbox;
 use crate::shard::transport::outbox::Outbox;
-use crate::shard::transport::{ConnectionId, ConnectionTable, RemoteKind};
+use crate::shard::transport::{ClientOrPeer, ConnectionId, ConnectionTable};
 use crate::stats::counters::Proto;
 
 /// Capacity that a client's empty buffer keeps: two pages, enough for a typical pipeline.
@@ -29,9 +29,9 @@ pub(crate) struct Connection {
     pub(crate) outbox: Outbox,
     pub(crate) session: Box<Session>,
     /// The client's share of the memory budget, if it is large enough to be counted.
-    pub(crate) charge: Option<BudgetCharge>,
+    pub(crate) memory_budget_charge: Option<BudgetCharge>,
     /// Bytes of the answers from which its next reply is being built.
-    pub(crate) task_answer_bytes: usize,
+    pub(crate) partial_result_bytes: usize,
     /// The outbox length beyond which the connection yields for this turn.
     pub(super) turn_output_limit: usize,
     /// Since when its replies are corked, waiting for the following ones.
@@ -55,8 +55,8 @@ impl Connection {
 
     /// Whether the connection may use enough memory to need counting.
     #[inline]
-    fn needs_accounting(&self) -> bool {
-        self.outbox.is_oversized() || self.charge.is_some()
+    fn needs_memory_accounting(&self) -> bool {
+        self.outbox.may_hold_extra_memory() || self.memory_budget_charge.is_some()
     }
 
     /// Whether its next command would execute on arrival: it is not paused, and the client reads
@@ -72,8 +72,8 @@ impl Connection {
 
     /// Whether its next reply is a long one that a peer has offered, and should be fetched now.
     #[inline]
-    pub(super) fn is_fetch_due(&self) -> bool {
-        self.session.replies.next_offer().is_some()
+    pub(super) fn should_fetch_long_reply(&self) -> bool {
+        self.session.replies.next_unfetched_offer_id().is_some()
             && self.outbox.unsent_bytes() < LONG_REPLY_QUEUED_BYTES_MAX
     }
 
@@ -101,7 +101,7 @@ impl Connection {
     pub(super) fn unread_reply_bytes(&self) -> usize {
         self.outbox.attributed_memory_bytes()
             + self.session.replies.ready_bytes()
-            + self.task_answer_bytes
+            + self.partial_result_bytes
     }
 
     /// Bytes of memory that the client uses; zero below the counting threshold.
@@ -129,9 +129,9 @@ pub(crate) struct Connections {
     /// Connections with input, in order of arrival.
     ready: VecDeque<ConnectionId>,
     /// Connections whose next long reply may be due to be fetched.
-    pub(super) fetches_due: Vec<ConnectionId>,
+    pub(super) long_reply_fetches_due: Vec<ConnectionId>,
     /// Native connections with batched replies that are not written yet.
-    pub(super) unwritten_native_clients: Vec<ConnectionId>,
+    pub(super) with_unwritten_native_replies: Vec<ConnectionId>,
     /// The answers for the tasks in the connections' reply orders.
     pub(super) task_queue: TaskQueue,
 }
@@ -139,11 +139,11 @@ pub(crate) struct Connections {
 impl Connections {
     pub(super) fn new(budget: ClientMemoryBudget) -> Self {
         Self {
-            table: ConnectionTable::new(RemoteKind::Client),
+            table: ConnectionTable::new(ClientOrPeer::Client),
             budget,
             ready: VecDeque::new(),
-            fetches_due: Vec::new(),
-            unwritten_native_clients: Vec::new(),
+            long_reply_fetches_due: Vec::new(),
+            with_unwritten_native_replies: Vec::new(),
             task_queue: TaskQueue::default(),
         }
     }
@@ -154,8 +154,8 @@ impl Connections {
             inbox: Inbox::new(CLIENT_BUFFER_BYTES_KEPT),
             outbox: Outbox::new(CLIENT_BUFFER_BYTES_KEPT),
             session: Box::new(session),
-            charge: None,
-            task_answer_bytes: 0,
+            memory_budget_charge: None,
+            partial_result_bytes: 0,
             turn_output_limit: 0,
             corked_since: None,
             is_in_ready_queue: false,
@@ -167,7 +167,7 @@ impl Connections {
 
     pub(super) fn close(&mut self, connection_id: ConnectionId) -> Option<Connection> {
         let mut connection = self.table.close(connection_id)?;
-        self.budget.charge(&mut connection.charge, 0);
+        self.budget.charge(&mut connection.memory_budget_charge, 0);
         Some(connection)
     }
 
@@ -203,7 +203,7 @@ impl Connections {
     }
 
     /// Whether a connection has used its share of this turn. If so, it continues in the next turn.
-    pub(crate) fn must_yield(&mut self, connection_id: ConnectionId) -> bool {
+    pub(crate) fn yield_if_over_turn_limit(&mut self, connection_id: ConnectionId) -> bool {
         let must_yield = self
             .get(connection_id)
             .is_some_and(|one| one.outbox.bytes.len() > one.turn_output_limit);
@@ -224,7 +224,7 @@ impl Connections {
     pub(crate) fn update_charge(&mut self, connection_id: ConnectionId) {
         if let Some(connection) = self.table.get_mut(connection_id) {
             let bytes = connection.memory_bytes();
-            self.budget.charge(&mut connection.charge, bytes);
+            self.budget.charge(&mut connection.memory_budget_charge, bytes);
         }
     }
 
@@ -232,17 +232,17 @@ impl Connections {
     pub(super) fn update_all_charges(&mut self) {
         for connection in self.table.iter_mut() {
             let bytes = connection.memory_bytes();
-            if bytes > 0 || connection.charge.is_some() {
-                self.budget.charge(&mut connection.charge, bytes);
+            if bytes > 0 || connection.memory_budget_charge.is_some() {
+                self.budget.charge(&mut connection.memory_budget_charge, bytes);
             }
         }
     }
 
     /// Counts `bytes` of answers from which a client's next reply is being built.
-    pub(crate) fn add_task_answer_bytes(&mut self, connection_id: ConnectionId, bytes: usize) {
+    pub(crate) fn add_partial_result_bytes(&mut self, connection_id: ConnectionId, bytes: usize) {
         if let Some(connection) = self.get_mut(connection_id) {
-            connection.task_answer_bytes += bytes;
-            if connection.task_answer_bytes >= CHARGED_CLIENT_BYTES_MIN {
+            connection.partial_result_bytes += bytes;
+            if connection.partial_result_bytes >= CHARGED_CLIENT_BYTES_MIN {
                 self.update_charge(connection_id);
             }
         }
@@ -254,7 +254,7 @@ impl Connections {
         if self
             .table
             .mark_dirty(connection_id)
-            .is_some_and(|connection| connection.needs_accounting())
+            .is_some_and(|connection| connection.needs_memory_accounting())
         {
             self.update_charge(connection_id);
         }

@@ -75,9 +75,9 @@ impl Connections {
         match pending.state {
             ReplyState::Waiting | ReplyState::Offered { .. } => {
                 pending.record_call(context, CallResult::from_reply(answer));
-                if !session.is_next(to.reply_seq) {
+                if !session.can_send_reply_directly(to.reply_seq) {
                     session.replies.make_ready(to.reply_seq, answer.to_vec());
-                } else if session.replies.pop_next(answer.len()) {
+                } else if session.replies.pop_next_reply_is_wanted(answer.len()) {
                     outbox.bytes.extend_from_slice(answer);
                 }
                 self.flush_ready_replies(to.connection_id);
@@ -90,8 +90,8 @@ impl Connections {
     /// Delivers an answer that is a single long value.
     #[cold]
     pub(super) fn deliver_value(&mut self, context: &mut Context, to: ReplyTo, value: &LongValue) {
-        let send_reply = |outbox: &mut Outbox, resp3| outbox.reply(resp3).shared(value);
-        if !self.deliver_if_next(context, to, value.len(), CallResult::Ok, send_reply) {
+        let send_reply = |outbox: &mut Outbox, resp3| outbox.reply_writer(resp3).shared(value);
+        if !self.deliver_if_next_in_order(context, to, value.len(), CallResult::Ok, send_reply) {
             let mut reply = Vec::new();
             Reply::new(&mut reply, false).bulk(value);
             self.deliver(context, to, &reply);
@@ -100,7 +100,7 @@ impl Connections {
 
     /// Lets `send_reply` put a reply of `bytes` directly into the outbox. Returns false if it is
     /// not the next reply and must be delivered in another way.
-    pub(super) fn deliver_if_next(
+    pub(super) fn deliver_if_next_in_order(
         &mut self,
         context: &mut Context,
         to: ReplyTo,
@@ -113,7 +113,7 @@ impl Connections {
             return !self.task_queue.is_orphan(to);
         };
         let Connection { outbox, session, .. } = connection;
-        if !session.is_next(reply_seq) {
+        if !session.can_send_reply_directly(reply_seq) {
             return false;
         }
         let waiting = |pending: &&mut QueuedReply| pending.is_unanswered();
@@ -121,7 +121,7 @@ impl Connections {
             return false;
         };
         pending.record_call(context, result);
-        if session.replies.pop_next(bytes) {
+        if session.replies.pop_next_reply_is_wanted(bytes) {
             send_reply(outbox, session.resp3);
         }
         self.flush_ready_replies(connection_id);
@@ -140,8 +140,8 @@ impl Connections {
         }
         let Some(connection) = self.table.get_mut(connection_id) else { return };
         let Connection { session, inbox, .. } = connection;
-        if session.replies.next_offer().is_some() {
-            self.fetches_due.push(connection_id);
+        if session.replies.next_unfetched_offer_id().is_some() {
+            self.long_reply_fetches_due.push(connection_id);
         }
         let resumes = session.pause != Pause::No && session.try_resume() && inbox.len() > 0;
         self.mark_dirty(connection_id);
@@ -194,21 +194,25 @@ mod tests {
         let client = connect(&mut shards[0]);
         let value: Vec<u8> = (0..3 * LONG_VALUE_BYTES_MIN).map(|at| (at % 251) as u8).collect();
         for key in [&b"k1"[..], b"k"] {
-            let set = task::command(&[b"SET", key, &value, b"EX", b"100"]);
+            let set = task::encode_command(&[b"SET", key, &value, b"EX", b"100"]);
             assert_eq!(round_trip(&mut shards, client, &set)[0].1, b"+OK\r\n");
-            let get = task::command(&[b"GET", key]);
+            let get = task::encode_command(&[b"GET", key]);
             let chunks = [(); 2].map(|()| round_trip(&mut shards, client, &get));
             let [first, second] = &chunks;
             assert_eq!(first[0].1, format!("${}\r\n", value.len()).as_bytes());
             assert!(first[1].1 == value && first[1] == second[1], "the same, at the same place");
             assert_eq!((first.len(), &first[2].1[..]), (3, &b"\r\n"[..]));
             // APPEND copies the value if it is shared.
-            let more = task::command(&[b"APPEND", key, b"!"]);
+            let more = task::encode_command(&[b"APPEND", key, b"!"]);
             let length = format!(":{}\r\n", value.len() + 1);
             assert_eq!(round_trip(&mut shards, client, &more)[0].1, length.as_bytes());
-            let counted = shards.each_ref().map(|shard| shard.env.context.counters.tally.bytes());
-            round_trip(&mut shards, client, &task::command(&[b"DEL", key]));
-            let left = shards.each_ref().map(|shard| shard.env.context.counters.tally.bytes());
+            let counted = shards
+                .each_ref()
+                .map(|shard| shard.env.context.counters.entry_and_byte_totals.bytes());
+            round_trip(&mut shards, client, &task::encode_command(&[b"DEL", key]));
+            let left = shards
+                .each_ref()
+                .map(|shard| shard.env.context.counters.entry_and_byte_totals.bytes());
             let freed: usize = counted.iter().zip(left).map(|(before, after)| before - after).sum();
             assert!(freed > value.len(), "{freed} bytes");
         }
@@ -221,10 +225,10 @@ mod tests {
         let client = connect(&mut shards[0]);
         let value = vec![b'x'; LONG_VALUE_BYTES_MIN];
         for key in [&b"k1"[..], b"k"] {
-            round_trip(&mut shards, client, &task::command(&[b"SET", key, &value]));
+            round_trip(&mut shards, client, &task::encode_command(&[b"SET", key, &value]));
         }
-        let get = |key| task::command(&[b"GET", key]);
-        let input = [get(b"k"), get(b"k1"), task::command(&[b"MGET", b"k", b"k1"])].concat();
+        let get = |key| task::encode_command(&[b"GET", key]);
+        let input = [get(b"k"), get(b"k1"), task::encode_command(&[b"MGET", b"k", b"k1"])].concat();
         let chunks =
             [&input[..], b"", b""].map(|input| round_trip(&mut shards, client, input)).concat();
         let chunks: Vec<u8> = chunks.into_iter().flat_map(|(_, chunk)| chunk).collect();

@@ -48,7 +48,7 @@ pub(crate) struct Invocation<'a> {
     /// The slot of all its keys, if they are known to share one.
     pub(crate) slot: Option<Slot>,
     /// The whole command in RESP.
-    pub(crate) body: &'a [u8],
+    pub(crate) resp_bytes: &'a [u8],
 }
 
 /// The result of dispatching a command.
@@ -63,7 +63,7 @@ pub(crate) enum DispatchResult {
 }
 
 impl DispatchResult {
-    fn of(is_taken: bool) -> Self {
+    fn accepted_if(is_taken: bool) -> Self {
         if is_taken { Self::Accepted } else { Self::MustWait }
     }
 }
@@ -131,7 +131,7 @@ impl Clients {
         let Some(session) = session.filter(|_| !matches!(rejection, Rejection::Blank)) else {
             return;
         };
-        let text = session.refuse(rejection);
+        let text = session.reject_malformed_command(rejection);
         self.connections.send_error(connection_id, &text);
         context.counters.calls.count(OTHER, CallResult::Error);
         if let Some(session) = self.connections.session(connection_id) {
@@ -175,22 +175,27 @@ impl Clients {
             return DispatchResult::Accepted;
         };
         if !session.authenticated && !command.flags.contains(Flags::NO_AUTH) {
-            return deny(&mut self.connections, connection_id, "NOAUTH Authentication required.");
+            return refuse_and_fail_transaction(
+                &mut self.connections,
+                connection_id,
+                "NOAUTH Authentication required.",
+            );
         }
         if env.context.is_replaying_wal() && !command.flags.contains(Flags::LOADING) {
             let error = "LOADING this node is replaying its WAL or looking for its cluster";
-            return deny(&mut self.connections, connection_id, error);
+            return refuse_and_fail_transaction(&mut self.connections, connection_id, error);
         }
         if !session.admit_or_pause(outbox.unsent_bytes(), self.forwarder.is_full()) {
             return DispatchResult::MustWait;
         }
-        let (listener_kind, database) = (session.listener_kind, session.next_database());
+        let (listener_kind, database) =
+            (session.listener_kind, session.database_for_next_command());
         let is_queued = session.transaction.is_some() && !ends_transaction(command);
         if !env.context.members.all_support_databases()
             && databases::needs_databases_feature(command, &call.args)
         {
             let error = ClusterError::OldMember.to_string();
-            return deny(&mut self.connections, connection_id, &error);
+            return refuse_and_fail_transaction(&mut self.connections, connection_id, &error);
         }
         let slot =
             call.slot.filter(|_| database == session.database).or_else(|| call.slot_in(database));
@@ -216,7 +221,7 @@ impl Clients {
         listener_kind: ListenerKind,
         database: Database,
     ) -> DispatchResult {
-        let (Invocation { connection_id, command, ref args, slot, body }, context) =
+        let (Invocation { connection_id, command, ref args, slot, resp_bytes }, context) =
             (*call, &env.context);
         let Self { connections, forwarder, .. } = self;
         let is_sent = !matches!(command.place, Place::Session(_));
@@ -224,7 +229,7 @@ impl Clients {
             && let Some(text) =
                 command_routing_error(slots, context, listener_kind, slot, command, args)
         {
-            return deny(connections, connection_id, &text);
+            return refuse_and_fail_transaction(connections, connection_id, &text);
         }
         let taken = match (command.place, slot) {
             (Place::Session(which), _) => return DispatchResult::ServerCommand(which),
@@ -244,17 +249,23 @@ impl Clients {
                     let sweep = task::Sweep::new(kind, database, swept);
                     begin_task(connections, &mut env.context, connection_id, || Task::Sweep(sweep))
                 }
-                Err(text) => return deny(connections, connection_id, text),
+                Err(text) => return refuse_and_fail_transaction(connections, connection_id, text),
             },
             (_, Some(slot)) => {
-                let (kind, write) = (RequestKind::Command, command.is_write());
-                let request =
-                    SlotRequest { part: 0, slot, database, kind, write, body: Cow::Borrowed(body) };
+                let (kind, is_write) = (RequestKind::Command, command.is_write());
+                let request = SlotRequest {
+                    task_part_id: 0,
+                    slot,
+                    database,
+                    kind,
+                    is_write,
+                    body: Cow::Borrowed(resp_bytes),
+                };
                 forwarder.forward_in_order(connections, slots, env, connection_id, request)
             }
             (Place::Split(_, merge), None) => {
                 if let Some(text) = slots.predicted_leader_refusal(context, command, None, args) {
-                    return deny(connections, connection_id, text);
+                    return refuse_and_fail_transaction(connections, connection_id, text);
                 }
                 let bytes_max = connections.budget.bytes_max();
                 let split = || {
@@ -271,18 +282,26 @@ impl Clients {
             }
             (_, None) => {
                 let Some(how) = CrossSlotStrategy::of(command) else {
-                    return deny(connections, connection_id, CROSS_SLOT_ERROR);
+                    return refuse_and_fail_transaction(
+                        connections,
+                        connection_id,
+                        CROSS_SLOT_ERROR,
+                    );
                 };
                 let cross_slot = || Task::CrossSlot(CrossSlot::new(command, how, database, args));
                 begin_task(connections, &mut env.context, connection_id, cross_slot)
             }
         };
-        DispatchResult::of(taken)
+        DispatchResult::accepted_if(taken)
     }
 }
 
 /// Refuses a command with an error, and makes the open transaction fail, if any.
-fn deny(connections: &mut Connections, connection_id: ConnectionId, text: &str) -> DispatchResult {
+fn refuse_and_fail_transaction(
+    connections: &mut Connections,
+    connection_id: ConnectionId,
+    text: &str,
+) -> DispatchResult {
     if let Some(session) = connections.session(connection_id) {
         session.transaction.iter_mut().for_each(Transaction::fail);
     }

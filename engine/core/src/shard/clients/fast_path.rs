@@ -37,7 +37,9 @@ pub(crate) fn run_fast_path(
         let (Some(key_location), Ok(command)) = (item.key_location, &item.command) else {
             break;
         };
-        if outbox.exceeds(*turn_output_limit) || matches!(command.place, Place::Script(_)) {
+        if outbox.is_longer_than_or_full(*turn_output_limit)
+            || matches!(command.place, Place::Script(_))
+        {
             break;
         }
         let args = Args::new(unread, item.spans_of(spans))
@@ -50,7 +52,7 @@ pub(crate) fn run_fast_path(
             shared_command_buffers,
         };
         let start = outbox.bytes.len();
-        let mut reply = outbox.reply(session.resp3);
+        let mut reply = outbox.reply_writer(session.resp3);
         let is_executed = if let Some(slot_index) = key_location.slot_index {
             slots.run_fast_path(context, slot_index as usize, context.now, &call, &mut reply)
         } else {

@@ -23,26 +23,28 @@ use super::reply_order::{ReplyOrder, ReplyState, ReplyTo, SentCommand};
 use super::session::Pause;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::answers::{Answer, Answers};
+use crate::shard::mesh::answers::{Answer, AnswerBuffer};
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::mesh::work::{DEADLINE, Requester, ReturnAddress, Work, WorkHeader};
+use crate::shard::mesh::work::{
+    DEADLINE, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
+};
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
-use crate::shard::task::{KEY_COUNT_WAIT, KeyCounts, SlotRequest};
+use crate::shard::task::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, SlotRequest};
 use crate::shard::transport::ConnectionId;
 use long_replies::LongReplyFetches;
-use requests::{LeaderWait, PARKED_RETRY_DELAY, PendingRequest, RequestPaths, Requests};
+use requests::{InFlightPathsBySlot, PARKED_RETRY_DELAY, PendingRequest, RequestTimeout, Requests};
 
 /// Sends the commands of this shard's clients to slots, and delivers the answers.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarder {
     requests: Requests,
-    fetches: LongReplyFetches,
+    long_reply_fetches: LongReplyFetches,
 }
 
 impl Forwarder {
     pub(crate) fn set_leader_wait(&mut self, wait: Duration) {
-        self.requests.leader_wait = LeaderWait(wait);
+        self.requests.request_timeout = RequestTimeout(wait);
     }
 
     /// Number of unanswered requests.
@@ -68,8 +70,8 @@ impl Forwarder {
     }
 
     /// Declines the long replies that peers hold for a client that has disconnected.
-    pub(super) fn decline_offers(&mut self, env: &mut ShardEnv, replies: &ReplyOrder) {
-        for offer in replies.offers() {
+    pub(super) fn decline_long_reply_offers(&mut self, env: &mut ShardEnv, replies: &ReplyOrder) {
+        for offer in replies.long_reply_offers() {
             self.cancel_request(env, offer.id);
         }
     }
@@ -84,35 +86,36 @@ impl Forwarder {
         connection_id: ConnectionId,
         request: SlotRequest<'_>,
     ) -> bool {
-        let SlotRequest { slot, write, .. } = request;
+        let SlotRequest { slot, is_write, .. } = request;
         let to = slots.destination(&env.context, slot, request.body.len());
         // A write waits for replicas on other nodes, if the target placement has any.
         let is_unreplicated = || env.context.target.placement.owners(Slot::default()).len() <= 1;
         let is_answered_within_node =
-            matches!(to, Destination::Sibling(_)) && (!write || is_unreplicated());
-        let fence = self.requests.rounds.of(slot);
+            matches!(to, Destination::Sibling(_)) && (!is_write || is_unreplicated());
+        let redirect_round = self.requests.redirect_rounds.current_round_of(slot);
         let sent_command = SentCommand {
             slot,
             to,
-            fence,
+            redirect_round,
             bytes: request.body.len(),
             is_answered_within_node,
-            write,
+            write: is_write,
         };
-        let reroutings = slots.routes.destination_change_count() + self.requests.rounds.ended_count;
+        let reroutings = slots.routes.destination_change_count()
+            + self.requests.redirect_rounds.ended_round_count;
         let Some(session) = connections.session(connection_id) else { return true };
         if session.replies.overtakes(&sent_command, reroutings) {
             session.pause = Pause::UntilAnswered;
             return false;
         }
         if session.replies.is_empty() {
-            session.replies.reroutings_when_last_empty = reroutings;
+            session.replies.reroute_count_when_queue_empty = reroutings;
         }
         let resp3 = session.resp3;
         let (context, state) = (&mut env.context, ReplyState::Waiting);
         let reply_seq =
             connections.reserve_reply(context, connection_id, state, Some(sent_command));
-        let reply_to = ReplyTo { connection_id, reply_seq, part: 0 };
+        let reply_to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
         self.forward(connections, slots, env, request, resp3, reply_to);
         true
     }
@@ -127,28 +130,29 @@ impl Forwarder {
         resp3: bool,
         reply_to: ReplyTo,
     ) {
-        let SlotRequest { slot, database, kind, write, body, .. } = request;
+        let SlotRequest { slot, database, kind, is_write, body, .. } = request;
         let body = match body {
             Cow::Borrowed(body) => env
                 .shared_command_buffers
                 .lend(body)
-                .unwrap_or_else(|| self.requests.bodies.keep(body)),
+                .unwrap_or_else(|| self.requests.short_body_arena.keep(body)),
             Cow::Owned(body) => body.into(),
         };
-        let mut deadline = self.requests.leader_wait.deadline(env.context.now.moment, body.len());
+        let mut deadline =
+            self.requests.request_timeout.deadline(env.context.now.moment, body.len());
         if kind == RequestKind::Sweep && KeyCounts::is_request(&body) {
-            deadline = deadline.min(env.context.now.moment + KEY_COUNT_WAIT);
+            deadline = deadline.min(env.context.now.moment + KEY_COUNT_LEADER_TIMEOUT);
         }
-        let head = WorkHeader {
+        let head = SlotRequestHeader {
             slot,
             database,
             kind,
             resp3,
-            fence: 0,
+            redirect_round: 0,
             source: env.request_source(),
             deadline,
         };
-        let id = self.requests.insert(PendingRequest::new(head, write, body, reply_to));
+        let id = self.requests.insert(PendingRequest::new(head, is_write, body, reply_to));
         self.send(connections, slots, env, id, None);
     }
 
@@ -160,7 +164,7 @@ impl Forwarder {
         slots: &mut Slots,
         env: &mut ShardEnv,
         id: u64,
-        paths: Option<&mut RequestPaths>,
+        paths: Option<&mut InFlightPathsBySlot>,
     ) {
         let Some(request) = self.requests.get(id) else { return };
         if request.head.database != Database::FIRST && !env.context.members.all_support_databases()
@@ -172,11 +176,11 @@ impl Forwarder {
         }
         let (slot, seq, bytes) = (request.head.slot, request.seq, request.body.len());
         let to = slots.destination(&env.context, slot, bytes);
-        let fence = self.requests.rounds.of(slot);
+        let fence = self.requests.redirect_rounds.current_round_of(slot);
         let is_unreachable = match to {
             Destination::Unknown => true,
             Destination::Peer(node, lane) => {
-                env.peers.silence.is_silent(node) || env.peers.outbound_batch(node, lane).is_none()
+                env.peers.liveness.is_silent(node) || env.peers.outbound_batch(node, lane).is_none()
             }
             Destination::Here | Destination::Sibling(_) => false,
         };
@@ -201,27 +205,27 @@ impl Forwarder {
             );
         }
         let Some(request) = self.requests.get_mut(id) else { return };
-        (request.to, request.head.fence) = (Some(to), fence);
+        (request.destination, request.head.redirect_round) = (Some(to), fence);
         transmit(slots, env, id, request);
-        self.deliver_own_answers(connections, slots, env);
+        self.deliver_same_shard_answers(connections, slots, env);
     }
 
     /// Delivers the answers of this shard's slots to this shard's clients.
     #[inline]
-    pub(crate) fn deliver_own_answers(
+    pub(crate) fn deliver_same_shard_answers(
         &mut self,
         connections: &mut Connections,
         slots: &mut Slots,
         env: &mut ShardEnv,
     ) {
         while env.mesh.has_own_answers() {
-            self.deliver_own_batch(connections, slots, env);
+            self.deliver_same_shard_batch(connections, slots, env);
         }
     }
 
     /// Out of line, so that a turn without such answers pays for the check only.
     #[inline(never)]
-    fn deliver_own_batch(
+    fn deliver_same_shard_batch(
         &mut self,
         connections: &mut Connections,
         slots: &mut Slots,
@@ -238,7 +242,7 @@ impl Forwarder {
         connections: &mut Connections,
         slots: &mut Slots,
         env: &mut ShardEnv,
-        answers: &Answers,
+        answers: &AnswerBuffer,
     ) {
         for (address, answer) in answers.iter() {
             match address {
@@ -270,16 +274,18 @@ impl Forwarder {
                 connections.deliver_value(&mut env.context, request.reply_to, value);
             }
             Answer::Outcome(Outcome::Bounced(route)) => self.on_redirect(slots, env, id, &route),
-            Answer::Outcome(Outcome::Unknown) => self.fail_lost(connections, &mut env.context, id),
+            Answer::Outcome(Outcome::Unknown) => {
+                self.fail_lost_request(connections, &mut env.context, id);
+            }
         }
     }
 
     /// Handles a redirect. `route` names the slot's leader as far as the redirecting shard knows.
     fn on_redirect(&mut self, slots: &mut Slots, env: &mut ShardEnv, id: u64, route: &Route) {
         let Some(request) = self.requests.get(id) else { return };
-        let (head, previous, bytes) = (request.head, request.to, request.body.len());
+        let (head, previous, bytes) = (request.head, request.destination, request.body.len());
         env.context.counters.redirected_commands += 1;
-        self.requests.rounds.end(&head);
+        self.requests.redirect_rounds.end_redirect_round(&head);
         slots.learn_route(env, route, true);
         // The redirect leads to the same destination: back off until routes update.
         let is_same_destination =
@@ -289,7 +295,7 @@ impl Forwarder {
     }
 
     /// Fails a request whose answer will never arrive.
-    fn fail_lost(&mut self, connections: &mut Connections, context: &mut Context, id: u64) {
+    fn fail_lost_request(&mut self, connections: &mut Connections, context: &mut Context, id: u64) {
         let write = self.requests.get(id).is_some_and(|request| request.write);
         self.fail(
             connections,
@@ -322,11 +328,11 @@ impl Forwarder {
     ) {
         let lost_link = Some(Destination::Peer(node, lane));
         let last_reads = BTreeSet::from_iter(self.requests.retryable_reads_sent_to(node));
-        for id in self.requests.ids(|request| request.to == lost_link) {
+        for id in self.requests.ids(|request| request.destination == lost_link) {
             if last_reads.contains(&id) && !self.is_read_retry_unsafe(connections, id) {
                 self.retry_read(env, id);
             } else {
-                self.fail_lost(connections, &mut env.context, id);
+                self.fail_lost_request(connections, &mut env.context, id);
             }
         }
     }
@@ -373,13 +379,13 @@ impl Forwarder {
     /// be stale compared with what the client has read since.
     fn retry_read(&mut self, env: &mut ShardEnv, id: u64) {
         self.decline_offer(env, id);
-        let Some(id) = self.requests.renumber(id) else { return };
-        let deadline = self.requests.leader_wait.deadline(env.context.now.moment, 0);
+        let Some(id) = self.requests.assign_new_request_id(id) else { return };
+        let deadline = self.requests.request_timeout.deadline(env.context.now.moment, 0);
         let Some(request) = self.requests.get_mut(id) else { return };
         request.head.deadline = request.head.deadline.min(deadline);
         // Start a new round, so that later requests do not count as being on this read's old path.
         let sent = request.head;
-        self.requests.rounds.end(&sent);
+        self.requests.redirect_rounds.end_redirect_round(&sent);
         self.requests.park(id, env.context.now.moment + PARKED_RETRY_DELAY);
     }
 
@@ -403,11 +409,11 @@ impl Forwarder {
         slots: &mut Slots,
         env: &mut ShardEnv,
     ) {
-        let due = self.requests.parked_due(env.context.now.moment);
+        let due = self.requests.parked_slots_due_for_retry(env.context.now.moment);
         if due.is_empty() {
             return;
         }
-        let mut paths = self.requests.paths(&due);
+        let mut paths = self.requests.in_flight_paths(&due);
         for slot in due {
             for id in self.requests.unpark(slot) {
                 self.send(connections, slots, env, id, Some(&mut paths));
@@ -416,9 +422,9 @@ impl Forwarder {
     }
 
     fn time_out_overdue(&mut self, connections: &mut Connections, env: &mut ShardEnv) {
-        for id in self.requests.overdue(env.context.now.moment) {
+        for id in self.requests.scan_for_overdue_ids(env.context.now.moment) {
             let Some(request) = self.cancel_request(env, id) else { continue };
-            let error = if request.to.is_some() && request.write {
+            let error = if request.destination.is_some() && request.write {
                 ClusterError::WriteTimeout
             } else {
                 ClusterError::NotServed(request.head.slot)
@@ -432,9 +438,9 @@ impl Forwarder {
 /// a redirect finds the request again.
 fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingRequest) {
     let (work, address) =
-        (Work { head: request.head, body: &request.body }, ReturnAddress::Own(id));
+        (SlotWorkRequest { head: request.head, body: &request.body }, ReturnAddress::Own(id));
     let long = (request.body.len() >= LONG_VALUE_BYTES_MIN).then(|| request.body.clone());
-    match request.to {
+    match request.destination {
         Some(Destination::Here) => {
             let opened = long.map(|body| env.shared_command_buffers.open(body));
             slots.serve(env, &work, Requester { shard: env.context.index, address });
@@ -443,8 +449,10 @@ fn transmit(slots: &mut Slots, env: &mut ShardEnv, id: u64, request: &PendingReq
             }
         }
         Some(Destination::Sibling(shard)) => match long {
-            Some(body) => env.mesh.batch_for(shard).push_long_work(address, work.head, body),
-            None => env.mesh.batch_for(shard).push_work(address, &work),
+            Some(body) => {
+                env.mesh.batch_for(shard).push_long_slot_request(address, work.head, body);
+            }
+            None => env.mesh.batch_for(shard).push_slot_request(address, &work),
         },
         Some(Destination::Peer(node, lane)) => {
             if let Some(link) = env.peers.outbound_batch(node, lane) {

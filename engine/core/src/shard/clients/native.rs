@@ -19,7 +19,7 @@ use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 /// Serves the input of one native client: its connection, and the parts that its requests use.
-pub(super) struct NativeCall<'a> {
+pub(super) struct NativeInputHandler<'a> {
     pub(super) connection_id: ConnectionId,
     pub(super) connections: &'a mut Connections,
     pub(super) backpressure: &'a mut Backpressure,

@@ -29,11 +29,11 @@ impl Clients {
         connection_id: ConnectionId,
         batch: &mut Batch,
     ) -> (usize, bool) {
-        let before = batch.items.len();
+        let before = batch.commands.len();
         let is_exhausted = self.parse_until_batch_full(slots, context, connection_id, batch);
-        let read = batch.items.len() - before;
+        let read = batch.commands.len() - before;
         if read > 0 {
-            batch.connections.push((connection_id, batch.items.len()));
+            batch.connection_end_indices.push((connection_id, batch.commands.len()));
         }
         (read, is_exhausted)
     }
@@ -55,16 +55,16 @@ impl Clients {
         }
         let limits = if session.authenticated { limits } else { Limits::BEFORE_AUTH };
         session.parser.set_limits(limits);
-        let (mut at, len_limit) = (0, batch.len_limit(session.read_ahead_commands));
-        while batch.items.len() < len_limit {
-            let (first, unread) = (batch.spans.len(), inbox.unread());
+        let (mut at, len_limit) = (0, batch.command_count_limit(session.read_ahead_commands));
+        while batch.commands.len() < len_limit {
+            let (first, unread) = (batch.argument_spans.len(), inbox.unread());
             let (parsed, known) = match batch.parse_same_prefix(&session.parser, unread, at) {
                 Some((parsed, command)) => (Ok(parsed), Some(command)),
-                None => (session.parser.next(unread, at, &mut batch.spans), None),
+                None => (session.parser.next(unread, at, &mut batch.argument_spans), None),
             };
             match parsed {
                 Ok(Parsed::Command { end, arguments }) => {
-                    let args = Args::new(unread, &batch.spans[first..first + arguments]);
+                    let args = Args::new(unread, &batch.argument_spans[first..first + arguments]);
                     let command = match known {
                         Some(command) => command::check_key_length(command, &args),
                         None => resolve(&mut batch.last_command_prefix, unread, at, &args),
@@ -74,7 +74,7 @@ impl Clients {
                         .is_some_and(|paused| paused.blocks_command(&command, session, at == 0))
                     {
                         session.parser = Parser::new(limits);
-                        batch.spans.truncate(first);
+                        batch.argument_spans.truncate(first);
                         return at == 0;
                     }
                     let key_location = command
@@ -82,11 +82,11 @@ impl Clients {
                         .ok()
                         .and_then(|row| locate_keys(slots, context, row, session.database, &args));
                     let item = ParsedCommand::new(command, first..first + arguments, at..end);
-                    batch.items.push(ParsedCommand { key_location, ..item });
+                    batch.commands.push(ParsedCommand { key_location, ..item });
                     at = end;
                 }
                 Ok(Parsed::Nothing { end }) => {
-                    batch.items.push(ParsedCommand::new(
+                    batch.commands.push(ParsedCommand::new(
                         Err(Rejection::Blank.into()),
                         0..0,
                         end..end,
@@ -105,10 +105,16 @@ impl Clients {
                     session.parser = Parser::new(limits);
                     return false;
                 }
-                Ok(Parsed::Rewritten { end, command }) => inbox.replace(end, &command),
+                Ok(Parsed::Rewritten { end, command }) => {
+                    inbox.replace_unread_prefix(end, &command);
+                }
                 Err(error) => {
                     let fatal = Rejection::Protocol { error, authenticated: session.authenticated };
-                    batch.items.push(ParsedCommand::new(Err(fatal.into()), 0..0, at..inbox.len()));
+                    batch.commands.push(ParsedCommand::new(
+                        Err(fatal.into()),
+                        0..0,
+                        at..inbox.len(),
+                    ));
                     return true;
                 }
             }
@@ -154,7 +160,9 @@ impl Clients {
             if connection.inbox.has_long_command() {
                 self.backpressure.input_limiter.remove(connection_id);
             }
-            connection.inbox.consume_command(last.start as usize..last.end as usize);
+            connection
+                .inbox
+                .consume_command(last.input_start_offset as usize..last.input_end_offset as usize);
             self.connections.mark_dirty(connection_id);
         }
     }
@@ -193,8 +201,12 @@ fn locate_keys(
     args: &Args<'_>,
 ) -> Option<KeyLocation> {
     let (slot, first) = shared_slot(command, database, args)?;
-    let slot_index =
-        context.counters.tally.leads().contains(slot).then(|| slots.slot_index(slot) as u32);
+    let slot_index = context
+        .counters
+        .entry_and_byte_totals
+        .led_slots()
+        .contains(slot)
+        .then(|| slots.slot_index(slot) as u32);
     match slot_index {
         Some(slot_index) => slots.local_slots[slot_index as usize].prefetch_self(),
         None => prefetch(slots.routes.get(slot)),

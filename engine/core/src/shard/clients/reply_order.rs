@@ -47,7 +47,7 @@ pub(crate) struct ReplyOrder {
     /// The count of destination changes and finished redirect rounds when the queue was last empty.
     /// While it is unchanged, a command can overtake another on its slot only if one of the two
     /// uses a bulk link.
-    pub(crate) reroutings_when_last_empty: u64,
+    pub(crate) reroute_count_when_queue_empty: u64,
 }
 
 /// Identifies the reply to a client of this shard that an answer belongs to.
@@ -56,7 +56,7 @@ pub(crate) struct ReplyTo {
     pub(crate) connection_id: ConnectionId,
     pub(crate) reply_seq: u64,
     /// Which of the reply's answers this is, for a task.
-    pub(crate) part: u32,
+    pub(crate) task_part_index: u32,
 }
 
 /// One reply in a connection's queue.
@@ -68,14 +68,14 @@ pub(crate) struct QueuedReply {
     /// The command was parked, and then sent to another destination than `sent` names.
     is_rerouted: bool,
     /// The client does not want this reply (CLIENT REPLY).
-    pub(crate) mute: bool,
+    pub(crate) is_muted_by_client: bool,
     /// The command's number and start time, until the call is counted.
     pub(crate) uncounted_call: Option<(CommandNumber, Moment)>,
 }
 
 impl QueuedReply {
     /// A peer's offer of this reply, if any.
-    pub(crate) fn offer(&self) -> Option<Offer> {
+    pub(crate) fn long_reply_offer(&self) -> Option<Offer> {
         if let ReplyState::Offered { offer, .. } = self.state { Some(offer) } else { None }
     }
 
@@ -94,7 +94,7 @@ impl QueuedReply {
         };
         context.counters.calls.count(number, result);
         let took = context.now.moment.since(at).as_micros() as u64;
-        context.counters.durations[path as usize].add(took, 1);
+        context.counters.command_latency_by_path[path as usize].add(took, 1);
     }
 }
 
@@ -103,7 +103,7 @@ impl QueuedReply {
 pub(crate) struct SentCommand {
     pub(crate) slot: Slot,
     pub(crate) to: Destination,
-    pub(crate) fence: u32,
+    pub(crate) redirect_round: u32,
     /// The size of the command, which is kept until it is answered.
     pub(crate) bytes: usize,
     /// A sibling answers it without waiting for other nodes.
@@ -133,7 +133,7 @@ impl ReplyOrder {
             in_flight_bytes: 0,
             slots_on_bulk_link: Vec::new(),
             reply_bytes_estimate: REPLY_ESTIMATE_BYTES_INITIAL,
-            reroutings_when_last_empty: 0,
+            reroute_count_when_queue_empty: 0,
         }
     }
 
@@ -159,19 +159,24 @@ impl ReplyOrder {
     }
 
     /// The replies that peers have offered.
-    pub(super) fn offers(&self) -> impl Iterator<Item = Offer> {
-        self.pending.iter().filter_map(QueuedReply::offer)
+    pub(super) fn long_reply_offers(&self) -> impl Iterator<Item = Offer> {
+        self.pending.iter().filter_map(QueuedReply::long_reply_offer)
     }
 
     /// Appends a pending reply and returns its sequence number.
-    pub(crate) fn push(&mut self, state: ReplyState, sent: Option<SentCommand>, mute: bool) -> u64 {
+    pub(crate) fn push(
+        &mut self,
+        state: ReplyState,
+        sent: Option<SentCommand>,
+        is_muted_by_client: bool,
+    ) -> u64 {
         self.in_flight_bytes += sent.map_or(0, |sent| sent.bytes);
         self.slots_on_bulk_link.extend(sent.filter(|sent| sent.to.is_bulk()).map(|sent| sent.slot));
         self.pending.push_back(QueuedReply {
             state,
             sent,
             is_rerouted: false,
-            mute,
+            is_muted_by_client,
             uncounted_call: None,
         });
         self.first_seq + self.pending.len() as u64 - 1
@@ -217,12 +222,14 @@ impl ReplyOrder {
     }
 
     /// Pops the next reply, which has arrived with `bytes`. Returns whether the client wants it.
-    pub(super) fn pop_next(&mut self, bytes: usize) -> bool {
+    pub(super) fn pop_next_reply_is_wanted(&mut self, bytes: usize) -> bool {
         self.update_estimate(bytes);
-        let Some(QueuedReply { sent, mute, .. }) = self.pending.pop_front() else { return false };
+        let Some(QueuedReply { sent, is_muted_by_client, .. }) = self.pending.pop_front() else {
+            return false;
+        };
         self.first_seq += 1;
         self.remove_in_flight(sent);
-        !mute
+        !is_muted_by_client
     }
 
     /// Stores the reply with this sequence number.
@@ -260,16 +267,16 @@ impl ReplyOrder {
     }
 
     /// The request id of the next reply, if a peer has offered it and it is not being fetched.
-    pub(super) fn next_offer(&self) -> Option<u64> {
+    pub(super) fn next_unfetched_offer_id(&self) -> Option<u64> {
         match self.pending.front()?.state {
             ReplyState::Offered { offer, fetched: false } => Some(offer.id),
             _ => None,
         }
     }
 
-    /// Like [`Self::next_offer`], and marks the reply as being fetched.
+    /// Like [`Self::next_unfetched_offer_id`], and marks the reply as being fetched.
     pub(super) fn take_offer(&mut self) -> Option<u64> {
-        let id = self.next_offer()?;
+        let id = self.next_unfetched_offer_id()?;
         if let ReplyState::Offered { fetched, .. } = &mut self.pending.front_mut()?.state {
             *fetched = true;
         }
@@ -278,7 +285,7 @@ impl ReplyOrder {
 
     /// Bytes of the next replies that peers hold until the client has read the earlier ones.
     pub(super) fn offered_bytes(&self) -> usize {
-        let offers = self.pending.iter().map_while(QueuedReply::offer);
+        let offers = self.pending.iter().map_while(QueuedReply::long_reply_offer);
         offers.map(|offer| offer.bytes as usize).sum()
     }
 
@@ -301,8 +308,11 @@ impl ReplyOrder {
     /// Appends a ready reply behind the pending ones.
     pub(super) fn push_ready(&mut self, reply: &[u8]) {
         self.ready_bytes += reply.len();
-        if let Some(QueuedReply { state: ReplyState::Ready(bytes), mute: false, .. }) =
-            self.pending.back_mut()
+        if let Some(QueuedReply {
+            state: ReplyState::Ready(bytes),
+            is_muted_by_client: false,
+            ..
+        }) = self.pending.back_mut()
         {
             bytes.extend_from_slice(reply);
         } else {
@@ -327,13 +337,14 @@ impl ReplyOrder {
     /// Pops the next reply if it is ready, with whether it is muted.
     pub(crate) fn pop_ready(&mut self) -> Option<(Vec<u8>, bool)> {
         self.pending.front().filter(|pending| matches!(pending.state, ReplyState::Ready(_)))?;
-        let QueuedReply { state: ReplyState::Ready(bytes), mute, .. } = self.pending.pop_front()?
+        let QueuedReply { state: ReplyState::Ready(bytes), is_muted_by_client, .. } =
+            self.pending.pop_front()?
         else {
             return None;
         };
         self.ready_bytes -= bytes.len();
         self.first_seq += 1;
-        Some((bytes, mute))
+        Some((bytes, is_muted_by_client))
     }
 
     /// Whether `sent` could overtake an unanswered command on its slot: one that went to another
@@ -342,14 +353,15 @@ impl ReplyOrder {
         if self.pending.is_empty() {
             return false;
         }
-        if self.reroutings_when_last_empty == reroutings && !sent.to.is_bulk() {
+        if self.reroute_count_when_queue_empty == reroutings && !sent.to.is_bulk() {
             return self.slots_on_bulk_link.contains(&sent.slot);
         }
         self.pending.iter().any(|pending| {
             pending.is_unanswered()
                 && pending.sent.is_some_and(|before| {
                     let went_elsewhere = before.to != sent.to || pending.is_rerouted;
-                    before.slot == sent.slot && (went_elsewhere || before.fence != sent.fence)
+                    before.slot == sent.slot
+                        && (went_elsewhere || before.redirect_round != sent.redirect_round)
                 })
         })
     }
@@ -367,7 +379,7 @@ mod tests {
         SentCommand {
             slot: Slot::of_hash(slot),
             to,
-            fence: 0,
+            redirect_round: 0,
             bytes: 1,
             is_answered_within_node: false,
             write: false,
@@ -380,7 +392,7 @@ mod tests {
     fn neither_of_a_large_and_a_small_command_of_a_slot_overtakes_the_other() {
         for (first, second) in [(Lane::Bulk, Lane::Ordinary), (Lane::Ordinary, Lane::Bulk)] {
             let mut order = ReplyOrder::new();
-            let reroutings = order.reroutings_when_last_empty;
+            let reroutings = order.reroute_count_when_queue_empty;
             let reply_seq = order.push(ReplyState::Waiting, Some(sent(7, first)), false);
             assert!(order.overtakes(&sent(7, second), reroutings), "{second:?} after {first:?}");
             assert!(!order.overtakes(&sent(7, first), reroutings), "one link keeps its order");
@@ -413,9 +425,13 @@ mod tests {
             order.has_later_write_or_executed_command(0, Slot::of_hash(7)),
             "a read that is done"
         );
-        assert_eq!((order.next_offer(), order.offered_bytes()), (None, 0), "it is not next");
+        assert_eq!(
+            (order.next_unfetched_offer_id(), order.offered_bytes()),
+            (None, 0),
+            "it is not next"
+        );
         assert!(order.record_offer(0, offer));
-        assert_eq!((order.next_offer(), order.offered_bytes()), (Some(5), 600_000));
+        assert_eq!((order.next_unfetched_offer_id(), order.offered_bytes()), (Some(5), 600_000));
         assert_eq!([order.take_offer(), order.take_offer()], [Some(5), None]);
     }
 }

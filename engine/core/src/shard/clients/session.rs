@@ -76,7 +76,7 @@ pub(crate) struct ClientInfo {
     pub(crate) descriptor: i32,
     pub(crate) name: Vec<u8>,
     /// The name and version from CLIENT SETINFO.
-    pub(crate) library: (Vec<u8>, Vec<u8>),
+    pub(crate) library_name_and_version: (Vec<u8>, Vec<u8>),
     pub(crate) opened_at: Moment,
     /// When the client last sent a command.
     pub(crate) last_active_at: Moment,
@@ -106,7 +106,7 @@ pub(crate) struct Session {
     pub(crate) watched: WatchList,
     pub(crate) pause: Pause,
     /// Size of the server command that is running; zero if none is.
-    pub(crate) server_command_bytes: usize,
+    pub(crate) running_server_command_bytes: usize,
     /// The number of the running command, until it is counted or moved to its pending reply.
     pub(crate) running_command: Option<CommandNumber>,
     /// The result of the last immediate reply.
@@ -126,7 +126,7 @@ impl Session {
             local_address,
             descriptor,
             name: Vec::new(),
-            library: (Vec::new(), Vec::new()),
+            library_name_and_version: (Vec::new(), Vec::new()),
             opened_at: now,
             last_active_at: now,
             last_command: "",
@@ -146,7 +146,7 @@ impl Session {
             transaction: None,
             watched: WatchList::default(),
             pause: Pause::No,
-            server_command_bytes: 0,
+            running_server_command_bytes: 0,
             running_command: None,
             last_result: CallResult::Ok,
             not_reading_since: None,
@@ -175,7 +175,7 @@ impl Session {
     }
 
     /// Whether a reply can go directly to the outbox when it arrives.
-    pub(super) fn is_next(&self, reply_seq: u64) -> bool {
+    pub(super) fn can_send_reply_directly(&self, reply_seq: u64) -> bool {
         self.replies.is_first(reply_seq) && self.native.is_none()
     }
 
@@ -194,7 +194,7 @@ impl Session {
     }
 
     /// The database of its next command, which may be queued behind a SELECT.
-    pub(super) fn next_database(&self) -> Database {
+    pub(super) fn database_for_next_command(&self) -> Database {
         self.transaction
             .as_ref()
             .and_then(|queued| queued.selected_database)
@@ -248,14 +248,14 @@ impl Session {
 
     /// Handles a malformed command and returns the error text. An open transaction will fail; a
     /// malformed EXEC discards it at once.
-    pub(crate) fn refuse(&mut self, rejection: &Rejection) -> String {
+    pub(crate) fn reject_malformed_command(&mut self, rejection: &Rejection) -> String {
         let text = rejection.to_string();
         if matches!(rejection, Rejection::Command(ResolveError::Arity("exec"))) {
             (self.transaction, self.watched) = (None, WatchList::default());
             return execabort_error(text.trim_start_matches("ERR "));
         }
         if let Some(transaction) = &mut self.transaction {
-            transaction.failed = true;
+            transaction.has_queueing_error = true;
         }
         text
     }

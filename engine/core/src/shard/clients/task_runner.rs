@@ -7,12 +7,14 @@ use slab::Slab;
 
 use super::connection::Connections;
 use super::forwarding::Forwarder;
-use super::forwarding::requests::CAPACITY_KEPT;
+use super::forwarding::requests::RETAINED_CAPACITY_ITEMS;
 use super::reply_order::{ReplyState, ReplyTo};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
-use crate::shard::task::{Broadcast, ReplyFormat, ScriptTexts, Task, TextOperation};
+use crate::shard::task::{
+    AnswerMergeFormat, Broadcast, ScriptSourceOperation, ScriptSourceTask, Task,
+};
 use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
 use queue::{TaskEvent, TaskQueue};
@@ -21,29 +23,30 @@ use queue::{TaskEvent, TaskQueue};
 #[derive(Debug, Default)]
 pub(crate) struct TaskRunner {
     /// Tasks that continue in the next turn.
-    yielded: Vec<TaskEvent>,
+    tasks_for_next_turn: Vec<TaskEvent>,
     /// The reply that each unanswered shard request belongs to, by request id.
-    shard_requests: Slab<ReplyTo>,
+    reply_to_by_shard_request: Slab<ReplyTo>,
 }
 
 impl TaskRunner {
     #[inline]
     pub(super) fn is_idle(&self, queue: &TaskQueue) -> bool {
-        queue.events.is_empty() && self.yielded.is_empty()
+        queue.events.is_empty() && self.tasks_for_next_turn.is_empty()
     }
 
     /// Makes the tasks that yielded in the last turn runnable.
     #[inline]
     pub(super) fn resume_yielded(&mut self, queue: &mut TaskQueue) {
-        if !self.yielded.is_empty() {
-            queue.events.extend(self.yielded.drain(..));
+        if !self.tasks_for_next_turn.is_empty() {
+            queue.events.extend(self.tasks_for_next_turn.drain(..));
         }
     }
 
     /// Frees the capacity that a burst of events left behind.
     pub(super) fn shrink(&mut self, queue: &mut TaskQueue) {
-        queue.events.shrink_to(CAPACITY_KEPT.max(2 * queue.events.len()));
-        self.yielded.shrink_to(CAPACITY_KEPT.max(2 * self.yielded.len()));
+        queue.events.shrink_to(RETAINED_CAPACITY_ITEMS.max(2 * queue.events.len()));
+        self.tasks_for_next_turn
+            .shrink_to(RETAINED_CAPACITY_ITEMS.max(2 * self.tasks_for_next_turn.len()));
     }
 
     /// Starts a task that collects an answer from every shard of the node. Returns the request id
@@ -53,14 +56,14 @@ impl TaskRunner {
         connections: &mut Connections,
         context: &mut Context,
         connection_id: ConnectionId,
-        format: ReplyFormat,
+        format: AnswerMergeFormat,
     ) -> Option<Vec<usize>> {
         connections.session(connection_id)?.pause_until_answered().then(|| {
             let task = Task::Broadcast(Broadcast::new(context.shards.into(), format));
             let state = ReplyState::Task(Box::new(task));
             let reply_seq = connections.reserve_reply(context, connection_id, state, None);
-            let to = ReplyTo { connection_id, reply_seq, part: 0 };
-            (0..context.shards).map(|_| self.shard_requests.insert(to)).collect()
+            let to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
+            (0..context.shards).map(|_| self.reply_to_by_shard_request.insert(to)).collect()
         })
     }
 
@@ -71,7 +74,7 @@ impl TaskRunner {
         request_id: usize,
         answer: &[u8],
     ) {
-        if let Some(to) = self.shard_requests.try_remove(request_id) {
+        if let Some(to) = self.reply_to_by_shard_request.try_remove(request_id) {
             connections.task_queue.push_answer(to, answer);
         }
     }
@@ -103,7 +106,7 @@ impl TaskRunner {
             return;
         };
         if let Some((_, answer)) = &input {
-            connections.add_task_answer_bytes(connection_id, answer.len());
+            connections.add_partial_result_bytes(connection_id, answer.len());
         }
         let Some((task, resp3)) = running_task(connections, connection_id, reply_seq) else {
             return;
@@ -112,8 +115,8 @@ impl TaskRunner {
             Some((part, answer)) => task.on_answer(part, &answer),
             None => task.begin_turn(),
         }
-        if let Task::ScriptTexts(ScriptTexts {
-            operation: TextOperation::Fetch(name, Some(text)),
+        if let Task::ScriptTexts(ScriptSourceTask {
+            operation: ScriptSourceOperation::Fetch(name, Some(text)),
             ..
         }) = task
         {
@@ -124,17 +127,18 @@ impl TaskRunner {
         if !task.keeps_answers()
             && let Some(connection) = connections.get_mut(connection_id)
         {
-            connection.task_answer_bytes = 0;
+            connection.partial_result_bytes = 0;
         }
         if needs_next_turn {
-            self.yielded.push((connection_id, reply_seq, None));
+            self.tasks_for_next_turn.push((connection_id, reply_seq, None));
         }
         if done {
             finish_task(connections, &mut env.context, connection_id, reply_seq);
             return;
         }
         for request in requests {
-            let reply_to = ReplyTo { connection_id, reply_seq, part: request.part };
+            let reply_to =
+                ReplyTo { connection_id, reply_seq, task_part_index: request.task_part_id };
             forwarder.forward(connections, slots, env, request, resp3, reply_to);
         }
     }
@@ -164,9 +168,9 @@ fn finish_task(
     connection_id: ConnectionId,
     reply_seq: u64,
 ) {
-    connections.task_queue.orphans.remove(&(connection_id, reply_seq));
+    connections.task_queue.tasks_of_closed_clients.remove(&(connection_id, reply_seq));
     let Some(connection) = connections.get_mut(connection_id) else { return };
-    connection.task_answer_bytes = 0;
+    connection.partial_result_bytes = 0;
     let session = &mut connection.session;
     let resp3 = session.resp3;
     let Some(pending) = session.replies.pending(reply_seq) else { return };
@@ -176,7 +180,7 @@ fn finish_task(
         session.database = exec.selected_database().unwrap_or(session.database);
     }
     let watched = match &mut **task {
-        Task::Watch(watch) if watch.error.is_none() => std::mem::take(&mut watch.keys),
+        Task::Watch(watch) if watch.error_reply.is_none() => std::mem::take(&mut watch.keys),
         _ => Vec::new(),
     };
     pending.record_call(context, CallResult::from_reply(&bytes));
@@ -194,7 +198,9 @@ fn running_task(
     connection_id: ConnectionId,
     reply_seq: u64,
 ) -> Option<(&mut Task, bool)> {
-    if let Some(task) = connections.task_queue.orphans.get_mut(&(connection_id, reply_seq)) {
+    if let Some(task) =
+        connections.task_queue.tasks_of_closed_clients.get_mut(&(connection_id, reply_seq))
+    {
         return Some((task, false));
     }
     let session = &mut connections.table.get_mut(connection_id)?.session;

@@ -9,8 +9,8 @@ use crate::shard::slots::routes::Routes;
 /// Consecutive slots that one node leads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct LeaderSlotRange {
-    pub(crate) first: u16,
-    pub(crate) last: u16,
+    pub(crate) first_slot: u16,
+    pub(crate) last_slot: u16,
     /// The leader's index in the list of nodes.
     pub(crate) leader_index: usize,
 }
@@ -30,10 +30,16 @@ pub(crate) fn leader_slot_ranges(members: &Members, routes: &Routes) -> Vec<Lead
         let Some(leader_index) = node else { continue };
         let number = slot.number();
         match ranges.last_mut() {
-            Some(range) if range.leader_index == leader_index && range.last + 1 == number => {
-                range.last = number;
+            Some(range) if range.leader_index == leader_index && range.last_slot + 1 == number => {
+                range.last_slot = number;
             }
-            _ => ranges.push(LeaderSlotRange { first: number, last: number, leader_index }),
+            _ => {
+                ranges.push(LeaderSlotRange {
+                    first_slot: number,
+                    last_slot: number,
+                    leader_index,
+                });
+            }
         }
     }
     ranges
@@ -50,8 +56,8 @@ pub(super) fn native_topology(members: &Members, routes: &Routes) -> kv::Topolog
         shards: node.shards,
     };
     let range = |range: LeaderSlotRange| kv::Range {
-        first: range.first,
-        last: range.last,
+        first: range.first_slot,
+        last: range.last_slot,
         node: range.leader_index as u16,
     };
     kv::Topology {

@@ -26,7 +26,7 @@ pub(crate) struct MemoryLimit {
     /// Bytes in the other shards at the last measurement.
     sibling_bytes: Cell<usize>,
     /// The size of this shard at which it measures again.
-    measure_at_bytes: Cell<usize>,
+    remeasure_at_shard_bytes: Cell<usize>,
 }
 
 impl MemoryLimit {
@@ -59,25 +59,25 @@ impl Context {
     /// The cheap part of [`Self::is_full`], which reads no counters of other shards.
     #[inline]
     pub(crate) fn may_be_full(&self) -> bool {
-        self.counters.tally.bytes() >= self.memory.measure_at_bytes.get()
+        self.counters.entry_and_byte_totals.bytes() >= self.memory.remeasure_at_shard_bytes.get()
     }
 
     /// Bytes of entries in the node, using the last measurement for the other shards.
     pub(crate) fn node_bytes(&self) -> usize {
-        self.counters.tally.bytes() + self.memory.sibling_bytes.get()
+        self.counters.entry_and_byte_totals.bytes() + self.memory.sibling_bytes.get()
     }
 
     /// Publishes the bytes of this shard and reads those of the others. Returns their sum.
     #[cold]
     #[inline(never)]
     pub(crate) fn measure_memory(&self) -> usize {
-        let (own, limit) = (self.counters.tally.bytes(), self.memory.limit());
-        self.published().bytes.set(own as u64);
+        let (own, limit) = (self.counters.entry_and_byte_totals.bytes(), self.memory.limit());
+        self.own_shared_counters().bytes.set(own as u64);
         let all = self.shared.iter().map(|shard| shard.bytes.get() as usize).sum::<usize>();
         let siblings = all - own;
         self.memory.sibling_bytes.set(siblings);
         self.memory
-            .measure_at_bytes
+            .remeasure_at_shard_bytes
             .set(limit.saturating_sub(siblings).min(own + self.measure_interval_bytes()));
         all
     }

@@ -16,14 +16,14 @@ use crate::stats::slowlog::{SharedSlowlog, SlowEntry};
 
 /// Redis' defaults (source: redis.conf).
 const SLOWER_THAN_MICROS: i64 = 10_000;
-const ENTRIES_DEFAULT: usize = 128;
+const SLOWLOG_ENTRIES_DEFAULT: usize = 128;
 
 /// The largest configurable length of one shard's slow log.
 pub(crate) const SLOWLOG_ENTRIES_MAX: usize = 16_384;
 
 /// Limits on the bytes and words that are kept of a command.
 const COMMAND_BYTES_MAX: usize = 256;
-const WORDS_MAX: usize = 8;
+const LOGGED_WORDS_MAX: usize = 8;
 
 /// Shown in place of a password, as in Redis.
 const REDACTED: &[u8] = b"(redacted)";
@@ -33,16 +33,17 @@ const INFO_PUBLIC_AND_INTERNAL_NAMES: (&str, &str) = ("info", "SHARD.KEYSPACE");
 
 /// One entry of the slow log.
 #[derive(Debug)]
-struct SlowTurn {
+struct SlowEventLoopTurn {
     id: u64,
     at: UnixMillis,
     micros: u64,
     last_command: LoggedCommand,
 }
 
-impl SlowTurn {
+impl SlowEventLoopTurn {
     fn to_entry(&self) -> SlowEntry {
-        let name = self.last_command.words.first().map(Vec::as_slice).map(public_name);
+        let name =
+            self.last_command.words.first().map(Vec::as_slice).map(client_facing_command_name);
         SlowEntry {
             id: self.id,
             unix_millis: self.at.0,
@@ -65,7 +66,7 @@ pub(crate) struct LoggedCommand {
 impl LoggedCommand {
     /// A command from the client with this address and name.
     pub(crate) fn new(command: &[u8], address: SocketAddr, name: &[u8]) -> Self {
-        let words = words_of(&command[..command.len().min(COMMAND_BYTES_MAX)]);
+        let words = redacted_words_of(&command[..command.len().min(COMMAND_BYTES_MAX)]);
         Self { words, address: address.to_string(), name: name.to_vec() }
     }
 }
@@ -76,12 +77,12 @@ pub(crate) struct Slowlog {
     /// The threshold for a slow turn, in microseconds; negative disables the slow log.
     pub(crate) slower_than_micros: i64,
     entries_max: usize,
-    entries: VecDeque<SlowTurn>,
+    entries: VecDeque<SlowEventLoopTurn>,
     /// The id of the next entry. Ids advance by `shards`, so they are unique within the node.
     next_id: u64,
     shards: u16,
     /// The prefix of this turn's last command from another shard or node.
-    last: Vec<u8>,
+    last_remote_command_prefix: Vec<u8>,
     /// The connection that sent this turn's last command, which is still in its input buffer.
     /// `None` if the last command came from another shard or node.
     client: Option<ConnectionId>,
@@ -100,11 +101,11 @@ impl Slowlog {
     pub(super) fn new(index: u16, shards: u16) -> Self {
         Self {
             slower_than_micros: SLOWER_THAN_MICROS,
-            entries_max: ENTRIES_DEFAULT,
+            entries_max: SLOWLOG_ENTRIES_DEFAULT,
             entries: VecDeque::new(),
             next_id: index.into(),
             shards,
-            last: Vec::new(),
+            last_remote_command_prefix: Vec::new(),
             client: None,
             closed_client: None,
             served: 0,
@@ -134,7 +135,7 @@ impl Slowlog {
     pub(crate) fn publish(&mut self, to: &SharedSlowlog) {
         let present = (self.next_id, self.entries.len());
         if present != self.last_published
-            && to.try_publish(self.entries.iter().map(SlowTurn::to_entry))
+            && to.try_publish(self.entries.iter().map(SlowEventLoopTurn::to_entry))
         {
             self.last_published = present;
         }
@@ -166,8 +167,9 @@ impl Slowlog {
     pub(crate) fn served(&mut self, command: &[u8]) {
         self.served += 1;
         self.client = None;
-        self.last.clear();
-        self.last.extend_from_slice(&command[..command.len().min(COMMAND_BYTES_MAX)]);
+        self.last_remote_command_prefix.clear();
+        self.last_remote_command_prefix
+            .extend_from_slice(&command[..command.len().min(COMMAND_BYTES_MAX)]);
     }
 
     /// Writes up to `count` entries as a reply, the newest first.
@@ -220,7 +222,7 @@ impl Slowlog {
         let mut last_command =
             of_client.or(closed_client.map(|closed_client| closed_client.1)).unwrap_or_default();
         if self.client.is_none() && self.served > 0 {
-            last_command.words = words_of(&self.last);
+            last_command.words = redacted_words_of(&self.last_remote_command_prefix);
         }
         if commands > 1 {
             last_command
@@ -228,29 +230,30 @@ impl Slowlog {
                 .push(format!("(last of {commands} commands in this turn)").into_bytes());
         }
         self.entries.truncate(self.entries_max - 1);
-        self.entries.push_front(SlowTurn { id: self.next_id, at, micros, last_command });
+        self.entries.push_front(SlowEventLoopTurn { id: self.next_id, at, micros, last_command });
         self.next_id += u64::from(self.shards);
     }
 }
 
 /// The public name of a command. Nodes forward some commands under internal names.
-fn public_name(name: &[u8]) -> String {
+fn client_facing_command_name(name: &[u8]) -> String {
     let (info, internal_info) = INFO_PUBLIC_AND_INTERNAL_NAMES;
     let public = if name == internal_info.as_bytes() {
         Some(info)
     } else {
-        find_internal(name).and_then(|command| command.native_op().or(command.part_of()))
+        find_internal(name)
+            .and_then(|command| command.native_op().or(command.whole_keyspace_command()))
     };
     public.map_or_else(|| name.escape_ascii().to_string(), str::to_uppercase)
 }
 
 /// Splits a possibly truncated command into words, with passwords redacted.
-fn words_of(command: &[u8]) -> Vec<Vec<u8>> {
+fn redacted_words_of(command: &[u8]) -> Vec<Vec<u8>> {
     let words = unredacted_words_of(command);
     let Some(command) = words.first().and_then(|name| find(name)) else { return words };
     let command = words.get(1).and_then(|name| command.subcommand(name)).unwrap_or(command);
     let mut redacted = words.clone();
-    for (keyword, count) in command.secrets() {
+    for (keyword, count) in command.password_arguments() {
         for at in (0..words.len()).filter(|at| words[*at].eq_ignore_ascii_case(keyword.as_bytes()))
         {
             redacted
@@ -267,12 +270,16 @@ fn unredacted_words_of(command: &[u8]) -> Vec<Vec<u8>> {
     if command.first() != Some(&b'*') {
         let line = command.split(|byte| *byte == b'\r' || *byte == b'\n').next();
         let words = line.unwrap_or_default().split(|byte| is_space(*byte));
-        return words.filter(|word| !word.is_empty()).take(WORDS_MAX).map(<[u8]>::to_vec).collect();
+        return words
+            .filter(|word| !word.is_empty())
+            .take(LOGGED_WORDS_MAX)
+            .map(<[u8]>::to_vec)
+            .collect();
     }
     let mut words = Vec::new();
     let mut rest = split_line(command).map(|(_, rest)| rest);
     while let Some((head, body)) = rest.and_then(split_line)
-        && words.len() < WORDS_MAX
+        && words.len() < LOGGED_WORDS_MAX
     {
         let bytes = head.get(1..).and_then(number::parse_u64).unwrap_or(0) as usize;
         let available = bytes.min(body.len());
@@ -300,7 +307,10 @@ mod tests {
     #[test]
     fn a_truncated_command_shows_the_words_that_were_kept() {
         let words = |command: &[u8]| {
-            words_of(command).iter().map(|word| word.escape_ascii().to_string()).collect::<Vec<_>>()
+            redacted_words_of(command)
+                .iter()
+                .map(|word| word.escape_ascii().to_string())
+                .collect::<Vec<_>>()
         };
         assert_eq!(words(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n"), ["SET", "k", "v"]);
         assert_eq!(words(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$900\r\nlong"), ["SET", "k", "long"]);
@@ -312,16 +322,20 @@ mod tests {
     #[test]
     fn internal_commands_are_shown_by_their_public_names() {
         let shown = |line: &str| {
-            let last_command =
-                LoggedCommand { words: words_of(line.as_bytes()), ..LoggedCommand::default() };
-            SlowTurn { id: 0, at: UnixMillis(0), micros: 0, last_command }.to_entry().command
+            let last_command = LoggedCommand {
+                words: redacted_words_of(line.as_bytes()),
+                ..LoggedCommand::default()
+            };
+            SlowEventLoopTurn { id: 0, at: UnixMillis(0), micros: 0, last_command }
+                .to_entry()
+                .command
         };
         assert_eq!(["n.set k v", "SLOT.COUNT", "get k"].map(shown), ["SET", "DBSIZE", "get"]);
     }
 
     #[test]
     fn passwords_are_redacted() {
-        let words = |line: &str| words_of(line.as_bytes());
+        let words = |line: &str| redacted_words_of(line.as_bytes());
         let redacted = |line: &str| words(line).join(&b' ').escape_ascii().to_string();
         assert_eq!(redacted("AUTH hush"), "AUTH (redacted)");
         assert_eq!(redacted("auth\tdefault  hush"), "auth (redacted) (redacted)");
@@ -331,7 +345,7 @@ mod tests {
         assert_eq!(redacted("hello 3 setname auth auth default hush"), hello);
         let config = "CONFIG SET maxmemory 0 RequirePass (redacted)";
         assert_eq!(redacted("CONFIG SET maxmemory 0 RequirePass hush"), config);
-        assert_eq!(words_of(b"*2\r\n$4\r\nAUTH\r\n$9999\r\nhush"), words("AUTH x"));
+        assert_eq!(redacted_words_of(b"*2\r\n$4\r\nAUTH\r\n$9999\r\nhush"), words("AUTH x"));
         assert_eq!(redacted("CONFIG GET requirepass"), "CONFIG GET requirepass");
         assert_eq!(redacted("SET auth requirepass"), "SET auth requirepass");
     }

@@ -21,7 +21,7 @@ use followers::LaggingFollowers;
 const PARTS_PER_SCAN: usize = 16;
 
 /// Time between two parts.
-const PART_INTERVAL: Duration = Duration::from_millis(5);
+const SCAN_PART_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The minimum time between the starts of two censuses. During rebalancing one is always due, and
 /// they may take 7 % of the shard's time.
@@ -30,14 +30,14 @@ const CENSUS_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The results of one census.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct CensusCounts {
-    with_quorum: u64,
-    short_of_replicas: u64,
-    under_replicated: u64,
-    leaderless: u64,
+    led_slots_with_quorum: u64,
+    slots_lacking_up_to_date_voters: u64,
+    under_replicated_slots: u64,
+    leaderless_slots: u64,
     /// Slots whose count can change without a mark: a follower is catching up.
-    catching_up: u64,
-    stranded: u64,
-    stranded_keys: u64,
+    slots_with_follower_catching_up: u64,
+    slots_without_quorum: u64,
+    keys_in_slots_without_quorum: u64,
 }
 
 /// The progress of the census.
@@ -88,7 +88,7 @@ impl Census {
         has_migrations: bool,
     ) {
         let mut reachable_nodes: Vec<NodeId> = env.peers.ids().collect();
-        reachable_nodes.retain(|node| env.presence(*node) != Presence::Away);
+        reachable_nodes.retain(|node| env.node_availability(*node) != Presence::Away);
         reachable_nodes.push(env.context.me);
         reachable_nodes.sort_unstable();
         self.is_stale |= reachable_nodes != self.reachable_nodes || has_migrations;
@@ -99,7 +99,7 @@ impl Census {
             if begin == 0 {
                 (self.is_stale, self.began_at) = (false, now);
             }
-            self.next_part_at = now + PART_INTERVAL;
+            self.next_part_at = now + SCAN_PART_INTERVAL;
             let end = slots
                 .local_slots
                 .len()
@@ -110,8 +110,8 @@ impl Census {
                 if let Some(inactive) =
                     slots.inactive_replica(slot).filter(|_| stranded_inactive.contains(slot))
                 {
-                    self.counts.stranded += 1;
-                    self.counts.stranded_keys += inactive.table.len() as u64;
+                    self.counts.slots_without_quorum += 1;
+                    self.counts.keys_in_slots_without_quorum += inactive.table.len() as u64;
                 }
             }
             self.next_slot_index = end;
@@ -125,18 +125,19 @@ impl Census {
     fn publish(&mut self, context: &Context) {
         let counts = std::mem::take(&mut self.counts);
         self.next_slot_index = 0;
-        let shared = context.published();
+        let shared = context.own_shared_counters();
         let is_peer = |node: &NodeId| context.members.peers.iter().any(|peer| peer.id == *node);
         let behind = self.followers.behind().filter(is_peer);
         let is_published = shared.followers_behind.try_publish(behind);
         // A replica that catches up or finds its leader sets no mark.
-        self.is_stale |= !is_published || counts.catching_up + counts.leaderless > 0;
-        shared.slots_under_replicated.set(counts.under_replicated);
-        shared.slots_leaderless.set(counts.leaderless);
-        shared.slots_backed.set(counts.with_quorum);
-        shared.slots_short.set(counts.short_of_replicas);
-        shared.slots_stranded.set(counts.stranded);
-        shared.keys_stranded.set(counts.stranded_keys);
+        self.is_stale |=
+            !is_published || counts.slots_with_follower_catching_up + counts.leaderless_slots > 0;
+        shared.slots_under_replicated.set(counts.under_replicated_slots);
+        shared.slots_leaderless.set(counts.leaderless_slots);
+        shared.slots_backed.set(counts.led_slots_with_quorum);
+        shared.slots_short.set(counts.slots_lacking_up_to_date_voters);
+        shared.slots_stranded.set(counts.slots_without_quorum);
+        shared.keys_stranded.set(counts.keys_in_slots_without_quorum);
     }
 
     /// Counts the slot at `slot_index`.
@@ -154,11 +155,12 @@ impl Census {
         let (counts, placement) = (&mut self.counts, &context.target.placement);
         if let Some(group) = group.filter(|group| has_quorum && group.is_leader()) {
             let replicas = self.followers.count_replicas(group, &is_reachable);
-            counts.with_quorum += 1;
-            counts.short_of_replicas +=
-                u64::from(replicas.up_to_date_voters < placement.replicas());
-            counts.under_replicated += u64::from(replicas.complete_voters < placement.replicas());
-            counts.catching_up += u64::from(replicas.is_catching_up);
+            counts.led_slots_with_quorum += 1;
+            counts.slots_lacking_up_to_date_voters +=
+                u64::from(replicas.up_to_date_voter_count < placement.replicas());
+            counts.under_replicated_slots +=
+                u64::from(replicas.non_lagging_voter_count < placement.replicas());
+            counts.slots_with_follower_catching_up += u64::from(replicas.is_catching_up);
             return;
         }
         self.followers.forget(slot);
@@ -167,10 +169,10 @@ impl Census {
             let is_owner = placement.owners(slot).contains(&context.me);
             // A new leader that cannot reach this replica is known only from the routes.
             let follows = !slots.is_behind_route(group) && is_reachable(group.leader());
-            counts.leaderless += u64::from(is_owner && !follows);
-        } else if recovering_node(group, &is_reachable) == Some(context.me) {
-            counts.stranded += 1;
-            counts.stranded_keys += slots.local_slots[slot_index].table.len() as u64;
+            counts.leaderless_slots += u64::from(is_owner && !follows);
+        } else if node_that_would_recover_slot(group, &is_reachable) == Some(context.me) {
+            counts.slots_without_quorum += 1;
+            counts.keys_in_slots_without_quorum += slots.local_slots[slot_index].table.len() as u64;
         }
     }
 }
@@ -182,7 +184,10 @@ fn has_majority(group: &Group, is_reachable: &dyn Fn(NodeId) -> bool) -> bool {
 
 /// The node that would recover the slot if all unreachable nodes were removed: the first reachable
 /// one. If the replicas differ, the most recent one recovers it instead.
-fn recovering_node(group: &Group, is_reachable: &dyn Fn(NodeId) -> bool) -> Option<NodeId> {
+fn node_that_would_recover_slot(
+    group: &Group,
+    is_reachable: &dyn Fn(NodeId) -> bool,
+) -> Option<NodeId> {
     let Config { voters, learners, .. } = group.config();
     let first = voters.iter().chain(learners).copied().find(|node| is_reachable(*node));
     first.filter(|_| group.last() > Version::ZERO)

@@ -38,11 +38,11 @@ const LOW_YIELD_ROUND_DIVISOR: usize = 64;
 
 /// The pause after a round that moved little, since the unused memory is elsewhere. It ends early
 /// if the process grows.
-const LONG_PAUSE: Duration = Duration::from_secs(30);
+const PAUSE_AFTER_LOW_YIELD_ROUND: Duration = Duration::from_secs(30);
 
 /// That pause is at least this multiple of the round's duration, so that repeated scans of many
 /// entries do not occupy a CPU.
-const LONG_PAUSE_FACTOR: u32 = 10;
+const PAUSE_TO_ROUND_TIME_RATIO_MIN: u32 = 10;
 
 /// The pause after any other round, so that the freed memory is returned first.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
@@ -111,10 +111,10 @@ impl Defrag {
         while work > 0 && empty < EMPTY_TABLES_PER_STEP_MAX {
             let Some(local_slot) = slots.local_slots.get_mut(*slot_index) else {
                 allocator::release_free_memory();
-                let moved_little =
-                    defragmenter.moved < context.counters.tally.bytes() / LOW_YIELD_ROUND_DIVISOR;
-                let long_pause =
-                    LONG_PAUSE.max(context.now.moment.since(*round_began_at) * LONG_PAUSE_FACTOR);
+                let moved_little = defragmenter.moved
+                    < context.counters.entry_and_byte_totals.bytes() / LOW_YIELD_ROUND_DIVISOR;
+                let long_pause = PAUSE_AFTER_LOW_YIELD_ROUND
+                    .max(context.now.moment.since(*round_began_at) * PAUSE_TO_ROUND_TIME_RATIO_MIN);
                 *paused_until =
                     context.now.moment + if moved_little { long_pause } else { SHORT_PAUSE };
                 (*slot_index, *next_step_at, *last_resident_bytes, defragmenter.moved) =
@@ -124,7 +124,7 @@ impl Defrag {
             if let Some(next) = local_slot.table.first_database_from(*database) {
                 let passed = local_slot
                     .table
-                    .change_uncounted(next, |table| defragmenter.advance(table, &mut work));
+                    .modify_without_totals(next, |table| defragmenter.advance(table, &mut work));
                 *database = next.number() + u8::from(passed);
             } else {
                 empty += usize::from(*database == 0);
@@ -146,12 +146,14 @@ fn step_bytes(held: u64, resident: u64) -> usize {
 /// A shard's bytes that defragmentation cannot return. WAL blocks count twice, because their
 /// buffers grow by doubling.
 fn in_use_bytes(shared: &SharedCounters) -> u64 {
-    shared.bytes.get() + shared.clients_bytes.get() + 2 * shared.wal.backlog_bytes.get()
+    shared.bytes.get()
+        + shared.clients_bytes.get()
+        + 2 * shared.wal.recent_peak_unsynced_bytes.get()
 }
 
 /// The last reported resident size of the process.
 fn resident_bytes(context: &Context) -> u64 {
-    context.published().info().process.resident_bytes.get()
+    context.own_shared_counters().info().process.resident_bytes.get()
 }
 
 #[cfg(test)]
@@ -181,18 +183,18 @@ mod tests {
         let client = connect(&mut shard);
         for number in 0..5000_u32 {
             let words = [&b"SET"[..], &number.to_be_bytes(), &[b'v'; 1000]];
-            shard.received(client, &task::command(&words));
+            shard.received(client, &task::encode_command(&words));
             shard.turn();
             shard.sent(client, 5);
         }
         wait(&mut shard, 0);
         assert!(!wait(&mut shard, PROCESS_OVERHEAD_BYTES + 5_000_000), "it holds as much");
-        shard.env.context.published().wal.backlog_bytes.set(1_000_000);
+        shard.env.context.own_shared_counters().wal.recent_peak_unsynced_bytes.set(1_000_000);
         assert!(
             !wait(&mut shard, PROCESS_OVERHEAD_BYTES + 7_000_000),
             "the rest waits for the disk"
         );
-        shard.env.context.published().wal.backlog_bytes.set(0);
+        shard.env.context.own_shared_counters().wal.recent_peak_unsynced_bytes.set(0);
         assert!(wait(&mut shard, PROCESS_OVERHEAD_BYTES + 7_000_000), "a million bytes are unused");
         assert!(shard.deadline() <= shard.env.context.now.moment + STEP_INTERVAL);
         let steps = (0..10_000)

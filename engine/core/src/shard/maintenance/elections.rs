@@ -45,7 +45,7 @@ pub(super) struct Elections {
 impl Elections {
     /// Starts the campaigns that are due, as many as the turn and the links allow.
     pub(crate) fn start_due_campaigns(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
-        let (now, congested) = (env.context.now.moment, env.peers.congested());
+        let (now, congested) = (env.context.now.moment, env.peers.congested_nodes());
         let is_congested = |slot: Slot| {
             let group = slots.group(slot);
             group.is_some_and(|group| congested.iter().any(|node| group.config().has_voter(*node)))
@@ -76,7 +76,9 @@ impl Elections {
                     * (1 << tries.min(BACKOFF_DOUBLINGS_MAX));
                 self.planned_campaigns.insert(slot, (now + pause, tries + 1));
                 slots.transfer_vote_to_successor(env, slot_index);
-                slots.with_group(env, slot_index, |group, grants, out| group.campaign(grants, out));
+                slots.with_group_then_run_effects(env, slot_index, |group, grants, out| {
+                    group.campaign(grants, out);
+                });
             }
         }
     }
@@ -93,17 +95,20 @@ impl Elections {
         let Some(group) = &slots.local_slots[slot_index].group else { return };
         if group.is_leader() {
             if needs_successor(env, group) {
-                slots.pending_checks.may_retransmit.insert(slot);
+                slots.pending_checks.slots_to_check_for_retransmit.insert(slot);
             }
             let (alone, votes) = (group.is_alone(), group.config().has_voter(node));
-            slots.with_group(env, slot_index, |group, _, _| group.abort_snapshot(node));
+            slots.with_group_then_run_effects(env, slot_index, |group, _, _| {
+                group.abort_snapshot(node);
+            });
             if !alone && votes {
                 drop_silent_voters(slots, env, slot_index);
             }
         } else if group.leader() == node {
-            slots.pending_checks.may_retransmit.insert(slot);
+            slots.pending_checks.slots_to_check_for_retransmit.insert(slot);
             if lacks_leader(env, group) {
-                let at = env.context.now.moment + CAMPAIGN_DELAY_PER_RANK * rank(env, group);
+                let at =
+                    env.context.now.moment + CAMPAIGN_DELAY_PER_RANK * campaign_rank(env, group);
                 self.plan_campaign(slot, at);
             }
         }
@@ -115,7 +120,7 @@ impl Elections {
         if !self.planned_campaigns.contains_key(&slot) && lacks_leader(env, group) {
             let at = env.context.now.moment
                 + ELECTION_TIMEOUT
-                + CAMPAIGN_DELAY_PER_RANK * rank(env, group);
+                + CAMPAIGN_DELAY_PER_RANK * campaign_rank(env, group);
             self.plan_campaign(slot, at);
         }
     }
@@ -144,16 +149,16 @@ pub(super) fn drop_silent_voters(slots: &mut Slots, env: &mut ShardEnv, slot_ind
         slots.transfer_vote_to_successor(env, slot_index);
     }
     let newcomers = reachable_voters_without_lease(slots, env, slot_index);
-    let lease_grantors = std::mem::take(&mut env.peers.silence.lease_grantors);
+    let lease_grantors = std::mem::take(&mut env.peers.liveness.lease_grantors);
     let mut has_dropped_voter = false;
-    slots.with_group(env, slot_index, |group, _, out| {
+    slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
         let is_silent = |node| !lease_grantors.contains(&node) && !newcomers.contains(&node);
         has_dropped_voter = group.continue_without(&is_silent, out);
     });
-    env.peers.silence.lease_grantors = lease_grantors;
+    env.peers.liveness.lease_grantors = lease_grantors;
     if has_dropped_voter {
         // A node that lost its vote must get it back, however soon it answers again.
-        slots.pending_checks.may_migrate.insert(slots.slot_at(slot_index));
+        slots.pending_checks.slots_to_check_for_migration.insert(slots.slot_at(slot_index));
     }
 }
 
@@ -162,7 +167,7 @@ pub(super) fn drop_silent_voters(slots: &mut Slots, env: &mut ShardEnv, slot_ind
 fn reachable_voters_without_lease(slots: &Slots, env: &ShardEnv, slot_index: usize) -> Vec<NodeId> {
     let group = slots.local_slots[slot_index].group.as_ref().filter(|_| slots.needs_two_voters());
     let is_new = |node: &NodeId| {
-        !env.peers.silence.lease_grantors.contains(node)
+        !env.peers.liveness.lease_grantors.contains(node)
             && env.peers.is_reachable(*node)
             && env.context.members.node(*node).is_some_and(|it| it.state < State::Suspect)
     };
@@ -175,16 +180,16 @@ fn lacks_leader(env: &ShardEnv, group: &Group) -> bool {
     let gone = |node| !env.peers.contains(node);
     !group.is_leader()
         && group.has_vote()
-        && (!leader.is_some() || env.peers.silence.is_silent(leader) || gone(leader))
+        && (!leader.is_some() || env.peers.liveness.is_silent(leader) || gone(leader))
 }
 
 /// How many live voters precede this node: first the owners in placement order, then the others.
-fn rank(env: &ShardEnv, group: &Group) -> u32 {
+fn campaign_rank(env: &ShardEnv, group: &Group) -> u32 {
     let owners = env.context.target.placement.owners(group.slot());
     let voters = &group.config().voters;
     let others = voters.iter().filter(|voter| !owners.contains(voter));
     let order = owners.iter().filter(|owner| voters.contains(owner)).chain(others);
-    let mut live = order.filter(|node| !env.peers.silence.is_silent(**node));
+    let mut live = order.filter(|node| !env.peers.liveness.is_silent(**node));
     live.position(|node| *node == env.context.me).unwrap_or(voters.len()) as u32
 }
 

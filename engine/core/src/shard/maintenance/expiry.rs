@@ -20,24 +20,26 @@ pub(crate) struct Expiry {
     /// The next sweep is due at once, for example because the last found many expired entries.
     pub(crate) has_more_work: bool,
     /// Set if the last sweep found nothing to do.
-    idle: Option<IdlePeriod>,
+    sweep_skip_period: Option<SweepSkipPeriod>,
 }
 
-/// While no table changes, no entry expires before `until`, and sweeps are skipped.
+/// While no table changes, no entry expires before `no_expiry_before`, and sweeps are skipped.
 #[derive(Clone, Copy, Debug)]
-struct IdlePeriod {
+struct SweepSkipPeriod {
     /// The tally's change counter at that sweep.
-    change_count: u64,
-    until: UnixMillis,
+    table_change_count: u64,
+    no_expiry_before: UnixMillis,
 }
 
 impl Expiry {
     /// Deletes expired entries as changes of their slots, visiting a bounded number of slots and
     /// entries.
     pub(crate) fn sweep(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
-        let (wall, change_count) =
-            (env.context.now.wall, env.context.counters.tally.change_count());
-        if self.idle.is_some_and(|idle| idle.change_count == change_count && wall < idle.until) {
+        let (wall, table_change_count) =
+            (env.context.now.wall, env.context.counters.entry_and_byte_totals.change_count());
+        if self.sweep_skip_period.is_some_and(|idle| {
+            idle.table_change_count == table_change_count && wall < idle.no_expiry_before
+        }) {
             self.has_more_work = false;
             return;
         }
@@ -57,7 +59,8 @@ impl Expiry {
             }
         }
         self.has_more_work = left == 0 && expired * EXPIRED_RATIO_DIVISOR >= SWEEP_ENTRIES_MAX;
-        self.idle = (wall < first).then_some(IdlePeriod { change_count, until: first });
+        self.sweep_skip_period = (wall < first)
+            .then_some(SweepSkipPeriod { table_change_count, no_expiry_before: first });
     }
 }
 
@@ -77,7 +80,7 @@ fn expire_in_slot(
         return (0, 0);
     }
     let mut swept = (0, 0);
-    slots.change(env, slot_index, |keyspace, _| swept = keyspace.sweep(entries_max));
+    slots.mutate_and_replicate(env, slot_index, |keyspace, _| swept = keyspace.sweep(entries_max));
     swept
 }
 
@@ -105,7 +108,7 @@ mod tests {
     fn put(shard: &mut Shard, key: &str, millis: u64) {
         let slot_index = shard.slots.slot_index(slot_of(key.as_bytes()));
         let expires_at = UnixMillis(shard.env.context.now.wall.0 + millis);
-        shard.slots.change(&mut shard.env, slot_index, |keyspace, _| {
+        shard.slots.mutate_and_replicate(&mut shard.env, slot_index, |keyspace, _| {
             let key = keyspace.key(key.as_bytes());
             keyspace.put(key, b"v", Some(expires_at));
         });
@@ -147,7 +150,7 @@ mod tests {
             wait(&mut shard, Duration::from_millis(100));
             let turns = turns_at_once(&mut shard);
             assert_eq!(
-                (shard.env.context.counters.tally.led(), turns),
+                (shard.env.context.counters.entry_and_byte_totals.led(), turns),
                 (0, 20_000 / SWEEP_ENTRIES_MAX),
                 "{key}"
             );
@@ -159,12 +162,15 @@ mod tests {
         let mut shard = shard();
         put(&mut shard, "later", 60_000);
         wait(&mut shard, TICK_INTERVAL);
-        assert!(shard.maintenance.expiry.idle.is_some(), "no sweep is needed for a minute");
+        assert!(
+            shard.maintenance.expiry.sweep_skip_period.is_some(),
+            "no sweep is needed for a minute"
+        );
         put(&mut shard, "soon", 100);
         wait(&mut shard, Duration::from_millis(100));
-        assert_eq!(shard.env.context.counters.tally.led(), 1);
+        assert_eq!(shard.env.context.counters.entry_and_byte_totals.led(), 1);
         wait(&mut shard, Duration::from_mins(1));
-        assert_eq!(shard.env.context.counters.tally.led(), 0);
+        assert_eq!(shard.env.context.counters.entry_and_byte_totals.led(), 0);
     }
 
     #[test]
@@ -178,6 +184,6 @@ mod tests {
         for _ in 0..20 {
             wait(&mut shard, TICK_INTERVAL);
         }
-        assert_eq!(shard.env.context.counters.tally.led(), 19_000);
+        assert_eq!(shard.env.context.counters.entry_and_byte_totals.led(), 19_000);
     }
 }

@@ -44,7 +44,7 @@ pub(crate) struct Migrations {
     /// When the migrating slots take their next steps.
     next_steps_at: Moment,
     /// The shard has had a turn since the last steps, so input may have arrived that enables more.
-    had_turn_since_steps: bool,
+    had_turn_since_last_steps: bool,
 }
 
 impl Migrations {
@@ -66,17 +66,20 @@ impl Migrations {
         let is_misplaced =
             slots.next_migration_step(env, slot).is_some_and(|step| step != Step::Settled);
         if is_misplaced && !self.in_progress.contains(&slot) {
-            slots.pending_checks.may_migrate.insert(slot);
+            slots.pending_checks.slots_to_check_for_migration.insert(slot);
         }
     }
 
     /// Does the work that is due. Returns whether a migration has ended.
     #[inline]
     pub(super) fn run(&mut self, slots: &mut Slots, env: &mut ShardEnv) -> bool {
-        if !slots.pending_checks.may_migrate.is_empty() && env.context.target.settled {
+        if !slots.pending_checks.slots_to_check_for_migration.is_empty()
+            && env.context.target.settled
+        {
             self.queue_marked_slots(slots, env);
         }
-        (self.is_busy(slots) || self.queue.has_next()) && self.take_steps(slots, env)
+        (self.is_busy(slots) || self.queue.has_startable_migration())
+            && self.advance_and_start_migrations(slots, env)
     }
 
     #[inline]
@@ -85,10 +88,10 @@ impl Migrations {
     }
 
     /// Takes the next steps of the migrations in progress, and starts others within the limits.
-    fn take_steps(&mut self, slots: &mut Slots, env: &mut ShardEnv) -> bool {
+    fn advance_and_start_migrations(&mut self, slots: &mut Slots, env: &mut ShardEnv) -> bool {
         let now = env.context.now.moment;
-        self.had_turn_since_steps = now < self.next_steps_at;
-        if self.had_turn_since_steps {
+        self.had_turn_since_last_steps = now < self.next_steps_at;
+        if self.had_turn_since_last_steps {
             return false;
         }
         self.next_steps_at = now + STEP_INTERVAL;
@@ -122,11 +125,13 @@ impl Migrations {
     /// Checks which marked slots should migrate, and queues them by urgency.
     fn queue_marked_slots(&mut self, slots: &mut Slots, env: &ShardEnv) {
         for _ in 0..CHECKS_PER_TURN_MAX {
-            let Some(slot) = slots.pending_checks.may_migrate.pop() else { return };
+            let Some(slot) = slots.pending_checks.slots_to_check_for_migration.pop() else {
+                return;
+            };
             let step = slots.next_migration_step(env, slot).filter(|step| *step != Step::Settled);
             let Some(step) = step.filter(|_| !self.in_progress.contains(&slot)) else { continue };
             if self.is_blocked(slots, env, slot, step) {
-                self.queue.blocked.push(slot);
+                self.queue.slots_awaiting_unreachable_node.push(slot);
             } else if is_urgent(slots, env, slot) {
                 self.queue.non_urgent.remove(slot);
                 self.queue.urgent.insert(slot);
@@ -167,14 +172,19 @@ impl Migrations {
     /// Starts queued migrations. Each kind has its own concurrency limit, so that slow,
     /// rate-limited migrations do not delay urgent ones.
     fn start_migrations(&mut self, slots: &Slots, env: &ShardEnv) {
-        if !self.queue.has_next() {
+        if !self.queue.has_startable_migration() {
             return;
         }
         let rate_limited =
             || self.in_progress.iter().filter(|slot| !self.expedited.contains(**slot));
         let urgent = rate_limited().filter(|slot| is_urgent(slots, env, **slot)).count();
         let non_urgent = rate_limited().count() - urgent;
-        self.queue.start_next(urgent, non_urgent, env.context.now.moment, &mut self.in_progress);
+        self.queue.start_queued_migrations(
+            urgent,
+            non_urgent,
+            env.context.now.moment,
+            &mut self.in_progress,
+        );
     }
 
     /// Takes steps of one slot until it has to wait for an answer. Returns false if no steps
@@ -188,7 +198,7 @@ impl Migrations {
                 Step::Settled => return false,
                 Step::Wait => return true,
                 step if self.is_blocked(slots, env, slot, step) => {
-                    self.queue.blocked.push(slot);
+                    self.queue.slots_awaiting_unreachable_node.push(slot);
                     return false;
                 }
                 Step::Resync(_) => return true,
@@ -204,11 +214,11 @@ impl Migrations {
                     if matches!(step, Step::Learn(_)) {
                         self.queue.charge_new_replica(env.context.now.moment);
                     }
-                    slots.pending_checks.may_retransmit.insert(slot);
+                    slots.pending_checks.slots_to_check_for_retransmit.insert(slot);
                     let adds_successor =
                         slots.successor(env, slot_index).map(Step::Learn) == Some(step);
                     if !(adds_successor && slots.transfer_vote_to_successor(env, slot_index)) {
-                        slots.with_group(env, slot_index, |group, _, out| {
+                        slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
                             group.take_step(step, out);
                         });
                     }
@@ -223,13 +233,13 @@ impl Migrations {
             Step::Transfer(to) if self.queue.was_transferred_from(slot, to) => true,
             Step::Learn(node) if slots.awaits_vote_transfer(env, slot, node) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
-                env.presence(node) == Presence::Away
-                    || slots.is_too_new_for(&env.context, slot, node)
+                env.node_availability(node) == Presence::Away
+                    || slots.has_data_unsupported_by(&env.context, slot, node)
             }
             // The slot stops serving with this step, so wait for a follower that is only slow.
             Step::Reserve { informs: true, .. } => {
                 let Context { members, me, .. } = &env.context;
-                let owners = slots.owners(&env.context, slot);
+                let owners = slots.target_replica_nodes(&env.context, slot);
                 owners.iter().any(|owner| owner != me && !members.is_down(*owner))
             }
             Step::Settled | Step::Wait | Step::Remove(_) | Step::Reserve { .. } => false,
@@ -242,15 +252,15 @@ impl Migrations {
         if self.is_busy(slots) {
             // Migrations that send little data are driven by the answers of other nodes.
             let throttled_until =
-                self.snapshots.throttled_until(now).filter(|_| !self.had_turn_since_steps);
+                self.snapshots.throttled_until(now).filter(|_| !self.had_turn_since_last_steps);
             return throttled_until
                 .map_or(self.next_steps_at, |until| until.max(self.next_steps_at).min(resume));
         }
         if !context.target.settled {
             resume
-        } else if !slots.pending_checks.may_migrate.is_empty() {
+        } else if !slots.pending_checks.slots_to_check_for_migration.is_empty() {
             now
-        } else if self.queue.has_next() {
+        } else if self.queue.has_startable_migration() {
             self.queue.step_throttle.deadline().max(self.next_steps_at).min(resume)
         } else {
             resume
@@ -261,8 +271,8 @@ impl Migrations {
 /// Whether keys are at risk while a slot led here waits to migrate: it has fewer replicas than
 /// there are nodes for, or this node is leaving with its data.
 fn is_urgent(slots: &Slots, env: &ShardEnv, slot: Slot) -> bool {
-    let is_reachable = |node| env.presence(node) == Presence::Here;
+    let is_reachable = |node| env.node_availability(node) == Presence::Here;
     let group = slots.group(slot);
     let replicas = group.map_or(0, |group| group.reachable_replicas(&is_reachable));
-    env.context.target.leaving || replicas < slots.owners(&env.context, slot).len()
+    env.context.target.leaving || replicas < slots.target_replica_nodes(&env.context, slot).len()
 }

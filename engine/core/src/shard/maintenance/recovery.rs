@@ -72,8 +72,8 @@ impl Recovery {
 
     /// Slots that this node would recover from an inactive replica if the unreachable members were
     /// removed.
-    pub(super) fn stranded(&self) -> &SlotSet {
-        &self.polls.stranded
+    pub(super) fn slots_awaiting_member_removal(&self) -> &SlotSet {
+        &self.polls.slots_awaiting_member_removal
     }
 
     /// Handles records for a slot that its replica cannot decode.
@@ -92,12 +92,17 @@ impl Recovery {
         if let Some(group) = slots.group(slot) {
             self.quorum_loss.record_unverified_successor(group, node, context.now.moment);
         }
-        self.losses.record_unverified(context, slot);
+        self.losses.record_unverified_successor(context, slot);
     }
 
     /// Handles the loss of a slot's `keys`, because other nodes have continued without them.
-    pub(super) fn on_taken_over(&mut self, context: &mut Context, slot: Slot, keys: usize) {
-        context.counters.slots_lost += u64::from(keys > 0);
+    pub(super) fn on_keys_lost_to_takeover(
+        &mut self,
+        context: &mut Context,
+        slot: Slot,
+        keys: usize,
+    ) {
+        context.counters.slots_with_data_loss += u64::from(keys > 0);
         self.losses.record_taken_over(slot, keys, context.now.moment);
     }
 
@@ -107,7 +112,7 @@ impl Recovery {
     }
 
     /// Starts or continues the recovery polls for the next part of the slots.
-    pub(super) fn poll_next_part(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+    pub(super) fn poll_next_slot_range(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         self.polls.scan_next_part(slots, env, &mut self.losses);
     }
 

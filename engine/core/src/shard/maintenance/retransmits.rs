@@ -58,13 +58,13 @@ impl Retransmits {
         mut visit: impl FnMut(&mut Slots, &ShardEnv, Slot),
     ) {
         if self.is_idle() {
-            (self.next_slot_number, self.congested_nodes) = (Some(0), env.peers.congested());
+            (self.next_slot_number, self.congested_nodes) = (Some(0), env.peers.congested_nodes());
         }
-        env.peers.silence.congested = std::mem::take(&mut self.congested_nodes);
+        env.peers.liveness.congested = std::mem::take(&mut self.congested_nodes);
         for _ in 0..VISITS_PER_TURN_MAX {
-            let next_slot_number = self
-                .next_slot_number
-                .and_then(|from| slots.pending_checks.may_retransmit.first_from(from));
+            let next_slot_number = self.next_slot_number.and_then(|from| {
+                slots.pending_checks.slots_to_check_for_retransmit.first_from(from)
+            });
             self.next_slot_number = next_slot_number.map(|slot| slot.index() + 1);
             let Some(slot) = next_slot_number else {
                 self.last_round_ended_at = env.context.now.moment;
@@ -72,7 +72,7 @@ impl Retransmits {
             };
             let slot_index = slots.slot_index(slot);
             if slots.is_replica_idle(env, slot_index) {
-                slots.pending_checks.may_retransmit.remove(slot);
+                slots.pending_checks.slots_to_check_for_retransmit.remove(slot);
             } else {
                 drop_silent_voters(slots, env, slot_index);
                 slots.adopt_term_of_lost_leader(env, slot);
@@ -80,7 +80,7 @@ impl Retransmits {
                 retransmit(slots, env, slot);
             }
         }
-        self.congested_nodes = std::mem::take(&mut env.peers.silence.congested);
+        self.congested_nodes = std::mem::take(&mut env.peers.liveness.congested);
     }
 }
 
@@ -89,7 +89,7 @@ fn retransmit(slots: &mut Slots, env: &mut ShardEnv, slot: Slot) {
     let slot_index = slots.slot_index(slot);
     let leader = slots.routes.get(slot).leader;
     let (target_leader, me) = (env.context.target.placement.primary(slot), env.context.me);
-    slots.with_group(env, slot_index, |group, grants, out| {
+    slots.with_group_then_run_effects(env, slot_index, |group, grants, out| {
         group.tick(grants, out);
         // The target placement wants the leader here again, so cancel a pending leader transfer.
         if group.is_leader() && target_leader == Some(me) {
@@ -113,13 +113,17 @@ mod tests {
     fn a_round_over_many_slots_takes_several_turns_at_once() {
         let mut shard = leader(Now::default());
         let many = Slot::COUNT / 32 * 5;
-        shard.slots.pending_checks.may_retransmit.extend((0..many).filter_map(Slot::new));
+        shard
+            .slots
+            .pending_checks
+            .slots_to_check_for_retransmit
+            .extend((0..many).filter_map(Slot::new));
         let now = Now { moment: Moment(0) + RETRANSMIT_INTERVAL, ..Now::default() };
         shard.set_now(now);
         let mut left = Vec::new();
         while shard.maintenance.retransmits.deadline(now.moment) <= now.moment {
             shard.maintenance.retransmit(&mut shard.slots, &mut shard.env);
-            left.push(shard.slots.pending_checks.may_retransmit.len());
+            left.push(shard.slots.pending_checks.slots_to_check_for_retransmit.len());
         }
         assert_eq!(left, [VISITS_PER_TURN_MAX * 3 / 2, VISITS_PER_TURN_MAX / 2, 0]);
         assert_eq!(

@@ -10,7 +10,7 @@ use super::work::ReturnAddress;
 
 /// Answers in the order given. Replies are stored back to back in one buffer.
 #[derive(Debug, Default)]
-pub(crate) struct Answers {
+pub(crate) struct AnswerBuffer {
     items: Vec<(ReturnAddress, StoredAnswer)>,
     replies: Vec<u8>,
 }
@@ -33,7 +33,7 @@ enum StoredAnswer {
     Unknown,
 }
 
-impl Answers {
+impl AnswerBuffer {
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.items.is_empty()
@@ -56,7 +56,7 @@ impl Answers {
 
     /// Adds a reply that is too long to be copied.
     #[cold]
-    pub(crate) fn push_long(&mut self, address: ReturnAddress, reply: Vec<u8>) {
+    pub(crate) fn push_long_reply(&mut self, address: ReturnAddress, reply: Vec<u8>) {
         self.items.push((address, StoredAnswer::LongReply(reply)));
     }
 

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::slot_message::{Route, SlotMessage};
 
-use super::answers::Answers;
+use super::answers::AnswerBuffer;
 use super::shard_request::ShardRequest;
-use super::work::{ReturnAddress, Work, WorkHeader};
+use super::work::{ReturnAddress, SlotRequestHeader, SlotWorkRequest};
 
 /// Total capacity of a shard's spare batches, in body bytes and in items: enough for a busy turn.
 pub(super) const SPARE_BYTES_MAX: usize = 1 << 20;
@@ -19,8 +19,8 @@ pub(super) const SPARE_ITEMS_MAX: usize = 16 << 10;
 #[derive(Debug, Default)]
 pub struct MeshBatch {
     arena: Vec<u8>,
-    work: Vec<(ReturnAddress, WorkHeader, Body)>,
-    pub(crate) answers: Answers,
+    work: Vec<(ReturnAddress, SlotRequestHeader, RequestBodyStorage)>,
+    pub(crate) answers: AnswerBuffer,
     pub(crate) slot_messages: Vec<(NodeId, SlotMessage)>,
     pub(crate) routes: Vec<Route>,
     /// Shard requests, each with an id that the sender chose and the reply repeats.
@@ -30,7 +30,7 @@ pub struct MeshBatch {
 
 /// Where a request body is stored.
 #[derive(Debug)]
-enum Body {
+enum RequestBodyStorage {
     /// In the batch's buffer.
     Short(Range<usize>),
     /// Shared instead of copied, because it is long.
@@ -51,7 +51,7 @@ impl MeshBatch {
     /// another thread allocated costs both threads more than filling it does.
     ///
     /// The limits are divided among `batches` spare batches.
-    pub(super) fn into_spare(mut self, batches: usize) -> Option<Self> {
+    pub(super) fn clear_for_reuse(mut self, batches: usize) -> Option<Self> {
         self.arena.clear();
         self.work.clear();
         let (answers, reply_bytes) = self.answers.clear();
@@ -63,30 +63,36 @@ impl MeshBatch {
         (items <= SPARE_ITEMS_MAX / batches && bytes <= SPARE_BYTES_MAX / batches).then_some(self)
     }
 
-    pub(crate) fn push_work(&mut self, address: ReturnAddress, work: &Work<'_>) {
+    pub(crate) fn push_slot_request(&mut self, address: ReturnAddress, work: &SlotWorkRequest<'_>) {
         let start = self.arena.len();
         self.arena.extend_from_slice(work.body);
-        self.work.push((address, work.head, Body::Short(start..self.arena.len())));
+        self.work.push((address, work.head, RequestBodyStorage::Short(start..self.arena.len())));
     }
 
     /// Adds work whose body is too long to be copied.
     #[cold]
-    pub(crate) fn push_long_work(&mut self, address: ReturnAddress, head: WorkHeader, body: Bytes) {
-        self.work.push((address, head, Body::Long(body)));
+    pub(crate) fn push_long_slot_request(
+        &mut self,
+        address: ReturnAddress,
+        head: SlotRequestHeader,
+        body: Bytes,
+    ) {
+        self.work.push((address, head, RequestBodyStorage::Long(body)));
     }
 
     /// The batch's work, in groups of at most `group_size`.
     pub(crate) fn work(
         &self,
         group_size: usize,
-    ) -> impl Iterator<Item = impl Iterator<Item = (ReturnAddress, Work<'_>)> + Clone> {
+    ) -> impl Iterator<Item = impl Iterator<Item = (ReturnAddress, SlotWorkRequest<'_>)> + Clone>
+    {
         self.work.chunks(group_size).map(|group| {
             group.iter().map(|(address, head, body)| {
                 let body = match body {
-                    Body::Short(range) => &self.arena[range.clone()],
-                    Body::Long(body) => body,
+                    RequestBodyStorage::Short(range) => &self.arena[range.clone()],
+                    RequestBodyStorage::Long(body) => body,
                 };
-                (*address, Work { head: *head, body })
+                (*address, SlotWorkRequest { head: *head, body })
             })
         })
     }
@@ -94,8 +100,8 @@ impl MeshBatch {
     /// The bodies that are shared instead of copied.
     pub(crate) fn long_bodies(&self) -> impl Iterator<Item = &Bytes> {
         self.work.iter().filter_map(|(.., body)| match body {
-            Body::Short(_) => None,
-            Body::Long(body) => Some(body),
+            RequestBodyStorage::Short(_) => None,
+            RequestBodyStorage::Long(body) => Some(body),
         })
     }
 }

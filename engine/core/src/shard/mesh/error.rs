@@ -72,7 +72,7 @@ pub(crate) enum ClusterError {
 impl ClusterError {
     /// The error for commands that require the feature bits `lacking`; `None` if there are none.
     /// [`SCRIPT_FEATURES`] do not count, since they are checked before a command is dispatched.
-    pub(crate) fn for_features(lacking: u64) -> Option<Self> {
+    pub(crate) fn for_missing_features(lacking: u64) -> Option<Self> {
         match lacking & !SCRIPT_FEATURES {
             0 => None,
             COLLECTIONS => Some(Self::MemberLacksCollections),
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn any_feature_that_a_command_may_require_has_an_error() {
-        let error = ClusterError::for_features;
+        let error = ClusterError::for_missing_features;
         assert_eq!((error(0), error(SCRIPT_FEATURES)), (None, None));
         assert_eq!(
             error(COLLECTIONS | SCRIPT_FEATURES),

@@ -30,7 +30,7 @@ pub(crate) enum ShardRequest {
     /// Measure the node's memory and evict if it is short: the sender cannot free enough alone.
     Evict,
     /// CONFIG RESETSTAT: INFO subtracts this baseline from its counters.
-    SetBaseline(StatsBaseline),
+    SetBaseline(ResettableStatsSnapshot),
     /// Return at most this many of the latest slow log entries.
     Slowlog(usize),
     /// Return the number of slow log entries.
@@ -61,9 +61,9 @@ pub(crate) struct KillFilter {
 /// The values of INFO's counters at the last CONFIG RESETSTAT. The counters themselves are never
 /// reset, because they have other readers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct StatsBaseline {
+pub(crate) struct ResettableStatsSnapshot {
     /// In the order of INFO's fields; empty means all zero.
-    pub(crate) counts: Vec<u64>,
+    pub(crate) info_counter_values: Vec<u64>,
     /// By command number and [`CallResult`]; empty means all zero.
-    pub(crate) calls: Vec<[u64; CallResult::ALL.len()]>,
+    pub(crate) call_counts_by_command: Vec<[u64; CallResult::ALL.len()]>,
 }

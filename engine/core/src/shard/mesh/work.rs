@@ -20,15 +20,15 @@ pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A request for the shard that holds a slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Work<'a> {
-    pub(crate) head: WorkHeader,
+pub(crate) struct SlotWorkRequest<'a> {
+    pub(crate) head: SlotRequestHeader,
     /// Complete commands in RESP.
     pub(crate) body: &'a [u8],
 }
 
 /// The metadata of work: everything except its commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct WorkHeader {
+pub(crate) struct SlotRequestHeader {
     /// The target slot.
     pub(crate) slot: Slot,
     /// The database in which the commands start.
@@ -38,20 +38,44 @@ pub(crate) struct WorkHeader {
     /// Whether the reply is encoded in RESP3.
     pub(crate) resp3: bool,
     /// The requester's redirect round for the slot when it sent the work.
-    pub(crate) fence: u32,
+    pub(crate) redirect_round: u32,
     /// The requesting shard.
-    pub(crate) source: Source,
+    pub(crate) source: RequestingShard,
     /// When the requester times out, by this node's clock. Executing the work later is useless.
     pub(crate) deadline: Moment,
 }
 
-impl<'a> Work<'a> {
+impl<'a> SlotWorkRequest<'a> {
     /// The work in a peer's request that arrived at `now`.
     #[inline]
-    pub(crate) fn from_request(request: &Request<'a>, source: Source, now: Moment) -> Self {
-        let Request { id: _, slot, database, kind, resp3, fence, patience_ms, body } = *request;
+    pub(crate) fn from_request(
+        request: &Request<'a>,
+        source: RequestingShard,
+        now: Moment,
+    ) -> Self {
+        let Request {
+            id: _,
+            slot,
+            database,
+            kind,
+            resp3,
+            fence: redirect_round,
+            patience_ms,
+            body,
+        } = *request;
         let deadline = now + Duration::from_millis(u64::from(patience_ms));
-        Self { head: WorkHeader { slot, database, kind, resp3, fence, source, deadline }, body }
+        Self {
+            head: SlotRequestHeader {
+                slot,
+                database,
+                kind,
+                resp3,
+                redirect_round,
+                source,
+                deadline,
+            },
+            body,
+        }
     }
 
     /// Whether any of its commands may change something.
@@ -68,15 +92,25 @@ impl<'a> Work<'a> {
     /// `now`, because nodes share no clock.
     #[inline]
     pub(crate) fn request(&self, id: u64, now: Moment) -> Request<'a> {
-        let WorkHeader { slot, database, kind, resp3, fence, source: _, deadline } = self.head;
+        let SlotRequestHeader { slot, database, kind, resp3, redirect_round, source: _, deadline } =
+            self.head;
         let patience_ms = deadline.since(now).as_millis().min(u16::MAX.into()) as u16;
-        Request { id, slot, database, kind, resp3, fence, patience_ms, body: self.body }
+        Request {
+            id,
+            slot,
+            database,
+            kind,
+            resp3,
+            fence: redirect_round,
+            patience_ms,
+            body: self.body,
+        }
     }
 }
 
 /// The requesting shard, stable for the node's instance. Redirect rounds are counted per source.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Source {
+pub(crate) struct RequestingShard {
     /// The requesting node.
     pub(crate) node: NodeId,
     /// The shard's index in that node.

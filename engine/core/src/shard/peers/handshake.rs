@@ -11,9 +11,9 @@ use piccolo_schema::link::{Challenge, Hello, Item, Welcome};
 use piccolo_schema::{features, link};
 
 use super::link::{Direction, InboundLink, Link, OutboundLink};
-use super::unauthenticated::quoted;
+use super::unauthenticated::truncate_and_escape_for_log;
 use crate::shard::context::Context;
-use crate::shard::mesh::work::Source;
+use crate::shard::mesh::work::RequestingShard;
 
 /// Domain separation tags, so that a MAC for one purpose is invalid for another.
 const NONCE_MAC_TAG: u8 = b'n';
@@ -31,14 +31,14 @@ pub(crate) struct Handshake {
     /// The cluster's keys, if any. Open links stay open when the keys change.
     pub(crate) keys: Option<Keys>,
     /// Oldest and newest supported protocol version.
-    pub(crate) protocol: (u16, u16),
+    pub(crate) protocol_version_range: (u16, u16),
     /// Number of nonces generated so far.
     nonce_count: u64,
 }
 
 impl Default for Handshake {
     fn default() -> Self {
-        Self { keys: None, protocol: PROTOCOL, nonce_count: 0 }
+        Self { keys: None, protocol_version_range: PROTOCOL, nonce_count: 0 }
     }
 }
 
@@ -51,7 +51,7 @@ impl Handshake {
             to,
             shard: context.index,
             bulk: lane == Lane::Bulk,
-            protocol: self.protocol,
+            protocol: self.protocol_version_range,
             features: features::SUPPORTED,
             nonce: self.nonce(context.me, context.index),
         }
@@ -84,7 +84,7 @@ impl Handshake {
                 self.on_welcome(link, welcome)
             }
             (Direction::Out(_), Item::Refuse(why)) => {
-                Err(format!("{REFUSAL_PREFIX}{}", quoted(why)))
+                Err(format!("{REFUSAL_PREFIX}{}", truncate_and_escape_for_log(why)))
             }
             _ => Err("unexpected handshake message".into()),
         }
@@ -162,7 +162,7 @@ impl Handshake {
             &Welcome { from: hello.to, protocol, features: features::SUPPORTED },
             out,
         );
-        link.source = Some(Source { node: hello.from, shard: hello.shard });
+        link.source = Some(RequestingShard { node: hello.from, shard: hello.shard });
         Ok(())
     }
 
@@ -189,7 +189,7 @@ impl Handshake {
 
     /// The newest protocol version that both sides support.
     fn negotiate_version(&self, other: (u16, u16)) -> Result<u16, String> {
-        let (oldest, newest) = self.protocol;
+        let (oldest, newest) = self.protocol_version_range;
         let common = newest.min(other.1);
         if common < oldest.max(other.0) {
             return Err(format!(

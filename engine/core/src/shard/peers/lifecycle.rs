@@ -11,20 +11,20 @@ use piccolo_schema::link;
 use piccolo_schema::link::Item;
 
 use super::handshake::is_about_former_instance;
-use super::link::{Direction, InboundLink, Link, OutboundLink, Remote};
+use super::link::{Direction, InboundLink, Link, LinkRemoteEnd, OutboundLink};
 use super::peer::{LANES, OutboundLinkState, Peer};
 use super::{LinkEvent, Peers};
 use crate::shard::context::Context;
 use crate::shard::context::control::Action;
 use crate::shard::context::members::PeerView;
-use crate::shard::mesh::work::Source;
+use crate::shard::mesh::work::RequestingShard;
 use crate::shard::transport::ConnectionId;
 
 /// Delay between two attempts to open a link.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// Time limit for an outbound link to get its welcome, and for an inbound link's handshake.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
+const LINK_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Peers {
     /// Opens links to the peers in the member list, and closes the links to all other nodes.
@@ -35,7 +35,7 @@ impl Peers {
         let gone: Vec<Peer> = self.nodes.extract_if(.., is_gone).collect();
         for connection_id in gone
             .iter()
-            .flat_map(|peer| [peer.ordinary.connection_id, peer.bulk.connection_id])
+            .flat_map(|peer| [peer.ordinary_link.connection_id, peer.bulk_link.connection_id])
             .flatten()
         {
             self.disconnect(context, connection_id);
@@ -68,12 +68,12 @@ impl Peers {
                 }
             }
         }
-        overdue.extend(self.unauthenticated.all(&self.links));
+        overdue.extend(self.unauthenticated.still_unauthenticated(&self.links));
         for key in overdue {
             let Some(link) = self.links.get(key) else { continue };
-            if now.since(link.created_at) > OPEN_TIMEOUT {
-                context.counters.link_faults += u64::from(link.is_inbound());
-                if let Some(end) = self.link_state_of(key) {
+            if now.since(link.created_at) > LINK_HANDSHAKE_TIMEOUT {
+                context.counters.links_closed_for_peer_fault += u64::from(link.is_inbound());
+                if let Some(end) = self.outbound_state_by_connection(key) {
                     end.on_hello_timeout();
                 }
                 self.disconnect(context, key);
@@ -99,8 +99,10 @@ impl Peers {
     pub(crate) fn accept(&mut self, context: &mut Context) -> ConnectionId {
         let link = Link::new(Direction::In(InboundLink::default()), context.now.moment);
         let connection_id = self.links.open(|_| link);
-        if let Some(oldest) = self.unauthenticated.admit(connection_id, &self.links) {
-            context.counters.link_faults += 1;
+        if let Some(oldest) =
+            self.unauthenticated.register_and_pick_eviction(connection_id, &self.links)
+        {
+            context.counters.links_closed_for_peer_fault += 1;
             self.disconnect(context, oldest);
         }
         connection_id
@@ -115,7 +117,7 @@ impl Peers {
     ) -> Result<(), String> {
         let Some(link) = self.links.mark_dirty(connection_id) else { return Ok(()) };
         self.handshake.handle_message(context, link, item)?;
-        if let Remote::Responder(node, lane) = link.remote() {
+        if let LinkRemoteEnd::Responder(node, lane) = link.remote() {
             if let Some(end) = self.link_state(node, lane) {
                 end.is_open = true;
             }
@@ -135,7 +137,7 @@ impl Peers {
         connection_id: ConnectionId,
         why: &str,
     ) {
-        context.counters.link_faults += 1;
+        context.counters.links_closed_for_peer_fault += 1;
         self.warn(context, connection_id, why);
         // A node that has no cluster yet sends no refusal: the peer is just early and will retry.
         match self
@@ -155,15 +157,18 @@ impl Peers {
     /// Logs why a link is closed, unless this node has no cluster yet: such links come from peers
     /// of its former instance that have not learned of the restart.
     pub(super) fn warn(&mut self, context: &mut Context, connection_id: ConnectionId, why: &str) {
-        match self.remote(connection_id).filter(|_| context.cluster.is_some()) {
-            Some(Remote::Requester(Source { node, .. }) | Remote::Responder(node, _)) => {
+        match self.link_remote_end(connection_id).filter(|_| context.cluster.is_some()) {
+            Some(
+                LinkRemoteEnd::Requester(RequestingShard { node, .. })
+                | LinkRemoteEnd::Responder(node, _),
+            ) => {
                 let peer = context.members.node(node).map_or("a node", |node| &node.name);
                 context.warn(format!("closed the link with {peer}: {why}"));
             }
-            Some(Remote::Unauthenticated) if !is_about_former_instance(why) => {
+            Some(LinkRemoteEnd::Unauthenticated) if !is_about_former_instance(why) => {
                 self.unauthenticated.warn(context, why);
             }
-            Some(Remote::Unauthenticated) | None => {}
+            Some(LinkRemoteEnd::Unauthenticated) | None => {}
         }
     }
 

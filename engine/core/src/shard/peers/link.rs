@@ -10,7 +10,7 @@ use piccolo_schema::time::Moment;
 
 use super::offers::{LongReply, PendingLongReplies};
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::mesh::work::Source;
+use crate::shard::mesh::work::RequestingShard;
 use crate::shard::transport::inbox::Inbox;
 use crate::shard::transport::outbox::Outbox;
 
@@ -29,8 +29,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Queued bytes above which shorter replies are offered too, and the minimum length of those
 /// replies. The peer then fetches only as much as its clients read.
-const BACKED_UP_BYTES: usize = 16 << 20;
-const BACKED_UP_OFFER_BYTES_MIN: usize = 1 << 10;
+const BACKPRESSURE_QUEUED_BYTES: usize = 16 << 20;
+const BACKPRESSURE_OFFER_BYTES_MIN: usize = 1 << 10;
 /// The reason that is logged for a stuck link.
 pub(crate) const STUCK_LINK_REASON: &str =
     "the peer does not read from it: check the peer's load and the network";
@@ -77,7 +77,7 @@ pub(crate) struct OutboundLink {
 #[derive(Debug, Default)]
 pub(crate) struct InboundLink {
     /// The peer's shard, known once the handshake is complete.
-    pub(crate) source: Option<Source>,
+    pub(crate) source: Option<RequestingShard>,
     /// The peer's hello and the nonce of the challenge, kept until the peer proves that it has the
     /// key.
     pub(crate) pending_challenge: Option<Box<(Hello, u128)>>,
@@ -87,11 +87,11 @@ pub(crate) struct InboundLink {
 
 /// The identity and role of a link's remote end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Remote {
+pub(crate) enum LinkRemoteEnd {
     /// The handshake is not complete.
     Unauthenticated,
     /// A peer's shard that opened the link to send requests.
-    Requester(Source),
+    Requester(RequestingShard),
     /// A peer to which this shard opened the link.
     Responder(NodeId, Lane),
 }
@@ -112,11 +112,15 @@ impl Link {
     }
 
     #[inline]
-    pub(super) fn remote(&self) -> Remote {
+    pub(super) fn remote(&self) -> LinkRemoteEnd {
         match &self.direction {
-            Direction::In(InboundLink { source: Some(source), .. }) => Remote::Requester(*source),
-            Direction::Out(link) if link.is_welcomed => Remote::Responder(link.node, link.lane),
-            Direction::In(_) | Direction::Out(_) => Remote::Unauthenticated,
+            Direction::In(InboundLink { source: Some(source), .. }) => {
+                LinkRemoteEnd::Requester(*source)
+            }
+            Direction::Out(link) if link.is_welcomed => {
+                LinkRemoteEnd::Responder(link.node, link.lane)
+            }
+            Direction::In(_) | Direction::Out(_) => LinkRemoteEnd::Unauthenticated,
         }
     }
 
@@ -126,7 +130,11 @@ impl Link {
 
     /// Encodes the batched `requests` as frames, or else the batched replies. Returns whether the
     /// link is stuck: the other side has left much unread and is not reading.
-    pub(super) fn write(&mut self, requests: Option<&mut Batch>, now: Moment) -> bool {
+    pub(super) fn encode_batch_and_check_stuck(
+        &mut self,
+        requests: Option<&mut Batch>,
+        now: Moment,
+    ) -> bool {
         if self.outbox.unsent_bytes() == 0 {
             self.last_progress = now;
         }
@@ -166,14 +174,15 @@ impl InboundLink {
     pub(super) fn reply(&mut self, unsent: usize, id: u64, reply: &[u8]) {
         let queued = unsent + self.batch.bytes();
         let long = reply.len() >= OFFERED_BYTES_MIN
-            || queued > BACKED_UP_BYTES && reply.len() >= BACKED_UP_OFFER_BYTES_MIN;
+            || queued > BACKPRESSURE_QUEUED_BYTES && reply.len() >= BACKPRESSURE_OFFER_BYTES_MIN;
         let waiting = if long { self.long_replies.copied_bytes() } else { queued };
         let dropped = (waiting + reply.len() > LINK_QUEUED_BYTES_MAX)
             .then(|| ClusterError::ReplyDropped.reply());
         if let Some(error) = dropped.filter(|error| reply.len() > error.len()) {
             self.batch.push_reply(id, &Outcome::Done(&error));
         } else if long {
-            self.batch.push_offer(self.long_replies.insert(id, LongReply::copy(reply)));
+            self.batch
+                .push_offer(self.long_replies.insert(id, LongReply::from_copied_reply(reply)));
         } else {
             self.batch.push_reply(id, &Outcome::Done(reply));
         }

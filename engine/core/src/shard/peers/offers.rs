@@ -27,7 +27,7 @@ pub(crate) struct PendingLongReplies {
     /// Replies that are not fetched yet, by request id.
     awaiting_fetch: BTreeMap<u64, LongReply>,
     /// Replies that were fetched. Their chunks are sent round-robin.
-    sending: VecDeque<(u64, LongReply)>,
+    replies_being_sent: VecDeque<(u64, LongReply)>,
     /// Total bytes of the replies that are copies, not shared values.
     bytes: usize,
     /// Total bytes sent on the link, and the total at which more chunks are due: when everything
@@ -44,15 +44,15 @@ pub(super) struct LongReply {
 }
 
 impl LongReply {
-    pub(super) fn copy(reply: &[u8]) -> Self {
+    pub(super) fn from_copied_reply(reply: &[u8]) -> Self {
         let mut unsent = Outbox::default();
         unsent.push_shared(Bytes::copy_from_slice(reply));
         Self { unsent, copied_bytes: reply.len() }
     }
 
-    pub(super) fn value(value: &LongValue) -> Self {
+    pub(super) fn from_shared_value(value: &LongValue) -> Self {
         let mut unsent = Outbox::default();
-        unsent.reply(false).shared(value);
+        unsent.reply_writer(false).shared(value);
         Self { unsent, copied_bytes: 0 }
     }
 }
@@ -68,12 +68,15 @@ impl PendingLongReplies {
     pub(super) fn on_fetch(&mut self, fetch: Fetch) {
         let long_reply = if let Some(long_reply) = self.awaiting_fetch.remove(&fetch.id) {
             if fetch.wanted {
-                return self.sending.push_back((fetch.id, long_reply));
+                return self.replies_being_sent.push_back((fetch.id, long_reply));
             }
             Some(long_reply)
         } else {
-            let index = self.sending.iter().position(|(id, _)| *id == fetch.id && !fetch.wanted);
-            index.and_then(|index| self.sending.remove(index)).map(|(_, long_reply)| long_reply)
+            let index =
+                self.replies_being_sent.iter().position(|(id, _)| *id == fetch.id && !fetch.wanted);
+            index
+                .and_then(|index| self.replies_being_sent.remove(index))
+                .map(|(_, long_reply)| long_reply)
         };
         self.bytes -= long_reply.map_or(0, |long_reply| long_reply.copied_bytes);
     }
@@ -90,7 +93,8 @@ impl PendingLongReplies {
     /// Whether more chunks are due. A batch's size is only an estimate until it is encoded, and may
     /// be too high, so chunks are also due on a link that `is_drained`.
     pub(super) fn has_chunks_due(&self, is_drained: bool) -> bool {
-        !self.sending.is_empty() && (is_drained || self.sent_bytes >= self.chunks_due_at_sent_bytes)
+        !self.replies_being_sent.is_empty()
+            && (is_drained || self.sent_bytes >= self.chunks_due_at_sent_bytes)
     }
 
     /// Adds chunks to `batch`, which is sent after `unsent` bytes.
@@ -102,13 +106,13 @@ impl PendingLongReplies {
 
     /// Adds the next chunk of the next reply to `batch`. Returns false if there is none.
     fn send_chunk(&mut self, batch: &mut Batch) -> bool {
-        let Some((id, mut long_reply)) = self.sending.pop_front() else { return false };
-        let chunk = long_reply.unsent.unsent();
+        let Some((id, mut long_reply)) = self.replies_being_sent.pop_front() else { return false };
+        let chunk = long_reply.unsent.next_unsent_slice();
         let chunk = &chunk[..chunk.len().min(CHUNK_BYTES)];
         batch.push_part(id, chunk);
         long_reply.unsent.on_sent(chunk.len());
         if long_reply.unsent.unsent_bytes() > 0 {
-            self.sending.push_back((id, long_reply));
+            self.replies_being_sent.push_back((id, long_reply));
         } else {
             self.bytes -= long_reply.copied_bytes;
         }
@@ -128,7 +132,7 @@ mod tests {
     use crate::shard::{Shard, task};
 
     fn serve_command(shard: &mut Shard, address: ReturnAddress, args: &[&[u8]]) {
-        let body = task::command(args);
+        let body = task::encode_command(args);
         serve(shard, address, &work(args[1], RequestKind::Command, &body));
     }
 

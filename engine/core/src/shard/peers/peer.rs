@@ -17,8 +17,8 @@ pub(super) const LANES: [Lane; 2] = [Lane::Ordinary, Lane::Bulk];
 pub(crate) struct Peer {
     pub(crate) id: NodeId,
     pub(crate) address: SocketAddr,
-    pub(crate) ordinary: OutboundLinkState,
-    pub(crate) bulk: OutboundLinkState,
+    pub(crate) ordinary_link: OutboundLinkState,
+    pub(crate) bulk_link: OutboundLinkState,
     /// When its route digests last arrived.
     pub(super) route_digests_received_at: Moment,
 }
@@ -28,16 +28,16 @@ impl Peer {
         Self {
             id,
             address,
-            ordinary: OutboundLinkState::default(),
-            bulk: OutboundLinkState::default(),
+            ordinary_link: OutboundLinkState::default(),
+            bulk_link: OutboundLinkState::default(),
             route_digests_received_at: Moment(0),
         }
     }
 
     pub(crate) fn link_state(&mut self, lane: Lane) -> &mut OutboundLinkState {
         match lane {
-            Lane::Ordinary => &mut self.ordinary,
-            Lane::Bulk => &mut self.bulk,
+            Lane::Ordinary => &mut self.ordinary_link,
+            Lane::Bulk => &mut self.bulk_link,
         }
     }
 }

@@ -38,13 +38,13 @@ impl OutboundLinkState {
 impl Peers {
     /// The TCP handshake of a link that this shard opens is complete.
     pub(crate) fn on_connected(&mut self, connection_id: ConnectionId) {
-        if let Some(end) = self.link_state_of(connection_id) {
+        if let Some(end) = self.outbound_state_by_connection(connection_id) {
             end.is_tcp_connected = true;
         }
     }
 
     /// The state that [`Peers`] keeps for an outbound link.
-    pub(super) fn link_state_of(
+    pub(super) fn outbound_state_by_connection(
         &mut self,
         connection_id: ConnectionId,
     ) -> Option<&mut OutboundLinkState> {
@@ -80,11 +80,11 @@ impl Peers {
         }
         let states = self.nodes.iter().map(|peer| LinkState {
             node: peer.id,
-            is_down: peer.ordinary.is_down() || peer.bulk.is_down(),
-            last_digest_at: peer.route_digests_received_at,
+            is_down: peer.ordinary_link.is_down() || peer.bulk_link.is_down(),
+            route_digest_received_at: peer.route_digests_received_at,
         });
-        context.published().links_checked_at_micros.set(now.0);
+        context.own_shared_counters().links_checked_at_micros.set(now.0);
         // If the node is reading, the next check publishes.
-        context.published().links.try_publish(states);
+        context.own_shared_counters().peer_link_states.try_publish(states);
     }
 }

@@ -27,9 +27,9 @@ pub(crate) struct PeerLiveness {
 #[derive(Debug)]
 pub(crate) struct LivenessChanges {
     /// Nodes that have become silent or are no longer members.
-    pub(crate) lost: Vec<NodeId>,
+    pub(crate) newly_silent_or_removed: Vec<NodeId>,
     /// Nodes that were silent and no longer are.
-    pub(crate) recovered: Vec<NodeId>,
+    pub(crate) no_longer_silent: Vec<NodeId>,
 }
 
 impl PeerLiveness {
@@ -62,8 +62,8 @@ impl PeerLiveness {
             silent.difference(&self.silent).chain(self.peers_at_last_check.difference(&peers));
         let recovered = self.silent.difference(&silent);
         let changes = LivenessChanges {
-            lost: lost.copied().collect(),
-            recovered: recovered.copied().collect(),
+            newly_silent_or_removed: lost.copied().collect(),
+            no_longer_silent: recovered.copied().collect(),
         };
         (self.silent, self.peers_at_last_check) = (silent, peers);
         changes

@@ -3,7 +3,7 @@
 use piccolo_schema::link::{Fetch, Outcome};
 
 use super::Peers;
-use super::link::{Direction, InboundLink, Link, Remote, STUCK_LINK_REASON};
+use super::link::{Direction, InboundLink, Link, LinkRemoteEnd, STUCK_LINK_REASON};
 use super::offers::LongReply;
 use super::peer::LANES;
 use crate::shard::context::Context;
@@ -15,7 +15,7 @@ use crate::stats::counters::Proto;
 impl Peers {
     /// The remote end of a link, unless the link is closed.
     #[inline]
-    pub(crate) fn remote(&self, connection_id: ConnectionId) -> Option<Remote> {
+    pub(crate) fn link_remote_end(&self, connection_id: ConnectionId) -> Option<LinkRemoteEnd> {
         self.links.get(connection_id).map(Link::remote)
     }
 
@@ -24,7 +24,7 @@ impl Peers {
         self.links
             .get(connection_id)
             .filter(|link| !link.eof_received)
-            .map_or(0, |link| link.inbox.read_limit())
+            .map_or(0, |link| link.inbox.next_read_bytes_max())
     }
 
     /// Appends received bytes and takes the link's inbox, unless the link is closing. Return the
@@ -51,11 +51,12 @@ impl Peers {
 
     /// Answers a peer's request on the link that carried it.
     pub(crate) fn answer(&mut self, connection_id: ConnectionId, id: u64, answer: Answer<'_>) {
-        self.write_inbound(connection_id, |link, unsent| match answer {
+        self.add_to_reply_batch(connection_id, |link, unsent| match answer {
             Answer::Outcome(Outcome::Done(reply)) => link.reply(unsent, id, reply),
             Answer::Outcome(outcome) => link.batch.push_reply(id, &outcome),
             Answer::Value(value) => {
-                link.batch.push_offer(link.long_replies.insert(id, LongReply::value(value)));
+                link.batch
+                    .push_offer(link.long_replies.insert(id, LongReply::from_shared_value(value)));
             }
         });
     }
@@ -72,7 +73,7 @@ impl Peers {
     /// Lets `write` add to the batch that an inbound link sends at the end of the turn. `write`
     /// gets the number of unsent bytes in the outbox.
     #[inline]
-    fn write_inbound(
+    fn add_to_reply_batch(
         &mut self,
         connection_id: ConnectionId,
         write: impl FnOnce(&mut InboundLink, usize),
@@ -95,31 +96,31 @@ impl Peers {
 
     /// Encodes each link's batch as frames.
     #[inline]
-    pub(crate) fn write(&mut self, context: &mut Context) {
+    pub(crate) fn encode_link_batches(&mut self, context: &mut Context) {
         for peer_index in 0..self.nodes.len() {
-            self.write_requests(context, peer_index);
+            self.encode_request_batches(context, peer_index);
         }
         if self.has_pending_output() || !self.links_with_replies.is_empty() {
-            self.write_replies(context);
+            self.encode_reply_batches(context);
         }
     }
 
-    fn write_requests(&mut self, context: &mut Context, peer_index: usize) {
+    fn encode_request_batches(&mut self, context: &mut Context, peer_index: usize) {
         for lane in LANES {
             let end = self.nodes[peer_index].link_state(lane);
             if let Some(connection_id) = end.connection_id.filter(|_| !end.batch.is_empty())
                 && let Some(link) = self.links.mark_dirty(connection_id)
-                && link.write(Some(&mut end.batch), context.now.moment)
+                && link.encode_batch_and_check_stuck(Some(&mut end.batch), context.now.moment)
             {
                 self.close_on_fault(context, connection_id, STUCK_LINK_REASON);
             }
         }
     }
 
-    fn write_replies(&mut self, context: &mut Context) {
+    fn encode_reply_batches(&mut self, context: &mut Context) {
         for connection_id in std::mem::take(&mut self.links_with_chunks_due) {
             if self.links.get(connection_id).is_some_and(Link::has_chunks_due) {
-                self.write_inbound(connection_id, |link, unsent| {
+                self.add_to_reply_batch(connection_id, |link, unsent| {
                     link.long_replies.send_chunks(&mut link.batch, unsent);
                 });
             }
@@ -128,7 +129,7 @@ impl Peers {
             if self
                 .links
                 .mark_dirty(connection_id)
-                .is_some_and(|link| link.write(None, context.now.moment))
+                .is_some_and(|link| link.encode_batch_and_check_stuck(None, context.now.moment))
             {
                 self.warn(context, connection_id, STUCK_LINK_REASON);
                 self.disconnect(context, connection_id);
@@ -138,13 +139,13 @@ impl Peers {
 
     /// The next link with output. Each link is returned once.
     #[inline]
-    pub(crate) fn next_dirty(&mut self) -> Option<ConnectionId> {
+    pub(crate) fn pop_link_with_output(&mut self) -> Option<ConnectionId> {
         self.links.pop_dirty().map(|(connection_id, _)| connection_id)
     }
 
     /// The next bytes that a link has to send.
     pub(crate) fn output(&self, connection_id: ConnectionId) -> &[u8] {
-        self.links.get(connection_id).map_or(&[], |link| link.outbox.unsent())
+        self.links.get(connection_id).map_or(&[], |link| link.outbox.next_unsent_slice())
     }
 
     /// Records that `bytes` of the output were sent. Returns true if the link must be closed now.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use piccolo_text::log_limiter::LogLimiter;
 
-use super::link::{Link, Remote};
+use super::link::{Link, LinkRemoteEnd};
 use crate::shard::context::Context;
 use crate::shard::transport::{ConnectionId, ConnectionTable};
 
@@ -29,7 +29,7 @@ pub(crate) struct UnauthenticatedLinks {
 
 impl UnauthenticatedLinks {
     /// Registers an inbound link. Returns the link to evict, if there are too many.
-    pub(super) fn admit(
+    pub(super) fn register_and_pick_eviction(
         &mut self,
         connection_id: ConnectionId,
         links: &ConnectionTable<Link>,
@@ -42,7 +42,7 @@ impl UnauthenticatedLinks {
     }
 
     /// The inbound links that are still unauthenticated.
-    pub(super) fn all(
+    pub(super) fn still_unauthenticated(
         &mut self,
         links: &ConnectionTable<Link>,
     ) -> impl Iterator<Item = ConnectionId> {
@@ -52,7 +52,7 @@ impl UnauthenticatedLinks {
 
     fn untrack_authenticated(&mut self, links: &ConnectionTable<Link>) {
         self.links.retain(|connection_id| {
-            links.get(*connection_id).map(Link::remote) == Some(Remote::Unauthenticated)
+            links.get(*connection_id).map(Link::remote) == Some(LinkRemoteEnd::Unauthenticated)
         });
     }
 
@@ -68,6 +68,6 @@ impl UnauthenticatedLinks {
 }
 
 /// Truncates and escapes a remote text for the log.
-pub(super) fn quoted(text: &str) -> String {
+pub(super) fn truncate_and_escape_for_log(text: &str) -> String {
     text.chars().take(QUOTED_CHARS_MAX).flat_map(char::escape_debug).collect()
 }

@@ -5,24 +5,24 @@ use std::time::Duration;
 use piccolo_resp::{Args, number};
 use piccolo_schema::time::Moment;
 
-use super::dispatch::ServerCall;
+use super::dispatch::ServerCommandCall;
 use crate::shard::clients::backpressure::pause::PAUSE_MILLIS_MAX;
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::session::{Pause, ReplyMode, Session, is_valid_name};
 use crate::shard::mesh::shard_request::{KillFilter, ShardRequest};
-use crate::shard::task::ReplyFormat;
+use crate::shard::task::AnswerMergeFormat;
 
-pub(super) const BAD_NAME: &str =
+pub(super) const INVALID_CLIENT_NAME_ERROR: &str =
     "ERR Client names cannot contain spaces, newlines or special characters.";
 
-const BAD_TIMEOUT: &str = "ERR timeout is not an integer or out of range";
+const INVALID_TIMEOUT_ERROR: &str = "ERR timeout is not an integer or out of range";
 
 /// A parsed CLIENT command.
 enum ClientCommand {
     /// About the calling connection.
     ThisConnection(ThisConnection),
     /// About all connections of the node.
-    AllShards(ShardRequest, ReplyFormat),
+    AllShards(ShardRequest, AnswerMergeFormat),
 }
 
 /// A subcommand about the calling connection.
@@ -37,7 +37,7 @@ enum ThisConnection {
     FixedOk,
 }
 
-impl ServerCall<'_> {
+impl ServerCommandCall<'_> {
     pub(super) fn client(&mut self, args: &Args<'_>) -> bool {
         match parse(args, self.env.context.now.moment) {
             Ok(ClientCommand::ThisConnection(own)) => self.run_connection_subcommand(own),
@@ -47,7 +47,7 @@ impl ServerCall<'_> {
                     .connections
                     .session(self.connection_id)
                     .map(|session| session.info.id);
-                if let (ShardRequest::KillClients(filter), ReplyFormat::Count) =
+                if let (ShardRequest::KillClients(filter), AnswerMergeFormat::Count) =
                     (&mut request, format)
                 {
                     // Only the old form, with just an address, may close the caller's connection by
@@ -83,10 +83,10 @@ impl ServerCall<'_> {
                 self.send_ok();
             }
             ThisConnection::SetLibrary(name, version) => {
-                session.info.library.0 =
-                    name.unwrap_or(std::mem::take(&mut session.info.library.0));
-                session.info.library.1 =
-                    version.unwrap_or(std::mem::take(&mut session.info.library.1));
+                session.info.library_name_and_version.0 =
+                    name.unwrap_or(std::mem::take(&mut session.info.library_name_and_version.0));
+                session.info.library_name_and_version.1 =
+                    version.unwrap_or(std::mem::take(&mut session.info.library_name_and_version.1));
                 self.send_ok();
             }
             ThisConnection::Info => {
@@ -114,7 +114,7 @@ fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
         (b"setname", 3) if is_valid_name(args.get(2)) => {
             ClientCommand::ThisConnection(ThisConnection::SetName(value(2)))
         }
-        (b"setname", 3) => return Err(BAD_NAME.into()),
+        (b"setname", 3) => return Err(INVALID_CLIENT_NAME_ERROR.into()),
         (b"setinfo", 4) => ClientCommand::ThisConnection(parse_set_info(args.get(2), args.get(3))?),
         (b"reply", 3) => ClientCommand::ThisConnection(ThisConnection::Reply(
             match &args.get(2).to_ascii_lowercase()[..] {
@@ -125,12 +125,12 @@ fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
             },
         )),
         (b"list", 2) => {
-            ClientCommand::AllShards(ShardRequest::ListClients(None), ReplyFormat::Text)
+            ClientCommand::AllShards(ShardRequest::ListClients(None), AnswerMergeFormat::Text)
         }
         (b"list", 4) if args.get(2).eq_ignore_ascii_case(b"type") => {
             let no_ids = Some(Vec::new());
             let ids = if is_normal_client_type(args.get(3))? { None } else { no_ids };
-            ClientCommand::AllShards(ShardRequest::ListClients(ids), ReplyFormat::Text)
+            ClientCommand::AllShards(ShardRequest::ListClients(ids), AnswerMergeFormat::Text)
         }
         (b"list", 4..) if args.get(2).eq_ignore_ascii_case(b"id") => {
             let ids = args.iter().skip(3).map(number::parse_i64);
@@ -138,16 +138,20 @@ fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
             let ids = ids.map(|id| id.map(|id| u64::try_from(id).unwrap_or(0)));
             let ids: Option<Vec<u64>> = ids.collect();
             let ids = ids.ok_or("ERR Invalid client ID")?;
-            ClientCommand::AllShards(ShardRequest::ListClients(Some(ids)), ReplyFormat::Text)
+            ClientCommand::AllShards(ShardRequest::ListClients(Some(ids)), AnswerMergeFormat::Text)
         }
         (b"kill", 3) => {
             let address = Some(String::from_utf8_lossy(args.get(2)).into_owned());
             let filter = KillFilter { address, ..KillFilter::default() };
-            ClientCommand::AllShards(ShardRequest::KillClients(filter), ReplyFormat::OkIfAnyClient)
+            ClientCommand::AllShards(
+                ShardRequest::KillClients(filter),
+                AnswerMergeFormat::OkIfAnyClient,
+            )
         }
-        (b"kill", 4..) => {
-            ClientCommand::AllShards(ShardRequest::KillClients(filter(args)?), ReplyFormat::Count)
-        }
+        (b"kill", 4..) => ClientCommand::AllShards(
+            ShardRequest::KillClients(filter(args)?),
+            AnswerMergeFormat::Count,
+        ),
         // Tracking, client eviction, NO-TOUCH and blocking do not exist here: the replies are
         // fixed.
         (b"getredir", _) => ClientCommand::ThisConnection(ThisConnection::FixedInteger(-1)),
@@ -163,8 +167,12 @@ fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
         (b"tracking", _) => return Err("ERR CLIENT TRACKING is not supported".into()),
         (b"unblock", _) => parse_unblock(args)?,
         (b"pause", 5..) => return Err(wrong_arguments(args, "CLIENT")),
-        (b"pause", _) => ClientCommand::AllShards(pause(args, now)?, ReplyFormat::Ok),
-        (b"unpause", _) => ClientCommand::AllShards(ShardRequest::UnpauseClients, ReplyFormat::Ok),
+        (b"pause", _) => {
+            ClientCommand::AllShards(parse_client_pause(args, now)?, AnswerMergeFormat::Ok)
+        }
+        (b"unpause", _) => {
+            ClientCommand::AllShards(ShardRequest::UnpauseClients, AnswerMergeFormat::Ok)
+        }
         _ => return Err("ERR syntax error".into()),
     })
 }
@@ -197,13 +205,13 @@ fn parse_unblock(args: &Args<'_>) -> Result<ClientCommand, String> {
     }
 }
 
-fn pause(args: &Args<'_>, now: Moment) -> Result<ShardRequest, String> {
+fn parse_client_pause(args: &Args<'_>, now: Moment) -> Result<ShardRequest, String> {
     let all = match args.iter().nth(3).map(<[u8]>::to_ascii_lowercase).as_deref() {
         None | Some(b"all") => true,
         Some(b"write") => false,
         Some(_) => return Err("ERR CLIENT PAUSE mode must be WRITE or ALL".into()),
     };
-    let millis = number::parse_i64(args.get(2)).ok_or(BAD_TIMEOUT)?;
+    let millis = number::parse_i64(args.get(2)).ok_or(INVALID_TIMEOUT_ERROR)?;
     let millis = u64::try_from(millis).map_err(|_| "ERR timeout is negative")?;
     if millis > PAUSE_MILLIS_MAX {
         return Err(format!("ERR timeout of {millis} ms exceeds the limit of {PAUSE_MILLIS_MAX}"));
@@ -250,34 +258,40 @@ fn filter(args: &Args<'_>) -> Result<KillFilter, String> {
 /// A line of CLIENT LIST.
 pub(super) fn client_list_line(connection: &Connection, now: Moment) -> String {
     let Connection { inbox, outbox, session, .. } = connection;
-    let unread = (inbox.len(), inbox.capacity());
-    write_line(
+    let input_len_and_capacity = (inbox.len(), inbox.capacity());
+    format_client_list_line(
         session,
-        &BufferSizes { unread, unsent: (outbox.unsent_bytes(), outbox.bytes.capacity()) },
+        &BufferSizes {
+            input_len_and_capacity,
+            output_len_and_capacity: (outbox.unsent_bytes(), outbox.bytes.capacity()),
+        },
         now,
     )
 }
 
 /// The line of the calling connection, whose buffers hold only this command.
 fn own_client_list_line(session: &Session, now: Moment) -> String {
-    write_line(session, &BufferSizes::default(), now)
+    format_client_list_line(session, &BufferSizes::default(), now)
 }
 
 /// Length and capacity of a connection's buffers.
 #[derive(Default)]
 struct BufferSizes {
-    unread: (usize, usize),
-    unsent: (usize, usize),
+    input_len_and_capacity: (usize, usize),
+    output_len_and_capacity: (usize, usize),
 }
 
-fn write_line(session: &Session, buffers: &BufferSizes, now: Moment) -> String {
+fn format_client_list_line(session: &Session, buffers: &BufferSizes, now: Moment) -> String {
     let text = String::from_utf8_lossy;
     let transaction = session.transaction.as_ref();
     // The running command has been taken out of the inbox.
-    let (command_bytes, waiting) = (session.server_command_bytes, session.replies.ready_bytes());
-    let BufferSizes { unread: (unread, input_capacity), unsent: (unsent, output_capacity) } =
-        *buffers;
-    let queued = transaction.map_or(0, |queued| queued.bytes);
+    let (command_bytes, waiting) =
+        (session.running_server_command_bytes, session.replies.ready_bytes());
+    let BufferSizes {
+        input_len_and_capacity: (unread, input_capacity),
+        output_len_and_capacity: (unsent, output_capacity),
+    } = *buffers;
+    let queued = transaction.map_or(0, |queued| queued.queued_bytes);
     let fixed = size_of::<Connection>() + size_of::<Session>();
     format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub=0 psub=0 ssub=0 \
@@ -291,7 +305,7 @@ fn write_line(session: &Session, buffers: &BufferSizes, now: Moment) -> String {
         text(&session.info.name),
         now.since(session.info.opened_at).as_secs(),
         now.since(session.info.last_active_at).as_secs(),
-        flags(session),
+        client_list_flags(session),
         session.database,
         transaction.map_or(-1, |queued| queued.commands.len() as i64),
         command_bytes + unread,
@@ -301,15 +315,15 @@ fn write_line(session: &Session, buffers: &BufferSizes, now: Moment) -> String {
         if unsent > 0 { "rw" } else { "r" },
         if session.info.last_command.is_empty() { "NULL" } else { session.info.last_command },
         if session.resp3 { 3 } else { 2 },
-        text(&session.info.library.0),
-        text(&session.info.library.1),
+        text(&session.info.library_name_and_version.0),
+        text(&session.info.library_name_and_version.1),
         session.watched.len(),
         if session.native.is_some() { " proto=native" } else { "" },
     )
 }
 
 /// The flags: in a transaction, paused by CLIENT PAUSE, or neither.
-fn flags(session: &Session) -> &'static str {
+fn client_list_flags(session: &Session) -> &'static str {
     match (session.transaction.is_some(), session.pause == Pause::UntilUnpaused) {
         (true, true) => "xb",
         (true, false) => "x",

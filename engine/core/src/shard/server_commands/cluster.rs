@@ -8,7 +8,7 @@ use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::key_slot::slot_of;
 
-use super::dispatch::ServerCall;
+use super::dispatch::ServerCommandCall;
 use super::info;
 use crate::shard::clients::dispatch::moved::redis_address;
 use crate::shard::clients::session::ListenerKind;
@@ -21,7 +21,7 @@ pub(super) const CLUSTER_DISABLED_ERROR: &str = "ERR This instance has cluster s
 const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
 
 /// Kinds of cached replies, times the versions of RESP.
-const CACHED_REPLIES: usize = 6;
+const CACHED_TOPOLOGY_REPLY_COUNT: usize = 6;
 
 /// The kind of a cached reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,7 +39,7 @@ enum TopologyReplyKind {
 pub(super) struct TopologyCache {
     /// The number of route changes when `cached` was encoded.
     route_changes_at_encoding: u64,
-    cached: [Option<Arc<[u8]>>; CACHED_REPLIES],
+    encoded_replies: [Option<Arc<[u8]>>; CACHED_TOPOLOGY_REPLY_COUNT],
 }
 
 impl TopologyCache {
@@ -52,20 +52,20 @@ impl TopologyCache {
         encode: impl FnOnce() -> Vec<u8>,
     ) -> Arc<[u8]> {
         if self.route_changes_at_encoding != route_changes_at_encoding.change_count() {
-            self.cached = Default::default();
+            self.encoded_replies = Default::default();
             self.route_changes_at_encoding = route_changes_at_encoding.change_count();
         }
         let index = kind as usize * 2 + usize::from(resp3);
-        if let Some(cached) = &self.cached[index] {
+        if let Some(cached) = &self.encoded_replies[index] {
             return cached.clone();
         }
         let reply: Arc<[u8]> = encode().into();
-        self.cached[index] = Some(reply.clone());
+        self.encoded_replies[index] = Some(reply.clone());
         reply
     }
 }
 
-impl ServerCall<'_> {
+impl ServerCommandCall<'_> {
     /// Returns false if the command must wait for earlier commands.
     pub(crate) fn cluster(&mut self, args: &Args<'_>) -> bool {
         let Some(session) = self.clients.connections.session(self.connection_id) else {
@@ -97,12 +97,12 @@ impl ServerCall<'_> {
             });
         }
         let mut bytes = Vec::new();
-        self.cluster_answer(args, &mut Reply::new(&mut bytes, resp3));
+        self.write_cluster_subcommand_reply(args, &mut Reply::new(&mut bytes, resp3));
         self.send_reply(|reply| reply.raw(&bytes));
         true
     }
 
-    fn cluster_answer(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) {
+    fn write_cluster_subcommand_reply(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) {
         let sub = args.get(1).to_ascii_lowercase();
         let (me, resp3) = (self.env.context.me, reply.resp3());
         let (members, routes) = (&*self.env.context.members, &self.slots.routes);
@@ -116,11 +116,11 @@ impl ServerCall<'_> {
                 })
             };
         match &sub[..] {
-            b"slots" => reply.raw(&cached(TopologyReplyKind::Slots, slots)),
-            b"shards" => reply.raw(&cached(TopologyReplyKind::Shards, shards)),
-            b"nodes" => reply.raw(&cached(TopologyReplyKind::Nodes, nodes)),
+            b"slots" => reply.raw(&cached(TopologyReplyKind::Slots, write_cluster_slots)),
+            b"shards" => reply.raw(&cached(TopologyReplyKind::Shards, write_cluster_shards)),
+            b"nodes" => reply.raw(&cached(TopologyReplyKind::Nodes, write_cluster_nodes)),
             b"info" => reply.verbatim(*b"txt", &self.cluster_info()),
-            b"myid" | b"myshardid" => reply.bulk(node_id(me).as_bytes()),
+            b"myid" | b"myshardid" => reply.bulk(format_redis_node_id(me).as_bytes()),
             b"keyslot" => reply.integer(slot_of(args.get(2)).number().into()),
             b"replicas" | b"slaves" | b"count-failure-reports"
                 if !self.is_member_id(args.get(2)) =>
@@ -139,7 +139,12 @@ impl ServerCall<'_> {
 
     /// Whether a member has this id.
     fn is_member_id(&self, id: &[u8]) -> bool {
-        self.env.context.members.nodes.iter().any(|node| node_id(node.id).as_bytes() == id)
+        self.env
+            .context
+            .members
+            .nodes
+            .iter()
+            .any(|node| format_redis_node_id(node.id).as_bytes() == id)
     }
 
     fn cluster_info(&self) -> String {
@@ -149,11 +154,11 @@ impl ServerCall<'_> {
         let led_by = |matches: fn(State) -> bool| -> u32 {
             let state = |range: &LeaderSlotRange| {
                 let NodeView { id, state, .. } = self.env.context.members.nodes[range.leader_index];
-                let is_silent = state.is_live() && self.env.peers.silence.is_silent(id);
+                let is_silent = state.is_live() && self.env.peers.liveness.is_silent(id);
                 if is_silent { State::Suspect } else { state }
             };
             let led = ranges.iter().filter(|range| matches(state(range)));
-            led.map(|range| u32::from(range.last - range.first) + 1).sum()
+            led.map(|range| u32::from(range.last_slot - range.first_slot) + 1).sum()
         };
         let led = led_by(|_| true);
         let (suspect, dead) = (led_by(|s| s == State::Suspect), led_by(|s| s == State::Dead));
@@ -213,7 +218,7 @@ fn parse_slot_query(args: &Args<'_>) -> Option<Result<(Slot, SlotQueryKind), &'s
 
 /// A node id with 40 digits, as in Redis. The 32 real digits come first: tools show the first
 /// eight.
-fn node_id(id: NodeId) -> String {
+fn format_redis_node_id(id: NodeId) -> String {
     format!("{:032x}{:08}", id.0, 0)
 }
 
@@ -222,23 +227,33 @@ fn host(node: &NodeView) -> String {
     node.cluster_client.ip().to_string()
 }
 
-fn slots(members: &Members, ranges: &[LeaderSlotRange], _: NodeId, reply: &mut Reply<'_>) {
+fn write_cluster_slots(
+    members: &Members,
+    ranges: &[LeaderSlotRange],
+    _: NodeId,
+    reply: &mut Reply<'_>,
+) {
     reply.array(ranges.len());
     for range in ranges {
         let node = &members.nodes[range.leader_index];
         reply.array(3);
-        reply.integer(range.first.into());
-        reply.integer(range.last.into());
+        reply.integer(range.first_slot.into());
+        reply.integer(range.last_slot.into());
         reply.array(4);
         reply.bulk(host(node).as_bytes());
         reply.integer(node.cluster_client.port().into());
-        reply.bulk(node_id(node.id).as_bytes());
+        reply.bulk(format_redis_node_id(node.id).as_bytes());
         // Additional networking metadata: none.
         reply.map(0);
     }
 }
 
-fn shards(members: &Members, ranges: &[LeaderSlotRange], _: NodeId, reply: &mut Reply<'_>) {
+fn write_cluster_shards(
+    members: &Members,
+    ranges: &[LeaderSlotRange],
+    _: NodeId,
+    reply: &mut Reply<'_>,
+) {
     reply.array(members.nodes.len());
     for (node_index, node) in members.nodes.iter().enumerate() {
         let own: Vec<&LeaderSlotRange> =
@@ -247,8 +262,8 @@ fn shards(members: &Members, ranges: &[LeaderSlotRange], _: NodeId, reply: &mut 
         reply.bulk(b"slots");
         reply.array(own.len() * 2);
         for range in own {
-            reply.integer(range.first.into());
-            reply.integer(range.last.into());
+            reply.integer(range.first_slot.into());
+            reply.integer(range.last_slot.into());
         }
         reply.bulk(b"nodes");
         reply.array(1);
@@ -260,7 +275,7 @@ fn shards(members: &Members, ranges: &[LeaderSlotRange], _: NodeId, reply: &mut 
         };
         let host = host(node);
         reply.bulk(b"id");
-        reply.bulk(node_id(node.id).as_bytes());
+        reply.bulk(format_redis_node_id(node.id).as_bytes());
         reply.bulk(b"port");
         reply.integer(node.cluster_client.port().into());
         for (name, value) in
@@ -275,7 +290,12 @@ fn shards(members: &Members, ranges: &[LeaderSlotRange], _: NodeId, reply: &mut 
 }
 
 /// One line per node: id, address, flags, leader, pings, epoch, link, slots.
-fn nodes(members: &Members, ranges: &[LeaderSlotRange], me: NodeId, reply: &mut Reply<'_>) {
+fn write_cluster_nodes(
+    members: &Members,
+    ranges: &[LeaderSlotRange],
+    me: NodeId,
+    reply: &mut Reply<'_>,
+) {
     let mut text = String::new();
     for (node_index, node) in members.nodes.iter().enumerate() {
         let own = if node.id == me { "myself," } else { "" };
@@ -286,7 +306,7 @@ fn nodes(members: &Members, ranges: &[LeaderSlotRange], me: NodeId, reply: &mut 
         };
         let link = if fault == ",fail" { "disconnected" } else { "connected" };
         let (id, address, bus) =
-            (node_id(node.id), redis_address(node.cluster_client), node.peer.port());
+            (format_redis_node_id(node.id), redis_address(node.cluster_client), node.peer.port());
         let mut words = vec![
             id,
             format!("{address}@{bus}"),
@@ -294,7 +314,7 @@ fn nodes(members: &Members, ranges: &[LeaderSlotRange], me: NodeId, reply: &mut 
             format!("- 0 0 {} {link}", node_index + 1),
         ];
         for range in ranges.iter().filter(|range| range.leader_index == node_index) {
-            words.push(match (range.first, range.last) {
+            words.push(match (range.first_slot, range.last_slot) {
                 (first, last) if first == last => first.to_string(),
                 (first, last) => format!("{first}-{last}"),
             });

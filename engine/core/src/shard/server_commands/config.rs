@@ -6,19 +6,19 @@ use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
 use piccolo_store::Policy;
 use piccolo_store::collection::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
 
-use super::dispatch::ServerCall;
+use super::dispatch::ServerCommandCall;
 use super::info;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
 use crate::shard::context::slowlog::SLOWLOG_ENTRIES_MAX;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::task::ReplyFormat;
+use crate::shard::task::AnswerMergeFormat;
 
-const NO_REWRITE: &str = "ERR Rewriting config file: not supported, edit the file instead. CONFIG \
-     SET lasts until the node restarts";
+const REWRITE_UNSUPPORTED_ERROR: &str = "ERR Rewriting config file: not supported, edit the file \
+     instead. CONFIG SET lasts until the node restarts";
 
-const NO_INTEGER: &str = "argument couldn't be parsed into an integer";
+const NOT_AN_INTEGER_ERROR: &str = "argument couldn't be parsed into an integer";
 
 /// Redis' settings for the compact encoding of collections (listpack, ziplist, intset). Here the
 /// limits are fixed. No reply about elements depends on them, so CONFIG SET accepts any number to
@@ -43,7 +43,7 @@ const COMPACT_ENCODING_SETTINGS: [(&str, usize); 14] = [
 ];
 
 /// CONFIG GET pattern ..
-pub(crate) fn get(
+pub(crate) fn write_config_get_reply(
     context: &Context,
     args: &Args<'_>,
     listener_kind: ListenerKind,
@@ -91,9 +91,9 @@ fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec
     all
 }
 
-impl ServerCall<'_> {
+impl ServerCommandCall<'_> {
     /// CONFIG SET, RESETSTAT and REWRITE. Returns false if it must wait for earlier commands.
-    pub(crate) fn configure(&mut self, args: &Args<'_>) -> bool {
+    pub(crate) fn run_config_subcommand(&mut self, args: &Args<'_>) -> bool {
         let Some(listener_kind) = self
             .clients
             .connections
@@ -106,11 +106,13 @@ impl ServerCall<'_> {
             b"set" => {
                 settings(&self.env.context, args, listener_kind).map(ShardRequest::ChangeSettings)
             }
-            b"resetstat" => Ok(ShardRequest::SetBaseline(info::counts(&self.env.context))),
-            _ => Err(NO_REWRITE.to_owned()),
+            b"resetstat" => {
+                Ok(ShardRequest::SetBaseline(info::snapshot_resettable_stats(&self.env.context)))
+            }
+            _ => Err(REWRITE_UNSUPPORTED_ERROR.to_owned()),
         };
         match request {
-            Ok(request) => self.broadcast(&request, ReplyFormat::Ok),
+            Ok(request) => self.broadcast(&request, AnswerMergeFormat::Ok),
             Err(text) => {
                 self.send_error(&text);
                 true
@@ -145,11 +147,11 @@ fn settings(
                 "this node is reachable from other machines, so it needs a password",
             ));
         }
-        match setting(&name, value) {
+        match parse_setting(&name, value) {
             Some(setting) => settings.push(setting.map_err(|why| failed(&why))?),
             None if COMPACT_ENCODING_SETTINGS.iter().any(|(known, _)| known.as_bytes() == name) => {
-                if number::parse_i64(value).is_none() && memory_bytes(value).is_none() {
-                    return Err(failed(NO_INTEGER));
+                if number::parse_i64(value).is_none() && parse_memory_size(value).is_none() {
+                    return Err(failed(NOT_AN_INTEGER_ERROR));
                 }
             }
             None => {
@@ -170,14 +172,14 @@ fn settings(
 }
 
 /// Parses one setting, or returns why the value is invalid; `None` if it cannot be changed.
-fn setting(name: &[u8], value: &[u8]) -> Option<Result<Setting, String>> {
+fn parse_setting(name: &[u8], value: &[u8]) -> Option<Result<Setting, String>> {
     let between = |least: i64, most: i64| match number::parse_i64(value) {
         Some(number) if (least..=most).contains(&number) => Ok(number),
         Some(_) => Err(format!("argument must be between {least} and {most} inclusive")),
-        None => Err(NO_INTEGER.to_owned()),
+        None => Err(NOT_AN_INTEGER_ERROR.to_owned()),
     };
     Some(match name {
-        b"maxmemory" => memory_bytes(value)
+        b"maxmemory" => parse_memory_size(value)
             .map(Setting::MemoryMax)
             .ok_or_else(|| "argument must be a memory value".to_owned()),
         b"maxmemory-policy" => {
@@ -196,7 +198,7 @@ fn setting(name: &[u8], value: &[u8]) -> Option<Result<Setting, String>> {
 }
 
 /// Parses a size as Redis does: `100mb` is 100 times 1024 times 1024, `100m` a hundred million.
-fn memory_bytes(value: &[u8]) -> Option<usize> {
+fn parse_memory_size(value: &[u8]) -> Option<usize> {
     let digits = value.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let factor = match value[digits..].to_ascii_lowercase().as_slice() {
         b"" | b"b" => 1,
@@ -218,13 +220,13 @@ mod tests {
 
     #[test]
     fn memory_is_read_like_redis_reads_it() {
-        assert_eq!(memory_bytes(b"0"), Some(0));
-        assert_eq!(memory_bytes(b"100"), Some(100));
-        assert_eq!(memory_bytes(b"2K"), Some(2000));
-        assert_eq!(memory_bytes(b"2kb"), Some(2048));
-        assert_eq!(memory_bytes(b"3gb"), Some(3 << 30));
+        assert_eq!(parse_memory_size(b"0"), Some(0));
+        assert_eq!(parse_memory_size(b"100"), Some(100));
+        assert_eq!(parse_memory_size(b"2K"), Some(2000));
+        assert_eq!(parse_memory_size(b"2kb"), Some(2048));
+        assert_eq!(parse_memory_size(b"3gb"), Some(3 << 30));
         for wrong in [&b""[..], b"mb", b"-1", b"1 mb", b"1tb", b"99999999999999999999", b"1.5gb"] {
-            assert_eq!(memory_bytes(wrong), None);
+            assert_eq!(parse_memory_size(wrong), None);
         }
     }
 }

@@ -12,11 +12,11 @@ use crate::shard::clients::task_runner::begin_task;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
-use crate::shard::task::{ReplyFormat, Task, WatchList};
+use crate::shard::task::{AnswerMergeFormat, Task, WatchList};
 use crate::shard::transport::ConnectionId;
 
 /// One call of a server command: the calling client, and the parts of the shard that it borrows.
-pub(crate) struct ServerCall<'a> {
+pub(crate) struct ServerCommandCall<'a> {
     pub(crate) connection_id: ConnectionId,
     pub(crate) server_commands: &'a mut ServerCommands,
     pub(crate) clients: &'a mut Clients,
@@ -24,7 +24,7 @@ pub(crate) struct ServerCall<'a> {
     pub(crate) env: &'a mut ShardEnv,
 }
 
-impl ServerCall<'_> {
+impl ServerCommandCall<'_> {
     /// Answers a command. `bytes` is its size, which CLIENT LIST reports. Returns false if it must
     /// wait for earlier commands.
     pub(crate) fn answer(&mut self, which: SessionCommand, args: &Args<'_>, bytes: usize) -> bool {
@@ -38,10 +38,10 @@ impl ServerCall<'_> {
             }
             _ => {}
         }
-        session.server_command_bytes = bytes;
+        session.running_server_command_bytes = bytes;
         let done = self.run(which, args);
         if let Some(session) = self.clients.connections.session(self.connection_id) {
-            session.server_command_bytes = 0;
+            session.running_server_command_bytes = 0;
         }
         done
     }
@@ -64,7 +64,7 @@ impl ServerCall<'_> {
                 self.clients.connections.close_after_replies(self.connection_id);
             }
             C::Client => return self.client(args),
-            C::Configure => return self.configure(args),
+            C::Configure => return self.run_config_subcommand(args),
             C::Slowlog => return self.slowlog(args),
             C::Shutdown => self.shutdown(args),
             C::Hello => self.hello(args),
@@ -80,7 +80,9 @@ impl ServerCall<'_> {
                 }
             }
             C::Cluster => return self.cluster(args),
-            C::Info if info::has_keyspace(args) => return self.info_with_keyspace(args),
+            C::Info if info::requests_keyspace_section(args) => {
+                return self.info_with_keyspace(args);
+            }
             _ => {
                 let Some(session) = self.clients.connections.session(self.connection_id) else {
                     return true;
@@ -111,7 +113,7 @@ impl ServerCall<'_> {
     }
 
     /// Sends a request to every shard of this node. Returns false if it must wait.
-    pub(super) fn broadcast(&mut self, request: &ShardRequest, format: ReplyFormat) -> bool {
+    pub(super) fn broadcast(&mut self, request: &ShardRequest, format: AnswerMergeFormat) -> bool {
         let Self { connection_id, server_commands, clients, slots, env } = self;
         let Some(request_ids) = clients.tasks.begin_broadcast(
             &mut clients.connections,

@@ -3,18 +3,18 @@
 use piccolo_command::REDIS_VERSION;
 use piccolo_resp::{Args, Reply};
 
-use super::client::BAD_NAME;
-use super::dispatch::ServerCall;
+use super::client::INVALID_CLIENT_NAME_ERROR;
+use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::{ListenerKind, is_valid_name};
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
-const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the \
-     default user. Are you sure your configuration is correct?";
-const NO_AUTH_HELLO: &str = "NOAUTH HELLO must be called with the client already authenticated, \
-     otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the \
-     client and select the RESP protocol version at the same time";
+const NO_PASSWORD_CONFIGURED_ERROR: &str = "ERR AUTH <password> called without any password \
+     configured for the default user. Are you sure your configuration is correct?";
+const UNAUTHENTICATED_HELLO_ERROR: &str = "NOAUTH HELLO must be called with the client already \
+     authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to \
+     authenticate the client and select the RESP protocol version at the same time";
 
-impl ServerCall<'_> {
+impl ServerCommandCall<'_> {
     pub(crate) fn hello(&mut self, args: &Args<'_>) {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         let mut resp3 = session.resp3;
@@ -35,7 +35,7 @@ impl ServerCall<'_> {
         while let Some(option) = rest.next() {
             if option.eq_ignore_ascii_case(b"auth") {
                 let (Some(user), Some(password)) = (rest.next(), rest.next()) else {
-                    let text = bad_option(option);
+                    let text = hello_option_syntax_error(option);
                     return self.send_error(&text);
                 };
                 if !self.env.context.settings.accepts_credentials(user, password) {
@@ -47,15 +47,15 @@ impl ServerCall<'_> {
             {
                 name = Some(given.to_vec());
             } else {
-                let text = bad_option(option);
+                let text = hello_option_syntax_error(option);
                 return self.send_error(&text);
             }
         }
         if !granted {
-            return self.send_error(NO_AUTH_HELLO);
+            return self.send_error(UNAUTHENTICATED_HELLO_ERROR);
         }
         if name.as_deref().is_some_and(|name| !is_valid_name(name)) {
-            return self.send_error(BAD_NAME);
+            return self.send_error(INVALID_CLIENT_NAME_ERROR);
         }
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         (session.authenticated, session.resp3) = (true, resp3);
@@ -69,7 +69,7 @@ impl ServerCall<'_> {
     pub(super) fn auth(&mut self, args: &Args<'_>) {
         let (user, password) = match args.len() {
             2 if self.env.context.settings.password.is_none() => {
-                return self.send_error(NO_PASSWORD);
+                return self.send_error(NO_PASSWORD_CONFIGURED_ERROR);
             }
             2 => (&b"default"[..], args.get(1)),
             3 => (args.get(1), args.get(2)),
@@ -85,7 +85,7 @@ impl ServerCall<'_> {
     }
 }
 
-fn bad_option(option: &[u8]) -> String {
+fn hello_option_syntax_error(option: &[u8]) -> String {
     let option = String::from_utf8_lossy(&option[..option.len().min(128)]);
     format!("ERR Syntax error in HELLO option '{option}'")
 }

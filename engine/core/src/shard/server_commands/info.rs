@@ -14,10 +14,10 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_store::Policy;
 use piccolo_store::slot_set::SlotSet;
 
-use super::dispatch::ServerCall;
+use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
-use crate::shard::mesh::shard_request::StatsBaseline;
+use crate::shard::mesh::shard_request::ResettableStatsSnapshot;
 use crate::shard::slots::routes::Destination;
 use crate::shard::task::{KeyspaceInfo, Task};
 use crate::stats::calls::CallResult;
@@ -31,11 +31,11 @@ const SECONDS_PER_DAY: u64 = 86_400;
 struct InfoInput<'a> {
     context: &'a Context,
     /// The values to subtract from the counters.
-    baseline: &'a StatsBaseline,
+    baseline: &'a ResettableStatsSnapshot,
     /// The port on which the client connected.
     listener_kind: ListenerKind,
     /// Whether keys of the client's database may be evicted. Job queues check the policy and warn.
-    is_cache: bool,
+    is_database_evictable: bool,
 }
 
 /// Writes the lines of one section.
@@ -43,15 +43,15 @@ type SectionWriter = fn(&InfoInput<'_>, &mut String);
 
 /// Title, whether the section is included by default, and its writer.
 const SECTIONS: [(&str, bool, SectionWriter); 10] = [
-    ("Server", true, server),
-    ("Clients", true, clients),
-    ("Memory", true, memory),
-    ("Persistence", true, persistence),
-    ("Stats", true, stats),
-    ("Replication", true, replication),
-    ("CPU", true, cpu),
-    ("Commandstats", false, command_stats),
-    ("Cluster", true, cluster),
+    ("Server", true, write_server_section),
+    ("Clients", true, write_clients_section),
+    ("Memory", true, write_memory_section),
+    ("Persistence", true, write_persistence_section),
+    ("Stats", true, write_stats_section),
+    ("Replication", true, write_replication_section),
+    ("CPU", true, write_cpu_section),
+    ("Commandstats", false, write_commandstats_section),
+    ("Cluster", true, write_cluster_section),
     // Last, since a `KeyspaceInfo` appends its lines.
     ("Keyspace", true, |_, _| {}),
 ];
@@ -63,8 +63,8 @@ type CounterReader = fn(&SharedCounters) -> u64;
 const RESETTABLE_COUNTERS: [(&str, CounterReader); 11] = [
     ("total_connections_received", |shared| shared.accepted.get()),
     ("total_commands_processed", |shared| shared.commands.get()),
-    ("total_net_input_bytes", |shared| shared.client_bytes()[0]),
-    ("total_net_output_bytes", |shared| shared.client_bytes()[1]),
+    ("total_net_input_bytes", |shared| shared.client_bytes_in_and_out()[0]),
+    ("total_net_output_bytes", |shared| shared.client_bytes_in_and_out()[1]),
     ("rejected_connections", |shared| shared.info().rejected_connections.get()),
     ("expired_keys", |shared| shared.expired.get()),
     ("evicted_keys", |shared| shared.evicted.get()),
@@ -74,13 +74,16 @@ const RESETTABLE_COUNTERS: [(&str, CounterReader); 11] = [
     ("piccolo_bounced_commands", |shared| shared.bounced.get()),
 ];
 
-impl ServerCall<'_> {
+impl ServerCommandCall<'_> {
     /// The text of INFO, up to the title of the keyspace section.
     pub(super) fn info_text(&self, args: &Args<'_>, listener_kind: ListenerKind) -> String {
         let (context, baseline) = (&self.env.context, &self.server_commands.stats_baseline);
         let client = self.clients.connections.get(self.connection_id);
-        let is_cache = client.is_none_or(|client| client.session.database.is_cache());
-        info(&InfoInput { context, baseline, listener_kind, is_cache }, args)
+        let is_database_evictable = client.is_none_or(|client| client.session.database.is_cache());
+        format_info_sections(
+            &InfoInput { context, baseline, listener_kind, is_database_evictable },
+            args,
+        )
     }
 
     /// Begins the reply to INFO. Returns false if it has to wait for earlier commands.
@@ -110,7 +113,7 @@ impl ServerCall<'_> {
                 Destination::Here | Destination::Sibling(_) => Some(context.me),
                 _ if listener_kind == ListenerKind::Cluster => continue,
                 Destination::Peer(node, _) => Some(node)
-                    .filter(|node| peers_count && !self.env.peers.silence.is_silent(*node)),
+                    .filter(|node| peers_count && !self.env.peers.liveness.is_silent(*node)),
                 Destination::Unknown => None,
             };
             match leader {
@@ -127,29 +130,32 @@ impl ServerCall<'_> {
 }
 
 /// The current values of the counters.
-pub(crate) fn counts(context: &Context) -> StatsBaseline {
+pub(crate) fn snapshot_resettable_stats(context: &Context) -> ResettableStatsSnapshot {
     publish_counters(context);
-    let calls =
-        |number| CallResult::ALL.map(|r| sum(context, |shared| shared.calls.get(number, r)));
-    StatsBaseline {
-        counts: RESETTABLE_COUNTERS.map(|(_, field)| sum(context, field)).into(),
-        calls: (0..=OTHER).map(calls).collect(),
+    let calls = |number| {
+        CallResult::ALL.map(|r| sum_over_shards(context, |shared| shared.calls.get(number, r)))
+    };
+    ResettableStatsSnapshot {
+        info_counter_values: RESETTABLE_COUNTERS
+            .map(|(_, field)| sum_over_shards(context, field))
+            .into(),
+        call_counts_by_command: (0..=OTHER).map(calls).collect(),
     }
 }
 
 /// Publishes this shard's current counters. Those of other shards lag a moment behind.
 fn publish_counters(context: &Context) {
-    let shared = context.published();
+    let shared = context.own_shared_counters();
     shared.publish(&context.counters);
-    shared.publish_remaining_counters(&context.counters);
+    shared.publish_periodic_counters(&context.counters);
 }
 
 /// The text of INFO, for the requested sections.
-fn info(input: &InfoInput<'_>, args: &Args<'_>) -> String {
-    input.context.published().publish_sizes(&input.context.counters);
+fn format_info_sections(input: &InfoInput<'_>, args: &Args<'_>) -> String {
+    input.context.own_shared_counters().publish_keyspace_counters(&input.context.counters);
     let mut text = String::new();
     for (title, is_default, write) in SECTIONS {
-        if is_requested(args, title, is_default) {
+        if is_section_requested(args, title, is_default) {
             if !text.is_empty() {
                 text.push_str("\r\n");
             }
@@ -161,11 +167,11 @@ fn info(input: &InfoInput<'_>, args: &Args<'_>) -> String {
 }
 
 /// Whether INFO with these arguments has the keyspace section.
-pub(super) fn has_keyspace(args: &Args<'_>) -> bool {
-    is_requested(args, "Keyspace", true)
+pub(super) fn requests_keyspace_section(args: &Args<'_>) -> bool {
+    is_section_requested(args, "Keyspace", true)
 }
 
-fn is_requested(args: &Args<'_>, title: &str, is_default: bool) -> bool {
+fn is_section_requested(args: &Args<'_>, title: &str, is_default: bool) -> bool {
     let has_arg =
         |name: &str| args.iter().skip(1).any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
     let default = args.len() == 1 || has_arg("default");
@@ -179,11 +185,14 @@ pub(crate) fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
     text.push_str("\r\n");
 }
 
-fn sum(context: &Context, field: impl Fn(&SharedCounters) -> u64) -> u64 {
+fn sum_over_shards(context: &Context, field: impl Fn(&SharedCounters) -> u64) -> u64 {
     context.shared.iter().map(field).sum()
 }
 
-fn server(&InfoInput { context, listener_kind, .. }: &InfoInput<'_>, text: &mut String) {
+fn write_server_section(
+    &InfoInput { context, listener_kind, .. }: &InfoInput<'_>,
+    text: &mut String,
+) {
     let mode = if listener_kind == ListenerKind::Cluster { "cluster" } else { "standalone" };
     let system = if cfg!(target_os = "linux") { "Linux" } else { "other" };
     let uptime = context.now.moment.since(context.started_at).as_secs();
@@ -195,32 +204,48 @@ fn server(&InfoInput { context, listener_kind, .. }: &InfoInput<'_>, text: &mut 
     line(text, format_args!("piccolo_shards:{}", context.shards));
     line(text, format_args!("os:{system}"));
     line(text, format_args!("arch_bits:{}", usize::BITS));
-    line(text, format_args!("process_id:{}", process(context).id.get()));
+    line(text, format_args!("process_id:{}", process_gauges(context).pid.get()));
     line(text, format_args!("run_id:{:032x}{:08x}", context.me.0, context.me.0 as u32));
     line(
         text,
-        format_args!("tcp_port:{}", context.published().info().ports[listener_kind as usize].get()),
+        format_args!(
+            "tcp_port:{}",
+            context.own_shared_counters().info().client_and_cluster_ports[listener_kind as usize]
+                .get()
+        ),
     );
     line(text, format_args!("server_time_usec:{}", context.now.wall.0 * 1000));
     line(text, format_args!("uptime_in_seconds:{uptime}"));
     line(text, format_args!("uptime_in_days:{}", uptime / SECONDS_PER_DAY));
 }
 
-fn process(context: &Context) -> &ProcessGauges {
-    &context.published().info().process
+fn process_gauges(context: &Context) -> &ProcessGauges {
+    &context.own_shared_counters().info().process
 }
 
-fn clients(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
-    line(text, format_args!("connected_clients:{}", sum(context, |s| s.connections.get())));
+fn write_clients_section(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
+    line(
+        text,
+        format_args!("connected_clients:{}", sum_over_shards(context, |s| s.connections.get())),
+    );
     line(text, format_args!("maxclients:{}", context.settings.listeners.clients_max));
-    line(text, format_args!("blocked_clients:{}", sum(context, |s| s.info().paused_clients.get())));
+    line(
+        text,
+        format_args!(
+            "blocked_clients:{}",
+            sum_over_shards(context, |s| s.info().paused_clients.get())
+        ),
+    );
 }
 
-fn memory(&InfoInput { context, is_cache, .. }: &InfoInput<'_>, text: &mut String) {
-    let used = sum(context, |shared| shared.bytes.get());
-    let peak = context.shared.iter().map(|shared| shared.info().bytes_peak.get());
+fn write_memory_section(
+    &InfoInput { context, is_database_evictable, .. }: &InfoInput<'_>,
+    text: &mut String,
+) {
+    let used = sum_over_shards(context, |shared| shared.bytes.get());
+    let peak = context.shared.iter().map(|shared| shared.info().peak_entry_memory_bytes.get());
     let peak = peak.max().unwrap_or(0).max(used);
-    let resident = process(context).resident_bytes.get();
+    let resident = process_gauges(context).resident_bytes.get();
     let sizes = [
         ("used_memory", used),
         ("used_memory_rss", resident),
@@ -231,12 +256,15 @@ fn memory(&InfoInput { context, is_cache, .. }: &InfoInput<'_>, text: &mut Strin
         line(text, format_args!("{name}:{bytes}"));
         line(text, format_args!("{name}_human:{}", human_bytes(bytes)));
     }
-    line(text, format_args!("used_memory_lua:{}", sum(context, |s| s.scripts.bytes())));
+    line(text, format_args!("used_memory_lua:{}", sum_over_shards(context, |s| s.scripts.bytes())));
     line(
         text,
-        format_args!("number_of_cached_scripts:{}", context.published().scripts.cached_scripts()),
+        format_args!(
+            "number_of_cached_scripts:{}",
+            context.own_shared_counters().scripts.cached_scripts()
+        ),
     );
-    let policy = if is_cache { context.memory.policy } else { Policy::Refuse };
+    let policy = if is_database_evictable { context.memory.policy } else { Policy::Refuse };
     line(text, format_args!("maxmemory_policy:{policy}"));
     // An empty Redis reports about a megabyte in use, and alerts are tuned to the resulting ratios.
     let ratio = resident as f64 / used.max(1 << 20) as f64;
@@ -252,39 +280,43 @@ fn human_bytes(bytes: u64) -> String {
     }
 }
 
-fn persistence(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
+fn write_persistence_section(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
     for (name, value) in super::persistence::fields(context) {
         line(text, format_args!("{name}:{value}"));
     }
 }
 
-fn stats(&InfoInput { context, baseline, .. }: &InfoInput<'_>, text: &mut String) {
-    let now = counts(context);
-    let from = baseline.counts.iter().copied().chain(std::iter::repeat(0));
-    for ((name, _), (count, from)) in RESETTABLE_COUNTERS.iter().zip(now.counts.iter().zip(from)) {
+fn write_stats_section(&InfoInput { context, baseline, .. }: &InfoInput<'_>, text: &mut String) {
+    let now = snapshot_resettable_stats(context);
+    let from = baseline.info_counter_values.iter().copied().chain(std::iter::repeat(0));
+    for ((name, _), (count, from)) in
+        RESETTABLE_COUNTERS.iter().zip(now.info_counter_values.iter().zip(from))
+    {
         line(text, format_args!("{name}:{}", count.saturating_sub(from)));
     }
-    let [commands, received, sent] =
-        [0, 1, 2].map(|index| sum(context, |shared| shared.info().rates[index].get()));
+    let [commands, received, sent] = [0, 1, 2].map(|index| {
+        sum_over_shards(context, |shared| shared.info().command_and_byte_rates[index].get())
+    });
     line(text, format_args!("instantaneous_ops_per_sec:{commands}"));
     line(text, format_args!("instantaneous_input_kbps:{:.2}", received as f64 / 1024.0));
     line(text, format_args!("instantaneous_output_kbps:{:.2}", sent as f64 / 1024.0));
-    let errors: u64 = (0..=OTHER).map(|number| call_counts(baseline, &now, number).1).sum();
+    let errors: u64 =
+        (0..=OTHER).map(|number| call_and_error_counts(baseline, &now, number).1).sum();
     line(text, format_args!("total_error_replies:{errors}"));
     for absent in ["pubsub_channels", "pubsub_patterns", "latest_fork_usec"] {
         line(text, format_args!("{absent}:0"));
     }
 }
 
-fn replication(_: &InfoInput<'_>, text: &mut String) {
+fn write_replication_section(_: &InfoInput<'_>, text: &mut String) {
     line(text, format_args!("role:master"));
     line(text, format_args!("connected_slaves:0"));
     line(text, format_args!("master_repl_offset:0"));
 }
 
-fn cpu(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
+fn write_cpu_section(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
     let seconds = |micros: u64| micros as f64 / 1e6;
-    let ProcessGauges { system_micros, user_micros, .. } = process(context);
+    let ProcessGauges { system_micros, user_micros, .. } = process_gauges(context);
     line(text, format_args!("used_cpu_sys:{:.6}", seconds(system_micros.get())));
     line(text, format_args!("used_cpu_user:{:.6}", seconds(user_micros.get())));
     line(text, format_args!("used_cpu_sys_children:0.000000"));
@@ -292,19 +324,27 @@ fn cpu(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
 }
 
 /// How often a command was called, and how often it was answered with an error.
-fn call_counts(baseline: &StatsBaseline, now: &StatsBaseline, number: CommandNumber) -> (u64, u64) {
-    let of =
-        |counts: &StatsBaseline| counts.calls.get(usize::from(number)).copied().unwrap_or_default();
+fn call_and_error_counts(
+    baseline: &ResettableStatsSnapshot,
+    now: &ResettableStatsSnapshot,
+    number: CommandNumber,
+) -> (u64, u64) {
+    let of = |counts: &ResettableStatsSnapshot| {
+        counts.call_counts_by_command.get(usize::from(number)).copied().unwrap_or_default()
+    };
     let (now, from) = (of(now), of(baseline));
     let [ok, errors, unserved] = [0, 1, 2].map(|result| now[result].saturating_sub(from[result]));
     (ok + errors + unserved, errors + unserved)
 }
 
 /// Commands are not timed individually, so their time is reported as 0 us.
-fn command_stats(&InfoInput { context, baseline, .. }: &InfoInput<'_>, text: &mut String) {
-    let (now, every) = (counts(context), command::all().iter());
+fn write_commandstats_section(
+    &InfoInput { context, baseline, .. }: &InfoInput<'_>,
+    text: &mut String,
+) {
+    let (now, every) = (snapshot_resettable_stats(context), command::all().iter());
     for command in every.flat_map(|row| std::iter::once(row).chain(row.subcommands())) {
-        let (calls, failed) = call_counts(baseline, &now, command.number);
+        let (calls, failed) = call_and_error_counts(baseline, &now, command.number);
         if calls > 0 {
             line(
                 text,
@@ -318,13 +358,22 @@ fn command_stats(&InfoInput { context, baseline, .. }: &InfoInput<'_>, text: &mu
     }
 }
 
-fn cluster(&InfoInput { context, listener_kind, .. }: &InfoInput<'_>, text: &mut String) {
+fn write_cluster_section(
+    &InfoInput { context, listener_kind, .. }: &InfoInput<'_>,
+    text: &mut String,
+) {
     line(
         text,
         format_args!("cluster_enabled:{}", u8::from(listener_kind == ListenerKind::Cluster)),
     );
-    line(text, format_args!("piccolo_slots_led:{}", sum(context, |s| s.slots_led.get())));
-    line(text, format_args!("piccolo_slots_moving:{}", sum(context, |s| s.slots_moving.get())));
+    line(
+        text,
+        format_args!("piccolo_slots_led:{}", sum_over_shards(context, |s| s.slots_led.get())),
+    );
+    line(
+        text,
+        format_args!("piccolo_slots_moving:{}", sum_over_shards(context, |s| s.slots_moving.get())),
+    );
 }
 
 #[cfg(test)]

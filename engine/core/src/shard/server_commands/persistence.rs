@@ -18,7 +18,7 @@ pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
         ("loading", u8::from(is_loading).to_string()),
         ("rdb_bgsave_in_progress", "0".into()),
         ("aof_enabled", u8::from(has_disk).to_string()),
-        ("rdb_last_save_time", last_save(context).to_string()),
+        ("rdb_last_save_time", last_save_unix_seconds(context).to_string()),
     ];
     let (wal, wal_buffers) =
         (&context.shared[0].wal_writer, || context.shared.iter().map(|shared| &shared.wal));
@@ -27,19 +27,21 @@ pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
             .any(|wal_buffer| wal_buffer.fault_code.get() > DiskFault::Stalled.metric_value());
         let delays: u64 = wal_buffers().map(|wal_buffer| wal_buffer.backpressure_count.get()).sum();
         fields.extend([
-            ("aof_rewrite_in_progress", wal.rewriting.get().to_string()),
+            ("aof_rewrite_in_progress", wal.is_rewriting_wal.get().to_string()),
             ("aof_last_write_status", if fails { "err" } else { "ok" }.into()),
-            ("aof_current_size", wal.bytes.get().to_string()),
+            ("aof_current_size", wal.size_on_disk_bytes.get().to_string()),
             ("aof_delayed_fsync", delays.to_string()),
         ]);
     }
     if has_disk && is_loading {
-        let (ratio, spent) =
-            (wal.read_ratio(), context.now.moment.since(context.started_at).as_secs_f64());
+        let (ratio, spent) = (
+            wal.replay_progress_ratio(),
+            context.now.moment.since(context.started_at).as_secs_f64(),
+        );
         let left = if ratio > 0.0 { spent * (1.0 - ratio) / ratio } else { 1.0 };
         fields.extend([
-            ("loading_total_bytes", wal.bytes_to_read.get().to_string()),
-            ("loading_loaded_bytes", wal.bytes_read.get().to_string()),
+            ("loading_total_bytes", wal.replay_total_bytes.get().to_string()),
+            ("loading_loaded_bytes", wal.replayed_bytes.get().to_string()),
             ("loading_loaded_perc", format!("{:.2}", 100.0 * ratio)),
             ("loading_eta_seconds", format!("{left:.0}")),
         ]);
@@ -49,7 +51,7 @@ pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
 
 /// The Unix time in seconds up to which all of the node's data is durable; without a disk, the
 /// start time.
-pub(crate) fn last_save(context: &Context) -> u64 {
+pub(crate) fn last_save_unix_seconds(context: &Context) -> u64 {
     let saved = context.shared.iter().map(|shared| shared.wal.durable_until_unix_millis.get());
     saved.min().unwrap_or(0).max(context.started_at_wall.0) / 1000
 }

@@ -60,7 +60,7 @@ fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &KillFilter) -> i64 {
     let matching =
         clients.connections.iter().filter(|one| matches_filter(filter, &one.session.info));
     let killed: Vec<_> =
-        matching.map(|one| (one.id, one.session.server_command_bytes > 0)).collect();
+        matching.map(|one| (one.id, one.session.running_server_command_bytes > 0)).collect();
     for (connection_id, is_caller) in &killed {
         if *is_caller {
             // The caller first gets the replies to this command and to earlier ones.

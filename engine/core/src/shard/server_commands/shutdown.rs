@@ -2,14 +2,16 @@
 
 use piccolo_resp::Args;
 
-use super::dispatch::ServerCall;
+use super::dispatch::ServerCommandCall;
 use crate::shard::context::control::Action;
 
-const SYNTAX: &str = "ERR syntax error";
-const NO_ABORT: &str = "ERR SHUTDOWN ABORT is not supported: a shutdown cannot be canceled";
-const NO_SAVE: &str = "ERR SHUTDOWN SAVE is not supported without --data-dir: use SHUTDOWN NOSAVE";
+const SYNTAX_ERROR: &str = "ERR syntax error";
+const ABORT_UNSUPPORTED_ERROR: &str =
+    "ERR SHUTDOWN ABORT is not supported: a shutdown cannot be canceled";
+const SAVE_NEEDS_DATA_DIR_ERROR: &str =
+    "ERR SHUTDOWN SAVE is not supported without --data-dir: use SHUTDOWN NOSAVE";
 
-impl ServerCall<'_> {
+impl ServerCommandCall<'_> {
     pub(super) fn shutdown(&mut self, args: &Args<'_>) {
         match check_options(args, self.env.context.settings.disk.is_some()) {
             Ok(()) => {
@@ -32,14 +34,14 @@ fn check_options(args: &Args<'_>, has_disk: bool) -> Result<(), &'static str> {
             b"nosave" => no_save = true,
             b"abort" => abort = true,
             b"now" | b"force" => {}
-            _ => return Err(SYNTAX),
+            _ => return Err(SYNTAX_ERROR),
         }
     }
     match (abort, save, no_save) {
-        (true, _, _) if args.len() > 2 => Err(SYNTAX),
-        (_, true, true) => Err(SYNTAX),
-        (true, ..) => Err(NO_ABORT),
-        (_, true, _) if !has_disk => Err(NO_SAVE),
+        (true, _, _) if args.len() > 2 => Err(SYNTAX_ERROR),
+        (_, true, true) => Err(SYNTAX_ERROR),
+        (true, ..) => Err(ABORT_UNSUPPORTED_ERROR),
+        (_, true, _) if !has_disk => Err(SAVE_NEEDS_DATA_DIR_ERROR),
         _ => Ok(()),
     }
 }

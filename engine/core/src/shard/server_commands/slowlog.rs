@@ -3,15 +3,15 @@
 use piccolo_resp::{Args, number};
 
 use super::client::wrong_arguments;
-use super::dispatch::ServerCall;
+use super::dispatch::ServerCommandCall;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::task::ReplyFormat;
+use crate::shard::task::AnswerMergeFormat;
 
-impl ServerCall<'_> {
+impl ServerCommandCall<'_> {
     pub(super) fn slowlog(&mut self, args: &Args<'_>) -> bool {
         let (request, format) = match args.get(1).to_ascii_lowercase().as_slice() {
-            b"len" => (ShardRequest::SlowlogLength, ReplyFormat::Count),
-            b"reset" => (ShardRequest::SlowlogReset, ReplyFormat::Ok),
+            b"len" => (ShardRequest::SlowlogLength, AnswerMergeFormat::Count),
+            b"reset" => (ShardRequest::SlowlogReset, AnswerMergeFormat::Ok),
             _ if args.len() > 3 => {
                 let text = wrong_arguments(args, "SLOWLOG");
                 self.send_error(&text);
@@ -28,7 +28,7 @@ impl ServerCall<'_> {
                         return true;
                     }
                 };
-                (ShardRequest::Slowlog(count), ReplyFormat::LatestSlowlogEntries(count))
+                (ShardRequest::Slowlog(count), AnswerMergeFormat::LatestSlowlogEntries(count))
             }
         };
         self.broadcast(&request, format)

@@ -5,7 +5,7 @@ use piccolo_command::SessionCommand;
 use piccolo_resp::{Args, Reply, number};
 
 use super::cluster::CLUSTER_DISABLED_ERROR;
-use super::dispatch::ServerCall;
+use super::dispatch::ServerCommandCall;
 use super::{config, persistence};
 use crate::shard::clients::dispatch::select::selectable_database;
 use crate::shard::clients::session::ListenerKind;
@@ -16,7 +16,7 @@ const LATENCY_DOCTOR_REPLY: &str = "No latency events are recorded: Piccolo has 
 /// Clients and health checks recognize the error code and retry.
 const LOADING: &str = "LOADING this node has not joined a cluster yet";
 
-impl ServerCall<'_> {
+impl ServerCommandCall<'_> {
     /// Answers a command without changing connection state. These may also run in a transaction.
     pub(super) fn stateless_answer(
         &self,
@@ -44,7 +44,9 @@ impl ServerCall<'_> {
             SessionCommand::Command => command::docs::command(args, reply),
             // EXEC clears the watched keys anyway.
             SessionCommand::Unwatch => reply.ok(),
-            SessionCommand::Config => config::get(&self.env.context, args, listener_kind, reply),
+            SessionCommand::Config => {
+                config::write_config_get_reply(&self.env.context, args, listener_kind, reply);
+            }
             SessionCommand::Info => reply.verbatim(*b"txt", &self.info_text(args, listener_kind)),
             SessionCommand::Help => command::help::write(args, reply),
             SessionCommand::Latency => latency(args, reply),
@@ -53,7 +55,7 @@ impl ServerCall<'_> {
             }
             SessionCommand::WaitAof => persistence::wait_aof(&self.env.context, args, reply),
             SessionCommand::LastSave => {
-                reply.integer(persistence::last_save(&self.env.context) as i64);
+                reply.integer(persistence::last_save_unix_seconds(&self.env.context) as i64);
             }
             // No client is ever sent here by ASK, and only leaders answer commands.
             SessionCommand::Readonly | SessionCommand::Readwrite | SessionCommand::Asking => {

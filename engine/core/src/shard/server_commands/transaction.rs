@@ -8,23 +8,23 @@ use piccolo_resp::{Args, Reply};
 use piccolo_schema::ids::Version;
 use piccolo_schema::key_slot::slot_of;
 
-use super::dispatch::ServerCall;
+use super::dispatch::ServerCommandCall;
 use super::info;
-use crate::shard::clients::backpressure::budget::QUEUE_OUT_OF_MEMORY;
+use crate::shard::clients::backpressure::budget::MULTI_QUEUE_OOM_ERROR;
 use crate::shard::clients::dispatch::moved::{CROSS_SLOT, routing_error};
 use crate::shard::clients::dispatch::sweeps::{sweep_kind, swept_slots};
 use crate::shard::clients::session::{ListenerKind, Pause};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::task;
 use crate::shard::task::{
-    Exec, LocalReply, QueuedCommand, Task, Transaction, WATCHED_KEY_OVERHEAD_BYTES, Watch,
-    WatchList, WatchedKey,
+    Exec, QueueIndexAndReply, QueuedCommand, Task, Transaction, WATCHED_KEY_OVERHEAD_BYTES,
+    WatchList, WatchTask, WatchedKey,
 };
 
 /// The reply to EXEC after a command could not be queued.
 const EXEC_ABORT_ERROR: &str = "EXECABORT Transaction discarded because of previous errors.";
 
-impl ServerCall<'_> {
+impl ServerCommandCall<'_> {
     pub(super) fn multi(&mut self) {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         if session.transaction.is_some() {
@@ -53,7 +53,7 @@ impl ServerCall<'_> {
             self.send_error("ERR EXEC without MULTI");
             return true;
         };
-        if transaction.failed {
+        if transaction.has_queueing_error {
             return self.refuse_exec(EXEC_ABORT_ERROR);
         }
         if !session.replies.is_empty() {
@@ -64,12 +64,12 @@ impl ServerCall<'_> {
         let transaction = session.transaction.take().unwrap_or_default();
         let bytes = transaction.memory_bytes() + watched.memory_bytes();
         let queue = transaction.commands;
-        if let Some(text) = self.slots.transaction_refusal(&self.env.context, &queue) {
+        if let Some(text) = self.slots.transaction_refusal_error(&self.env.context, &queue) {
             return self.refuse_exec(&execabort_error(text));
         }
         let lacking = self.env.context.members.lacking_features();
         let lacking = queue.iter().fold(0, |all, queued| all | queued.command.requires() & lacking);
-        if let Some(error) = ClusterError::for_features(lacking) {
+        if let Some(error) = ClusterError::for_missing_features(lacking) {
             let why = error.to_string();
             return self.refuse_exec(&execabort_error(why.trim_start_matches("ERR ")));
         }
@@ -81,7 +81,7 @@ impl ServerCall<'_> {
             return true;
         }
         let only = swept_slots(self.slots, &self.env.context, listener_kind);
-        let local = self.local_replies(&queue, resp3, listener_kind);
+        let local = self.replies_to_slotless_commands(&queue, resp3, listener_kind);
         let mut exec = Exec::new(queue, watched.into_keys(), local, resp3, |queued| {
             match queued.command.place {
                 Place::Sweep(sweep) => task::with_args(queued, |args| {
@@ -96,7 +96,7 @@ impl ServerCall<'_> {
         });
         exec.database_to_select = transaction.selected_database;
         let begun = self.begin_task(|| Task::Exec(exec));
-        self.clients.connections.add_task_answer_bytes(self.connection_id, bytes);
+        self.clients.connections.add_partial_result_bytes(self.connection_id, bytes);
         begun
     }
 
@@ -110,18 +110,18 @@ impl ServerCall<'_> {
     }
 
     /// The replies to the queued commands that need no slot.
-    fn local_replies(
+    fn replies_to_slotless_commands(
         &self,
         queue: &[QueuedCommand],
         resp3: bool,
         listener_kind: ListenerKind,
-    ) -> Vec<LocalReply> {
+    ) -> Vec<QueueIndexAndReply> {
         let mut local = Vec::new();
         for (position, queued) in queue.iter().enumerate() {
             let mut bytes = Vec::new();
             let reply = &mut Reply::new(&mut bytes, resp3);
             task::with_args(queued, |args| match queued.command.place {
-                Place::Session(SessionCommand::Info) if info::has_keyspace(args) => {}
+                Place::Session(SessionCommand::Info) if info::requests_keyspace_section(args) => {}
                 Place::Session(command) => {
                     self.stateless_answer(command, args, listener_kind, reply);
                 }
@@ -138,7 +138,7 @@ impl ServerCall<'_> {
                 {
                     reply.error(CROSS_SLOT_ERROR);
                 }
-                _ => reply.raw(&queued.reply),
+                _ => reply.raw(&queued.precomputed_reply),
             });
             if !bytes.is_empty() {
                 local.push((position, bytes));
@@ -158,8 +158,8 @@ impl ServerCall<'_> {
         let (listener_kind, database, before) =
             (session.listener_kind, session.database, session.watched.memory_bytes());
         let bytes = args.iter().skip(1).map(|key| key.len() + WATCHED_KEY_OVERHEAD_BYTES).sum();
-        if !self.clients.connections.budget.can_queue(before, bytes) {
-            self.send_error(QUEUE_OUT_OF_MEMORY);
+        if !self.clients.connections.budget.can_queue_in_transaction(before, bytes) {
+            self.send_error(MULTI_QUEUE_OOM_ERROR);
             return true;
         }
         if let Some(text) = routing_error(
@@ -173,10 +173,10 @@ impl ServerCall<'_> {
         }
         let watched =
             |key: &[u8]| WatchedKey { key: key.to_vec(), database, version: Version::ZERO };
-        let watch = || Task::Watch(Watch::new(args.iter().skip(1).map(watched).collect()));
+        let watch = || Task::Watch(WatchTask::new(args.iter().skip(1).map(watched).collect()));
         let begun = self.begin_task(watch);
         if begun {
-            self.clients.connections.add_task_answer_bytes(self.connection_id, bytes);
+            self.clients.connections.add_partial_result_bytes(self.connection_id, bytes);
         }
         begun
     }

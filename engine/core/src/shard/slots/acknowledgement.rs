@@ -59,7 +59,7 @@ struct PendingReply {
     requester: Requester,
     reply: ShortReply,
     /// The slab key of the slot's next pending reply.
-    next: u32,
+    next_slab_key: u32,
 }
 
 /// The null slab key.
@@ -67,21 +67,21 @@ const NULL_SLAB_KEY: u32 = u32::MAX;
 
 /// The pending replies of one slot, as a linked list in version order.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingQueue {
-    first: u32,
-    last: u32,
+pub(crate) struct SlotPendingReplyList {
+    first_slab_key: u32,
+    last_slab_key: u32,
 }
 
-impl Default for PendingQueue {
+impl Default for SlotPendingReplyList {
     fn default() -> Self {
-        Self { first: NULL_SLAB_KEY, last: NULL_SLAB_KEY }
+        Self { first_slab_key: NULL_SLAB_KEY, last_slab_key: NULL_SLAB_KEY }
     }
 }
 
-impl PendingQueue {
+impl SlotPendingReplyList {
     #[inline]
     pub(crate) fn is_empty(self) -> bool {
-        self.first == NULL_SLAB_KEY
+        self.first_slab_key == NULL_SLAB_KEY
     }
 }
 
@@ -89,7 +89,7 @@ impl PendingReplies {
     /// Queues a reply until everything up to `version` is committed.
     pub(crate) fn push(
         &mut self,
-        queue: &mut PendingQueue,
+        queue: &mut SlotPendingReplyList,
         version: Version,
         requester: Requester,
         reply: &[u8],
@@ -98,21 +98,21 @@ impl PendingReplies {
             version,
             requester,
             reply: ShortReply::from_slice(reply),
-            next: NULL_SLAB_KEY,
+            next_slab_key: NULL_SLAB_KEY,
         };
         let number = self.0.insert(pending) as u32;
-        match self.0.get_mut(queue.last as usize) {
-            Some(last) if !queue.is_empty() => last.next = number,
-            _ => queue.first = number,
+        match self.0.get_mut(queue.last_slab_key as usize) {
+            Some(last) if !queue.is_empty() => last.next_slab_key = number,
+            _ => queue.first_slab_key = number,
         }
-        queue.last = number;
+        queue.last_slab_key = number;
     }
 
     /// Sends the replies that depend on no version above `committed`.
-    pub(super) fn acknowledge(
+    pub(super) fn send_replies_up_to_version(
         &mut self,
         env: &mut ShardEnv,
-        queue: &mut PendingQueue,
+        queue: &mut SlotPendingReplyList,
         committed: Version,
     ) {
         while let Some((requester, reply)) = self.pop_committed(queue, committed) {
@@ -127,20 +127,21 @@ impl PendingReplies {
     /// Removes the oldest reply if it depends on no version above `committed`.
     pub(crate) fn pop_committed(
         &mut self,
-        queue: &mut PendingQueue,
+        queue: &mut SlotPendingReplyList,
         committed: Version,
     ) -> Option<(Requester, ShortReply)> {
-        let first = self.0.get(queue.first as usize).filter(|_| !queue.is_empty())?;
+        let first = self.0.get(queue.first_slab_key as usize).filter(|_| !queue.is_empty())?;
         if first.version > committed {
             return None;
         }
-        let PendingReply { requester, reply, next, .. } = self.0.remove(queue.first as usize);
-        queue.first = next;
+        let PendingReply { requester, reply, next_slab_key, .. } =
+            self.0.remove(queue.first_slab_key as usize);
+        queue.first_slab_key = next_slab_key;
         Some((requester, reply))
     }
 
     /// Discards the oldest reply, whose outcome will never be known. Returns its requester.
-    pub(crate) fn discard_oldest(&mut self, queue: &mut PendingQueue) -> Option<Requester> {
+    pub(crate) fn discard_oldest(&mut self, queue: &mut SlotPendingReplyList) -> Option<Requester> {
         self.pop_committed(queue, VERSION_MAX).map(|(requester, _)| requester)
     }
 }
@@ -153,7 +154,7 @@ mod tests {
     #[test]
     fn each_slot_has_its_own_order() {
         let (mut pending_replies, mut queues) =
-            (PendingReplies::default(), [PendingQueue::default(); 3]);
+            (PendingReplies::default(), [SlotPendingReplyList::default(); 3]);
         let version = |seq| Version { term: Term(1), seq };
         for seq in 1..=30 {
             let queue = &mut queues[seq as usize % 3];

@@ -35,7 +35,7 @@ impl Slots {
             }
         }
         if broken > 0 {
-            context.counters.slots_lost += broken as u64;
+            context.counters.slots_with_data_loss += broken as u64;
             let slots = count_phrase(broken, "slot", "slots");
             context.warn(format!("DATA LOST: the WAL has no complete checkpoint of {slots}"));
         }
@@ -44,9 +44,9 @@ impl Slots {
     /// Creates every slot with this node as its only voter, when there is no other member.
     pub(crate) fn create_all_slots(&mut self, env: &mut ShardEnv) {
         for slot in self.partition.slots() {
-            let era = self
-                .inactive_replica(slot)
-                .map(|inactive| era_by_clock(inactive.position.era, env.context.now.wall));
+            let era = self.inactive_replica(slot).map(|inactive| {
+                raise_era_to_wall_clock(inactive.position.era, env.context.now.wall)
+            });
             self.create_slot(env, slot, era.map(|era| (era, Term(0))));
         }
     }
@@ -65,14 +65,14 @@ impl Slots {
             inactive.as_ref().map_or(Version::ZERO, |inactive| inactive.position.last);
         let origin = initial_version_after(last_version, context.now.wall);
         let mut group = Group::create(context.me, slot, origin, before);
-        group.set_safeguards(self.safeguards);
+        group.set_safeguards(self.replication_safeguards);
         let position = SlotPosition { era: group.era(), last: group.last() };
         self.local_slots[slot_index].group = Some(Box::new(group));
         match (&mut self.feed.disk, inactive) {
             (Some(disk), Some(inactive)) => {
                 // Not published as a change: the slot held these entries all along.
                 self.local_slots[slot_index].table.replace(
-                    &mut context.counters.tally,
+                    &mut context.counters.entry_and_byte_totals,
                     slot,
                     inactive.table,
                 );
@@ -84,7 +84,7 @@ impl Slots {
             (None, _) => {}
         }
         self.on_new_era(context, slot_index);
-        self.update_voter_wait(slot_index);
+        self.update_wait_for_second_voter(slot_index);
         self.pending_checks.needs_recount.insert(slot);
         self.run_effect(env, slot_index, Effect::Leads);
         self.run_effect(env, slot_index, Effect::Serves);
@@ -100,7 +100,9 @@ impl Slots {
         slot_index: usize,
         highest: (Era, Term),
     ) {
-        self.with_group(env, slot_index, |group, _, out| group.start_new_era(highest, out));
+        self.with_group_then_run_effects(env, slot_index, |group, _, out| {
+            group.start_new_era(highest, out);
+        });
         self.on_new_era(&env.context, slot_index);
     }
 
@@ -126,7 +128,7 @@ impl Slots {
     ) {
         let (slot, Some(disk)) = (self.slot_at(slot_index), &mut self.feed.disk) else { return };
         let table = self.local_slots[slot_index].table.replace(
-            &mut context.counters.tally,
+            &mut context.counters.entry_and_byte_totals,
             slot,
             Tables::new(),
         );
@@ -145,7 +147,7 @@ impl Slots {
     /// Updates the inactive replica and the WAL after a call to the replica at `slot_index`, whose
     /// previous position was `held`. Returns a position to log once the changes are applied,
     /// because a new era or term starts with a change that has no records.
-    pub(super) fn track_position(
+    pub(super) fn on_replica_position_change(
         &mut self,
         context: &mut Context,
         slot_index: usize,
@@ -173,7 +175,7 @@ fn initial_version_after(last: Version, wall: UnixMillis) -> Version {
 
 /// `known`, or a higher era derived from the wall clock. A recovered slot then also outranks an
 /// earlier era started by a member that was removed since, and that may return with its disk.
-pub(crate) fn era_by_clock(known: Era, wall: UnixMillis) -> Era {
+pub(crate) fn raise_era_to_wall_clock(known: Era, wall: UnixMillis) -> Era {
     // The cap leaves half of all eras unused, whatever the clock says. It is reached in 2106.
     let ticks = (wall.0 / 2000).min(1 << 31);
     known.max(Era(ticks << 32)).max(Era::FIRST)

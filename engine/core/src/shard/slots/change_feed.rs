@@ -11,7 +11,7 @@ use piccolo_wal::position::{SlotPosition, SlotState};
 use super::history::WatcherHistory;
 use super::local_slot::LocalSlot;
 use super::wal::WalState;
-use crate::shard::mesh::work::Work;
+use crate::shard::mesh::work::SlotWorkRequest;
 
 /// A change that was just applied to a slot's entries. It may not be committed yet.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ pub(crate) struct ChangeFeed {
 }
 
 impl ChangeFeed {
-    pub(crate) fn listen(&mut self, listener: Box<dyn ChangeListener>) {
+    pub(crate) fn add_listener(&mut self, listener: Box<dyn ChangeListener>) {
         self.listeners.push(listener);
         self.has_consumers = true;
     }
@@ -74,7 +74,7 @@ impl ChangeFeed {
 
     /// Whether a request must wait for the disk (backpressure) before it is executed.
     #[inline]
-    pub(super) fn must_wait_for_disk(&self, work: &Work<'_>) -> bool {
+    pub(super) fn must_wait_for_disk(&self, work: &SlotWorkRequest<'_>) -> bool {
         self.disk.as_ref().is_some_and(|disk| disk.must_wait_for_disk(work))
     }
 

@@ -22,7 +22,7 @@ const UNDECODABLE_SNAPSHOT_DELAY: Duration = Duration::from_secs(5);
 
 impl Slots {
     /// Calls `act` on the replica at `slot_index`, then runs the effects that it emits, in order.
-    pub(crate) fn with_group(
+    pub(crate) fn with_group_then_run_effects(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
@@ -32,16 +32,16 @@ impl Slots {
         let mut effects = std::mem::take(&mut self.scratch.effects);
         let held = self.local_slots[slot_index].position();
         if let Some(group) = &mut self.local_slots[slot_index].group {
-            let before = census_inputs(group);
+            let before = state_that_triggers_recount(group);
             act(group, &env.context.members.bonds.at(env.context.now.moment), &mut effects);
-            if before != census_inputs(group) {
+            if before != state_that_triggers_recount(group) {
                 self.pending_checks.needs_recount.insert(self.partition.slot_at(slot_index));
-                self.update_voter_wait(slot_index);
+                self.update_wait_for_second_voter(slot_index);
             }
         }
         let logged = held.filter(|_| self.feed.disk.is_some());
-        let mut position_to_log =
-            logged.and_then(|held| self.track_position(&mut env.context, slot_index, held));
+        let mut position_to_log = logged
+            .and_then(|held| self.on_replica_position_change(&mut env.context, slot_index, held));
         let mut unreadable = None;
         for effect in effects.drain(..) {
             if let Some(position) = position_to_log
@@ -89,7 +89,7 @@ impl Slots {
         is_chunk: bool,
         held: Version,
     ) {
-        env.context.counters.link_faults += 1;
+        env.context.counters.links_closed_for_peer_fault += 1;
         let slot = self.slot_at(slot_index);
         self.pending_checks.events.push((slot, ReplicaEvent::UndecodableRecords));
         if is_chunk {
@@ -97,7 +97,7 @@ impl Slots {
             self.refuses_snapshots_until
                 .insert(slot, env.context.now.moment + UNDECODABLE_SNAPSHOT_DELAY);
         }
-        self.with_group(env, slot_index, |group, _, out| {
+        self.with_group_then_run_effects(env, slot_index, |group, _, out| {
             if is_chunk { group.refuse_snapshot(out) } else { group.discard_entries(held, out) }
         });
     }
@@ -115,12 +115,13 @@ impl Slots {
                 self.apply_leader_change(&mut env.context, slot_index, version, &records)?;
             }
             Effect::BeginAside => {
-                let staged =
-                    std::mem::take(&mut self.local_slots[slot_index].transition().staged_snapshot);
+                let staged = std::mem::take(
+                    &mut self.local_slots[slot_index].transition_state().staged_snapshot,
+                );
                 self.lazy_free.tables.push(staged);
             }
             Effect::AddAside(records) => {
-                let staged = &mut self.local_slots[slot_index].transition().staged_snapshot;
+                let staged = &mut self.local_slots[slot_index].transition_state().staged_snapshot;
                 apply(staged, env.context.hasher, &records, &mut self.lazy_free.tables)?;
             }
             Effect::DropAside => self.drop_staged_snapshot(slot_index),
@@ -129,14 +130,14 @@ impl Slots {
                 if let Some(disk) = &mut self.feed.disk {
                     disk.wal.prioritize_checkpoint(slot);
                 }
-                self.pending_checks.may_retransmit.insert(slot);
+                self.pending_checks.slots_to_check_for_retransmit.insert(slot);
                 if let Some(route) = self.learn_own_route(env, slot_index) {
                     env.peers.broadcast_route(route);
                 }
             }
             Effect::Serves => {
                 self.held_requests.schedule_resume(slot);
-                self.pending_checks.may_migrate.insert(slot);
+                self.pending_checks.slots_to_check_for_migration.insert(slot);
             }
             Effect::Follows => {
                 self.local_slots[slot_index].update_group_size();
@@ -191,7 +192,7 @@ impl Slots {
         if let Some(group) = self.local_slots[slot_index].group.take() {
             self.dropped_replicas.record(slot, &group);
         }
-        self.update_voter_wait(slot_index);
+        self.update_wait_for_second_voter(slot_index);
         self.held_requests.schedule_resume(slot);
         self.pending_checks.needs_recount.insert(slot);
     }
@@ -201,7 +202,7 @@ impl Slots {
         let (slot, local_slot) =
             (self.partition.slot_at(slot_index), &mut self.local_slots[slot_index]);
         let (acks, disk) = (env.context.settings.acks, self.feed.disk.as_deref());
-        self.pending_replies.acknowledge(
+        self.pending_replies.send_replies_up_to_version(
             env,
             &mut local_slot.pending_replies,
             acknowledgeable_version(slot, local_slot.group.as_deref(), acks, disk),
@@ -220,7 +221,8 @@ impl Slots {
     /// Replaces the slot's entries with its staged snapshot, which is complete.
     fn install_staged_snapshot(&mut self, context: &mut Context, slot_index: usize) {
         let slot = self.slot_at(slot_index);
-        let staged = std::mem::take(&mut self.local_slots[slot_index].transition().staged_snapshot);
+        let staged =
+            std::mem::take(&mut self.local_slots[slot_index].transition_state().staged_snapshot);
         let version = self.group(slot).map_or(Version::ZERO, Group::last);
         if let Some(disk) = &mut self.feed.disk {
             self.lazy_free
@@ -236,7 +238,7 @@ impl Slots {
     /// Discards a staged snapshot that will never be complete.
     fn drop_staged_snapshot(&mut self, slot_index: usize) {
         self.held_requests.schedule_resume(self.slot_at(slot_index));
-        if let Some(transition) = &mut self.local_slots[slot_index].transition {
+        if let Some(transition) = &mut self.local_slots[slot_index].transition_state {
             let staged = std::mem::take(&mut transition.staged_snapshot);
             self.lazy_free.tables.push(staged);
         }
@@ -245,7 +247,7 @@ impl Slots {
 
 /// The properties that the slot counts and the census depend on. Any change triggers a recount.
 #[inline]
-fn census_inputs(group: &Group) -> (bool, bool, bool, bool, Version) {
+fn state_that_triggers_recount(group: &Group) -> (bool, bool, bool, bool, Version) {
     let holds = group.last() > Version::ZERO;
     (group.is_leader(), group.serves(), group.is_alone(), holds, group.config_at())
 }
@@ -301,7 +303,7 @@ mod tests {
         let append = Body::Append { prev: HELD, committed: HELD, changes };
         assert_eq!(deliver(&mut shard, append), nothing);
         assert_eq!(send_snapshot(&mut shard, 4, whole), (HELD, 1), "at once after a change");
-        assert_eq!(shard.env.context.counters.link_faults, 2);
+        assert_eq!(shard.env.context.counters.links_closed_for_peer_fault, 2);
     }
 
     /// Otherwise requests that arrive here would be redirected to the old leader.

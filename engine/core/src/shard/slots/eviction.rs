@@ -25,7 +25,7 @@ use crate::shard::context::members::Members;
 use crate::shard::context::settings::Setting;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
-use clock::{ClockScan, decode_table_number};
+use clock::{ClockScan, decode_slot_index_and_database};
 
 /// Entries that one eviction step visits: about a millisecond, if all are evicted.
 const STEP_VISITS_MAX: usize = 2048;
@@ -38,7 +38,7 @@ const LIMIT_MARGIN_DIVISOR: usize = 64;
 const URGENT_EXCESS_DIVISOR: usize = 16;
 
 /// A node that was full counts as full until it is down to this percentage of its limit.
-pub(crate) const FULL_UNTIL_PERCENT: u64 = 98;
+pub(crate) const STAYS_FULL_ABOVE_PERCENT: u64 = 98;
 
 /// Time for the other leaders to learn that this node is full, and to evict their share.
 const EVICT_SHARE_INTERVAL: Duration = Duration::from_millis(250);
@@ -51,12 +51,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 pub(crate) struct Eviction {
     clock: ClockScan,
     /// Completed rounds of the clock hand, for [`balance`].
-    clock_rounds: u64,
+    clock_hand_round_count: u64,
     /// The last search saw entries but none was evictable, so commands that need memory are
     /// refused.
     pub(crate) has_nothing_evictable: bool,
     /// Set if the last search found nothing: the tally's growth counter at that time.
-    growth_at_failed_search: Option<usize>,
+    grown_bytes_at_failed_search: Option<usize>,
     /// The size of this shard when it last asked its siblings to evict.
     woke_siblings_at_bytes: usize,
     victims: Victims,
@@ -67,9 +67,9 @@ pub(crate) struct Eviction {
     excess_baseline_bytes: Option<usize>,
     /// While memory is short: the value of the tally's growth counter above which this shard
     /// evicts.
-    growth_threshold: Option<usize>,
+    evict_above_grown_bytes: Option<usize>,
     /// When this shard next evicts its share of the node's excess.
-    evict_share_at: Moment,
+    evict_own_share_at: Moment,
     /// Eviction continues in the next turn, without delay.
     pub(crate) has_more_work: bool,
 }
@@ -101,11 +101,11 @@ impl Slots {
             &mut victims,
         );
         for (number, found) in victims.by_table() {
-            let (slot_index, database) = decode_table_number(number);
+            let (slot_index, database) = decode_slot_index_and_database(number);
             if self.local_slots[slot_index].group.as_ref().is_some_and(|group| group.serves()) {
                 let mut evicted = 0;
                 let policy = env.context.memory.policy;
-                self.change(env, slot_index, |keyspace, _| {
+                self.mutate_and_replicate(env, slot_index, |keyspace, _| {
                     keyspace.select(database);
                     evicted = keyspace.evict(policy, found);
                 });
@@ -125,7 +125,8 @@ impl Eviction {
         match setting {
             Setting::MemoryMax(_) => self.excess_baseline_bytes = None,
             Setting::Policy(_) => {
-                *self = Self { clock_rounds: self.clock_rounds, ..Self::default() }
+                *self =
+                    Self { clock_hand_round_count: self.clock_hand_round_count, ..Self::default() }
             }
             Setting::Password(_)
             | Setting::SlowlogSlowerThan(_)
@@ -157,15 +158,19 @@ impl Eviction {
 
     /// Whether the last search found nothing to evict, and nothing was added since.
     fn has_run_out_of_victims(&self, context: &Context) -> bool {
-        self.growth_at_failed_search
-            .is_some_and(|at| growth_above(context.counters.tally.grown_bytes(), at) == 0)
+        self.grown_bytes_at_failed_search.is_some_and(|at| {
+            bytes_grown_past_threshold(
+                context.counters.entry_and_byte_totals.net_led_growth_bytes(),
+                at,
+            ) == 0
+        })
     }
 
     /// Ends the delay after a failed search if a node is full and entries were added since, which
     /// may be evictable.
     fn retry_if_grown(&mut self, context: &Context) {
         let has_grown =
-            self.growth_at_failed_search.is_some() && !self.has_run_out_of_victims(context);
+            self.grown_bytes_at_failed_search.is_some() && !self.has_run_out_of_victims(context);
         if has_grown && (context.is_full() || !context.members.full.is_empty()) {
             self.restart_search();
         }
@@ -173,9 +178,9 @@ impl Eviction {
 
     /// Whether this shard leaves eviction to siblings whose clock hands are behind its own.
     fn waits_for_siblings(&mut self, context: &Context) -> bool {
-        let Some(rounds_max) = balance::rounds_max(context) else { return false };
-        self.clock_rounds = self.clock_rounds.min(rounds_max);
-        self.clock_rounds == rounds_max
+        let Some(rounds_max) = balance::clock_hand_round_limit(context) else { return false };
+        self.clock_hand_round_count = self.clock_hand_round_count.min(rounds_max);
+        self.clock_hand_round_count == rounds_max
             && context.members.full.is_empty()
             && !self.is_urgent(context)
     }
@@ -183,13 +188,13 @@ impl Eviction {
     /// Publishes the clock hand's progress. Returns whether the siblings must be woken to evict.
     fn publish(&mut self, context: &Context) -> bool {
         let has_run_out_of_victims = self.has_run_out_of_victims(context);
-        context.published().eviction_rounds.set(self.clock_rounds);
-        context.published().eviction_exhausted.set(has_run_out_of_victims.into());
-        let bytes = context.counters.tally.bytes();
+        context.own_shared_counters().eviction_clock_revolutions.set(self.clock_hand_round_count);
+        context.own_shared_counters().has_nothing_to_evict.set(has_run_out_of_victims.into());
+        let bytes = context.counters.entry_and_byte_totals.bytes();
         self.woke_siblings_at_bytes = self.woke_siblings_at_bytes.min(bytes);
         let wakes = context.node_bytes() > eviction_threshold(context)
             && bytes > self.woke_siblings_at_bytes + context.measure_interval_bytes()
-            && (self.growth_at_failed_search.is_some()
+            && (self.grown_bytes_at_failed_search.is_some()
                 || self.waits_for_siblings(context)
                 || context.is_full());
         if wakes {
@@ -201,48 +206,54 @@ impl Eviction {
     /// The number of bytes to evict from the slots that this shard leads.
     fn bytes_to_evict(&mut self, context: &Context) -> usize {
         let (eviction_threshold, limit) = (eviction_threshold(context), context.memory.limit());
-        let (tally, grown) = (&context.counters.tally, context.counters.tally.grown_bytes());
+        let (tally, grown) = (
+            &context.counters.entry_and_byte_totals,
+            context.counters.entry_and_byte_totals.net_led_growth_bytes(),
+        );
         let bytes =
             if context.node_bytes() > eviction_threshold { context.measure_memory() } else { 0 };
         if bytes <= eviction_threshold && context.members.full.is_empty() {
-            self.growth_threshold = None;
+            self.evict_above_grown_bytes = None;
             self.restart_search();
             return 0;
         }
         if self.waits_for_siblings(context) {
-            self.growth_threshold = None;
+            self.evict_above_grown_bytes = None;
             if bytes <= limit {
                 // The siblings find victims, so this shard need not evict entries that are in use.
                 self.clock.reset_rounds_without_victim();
             }
             return 0;
         }
-        self.growth_threshold.get_or_insert(grown);
+        self.evict_above_grown_bytes.get_or_insert(grown);
         let (led, all) = (tally.led() as u128, (tally.led() + tally.followed()) as u128);
         // Leaders without this feature never evict, and would fill all the memory freed here.
         let all_evict = context.members.features & EVICTS_FOR_FOLLOWERS != 0;
-        let due = led == all || all_evict && context.now.moment >= self.evict_share_at;
+        let due = led == all || all_evict && context.now.moment >= self.evict_own_share_at;
         if due
             && (bytes > limit
                 || bytes > eviction_threshold
-                    && balance::is_relied_on_by_sibling(context, self.clock_rounds))
+                    && balance::is_relied_on_by_sibling(context, self.clock_hand_round_count))
         {
-            let part =
-                balance::own_share_bytes(context, self.clock_rounds, bytes - eviction_threshold)
-                    as u128;
+            let part = balance::own_share_bytes(
+                context,
+                self.clock_hand_round_count,
+                bytes - eviction_threshold,
+            ) as u128;
             // A shard that leads nothing searches too, so that its siblings learn that it has no
             // victims.
             self.lower_growth_threshold(grown, ((part * led / all.max(1)) as usize).max(1));
-            self.evict_share_at = context.now.moment + EVICT_SHARE_INTERVAL;
+            self.evict_own_share_at = context.now.moment + EVICT_SHARE_INTERVAL;
         } else if due && led < all && bytes > eviction_threshold && has_more_than_its_share(context)
         {
             self.lower_growth_threshold(
                 grown,
                 limit / LIMIT_MARGIN_DIVISOR / usize::from(context.shards),
             );
-            self.evict_share_at = context.now.moment + EVICT_SHARE_INTERVAL;
+            self.evict_own_share_at = context.now.moment + EVICT_SHARE_INTERVAL;
         }
-        self.growth_threshold.map_or(0, |growth_threshold| growth_above(grown, growth_threshold))
+        self.evict_above_grown_bytes
+            .map_or(0, |growth_threshold| bytes_grown_past_threshold(grown, growth_threshold))
     }
 
     /// Bytes to evict before executing a command that still lacks memory for `uncovered` bytes.
@@ -276,14 +287,19 @@ impl Eviction {
             };
             let voters = group.config().voters.iter();
             let percent = voters.filter_map(|id| context.members.full.get(id)).max();
-            let percent = percent.map_or(FULL_UNTIL_PERCENT, |percent| u64::from(*percent));
-            let over = u128::from(percent.saturating_sub(FULL_UNTIL_PERCENT));
+            let percent = percent.map_or(STAYS_FULL_ABOVE_PERCENT, |percent| u64::from(*percent));
+            let over = u128::from(percent.saturating_sub(STAYS_FULL_ABOVE_PERCENT));
             bytes += local_slot.table.bytes() as u128 * over / u128::from(percent);
         }
         if bytes > 0 {
-            self.lower_growth_threshold(context.counters.tally.grown_bytes(), bytes as usize);
+            self.lower_growth_threshold(
+                context.counters.entry_and_byte_totals.net_led_growth_bytes(),
+                bytes as usize,
+            );
         } else if let Some(growth) = growth_allowed_by_fullest_peer(context) {
-            self.growth_threshold = Some(context.counters.tally.grown_bytes().wrapping_add(growth));
+            self.evict_above_grown_bytes = Some(
+                context.counters.entry_and_byte_totals.net_led_growth_bytes().wrapping_add(growth),
+            );
         }
     }
 
@@ -308,15 +324,17 @@ impl Eviction {
             } else if self.clock.has_search_failed(local_slots.len()) {
                 let has_entries = self.clock.has_seen_entries();
                 self.restart_search();
-                (self.has_nothing_evictable, self.growth_at_failed_search) =
-                    (has_entries, Some(context.counters.tally.grown_bytes()));
+                (self.has_nothing_evictable, self.grown_bytes_at_failed_search) = (
+                    has_entries,
+                    Some(context.counters.entry_and_byte_totals.net_led_growth_bytes()),
+                );
                 // Growth in slots where no node is short of memory need not be evicted later.
-                self.growth_threshold.take_if(|_| !has_entries);
+                self.evict_above_grown_bytes.take_if(|_| !has_entries);
                 self.retry_at = Some(context.now.moment + RETRY_DELAY);
                 visits = 0;
             }
             if passed && self.clock.slot_index() == 0 {
-                self.clock_rounds += 1;
+                self.clock_hand_round_count += 1;
                 if self.waits_for_siblings(context) {
                     break;
                 }
@@ -327,21 +345,21 @@ impl Eviction {
     /// Restarts the search for victims.
     fn restart_search(&mut self) {
         self.clock.restart();
-        (self.has_nothing_evictable, self.growth_at_failed_search, self.retry_at) =
+        (self.has_nothing_evictable, self.grown_bytes_at_failed_search, self.retry_at) =
             (false, None, None);
     }
 
     /// Lowers the threshold so that `bytes` are evicted, unless more are already due.
     fn lower_growth_threshold(&mut self, grown: usize, bytes: usize) {
         let left = self
-            .growth_threshold
-            .map_or(0, |growth_threshold| growth_above(grown, growth_threshold));
-        self.growth_threshold = Some(grown.wrapping_sub(bytes.max(left)));
+            .evict_above_grown_bytes
+            .map_or(0, |growth_threshold| bytes_grown_past_threshold(grown, growth_threshold));
+        self.evict_above_grown_bytes = Some(grown.wrapping_sub(bytes.max(left)));
     }
 }
 
 /// Bytes by which the wrapping counter `grown` exceeds `growth_threshold`.
-fn growth_above(grown: usize, growth_threshold: usize) -> usize {
+fn bytes_grown_past_threshold(grown: usize, growth_threshold: usize) -> usize {
     usize::try_from(grown.wrapping_sub(growth_threshold).cast_signed()).unwrap_or(0)
 }
 
@@ -349,19 +367,25 @@ fn growth_above(grown: usize, growth_threshold: usize) -> usize {
 /// their share of that memory, since the peer's report is slightly out of date.
 fn growth_allowed_by_fullest_peer(context: &Context) -> Option<usize> {
     let percent = *context.members.full.values().max()? as usize;
-    let (tally, held) = (&context.counters.tally, context.published().replicas.get() as usize);
-    let there = tally.bytes() * (FULL_UNTIL_PERCENT as usize).checked_sub(percent)? / percent;
+    let (tally, held) = (
+        &context.counters.entry_and_byte_totals,
+        context.own_shared_counters().replicas.get() as usize,
+    );
+    let there = tally.bytes() * (STAYS_FULL_ABOVE_PERCENT as usize).checked_sub(percent)? / percent;
     let here = eviction_threshold(context).checked_sub(context.node_bytes())?
         / usize::from(context.shards);
-    Some(there.min(here) * tally.leads().len() / held.max(1) / 2)
+    Some(there.min(here) * tally.led_slots().len() / held.max(1) / 2)
 }
 
 /// Whether the slots led here have a quarter more entries than the average of all slots held here.
 /// Their leader then frees a little for the other leaders, or it would keep its share of a cache
 /// forever.
 fn has_more_than_its_share(context: &Context) -> bool {
-    let (tally, held) = (&context.counters.tally, context.published().replicas.get() as usize);
-    4 * tally.led() * held > 5 * (tally.led() + tally.followed()) * tally.leads().len()
+    let (tally, held) = (
+        &context.counters.entry_and_byte_totals,
+        context.own_shared_counters().replicas.get() as usize,
+    );
+    4 * tally.led() * held > 5 * (tally.led() + tally.followed()) * tally.led_slots().len()
 }
 
 /// Whether evicting in a slot frees memory on a node that is short of it.

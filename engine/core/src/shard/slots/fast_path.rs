@@ -94,7 +94,7 @@ impl Slots {
             true => return false,
         };
         let dirty = table.run_fast_path(
-            &mut counters.tally,
+            &mut counters.entry_and_byte_totals,
             call.slot,
             #[inline(always)]
             |table| {
@@ -103,11 +103,11 @@ impl Slots {
                     .with_policy(memory.policy)
                     .with_collections(members.all_support_collections())
                     .with_lender(call.shared_command_buffers)
-                    .with_lookups((!writes).then_some(&mut counters.lookups));
+                    .with_lookups((!writes).then_some(&mut counters.key_hits_and_misses));
                 run_fast_path(call.command, &call.args, &mut keyspace, reply);
                 let dirty = keyspace.dirty();
                 if dirty {
-                    counters.expired_keys += u64::from(keyspace.expired());
+                    counters.expired_keys += u64::from(keyspace.expired_key_count());
                 }
                 dirty
             },
@@ -148,19 +148,19 @@ pub(crate) fn run_at_sibling(
     let executed = siblings.take(sibling_index).is_some_and(|Sibling { slots, context }| {
         // Key hashes depend on the cluster id, and one of the two shards may not have the new id
         // yet.
-        let led = context.counters.tally.leads().contains(call.slot)
+        let led = context.counters.entry_and_byte_totals.led_slots().contains(call.slot)
             && context.cluster == requester.cluster;
         // Either shard may have read the clock more recently.
         let now =
             if context.now.moment > requester.now.moment { context.now } else { requester.now };
         // A change must not sit in the WAL buffer for as long as its shard sleeps.
-        let is_logged = |disk: &WalState| disk.wal.is_batching() || !call.command.is_write();
+        let is_logged = |disk: &WalState| disk.wal.is_seal_scheduled() || !call.command.is_write();
         let ran = led
             && slots.feed.disk.as_deref().is_none_or(is_logged)
             && slots.run_fast_path(context, slots.slot_index(call.slot), now, call, reply);
         // The client may ask for the key count next, and the sibling may not run a turn for a
         // while. Even a read may have deleted an expired key.
-        context.published().publish_sizes(&context.counters);
+        context.own_shared_counters().publish_keyspace_counters(&context.counters);
         ran
     });
     siblings.release();

@@ -22,7 +22,7 @@ const BYTES_PER_SCRIPT_MICROSECOND: usize = 1 << 10;
 #[derive(Debug, Default)]
 pub(super) struct HeldRequests {
     /// Slots that may have held requests to resume.
-    to_resume: SlotSet,
+    slots_to_resume: SlotSet,
     pub(super) budget: TurnBudget,
     /// The slot at which the budget last ran out. The slots after it go first next time.
     budget_exhausted_at_slot: Option<Slot>,
@@ -32,13 +32,13 @@ impl HeldRequests {
     /// Marks a slot whose held requests may be able to proceed.
     #[inline]
     pub(super) fn schedule_resume(&mut self, slot: Slot) {
-        self.to_resume.insert(slot);
+        self.slots_to_resume.insert(slot);
     }
 
     /// Removes and returns the marked slots, in the order in which they resume.
     fn take_slots_to_resume(&mut self) -> Vec<Slot> {
         let (mut marked, budget_exhausted_at_slot) =
-            (self.to_resume.take(), self.budget_exhausted_at_slot.take());
+            (self.slots_to_resume.take(), self.budget_exhausted_at_slot.take());
         let first = marked.partition_point(|slot| Some(*slot) <= budget_exhausted_at_slot);
         marked.rotate_left(first);
         marked
@@ -83,14 +83,14 @@ impl Slots {
     #[inline]
     pub(crate) fn resume_held_requests(&mut self, env: &mut ShardEnv) {
         self.held_requests.budget.reset();
-        if !self.held_requests.to_resume.is_empty() {
+        if !self.held_requests.slots_to_resume.is_empty() {
             self.resume_all_slots(env);
         }
     }
 
     /// Whether held requests may be waiting only for the next turn.
     pub(crate) fn has_more_work(&self) -> bool {
-        !self.held_requests.to_resume.is_empty()
+        !self.held_requests.slots_to_resume.is_empty()
             && (self.held_requests.budget_exhausted_at_slot.is_some()
                 || self.held_requests.budget.is_exhausted())
     }
@@ -120,7 +120,7 @@ impl Slots {
             }
             return;
         }
-        while self.resume_oldest(env, slot_index, serves) {
+        while self.resume_oldest_held_request(env, slot_index, serves) {
             if self.held_requests.budget.is_exhausted() {
                 return self.held_requests.schedule_resume(slot);
             }
@@ -130,7 +130,7 @@ impl Slots {
 
     /// Executes or redirects the oldest held request of a slot. Returns false if none could
     /// proceed.
-    pub(super) fn resume_oldest(
+    pub(super) fn resume_oldest_held_request(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
@@ -144,9 +144,9 @@ impl Slots {
         if held.is_overdue(env.context.now.moment) {
             env.refuse(held.requester, ClusterError::NotServed(self.slot_at(slot_index)));
         } else if serves {
-            self.execute(env, slot_index, &held.work(), held.requester);
+            self.execute(env, slot_index, &held.as_slot_work_request(), held.requester);
         } else {
-            self.redirect(env, slot_index, &held.work(), held.requester);
+            self.redirect(env, slot_index, &held.as_slot_work_request(), held.requester);
         }
         true
     }

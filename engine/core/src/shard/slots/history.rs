@@ -21,7 +21,7 @@ use piccolo_wal::position::SlotPosition;
 use super::local_slot::LocalSlot;
 use super::partition::SlotPartition;
 use crate::shard::context::Context;
-use recent::RecentSteps;
+use recent::RecentCommittedChanges;
 
 /// Limit on the bytes of committed steps in all shards of a node. Uncommitted steps have the same
 /// limit.
@@ -36,16 +36,16 @@ pub(crate) struct WatcherHistory {
     partition: SlotPartition,
     hasher: KeyHasher,
     /// By slot index; `None` for a slot that holds nothing.
-    chains: Vec<Option<StepChain>>,
+    change_chain_by_slot_index: Vec<Option<ReplicaChangeChain>>,
     uncommitted_bytes: usize,
     bytes_max: usize,
-    recent: RecentSteps,
+    recent_committed_changes: RecentCommittedChanges,
     pub(super) last_polled_at: Moment,
 }
 
 /// The gapless sequence of one replica's steps.
 #[derive(Debug)]
-struct StepChain {
+struct ReplicaChangeChain {
     /// The position at which the next released step starts.
     position: SlotPosition,
     /// Whether that position is committed and released to watchers.
@@ -57,7 +57,7 @@ struct StepChain {
     lacks_values: bool,
 }
 
-impl StepChain {
+impl ReplicaChangeChain {
     fn new(position: SlotPosition) -> Self {
         Self {
             position,
@@ -68,7 +68,7 @@ impl StepChain {
     }
 
     /// A step that changes no key.
-    fn empty_step(&self, slot: Slot, to: Version) -> Step {
+    fn step_without_key_edits(&self, slot: Slot, to: Version) -> Step {
         Step { slot, era: self.position.era, from: self.position.last, to, edits: Vec::new() }
     }
 }
@@ -79,10 +79,10 @@ impl WatcherHistory {
         Self {
             partition,
             hasher: context.hasher,
-            chains: partition.slots().map(|_| None).collect(),
+            change_chain_by_slot_index: partition.slots().map(|_| None).collect(),
             uncommitted_bytes: 0,
             bytes_max,
-            recent: RecentSteps::new(bytes_max, context.now.moment),
+            recent_committed_changes: RecentCommittedChanges::new(bytes_max, context.now.moment),
             last_polled_at: context.now.moment,
         }
     }
@@ -106,7 +106,9 @@ impl WatcherHistory {
         let lacks_values = key_edits.is_some();
         let edits = key_edits.or_else(|| edits::database_edits_from_records(records?));
         let era = group.era();
-        let chain = self.chains[slot_index].as_mut().filter(|chain| chain.position.era == era);
+        let chain = self.change_chain_by_slot_index[slot_index]
+            .as_mut()
+            .filter(|chain| chain.position.era == era);
         let (Some(chain), Some(edits)) = (chain, edits) else {
             return self.restart_chain(slot_index, Some(SlotPosition { era, last: to }));
         };
@@ -129,7 +131,7 @@ impl WatcherHistory {
     #[inline(never)]
     pub(super) fn fill_values(&mut self, slot: Slot, tables: &Tables) {
         let capacity = self.step_bytes_max();
-        if let Some(chain) = &mut self.chains[self.partition.slot_index(slot)]
+        if let Some(chain) = &mut self.change_chain_by_slot_index[self.partition.slot_index(slot)]
             && std::mem::take(&mut chain.lacks_values)
             && let Some(step) = chain.uncommitted.back_mut()
         {
@@ -152,35 +154,41 @@ impl WatcherHistory {
         local_slot: &LocalSlot,
     ) {
         let (slot_index, committed) = (self.partition.slot_index(slot), committed.min(held.last));
-        if self.chains[slot_index].as_ref().is_none_or(|chain| chain.position.era != held.era) {
+        if self.change_chain_by_slot_index[slot_index]
+            .as_ref()
+            .is_none_or(|chain| chain.position.era != held.era)
+        {
             self.restart_chain(slot_index, Some(held));
         }
-        let last = self.chains[slot_index].as_ref().and_then(|chain| chain.uncommitted.back());
+        let last = self.change_chain_by_slot_index[slot_index]
+            .as_ref()
+            .and_then(|chain| chain.uncommitted.back());
         // A new leader changes its tables without first filling in the values.
         let is_leader = local_slot.group.as_ref().is_some_and(|group| group.is_leader());
         if last.is_some_and(|step| is_leader || step.to <= committed) {
             self.fill_values(slot, &local_slot.table);
         }
-        let chain = self.chains[slot_index].as_mut();
+        let chain = self.change_chain_by_slot_index[slot_index].as_mut();
         let Some(chain) = chain.filter(|chain| chain.position.last <= committed) else { return };
         while let Some(step) = chain.uncommitted.pop_front_if(|step| step.to <= committed) {
             self.uncommitted_bytes -= step.bytes();
             (chain.position.last, chain.is_visible_to_watchers) = (step.to, true);
-            self.recent.push(step);
+            self.recent_committed_changes.push(step);
         }
         chain.uncommitted.shrink_to(2 * chain.uncommitted.len() + 4);
         // Elections and config changes use versions too, and another replica's steps may start at
         // one.
         if chain.position.last < committed || !chain.is_visible_to_watchers {
-            self.recent.push(chain.empty_step(slot, committed));
+            self.recent_committed_changes.push(chain.step_without_key_edits(slot, committed));
             (chain.position.last, chain.is_visible_to_watchers) = (committed, true);
         }
     }
 
     fn restart_chain(&mut self, slot_index: usize, position: Option<SlotPosition>) {
-        if let Some(broken) =
-            std::mem::replace(&mut self.chains[slot_index], position.map(StepChain::new))
-        {
+        if let Some(broken) = std::mem::replace(
+            &mut self.change_chain_by_slot_index[slot_index],
+            position.map(ReplicaChangeChain::new),
+        ) {
             self.uncommitted_bytes -= broken.uncommitted.iter().map(Step::bytes).sum::<usize>();
         }
     }
@@ -191,12 +199,15 @@ impl WatcherHistory {
         let default_cursor = if poll.from_now { u64::MAX } else { 0 };
         let cursor =
             poll.cursors.get(usize::from(response.shard)).copied().unwrap_or(default_cursor);
-        self.recent.read(cursor, poll, response);
-        if !self.recent.has_all_from(cursor) {
-            let positions = self.partition.slots().zip(&self.chains).filter_map(|(slot, chain)| {
-                let chain = chain.as_ref().filter(|chain| chain.is_visible_to_watchers)?;
-                poll.filter_step(&chain.empty_step(slot, chain.position.last))
-            });
+        self.recent_committed_changes.read(cursor, poll, response);
+        if !self.recent_committed_changes.has_all_changes_from(cursor) {
+            let positions =
+                self.partition.slots().zip(&self.change_chain_by_slot_index).filter_map(
+                    |(slot, chain)| {
+                        let chain = chain.as_ref().filter(|chain| chain.is_visible_to_watchers)?;
+                        poll.filter_step(&chain.step_without_key_edits(slot, chain.position.last))
+                    },
+                );
             response.steps.extend(positions);
         }
     }

@@ -9,13 +9,13 @@ use crate::shard::context::Context;
 use crate::shard::task::KeyCounts;
 
 /// Entries of each database that a shard samples to estimate the average TTL.
-const SAMPLE_ENTRIES: usize = 256;
+const TTL_SAMPLE_ENTRY_COUNT: usize = 256;
 
 impl Slots {
     /// Answers a [request](KeyCounts::is_request) for the slots in it that this shard leads.
     #[cold]
     pub(super) fn count_keys(&self, context: &Context, request: &[u8], reply: &mut Reply<'_>) {
-        let leads = context.counters.tally.leads();
+        let leads = context.counters.entry_and_byte_totals.led_slots();
         let counted: SlotSet =
             KeyCounts::requested_slots(request).filter(|slot| leads.contains(*slot)).collect();
         let (mut all, mut visits) = (KeyCounts::default(), [0; Database::COUNT]);
@@ -26,7 +26,7 @@ impl Slots {
             counts.keys += table.len() as u64;
             counts.keys_with_ttl += table.entries_with_ttl() as u64;
             let visits = &mut visits[usize::from(database.number())];
-            if table.entries_with_ttl() == 0 || *visits >= SAMPLE_ENTRIES {
+            if table.entries_with_ttl() == 0 || *visits >= TTL_SAMPLE_ENTRY_COUNT {
                 continue;
             }
             table.walk(&context.hasher, 0, |_, entry| {
@@ -37,7 +37,7 @@ impl Slots {
                         counts.sampled_ttl_sum_millis.saturating_add(millis);
                 }
                 *visits += 1;
-                *visits < SAMPLE_ENTRIES
+                *visits < TTL_SAMPLE_ENTRY_COUNT
             });
         }
         all.write_answer(&counted, reply);

@@ -10,9 +10,9 @@ use piccolo_store::tally::CountedTable;
 use piccolo_store::{Tables, prefetch};
 use piccolo_wal::position::SlotPosition;
 
-use super::acknowledgement::PendingQueue;
+use super::acknowledgement::SlotPendingReplyList;
 use crate::shard::context::members::Members;
-use crate::shard::mesh::work::{Requester, Work};
+use crate::shard::mesh::work::{Requester, SlotWorkRequest};
 use fences::Fences;
 use request_queue::{HeldRequest, RequestQueue};
 
@@ -24,9 +24,9 @@ pub(crate) struct LocalSlot {
     pub(crate) table: CountedTable,
     pub(crate) group: Option<Box<Group>>,
     /// Replies that wait for a commit.
-    pub(crate) pending_replies: PendingQueue,
+    pub(crate) pending_replies: SlotPendingReplyList,
     /// Allocated only while the slot is in transition, as during a migration or an election.
-    pub(crate) transition: Option<Box<TransitionState>>,
+    pub(crate) transition_state: Option<Box<TransitionState>>,
 }
 
 /// State that a slot needs only during a migration, an election or backpressure.
@@ -34,7 +34,7 @@ pub(crate) struct LocalSlot {
 pub(crate) struct TransitionState {
     /// The staged snapshot that is being received.
     pub(crate) staged_snapshot: Tables,
-    held: RequestQueue,
+    held_requests: RequestQueue,
     fences: Fences,
     /// Writes wait for [a second voter](super::second_voter).
     pub(super) lacks_second_voter: bool,
@@ -42,7 +42,7 @@ pub(crate) struct TransitionState {
 
 impl TransitionState {
     fn is_idle(&self) -> bool {
-        self.held.is_empty() && self.fences.is_empty() && self.staged_snapshot.is_empty()
+        self.held_requests.is_empty() && self.fences.is_empty() && self.staged_snapshot.is_empty()
     }
 }
 
@@ -74,7 +74,7 @@ impl LocalSlot {
     #[expect(clippy::inline_always, reason = "a call costs every command 10 instructions")]
     #[inline(always)]
     pub(super) fn allows_fast_path(&mut self, writes: bool, now: Now, members: &Members) -> bool {
-        self.transition.is_none() && self.group.as_ref().is_some_and(|group| group.is_alone())
+        self.transition_state.is_none() && self.group.as_ref().is_some_and(|group| group.is_alone())
             || !writes && self.is_quiescent(now.wall) && self.may_serve(now.moment, members)
     }
 
@@ -82,7 +82,7 @@ impl LocalSlot {
     #[inline]
     pub(crate) fn prefetch_self(&self) {
         prefetch(&self.table);
-        prefetch(&self.transition);
+        prefetch(&self.transition_state);
     }
 
     /// Prefetches the hash's bucket, and the memory that [`Self::allows_fast_path`] reads.
@@ -101,7 +101,7 @@ impl LocalSlot {
         self.group.as_ref().is_some_and(|group| group.committed() == group.last())
             && self.table.selected.first_expiry().is_none_or(|at| at > wall)
             && self.pending_replies.is_empty()
-            && self.transition.as_ref().is_none_or(|transition| transition.is_idle())
+            && self.transition_state.as_ref().is_none_or(|transition| transition.is_idle())
     }
 
     /// Whether this node leads the slot, and no other node can currently lead it.
@@ -112,56 +112,70 @@ impl LocalSlot {
         group.is_alone() || group.serves() && group.is_leased(now, until)
     }
 
-    pub(super) fn transition(&mut self) -> &mut TransitionState {
-        self.transition.get_or_insert_default()
+    pub(super) fn transition_state(&mut self) -> &mut TransitionState {
+        self.transition_state.get_or_insert_default()
     }
 
-    /// Whether a fence redirects the request. See [`Fences::check`].
+    /// Whether a fence redirects the request. See [`Fences::must_redirect`].
     #[inline]
-    pub(super) fn check_fence(&mut self, work: &Work<'_>) -> bool {
-        self.transition.as_mut().is_some_and(|transition| transition.fences.check(work))
+    pub(super) fn check_fence(&mut self, work: &SlotWorkRequest<'_>) -> bool {
+        self.transition_state
+            .as_mut()
+            .is_some_and(|transition| transition.fences.must_redirect(work))
     }
 
     /// Records that a request from this requester was redirected.
-    pub(super) fn raise_fence(&mut self, work: &Work<'_>, now: Moment) {
-        self.transition().fences.raise(work, now);
+    pub(super) fn raise_fence(&mut self, work: &SlotWorkRequest<'_>, now: Moment) {
+        self.transition_state().fences.raise(work, now);
     }
 
     /// Whether the slot already holds requests. Later requests must queue behind them.
     pub(super) fn has_held_requests(&self) -> bool {
-        self.transition.as_ref().is_some_and(|transition| !transition.held.is_empty())
+        self.transition_state
+            .as_ref()
+            .is_some_and(|transition| !transition.held_requests.is_empty())
     }
 
     /// Queues a request until the leader is known. Returns false if the queue is full.
-    pub(crate) fn hold_request(&mut self, work: &Work<'_>, requester: Requester) -> bool {
-        self.transition().held.push(work, requester)
+    pub(crate) fn hold_request(
+        &mut self,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) -> bool {
+        self.transition_state().held_requests.push(work, requester)
     }
 
     /// Bytes of held requests whose deadline has passed.
     pub(crate) fn overdue_held_bytes(&self, now: Moment) -> usize {
-        self.transition.as_ref().map_or(0, |transition| transition.held.overdue_bytes(now))
+        self.transition_state
+            .as_ref()
+            .map_or(0, |transition| transition.held_requests.overdue_bytes(now))
     }
 
     /// Removes the oldest held request if its deadline has passed. Checking the front is enough,
     /// because all but the largest requests have the same timeout.
     pub(super) fn take_overdue_request(&mut self, now: Moment) -> Option<HeldRequest> {
-        self.transition.as_ref()?.held.first().filter(|held| held.is_overdue(now))?;
+        self.transition_state
+            .as_ref()?
+            .held_requests
+            .first()
+            .filter(|held| held.is_overdue(now))?;
         self.take_held_request()
     }
 
     /// The oldest held request.
-    pub(super) fn oldest_held_request(&self) -> Option<Work<'_>> {
-        self.transition.as_ref()?.held.first().map(HeldRequest::work)
+    pub(super) fn oldest_held_request(&self) -> Option<SlotWorkRequest<'_>> {
+        self.transition_state.as_ref()?.held_requests.first().map(HeldRequest::as_slot_work_request)
     }
 
     /// Removes and returns the oldest held request.
     pub(super) fn take_held_request(&mut self) -> Option<HeldRequest> {
-        self.transition.as_mut()?.held.pop()
+        self.transition_state.as_mut()?.held_requests.pop()
     }
 
     /// Removes fences so old that every request sent before them has timed out.
     pub(crate) fn remove_expired_fences(&mut self, now: Moment) {
-        if let Some(transition) = &mut self.transition {
+        if let Some(transition) = &mut self.transition_state {
             transition.fences.remove_expired(now);
             self.free_idle_transition();
         }
@@ -170,13 +184,13 @@ impl LocalSlot {
     /// Whether writes wait for a second voter.
     #[inline]
     pub(super) fn lacks_second_voter(&self) -> bool {
-        self.transition.as_ref().is_some_and(|transition| transition.lacks_second_voter)
+        self.transition_state.as_ref().is_some_and(|transition| transition.lacks_second_voter)
     }
 
     /// Whether `work` is a write that must wait for a second voter. A delete in an empty slot
     /// changes nothing and does not wait; otherwise a flush would first replicate every slot.
     #[inline]
-    pub(super) fn needs_second_voter_for(&self, work: &Work<'_>) -> bool {
+    pub(super) fn needs_second_voter_for(&self, work: &SlotWorkRequest<'_>) -> bool {
         self.lacks_second_voter()
             && if self.table.is_empty() {
                 work.may_write_other_than_delete()
@@ -187,7 +201,7 @@ impl LocalSlot {
 
     /// Stops making writes wait for a second voter.
     pub(super) fn stop_awaiting_second_voter(&mut self) {
-        if let Some(transition) = &mut self.transition {
+        if let Some(transition) = &mut self.transition_state {
             transition.lacks_second_voter = false;
             self.free_idle_transition();
         }
@@ -196,11 +210,11 @@ impl LocalSlot {
     /// Frees the transition state if none of it is in use.
     pub(super) fn free_idle_transition(&mut self) {
         if self
-            .transition
+            .transition_state
             .as_ref()
             .is_some_and(|transition| transition.is_idle() && !transition.lacks_second_voter)
         {
-            self.transition = None;
+            self.transition_state = None;
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use piccolo_command::script::Scripts;
+use piccolo_command::script::ScriptingState;
 use piccolo_ring::group::{ANY_RING, Group};
 use piccolo_schema::ids::{Era, NodeId, Version};
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
@@ -25,11 +25,11 @@ impl Slots {
     /// Calls `run` on a slot that this shard leads, then versions and replicates its changes.
     /// Returns the version that the reply must wait for, if any.
     #[inline]
-    pub(crate) fn change(
+    pub(crate) fn mutate_and_replicate(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
-        run: impl FnOnce(&mut Keyspace<'_>, &mut Scripts),
+        run: impl FnOnce(&mut Keyspace<'_>, &mut ScriptingState),
     ) -> Option<Version> {
         let slot = self.slot_at(slot_index);
         let LocalSlot { table, group: Some(group), .. } = &mut self.local_slots[slot_index] else {
@@ -38,18 +38,19 @@ impl Slots {
         let Context { hasher, now, memory, counters, members, .. } = &mut env.context;
         let (version, alone) = (group.next_version(), group.is_alone());
         let changes = (!alone || self.feed.has_consumers()).then_some(&mut self.scratch.changes);
-        let dirty = table.change(&mut counters.tally, slot, |table| {
-            let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
-                .with_value_bytes_max(memory.value_bytes_max)
-                .with_policy(memory.policy)
-                .with_collections(members.all_support_collections())
-                .with_lender(&env.shared_command_buffers)
-                .with_lookups(Some(&mut counters.lookups));
-            run(&mut keyspace, &mut self.scripts);
-            counters.expired_keys += u64::from(keyspace.expired());
-            self.lazy_free.tables.extend(keyspace.take_cleared());
-            keyspace.dirty()
-        });
+        let dirty =
+            table.modify_and_update_totals(&mut counters.entry_and_byte_totals, slot, |table| {
+                let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
+                    .with_value_bytes_max(memory.value_bytes_max)
+                    .with_policy(memory.policy)
+                    .with_collections(members.all_support_collections())
+                    .with_lender(&env.shared_command_buffers)
+                    .with_lookups(Some(&mut counters.key_hits_and_misses));
+                run(&mut keyspace, &mut self.scripts);
+                counters.expired_keys += u64::from(keyspace.expired_key_count());
+                self.lazy_free.tables.extend(keyspace.take_cleared());
+                keyspace.dirty()
+            });
         if dirty && alone {
             group.advance_alone(version);
             self.finish_unreplicated_change(slot_index, version);
@@ -78,7 +79,7 @@ impl Slots {
         if changes.has_rename {
             return self.feed.publish_rename(
                 slot,
-                position(local_slot, version),
+                position_in_current_era(local_slot, version),
                 &changes.records,
                 local_slot,
             );
@@ -95,8 +96,10 @@ impl Slots {
     fn replicate(&mut self, env: &mut ShardEnv, slot_index: usize) {
         let mut changes = std::mem::take(&mut self.scratch.changes);
         if changes.too_long {
-            self.with_group(env, slot_index, |group, _, out| group.append_unsent(out));
-            self.pending_checks.may_migrate.insert(self.slot_at(slot_index));
+            self.with_group_then_run_effects(env, slot_index, |group, _, out| {
+                group.append_unsent(out);
+            });
+            self.pending_checks.slots_to_check_for_migration.insert(self.slot_at(slot_index));
         } else if changes.has_rename {
             self.replicate_rename(env, slot_index, &changes.records);
         } else {
@@ -111,10 +114,10 @@ impl Slots {
                 }
                 all => (long.clone(), all),
             };
-            self.with_group(env, slot_index, |group, _, out| {
+            self.with_group_then_run_effects(env, slot_index, |group, _, out| {
                 group.append(
                     records,
-                    &mut |cursor| records_before_cursor(all, &changes.spans, cursor),
+                    &mut |cursor| records_behind_snapshot_cursor(all, &changes.spans, cursor),
                     out,
                 );
             });
@@ -135,15 +138,22 @@ impl Slots {
         if let Some(history) = &mut self.feed.history {
             history.fill_values(slot, &local_slot.table);
         }
-        let has_rename = local_slot.table.change(&mut context.counters.tally, slot, |table| {
-            apply(table, context.hasher, records, &mut self.lazy_free.tables)
-        })?;
+        let has_rename = local_slot.table.modify_and_update_totals(
+            &mut context.counters.entry_and_byte_totals,
+            slot,
+            |table| apply(table, context.hasher, records, &mut self.lazy_free.tables),
+        )?;
         local_slot.update_group_size();
         if let Some(disk) = &mut self.feed.disk {
             disk.on_follower_change(slot, &local_slot.table, records);
         }
         if has_rename {
-            self.feed.publish_rename(slot, position(local_slot, version), records, local_slot);
+            self.feed.publish_rename(
+                slot,
+                position_in_current_era(local_slot, version),
+                records,
+                local_slot,
+            );
         } else {
             self.feed
                 .publish(&SlotChange { slot, version, delta: Delta::Records(records) }, local_slot);
@@ -161,7 +171,7 @@ impl Slots {
     ) {
         let (slot, local_slot) = (self.slot_at(slot_index), &mut self.local_slots[slot_index]);
         self.lazy_free.tables.push(local_slot.table.replace(
-            &mut context.counters.tally,
+            &mut context.counters.entry_and_byte_totals,
             slot,
             with,
         ));
@@ -194,10 +204,10 @@ impl Slots {
             })
             .collect();
         if chunks.iter().any(|(.., passed_records)| passed_records.is_none()) {
-            self.pending_checks.may_migrate.insert(self.slot_at(slot_index));
+            self.pending_checks.slots_to_check_for_migration.insert(self.slot_at(slot_index));
         }
         let records = Records::copy_from_slice(records);
-        self.with_group(env, slot_index, |group, _, out| {
+        self.with_group_then_run_effects(env, slot_index, |group, _, out| {
             for (node, cursor, passed_records) in chunks {
                 let Some(mut passed_records) = passed_records.map(Records::from) else {
                     group.abort_snapshot(node);
@@ -239,11 +249,11 @@ impl Slots {
             };
         if withholds {
             // Opening a snapshot and aborting it unannounced marks the follower as needing one.
-            self.with_group(env, self.slot_index(message.slot), |group, _, _| {
+            self.with_group_then_run_effects(env, self.slot_index(message.slot), |group, _, _| {
                 group.open_snapshot(to, 0, ANY_RING, &mut Vec::new());
                 group.abort_snapshot(to);
             });
-            self.pending_checks.may_migrate.insert(message.slot);
+            self.pending_checks.slots_to_check_for_migration.insert(message.slot);
         }
         withholds
     }
@@ -253,7 +263,7 @@ fn full_state_delta(local_slot: &LocalSlot) -> Delta<'_> {
     Delta::Whole(era(local_slot), &local_slot.table)
 }
 
-fn position(local_slot: &LocalSlot, last: Version) -> SlotPosition {
+fn position_in_current_era(local_slot: &LocalSlot, last: Version) -> SlotPosition {
     SlotPosition { era: era(local_slot), last }
 }
 
@@ -262,7 +272,7 @@ fn era(local_slot: &LocalSlot) -> Era {
 }
 
 /// The records of a change whose keys a snapshot's cursor has already passed.
-fn records_before_cursor(
+fn records_behind_snapshot_cursor(
     records: &[u8],
     spans: &[(u64, Range<usize>)],
     cursor: u64,

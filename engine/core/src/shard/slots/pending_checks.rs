@@ -7,9 +7,9 @@ use piccolo_store::slot_set::SlotSet;
 #[derive(Debug, Default)]
 pub(crate) struct PendingChecks {
     /// Slots whose replicas may have messages to retransmit.
-    pub(crate) may_retransmit: SlotSet,
+    pub(crate) slots_to_check_for_retransmit: SlotSet,
     /// Slots that may have to migrate.
-    pub(crate) may_migrate: SlotSet,
+    pub(crate) slots_to_check_for_migration: SlotSet,
     /// Slots in which a write waits for a second voter. Marked again in each turn while it waits.
     pub(crate) awaiting_second_voter: SlotSet,
     /// Slots whose replica or leader has changed, and which must be counted again.

@@ -59,7 +59,7 @@ impl Slots {
         body: &[u8],
     ) {
         let (slot_index, mut spans) =
-            (self.slot_index(slot), std::mem::take(&mut self.scratch.spans));
+            (self.slot_index(slot), std::mem::take(&mut self.scratch.argument_spans));
         self.local_slots[slot_index].prefetch_self();
         let parsed = Parser::new(context.settings.limits).next(body, 0, &mut spans);
         if matches!(parsed, Ok(Parsed::Command { .. })) && spans.len() > 1 {

@@ -20,7 +20,7 @@ use crate::shard::env::ShardEnv;
 #[derive(Debug, Default)]
 pub(super) struct DroppedReplicas {
     /// The era and term of each. A later replica of the slot must not go back below them.
-    terms: BTreeMap<Slot, (Era, Term)>,
+    last_era_and_term_by_slot: BTreeMap<Slot, (Era, Term)>,
     /// Slots in which a dropped replica held entries. An empty replica of such a slot does not
     /// vote.
     slots_that_had_entries: SlotSet,
@@ -29,7 +29,7 @@ pub(super) struct DroppedReplicas {
 impl DroppedReplicas {
     /// Records that the replica of `slot` is dropped.
     pub(super) fn record(&mut self, slot: Slot, group: &Group) {
-        self.terms.insert(slot, (group.era(), group.term()));
+        self.last_era_and_term_by_slot.insert(slot, (group.era(), group.term()));
         if !group.has_never_held() {
             self.slots_that_had_entries.insert(slot);
         }
@@ -42,7 +42,7 @@ impl DroppedReplicas {
         from: NodeId,
         message: &SlotMessage,
     ) -> Result<Group, Option<Box<Effect>>> {
-        let before = self.terms.get(&message.slot).copied();
+        let before = self.last_era_and_term_by_slot.get(&message.slot).copied();
         if self.slots_that_had_entries.contains(message.slot) {
             Group::handle_without_replica(me, from, message, before)
         } else {
@@ -68,7 +68,7 @@ impl Slots {
         if self.local_slots[slot_index].group.is_none() {
             match self.dropped_replicas.create_replica_for(env.context.me, from, &message) {
                 Ok(mut group) => {
-                    group.set_safeguards(self.safeguards);
+                    group.set_safeguards(self.replication_safeguards);
                     self.local_slots[slot_index].group = Some(Box::new(group));
                     self.pending_checks.needs_recount.insert(slot);
                 }
@@ -86,7 +86,7 @@ impl Slots {
         let overwritten = self
             .keys_overwritten_by(slot_index, &message)
             .map(|keys| (keys, self.local_slots[slot_index].position()));
-        self.with_group(env, slot_index, |group, grants, out| {
+        self.with_group_then_run_effects(env, slot_index, |group, grants, out| {
             // Even a refused snapshot identifies its sender, which may be a new leader.
             group.receive(from, message, ring, grants, out);
             if refuses_snapshot {
@@ -122,25 +122,25 @@ impl Slots {
         self.routes.set_handled_here(slot, self.local_slots[slot_index].accepts_requests());
         let group = self.local_slots[slot_index].group.as_ref();
         let leads = group.is_some_and(|group| group.is_leader());
-        let counted = env.context.counters.tally.leads().contains(slot);
+        let counted = env.context.counters.entry_and_byte_totals.led_slots().contains(slot);
         if leads == counted
-            && !self.pending_checks.may_retransmit.contains(slot)
+            && !self.pending_checks.slots_to_check_for_retransmit.contains(slot)
             && group.is_some_and(|group| group.is_quiet())
         {
             // Nothing changed. Code that changes the other inputs marks the slot itself.
             return;
         }
         if leads != counted {
-            env.context.counters.tally.set_leadership(
+            env.context.counters.entry_and_byte_totals.set_leadership(
                 slot,
                 leads,
                 &self.local_slots[slot_index].table,
             );
         }
         if self.is_replica_idle(env, slot_index) {
-            return self.pending_checks.may_retransmit.remove(slot);
+            return self.pending_checks.slots_to_check_for_retransmit.remove(slot);
         }
-        self.pending_checks.may_retransmit.insert(slot);
+        self.pending_checks.slots_to_check_for_retransmit.insert(slot);
         let leader = self.local_slots[slot_index].group.as_ref().map(|group| group.leader());
         if leader.is_some_and(|leader| !leader.is_some()) {
             self.pending_checks.events.push((slot, ReplicaEvent::Leaderless));
@@ -176,18 +176,20 @@ impl Slots {
     pub(crate) fn next_migration_step(&self, env: &ShardEnv, slot: Slot) -> Option<Step> {
         let local_slot = &self.local_slots[self.slot_index(slot)];
         let group = local_slot.group.as_ref().filter(|group| group.is_leader())?;
-        Some(group.next_step(&self.owners(&env.context, slot), &|node| env.presence(node)))
+        Some(group.next_step(&self.target_replica_nodes(&env.context, slot), &|node| {
+            env.node_availability(node)
+        }))
     }
 
     /// Marks every slot for a check, because the target placement has changed.
     pub(crate) fn mark_all_for_check(&mut self, env: &ShardEnv) {
         for (slot_index, slot) in self.partition.slots().enumerate() {
             self.pending_checks
-                .may_migrate
+                .slots_to_check_for_migration
                 .set(slot, self.group(slot).is_some_and(Group::is_leader));
             // A follower may no longer be an owner, and must wait for its leader to remove it.
             if !self.is_replica_idle(env, slot_index) {
-                self.pending_checks.may_retransmit.insert(slot);
+                self.pending_checks.slots_to_check_for_retransmit.insert(slot);
             }
             self.pending_checks.needs_recount.insert(slot);
         }
@@ -207,7 +209,7 @@ impl Slots {
     pub(crate) fn mark_slots_shared_with(&mut self, node: NodeId) {
         let led: Vec<Slot> =
             self.led_groups().filter(|group| group.config().has(node)).map(Group::slot).collect();
-        self.pending_checks.may_migrate.extend(led);
+        self.pending_checks.slots_to_check_for_migration.extend(led);
     }
 
     /// After a new link to `node`, both ends exchange their positions in the slots that they share.
@@ -217,7 +219,7 @@ impl Slots {
                 continue;
             }
             let leader = self.routes.get(self.slot_at(slot_index)).leader;
-            self.with_group(env, slot_index, |group, grants, out| {
+            self.with_group_then_run_effects(env, slot_index, |group, grants, out| {
                 group.link_renewed(node, out);
                 if leader == node {
                     group.report_position_to(node, grants, out);
@@ -232,7 +234,7 @@ impl Slots {
     pub(crate) fn on_lease_epoch_changed(&mut self, env: &mut ShardEnv, by: NodeId, epoch: u64) {
         for slot_index in 0..self.local_slots.len() {
             if self.local_slots[slot_index].group.as_ref().is_some_and(|group| group.is_leader()) {
-                self.with_group(env, slot_index, |group, _, out| {
+                self.with_group_then_run_effects(env, slot_index, |group, _, out| {
                     group.epoch_changed(by, epoch, out);
                 });
             }
@@ -244,9 +246,13 @@ impl Slots {
 impl Slots {
     /// The nodes that should hold a slot, its preferred leader first. A member that would lose
     /// entries is replaced by another, and every node picks the same replacement.
-    pub(crate) fn owners<'a>(&self, context: &'a Context, slot: Slot) -> Cow<'a, [NodeId]> {
+    pub(crate) fn target_replica_nodes<'a>(
+        &self,
+        context: &'a Context,
+        slot: Slot,
+    ) -> Cow<'a, [NodeId]> {
         let (members, target_owners) = (&context.members, context.target.placement.owners(slot));
-        if !target_owners.iter().any(|node| self.is_too_new_for(context, slot, *node)) {
+        if !target_owners.iter().any(|node| self.has_data_unsupported_by(context, slot, *node)) {
             return target_owners.into();
         }
         let rotated = members.nodes.iter().cycle().skip(slot.index() % members.nodes.len());
@@ -261,7 +267,7 @@ impl Slots {
     }
 
     /// Whether a slot holds data that an older node may not support, and would lose.
-    pub(crate) fn is_too_new_for(
+    pub(crate) fn has_data_unsupported_by(
         &self,
         Context { members, hasher, .. }: &Context,
         slot: Slot,

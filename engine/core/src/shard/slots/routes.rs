@@ -23,8 +23,8 @@ pub(crate) struct Routes {
     digests: [u64; ROUTE_RANGES],
     change_count: u64,
     /// Slots whose requests this shard executes or holds, regardless of their routes.
-    handled_here: SlotSet,
-    /// How often a slot has entered or left `handled_here`.
+    slots_served_or_held_here: SlotSet,
+    /// How often a slot has entered or left `slots_served_or_held_here`.
     handled_here_change_count: u64,
 }
 
@@ -36,7 +36,7 @@ impl Routes {
             table,
             digests,
             change_count: 0,
-            handled_here: SlotSet::default(),
+            slots_served_or_held_here: SlotSet::default(),
             handled_here_change_count: 0,
         }
     }
@@ -47,7 +47,7 @@ impl Routes {
     }
 
     /// Merges a route. Returns whether the table changed.
-    pub(super) fn learn(&mut self, route: &Route) -> bool {
+    pub(super) fn merge_route(&mut self, route: &Route) -> bool {
         let known = &mut self.table[route.slot.index()];
         let newer = (route.era, route.term) > (known.era, known.term);
         let fills_in_leader = (route.era, route.term) == (known.era, known.term)
@@ -71,13 +71,13 @@ impl Routes {
     /// Whether this shard executes or holds the requests for `slot`, regardless of its route.
     #[inline]
     pub(super) fn is_handled_here(&self, slot: Slot) -> bool {
-        self.handled_here.contains(slot)
+        self.slots_served_or_held_here.contains(slot)
     }
 
     #[inline]
     pub(super) fn set_handled_here(&mut self, slot: Slot, is_handled_here: bool) {
-        if self.handled_here.contains(slot) != is_handled_here {
-            self.handled_here.set(slot, is_handled_here);
+        if self.slots_served_or_held_here.contains(slot) != is_handled_here {
+            self.slots_served_or_held_here.set(slot, is_handled_here);
             self.handled_here_change_count += 1;
         }
     }
@@ -184,7 +184,7 @@ impl Slots {
         if env.context.members.over.contains(&route.leader)
             && self.group(slot).is_some_and(has_lower_leader)
         {
-            self.with_group(env, self.slot_index(slot), |group, grants, out| {
+            self.with_group_then_run_effects(env, self.slot_index(slot), |group, grants, out| {
                 group.depose_leader(route.term, grants, out);
             });
         }
@@ -203,7 +203,7 @@ impl Slots {
 
     /// Handles a route update. With `notify_siblings`, also passes it to the sibling shards.
     pub(crate) fn learn_route(&mut self, env: &mut ShardEnv, route: &Route, notify_siblings: bool) {
-        if !self.routes.learn(route) {
+        if !self.routes.merge_route(route) {
             return;
         }
         let slot = route.slot;
@@ -217,7 +217,7 @@ impl Slots {
         self.new_routes.push(*route);
         let slot_index = self.slot_index(slot);
         if !self.is_replica_idle(env, slot_index) {
-            self.pending_checks.may_retransmit.insert(slot);
+            self.pending_checks.slots_to_check_for_retransmit.insert(slot);
         }
         if let Some(group) = &self.local_slots[slot_index].group
             && group.era() < route.era
@@ -246,9 +246,9 @@ mod tests {
     fn updates_in_any_order_give_the_same_routes_and_digests() {
         let updates = [route(5, 1, 7), route(5, 2, 8), route(300, 1, 7), route(5, 1, 7)];
         let (mut forth, mut back) = (Routes::new(), Routes::new());
-        assert_eq!(updates.map(|route| forth.learn(&route)), [true, true, true, false]);
+        assert_eq!(updates.map(|route| forth.merge_route(&route)), [true, true, true, false]);
         let back_again = [updates[3], updates[2], updates[1], updates[0]];
-        assert_eq!(back_again.map(|route| back.learn(&route)), [true, true, true, false]);
+        assert_eq!(back_again.map(|route| back.merge_route(&route)), [true, true, true, false]);
         assert_eq!(forth.table, back.table);
         assert_eq!(forth.digests(), back.digests());
         assert_eq!(forth.routes_in_differing_ranges(back.digests()).count(), 0);

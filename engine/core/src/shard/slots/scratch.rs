@@ -17,9 +17,9 @@ pub(super) struct Scratch {
     /// The reply to the current request.
     pub(super) reply: Vec<u8>,
     /// The value in that reply, if it is long.
-    pub(super) chunks: Vec<ValueChunk>,
+    pub(super) long_reply_value_chunks: Vec<ValueChunk>,
     /// The argument spans of one command.
-    pub(super) spans: Vec<Span>,
+    pub(super) argument_spans: Vec<Span>,
     /// The changes that the request makes.
     pub(super) changes: Changes,
     /// The arena for records that are sent to followers.
@@ -42,6 +42,6 @@ impl Scratch {
     pub(super) fn recycle_spans(&mut self, mut spans: Vec<Span>) {
         spans.clear();
         spans.shrink_to(RETAINED_SPANS_MAX);
-        self.spans = spans;
+        self.argument_spans = spans;
     }
 }

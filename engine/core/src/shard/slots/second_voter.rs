@@ -23,22 +23,22 @@ impl Slots {
             && context.members.has_three;
         let reserves_votes = needs_two_voters && context.members.features & RESERVED_VOTES != 0;
         let safeguards = Safeguards { needs_two_voters, reserves_votes };
-        if std::mem::replace(&mut self.safeguards, safeguards) == safeguards {
+        if std::mem::replace(&mut self.replication_safeguards, safeguards) == safeguards {
             return;
         }
         for (slot_index, slot) in self.partition.slots().enumerate() {
             let Some(group) = &mut self.local_slots[slot_index].group else { continue };
             group.set_safeguards(safeguards);
             if group.is_leader() {
-                self.pending_checks.may_migrate.insert(slot);
+                self.pending_checks.slots_to_check_for_migration.insert(slot);
             }
-            self.update_voter_wait(slot_index);
+            self.update_wait_for_second_voter(slot_index);
         }
     }
 
     /// Whether a single replica must never acknowledge a write.
     pub(crate) fn needs_two_voters(&self) -> bool {
-        self.safeguards.needs_two_voters
+        self.replication_safeguards.needs_two_voters
     }
 
     /// Makes writes wait in every slot, on a bootstrap node that knows no other member yet.
@@ -49,7 +49,7 @@ impl Slots {
 
     fn await_second_voter(&mut self, context: &Context, slot_index: usize) {
         if context.settings.acks == Acks::Majority {
-            self.local_slots[slot_index].transition().lacks_second_voter = true;
+            self.local_slots[slot_index].transition_state().lacks_second_voter = true;
         }
     }
 
@@ -70,7 +70,7 @@ impl Slots {
     #[cold]
     pub(super) fn request_second_voter(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
         let slot = self.slot_at(slot_index);
-        let waits = self.safeguards.needs_two_voters
+        let waits = self.replication_safeguards.needs_two_voters
             || !env.context.target.settled
             || self.may_get_second_voter(env, slot);
         if waits {
@@ -85,23 +85,24 @@ impl Slots {
     /// checks gossip as well as the links: a node that froze before its first heartbeat never
     /// counts as silent.
     fn may_get_second_voter(&self, env: &ShardEnv, slot: Slot) -> bool {
-        let owners = self.owners(&env.context, slot);
+        let owners = self.target_replica_nodes(&env.context, slot);
         env.context.members.nodes.iter().any(|node| {
             let is_owner = node.state == State::Alive && owners.contains(&node.id);
-            (is_owner || node.state == State::Joining) && env.presence(node.id) == Presence::Here
+            (is_owner || node.state == State::Joining)
+                && env.node_availability(node.id) == Presence::Here
         })
     }
 
     /// Updates whether writes wait for a second voter, after the replica's role or config has
     /// changed.
-    pub(super) fn update_voter_wait(&mut self, slot_index: usize) {
+    pub(super) fn update_wait_for_second_voter(&mut self, slot_index: usize) {
         let local_slot = &mut self.local_slots[slot_index];
         let is_only_voter = (local_slot.group.as_ref())
             .is_some_and(|group| group.is_leader() && group.config().voters.len() == 1);
         if !is_only_voter {
             local_slot.stop_awaiting_second_voter();
         } else if local_slot.group.as_ref().is_some_and(|group| !group.takes_writes()) {
-            local_slot.transition().lacks_second_voter = true;
+            local_slot.transition_state().lacks_second_voter = true;
         }
     }
 }

@@ -19,12 +19,17 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
-use crate::shard::mesh::work::{Requester, Work, WorkHeader};
+use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::task::KeyCounts;
 
 impl Slots {
     /// Executes, holds or redirects a request. The outcome goes to `requester`.
-    pub(crate) fn serve(&mut self, env: &mut ShardEnv, work: &Work<'_>, requester: Requester) {
+    pub(crate) fn serve(
+        &mut self,
+        env: &mut ShardEnv,
+        work: &SlotWorkRequest<'_>,
+        requester: Requester,
+    ) {
         if work.head.deadline <= env.context.now.moment {
             // Past its deadline, and the client already got UNKNOWN: do not execute.
             return env.refuse(requester, ClusterError::NotServed(work.head.slot));
@@ -48,7 +53,7 @@ impl Slots {
                 return;
             }
             // The queue is full. Drain it rather than refuse a request only to keep the turn short.
-            while serves && self.resume_oldest(env, slot_index, true) {}
+            while serves && self.resume_oldest_held_request(env, slot_index, true) {}
             if !serves || awaits_voter || self.local_slots[slot_index].has_held_requests() {
                 return env.refuse(requester, ClusterError::Busy);
             }
@@ -70,7 +75,7 @@ impl Slots {
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
-        work: &Work<'_>,
+        work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
         let local_slot = &mut self.local_slots[slot_index];
@@ -90,15 +95,15 @@ impl Slots {
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
-        work: &Work<'_>,
+        work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
-        let WorkHeader { database, kind, resp3, source, .. } = work.head;
+        let SlotRequestHeader { database, kind, resp3, source, .. } = work.head;
         if source != env.request_source() {
             env.context.slowlog.served(work.body);
         }
         let mut reply = std::mem::take(&mut self.scratch.reply);
-        let mut chunks = std::mem::take(&mut self.scratch.chunks);
+        let mut chunks = std::mem::take(&mut self.scratch.long_reply_value_chunks);
         let writer = &mut Reply::new(&mut reply, resp3).with_chunks(&mut chunks);
         let awaited = self.run_request_commands(env, slot_index, database, kind, work.body, writer);
         // Only a reply of one value has a chunk: GET, GETDEL and similar commands.
@@ -126,7 +131,7 @@ impl Slots {
             }
         }
         chunks.clear();
-        self.scratch.chunks = chunks;
+        self.scratch.long_reply_value_chunks = chunks;
         self.scratch.recycle_reply(reply);
     }
 
@@ -181,12 +186,19 @@ impl Slots {
             self.slot_at(slot_index),
             self.oom_error_for_slot(env, slot_index, database, body.len()),
         );
-        let has_databases = env.context.members.all_support_databases();
-        let mut spans = std::mem::take(&mut self.scratch.spans);
-        let awaited = self.change(env, slot_index, |keyspace, scripts| {
+        let cluster_supports_databases = env.context.members.all_support_databases();
+        let mut spans = std::mem::take(&mut self.scratch.argument_spans);
+        let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, scripts| {
             keyspace.select(database);
-            Execution { slot, body, oom_error, has_databases, spans: &mut spans, scripts }
-                .run(kind, keyspace, reply);
+            Execution {
+                slot,
+                body,
+                oom_error,
+                cluster_supports_databases,
+                argument_spans: &mut spans,
+                scripts,
+            }
+            .run(kind, keyspace, reply);
         });
         self.held_requests.budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
         self.scratch.recycle_spans(spans);
@@ -207,7 +219,7 @@ impl Slots {
         limits: ScriptLimits,
         reply: &mut Reply<'_>,
     ) {
-        let awaited = self.change(env, slot_index, |keyspace, scripts| {
+        let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, scripts| {
             scripts.run(text, args, limits, keyspace, reply);
         });
         debug_assert!(awaited.is_none(), "a fast-path script must not wait for replication");
@@ -258,7 +270,7 @@ mod tests {
             let mut set = work(b"k", RequestKind::Command, body);
             set.head.deadline = until;
             serve(&mut shard, NO_REQUEST, &set);
-            shard.env.context.counters.tally.led()
+            shard.env.context.counters.entry_and_byte_totals.led()
         };
         assert_eq!(keys_after(now.moment), 0);
         assert_eq!(keys_after(now.moment + Duration::from_millis(1)), 1);
@@ -271,9 +283,9 @@ mod tests {
         let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
         shard.env.context.members = Members { peers, ..Members::default() }.into();
         let transaction = [&[&b"SET"[..], b"k", b"v"][..], &[b"COPY", b"k", b"k", b"DB", b"2"]];
-        let body = transaction.map(task::command).concat();
+        let body = transaction.map(task::encode_command).concat();
         serve(&mut shard, NO_REQUEST, &work(b"k", RequestKind::Unit, &body));
-        assert_eq!(shard.env.context.counters.tally.led(), 1);
+        assert_eq!(shard.env.context.counters.entry_and_byte_totals.led(), 1);
     }
 
     /// An oversized frame would close the link, and fail the other requests on it.
@@ -281,12 +293,13 @@ mod tests {
     fn a_reply_longer_than_a_frame_is_an_error_and_the_link_stays() {
         let now = Now { moment: Moment(1_000_000), ..Now::default() };
         let mut shard = leader(now);
-        let set = task::command(&[b"SET", b"k", &vec![b'x'; 40 << 20]]);
+        let set = task::encode_command(&[b"SET", b"k", &vec![b'x'; 40 << 20]]);
         serve(&mut shard, NO_REQUEST, &work(b"k", RequestKind::Command, &set));
         let connection_id = shard.accept_link();
-        let twice = [task::command(&[b"GET", b"k"]), task::command(&[b"GET", b"k"])].concat();
+        let twice =
+            [task::encode_command(&[b"GET", b"k"]), task::encode_command(&[b"GET", b"k"])].concat();
         let requests = [
-            (RequestKind::Command, task::command(&[b"MGET", b"k", b"k"])),
+            (RequestKind::Command, task::encode_command(&[b"MGET", b"k", b"k"])),
             (RequestKind::Unit, twice),
         ];
         for (id, (kind, body)) in requests.iter().enumerate() {

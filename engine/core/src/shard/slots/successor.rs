@@ -36,19 +36,19 @@ impl Slots {
         slot_index: usize,
     ) -> bool {
         let Some(successor) = self.successor(env, slot_index) else { return false };
-        let succession = self.succession(env, slot_index, successor);
+        let succession = self.check_successor_history(env, slot_index, successor);
         if succession == SuccessorCheck::Undecided {
             return false;
         }
         let (slot, mut is_passed) = (self.slot_at(slot_index), false);
-        self.with_group(env, slot_index, |group, _, out| {
+        self.with_group_then_run_effects(env, slot_index, |group, _, out| {
             is_passed = group.pass_vote_to(successor, out);
             if is_passed && succession == SuccessorCheck::Unverified {
                 group.skip_terms(successor, out);
             }
         });
         if is_passed {
-            self.pending_checks.may_retransmit.insert(slot);
+            self.pending_checks.slots_to_check_for_retransmit.insert(slot);
             if succession == SuccessorCheck::Unverified {
                 self.pending_checks
                     .events
@@ -62,11 +62,16 @@ impl Slots {
     pub(crate) fn awaits_vote_transfer(&self, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
         let slot_index = self.slot_index(slot);
         self.successor(env, slot_index) == Some(node)
-            && self.succession(env, slot_index, node) == SuccessorCheck::Undecided
+            && self.check_successor_history(env, slot_index, node) == SuccessorCheck::Undecided
     }
 
     /// What is known about earlier instances of `successor` in the slot at `slot_index`.
-    fn succession(&self, env: &ShardEnv, slot_index: usize, successor: NodeId) -> SuccessorCheck {
+    fn check_successor_history(
+        &self,
+        env: &ShardEnv,
+        slot_index: usize,
+        successor: NodeId,
+    ) -> SuccessorCheck {
         let Context { members, me, now, .. } = &env.context;
         let Some(group) = &self.local_slots[slot_index].group else {
             return SuccessorCheck::Undecided;
@@ -113,7 +118,7 @@ impl Slots {
             route.era == era
                 && route.term > term
                 && route.leader != from
-                && !is_another_lost_node(&env.context, route.leader)
+                && !is_gone_and_not_our_predecessor(&env.context, route.leader)
         };
         let has_evidence = match message.body {
             Body::Open { .. } => is_outdated(term) || route.era > era,
@@ -134,7 +139,7 @@ impl Slots {
 
 /// Whether `node` will never return, and is not this node's previous instance. Writes that such a
 /// leader committed with an earlier instance of this node have no replica left to wait for.
-fn is_another_lost_node(context: &Context, node: NodeId) -> bool {
+fn is_gone_and_not_our_predecessor(context: &Context, node: NodeId) -> bool {
     let members = &context.members;
     members.over.contains(&node)
         && members.vote_holder_of(placeholder_for(node)) != Some(context.me)

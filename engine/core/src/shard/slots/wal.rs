@@ -24,13 +24,13 @@ use super::local_slot::LocalSlot;
 use super::partition::SlotPartition;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::work::Work;
+use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::peers::Peers;
 use crate::stats::counters::SharedCounters;
 use crate::stats::disk::WalBufferGauges;
 
 /// The peak WAL backlog decays by 1/128 at each tick, so it halves in about four seconds.
-const BACKLOG_DECAY_DIVISOR: u64 = 128;
+const PEAK_BACKLOG_DECAY_DIVISOR: u64 = 128;
 
 /// A shard's WAL state.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub(crate) struct WalState {
     pub(crate) replay: Option<Replay>,
     pub(crate) inactive_replicas: InactiveReplicas,
     /// Whether commands must check the disk's state, rather than only append their changes.
-    needs_disk_check: bool,
+    commands_must_check_disk: bool,
     /// Messages to other nodes, each sent once the block with its sequence number is durable.
     messages_awaiting_fsync: VecDeque<(u64, NodeId, SlotMessage)>,
 }
@@ -51,7 +51,7 @@ impl WalState {
             wal,
             replay: Some(replay),
             inactive_replicas: InactiveReplicas::default(),
-            needs_disk_check: true,
+            commands_must_check_disk: true,
             messages_awaiting_fsync: VecDeque::new(),
         }
     }
@@ -59,7 +59,8 @@ impl WalState {
     /// Called after each change, which may have filled the WAL buffer.
     #[inline]
     pub(super) fn update_needs_disk_check(&mut self) {
-        self.needs_disk_check |= self.wal.is_over_unsynced_limit() || self.wal.has_unlogged_slots();
+        self.commands_must_check_disk |=
+            self.wal.is_over_unsynced_limit() || self.wal.has_unlogged_slots();
     }
 
     /// Called for records from the slot's leader. The leader does not wait for this disk, so if the
@@ -80,7 +81,7 @@ impl WalState {
     #[cold]
     fn accepts_while_disk_lags(&self, table: &Tables, mut records: &[u8]) -> bool {
         match self.wal.fault() {
-            None => self.wal.has_capacity_for(table.bytes()),
+            None => self.wal.can_log_follower_change(table.bytes()),
             Some(DiskFault::Full) => {
                 let first = record::take_next(&mut records);
                 matches!(
@@ -111,7 +112,7 @@ impl WalState {
     ) {
         if self.wal.is_unlogged(message.slot) {
             self.wal.prioritize_checkpoint(message.slot);
-        } else if !self.wal.is_behind() {
+        } else if !self.wal.is_disk_blocking_writes() {
             self.messages_awaiting_fsync.push_back((self.wal.request_sync(), to, message));
             self.send_durable_messages(peers);
         }
@@ -134,7 +135,7 @@ impl WalState {
     /// Whether the state of the disk allows a command to take the fast path.
     #[inline]
     pub(super) fn allows_fast_path(&self, slot: Slot, writes: bool) -> bool {
-        !self.needs_disk_check || !writes && !self.is_unsynced(slot)
+        !self.commands_must_check_disk || !writes && !self.is_unsynced(slot)
     }
 
     /// The disk fault for which a request is refused, if any. A read is refused too if it would
@@ -163,9 +164,11 @@ impl WalState {
     /// come from another node, or make a change so long that the check in the next turn would be
     /// too late.
     #[inline]
-    pub(super) fn must_wait_for_disk(&self, work: &Work<'_>) -> bool {
+    pub(super) fn must_wait_for_disk(&self, work: &SlotWorkRequest<'_>) -> bool {
         let wal = &self.wal;
-        (wal.is_over_unsynced_limit() || wal.is_behind() || wal.awaits_checkpoint(work.head.slot))
+        (wal.is_over_unsynced_limit()
+            || wal.is_disk_blocking_writes()
+            || wal.awaits_checkpoint(work.head.slot))
             && work.writes()
             && self.fault_refusing_request(work.head.slot, work.head.kind, work.body).is_none()
     }
@@ -179,7 +182,7 @@ impl WalState {
         if waits && gauges.is_delaying_writes.get() == 0 {
             gauges.backpressure_count.set(gauges.backpressure_count.get() + 1);
         }
-        self.needs_disk_check = waits
+        self.commands_must_check_disk = waits
             || self.wal.policy == SyncPolicy::Always
             || self.wal.fault().is_some()
             || self.wal.has_unlogged_slots();
@@ -188,13 +191,13 @@ impl WalState {
     }
 
     pub(crate) fn publish(&self, gauges: &WalBufferGauges) {
-        let is_late = self.wal.is_behind() || self.wal.has_overdue_unlogged_slots();
+        let is_late = self.wal.is_disk_blocking_writes() || self.wal.has_overdue_unlogged_slots();
         let late = is_late.then_some(DiskFault::Stalled);
         gauges.fault_code.set(self.wal.fault().or(late).map_or(0, DiskFault::metric_value));
-        gauges.lag_micros.set(self.wal.lag().as_micros() as u64);
-        let remembered =
-            gauges.backlog_bytes.get() / BACKLOG_DECAY_DIVISOR * (BACKLOG_DECAY_DIVISOR - 1);
-        gauges.backlog_bytes.set(remembered.max(self.wal.unsynced_bytes() as u64));
+        gauges.oldest_unsynced_age_micros.set(self.wal.oldest_unsynced_age().as_micros() as u64);
+        let remembered = gauges.recent_peak_unsynced_bytes.get() / PEAK_BACKLOG_DECAY_DIVISOR
+            * (PEAK_BACKLOG_DECAY_DIVISOR - 1);
+        gauges.recent_peak_unsynced_bytes.set(remembered.max(self.wal.unsynced_bytes() as u64));
         gauges.durable_until_unix_millis.set(self.wal.durable_until_time().0);
     }
 }
@@ -230,8 +233,11 @@ impl Slots {
         let Some(disk) = &mut self.feed.disk else { return };
         let block_seq = disk.wal.on_disk_status(status);
         disk.send_durable_messages(&mut env.peers);
-        while let Some(slot) =
-            self.feed.disk.as_mut().and_then(|disk| disk.wal.unsynced_changes.pop(block_seq))
+        while let Some(slot) = self
+            .feed
+            .disk
+            .as_mut()
+            .and_then(|disk| disk.wal.unsynced_changes.pop_if_durable(block_seq))
         {
             self.send_committed_replies(env, self.slot_index(slot));
         }
@@ -255,7 +261,7 @@ impl Slots {
     }
 
     /// Finishes the checkpoints of received snapshots and seals the WAL buffer, for shutdown.
-    pub(crate) fn flush_wal(&mut self) {
+    pub(crate) fn seal_wal_for_shutdown(&mut self) {
         let Some(disk) = self.feed.disk.as_deref_mut() else { return };
         let replicas = ShardReplicas {
             partition: self.partition,
@@ -263,7 +269,7 @@ impl Slots {
             inactive: &disk.inactive_replicas,
         };
         disk.wal.finish_snapshot_checkpoints(&replicas);
-        disk.wal.flush();
+        disk.wal.seal_if_not_empty();
     }
 
     /// Lets the WAL buffer write what is due at the end of a turn.
@@ -279,8 +285,8 @@ impl Slots {
             inactive: &disk.inactive_replicas,
         };
         disk.wal.end_turn(context.now, &replicas);
-        context.published().wal.publish_replica_bytes(
-            context.counters.tally.bytes() + disk.inactive_replicas.bytes(),
+        context.own_shared_counters().wal.publish_replica_bytes(
+            context.counters.entry_and_byte_totals.bytes() + disk.inactive_replicas.bytes(),
             disk.inactive_replicas.len(),
         );
     }

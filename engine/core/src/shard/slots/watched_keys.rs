@@ -12,11 +12,11 @@ impl Slots {
     #[inline(never)]
     pub(super) fn age_watches_if_over_limit(&mut self, slot_index: usize) {
         let Some(watches) = self.local_slots[slot_index].table.watches_mut() else { return };
-        self.keys_watched_since_count += watches.take_renewed_count();
-        if self.keys_watched_since_count < WATCHES_PER_GENERATION {
+        self.keys_watched_since_last_count += watches.take_renewed_count();
+        if self.keys_watched_since_last_count < WATCHES_PER_GENERATION {
             return;
         }
-        self.keys_watched_since_count = 0;
+        self.keys_watched_since_last_count = 0;
         if self.watch_record_count() > WATCHES_PER_GENERATION {
             for local_slot in &mut self.local_slots {
                 if let Some(watches) = local_slot.table.watches_mut() {

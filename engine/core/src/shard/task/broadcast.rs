@@ -5,18 +5,18 @@ use piccolo_resp::{Reply, value};
 /// A request to every shard of this node, collecting the answers.
 #[derive(Debug)]
 pub(crate) struct Broadcast {
-    outstanding: usize,
+    outstanding_answer_count: usize,
     /// How the answers are merged.
-    pub(crate) format: ReplyFormat,
-    sum: i64,
-    text: Vec<u8>,
+    pub(crate) format: AnswerMergeFormat,
+    answer_sum: i64,
+    concatenated_text: Vec<u8>,
     /// Slow log entries as (time, id, encoded entry).
     slowlog_entries: Vec<(i64, i64, Vec<u8>)>,
 }
 
 /// How the shards' answers become one reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ReplyFormat {
+pub(crate) enum AnswerMergeFormat {
     Text,
     /// The answers unchanged, concatenated.
     Frames,
@@ -29,17 +29,23 @@ pub(crate) enum ReplyFormat {
 }
 
 impl Broadcast {
-    pub(crate) fn new(shards: usize, format: ReplyFormat) -> Self {
-        Self { outstanding: shards, format, sum: 0, text: Vec::new(), slowlog_entries: Vec::new() }
+    pub(crate) fn new(shards: usize, format: AnswerMergeFormat) -> Self {
+        Self {
+            outstanding_answer_count: shards,
+            format,
+            answer_sum: 0,
+            concatenated_text: Vec::new(),
+            slowlog_entries: Vec::new(),
+        }
     }
 
     pub(super) fn on_answer(&mut self, answer: &[u8]) {
-        self.outstanding -= 1;
-        if self.format == ReplyFormat::Frames {
-            return self.text.extend_from_slice(answer);
+        self.outstanding_answer_count -= 1;
+        if self.format == AnswerMergeFormat::Frames {
+            return self.concatenated_text.extend_from_slice(answer);
         }
-        self.sum += value::integer(answer).unwrap_or(0);
-        self.text.extend_from_slice(value::bulk(answer).unwrap_or_default());
+        self.answer_sum += value::integer(answer).unwrap_or(0);
+        self.concatenated_text.extend_from_slice(value::bulk(answer).unwrap_or_default());
         for entry in value::array_items(answer).into_iter().flatten() {
             let mut numbers = value::array_items(entry).into_iter().flatten();
             let mut number = || numbers.next().and_then(value::integer).unwrap_or(0);
@@ -50,24 +56,24 @@ impl Broadcast {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.outstanding == 0
+        self.outstanding_answer_count == 0
     }
 
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
         match self.format {
-            ReplyFormat::Text => match std::str::from_utf8(&self.text) {
+            AnswerMergeFormat::Text => match std::str::from_utf8(&self.concatenated_text) {
                 Ok(text) => reply.verbatim(*b"txt", text),
-                Err(_) => reply.bulk(&self.text),
+                Err(_) => reply.bulk(&self.concatenated_text),
             },
-            ReplyFormat::Frames => reply.raw(&self.text),
-            ReplyFormat::Count => reply.integer(self.sum),
-            ReplyFormat::Ok => reply.ok(),
-            ReplyFormat::LatestSlowlogEntries(count) => {
+            AnswerMergeFormat::Frames => reply.raw(&self.concatenated_text),
+            AnswerMergeFormat::Count => reply.integer(self.answer_sum),
+            AnswerMergeFormat::Ok => reply.ok(),
+            AnswerMergeFormat::LatestSlowlogEntries(count) => {
                 reply.array(self.slowlog_entries.len().min(count));
                 self.slowlog_entries.iter().take(count).for_each(|(.., entry)| reply.raw(entry));
             }
-            ReplyFormat::OkIfAnyClient if self.sum > 0 => reply.ok(),
-            ReplyFormat::OkIfAnyClient => reply.error("ERR No such client"),
+            AnswerMergeFormat::OkIfAnyClient if self.answer_sum > 0 => reply.ok(),
+            AnswerMergeFormat::OkIfAnyClient => reply.error("ERR No such client"),
         }
     }
 }

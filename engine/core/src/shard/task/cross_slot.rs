@@ -7,14 +7,14 @@ use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::lender::Lender;
 
-use super::gather::Gather;
+use super::gather::CrossSlotSourceGather;
 use super::multi_pop::MultiPop;
 use super::slot_request::SlotRequest;
 
 /// The state of a cross-slot collection command.
 #[derive(Debug)]
 pub(crate) enum CrossSlot {
-    Gather(Box<Gather>),
+    Gather(Box<CrossSlotSourceGather>),
     MultiPop(MultiPop),
     Replied(Vec<u8>),
 }
@@ -34,7 +34,7 @@ impl CrossSlot {
         let args = args.owned(&Lender::default());
         match how {
             CrossSlotStrategy::Gathered => {
-                Self::Gather(Box::new(Gather::new(command, database, args, budget)))
+                Self::Gather(Box::new(CrossSlotSourceGather::new(command, database, args, budget)))
             }
             CrossSlotStrategy::KeyByKey => Self::MultiPop(MultiPop::new(database, args)),
         }

@@ -29,7 +29,7 @@ pub(crate) struct Cursor {
     /// `Slot::COUNT` or higher means past the last slot.
     pub(super) slot: u16,
     /// Entries with this hash or a higher one are not scanned yet.
-    pub(super) hash: u64,
+    pub(super) next_key_hash: u64,
 }
 
 impl Cursor {
@@ -39,20 +39,25 @@ impl Cursor {
             && number & ((1 << SHORT_CURSOR_TAG_BITS) - 1) == SHORT_CURSOR_TAG
         {
             let slot = (number >> (WALK_BITS + SHORT_CURSOR_TAG_BITS)) as u16;
-            return Self { slot, hash: number >> SHORT_CURSOR_TAG_BITS << (u64::BITS - WALK_BITS) };
+            return Self {
+                slot,
+                next_key_hash: number >> SHORT_CURSOR_TAG_BITS << (u64::BITS - WALK_BITS),
+            };
         }
         let slot = (number >> LONG_CURSOR_HASH_BITS) as u16;
-        Self { slot, hash: number << (u64::BITS - LONG_CURSOR_HASH_BITS) }
+        Self { slot, next_key_hash: number << (u64::BITS - LONG_CURSOR_HASH_BITS) }
     }
 
     /// Encodes the cursor for a client. Set `short` if every node can decode short cursors.
     pub(super) fn encode(self, short: bool) -> u64 {
         let slot = u64::from(self.slot);
         if short {
-            (slot << WALK_BITS | self.hash >> (u64::BITS - WALK_BITS)) << SHORT_CURSOR_TAG_BITS
+            (slot << WALK_BITS | self.next_key_hash >> (u64::BITS - WALK_BITS))
+                << SHORT_CURSOR_TAG_BITS
                 | SHORT_CURSOR_TAG
         } else {
-            slot << LONG_CURSOR_HASH_BITS | self.hash >> (u64::BITS - LONG_CURSOR_HASH_BITS)
+            slot << LONG_CURSOR_HASH_BITS
+                | self.next_key_hash >> (u64::BITS - LONG_CURSOR_HASH_BITS)
         }
     }
 }
@@ -65,19 +70,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_double_holds_a_short_cursor(slot in 0..1_u16 << 14, hash: u64) {
-            let written = Cursor { slot, hash }.encode(true);
+        fn a_double_holds_a_short_cursor(slot in 0..1_u16 << 14, next_key_hash: u64) {
+            let written = Cursor { slot, next_key_hash }.encode(true);
             prop_assert_eq!(written as f64 as u64, written);
             prop_assert!(written < 1 << 53);
-            let hash = hash >> 44 << 44;
-            prop_assert_eq!(Cursor::decode(written), Cursor { slot, hash });
+            let next_key_hash = next_key_hash >> 44 << 44;
+            prop_assert_eq!(Cursor::decode(written), Cursor { slot, next_key_hash });
         }
 
         /// Released versions write and read long cursors.
         #[test]
-        fn a_long_cursor_keeps_its_encoding(slot in 32..1_u16 << 14, hash: u64) {
-            let written = u64::from(slot) << 48 | hash >> 16;
-            let read = Cursor { slot, hash: hash >> 16 << 16 };
+        fn a_long_cursor_keeps_its_encoding(slot in 32..1_u16 << 14, next_key_hash: u64) {
+            let written = u64::from(slot) << 48 | next_key_hash >> 16;
+            let read = Cursor { slot, next_key_hash: next_key_hash >> 16 << 16 };
             prop_assert_eq!(Cursor::decode(written), read);
             prop_assert_eq!(read.encode(false), written);
         }
@@ -86,7 +91,7 @@ mod tests {
     #[test]
     fn a_long_cursor_at_the_start_of_a_slot_is_never_read_as_a_short_one() {
         for slot in 0..1 << 14 {
-            assert_eq!(Cursor::decode(u64::from(slot) << 48), Cursor { slot, hash: 0 });
+            assert_eq!(Cursor::decode(u64::from(slot) << 48), Cursor { slot, next_key_hash: 0 });
         }
     }
 }

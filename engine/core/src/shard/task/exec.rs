@@ -17,7 +17,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::Task;
 use super::cross_slot::CrossSlot;
-use super::slot_request::{SlotRequest, command, is_error};
+use super::slot_request::{SlotRequest, encode_command, is_error};
 use super::split::Split;
 use super::transaction::{QueuedCommand, WatchedKey, version_requests};
 
@@ -25,10 +25,10 @@ const PARTLY_EXECUTED: &str = "UNKNOWN the transaction may have been executed in
     slots. Read the keys before you retry.";
 
 /// A reply that the connection's own shard has made already, with its place in the queue.
-pub(crate) type LocalReply = (usize, Vec<u8>);
+pub(crate) type QueueIndexAndReply = (usize, Vec<u8>);
 
 #[derive(Debug)]
-enum Step {
+enum TransactionStep {
     /// Check that the watched keys still have their versions.
     CheckWatchedKeys,
     /// Run one transaction per slot, with the commands at these queue positions.
@@ -45,9 +45,9 @@ pub(crate) struct Exec {
     /// The slot of all commands and watched keys, if they share one. The watched keys are then
     /// checked there, atomically with the commands.
     only_slot: Option<Slot>,
-    steps: VecDeque<Step>,
-    running: Option<Step>,
-    outstanding: usize,
+    steps: VecDeque<TransactionStep>,
+    running_step: Option<TransactionStep>,
+    outstanding_answer_count: usize,
     replies: Vec<Vec<u8>>,
     /// Number of per-slot transactions and multi-slot commands. Each succeeds or fails separately.
     part_count: usize,
@@ -67,7 +67,7 @@ impl Exec {
     pub(crate) fn new(
         queue: Vec<QueuedCommand>,
         watched: Vec<WatchedKey>,
-        local: Vec<LocalReply>,
+        local: Vec<QueueIndexAndReply>,
         resp3: bool,
         mut multi_slot_task: impl FnMut(&QueuedCommand) -> Option<Task>,
     ) -> Self {
@@ -85,25 +85,25 @@ impl Exec {
                 per_slot.entry(slot).or_default().push(position);
             } else if let Some(task) = multi_slot_task(queued) {
                 if matches!(task, Task::KeyspaceInfo(_)) {
-                    info_steps.push(Step::MultiSlot(position, Box::new(task)));
+                    info_steps.push(TransactionStep::MultiSlot(position, Box::new(task)));
                     continue;
                 }
                 if !per_slot.is_empty() {
-                    steps.push_back(Step::PerSlot(std::mem::take(&mut per_slot)));
+                    steps.push_back(TransactionStep::PerSlot(std::mem::take(&mut per_slot)));
                 }
-                steps.push_back(Step::MultiSlot(position, Box::new(task)));
+                steps.push_back(TransactionStep::MultiSlot(position, Box::new(task)));
             }
         }
         if !per_slot.is_empty() {
-            steps.push_back(Step::PerSlot(per_slot));
+            steps.push_back(TransactionStep::PerSlot(per_slot));
         }
-        let part_count = steps
-            .iter()
-            .map(|step| if let Step::PerSlot(per_slot) = step { per_slot.len() } else { 1 });
+        let part_count = steps.iter().map(|step| {
+            if let TransactionStep::PerSlot(per_slot) = step { per_slot.len() } else { 1 }
+        });
         let part_count = part_count.sum();
         let only_slot = single_slot(&steps, &watched);
         if only_slot.is_none() && !watched.is_empty() {
-            steps.push_front(Step::CheckWatchedKeys);
+            steps.push_front(TransactionStep::CheckWatchedKeys);
         }
         // INFO counts keys last: at its queue position it would split an atomic transaction.
         steps.extend(info_steps);
@@ -112,8 +112,8 @@ impl Exec {
             watched,
             only_slot,
             steps,
-            running: None,
-            outstanding: 0,
+            running_step: None,
+            outstanding_answer_count: 0,
             replies,
             part_count,
             aborted: false,
@@ -138,9 +138,10 @@ impl Exec {
     pub(super) fn on_client_closed(&mut self) {
         self.is_client_gone = true;
         self.replies.fill(Vec::new());
-        self.steps.retain(
-            |step| !matches!(step, Step::MultiSlot(at, _) if !self.queue[*at].command.is_write()),
-        );
+        self.steps.retain(|step| match step {
+            TransactionStep::MultiSlot(at, _) => self.queue[*at].command.is_write(),
+            _ => true,
+        });
         if let Some(split) = self.running_split() {
             split.discard_values();
         }
@@ -149,7 +150,7 @@ impl Exec {
     /// Renews the work budget for a new turn.
     pub(super) fn begin_turn(&mut self) {
         if let Some(split) = self.running_split() {
-            split.begin_turn();
+            split.reset_turn_key_budget();
         }
     }
 
@@ -159,38 +160,38 @@ impl Exec {
     }
 
     fn running_split(&mut self) -> Option<&mut Split> {
-        let Some(Step::MultiSlot(_, task)) = &mut self.running else { return None };
+        let Some(TransactionStep::MultiSlot(_, task)) = &mut self.running_step else { return None };
         if let Task::Split(split) = &mut **task { Some(split) } else { None }
     }
 
     pub(super) fn is_done(&self) -> bool {
         let over = self.aborted || self.error.is_some() || self.steps.is_empty();
-        over && self.running.is_none()
+        over && self.running_step.is_none()
     }
 
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
         loop {
-            if let Some(Step::MultiSlot(position, task)) = &mut self.running {
+            if let Some(TransactionStep::MultiSlot(position, task)) = &mut self.running_step {
                 let requests = task.poll();
                 if !task.is_done() {
                     return requests;
                 }
                 self.may_have_written |= self.queue[*position].command.is_write();
                 self.replies[*position] = task.take_reply(self.resp3);
-                self.running = None;
+                self.running_step = None;
             }
-            if self.running.is_some() || self.is_done() {
+            if self.running_step.is_some() || self.is_done() {
                 return Vec::new();
             }
             let Some(step) = self.steps.pop_front() else { return Vec::new() };
             let requests = match &step {
-                Step::CheckWatchedKeys => version_requests(&self.watched),
-                Step::PerSlot(per_slot) => self.transaction_requests(per_slot),
-                Step::MultiSlot(..) => Vec::new(),
+                TransactionStep::CheckWatchedKeys => version_requests(&self.watched),
+                TransactionStep::PerSlot(per_slot) => self.transaction_requests(per_slot),
+                TransactionStep::MultiSlot(..) => Vec::new(),
             };
-            let is_multi_slot = matches!(step, Step::MultiSlot(..));
-            self.outstanding = requests.len();
-            self.running = Some(step);
+            let is_multi_slot = matches!(step, TransactionStep::MultiSlot(..));
+            self.outstanding_answer_count = requests.len();
+            self.running_step = Some(step);
             if !is_multi_slot {
                 return requests;
             }
@@ -209,7 +210,7 @@ impl Exec {
 
     fn transaction_request(
         &self,
-        part: u32,
+        task_part_id: u32,
         slot: Slot,
         positions: &[usize],
     ) -> SlotRequest<'static> {
@@ -223,31 +224,41 @@ impl Exec {
         let (mut body, mut current) = (Vec::new(), database);
         let mut add = |database: Database, bytes: &[u8]| {
             if std::mem::replace(&mut current, database) != database {
-                body.extend(command(&[b"IN", database.to_string().as_bytes()]));
+                body.extend(encode_command(&[b"IN", database.to_string().as_bytes()]));
             }
             body.extend_from_slice(bytes);
         };
         for WatchedKey { key, database, version } in watched {
-            add(*database, &command(&[b"EXPECT", key, version.packed().to_string().as_bytes()]));
+            add(
+                *database,
+                &encode_command(&[b"EXPECT", key, version.packed().to_string().as_bytes()]),
+            );
         }
-        queued().for_each(|queued| add(queued.database, &queued.body));
-        let write = queued().any(|queued| queued.command.is_write());
-        SlotRequest { part, slot, database, kind: RequestKind::Unit, write, body: body.into() }
+        queued().for_each(|queued| add(queued.database, &queued.encoded_resp));
+        let is_write = queued().any(|queued| queued.command.is_write());
+        SlotRequest {
+            task_part_id,
+            slot,
+            database,
+            kind: RequestKind::Unit,
+            is_write,
+            body: body.into(),
+        }
     }
 
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        match &mut self.running {
-            Some(Step::MultiSlot(_, task)) => return task.on_answer(part, answer),
+        match &mut self.running_step {
+            Some(TransactionStep::MultiSlot(_, task)) => return task.on_answer(part, answer),
             // A nil reply would make the client retry, and hide the outage.
-            Some(Step::CheckWatchedKeys) if is_error(answer) => {
+            Some(TransactionStep::CheckWatchedKeys) if is_error(answer) => {
                 self.error.get_or_insert_with(|| answer.to_vec());
             }
-            Some(Step::CheckWatchedKeys) => {
+            Some(TransactionStep::CheckWatchedKeys) => {
                 let version = self.watched[part as usize].version.packed();
                 let same = value::integer(answer).is_some_and(|now| now as u64 == version);
                 self.aborted |= !same;
             }
-            Some(Step::PerSlot(per_slot)) => {
+            Some(TransactionStep::PerSlot(per_slot)) => {
                 let Some(positions) = per_slot.values().nth(part as usize) else { return };
                 let writes = positions.iter().any(|at| self.queue[*at].command.is_write());
                 if let Some(error) = execabort_reason(answer).filter(|_| self.part_count > 1) {
@@ -280,9 +291,9 @@ impl Exec {
             }
             None => return,
         }
-        self.outstanding -= 1;
-        if self.outstanding == 0 {
-            self.running = None;
+        self.outstanding_answer_count -= 1;
+        if self.outstanding_answer_count == 0 {
+            self.running_step = None;
         }
     }
 
@@ -316,8 +327,10 @@ pub(crate) fn multi_key_task(queued: &QueuedCommand, bytes_max: usize) -> Option
 }
 
 /// The slot of all commands and watched keys, if they share one.
-fn single_slot(steps: &VecDeque<Step>, watched: &[WatchedKey]) -> Option<Slot> {
-    let (Some(Step::PerSlot(per_slot)), 1) = (steps.front(), steps.len()) else { return None };
+fn single_slot(steps: &VecDeque<TransactionStep>, watched: &[WatchedKey]) -> Option<Slot> {
+    let (Some(TransactionStep::PerSlot(per_slot)), 1) = (steps.front(), steps.len()) else {
+        return None;
+    };
     let (&slot, 1) = (per_slot.keys().next()?, per_slot.len()) else { return None };
     watched.iter().all(|watched| watched.slot() == slot).then_some(slot)
 }
@@ -326,12 +339,12 @@ fn single_slot(steps: &VecDeque<Step>, watched: &[WatchedKey]) -> Option<Slot> {
 pub(crate) fn with_args<R>(queued: &QueuedCommand, use_args: impl FnOnce(&Args<'_>) -> R) -> R {
     let mut spans: Vec<Span> = Vec::new();
     let parsed = piccolo_resp::parse::Parser::new(piccolo_resp::parse::Limits::default()).next(
-        &queued.body,
+        &queued.encoded_resp,
         0,
         &mut spans,
     );
     assert!(parsed.is_ok() && !spans.is_empty(), "a queued command is complete");
-    use_args(&Args::new(&queued.body, &spans))
+    use_args(&Args::new(&queued.encoded_resp, &spans))
 }
 
 #[cfg(test)]
@@ -346,11 +359,11 @@ mod tests {
     const UNAVAILABLE: &str = "-CLUSTERDOWN no leader. Nothing was changed; try again.\r\n";
 
     fn incr(key: &[u8]) -> QueuedCommand {
-        let (body, mut spans) = (command(&[b"INCR", key]), Vec::new());
-        Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
-        let command = resolve(&Args::new(&body, &spans)).unwrap();
+        let (encoded_resp, mut spans) = (encode_command(&[b"INCR", key]), Vec::new());
+        Parser::new(Limits::default()).next(&encoded_resp, 0, &mut spans).unwrap();
+        let command = resolve(&Args::new(&encoded_resp, &spans)).unwrap();
         let (slot, database) = (Some(slot_of(key)), Database::FIRST);
-        QueuedCommand { command, slot, body, database, reply: Vec::new() }
+        QueuedCommand { command, slot, encoded_resp, database, precomputed_reply: Vec::new() }
     }
 
     /// The reply to EXEC, if its first requests get these answers.

@@ -15,7 +15,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
-use super::slot_request::{SlotRequest, command};
+use super::slot_request::{SlotRequest, encode_command};
 
 /// Maximum slots queried at once. Each may send up to the whole remaining size budget.
 const SLOTS_IN_FLIGHT_MAX: usize = 4;
@@ -25,20 +25,20 @@ const SMALL_SOURCES_SIZE_MAX: TransferSize = TransferSize { elements: 512, bytes
 
 /// A running command that gathers its sources.
 #[derive(Debug)]
-pub(crate) struct Gather {
+pub(crate) struct CrossSlotSourceGather {
     args: OwnedArgs,
     database: Database,
     /// The destination key's slot and argument index.
     destination: Option<(Slot, usize)>,
     /// Each slot with the argument indices of its source keys. Indexed by part number.
-    parts: Vec<(Slot, Vec<usize>)>,
-    home: usize,
+    source_arg_indices_by_slot: Vec<(Slot, Vec<usize>)>,
+    executing_part: usize,
     /// The parts whose sources are not small, as (size, part number).
-    large_parts: BTreeSet<(i64, usize)>,
+    large_part_sizes_and_indices: BTreeSet<(i64, usize)>,
     unsent_parts: Vec<usize>,
     /// Number of outstanding answers.
-    outstanding: usize,
-    budget: TransferSize,
+    outstanding_answer_count: usize,
+    transfer_budget: TransferSize,
     /// The fetched keys and their serialized collections in RESP; the next field counts these
     /// arguments.
     sources_resp: Vec<u8>,
@@ -58,12 +58,12 @@ enum Stage {
     Replied(Vec<u8>),
 }
 
-impl Gather {
+impl CrossSlotSourceGather {
     pub(super) fn new(
         command: &Command,
         database: Database,
         kept: OwnedArgs,
-        budget: TransferSize,
+        transfer_budget: TransferSize,
     ) -> Self {
         let args = kept.args();
         let written = gathering::destination(command, &args);
@@ -75,18 +75,18 @@ impl Gather {
         }
         let destination = written.map(|index| (database.home(args.get(index)), index));
         let home = destination.and_then(|(own, _)| slots.keys().position(|slot| *slot == own));
-        let home = home.unwrap_or(0);
+        let executing_part = home.unwrap_or(0);
         let is_home_fixed = written.is_some_and(|index| sources.contains(args.get(index)));
         Self {
-            large_parts: BTreeSet::new(),
-            unsent_parts: (0..slots.len()).filter(|part| *part != home).collect(),
-            parts: slots.into_iter().collect(),
+            large_part_sizes_and_indices: BTreeSet::new(),
+            unsent_parts: (0..slots.len()).filter(|part| *part != executing_part).collect(),
+            source_arg_indices_by_slot: slots.into_iter().collect(),
             args: kept,
             database,
             destination,
-            home,
-            outstanding: 0,
-            budget,
+            executing_part,
+            outstanding_answer_count: 0,
+            transfer_budget,
             sources_resp: Vec::new(),
             source_arg_count: 0,
             stage: if is_home_fixed { Stage::Fetching } else { Stage::Sizing },
@@ -98,7 +98,7 @@ impl Gather {
     }
 
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        let is_answered = self.unsent_parts.is_empty() && self.outstanding == 0;
+        let is_answered = self.unsent_parts.is_empty() && self.outstanding_answer_count == 0;
         let requests = match &mut self.stage {
             Stage::Sizing if is_answered => {
                 self.choose_executing_part();
@@ -109,29 +109,33 @@ impl Gather {
                 vec![self.execution_request()]
             }
             Stage::Sizing | Stage::Fetching => {
-                let later =
-                    self.unsent_parts.len().saturating_sub(SLOTS_IN_FLIGHT_MAX - self.outstanding);
+                let later = self
+                    .unsent_parts
+                    .len()
+                    .saturating_sub(SLOTS_IN_FLIGHT_MAX - self.outstanding_answer_count);
                 self.unsent_parts
                     .split_off(later)
                     .into_iter()
-                    .map(|part| self.fetch(part))
+                    .map(|part| self.fetch_sources_request(part))
                     .collect()
             }
             Stage::Storing(request) => request.take().into_iter().collect(),
             Stage::Executing | Stage::Replied(_) => Vec::new(),
         };
-        self.outstanding += requests.len();
+        self.outstanding_answer_count += requests.len();
         requests
     }
 
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        self.outstanding -= 1;
+        self.outstanding_answer_count -= 1;
         match (&self.stage, self.destination.zip(value::bulk(answer))) {
             (Stage::Sizing | Stage::Fetching, _) => self.on_sources(part as usize, answer),
             (Stage::Executing, Some(((slot, index), parcel))) => {
-                let body = command(&[b"GATHER.PUT", self.args.args().get(index), parcel]);
-                self.stage =
-                    Stage::Storing(Some(SlotRequest { write: true, ..self.request(slot, body) }));
+                let body = encode_command(&[b"GATHER.PUT", self.args.args().get(index), parcel]);
+                self.stage = Stage::Storing(Some(SlotRequest {
+                    is_write: true,
+                    ..self.request(slot, body)
+                }));
             }
             (Stage::Executing | Stage::Storing(_), _) => {
                 self.stage = Stage::Replied(answer.to_vec());
@@ -143,18 +147,23 @@ impl Gather {
     /// Takes the reply once no answer is outstanding. In a transaction, a late answer would
     /// otherwise go to the next command.
     pub(super) fn take_reply(&mut self) -> Option<Vec<u8>> {
-        let (Stage::Replied(reply), 0) = (&mut self.stage, self.outstanding) else { return None };
+        let (Stage::Replied(reply), 0) = (&mut self.stage, self.outstanding_answer_count) else {
+            return None;
+        };
         Some(std::mem::take(reply))
     }
 
-    fn fetch(&self, part: usize) -> SlotRequest<'static> {
-        let ((slot, keys), args) = (&self.parts[part], self.args.args());
-        let budget =
-            if matches!(self.stage, Stage::Sizing) { SMALL_SOURCES_SIZE_MAX } else { self.budget };
+    fn fetch_sources_request(&self, part: usize) -> SlotRequest<'static> {
+        let ((slot, keys), args) = (&self.source_arg_indices_by_slot[part], self.args.args());
+        let budget = if matches!(self.stage, Stage::Sizing) {
+            SMALL_SOURCES_SIZE_MAX
+        } else {
+            self.transfer_budget
+        };
         let [elements, bytes] = [budget.elements, budget.bytes].map(|it| it.to_string());
         let mut words = vec![&b"GATHER.GET"[..], elements.as_bytes(), bytes.as_bytes()];
         words.extend(keys.iter().map(|index| args.get(*index)));
-        SlotRequest { part: part as u32, ..self.request(*slot, command(&words)) }
+        SlotRequest { task_part_id: part as u32, ..self.request(*slot, encode_command(&words)) }
     }
 
     fn on_sources(&mut self, part: usize, answer: &[u8]) {
@@ -162,12 +171,13 @@ impl Gather {
             return self.on_size_or_error(part, answer);
         };
         let elements = words.next().and_then(value::integer).unwrap_or(0) as usize;
-        let Some(budget) = self.budget.checked_sub(TransferSize { elements, bytes: answer.len() })
+        let Some(budget) =
+            self.transfer_budget.checked_sub(TransferSize { elements, bytes: answer.len() })
         else {
             self.stage = Stage::Replied(TransferSize::too_large_reply());
             return;
         };
-        self.budget = budget;
+        self.transfer_budget = budget;
         for word in words {
             self.sources_resp.extend_from_slice(word);
             self.source_arg_count += 1;
@@ -178,11 +188,11 @@ impl Gather {
     fn on_size_or_error(&mut self, part: usize, answer: &[u8]) {
         match (value::integer(answer), &self.stage) {
             (Some(size), Stage::Sizing) => {
-                if self.large_parts.is_empty() {
+                if self.large_part_sizes_and_indices.is_empty() {
                     // Query the current home too: its sources may be smaller.
-                    self.unsent_parts.push(self.home);
+                    self.unsent_parts.push(self.executing_part);
                 }
-                self.large_parts.insert((size, part));
+                self.large_part_sizes_and_indices.insert((size, part));
             }
             (Some(_), _) => self.stage = Stage::Replied(TransferSize::too_large_reply()),
             (None, _) => self.stage = Stage::Replied(answer.to_vec()),
@@ -190,26 +200,30 @@ impl Gather {
     }
 
     fn choose_executing_part(&mut self) {
-        self.home = self.large_parts.pop_last().map_or(self.home, |(_, part)| part);
-        self.unsent_parts.extend(self.large_parts.iter().map(|(_, part)| part));
+        self.executing_part = self
+            .large_part_sizes_and_indices
+            .pop_last()
+            .map_or(self.executing_part, |(_, part)| part);
+        self.unsent_parts.extend(self.large_part_sizes_and_indices.iter().map(|(_, part)| part));
         self.stage = Stage::Fetching;
     }
 
     fn execution_request(&mut self) -> SlotRequest<'static> {
-        let (home, args) = (self.parts[self.home].0, self.args.args());
-        let write = self.destination.is_some_and(|(slot, _)| slot == home);
+        let (home, args) =
+            (self.source_arg_indices_by_slot[self.executing_part].0, self.args.args());
+        let is_write = self.destination.is_some_and(|(slot, _)| slot == home);
         let mut body = Vec::new();
         let mut words = Reply::new(&mut body, false);
         words.array(2 + self.source_arg_count + args.len());
-        words.bulk(if write { b"GATHER.STORE" } else { b"GATHER.READ" });
+        words.bulk(if is_write { b"GATHER.STORE" } else { b"GATHER.READ" });
         words.bulk((self.source_arg_count / 2).to_string().as_bytes());
         words.raw(&std::mem::take(&mut self.sources_resp));
         args.iter().for_each(|word| words.bulk(word));
-        SlotRequest { write, ..self.request(home, body) }
+        SlotRequest { is_write, ..self.request(home, body) }
     }
 
     fn request(&self, slot: Slot, body: Vec<u8>) -> SlotRequest<'static> {
         let (database, kind) = (self.database, RequestKind::Sweep);
-        SlotRequest { part: 0, slot, database, kind, write: false, body: body.into() }
+        SlotRequest { task_part_id: 0, slot, database, kind, is_write: false, body: body.into() }
     }
 }

@@ -14,10 +14,10 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
-use super::slot_request::{SlotRequest, command};
+use super::slot_request::{SlotRequest, encode_command};
 
 /// How long a request waits for a leader. Short, because monitoring needs INFO most in an outage.
-pub(crate) const KEY_COUNT_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const KEY_COUNT_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The prefix of a request. Its one argument is a bitmap of the slots to count.
 const REQUEST_HEAD: &[u8] = b"*2\r\n$14\r\nSHARD.KEYSPACE\r\n";
@@ -28,40 +28,40 @@ pub(crate) struct KeyspaceInfo {
     /// The text that precedes the lines of the databases.
     preceding_text: String,
     /// Disjoint sets of slots that are yet to be counted. Each has one request in flight at most.
-    slot_groups: Vec<SlotSet>,
+    uncounted_slot_sets: Vec<SlotSet>,
     /// Indices of the groups whose next request is due.
-    groups_to_request: Vec<usize>,
+    slot_set_indices_to_request: Vec<usize>,
     counts: KeyCounts,
-    uncounted_slots: usize,
+    uncounted_slot_count: usize,
 }
 
 impl KeyspaceInfo {
-    /// `slot_groups` has the slots of each leader. `uncounted_slots` have no leader that can be
-    /// queried.
+    /// `uncounted_slot_sets` has the slots of each leader. `uncounted_slot_count` have no leader
+    /// that can be queried.
     pub(crate) fn new(
         preceding_text: String,
-        slot_groups: Vec<SlotSet>,
-        uncounted_slots: usize,
+        uncounted_slot_sets: Vec<SlotSet>,
+        uncounted_slot_count: usize,
     ) -> Self {
-        let groups_to_request = (0..slot_groups.len()).collect();
+        let slot_set_indices_to_request = (0..uncounted_slot_sets.len()).collect();
         Self {
             preceding_text,
-            slot_groups,
-            groups_to_request,
+            uncounted_slot_sets,
+            slot_set_indices_to_request,
             counts: KeyCounts::default(),
-            uncounted_slots,
+            uncounted_slot_count,
         }
     }
 
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        let requests = self.groups_to_request.drain(..).filter_map(|index| {
-            let slots = &self.slot_groups[index];
+        let requests = self.slot_set_indices_to_request.drain(..).filter_map(|index| {
+            let slots = &self.uncounted_slot_sets[index];
             Some(SlotRequest {
-                part: index as u32,
+                task_part_id: index as u32,
                 slot: slots.first_from(0)?,
                 database: Database::FIRST,
                 kind: RequestKind::Sweep,
-                write: false,
+                is_write: false,
                 body: KeyCounts::request(slots).into(),
             })
         });
@@ -69,25 +69,25 @@ impl KeyspaceInfo {
     }
 
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        let slots = &mut self.slot_groups[part as usize];
+        let slots = &mut self.uncounted_slot_sets[part as usize];
         let before = slots.len();
         self.counts.add_answer(answer).for_each(|slot| slots.remove(slot));
         if slots.len() < before {
-            self.groups_to_request.push(part as usize);
+            self.slot_set_indices_to_request.push(part as usize);
         } else {
             // The leader failed. Trying its other slots would add a timeout for each.
-            self.uncounted_slots += before;
+            self.uncounted_slot_count += before;
             slots.clear();
         }
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.slot_groups.iter().all(SlotSet::is_empty)
+        self.uncounted_slot_sets.iter().all(SlotSet::is_empty)
     }
 
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
         let Self { preceding_text, counts, .. } = self;
-        let text = match self.uncounted_slots {
+        let text = match self.uncounted_slot_count {
             0 => format!("{preceding_text}{counts}"),
             slots => format!("{preceding_text}{counts}piccolo_uncounted_slots:{slots}\r\n"),
         };
@@ -114,7 +114,7 @@ pub(crate) struct KeyCounts(pub(crate) BTreeMap<u64, DatabaseCounts>);
 impl KeyCounts {
     /// A request that a shard count the keys in those of `slots` that it leads.
     fn request(slots: &SlotSet) -> Vec<u8> {
-        command(&[b"SHARD.KEYSPACE", &bitmap(slots)])
+        encode_command(&[b"SHARD.KEYSPACE", &bitmap(slots)])
     }
 
     /// Whether `body` is a [request](Self::request).

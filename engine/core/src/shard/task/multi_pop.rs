@@ -7,7 +7,7 @@ use piccolo_resp::{OwnedArgs, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::link::RequestKind;
 
-use super::slot_request::{SlotRequest, command, is_error};
+use super::slot_request::{SlotRequest, encode_command, is_error};
 
 /// A running LMPOP or ZMPOP.
 #[derive(Debug)]
@@ -34,8 +34,15 @@ impl MultiPop {
         let key = args.get(self.untried_keys.next()?);
         let mut words = vec![args.get(0), b"1", key];
         words.extend((self.untried_keys.end..args.len()).map(|index| args.get(index)));
-        let (slot, body) = (database.home(key), command(&words).into());
-        Some(SlotRequest { part: 0, slot, database, kind: RequestKind::Command, write: true, body })
+        let (slot, body) = (database.home(key), encode_command(&words).into());
+        Some(SlotRequest {
+            task_part_id: 0,
+            slot,
+            database,
+            kind: RequestKind::Command,
+            is_write: true,
+            body,
+        })
     }
 
     /// Handles an answer. Returns whether it is the final reply.

@@ -9,11 +9,11 @@ use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::link::RequestKind;
 
-use super::slot_request::{SlotRequest, command};
+use super::slot_request::{SlotRequest, encode_command};
 
 /// An operation on script texts.
 #[derive(Debug)]
-pub(crate) enum TextOperation {
+pub(crate) enum ScriptSourceOperation {
     /// SCRIPT LOAD
     Load(ScriptSha, Arc<[u8]>),
     /// SCRIPT EXISTS: whether each script is known, and the name to look up if that is undecided.
@@ -22,7 +22,7 @@ pub(crate) enum TextOperation {
     Fetch(ScriptSha, Option<Arc<[u8]>>),
 }
 
-impl TextOperation {
+impl ScriptSourceOperation {
     /// Writes the reply from the results so far.
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         match self {
@@ -38,10 +38,10 @@ impl TextOperation {
     }
 
     fn requests(&self) -> Vec<SlotRequest<'static>> {
-        let request = |part, words: &[&[u8]]| {
-            let (database, write) = (Database::SCRIPTS, matches!(self, Self::Load(..)));
-            let (slot, body) = (database.home(words[1]), command(words).into());
-            SlotRequest { part, slot, database, kind: RequestKind::Command, write, body }
+        let request = |task_part_id, words: &[&[u8]]| {
+            let (database, is_write) = (Database::SCRIPTS, matches!(self, Self::Load(..)));
+            let (slot, body) = (database.home(words[1]), encode_command(words).into());
+            SlotRequest { task_part_id, slot, database, kind: RequestKind::Command, is_write, body }
         };
         match self {
             Self::Load(name, text) => vec![request(0, &[b"SETNX", &name.0, text])],
@@ -56,45 +56,51 @@ impl TextOperation {
 
 /// A running operation on script texts.
 #[derive(Debug)]
-pub(crate) struct ScriptTexts {
-    pub(crate) operation: TextOperation,
+pub(crate) struct ScriptSourceTask {
+    pub(crate) operation: ScriptSourceOperation,
     /// Number of outstanding answers; `None` before the requests are sent.
-    outstanding: Option<usize>,
+    outstanding_answer_count: Option<usize>,
     is_retried: bool,
     error: Option<Vec<u8>>,
 }
 
-impl ScriptTexts {
-    pub(crate) fn new(operation: TextOperation) -> Self {
-        Self { operation, outstanding: None, is_retried: false, error: None }
+impl ScriptSourceTask {
+    pub(crate) fn new(operation: ScriptSourceOperation) -> Self {
+        Self { operation, outstanding_answer_count: None, is_retried: false, error: None }
     }
 
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        let requests =
-            if self.outstanding.is_none() { self.operation.requests() } else { Vec::new() };
-        self.outstanding.get_or_insert(requests.len());
+        let requests = if self.outstanding_answer_count.is_none() {
+            self.operation.requests()
+        } else {
+            Vec::new()
+        };
+        self.outstanding_answer_count.get_or_insert(requests.len());
         requests
     }
 
     /// A text whose lookup fails counts as unknown: clients then send it again.
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        self.outstanding = self.outstanding.map(|outstanding| outstanding - 1);
+        self.outstanding_answer_count =
+            self.outstanding_answer_count.map(|outstanding| outstanding - 1);
         match (&mut self.operation, ReplyErrorKind::of(answer)) {
-            (TextOperation::Exists(all), _) => {
+            (ScriptSourceOperation::Exists(all), _) => {
                 all[part as usize].0 = value::integer(answer) == Some(1);
             }
-            (TextOperation::Fetch(_, text), _) => *text = value::bulk(answer).map(Arc::from),
+            (ScriptSourceOperation::Fetch(_, text), _) => {
+                *text = value::bulk(answer).map(Arc::from);
+            }
             // This node has cached the script, and a full store must not prevent a lock's release.
             (_, None | Some(ReplyErrorKind::OutOfMemory | ReplyErrorKind::Disk)) => {}
             (_, Some(ReplyErrorKind::OutcomeUnknown)) if !self.is_retried => {
-                (self.outstanding, self.is_retried) = (None, true);
+                (self.outstanding_answer_count, self.is_retried) = (None, true);
             }
             _ => self.error = Some(answer.to_vec()),
         }
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.outstanding == Some(0)
+        self.outstanding_answer_count == Some(0)
     }
 
     pub(super) fn write(&self, reply: &mut Reply<'_>) {

@@ -6,7 +6,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
-use super::slot_request::{SlotRequest, command, is_error};
+use super::slot_request::{SlotRequest, encode_command, is_error};
 
 /// What to query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,8 +28,8 @@ pub(crate) struct SlotQuery {
     next_request: Option<SlotRequest<'static>>,
     is_done: bool,
     /// The answer if it is a count or an error.
-    answer: Vec<u8>,
-    keys: Vec<u8>,
+    count_or_error_reply: Vec<u8>,
+    encoded_keys: Vec<u8>,
     keys_count: usize,
 }
 
@@ -42,7 +42,8 @@ impl SlotQuery {
         pattern: &[u8],
         is_led_here: bool,
     ) -> Self {
-        let (pattern, answer, keys) = (pattern.to_vec(), Vec::new(), Vec::new());
+        let (pattern, count_or_error_reply, encoded_keys) =
+            (pattern.to_vec(), Vec::new(), Vec::new());
         let is_done = !is_led_here || query == SlotQueryKind::Keys(0);
         let mut task = Self {
             query,
@@ -51,8 +52,8 @@ impl SlotQuery {
             pattern,
             next_request: None,
             is_done,
-            answer,
-            keys,
+            count_or_error_reply,
+            encoded_keys,
             keys_count: 0,
         };
         if !is_done {
@@ -64,10 +65,10 @@ impl SlotQuery {
     /// Requests the count, or the next page of keys from `hash` on, so that each step is bounded.
     fn request_page_from(&mut self, hash: &[u8]) {
         let body = match self.query {
-            SlotQueryKind::Count => command(&[b"SLOT.COUNT"]),
+            SlotQueryKind::Count => encode_command(&[b"SLOT.COUNT"]),
             SlotQueryKind::Keys(count) => {
                 let missing = count - self.keys_count;
-                command(&[
+                encode_command(&[
                     b"SLOT.SCAN",
                     hash,
                     missing.to_string().as_bytes(),
@@ -78,11 +79,11 @@ impl SlotQuery {
         };
         let (slot, kind) = (self.slot, RequestKind::Sweep);
         self.next_request = Some(SlotRequest {
-            part: 0,
+            task_part_id: 0,
             slot,
             database: self.database,
             kind,
-            write: false,
+            is_write: false,
             body: body.into(),
         });
     }
@@ -94,18 +95,18 @@ impl SlotQuery {
     pub(super) fn on_answer(&mut self, answer: &[u8]) {
         self.is_done = true;
         let SlotQueryKind::Keys(count) = self.query else {
-            self.answer = answer.to_vec();
+            self.count_or_error_reply = answer.to_vec();
             return;
         };
         if is_error(answer) {
-            self.answer = answer.to_vec();
+            self.count_or_error_reply = answer.to_vec();
             return;
         }
         let mut parts = value::array_items(answer).into_iter().flatten();
         let next = parts.next().and_then(value::bulk);
         let keys = parts.next().and_then(value::array_items).into_iter().flatten();
         for key in keys.take(count - self.keys_count) {
-            self.keys.extend_from_slice(key);
+            self.encoded_keys.extend_from_slice(key);
             self.keys_count += 1;
         }
         if let Some(hash) = next
@@ -121,14 +122,16 @@ impl SlotQuery {
     }
 
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
-        if is_error(&self.answer) {
-            return reply.raw(&self.answer);
+        if is_error(&self.count_or_error_reply) {
+            return reply.raw(&self.count_or_error_reply);
         }
         match self.query {
-            SlotQueryKind::Count => reply.integer(value::integer(&self.answer).unwrap_or(0)),
+            SlotQueryKind::Count => {
+                reply.integer(value::integer(&self.count_or_error_reply).unwrap_or(0));
+            }
             SlotQueryKind::Keys(_) => {
                 reply.array(self.keys_count);
-                reply.raw(&self.keys);
+                reply.raw(&self.encoded_keys);
             }
         }
     }

@@ -8,17 +8,17 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 
 /// The phrase by which an error says that its slot has executed nothing.
-const NOTHING_CHANGED: &str = "Nothing was changed";
+const NOTHING_CHANGED_ERROR_PHRASE: &str = "Nothing was changed";
 
 /// A request to one slot, before it is routed.
 #[derive(Debug)]
 pub(crate) struct SlotRequest<'a> {
     /// The task's own id for the request; it is passed back with the answer.
-    pub(crate) part: u32,
+    pub(crate) task_part_id: u32,
     pub(crate) slot: Slot,
     pub(crate) database: Database,
     pub(crate) kind: RequestKind,
-    pub(crate) write: bool,
+    pub(crate) is_write: bool,
     pub(crate) body: Cow<'a, [u8]>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn write_command<'a>(to: &mut Vec<u8>, args: impl ExactSizeIterator<I
 }
 
 /// Encodes a command in RESP.
-pub(crate) fn command(args: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn encode_command(args: &[&[u8]]) -> Vec<u8> {
     let mut body = Vec::new();
     write_command(&mut body, args.iter().copied());
     body
@@ -42,7 +42,7 @@ pub(crate) fn is_error(answer: &[u8]) -> bool {
 }
 
 /// One slot's error as the reply to a write on several slots, of which the others may succeed.
-pub(super) fn error_of_one_slot(answer: &[u8]) -> Vec<u8> {
+pub(super) fn to_partial_write_error(answer: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(answer);
-    text.replace(NOTHING_CHANGED, "Other slots may have been changed").into_bytes()
+    text.replace(NOTHING_CHANGED_ERROR_PHRASE, "Other slots may have been changed").into_bytes()
 }

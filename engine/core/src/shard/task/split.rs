@@ -13,10 +13,10 @@ use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 
-use super::slot_request::{SlotRequest, error_of_one_slot, is_error};
+use super::slot_request::{SlotRequest, is_error, to_partial_write_error};
 
 /// Keys handled in one turn: about a millisecond of work. Other clients wait two turns at most.
-const TURN_KEYS_MAX: usize = 2048;
+const KEYS_PER_TURN_MAX: usize = 2048;
 
 /// Maximum bytes of the array header before the values of a reply.
 const ARRAY_HEADER_BYTES_MAX: usize = 24;
@@ -29,20 +29,20 @@ pub(crate) struct Split {
     database: Database,
     /// Kept until every key is assigned to a part.
     args: Option<OwnedArgs>,
-    keys: usize,
+    key_count: usize,
     /// For each key, the index of its part.
-    key_parts: Vec<u16>,
-    slots: BTreeMap<Slot, u16>,
-    parts: Vec<Part>,
+    part_index_by_key: Vec<u16>,
+    part_index_by_slot: BTreeMap<Slot, u16>,
+    parts: Vec<SlotPart>,
     /// Number of parts sent; the next field counts those not answered yet.
     parts_sent: usize,
-    outstanding: usize,
+    unanswered_part_count: usize,
     /// Keys in unanswered parts. Limited to one turn's worth, so that the leaders' other clients do
     /// not wait.
     keys_in_flight: usize,
-    sum: i64,
-    values: Values,
-    error: Option<Vec<u8>>,
+    integer_reply_sum: i64,
+    values: MergedValues,
+    error_reply: Option<Vec<u8>>,
     /// Keys that may still be handled in this turn.
     turn_keys_left: usize,
     /// The task has already requested the next turn.
@@ -51,22 +51,22 @@ pub(crate) struct Split {
 
 /// The part of the command for one slot.
 #[derive(Debug)]
-struct Part {
+struct SlotPart {
     slot: Slot,
-    keys: usize,
+    key_count: usize,
     /// The arguments in RESP; after the answer, their values.
     args_or_values_resp: Vec<u8>,
     /// Bytes of the values that are already copied into the reply.
-    merged_bytes: usize,
+    bytes_copied_to_reply: usize,
 }
 
 /// The merged values, in the order of their keys.
 #[derive(Debug, Default)]
-struct Values {
+struct MergedValues {
     /// Total bytes of all answers.
-    bytes: usize,
+    total_answer_bytes: usize,
     /// The limit for `bytes`.
-    bytes_max: usize,
+    answer_bytes_max: usize,
     reply: Vec<u8>,
     merged_count: usize,
 }
@@ -78,24 +78,24 @@ impl Split {
         database: Database,
         args: &Args<'_>,
         lender: &Lender,
-        bytes_max: usize,
+        answer_bytes_max: usize,
     ) -> Self {
         Self {
             command,
             merge,
             database,
             args: Some(args.owned(lender)),
-            keys: command.keys(args).count(),
-            key_parts: Vec::new(),
-            slots: BTreeMap::new(),
+            key_count: command.keys(args).count(),
+            part_index_by_key: Vec::new(),
+            part_index_by_slot: BTreeMap::new(),
             parts: Vec::new(),
             parts_sent: 0,
-            outstanding: 0,
+            unanswered_part_count: 0,
             keys_in_flight: 0,
-            sum: 0,
-            values: Values { bytes_max, ..Values::default() },
-            error: None,
-            turn_keys_left: TURN_KEYS_MAX,
+            integer_reply_sum: 0,
+            values: MergedValues { answer_bytes_max, ..MergedValues::default() },
+            error_reply: None,
+            turn_keys_left: KEYS_PER_TURN_MAX,
             needs_next_turn: false,
         }
     }
@@ -105,71 +105,77 @@ impl Split {
     }
 
     pub(super) fn discard_values(&mut self) {
-        self.values.bytes_max = 0;
+        self.values.answer_bytes_max = 0;
     }
 
     /// Whether the values exceeded the reply limit and were freed.
-    pub(super) fn is_too_long(&self) -> bool {
-        self.values.bytes > self.values.bytes_max
+    pub(super) fn is_reply_too_long(&self) -> bool {
+        self.values.total_answer_bytes > self.values.answer_bytes_max
     }
 
     /// Renews the work budget for a new turn.
-    pub(super) fn begin_turn(&mut self) {
-        (self.turn_keys_left, self.needs_next_turn) = (TURN_KEYS_MAX, false);
+    pub(super) fn reset_turn_key_budget(&mut self) {
+        (self.turn_keys_left, self.needs_next_turn) = (KEYS_PER_TURN_MAX, false);
     }
 
     /// Whether the task must be polled in the next turn even if no answer arrives. Returns true
     /// once per turn.
     pub(super) fn needs_next_turn(&mut self) -> bool {
-        let can_send = self.has_unsent_parts() && self.keys_in_flight < TURN_KEYS_MAX;
-        let waits = self.args.is_none() && self.outstanding > 0 && !can_send;
+        let can_send = self.has_unsent_parts() && self.keys_in_flight < KEYS_PER_TURN_MAX;
+        let waits = self.args.is_none() && self.unanswered_part_count > 0 && !can_send;
         let needs_next_turn = self.turn_keys_left == 0 && !waits && !self.is_done();
         needs_next_turn && !std::mem::replace(&mut self.needs_next_turn, true)
     }
 
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        self.assign_keys();
+        self.assign_keys_to_parts();
         let mut requests = Vec::new();
         while self.args.is_none()
             && self.turn_keys_left > 0
-            && self.keys_in_flight < TURN_KEYS_MAX
+            && self.keys_in_flight < KEYS_PER_TURN_MAX
             && self.has_unsent_parts()
         {
             requests.push(self.next_request());
         }
-        if self.is_answered() && self.merge == Merge::Values && self.error.is_none() {
+        if self.are_all_parts_answered()
+            && self.merge == Merge::Values
+            && self.error_reply.is_none()
+        {
             self.merge_values();
         }
         requests
     }
 
     /// Assigns the next keys to their parts.
-    fn assign_keys(&mut self) {
+    fn assign_keys_to_parts(&mut self) {
         let Some(args) = &self.args else { return };
         let (args, step) = (args.args(), usize::from(self.command.keys.step.max(1)));
-        let (from, to) =
-            (self.key_parts.len(), self.keys.min(self.key_parts.len() + self.turn_keys_left));
+        let (from, to) = (
+            self.part_index_by_key.len(),
+            self.key_count.min(self.part_index_by_key.len() + self.turn_keys_left),
+        );
         for key_index in from..to {
             let index = usize::from(self.command.keys.first) + key_index * step;
             let slot = slot_of(args.get(index));
             let next = self.parts.len() as u16;
-            let part = *self.slots.entry(slot).or_insert(next);
+            let part = *self.part_index_by_slot.entry(slot).or_insert(next);
             if part == next {
-                self.parts.push(Part {
+                self.parts.push(SlotPart {
                     slot,
-                    keys: 0,
+                    key_count: 0,
                     args_or_values_resp: Vec::new(),
-                    merged_bytes: 0,
+                    bytes_copied_to_reply: 0,
                 });
             }
-            let Part { keys, args_or_values_resp, .. } = &mut self.parts[usize::from(part)];
+            let SlotPart { key_count, args_or_values_resp, .. } =
+                &mut self.parts[usize::from(part)];
             let mut words = Reply::new(args_or_values_resp, false);
             (index..index + step).for_each(|index| words.bulk(args.get(index)));
-            *keys += 1;
-            self.key_parts.push(part);
+            *key_count += 1;
+            self.part_index_by_key.push(part);
         }
         self.turn_keys_left -= to - from;
-        if to == self.keys {
+        if to == self.key_count {
             self.args = None;
         }
     }
@@ -177,53 +183,57 @@ impl Split {
     /// The request for the next slot.
     fn next_request(&mut self) -> SlotRequest<'static> {
         let step = usize::from(self.command.keys.step.max(1));
-        let Part { slot, keys, args_or_values_resp, .. } = &mut self.parts[self.parts_sent];
+        let SlotPart { slot, key_count, args_or_values_resp, .. } =
+            &mut self.parts[self.parts_sent];
         let mut body = Vec::with_capacity(args_or_values_resp.len() + 64);
         let mut head = Reply::new(&mut body, false);
-        head.array(1 + *keys * step);
+        head.array(1 + *key_count * step);
         head.bulk(self.command.name.as_bytes());
         head.raw(&std::mem::take(args_or_values_resp));
-        let (part, slot, write) = (self.parts_sent as u32, *slot, self.command.is_write());
+        let (task_part_id, slot, is_write) =
+            (self.parts_sent as u32, *slot, self.command.is_write());
         (self.turn_keys_left, self.keys_in_flight) =
-            (self.turn_keys_left.saturating_sub(*keys), self.keys_in_flight + *keys);
-        (self.parts_sent, self.outstanding) = (self.parts_sent + 1, self.outstanding + 1);
+            (self.turn_keys_left.saturating_sub(*key_count), self.keys_in_flight + *key_count);
+        (self.parts_sent, self.unanswered_part_count) =
+            (self.parts_sent + 1, self.unanswered_part_count + 1);
         SlotRequest {
-            part,
+            task_part_id,
             slot,
             database: self.database,
             kind: RequestKind::Command,
-            write,
+            is_write,
             body: body.into(),
         }
     }
 
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        self.outstanding -= 1;
-        self.keys_in_flight -= self.parts[part as usize].keys;
+        self.unanswered_part_count -= 1;
+        self.keys_in_flight -= self.parts[part as usize].key_count;
         if is_error(answer) {
             // An unknown outcome takes precedence over a refusal.
-            if self.error.is_none()
+            if self.error_reply.is_none()
                 || ReplyErrorKind::of(answer) == Some(ReplyErrorKind::OutcomeUnknown)
             {
                 let is_partial = self.writes() && self.parts.len() > 1;
-                let error = if is_partial { error_of_one_slot(answer) } else { answer.to_vec() };
-                self.error = Some(error);
+                let error =
+                    if is_partial { to_partial_write_error(answer) } else { answer.to_vec() };
+                self.error_reply = Some(error);
             }
             return;
         }
         match self.merge {
             Merge::Ok => {}
-            Merge::Sum => self.sum += value::integer(answer).unwrap_or(0),
+            Merge::Sum => self.integer_reply_sum += value::integer(answer).unwrap_or(0),
             Merge::Values => self.store_values(part, answer),
         }
     }
 
     fn store_values(&mut self, part: u32, answer: &[u8]) {
-        self.values.bytes += answer.len();
-        if self.is_too_long() {
+        self.values.total_answer_bytes += answer.len();
+        if self.is_reply_too_long() {
             let mut error = Vec::new();
-            Reply::new(&mut error, false).too_long(self.values.bytes_max);
-            self.error.get_or_insert(error);
+            Reply::new(&mut error, false).too_long(self.values.answer_bytes_max);
+            self.error_reply.get_or_insert(error);
             self.parts.iter_mut().for_each(|part| part.args_or_values_resp = Vec::new());
         } else if let Some(head) = answer.iter().position(|byte| *byte == b'\n') {
             self.parts[part as usize].args_or_values_resp = answer[head + 1..].to_vec();
@@ -232,25 +242,27 @@ impl Split {
 
     /// Appends the next values to the reply. Each part has its values in the order of its keys.
     fn merge_values(&mut self) {
-        let Values { bytes, reply, merged_count, .. } = &mut self.values;
+        let MergedValues { total_answer_bytes, reply, merged_count, .. } = &mut self.values;
         if reply.is_empty() {
-            reply.reserve_exact(*bytes + ARRAY_HEADER_BYTES_MAX);
-            Reply::new(reply, false).array(self.keys);
+            reply.reserve_exact(*total_answer_bytes + ARRAY_HEADER_BYTES_MAX);
+            Reply::new(reply, false).array(self.key_count);
         }
-        let next = self.keys.min(*merged_count + self.turn_keys_left);
-        for part in &self.key_parts[*merged_count..next] {
-            let Part { args_or_values_resp, merged_bytes, .. } =
+        let next = self.key_count.min(*merged_count + self.turn_keys_left);
+        for part in &self.part_index_by_key[*merged_count..next] {
+            let SlotPart { args_or_values_resp, bytes_copied_to_reply, .. } =
                 &mut self.parts[usize::from(*part)];
-            let value = value::skip(&args_or_values_resp[*merged_bytes..])
+            let value = value::skip(&args_or_values_resp[*bytes_copied_to_reply..])
                 .ok()
                 .flatten()
                 .unwrap_or_default();
-            reply.extend_from_slice(&args_or_values_resp[*merged_bytes..*merged_bytes + value]);
-            *merged_bytes += value;
+            reply.extend_from_slice(
+                &args_or_values_resp[*bytes_copied_to_reply..*bytes_copied_to_reply + value],
+            );
+            *bytes_copied_to_reply += value;
         }
         self.turn_keys_left -= next - *merged_count;
         *merged_count = next;
-        if next == self.keys {
+        if next == self.key_count {
             self.parts = Vec::new();
             self.parts_sent = 0;
         }
@@ -259,26 +271,27 @@ impl Split {
     /// Whether parts remain to be sent. After an error a read stops, since the error is the reply;
     /// a write continues in every slot where it can.
     fn has_unsent_parts(&self) -> bool {
-        self.parts_sent < self.parts.len() && (self.error.is_none() || self.command.is_write())
+        self.parts_sent < self.parts.len()
+            && (self.error_reply.is_none() || self.command.is_write())
     }
 
-    fn is_answered(&self) -> bool {
-        self.args.is_none() && !self.has_unsent_parts() && self.outstanding == 0
+    fn are_all_parts_answered(&self) -> bool {
+        self.args.is_none() && !self.has_unsent_parts() && self.unanswered_part_count == 0
     }
 
     pub(super) fn is_done(&self) -> bool {
-        let merged = self.merge != Merge::Values || self.values.merged_count == self.keys;
-        self.is_answered() && (merged || self.error.is_some())
+        let merged = self.merge != Merge::Values || self.values.merged_count == self.key_count;
+        self.are_all_parts_answered() && (merged || self.error_reply.is_some())
     }
 
     pub(super) fn take_reply(&mut self, resp3: bool) -> Vec<u8> {
         let mut bytes = Vec::new();
         let mut reply = Reply::new(&mut bytes, resp3);
-        match (self.error.take(), self.merge) {
+        match (self.error_reply.take(), self.merge) {
             (Some(error), _) => return error,
             (None, Merge::Values) => return std::mem::take(&mut self.values.reply),
             (None, Merge::Ok) => reply.ok(),
-            (None, Merge::Sum) => reply.integer(self.sum),
+            (None, Merge::Sum) => reply.integer(self.integer_reply_sum),
         }
         bytes
     }
@@ -302,7 +315,8 @@ mod tests {
     fn keys_in_flight_are_limited_to_one_turn() {
         let names: Vec<String> = (0..20_000).map(|number| format!("key:{number}")).collect();
         let words = std::iter::once(&b"DEL"[..]).chain(names.iter().map(String::as_bytes));
-        let (body, mut spans) = (task::command(&words.collect::<Vec<_>>()), Vec::<Span>::new());
+        let (body, mut spans) =
+            (task::encode_command(&words.collect::<Vec<_>>()), Vec::<Span>::new());
         Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
         let args = Args::new(&body, &spans);
         let mut split = Split::new(
@@ -315,26 +329,26 @@ mod tests {
         );
         let (mut requests, mut turns) = (Vec::new(), 0);
         while !split.is_done() {
-            split.begin_turn();
+            split.reset_turn_key_budget();
             requests.extend(split.poll());
             assert!(
-                split.keys_in_flight < TURN_KEYS_MAX + 100,
+                split.keys_in_flight < KEYS_PER_TURN_MAX + 100,
                 "{} keys are out",
                 split.keys_in_flight
             );
             turns += 1;
             if turns % 9 == 0 {
-                for SlotRequest { part, .. } in std::mem::take(&mut requests) {
-                    split.on_answer(part, b":1\r\n");
+                for SlotRequest { task_part_id, .. } in std::mem::take(&mut requests) {
+                    split.on_answer(task_part_id, b":1\r\n");
                 }
             }
         }
-        assert_eq!(split.sum as usize, split.parts.len());
+        assert_eq!(split.integer_reply_sum as usize, split.parts.len());
     }
 
     #[test]
     fn an_error_of_one_slot_does_not_deny_the_writes_of_the_others() {
-        let (body, mut spans) = (task::command(&[b"DEL", b"a", b"b"]), Vec::<Span>::new());
+        let (body, mut spans) = (task::encode_command(&[b"DEL", b"a", b"b"]), Vec::<Span>::new());
         Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
         let args = Args::new(&body, &spans);
         let (command, lender) = (command::resolve(&args).unwrap(), Lender::default());
@@ -357,7 +371,8 @@ mod tests {
         ) {
             let names: Vec<String> = (0..count).map(|at| format!("k:{}", at % distinct)).collect();
             let words = std::iter::once(&b"MGET"[..]).chain(names.iter().map(String::as_bytes));
-            let (body, mut spans) = (task::command(&words.collect::<Vec<_>>()), Vec::<Span>::new());
+            let body = task::encode_command(&words.collect::<Vec<_>>());
+            let mut spans = Vec::<Span>::new();
             Parser::new(Limits::default()).next(&body, 0, &mut spans).unwrap();
             let args = Args::new(&body, &spans);
             let command = command::resolve(&args).unwrap();
@@ -369,11 +384,11 @@ mod tests {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 if is_due && (random >> 60 < 8 || requests.is_empty()) {
                     is_due = false;
-                    split.begin_turn();
+                    split.reset_turn_key_budget();
                 } else {
                     prop_assert!(!requests.is_empty(), "the task is stuck without a request");
                     let request = requests.swap_remove((random >> 33) as usize % requests.len());
-                    split.on_answer(request.part, &echo(&request.body));
+                    split.on_answer(request.task_part_id, &echo(&request.body));
                 }
                 requests.extend(split.poll());
             }
@@ -393,7 +408,7 @@ mod tests {
         Parser::new(Limits::default()).next(body, 0, &mut spans).unwrap();
         let args = Args::new(body, &spans);
         let names: Vec<&[u8]> = (1..args.len()).map(|index| args.get(index)).collect();
-        task::command(&names)
+        task::encode_command(&names)
     }
 
     /// Other clients wait for a turn, so its length must not grow with one client's command.
@@ -406,9 +421,9 @@ mod tests {
         let pairs = names.iter().flat_map(|name| [name.as_bytes(); 2]);
         let keys = || names.iter().map(String::as_bytes);
         let command = |name: &'static str, args: Vec<&[u8]>| {
-            task::command(&[&[name.as_bytes()], &args[..]].concat())
+            task::encode_command(&[&[name.as_bytes()], &args[..]].concat())
         };
-        let values = task::command(&keys().collect::<Vec<_>>());
+        let values = task::encode_command(&keys().collect::<Vec<_>>());
         for (command, wanted) in [
             (command("MSET", pairs.collect()), &b"+OK\r\n"[..]),
             (command("MGET", keys().collect()), &values),

@@ -15,18 +15,18 @@ use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
 use super::cursor::Cursor;
-use super::slot_request::{SlotRequest, command, error_of_one_slot, is_error};
+use super::slot_request::{SlotRequest, encode_command, is_error, to_partial_write_error};
 
 /// Maximum slots queried at once.
-const WINDOW_SLOTS_MAX: u16 = 256;
+const SLOTS_QUERIED_AT_ONCE_MAX: u16 = 256;
 
 /// Maximum slots that one SCAN with a filter visits, if there are more keys than slots. It might
 /// otherwise examine all keys and return none.
-const SCAN_SLOTS_MAX: u16 = 1024;
+const FILTERED_SCAN_SLOTS_MAX: u16 = 1024;
 
 /// Bytes of keys at which a SCAN page includes no further slot, whatever COUNT is. Far below the
 /// frame limit.
-const PAGE_BYTES_MAX: usize = FRAME_BYTES_TARGET;
+const SCAN_PAGE_BYTES_MAX: usize = FRAME_BYTES_TARGET;
 
 /// The command that a sweep executes.
 #[derive(Debug)]
@@ -43,11 +43,11 @@ pub(crate) enum SweepKind {
 #[derive(Debug)]
 pub(crate) struct Scan {
     /// Where the scan resumes.
-    pub(crate) from: Cursor,
+    pub(crate) start_cursor: Cursor,
     /// Approximate number of keys wanted.
-    pub(crate) count: usize,
+    pub(crate) keys_wanted: usize,
     /// Options that are passed to each slot.
-    pub(crate) filter: Vec<Vec<u8>>,
+    pub(crate) filter_args: Vec<Vec<u8>>,
     /// Approximate number of keys per slot.
     pub(crate) keys_per_slot: usize,
     /// Whether every node can decode short cursors.
@@ -62,38 +62,39 @@ pub(crate) struct Sweep {
     /// The slots to query; `None` means all.
     only_slots: Option<SlotSet>,
     /// The next slot to query; `Slot::COUNT` after the last.
-    next: u16,
+    next_slot_number: u16,
     slots_queried: u16,
-    outstanding: usize,
+    unanswered_slot_count: usize,
     /// The current window's answers by slot, for SCAN, where their order matters.
-    answers: BTreeMap<u16, Vec<u8>>,
+    scan_answers_by_slot: BTreeMap<u16, Vec<u8>>,
     db_size: i64,
     keys_resp: Vec<u8>,
     keys_count: usize,
     /// Where the next SCAN call resumes; `None` if the scan is complete.
     next_cursor: Option<Cursor>,
     finished: bool,
-    error: Option<Vec<u8>>,
+    error_reply: Option<Vec<u8>>,
 }
 
 impl Sweep {
     pub(crate) fn new(kind: SweepKind, database: Database, only_slots: Option<SlotSet>) -> Self {
         let database = if matches!(kind, SweepKind::FlushAll) { Database::FIRST } else { database };
-        let next = if let SweepKind::Scan(scan) = &kind { scan.from.slot } else { 0 };
+        let next_slot_number =
+            if let SweepKind::Scan(scan) = &kind { scan.start_cursor.slot } else { 0 };
         Self {
             kind,
             database,
             only_slots: database.slot().map(|slot| std::iter::once(slot).collect()).or(only_slots),
-            next,
+            next_slot_number,
             slots_queried: 0,
-            outstanding: 0,
-            answers: BTreeMap::new(),
+            unanswered_slot_count: 0,
+            scan_answers_by_slot: BTreeMap::new(),
             db_size: 0,
             keys_resp: Vec::new(),
             keys_count: 0,
             next_cursor: None,
             finished: false,
-            error: None,
+            error_reply: None,
         }
     }
 
@@ -102,26 +103,27 @@ impl Sweep {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.outstanding == 0 && (self.finished || self.error.is_some())
+        self.unanswered_slot_count == 0 && (self.finished || self.error_reply.is_some())
     }
 
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        if self.outstanding > 0 || self.is_done() {
+        if self.unanswered_slot_count > 0 || self.is_done() {
             return Vec::new();
         }
-        if self.next >= Slot::COUNT && !matches!(self.kind, SweepKind::RandomKey { .. }) {
+        if self.next_slot_number >= Slot::COUNT && !matches!(self.kind, SweepKind::RandomKey { .. })
+        {
             self.finished = true;
             return Vec::new();
         }
         let window_slots =
-            self.window_slots().min(Slot::COUNT - self.slots_queried.min(Slot::COUNT));
+            self.slots_to_query_at_once().min(Slot::COUNT - self.slots_queried.min(Slot::COUNT));
         if window_slots == 0 {
             self.finished = true;
             return Vec::new();
         }
         let requests: Vec<SlotRequest<'static>> =
             (0..window_slots).filter_map(|_| self.next_request()).collect();
-        self.outstanding = requests.len();
+        self.unanswered_slot_count = requests.len();
         if requests.is_empty() {
             // None of the remaining slots is in `only_slots`.
             (self.next_cursor, self.finished) = (None, true);
@@ -129,15 +131,15 @@ impl Sweep {
         requests
     }
 
-    fn window_slots(&self) -> u16 {
+    fn slots_to_query_at_once(&self) -> u16 {
         match &self.kind {
             SweepKind::Scan(scan) => {
-                let expected = (scan.count / scan.keys_per_slot.max(1)).min(63) as u16 + 1;
+                let expected = (scan.keys_wanted / scan.keys_per_slot.max(1)).min(63) as u16 + 1;
                 // The longer a page takes to fill, the more slots are queried in one round trip.
-                expected.max(self.slots_queried / 4).min(WINDOW_SLOTS_MAX)
+                expected.max(self.slots_queried / 4).min(SLOTS_QUERIED_AT_ONCE_MAX)
             }
             SweepKind::RandomKey { .. } => 32,
-            _ => WINDOW_SLOTS_MAX,
+            _ => SLOTS_QUERIED_AT_ONCE_MAX,
         }
     }
 
@@ -145,53 +147,56 @@ impl Sweep {
         let slot = loop {
             let number = match self.kind {
                 // Start at a random slot and wrap around.
-                SweepKind::RandomKey { seed } => self.next.wrapping_add(seed as u16) % Slot::COUNT,
-                _ => self.next,
+                SweepKind::RandomKey { seed } => {
+                    self.next_slot_number.wrapping_add(seed as u16) % Slot::COUNT
+                }
+                _ => self.next_slot_number,
             };
-            let slot = Slot::new(number).filter(|_| self.next < Slot::COUNT)?;
-            self.next += 1;
+            let slot = Slot::new(number).filter(|_| self.next_slot_number < Slot::COUNT)?;
+            self.next_slot_number += 1;
             if self.only_slots.as_ref().is_none_or(|only_slots| only_slots.contains(slot)) {
                 break slot;
             }
         };
         let number = slot.number();
-        let body = self.body(number);
+        let body = self.encode_command_for_slot(number);
         self.slots_queried += 1;
-        let (database, write) = (self.database, self.writes());
+        let (database, is_write) = (self.database, self.writes());
         Some(SlotRequest {
-            part: u32::from(number),
+            task_part_id: u32::from(number),
             slot,
             database,
             kind: RequestKind::Sweep,
-            write,
+            is_write,
             body: body.into(),
         })
     }
 
-    fn body(&self, number: u16) -> Vec<u8> {
+    fn encode_command_for_slot(&self, number: u16) -> Vec<u8> {
         match &self.kind {
-            SweepKind::DbSize => command(&[b"SLOT.COUNT"]),
-            SweepKind::FlushDb => command(&[b"SLOT.CLEAR"]),
-            SweepKind::FlushAll => command(&[b"SLOT.CLEARALL"]),
-            SweepKind::Keys { pattern } => command(&[b"SLOT.KEYS", pattern]),
+            SweepKind::DbSize => encode_command(&[b"SLOT.COUNT"]),
+            SweepKind::FlushDb => encode_command(&[b"SLOT.CLEAR"]),
+            SweepKind::FlushAll => encode_command(&[b"SLOT.CLEARALL"]),
+            SweepKind::Keys { pattern } => encode_command(&[b"SLOT.KEYS", pattern]),
             SweepKind::RandomKey { seed } => {
-                command(&[b"SLOT.RANDOM", seed.to_string().as_bytes()])
+                encode_command(&[b"SLOT.RANDOM", seed.to_string().as_bytes()])
             }
-            SweepKind::Scan(Scan { from, count, filter, .. }) => {
-                let hash = if from.slot == number { from.hash } else { 0 };
-                let (hash, count) = (hash.to_string(), count.to_string());
+            SweepKind::Scan(Scan { start_cursor, keys_wanted, filter_args, .. }) => {
+                let hash = if start_cursor.slot == number { start_cursor.next_key_hash } else { 0 };
+                let (hash, count) = (hash.to_string(), keys_wanted.to_string());
                 let mut args: Vec<&[u8]> = vec![b"SLOT.SCAN", hash.as_bytes(), count.as_bytes()];
-                args.extend(filter.iter().map(Vec::as_slice));
-                command(&args)
+                args.extend(filter_args.iter().map(Vec::as_slice));
+                encode_command(&args)
             }
         }
     }
 
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        self.outstanding -= 1;
+        self.unanswered_slot_count -= 1;
         if is_error(answer) {
-            let error = if self.writes() { error_of_one_slot(answer) } else { answer.to_vec() };
-            self.error.get_or_insert(error);
+            let error =
+                if self.writes() { to_partial_write_error(answer) } else { answer.to_vec() };
+            self.error_reply.get_or_insert(error);
             return;
         }
         match self.kind {
@@ -209,10 +214,10 @@ impl Sweep {
                 }
             }
             SweepKind::Scan(_) => {
-                self.answers.insert(part as u16, answer.to_vec());
+                self.scan_answers_by_slot.insert(part as u16, answer.to_vec());
             }
         }
-        if self.outstanding == 0 && matches!(self.kind, SweepKind::Scan(_)) {
+        if self.unanswered_slot_count == 0 && matches!(self.kind, SweepKind::Scan(_)) {
             self.merge_window_answers();
         }
     }
@@ -220,11 +225,12 @@ impl Sweep {
     /// Merges a window's answers in slot order, up to the wanted count or the page size. The next
     /// call queries the remaining slots again.
     fn merge_window_answers(&mut self) {
-        let SweepKind::Scan(Scan { count, ref filter, keys_per_slot, .. }) = self.kind else {
+        let SweepKind::Scan(Scan { keys_wanted, ref filter_args, keys_per_slot, .. }) = self.kind
+        else {
             return;
         };
-        let is_bounded = !filter.is_empty() && keys_per_slot > 0;
-        for (number, answer) in std::mem::take(&mut self.answers) {
+        let is_bounded = !filter_args.is_empty() && keys_per_slot > 0;
+        for (number, answer) in std::mem::take(&mut self.scan_answers_by_slot) {
             let mut parts = value::array_items(&answer).into_iter().flatten();
             let next = parts.next().and_then(value::bulk).and_then(parse_u64);
             for item in parts.next().and_then(value::array_items).into_iter().flatten() {
@@ -232,21 +238,23 @@ impl Sweep {
                 self.keys_count += 1;
             }
             self.next_cursor = match next {
-                Some(hash) => Some(Cursor { slot: number, hash }),
-                None => (number + 1 < Slot::COUNT).then_some(Cursor { slot: number + 1, hash: 0 }),
+                Some(next_key_hash) => Some(Cursor { slot: number, next_key_hash }),
+                None => (number + 1 < Slot::COUNT)
+                    .then_some(Cursor { slot: number + 1, next_key_hash: 0 }),
             };
-            let full = self.keys_count >= count || self.keys_resp.len() >= PAGE_BYTES_MAX;
+            let full =
+                self.keys_count >= keys_wanted || self.keys_resp.len() >= SCAN_PAGE_BYTES_MAX;
             if next.is_some() || full {
                 self.finished = true;
                 break;
             }
         }
-        self.finished |=
-            self.next_cursor.is_none() || is_bounded && self.slots_queried >= SCAN_SLOTS_MAX;
+        self.finished |= self.next_cursor.is_none()
+            || is_bounded && self.slots_queried >= FILTERED_SCAN_SLOTS_MAX;
     }
 
-    pub(super) fn write(&self, reply: &mut Reply<'_>) {
-        if let Some(error) = &self.error {
+    pub(super) fn write_reply(&self, reply: &mut Reply<'_>) {
+        if let Some(error) = &self.error_reply {
             return reply.raw(error);
         }
         match self.kind {
@@ -286,7 +294,7 @@ mod tests {
     use crate::shard::{Control, Members};
 
     fn round_trip(shard: &mut Shard, client: ConnectionId, words: &[&[u8]]) -> Vec<u8> {
-        shard.received(client, &command(words));
+        shard.received(client, &encode_command(words));
         let mut reply = Vec::new();
         while reply.is_empty() {
             shard.turn();

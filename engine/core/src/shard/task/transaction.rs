@@ -9,7 +9,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::link::RequestKind;
 
-use super::slot_request::{SlotRequest, command, is_error};
+use super::slot_request::{SlotRequest, encode_command, is_error};
 
 /// Memory overhead per watched key, assuming that tree nodes are half empty.
 pub(crate) const WATCHED_KEY_OVERHEAD_BYTES: usize = 2 * size_of::<WatchedKey>() + 16;
@@ -27,19 +27,19 @@ pub(crate) struct QueuedCommand {
     /// The slot of all its keys; `None` if it has no keys or they are in several slots.
     pub(crate) slot: Option<Slot>,
     /// The command in RESP.
-    pub(crate) body: Vec<u8>,
+    pub(crate) encoded_resp: Vec<u8>,
     pub(crate) database: Database,
     /// Its reply, if that was known when it was queued.
-    pub(crate) reply: Vec<u8>,
+    pub(crate) precomputed_reply: Vec<u8>,
 }
 
 /// The commands that MULTI has queued.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
     pub(crate) commands: Vec<QueuedCommand>,
-    pub(crate) bytes: usize,
+    pub(crate) queued_bytes: usize,
     /// A command could not be queued, so EXEC will fail.
-    pub(crate) failed: bool,
+    pub(crate) has_queueing_error: bool,
     /// The database of the last queued SELECT.
     pub(crate) selected_database: Option<Database>,
 }
@@ -47,12 +47,12 @@ pub(crate) struct Transaction {
 impl Transaction {
     /// Approximate memory use in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.bytes + self.commands.len() * QUEUED_COMMAND_OVERHEAD_BYTES
+        self.queued_bytes + self.commands.len() * QUEUED_COMMAND_OVERHEAD_BYTES
     }
 
     /// Makes EXEC fail, and frees the queued commands.
     pub(crate) fn fail(&mut self) {
-        *self = Self { failed: true, ..Self::default() };
+        *self = Self { has_queueing_error: true, ..Self::default() };
     }
 }
 
@@ -109,52 +109,52 @@ impl WatchList {
 /// The requests for the current versions of `keys`.
 pub(super) fn version_requests(keys: &[WatchedKey]) -> Vec<SlotRequest<'static>> {
     let request = |(part, watched): (usize, &WatchedKey)| SlotRequest {
-        part: part as u32,
+        task_part_id: part as u32,
         slot: watched.slot(),
         database: watched.database,
         kind: RequestKind::Sweep,
-        write: false,
-        body: command(&[b"VERSION", &watched.key]).into(),
+        is_write: false,
+        body: encode_command(&[b"VERSION", &watched.key]).into(),
     };
     keys.iter().enumerate().map(request).collect()
 }
 
 /// A running WATCH: fetches from each key's leader a token for the key's current state.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct WatchTask {
     pub(crate) keys: Vec<WatchedKey>,
-    is_sent: bool,
-    outstanding: usize,
-    pub(crate) error: Option<Vec<u8>>,
+    are_requests_sent: bool,
+    unanswered_key_count: usize,
+    pub(crate) error_reply: Option<Vec<u8>>,
 }
 
-impl Watch {
+impl WatchTask {
     pub(crate) fn new(keys: Vec<WatchedKey>) -> Self {
-        Self { outstanding: keys.len(), keys, is_sent: false, error: None }
+        Self { unanswered_key_count: keys.len(), keys, are_requests_sent: false, error_reply: None }
     }
 
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
-        if std::mem::replace(&mut self.is_sent, true) {
+        if std::mem::replace(&mut self.are_requests_sent, true) {
             return Vec::new();
         }
         version_requests(&self.keys)
     }
 
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
-        self.outstanding -= 1;
+        self.unanswered_key_count -= 1;
         if is_error(answer) {
-            self.error = Some(answer.to_vec());
+            self.error_reply = Some(answer.to_vec());
         } else if let Some(version) = value::integer(answer) {
             self.keys[part as usize].version = Version::unpacked(version as u64);
         }
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.outstanding == 0
+        self.unanswered_key_count == 0
     }
 
-    pub(super) fn write(&self, reply: &mut Reply<'_>) {
-        match &self.error {
+    pub(super) fn write_reply(&self, reply: &mut Reply<'_>) {
+        match &self.error_reply {
             Some(error) => reply.raw(error),
             None => reply.ok(),
         }

@@ -156,7 +156,7 @@ impl Cluster {
     ) {
         let shard = self.shard(node);
         let slot_index = shard.slots.slot_index(slot());
-        shard.slots.with_group(&mut shard.env, slot_index, act);
+        shard.slots.with_group_then_run_effects(&mut shard.env, slot_index, act);
     }
 
     /// Has `A` send the slot, which must be empty, to a new learner.
@@ -265,7 +265,7 @@ impl Cluster {
     /// Sends a command, and runs.
     pub(super) fn send(&mut self, client: Connection, words: &[&str]) {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        self.receive(client, &task::command(&words));
+        self.receive(client, &task::encode_command(&words));
         self.run();
     }
 

@@ -34,7 +34,7 @@ impl Node {
     }
 
     fn held(&self) -> [usize; 2] {
-        self.shards.each_ref().map(|shard| shard.env.context.counters.tally.bytes())
+        self.shards.each_ref().map(|shard| shard.env.context.counters.entry_and_byte_totals.bytes())
     }
 }
 

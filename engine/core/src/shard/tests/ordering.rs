@@ -116,7 +116,7 @@ fn a_new_leader_executes_held_requests_before_a_later_one() {
 fn a_full_queue_is_executed_before_the_request_that_does_not_fit() {
     let mut shard = leader(Now::default());
     let [first, second] =
-        [b'1', b'2'].map(|byte| task::command(&[b"SET", b"k", &vec![byte; 33 << 20]]));
+        [b'1', b'2'].map(|byte| task::encode_command(&[b"SET", b"k", &vec![byte; 33 << 20]]));
     let (slot_index, requester) =
         (shard.slots.slot_index(slot()), Requester { shard: 0, address: NO_REQUEST });
     assert!(

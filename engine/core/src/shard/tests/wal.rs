@@ -181,7 +181,7 @@ impl Follower {
         for _ in 0..2000 {
             self.tick();
             let wal = &self.shard.slots.feed.disk.as_ref().unwrap().wal;
-            let is_idle = !wal.is_batching() && !self.writer.is_rewriting();
+            let is_idle = !wal.is_seal_scheduled() && !self.writer.is_rewriting();
             if is_idle && !wal.has_unlogged_slots() && wal.unsynced_bytes() == 0 {
                 return;
             }
@@ -195,7 +195,7 @@ impl Follower {
     }
 
     fn is_reported_slow(&self) -> bool {
-        let gauges = &self.shard.env.context.published().wal;
+        let gauges = &self.shard.env.context.own_shared_counters().wal;
         self.shard.slots.feed.disk.as_ref().unwrap().publish(gauges);
         gauges.fault_code.get() == DiskFault::Stalled.metric_value()
     }

@@ -22,28 +22,28 @@ pub(crate) struct Inbox {
     bytes: Vec<u8>,
     /// Replaces `bytes` while the buffer is lent, so that others can keep references into it.
     shared_buffer: Bytes,
-    start: usize,
+    unread_offset: usize,
     /// The first unread command is long and not consumed yet, and capacity is reserved for it.
     has_long_command: bool,
     /// Capacity that stays allocated while the buffer is empty.
-    kept_capacity: usize,
+    capacity_kept_when_empty: usize,
     /// Range of the last executed command while it is still in the buffer, for the slow log.
-    last_range: (usize, usize),
+    last_command_range: (usize, usize),
 }
 
 impl Inbox {
     /// An empty buffer that keeps `kept_capacity` bytes allocated whenever it is empty.
-    pub(crate) fn new(kept_capacity: usize) -> Self {
-        Self { kept_capacity, ..Self::default() }
+    pub(crate) fn new(capacity_kept_when_empty: usize) -> Self {
+        Self { capacity_kept_when_empty, ..Self::default() }
     }
 
     #[inline]
     pub(crate) fn unread(&self) -> &[u8] {
-        &self.buffer()[self.start..]
+        &self.buffer()[self.unread_offset..]
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.buffer().len() - self.start
+        self.buffer().len() - self.unread_offset
     }
 
     /// Capacity in bytes, including the unread bytes.
@@ -53,10 +53,10 @@ impl Inbox {
 
     #[inline]
     pub(crate) fn extend(&mut self, bytes: &[u8]) {
-        if self.start == self.bytes.len() {
+        if self.unread_offset == self.bytes.len() {
             self.clear();
         }
-        if self.start > 0 && self.bytes.len() + bytes.len() > self.bytes.capacity() {
+        if self.unread_offset > 0 && self.bytes.len() + bytes.len() > self.bytes.capacity() {
             self.compact();
         }
         self.bytes.extend_from_slice(bytes);
@@ -70,14 +70,14 @@ impl Inbox {
     /// Bytes that the next read may add: for a long command, only the free reserved capacity. Zero
     /// once that is full; if the command is still incomplete, [`Self::reserve_command`] reserves
     /// more.
-    pub(crate) fn read_limit(&self) -> usize {
+    pub(crate) fn next_read_bytes_max(&self) -> usize {
         if self.has_long_command { self.bytes.capacity() - self.bytes.len() } else { usize::MAX }
     }
 
     /// Reserves capacity for a command of at least `bytes`, including those already received, so
     /// that it is not copied as it grows. Called again after each read that leaves it incomplete.
     pub(crate) fn reserve_command(&mut self, bytes: usize) {
-        if bytes <= self.kept_capacity {
+        if bytes <= self.capacity_kept_when_empty {
             return;
         }
         self.compact();
@@ -99,7 +99,7 @@ impl Inbox {
     pub(crate) fn reserve_frame(&mut self, bytes: usize) {
         // Reads of a long frame are limited to the capacity, so one condition must decide both.
         self.has_long_command = bytes >= LONG_VALUE_BYTES_MIN;
-        if self.has_long_command && bytes > self.bytes.capacity() - self.start {
+        if self.has_long_command && bytes > self.bytes.capacity() - self.unread_offset {
             self.compact();
             self.bytes.reserve_exact(bytes - self.bytes.len());
         }
@@ -123,39 +123,42 @@ impl Inbox {
         if shared_buffer.is_empty() {
             return;
         }
-        if self.start == 0 {
+        if self.unread_offset == 0 {
             self.bytes = Vec::from(shared_buffer);
         } else {
-            self.bytes = shared_buffer[self.start..].to_vec();
-            (self.start, self.last_range) = (0, (0, 0));
+            self.bytes = shared_buffer[self.unread_offset..].to_vec();
+            (self.unread_offset, self.last_command_range) = (0, (0, 0));
         }
     }
 
     #[inline]
     pub(crate) fn consume(&mut self, bytes: usize) {
-        self.start += bytes;
+        self.unread_offset += bytes;
         self.has_long_command = false;
-        if self.start == self.bytes.len() && self.bytes.capacity() > self.kept_capacity {
+        if self.unread_offset == self.bytes.len()
+            && self.bytes.capacity() > self.capacity_kept_when_empty
+        {
             self.clear();
-            self.bytes.shrink_to(self.kept_capacity);
+            self.bytes.shrink_to(self.capacity_kept_when_empty);
         }
     }
 
     /// Consumes everything up to the end of the command at `last_range` in the unread bytes.
     #[inline]
     pub(crate) fn consume_command(&mut self, last_range: Range<usize>) {
-        self.last_range = (self.start + last_range.start, self.start + last_range.end);
+        self.last_command_range =
+            (self.unread_offset + last_range.start, self.unread_offset + last_range.end);
         self.consume(last_range.end);
     }
 
     /// The last executed command, if it is still in the buffer.
     pub(crate) fn last_command(&self) -> &[u8] {
-        self.bytes.get(self.last_range.0..self.last_range.1).unwrap_or_default()
+        self.bytes.get(self.last_command_range.0..self.last_command_range.1).unwrap_or_default()
     }
 
     /// Replaces the first `bytes` unread bytes by `with`.
-    pub(crate) fn replace(&mut self, bytes: usize, with: &[u8]) {
-        self.bytes.splice(self.start..self.start + bytes, with.iter().copied());
+    pub(crate) fn replace_unread_prefix(&mut self, bytes: usize, with: &[u8]) {
+        self.bytes.splice(self.unread_offset..self.unread_offset + bytes, with.iter().copied());
     }
 
     #[inline]
@@ -164,13 +167,13 @@ impl Inbox {
     }
 
     fn compact(&mut self) {
-        self.bytes.drain(..self.start);
-        (self.start, self.last_range) = (0, (0, 0));
+        self.bytes.drain(..self.unread_offset);
+        (self.unread_offset, self.last_command_range) = (0, (0, 0));
     }
 
     fn clear(&mut self) {
         self.bytes.clear();
-        (self.start, self.last_range) = (0, (0, 0));
+        (self.unread_offset, self.last_command_range) = (0, (0, 0));
     }
 }
 
@@ -189,7 +192,7 @@ mod tests {
         while inbox.len() < whole {
             let (received, capacity) = (inbox.len(), inbox.bytes.capacity());
             inbox.reserve_command(announced_len(received));
-            inbox.extend(&vec![0; inbox.read_limit().min(whole - received).min(64 << 10)]);
+            inbox.extend(&vec![0; inbox.next_read_bytes_max().min(whole - received).min(64 << 10)]);
             (reads, reallocations) =
                 (reads + 1, reallocations + usize::from(inbox.bytes.capacity() != capacity));
         }
@@ -206,16 +209,16 @@ mod tests {
             let (_, reallocations) = receive_command(&mut inbox, whole, |_| whole);
             assert!(reallocations <= 6, "{reallocations} of {bytes}");
             assert!(
-                inbox.read_limit() <= TRAILING_OPTIONS_RESERVE_BYTES,
+                inbox.next_read_bytes_max() <= TRAILING_OPTIONS_RESERVE_BYTES,
                 "{} are free",
-                inbox.read_limit()
+                inbox.next_read_bytes_max()
             );
-            inbox.extend(&vec![0; inbox.read_limit()]);
-            assert_eq!(inbox.read_limit(), 0, "the command is complete");
+            inbox.extend(&vec![0; inbox.next_read_bytes_max()]);
+            assert_eq!(inbox.next_read_bytes_max(), 0, "the command is complete");
             assert!(inbox.share_buffer().is_some());
             inbox.unshare_buffer();
             inbox.consume(whole);
-            assert_eq!(inbox.read_limit(), usize::MAX);
+            assert_eq!(inbox.next_read_bytes_max(), usize::MAX);
         }
     }
 
@@ -239,7 +242,8 @@ mod tests {
                     let mut inbox = Inbox::new(kept_capacity);
                     for bytes in [before, frame] {
                         while inbox.len() < bytes {
-                            let next = inbox.read_limit().min(bytes - inbox.len()).min(60_000);
+                            let next =
+                                inbox.next_read_bytes_max().min(bytes - inbox.len()).min(60_000);
                             assert!(next > 0, "{} of {frame} behind {before}", inbox.len());
                             inbox.extend(&vec![0; next]);
                             inbox.reserve_frame(bytes);

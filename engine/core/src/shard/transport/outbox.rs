@@ -12,47 +12,47 @@ pub(crate) const OUTPUT_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     pub(crate) bytes: Vec<u8>,
-    start: usize,
+    unsent_offset: usize,
     /// Shared values to send between the owned bytes, in order.
-    chunks: Vec<ValueChunk>,
+    shared_values: Vec<ValueChunk>,
     /// Capacity that stays allocated while the buffer is empty.
-    kept_capacity: usize,
+    capacity_kept_when_empty: usize,
 }
 
 impl Outbox {
-    /// An empty buffer that keeps `kept_capacity` bytes allocated whenever it is empty.
-    pub(crate) fn new(kept_capacity: usize) -> Self {
-        Self { kept_capacity, ..Self::default() }
+    /// An empty buffer that keeps `capacity_kept_when_empty` bytes allocated whenever it is empty.
+    pub(crate) fn new(capacity_kept_when_empty: usize) -> Self {
+        Self { capacity_kept_when_empty, ..Self::default() }
     }
 
     /// A writer that appends a reply without copying long values.
     #[inline]
-    pub(crate) fn reply(&mut self, resp3: bool) -> Reply<'_> {
-        Reply::new(&mut self.bytes, resp3).with_chunks(&mut self.chunks)
+    pub(crate) fn reply_writer(&mut self, resp3: bool) -> Reply<'_> {
+        Reply::new(&mut self.bytes, resp3).with_chunks(&mut self.shared_values)
     }
 
     /// Appends bytes without copying them.
     pub(crate) fn push_shared(&mut self, value: Bytes) {
-        self.chunks.push(ValueChunk { at: self.bytes.len(), value: value.into() });
+        self.shared_values.push(ValueChunk { at: self.bytes.len(), value: value.into() });
     }
 
     /// Number of bytes to be sent.
     #[inline]
     pub(crate) fn unsent_bytes(&self) -> usize {
-        let chunks: usize = self.chunks.iter().map(|chunk| chunk.value.len()).sum();
-        self.bytes.len() - self.start + chunks
+        let chunks: usize = self.shared_values.iter().map(|chunk| chunk.value.len()).sum();
+        self.bytes.len() - self.unsent_offset + chunks
     }
 
     /// Whether the buffer may hold more memory than it always keeps allocated.
     #[inline]
-    pub(crate) fn is_oversized(&self) -> bool {
-        self.bytes.capacity() > 2 * self.kept_capacity || !self.chunks.is_empty()
+    pub(crate) fn may_hold_extra_memory(&self) -> bool {
+        self.bytes.capacity() > 2 * self.capacity_kept_when_empty || !self.shared_values.is_empty()
     }
 
     /// Bytes of memory attributed to this buffer, including its share of shared values.
     pub(crate) fn attributed_memory_bytes(&self) -> usize {
         self.bytes.len()
-            + self.chunks.iter().map(|chunk| chunk.value.charged_bytes()).sum::<usize>()
+            + self.shared_values.iter().map(|chunk| chunk.value.charged_bytes()).sum::<usize>()
     }
 
     /// Whether the client has left so much unread that its commands stop executing.
@@ -63,37 +63,39 @@ impl Outbox {
 
     /// Whether the owned buffer is longer than `bytes`, or shared values make the outbox full.
     #[inline]
-    pub(crate) fn exceeds(&self, bytes: usize) -> bool {
-        self.bytes.len() > bytes || !self.chunks.is_empty() && self.is_full()
+    pub(crate) fn is_longer_than_or_full(&self, bytes: usize) -> bool {
+        self.bytes.len() > bytes || !self.shared_values.is_empty() && self.is_full()
     }
 
     /// The next contiguous run of bytes to send.
     #[inline]
-    pub(crate) fn unsent(&self) -> &[u8] {
-        match self.chunks.first() {
-            None => &self.bytes[self.start..],
-            Some(chunk) if chunk.at == self.start => &chunk.value,
-            Some(chunk) => &self.bytes[self.start..chunk.at],
+    pub(crate) fn next_unsent_slice(&self) -> &[u8] {
+        match self.shared_values.first() {
+            None => &self.bytes[self.unsent_offset..],
+            Some(chunk) if chunk.at == self.unsent_offset => &chunk.value,
+            Some(chunk) => &self.bytes[self.unsent_offset..chunk.at],
         }
     }
 
     /// Records that the first `bytes` of [`Self::unsent`] were sent.
     pub(crate) fn on_sent(&mut self, bytes: usize) {
-        if let Some(chunk) = self.chunks.first_mut().filter(|chunk| chunk.at == self.start) {
+        if let Some(chunk) =
+            self.shared_values.first_mut().filter(|chunk| chunk.at == self.unsent_offset)
+        {
             chunk.value.advance(bytes);
             if chunk.value.is_empty() {
-                self.chunks.remove(0);
+                self.shared_values.remove(0);
             }
             return;
         }
-        self.start += bytes;
-        if self.start > self.bytes.len() / 2 {
-            self.bytes.drain(..self.start);
-            self.chunks.iter_mut().for_each(|chunk| chunk.at -= self.start);
-            self.start = 0;
+        self.unsent_offset += bytes;
+        if self.unsent_offset > self.bytes.len() / 2 {
+            self.bytes.drain(..self.unsent_offset);
+            self.shared_values.iter_mut().for_each(|chunk| chunk.at -= self.unsent_offset);
+            self.unsent_offset = 0;
         }
         if self.bytes.is_empty() {
-            self.bytes.shrink_to(self.kept_capacity);
+            self.bytes.shrink_to(self.capacity_kept_when_empty);
         }
     }
 }
@@ -109,8 +111,8 @@ mod tests {
         for part in [1, 1_000, 77_777, usize::MAX] {
             let (mut outbox, mut expected, mut sent) = (Outbox::new(0), Vec::new(), Vec::new());
             for value in &values {
-                outbox.reply(false).ok();
-                outbox.reply(false).shared(&value.clone().into());
+                outbox.reply_writer(false).ok();
+                outbox.reply_writer(false).shared(&value.clone().into());
                 outbox.push_shared(value.slice(..1));
                 Reply::new(&mut expected, false).ok();
                 Reply::new(&mut expected, false).bulk(value);
@@ -118,7 +120,7 @@ mod tests {
             }
             assert!(outbox.bytes.len() < 100, "nothing is copied");
             while outbox.unsent_bytes() > 0 {
-                let unsent = outbox.unsent();
+                let unsent = outbox.next_unsent_slice();
                 let bytes = unsent.len().min(part);
                 assert!(bytes > 0);
                 sent.extend_from_slice(&unsent[..bytes]);

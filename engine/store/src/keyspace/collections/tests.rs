@@ -63,7 +63,7 @@ proptest! {
         keys in 1..5_u8,
         steps in vec((any::<u8>(), 0..12_u8, 0..1000_usize), 400),
     ) {
-        let (hasher, mut version) = (HASHER.masked(hash_bits), Version::ZERO);
+        let (hasher, mut version) = (HASHER.with_hash_mask(hash_bits), Version::ZERO);
         let [mut leader, mut follower, mut staged] = [(); 3].map(|()| Tables::new());
         let receive = |replica: &mut Tables, records: &[u8]| {
             apply(replica, hasher, &records.to_vec().into(), &mut Vec::new()).unwrap();

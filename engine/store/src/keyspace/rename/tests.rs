@@ -126,7 +126,7 @@ fn step(keyspace: &mut Keyspace<'_>, rng: &mut Rng) {
 #[test]
 fn a_snapshot_ends_equal_wherever_the_renames_of_a_change_cross_its_cursor() {
     for (seed, hash_bits) in (1..).zip([u64::MAX, u64::MAX, 1 << 63]) {
-        let (hasher, mut rng) = (HASHER.masked(hash_bits), Rng(seed << 32));
+        let (hasher, mut rng) = (HASHER.with_hash_mask(hash_bits), Rng(seed << 32));
         let (mut group, mut staged, mut cursor) = (Group::default(), Tables::new(), Cursor::START);
         let (mut completed, mut renames_inside) = (0, 0);
         for _ in 0..400 {

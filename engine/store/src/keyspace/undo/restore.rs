@@ -12,29 +12,29 @@ impl Keyspace<'_> {
         let Some(log) = self.undo.as_deref_mut() else { return };
         let (selected, mut moving) = (self.tables.database(), None);
         while let Some(step) = log.steps.pop() {
-            restore(step, log, self.tables, self.hasher, &mut moving);
+            restore_old_value(step, log, self.tables, self.hasher, &mut moving);
         }
         self.tables.select(selected);
         if let Some(changes) = &mut self.changes {
             changes.clear();
         }
-        (self.dirty, self.expired) = (false, 0);
+        (self.dirty, self.expired_key_count) = (false, 0);
     }
 }
 
 /// `moving` carries a large collection back from the target of a move to its source.
-fn restore(
+fn restore_old_value(
     step: UndoStep,
     log: &mut UndoLog,
     tables: &mut Tables,
     hasher: KeyHasher,
     moving: &mut Option<OwnedCollection>,
 ) {
-    let UndoStep { database, hash, key, expires, version, old } = step;
+    let UndoStep { database, hash, key, expires, version, old_value } = step;
     let (key, after_key) = log.arena[key.start..].split_at(key.len());
     let entry = Entry { expires, ..Entry::new(key, b"", version) };
     let table = tables.select(database);
-    match old {
+    match old_value {
         OldValue::Absent => _ = table.remove(hash, key),
         OldValue::String { meta_bytes, value_bytes } => {
             let (meta, value) = after_key[..meta_bytes + value_bytes].split_at(meta_bytes);

@@ -9,7 +9,7 @@ use crate::shard::clients::memory_release::MemoryRelease;
 use crate::stats::counters::SharedCounters;
 
 /// The error when the budget has no space for a queued command or watched key.
-pub(crate) const QUEUE_OUT_OF_MEMORY: &str =
+pub(crate) const MULTI_QUEUE_OOM_ERROR: &str =
     "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// The budget of a node without a memory limit.
@@ -27,8 +27,8 @@ pub(crate) const CHARGED_CLIENT_BYTES_MIN: usize = 16 << 10;
 /// One shard's view of the memory that the node's clients use.
 #[derive(Debug)]
 pub(crate) struct ClientMemoryBudget {
-    shared: Arc<[SharedCounters]>,
-    index: u16,
+    shard_counters: Arc<[SharedCounters]>,
+    shard_index: u16,
     /// Overrides [`Self::bytes_max`].
     #[cfg(test)]
     pub(crate) bytes_max_override: Option<usize>,
@@ -38,11 +38,11 @@ pub(crate) struct ClientMemoryBudget {
 }
 
 impl ClientMemoryBudget {
-    /// The budget as seen by shard `index`, whose clients use nothing yet.
-    pub(crate) fn new(shared: Arc<[SharedCounters]>, index: u16) -> Self {
+    /// The budget as seen by shard `shard_index`, whose clients use nothing yet.
+    pub(crate) fn new(shard_counters: Arc<[SharedCounters]>, shard_index: u16) -> Self {
         Self {
-            shared,
-            index,
+            shard_counters,
+            shard_index,
             #[cfg(test)]
             bytes_max_override: None,
             is_overdrawn: false,
@@ -56,7 +56,7 @@ impl ClientMemoryBudget {
         if let Some(given) = self.bytes_max_override {
             return given;
         }
-        match self.shared[usize::from(self.index)].memory_bytes_max.get() as usize {
+        match self.shard_counters[usize::from(self.shard_index)].memory_bytes_max.get() as usize {
             0 => BUDGET_BYTES_WITHOUT_MEMORY_LIMIT,
             entries => (entries / MEMORY_LIMIT_DIVISOR).max(BUDGET_BYTES_MIN),
         }
@@ -64,14 +64,14 @@ impl ClientMemoryBudget {
 
     /// Bytes that the clients of all shards use.
     pub(crate) fn bytes(&self) -> usize {
-        self.shared.iter().map(|shared| shared.clients_bytes.get() as usize).sum()
+        self.shard_counters.iter().map(|shared| shared.clients_bytes.get() as usize).sum()
     }
 
     /// Whether a client with `before` bytes queued or watched may add `more`. Half of the budget is
     /// reserved for replies: a client that queues can be refused, but one that does not read
     /// cannot. A client below the counting threshold is never refused, whatever other clients leave
     /// unread.
-    pub(crate) fn can_queue(&self, before: usize, more: usize) -> bool {
+    pub(crate) fn can_queue_in_transaction(&self, before: usize, more: usize) -> bool {
         before + more < CHARGED_CLIENT_BYTES_MIN || self.bytes() + more <= self.bytes_max() / 2
     }
 
@@ -86,7 +86,11 @@ impl ClientMemoryBudget {
         if bytes == 0 {
             *charge = None;
         } else {
-            let new = || BudgetCharge { shared: self.shared.clone(), index: self.index, bytes: 0 };
+            let new = || BudgetCharge {
+                shard_counters: self.shard_counters.clone(),
+                shard_index: self.shard_index,
+                bytes: 0,
+            };
             charge.get_or_insert_with(new).set(bytes);
         }
         self.is_overdrawn |= bytes > before && self.bytes() > self.bytes_max();
@@ -97,14 +101,14 @@ impl ClientMemoryBudget {
 /// A client's bytes, which count towards the budget until this is dropped.
 #[derive(Debug)]
 pub(crate) struct BudgetCharge {
-    shared: Arc<[SharedCounters]>,
-    index: u16,
+    shard_counters: Arc<[SharedCounters]>,
+    shard_index: u16,
     bytes: usize,
 }
 
 impl BudgetCharge {
     fn set(&mut self, bytes: usize) {
-        let counted = &self.shared[usize::from(self.index)].clients_bytes;
+        let counted = &self.shard_counters[usize::from(self.shard_index)].clients_bytes;
         counted.set(counted.get() + bytes as u64 - self.bytes as u64);
         self.bytes = bytes;
     }
@@ -132,7 +136,7 @@ mod tests {
 
     fn round_trip(shard: &mut Shard, client: ConnectionId, command: &[&[u8]]) -> Vec<u8> {
         let before = shard.output(client).len();
-        shard.received(client, &task::command(command));
+        shard.received(client, &task::encode_command(command));
         shard.turn();
         shard.output(client).get(before..).unwrap_or_default().to_vec()
     }
@@ -146,7 +150,7 @@ mod tests {
         let mut shard = shard();
         let clients = [(); 8].map(|()| connect(&mut shard));
         round_trip(&mut shard, clients[0], &[b"SET", b"k", &vec![b'x'; 100_000]]);
-        let get = task::command(&[b"GET", b"k"]);
+        let get = task::encode_command(&[b"GET", b"k"]);
         for (client, times) in clients.iter().zip([2, 1, 15, 1, 9, 1, 9, 1]) {
             shard.received(*client, &get.repeat(times));
             shard.turn();
@@ -172,7 +176,7 @@ mod tests {
     fn overwritten_values_count_against_readers_and_stored_values_do_not() {
         let mut shard = shard();
         let [writer, first, second] = [(); 3].map(|()| connect(&mut shard));
-        let get = task::command(&[b"GET", b"k"]);
+        let get = task::encode_command(&[b"GET", b"k"]);
         let value = vec![b'x'; 1 << 20];
         round_trip(&mut shard, writer, &[b"SET", b"k", &value]);
         for client in [first, second] {
@@ -297,7 +301,7 @@ mod tests {
     fn input_is_bounded_for_a_client_that_sends_faster_than_it_is_served() {
         let mut shard = shard();
         let client = connect(&mut shard);
-        let pings = task::command(&[b"PING"]).repeat(4000);
+        let pings = task::encode_command(&[b"PING"]).repeat(4000);
         for _ in 0..60 {
             if shard.read_capacity(client) > 0 {
                 shard.received(client, &pings);

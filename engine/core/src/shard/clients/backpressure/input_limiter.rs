@@ -19,27 +19,28 @@ const NODE_UPLOAD_BYTES_MAX: usize = 32 << 20;
 /// The minimum share of one shard, however many shards there are.
 const SHARD_UPLOAD_LIMIT_BYTES_MIN: usize = 8 << 20;
 
-/// Bytes that the only connection being read must send per [`PROGRESS_INTERVAL`] while others wait:
+/// Bytes that the only connection being read must send per [`UPLOAD_PROGRESS_INTERVAL`] while
+/// others wait:
 /// 0.2 MiB per second.
-const PROGRESS_BYTES_MIN: usize = 1 << 20;
+const UPLOAD_PROGRESS_BYTES_MIN: usize = 1 << 20;
 
 /// Longer than a connection needs to recover from a few lost packets.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+const UPLOAD_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Tracks the connections that are sending a long command.
 #[derive(Debug)]
 pub(crate) struct InputLimiter {
     bytes_max: usize,
     /// Total bytes received of those commands.
-    bytes: usize,
-    uploads: BTreeMap<ConnectionId, Upload>,
+    partial_command_bytes: usize,
+    uploads: BTreeMap<ConnectionId, LongCommandUpload>,
     /// Number of long commands so far.
     uploads_started: u64,
-    active: Option<ActiveUpload>,
+    exclusive_upload: Option<ExclusiveUpload>,
 }
 
 #[derive(Debug)]
-struct Upload {
+struct LongCommandUpload {
     received_bytes: usize,
     /// Order of arrival: older commands have smaller numbers.
     arrival_seq: u64,
@@ -47,23 +48,29 @@ struct Upload {
 
 /// The only connection that is read while the limit is exceeded.
 #[derive(Clone, Copy, Debug)]
-struct ActiveUpload {
+struct ExclusiveUpload {
     connection_id: ConnectionId,
     /// Bytes that must have arrived by `deadline`.
-    required_bytes: usize,
+    bytes_due_by_deadline: usize,
     deadline: Moment,
 }
 
 impl InputLimiter {
     /// The limiter for one of `shards` shards.
     pub(crate) fn new(shards: u16) -> Self {
-        Self::with_bytes(
+        Self::with_bytes_max(
             (NODE_UPLOAD_BYTES_MAX / usize::from(shards)).max(SHARD_UPLOAD_LIMIT_BYTES_MIN),
         )
     }
 
-    fn with_bytes(bytes_max: usize) -> Self {
-        Self { bytes_max, bytes: 0, uploads: BTreeMap::new(), uploads_started: 0, active: None }
+    fn with_bytes_max(bytes_max: usize) -> Self {
+        Self {
+            bytes_max,
+            partial_command_bytes: 0,
+            uploads: BTreeMap::new(),
+            uploads_started: 0,
+            exclusive_upload: None,
+        }
     }
 
     /// Reserves capacity in `inbox` for its first command, which has at least `bytes`. Called again
@@ -79,18 +86,18 @@ impl InputLimiter {
     fn record_progress(&mut self, connection_id: ConnectionId, received: usize) {
         let upload = self.uploads.entry(connection_id).or_insert_with(|| {
             self.uploads_started += 1;
-            Upload { received_bytes: 0, arrival_seq: self.uploads_started }
+            LongCommandUpload { received_bytes: 0, arrival_seq: self.uploads_started }
         });
-        self.bytes += received;
-        self.bytes -= std::mem::replace(&mut upload.received_bytes, received);
+        self.partial_command_bytes += received;
+        self.partial_command_bytes -= std::mem::replace(&mut upload.received_bytes, received);
     }
 
     /// Forgets a connection's long command, which is done or abandoned.
     pub(crate) fn remove(&mut self, connection_id: ConnectionId) {
         if let Some(upload) = self.uploads.remove(&connection_id) {
-            self.bytes -= upload.received_bytes;
+            self.partial_command_bytes -= upload.received_bytes;
             // The client's next long command queues behind the others.
-            self.active.take_if(|active| active.connection_id == connection_id);
+            self.exclusive_upload.take_if(|active| active.connection_id == connection_id);
         }
     }
 
@@ -105,16 +112,16 @@ impl InputLimiter {
         if !self.is_over_limit() {
             return true;
         }
-        let active = self.active.filter(|active| can_be_read(active.connection_id));
+        let active = self.exclusive_upload.filter(|active| can_be_read(active.connection_id));
         if active.is_none_or(|active| !self.uploads.contains_key(&active.connection_id)) {
             let others =
                 self.uploads.iter().filter(|(connection_id, _)| can_be_read(**connection_id));
             let oldest = others.min_by_key(|(_, upload)| upload.arrival_seq);
-            self.active = oldest.map(|(connection_id, upload)| {
-                ActiveUpload::new(*connection_id, upload.received_bytes, now)
+            self.exclusive_upload = oldest.map(|(connection_id, upload)| {
+                ExclusiveUpload::new(*connection_id, upload.received_bytes, now)
             });
         }
-        self.active.is_some_and(|active| active.connection_id == connection_id)
+        self.exclusive_upload.is_some_and(|active| active.connection_id == connection_id)
     }
 
     /// The connection whose stalled command has kept the others waiting for too long, if any.
@@ -123,29 +130,30 @@ impl InputLimiter {
         now: Moment,
         can_be_read: impl Fn(ConnectionId) -> bool,
     ) -> Option<ConnectionId> {
-        let active = self.active.take().filter(|active| can_be_read(active.connection_id))?;
+        let active =
+            self.exclusive_upload.take().filter(|active| can_be_read(active.connection_id))?;
         let received = self.uploads.get(&active.connection_id)?.received_bytes;
         let waited_for = self.is_over_limit() && self.uploads.len() > 1;
-        let is_behind = waited_for && received < active.required_bytes;
-        self.active = Some(if is_behind {
+        let is_behind = waited_for && received < active.bytes_due_by_deadline;
+        self.exclusive_upload = Some(if is_behind {
             active
         } else {
-            ActiveUpload::new(active.connection_id, received, now)
+            ExclusiveUpload::new(active.connection_id, received, now)
         });
         (is_behind && now > active.deadline).then_some(active.connection_id)
     }
 
     fn is_over_limit(&self) -> bool {
-        self.bytes >= self.bytes_max
+        self.partial_command_bytes >= self.bytes_max
     }
 }
 
-impl ActiveUpload {
+impl ExclusiveUpload {
     fn new(connection_id: ConnectionId, received: usize, now: Moment) -> Self {
         Self {
             connection_id,
-            required_bytes: received + PROGRESS_BYTES_MIN,
-            deadline: now + PROGRESS_INTERVAL,
+            bytes_due_by_deadline: received + UPLOAD_PROGRESS_BYTES_MIN,
+            deadline: now + UPLOAD_PROGRESS_INTERVAL,
         }
     }
 }
@@ -166,7 +174,8 @@ mod tests {
 
     #[test]
     fn all_connections_are_read_below_the_limit_and_one_above_it() {
-        let (mut limiter, connection_ids) = (InputLimiter::with_bytes(8 * MIB), connection_ids(4));
+        let (mut limiter, connection_ids) =
+            (InputLimiter::with_bytes_max(8 * MIB), connection_ids(4));
         let admitted = |limiter: &mut InputLimiter, absent: Option<ConnectionId>| {
             let admits = |connection_id: &&ConnectionId| {
                 limiter
@@ -195,12 +204,15 @@ mod tests {
         for connection_id in &connection_ids {
             limiter.remove(*connection_id);
         }
-        assert_eq!((limiter.bytes, limiter.uploads.len(), limiter.is_over_limit()), (0, 0, false));
+        assert_eq!(
+            (limiter.partial_command_bytes, limiter.uploads.len(), limiter.is_over_limit()),
+            (0, 0, false)
+        );
     }
 
     #[test]
     fn the_active_upload_must_progress_while_others_wait() {
-        let (mut limiter, connection_ids) = (InputLimiter::with_bytes(MIB), connection_ids(2));
+        let (mut limiter, connection_ids) = (InputLimiter::with_bytes_max(MIB), connection_ids(2));
         limiter.record_progress(connection_ids[0], MIB);
         assert!(limiter.may_read(connection_ids[0], at(0), |_| true));
         assert_eq!(limiter.stalled_connection(at(60), |_| true), None, "no other upload waits");
@@ -234,8 +246,9 @@ mod tests {
     #[test]
     fn long_commands_stay_within_the_memory_limit() {
         let mut shard = leader(Now::default());
-        shard.clients.backpressure.input_limiter = InputLimiter::with_bytes(2 * MIB);
-        let long = task::command(&[b"MSET", b"a", &vec![b'x'; 300_000], b"b", &vec![b'y'; MIB]]);
+        shard.clients.backpressure.input_limiter = InputLimiter::with_bytes_max(2 * MIB);
+        let long =
+            task::encode_command(&[b"MSET", b"a", &vec![b'x'; 300_000], b"b", &vec![b'y'; MIB]]);
         let clients = [(); 9].map(|()| connect(&mut shard));
         let mut unread = clients.map(|_| &long[..]);
         unread[4] = &long[..MIB];
@@ -258,7 +271,7 @@ mod tests {
         shard.closed(clients[4]);
         assert_eq!(
             (
-                shard.clients.backpressure.input_limiter.bytes,
+                shard.clients.backpressure.input_limiter.partial_command_bytes,
                 shard.clients.backpressure.input_limiter.uploads.len()
             ),
             (0, 0)
@@ -270,7 +283,7 @@ mod tests {
         let mut shard = leader(Now::default());
         let names: Vec<String> = (0..50_000).map(|number| format!("key:{number}")).collect();
         let args = std::iter::once(&b"DEL"[..]).chain(names.iter().map(String::as_bytes));
-        let del = task::command(&args.collect::<Vec<_>>());
+        let del = task::encode_command(&args.collect::<Vec<_>>());
         let (connection_id, mut unread, mut turns) = (connect(&mut shard), &del[..], 0);
         while !unread.is_empty() {
             turns += usize::from(read(&mut shard, connection_id, &mut unread) > 0);
@@ -291,8 +304,8 @@ mod tests {
     fn nothing_is_read_behind_a_long_command_that_has_to_wait() {
         let mut shard = leader(Now::default());
         let [operator, connection_id] = [(); 2].map(|()| connect(&mut shard));
-        read(&mut shard, operator, &mut &task::command(&[b"CLIENT", b"PAUSE", b"1000"])[..]);
-        let set = task::command(&[b"SET", b"a", &vec![b'x'; 300_000]]).repeat(2);
+        read(&mut shard, operator, &mut &task::encode_command(&[b"CLIENT", b"PAUSE", b"1000"])[..]);
+        let set = task::encode_command(&[b"SET", b"a", &vec![b'x'; 300_000]]).repeat(2);
         let (mut unread, mut turns) = (&set[..], 0);
         while shard.read_capacity(connection_id) > 0 {
             read(&mut shard, connection_id, &mut unread);

@@ -20,8 +20,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const CUT_OFF_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// The last reply of such a client.
-const CUT_OFF: &str = "ERR closing the connection: more than 64 MiB of replies were unread for 10 \
-     s. Read while you write, or send fewer commands at once.";
+const STALLED_READER_ERROR: &str = "ERR closing the connection: more than 64 MiB of replies were \
+     unread for 10 s. Read while you write, or send fewer commands at once.";
 
 /// The clients that have left too many replies unread for too long.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl StalledReaders {
                 found
                     .to_disconnect
                     .extend((now.since(since) > CUT_OFF_GRACE_PERIOD).then_some(connection.id));
-            } else if is_stuck(connection, now) {
+            } else if check_read_stall_timeout(connection, now) {
                 found.stalled.push(connection.id);
             }
         }
@@ -64,7 +64,7 @@ pub(crate) fn begin_cut_off(
     connection.cut_off_at = Some(context.now.moment);
     connection.inbox = Inbox::default();
     input_limiter.remove(connection_id);
-    connections.send_error(connection_id, CUT_OFF);
+    connections.send_error(connection_id, STALLED_READER_ERROR);
     connections.close_after_replies(connection_id);
     false
 }
@@ -78,9 +78,13 @@ pub(crate) fn client_to_disconnect_for_budget(
     connections.update_all_charges();
     connections.budget.is_overdrawn = false;
     let largest = connections.iter().map(|client| (client.unread_reply_bytes(), client.id)).max();
-    context.published().largest_client_bytes.set(largest.map_or(0, |(bytes, _)| bytes as u64));
+    context
+        .own_shared_counters()
+        .largest_client_output_bytes
+        .set(largest.map_or(0, |(bytes, _)| bytes as u64));
     let (bytes, connection_id) = largest?;
-    let on_node = context.shared.iter().map(|shared| shared.largest_client_bytes.get()).max();
+    let on_node =
+        context.shared.iter().map(|shared| shared.largest_client_output_bytes.get()).max();
     let bytes_max = connections.budget.bytes_max();
     if bytes == 0 || connections.budget.bytes() <= bytes_max || on_node > Some(bytes as u64) {
         return None;
@@ -100,7 +104,7 @@ pub(crate) fn report_disconnect(context: &mut Context, connection: &Connection, 
 
 /// Tracks since when a client has read nothing although its output is over the limit. Returns
 /// whether that has lasted too long.
-fn is_stuck(connection: &mut Connection, now: Moment) -> bool {
+fn check_read_stall_timeout(connection: &mut Connection, now: Moment) -> bool {
     let Connection { outbox, session, .. } = connection;
     let unsent = outbox.unsent_bytes();
     if unsent == 0 || unsent + session.replies.offered_bytes() <= OUTPUT_BYTES_MAX {
@@ -146,14 +150,14 @@ mod tests {
     fn a_client_that_writes_too_much_before_reading_gets_an_error() {
         let mut shard = leader(Now::default());
         let client = connect(&mut shard);
-        let set = task::command(&[b"SET", b"k", &vec![b'x'; 100_000]]);
-        let input = [set, task::command(&[b"GET", b"k"]).repeat(100_000)].concat();
+        let set = task::encode_command(&[b"SET", b"k", &vec![b'x'; 100_000]]);
+        let input = [set, task::encode_command(&[b"GET", b"k"]).repeat(100_000)].concat();
         let left = write_all(&mut shard, client, &input);
         assert!(left > 0, "nothing more is read");
         wait(&mut shard, STALL_TIMEOUT);
         assert_eq!(write_all(&mut shard, client, &input[input.len() - left..]), 0);
         let unsent = shard.output(client);
-        assert!(unsent.ends_with(format!("x\r\n-{CUT_OFF}\r\n").as_bytes()));
+        assert!(unsent.ends_with(format!("x\r\n-{STALLED_READER_ERROR}\r\n").as_bytes()));
         let bytes = unsent.len();
         assert!(!shard.sent(client, bytes - 1), "a client that reads stays connected");
         wait(&mut shard, CUT_OFF_GRACE_PERIOD / 2);
@@ -164,8 +168,8 @@ mod tests {
     fn a_client_that_reads_nothing_in_the_grace_time_is_disconnected() {
         let mut shard = leader(Now::default());
         let client = connect(&mut shard);
-        let set = task::command(&[b"SET", b"k", &vec![b'x'; 100_000]]);
-        let input = [set, task::command(&[b"GET", b"k"]).repeat(100_000)].concat();
+        let set = task::encode_command(&[b"SET", b"k", &vec![b'x'; 100_000]]);
+        let input = [set, task::encode_command(&[b"GET", b"k"]).repeat(100_000)].concat();
         write_all(&mut shard, client, &input);
         wait(&mut shard, STALL_TIMEOUT);
         assert!(shard.clients.connections.get(client).is_some());

@@ -16,7 +16,7 @@ use piccolo_schema::database::Database;
 
 use super::moved::CROSS_SLOT;
 use super::multi::reply_or_queue;
-use super::{DispatchResult, Invocation, deny};
+use super::{DispatchResult, Invocation, refuse_and_fail_transaction};
 use crate::shard::clients::Clients;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::clients::task_runner::begin_task;
@@ -24,7 +24,7 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
-use crate::shard::task::{ScriptTexts, Sweep, SweepKind, Task, TextOperation};
+use crate::shard::task::{ScriptSourceOperation, ScriptSourceTask, Sweep, SweepKind, Task};
 
 const NO_SCRIPT_ERROR: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
@@ -69,7 +69,7 @@ impl Clients {
         let slot = call.slot.filter(|_| !context.is_full() && !slots.is_turn_budget_exhausted())?;
         let (database, word, texts) = (session.database, call.args.get(1), &slots.scripts.cache);
         let text = match given {
-            ScriptGivenBy::Text => texts.find(word)?.clone(),
+            ScriptGivenBy::Text => texts.get_by_source(word)?.clone(),
             ScriptGivenBy::Name => texts.get(&ScriptSha::parse(word)?)?.clone(),
         };
         let slot_index = slots.slot_index_if_fast_path(context, slot, database, true)?;
@@ -97,8 +97,8 @@ impl Clients {
         };
         let was_looked_up = std::mem::take(&mut session.has_looked_up_script);
         if let Some(text) = slots.scripts.cache.get(&name).cloned() {
-            let body = &evalsha_as_eval(call, &text);
-            return self.route_script(slots, env, &Invocation { body, ..*call }, &text);
+            let resp_bytes = &evalsha_as_eval(call, &text);
+            return self.route_script(slots, env, &Invocation { resp_bytes, ..*call }, &text);
         }
         if was_looked_up {
             return Err(NO_SCRIPT_ERROR.to_owned());
@@ -106,7 +106,8 @@ impl Clients {
         // The command is counted when it is parsed again.
         (session.running_command, session.has_looked_up_script) =
             (None, session.replies.is_empty());
-        let fetch = || Task::ScriptTexts(ScriptTexts::new(TextOperation::Fetch(name, None)));
+        let fetch =
+            || Task::ScriptTexts(ScriptSourceTask::new(ScriptSourceOperation::Fetch(name, None)));
         begin_task(&mut self.connections, &mut env.context, call.connection_id, fetch);
         Ok(DispatchResult::MustWait)
     }
@@ -122,7 +123,8 @@ impl Clients {
         let Some(session) = self.connections.session(call.connection_id) else {
             return Ok(DispatchResult::Accepted);
         };
-        let (mut listener_kind, database) = (session.listener_kind, session.next_database());
+        let (mut listener_kind, database) =
+            (session.listener_kind, session.database_for_next_command());
         let keys = declared_keys(call.args.get(2), call.args.len())?;
         let (mut slot, mut answer) = (database.slot(), Vec::new());
         if !keys.is_empty() {
@@ -172,14 +174,15 @@ impl Clients {
                     kill_running_scripts(&env.context, reply);
                 });
             }
-            ScriptCommand::Load => cache_script(slots, env, args.get(2))
-                .map(|()| TextOperation::Load(ScriptSha::of(args.get(2)), args.get(2).into())),
+            ScriptCommand::Load => cache_script(slots, env, args.get(2)).map(|()| {
+                ScriptSourceOperation::Load(ScriptSha::of(args.get(2)), args.get(2).into())
+            }),
             ScriptCommand::Exists => {
                 let known = args.iter().skip(2).map(|word| match ScriptSha::parse(word) {
                     Some(name) if slots.scripts.cache.get(&name).is_some() => (true, None),
                     name => (false, name),
                 });
-                Ok(TextOperation::Exists(known.collect()))
+                Ok(ScriptSourceOperation::Exists(known.collect()))
             }
         };
         let is_queued = self
@@ -197,11 +200,11 @@ impl Clients {
                     operation.write(reply);
                 })
             }
-            Ok(operation) => DispatchResult::of(begin_task(
+            Ok(operation) => DispatchResult::accepted_if(begin_task(
                 &mut self.connections,
                 &mut env.context,
                 connection_id,
-                || Task::ScriptTexts(ScriptTexts::new(operation)),
+                || Task::ScriptTexts(ScriptSourceTask::new(operation)),
             )),
         }
     }
@@ -214,7 +217,7 @@ impl Clients {
         call: &Invocation<'_>,
     ) -> DispatchResult {
         if check_flush_mode(&call.args, 2).is_err() {
-            return deny(
+            return refuse_and_fail_transaction(
                 &mut self.connections,
                 call.connection_id,
                 "ERR SCRIPT FLUSH only support SYNC|ASYNC option",
@@ -223,7 +226,7 @@ impl Clients {
         slots.scripts.flush_cache();
         env.mesh.broadcast(&ShardRequest::ClearScripts);
         let sweep = || Task::Sweep(Sweep::new(SweepKind::FlushDb, Database::SCRIPTS, None));
-        DispatchResult::of(begin_task(
+        DispatchResult::accepted_if(begin_task(
             &mut self.connections,
             &mut env.context,
             call.connection_id,
@@ -234,8 +237,8 @@ impl Clients {
 
 /// Caches a script on all shards of this node, if it compiles.
 fn cache_script(slots: &mut Slots, env: &mut ShardEnv, text: &[u8]) -> Result<(), String> {
-    if slots.scripts.cache.find(text).is_none() {
-        slots.scripts.check(text)?;
+    if slots.scripts.cache.get_by_source(text).is_none() {
+        slots.scripts.check_compiles(text)?;
         let (name, text) = (ScriptSha::of(text), Arc::from(text));
         slots.scripts.cache_script(name, &text);
         env.mesh.broadcast(&ShardRequest::CacheScript(name, text));
@@ -245,7 +248,7 @@ fn cache_script(slots: &mut Slots, env: &mut ShardEnv, text: &[u8]) -> Result<()
 
 /// The EVAL that an EVALSHA stands for.
 fn evalsha_as_eval(call: &Invocation<'_>, text: &[u8]) -> Vec<u8> {
-    let mut body = Vec::with_capacity(call.body.len() + text.len());
+    let mut body = Vec::with_capacity(call.resp_bytes.len() + text.len());
     let mut words = Reply::new(&mut body, false);
     words.array(call.args.len());
     words.bulk(if call.command.is_write() { b"EVAL" } else { b"EVAL_RO" });

@@ -33,8 +33,13 @@ pub(crate) fn sweep_kind(
             seed: context.hasher.hash(&context.counters.commands.to_le_bytes()),
         },
         Sweep::Scan => {
-            let ScanOptions { cursor, count, filter } = ScanOptions::parse(args)?;
-            scan_page(context, cursor, count, filter.into_iter().map(<[u8]>::to_vec).collect())
+            let ScanOptions { cursor, count, match_and_type_args } = ScanOptions::parse(args)?;
+            scan_page(
+                context,
+                cursor,
+                count,
+                match_and_type_args.into_iter().map(<[u8]>::to_vec).collect(),
+            )
         }
     })
 }
@@ -54,15 +59,22 @@ pub(crate) fn swept_slots(
 pub(crate) fn scan_page(
     context: &Context,
     from: u64,
-    count: usize,
-    filter: Vec<Vec<u8>>,
+    keys_wanted: usize,
+    filter_args: Vec<Vec<u8>>,
 ) -> SweepKind {
     let allows_short_cursor = context.members.features & features::SHORT_CURSORS != 0;
-    let (from, keys_per_slot) = (task::Cursor::decode(from), keys_per_slot(context));
-    SweepKind::Scan(task::Scan { from, count, filter, keys_per_slot, allows_short_cursor })
+    let (start_cursor, keys_per_slot) =
+        (task::Cursor::decode(from), average_keys_per_led_slot(context));
+    SweepKind::Scan(task::Scan {
+        start_cursor,
+        keys_wanted,
+        filter_args,
+        keys_per_slot,
+        allows_short_cursor,
+    })
 }
 
 /// Average number of keys in the slots that this shard leads.
-fn keys_per_slot(context: &Context) -> usize {
-    context.counters.tally.led() / (context.counters.slots_led as usize).max(1)
+fn average_keys_per_led_slot(context: &Context) -> usize {
+    context.counters.entry_and_byte_totals.led() / (context.counters.slots_led as usize).max(1)
 }

@@ -38,17 +38,17 @@ const FETCH_CANDIDATES_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct LongReplyFetches {
     /// Sizes of the replies being fetched, by request id.
-    fetching: BTreeMap<u64, usize>,
+    in_flight_bytes_by_request: BTreeMap<u64, usize>,
     /// The clients whose fetch has not started, by request id, which is the order of starting.
-    waiting: BTreeMap<u64, ConnectionId>,
+    waiting_clients_by_request: BTreeMap<u64, ConnectionId>,
     /// Since when the first waiting fetch has not fit.
     blocked_since: Option<Moment>,
 }
 
 impl LongReplyFetches {
     /// The request ids and clients of the first waiting fetches.
-    fn first_waiting(&self) -> Vec<(u64, ConnectionId)> {
-        self.waiting
+    fn oldest_waiting_fetches(&self) -> Vec<(u64, ConnectionId)> {
+        self.waiting_clients_by_request
             .iter()
             .take(FETCH_CANDIDATES_MAX)
             .map(|(id, connection_id)| (*id, *connection_id))
@@ -59,7 +59,7 @@ impl LongReplyFetches {
     /// budget. Exceeding the budget would disconnect a client that may be reading as fast as it
     /// can.
     fn can_fetch(&self, bytes: usize, available: usize) -> bool {
-        let fetching: usize = self.fetching.values().sum();
+        let fetching: usize = self.in_flight_bytes_by_request.values().sum();
         let alone = fetching == 0 && bytes <= available;
         alone || fetching + bytes <= FETCHING_BYTES_MAX.min(available / 2)
     }
@@ -67,7 +67,7 @@ impl LongReplyFetches {
     /// Records that the first fetch must wait. Returns whether it has waited long enough.
     fn is_overdue(&mut self, now: Moment) -> bool {
         let since = *self.blocked_since.get_or_insert(now);
-        self.fetching.is_empty() && now.since(since) >= FETCH_WAIT_MAX
+        self.in_flight_bytes_by_request.is_empty() && now.since(since) >= FETCH_WAIT_MAX
     }
 }
 
@@ -97,7 +97,7 @@ impl Forwarder {
             };
             if session.replies.record_offer(reply_seq, offer) {
                 request.head.deadline = Moment::NEVER;
-                return connections.fetches_due.push(connection_id);
+                return connections.long_reply_fetches_due.push(connection_id);
             }
         }
         env.peers.send_fetch(node, lane, Fetch { id: offer.id, wanted: true });
@@ -122,7 +122,7 @@ impl Forwarder {
         self.requests.remove(id);
         let (result, reply) = (CallResult::from_reply(&reply), Bytes::from(reply));
         let write = |outbox: &mut Outbox, _| outbox.push_shared(reply.clone());
-        if !connections.deliver_if_next(context, reply_to, reply.len(), result, write) {
+        if !connections.deliver_if_next_in_order(context, reply_to, reply.len(), result, write) {
             connections.deliver(context, reply_to, &reply);
         }
     }
@@ -130,7 +130,9 @@ impl Forwarder {
     /// Starts the fetches that are due and fit the limits.
     #[inline]
     pub(crate) fn tick_fetches(&mut self, connections: &mut Connections, env: &mut ShardEnv) {
-        if !self.fetches.waiting.is_empty() || !connections.fetches_due.is_empty() {
+        if !self.long_reply_fetches.waiting_clients_by_request.is_empty()
+            || !connections.long_reply_fetches_due.is_empty()
+        {
             self.queue_due_fetches(connections);
             self.start_waiting_fetches(connections, env);
         }
@@ -138,11 +140,15 @@ impl Forwarder {
 
     #[cold]
     fn queue_due_fetches(&mut self, connections: &mut Connections) {
-        for connection_id in connections.fetches_due.drain(..) {
-            let client =
-                connections.table.get(connection_id).filter(|client| client.is_fetch_due());
-            if let Some(id) = client.and_then(|client| client.session.replies.next_offer()) {
-                self.fetches.waiting.insert(id, connection_id);
+        for connection_id in connections.long_reply_fetches_due.drain(..) {
+            let client = connections
+                .table
+                .get(connection_id)
+                .filter(|client| client.should_fetch_long_reply());
+            if let Some(id) =
+                client.and_then(|client| client.session.replies.next_unfetched_offer_id())
+            {
+                self.long_reply_fetches.waiting_clients_by_request.insert(id, connection_id);
             }
         }
     }
@@ -150,25 +156,28 @@ impl Forwarder {
     /// Starts waiting fetches as far as the limits allow.
     fn start_waiting_fetches(&mut self, connections: &mut Connections, env: &mut ShardEnv) {
         // Forget fetches whose requests have finished or were canceled.
-        self.fetches.fetching.retain(|id, _| self.requests.get(*id).is_some());
+        self.long_reply_fetches
+            .in_flight_bytes_by_request
+            .retain(|id, _| self.requests.get(*id).is_some());
         let mut is_first = true;
-        for (id, connection_id) in self.fetches.first_waiting() {
+        for (id, connection_id) in self.long_reply_fetches.oldest_waiting_fetches() {
             let request = self.requests.get(id).and_then(|request| request.incoming_reply.as_ref());
             if let Some(bytes) = request.map(|incoming| incoming.total_bytes())
-                && connections.get(connection_id).is_some_and(Connection::is_fetch_due)
+                && connections.get(connection_id).is_some_and(Connection::should_fetch_long_reply)
             {
-                let can_fetch = self.fetches.can_fetch(bytes, connections.budget.available_bytes())
-                    || is_first && self.fetches.is_overdue(env.context.now.moment);
+                let can_fetch =
+                    self.long_reply_fetches.can_fetch(bytes, connections.budget.available_bytes())
+                        || is_first && self.long_reply_fetches.is_overdue(env.context.now.moment);
                 if !can_fetch {
                     is_first = false;
                     continue;
                 }
-                self.fetches.fetching.insert(id, bytes);
+                self.long_reply_fetches.in_flight_bytes_by_request.insert(id, bytes);
                 self.fetch_next(connections, env, connection_id);
             }
-            self.fetches.waiting.remove(&id);
+            self.long_reply_fetches.waiting_clients_by_request.remove(&id);
             if is_first {
-                self.fetches.blocked_since = None;
+                self.long_reply_fetches.blocked_since = None;
             }
         }
     }
@@ -183,7 +192,7 @@ impl Forwarder {
         if let Some(session) = connections.session(connection_id)
             && let Some(id) = session.replies.take_offer()
             && let Some(request) = self.requests.get_mut(id)
-            && let Some((node, lane)) = request.link()
+            && let Some((node, lane)) = request.sent_on_link()
         {
             request.head.deadline = env.context.now.moment + DEADLINE;
             env.peers.send_fetch(node, lane, Fetch { id, wanted: true });
@@ -193,7 +202,7 @@ impl Forwarder {
     /// Tells a peer to drop its reply to a request, if it has offered one.
     pub(super) fn decline_offer(&mut self, env: &mut ShardEnv, id: u64) {
         let request = self.requests.get(id).filter(|request| request.incoming_reply.is_some());
-        if let Some((node, lane)) = request.and_then(PendingRequest::link) {
+        if let Some((node, lane)) = request.and_then(PendingRequest::sent_on_link) {
             env.peers.send_fetch(node, lane, Fetch { id, wanted: false });
         }
     }
@@ -214,12 +223,12 @@ mod tests {
         let mut fetches = LongReplyFetches::default();
         let mut fetched = 0;
         while fetches.can_fetch(5 << 20, 1 << 30) {
-            fetches.fetching.insert(fetched, 5 << 20);
+            fetches.in_flight_bytes_by_request.insert(fetched, 5 << 20);
             fetched += 1;
         }
         assert_eq!(fetched, 3);
         assert!(!fetches.can_fetch(1 << 20, 20 << 20), "clients have much to read");
-        fetches.fetching.clear();
+        fetches.in_flight_bytes_by_request.clear();
         assert!(fetches.can_fetch(64 << 20, 64 << 20), "a single reply may exceed the limit");
         assert!(!fetches.can_fetch(64 << 20, 63 << 20), "it would exceed the budget");
         let now = Moment(0) + FETCH_WAIT_MAX;

@@ -23,7 +23,7 @@ impl PendingRequest {
         }
         match context.members.lacking_features() {
             0 => None,
-            lacking => ClusterError::for_features(self.required_feature_bits() & lacking),
+            lacking => ClusterError::for_missing_features(self.required_feature_bits() & lacking),
         }
     }
 
@@ -31,7 +31,7 @@ impl PendingRequest {
     #[inline]
     pub(super) fn old_member_error(&self, reply: &[u8]) -> Option<ClusterError> {
         if reply == MALFORMED_REQUEST_REPLY {
-            ClusterError::for_features(self.required_feature_bits())
+            ClusterError::for_missing_features(self.required_feature_bits())
         } else {
             None
         }

@@ -13,7 +13,7 @@ use piccolo_schema::time::Moment;
 use slab::Slab;
 
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::mesh::work::{DEADLINE, WorkHeader};
+use crate::shard::mesh::work::{DEADLINE, SlotRequestHeader};
 use crate::shard::slots::routes::Destination;
 
 /// A request's timeout grows by one millisecond per this many bytes. A 64 MiB value goes to the
@@ -31,22 +31,22 @@ const REQUESTS_BYTES_MAX: usize = 256 << 20;
 const OVERDUE_SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The capacity, in requests or task events, that a shard keeps however few are in use.
-pub(crate) const CAPACITY_KEPT: usize = 16 << 10;
+pub(crate) const RETAINED_CAPACITY_ITEMS: usize = 16 << 10;
 
 /// A request sent for a client. It is kept until it is answered, because it may need a retry at
 /// another destination.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
-    generation: u32,
+    slab_generation: u32,
     /// Sequence number among this shard's requests.
     pub(super) seq: u64,
     /// Includes the redirect round in which the request was last sent.
-    pub(super) head: WorkHeader,
+    pub(super) head: SlotRequestHeader,
     pub(super) write: bool,
     pub(super) body: Bytes,
     pub(super) reply_to: ReplyTo,
     /// The current destination; `None` while the request is parked.
-    pub(super) to: Option<Destination>,
+    pub(super) destination: Option<Destination>,
     /// The long reply that a peer has offered. If set, the request has been executed.
     pub(super) incoming_reply: Option<Box<IncomingReply>>,
 }
@@ -54,13 +54,31 @@ pub(super) struct PendingRequest {
 impl PendingRequest {
     /// A request that is not sent yet.
     #[inline]
-    pub(super) fn new(head: WorkHeader, write: bool, body: Bytes, reply_to: ReplyTo) -> Self {
-        Self { generation: 0, seq: 0, head, write, body, reply_to, to: None, incoming_reply: None }
+    pub(super) fn new(
+        head: SlotRequestHeader,
+        write: bool,
+        body: Bytes,
+        reply_to: ReplyTo,
+    ) -> Self {
+        Self {
+            slab_generation: 0,
+            seq: 0,
+            head,
+            write,
+            body,
+            reply_to,
+            destination: None,
+            incoming_reply: None,
+        }
     }
 
     /// The link on which it was sent, if it went to a peer.
-    pub(super) fn link(&self) -> Option<(NodeId, Lane)> {
-        if let Some(Destination::Peer(node, lane)) = self.to { Some((node, lane)) } else { None }
+    pub(super) fn sent_on_link(&self) -> Option<(NodeId, Lane)> {
+        if let Some(Destination::Peer(node, lane)) = self.destination {
+            Some((node, lane))
+        } else {
+            None
+        }
     }
 }
 
@@ -92,15 +110,15 @@ impl IncomingReply {
 
 /// The timeout for the answer to a short command.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct LeaderWait(pub(super) Duration);
+pub(super) struct RequestTimeout(pub(super) Duration);
 
-impl Default for LeaderWait {
+impl Default for RequestTimeout {
     fn default() -> Self {
         Self(DEADLINE)
     }
 }
 
-impl LeaderWait {
+impl RequestTimeout {
     /// The deadline for a command of `bytes` that is sent at `now`.
     #[inline]
     pub(super) fn deadline(self, now: Moment, bytes: usize) -> Moment {
@@ -121,10 +139,10 @@ pub(super) struct Requests {
     parked: BTreeMap<Slot, ParkedRequests>,
     /// When the last scan for overdue requests ran.
     overdue_scanned_at: Moment,
-    pub(super) leader_wait: LeaderWait,
-    pub(super) rounds: RedirectRounds,
+    pub(super) request_timeout: RequestTimeout,
+    pub(super) redirect_rounds: RedirectRounds,
     /// Shared memory for short bodies.
-    pub(super) bodies: Arena,
+    pub(super) short_body_arena: Arena,
 }
 
 /// The parked requests of one slot.
@@ -137,14 +155,14 @@ struct ParkedRequests {
 }
 
 /// A request's destination and redirect round.
-type RequestPath = (Destination, u32);
+type DestinationAndRound = (Destination, u32);
 
 /// For some slots, the paths with requests in flight, each with its lowest sequence number.
 #[derive(Debug, Default)]
-pub(super) struct RequestPaths(BTreeMap<Slot, Vec<(RequestPath, u64)>>);
+pub(super) struct InFlightPathsBySlot(BTreeMap<Slot, Vec<(DestinationAndRound, u64)>>);
 
-impl RequestPaths {
-    pub(super) fn record(&mut self, slot: Slot, seq: u64, path: RequestPath) {
+impl InFlightPathsBySlot {
+    pub(super) fn record(&mut self, slot: Slot, seq: u64, path: DestinationAndRound) {
         let paths = self.0.entry(slot).or_default();
         match paths.iter_mut().find(|(other, _)| *other == path) {
             Some((_, first)) => *first = seq.min(*first),
@@ -154,63 +172,64 @@ impl RequestPaths {
 
     /// Whether an earlier request on the slot is in flight on another path, so that the request
     /// with sequence number `seq` might overtake it.
-    pub(super) fn overtakes(&self, slot: Slot, seq: u64, path: RequestPath) -> bool {
+    pub(super) fn overtakes(&self, slot: Slot, seq: u64, path: DestinationAndRound) -> bool {
         let paths = self.0.get(&slot);
         paths.is_some_and(|paths| paths.iter().any(|(other, first)| *other != path && *first < seq))
     }
 }
 
 /// The id by which an answer finds its request.
-fn id_of(generation: u32, index: usize) -> u64 {
+fn pack_request_id(generation: u32, index: usize) -> u64 {
     (u64::from(generation) << 32) | index as u64
 }
 
 /// The current redirect round of each slot.
 #[derive(Debug)]
 pub(super) struct RedirectRounds {
-    current: Vec<u32>,
+    current_round_by_slot: Vec<u32>,
     /// Number of finished rounds, over all slots.
-    pub(super) ended_count: u64,
+    pub(super) ended_round_count: u64,
 }
 
 impl Default for RedirectRounds {
     fn default() -> Self {
-        Self { current: vec![0; usize::from(Slot::COUNT)], ended_count: 0 }
+        Self { current_round_by_slot: vec![0; usize::from(Slot::COUNT)], ended_round_count: 0 }
     }
 }
 
 impl RedirectRounds {
     #[inline]
-    pub(super) fn of(&self, slot: Slot) -> u32 {
-        self.current[slot.index()]
+    pub(super) fn current_round_of(&self, slot: Slot) -> u32 {
+        self.current_round_by_slot[slot.index()]
     }
 
     /// Ends the round in which a request was sent: later requests carry the next number. Further
     /// redirects from that round do not advance it again, or requests would appear to have seen a
     /// redirect that is still in flight.
-    pub(super) fn end(&mut self, sent: &WorkHeader) {
-        let round = &mut self.current[sent.slot.index()];
-        if *round == sent.fence {
+    pub(super) fn end_redirect_round(&mut self, sent: &SlotRequestHeader) {
+        let round = &mut self.current_round_by_slot[sent.slot.index()];
+        if *round == sent.redirect_round {
             *round = round.wrapping_add(1);
-            self.ended_count += 1;
+            self.ended_round_count += 1;
         }
     }
 }
 
 impl Requests {
     pub(super) fn insert(&mut self, request: PendingRequest) -> u64 {
-        let generation = self.next_generation();
+        let slab_generation = self.next_generation();
         self.bytes += request.body.len();
-        let index = self.slab.insert(PendingRequest { generation, seq: self.last_seq, ..request });
-        id_of(generation, index)
+        let index =
+            self.slab.insert(PendingRequest { slab_generation, seq: self.last_seq, ..request });
+        pack_request_id(slab_generation, index)
     }
 
     /// Gives a request a new id, so that a late answer to the old id is ignored.
-    pub(super) fn renumber(&mut self, id: u64) -> Option<u64> {
+    pub(super) fn assign_new_request_id(&mut self, id: u64) -> Option<u64> {
         let generation = self.next_generation();
         let request = self.get_mut(id)?;
-        (request.generation, request.incoming_reply) = (generation, None);
-        Some(id_of(generation, id as u32 as usize))
+        (request.slab_generation, request.incoming_reply) = (generation, None);
+        Some(pack_request_id(generation, id as u32 as usize))
     }
 
     fn next_generation(&mut self) -> u32 {
@@ -220,12 +239,12 @@ impl Requests {
 
     pub(super) fn get(&self, id: u64) -> Option<&PendingRequest> {
         let request = self.slab.get(id as u32 as usize)?;
-        (u64::from(request.generation) == id >> 32).then_some(request)
+        (u64::from(request.slab_generation) == id >> 32).then_some(request)
     }
 
     pub(super) fn get_mut(&mut self, id: u64) -> Option<&mut PendingRequest> {
         let request = self.slab.get_mut(id as u32 as usize)?;
-        (u64::from(request.generation) == id >> 32).then_some(request)
+        (u64::from(request.slab_generation) == id >> 32).then_some(request)
     }
 
     pub(super) fn remove(&mut self, id: u64) -> Option<PendingRequest> {
@@ -238,7 +257,7 @@ impl Requests {
     pub(super) fn ids(&self, matches: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
         let entries = self.slab.iter().filter(|(_, request)| matches(request));
         let mut found: Vec<(u64, u64)> = entries
-            .map(|(index, request)| (request.seq, id_of(request.generation, index)))
+            .map(|(index, request)| (request.seq, pack_request_id(request.slab_generation, index)))
             .collect();
         // Sort into the original order.
         found.sort_unstable();
@@ -247,15 +266,15 @@ impl Requests {
 
     /// The paths of the requests on `slots`, which must be sorted. One pass over all requests, so
     /// that resending the requests of a lost link takes linear time, not quadratic.
-    pub(super) fn paths(&self, slots: &[Slot]) -> RequestPaths {
-        let mut paths = RequestPaths::default();
+    pub(super) fn in_flight_paths(&self, slots: &[Slot]) -> InFlightPathsBySlot {
+        let mut paths = InFlightPathsBySlot::default();
         for (_, request) in &self.slab {
             // A request whose reply is offered has been executed, so nothing can overtake it.
-            if let Some(to) = request.to
+            if let Some(to) = request.destination
                 && request.incoming_reply.is_none()
                 && slots.binary_search(&request.head.slot).is_ok()
             {
-                paths.record(request.head.slot, request.seq, (to, request.head.fence));
+                paths.record(request.head.slot, request.seq, (to, request.head.redirect_round));
             }
         }
         paths
@@ -276,7 +295,7 @@ impl Requests {
     /// Frees the capacity that a burst of requests left behind. Ids are indexes, so the table keeps
     /// its capacity up to the last unanswered request.
     pub(super) fn shrink(&mut self) {
-        if self.slab.capacity() > CAPACITY_KEPT.max(4 * self.slab.len()) {
+        if self.slab.capacity() > RETAINED_CAPACITY_ITEMS.max(4 * self.slab.len()) {
             self.slab.shrink_to_fit();
         }
     }
@@ -296,7 +315,7 @@ impl Requests {
     /// slot.
     pub(super) fn park(&mut self, id: u64, retry_at: Moment) {
         let Some(request) = self.get_mut(id) else { return };
-        request.to = None;
+        request.destination = None;
         let (slot, seq) = (request.head.slot, request.seq);
         let new = || ParkedRequests { ids: VecDeque::new(), retry_at };
         let parked = self.parked.entry(slot).or_insert_with(new);
@@ -312,7 +331,7 @@ impl Requests {
     }
 
     /// The slots whose parked requests are due for a retry, sorted.
-    pub(super) fn parked_due(&self, now: Moment) -> Vec<Slot> {
+    pub(super) fn parked_slots_due_for_retry(&self, now: Moment) -> Vec<Slot> {
         self.parked
             .iter()
             .filter(|(_, parked)| parked.retry_at <= now)
@@ -326,7 +345,7 @@ impl Requests {
     }
 
     /// The requests past their deadline, if a scan is due.
-    pub(super) fn overdue(&mut self, now: Moment) -> Vec<u64> {
+    pub(super) fn scan_for_overdue_ids(&mut self, now: Moment) -> Vec<u64> {
         if now.since(self.overdue_scanned_at) < OVERDUE_SCAN_INTERVAL {
             return Vec::new();
         }
@@ -352,7 +371,7 @@ impl Requests {
         node: NodeId,
     ) -> impl Iterator<Item = &mut PendingRequest> {
         let all = self.slab.iter_mut().map(|(_, request)| request);
-        all.filter(move |request| request.link().is_some_and(|(peer, _)| peer == node))
+        all.filter(move |request| request.sent_on_link().is_some_and(|(peer, _)| peer == node))
     }
 
     /// The reads in flight to a peer, except those followed by a write of the same client and slot.
@@ -365,7 +384,7 @@ impl Requests {
             *last = request.seq.max(*last);
         }
         self.ids(|request| {
-            request.link().is_some_and(|(peer, _)| peer == node)
+            request.sent_on_link().is_some_and(|(peer, _)| peer == node)
                 && !request.write
                 && writes.get(&slot_and_connection(request)).is_none_or(|last| request.seq > *last)
         })
@@ -389,21 +408,21 @@ mod tests {
     use crate::shard::testing::{connect, connection_ids, exchange, pair, single_shard, work};
 
     fn request(slot: Slot) -> PendingRequest {
-        let head = WorkHeader { slot, ..work(b"", RequestKind::Command, b"").head };
+        let head = SlotRequestHeader { slot, ..work(b"", RequestKind::Command, b"").head };
         let request = PendingRequest::new(head, true, Bytes::from_static(b"abc"), dummy_reply_to());
-        PendingRequest { to: Some(Destination::Unknown), ..request }
+        PendingRequest { destination: Some(Destination::Unknown), ..request }
     }
 
     fn dummy_reply_to() -> ReplyTo {
-        ReplyTo { connection_id: connection_ids(1)[0], reply_seq: 0, part: 0 }
+        ReplyTo { connection_id: connection_ids(1)[0], reply_seq: 0, task_part_index: 0 }
     }
 
     #[test]
     fn the_memory_of_a_burst_of_forwarded_requests_is_freed() {
         let mut shards = pair(Now::default());
-        let get = |key: usize| task::command(&[b"GET", key.to_string().as_bytes()]);
+        let get = |key: usize| task::encode_command(&[b"GET", key.to_string().as_bytes()]);
         let gets: Vec<u8> = (0..4000).flat_map(get).collect();
-        while shards[0].clients.forwarder.requests.len() <= 2 * CAPACITY_KEPT {
+        while shards[0].clients.forwarder.requests.len() <= 2 * RETAINED_CAPACITY_ITEMS {
             let client = connect(&mut shards[0]);
             shards[0].received(client, &gets);
             shards[0].turn();
@@ -414,7 +433,7 @@ mod tests {
         let moment = Now::default().moment + crate::shard::clients::SHRINK_INTERVAL;
         shards[0].set_now(Now { moment, ..Now::default() });
         exchange(&mut shards);
-        assert!(shards[0].clients.forwarder.requests.slab.capacity() <= CAPACITY_KEPT);
+        assert!(shards[0].clients.forwarder.requests.slab.capacity() <= RETAINED_CAPACITY_ITEMS);
     }
 
     /// Request ids wrap around; sequence numbers do not.
@@ -427,7 +446,7 @@ mod tests {
         assert_eq!(requests.ids(|_| true), ids);
         let seqs = ids.iter().map(|id| requests.get_mut(*id).unwrap().seq);
         let seqs: Vec<u64> = seqs.collect();
-        let paths = requests.paths(&[slot]);
+        let paths = requests.in_flight_paths(&[slot]);
         for (seq, first) in seqs.iter().zip([true, false, false, false, false]) {
             assert_eq!(paths.overtakes(slot, *seq, (Destination::Here, 0)), !first);
             assert!(!paths.overtakes(slot, *seq, (Destination::Unknown, 0)));
@@ -435,7 +454,7 @@ mod tests {
         assert_eq!(requests.bytes, 15);
         let incoming = Some(Box::new(IncomingReply::new(Offer { id: ids[0], bytes: 300_000 })));
         requests.get_mut(ids[0]).unwrap().incoming_reply = incoming;
-        let paths = requests.paths(&[slot]);
+        let paths = requests.in_flight_paths(&[slot]);
         assert!(!paths.overtakes(slot, seqs[1], (Destination::Here, 0)), "the first is executed");
         for id in ids {
             assert!(requests.remove(id).is_some());
@@ -452,10 +471,10 @@ mod tests {
         let connection_ids = [0; 2].map(|_| shard.accept_client(address, ListenerKind::Client));
         let there = Some(Destination::Peer(NodeId(2), Lane::Ordinary));
         let mut send = |connection_id, write| {
-            let reply_to = ReplyTo { connection_id, reply_seq: 0, part: 0 };
+            let reply_to = ReplyTo { connection_id, reply_seq: 0, task_part_index: 0 };
             shard.clients.forwarder.requests.insert(PendingRequest {
                 write,
-                to: there,
+                destination: there,
                 reply_to,
                 ..request(Slot::default())
             })
@@ -472,7 +491,12 @@ mod tests {
             NodeId(2),
         );
         let waits = |id| {
-            shard.clients.forwarder.requests.get_mut(id).is_some_and(|request| request.to == there)
+            shard
+                .clients
+                .forwarder
+                .requests
+                .get_mut(id)
+                .is_some_and(|request| request.destination == there)
         };
         assert_eq!([first, later, others].map(waits), [true, false, false]);
         assert_eq!(shard.clients.forwarder.requests.len(), 4);
@@ -490,11 +514,17 @@ mod tests {
         let mut shard = single_shard(NodeId(1), now);
         for number in 0..100_000 {
             let key = number.to_string();
-            let body = task::command(&[b"SET", key.as_bytes(), b"v"]);
+            let body = task::encode_command(&[b"SET", key.as_bytes(), b"v"]);
             let (slot, kind) = (slot_of(key.as_bytes()), RequestKind::Command);
             let database = piccolo_schema::database::Database::FIRST;
-            let slot_request =
-                SlotRequest { part: 0, slot, database, kind, write: true, body: body.into() };
+            let slot_request = SlotRequest {
+                task_part_id: 0,
+                slot,
+                database,
+                kind,
+                is_write: true,
+                body: body.into(),
+            };
             shard.clients.forwarder.forward(
                 &mut shard.clients.connections,
                 &mut shard.slots,
@@ -509,7 +539,10 @@ mod tests {
         shard.set_now(now);
         shard.clients.tick_requests(&mut shard.slots, &mut shard.env);
         assert_eq!(
-            (shard.clients.forwarder.requests.len(), shard.env.context.counters.tally.led()),
+            (
+                shard.clients.forwarder.requests.len(),
+                shard.env.context.counters.entry_and_byte_totals.led()
+            ),
             (0, 100_000)
         );
     }

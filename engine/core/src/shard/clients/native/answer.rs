@@ -22,7 +22,7 @@ pub(super) enum AnswerKind {
 /// Decodes `reply`. An unreadable reply comes from a node with another build, or from a bug.
 pub(super) fn answer_from_resp(kind: AnswerKind, reply: &[u8]) -> Answer<'_> {
     match reply.first() {
-        Some(b'-') => error(reply),
+        Some(b'-') => answer_from_resp_error(reply),
         Some(b'$' | b'_') => Answer::Absent,
         Some(b':') => value::integer(reply).map_or(UNREADABLE_REPLY_ANSWER, |version| {
             // Packed versions use the sign bit, too.
@@ -63,7 +63,7 @@ fn is_null(reply: &[u8]) -> bool {
 }
 
 /// Converts a RESP error to a native answer.
-fn error(reply: &[u8]) -> Answer<'_> {
+fn answer_from_resp_error(reply: &[u8]) -> Answer<'_> {
     let text = reply.strip_prefix(b"-").and_then(|text| text.strip_suffix(b"\r\n"));
     let text = text.and_then(|text| std::str::from_utf8(text).ok()).unwrap_or("unreadable");
     let reason = match ReplyErrorKind::of(reply) {

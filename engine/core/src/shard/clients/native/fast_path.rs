@@ -9,7 +9,7 @@ use piccolo_schema::kv;
 use piccolo_schema::kv::{Answer, Entry, GetKind, Item, Malformed, Op, Reply, Request, Value};
 use piccolo_store as store;
 
-use super::NativeCall;
+use super::NativeInputHandler;
 use super::session::command_number_of;
 use crate::shard::clients::connection::Connection;
 use crate::shard::context::Context;
@@ -42,7 +42,7 @@ impl SlotAndHash {
     }
 }
 
-impl NativeCall<'_> {
+impl NativeInputHandler<'_> {
     /// Answers a GET if no reply is pending before it, its slot allows the fast path, and the entry
     /// has not expired. Returns false if it must take the general path.
     pub(super) fn try_fast_get(&mut self, request: &Request<'_>, kind: GetKind) -> bool {
@@ -53,7 +53,7 @@ impl NativeCall<'_> {
         let Some(session) = session else { return false };
         let sought = (request.key, SlotAndHash::of(&self.env.context, request.key));
         let Some(answer) =
-            look_up(self.slots, &mut self.env.context, session.database, sought, kind)
+            look_up_for_fast_get(self.slots, &mut self.env.context, session.database, sought, kind)
         else {
             return false;
         };
@@ -105,9 +105,11 @@ impl NativeCall<'_> {
         let mut digests = digests.iter().take(*requests_left);
         let next = kv::read_in(frame, first, |database, item| {
             let Item::Request(Request { id, key, op: Op::Get(kind) }) = item else { return false };
-            let has_capacity = !outbox.is_full() && !outbox.exceeds(*turn_output_limit);
+            let has_capacity =
+                !outbox.is_full() && !outbox.is_longer_than_or_full(*turn_output_limit);
             let Some(&digest) = digests.next().filter(|_| has_capacity) else { return false };
-            let Some(answer) = look_up(slots, context, database, (key, digest), kind) else {
+            let Some(answer) = look_up_for_fast_get(slots, context, database, (key, digest), kind)
+            else {
                 return false;
             };
             native.batch.push(&Reply { id, answer }, &mut outbox.bytes);
@@ -124,7 +126,7 @@ impl NativeCall<'_> {
 /// Looks up the key of a GET and counts the call; `None` if it must take the general path.
 #[expect(clippy::inline_always, reason = "moving the answer costs as much as the lookup")]
 #[inline(always)]
-fn look_up<'a>(
+fn look_up_for_fast_get<'a>(
     slots: &'a mut Slots,
     context: &mut Context,
     database: Database,
@@ -135,7 +137,7 @@ fn look_up<'a>(
         slots.slot_index_if_fast_path(context, database.slot().unwrap_or(slot), database, false)?;
     let local_slot = &mut slots.local_slots[slot_index];
     if context.memory.policy.counts_uses() {
-        local_slot.table.change_uncounted(database, |table| table.count_use(hash, key));
+        local_slot.table.modify_without_totals(database, |table| table.count_use(hash, key));
     }
     let entry = local_slot.table.selected.get(hash, key);
     let has_expired =
@@ -143,10 +145,10 @@ fn look_up<'a>(
     if entry.is_some_and(|entry| entry.is_collection || has_expired(entry)) {
         return None;
     }
-    let lookups = &mut context.counters.lookups;
+    let lookups = &mut context.counters.key_hits_and_misses;
     *if entry.is_some() { &mut lookups.hits } else { &mut lookups.misses } += 1;
     context.counters.calls.count_ok(*GET_COMMAND_NUMBER);
-    Some(entry.map_or(Answer::Absent, |entry| Answer::Entry(reply_for(&entry, kind))))
+    Some(entry.map_or(Answer::Absent, |entry| Answer::Entry(to_native_entry(&entry, kind))))
 }
 
 /// Prefetches the entries for the requests of a frame, from index `first` on. Returns how many of
@@ -170,7 +172,7 @@ fn prefetch_requests(
     prefetched
 }
 
-fn reply_for<'a>(entry: &store::Entry<'a>, kind: GetKind) -> Entry<'a> {
+fn to_native_entry<'a>(entry: &store::Entry<'a>, kind: GetKind) -> Entry<'a> {
     let whole = match kind {
         GetKind::Whole => true,
         GetKind::Head => false,
@@ -196,15 +198,15 @@ mod tests {
     use crate::shard::testing::{connect, leader};
     use crate::shard::transport::ConnectionId;
 
-    fn reply_for(shard: &mut Shard, client: ConnectionId) -> Vec<u8> {
+    fn to_native_entry(shard: &mut Shard, client: ConnectionId) -> Vec<u8> {
         shard.clients.connections.write_native_replies();
         let output = shard.output(client).to_vec();
         shard.sent(client, output.len());
         output
     }
 
-    fn call(shard: &mut Shard, client: ConnectionId) -> NativeCall<'_> {
-        shard.clients.native_call(&mut shard.slots, &mut shard.env, client)
+    fn call(shard: &mut Shard, client: ConnectionId) -> NativeInputHandler<'_> {
+        shard.clients.native_call_context(&mut shard.slots, &mut shard.env, client)
     }
 
     /// The internal command that a forwarded GET becomes is the oracle.
@@ -234,22 +236,26 @@ mod tests {
                 meta: key.as_bytes(),
             };
             let request = Request { id: 0, key: key.as_bytes(), op: Op::Set(set) };
-            assert!(call(&mut shard, client).dispatch_keyed(&request, b"", AnswerKind::Written));
+            assert!(call(&mut shard, client).dispatch_key_request(
+                &request,
+                b"",
+                AnswerKind::Written
+            ));
         }
-        reply_for(&mut shard, client);
+        to_native_entry(&mut shard, client);
         for (wall, expired) in [(1_049, false), (1_050, true)] {
             shard.set_now(at(wall));
             for key in ["a", "b", "c", "d"] {
                 for kind in [GetKind::Whole, GetKind::Head, GetKind::UpTo(0), GetKind::UpTo(1)] {
                     let request = Request { id: 7, key: key.as_bytes(), op: Op::Get(kind) };
                     let here = call(&mut shard, client).try_fast_get(&request, kind);
-                    let first = reply_for(&mut shard, client);
-                    assert!(call(&mut shard, client).dispatch_keyed(
+                    let first = to_native_entry(&mut shard, client);
+                    assert!(call(&mut shard, client).dispatch_key_request(
                         &request,
                         b"",
                         AnswerKind::Entry
                     ));
-                    let second = reply_for(&mut shard, client);
+                    let second = to_native_entry(&mut shard, client);
                     // The first command that finds an expired key deletes it.
                     let left = !(expired && key == "b" && matches!(kind, GetKind::Whole));
                     assert_eq!((here, first == second), (left, left), "{key} at {wall}");

@@ -10,7 +10,7 @@ use piccolo_schema::limits::{
 use piccolo_schema::watch::Poll;
 use piccolo_schema::{framing, kv};
 
-use super::NativeCall;
+use super::NativeInputHandler;
 use super::fast_path::PREFETCH_FRAME_BYTES_MIN;
 use super::session::NativeSession;
 use crate::shard::clients::backpressure::input_limiter::InputLimiter;
@@ -26,18 +26,18 @@ const REQUEST_BEFORE_HELLO_ERROR: &str = "a request before the hello";
 
 /// Why a connection is closed, usually an error of the client.
 #[derive(Debug)]
-struct Fault {
+struct ConnectionCloseCause {
     reason: Reason,
     detail: String,
 }
 
-impl Fault {
+impl ConnectionCloseCause {
     fn new(reason: Reason, detail: impl Into<String>) -> Self {
         Self { reason, detail: detail.into() }
     }
 }
 
-impl From<Malformed> for Fault {
+impl From<Malformed> for ConnectionCloseCause {
     fn from(error: Malformed) -> Self {
         Self::new(Reason::Malformed, error.to_string())
     }
@@ -52,7 +52,7 @@ enum ReadStopReason {
     TurnLimitReached,
 }
 
-impl NativeCall<'_> {
+impl NativeInputHandler<'_> {
     /// Processes the input of a native client.
     pub(crate) fn run(&mut self) {
         let Some(connection) = self.connections.get_mut(self.connection_id) else { return };
@@ -81,10 +81,10 @@ impl NativeCall<'_> {
         self.connections.mark_dirty(self.connection_id);
     }
 
-    fn read_frames(&mut self, inbox: &mut Inbox) -> Result<ReadStopReason, Fault> {
+    fn read_frames(&mut self, inbox: &mut Inbox) -> Result<ReadStopReason, ConnectionCloseCause> {
         let mut requests_left = CONNECTION_TURN_REQUESTS_MAX;
         loop {
-            let Some(native) = self.connections.native(self.connection_id) else {
+            let Some(native) = self.connections.native_session_mut(self.connection_id) else {
                 return Ok(ReadStopReason::MustWait);
             };
             if !native.has_preface {
@@ -107,11 +107,11 @@ impl NativeCall<'_> {
             let first = native.frame_items_dispatched;
             let (head, value) = inbox.unread()[..frame + behind].split_at(frame);
             let rest = if native.is_watcher {
-                (!self.handle_poll(&Poll::read(head)?)).then_some(0)
+                (!self.broadcast_watcher_poll(&Poll::read(head)?)).then_some(0)
             } else {
                 self.handle_items((head, value), first, &mut requests_left)?
             };
-            let Some(native) = self.connections.native(self.connection_id) else {
+            let Some(native) = self.connections.native_session_mut(self.connection_id) else {
                 return Ok(ReadStopReason::MustWait);
             };
             if let Some(next) = rest {
@@ -138,7 +138,7 @@ impl NativeCall<'_> {
         (head, value): (&[u8], &[u8]),
         mut first: u32,
         requests_left: &mut usize,
-    ) -> Result<Option<u32>, Fault> {
+    ) -> Result<Option<u32>, ConnectionCloseCause> {
         if head.len() >= PREFETCH_FRAME_BYTES_MIN {
             let next = self.run_fast_gets((head, first), requests_left)?;
             let Some(next) = next else { return Ok(None) };
@@ -146,7 +146,8 @@ impl NativeCall<'_> {
         }
         let mut fault = None;
         let rest = kv::read_in(head, first, |database, item| {
-            if *requests_left == 0 || self.connections.must_yield(self.connection_id) {
+            if *requests_left == 0 || self.connections.yield_if_over_turn_limit(self.connection_id)
+            {
                 return false;
             }
             *requests_left -= 1;
@@ -165,7 +166,7 @@ impl NativeCall<'_> {
     }
 
     /// Handles one item. Returns false if it must wait and be parsed again.
-    fn handle_item(&mut self, item: &Item<'_>, value: &[u8]) -> Result<bool, Fault> {
+    fn handle_item(&mut self, item: &Item<'_>, value: &[u8]) -> Result<bool, ConnectionCloseCause> {
         let Some(connection) = self.connections.get_mut(self.connection_id) else {
             return Ok(false);
         };
@@ -175,30 +176,37 @@ impl NativeCall<'_> {
                 on_hello(connection, &self.env.context, hello).map(|()| true)
             }
             Item::Request(request) if native.has_hello => Ok(self.dispatch_request(request, value)),
-            Item::Request(_) => Err(Fault::new(Reason::Malformed, REQUEST_BEFORE_HELLO_ERROR)),
-            Item::Hello(_) => Err(Fault::new(Reason::Malformed, "a second hello")),
-            Item::Welcome(_) | Item::Refuse(_) | Item::Reply(_) => {
-                Err(Fault::new(Reason::Malformed, "a message that only nodes may send"))
+            Item::Request(_) => {
+                Err(ConnectionCloseCause::new(Reason::Malformed, REQUEST_BEFORE_HELLO_ERROR))
             }
+            Item::Hello(_) => Err(ConnectionCloseCause::new(Reason::Malformed, "a second hello")),
+            Item::Welcome(_) | Item::Refuse(_) | Item::Reply(_) => Err(ConnectionCloseCause::new(
+                Reason::Malformed,
+                "a message that only nodes may send",
+            )),
         }
     }
 
     /// Notifies a native client that the node is leaving, after the replies to its requests so far.
     /// Returns false if the client is not native or has not completed its hello.
-    pub(crate) fn notify_of_leaving(&mut self) -> bool {
-        if !self.connections.native(self.connection_id).is_some_and(|native| native.has_hello) {
+    pub(crate) fn notify_client_node_is_leaving(&mut self) -> bool {
+        if !self
+            .connections
+            .native_session_mut(self.connection_id)
+            .is_some_and(|native| native.has_hello)
+        {
             return false;
         }
         self.run();
-        self.close(&Fault::new(Reason::Leaving, "this node is leaving"));
+        self.close(&ConnectionCloseCause::new(Reason::Leaving, "this node is leaving"));
         true
     }
 
     /// Sends the reason for closing after all earlier replies, then closes the connection.
-    fn close(&mut self, fault: &Fault) {
-        if let Some(native) = self.connections.native(self.connection_id) {
+    fn close(&mut self, fault: &ConnectionCloseCause) {
+        if let Some(native) = self.connections.native_session_mut(self.connection_id) {
             let refusal = Refusal { reason: fault.reason, detail: &fault.detail };
-            kv::write_refusal(&refusal, &mut native.final_message);
+            kv::write_refusal(&refusal, &mut native.message_before_close);
         }
         self.connections.mark_native_dirty(self.connection_id);
         self.connections.close_after_replies(self.connection_id);
@@ -206,11 +214,11 @@ impl NativeCall<'_> {
 }
 
 /// Consumes the preface. Returns false if it is incomplete.
-fn read_preface(inbox: &mut Inbox) -> Result<bool, Fault> {
+fn read_preface(inbox: &mut Inbox) -> Result<bool, ConnectionCloseCause> {
     let head = &inbox.unread()[..inbox.len().min(PREFACE.len())];
     if !PREFACE.starts_with(head) {
         let detail = "Protocol error: invalid preface for the native protocol";
-        return Err(Fault::new(Reason::Malformed, detail));
+        return Err(ConnectionCloseCause::new(Reason::Malformed, detail));
     }
     let is_complete = head.len() == PREFACE.len();
     if is_complete {
@@ -227,7 +235,7 @@ fn complete_frame_extent(
     context: &Context,
     connection_id: ConnectionId,
     inbox: &mut Inbox,
-) -> Result<Option<Extent>, Fault> {
+) -> Result<Option<Extent>, ConnectionCloseCause> {
     let value_max = context.settings.limits.bulk_bytes_max;
     if native.frame_extent.is_none() {
         let most = value_max + KEY_BYTES_MAX + FRAME_BYTES_TARGET;
@@ -242,11 +250,11 @@ fn complete_frame_extent(
     };
     if !native.has_hello && extent.behind > 0 {
         // Buffer no value for an unauthenticated client: a hello has no trailing value.
-        return Err(Fault::new(Reason::Malformed, REQUEST_BEFORE_HELLO_ERROR));
+        return Err(ConnectionCloseCause::new(Reason::Malformed, REQUEST_BEFORE_HELLO_ERROR));
     }
     if extent.behind > value_max {
         let detail = format!("a value of {} bytes exceeds the limit of {value_max}", extent.behind);
-        return Err(Fault::new(Reason::TooLarge, detail));
+        return Err(ConnectionCloseCause::new(Reason::TooLarge, detail));
     }
     let bytes = extent.frame + extent.behind;
     if inbox.len() < bytes {
@@ -261,24 +269,24 @@ fn on_hello(
     connection: &mut Connection,
     context: &Context,
     hello: &Hello<'_>,
-) -> Result<(), Fault> {
+) -> Result<(), ConnectionCloseCause> {
     let (oldest, newest) = hello.protocol;
     if oldest > PROTOCOL.1 || newest < PROTOCOL.0 {
         let detail = format!(
             "this node supports protocol versions {} to {}, not {oldest} to {newest}",
             PROTOCOL.0, PROTOCOL.1
         );
-        return Err(Fault::new(Reason::Malformed, detail));
+        return Err(ConnectionCloseCause::new(Reason::Malformed, detail));
     }
     if context.settings.password.is_some()
         && !context.settings.accepts_credentials(b"default", hello.password)
     {
-        return Err(Fault::new(Reason::Unauthorised, "wrong or missing password"));
+        return Err(ConnectionCloseCause::new(Reason::Unauthorised, "wrong or missing password"));
     }
     if hello.name.len() > NAME_BYTES_MAX || !is_valid_name(hello.name.as_bytes()) {
         let detail =
             format!("a client name must be at most {NAME_BYTES_MAX} bytes of visible ASCII");
-        return Err(Fault::new(Reason::Malformed, detail));
+        return Err(ConnectionCloseCause::new(Reason::Malformed, detail));
     }
     let name = context.members.node(context.me).map(|node| node.name.clone());
     let name = name.unwrap_or_else(|| context.me.to_string());

@@ -3,7 +3,7 @@
 use piccolo_schema::kv::{Answer, Reply};
 
 use super::answer::answer_from_resp;
-use super::session::{NativeSession, PendingFormat};
+use super::session::{NativeSession, PendingReplyFormat};
 use crate::shard::clients::connection::{Connection, Connections};
 use crate::shard::transport::ConnectionId;
 
@@ -30,12 +30,12 @@ impl Connections {
         let Connection { outbox, session, .. } = connection;
         let Some(mut native) = session.native.take() else { return };
         while let Some((bytes, _)) = session.replies.pop_ready() {
-            match native.pending.pop_front() {
-                Some((id, PendingFormat::Answer(kind))) => {
+            match native.pending_reply_formats.pop_front() {
+                Some((id, PendingReplyFormat::Answer(kind))) => {
                     let reply = Reply { id, answer: answer_from_resp(kind, &bytes) };
                     native.batch.push(&reply, &mut outbox.bytes);
                 }
-                Some((_, PendingFormat::Frame)) => {
+                Some((_, PendingReplyFormat::Frame)) => {
                     native.batch.write(&mut outbox.bytes);
                     outbox.bytes.extend_from_slice(&bytes);
                 }
@@ -47,16 +47,16 @@ impl Connections {
     }
 
     pub(super) fn mark_native_dirty(&mut self, connection_id: ConnectionId) {
-        if let Some(native) = self.native(connection_id)
+        if let Some(native) = self.native_session_mut(connection_id)
             && !std::mem::replace(&mut native.is_dirty, true)
         {
-            self.unwritten_native_clients.push(connection_id);
+            self.with_unwritten_native_replies.push(connection_id);
         }
     }
 
     /// Writes the turn's batched replies, one frame per connection.
     pub(crate) fn write_native_replies(&mut self) {
-        for connection_id in std::mem::take(&mut self.unwritten_native_clients) {
+        for connection_id in std::mem::take(&mut self.with_unwritten_native_replies) {
             let Some(connection) = self.get_mut(connection_id) else { continue };
             let Connection { outbox, session, .. } = connection;
             let answered = session.replies.is_empty();
@@ -64,13 +64,16 @@ impl Connections {
             native.is_dirty = false;
             native.batch.write(&mut outbox.bytes);
             if answered {
-                outbox.bytes.append(&mut native.final_message);
+                outbox.bytes.append(&mut native.message_before_close);
             }
             self.mark_dirty(connection_id);
         }
     }
 
-    pub(super) fn native(&mut self, connection_id: ConnectionId) -> Option<&mut NativeSession> {
+    pub(super) fn native_session_mut(
+        &mut self,
+        connection_id: ConnectionId,
+    ) -> Option<&mut NativeSession> {
         self.session(connection_id)?.native.as_deref_mut()
     }
 }

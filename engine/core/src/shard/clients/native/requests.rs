@@ -7,9 +7,9 @@ use piccolo_schema::kv::{Answer, Op, Reason, Refusal, Reply, Request, Scan, Valu
 use piccolo_schema::link::RequestKind;
 use piccolo_schema::watch::Poll;
 
-use super::NativeCall;
+use super::NativeInputHandler;
 use super::answer::{AnswerKind, answer_from_resp};
-use super::session::{PendingFormat, command_number_of};
+use super::session::{PendingReplyFormat, command_number_of};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::sweeps::scan_page;
 use crate::shard::clients::reply_order::{ReplyState, ReplyTo};
@@ -17,13 +17,13 @@ use crate::shard::clients::session::Pause;
 use crate::shard::clients::task_runner::begin_task;
 use crate::shard::clients::topology::native_topology;
 use crate::shard::mesh::shard_request::ShardRequest;
-use crate::shard::task::{ReplyFormat, SlotRequest, Sweep, Task};
+use crate::shard::task::{AnswerMergeFormat, SlotRequest, Sweep, Task};
 use crate::stats::calls::CallResult;
 
 /// Default and maximum for the approximate number of keys in a page.
 const PAGE_KEYS_DEFAULT_AND_MAX: (usize, usize) = (100, 10_000);
 
-impl NativeCall<'_> {
+impl NativeInputHandler<'_> {
     /// Dispatches a request. Returns false if it must wait.
     pub(super) fn dispatch_request(&mut self, request: &Request<'_>, value: &[u8]) -> bool {
         let is_admitted = self.admits_request(is_write(&request.op));
@@ -44,13 +44,13 @@ impl NativeCall<'_> {
             }
             Op::Get(kind) => {
                 self.try_fast_get(request, kind)
-                    || self.dispatch_keyed(request, value, AnswerKind::Entry)
+                    || self.dispatch_key_request(request, value, AnswerKind::Entry)
             }
             Op::Increment(_) | Op::Append(_) => {
-                self.dispatch_keyed(request, value, AnswerKind::Number)
+                self.dispatch_key_request(request, value, AnswerKind::Number)
             }
             Op::Set(_) | Op::Delete(_) | Op::Expire { .. } => {
-                self.dispatch_keyed(request, value, AnswerKind::Written)
+                self.dispatch_key_request(request, value, AnswerKind::Written)
             }
         };
         self.env.context.counters.commands += u64::from(taken);
@@ -69,7 +69,7 @@ impl NativeCall<'_> {
             && session.admit_or_pause(outbox.unsent_bytes(), self.forwarder.is_full())
     }
 
-    pub(super) fn dispatch_keyed(
+    pub(super) fn dispatch_key_request(
         &mut self,
         request: &Request<'_>,
         value: &[u8],
@@ -88,7 +88,8 @@ impl NativeCall<'_> {
             return true;
         }
         let mut body = Vec::new();
-        let Some((name, write)) = write_command(request.key, &request.op, value, &mut body) else {
+        let Some((name, is_write)) = write_command(request.key, &request.op, value, &mut body)
+        else {
             return true;
         };
         let Some(session) = self.connections.session(self.connection_id) else { return false };
@@ -98,7 +99,7 @@ impl NativeCall<'_> {
             (name, Some(command_number_of(name)));
         if session.replies.is_empty()
             && let Some(slot_index) =
-                self.slots.slot_index_if_fast_path(&self.env.context, slot, database, write)
+                self.slots.slot_index_if_fast_path(&self.env.context, slot, database, is_write)
         {
             let number = session.running_command.take().unwrap_or(OTHER);
             let result =
@@ -111,8 +112,9 @@ impl NativeCall<'_> {
             return true;
         }
         // Register the request id first: the reply may arrive during the call.
-        self.push_pending(request.id, PendingFormat::Answer(answer_kind));
-        let slot_request = SlotRequest { part: 0, slot, database, kind, write, body: body.into() };
+        self.push_pending_reply(request.id, PendingReplyFormat::Answer(answer_kind));
+        let slot_request =
+            SlotRequest { task_part_id: 0, slot, database, kind, is_write, body: body.into() };
         let is_sent = self.forwarder.forward_in_order(
             self.connections,
             self.slots,
@@ -120,8 +122,8 @@ impl NativeCall<'_> {
             self.connection_id,
             slot_request,
         );
-        if !is_sent && let Some(native) = self.connections.native(self.connection_id) {
-            native.pending.pop_back();
+        if !is_sent && let Some(native) = self.connections.native_session_mut(self.connection_id) {
+            native.pending_reply_formats.pop_back();
         }
         is_sent
     }
@@ -129,8 +131,11 @@ impl NativeCall<'_> {
     /// Starts a scan. Returns false if it must wait.
     fn start_scan(&mut self, id: u64, scan: &Scan<'_>) -> bool {
         let count = if scan.count == 0 { PAGE_KEYS_DEFAULT_AND_MAX.0 } else { scan.count as usize };
-        let pattern =
-            if scan.pattern.is_empty() { glob_of(scan.prefix) } else { scan.pattern.to_vec() };
+        let pattern = if scan.pattern.is_empty() {
+            glob_for_prefix(scan.prefix)
+        } else {
+            scan.pattern.to_vec()
+        };
         let filter = if pattern.is_empty() { vec![] } else { vec![b"MATCH".to_vec(), pattern] };
         let kind = scan_page(
             &self.env.context,
@@ -145,22 +150,22 @@ impl NativeCall<'_> {
             Task::Sweep(sweep)
         });
         if begun {
-            self.push_pending(id, PendingFormat::Answer(AnswerKind::Page));
+            self.push_pending_reply(id, PendingReplyFormat::Answer(AnswerKind::Page));
         }
         begun
     }
 
     /// Sends a poll to every shard. Returns false if it must wait for the previous poll.
-    pub(super) fn handle_poll(&mut self, poll: &Poll) -> bool {
+    pub(super) fn broadcast_watcher_poll(&mut self, poll: &Poll) -> bool {
         let Some(request_ids) = self.tasks.begin_broadcast(
             self.connections,
             &mut self.env.context,
             self.connection_id,
-            ReplyFormat::Frames,
+            AnswerMergeFormat::Frames,
         ) else {
             return false;
         };
-        self.push_pending(0, PendingFormat::Frame);
+        self.push_pending_reply(0, PendingReplyFormat::Frame);
         for (shard, request_id) in (0..).zip(request_ids) {
             if shard == self.env.context.index {
                 let answer = self.slots.answer_watcher_poll(&self.env.context, poll);
@@ -184,16 +189,20 @@ impl NativeCall<'_> {
         self.env.context.counters.calls.count(number.unwrap_or(OTHER), result);
         let mut frame = Vec::new();
         kv::write_reply(&Reply { id, answer }, &mut frame);
-        self.push_pending(id, PendingFormat::Frame);
+        self.push_pending_reply(id, PendingReplyFormat::Frame);
         let (context, connection_id) = (&mut self.env.context, self.connection_id);
         let reply_seq =
             self.connections.reserve_reply(context, connection_id, ReplyState::Waiting, None);
-        self.connections.deliver(context, ReplyTo { connection_id, reply_seq, part: 0 }, &frame);
+        self.connections.deliver(
+            context,
+            ReplyTo { connection_id, reply_seq, task_part_index: 0 },
+            &frame,
+        );
     }
 
-    fn push_pending(&mut self, id: u64, format: PendingFormat) {
-        if let Some(native) = self.connections.native(self.connection_id) {
-            native.pending.push_back((id, format));
+    fn push_pending_reply(&mut self, id: u64, format: PendingReplyFormat) {
+        if let Some(native) = self.connections.native_session_mut(self.connection_id) {
+            native.pending_reply_formats.push_back((id, format));
         }
     }
 }
@@ -204,7 +213,7 @@ fn is_write(op: &Op<'_>) -> bool {
 }
 
 /// The glob pattern for all keys that start with `prefix`; empty if the prefix is empty.
-fn glob_of(prefix: &[u8]) -> Vec<u8> {
+fn glob_for_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::with_capacity(prefix.len() + 1);
     for byte in prefix {
         if b"*?[]\\^-".contains(byte) {
@@ -231,7 +240,7 @@ mod tests {
             prefix in prop::collection::vec(prop::sample::select(&b"*?[]\\^-ab"[..]), 1..8),
             text in prop::collection::vec(prop::sample::select(&b"*?[]\\^-ab"[..]), 0..12),
         ) {
-            let pattern = glob_of(&prefix);
+            let pattern = glob_for_prefix(&prefix);
             prop_assert_eq!(glob::matches(&pattern, &text), text.starts_with(&prefix));
             let longer = [&prefix[..], &text].concat();
             prop_assert!(glob::matches(&pattern, &longer));

@@ -21,10 +21,10 @@ pub(crate) struct NativeSession {
     /// Number of that frame's requests that are already dispatched.
     pub(super) frame_items_dispatched: u32,
     /// Request id and format of every pending reply.
-    pub(super) pending: VecDeque<(u64, PendingFormat)>,
+    pub(super) pending_reply_formats: VecDeque<(u64, PendingReplyFormat)>,
     pub(super) batch: ReplyBatch,
     /// The final message, sent after all earlier replies.
-    pub(super) final_message: Vec<u8>,
+    pub(super) message_before_close: Vec<u8>,
     /// It is in the shard's list of connections with replies to write.
     pub(super) is_dirty: bool,
 }
@@ -32,13 +32,13 @@ pub(crate) struct NativeSession {
 impl NativeSession {
     /// Whether all batched replies and the final message are written.
     pub(crate) fn is_idle(&self) -> bool {
-        self.batch.is_empty() && self.final_message.is_empty()
+        self.batch.is_empty() && self.message_before_close.is_empty()
     }
 }
 
 /// The format in which a pending reply arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum PendingFormat {
+pub(super) enum PendingReplyFormat {
     /// The RESP reply of an internal command, to be converted.
     Answer(AnswerKind),
     /// An encoded native frame.

@@ -17,7 +17,7 @@ pub(crate) struct TaskQueue {
     pub(super) events: VecDeque<TaskEvent>,
     /// Tasks without a client, by the original connection and reply sequence number, which their
     /// answers carry.
-    pub(super) orphans: BTreeMap<(ConnectionId, u64), Box<Task>>,
+    pub(super) tasks_of_closed_clients: BTreeMap<(ConnectionId, u64), Box<Task>>,
 }
 
 impl TaskQueue {
@@ -28,19 +28,23 @@ impl TaskQueue {
                 && task.writes()
             {
                 task.on_client_closed();
-                self.orphans.insert((connection_id, reply_seq), task);
+                self.tasks_of_closed_clients.insert((connection_id, reply_seq), task);
             }
         }
     }
 
     /// Whether an answer is for a task without a client.
     pub(crate) fn is_orphan(&self, to: ReplyTo) -> bool {
-        self.orphans.contains_key(&(to.connection_id, to.reply_seq))
+        self.tasks_of_closed_clients.contains_key(&(to.connection_id, to.reply_seq))
     }
 
     /// Queues an answer for its task.
     pub(crate) fn push_answer(&mut self, to: ReplyTo, answer: &[u8]) {
-        self.events.push_back((to.connection_id, to.reply_seq, Some((to.part, answer.to_vec()))));
+        self.events.push_back((
+            to.connection_id,
+            to.reply_seq,
+            Some((to.task_part_index, answer.to_vec())),
+        ));
     }
 }
 
@@ -57,7 +61,7 @@ mod tests {
         let names: Vec<String> = (0..KEYS).map(|number| format!("key:{number}")).collect();
         let words = names.iter().flat_map(|key| std::iter::repeat_n(key, 1 + usize::from(values)));
         let words: Vec<&[u8]> = words.map(String::as_bytes).collect();
-        task::command(&[&[name.as_bytes()], &words[..]].concat())
+        task::encode_command(&[&[name.as_bytes()], &words[..]].concat())
     }
 
     /// A client sends `command` and disconnects once it has started. Returns whether it continues.
@@ -66,15 +70,15 @@ mod tests {
         shard.received(client, command);
         (0..3).for_each(|_| shard.turn());
         shard.closed(client);
-        !shard.clients.connections.task_queue.orphans.is_empty()
+        !shard.clients.connections.task_queue.tasks_of_closed_clients.is_empty()
     }
 
     fn finish(shard: &mut Shard) -> usize {
         while shard.deadline() <= shard.env.context.now.moment {
             shard.turn();
         }
-        assert!(shard.clients.connections.task_queue.orphans.is_empty());
-        shard.env.context.counters.tally.led()
+        assert!(shard.clients.connections.task_queue.tasks_of_closed_clients.is_empty());
+        shard.env.context.counters.entry_and_byte_totals.led()
     }
 
     #[test]
@@ -92,11 +96,14 @@ mod tests {
     fn a_write_completes_on_siblings_after_its_client_disconnects() {
         let mut shards = pair(Now::default());
         assert!(begin(&mut shards[0], &on_all("MSET", true)));
-        while !shards[0].clients.connections.task_queue.orphans.is_empty() {
+        while !shards[0].clients.connections.task_queue.tasks_of_closed_clients.is_empty() {
             exchange(&mut shards);
         }
         assert_eq!(
-            shards.map(|shard| shard.env.context.counters.tally.led()).iter().sum::<usize>(),
+            shards
+                .map(|shard| shard.env.context.counters.entry_and_byte_totals.led())
+                .iter()
+                .sum::<usize>(),
             KEYS
         );
     }

@@ -23,9 +23,9 @@ pub(super) struct LaggingFollowers {
 /// Counts of the voters of one slot, including the leader.
 pub(super) struct ReplicaCounts {
     /// Voters that are not behind.
-    pub(super) complete_voters: usize,
+    pub(super) non_lagging_voter_count: usize,
     /// The complete voters, except those that were unconfirmed in two censuses in a row.
-    pub(super) up_to_date_voters: usize,
+    pub(super) up_to_date_voter_count: usize,
     /// A reachable voter is behind or unconfirmed.
     pub(super) is_catching_up: bool,
 }
@@ -49,13 +49,13 @@ impl LaggingFollowers {
         for node in needs_snapshot.chain(unreachable).chain(config.learners.iter().copied()) {
             self.behind.entry(node).or_default().insert(slot);
         }
-        let (mut complete_voters, mut slots_with_unconfirmed_voter, mut is_catching_up) =
+        let (mut non_lagging_voter_count, mut slots_with_unconfirmed_voter, mut is_catching_up) =
             (1, 0, false);
         for node in config.voters.iter().copied().filter(|node| *node != group.leader()) {
             let lags = is_reachable(node) && !group.is_synced(node);
             is_catching_up |= lags;
             if !self.behind.get(&node).is_some_and(|slots| slots.contains(slot)) {
-                complete_voters += 1;
+                non_lagging_voter_count += 1;
                 slots_with_unconfirmed_voter += usize::from(lags);
             }
         }
@@ -65,7 +65,11 @@ impl LaggingFollowers {
             0
         };
         self.slots_with_unconfirmed_voter.set(slot, slots_with_unconfirmed_voter > 0);
-        ReplicaCounts { complete_voters, up_to_date_voters: complete_voters - late, is_catching_up }
+        ReplicaCounts {
+            non_lagging_voter_count,
+            up_to_date_voter_count: non_lagging_voter_count - late,
+            is_catching_up,
+        }
     }
 
     /// Forgets a slot that is not led here, or has no quorum.

@@ -21,7 +21,7 @@ const NEW_REPLICA_COST_STEPS: u64 = 1;
 #[derive(Debug)]
 pub(crate) struct MigrationQueue {
     /// Slots whose next step needs an unreachable node. They are retried periodically.
-    pub(super) blocked: Vec<Slot>,
+    pub(super) slots_awaiting_unreachable_node: Vec<Slot>,
     /// For each slot whose leadership was recently transferred here, the previous leader and the
     /// time.
     recent_leader_transfers: BTreeMap<Slot, (NodeId, Moment)>,
@@ -40,7 +40,7 @@ pub(crate) struct MigrationQueue {
 impl Default for MigrationQueue {
     fn default() -> Self {
         let mut queue = Self {
-            blocked: Vec::new(),
+            slots_awaiting_unreachable_node: Vec::new(),
             recent_leader_transfers: BTreeMap::new(),
             urgent: SlotSet::default(),
             non_urgent: SlotSet::default(),
@@ -71,13 +71,13 @@ impl MigrationQueue {
     }
 
     /// Whether a queued slot may start as soon as the limits allow.
-    pub(super) fn has_next(&self) -> bool {
+    pub(super) fn has_startable_migration(&self) -> bool {
         !self.urgent.is_empty() || !self.non_urgent.is_empty() && !self.is_paused
     }
 
     /// Moves the slots that may start now into `migrations`, urgent ones first. `urgent` and
     /// `non_urgent` are the numbers of migrations in progress.
-    pub(super) fn start_next(
+    pub(super) fn start_queued_migrations(
         &mut self,
         urgent: usize,
         non_urgent: usize,
@@ -120,12 +120,12 @@ impl MigrationQueue {
     /// check.
     pub(crate) fn retry_blocked(&mut self, may_migrate: &mut SlotSet, now: Moment) {
         self.recent_leader_transfers.retain(|_, (_, at)| now.since(*at) < LEADER_TRANSFER_COOLDOWN);
-        may_migrate.extend(self.blocked.drain(..));
+        may_migrate.extend(self.slots_awaiting_unreachable_node.drain(..));
     }
 
     /// Empties the queue, because all slots are checked again.
     pub(crate) fn clear(&mut self) {
-        self.blocked.clear();
+        self.slots_awaiting_unreachable_node.clear();
         self.urgent.clear();
         self.non_urgent.clear();
     }
@@ -143,7 +143,12 @@ mod tests {
         let (mut migrations, mut began) = (Vec::new(), Vec::new());
         for millis in 0..100 {
             // Each migration finishes immediately.
-            queue.start_next(0, 0, Moment(0) + Duration::from_millis(millis), &mut migrations);
+            queue.start_queued_migrations(
+                0,
+                0,
+                Moment(0) + Duration::from_millis(millis),
+                &mut migrations,
+            );
             began.append(&mut migrations);
         }
         let most = MigrationBudget::STEPS_PER_SECOND as usize * 11 / 100;

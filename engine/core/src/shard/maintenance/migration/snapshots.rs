@@ -24,13 +24,13 @@ const TURN_BYTES_MAX: usize = 512 << 10;
 const CHUNK_BYTES_TARGET: usize = 64 << 10;
 
 /// How long snapshots pause for a receiver that is out of memory.
-const FULL_RECEIVER_PAUSE: Duration = Duration::from_millis(500);
+const OUT_OF_MEMORY_RECEIVER_PAUSE: Duration = Duration::from_millis(500);
 
 /// The state of a shard's outgoing snapshots. The cursor of each snapshot is in its replica.
 #[derive(Debug, Default)]
 pub(super) struct SnapshotSender {
     /// For each migrating slot, the receiver and start time of its latest snapshot.
-    latest_starts: BTreeMap<Slot, (NodeId, Moment)>,
+    last_receiver_and_start_by_slot: BTreeMap<Slot, (NodeId, Moment)>,
     /// The rate limit on bytes of entries sent.
     throttle: Throttle,
     /// Bytes of entries that snapshots may still send in this turn.
@@ -66,7 +66,7 @@ impl SnapshotSender {
 
     /// Forgets a slot whose migration has ended.
     pub(super) fn forget(&mut self, slot: Slot) {
-        self.latest_starts.remove(&slot);
+        self.last_receiver_and_start_by_slot.remove(&slot);
     }
 
     /// Opens the snapshots that are needed, and sends as much as the budget and the links allow.
@@ -99,10 +99,10 @@ impl SnapshotSender {
             if env.peers.has_bulk_capacity(node)
                 && !self.was_opened_recently(&env.context, slot, node)
             {
-                self.latest_starts.insert(slot, (node, env.context.now.moment));
+                self.last_receiver_and_start_by_slot.insert(slot, (node, env.context.now.moment));
                 env.context.counters.snapshots_sent += 1;
                 let number = env.context.counters.snapshots_sent;
-                slots.with_group(env, slot_index, |group, _, out| {
+                slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
                     group.open_snapshot(node, number, ring, out);
                 });
             }
@@ -134,13 +134,13 @@ impl SnapshotSender {
             if !urgent && !self.throttle.allows(now) {
                 return;
             }
-            let before = env.context.counters.snapshot_bytes;
+            let before = env.context.counters.snapshot_bytes_sent;
             from = self.send_chunk(slots, env, slot_index, node, cursor);
             if urgent {
                 self.sent_urgent_last_turn = true;
                 self.throttle.yield_to_urgent(now);
             } else {
-                self.throttle.spend(env.context.counters.snapshot_bytes - before, now);
+                self.throttle.spend(env.context.counters.snapshot_bytes_sent - before, now);
             }
         }
     }
@@ -154,15 +154,15 @@ impl SnapshotSender {
             return false;
         }
         if self.full_receiver_retry_at <= now {
-            self.full_receiver_retry_at = now + FULL_RECEIVER_PAUSE;
+            self.full_receiver_retry_at = now + OUT_OF_MEMORY_RECEIVER_PAUSE;
         }
-        self.full_receiver_retry_at < now + FULL_RECEIVER_PAUSE
+        self.full_receiver_retry_at < now + OUT_OF_MEMORY_RECEIVER_PAUSE
     }
 
     /// Whether a snapshot for the same node was opened very recently. It was refused or lost, and
     /// the next may be too: a new ring takes a while to reach the receiver.
     fn was_opened_recently(&self, context: &Context, slot: Slot, node: NodeId) -> bool {
-        self.latest_starts.get(&slot).is_some_and(|(to, at)| {
+        self.last_receiver_and_start_by_slot.get(&slot).is_some_and(|(to, at)| {
             *to == node && context.now.moment.since(*at) < RETRANSMIT_INTERVAL
         })
     }
@@ -183,9 +183,9 @@ impl SnapshotSender {
             &mut records,
         );
         self.turn_bytes_left = self.turn_bytes_left.saturating_sub(records.len() + 64);
-        env.context.counters.snapshot_bytes += records.len() as u64;
+        env.context.counters.snapshot_bytes_sent += records.len() as u64;
         let mut records = Records::from(records);
-        slots.with_group(env, slot_index, |group, _, out| {
+        slots.with_group_then_run_effects(env, slot_index, |group, _, out| {
             // One key may have long values in several databases, and a cursor cannot separate them.
             while let Some(bytes) = record::split_offset(&records, FRAME_BYTES_TARGET) {
                 group.send_snapshot_chunk(node, records.split_to(bytes), Some(cursor), out);

@@ -18,13 +18,13 @@ const WARNING_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// The number of slots, the lowest and highest of them, and the keys that this node had in them.
 #[derive(Debug, Default)]
-struct SlotSummary {
+struct AffectedSlots {
     count: usize,
     slot_range: Option<(Slot, Slot)>,
     keys: usize,
 }
 
-impl SlotSummary {
+impl AffectedSlots {
     fn add(&mut self, slot: Slot, keys: usize) {
         self.count += 1;
         let (first, last) = self.slot_range.unwrap_or((slot, slot));
@@ -45,12 +45,12 @@ impl SlotSummary {
 /// Losses that have not been logged yet.
 #[derive(Debug, Default)]
 pub(super) struct PendingLossWarnings {
-    recreated: SlotSummary,
-    recovered: SlotSummary,
-    incomplete: SlotSummary,
-    unverified: SlotSummary,
-    taken_over: SlotSummary,
-    undecodable: SlotSummary,
+    recreated_empty: AffectedSlots,
+    recovered_after_quorum_loss: AffectedSlots,
+    recovered_possibly_stale: AffectedSlots,
+    with_unverified_successor: AffectedSlots,
+    taken_over_by_other_nodes: AffectedSlots,
+    with_undecodable_records: AffectedSlots,
     /// When the first and the last of them were recorded.
     first_and_last_loss_at: Option<(Moment, Moment)>,
 }
@@ -58,46 +58,51 @@ pub(super) struct PendingLossWarnings {
 impl PendingLossWarnings {
     /// Records a slot that is recreated empty here.
     pub(super) fn record_recreated(&mut self, slot: Slot, now: Moment) {
-        self.recreated.add(slot, 0);
-        self.record_time(now);
+        self.recreated_empty.add(slot, 0);
+        self.record_loss_time(now);
     }
 
     /// Records a slot that is recovered from this node's replica, which has every acknowledged
     /// write.
     pub(super) fn record_recovered(&mut self, slot: Slot, keys: usize, now: Moment) {
-        self.recovered.add(slot, keys);
-        self.record_time(now);
+        self.recovered_after_quorum_loss.add(slot, keys);
+        self.record_loss_time(now);
     }
 
     /// Counts and records a slot that is recovered from this node's replica, although lost replicas
     /// may have had later acknowledged writes.
-    pub(super) fn record_incomplete(&mut self, context: &mut Context, slot: Slot, keys: usize) {
-        context.counters.slots_lost += 1;
-        self.incomplete.add(slot, keys);
-        self.record_time(context.now.moment);
+    pub(super) fn record_possibly_stale_recovery(
+        &mut self,
+        context: &mut Context,
+        slot: Slot,
+        keys: usize,
+    ) {
+        context.counters.slots_with_data_loss += 1;
+        self.recovered_possibly_stale.add(slot, keys);
+        self.record_loss_time(context.now.moment);
     }
 
     /// Counts and records a slot that continues with a node that restarted without its data, while
     /// the third replica is unreachable.
-    pub(super) fn record_unverified(&mut self, context: &mut Context, slot: Slot) {
-        context.counters.slots_lost += 1;
-        self.unverified.add(slot, 0);
-        self.record_time(context.now.moment);
+    pub(super) fn record_unverified_successor(&mut self, context: &mut Context, slot: Slot) {
+        context.counters.slots_with_data_loss += 1;
+        self.with_unverified_successor.add(slot, 0);
+        self.record_loss_time(context.now.moment);
     }
 
     /// Records a slot that other nodes took over without this node's writes, and its keys here.
     pub(super) fn record_taken_over(&mut self, slot: Slot, keys: usize, now: Moment) {
-        self.taken_over.add(slot, keys);
-        self.record_time(now);
+        self.taken_over_by_other_nodes.add(slot, keys);
+        self.record_loss_time(now);
     }
 
     /// Records a slot for which this node cannot decode a change or a snapshot chunk.
     pub(super) fn record_undecodable(&mut self, slot: Slot, now: Moment) {
-        self.undecodable.add(slot, 0);
-        self.record_time(now);
+        self.with_undecodable_records.add(slot, 0);
+        self.record_loss_time(now);
     }
 
-    fn record_time(&mut self, now: Moment) {
+    fn record_loss_time(&mut self, now: Moment) {
         let (first, _) = self.first_and_last_loss_at.unwrap_or((now, now));
         self.first_and_last_loss_at = Some((first, now));
     }
@@ -108,22 +113,29 @@ impl PendingLossWarnings {
         if now.since(last) < WARNING_DEBOUNCE && now.since(first) < WARNING_DELAY_MAX {
             return Vec::new();
         }
-        let Self { recreated, recovered, incomplete, unverified, taken_over, undecodable, .. } =
-            std::mem::take(self);
+        let Self {
+            recreated_empty,
+            recovered_after_quorum_loss,
+            recovered_possibly_stale,
+            with_unverified_successor,
+            taken_over_by_other_nodes,
+            with_undecodable_records,
+            ..
+        } = std::mem::take(self);
         let lines = [
-            recreated_warning(shard, &recreated),
-            recovered_warning(shard, &recovered),
-            incomplete_warning(shard, &incomplete),
-            unverified_warning(shard, &unverified),
-            taken_over_warning(shard, &taken_over),
-            undecodable_warning(shard, &undecodable),
+            recreated_warning(shard, &recreated_empty),
+            recovered_warning(shard, &recovered_after_quorum_loss),
+            possibly_stale_recovery_warning(shard, &recovered_possibly_stale),
+            unverified_successor_warning(shard, &with_unverified_successor),
+            taken_over_warning(shard, &taken_over_by_other_nodes),
+            undecodable_warning(shard, &with_undecodable_records),
         ];
         lines.into_iter().flatten().collect()
     }
 }
 
 /// The warning for slots that were recreated empty.
-fn recreated_warning(shard: u16, recreated: &SlotSummary) -> Option<String> {
+fn recreated_warning(shard: u16, recreated: &AffectedSlots) -> Option<String> {
     let (slots, they) = recreated.describe("it is", "they are")?;
     Some(format!(
         "DATA LOST: shard {shard} had {slots} whose only replica was on nodes that are gone; \
@@ -132,7 +144,7 @@ fn recreated_warning(shard: u16, recreated: &SlotSummary) -> Option<String> {
 }
 
 /// The warning for slots that were recovered after losing their other replicas.
-fn recovered_warning(shard: u16, recovered: &SlotSummary) -> Option<String> {
+fn recovered_warning(shard: u16, recovered: &AffectedSlots) -> Option<String> {
     let (slots, they) = recovered.describe("it continues", "they continue")?;
     Some(format!(
         "shard {shard}: {slots} lost the majority of replicas; {they} here, in a new era, with the \
@@ -142,7 +154,7 @@ fn recovered_warning(shard: u16, recovered: &SlotSummary) -> Option<String> {
 }
 
 /// The warning for slots that were recovered from a replica that may be behind.
-fn incomplete_warning(shard: u16, incomplete: &SlotSummary) -> Option<String> {
+fn possibly_stale_recovery_warning(shard: u16, incomplete: &AffectedSlots) -> Option<String> {
     let recovered_warning = recovered_warning(shard, incomplete)?;
     Some(format!(
         "DATA LOST (possibly): {recovered_warning}; if only the lost replicas held acknowledged \
@@ -151,7 +163,7 @@ fn incomplete_warning(shard: u16, incomplete: &SlotSummary) -> Option<String> {
 }
 
 /// The warning for slots that continue with an unverified successor.
-fn unverified_warning(shard: u16, unverified: &SlotSummary) -> Option<String> {
+fn unverified_successor_warning(shard: u16, unverified: &AffectedSlots) -> Option<String> {
     let (slots, continues) = unverified.describe("continues", "continue")?;
     Some(format!(
         "DATA LOST (possibly): shard {shard}: {slots} {continues} here while one member is down \
@@ -161,8 +173,8 @@ fn unverified_warning(shard: u16, unverified: &SlotSummary) -> Option<String> {
 }
 
 /// The warning for slots that other nodes took over while this node was partitioned or paused.
-fn taken_over_warning(shard: u16, taken_over: &SlotSummary) -> Option<String> {
-    let &SlotSummary { count, keys, slot_range: Some(_) } = taken_over else { return None };
+fn taken_over_warning(shard: u16, taken_over: &AffectedSlots) -> Option<String> {
+    let &AffectedSlots { count, keys, slot_range: Some(_) } = taken_over else { return None };
     let lost = if keys == 0 { "" } else { "DATA LOST: " };
     Some(format!(
         "{lost}shard {shard}: other nodes took over {} while this node was unreachable; {} here",
@@ -172,7 +184,7 @@ fn taken_over_warning(shard: u16, taken_over: &SlotSummary) -> Option<String> {
 }
 
 /// The warning for slots whose changes or snapshots this node cannot decode.
-fn undecodable_warning(shard: u16, undecodable: &SlotSummary) -> Option<String> {
+fn undecodable_warning(shard: u16, undecodable: &AffectedSlots) -> Option<String> {
     let (slots, is_or_are) = undecodable.describe("is", "are")?;
     Some(format!(
         "shard {shard}: {slots} {is_or_are} not replicated here while the data that other nodes \

@@ -21,10 +21,14 @@ use crate::shard::context::Context;
 use crate::shard::context::members::PollMode;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
-use crate::shard::slots::activation::era_by_clock;
-use messages::{ANSWER_VALIDITY, PollMessage, confirm_durable, query_number_at, replica_status};
+use crate::shard::slots::activation::raise_era_to_wall_clock;
+use messages::{
+    ANSWER_VALIDITY, PollMessage, confirm_unneeded_when_durable, query_number_at, replica_status,
+};
 use unneeded_replicas::UnneededInactiveReplicas;
-use verdict::{ReplicaStatus, Role, Verdict, may_lack_writes, tie_breaker, verdict};
+use verdict::{
+    ReplicaStatus, Role, Verdict, decide_recovery_verdict, may_lack_writes, tie_breaker,
+};
 use window::QueryWindow;
 
 /// The number of parts in which a shard's slots are scanned, one every 50 ms.
@@ -46,12 +50,12 @@ pub(super) struct RecoveryPolls {
     polls: BTreeMap<Slot, RecoveryPoll>,
     /// Slots whose leader may have stepped down: it has polled about them, or a poll found no
     /// leader.
-    leader_in_doubt: SlotSet,
+    slots_with_doubtful_leader: SlotSet,
     /// Slots that this node would recover from an inactive replica if the unreachable members were
     /// removed.
-    pub(super) stranded: SlotSet,
+    pub(super) slots_awaiting_member_removal: SlotSet,
     unneeded_replicas: UnneededInactiveReplicas,
-    window: QueryWindow,
+    in_flight_query_window: QueryWindow,
 }
 
 /// The recovery poll for one slot.
@@ -89,7 +93,7 @@ impl RecoveryPolls {
     ) {
         let poll_members = &env.context.members.roll;
         let has_all = poll_members.others.is_empty()
-            && env.context.published().slots_sole.get() == slots.local_slots.len() as u64;
+            && env.context.own_shared_counters().slots_sole.get() == slots.local_slots.len() as u64;
         if poll_members.calls == PollMode::Never || has_all {
             self.polls.clear();
             return;
@@ -102,7 +106,7 @@ impl RecoveryPolls {
             .collect();
         let (now, part) =
             (env.context.now.moment, slots.local_slots.len().div_ceil(PARTS_PER_SCAN));
-        for _ in 0..self.window.queries_available(part, &self.reachable, now) {
+        for _ in 0..self.in_flight_query_window.queries_available(part, &self.reachable, now) {
             let slot = slots.slot_at(self.next_slot_index);
             self.next_slot_index = (self.next_slot_index + 1) % slots.local_slots.len();
             self.unneeded_replicas.check_slot(slots, env, slot);
@@ -138,7 +142,7 @@ impl RecoveryPolls {
             Role::Follower => {
                 !is_led
                     || slots.group(slot).map(Group::leader) != Some(leader)
-                    || self.leader_in_doubt.contains(slot)
+                    || self.slots_with_doubtful_leader.contains(slot)
             }
             Role::Leader => !slots.may_serve(&env.context, slots.slot_index(slot)),
         }
@@ -175,7 +179,7 @@ impl RecoveryPolls {
                 Lane::Ordinary,
                 query.message(slot, query_number_at(poll.start_at)),
             );
-            self.window.record_query(*node, slot, now);
+            self.in_flight_query_window.record_query(*node, slot, now);
         }
     }
 
@@ -206,13 +210,13 @@ impl RecoveryPolls {
             PollMessage::StatusQuery(digest) if number != 0 && digest != poll_members.digest => {}
             PollMessage::StatusQuery(_) => {
                 if slots.group(slot).is_some_and(|group| group.leader() == from) {
-                    self.leader_in_doubt.insert(slot);
+                    self.slots_with_doubtful_leader.insert(slot);
                 }
                 let answer = PollMessage::Status(replica_status(slots, slot)).message(slot, number);
                 env.peers.send(from, Lane::Ordinary, answer);
             }
             PollMessage::Status(held) => {
-                self.window.record_answer(from, slot, env.context.now.moment);
+                self.in_flight_query_window.record_answer(from, slot, env.context.now.moment);
                 if let Some(poll) = self.polls.get_mut(&slot)
                     && (number == query_number_at(poll.start_at)
                         || poll_members.unaware.contains(&from))
@@ -223,8 +227,12 @@ impl RecoveryPolls {
                     self.act_on_answers(slots, env, slot, losses);
                 }
             }
-            PollMessage::DurableQuery => confirm_durable(slots, env, from, slot, number),
-            PollMessage::Durable => self.unneeded_replicas.on_durable(slots, slot, number),
+            PollMessage::DurableQuery => {
+                confirm_unneeded_when_durable(slots, env, from, slot, number);
+            }
+            PollMessage::Durable => {
+                self.unneeded_replicas.on_leader_confirmed_durable(slots, slot, number);
+            }
         }
         message.term == Term(0)
     }
@@ -253,9 +261,9 @@ impl RecoveryPolls {
         let is_led = all.iter().any(|(_, held)| held.role == Role::Leader);
         (poll.start_at, poll.has_begun) =
             (now + if is_led { POLL_DELAY_WITH_REACHABLE_LEADER } else { POLL_DELAY }, false);
-        self.leader_in_doubt.set(slot, own.is_active() && !is_led);
+        self.slots_with_doubtful_leader.set(slot, own.is_active() && !is_led);
         let config = slots.group(slot).filter(|_| own.is_active()).map(Group::config);
-        let verdict = verdict(slot, me, config, &all);
+        let verdict = decide_recovery_verdict(slot, me, config, &all);
         let (wiped, target) = (&env.context.members.roll.wiped, &env.context.target);
         let is_doubtful = may_lack_writes(config, &all, target.placement.replicas(), wiped)
             || config.is_some_and(|config| may_have_missed_successor(&env.context, config));
@@ -270,8 +278,8 @@ impl RecoveryPolls {
     }
 
     fn mark_stranded(&mut self, slots: &mut Slots, slot: Slot, is_stranded: bool) {
-        if self.stranded.contains(slot) != is_stranded {
-            self.stranded.set(slot, is_stranded);
+        if self.slots_awaiting_member_removal.contains(slot) != is_stranded {
+            self.slots_awaiting_member_removal.set(slot, is_stranded);
             slots.pending_checks.needs_recount.insert(slot);
         }
     }
@@ -327,31 +335,31 @@ fn recover_slot(
 ) {
     let (slot_index, route, now) =
         (slots.slot_index(slot), *slots.routes.get(slot), env.context.now);
-    let era = era_by_clock(route.era.max(held.position.era), now.wall);
+    let era = raise_era_to_wall_clock(route.era.max(held.position.era), now.wall);
     let before = (era, route.term.max(held.position.last.term));
     if held.is_active() {
         let keys = slots.local_slots[slot_index].table.len();
         let mut is_free = false;
         // As for a vote: no previous leader may still hold a lease from this replica.
-        slots.with_group(env, slot_index, |group, grants, out| {
+        slots.with_group_then_run_effects(env, slot_index, |group, grants, out| {
             is_free = group.try_withdraw_grant(grants, out);
         });
         if !is_free {
             return;
         }
         if is_doubtful {
-            losses.record_incomplete(&mut env.context, slot, keys);
+            losses.record_possibly_stale_recovery(&mut env.context, slot, keys);
         } else {
             losses.record_recovered(slot, keys, now.moment);
         }
         return slots.recover_in_new_era(env, slot_index, before);
     }
     if held.role == Role::Absent {
-        env.context.counters.slots_lost += 1;
+        env.context.counters.slots_with_data_loss += 1;
         losses.record_recreated(slot, now.moment);
     } else if is_doubtful {
         let keys = slots.inactive_replica(slot).map_or(0, |inactive| inactive.table.len());
-        losses.record_incomplete(&mut env.context, slot, keys);
+        losses.record_possibly_stale_recovery(&mut env.context, slot, keys);
     }
     if slots.group(slot).is_some() {
         slots.discard_replica(env, slot_index);

@@ -35,7 +35,7 @@ pub(super) struct QuorumLossRecovery {
     /// Since when each slot has been leaderless.
     leaderless_since: BTreeMap<Slot, Moment>,
     /// The nodes that have reported holding nothing of each slot.
-    reported_empty: BTreeMap<Slot, BTreeSet<NodeId>>,
+    nodes_reporting_no_replica: BTreeMap<Slot, BTreeSet<NodeId>>,
     /// For each slot that has permanently lost its quorum, the last versions that other nodes
     /// reported.
     survivor_versions: BTreeMap<Slot, BTreeMap<NodeId, Version>>,
@@ -62,7 +62,7 @@ impl QuorumLossRecovery {
     /// Whether answers to position queries are expected.
     #[inline]
     pub(super) fn awaits_answers(&self) -> bool {
-        !self.reported_empty.is_empty() || !self.survivor_versions.is_empty()
+        !self.nodes_reporting_no_replica.is_empty() || !self.survivor_versions.is_empty()
     }
 
     /// Whether a slot is known to have permanently lost its quorum.
@@ -72,7 +72,7 @@ impl QuorumLossRecovery {
 
     fn forget(&mut self, slot: Slot) {
         self.leaderless_since.remove(&slot);
-        self.reported_empty.remove(&slot);
+        self.nodes_reporting_no_replica.remove(&slot);
     }
 
     /// Records that the local replica has passed a vote to `node`, an unverified successor.
@@ -99,7 +99,11 @@ impl QuorumLossRecovery {
             let has_timed_out = refuses(*node) || self.has_stayed_unknown(context, *node);
             !(self.reaches_all_members && has_timed_out)
         };
-        let voters = group.config().voters.iter().filter_map(|voter| survivor(context, *voter));
+        let voters = group
+            .config()
+            .voters
+            .iter()
+            .filter_map(|voter| vote_holder_unless_gone(context, *voter));
         group.last() > Version::ZERO && voters.filter(counts).count() < group.config().majority()
     }
 
@@ -150,7 +154,8 @@ impl QuorumLossRecovery {
         env: &mut ShardEnv,
         losses: &mut PendingLossWarnings,
     ) {
-        self.reaches_all_members = env.context.members.majority && !is_any_member_away(env);
+        self.reaches_all_members =
+            env.context.members.majority && !may_member_return_with_replicas(env);
         let left = self.survivor_versions.keys().copied();
         for slot in left.filter(|_| env.context.members.majority).collect::<Vec<Slot>>() {
             if !self.has_lost_majority(slots, &env.context, slots.slot_index(slot)) {
@@ -170,12 +175,12 @@ impl QuorumLossRecovery {
         let leader = group.leader();
         // A learner may have been fully up to date when the last voter was lost.
         let known = voters.iter().chain(learners);
-        let known = known.filter_map(|id| survivor(&env.context, *id));
+        let known = known.filter_map(|id| vote_holder_unless_gone(&env.context, *id));
         let known: Vec<NodeId> =
             known.filter(|node| !self.has_stayed_unknown(&env.context, *node)).collect();
         // A node that joined through a later config may be more recent too.
         let others = env.peers.ids();
-        let others = others.filter(|node| env.presence(*node) != Presence::Away);
+        let others = others.filter(|node| env.node_availability(*node) != Presence::Away);
         let queried: BTreeSet<NodeId> = known.iter().copied().chain(others).collect();
         let reported = self.survivor_versions.entry(slot).or_default();
         let silent = |node: &NodeId| *node != env.context.me && !reported.contains_key(node);
@@ -199,7 +204,7 @@ impl QuorumLossRecovery {
         let mut free = false;
         if first {
             // As for a vote: the previous leader must no longer hold a lease from this node.
-            slots.with_group(env, index, |group, grants, out| {
+            slots.with_group_then_run_effects(env, index, |group, grants, out| {
                 free = group.try_withdraw_grant(grants, out);
             });
         }
@@ -218,10 +223,10 @@ impl QuorumLossRecovery {
         if !env.context.members.majority
             || !env.context.target.settled
             || uses_recovery_polls(&env.context)
-            || is_any_member_away(env)
+            || may_member_return_with_replicas(env)
         {
             self.leaderless_since.clear();
-            self.reported_empty.clear();
+            self.nodes_reporting_no_replica.clear();
             return;
         }
         // Include the slots found earlier, so that they are forgotten if they have a leader by now.
@@ -244,10 +249,10 @@ impl QuorumLossRecovery {
     /// replicas. Queries the members that have not: a slot must never be recreated while a replica
     /// exists, whatever keeps that replica from having a leader.
     fn confirm_no_replica(&mut self, env: &mut ShardEnv, slot: Slot) -> bool {
-        if !is_replicated(&env.context) {
+        if !has_replication_factor_above_one(&env.context) {
             return true;
         }
-        let reported_empty = self.reported_empty.entry(slot).or_default();
+        let reported_empty = self.nodes_reporting_no_replica.entry(slot).or_default();
         let queried = env.peers.ids().filter(|node| !reported_empty.contains(node));
         let queried: Vec<NodeId> = queried.collect();
         query_positions(env, slot, &queried);
@@ -264,7 +269,7 @@ impl QuorumLossRecovery {
             let counts = member && group.is_some_and(|group| group.era() <= era);
             reported.insert(from, if counts { last } else { Version::ZERO });
         }
-        let Some(reported_empty) = self.reported_empty.get_mut(&slot) else { return };
+        let Some(reported_empty) = self.nodes_reporting_no_replica.get_mut(&slot) else { return };
         if member && last > Version::ZERO {
             // That replica will provide a leader. If not, the slot is checked again after the same
             // delay.
@@ -276,7 +281,7 @@ impl QuorumLossRecovery {
 }
 
 /// The node that holds an id in a config, unless there is none or it is permanently gone.
-fn survivor(context: &Context, id: NodeId) -> Option<NodeId> {
+fn vote_holder_unless_gone(context: &Context, id: NodeId) -> Option<NodeId> {
     context.members.vote_holder_of(id).filter(|node| !is_permanently_gone(context, *node))
 }
 
@@ -291,7 +296,11 @@ fn is_unknown(context: &Context, node: NodeId) -> bool {
 /// replicas it must be certain, or writes that the node holds or still acknowledges would be lost.
 fn is_permanently_gone(context: &Context, node: NodeId) -> bool {
     let Members { gone, over, .. } = &*context.members;
-    if is_replicated(context) { over.contains(&node) } else { gone.contains(&node) }
+    if has_replication_factor_above_one(context) {
+        over.contains(&node)
+    } else {
+        gone.contains(&node)
+    }
 }
 
 fn uses_recovery_polls(context: &Context) -> bool {
@@ -299,13 +308,13 @@ fn uses_recovery_polls(context: &Context) -> bool {
 }
 
 /// Whether slots are configured to have several replicas.
-fn is_replicated(context: &Context) -> bool {
+fn has_replication_factor_above_one(context: &Context) -> bool {
     context.target.placement.replicas() > 1
 }
 
 /// Whether an unreachable member may return with replicas that no other node has.
-fn is_any_member_away(env: &ShardEnv) -> bool {
-    is_replicated(&env.context)
+fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
+    has_replication_factor_above_one(&env.context)
         && (env.context.members.gone.iter().any(|node| !env.context.members.over.contains(node))
             || env.peers.ids().any(|node| !env.peers.is_reachable(node)))
 }
@@ -321,7 +330,7 @@ fn recover_slot(
     let highest = (slots.routes.get(slot).era, slots.routes.get(slot).term);
     let keys = slots.local_slots[slot_index].table.len();
     // The others may have committed writes while this node was partitioned, and it cannot tell.
-    losses.record_incomplete(&mut env.context, slot, keys);
+    losses.record_possibly_stale_recovery(&mut env.context, slot, keys);
     slots.recover_in_new_era(env, slot_index, highest);
 }
 
@@ -365,7 +374,7 @@ fn recreate_empty(
     let route = *slots.routes.get(slot);
     // A creator that was never heard from again may lead the slot in the first era.
     let era = route.era.max(Era::FIRST);
-    env.context.counters.slots_lost += 1;
+    env.context.counters.slots_with_data_loss += 1;
     losses.record_recreated(slot, env.context.now.moment);
     slots.create_slot(env, slot, Some((era, route.term)));
 }

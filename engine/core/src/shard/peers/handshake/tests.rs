@@ -126,7 +126,7 @@ fn links_to_a_node_without_a_cluster_are_refused_without_a_warning() {
     let (connection_id, inlink) = (connecting(&mut a)[0], b.accept_link());
     relay(&mut a, connection_id, &mut b, inlink);
     assert!(a.env.peers.outbound_batch(HOST, Lane::Ordinary).is_none());
-    assert_eq!(b.env.context.counters.link_faults, 1, "it is counted");
+    assert_eq!(b.env.context.counters.links_closed_for_peer_fault, 1, "it is counted");
     assert_eq!(warnings([&mut a, &mut b]), Vec::<String>::new());
 }
 

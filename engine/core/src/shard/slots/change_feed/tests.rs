@@ -48,7 +48,7 @@ impl ChangeListener for Mirror {
 impl Mirror {
     fn of(shard: &mut Shard) -> Self {
         let mirror = Self { hasher: shard.env.context.hasher, slots: Arc::default() };
-        shard.listen(Box::new(mirror.clone()));
+        shard.set_change_listener(Box::new(mirror.clone()));
         mirror
     }
 
@@ -69,7 +69,7 @@ impl Mirror {
             assert_eq!(self.records_of(table), self.records_of(real), "{slot}");
             assert_eq!(versions.last().copied(), shard.slots.group(*slot).map(Group::last));
         }
-        let tally = &shard.env.context.counters.tally;
+        let tally = &shard.env.context.counters.entry_and_byte_totals;
         let entries: usize = slots.values().map(|slot| slot.table.len()).sum();
         assert_eq!(entries, tally.led() + tally.followed());
     }
@@ -108,7 +108,8 @@ fn a_listener_gets_every_change_of_a_leader_whichever_shard_executes_it() {
             shards[1].set_now(now);
             exchange(&mut shards);
         }
-        let held = shards.iter().map(|shard| shard.env.context.counters.tally.led());
+        let held =
+            shards.iter().map(|shard| shard.env.context.counters.entry_and_byte_totals.led());
         assert_eq!(held.sum::<usize>(), keys, "{step}");
         mirrors.iter().zip(&shards).for_each(|(mirror, shard)| mirror.assert_matches_shard(shard));
     }

@@ -6,12 +6,15 @@ use crate::shard::context::Context;
 use crate::stats::counters::SharedCounters;
 
 /// How many rounds a clock hand may be ahead of the slowest: fewer than a used entry survives.
-const ROUNDS_AHEAD_MAX: u64 = 2;
+const ROUNDS_AHEAD_OF_SIBLINGS_MAX: u64 = 2;
 
 /// The round count at which this shard's clock hand waits; `None` if no sibling can evict.
-pub(super) fn rounds_max(context: &Context) -> Option<u64> {
+pub(super) fn clock_hand_round_limit(context: &Context) -> Option<u64> {
     let able = siblings(context).filter(|shard| can_evict(shard));
-    Some(able.map(|shard| shard.eviction_rounds.get()).min()? + ROUNDS_AHEAD_MAX)
+    Some(
+        able.map(|shard| shard.eviction_clock_revolutions.get()).min()?
+            + ROUNDS_AHEAD_OF_SIBLINGS_MAX,
+    )
 }
 
 /// Whether another shard of the node may have something to evict.
@@ -21,27 +24,28 @@ pub(super) fn can_sibling_evict(context: &Context) -> bool {
 
 /// Whether a sibling relies on this shard to evict. `rounds` is the round count of this shard.
 pub(super) fn is_relied_on_by_sibling(context: &Context, rounds: u64) -> bool {
-    siblings(context).any(|shard| !is_evicting_too(shard, rounds))
+    siblings(context).any(|shard| !shares_eviction_work(shard, rounds))
 }
 
 /// This shard's share of the `bytes` that the node must free, in proportion to the evictable bytes
 /// of each evicting shard.
 pub(super) fn own_share_bytes(context: &Context, rounds: u64, bytes: usize) -> usize {
-    let evicting = siblings(context).filter(|shard| is_evicting_too(shard, rounds));
+    let evicting = siblings(context).filter(|shard| shares_eviction_work(shard, rounds));
     let evictable = |shard: &SharedCounters| {
         shard.bytes.get().saturating_sub(shard.databases.unevictable_bytes() as u64)
     };
-    let own = u128::from(evictable(context.published()).max(1));
+    let own = u128::from(evictable(context.own_shared_counters()).max(1));
     let all = own + u128::from(evicting.map(evictable).sum::<u64>());
     (bytes as u128 * own).div_ceil(all) as usize
 }
 
-fn is_evicting_too(shard: &SharedCounters, rounds: u64) -> bool {
-    can_evict(shard) && shard.eviction_rounds.get() < rounds + ROUNDS_AHEAD_MAX
+fn shares_eviction_work(shard: &SharedCounters, rounds: u64) -> bool {
+    can_evict(shard)
+        && shard.eviction_clock_revolutions.get() < rounds + ROUNDS_AHEAD_OF_SIBLINGS_MAX
 }
 
 fn can_evict(shard: &SharedCounters) -> bool {
-    shard.eviction_exhausted.get() == 0
+    shard.has_nothing_to_evict.get() == 0
 }
 
 fn siblings(context: &Context) -> impl Iterator<Item = &SharedCounters> {

@@ -23,12 +23,12 @@ pub(super) struct ClockScan {
     database: u8,
     /// The number of slots passed since the last victim, and what they contained.
     slots_since_victim: usize,
-    passed_since_victim: PassedSinceVictim,
+    passed_since_victim: ScannedSinceLastVictim,
 }
 
 /// What the clock hand has passed since its last victim.
 #[derive(Clone, Copy, Debug, Default)]
-struct PassedSinceVictim {
+struct ScannedSinceLastVictim {
     /// Entries whose eviction would free memory on a node that is short of it.
     has_entries: bool,
     /// Entries among them that the policy may evict.
@@ -94,7 +94,7 @@ impl ClockScan {
         };
         let Some(database) = next(local_slot, self.database) else { return true };
         let number = self.slot_index * Database::COUNT + usize::from(database.number());
-        let passed = local_slot.table.change_uncounted(database, |table| {
+        let passed = local_slot.table.modify_without_totals(database, |table| {
             self.hand.advance(policy, &context.hasher, (number, table), limits, victims)
         });
         self.database = database.number() + u8::from(passed);
@@ -115,7 +115,8 @@ impl ClockScan {
 
     /// Starts a new search at the hand's position.
     pub(super) fn restart(&mut self) {
-        (self.slots_since_victim, self.passed_since_victim) = (0, PassedSinceVictim::default());
+        (self.slots_since_victim, self.passed_since_victim) =
+            (0, ScannedSinceLastVictim::default());
     }
 
     /// Forgets the rounds without a victim, so that the next rounds respect use counts.
@@ -125,7 +126,7 @@ impl ClockScan {
 }
 
 /// Decodes the table number of a victim into a slot index and a database.
-pub(super) fn decode_table_number(number: usize) -> (usize, Database) {
+pub(super) fn decode_slot_index_and_database(number: usize) -> (usize, Database) {
     (number / Database::COUNT, Database::new(number % Database::COUNT).unwrap_or_default())
 }
 

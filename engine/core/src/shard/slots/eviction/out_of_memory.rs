@@ -96,7 +96,7 @@ impl Slots {
         let is_hopeless = context.memory.policy.is_volatile()
             && self.eviction.has_run_out_of_victims(context)
             && context.is_full()
-            && (context.counters.tally.followed() == 0
+            && (context.counters.entry_and_byte_totals.followed() == 0
                 || self.eviction.is_far_above_limit(context));
         !self.can_free_memory(context) || is_hopeless && !will_sibling_evict(context)
     }
@@ -138,7 +138,7 @@ impl Slots {
         slot: Option<Slot>,
         args: &Args<'_>,
     ) -> Option<&'static str> {
-        if let Some(text) = self.disk_refusal(context, command) {
+        if let Some(text) = self.disk_fault_error_for(context, command) {
             return Some(text);
         }
         let memory = &context.memory;
@@ -170,17 +170,18 @@ impl Slots {
     }
 
     /// The error for a transaction, if any of its commands would be refused.
-    pub(crate) fn transaction_refusal(
+    pub(crate) fn transaction_refusal_error(
         &self,
         context: &Context,
         queue: &[QueuedCommand],
     ) -> Option<&'static str> {
-        let of_disk = queue.iter().find_map(|queued| self.disk_refusal(context, queued.command));
+        let of_disk =
+            queue.iter().find_map(|queued| self.disk_fault_error_for(context, queued.command));
         of_disk.or(self.lacks_memory_for_any(context, queue).then(|| oom_error(context)))
     }
 
     /// A node that leads no slots forwards all commands, whatever the state of its own disk.
-    fn disk_refusal(&self, context: &Context, command: &Command) -> Option<&'static str> {
+    fn disk_fault_error_for(&self, context: &Context, command: &Command) -> Option<&'static str> {
         Some(
             self.feed
                 .disk
@@ -307,7 +308,7 @@ mod tests {
             send_line(&mut shard, client, line);
         }
         assert_eq!(send_line(&mut shard, client, "EXEC"), "*2\r\n$4\r\nonly\r\n:1\r\n");
-        assert_eq!(shard.env.context.counters.tally.led(), 0);
+        assert_eq!(shard.env.context.counters.entry_and_byte_totals.led(), 0);
     }
 
     /// The node that forwarded the transaction did not know that the leader is full.
@@ -320,20 +321,20 @@ mod tests {
             serve(shard, ReturnAddress::Link(link, id), &work(b"k", kind, body));
         };
         let [first, second] =
-            [&[&b"SET"[..], b"k", b"v"][..], &[b"SET", b"k", b"w"]].map(task::command);
+            [&[&b"SET"[..], b"k", b"v"][..], &[b"SET", b"k", b"w"]].map(task::encode_command);
         submit(&mut shard, 1, RequestKind::Command, &first);
         submit(
             &mut shard,
             2,
             RequestKind::Unit,
-            &[&task::command(&[b"GET", b"k"])[..], &second].concat(),
+            &[&task::encode_command(&[b"GET", b"k"])[..], &second].concat(),
         );
         let output = link_responses(&mut shard, link);
         let [LinkResponse::Reply(1, one), LinkResponse::Reply(2, transaction)] = &output[..] else {
             panic!("{output:?}")
         };
         assert_eq!((&one[..], &transaction[..12]), (&b"+OK\r\n"[..], &b"-EXECABORT T"[..]));
-        assert_eq!(shard.env.context.counters.tally.led(), 1);
+        assert_eq!(shard.env.context.counters.entry_and_byte_totals.led(), 1);
     }
 
     /// `k1` is in a slot of the first shard, `k` in a slot of the second.
@@ -350,6 +351,9 @@ mod tests {
         let output = String::from_utf8_lossy(shards[0].output(client)).into_owned();
         let queued = "+QUEUED\r\n".repeat(3);
         assert_eq!(output, format!("+OK\r\n+OK\r\n{queued}*3\r\n+OK\r\n{REFUSED}{REFUSED}"));
-        assert_eq!(shards.map(|shard| shard.env.context.counters.tally.led()), [1, 1]);
+        assert_eq!(
+            shards.map(|shard| shard.env.context.counters.entry_and_byte_totals.led()),
+            [1, 1]
+        );
     }
 }

@@ -24,7 +24,7 @@ fn shard(policy: Policy) -> (Shard, ConnectionId) {
 
 /// Sends a command, runs one turn, and returns the output for the client.
 fn send_command(shard: &mut Shard, client: ConnectionId, command: &[&[u8]]) -> Vec<u8> {
-    shard.received(client, &task::command(command));
+    shard.received(client, &task::encode_command(command));
     shard.turn();
     let output = shard.output(client).to_vec();
     shard.sent(client, output.len());
@@ -32,7 +32,7 @@ fn send_command(shard: &mut Shard, client: ConnectionId, command: &[&[u8]]) -> V
 }
 
 fn bytes(shard: &Shard) -> usize {
-    shard.env.context.counters.tally.bytes()
+    shard.env.context.counters.entry_and_byte_totals.bytes()
 }
 
 /// Small values are evicted for large ones, and vice versa.
@@ -117,10 +117,10 @@ fn a_list_that_grows_without_pause_is_evicted_and_nothing_is_refused() {
     {
         let (mut shard, client) = shard(policy);
         for number in 0..3 * LIMIT / 10_000 {
-            let mut pipeline = task::command(&[b"RPUSH", b"log", &[b'x'; 1000]]).repeat(10);
-            pipeline.extend(task::command(&[b"EXPIRE", b"log", b"9999"]));
+            let mut pipeline = task::encode_command(&[b"RPUSH", b"log", &[b'x'; 1000]]).repeat(10);
+            pipeline.extend(task::encode_command(&[b"EXPIRE", b"log", b"9999"]));
             if writes_others {
-                pipeline.extend(task::command(&[b"SET", &number.to_be_bytes(), b"v"]));
+                pipeline.extend(task::encode_command(&[b"SET", &number.to_be_bytes(), b"v"]));
             }
             shard.received(client, &pipeline);
             shard.turn();
@@ -253,7 +253,10 @@ fn a_key_that_lost_its_ttl_is_not_evicted() {
         send_command(&mut shard, client, &[b"SET", &number.to_be_bytes(), &[b'x'; 100]]);
     }
     assert_eq!(shard.env.context.counters.evicted_keys, evicted);
-    assert_eq!(shard.env.context.counters.lookups.hits, 0, "eviction counts no lookups");
+    assert_eq!(
+        shard.env.context.counters.key_hits_and_misses.hits, 0,
+        "eviction counts no lookups"
+    );
 }
 
 /// A shard that is full of small entries with a TTL.
@@ -273,7 +276,8 @@ fn full(policy: Policy) -> (Shard, ConnectionId) {
 fn long_values_are_accepted_when_all_entries_are_evictable() {
     for policy in [Policy::VolatileLru, Policy::VolatileTtl] {
         let (mut shard, client) = full(policy);
-        let set = |key: u8| task::command(&[b"SET", &[key], &vec![key; 200_000], b"EX", b"999"]);
+        let set =
+            |key: u8| task::encode_command(&[b"SET", &[key], &vec![key; 200_000], b"EX", b"999"]);
         shard.received(client, &(0..40).flat_map(set).collect::<Vec<u8>>());
         shard.turn();
         assert_eq!(String::from_utf8_lossy(shard.output(client)), "+OK\r\n".repeat(40));

@@ -13,7 +13,7 @@ pub(super) fn key_edits_from_records(mut records: &[u8], mut capacity: usize) ->
     let (mut edits, mut seen) = (Vec::with_capacity(1), BTreeSet::new());
     while let Some((database, record)) = record::take_next(&mut records).ok()? {
         let is_only_record = edits.is_empty() && records.is_empty();
-        for (database, key) in keys_of(database, &record) {
+        for (database, key) in keys_changed_by_record(database, &record) {
             if is_only_record || seen.insert((database, key)) {
                 let kind = if key.is_some() { EditKind::Untold } else { EditKind::Clear };
                 let edit = Edit { database, key: key.unwrap_or_default().to_vec(), kind };
@@ -50,13 +50,13 @@ pub(super) fn fill_values(
 pub(super) fn database_edits_from_records(mut records: &[u8]) -> Option<Vec<Edit>> {
     let mut databases = BTreeSet::new();
     while let Some((database, record)) = record::take_next(&mut records).ok()? {
-        databases.extend(keys_of(database, &record).map(|(database, _)| database));
+        databases.extend(keys_changed_by_record(database, &record).map(|(database, _)| database));
     }
     Some(database_edits(databases))
 }
 
 /// The keys that a record changes; `None` means every key of the database.
-fn keys_of<'a>(
+fn keys_changed_by_record<'a>(
     database: Database,
     record: &Record<'a>,
 ) -> impl Iterator<Item = (Database, Option<&'a [u8]>)> {

@@ -6,14 +6,14 @@ use piccolo_schema::time::Moment;
 use piccolo_schema::watch::{Poll, PollReply, Step};
 
 /// About how many polls it takes to read a full queue.
-const PAGES_PER_FULL_QUEUE: usize = 32;
+const POLLS_TO_READ_FULL_QUEUE: usize = 32;
 
 /// An upper bound on the steps that a shard creates in a microsecond.
 const STEPS_PER_MICROSECOND_MAX: u64 = 256;
 
 /// A queue of steps that drops the oldest when it is full.
 #[derive(Debug)]
-pub(super) struct RecentSteps {
+pub(super) struct RecentCommittedChanges {
     steps: VecDeque<Step>,
     /// The sequence number of the oldest step.
     oldest_seq: u64,
@@ -21,7 +21,7 @@ pub(super) struct RecentSteps {
     bytes_max: usize,
 }
 
-impl RecentSteps {
+impl RecentCommittedChanges {
     /// Numbering starts above every number issued before `now`, so that no old cursor is valid.
     pub(super) fn new(bytes_max: usize, now: Moment) -> Self {
         let oldest_seq = 1 + now.0 * STEPS_PER_MICROSECOND_MAX;
@@ -38,7 +38,7 @@ impl RecentSteps {
     }
 
     /// Whether the queue has every step from `cursor` on.
-    pub(super) fn has_all_from(&self, cursor: u64) -> bool {
+    pub(super) fn has_all_changes_from(&self, cursor: u64) -> bool {
         (self.oldest_seq..=self.next_seq()).contains(&cursor)
     }
 
@@ -47,7 +47,7 @@ impl RecentSteps {
         response.cursor = cursor.clamp(self.oldest_seq, self.next_seq());
         let mut bytes = 0;
         for step in self.steps.range((response.cursor - self.oldest_seq) as usize..) {
-            if bytes >= self.bytes_max / PAGES_PER_FULL_QUEUE {
+            if bytes >= self.bytes_max / POLLS_TO_READ_FULL_QUEUE {
                 response.has_more = true;
                 return;
             }

@@ -56,12 +56,12 @@ impl Slots {
     #[inline]
     pub(crate) fn release_to_watchers(&mut self, slot_index: usize) {
         if self.feed.history.is_some() {
-            self.release_steps(slot_index);
+            self.release_committed_to_history(slot_index);
         }
     }
 
     #[cold]
-    fn release_steps(&mut self, slot_index: usize) {
+    fn release_committed_to_history(&mut self, slot_index: usize) {
         let (slot, local_slot) = (self.slot_at(slot_index), &self.local_slots[slot_index]);
         if let (Some(history), Some(group), Some(held)) =
             (&mut self.feed.history, &local_slot.group, local_slot.position())

@@ -4,17 +4,17 @@
 use piccolo_schema::limits::ORDINARY_BYTES_MAX;
 use piccolo_schema::time::Moment;
 
-use crate::shard::mesh::work::{DEADLINE, Source, Work};
+use crate::shard::mesh::work::{DEADLINE, RequestingShard, SlotWorkRequest};
 
 /// The fences of one slot: at most one for each requesting shard.
 #[derive(Debug, Default)]
 pub(super) struct Fences(Vec<Fence>);
 
-/// Requests from `source` with a round below `round_min` are redirected.
+/// Requests from `source` with a round below `accepted_redirect_round_min` are redirected.
 #[derive(Debug)]
 struct Fence {
-    source: Source,
-    round_min: u32,
+    source: RequestingShard,
+    accepted_redirect_round_min: u32,
     raised_at: Moment,
     /// Indexed by [`link_index_of`]: whether the link may still deliver requests that were sent
     /// after a redirected one.
@@ -30,13 +30,13 @@ impl Fences {
     /// Whether a request was sent before its requester saw an earlier redirect, and so must be
     /// redirected too. A request of a later round lifts the fence for its own link only, since it
     /// may have overtaken older requests on the other link.
-    pub(super) fn check(&mut self, work: &Work<'_>) -> bool {
+    pub(super) fn must_redirect(&mut self, work: &SlotWorkRequest<'_>) -> bool {
         let source = work.head.source;
         let Some(at) = self.0.iter().position(|fence| fence.source == source) else {
             return false;
         };
         let fence = &mut self.0[at];
-        if work.head.fence < fence.round_min {
+        if work.head.redirect_round < fence.accepted_redirect_round_min {
             return true;
         }
         fence.is_active_on_link[link_index_of(work)] = false;
@@ -47,15 +47,22 @@ impl Fences {
     }
 
     /// Records that a request from this requester was redirected.
-    pub(super) fn raise(&mut self, work: &Work<'_>, now: Moment) {
+    pub(super) fn raise(&mut self, work: &SlotWorkRequest<'_>, now: Moment) {
         let fences = &mut self.0;
-        let (source, round_min) = (work.head.source, work.head.fence.wrapping_add(1));
+        let (source, accepted_redirect_round_min) =
+            (work.head.source, work.head.redirect_round.wrapping_add(1));
         let at = fences.iter().position(|known| known.source == source).unwrap_or(fences.len());
         if at == fences.len() {
-            fences.push(Fence { source, round_min, raised_at: now, is_active_on_link: [false; 2] });
+            fences.push(Fence {
+                source,
+                accepted_redirect_round_min,
+                raised_at: now,
+                is_active_on_link: [false; 2],
+            });
         }
         let fence = &mut fences[at];
-        (fence.round_min, fence.raised_at) = (fence.round_min.max(round_min), now);
+        (fence.accepted_redirect_round_min, fence.raised_at) =
+            (fence.accepted_redirect_round_min.max(accepted_redirect_round_min), now);
         fence.is_active_on_link[link_index_of(work)] = true;
     }
 
@@ -66,6 +73,6 @@ impl Fences {
 }
 
 /// Which of a peer's two links carries this request: 0 for the ordinary link, 1 for the bulk link.
-fn link_index_of(work: &Work<'_>) -> usize {
+fn link_index_of(work: &SlotWorkRequest<'_>) -> usize {
     usize::from(work.body.len() > ORDINARY_BYTES_MAX)
 }

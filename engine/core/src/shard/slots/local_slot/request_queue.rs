@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use piccolo_schema::time::Moment;
 
-use crate::shard::mesh::work::{Requester, Work, WorkHeader};
+use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 
 /// Limit on the bytes of requests that a slot holds. A single request may exceed it; further
 /// requests are refused.
@@ -13,7 +13,7 @@ const SLOT_HELD_BYTES_MAX: usize = 64 << 20;
 /// A request that waits in its slot.
 #[derive(Debug)]
 pub(crate) struct HeldRequest {
-    header: WorkHeader,
+    header: SlotRequestHeader,
     body: Vec<u8>,
     pub(crate) requester: Requester,
 }
@@ -24,8 +24,8 @@ impl HeldRequest {
         self.header.deadline <= now
     }
 
-    pub(crate) fn work(&self) -> Work<'_> {
-        Work { head: self.header, body: &self.body }
+    pub(crate) fn as_slot_work_request(&self) -> SlotWorkRequest<'_> {
+        SlotWorkRequest { head: self.header, body: &self.body }
     }
 }
 
@@ -43,7 +43,7 @@ impl RequestQueue {
     }
 
     /// Appends a request. Returns false if the queue is full.
-    pub(super) fn push(&mut self, work: &Work<'_>, requester: Requester) -> bool {
+    pub(super) fn push(&mut self, work: &SlotWorkRequest<'_>, requester: Requester) -> bool {
         if !self.is_empty() && self.bytes + work.body.len() > SLOT_HELD_BYTES_MAX {
             return false;
         }

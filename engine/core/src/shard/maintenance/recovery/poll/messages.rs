@@ -102,7 +102,7 @@ pub(super) fn replica_status(slots: &Slots, slot: Slot) -> ReplicaStatus {
 
 /// Confirms that the requester's inactive replica is no longer needed, if so, once the slot is
 /// durable here. A leader that may serve has every committed change.
-pub(super) fn confirm_durable(
+pub(super) fn confirm_unneeded_when_durable(
     slots: &mut Slots,
     env: &mut ShardEnv,
     requester: NodeId,

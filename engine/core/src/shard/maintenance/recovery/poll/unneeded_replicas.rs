@@ -50,7 +50,7 @@ impl UnneededInactiveReplicas {
     }
 
     /// Handles the leader's confirmation, for query `number`, that the slot is durable.
-    pub(super) fn on_durable(&self, slots: &mut Slots, slot: Slot, number: u32) {
+    pub(super) fn on_leader_confirmed_durable(&self, slots: &mut Slots, slot: Slot, number: u32) {
         let queried = self.0.get(&slot).filter(|(_, since)| query_number_at(*since) == number);
         if queried
             .zip(slots.inactive_replica(slot))

@@ -48,7 +48,7 @@ pub(super) fn tie_breaker(slot: Slot, node: NodeId) -> (u64, NodeId) {
 
 /// The verdict for `me`, given the answers of `all`. `config` is that of its active replica, if
 /// any.
-pub(super) fn verdict(
+pub(super) fn decide_recovery_verdict(
     slot: Slot,
     me: NodeId,
     config: Option<&Config>,
@@ -109,7 +109,9 @@ mod tests {
             (nodes[at], ReplicaStatus { position: position(held[at].1), role: held[at].0 })
         });
         let config = Config { version: 1, voters: nodes.into(), learners: Vec::new() };
-        all.map(|(me, own)| verdict(Slot::default(), me, own.is_active().then_some(&config), &all))
+        all.map(|(me, own)| {
+            decide_recovery_verdict(Slot::default(), me, own.is_active().then_some(&config), &all)
+        })
     }
 
     #[test]
