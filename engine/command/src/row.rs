@@ -28,9 +28,9 @@ pub(super) struct Row {
     pub(super) tips: &'static [&'static str],
     /// Redis' ACL categories, separated by spaces. The default follows from the group and flags.
     pub(super) categories: &'static str,
-    /// See [`Command::secrets`].
+    /// See [`Command::password_arguments`].
     pub(super) secrets: &'static [(&'static str, usize)],
-    /// See [`Command::part_of`].
+    /// See [`Command::whole_keyspace_command`].
     pub(super) part_of: &'static str,
     /// See [`Command::native_op`].
     pub(super) native_op: &'static str,

@@ -39,7 +39,7 @@ unsafe impl Send for EntryHandle {}
 unsafe impl Sync for EntryHandle {}
 
 impl EntryHandle {
-    /// Allocates an entry. `hash_bits` is stored for [`Self::hash_bits`].
+    /// Allocates an entry. `hash_bits` is stored for [`Self::stored_hash_bits`].
     #[inline]
     pub(super) fn new(tag: u16, hash_bits: u16, key: &[u8], content: Content<'_>) -> Self {
         let Content { expires, version, meta, value } = content;
@@ -118,7 +118,7 @@ impl EntryHandle {
         (word >> (8 * Shape::from_lengths_word(word).lengths_word_bytes)) as u16
     }
 
-    /// Sets the low byte of [`Self::hash_bits`].
+    /// Sets the low byte of [`Self::stored_hash_bits`].
     pub(super) fn set_hash_bits_low(&mut self, low: u8) {
         // SAFETY: the byte directly follows the lengths, within the allocation, which `self` owns.
         unsafe { self.untagged_pointer().add(self.shape().lengths_word_bytes).write(low) };
@@ -238,7 +238,7 @@ impl EntryHandle {
         }
     }
 
-    /// Overwrites the entry in place with content that [fits](Self::fits).
+    /// Overwrites the entry in place with content that [fits](Self::fits_in_place).
     #[inline]
     pub(super) fn overwrite(&mut self, content: Content<'_>) {
         let (shape, Content { expires, version, meta, value }) = (self.shape(), content);

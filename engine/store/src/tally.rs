@@ -155,8 +155,8 @@ impl CountedTable {
         result
     }
 
-    /// The fast path of [`Self::change`], for a slot that is led here and mostly read. `run`
-    /// returns whether it has changed the selected table, and must not select another.
+    /// The fast path of [`Self::modify_and_update_totals`], for a slot that is led here and mostly
+    /// read. `run` returns whether it has changed the selected table, and must not select another.
     #[expect(clippy::inline_always, reason = "a call costs every command 40 instructions")]
     #[inline(always)]
     pub fn run_fast_path(

@@ -26,8 +26,8 @@ impl Timer {
         Ok(Self { timerfd, armed_deadline: 0 })
     }
 
-    /// Fires at `deadline`, on the clock of [`crate::clock::now`]. Rearming clears an earlier
-    /// expiration, so the descriptor never has to be read.
+    /// Fires at `deadline`, on the clock of [`crate::clock::monotonic_nanos`]. Rearming clears an
+    /// earlier expiration, so the descriptor never has to be read.
     pub(super) fn arm(&mut self, deadline: u64) -> io::Result<()> {
         if self.armed_deadline == deadline {
             return Ok(());

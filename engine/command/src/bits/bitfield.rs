@@ -169,7 +169,8 @@ impl Field {
         self.wrap((self.read_16_byte_window(string) >> self.window_bits_after_field()) as i128)
     }
 
-    /// The 16 bytes of `string` from the start of [`Self::bytes`], with the field set to `number`.
+    /// The 16 bytes of `string` from the start of [`Self::byte_range`], with the field set to
+    /// `number`.
     pub(super) fn window_with_value(self, string: &[u8], number: i64) -> [u8; 16] {
         let mask = ((1 << self.width_bits) - 1) << self.window_bits_after_field();
         (self.read_16_byte_window(string) & !mask

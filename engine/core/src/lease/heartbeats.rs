@@ -97,7 +97,7 @@ impl Heartbeats {
         }
     }
 
-    /// When [`Self::due`] next returns a heartbeat, or earlier.
+    /// When [`Self::take_due_heartbeats`] next returns a heartbeat, or earlier.
     pub(crate) fn deadline(&self) -> Moment {
         self.next_due
     }

@@ -2,7 +2,7 @@
 //!
 //! Requests enter through [`Slots::run_fast_path`] or [`Slots::serve`], and replication messages
 //! through [`Slots::receive_message`]. This module calls no higher part: it queues answers, and
-//! [marks](Marks) the slots that maintenance has to check.
+//! [marks](PendingChecks) the slots that maintenance has to check.
 
 mod acknowledgement;
 pub(crate) mod activation;

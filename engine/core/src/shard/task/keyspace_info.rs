@@ -36,8 +36,8 @@ pub(crate) struct KeyspaceInfo {
 }
 
 impl KeyspaceInfo {
-    /// `uncounted_slot_sets` has the slots of each leader. `uncounted_slot_count` have no leader
-    /// that can be queried.
+    /// `uncounted_slot_sets` has the slots of each leader. `uncounted_slot_count` slots have no
+    /// leader that can be queried.
     pub(crate) fn new(
         preceding_text: String,
         uncounted_slot_sets: Vec<SlotSet>,

@@ -77,7 +77,7 @@ impl Outbox {
         }
     }
 
-    /// Records that the first `bytes` of [`Self::unsent`] were sent.
+    /// Records that the first `bytes` of [`Self::next_unsent_slice`] were sent.
     pub(crate) fn on_sent(&mut self, bytes: usize) {
         if let Some(chunk) =
             self.shared_values.first_mut().filter(|chunk| chunk.at == self.unsent_offset)
