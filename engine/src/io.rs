@@ -23,6 +23,7 @@ mod shards;
 mod signals;
 pub mod sleep_flag;
 mod thread_waker;
+mod wal_fsync;
 mod wal_thread;
 mod worker;
 

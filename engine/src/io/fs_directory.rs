@@ -1,29 +1,25 @@
-//! The real file system implementation of [`Directory`]: locking, file I/O and fsync.
+//! The real file system implementation of [`Directory`]: locking and file I/O.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind};
-use std::num::NonZeroU64;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, Sender};
-use std::thread::{self, Thread};
+use std::thread;
 use std::time::Duration;
 
 use piccolo_core::stats::durations::Durations;
 use piccolo_wal::{Directory, DiskError};
-use rustix::fs::{Advice, fadvise, statfs, statvfs};
+use rustix::fs::{statfs, statvfs};
 use rustix::io::Errno;
 
-use super::clock::Clock;
 use super::signals::ignore_sigxfsz;
+use super::wal_fsync::{FsyncThread, sync, sync_directory};
 
 /// Lock attempts, and the pause between them: the previous process may still be exiting.
 const LOCK_TRIES: u32 = 200;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// The last partial chunk of this size stays in the page cache, since more is appended there.
-const CACHED_FILE_TAIL_BYTES_MAX: u64 = 1 << 20;
 /// Risky file systems by magic number (source: statfs(2)), and the warning for each.
 const FILE_SYSTEM_WARNINGS: [(i128, &str); 3] = [
     (0x0102_1994, "is in memory (tmpfs): its data is lost when the machine or the container stops"),
@@ -53,13 +49,6 @@ pub(crate) struct FsDirectory {
     replaced_file: Option<(String, Arc<File>)>,
     fsync_thread: Option<FsyncThread>,
     pub(super) fsync_durations: Durations,
-}
-
-/// The background thread that calls fsync while the WAL thread keeps writing.
-#[derive(Debug)]
-struct FsyncThread {
-    files_to_fsync: Sender<Arc<File>>,
-    fsync_micros_results: Receiver<io::Result<u64>>,
 }
 
 impl FsDirectory {
@@ -221,44 +210,6 @@ impl Directory for FsDirectory {
         let system = statvfs(&self.path)?;
         // Some file systems report no size.
         Ok(if system.f_blocks == 0 { 1 << 60 } else { system.f_bavail * system.f_frsize })
-    }
-}
-
-impl FsyncThread {
-    /// Starts the thread, which unparks `writer` after each fsync.
-    fn start(writer: Thread) -> io::Result<Self> {
-        let ((files_to_fsync, requests), (result_sender, fsync_micros_results)) =
-            (mpsc::channel::<Arc<File>>(), mpsc::channel());
-        thread::Builder::new().name("log-sync".into()).spawn(move || {
-            while requests.recv().is_ok_and(|file| result_sender.send(sync(&file)).is_ok()) {
-                writer.unpark();
-            }
-        })?;
-        Ok(Self { files_to_fsync, fsync_micros_results })
-    }
-}
-
-/// Fsyncs a file and drops its pages from the page cache: they are not read again, and count
-/// against a container's memory. Returns the microseconds that the fsync took.
-fn sync(file: &File) -> io::Result<u64> {
-    let (bytes, clock) = (file.metadata()?.len(), Clock::start());
-    let began = clock.now().moment;
-    file.sync_data()?;
-    let took = clock.now().moment.0 - began.0;
-    if let Some(done) = NonZeroU64::new(bytes - bytes % CACHED_FILE_TAIL_BYTES_MAX) {
-        fadvise(file, 0, Some(done), Advice::DontNeed).unwrap_or_default();
-    }
-    Ok(took)
-}
-
-/// Fsyncs a directory. Some file systems do not support that and return EINVAL or EBADF: nothing
-/// more can be done there, and PostgreSQL ignores the same two errors.
-fn sync_directory(path: &Path) -> io::Result<()> {
-    match File::open(path)?.sync_all() {
-        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::BADF)) => {
-            Ok(())
-        }
-        result => result,
     }
 }
 

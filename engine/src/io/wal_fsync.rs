@@ -1,0 +1,63 @@
+//! The fsync calls that make the WAL durable, and the thread that makes them in the background.
+//! [`piccolo_wal::Writer`] decides when.
+
+use std::fs::File;
+use std::io;
+use std::num::NonZeroU64;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::thread::{self, Thread};
+
+use rustix::fs::{Advice, fadvise};
+use rustix::io::Errno;
+
+use super::clock::Clock;
+
+/// The last partial chunk of this size stays in the page cache, since more is appended there.
+const CACHED_FILE_TAIL_BYTES_MAX: u64 = 1 << 20;
+
+/// The background thread that calls fsync while the WAL thread keeps writing.
+#[derive(Debug)]
+pub(super) struct FsyncThread {
+    pub(super) files_to_fsync: Sender<Arc<File>>,
+    pub(super) fsync_micros_results: Receiver<io::Result<u64>>,
+}
+
+impl FsyncThread {
+    /// Starts the thread, which unparks `writer` after each fsync.
+    pub(super) fn start(writer: Thread) -> io::Result<Self> {
+        let ((files_to_fsync, requests), (result_sender, fsync_micros_results)) =
+            (mpsc::channel::<Arc<File>>(), mpsc::channel());
+        thread::Builder::new().name("log-sync".into()).spawn(move || {
+            while requests.recv().is_ok_and(|file| result_sender.send(sync(&file)).is_ok()) {
+                writer.unpark();
+            }
+        })?;
+        Ok(Self { files_to_fsync, fsync_micros_results })
+    }
+}
+
+/// Fsyncs a file and drops its pages from the page cache: they are not read again, and count
+/// against a container's memory. Returns the microseconds that the fsync took.
+pub(super) fn sync(file: &File) -> io::Result<u64> {
+    let (bytes, clock) = (file.metadata()?.len(), Clock::start());
+    let began = clock.now().moment;
+    file.sync_data()?;
+    let took = clock.now().moment.0 - began.0;
+    if let Some(done) = NonZeroU64::new(bytes - bytes % CACHED_FILE_TAIL_BYTES_MAX) {
+        fadvise(file, 0, Some(done), Advice::DontNeed).unwrap_or_default();
+    }
+    Ok(took)
+}
+
+/// Fsyncs a directory. Some file systems do not support that and return EINVAL or EBADF: nothing
+/// more can be done there, and PostgreSQL ignores the same two errors.
+pub(super) fn sync_directory(path: &Path) -> io::Result<()> {
+    match File::open(path)?.sync_all() {
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::BADF)) => {
+            Ok(())
+        }
+        result => result,
+    }
+}
