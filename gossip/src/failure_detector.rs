@@ -79,7 +79,7 @@ impl FailureDetector {
     }
 
     /// Ends the current probe, and returns it if it has failed.
-    pub(crate) fn end_probe(&mut self) -> Option<Probe> {
+    pub(crate) fn end_probe_and_take_if_failed(&mut self) -> Option<Probe> {
         let probe = self.probes.current.take().filter(|probe| !probe.is_acked)?;
         // A nack shows that this node's network works. Each missed nack suggests that this node is
         // the slow one.

@@ -105,7 +105,7 @@ impl BodyConnection {
             let read = pin!(self.socket.read()).poll(cx);
             match read {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(Ok(0)) => return Poll::Ready(Some(Err(closed_by_node_failure()))),
+                Poll::Ready(Ok(0)) => return Poll::Ready(Some(Err(failure_on_node_close()))),
                 Poll::Ready(Err(error)) => {
                     return Poll::Ready(Some(Err(failure_after_send(&error))));
                 }
@@ -134,7 +134,7 @@ impl BodyConnection {
     async fn answer(&mut self) -> Result<Answer, Failure> {
         loop {
             if self.socket.read().await.map_err(|error| failure_after_send(&error))? == 0 {
-                return Err(closed_by_node_failure());
+                return Err(failure_on_node_close());
             }
             if let Some(answer) = self.parse_buffered_input()? {
                 return Ok(answer);
@@ -175,6 +175,6 @@ fn failure_after_send(error: &std::io::Error) -> Failure {
     Failure::Lost { sent: true, why: error.to_string() }
 }
 
-fn closed_by_node_failure() -> Failure {
+fn failure_on_node_close() -> Failure {
     Failure::Lost { sent: true, why: "the node closed the connection".to_owned() }
 }

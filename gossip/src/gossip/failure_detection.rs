@@ -17,7 +17,7 @@ use crate::timers::Timer;
 impl Gossip {
     /// Ends the current probe and starts the next.
     pub(super) fn end_probe_and_start_next(&mut self, now: Moment) {
-        if let Some(failed) = self.detector.end_probe() {
+        if let Some(failed) = self.detector.end_probe_and_take_if_failed() {
             self.stats.probes_failed += 1;
             self.suspect(now, &failed.target_name, failed.target_id);
         }

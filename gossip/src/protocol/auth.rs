@@ -163,7 +163,7 @@ pub(crate) struct Authenticator {
 #[derive(Clone, Debug)]
 struct ReplayWindow {
     highest_sequence: u64,
-    /// Bit `n % WINDOW_BITS` for each number `n` of the window.
+    /// Bit `n % REPLAY_WINDOW_BITS` for each number `n` of the window.
     seen_bitmap: [u64; REPLAY_WINDOW_WORDS],
 }
 

@@ -18,7 +18,7 @@ use crate::limits::{FRAME_BYTES_TARGET, FRAME_ITEMS_MAX, INLINE_BYTES_MAX};
 pub struct RequestBatch {
     payloads: Payloads,
     non_flat_requests: Vec<BufferedRequest>,
-    /// The flat run that follows `heads`.
+    /// The flat run that follows `non_flat_requests`.
     flat_run: FlatFrameBuffer<GetRow>,
     database: Database,
 }
@@ -28,7 +28,7 @@ pub struct RequestBatch {
 pub struct ReplyBatch {
     payloads: Payloads,
     non_flat_replies: Vec<BufferedReply>,
-    /// The flat run that follows `heads`.
+    /// The flat run that follows `non_flat_replies`.
     flat_run: FlatFrameBuffer<EntryRow>,
 }
 

@@ -4,12 +4,12 @@
 typedef struct lua_State lua_State;
 typedef int (*lua_CFunction)(lua_State *);
 
-/* How `Control` in state.rs begins. */
+/* How `CallbackContext` in state.rs begins. */
 struct entries {
     int (*call)(lua_State *);
     int (*must_end)(lua_State *, int may_collect);
     lua_CFunction (*adapted)(lua_State *);
-    int steps_left;
+    int steps_until_abort_check;
 };
 
 /* How Luau's own struct begins. */
@@ -38,8 +38,8 @@ int piccolo_adapt(lua_State *state) {
 
 static inline void end_if_due(lua_State *state, int may_collect) {
     struct entries *entries = lua_callbacks(state)->userdata;
-    if (entries->steps_left > 1) {
-        entries->steps_left--;
+    if (entries->steps_until_abort_check > 1) {
+        entries->steps_until_abort_check--;
     } else if (entries->must_end(state, may_collect)) {
         lua_rawcheckstack(state, 1);
         lua_pushnil(state);

@@ -60,7 +60,7 @@ impl Node {
             self.drain_gossip_actions(now);
             // A node in no cluster, or alone in one, has nowhere to migrate slots to.
             if !self.gossip.cluster().is_some()
-                || (self.leave.must_exit && self.no_member_can_take_slots())
+                || (self.leave.must_exit && self.no_other_member_can_take_slots())
             {
                 self.depart_as_last_member(now);
             }
@@ -85,7 +85,7 @@ impl Node {
         }
         let unlinked = self.peer_names_with_link_down();
         if unlinked.is_empty() {
-            self.no_member_can_take_slots().then(|| NO_OTHER_MEMBER.to_owned())
+            self.no_other_member_can_take_slots().then(|| NO_OTHER_MEMBER.to_owned())
         } else {
             Some(format!("the link to {} is down: see `piccolo status`", join_names(&unlinked)))
         }
@@ -94,7 +94,7 @@ impl Node {
     /// Stops migrating slots away because the shutdown has timed out. Still sends the leave
     /// message, so that the other members need not detect a failure.
     pub fn leave_without_draining(&mut self, now: Moment) {
-        if self.no_member_can_take_slots() {
+        if self.no_other_member_can_take_slots() {
             return self.depart_as_last_member(now);
         }
         let slots = self.shard_totals.sole as usize;
@@ -110,7 +110,7 @@ impl Node {
         }
         if self.is_drained_and_lingered(now) {
             self.depart(now);
-        } else if self.leave.must_exit && self.no_member_can_take_slots() {
+        } else if self.leave.must_exit && self.no_other_member_can_take_slots() {
             self.depart_as_last_member(now);
         } else if let Some(reason) = self.leave_blocked_because()
             && self.warning_state.should_warn_of_blocked_leave(now)
@@ -121,7 +121,7 @@ impl Node {
     }
 
     /// Whether no other member can take slots, now or soon.
-    fn no_member_can_take_slots(&self) -> bool {
+    fn no_other_member_can_take_slots(&self) -> bool {
         let me = self.gossip.me().id;
         let is_joining = |m: &Member| m.id != me && m.state.is_live() && m.said == State::Joining;
         // Joining members take no slots while they wait for a recovery poll.

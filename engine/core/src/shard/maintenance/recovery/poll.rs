@@ -111,7 +111,7 @@ impl RecoveryPolls {
             self.next_slot_index = (self.next_slot_index + 1) % slots.local_slots.len();
             self.unneeded_replicas.check_slot(slots, env, slot);
             if self.needs_poll(slots, env, slot) {
-                self.query_members(slots, env, slot);
+                self.advance_poll(slots, env, slot);
                 self.act_on_answers(slots, env, slot, losses);
             } else {
                 self.polls.remove(&slot);
@@ -149,7 +149,7 @@ impl RecoveryPolls {
     }
 
     /// Plans a poll for a slot, or queries the members that have not answered yet.
-    fn query_members(&mut self, slots: &Slots, env: &mut ShardEnv, slot: Slot) {
+    fn advance_poll(&mut self, slots: &Slots, env: &mut ShardEnv, slot: Slot) {
         let (now, replica_state) = (env.context.now.moment, replica_state(slots, slot));
         let delay = match slots.routes.get(slot).leader {
             leader if self.reachable.contains(&leader) => POLL_DELAY_WITH_REACHABLE_LEADER,
