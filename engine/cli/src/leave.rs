@@ -67,7 +67,8 @@ pub fn run(flags: &LeaveFlags, out: &mut dyn Write) -> Result<(), CliError> {
     }
 }
 
-/// Polls the node until it has finished or is gone. `status` is then the last that it sent.
+/// Polls the node until it has finished or is gone. `status` is then the last that it sent. Shows
+/// the progress meanwhile. Fails after `--wait`, or if the node stays silent too long.
 fn poll_until_left(
     flags: &LeaveFlags,
     status: &mut Status,
@@ -103,7 +104,8 @@ fn poll_until_left(
     Err(CliError::StillLeaving { name, slots, seconds: flags.wait })
 }
 
-/// Earlier versions report only the slots that they lead.
+/// The number of slots that the node has yet to hand over. Earlier versions report only the slots
+/// that they lead.
 fn slots_left_to_hand_over(status: &Status) -> u32 {
     status.departure.as_ref().map_or_else(|| status.slots_led(), |departure| departure.slots_left)
 }
@@ -112,6 +114,7 @@ fn own_state(status: &Status) -> Option<MemberState> {
     status.members.iter().find(|member| member.name == status.name).map(|member| member.state)
 }
 
+/// Whether the node's leave has ended, successfully or not.
 fn has_finished(status: &Status) -> bool {
     match &status.departure {
         Some(departure) => departure.finished,
@@ -123,7 +126,8 @@ fn unconfirmed_leave_error(status: &Status) -> CliError {
     CliError::LeaveUnconfirmed { name: status.name.clone(), slots: slots_left_to_hand_over(status) }
 }
 
-/// Judges the last status of a node that has finished or is gone.
+/// Given the last status of a node that has finished or is gone, fails unless the node has handed
+/// over all its slots and ended its membership.
 fn check_leave_succeeded(status: &Status) -> Result<(), CliError> {
     let (name, slots) = (status.name.clone(), slots_left_to_hand_over(status));
     Err(match &status.departure {

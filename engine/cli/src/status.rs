@@ -68,7 +68,8 @@ fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::
     draw_databases(&cluster.nodes, out)
 }
 
-/// Draws the single-slot databases, each of which has to fit into one node.
+/// Draws the single-slot databases, each of which has to fit into one node. Draws nothing if no
+/// node reports one.
 fn draw_databases(nodes: &[NodeHealth], out: &mut dyn Write) -> std::io::Result<()> {
     let mut led: Vec<_> =
         nodes.iter().flat_map(|node| node.databases.iter().map(|led| (led, &node.name))).collect();

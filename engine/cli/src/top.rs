@@ -70,6 +70,7 @@ pub fn run(flags: &TopFlags, in_place: bool, out: &mut dyn Write) -> Result<(), 
     Ok(())
 }
 
+/// Writes the overview, or the error, as one line of JSON.
 fn write_line(overview: &Result<ClusterOverview, CliError>, out: &mut dyn Write) -> io::Result<()> {
     match overview {
         Ok(overview) => writeln!(out, "{}", serde_json::to_string(overview)?),
@@ -77,6 +78,7 @@ fn write_line(overview: &Result<ClusterOverview, CliError>, out: &mut dyn Write)
     }
 }
 
+/// Draws over the previous screen; `first` clears the terminal. `keys` names the keys that quit.
 fn redraw(
     overview: &Result<ClusterOverview, CliError>,
     first: bool,
@@ -119,11 +121,13 @@ fn draw(
     writeln!(out)
 }
 
+/// The cells OPS/S, P50, P99 and CLIENTS.
 fn load_cells(load: NodeLoad) -> [String; 4] {
     let (p50, p99) = (format_latency(load.p50_micros), format_latency(load.p99_micros));
     [load.commands_per_second.to_string(), p50, p99, load.connections.to_string()]
 }
 
+/// The cells KEYS and MEMORY; the latter includes the limit, if there is one.
 fn storage_cells(node: &NodeHealth) -> [String; 2] {
     let used = bytes(node.memory_used_bytes);
     let memory = match node.memory_limit_bytes {

@@ -42,7 +42,8 @@ impl RdbFile {
         Ok(Self { name, file, bytes: metadata.is_file().then_some(metadata.len()) })
     }
 
-    /// The checksum comes last, so a file is read twice: then a damaged file overwrites no keys.
+    /// Imports the file's keys. The checksum comes last, so a regular file is checked in a first
+    /// pass: then a damaged file overwrites no keys. A pipe is imported in one pass.
     pub(super) fn import_into(&self, target: &mut Target) -> Result<(), ImportError> {
         if self.bytes.is_some() {
             let mut check = self.pass("checking", target)?;
@@ -58,6 +59,7 @@ impl RdbFile {
         }
     }
 
+    /// Starts a pass at the file's current position, with a progress display labeled `verb`.
     fn pass(&self, verb: &'static str, target: &Target) -> Result<RdbReadPass<'_>, ImportError> {
         let source = BufReader::with_capacity(BUFFER_BYTES, &self.file);
         let reader =
@@ -82,6 +84,7 @@ struct RdbReadPass<'a> {
 }
 
 impl RdbReadPass<'_> {
+    /// Reads the next record, and advances the progress display.
     fn record(&mut self) -> Result<Record, ImportError> {
         let before = self.reader.position();
         let record = self.reader.record().map_err(|error| self.file.error(error))?;
@@ -90,6 +93,8 @@ impl RdbReadPass<'_> {
         Ok(record)
     }
 
+    /// Reads the next element of the current collection, and advances the progress display. `None`
+    /// after the last element.
     fn element(&mut self) -> Result<Option<Element>, ImportError> {
         let before = self.reader.position();
         let element = self.reader.element().map_err(|error| self.file.error(error))?;
@@ -97,6 +102,7 @@ impl RdbReadPass<'_> {
         Ok(element)
     }
 
+    /// Imports a key. Any other record at most adds a note to the summary.
     fn import_record(&mut self, record: Record, target: &mut Target) -> Result<(), ImportError> {
         let note = match record {
             Record::Entry(entry) => return self.import_entry(entry, target),
@@ -112,6 +118,8 @@ impl RdbReadPass<'_> {
         Ok(())
     }
 
+    /// Selects the entry's database and writes the key. Counts it as skipped instead if it has
+    /// expired, is too long, or has a type or database that is not imported.
     fn import_entry(&mut self, entry: Entry, target: &mut Target) -> Result<(), ImportError> {
         let reason = match entry.content {
             _ if entry.expiry.is_some_and(|at| at <= unix_millis()) => SkipReason::Expired,
@@ -132,7 +140,8 @@ impl RdbReadPass<'_> {
         Ok(())
     }
 
-    /// Copies a collection's elements. Returns whether it has an unexpired field with a TTL.
+    /// Copies a collection's unexpired elements and finishes it; an element that is too long skips
+    /// the whole key. Returns whether it has an unexpired field with a TTL.
     fn copy_elements(&mut self, mut collection: CollectionWriter<'_>) -> Result<bool, ImportError> {
         let mut has_field_ttl = false;
         while let Some(element) = self.element()? {

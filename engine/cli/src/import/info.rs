@@ -9,7 +9,8 @@ use super::error::ImportError;
 pub(super) struct Info(String);
 
 impl Info {
-    /// Waits until the server has loaded its keys: before that it counts too few.
+    /// Sends `INFO`, after a `PING` that waits until the server has loaded its keys: before that it
+    /// counts too few.
     pub(super) fn fetch(connection: &mut RetryingConnection) -> Result<Self, ImportError> {
         connection.call(&[b"PING"])?;
         let reply = connection.call(&[b"INFO"])?;

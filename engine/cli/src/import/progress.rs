@@ -60,6 +60,7 @@ impl Progress {
     }
 
     /// Records `keys` more keys, which add `share` to the amount done, in the unit of `total`.
+    /// Redraws the bar or prints a line if that is due.
     pub(super) fn advance(&mut self, keys: usize, share: u64) {
         self.keys += keys;
         self.done_bytes_or_keys += share;
@@ -85,6 +86,8 @@ impl Progress {
         format!("{} {}", self.phase_label, self.text(passed_millis))
     }
 
+    /// The key count, with the percentage done if the total is known, and after the first second
+    /// the estimated time left.
     fn text(&self, passed_millis: i64) -> String {
         let keys = count_phrase(self.keys, "key", "keys");
         if self.total_bytes_or_keys == 0 {

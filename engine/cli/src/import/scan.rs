@@ -27,12 +27,14 @@ type ReplyWithExpiry = Option<(Vec<u8>, Option<i64>)>;
 pub(super) struct SourceScan<'a> {
     source: &'a mut RetryingConnection,
     target: &'a mut Target,
+    /// The checksum of the keys that this pass has read, for comparison with a second pass.
     digest: &'a mut KeyspaceChecksum,
     /// Whether the source has `PEXPIRETIME`, which came with Redis 7.0.
     has_pexpiretime: bool,
 }
 
 impl<'a> SourceScan<'a> {
+    /// Sends the source a `PEXPIRETIME`, to find out whether it supports that command.
     pub(super) fn new(
         source: &'a mut RetryingConnection,
         target: &'a mut Target,
@@ -43,6 +45,7 @@ impl<'a> SourceScan<'a> {
         Ok(Self { source, target, digest, has_pexpiretime })
     }
 
+    /// Scans the source's selected database to its end, copying each page of keys to the target.
     pub(super) fn run(mut self, progress: &mut Progress) -> Result<(), ImportError> {
         let mut cursor = 0_u64;
         loop {
@@ -63,7 +66,8 @@ impl<'a> SourceScan<'a> {
         }
     }
 
-    /// Reads lengths first: a whole page of long values could exhaust the source's memory and ours.
+    /// Copies the keys of one `SCAN` page, and counts those that are too long as skipped. Reads
+    /// lengths first: a whole page of long values could exhaust the source's memory and ours.
     fn copy_page(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
         let (mut strings, mut others, mut bytes) = (Vec::new(), Vec::new(), 0);
         for (&key, reply) in keys.iter().zip(self.call_for_each_key(&[b"STRLEN"], keys)?) {
@@ -88,6 +92,8 @@ impl<'a> SourceScan<'a> {
         self.copy_non_strings(&others)
     }
 
+    /// Reads the strings, adds them to the checksum and queues them for the target. Skips a key
+    /// that is gone or too long by now, and copies one that has changed its type as that type.
     fn copy_strings(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
         let reads = keys.iter().map(|&key| (key, encode_command(&[b"GET", key])));
         for (key, timed) in keys.iter().zip(self.read_with_expiry(reads)?) {
@@ -113,6 +119,8 @@ impl<'a> SourceScan<'a> {
         Ok(())
     }
 
+    /// Queries each key's type and size, and copies the collections in batches. Counts the other
+    /// keys as skipped: those that are gone, too long or of an unsupported type.
     fn copy_non_strings(&mut self, keys: &[&[u8]]) -> Result<(), ImportError> {
         let types = self.call_for_each_key(&[b"TYPE"], keys)?;
         let sizes = self.call_for_each_key(&[b"MEMORY", b"USAGE"], keys)?;
@@ -145,7 +153,7 @@ impl<'a> SourceScan<'a> {
         self.copy_collections(&collections)
     }
 
-    /// Pipelines the reads of their first pages: most collections have only one page.
+    /// Copies the collections, pipelining the reads of their first pages: most have only one page.
     fn copy_collections(&mut self, all: &[(&[u8], Kind, PageCursor)]) -> Result<(), ImportError> {
         let reads =
             all.iter().map(|&(key, _, walk)| (key, walk.next_page_command(key, encode_command)));
@@ -158,6 +166,8 @@ impl<'a> SourceScan<'a> {
         Ok(())
     }
 
+    /// Copies one collection page by page and adds it to the checksum; `reply` is its first page. A
+    /// key that is deleted or changes its type meanwhile is skipped as expired.
     fn copy_collection(
         &mut self,
         (key, kind, mut walk): (&[u8], Kind, PageCursor),
@@ -194,6 +204,7 @@ impl<'a> SourceScan<'a> {
         collection.finish()
     }
 
+    /// Pipelines each read with a query of its key's expiry, which it returns in Unix milliseconds.
     fn read_with_expiry<'k>(
         &mut self,
         reads: impl Iterator<Item = (&'k [u8], Request)>,
@@ -212,6 +223,7 @@ impl<'a> SourceScan<'a> {
         timed.collect()
     }
 
+    /// Pipelines the command `name` once per key, and returns the raw replies in order.
     fn call_for_each_key(
         &mut self,
         name: &[&[u8]],

@@ -25,11 +25,13 @@ pub(super) struct SourceDeployment {
     nodes: Vec<(RetryingConnection, Info)>,
     /// The cluster's masters at the start; empty outside of a cluster.
     masters: Vec<Master>,
+    /// The database that the source's address names, or 0.
     database: u64,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Master {
+    /// Its slot ranges, as the text of `CLUSTER NODES`.
     slots: String,
     host_and_port: String,
 }
@@ -63,7 +65,9 @@ impl SourceDeployment {
         Ok(Self { nodes: nodes.collect::<Result<_, _>>()?, masters, database })
     }
 
-    /// `allows_stale`: a copy that differs from the source gets a note instead of an error.
+    /// Copies all keys. If the source may have accepted writes meanwhile, reads it again and fails
+    /// unless the checksums match. With `allows_stale`, such writes or a stale replica only get a
+    /// note in the summary.
     pub(super) fn import_into(
         mut self,
         target: &mut Target,
@@ -128,7 +132,7 @@ impl SourceDeployment {
         Ok(key_counts)
     }
 
-    /// Makes one pass over the databases that are imported.
+    /// Copies the databases that are imported, from every node. Returns the checksum of their keys.
     fn scan_all_databases(
         &mut self,
         verb: &'static str,
@@ -176,6 +180,7 @@ impl SourceDeployment {
     }
 }
 
+/// Fails for a replica that has lost its master; with `allows_stale`, adds a note instead.
 fn check_source_not_stale_replica(
     source: &RetryingConnection,
     info: &Info,
@@ -219,6 +224,7 @@ fn masters(connection: &mut RetryingConnection) -> Result<Vec<Master>, ImportErr
     Ok(parse_masters(&String::from_utf8_lossy(text)))
 }
 
+/// The nodes that have slots in a reply to `CLUSTER NODES`, sorted by the text of their slots.
 fn parse_masters(nodes: &str) -> Vec<Master> {
     let master = |line: &str| {
         let slots = line

@@ -25,6 +25,7 @@ pub(super) struct RespSocket {
 }
 
 impl RespSocket {
+    /// Connects to the first resolved address that accepts, and sets the read and write timeouts.
     pub(super) fn connect(host_and_port: &str) -> io::Result<Self> {
         let mut stream = Err(io::ErrorKind::AddrNotAvailable.into());
         for address in host_and_port.to_socket_addrs()? {
@@ -59,6 +60,7 @@ impl RespSocket {
         Ok(refusal.map_or(failure.unwrap_or(last).into(), Cow::Owned))
     }
 
+    /// Blocks until the next whole reply has arrived, and returns its raw bytes.
     pub(super) fn receive(&mut self) -> io::Result<&[u8]> {
         let mut scanner = ReplyScanner::default();
         loop {
@@ -74,6 +76,7 @@ impl RespSocket {
         }
     }
 
+    /// Discards the consumed bytes and appends one read from the socket. End of stream is an error.
     fn read(&mut self) -> io::Result<()> {
         self.received.drain(..std::mem::take(&mut self.consumed_bytes));
         let mut chunk = vec![0; IO_BUFFER_BYTES];

@@ -18,6 +18,7 @@ pub(super) struct Summary {
     pub(super) keys_with_ttl: usize,
     /// Hashes of which a field has a time to live.
     pub(super) hashes_with_field_ttl: usize,
+    /// The size of the keys and values written.
     pub(super) bytes: u64,
     pub(super) duration_seconds: u32,
     pub(super) notes: BTreeSet<String>,
@@ -37,6 +38,8 @@ pub(super) enum SkipReason {
 }
 
 impl Summary {
+    /// Adds `keys` to the count for `reason`. Once there are `SKIP_REASONS_MAX` reasons, a new one
+    /// other than `Expired` counts as `Other`.
     pub(super) fn count_skipped_keys(&mut self, reason: SkipReason, keys: usize) {
         let has_line = self.skipped_keys_by_reason.len() < SKIP_REASONS_MAX
             || self.skipped_keys_by_reason.contains_key(&reason)

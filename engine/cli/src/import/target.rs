@@ -37,6 +37,9 @@ pub(super) struct Target {
 }
 
 impl Target {
+    /// Connects, and queries the target's maximum string length and number of databases. Refuses a
+    /// cluster port. If `address` names a database, only one source database is imported, 0 by
+    /// default.
     pub(super) fn open(
         address: Address,
         only_source_database: Option<u64>,
@@ -88,7 +91,8 @@ impl Target {
         Ok(self.summary)
     }
 
-    /// Runs `read` with the same limits as the copy, but writes and counts nothing.
+    /// Flushes the batch, then runs `read` with the same limits as the copy, but writes and counts
+    /// nothing.
     pub(super) fn dry_run<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, ImportError>,
@@ -115,7 +119,8 @@ impl Target {
         }
     }
 
-    /// Directs the following keys as those of this source database. Returns whether it is imported.
+    /// Selects the target database for this source database, flushing the batch before a switch.
+    /// Returns false, and does nothing, if the source database is not imported.
     pub(super) fn select_source_database(&mut self, database: u64) -> Result<bool, ImportError> {
         let Some(target_database) = self.target_database(database) else { return Ok(false) };
         if target_database != self.connection.database() {
@@ -151,7 +156,8 @@ impl Target {
         self.queue_key_write(request, key.len() + value.len(), expiry.is_some())
     }
 
-    /// Adds a request that writes one whole key of size `bytes` to the batch.
+    /// Adds a request that writes one whole key of size `bytes` to the batch. Flushes the batch
+    /// once it is full. Does nothing in a dry run.
     pub(super) fn queue_key_write(
         &mut self,
         request: Request,
@@ -170,7 +176,8 @@ impl Target {
         if is_full { self.flush() } else { Ok(()) }
     }
 
-    /// Flushes the batch, executes `request`, and returns its reply.
+    /// Flushes the batch, executes `request`, and returns its reply. An error reply is an `Err`. A
+    /// dry run sends nothing and returns an empty reply.
     pub(super) fn write_now(&mut self, request: Request) -> Result<Vec<u8>, ImportError> {
         if self.is_dry_run {
             return Ok(Vec::new());
@@ -188,6 +195,8 @@ impl Target {
         self.summary.count_skipped_keys(reason, 1);
     }
 
+    /// Sends the batch, waits for its replies, and adds the acknowledged keys to the summary. Fails
+    /// if the target refused any write.
     pub(super) fn flush(&mut self) -> Result<(), ImportError> {
         let mut refusal = None;
         self.connection.pipeline(&self.batch, |_, reply| match reply {
@@ -200,7 +209,8 @@ impl Target {
         refusal.map_or(Ok(()), |reply| Err(self.connection.unexpected_reply_error(&reply)))
     }
 
-    /// Checks whether the target has lost acknowledged keys by a restart or by eviction.
+    /// Fails if the target was restarted and now has fewer keys than it acknowledged. Any other
+    /// restart, or eviction, only adds a note to the summary.
     fn check_restart_and_eviction(&mut self) -> Result<(), ImportError> {
         let now = Info::fetch(&mut self.connection)?;
         if now.run_id() != self.info_at_start.run_id() {

@@ -22,6 +22,7 @@ pub(super) struct Progress {
     /// The highest number of remaining slots, and when it was first seen.
     peak_slots_left_and_uptime: (u32, u64),
     next_line_at_uptime_seconds: u64,
+    /// Why the leave was blocked at the last poll; a reason is printed only when it changes.
     blocked_because: Option<String>,
 }
 
@@ -37,6 +38,8 @@ impl Progress {
         }
     }
 
+    /// Redraws the bar, or prints a line if one is due, and prints any new reason why the leave is
+    /// blocked. Does nothing until the node reports that it is leaving.
     pub(super) fn show(&mut self, status: &Status, out: &mut dyn Write) -> io::Result<()> {
         // The node has not processed the request yet.
         if !status.leaving {

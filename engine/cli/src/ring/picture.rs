@@ -52,6 +52,8 @@ enum Leadership {
 }
 
 impl SlotCell {
+    /// The desired leader's letter, in lowercase if another node leads; `!` if the leader does not
+    /// respond; otherwise `.`.
     fn leader_symbol(self) -> char {
         match (self.desired_leader, self.leadership) {
             (Some(index), Leadership::DesiredLeader) => letter(index),
@@ -114,6 +116,7 @@ impl Picture {
         writeln!(out, "  ! means that their leader does not respond, . that they have no leader")
     }
 
+    /// Draws each row as `cells` characters, each showing the most frequent state among its slots.
     fn draw_rows(&self, cells: usize, colored: bool, out: &mut dyn Write) -> io::Result<()> {
         for (row, slots) in self.slots.chunks(SLOTS_PER_ROW).enumerate() {
             write!(out, "{:>6}  ", row * SLOTS_PER_ROW)?;

@@ -18,11 +18,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct Keyboard {
     /// The terminal's original settings.
     original_settings: Termios,
+    /// Receives a message when the user has typed `q`.
     quit: Receiver<()>,
 }
 
 impl Keyboard {
-    /// `None` unless standard input is a terminal that this process has in the foreground.
+    /// Turns line editing and echo off, and starts a thread that watches for `q` and restores the
+    /// terminal on a fatal signal. `None` unless standard input is a terminal that this process has
+    /// in the foreground.
     pub(super) fn open() -> Option<Self> {
         if !is_foreground() {
             return None;
@@ -61,6 +64,8 @@ impl Drop for Keyboard {
     }
 }
 
+/// Consumes waiting input without blocking, and returns whether it had a `q` or `Q`. Reads nothing
+/// in the background.
 fn has_typed_quit() -> bool {
     let mut keys = [0; 64];
     rustix::io::ioctl_fionread(stdin()).is_ok_and(|bytes| bytes > 0)
@@ -74,7 +79,8 @@ fn is_foreground() -> bool {
     std::fs::read_to_string("/proc/self/stat").is_ok_and(|stat| may_read_terminal(&stat))
 }
 
-/// Applies the terminal settings, and returns whether that succeeded.
+/// Applies the terminal settings, and returns whether that succeeded. Does nothing in the
+/// background.
 fn apply_terminal_settings(settings: &Termios) -> bool {
     is_foreground() && tcsetattr(stdin(), OptionalActions::Now, settings).is_ok()
 }
