@@ -120,7 +120,7 @@ pub(super) fn parse_positive(word: &[u8], name: &'static str) -> Result<usize, B
     parse_non_negative(word).filter(|count| *count > 0).ok_or(BadArgument::NotPositive(name))
 }
 
-/// `[LIMIT count]`, where 0 means no limit.
+/// Parses `[LIMIT count]`. Returns `usize::MAX` if the option is absent or the count is 0.
 pub(super) fn limit<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Result<usize, BadArgument> {
     let mut limit = 0;
     while let Some(option) = words.next() {

@@ -60,7 +60,8 @@ enum Operator {
     Not,
 }
 
-/// `AND | OR | XOR | NOT destination source [source ...]`. Shorter sources are zero-padded.
+/// `AND | OR | XOR | NOT destination source [source ...]`. Shorter sources are zero-padded. An
+/// empty result deletes the destination. Replies with the result's length.
 fn bitop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     use Operator::{And, Not, Or, Xor};
     let Call { args, keyspace, reply, .. } = call;

@@ -46,6 +46,7 @@ fn write_details_list<'c>(
     }
 }
 
+/// Writes one command's entry of `COMMAND INFO`, including those of its subcommands.
 fn write_details(command: &Command, reply: &mut Reply<'_>) {
     let keys = command.keys.without_movable();
     reply.array(10);
@@ -184,6 +185,8 @@ fn categories(command: &Command) -> Vec<&'static str> {
     categories.into_iter().flatten().collect()
 }
 
+/// The command tips in the command's row, or else those that follow from how its replies are
+/// merged.
 fn tips(command: &Command) -> &'static [&'static str] {
     match (command.row().tips, command.place) {
         ([], Place::Split(_, Merge::Sum)) => &[tip::MULTI_SHARD, tip::AGG_SUM],
@@ -223,6 +226,7 @@ fn write_docs<'c>(commands: impl ExactSizeIterator<Item = &'c Command>, reply: &
     }
 }
 
+/// `COMMAND LIST [FILTERBY kind value]`: the names of the commands and subcommands.
 fn list(args: &Args<'_>, reply: &mut Reply<'_>) {
     let filter: Vec<&[u8]> = args.iter().skip(2).collect();
     let names = |keep: &dyn Fn(&Command) -> bool| {
@@ -250,6 +254,7 @@ fn list(args: &Args<'_>, reply: &mut Reply<'_>) {
     }
 }
 
+/// `COMMAND GETKEYS command [argument ...]`: replies with the keys among those arguments.
 fn get_keys(args: &Args<'_>, reply: &mut Reply<'_>) {
     let arguments = args.len() - 2;
     let command = find(args.get(2)).and_then(|command| match command.place {

@@ -101,6 +101,8 @@ impl Conditions {
     }
 }
 
+/// Runs a command of the EXPIRE family; a time in the past deletes the key. Returns the reply: 1,
+/// or 0 if the key is missing or a condition fails. `name` is for the error text.
 fn set_expiry(
     unit: ExpiryUnit,
     name: &'static str,
@@ -129,6 +131,8 @@ fn expire_at(key: Key<'_>, at: i64, conditions: Conditions, keyspace: &mut Keysp
     }
 }
 
+/// Replies with `as_number` of the key's expiry, -1 if it has none, or -2 if the key is missing.
+/// Does not count as an access for eviction.
 fn write_expiry(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,

@@ -10,7 +10,8 @@ use super::sweep::{self, ScanOptions, check_flush_mode};
 const MULTI_SLOT_DATABASE_ERROR: &str = "CROSSSLOT A script can access only one slot, but this \
      database is spread over all slots: use a single-slot database (16 to 31)";
 
-/// Runs `command`. `random_counter` is incremented for each random choice, which it seeds.
+/// Runs `command`. `random_counter` is incremented for each random choice, which it seeds. Also
+/// tells the keyspace whether the command only reads.
 #[inline]
 pub(super) fn run(
     command: &Command,
@@ -35,6 +36,8 @@ pub(super) fn run(
     }
 }
 
+/// Runs a whole-keyspace command on this slot alone. Returns the error text for invalid arguments,
+/// for FLUSHALL, and in a database that is spread over all slots.
 fn run_in_single_slot_database(
     sweep: Sweep,
     args: &Args<'_>,

@@ -98,6 +98,7 @@ pub fn keys_after_count(args: &Args<'_>, at: usize) -> Option<Range<usize>> {
     (1..args.len() - at).contains(&count).then(|| at + 1..at + 1 + count)
 }
 
+/// The argument index of the key after SORT's last STORE, as a range; empty without STORE.
 fn sort_store_key(args: &Args<'_>) -> Range<usize> {
     let (mut at, mut found) = (2, 0..0);
     while at + 1 < args.len() {
@@ -111,6 +112,8 @@ fn sort_store_key(args: &Args<'_>) -> Range<usize> {
     found
 }
 
+/// The argument indices of the keys after STREAMS; `None` if that keyword is missing, or keys and
+/// ids do not pair up.
 fn stream_keys(args: &Args<'_>) -> Option<Range<usize>> {
     let mut at = 1;
     while at + 1 < args.len() {

@@ -135,7 +135,7 @@ impl LongDouble {
     }
 
     /// Rounds `magnitude * 2^exponent` to a 64-bit mantissa. `sticky` means that nonzero bits below
-    /// `magnitude` were dropped.
+    /// `magnitude` were dropped. `None` if the result overflows.
     fn rounded(negative: bool, magnitude: u128, sticky: bool, exponent: i32) -> Option<Self> {
         if magnitude == 0 {
             return Some(Self::ZERO);
@@ -185,6 +185,7 @@ struct NumberText {
 }
 
 impl NumberText {
+    /// Splits `text` at the radix point and at the exponent letter `mark`; `None` if malformed.
     fn of(text: &[u8], mark: u8, is_digit: fn(&u8) -> bool) -> Option<Self> {
         let marked = text.iter().position(|byte| byte.eq_ignore_ascii_case(&mark));
         let (number, exponent) = match marked {
@@ -203,6 +204,7 @@ impl NumberText {
     }
 }
 
+/// Parses a signed decimal exponent, whose magnitude saturates at one million.
 fn parse_exponent(text: &[u8]) -> Option<i64> {
     let (sign, digits) = match text {
         [b'-', digits @ ..] => (-1, digits),

@@ -7,6 +7,7 @@ use piccolo_store::keyspace::{Key, Keyspace};
 use super::bad_argument::BadArgument;
 use super::key_at;
 
+/// MGET. A key that holds a collection reads as null. Fails if the reply grows too long.
 pub(super) fn mget(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let start = reply.written();
     reply.array(args.len() - 1);
@@ -30,7 +31,7 @@ pub(super) fn mset(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
     reply.ok();
 }
 
-/// Atomic, because all keys must be in one slot.
+/// MSETNX: sets all keys if none of them exists. Atomic, because all keys must be in one slot.
 pub(super) fn msetnx(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let all_missing = (1..args.len())
         .step_by(2)
@@ -59,6 +60,7 @@ pub(super) fn touch(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     write_matching_key_count(args, keyspace, reply, |keyspace, key| keyspace.get(key).is_some());
 }
 
+/// Stores each key-value pair of the arguments, without an expiry.
 fn put_all(args: &Args<'_>, keyspace: &mut Keyspace<'_>) {
     for index in (1..args.len()).step_by(2) {
         keyspace.put(key_at(args, keyspace, index), args.get(index + 1), None);
@@ -69,6 +71,7 @@ fn remove(keyspace: &mut Keyspace<'_>, key: Key<'_>) -> bool {
     keyspace.remove(key)
 }
 
+/// Whether the key exists. Does not count as an access for eviction.
 fn key_exists(keyspace: &mut Keyspace<'_>, key: Key<'_>) -> bool {
     keyspace.get_no_touch(key).is_some()
 }

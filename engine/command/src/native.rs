@@ -125,6 +125,8 @@ fn condition_holds(condition: Condition, entry: Option<&Entry<'_>>) -> bool {
     }
 }
 
+/// `N.GET`: replies with version, expiry, metadata, length and value. The value is null for `head`,
+/// or if it is longer than the given number of bytes.
 pub(super) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let Some(entry) = keyspace.get(key_at(args, keyspace, 1)) else { return reply.null() };
     if entry.is_collection {
@@ -146,12 +148,16 @@ pub(super) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Repl
     if whole { reply.bulk(entry.value) } else { reply.null() }
 }
 
+/// `N.SET`: writes the entry if the condition holds. Replies with its version and whether it is
+/// new.
 pub(super) fn set(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     if let Err(error) = try_set(args, keyspace, reply) {
         error.write(reply);
     }
 }
 
+/// Runs `N.SET`. An expiry in the past deletes the key instead. A failed condition is a reply with
+/// the current version, not an `Err`.
 fn try_set(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
@@ -179,6 +185,7 @@ fn try_set(
     Ok(())
 }
 
+/// `N.DELETE`: deletes the key if the condition holds, and replies with the version that it had.
 pub(super) fn delete(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let (key, condition) = match (checked_key(args, keyspace), parse_condition(args.get(2))) {
         (Ok(key), Ok(condition)) => (key, condition),
@@ -194,6 +201,7 @@ pub(super) fn delete(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     write_integer_pair(version, 0, reply);
 }
 
+/// `N.INCR`: adds to the stored integer, and replies with the sum and the entry's version.
 pub(super) fn incr(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let result = checked_key(args, keyspace).and_then(|key| {
         let by = number::parse_i64(args.get(2)).ok_or(BadArgument::Syntax)?;
@@ -202,18 +210,22 @@ pub(super) fn incr(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
     write_number_and_version(result, keyspace, reply);
 }
 
+/// `N.APPEND`: appends to the value, and replies with the new length and the entry's version.
 pub(super) fn append(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let result = checked_key(args, keyspace)
         .and_then(|key| Ok((key, strings::overwrite_or_append(key, None, args.get(2), keyspace)?)));
     write_number_and_version(result, keyspace, reply);
 }
 
+/// `N.EXPIRE`: sets the key's expiry if the condition holds, and replies with the version.
 pub(super) fn expire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     if let Err(error) = try_expire(args, keyspace, reply) {
         error.write(reply);
     }
 }
 
+/// Runs `N.EXPIRE`. An expiry in the past deletes the key, and an unchanged one writes nothing. A
+/// failed condition is a reply with the current version, not an `Err`.
 fn try_expire(
     args: &Args<'_>,
     keyspace: &mut Keyspace<'_>,
@@ -251,6 +263,7 @@ fn checked_key<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>) -> Result<Key<'a>, 
     if key.bytes.len() > KEY_BYTES_MAX { Err(BadArgument::StringTooLong) } else { Ok(key) }
 }
 
+/// Replies with the entry's current version, or 0 if there is no entry.
 fn write_condition_failed(entry: Option<&Entry<'_>>, reply: &mut Reply<'_>) {
     reply.integer(entry.map_or(0, |entry| entry.version.packed() as i64));
 }

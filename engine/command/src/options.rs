@@ -165,6 +165,7 @@ pub(super) fn parse_expire_time(
     }
 }
 
+/// Parses NX, XX, IFEQ or IFNE. `None` for any other word, or if IFEQ or IFNE has no operand.
 fn parse_condition<'a>(word: &[u8], operand: Option<&'a [u8]>) -> Option<Condition<'a>> {
     if word.eq_ignore_ascii_case(b"nx") {
         Some(Condition::Missing)
@@ -179,6 +180,7 @@ fn parse_condition<'a>(word: &[u8], operand: Option<&'a [u8]>) -> Option<Conditi
     }
 }
 
+/// Parses EX, PX, EXAT or PXAT, leaving its number unparsed. Anything else is a syntax error.
 fn parse_time_option<'a>(
     word: &[u8],
     operand: Option<&'a [u8]>,

@@ -73,6 +73,7 @@ pub fn page() -> String {
     text
 }
 
+/// Appends the command's Markdown table row, unless it is `UNLISTED` or needs a subcommand.
 fn write_row(command: &Command, text: &mut String) {
     if !command.is_callable() || command.flags.contains(Flags::UNLISTED) {
         return;

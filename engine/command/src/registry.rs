@@ -126,6 +126,7 @@ fn truncate(bytes: &[u8], bytes_max: usize) -> String {
     String::from_utf8_lossy(&bytes[..bytes.len().min(bytes_max)]).into_owned()
 }
 
+/// `Unsupported`, with a hint, for a Redis command that Piccolo lacks; otherwise `Unknown`.
 #[cold]
 fn unknown_command_error(args: &Args<'_>) -> ResolveError {
     let name = truncate(args.get(0), ERROR_QUOTE_BYTES_MAX);
@@ -171,6 +172,7 @@ impl CommandHashTable {
         })
     }
 
+    /// Probes for the packed name. For a name over 16 bytes, the caller must compare the rest.
     #[inline]
     fn find_lowercase(&self, name: LowercaseName) -> Option<&'static Command> {
         let mut bucket = name.first_bucket();

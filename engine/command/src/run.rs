@@ -101,7 +101,8 @@ fn has_script(body: &[u8], spans: &mut Vec<Span>) -> bool {
 
 impl Execution<'_> {
     /// Runs the request. A transaction starts with an EXPECT for each watched key; if one fails,
-    /// the reply is null and nothing is executed.
+    /// the reply is null and nothing is executed. A transaction is discarded if memory is full and
+    /// any of its commands needs memory, and rolled back if one of its scripts is aborted.
     pub fn run(&mut self, kind: RequestKind, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
         if kind != RequestKind::Unit {
             self.run_one(0, kind == RequestKind::Sweep, keyspace, reply);
@@ -118,6 +119,9 @@ impl Execution<'_> {
         }
     }
 
+    /// Runs the commands in order, and replies with an array of their replies, without those of
+    /// EXPECT and IN. Stops with a null array if one of those fails, or with EXECABORT if a script
+    /// is aborted.
     fn run_transaction(&mut self, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
         let (mut at, mut count) = (0, 0);
         let mut replies = Vec::new();
@@ -155,6 +159,8 @@ impl Execution<'_> {
     }
 
     /// Runs the command at offset `at` and returns its end offset, or `at` if parsing fails.
+    /// Replies with an error instead if the command needs memory and memory is full, or needs
+    /// databases and a member lacks them. `internal` looks it up among the internal commands.
     fn run_one(
         &mut self,
         at: usize,

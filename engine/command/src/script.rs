@@ -157,6 +157,8 @@ impl ScriptingState {
         outcome.ok().flatten()
     }
 
+    /// Compiles and runs the script, leaving its reply in `reply_buffer`. Marks the execution as
+    /// aborted if the script was killed or hit a limit. Returns the slot that a trial run found.
     fn write_reply(
         &mut self,
         text: &[u8],
@@ -224,6 +226,7 @@ fn abort_warning_text(text: &[u8], database: Database) -> String {
     )
 }
 
+/// The Lua VM, started on first use. Fails if scripts are turned off by a time limit of zero.
 fn get_or_start_vm<'a>(
     machine: &'a mut Option<Machine>,
     random_counter: &mut u64,

@@ -176,6 +176,7 @@ fn remove_if(
     Ok((holds(condition, keyspace.get(key))? && keyspace.remove(key)).into())
 }
 
+/// Whether the condition holds for `entry`. IFEQ and IFNE on a collection are WRONGTYPE.
 fn holds(condition: Condition<'_>, entry: Option<Entry<'_>>) -> Result<bool, CollectionError> {
     match (condition, entry) {
         (Condition::Equals(_) | Condition::Differs(_), Some(entry)) if entry.is_collection => {
@@ -185,6 +186,8 @@ fn holds(condition: Condition<'_>, entry: Option<Entry<'_>>) -> Result<bool, Col
     }
 }
 
+/// SET with options: writes the value if the condition holds; an expiry in the past deletes the
+/// key. Replies with the old value for GET, and otherwise OK, or null if the condition fails.
 fn set_with_options(
     key: Key<'_>,
     value: &[u8],
@@ -213,6 +216,7 @@ fn set_with_options(
     }
 }
 
+/// SETEX and PSETEX: `key ttl value`. `name` is the command's, for the error text.
 fn set_with_ttl(
     unit: ExpiryUnit,
     name: &'static str,
@@ -306,6 +310,8 @@ pub(super) fn incrbyfloat(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &
     }
 }
 
+/// Adds `by` to the key's integer, 0 if the key is missing, and returns the sum. Keeps the key's
+/// expiry and metadata.
 pub(super) fn increment_integer(
     key: Key<'_>,
     by: i64,
@@ -320,6 +326,8 @@ pub(super) fn increment_integer(
     Ok(value)
 }
 
+/// Adds `by` to the key's number in `long double` precision, 0 if the key is missing. Returns the
+/// stored text of the sum. Keeps the key's expiry and metadata.
 fn increment_float(
     key: Key<'_>,
     by: &[u8],

@@ -96,13 +96,13 @@ pub(super) fn write_key_after(seed: u64, keyspace: &Keyspace<'_>, reply: &mut Re
     }
 }
 
-/// `SLOT.CLEAR`
+/// `SLOT.CLEAR`: removes the slot's keys in the selected database.
 pub(super) fn clear(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     keyspace.clear_and_keep();
     reply.ok();
 }
 
-/// `SLOT.CLEARALL`
+/// `SLOT.CLEARALL`: removes the slot's keys in every database except that of the scripts.
 pub(super) fn clear_all(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     keyspace.clear_all();
     reply.ok();
@@ -122,6 +122,8 @@ impl<'a> ScanStep<'a> {
         Self::new(from, count, args.iter().skip(3))
     }
 
+    /// Clamps `count` to `1..=SCAN_ENTRIES_MAX`. `None` unless `filter` consists of MATCH and TYPE
+    /// options with their operands.
     fn new(
         start_cursor: u64,
         count: usize,
@@ -142,7 +144,7 @@ impl<'a> ScanStep<'a> {
         Some(scan)
     }
 
-    /// Runs the step. Returns the hash to continue from, and the keys.
+    /// Runs the step. Returns the hash to continue from (`None` at the end), and the matching keys.
     fn run(&self, keyspace: &Keyspace<'_>) -> (Option<u64>, FoundKeys) {
         let mut found = FoundKeys::default();
         let next =

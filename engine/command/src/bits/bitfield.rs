@@ -20,6 +20,7 @@ enum Operation {
     Add(i64, Overflow),
 }
 
+/// BITFIELD, or `BITFIELD_RO` unless `may_write`:
 /// `key [GET type offset | SET type offset n | INCRBY type offset n | OVERFLOW how ...]`
 pub(super) fn bitfield(call: &mut Call<'_, '_, '_>, may_write: bool) -> HandlerResult {
     let words: Vec<_> = call.args.iter().skip(2).collect();
@@ -57,6 +58,8 @@ pub(super) fn bitfield(call: &mut Call<'_, '_, '_>, may_write: bool) -> HandlerR
     Ok(())
 }
 
+/// Parses the operations of BITFIELD. An OVERFLOW applies to those after it, and a write must lie
+/// within the first `bytes_max` bytes.
 fn parse(mut words: &[&[u8]], bytes_max: usize) -> Result<Vec<(Field, Operation)>, BadArgument> {
     let (mut operations, mut overflow) = (Vec::new(), Overflow::Wrap);
     loop {
@@ -146,6 +149,7 @@ impl Field {
         )
     }
 
+    /// Fails if `offset`, in bits, is `None` or not below `BIT_OFFSET_LIMIT`.
     fn new(offset: Option<usize>, width_bits: usize, is_signed: bool) -> Result<Self, BadArgument> {
         let offset = offset.filter(|offset| *offset < BIT_OFFSET_LIMIT);
         Ok(Self { bit_offset: offset.ok_or(BadArgument::InvalidBitOffset)?, width_bits, is_signed })
@@ -165,6 +169,7 @@ impl Field {
         self.bit_offset / 8..(self.bit_offset + self.width_bits).div_ceil(8)
     }
 
+    /// The field's value in `string`. Bits past the end of the string read as zero.
     pub(super) fn read(self, string: &[u8]) -> i64 {
         self.wrap((self.read_16_byte_window(string) >> self.window_bits_after_field()) as i128)
     }
@@ -198,6 +203,7 @@ impl Field {
         if self.is_signed { -1 << (self.width_bits - 1) } else { 0 }
     }
 
+    /// Wraps `number` around into the field's range, as in two's complement.
     fn wrap(self, number: i128) -> i64 {
         ((number - self.min_value()).rem_euclid(1 << self.width_bits) + self.min_value()) as i64
     }

@@ -15,7 +15,7 @@ pub(super) fn len(call: &mut Call<'_, '_, '_>, kind: Kind) -> HandlerResult {
     Ok(())
 }
 
-/// `key`
+/// `key`: replies with all elements in `format`, or fails if the reply would be too long.
 pub(super) fn get_all(
     call: &mut Call<'_, '_, '_>,
     kind: Kind,
@@ -31,7 +31,7 @@ pub(super) fn contains(call: &mut Call<'_, '_, '_>, kind: Kind) -> HandlerResult
     Ok(())
 }
 
-/// `key name [name ...]`
+/// `key name [name ...]`: removes these elements, and replies with how many existed.
 pub(super) fn remove(call: &mut Call<'_, '_, '_>, kind: Kind) -> HandlerResult {
     let names = call.args.iter().skip(2);
     let removed = call
@@ -85,6 +85,7 @@ pub(super) fn scan(call: &mut Call<'_, '_, '_>, kind: Kind, format: ReplyFormat)
     format.write(found.iter().copied(), call.reply)
 }
 
+/// Returns the MATCH pattern and the COUNT of a collection scan: `*` and 10 by default.
 fn parse_match_and_count<'a>(args: &Args<'a>) -> Result<(&'a [u8], usize), BadArgument> {
     let (mut pattern, mut count) = (&b"*"[..], 10);
     let mut words = args.iter().skip(3);

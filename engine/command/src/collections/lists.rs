@@ -66,6 +66,7 @@ pub(crate) const ROWS: &[Row] = commands! {
         key_flags: &["RW access delete", "RW insert"];
 };
 
+/// LPUSH and RPUSH: pushes each element at `end`, and replies with the list's new length.
 fn push(call: &mut Call<'_, '_, '_>, end: End) -> HandlerResult {
     let len = call.keyspace.alter(call.key, List, |list| {
         call.args.iter().skip(2).for_each(|element| push_element(list, end, element));
@@ -87,7 +88,7 @@ fn push_element(list: &mut Editor<'_>, end: End, element: &[u8]) {
     list.insert(if end == Head { 0 } else { list.read().len() }, element);
 }
 
-/// `key [count]`
+/// LPOP and RPOP: `key [count]`. `command` is the name for the arity error.
 fn pop_elements(call: &mut Call<'_, '_, '_>, end: End, command: &'static str) -> HandlerResult {
     if call.args.len() > 3 {
         return Err(BadArgument::Arity(command));
@@ -153,8 +154,9 @@ fn lmove(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     )
 }
 
-/// Pushes before it pops. So an error at the destination changes nothing, and a list that is both
-/// source and destination never becomes empty and keeps its TTL.
+/// Moves one element from the first key's list to the second's, and replies with it, or with null
+/// if the source is missing. Pushes before it pops. So an error at the destination changes nothing,
+/// and a list that is both source and destination never becomes empty and keeps its TTL.
 fn move_element(call: &mut Call<'_, '_, '_>, from: End, to: End) -> HandlerResult {
     let destination = key_at(call.args, call.keyspace, 2);
     let source = call.keyspace.collection(call.key, List)?;
@@ -238,6 +240,7 @@ impl<'a> ElementSearch<'a> {
         Self { wanted, from: Head, matches_to_skip: 0, count: None, comparisons_max: usize::MAX }
     }
 
+    /// Parses the arguments of LPOS. A COUNT or MAXLEN of 0 means no limit.
     fn parse(args: &Args<'a>) -> Result<Self, BadArgument> {
         let mut search = Self::for_first_match(args.get(2));
         let limit = |word, name| {
@@ -272,6 +275,7 @@ impl<'a> ElementSearch<'a> {
         }
     }
 
+    /// The indices of the elements that equal `wanted`, after applying RANK and COUNT.
     fn find_matches<'e>(&self, elements: impl Iterator<Item = (Element<'e>, usize)>) -> Vec<usize> {
         let matches = elements.filter(|(it, _)| it.name == self.wanted).map(|(_, index)| index);
         matches.skip(self.matches_to_skip).take(self.count.unwrap_or(1)).collect()

@@ -14,7 +14,8 @@ use crate::call::{Call, HandlerResult};
 /// does not bound such a reply, and building it blocks the shard.
 const REPEATS_MAX: usize = 1_000_000;
 
-/// `key [count [WITHVALUES | WITHSCORES]]`
+/// HRANDFIELD, SRANDMEMBER and ZRANDMEMBER: `key [count [WITHVALUES | WITHSCORES]]`. A negative
+/// count allows repeats.
 pub(super) fn random_elements(call: &mut Call<'_, '_, '_>, kind: Kind) -> HandlerResult {
     let wanted =
         (call.args.len() > 2).then(|| parse_count_and_format(call.args, kind)).transpose()?;
@@ -58,6 +59,7 @@ pub(super) fn spop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     })?
 }
 
+/// Pops a random member into the reply, or writes null if the set is empty.
 fn pop_one(set: &mut Editor<'_>, sampler: &mut Sampler, reply: &mut Reply<'_>) -> HandlerResult {
     let Some(member) = sampler.pick_one(set.read()).map(|member| member.name.to_vec()) else {
         reply.null();
@@ -68,6 +70,7 @@ fn pop_one(set: &mut Editor<'_>, sampler: &mut Sampler, reply: &mut Reply<'_>) -
     Ok(())
 }
 
+/// Pops up to `count` random members into the reply. If the reply would be too long, pops nothing.
 fn pop_several(
     set: &mut Editor<'_>,
     count: usize,
@@ -94,6 +97,7 @@ impl Sampler {
         from.at(self.0.random_range(0..from.len().max(1)))
     }
 
+    /// Picks `count` different elements at random; all of them, in order, if there are no more.
     fn pick_distinct<'c>(&mut self, from: Collection<'c>, count: usize) -> Vec<Element<'c>> {
         if count >= from.len() {
             return from.iter().collect();

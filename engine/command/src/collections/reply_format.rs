@@ -20,6 +20,7 @@ const POPPED_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 pub(crate) struct ReplyFormat {
     aggregate: Aggregate,
     parts: ElementParts,
+    /// Whether the reply is limited to `POPPED_BYTES_MAX` instead of `REPLY_BYTES_MAX`.
     has_pop_limit: bool,
 }
 
@@ -149,6 +150,8 @@ pub(crate) fn count_if_all_fit_reply(
     count_if_all_fit(reply.budget(REPLY_BYTES_MAX), lengths, BadArgument::ReplyTooLong)
 }
 
+/// Counts the items, given their lengths. Fails with `make_error(capacity)` if their sum exceeds
+/// `capacity` bytes.
 fn count_if_all_fit(
     capacity: usize,
     mut lengths: impl Iterator<Item = usize>,

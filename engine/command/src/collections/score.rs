@@ -29,6 +29,7 @@ pub(crate) fn parse_lenient(text: &[u8]) -> Option<f64> {
     }
 }
 
+/// Parses a decimal or hexadecimal number, or infinity. `None` for NaN and for invalid text.
 fn parse_to_nearest_f64(text: &[u8]) -> Option<f64> {
     let decimal = std::str::from_utf8(text).ok()?.parse::<f64>().ok();
     decimal.or_else(|| parse_hexadecimal(text)).filter(|score| !score.is_nan())

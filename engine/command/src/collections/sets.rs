@@ -56,6 +56,7 @@ fn sadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     Ok(())
 }
 
+/// SMEMBERS. A set of up to `INTSET_ENTRIES_MAX` integers is returned in numeric order.
 fn smembers(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let set = call.keyspace.collection(call.key, Set)?;
     let are_integers = || set.iter().all(|member| parse_i64(member.name).is_some());

@@ -91,7 +91,7 @@ fn zmscore(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     Ok(())
 }
 
-/// `key member [WITHSCORE]`
+/// ZRANK and ZREVRANK: `key member [WITHSCORE]`. `command` is the name for the arity error.
 fn rank(call: &mut Call<'_, '_, '_>, from: End, command: &'static str) -> HandlerResult {
     if call.args.len() > 4 {
         return Err(BadArgument::Arity(command));
@@ -111,20 +111,21 @@ fn rank(call: &mut Call<'_, '_, '_>, from: End, command: &'static str) -> Handle
     Ok(())
 }
 
-/// `key min max`
+/// ZCOUNT and ZLEXCOUNT: `key min max`.
 fn count(call: &mut Call<'_, '_, '_>, by: RangeBy) -> HandlerResult {
     let interval = Interval::parse(by, call.args.get(2), call.args.get(3))?;
     call.reply.count(interval.ranks(call.keyspace.collection(call.key, SortedSet)?).len());
     Ok(())
 }
 
+/// ZRANGE and its older forms, such as ZREVRANGEBYSCORE; `syntax` says which.
 fn range(call: &mut Call<'_, '_, '_>, syntax: RangeSyntax) -> HandlerResult {
     let query = RangeQuery::parse(call.args, syntax)?;
     let set = call.keyspace.collection(call.key, SortedSet)?;
     query.format.write_range(set, query.ranks(set), query.start_from_end, call.reply)
 }
 
-/// `key min max`
+/// `key min max`: removes the members in the range, and replies with their number.
 fn remove_range(call: &mut Call<'_, '_, '_>, by: RangeBy) -> HandlerResult {
     let interval = Interval::parse(by, call.args.get(2), call.args.get(3))?;
     Ok(call.keyspace.alter(call.key, SortedSet, |set| {
@@ -134,7 +135,7 @@ fn remove_range(call: &mut Call<'_, '_, '_>, by: RangeBy) -> HandlerResult {
     })?)
 }
 
-/// `key [count]`
+/// ZPOPMIN and ZPOPMAX: `key [count]`. Replies with the members and their scores.
 fn pop_members(call: &mut Call<'_, '_, '_>, end: End) -> HandlerResult {
     let (count, format) = match parse_optional_count(call.args)? {
         Some(count) => (count, ReplyFormat::SCORED),

@@ -18,6 +18,8 @@ pub(super) fn zincrby(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     add_members(call, ZaddOptions { is_increment: true, ..ZaddOptions::default() })
 }
 
+/// Parses further options into `flags`, validates all scores, and then applies them. Replies with
+/// the number of members added (with CH, also changed), or with INCR the new score or null.
 fn add_members(call: &mut Call<'_, '_, '_>, mut flags: ZaddOptions) -> HandlerResult {
     let args = call.args;
     let first = 2 + args.iter().skip(2).take_while(|word| flags.parse_option(word)).count();
@@ -80,13 +82,16 @@ impl ZaddOptions {
         }
     }
 
+    /// Whether NX, XX, GT and LT permit the score `new`. `old` is `None` for a new member, which
+    /// only XX forbids.
     fn allows(self, old: Option<f64>, new: f64) -> bool {
         old.map_or(!self.only_present, |old| {
             !(self.only_new || self.only_greater && new <= old || self.only_less && new >= old)
         })
     }
 
-    /// Sets the member's score if the options allow it. Returns whether it counts in the reply.
+    /// Sets the member's score if the options allow it. Returns whether it counts in the reply: the
+    /// member is new or, with CH, its score changed.
     fn set_score(self, set: &mut Editor<'_>, (score, member): (f64, &[u8])) -> bool {
         let has_conditions =
             self.only_new || self.only_present || self.only_greater || self.only_less;
@@ -97,7 +102,8 @@ impl ZaddOptions {
         old.is_none() || self.reports_changed_count && old != Some(score)
     }
 
-    /// Returns the new score, or `None` if the options forbid the update.
+    /// Adds `by` to the member's score, 0 for a new member. Returns the new score, or `None` if the
+    /// options forbid the update. Fails if the sum is NaN.
     fn increment(
         self,
         set: &mut Editor<'_>,

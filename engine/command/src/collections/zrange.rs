@@ -17,6 +17,7 @@ pub(crate) struct RangeQuery<'a> {
     interval: Interval<'a>,
     members_to_skip: usize,
     count: usize,
+    /// The end at which the reply starts, and from which ranks and LIMIT count: `Tail` with REV.
     pub(super) start_from_end: End,
     pub(super) format: ReplyFormat,
 }
@@ -77,6 +78,7 @@ impl<'a> RangeQuery<'a> {
 struct Options {
     by: Option<RangeBy>,
     from: Option<End>,
+    /// The offset and the count of LIMIT.
     limit: Option<(i64, i64)>,
     with_scores: bool,
 }

@@ -71,7 +71,8 @@ impl<'a> SetOperation<'a> {
         if members.len() > members_max { Err(BadArgument::TransferTooLarge) } else { Ok(members) }
     }
 
-    /// Iterates lazily over the smallest source, so the cost is at most that source's length.
+    /// The members that are in every source, with their aggregated scores. Iterates lazily over the
+    /// smallest source, so the cost is at most that source's length.
     pub(super) fn intersection(self) -> impl Iterator<Item = Member<'a>> {
         let Self { inputs, aggregate } = self.sort_by_len();
         inputs[0].weighted_members().filter_map(move |(name, first)| {
@@ -82,7 +83,8 @@ impl<'a> SetOperation<'a> {
         })
     }
 
-    /// Stops after `stop_at` members.
+    /// The members of all sources with their aggregated scores, sorted by name. Stops after
+    /// `stop_at` members.
     fn union(self, stop_at: usize) -> Vec<Member<'a>> {
         let Self { inputs, aggregate } = self.sort_by_len();
         let mut all = BTreeMap::new();
@@ -97,6 +99,7 @@ impl<'a> SetOperation<'a> {
         all.into_iter().collect()
     }
 
+    /// The members of the first source that are in no other, sorted by name.
     fn difference(self) -> Vec<Member<'a>> {
         let mut left: BTreeMap<_, _> = self.inputs[0].weighted_members().collect();
         for WeightedSource { source, .. } in &self.inputs[1..] {
@@ -124,6 +127,7 @@ impl<'a> WeightedSource<'a> {
             .map(move |element| (element.name, nan_to_zero(self.weighted_score(element))))
     }
 
+    /// The weighted score of the member `name`; `None` if the source lacks it.
     fn score(self, name: &[u8]) -> Option<f64> {
         self.source.get(name).map(|value| self.weighted_score(Element { name, value }))
     }

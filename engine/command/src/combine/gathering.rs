@@ -82,12 +82,14 @@ fn collection_to_transfer<'k>(key: Key<'_>, keyspace: &'k Keyspace<'_>) -> Colle
     }
 }
 
-/// `GATHER.READ count [key packed ...] command ...`
+/// `GATHER.READ count [key packed ...] command ...`: runs the command with these sources and writes
+/// no key. A result that the command would store is returned packed.
 pub(crate) fn read(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     run_or_write_error(reply, |reply| run_with_gathered_sources(false, args, keyspace, reply));
 }
 
-/// `GATHER.STORE count [key packed ...] command ...`
+/// `GATHER.STORE count [key packed ...] command ...`: runs the command with these sources, and
+/// stores its result in this slot.
 pub(crate) fn store(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     run_or_write_error(reply, |reply| run_with_gathered_sources(true, args, keyspace, reply));
 }
@@ -100,6 +102,8 @@ pub(crate) fn put(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Repl
     });
 }
 
+/// Parses the packed sources, and runs the command that follows them. Unless `stores`, a result for
+/// a destination is returned packed, up to `TransferSize::MAX`.
 fn run_with_gathered_sources(
     stores: bool,
     args: &Args<'_>,

@@ -67,6 +67,7 @@ impl<'a, 'k> Operands<'a, 'k> {
         self.result_size_limit.map_or(usize::MAX, |result_budget| result_budget.elements)
     }
 
+    /// The collection at `key`, or an empty one if it is missing. Fails for a type not in `kinds`.
     fn collection_of_kinds(
         &self,
         key: Key<'_>,

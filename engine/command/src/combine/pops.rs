@@ -22,6 +22,8 @@ pub(super) fn zmpop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     });
 }
 
+/// Parses the arguments, pops up to COUNT elements from the first key that has any, and replies
+/// with that key and the elements; with a null array if no key has any.
 fn pop_from_first_nonempty(
     kind: Kind,
     args: &Args<'_>,
@@ -54,7 +56,7 @@ fn pop_from_first_nonempty(
     Ok(())
 }
 
-/// `[COUNT count]`
+/// Parses `[COUNT count]`, which must end the arguments. The default is 1.
 fn count<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> Result<usize, BadArgument> {
     let Some(option) = words.next() else { return Ok(1) };
     let count = parse_positive(

@@ -12,7 +12,8 @@ use crate::collections::reply_format::ReplyFormat;
 use crate::collections::sets::INTSET_ENTRIES_MAX;
 use crate::key_spec::keys_after_count;
 
-/// `key [key ...]`
+/// SINTER, SUNION and SDIFF: `key [key ...]`. In a result of up to `INTSET_ENTRIES_MAX` members,
+/// integers are in numeric order.
 pub(super) fn write_result(
     operator: Operator,
     operands: &mut Operands<'_, '_>,
@@ -26,7 +27,7 @@ pub(super) fn write_result(
     ReplyFormat::SET.write(members.iter().map(|(name, _)| Element { name, value: b"" }), reply)
 }
 
-/// `destination key [key ...]`
+/// SINTERSTORE, SUNIONSTORE and SDIFFSTORE: `destination key [key ...]`.
 pub(super) fn store(
     operator: Operator,
     operands: &mut Operands<'_, '_>,
@@ -43,7 +44,7 @@ pub(super) fn store(
     operands.store(operands.args.get(1), result, reply)
 }
 
-/// `numkeys key [key ...] [LIMIT count]`
+/// SINTERCARD: `numkeys key [key ...] [LIMIT count]`.
 pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> HandlerResult {
     let args = operands.args;
     parse_positive(args.get(1), "numkeys")?;

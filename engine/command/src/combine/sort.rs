@@ -41,6 +41,8 @@ enum SortKey<'a> {
     Text(Option<&'a [u8]>),
 }
 
+/// SORT, or `SORT_RO` unless `may_store`. Replies with the values, or with STORE writes them as a
+/// list. The keys that BY and GET patterns name must be in the sorted key's slot.
 pub(super) fn sort(
     may_store: bool,
     operands: &mut Operands<'_, '_>,
@@ -190,6 +192,8 @@ impl<'a> Options<'a> {
         Ok(keyed[self.limit_range(elements.len())].iter().map(|(_, element)| *element).collect())
     }
 
+    /// With ALPHA, `value` as text. Otherwise `value` as a number, 0 if it is missing or empty;
+    /// fails if it is not a number.
     fn sort_key<'v>(
         &self,
         element: &'v [u8],
@@ -262,6 +266,8 @@ impl<'a> Pattern<'a> {
         keyspace.peek(key).ok()?.filter(|found| found.kind() == Kind::Hash)?.get(field)
     }
 
+    /// The pattern's key with `element` in place of `*`. `None` if the pattern has no `*`, or the
+    /// key would be too long to exist.
     fn key_for_element(self, element: &[u8]) -> Option<Vec<u8>> {
         let Self::Key { prefix, suffix, .. } = self else { return None };
         let can_exist = prefix.len() + element.len() + suffix.len() <= KEY_BYTES_MAX;

@@ -18,7 +18,7 @@ use crate::collections::score;
 use crate::collections::zrange::RangeQuery;
 use crate::key_spec::keys_after_count;
 
-/// `numkeys key [key ...] [options]`
+/// ZINTER, ZUNION and ZDIFF: `numkeys key [key ...] [options]`.
 pub(super) fn write_result(
     operator: Operator,
     operands: &mut Operands<'_, '_>,
@@ -34,7 +34,7 @@ pub(super) fn write_result(
     format.write(packed.iter().map(|(name, value)| Element { name, value }), reply)
 }
 
-/// `destination numkeys key [key ...] [options]`
+/// ZINTERSTORE, ZUNIONSTORE and ZDIFFSTORE: `destination numkeys key [key ...] [options]`.
 pub(super) fn store(
     operator: Operator,
     operands: &mut Operands<'_, '_>,
@@ -50,7 +50,7 @@ pub(super) fn store(
     operands.store(args.get(1), result, reply)
 }
 
-/// `numkeys key [key ...] [LIMIT count]`
+/// ZINTERCARD: `numkeys key [key ...] [LIMIT count]`.
 pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> HandlerResult {
     let args = operands.args;
     let keys = parse_numkeys_range(&args, 1)?;
@@ -60,7 +60,7 @@ pub(super) fn count(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> H
     Ok(())
 }
 
-/// `destination source start stop [options]`
+/// ZRANGESTORE: `destination source start stop [options]`.
 pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>) -> HandlerResult {
     let query = RangeQuery::parse_zrangestore(&operands.args)?;
     let members_max = operands.stored_elements_max();

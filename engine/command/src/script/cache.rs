@@ -53,6 +53,7 @@ impl ScriptCache {
         self.sources.len()
     }
 
+    /// Adds a script unless it is cached already, then evicts the oldest while over `BYTES_MAX`.
     pub(super) fn insert(&mut self, sha: ScriptSha, text: &Arc<[u8]>) {
         if self.by_sha.contains_key(&sha) {
             return;

@@ -82,6 +82,7 @@ pub(super) struct CallBuffers {
 }
 
 impl CallBuffers {
+    /// Frees all three buffers if the capacity of any exceeds `BUFFER_BYTES_KEPT`.
     pub(super) fn shrink(&mut self) {
         if self
             .argument_bytes
@@ -94,6 +95,7 @@ impl CallBuffers {
         }
     }
 
+    /// Replaces the buffered arguments with `words`, and clears the previous reply.
     fn load_arguments(&mut self, words: &mut dyn Iterator<Item = &[u8]>) {
         self.argument_bytes.clear();
         self.argument_spans.clear();
@@ -136,6 +138,8 @@ pub(super) struct ScriptHost<'r, 'a, 'k> {
 }
 
 impl Host for ScriptHost<'_, '_, '_> {
+    /// Runs one command for the script and returns its RESP reply, which may be an error. Records
+    /// whether that is a limit error.
     fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
         let Self { script_run, buffers } = self;
         buffers.load_arguments(words);
@@ -158,6 +162,7 @@ impl Host for ScriptHost<'_, '_, '_> {
         registry::find(name).is_some()
     }
 
+    /// The error with which the script must stop now, if any.
     fn end(&mut self) -> Option<String> {
         self.script_run.abort_reason()
     }
@@ -170,6 +175,8 @@ impl ScriptRun<'_, '_> {
         self.has_hit_limit && reply.starts_with(b"-") && LIMIT_ERROR_CODES.iter().any(contains_code)
     }
 
+    /// The error with which the script must stop now: it was killed, a trial run has found its key,
+    /// or it exceeded a size or time limit. Counts a timeout in the gauges.
     fn abort_reason(&mut self) -> Option<String> {
         if self.first_key_slot.is_some() || self.gauges.is_killed() {
             return Some(SCRIPT_KILLED_ERROR.to_owned());
@@ -187,6 +194,8 @@ impl ScriptRun<'_, '_> {
         })
     }
 
+    /// Resolves a command, checks it against the script's slot and limits, and runs it. An `Err` is
+    /// the error text for a command that was refused.
     fn execute(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) -> Result<(), Cow<'static, str>> {
         use SessionCommand as C;
         let command =
@@ -224,6 +233,8 @@ impl ScriptRun<'_, '_> {
         Ok(())
     }
 
+    /// Fails if a key is outside the script's slot. A trial run has no slot: it records the slot of
+    /// the first key, and fails.
     fn check_keys(&mut self, command: &Command, args: &Args<'_>) -> Result<(), &'static str> {
         let database = self.keyspace.database();
         for key_slot in command.keys(args).map(|index| database.home(args.get(index))) {
@@ -251,7 +262,8 @@ impl ScriptRun<'_, '_> {
     }
 
     /// Checks that the script may run a write command. As in Redis, a script that has already
-    /// written is not stopped halfway because memory is full.
+    /// written is not stopped halfway because memory is full. Sets `has_written` if it may, and
+    /// `limit_error` if the slot or the undo log has grown too much.
     fn check_write(&mut self, command: &Command, args: &Args<'_>) -> Result<(), Cow<'static, str>> {
         if self.limits.only_reads {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());

@@ -15,12 +15,14 @@ pub(crate) struct ScriptExecution {
 }
 
 impl ScriptExecution {
-    /// Call before a script, or before the first command of a transaction that has a script.
+    /// Starts the undo log. Call before a script, or before the first command of a transaction that
+    /// has a script.
     pub(crate) fn begin(&mut self, keyspace: &mut Keyspace<'_>) {
         keyspace.begin_undo_log(self.spare_undo_log.take());
     }
 
     /// Rolls back everything since [`Self::begin`] if a script was aborted; otherwise keeps it.
+    /// Ends the undo log, and clears `is_aborted` and the recorded slot size.
     pub(crate) fn finish(&mut self, keyspace: &mut Keyspace<'_>) {
         if std::mem::take(&mut self.is_aborted) {
             keyspace.undo();

@@ -12,6 +12,7 @@ pub struct ScriptGauges {
     bytes: AtomicU64,
     cached_scripts: AtomicU64,
     timeout_count: AtomicU64,
+    /// `IDLE`, `RUNNING` or `KILLED`.
     state: AtomicU8,
 }
 
@@ -43,11 +44,13 @@ impl ScriptGauges {
         self.timeout_count.fetch_add(1, Relaxed);
     }
 
+    /// Marks a script as running, or the shard as idle. Either clears an earlier kill.
     pub(crate) fn set_running(&self, is_running: bool) {
         self.state.store(if is_running { RUNNING } else { IDLE }, Relaxed);
     }
 
-    /// Marks the script as finished, so that it cannot be killed. Returns false if it already was.
+    /// Marks the script as finished, so that it cannot be killed. Returns false if it had been
+    /// killed.
     pub(crate) fn finish_unless_killed(&self) -> bool {
         self.state.swap(IDLE, Relaxed) != KILLED
     }
@@ -56,7 +59,8 @@ impl ScriptGauges {
         self.state.load(Relaxed) == KILLED
     }
 
-    /// Aborts the running script. Returns whether one is running.
+    /// Flags the running script as killed; it aborts at its next check. Returns whether one is
+    /// running.
     pub fn kill(&self) -> bool {
         self.state.compare_exchange(RUNNING, KILLED, Relaxed, Relaxed) != Err(IDLE)
     }

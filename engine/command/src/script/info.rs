@@ -14,7 +14,7 @@ const UNSUPPORTED_SECTION_ERROR: &str = "LIMIT Script requested an INFO section 
 /// The names that stand for several sections.
 const SECTION_GROUPS: [&str; 3] = ["default", "all", "everything"];
 
-/// Writes the requested sections.
+/// Writes the `server` and `replication` sections, as requested. Fails for any other section.
 pub(super) fn write(args: &Args<'_>, reply: &mut Reply<'_>) -> Result<(), &'static str> {
     let (mut has_server, mut has_replication) = (args.len() == 1, args.len() == 1);
     for word in args.iter().skip(1) {

@@ -33,6 +33,8 @@ pub struct Timer {
 }
 
 impl Timer {
+    /// Updates the elapsed time, and returns whether it exceeds the limit. The first call starts
+    /// the clock; without a clock, each call counts as `SIMULATED_TIME_PER_CHECK`.
     pub(super) fn has_expired(&mut self) -> bool {
         self.elapsed = match self.time_limit.clock.map(|read| read()) {
             Some(now) => now.saturating_sub(*self.started_at.get_or_insert(now)).max(self.elapsed),

@@ -48,7 +48,8 @@ impl<'a> ClaimRequest<'a> {
         })
     }
 
-    /// Parses the options of XCLAIM. Returns the value of LASTID.
+    /// Parses the options of XCLAIM. Returns the value of LASTID, or `0-0`. A delivery time that is
+    /// negative or in the future becomes the current time.
     fn parse_options(
         &mut self,
         mut words: impl Iterator<Item = &'a [u8]>,
@@ -84,6 +85,7 @@ impl<'a> ClaimRequest<'a> {
     }
 
     /// Claims the eligible entries among `ids` and writes them to the reply. Returns the other ids.
+    /// Also records the consumer as seen. Fails before any change if the reply would be too long.
     fn claim_all(
         &self,
         stream: &mut StreamEditor<'_, '_>,
@@ -107,7 +109,9 @@ impl<'a> ClaimRequest<'a> {
         Ok(others)
     }
 
-    /// Returns whether the entry was claimed. A deleted entry is removed from the pending entries.
+    /// Assigns the entry to the caller if it has been pending long enough, or FORCE adds it, and
+    /// updates its delivery time and count. Returns whether it did. A deleted entry is removed from
+    /// the pending entries.
     fn claim_one(&self, stream: &mut StreamEditor<'_, '_>, id: Id) -> bool {
         let Self { caller: CallingConsumer { group, consumer, .. }, delivered_at_ms, .. } = *self;
         if stream.as_stream().entry(id).is_none() {

@@ -135,6 +135,7 @@ pub(super) fn xsetid(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     Ok(())
 }
 
+/// Returns ENTRIESADDED, and MAXDELETEDID (`0-0` if absent), which must not exceed `last`.
 fn parse_xsetid_options(args: &Args<'_>, last: Id) -> Result<(Option<i64>, Id), BadArgument> {
     let (mut words, mut added, mut deleted) = (args.iter().skip(3), None, Id::ZERO);
     while let Some(option) = words.next() {

@@ -35,7 +35,8 @@ impl<'a> CallingConsumer<'a> {
         Ok(Self { group, consumer, now_ms: call.keyspace.now().0 as i64 })
     }
 
-    /// Updates the consumer's seen time and active time, and creates the consumer if necessary.
+    /// Updates the consumer's seen time, and its active time if `got_entries`; creates the consumer
+    /// if necessary. Without entries, writes nothing if it was seen within the last second.
     pub(super) fn record_seen(self, stream: &mut StreamEditor<'_, '_>, got_entries: bool) {
         let Self { group, consumer: name, now_ms } = self;
         let active_at_ms = match stream.as_stream().consumer(group, name) {
@@ -83,7 +84,7 @@ pub(super) fn group_of_subcommand<'a>(
     stream.group(args.get(3)).ok_or_else(missing)
 }
 
-/// `key group id [MKSTREAM] [ENTRIESREAD count]`
+/// XGROUP CREATE: `key group id [MKSTREAM] [ENTRIESREAD count]`.
 pub(super) fn create(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (entries_read, creates) = parse_entriesread_and_mkstream(call.args, true)?;
     edit_xgroup_stream(call, creates, |stream, args, reply| {
@@ -100,7 +101,8 @@ pub(super) fn create(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     })
 }
 
-/// `key group id [ENTRIESREAD count]`
+/// XGROUP SETID: `key group id [ENTRIESREAD count]`. Without ENTRIESREAD, the group's
+/// `entries-read` becomes unknown.
 pub(super) fn set_id(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (entries_read, _) = parse_entriesread_and_mkstream(call.args, false)?;
     edit_xgroup_stream(call, false, |stream, args, reply| {
@@ -116,7 +118,7 @@ pub(super) fn set_id(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     })
 }
 
-/// `key group`
+/// XGROUP DESTROY: `key group`. Replies 1 if the group existed, else 0.
 pub(super) fn destroy(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     edit_xgroup_stream(call, false, |stream, args, reply| {
         reply.integer(stream.remove_group(args.get(3)).into());
@@ -124,7 +126,7 @@ pub(super) fn destroy(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     })
 }
 
-/// `key group consumer`
+/// XGROUP CREATECONSUMER: `key group consumer`. Replies 1 if the consumer is new, else 0.
 pub(super) fn add_consumer(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let caller = CallingConsumer::parse_at_argument(call, 3)?;
     edit_xgroup_stream(call, false, |stream, args, reply| {
@@ -138,7 +140,8 @@ pub(super) fn add_consumer(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     })
 }
 
-/// `key group consumer`
+/// XGROUP DELCONSUMER: `key group consumer`. Also removes the consumer's pending entries, and
+/// replies with their number.
 pub(super) fn remove_consumer(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     edit_xgroup_stream(call, false, |stream, args, reply| {
         let group = group_of_subcommand(stream.as_stream(), args)?;

@@ -23,7 +23,7 @@ const ENTRIES_PER_RADIX_KEY: usize = 100;
 /// An upper bound on the reply bytes of the field names of one group or consumer.
 const FIELD_NAMES_BYTES_MAX: usize = 160;
 
-/// `key`
+/// XINFO GROUPS: `key`.
 pub(super) fn groups(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let mut info = InfoWriter::of(call)?;
     let stream = info.stream;
@@ -38,7 +38,7 @@ pub(super) fn groups(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     Ok(())
 }
 
-/// `key group`
+/// XINFO CONSUMERS: `key group`.
 pub(super) fn consumers(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (args, now_ms) = (call.args, call.keyspace.now().0 as i64);
     let mut info = InfoWriter::of(call)?;
@@ -61,7 +61,7 @@ pub(super) fn consumers(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     Ok(())
 }
 
-/// `key [FULL [COUNT count]]`
+/// XINFO STREAM: `key [FULL [COUNT count]]`.
 pub(super) fn stream(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let args = call.args;
     let mut info = InfoWriter::of(call)?;
@@ -82,6 +82,8 @@ pub(super) fn stream(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     }
 }
 
+/// The maximum length of each list of XINFO STREAM FULL; `None` without FULL. COUNT 0 means no
+/// limit, and a negative count the default.
 fn parse_full_count(args: &Args<'_>) -> Result<Option<usize>, BadArgument> {
     Ok(match args.len() {
         3 => None,
@@ -112,6 +114,7 @@ struct InfoWriter<'a, 'r> {
 }
 
 impl<'a, 'r> InfoWriter<'a, 'r> {
+    /// Looks up the stream that the subcommand names. Fails if it does not exist.
     fn of(call: &'a mut Call<'_, '_, 'r>) -> Result<Self, BadArgument> {
         let key = key_at(call.args, call.keyspace, 2);
         let stream = Stream::look_up(call.keyspace, key)?;
@@ -145,6 +148,7 @@ impl<'a, 'r> InfoWriter<'a, 'r> {
         }
     }
 
+    /// Writes the last fields of XINFO STREAM without FULL: group count, first and last entry.
     fn write_summary(&mut self) -> HandlerResult {
         let stream = self.stream;
         self.write_field_name("groups").count(stream.groups().count());
@@ -160,6 +164,7 @@ impl<'a, 'r> InfoWriter<'a, 'r> {
         Ok(())
     }
 
+    /// Writes the last fields of XINFO STREAM FULL: up to `count` entries, and every group.
     fn write_full(&mut self, count: usize) -> HandlerResult {
         self.write_field_name("entries");
         self.budget.write_entries(self.stream.entries(Id::ALL).take(count), self.reply)?;
@@ -185,6 +190,8 @@ impl<'a, 'r> InfoWriter<'a, 'r> {
         Ok(())
     }
 
+    /// Writes the fields `pel-count` and `pending`, with up to `count` entries, for the group or
+    /// for one of its consumers.
     fn write_pending_entries(
         &mut self,
         group: &[u8],

@@ -52,10 +52,13 @@ impl StreamStats {
         Some(group.entries_read).filter(|read| is_valid && *read != UNKNOWN_COUNT_OR_TIME)
     }
 
+    /// Whether XDEL has deleted an entry with this id or a greater one. Always true for `0-0`.
     fn has_deletions_from(self, id: Id) -> bool {
         self.metadata.max_deleted_id >= id
     }
 
+    /// How many entries were ever added up to and including `id`. Known only for the last id, and
+    /// for ids up to the first entry if XDEL has left no gap.
     fn entries_added_up_to(self, id: Id) -> Option<i64> {
         let Self { metadata: StreamMetadata { last_id, entries_added, .. }, first_id, len } = self;
         if id == last_id {

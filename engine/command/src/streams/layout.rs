@@ -298,7 +298,7 @@ impl StreamEditor<'_, '_> {
             .set(&ElementEncoder::name_prefix(GROUP_TAG, &[]).append_bytes(group.name).0, &value.0);
     }
 
-    /// Returns whether the group existed.
+    /// Removes the group with its consumers and pending entries. Returns whether the group existed.
     pub(super) fn remove_group(&mut self, group: &[u8]) -> bool {
         for tag in [CONSUMER_TAG, PENDING_TAG, CONSUMER_PENDING_TAG] {
             self.0
@@ -317,7 +317,8 @@ impl StreamEditor<'_, '_> {
         );
     }
 
-    /// Returns how many pending entries the consumer had.
+    /// Removes the consumer and its pending entries, also from the group's list. Returns how many
+    /// it had.
     pub(super) fn remove_consumer(&mut self, group: &[u8], name: &[u8]) -> usize {
         self.0.remove(&ElementEncoder::name_prefix(CONSUMER_TAG, &[group]).append_bytes(name).0);
         let own = self
@@ -331,6 +332,8 @@ impl StreamEditor<'_, '_> {
         ids.len()
     }
 
+    /// Records the pending entry in the lists of the group and of its consumer, and removes it from
+    /// the list of its previous consumer.
     pub(super) fn set_pending(&mut self, group: &[u8], pending: PendingEntry<'_>) {
         let PendingEntry { id, delivered_at_ms, delivery_count, consumer } = pending;
         self.remove_consumer_pending(group, id);
@@ -342,12 +345,15 @@ impl StreamEditor<'_, '_> {
         self.0.add(&ElementEncoder::pending_list_prefix(group, Some(consumer)).append_id(id).0);
     }
 
-    /// Returns whether the entry was pending.
+    /// Removes the entry from the pending lists of the group and of its consumer. Returns whether
+    /// it was pending.
     pub(super) fn remove_pending(&mut self, group: &[u8], id: Id) -> bool {
         self.remove_consumer_pending(group, id);
         self.0.remove(&ElementEncoder::pending_list_prefix(group, None).append_id(id).0)
     }
 
+    /// Removes `id` from the pending list of the consumer that owns it, if any, but not from the
+    /// group's.
     fn remove_consumer_pending(&mut self, group: &[u8], id: Id) {
         if let Some(pending) = self.as_stream().pending(group, id) {
             self.0.remove(
@@ -357,6 +363,7 @@ impl StreamEditor<'_, '_> {
     }
 }
 
+/// The id in the last 16 bytes of the element's name; `0-0` if the name is shorter.
 fn id_of(element: Element<'_>) -> Id {
     element.name.last_chunk().map_or(Id::ZERO, |bytes| Id(u128::from_be_bytes(*bytes)))
 }
@@ -390,6 +397,7 @@ fn decode_pending_entry(id: Id, value: &[u8]) -> PendingEntry<'_> {
 struct ElementEncoder(SmallVec<[u8; 64]>);
 
 impl ElementEncoder {
+    /// Starts a name with `tag`, then each of `owners` (group, consumer) with a 2-byte length.
     fn name_prefix(tag: u8, owners: &[&[u8]]) -> Self {
         let add = |name: Self, it: &&[u8]| {
             name.append_bytes(&(it.len() as u16).to_be_bytes()).append_bytes(it)
@@ -430,6 +438,7 @@ impl ElementDecoder<'_> {
         i64::from_be_bytes(self.take())
     }
 
+    /// Consumes the next `N` bytes. If fewer remain, returns zeros and consumes nothing.
     fn take<const N: usize>(&mut self) -> [u8; N] {
         self.0.split_off(..N).and_then(|bytes| bytes.try_into().ok()).unwrap_or([0; N])
     }

@@ -39,6 +39,8 @@ pub(super) fn xpending(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     }
 }
 
+/// The short form of XPENDING: the number of pending entries, their smallest and greatest id, and
+/// the number per consumer.
 fn write_xpending_summary(
     Call { args, key, keyspace, reply }: &mut Call<'_, '_, '_>,
 ) -> HandlerResult {
@@ -65,6 +67,8 @@ fn write_xpending_summary(
     Ok(())
 }
 
+/// The extended form of XPENDING: lists the pending entries that have been idle for at least
+/// `idle_ms_min`. `words` are `start end count [consumer]`.
 fn write_xpending_entries(
     call: &mut Call<'_, '_, '_>,
     idle_ms_min: i64,

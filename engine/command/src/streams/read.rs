@@ -20,6 +20,7 @@ const XREADGROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
 
 /// `[GROUP group consumer] [COUNT count] [NOACK] STREAMS key [key ...] id [id ...]`
 struct XreadRequest<'a> {
+    /// The group and consumer of XREADGROUP; `None` for XREAD.
     caller: Option<CallingConsumer<'a>>,
     count: usize,
     needs_ack: bool,
@@ -28,6 +29,8 @@ struct XreadRequest<'a> {
 }
 
 impl<'a> XreadRequest<'a> {
+    /// Parses XREAD, or XREADGROUP if `in_group`. Also looks up each stream, to check its type and
+    /// group and to resolve `$`.
     fn parse(call: &mut Call<'a, '_, '_>, in_group: bool) -> Result<Self, BadArgument> {
         let mut request = Self {
             caller: None,
@@ -180,11 +183,13 @@ fn ids_that_fit(
     Ok(taken)
 }
 
+/// Moves the group's last delivered id to the last of `ids`, and updates its `entries-read`.
 fn advance_last_delivered(stream: &mut StreamEditor<'_, '_>, group: Group<'_>, ids: &[Id]) {
     let stats = StreamStats::of(stream.as_stream());
     stream.set_group(ids.iter().fold(group, |group, id| stats.group_after_delivery(group, *id)));
 }
 
+/// Makes `ids` pending for the caller with a delivery count of 1, and records the caller as seen.
 fn deliver(stream: &mut StreamEditor<'_, '_>, caller: CallingConsumer<'_>, ids: &[Id]) {
     let CallingConsumer { group, consumer, now_ms } = caller;
     for &id in ids {
@@ -196,6 +201,8 @@ fn deliver(stream: &mut StreamEditor<'_, '_>, caller: CallingConsumer<'_>, ids: 
     caller.record_seen(stream, !ids.is_empty());
 }
 
+/// Updates the delivery time and count of the pending `ids` whose entries still exist, and records
+/// the caller as seen, but not as active.
 fn deliver_again(stream: &mut StreamEditor<'_, '_>, caller: CallingConsumer<'_>, ids: &[Id]) {
     let CallingConsumer { group, consumer, now_ms } = caller;
     for &id in ids {
@@ -229,6 +236,7 @@ impl StreamReplies {
         part
     }
 
+    /// Writes the buffered streams as a map in RESP3 or an array in RESP2; a null array if none.
     fn write(self, reply: &mut Reply<'_>) {
         match self.key_count {
             0 => reply.null_array(),

@@ -41,6 +41,7 @@ impl ReplyBudget {
         }
     }
 
+    /// Subtracts `bytes` from the budget. If they do not fit, fails and subtracts nothing.
     pub(super) fn charge(&mut self, bytes: usize) -> HandlerResult {
         self.bytes_left = self
             .bytes_left
@@ -77,6 +78,7 @@ impl ReplyBudget {
         Ok(())
     }
 
+    /// Charges for all entries, then writes them as an array. Writes nothing if they do not fit.
     pub(super) fn write_entries<'e>(
         &mut self,
         entries: impl Iterator<Item = Entry<'e>> + Clone,
