@@ -61,6 +61,8 @@ impl RouteTable {
     }
 }
 
+/// The member's SWIM state as the admin API shows it: a member that replays its WAL is joining, an
+/// overdue one is dead, and `Left` is split into stopped and left.
 fn displayed_member_state(node: &Node, member: &Member) -> MemberState {
     match member.state {
         _ if node.is_replaying(member) => MemberState::Joining,
@@ -76,7 +78,7 @@ fn displayed_member_state(node: &Node, member: &Member) -> MemberState {
 }
 
 /// The health report that this node sends to its peers. `elsewhere` is whether another node is
-/// migrating slots.
+/// migrating slots. Also updates `progress`, which estimates the time left for migrations.
 pub fn report(
     shared: &[SharedCounters],
     elsewhere: bool,
@@ -126,6 +128,7 @@ pub fn report(
     }
 }
 
+/// Converts a member's report for the admin API, omitting single-slot databases without keys.
 fn node_health(
     member: &Member,
     report: &Report,
@@ -201,6 +204,7 @@ fn links_down(node: &Node) -> Vec<LinkDown> {
 }
 
 /// The node's current status. The caller adds the cluster key fingerprints and the disk status.
+/// Also publishes the number of rejected connections to `shared`, for INFO.
 pub fn status(
     node: &Node,
     routes: &RouteTable,
@@ -277,6 +281,7 @@ fn member_status(node: &Node, member: &Member) -> MemberStatus {
     }
 }
 
+/// The address as text; empty for a member that is known only from the roster.
 fn address_if_known(member: &Member, address: SocketAddr) -> String {
     if member.is_known_only_from_roster() { String::new() } else { address.to_string() }
 }

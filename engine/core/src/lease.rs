@@ -63,7 +63,8 @@ impl PeerLease {
         self.held_from_peer.get().1 > now.0 / 1000
     }
 
-    /// Until when this node may rely on what the peer acknowledged under `epoch`.
+    /// Until when this node may rely on what the peer acknowledged under `epoch`. `Moment(0)` if
+    /// `epoch` is 0 or not that of the peer's current grant.
     pub fn valid_until(&self, epoch: u64) -> Moment {
         match self.held_from_peer.get() {
             (current, until) if current == epoch && epoch > 0 => Moment(until * 1000),
@@ -116,10 +117,12 @@ pub struct PeerLeasesAt<'a> {
 
 /// A peer that never had a grant from this node relies on nothing, under any epoch.
 impl LeaseGrants for PeerLeasesAt<'_> {
+    /// The epoch of this node's grant to `node`; 0 if there is none.
     fn epoch(&self, node: NodeId) -> u64 {
         self.leases.get(node).map_or(0, |lease| lease.granted_to_peer.get().0)
     }
 
+    /// Whether this node's grant to `node` under `epoch` has expired, or that epoch has ended.
     fn has_lapsed(&self, node: NodeId, epoch: u64) -> bool {
         self.leases.get(node).is_none_or(|lease| {
             let (current, until) = lease.granted_to_peer.get();
