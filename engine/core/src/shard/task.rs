@@ -100,14 +100,15 @@ impl Task {
         }
     }
 
-    /// The client has disconnected, so the reply is not needed.
+    /// The client has disconnected, so the reply is not needed. Only EXEC acts on that.
     pub(crate) fn on_client_closed(&mut self) {
         if let Self::Exec(exec) = self {
             exec.on_client_closed();
         }
     }
 
-    /// Whether the task keeps the answers that it has received.
+    /// Whether the task keeps the answers that it has received: false only for a split command
+    /// whose reply is over its limit.
     pub(crate) fn keeps_answers(&self) -> bool {
         !matches!(self, Self::Split(split) if split.is_reply_too_long())
     }

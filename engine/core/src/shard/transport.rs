@@ -83,6 +83,7 @@ impl<T> ConnectionTable<T> {
         connection_id
     }
 
+    /// Removes and returns a connection; `None` if it has closed already.
     pub(crate) fn close(&mut self, connection_id: ConnectionId) -> Option<T> {
         self.get(connection_id)?;
         Some(self.slab.remove(connection_id.slab_index()).connection)

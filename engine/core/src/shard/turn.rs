@@ -74,7 +74,8 @@ impl Shard {
         }
     }
 
-    /// Runs the periodic checks.
+    /// Runs the periodic checks of links, clients, peer liveness and maintenance, and retries reads
+    /// sent to lost peers. Also updates the memory limit and publishes the periodic statistics.
     #[cold]
     fn tick(&mut self) {
         self.last_tick = self.env.context.now.moment;
@@ -132,6 +133,7 @@ impl Shard {
 
     /// Records the duration of the last turn, including the caller's I/O. It is an upper bound on
     /// the latency, from read to write, of every command that was read and answered in that turn.
+    /// Feeds the slow log, the busy time and the latency histogram of local commands.
     #[inline]
     pub fn record_turn_duration(&mut self, took: Duration) {
         let took = took.as_secs() * 1_000_000 + u64::from(took.subsec_micros());
@@ -195,7 +197,8 @@ impl Shard {
         self.command_batch = batch;
     }
 
-    /// Prefetches the memory that the batch needs, then executes the batch in order.
+    /// Prefetches the memory that the batch needs, executes the batch in order and empties it. Also
+    /// enforces the client memory budget, and then runs the tasks.
     fn run_batch(&mut self, batch: &mut Batch, siblings: &mut dyn Siblings) {
         self.slots.prefetch(batch.led_slot_indices_and_hashes());
         if self.env.context.shards > 1 {

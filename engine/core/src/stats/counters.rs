@@ -57,6 +57,7 @@ pub(crate) struct Counters {
     pub(crate) slow_clients_closed: u64,
     pub(crate) forwarded_commands: u64,
     pub(crate) redirected_commands: u64,
+    /// Also counts undecodable changes and snapshot chunks, which close no link.
     pub(crate) links_closed_for_peer_fault: u64,
     pub(crate) slots_led: u64,
     pub(crate) slots_with_data_loss: u64,
@@ -253,6 +254,8 @@ impl SharedCounters {
         &self.info
     }
 
+    /// Publishes the counters that are updated after every turn; `publish_periodic_counters` has
+    /// the rest.
     #[expect(clippy::inline_always, reason = "a call costs every turn some instructions")]
     #[inline(always)]
     pub(crate) fn publish(&self, counters: &Counters) {

@@ -55,7 +55,8 @@ const RATE_SAMPLES_KEPT: usize = 17;
 pub(crate) struct RateMeter(VecDeque<(Moment, [u64; PER_SECOND_METRIC_COUNT])>);
 
 impl RateMeter {
-    /// Takes a sample if one is due, and then returns the per-second rates.
+    /// Takes a sample and returns the mean per-second rates over the kept samples; `None` if no
+    /// sample is due yet.
     pub(crate) fn sample(
         &mut self,
         now: Moment,

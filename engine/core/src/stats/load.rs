@@ -23,7 +23,8 @@ pub struct LoadMeter {
 }
 
 impl LoadMeter {
-    /// The load of the last complete window.
+    /// The load of the last complete window. Once the current window is a second old, this ends it
+    /// and starts the next.
     pub fn measure(&mut self, now: Moment, shards: &[SharedCounters]) -> Load {
         let window = now.since(self.window_start);
         if window < MEASUREMENT_WINDOW {

@@ -49,7 +49,8 @@ impl Peers {
         self.tick(context);
     }
 
-    /// Opens missing links, and closes links whose handshake has timed out.
+    /// Opens missing links, and closes links whose handshake has timed out. Also updates and
+    /// publishes the reachability of each peer.
     pub(crate) fn tick(&mut self, context: &mut Context) {
         let now = context.now.moment;
         self.check_reachability(context);
@@ -81,6 +82,7 @@ impl Peers {
         }
     }
 
+    /// Starts connecting to a peer, and queues the hello on the new link.
     fn connect(&mut self, context: &mut Context, node: NodeId, address: SocketAddr, lane: Lane) {
         let hello = self.handshake.hello(context, node, lane);
         let outlink =
@@ -95,7 +97,8 @@ impl Peers {
         self.links.mark_dirty(connection_id);
     }
 
-    /// Registers an inbound link. Its hello follows.
+    /// Registers an inbound link. Its hello follows. Closes the oldest unauthenticated link if
+    /// there are too many.
     pub(crate) fn accept(&mut self, context: &mut Context) -> ConnectionId {
         let link = Link::new(Direction::In(InboundLink::default()), context.now.moment);
         let connection_id = self.links.open(|_| link);
@@ -108,7 +111,8 @@ impl Peers {
         connection_id
     }
 
-    /// Handles a handshake message, or returns the reason to close the link.
+    /// Handles a handshake message, or returns the reason to close the link. The message that
+    /// completes an outbound link's handshake marks it open and queues `LinkEvent::Opened`.
     pub(crate) fn handle_handshake(
         &mut self,
         context: &Context,
@@ -129,8 +133,8 @@ impl Peers {
         Ok(())
     }
 
-    /// Closes a link because of a fault of the other side. An inbound link is sent the reason
-    /// first.
+    /// Counts and logs a fault of the other side, and closes the link. An inbound link is sent the
+    /// reason first, unless this node has no cluster yet.
     pub(crate) fn close_on_fault(
         &mut self,
         context: &mut Context,
@@ -178,14 +182,16 @@ impl Peers {
         self.on_closed(connection_id);
     }
 
-    /// Handles EOF: the other side of a link will send nothing more.
+    /// Handles EOF: the other side of a link will send nothing more. The link is closed once its
+    /// output is sent.
     pub(crate) fn on_eof(&mut self, connection_id: ConnectionId) {
         if let Some(link) = self.links.mark_dirty(connection_id) {
             link.eof_received = true;
         }
     }
 
-    /// Cleans up after a link was closed by either side.
+    /// Removes a link that either side closed. For an outbound link, also discards its batched
+    /// requests and queues `LinkEvent::Lost`.
     pub(crate) fn on_closed(&mut self, connection_id: ConnectionId) {
         let Some(Link { direction: Direction::Out(link), .. }) = self.links.close(connection_id)
         else {

@@ -81,6 +81,7 @@ pub(crate) struct InboundLink {
     /// The peer's hello and the nonce of the challenge, kept until the peer proves that it has the
     /// key.
     pub(crate) pending_challenge: Option<Box<(Hello, u128)>>,
+    /// The replies of this turn, not yet encoded into the outbox.
     pub(crate) batch: Batch,
     pub(crate) long_replies: Box<PendingLongReplies>,
 }
@@ -149,7 +150,8 @@ impl Link {
                 && now.since(self.last_progress) > STALL_TIMEOUT
     }
 
-    /// Records that `bytes` were written to the socket.
+    /// Records that `bytes` were written to the socket: advances the outbox, resets the stall
+    /// timer, and counts towards the next chunks of long replies.
     pub(super) fn on_sent(&mut self, bytes: usize, now: Moment) {
         self.outbox.on_sent(bytes);
         if bytes > 0 {
@@ -171,6 +173,7 @@ impl Link {
 
 impl InboundLink {
     /// Queues a reply, or offers it if it is long. `unsent` is the number of bytes in the outbox.
+    /// If too much is queued already, the peer gets an error instead of the reply.
     pub(super) fn reply(&mut self, unsent: usize, id: u64, reply: &[u8]) {
         let queued = unsent + self.batch.bytes();
         let long = reply.len() >= OFFERED_BYTES_MIN

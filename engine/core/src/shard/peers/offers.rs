@@ -40,6 +40,7 @@ pub(crate) struct PendingLongReplies {
 #[derive(Debug)]
 pub(super) struct LongReply {
     unsent: Outbox,
+    /// The reply's full length if it is a copy; 0 if it shares a stored value.
     copied_bytes: usize,
 }
 
@@ -58,6 +59,7 @@ impl LongReply {
 }
 
 impl PendingLongReplies {
+    /// Keeps a reply until the peer fetches or declines it. Returns the offer to send to the peer.
     pub(super) fn insert(&mut self, id: u64, long_reply: LongReply) -> Offer {
         self.bytes += long_reply.copied_bytes;
         let bytes = long_reply.unsent.unsent_bytes() as u32;
@@ -65,6 +67,8 @@ impl PendingLongReplies {
         Offer { id, bytes }
     }
 
+    /// Starts sending an offered reply if the peer wants it. Otherwise drops the reply, even if it
+    /// is partly sent.
     pub(super) fn on_fetch(&mut self, fetch: Fetch) {
         let long_reply = if let Some(long_reply) = self.awaiting_fetch.remove(&fetch.id) {
             if fetch.wanted {
@@ -97,7 +101,8 @@ impl PendingLongReplies {
             && (is_drained || self.sent_bytes >= self.chunks_due_at_sent_bytes)
     }
 
-    /// Adds chunks to `batch`, which is sent after `unsent` bytes.
+    /// Adds chunks to `batch`, at least one, until it and the `unsent` bytes before it reach
+    /// `LONG_REPLY_QUEUED_BYTES_MAX`. The next chunks are due once all of that is sent.
     pub(super) fn send_chunks(&mut self, batch: &mut Batch, unsent: usize) {
         // Send at least one chunk, however much other traffic is queued.
         while self.send_chunk(batch) && unsent + batch.bytes() < LONG_REPLY_QUEUED_BYTES_MAX {}

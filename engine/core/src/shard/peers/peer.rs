@@ -46,8 +46,11 @@ impl Peer {
 #[derive(Debug, Default)]
 pub(crate) struct OutboundLinkState {
     pub(crate) connection_id: Option<ConnectionId>,
+    /// The peer has sent its welcome, which completes the handshake.
     pub(crate) is_open: bool,
+    /// The outgoing requests and messages, not yet encoded into the link's outbox.
     pub(crate) batch: Batch,
+    /// The earliest time of the next connection attempt.
     pub(super) retry_at: Moment,
     /// The TCP handshake is complete; the link is `is_open` once the peer has answered the hello.
     pub(super) is_tcp_connected: bool,

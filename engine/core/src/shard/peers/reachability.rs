@@ -27,7 +27,8 @@ impl OutboundLinkState {
         self.failing_for >= LINK_DOWN_AFTER
     }
 
-    /// The peer has not answered the hello in time.
+    /// Handles a hello that was not answered in time. If TCP connected, the peer is only slow, so
+    /// `failing_for` is reset, unless the link is already down.
     pub(super) fn on_hello_timeout(&mut self) {
         if self.is_tcp_connected && !self.is_down() {
             self.failing_for = Duration::ZERO;
@@ -62,7 +63,8 @@ impl Peers {
         }
     }
 
-    /// Adds the time since the last check to the links that are not connected, and publishes them.
+    /// Adds the time since the last check to `failing_for` of each link without a TCP connection,
+    /// and resets it for open links. Publishes to the node which peers have a link down.
     pub(super) fn check_reachability(&mut self, context: &Context) {
         let now = context.now.moment;
         let passed = now

@@ -43,7 +43,8 @@ impl PeerLiveness {
         self.is_silent(node) || self.congested.contains(&node)
     }
 
-    /// Checks these peers and returns the changes.
+    /// Recomputes from the leases which of `peers` are silent and which grant this node a lease.
+    /// Returns the changes since the last check.
     pub(super) fn check(
         &mut self,
         peers: BTreeSet<NodeId>,

@@ -49,7 +49,8 @@ impl Peers {
         }
     }
 
-    /// Answers a peer's request on the link that carried it.
+    /// Answers a peer's request on the link that carried it. A long reply is only offered, for the
+    /// peer to fetch. Does nothing if the link has closed.
     pub(crate) fn answer(&mut self, connection_id: ConnectionId, id: u64, answer: Answer<'_>) {
         self.add_to_reply_batch(connection_id, |link, unsent| match answer {
             Answer::Outcome(Outcome::Done(reply)) => link.reply(unsent, id, reply),
@@ -88,13 +89,14 @@ impl Peers {
         }
     }
 
-    /// Whether there is something to write even if no input arrives.
+    /// Whether chunks of long replies may be due, which are sent even if no input arrives.
     #[inline]
     pub(crate) fn has_pending_output(&self) -> bool {
         !self.links_with_chunks_due.is_empty()
     }
 
-    /// Encodes each link's batch as frames.
+    /// Encodes each link's batch as frames, with the due chunks of long replies. Closes stuck
+    /// links.
     #[inline]
     pub(crate) fn encode_link_batches(&mut self, context: &mut Context) {
         for peer_index in 0..self.nodes.len() {
@@ -105,6 +107,7 @@ impl Peers {
         }
     }
 
+    /// Encodes the batches of one peer's two outbound links, and closes a link that is stuck.
     fn encode_request_batches(&mut self, context: &mut Context, peer_index: usize) {
         for lane in LANES {
             let end = self.nodes[peer_index].link_state(lane);
@@ -117,6 +120,8 @@ impl Peers {
         }
     }
 
+    /// Adds the due chunks of long replies, encodes the batches of inbound links, and closes a link
+    /// that is stuck.
     fn encode_reply_batches(&mut self, context: &mut Context) {
         for connection_id in std::mem::take(&mut self.links_with_chunks_due) {
             if self.links.get(connection_id).is_some_and(Link::has_chunks_due) {

@@ -41,7 +41,7 @@ impl UnauthenticatedLinks {
         if self.links.len() > UNAUTHENTICATED_LINKS_MAX { self.links.pop_front() } else { None }
     }
 
-    /// The inbound links that are still unauthenticated.
+    /// The inbound links that are still unauthenticated. Stops tracking the others.
     pub(super) fn still_unauthenticated(
         &mut self,
         links: &ConnectionTable<Link>,
@@ -50,6 +50,7 @@ impl UnauthenticatedLinks {
         self.links.iter().copied()
     }
 
+    /// Stops tracking the links that have authenticated or closed.
     fn untrack_authenticated(&mut self, links: &ConnectionTable<Link>) {
         self.links.retain(|connection_id| {
             links.get(*connection_id).map(Link::remote) == Some(LinkRemoteEnd::Unauthenticated)

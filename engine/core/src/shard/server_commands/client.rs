@@ -38,6 +38,8 @@ enum ThisConnection {
 }
 
 impl ServerCommandCall<'_> {
+    /// Runs a CLIENT subcommand, on all shards if it concerns other connections. Returns false if
+    /// it must wait for earlier commands.
     pub(super) fn client(&mut self, args: &Args<'_>) -> bool {
         match parse(args, self.env.context.now.moment) {
             Ok(ClientCommand::ThisConnection(own)) => self.run_connection_subcommand(own),
@@ -61,6 +63,7 @@ impl ServerCommandCall<'_> {
         true
     }
 
+    /// Runs the subcommand and replies; CLIENT REPLY OFF and SKIP get no reply.
     fn run_connection_subcommand(&mut self, own: ThisConnection) {
         let now = self.env.context.now.moment;
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
@@ -194,6 +197,7 @@ fn is_normal_client_type(name: &[u8]) -> Result<bool, String> {
     }
 }
 
+/// Only validates CLIENT UNBLOCK: no client ever blocks, so its reply is always 0.
 fn parse_unblock(args: &Args<'_>) -> Result<ClientCommand, String> {
     let reason = args.iter().nth(3).map(<[u8]>::to_ascii_lowercase);
     if args.len() > 4 || !matches!(reason.as_deref(), None | Some(b"timeout" | b"error")) {
@@ -231,6 +235,7 @@ fn parse_set_info(option: &[u8], value: &[u8]) -> Result<ThisConnection, String>
     }
 }
 
+/// Parses the option-value pairs of CLIENT KILL.
 fn filter(args: &Args<'_>) -> Result<KillFilter, String> {
     let mut filter = KillFilter::default();
     let mut rest = args.iter().skip(2);

@@ -43,7 +43,8 @@ pub(super) struct TopologyCache {
 }
 
 impl TopologyCache {
-    /// The cached reply of a kind; on a miss, `encode` builds it.
+    /// The cached reply of a kind; on a miss, `encode` builds it. Any route change since the last
+    /// call first empties the cache.
     fn reply(
         &mut self,
         kind: TopologyReplyKind,
@@ -66,7 +67,8 @@ impl TopologyCache {
 }
 
 impl ServerCommandCall<'_> {
-    /// Returns false if the command must wait for earlier commands.
+    /// Answers CLUSTER, or starts a task for COUNTKEYSINSLOT and GETKEYSINSLOT; an error except on
+    /// the cluster port. Returns false if the command must wait for earlier commands.
     pub(crate) fn cluster(&mut self, args: &Args<'_>) -> bool {
         let Some(session) = self.clients.connections.session(self.connection_id) else {
             return true;
@@ -147,6 +149,7 @@ impl ServerCommandCall<'_> {
             .any(|node| format_redis_node_id(node.id).as_bytes() == id)
     }
 
+    /// The text of CLUSTER INFO. The state is `fail` only if no slot at all is served.
     fn cluster_info(&self) -> String {
         let routed =
             Slot::all().filter(|slot| self.slots.routes.get(*slot).leader.is_some()).count();
@@ -222,7 +225,7 @@ fn format_redis_node_id(id: NodeId) -> String {
     format!("{:032x}{:08}", id.0, 0)
 }
 
-/// An address without its port.
+/// The IP address of a node's cluster port.
 fn host(node: &NodeView) -> String {
     node.cluster_client.ip().to_string()
 }

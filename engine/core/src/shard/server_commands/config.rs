@@ -92,7 +92,8 @@ fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec
 }
 
 impl ServerCommandCall<'_> {
-    /// CONFIG SET, RESETSTAT and REWRITE. Returns false if it must wait for earlier commands.
+    /// Applies CONFIG SET or RESETSTAT to all shards of this node, and refuses REWRITE. Returns
+    /// false if it must wait for earlier commands.
     pub(crate) fn run_config_subcommand(&mut self, args: &Args<'_>) -> bool {
         let Some(listener_kind) = self
             .clients
@@ -121,7 +122,8 @@ impl ServerCommandCall<'_> {
     }
 }
 
-/// Parses the name-value pairs of CONFIG SET. Either all of them apply, or none.
+/// Parses the name-value pairs of CONFIG SET. Either all of them apply, or none. Accepts but omits
+/// the compact-encoding settings, and an immutable setting that is given its current value.
 fn settings(
     context: &Context,
     args: &Args<'_>,

@@ -46,6 +46,7 @@ impl ServerCommandCall<'_> {
         done
     }
 
+    /// Runs the command's handler. Returns false if it must wait for earlier commands.
     fn run(&mut self, command: SessionCommand, args: &Args<'_>) -> bool {
         use SessionCommand as C;
         match command {
@@ -112,7 +113,8 @@ impl ServerCommandCall<'_> {
         }
     }
 
-    /// Sends a request to every shard of this node. Returns false if it must wait.
+    /// Runs a request in this shard and sends it to the siblings; the caller gets their answers
+    /// merged by `format`. Returns false if it must wait for earlier commands.
     pub(super) fn broadcast(&mut self, request: &ShardRequest, format: AnswerMergeFormat) -> bool {
         let Self { connection_id, server_commands, clients, slots, env } = self;
         let Some(request_ids) = clients.tasks.begin_broadcast(

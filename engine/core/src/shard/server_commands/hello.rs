@@ -15,6 +15,8 @@ const UNAUTHENTICATED_HELLO_ERROR: &str = "NOAUTH HELLO must be called with the 
      authenticate the client and select the RESP protocol version at the same time";
 
 impl ServerCommandCall<'_> {
+    /// HELLO: sets the RESP version, authenticates and names the client as requested, and replies
+    /// with the server's properties. After any error the session is unchanged.
     pub(crate) fn hello(&mut self, args: &Args<'_>) {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         let mut resp3 = session.resp3;

@@ -99,7 +99,8 @@ impl ServerCommandCall<'_> {
         self.begin_task(|| Task::KeyspaceInfo(info))
     }
 
-    /// Counts the keys that DBSIZE counts at this port, but waits for no node known to be down.
+    /// Builds the INFO task: the text of the other sections, and the slots to count, grouped by
+    /// leader. These are the slots that DBSIZE counts at this port, except those of silent leaders.
     pub(super) fn keyspace_info(
         &self,
         args: &Args<'_>,
@@ -129,7 +130,7 @@ impl ServerCommandCall<'_> {
     }
 }
 
-/// The current values of the counters.
+/// Publishes this shard's counters, then sums the resettable counters over all shards.
 pub(crate) fn snapshot_resettable_stats(context: &Context) -> ResettableStatsSnapshot {
     publish_counters(context);
     let calls = |number| {
@@ -178,6 +179,7 @@ fn is_section_requested(args: &Args<'_>, title: &str, is_default: bool) -> bool 
     has_arg("all") || has_arg("everything") || default && is_default || has_arg(title)
 }
 
+/// Appends a line and CRLF to `text`.
 pub(crate) fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
     if text.write_fmt(line).is_err() {
         unreachable!("writing into a String does not fail");
@@ -323,7 +325,7 @@ fn write_cpu_section(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut Stri
     line(text, format_args!("used_cpu_user_children:0.000000"));
 }
 
-/// How often a command was called, and how often it was answered with an error.
+/// How often a command was called since `baseline`, and how often it was answered with an error.
 fn call_and_error_counts(
     baseline: &ResettableStatsSnapshot,
     now: &ResettableStatsSnapshot,

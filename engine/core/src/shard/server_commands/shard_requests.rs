@@ -56,6 +56,8 @@ impl ServerCommands {
     }
 }
 
+/// Closes this shard's matching connections, the caller's only after its replies. Returns their
+/// number.
 fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &KillFilter) -> i64 {
     let matching =
         clients.connections.iter().filter(|one| matches_filter(filter, &one.session.info));

@@ -12,6 +12,8 @@ const SAVE_NEEDS_DATA_DIR_ERROR: &str =
     "ERR SHUTDOWN SAVE is not supported without --data-dir: use SHUTDOWN NOSAVE";
 
 impl ServerCommandCall<'_> {
+    /// Asks the node to stop, and closes the connection without a reply. Invalid options get an
+    /// error instead.
     pub(super) fn shutdown(&mut self, args: &Args<'_>) {
         match check_options(args, self.env.context.settings.disk.is_some()) {
             Ok(()) => {

@@ -8,6 +8,8 @@ use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::task::AnswerMergeFormat;
 
 impl ServerCommandCall<'_> {
+    /// Runs SLOWLOG GET, LEN or RESET on all shards. Returns false if it must wait for earlier
+    /// commands.
     pub(super) fn slowlog(&mut self, args: &Args<'_>) -> bool {
         let (request, format) = match args.get(1).to_ascii_lowercase().as_slice() {
             b"len" => (ShardRequest::SlowlogLength, AnswerMergeFormat::Count),

@@ -18,6 +18,7 @@ const LOADING: &str = "LOADING this node has not joined a cluster yet";
 
 impl ServerCommandCall<'_> {
     /// Answers a command without changing connection state. These may also run in a transaction.
+    /// SELECT is only validated, and any command that needs the connection gets an error.
     pub(super) fn stateless_answer(
         &self,
         command: SessionCommand,

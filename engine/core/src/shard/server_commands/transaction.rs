@@ -34,6 +34,8 @@ impl ServerCommandCall<'_> {
         self.send_ok();
     }
 
+    /// Drops the queued commands and unwatches all keys. Outside MULTI it only replies with an
+    /// error.
     pub(super) fn discard(&mut self) {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         if session.transaction.take().is_none() {
@@ -44,6 +46,8 @@ impl ServerCommandCall<'_> {
         self.send_ok();
     }
 
+    /// Starts a task for the queued commands and watched keys, or refuses the whole transaction.
+    /// Returns false, and pauses the connection, while earlier commands are unanswered.
     pub(super) fn exec(&mut self) -> bool {
         let Some(session) = self.clients.connections.session(self.connection_id) else {
             return true;
@@ -100,7 +104,8 @@ impl ServerCommandCall<'_> {
         begun
     }
 
-    /// Discards the transaction without executing any of it, and replies with an error.
+    /// Discards the transaction and the watched keys, and replies with an error. Always returns
+    /// true: EXEC need not wait.
     fn refuse_exec(&mut self, text: &str) -> bool {
         if let Some(session) = self.clients.connections.session(self.connection_id) {
             (session.transaction, session.watched) = (None, WatchList::default());
@@ -147,6 +152,8 @@ impl ServerCommandCall<'_> {
         local
     }
 
+    /// Starts a task that fetches the keys' versions, or replies with an error, as inside MULTI.
+    /// Returns false if it must wait for earlier commands.
     pub(super) fn watch(&mut self, args: &Args<'_>) -> bool {
         let Some(session) = self.clients.connections.session(self.connection_id) else {
             return true;

@@ -29,8 +29,8 @@ pub(super) fn version_required_for_reply(
     (is_uncommitted || is_unsynced).then(|| group.last())
 }
 
-/// The version up to which replies may be sent. A former leader has pending replies only after a
-/// leader transfer, and then all its changes are committed.
+/// The version up to which replies may be sent: committed and durable, as far as required. A former
+/// leader has pending replies only after a leader transfer, when all its changes are committed.
 #[inline]
 pub(super) fn acknowledgeable_version(
     slot: Slot,

@@ -17,7 +17,7 @@ use crate::shard::env::ShardEnv;
 
 impl Slots {
     /// Turns the slots replayed from the WAL into inactive replicas, once the node has entered its
-    /// cluster.
+    /// cluster. Logs and counts as data loss each slot that lacks a complete checkpoint.
     pub(crate) fn finish_wal_replay(&mut self, context: &mut Context) {
         let Some(disk) = &mut self.feed.disk else { return };
         let Some(mut replay) = disk.replay.take() else { return };
@@ -41,7 +41,8 @@ impl Slots {
         }
     }
 
-    /// Creates every slot with this node as its only voter, when there is no other member.
+    /// Creates every slot of this shard with this node as its only voter, when there is no other
+    /// member. A slot with an inactive replica keeps its entries, in a new era.
     pub(crate) fn create_all_slots(&mut self, env: &mut ShardEnv) {
         for slot in self.partition.slots() {
             let era = self.inactive_replica(slot).map(|inactive| {
@@ -93,7 +94,8 @@ impl Slots {
     }
 
     /// Makes the replica at `slot_index` the leader and only voter of a new era, with its current
-    /// entries. `highest` is the highest era and term that the slot is known to have had.
+    /// entries. `highest` is the highest era and term that the slot is known to have had. Writes
+    /// then wait for a second voter, if the cluster should have one.
     pub(crate) fn recover_in_new_era(
         &mut self,
         env: &mut ShardEnv,
@@ -118,8 +120,8 @@ impl Slots {
             .is_some_and(|inactive| inactive.position.era_and_term() > (message.era, message.term))
     }
 
-    /// Keeps the entries of a dropped replica as an inactive replica, until another disk has the
-    /// slot.
+    /// Moves the slot's entries into an inactive replica, which is kept until another disk has the
+    /// slot. Does nothing without a WAL.
     pub(super) fn deactivate(
         &mut self,
         context: &mut Context,

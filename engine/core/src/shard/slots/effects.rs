@@ -22,6 +22,8 @@ const UNDECODABLE_SNAPSHOT_DELAY: Duration = Duration::from_secs(5);
 
 impl Slots {
     /// Calls `act` on the replica at `slot_index`, then runs the effects that it emits, in order.
+    /// Also logs a new era or term to the WAL, updates derived state and releases changes to
+    /// watchers. Undecodable records discard the remaining effects, and a snapshot is requested.
     pub(crate) fn with_group_then_run_effects(
         &mut self,
         env: &mut ShardEnv,
@@ -80,8 +82,8 @@ impl Slots {
         }
     }
 
-    /// Requests a new snapshot because a change, or a snapshot chunk if `is_chunk`, could not be
-    /// decoded. The replica held everything up to the version `held`.
+    /// Handles undecodable records, so that the leader sends a new snapshot. If `is_chunk`, aborts
+    /// the snapshot and refuses others for a while; else discards the entries, held up to `held`.
     fn request_new_snapshot(
         &mut self,
         env: &mut ShardEnv,
@@ -102,6 +104,7 @@ impl Slots {
         });
     }
 
+    /// Runs one effect. Fails only if the records of a change or snapshot chunk cannot be decoded.
     fn try_run_effect(
         &mut self,
         env: &mut ShardEnv,
@@ -158,7 +161,8 @@ impl Slots {
         Ok(())
     }
 
-    /// Sends a message of the replica of `slot`, after an fsync if the message needs one.
+    /// Sends a message of the replica of `slot`, after an fsync if the message needs one. Withholds
+    /// a rename from a node that cannot decode it, and reports a vote to maintenance.
     #[inline]
     fn send_message(
         &mut self,
@@ -182,6 +186,8 @@ impl Slots {
         }
     }
 
+    /// Removes the replica, remembers its era and term, and schedules its held requests to resume.
+    /// With a WAL its entries stay as an inactive replica; otherwise they are freed.
     fn drop_replica(&mut self, context: &mut Context, slot_index: usize) {
         let slot = self.slot_at(slot_index);
         self.drop_staged_snapshot(slot_index);
@@ -197,7 +203,8 @@ impl Slots {
         self.pending_checks.needs_recount.insert(slot);
     }
 
-    /// Sends the pending replies whose changes are committed, and durable if required.
+    /// Sends the pending replies whose changes are committed, and durable if required. Also
+    /// releases those changes to watchers.
     pub(super) fn send_committed_replies(&mut self, env: &mut ShardEnv, slot_index: usize) {
         let (slot, local_slot) =
             (self.partition.slot_at(slot_index), &mut self.local_slots[slot_index]);
@@ -218,7 +225,8 @@ impl Slots {
         }
     }
 
-    /// Replaces the slot's entries with its staged snapshot, which is complete.
+    /// Replaces the slot's entries with its staged snapshot, which is complete. Drops the slot's
+    /// inactive replica, if any.
     fn install_staged_snapshot(&mut self, context: &mut Context, slot_index: usize) {
         let slot = self.slot_at(slot_index);
         let staged =
@@ -235,7 +243,8 @@ impl Slots {
         self.local_slots[slot_index].free_idle_transition();
     }
 
-    /// Discards a staged snapshot that will never be complete.
+    /// Discards a staged snapshot that will never be complete, and schedules the slot's held
+    /// requests to resume.
     fn drop_staged_snapshot(&mut self, slot_index: usize) {
         self.held_requests.schedule_resume(self.slot_at(slot_index));
         if let Some(transition) = &mut self.local_slots[slot_index].transition_state {

@@ -75,7 +75,8 @@ pub(crate) struct Eviction {
 }
 
 impl Slots {
-    /// Runs background eviction for up to about a millisecond.
+    /// Runs background eviction for up to about a millisecond. Also publishes the clock hand's
+    /// progress, and wakes the siblings if they must evict.
     pub(crate) fn run_eviction(&mut self, env: &mut ShardEnv) {
         let bytes = self.eviction.bytes_to_evict(&env.context);
         self.eviction.retry_if_grown(&env.context);
@@ -146,6 +147,7 @@ impl Eviction {
     }
 
     /// Bytes by which the node exceeds its limit, not counting the excess from lowering the limit.
+    /// Updates `excess_baseline_bytes`.
     fn excess_bytes(&mut self, context: &Context) -> usize {
         let bytes = context.node_bytes();
         let excess_baseline_bytes = self
@@ -176,7 +178,8 @@ impl Eviction {
         }
     }
 
-    /// Whether this shard leaves eviction to siblings whose clock hands are behind its own.
+    /// Whether this shard leaves eviction to siblings whose clock hands are behind its own. Never
+    /// if eviction is urgent or a peer is full. Also caps this shard's round count.
     fn waits_for_siblings(&mut self, context: &Context) -> bool {
         let Some(rounds_max) = balance::clock_hand_round_limit(context) else { return false };
         self.clock_hand_round_count = self.clock_hand_round_count.min(rounds_max);
@@ -203,7 +206,9 @@ impl Eviction {
         wakes
     }
 
-    /// The number of bytes to evict from the slots that this shard leads.
+    /// The number of bytes to evict from the slots that this shard leads: their growth since memory
+    /// became short, plus at intervals a share of the node's excess. Updates the growth threshold,
+    /// and resets it and the search once no node is short of memory.
     fn bytes_to_evict(&mut self, context: &Context) -> usize {
         let (eviction_threshold, limit) = (eviction_threshold(context), context.memory.limit());
         let (tally, grown) = (
@@ -269,8 +274,8 @@ impl Eviction {
         }
     }
 
-    /// Handles new memory usage of other nodes: slots led here with a replica on a full node evict
-    /// their share.
+    /// Handles new memory usage of other nodes. Evicts nothing itself: it moves the growth
+    /// threshold, so that slots led here with a replica on a full node evict their share later.
     pub(crate) fn evict_for_full_peers(
         &mut self,
         context: &Context,
@@ -303,7 +308,8 @@ impl Eviction {
         }
     }
 
-    /// Collects victims of about `bytes` bytes in total, visiting at most `visits` entries.
+    /// Collects victims of about `bytes` bytes in total, visiting at most `visits` entries. A
+    /// search that fails is recorded, and delays the next one by `RETRY_DELAY`.
     fn find_victims(
         &mut self,
         context: &Context,
@@ -342,7 +348,7 @@ impl Eviction {
         }
     }
 
-    /// Restarts the search for victims.
+    /// Restarts the search for victims, and forgets a failed search and its retry delay.
     fn restart_search(&mut self) {
         self.clock.restart();
         (self.has_nothing_evictable, self.grown_bytes_at_failed_search, self.retry_at) =

@@ -120,6 +120,7 @@ impl Slots {
     }
 
     /// The index of a slot, if it belongs to this shard and the fast path currently applies to it.
+    /// Also selects `database` in the slot's table.
     pub(crate) fn slot_index_if_fast_path(
         &mut self,
         context: &Context,

@@ -80,6 +80,7 @@ impl Slots {
     }
 
     /// Resumes the held requests of slots whose state has changed, or that waited for a later turn.
+    /// Also renews the turn's reply budget.
     #[inline]
     pub(crate) fn resume_held_requests(&mut self, env: &mut ShardEnv) {
         self.held_requests.budget.reset();
@@ -95,6 +96,8 @@ impl Slots {
                 || self.held_requests.budget.is_exhausted())
     }
 
+    /// Resumes the marked slots until the budget runs out; the rest stay marked. Then renews the
+    /// budget.
     fn resume_all_slots(&mut self, env: &mut ShardEnv) {
         for slot in self.held_requests.take_slots_to_resume() {
             if self.held_requests.budget.is_exhausted() {
@@ -108,6 +111,8 @@ impl Slots {
         self.held_requests.budget.reset();
     }
 
+    /// Executes or redirects a slot's held requests, within the budget. If the slot must still hold
+    /// them, only refuses the overdue ones, and stays marked.
     fn resume_slot(&mut self, env: &mut ShardEnv, slot: Slot) {
         let slot_index = self.slot_index(slot);
         let serves = self.may_serve(&env.context, slot_index);
@@ -128,8 +133,8 @@ impl Slots {
         self.local_slots[slot_index].free_idle_transition();
     }
 
-    /// Executes or redirects the oldest held request of a slot. Returns false if none could
-    /// proceed.
+    /// Executes the oldest held request of a slot if it `serves`, else redirects it; an overdue one
+    /// is refused. Returns false if there is none, or if it must keep waiting.
     pub(super) fn resume_oldest_held_request(
         &mut self,
         env: &mut ShardEnv,
@@ -152,6 +157,7 @@ impl Slots {
     }
 
     /// Whether the oldest held request of a slot must keep waiting, for the disk or a second voter.
+    /// In the latter case it also requests that voter.
     fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
         let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
         let Some(work) = local_slot.oldest_held_request().filter(|work| work.head.deadline > now)

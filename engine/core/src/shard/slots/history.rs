@@ -87,8 +87,8 @@ impl WatcherHistory {
         }
     }
 
-    /// Records the change that was just applied to `local_slot`. Without `records`, any key may
-    /// have changed.
+    /// Records the change that was just applied to `local_slot` as an uncommitted step. Without
+    /// `records`, in a new era or over capacity, it restarts the slot's chain: watchers see a gap.
     #[inline(never)]
     pub(super) fn record_change(
         &mut self,
@@ -184,6 +184,7 @@ impl WatcherHistory {
         }
     }
 
+    /// Drops a slot's uncommitted steps, and starts a new chain at `position`, if there is one.
     fn restart_chain(&mut self, slot_index: usize, position: Option<SlotPosition>) {
         if let Some(broken) = std::mem::replace(
             &mut self.change_chain_by_slot_index[slot_index],

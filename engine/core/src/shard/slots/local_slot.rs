@@ -41,6 +41,7 @@ pub(crate) struct TransitionState {
 }
 
 impl TransitionState {
+    /// Whether it has no held requests, fences or staged entries. Ignores `lacks_second_voter`.
     fn is_idle(&self) -> bool {
         self.held_requests.is_empty() && self.fences.is_empty() && self.staged_snapshot.is_empty()
     }
@@ -55,7 +56,8 @@ impl LocalSlot {
         Some(SlotPosition { era: group.era(), last: group.last() })
     }
 
-    /// The size of the slot decides how many changes its replica keeps in a backlog.
+    /// Tells the replica the slot's size in bytes, which decides how many changes it keeps in a
+    /// backlog.
     #[inline]
     pub(super) fn update_group_size(&mut self) {
         if let Some(group) = &mut self.group {
@@ -112,11 +114,13 @@ impl LocalSlot {
         group.is_alone() || group.serves() && group.is_leased(now, until)
     }
 
+    /// The transition state, allocated if there is none.
     pub(super) fn transition_state(&mut self) -> &mut TransitionState {
         self.transition_state.get_or_insert_default()
     }
 
-    /// Whether a fence redirects the request. See [`Fences::must_redirect`].
+    /// Whether a fence redirects the request; one of a later round lifts the fence instead. See
+    /// [`Fences::must_redirect`].
     #[inline]
     pub(super) fn check_fence(&mut self, work: &SlotWorkRequest<'_>) -> bool {
         self.transition_state
@@ -124,7 +128,7 @@ impl LocalSlot {
             .is_some_and(|transition| transition.fences.must_redirect(work))
     }
 
-    /// Records that a request from this requester was redirected.
+    /// Records that `work` was redirected, so that the requests sent behind it are redirected too.
     pub(super) fn raise_fence(&mut self, work: &SlotWorkRequest<'_>, now: Moment) {
         self.transition_state().fences.raise(work, now);
     }
@@ -136,7 +140,7 @@ impl LocalSlot {
             .is_some_and(|transition| !transition.held_requests.is_empty())
     }
 
-    /// Queues a request until the leader is known. Returns false if the queue is full.
+    /// Queues a copy of a request that cannot run yet. Returns false if the queue is full.
     pub(crate) fn hold_request(
         &mut self,
         work: &SlotWorkRequest<'_>,

@@ -23,7 +23,8 @@ use crate::shard::env::ShardEnv;
 
 impl Slots {
     /// Calls `run` on a slot that this shard leads, then versions and replicates its changes.
-    /// Returns the version that the reply must wait for, if any.
+    /// Returns the version that the reply must wait for, if any. Does nothing if the slot has no
+    /// replica.
     #[inline]
     pub(crate) fn mutate_and_replicate(
         &mut self,
@@ -73,6 +74,8 @@ impl Slots {
         }
     }
 
+    /// Passes the change in the scratch buffer to the feed; as the slot's whole state if it was too
+    /// long to record.
     fn publish_recorded_change(&mut self, slot_index: usize, version: Version) {
         let (slot, local_slot) = (self.slot_at(slot_index), &self.local_slots[slot_index]);
         let changes = &self.scratch.changes;
@@ -92,7 +95,8 @@ impl Slots {
         self.feed.publish(&SlotChange { slot, version, delta }, local_slot);
     }
 
-    /// Sends the recorded change to the followers.
+    /// Sends the recorded change to the followers, and clears it. After a change that was too long
+    /// to record, they need a snapshot instead.
     fn replicate(&mut self, env: &mut ShardEnv, slot_index: usize) {
         let mut changes = std::mem::take(&mut self.scratch.changes);
         if changes.too_long {
@@ -126,7 +130,8 @@ impl Slots {
         self.scratch.changes = changes;
     }
 
-    /// Applies a change from the leader to the slot at `slot_index`.
+    /// Applies a change from the leader to the slot at `slot_index`, and publishes it to the feed.
+    /// Fails on an undecodable record, possibly with part of the change applied.
     pub(super) fn apply_leader_change(
         &mut self,
         context: &mut Context,
@@ -161,7 +166,8 @@ impl Slots {
         Ok(())
     }
 
-    /// Replaces the entries of the slot at `slot_index` with a table that is at `version`.
+    /// Replaces the entries of the slot at `slot_index` with a table that is at `version`, and
+    /// publishes that to the feed. The old table is freed lazily.
     pub(super) fn replace_table(
         &mut self,
         context: &mut Context,
@@ -188,7 +194,8 @@ impl Slots {
         self.scratch.changes.avoids_renames = !context.members.all_support_renames();
     }
 
-    /// Sends a change with a rename to the followers.
+    /// Sends a change with a rename to the followers. Each snapshot in progress gets the change's
+    /// effect behind its cursor as extra chunks, or is aborted if that is not possible.
     #[cold]
     pub(super) fn replicate_rename(
         &mut self,

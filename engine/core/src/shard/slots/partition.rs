@@ -13,6 +13,7 @@ pub(crate) struct SlotPartition {
 }
 
 impl SlotPartition {
+    /// Panics unless `shard_index` is below `shards`.
     pub(crate) fn new(shard_index: u16, shards: u16) -> Self {
         assert!(shard_index < shards, "shard {shard_index} of {shards}");
         let shards_log2 = shards.is_power_of_two().then_some(shards.trailing_zeros());

@@ -51,7 +51,8 @@ impl Slots {
         siblings.release();
     }
 
-    /// Starts prefetching for a request that will be served as part of a batch.
+    /// Prefetches the slot of a request in a batch, and queues its first argument, taken as the
+    /// key, for `finish_prefetch`.
     pub(crate) fn start_prefetch_for_request(
         &mut self,
         context: &Context,
@@ -70,7 +71,8 @@ impl Slots {
         self.scratch.recycle_spans(spans);
     }
 
-    /// Starts prefetching for a key, if its slot belongs to this shard.
+    /// Prefetches a key's slot and queues the key for `finish_prefetch`, if the slot belongs to
+    /// this shard.
     #[inline]
     pub(crate) fn start_prefetch_for_key(&mut self, context: &Context, slot: Slot, hash: u64) {
         if self.shard_of(slot) == context.index {

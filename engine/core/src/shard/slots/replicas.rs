@@ -52,7 +52,9 @@ impl DroppedReplicas {
 }
 
 impl Slots {
-    /// Handles a replication message from another node.
+    /// Passes a replication message from another node to the slot's replica, which it may create.
+    /// Ignores a distrusted sender, and refuses a snapshot that is older than the inactive replica
+    /// or follows an undecodable one too soon.
     pub(crate) fn receive_message(
         &mut self,
         env: &mut ShardEnv,
@@ -106,7 +108,8 @@ impl Slots {
         self.refuses_snapshots_until.contains_key(&slot)
     }
 
-    /// Drops the replica at `slot_index` with all its entries.
+    /// Drops the replica at `slot_index`; a leader first answers its pending replies as unknown.
+    /// With a WAL the entries stay as an inactive replica.
     pub(crate) fn discard_replica(&mut self, env: &mut ShardEnv, slot_index: usize) {
         if self.local_slots[slot_index].group.as_ref().is_some_and(|group| group.is_leader()) {
             self.run_effect(env, slot_index, Effect::Deposed);
@@ -181,7 +184,8 @@ impl Slots {
         }))
     }
 
-    /// Marks every slot for a check, because the target placement has changed.
+    /// Marks slots after the target placement has changed: all for a recount, those led here for a
+    /// migration check, and those that are not idle for retransmission.
     pub(crate) fn mark_all_for_check(&mut self, env: &ShardEnv) {
         for (slot_index, slot) in self.partition.slots().enumerate() {
             self.pending_checks
@@ -196,6 +200,7 @@ impl Slots {
     }
 
     /// Handles a new link to `node`: sends the routes of the slots led here, and replica positions.
+    /// Also marks the led slots that include `node` for a migration check.
     pub(crate) fn on_link_opened(&mut self, env: &mut ShardEnv, node: NodeId, lane: Lane) {
         if lane == Lane::Ordinary {
             env.peers.send_routes(node, self.led_groups().map(Group::route));

@@ -46,7 +46,8 @@ impl Routes {
         &self.table[slot.index()]
     }
 
-    /// Merges a route. Returns whether the table changed.
+    /// Stores a route that names a leader, if its era and term are greater, or equal with no leader
+    /// known. Returns whether the table changed.
     pub(super) fn merge_route(&mut self, route: &Route) -> bool {
         let known = &mut self.table[route.slot.index()];
         let newer = (route.era, route.term) > (known.era, known.term);
@@ -190,7 +191,8 @@ impl Slots {
         }
     }
 
-    /// Updates the route from the leader that the replica at `slot_index` knows.
+    /// Updates the route from the leader that the replica at `slot_index` knows, and tells the
+    /// siblings. Returns the replica's route, new or not; `None` without a replica.
     pub(super) fn learn_own_route(
         &mut self,
         env: &mut ShardEnv,
@@ -201,7 +203,8 @@ impl Slots {
         Some(route)
     }
 
-    /// Handles a route update. With `notify_siblings`, also passes it to the sibling shards.
+    /// Merges a route, and does nothing more unless it is new. With `notify_siblings`, passes it to
+    /// the sibling shards. Discards this shard's replica if another node leads a later era.
     pub(crate) fn learn_route(&mut self, env: &mut ShardEnv, route: &Route, notify_siblings: bool) {
         if !self.routes.merge_route(route) {
             return;

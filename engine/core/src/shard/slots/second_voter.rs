@@ -47,13 +47,15 @@ impl Slots {
             .for_each(|slot_index| self.await_second_voter(context, slot_index));
     }
 
+    /// Makes writes to the slot wait for a second voter; only with majority acknowledgements.
     fn await_second_voter(&mut self, context: &Context, slot_index: usize) {
         if context.settings.acks == Acks::Majority {
             self.local_slots[slot_index].transition_state().lacks_second_voter = true;
         }
     }
 
-    /// Called when the slot at `slot_index` starts a new era, with this node as its only voter.
+    /// Makes writes wait for a second voter in a slot that starts a new era with this node as its
+    /// only voter, if there are peers and more than one replica is wanted.
     pub(super) fn on_new_era(&mut self, context: &Context, slot_index: usize) {
         if context.target.placement.replicas() > 1 && !context.members.peers.is_empty() {
             self.await_second_voter(context, slot_index);
@@ -65,8 +67,9 @@ impl Slots {
         self.local_slots[self.slot_index(slot)].lacks_second_voter()
     }
 
-    /// Called for a write to a slot that lacks its second voter. Returns whether the write must
-    /// wait. Without the safeguard it waits only if some node can become that voter.
+    /// Returns whether a write to a slot without its second voter must wait, and if so marks the
+    /// slot for maintenance. Without the safeguard it waits only while the placement is unsettled
+    /// or some node can become that voter; a node without peers ends the slot's wait.
     #[cold]
     pub(super) fn request_second_voter(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
         let slot = self.slot_at(slot_index);
@@ -81,7 +84,8 @@ impl Slots {
         waits
     }
 
-    /// A joining node is not on the ring yet, but will be as soon as all slots have leaders. This
+    /// Whether a live target owner of the slot, or a joining node, is available as a voter. A
+    /// joining node is not on the ring yet, but will be as soon as all slots have leaders. This
     /// checks gossip as well as the links: a node that froze before its first heartbeat never
     /// counts as silent.
     fn may_get_second_voter(&self, env: &ShardEnv, slot: Slot) -> bool {

@@ -23,7 +23,8 @@ use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::task::KeyCounts;
 
 impl Slots {
-    /// Executes, holds or redirects a request. The outcome goes to `requester`.
+    /// Executes, holds or redirects a request. The outcome goes to `requester`. Refuses it if its
+    /// deadline has passed, or if it must wait and the slot's queue is full.
     pub(crate) fn serve(
         &mut self,
         env: &mut ShardEnv,
@@ -90,7 +91,8 @@ impl Slots {
         env.answer(requester, Answer::Outcome(Outcome::Bounced(route)));
     }
 
-    /// Executes a request as the serving leader.
+    /// Executes a request as the serving leader. Replies at once, or queues the reply until the
+    /// changes that it depends on are committed, and durable if required.
     pub(super) fn execute(
         &mut self,
         env: &mut ShardEnv,
@@ -160,7 +162,8 @@ impl Slots {
     }
 
     /// Runs the commands of a request, evicting first if needed. Returns the version that the reply
-    /// must wait for, if any.
+    /// must wait for, if any. During a disk fault it may write an error instead. A request for key
+    /// counts is answered for the whole shard.
     #[inline]
     fn run_request_commands(
         &mut self,

@@ -29,7 +29,8 @@ impl Slots {
         env.context.members.vote_holder_of(placeholder).filter(|node| env.peers.is_reachable(*node))
     }
 
-    /// Passes the slot's reserved vote to the successor. Returns whether that was possible.
+    /// Passes the slot's reserved vote to the successor. Returns whether that was possible. An
+    /// unverified successor also makes the replica skip terms, and is reported to maintenance.
     pub(crate) fn transfer_vote_to_successor(
         &mut self,
         env: &mut ShardEnv,

@@ -56,7 +56,8 @@ impl WalState {
         }
     }
 
-    /// Called after each change, which may have filled the WAL buffer.
+    /// Makes commands check the disk if the last change filled the WAL buffer, or a slot is
+    /// unlogged. Only `begin_turn` clears that flag.
     #[inline]
     pub(super) fn update_needs_disk_check(&mut self) {
         self.commands_must_check_disk |=
@@ -72,12 +73,15 @@ impl WalState {
         }
     }
 
-    /// Called for a snapshot from the slot's leader.
+    /// Tells the WAL to expect a snapshot from the slot's leader. If the disk cannot take it, the
+    /// slot becomes unlogged.
     pub(super) fn on_follower_snapshot(&mut self, slot: Slot, table: &Tables) {
         self.on_follower_change(slot, table, &[]);
         self.wal.expect_snapshot(slot, table.bytes());
     }
 
+    /// Whether a follower's change is logged although the disk lags. A full disk takes only changes
+    /// that start with a delete, rename or clear; any other fault takes none.
     #[cold]
     fn accepts_while_disk_lags(&self, table: &Tables, mut records: &[u8]) -> bool {
         match self.wal.fault() {
@@ -103,7 +107,8 @@ impl WalState {
     }
 
     /// Sends a message once the slot's current state is durable. If the disk is behind or the slot
-    /// is unlogged, the message is dropped, and the other node asks again.
+    /// is unlogged, the message is dropped, and the other node asks again. An unlogged slot's
+    /// checkpoint is then prioritized.
     pub(crate) fn send_when_durable(
         &mut self,
         peers: &mut Peers,
@@ -127,6 +132,7 @@ impl WalState {
         }
     }
 
+    /// Whether the slot has changes that are not yet durable; only ever true with `--sync always`.
     #[inline]
     fn is_unsynced(&self, slot: Slot) -> bool {
         self.wal.last_durable_version(slot).is_some()
@@ -173,8 +179,8 @@ impl WalState {
             && self.fault_refusing_request(work.head.slot, work.head.kind, work.body).is_none()
     }
 
-    /// Checks how far the disk is behind. Returns whether writes must wait in this or any other
-    /// shard, since the clients of each shard write to all shards.
+    /// Checks how far the disk is behind, publishes that, and decides whether commands must check
+    /// it. Returns whether writes must wait in any shard, since each shard's clients write to all.
     #[inline]
     pub(crate) fn begin_turn(&mut self, now: Now, shared: &[SharedCounters], index: u16) -> bool {
         let gauges = &shared[usize::from(index)].wal;
@@ -190,6 +196,8 @@ impl WalState {
         shared.iter().any(|shared| shared.wal.is_delaying_writes.get() != 0)
     }
 
+    /// Publishes the disk fault, the WAL backlog and the durable time. A late disk counts as
+    /// stalled, and each call decays the recent peak of the backlog.
     pub(crate) fn publish(&self, gauges: &WalBufferGauges) {
         let is_late = self.wal.is_disk_blocking_writes() || self.wal.has_overdue_unlogged_slots();
         let late = is_late.then_some(DiskFault::Stalled);
@@ -272,7 +280,8 @@ impl Slots {
         disk.wal.seal_if_not_empty();
     }
 
-    /// Lets the WAL buffer write what is due at the end of a turn.
+    /// Lets the WAL buffer write what is due at the end of a turn, and publishes the size of the
+    /// replicas. Does nothing without a WAL or during replay.
     #[inline]
     pub(crate) fn write_wal(&mut self, context: &Context) {
         // During replay a WAL rewrite would find no slots, and treat that as the complete state.

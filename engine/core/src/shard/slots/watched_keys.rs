@@ -8,7 +8,9 @@ use super::Slots;
 pub(crate) const WATCHES_PER_GENERATION: usize = 1 << 15;
 
 impl Slots {
-    /// Accounts for the keys that were just watched in the slot at `slot_index`.
+    /// Accounts for the keys that were just watched in the slot at `slot_index`. Every
+    /// `WATCHES_PER_GENERATION` keys, drops the stale records of all slots if the shard holds more
+    /// than that many.
     #[inline(never)]
     pub(super) fn age_watches_if_over_limit(&mut self, slot_index: usize) {
         let Some(watches) = self.local_slots[slot_index].table.watches_mut() else { return };

@@ -39,6 +39,8 @@ impl Broadcast {
         }
     }
 
+    /// Merges one shard's answer: sums integers, concatenates text or frames, and keeps slow log
+    /// entries sorted newest first.
     pub(super) fn on_answer(&mut self, answer: &[u8]) {
         self.outstanding_answer_count -= 1;
         if self.format == AnswerMergeFormat::Frames {

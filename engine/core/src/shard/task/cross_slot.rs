@@ -20,6 +20,8 @@ pub(crate) enum CrossSlot {
 }
 
 impl CrossSlot {
+    /// Starts the task. If the arguments alone exceed the transfer limit, it is done at once, with
+    /// an error as its reply.
     pub(crate) fn new(
         command: &Command,
         how: CrossSlotStrategy,

@@ -51,11 +51,13 @@ pub(crate) struct Exec {
     replies: Vec<Vec<u8>>,
     /// Number of per-slot transactions and multi-slot commands. Each succeeds or fails separately.
     part_count: usize,
+    /// A watched key has changed, so the reply is a null array.
     aborted: bool,
     /// Some slot has executed a write of the transaction, or may have.
     may_have_written: bool,
     /// Its client is gone: no reply is kept.
     is_client_gone: bool,
+    /// The first error that fails the whole transaction. No further step starts.
     error: Option<Vec<u8>>,
     resp3: bool,
     /// The database that a queued SELECT switches to if the transaction executes.
@@ -63,7 +65,8 @@ pub(crate) struct Exec {
 }
 
 impl Exec {
-    /// `multi_slot_task` builds the task for a queued command that spans several slots.
+    /// Plans the steps: one transaction per slot, interrupted by each command that spans slots, for
+    /// which `multi_slot_task` builds a task. `local` has the replies that are already known.
     pub(crate) fn new(
         queue: Vec<QueuedCommand>,
         watched: Vec<WatchedKey>,
@@ -169,6 +172,8 @@ impl Exec {
         over && self.running_step.is_none()
     }
 
+    /// The requests to send now: those of a running multi-slot command, or of the next step once
+    /// the current one has finished.
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
         loop {
             if let Some(TransactionStep::MultiSlot(position, task)) = &mut self.running_step {
@@ -208,6 +213,8 @@ impl Exec {
             .collect()
     }
 
+    /// One atomic request with the commands at `positions`. If the whole transaction is in this
+    /// slot, the request first checks the watched keys.
     fn transaction_request(
         &self,
         task_part_id: u32,
@@ -246,6 +253,8 @@ impl Exec {
         }
     }
 
+    /// Handles an answer for the running step. A changed watched key aborts the transaction and an
+    /// error fails it, but among several parts an EXECABORT or disk error fails only its slot.
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
         match &mut self.running_step {
             Some(TransactionStep::MultiSlot(_, task)) => return task.on_answer(part, answer),
@@ -297,6 +306,8 @@ impl Exec {
         }
     }
 
+    /// Writes the reply to EXEC: a null array if aborted, else the error or all replies. An error
+    /// becomes UNKNOWN if some slot may have written.
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
         if self.aborted {
             return reply.null_array();

@@ -32,12 +32,14 @@ pub(crate) struct CrossSlotSourceGather {
     destination: Option<(Slot, usize)>,
     /// Each slot with the argument indices of its source keys. Indexed by part number.
     source_arg_indices_by_slot: Vec<(Slot, Vec<usize>)>,
+    /// The part number of the home, the slot that executes the command.
     executing_part: usize,
     /// The parts whose sources are not small, as (size, part number).
     large_part_sizes_and_indices: BTreeSet<(i64, usize)>,
     unsent_parts: Vec<usize>,
     /// Number of outstanding answers.
     outstanding_answer_count: usize,
+    /// How much more may be fetched before the command fails as too large.
     transfer_budget: TransferSize,
     /// The fetched keys and their serialized collections in RESP; the next field counts these
     /// arguments.
@@ -97,6 +99,8 @@ impl CrossSlotSourceGather {
         self.destination.is_some()
     }
 
+    /// The requests to send now: a few fetches at a time, then the command for the home, then the
+    /// store of its result. Moves to the next stage once all fetches are answered.
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
         let is_answered = self.unsent_parts.is_empty() && self.outstanding_answer_count == 0;
         let requests = match &mut self.stage {
@@ -126,6 +130,8 @@ impl CrossSlotSourceGather {
         requests
     }
 
+    /// Collects fetched sources, turns a result for another slot's destination into a store
+    /// request, or keeps the answer as the reply.
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
         self.outstanding_answer_count -= 1;
         match (&self.stage, self.destination.zip(value::bulk(answer))) {
@@ -153,6 +159,7 @@ impl CrossSlotSourceGather {
         Some(std::mem::take(reply))
     }
 
+    /// The request for one slot's sources. While sizing, it asks for them only if they are small.
     fn fetch_sources_request(&self, part: usize) -> SlotRequest<'static> {
         let ((slot, keys), args) = (&self.source_arg_indices_by_slot[part], self.args.args());
         let budget = if matches!(self.stage, Stage::Sizing) {
@@ -166,6 +173,8 @@ impl CrossSlotSourceGather {
         SlotRequest { task_part_id: part as u32, ..self.request(*slot, encode_command(&words)) }
     }
 
+    /// Adds a slot's sources to those for the home, or fails the command if they exceed the
+    /// transfer budget. The answer may also be a size or an error.
     fn on_sources(&mut self, part: usize, answer: &[u8]) {
         let Some(mut words) = value::array_items(answer) else {
             return self.on_size_or_error(part, answer);
@@ -184,7 +193,8 @@ impl CrossSlotSourceGather {
         }
     }
 
-    /// Handles an answer that is a size or an error instead of the sources.
+    /// Handles an answer that is a size or an error instead of the sources. While sizing, a size
+    /// marks the part as large; anything else fails the command.
     fn on_size_or_error(&mut self, part: usize, answer: &[u8]) {
         match (value::integer(answer), &self.stage) {
             (Some(size), Stage::Sizing) => {
@@ -199,6 +209,8 @@ impl CrossSlotSourceGather {
         }
     }
 
+    /// Ends sizing: the largest of the large parts, if any, becomes the home, and the others are
+    /// queued for fetching.
     fn choose_executing_part(&mut self) {
         self.executing_part = self
             .large_part_sizes_and_indices
@@ -208,6 +220,8 @@ impl CrossSlotSourceGather {
         self.stage = Stage::Fetching;
     }
 
+    /// The request that runs the command at the home; it takes the fetched sources. It also stores
+    /// the result if the destination is in that slot.
     fn execution_request(&mut self) -> SlotRequest<'static> {
         let (home, args) =
             (self.source_arg_indices_by_slot[self.executing_part].0, self.args.args());

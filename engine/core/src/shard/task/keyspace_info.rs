@@ -68,6 +68,8 @@ impl KeyspaceInfo {
         requests.collect()
     }
 
+    /// Adds a shard's counts, and schedules a request for the rest of its slot set. If the answer
+    /// covers no slot, gives up on the set and reports it as uncounted.
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
         let slots = &mut self.uncounted_slot_sets[part as usize];
         let before = slots.len();

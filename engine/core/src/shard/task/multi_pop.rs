@@ -26,6 +26,7 @@ impl MultiPop {
         Self { args, database, untried_keys, is_in_flight: false }
     }
 
+    /// The pop on the next untried key; `None` while one is in flight, or if no key is left.
     pub(super) fn poll(&mut self) -> Option<SlotRequest<'static>> {
         if std::mem::replace(&mut self.is_in_flight, true) {
             return None;
@@ -45,7 +46,8 @@ impl MultiPop {
         })
     }
 
-    /// Handles an answer. Returns whether it is the final reply.
+    /// Handles an answer. Returns whether it is the final reply: popped elements, an error, or the
+    /// answer for the last key.
     pub(super) fn on_answer(&mut self, answer: &[u8]) -> bool {
         self.is_in_flight = false;
         self.untried_keys.is_empty() || is_error(answer) || value::array_items(answer).is_some()

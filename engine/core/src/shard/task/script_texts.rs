@@ -79,7 +79,8 @@ impl ScriptSourceTask {
         requests
     }
 
-    /// A text whose lookup fails counts as unknown: clients then send it again.
+    /// Records an answer. A text whose lookup fails counts as unknown: clients then send it again.
+    /// A load ignores OOM and disk errors, and is retried once after an unknown outcome.
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
         self.outstanding_answer_count =
             self.outstanding_answer_count.map(|outstanding| outstanding - 1);

@@ -92,6 +92,8 @@ impl SlotQuery {
         self.next_request.take().into_iter().collect()
     }
 
+    /// Keeps a count or an error as the result, or adds a page of keys and prepares the request for
+    /// the next page if more are wanted.
     pub(super) fn on_answer(&mut self, answer: &[u8]) {
         self.is_done = true;
         let SlotQueryKind::Keys(count) = self.query else {

@@ -65,7 +65,7 @@ struct SlotPart {
 struct MergedValues {
     /// Total bytes of all answers.
     total_answer_bytes: usize,
-    /// The limit for `bytes`.
+    /// The limit for `total_answer_bytes`.
     answer_bytes_max: usize,
     reply: Vec<u8>,
     merged_count: usize,
@@ -104,6 +104,8 @@ impl Split {
         self.command.is_write()
     }
 
+    /// Sets the reply limit to zero, so that the next answer frees the values and fails the
+    /// command.
     pub(super) fn discard_values(&mut self) {
         self.values.answer_bytes_max = 0;
     }
@@ -127,6 +129,8 @@ impl Split {
         needs_next_turn && !std::mem::replace(&mut self.needs_next_turn, true)
     }
 
+    /// Does this turn's share of the work: assigns keys to parts, returns the requests that may be
+    /// sent, and merges the values once all parts are answered.
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
         self.assign_keys_to_parts();
         let mut requests = Vec::new();
@@ -180,7 +184,8 @@ impl Split {
         }
     }
 
-    /// The request for the next slot.
+    /// Builds the request for the next part, and counts its keys as in flight and against the
+    /// turn's budget.
     fn next_request(&mut self) -> SlotRequest<'static> {
         let step = usize::from(self.command.keys.step.max(1));
         let SlotPart { slot, key_count, args_or_values_resp, .. } =
@@ -206,6 +211,8 @@ impl Split {
         }
     }
 
+    /// Merges a part's answer. The first error becomes the reply, unless a later one is an unknown
+    /// outcome.
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
         self.unanswered_part_count -= 1;
         self.keys_in_flight -= self.parts[part as usize].key_count;
@@ -228,6 +235,8 @@ impl Split {
         }
     }
 
+    /// Keeps a part's values for merging. Over the reply limit, frees all values and makes the
+    /// reply an error.
     fn store_values(&mut self, part: u32, answer: &[u8]) {
         self.values.total_answer_bytes += answer.len();
         if self.is_reply_too_long() {

@@ -77,6 +77,8 @@ pub(crate) struct Sweep {
 }
 
 impl Sweep {
+    /// `only_slots` restricts the sweep. A single-slot database overrides it with its own slot,
+    /// except for FLUSHALL.
     pub(crate) fn new(kind: SweepKind, database: Database, only_slots: Option<SlotSet>) -> Self {
         let database = if matches!(kind, SweepKind::FlushAll) { Database::FIRST } else { database };
         let next_slot_number =
@@ -106,6 +108,8 @@ impl Sweep {
         self.unanswered_slot_count == 0 && (self.finished || self.error_reply.is_some())
     }
 
+    /// The requests for the next window of slots, once the previous window is answered. Finishes
+    /// the sweep if no slot is left.
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
         if self.unanswered_slot_count > 0 || self.is_done() {
             return Vec::new();
@@ -143,6 +147,7 @@ impl Sweep {
         }
     }
 
+    /// Advances to the next slot to query, and returns its request; `None` after the last slot.
     fn next_request(&mut self) -> Option<SlotRequest<'static>> {
         let slot = loop {
             let number = match self.kind {
@@ -191,6 +196,7 @@ impl Sweep {
         }
     }
 
+    /// Merges a slot's answer. The first error becomes the reply, and no further window is sent.
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
         self.unanswered_slot_count -= 1;
         if is_error(answer) {
@@ -223,7 +229,8 @@ impl Sweep {
     }
 
     /// Merges a window's answers in slot order, up to the wanted count or the page size. The next
-    /// call queries the remaining slots again.
+    /// call queries the remaining slots again. Sets the next cursor, and finishes the sweep if the
+    /// page is complete.
     fn merge_window_answers(&mut self) {
         let SweepKind::Scan(Scan { keys_wanted, ref filter_args, keys_per_slot, .. }) = self.kind
         else {

@@ -140,6 +140,7 @@ impl WatchTask {
         version_requests(&self.keys)
     }
 
+    /// Stores the version of the key at index `part`, or keeps an error as the reply.
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
         self.unanswered_key_count -= 1;
         if is_error(answer) {

@@ -32,7 +32,7 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// An empty buffer that keeps `kept_capacity` bytes allocated whenever it is empty.
+    /// An empty buffer that keeps `capacity_kept_when_empty` bytes allocated whenever it is empty.
     pub(crate) fn new(capacity_kept_when_empty: usize) -> Self {
         Self { capacity_kept_when_empty, ..Self::default() }
     }
@@ -42,6 +42,7 @@ impl Inbox {
         &self.buffer()[self.unread_offset..]
     }
 
+    /// The number of unread bytes.
     pub(crate) fn len(&self) -> usize {
         self.buffer().len() - self.unread_offset
     }
@@ -51,6 +52,7 @@ impl Inbox {
         self.bytes.capacity().max(self.len())
     }
 
+    /// Appends received bytes. May first drop the consumed bytes, and with them the last command.
     #[inline]
     pub(crate) fn extend(&mut self, bytes: &[u8]) {
         if self.unread_offset == self.bytes.len() {
@@ -94,8 +96,8 @@ impl Inbox {
         }
     }
 
-    /// Reserves capacity for a frame from another node. Nodes are trusted, so all of it is reserved
-    /// at once.
+    /// Reserves capacity for a long frame from another node, and limits reads to that capacity.
+    /// Nodes are trusted, so all of it is reserved at once. A short frame reserves nothing.
     pub(crate) fn reserve_frame(&mut self, bytes: usize) {
         // Reads of a long frame are limited to the capacity, so one condition must decide both.
         self.has_long_command = bytes >= LONG_VALUE_BYTES_MIN;
@@ -117,7 +119,8 @@ impl Inbox {
         Some(self.shared_buffer.clone())
     }
 
-    /// Ends the loan. Borrowers that keep a value have taken their own references by now.
+    /// Ends the loan, if any, and keeps only the unread bytes. Borrowers that keep a value have
+    /// taken their own references by now.
     pub(crate) fn unshare_buffer(&mut self) {
         let shared_buffer = std::mem::take(&mut self.shared_buffer);
         if shared_buffer.is_empty() {
@@ -131,6 +134,8 @@ impl Inbox {
         }
     }
 
+    /// Marks `bytes` as read, which ends a long command. An emptied buffer frees its extra
+    /// capacity.
     #[inline]
     pub(crate) fn consume(&mut self, bytes: usize) {
         self.unread_offset += bytes;
@@ -144,6 +149,7 @@ impl Inbox {
     }
 
     /// Consumes everything up to the end of the command at `last_range` in the unread bytes.
+    /// Remembers that command for `last_command`.
     #[inline]
     pub(crate) fn consume_command(&mut self, last_range: Range<usize>) {
         self.last_command_range =
@@ -166,6 +172,7 @@ impl Inbox {
         if self.shared_buffer.is_empty() { &self.bytes } else { &self.shared_buffer }
     }
 
+    /// Drops the consumed bytes, and with them the last command.
     fn compact(&mut self) {
         self.bytes.drain(..self.unread_offset);
         (self.unread_offset, self.last_command_range) = (0, (0, 0));

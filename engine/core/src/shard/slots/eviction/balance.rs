@@ -22,7 +22,8 @@ pub(super) fn can_sibling_evict(context: &Context) -> bool {
     siblings(context).any(can_evict)
 }
 
-/// Whether a sibling relies on this shard to evict. `rounds` is the round count of this shard.
+/// Whether a sibling has nothing to evict, or waits because its hand is too far ahead. `rounds` is
+/// the round count of this shard.
 pub(super) fn is_relied_on_by_sibling(context: &Context, rounds: u64) -> bool {
     siblings(context).any(|shard| !shares_eviction_work(shard, rounds))
 }
@@ -39,6 +40,7 @@ pub(super) fn own_share_bytes(context: &Context, rounds: u64, bytes: usize) -> u
     (bytes as u128 * own).div_ceil(all) as usize
 }
 
+/// Whether `shard` can evict, and is not so far ahead of a hand at `rounds` that it waits.
 fn shares_eviction_work(shard: &SharedCounters, rounds: u64) -> bool {
     can_evict(shard)
         && shard.eviction_clock_revolutions.get() < rounds + ROUNDS_AHEAD_OF_SIBLINGS_MAX

@@ -79,6 +79,8 @@ impl Slots {
                     > context.memory.node_bytes_max
     }
 
+    /// Evicts for a command of `bytes` bytes if this node is full and the policy allows it. Returns
+    /// true if the command must be refused: a voter is full, and eviction cannot help.
     fn evict_or_refuse(&mut self, env: &mut ShardEnv, slot_index: usize, bytes: usize) -> bool {
         if !self.lacks_memory(&env.context, slot_index) {
             return false;
@@ -101,7 +103,8 @@ impl Slots {
         !self.can_free_memory(context) || is_hopeless && !will_sibling_evict(context)
     }
 
-    /// Evicts for a command of `bytes` bytes that finds the node full.
+    /// Evicts for a command of `bytes` bytes that finds the node full. Near the limit it frees at
+    /// most about twice that; far above the limit it may run several full eviction steps.
     fn evict_for_command(&mut self, env: &mut ShardEnv, bytes: usize) {
         let bytes_to_evict = self.eviction.bytes_to_evict(&env.context);
         if !self.eviction.is_far_above_limit(&env.context) {
@@ -151,6 +154,8 @@ impl Slots {
         self.lacks_memory_for(context, command, slot, args).then(|| oom_error(context))
     }
 
+    /// Whether the command needs memory, eviction cannot free any, and a node that holds one of its
+    /// slots is known to be full.
     fn lacks_memory_for(
         &self,
         context: &Context,
@@ -180,7 +185,8 @@ impl Slots {
         of_disk.or(self.lacks_memory_for_any(context, queue).then(|| oom_error(context)))
     }
 
-    /// A node that leads no slots forwards all commands, whatever the state of its own disk.
+    /// The error if a fault of this node's disk refuses the command. `None` if this shard leads no
+    /// slots: it forwards all commands, whatever the state of the disk.
     fn disk_fault_error_for(&self, context: &Context, command: &Command) -> Option<&'static str> {
         Some(
             self.feed
@@ -201,6 +207,8 @@ impl Slots {
             })
     }
 
+    /// Whether the policy evicts, and this shard, a sibling or other leaders may still find
+    /// victims.
     fn can_free_memory(&self, context: &Context) -> bool {
         let has_nothing_evictable =
             self.eviction.has_nothing_evictable && self.eviction.has_run_out_of_victims(context);

@@ -8,7 +8,8 @@ use piccolo_schema::watch::{Edit, EditKind, Stored, TOLD_VALUE_BYTES_MAX};
 use piccolo_store::record::{self, Record};
 use piccolo_store::{KeyHasher, Tables};
 
-/// An edit without a value for each key in `records`; `None` if they exceed `capacity` bytes.
+/// An edit without a value for each key in `records`; `None` if the edits exceed `capacity` bytes
+/// or the records cannot be decoded.
 pub(super) fn key_edits_from_records(mut records: &[u8], mut capacity: usize) -> Option<Vec<Edit>> {
     let (mut edits, mut seen) = (Vec::with_capacity(1), BTreeSet::new());
     while let Some((database, record)) = record::take_next(&mut records).ok()? {
@@ -72,6 +73,8 @@ fn database_edits(databases: BTreeSet<Database>) -> Vec<Edit> {
     databases.into_iter().map(edit).collect()
 }
 
+/// The edit for a key as it is now: a delete if it is absent, else a put. A put omits a long value
+/// and the elements of a collection.
 fn current_state_of(
     tables: &Tables,
     hasher: KeyHasher,

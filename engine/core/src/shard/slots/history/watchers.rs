@@ -16,7 +16,8 @@ use crate::shard::slots::Slots;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Slots {
-    /// Answers a poll with this shard's steps, encoded as a frame.
+    /// Answers a poll with this shard's steps, encoded as a frame. Starts the history if there is
+    /// none. Shard 0 adds the member list if the watcher's is out of date.
     pub(crate) fn answer_watcher_poll(&mut self, context: &Context, poll: &Poll) -> Vec<u8> {
         if self.feed.history.is_none() && context.cluster.is_some() {
             self.feed.set_history(Some(WatcherHistory::new(self.partition, context)));

@@ -46,7 +46,8 @@ impl Fences {
         false
     }
 
-    /// Records that a request from this requester was redirected.
+    /// Records that `work` was redirected: raises or renews its requester's fence, which then
+    /// redirects every request of that round or an earlier one.
     pub(super) fn raise(&mut self, work: &SlotWorkRequest<'_>, now: Moment) {
         let fences = &mut self.0;
         let (source, accepted_redirect_round_min) =
