@@ -141,6 +141,8 @@ impl CollectionReader {
         }
     }
 
+    /// The compact encoding of the next item; `None` if it is a plain element. Reads input only for
+    /// the type tag of a quicklist node.
     fn read_next_item_packing(
         &self,
         input: &mut Input<impl BufRead>,
@@ -158,6 +160,8 @@ impl CollectionReader {
         })
     }
 
+    /// Reads one plain element with its value or score and its expiry. One that is too long is
+    /// skipped, and yields `Element::TooLong`.
     fn read_unpacked_element(&self, input: &mut Input<impl BufRead>) -> Result<Element, RdbError> {
         let before = if self.encoding == Encoding::ExpiryBeforeField {
             input.read_length_encoded()?
@@ -180,6 +184,7 @@ impl CollectionReader {
         Ok(name.map_or(Element::TooLong, |name| Element::Whole { name, value, expiry }))
     }
 
+    /// Reads a binary or text score, and returns it as decimal text. NaN counts as corruption.
     fn read_score(&self, input: &mut Input<impl BufRead>) -> Result<Vec<u8>, RdbError> {
         let score = match self.encoding {
             Encoding::BinaryScores => Ok(f64::from_le_bytes(input.read_array()?)),
@@ -195,6 +200,7 @@ impl CollectionReader {
             .map_err(|Corrupt| input.corruption_error("a score is not a number"))
     }
 
+    /// The next element of the open packed string; `None` if there is none, or it is exhausted.
     fn next_packed_element(&mut self) -> Result<Option<Element>, Corrupt> {
         let Some(packed) = &mut self.packed else { return Ok(None) };
         let Some(name) = packed.read_next_string()? else { return Ok(None) };

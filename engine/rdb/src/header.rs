@@ -36,6 +36,7 @@ impl RdbDialect {
         }
     }
 
+    /// Whether the file ends with a checksum field, as it does since RDB version 5.
     pub(super) fn has_checksum(self) -> bool {
         !matches!(self, Self::Redis(..5))
     }

@@ -76,6 +76,8 @@ impl<R: BufRead> Input<R> {
         Ok(Some(integer.to_string().into_bytes()).filter(|text| text.len() <= bytes_max))
     }
 
+    /// Reads and decompresses an LZF string. Skips it and returns `None` if it would exceed
+    /// `bytes_max`.
     fn read_lzf_string(&mut self, bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
         let (compressed, uncompressed) = (self.read_length_encoded()?, self.read_length_encoded()?);
         // At worst, LZF adds one control byte for each literal byte.
@@ -113,6 +115,8 @@ impl<R: BufRead> Input<R> {
         Ok(Some(bytes))
     }
 
+    /// Passes the next `count` bytes to `visit` in pieces, and updates the position and the
+    /// checksum. Fails with `Truncated` if the file ends first.
     fn consume_chunks(
         &mut self,
         mut count: u64,

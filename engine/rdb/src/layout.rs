@@ -28,6 +28,7 @@ const STREAM_PRODUCERS_LAYOUT: FieldLayout = Repeated(&[Text, Repeated(&[Text, N
 #[derive(Clone, Copy, Debug)]
 pub(super) enum FieldLayout {
     Bytes(u64),
+    /// This many length-encoded numbers.
     Numbers(u8),
     /// A string.
     Text,
@@ -41,7 +42,7 @@ pub(super) enum FieldLayout {
     Element,
 }
 
-/// The name and the layout of the RDB type `code`.
+/// The name and the layout of the RDB type `code`; `None` unless it is a type that is skipped.
 pub(super) fn layout_of_type(
     code: u8,
     format: RdbDialect,

@@ -37,7 +37,8 @@ impl PackedCollectionReader {
         Ok(packed)
     }
 
-    /// The next string, with an integer as decimal text; `None` at the end.
+    /// The next string, with an integer as decimal text; `None` at the end. Fails there if the
+    /// header declared another count.
     pub(super) fn read_next_string(&mut self) -> Result<Option<Vec<u8>>, Corrupt> {
         let end: &[u8] = if self.packing == CompactEncoding::Intset { &[] } else { &[END_MARKER] };
         if self.bytes[self.read_offset..] == *end {
@@ -55,6 +56,8 @@ impl PackedCollectionReader {
         }))
     }
 
+    /// Validates the header, and returns the number of strings that it declares; `None` if the
+    /// count is too large for the header.
     fn read_header(&mut self) -> Result<Option<usize>, Corrupt> {
         match self.packing {
             CompactEncoding::Zipmap => self
@@ -100,6 +103,7 @@ impl PackedCollectionReader {
         self.take(length).map(Vec::from)
     }
 
+    /// Reads a zipmap or ziplist length: one byte, or a marker and four bytes.
     fn read_zip_length(&mut self) -> Result<usize, Corrupt> {
         match self.read_byte()? {
             END_MARKER => Err(Corrupt),
@@ -141,10 +145,12 @@ impl PackedCollectionReader {
         self.take(length).map(Vec::from)
     }
 
+    /// Reads a signed little-endian integer of `width` bytes, as decimal text.
     fn read_integer_as_text(&mut self, width: usize) -> Result<Vec<u8>, Corrupt> {
         self.take(width).map(|bytes| signed_decimal_text(decode_little_endian(bytes), 8 * width))
     }
 
+    /// Reads a little-endian integer of `width` bytes.
     fn read_unsigned(&mut self, width: usize) -> Result<usize, Corrupt> {
         self.take(width).map(|bytes| decode_little_endian(bytes) as usize)
     }

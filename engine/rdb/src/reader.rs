@@ -151,6 +151,8 @@ impl<R: BufRead> Reader<R> {
         self.elements.as_mut().map_or(Ok(None), |elements| elements.read(&mut self.input))
     }
 
+    /// Reads a key and its value of RDB type `code`. Of a collection it reads only the header, and
+    /// leaves the elements to `element`. A type that is not imported is skipped.
     fn read_key_and_value(&mut self, code: u8) -> Result<Content, RdbError> {
         let key_bytes_max = self.string_bytes_max.min(KEY_BYTES_MAX);
         self.elements = CollectionReader::for_rdb_type(code, self.format);
@@ -171,6 +173,7 @@ impl<R: BufRead> Reader<R> {
         self.skip(parts).map(|()| Content::Other(name))
     }
 
+    /// Reads an auxiliary field. Returns a record only if it marks an AOF base or a cluster node.
     fn read_aux_field(&mut self) -> Result<Option<Record>, RdbError> {
         let name = self.input.read_string(AUX_FIELD_BYTES_MAX)?;
         let value = self.input.read_string(AUX_FIELD_BYTES_MAX)?;
@@ -181,6 +184,8 @@ impl<R: BufRead> Reader<R> {
         })
     }
 
+    /// Verifies the checksum, unless it is absent or zero, and that nothing follows it but the EOF
+    /// mark of a transfer to a replica.
     fn read_trailer(&mut self) -> Result<Record, RdbError> {
         let found = self.input.checksum();
         // A server with `rdbchecksum no` writes zero.
