@@ -39,6 +39,8 @@ impl Shortest {
         }
     }
 
+    /// Writes plain digits if the last significant digit stands for 1e-6 to 1e7, else scientific
+    /// notation.
     fn write_plain_or_scientific(&mut self, number: f64) -> fmt::Result {
         let mut scientific = Self::default();
         write!(scientific, "{number:e}")?;

@@ -95,6 +95,8 @@ fn take_word<'a>(mut rest: &'a [u8], word: &mut Vec<u8>) -> Result<&'a [u8], Pro
     }
 }
 
+/// Unescapes the text up to the closing `quote` into `word`, and returns what follows the quote.
+/// `rest` starts after the opening quote.
 fn take_quoted<'a>(
     quote: u8,
     mut rest: &'a [u8],

@@ -118,7 +118,7 @@ pub struct Parser {
 }
 
 impl Parser {
-    /// A parser for a new connection.
+    /// A parser for a new connection. Panics unless `limits.command_bytes_max` is below `u32::MAX`.
     pub fn new(limits: Limits) -> Self {
         assert!(limits.command_bytes_max < u32::MAX as usize, "spans are 32 bits wide");
         Self {
@@ -158,6 +158,8 @@ impl Parser {
         }
     }
 
+    /// Starts parsing a command in array form, and saves its progress if it is incomplete. A count
+    /// of zero or less yields `Parsed::Nothing`.
     fn parse_array(
         &mut self,
         buffer: &[u8],
@@ -253,6 +255,8 @@ impl Parser {
         }
     }
 
+    /// Parses a line of words. A line with quotes yields `Parsed::Rewritten` and no spans; one that
+    /// starts with `POST` or `Host:` is otherwise refused as HTTP.
     fn parse_inline_command(
         &mut self,
         buffer: &[u8],

@@ -23,7 +23,7 @@ pub struct CommandPrefix<T> {
 
 impl<T> CommandPrefix<T> {
     /// The prefix of the command `args`, which starts at `buffer[from]`. `None` if it is an inline
-    /// command or the prefix is too long.
+    /// command, the prefix is too long, or the buffer has fewer than 16 bytes from there.
     pub fn new(buffer: &[u8], from: usize, args: &Args<'_>, meaning: T) -> Option<Self> {
         let name = args.span(0);
         let start = (name.start as usize).checked_sub(from)?;

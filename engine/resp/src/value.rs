@@ -177,6 +177,7 @@ fn bulk_end(bytes: &[u8], at: usize, length: u64) -> Result<Option<usize>, NotAR
     }
 }
 
+/// The number of values in `count` pairs. A null count is an error.
 fn pairs(count: Option<u64>) -> Result<u64, NotAReply> {
     count.and_then(|pairs| pairs.checked_mul(2)).ok_or(NotAReply)
 }
