@@ -22,6 +22,8 @@ pub(super) struct Event {
 pub(super) struct ClusterEventHistory(VecDeque<(u64, String)>);
 
 impl ClusterEventHistory {
+    /// Adds an event for each change of a member, of pending migration, of the rebalancing pause or
+    /// of the disk state. Drops the oldest beyond `EVENTS_MAX`.
     pub(super) fn record_changes(&mut self, before: &Status, after: &Status) {
         let mut texts = describe_member_changes(&before.members, &after.members);
         for topic in [migration_text, rebalancing_pause_text] {
@@ -47,6 +49,8 @@ impl ClusterEventHistory {
     }
 }
 
+/// One text for each member that is new, has restarted or has changed state; none for a member that
+/// is no longer listed.
 fn describe_member_changes(before: &[MemberStatus], after: &[MemberStatus]) -> Vec<String> {
     // The common case, which skips the quadratic search below.
     if before == after {

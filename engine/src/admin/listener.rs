@@ -123,6 +123,8 @@ struct AdminServerState {
 }
 
 impl AdminServerState {
+    /// Serves each connection in a task, and refuses those over the limit. Once stopped, waits up
+    /// to `Limits::stop` for the open connections.
     async fn accept_until_stopped(self, listener: tokio::net::TcpListener) {
         let mut connections = JoinSet::new();
         let mut stopped = self.stopped.clone();
@@ -159,6 +161,7 @@ impl AdminServerState {
         }
     }
 
+    /// The refusal if the access policy denies the request, else the reply of its route.
     fn answer(&self, request: &Request<Incoming>, from: IpAddr) -> Reply {
         let refusal = self.access.refusal(request, from, &self.view.status().members);
         refusal
