@@ -193,7 +193,8 @@ impl Node {
         self.gossip.me().id
     }
 
-    /// Whether this node sees a majority of the members that count toward one.
+    /// Whether this node sees a majority of the members that count toward one. A regained majority
+    /// counts only after its hold-down.
     pub fn sees_majority(&self) -> bool {
         self.members.majority
     }
@@ -261,7 +262,8 @@ impl Node {
         self.actions.push_back(NodeAction::Control(Control::Keys(keys)));
     }
 
-    /// Permanently removes a dead member: it cannot come back, and nothing waits for it.
+    /// Permanently removes a dead member: it cannot come back, and nothing waits for it. Also skips
+    /// the hold-down of a majority that this restores.
     ///
     /// # Errors
     ///
@@ -274,7 +276,8 @@ impl Node {
         Ok(())
     }
 
-    /// Updates the node with the shards' current counts.
+    /// Takes the shards' current counts and updates disk health and readiness. A joining node
+    /// announces that it is alive once every slot has a known leader, or the creator is lost.
     pub fn observe(&mut self, now: Moment, observed: Observed) {
         self.shard_totals = observed;
         self.leaderless_since =
@@ -409,6 +412,8 @@ impl Node {
         }
     }
 
+    /// Logs the entry and passes it to the shards: as `Control::Found` if this node created the
+    /// cluster with `--expect` and several replicas, otherwise as `Control::Enter`.
     fn on_cluster_entered(&mut self, now: Moment, cluster: ClusterId, created: bool) {
         let how = if created && !self.roster_state.is_resuming { "created" } else { "entered" };
         self.entered_cluster_at = Some(now);
@@ -421,6 +426,7 @@ impl Node {
         self.needs_view_refresh = true;
     }
 
+    /// Records the member's instance, logs a change of its state, and requests a view refresh.
     fn on_member_changed(&mut self, member: &Member, was: Option<State>) {
         self.member_instances.observe(&member.name, member.id, member.state.is_live());
         if was != Some(member.state) {
@@ -437,6 +443,7 @@ impl Node {
         self.needs_view_refresh = true;
     }
 
+    /// Logs the warning that `what` builds, unless the rate limit suppresses it.
     fn warn_of_cluster_conflict(&mut self, now: Moment, what: impl FnOnce() -> String) {
         if self.warning_state.should_warn_of_cluster_conflict(now) {
             self.actions.push_back(NodeAction::Warn(what()));

@@ -264,7 +264,9 @@ impl Shard {
         self.dispatch_events();
     }
 
-    /// Returns the next WAL block to write. With `all`, also returns a block that is not yet due.
+    /// Returns the next WAL block to write. `all` is for shutdown: it first finishes the
+    /// checkpoints of received snapshots and seals the buffer, so that a block not yet due is
+    /// returned too.
     #[inline]
     pub fn take_block(&mut self, all: bool) -> Option<Block> {
         if all {
@@ -398,6 +400,7 @@ impl Shard {
         Sibling { slots: &mut self.slots, context: &mut self.env.context }
     }
 
+    /// Runs `handle` with the handler for peer and sibling messages, then dispatches queued events.
     #[inline(never)]
     fn with_peer_message_handler(&mut self, handle: impl FnOnce(&mut InboundHandler<'_>)) {
         let Self {

@@ -35,8 +35,8 @@ impl AtomicLease {
         self.update(|(epoch, expiry)| Some((epoch.max(1), expiry.max(until)))).0
     }
 
-    /// Raises the epoch above `epoch` if the grant has expired at `now`. Returns whether the epoch
-    /// is higher now, through this call or another.
+    /// Raises the epoch by one if it is at most `epoch` and the grant has expired at `now`. Returns
+    /// whether the epoch is above `epoch` now, through this call or another.
     pub(super) fn withdraw(&self, epoch: u64, now: u64) -> bool {
         let (reached, _) = self.update(|(current, until)| {
             let ends = current <= epoch && until <= now && current < EPOCH_MAX;

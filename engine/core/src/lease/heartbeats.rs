@@ -108,7 +108,7 @@ impl Heartbeats {
         due.min().unwrap_or(Moment::NEVER)
     }
 
-    /// The heartbeats to send now.
+    /// The heartbeats to send now. They are recorded as sent.
     pub(crate) fn take_due_heartbeats(&mut self, now: Moment) -> Vec<Heartbeat> {
         if now < self.next_due {
             return Vec::new();
@@ -140,7 +140,8 @@ impl Heartbeats {
         Some(if requests_lease && !peer.is_link_down { lease.renew_grant(now) } else { 0 })
     }
 
-    /// The heartbeat to piggyback on the reply that `node` is sent now, if one is due soon.
+    /// The heartbeat to piggyback on the reply that `node` is sent now, if one is due soon. It is
+    /// recorded as sent.
     pub(crate) fn piggyback_request(
         &mut self,
         node: NodeId,
@@ -152,8 +153,8 @@ impl Heartbeats {
         Some(request)
     }
 
-    /// Handles the reply to one of this node's heartbeats. Returns whether the epoch is new, in
-    /// which case the peer's earlier acknowledgements must be confirmed.
+    /// Handles the reply to a heartbeat sent at `sent`, and records the peer's grant unless `epoch`
+    /// is 0. Returns whether the epoch is new: earlier acknowledgements must then be confirmed.
     pub(crate) fn receive_reply(
         &mut self,
         by: NodeId,

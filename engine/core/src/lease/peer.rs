@@ -76,8 +76,8 @@ impl Peer {
         self.last_answered_send = self.last_answered_send.max(Some(sent));
     }
 
-    /// When the next heartbeat is due. It is due early while the peer lacks report number
-    /// `urgent_report` or a later one.
+    /// When the next heartbeat is due. The short retry interval applies if the last one is
+    /// unanswered or requested no lease, or the peer lacks report `urgent_report` or a later one.
     pub(super) fn next_heartbeat_at(&self, urgent_report: u64) -> Moment {
         let Some((last_sent, requests_lease)) = self.last_send_and_lease_request else {
             return Moment(0);
@@ -101,7 +101,8 @@ impl Peer {
             .is_none_or(|(last_sent, _)| now.since(last_sent) >= HEARTBEAT_INTERVAL / 2)
     }
 
-    /// The heartbeat to send now. It carries the report of this number, unless the peer has it.
+    /// Builds a heartbeat and records it as sent. It requests a lease only if the peer has replied
+    /// recently and TCP is up. It carries report number `report` unless the peer surely has it.
     pub(super) fn build_next_heartbeat(&mut self, now: Moment, report: u64) -> HeartbeatContent {
         // Truncate to whole milliseconds, as the reply echoes it.
         let sent_at = Moment(now.0 / 1000 * 1000);

@@ -36,7 +36,8 @@ pub(super) struct DepartureState {
 }
 
 impl DepartureState {
-    /// Whether the node has been drained for long enough to redirect its `visitors`.
+    /// Whether the node has been drained for long enough to redirect its `visitors`. Starts the
+    /// timer when the node is first drained, and resets it when it is not.
     fn has_lingered(&mut self, now: Moment, is_drained: bool, visitors: u64) -> bool {
         if !is_drained {
             self.drained_since = None;
@@ -79,6 +80,7 @@ impl Node {
         })
     }
 
+    /// Why the remaining slots cannot migrate away: a link is down, or no member can take them.
     fn leave_blocked_because(&self) -> Option<String> {
         if self.leave.is_finished || self.shard_totals.replicas + self.shard_totals.shelved == 0 {
             return None;
@@ -103,7 +105,8 @@ impl Node {
         self.depart_holding_slots(now, (slots > 0).then_some(warning));
     }
 
-    /// Departs if the node is leaving and has nothing left to wait for.
+    /// Departs if the node is leaving and has nothing left to wait for. Warns, rate-limited, if the
+    /// leave is blocked.
     pub(super) fn depart_if_done(&mut self, now: Moment) {
         if !self.leave.is_requested {
             return;
@@ -143,8 +146,8 @@ impl Node {
         self.depart_holding_slots(now, warning);
     }
 
-    /// Departs while still holding slots, and logs `warning` if their data is lost. With data on
-    /// disk, the node stays a member instead.
+    /// Departs while still holding slots. Without keys on disk it logs `warning`; with them the
+    /// process exits too, but the node stays a member.
     fn depart_holding_slots(&mut self, now: Moment, warning: Option<String>) {
         if self.leave.is_finished {
             return;
@@ -159,6 +162,7 @@ impl Node {
         self.depart(now);
     }
 
+    /// Sends the leave message and asks the driver to exit. Does nothing the second time.
     fn depart(&mut self, now: Moment) {
         if !std::mem::replace(&mut self.leave.is_finished, true) {
             self.gossip.finish_leave(now);

@@ -39,6 +39,7 @@ struct Fault {
 struct Link {
     /// When the peer became known.
     peer_known_since: Moment,
+    /// TCP is up and the peer has answered a recent heartbeat.
     is_reachable: bool,
     /// The current fault, and since when there has been any fault.
     fault: Option<(Fault, Moment)>,
@@ -76,6 +77,7 @@ impl Link {
         }
     }
 
+    /// The current fault, once there has been one for `LINK_DOWN_REPORT_DELAY`.
     fn lasting_fault(&self, now: Moment) -> Option<Fault> {
         self.fault
             .filter(|(_, since)| now.since(*since) >= LINK_DOWN_REPORT_DELAY)
@@ -84,7 +86,9 @@ impl Link {
 }
 
 impl Node {
-    /// Updates link health from the shards' link states. Call it at least ten times a second.
+    /// Updates link health from the shards' link states, and stops leases with peers without TCP.
+    /// Also detects stalled shards, and logs link faults and failovers. Call it at least ten times
+    /// a second.
     pub fn observe_links(&mut self, now: Moment, shared: &[SharedCounters]) {
         let checked =
             shared.iter().map(|shared| shared.links_checked_at_micros.get()).filter(|at| *at > 0);

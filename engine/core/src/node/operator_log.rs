@@ -29,12 +29,14 @@ pub(super) struct LeaderChanges {
     slot_count: usize,
     /// How many of those slots this node leads now.
     slots_now_led_here: usize,
+    /// At some check since the first change, the previous leader granted this node no lease.
     has_leader_failed: bool,
     log_at: Moment,
 }
 
 impl Node {
-    /// Records that the leader of a slot has changed.
+    /// Counts a slot's leader change for the failover log. Ignored if this node or no node led the
+    /// slot before, or if this node has only just joined.
     pub fn observe_leader(&mut self, now: Moment, before: NodeId, after: NodeId) {
         let me = self.me();
         // A node that has just joined learns stale routes first, and holds no lease yet.
@@ -50,6 +52,8 @@ impl Node {
         }
     }
 
+    /// Logs one line for each failed leader whose slots have new leaders, once that line is due.
+    /// Drops the changes of leaders that left or kept granting a lease: those were transfers.
     pub(super) fn log_failovers(&mut self, now: Moment) {
         for (node, mut changes) in std::mem::take(&mut self.failovers_to_log) {
             let member = self.members().find(|member| member.id == node);
@@ -86,8 +90,8 @@ pub(super) enum LoggedReplicationState {
 }
 
 impl LoggedReplicationState {
-    /// The log line that this node's report calls for, if any. `replicas` is the replication
-    /// factor.
+    /// Advances the state by this node's report, and returns the line to log for that transition,
+    /// if any. `replicas` is the replication factor.
     pub(super) fn next_log_line(
         &mut self,
         now: Moment,

@@ -70,7 +70,8 @@ impl Node {
         }
     }
 
-    /// A voting follower cannot tell that it has missed changes; its leaders report that.
+    /// Why replicas here are stale: leaders report them as behind (a follower cannot tell by
+    /// itself), or some slot has had no reachable leader for `LEADERLESS_TIME_MAX`.
     fn stale_replicas_reason(&self) -> Option<String> {
         let leads_ahead = |member: &&Member| {
             let report = self.reports.peer_report(member.id);
@@ -90,8 +91,8 @@ impl Node {
             })
     }
 
-    /// The bootstrap node that creates all slots lacks none, but until they have a second replica,
-    /// keys written now would be lost with it.
+    /// The reason for not being ready while a bootstrap node holds the only replica of some slots:
+    /// keys written now would be lost with it. `None` once the node has been ready.
     fn missing_initial_replicas_reason(&self) -> Option<String> {
         let is_bootstrapping = !self.was_ready && self.gossip.expect() > 1;
         let can_replicate = self.target.placement.replicas() > 1 && !self.members.peers.is_empty();
@@ -139,6 +140,7 @@ impl Node {
         member.has_stopped() && !member.may_hold_data() && self.is_past_grace(member)
     }
 
+    /// Whether the member has been in its current state, whichever that is, for the grace period.
     fn is_past_grace(&self, member: &Member) -> bool {
         self.last_tick.since(member.since) >= self.config.down_grace
     }
@@ -162,7 +164,7 @@ impl Node {
         self.gossip.seeks_former_members()
     }
 
-    /// Logs when the node is ready for the first time.
+    /// Sets `was_ready` and logs a line when the node is ready for the first time.
     pub(super) fn log_first_readiness(&mut self) {
         if !self.was_ready && self.not_ready_because().is_none() {
             self.was_ready = true;

@@ -45,6 +45,7 @@ impl RosterState {
     }
 
     /// Returns the roster with its number if it differs from the last one, and so must be written.
+    /// Names that it no longer lists stop counting as durable at once.
     pub(super) fn update(&mut self, roster: Roster) -> Option<(u64, Roster)> {
         (roster != self.roster).then(|| {
             self.member_names_on_disk =
@@ -54,7 +55,8 @@ impl RosterState {
         })
     }
 
-    /// Records that the roster with this number is durable. Returns whether more names are now.
+    /// Records that the roster with this number is durable, unless a later one has been submitted.
+    /// Returns whether that made more member names durable.
     pub(super) fn on_durable(&mut self, number: u64) -> bool {
         let has_new_names = number == self.submitted_write_count
             && self.member_names_on_disk.len() < self.roster.expected().count();

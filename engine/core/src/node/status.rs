@@ -72,6 +72,8 @@ pub(super) struct DiskHealth {
 }
 
 impl DiskHealth {
+    /// Flips `is_unhealthy` once `has_fault` has contradicted it without a break: for 1 s to become
+    /// unhealthy, for 10 s to recover.
     pub(super) fn observe(&mut self, now: Moment, has_fault: bool) {
         self.health_change_pending_since = (has_fault != self.is_unhealthy)
             .then(|| self.health_change_pending_since.unwrap_or(now));
@@ -111,7 +113,8 @@ fn is_urgent_report_change(before: &Report, after: &Report) -> bool {
 
 impl Node {
     /// Sets this node's status. The node itself fills in readiness, the pause counter, and the
-    /// health of its disk, links and shards.
+    /// health of its disk, links and shards. Also logs when slots become under-replicated or
+    /// recover.
     pub fn report(&mut self, report: Report) {
         let (pauses, ready) = (self.reports.own_report.pauses, self.not_ready_because().is_none());
         let Links { tcp_down_peers, udp_down_peers, has_stalled_shard: stalled, .. } = self.links;
@@ -133,8 +136,8 @@ impl Node {
         }
     }
 
-    /// Updates the disk's health in the report, so that other nodes lead while the disk is
-    /// unhealthy.
+    /// Updates the disk's health, logs a change if there are peers, and sets the report's `ails`
+    /// flag, so that other nodes lead while the disk is unhealthy.
     pub(super) fn observe_disk(&mut self, now: Moment) {
         self.disk_health.observe(now, self.shard_totals.has_disk_trouble);
         let is_disk_unhealthy = self.disk_health.is_unhealthy;
@@ -151,6 +154,7 @@ impl Node {
         self.set_own_report(Report { ails: is_disk_unhealthy, ..self.reports.own_report });
     }
 
+    /// Stores this node's report and, if it has changed, passes it to gossip and the heartbeats.
     #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
     fn set_own_report(&mut self, report: Report) {
         let before = std::mem::replace(&mut self.reports.own_report, report);
@@ -197,7 +201,8 @@ impl Node {
         }
     }
 
-    /// Stores a peer's report.
+    /// Stores a peer's report, and adopts its rebalancing pause counter if that is higher. Requests
+    /// a view refresh if the peer has become full or is no longer full.
     #[expect(clippy::large_types_passed_by_value, reason = "the report is kept")]
     pub(super) fn on_peer_report(&mut self, from: NodeId, report: Report) {
         let before = self.reports.by_peer.insert(from, report);
@@ -209,8 +214,8 @@ impl Node {
         }
     }
 
-    /// Adopts a pause counter. The highest value wins, since the node that raised it knew the
-    /// previous one.
+    /// Sets the pause counter, which is odd while rebalancing is paused. If that pauses or resumes
+    /// it, logs the change and tells the shards.
     fn set_rebalancing_pause_count(&mut self, pauses: u32) {
         let before = self.is_rebalancing_paused();
         self.set_own_report(Report { pauses, ..self.reports.own_report });

@@ -28,6 +28,8 @@ const SMALLER_NODE_FULL_UNTIL_PERCENT: u64 = 75;
 
 impl Node {
     /// Recomputes the member view and the target placement, and sends the shards what has changed.
+    /// Also updates the heartbeat peers and persists a changed roster. Does nothing outside a
+    /// cluster.
     pub(super) fn refresh_view(&mut self, now: Moment) {
         if !self.gossip.cluster().is_some() {
             return;
@@ -100,6 +102,8 @@ impl Node {
         }
     }
 
+    /// Builds the shards' member view, with `bonds` left empty for the caller. Also advances the
+    /// majority's hold-down.
     fn build_membership_view(&mut self, now: Moment) -> Members {
         let me = self.gossip.me().id;
         let mut over: BTreeSet<_> = self.member_instances.superseded().collect();

@@ -26,7 +26,8 @@ pub(super) struct WalReplayAnnouncements {
 }
 
 impl Node {
-    /// Replaces [`Self::advance`] while this node replays its WAL.
+    /// Replaces [`Self::advance`] while this node replays its WAL. It only announces the replay
+    /// periodically, and postpones the warning that no cluster was found.
     pub fn advance_replay(&mut self, now: Moment) {
         self.warning_state.restart_no_cluster_timer(now);
         if now >= self.wal_replay_announcements.announce_at && !self.leave.is_finished {
@@ -42,6 +43,8 @@ impl Node {
         self.drain_gossip_actions(now);
     }
 
+    /// Counts the member with id `former` as replaying for `ANNOUNCEMENT_TTL`, and logs it if that
+    /// is new.
     pub(super) fn on_replay_announcement(&mut self, now: Moment, former: NodeId) {
         self.wal_replay_announcements.peers_replaying_until.retain(|_, until| now < *until);
         if self

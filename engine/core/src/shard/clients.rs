@@ -85,7 +85,8 @@ impl Clients {
         self.connections.open(Session::new(id, new_client, &context.settings, context.now.moment))
     }
 
-    /// Appends received bytes to a connection's inbox.
+    /// Appends received bytes to a connection's inbox and marks it ready. The input of a client
+    /// that was cut off is only counted.
     #[inline]
     pub(crate) fn on_received(
         &mut self,
@@ -102,14 +103,14 @@ impl Clients {
         self.connections.mark_ready(connection_id);
     }
 
-    /// The next connection with output. Each connection is returned once.
+    /// The next connection with output that is not corked. Each connection is returned once.
     #[inline]
     pub(crate) fn next_with_output(&mut self, now: Moment) -> Option<ConnectionId> {
         self.corked_connections.next_to_write(&mut self.connections, now)
     }
 
-    /// Records that `bytes` of a connection's output were sent. Returns true if its last reply is
-    /// sent and it must be closed now.
+    /// Records that `bytes` of a connection's output were sent, and resumes what waited for space
+    /// in its outbox. Returns true if its last reply is sent and it must be closed now.
     #[inline]
     pub(crate) fn on_sent(
         &mut self,
@@ -169,7 +170,8 @@ impl Clients {
         self.on_closed(env, connection_id);
     }
 
-    /// Cleans up after a connection was closed by either side.
+    /// Cleans up after a connection was closed by either side. Its writing tasks keep running, and
+    /// long replies offered for it are declined.
     pub(crate) fn on_closed(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
         let Some(mut connection) = self.connections.close(connection_id) else { return };
         self.backpressure.input_limiter.remove(connection_id);
@@ -240,7 +242,8 @@ impl Clients {
         self.forwarder.tick_fetches(&mut self.connections, env);
     }
 
-    /// Periodic checks for clients that do not read, send too slowly, or use too much memory.
+    /// Disconnects clients that do not read, send too slowly, or use too much memory. Also
+    /// publishes the number of paused clients, and frees unused capacity.
     pub(crate) fn tick(&mut self, slots: &Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         self.cut_off_stalled_readers(env);
@@ -287,6 +290,8 @@ impl Clients {
 
 /// Disconnecting [slow clients](slow_clients).
 impl Clients {
+    /// Cuts off clients that have stopped reading, and disconnects those whose grace period is
+    /// over. Native clients are disconnected at once.
     fn cut_off_stalled_readers(&mut self, env: &mut ShardEnv) {
         let readers = StalledReaders::find(&mut self.connections, env.context.now.moment);
         for connection_id in readers.stalled {
@@ -310,6 +315,7 @@ impl Clients {
     }
 
     /// Disconnects the clients with the most unread bytes until all clients fit the memory budget.
+    /// Then returns freed memory to the OS, if that is due.
     #[cold]
     fn enforce_budget(&mut self, slots: &Slots, env: &mut ShardEnv) {
         // Recount after each disconnect: shared values are then charged to the other clients.
@@ -327,6 +333,7 @@ impl Clients {
         }
     }
 
+    /// Disconnects a client, logs `why` as a warning, and counts it as a slow client.
     fn disconnect_slow_client(
         &mut self,
         env: &mut ShardEnv,

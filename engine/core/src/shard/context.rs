@@ -91,7 +91,7 @@ impl Context {
         !self.cluster.is_some()
     }
 
-    /// Whether the node is still replaying its WAL.
+    /// Whether the node has a WAL and has not entered a cluster yet, even if the replay is over.
     pub(crate) fn is_replaying_wal(&self) -> bool {
         self.is_loading() && self.settings.disk.is_some()
     }
@@ -102,13 +102,14 @@ impl Context {
         if self.settings.acks == Acks::Majority { owners / 2 } else { 0 }
     }
 
-    /// Replaces the membership, and returns the previous one.
+    /// Replaces the membership, updates the memory limits, and returns the previous membership.
     pub(crate) fn replace_members(&mut self, members: Arc<Members>) -> Arc<Members> {
         let before = std::mem::replace(&mut self.members, members);
         self.update_memory_limit();
         before
     }
 
+    /// Applies a setting to this shard only, and updates the memory limits.
     pub(crate) fn change_setting(&mut self, setting: &Setting) {
         match setting {
             Setting::MemoryMax(bytes) => self.memory.node_bytes_max = *bytes,
@@ -120,6 +121,8 @@ impl Context {
         self.update_memory_limit();
     }
 
+    /// Recomputes the derived memory limits, measures memory, and publishes the limit and whether
+    /// the policy evicts.
     pub(crate) fn update_memory_limit(&mut self) {
         self.memory.update_derived(&self.members, self.settings.limits);
         self.measure_memory();

@@ -52,6 +52,8 @@ impl InboundHandler<'_> {
         }
     }
 
+    /// Handles and consumes every complete frame, and reserves space for an incomplete one. An
+    /// error is the reason to close the link.
     fn read_frames(
         &mut self,
         connection_id: ConnectionId,
@@ -80,6 +82,8 @@ impl InboundHandler<'_> {
         Ok(())
     }
 
+    /// Handles a frame's items in order, up to the first error. Consecutive replication messages
+    /// are delivered together.
     fn read_frame(&mut self, connection_id: ConnectionId, frame: &[u8]) -> Result<(), String> {
         let (mut records, mut result) =
             (std::mem::take(&mut self.buffers.change_record_arena), Ok(()));
@@ -96,6 +100,8 @@ impl InboundHandler<'_> {
         result.and(read.map_err(|error| error.to_string()))
     }
 
+    /// Handles one item, or passes it to the sibling that owns its slot. Replication messages are
+    /// only buffered. Any item that does not fit the link's state goes to the handshake.
     fn handle_link_frame_item(
         &mut self,
         connection_id: ConnectionId,
@@ -154,7 +160,8 @@ impl InboundHandler<'_> {
         Ok(())
     }
 
-    /// Delivers the buffered replication messages, in order.
+    /// Delivers the buffered replication messages, in order. Drops those of nodes that are gone or,
+    /// with a WAL, not yet peers. Maintenance may consume a message first.
     fn deliver_messages(&mut self) {
         let Self { maintenance, slots, env, buffers, .. } = self;
         slots.prefetch_messages(&env.context, &buffers.messages);
@@ -190,6 +197,8 @@ impl InboundHandler<'_> {
         env.mesh.recycle(batch);
     }
 
+    /// Serves the slot requests of a batch in prefetched groups, sharing long bodies without a
+    /// copy.
     fn serve_sibling_requests(&mut self, from: u16, batch: &MeshBatch) {
         let Self { slots, env, .. } = self;
         for body in batch.long_bodies() {

@@ -60,7 +60,8 @@ impl Maintenance {
         }
     }
 
-    /// Handles a membership change. `before` is the previous membership.
+    /// Handles a membership change: recovery reacts to it, and queued non-urgent migrations are
+    /// checked again. `before` is the previous membership.
     pub(crate) fn on_members_changed(
         &mut self,
         slots: &mut Slots,
@@ -73,7 +74,8 @@ impl Maintenance {
             .recheck_non_urgent(&mut slots.pending_checks.slots_to_check_for_migration);
     }
 
-    /// Handles a new target placement: all slots are checked again.
+    /// Handles a new target placement: empties the migration queue, records quorum losses, and
+    /// marks all slots for a check.
     pub(crate) fn on_target_changed(&mut self, slots: &mut Slots, env: &ShardEnv) {
         self.migrations.queue.clear();
         self.recovery.on_target_changed(slots, &env.context);
@@ -81,7 +83,8 @@ impl Maintenance {
     }
 
     /// Inspects a replication message before the local replica gets it. Returns true if the message
-    /// is consumed here, and must not reach the replica.
+    /// is consumed here, and must not reach the replica. Also records an incoming leader transfer,
+    /// so that it is not reversed at once.
     #[inline]
     pub(crate) fn intercept_message(
         &mut self,
@@ -117,8 +120,8 @@ impl Maintenance {
         }
     }
 
-    /// Runs the periodic checks. The work that they schedule is done by
-    /// [`Self::continue_due_jobs`].
+    /// Runs the periodic checks: silent nodes, defragmentation, census, recovery polls and route
+    /// digests. Schedules elections and expiry for [`Self::continue_due_jobs`].
     pub(crate) fn tick(
         &mut self,
         slots: &mut Slots,
@@ -176,7 +179,9 @@ impl Maintenance {
         );
     }
 
-    /// Retransmits messages that may have been lost, and recovers slots that cannot make progress.
+    /// Handles replica events and continues the retransmission round, which also checks each slot's
+    /// quorum, placement and lag. Between rounds, retries blocked migrations and recovers lost
+    /// slots.
     fn retransmit(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
         self.handle_replica_events(slots, env);
@@ -195,7 +200,8 @@ impl Maintenance {
         }
     }
 
-    /// Publishes the slot statistics.
+    /// Recounts changed slots, which also invalidates the census, and publishes the numbers of
+    /// running and waiting migrations.
     #[inline]
     pub(crate) fn publish_slot_stats(&mut self, slots: &mut Slots, context: &mut Context) {
         if !slots.pending_checks.needs_recount.is_empty() {

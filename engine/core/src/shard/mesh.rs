@@ -99,6 +99,7 @@ impl SiblingShardMesh {
         std::mem::take(&mut self.answers_to_self)
     }
 
+    /// Clears delivered answers and reuses their buffer, unless it is large or new ones are queued.
     #[inline]
     pub(crate) fn recycle_own_answers(&mut self, mut answers: AnswerBuffer) {
         let (answer_capacity, bytes) = answers.clear();

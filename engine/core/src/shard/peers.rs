@@ -112,7 +112,7 @@ impl Peers {
         }
     }
 
-    /// Notifies every peer of the leader of one of this shard's slots.
+    /// Notifies every peer with an open link of the leader of one of this shard's slots.
     pub(crate) fn broadcast_route(&mut self, route: Route) {
         for peer in &mut self.nodes {
             if peer.ordinary_link.is_open {
@@ -121,7 +121,7 @@ impl Peers {
         }
     }
 
-    /// Notifies one peer of the leaders of these slots.
+    /// Notifies one peer of the leaders of these slots. Does nothing if its link is not open.
     pub(crate) fn send_routes(&mut self, to: NodeId, routes: impl Iterator<Item = Route>) {
         if let Some(outbound_batch) = self.outbound_batch(to, Lane::Ordinary) {
             routes.for_each(|route| outbound_batch.push_route(route));

@@ -46,6 +46,7 @@ fn no_cluster_text(seeds: &[SocketAddr], expect: usize, found: &[&str]) -> Strin
     )
 }
 
+/// Joins the first `NAMES_PER_LINE_MAX` names with commas, and adds "N more" for the rest.
 fn format_names<T: AsRef<str>>(names: &[T]) -> String {
     let mut named: Vec<&str> = names.iter().take(NAMES_PER_LINE_MAX).map(AsRef::as_ref).collect();
     let more = format!("{} more", names.len() - named.len());
@@ -56,7 +57,7 @@ fn format_names<T: AsRef<str>>(names: &[T]) -> String {
 }
 
 /// This node exits, and no other member remains. It holds `held` slots, and the only replica of
-/// `sole` of them.
+/// `sole` of them. `None` if it holds no slot.
 pub(crate) fn last_member_warning(sole: usize, held: usize) -> Option<String> {
     let slots = count_phrase(held, "slot", "slots");
     let with = if sole < held { "once all nodes with replicas are gone" } else { "with it" };

@@ -20,7 +20,8 @@ pub(crate) struct Instances {
 }
 
 impl Instances {
-    /// Records a name's current instance, and whether it is live.
+    /// Records a name's current instance, and whether it is live. A different earlier id of that
+    /// name becomes superseded.
     pub(crate) fn observe(&mut self, name: &str, id: NodeId, live: bool) {
         if live {
             self.ids_seen_live.insert(id);
@@ -38,7 +39,7 @@ impl Instances {
         }
     }
 
-    /// Whether this node has ever seen the id in a live state.
+    /// Whether this node has seen the id in a live state. False again once the id is superseded.
     pub(crate) fn was_live(&self, id: NodeId) -> bool {
         self.ids_seen_live.contains(&id)
     }

@@ -64,7 +64,8 @@ impl Majority {
         }
     }
 
-    /// Records whether a majority is seen now, and returns whether it counts.
+    /// Records whether a majority is seen now, and returns whether it counts. Each call without a
+    /// majority restarts the hold-down.
     pub(super) fn observe(&mut self, now: Moment, sees_majority: bool) -> bool {
         if !sees_majority {
             self.hold_down_until = now + REGAINED_MAJORITY_HOLD_DOWN;

@@ -76,6 +76,7 @@ pub(super) struct RingMembers {
 }
 
 impl RingMembers {
+    /// Computes the placement, without restarting members and avoiding leaders on unhealthy disks.
     pub(super) fn placement(&self) -> Placement {
         let placement = Placement::new(&self.candidates, self.replication_factor);
         let placement = if self.unhealthy_disks.is_empty() {

@@ -39,8 +39,8 @@ impl Backpressure {
         Self { input_limiter: InputLimiter::new(shards), pause: None }
     }
 
-    /// Bytes that the next read from a connection may add. Zero for a client whose commands are
-    /// waiting, or its inbox would grow without bound (backpressure).
+    /// Bytes that the next read from a connection may add. Zero after EOF, for a waiting client
+    /// with 1 MiB buffered, and for a long command that must wait its turn. Unlimited once cut off.
     pub(crate) fn read_limit(
         &mut self,
         connections: &Connections,
@@ -93,7 +93,8 @@ impl Backpressure {
         self.input_limiter.stalled_connection(now, can_be_read)
     }
 
-    /// Pauses clients until `until`. This never shortens or weakens an active pause.
+    /// Pauses writes, or with `all` every command, until `until`. This never shortens or weakens an
+    /// active pause.
     pub(crate) fn pause(&mut self, until: Moment, all: bool) {
         self.pause = Some(ClientPause::merged(self.pause, until, all));
     }

@@ -25,7 +25,7 @@ const SPANS_CAPACITY_KEPT: usize = 64 << 10;
 pub(crate) struct Batch {
     pub(crate) commands: Vec<ParsedCommand>,
     pub(crate) argument_spans: Vec<Span>,
-    /// The connections in order, each with the end index of its commands in `items`.
+    /// The connections in order, each with the end index of its commands in `commands`.
     pub(crate) connection_end_indices: Vec<(ConnectionId, usize)>,
     /// The prefix of the last command that was identified by its name alone.
     pub(super) last_command_prefix: Option<CommandPrefix<&'static Command>>,

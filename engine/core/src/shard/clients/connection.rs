@@ -77,7 +77,8 @@ impl Connection {
             && self.outbox.unsent_bytes() < LONG_REPLY_QUEUED_BYTES_MAX
     }
 
-    /// Records that `bytes` were written to the socket.
+    /// Records that `bytes` were written to the socket. Any progress resets the stall timer, and
+    /// renews the grace period of a client that was cut off.
     #[inline]
     pub(super) fn on_sent(&mut self, bytes: usize, now: Moment) {
         self.outbox.on_sent(bytes);
@@ -87,7 +88,8 @@ impl Connection {
         }
     }
 
-    /// Whether it has nothing more to execute and its last reply is sent.
+    /// Whether it can be closed: it is closing or has sent EOF, has nothing more to execute, and
+    /// its last reply is sent.
     #[inline]
     pub(super) fn is_finished(&self) -> bool {
         (self.is_closing || self.eof_received && !self.is_in_ready_queue)
@@ -165,6 +167,7 @@ impl Connections {
         })
     }
 
+    /// Removes a connection and releases its charge to the memory budget. The socket stays open.
     pub(super) fn close(&mut self, connection_id: ConnectionId) -> Option<Connection> {
         let mut connection = self.table.close(connection_id)?;
         self.budget.charge(&mut connection.memory_budget_charge, 0);
@@ -248,7 +251,7 @@ impl Connections {
         }
     }
 
-    /// Marks a connection as having output or needing to be closed.
+    /// Marks a connection as having output or needing to be closed, and updates its budget charge.
     #[inline]
     pub(super) fn mark_dirty(&mut self, connection_id: ConnectionId) {
         if self
@@ -286,7 +289,8 @@ impl Connections {
         self.ready.len()
     }
 
-    /// Pops the connection that has been ready longest; `None` if it has closed since.
+    /// Pops the connection that has been ready longest, and sets its output limit for this turn.
+    /// `None` if none is ready, or that one has closed since.
     #[inline]
     pub(crate) fn pop_ready(&mut self) -> Option<&mut Connection> {
         let connection = self.table.get_mut(self.ready.pop_front()?)?;

@@ -25,7 +25,8 @@ const CORKED_BYTES_MAX: usize = 16 << 10;
 pub(super) struct Corks(VecDeque<(Moment, ConnectionId)>);
 
 impl Corks {
-    /// The next connection that has output and is not corked.
+    /// The next connection that has output and is not corked. Corks and skips those whose next
+    /// reply is about to come from a sibling.
     #[inline]
     pub(super) fn next_to_write(
         &mut self,

@@ -16,6 +16,8 @@ use crate::stats::calls::CallResult;
 
 impl Connections {
     /// Reserves the next position in a connection's reply order, and returns its sequence number.
+    /// The running command is then counted when its reply arrives. Returns 0 for a closed
+    /// connection.
     pub(super) fn reserve_reply(
         &mut self,
         context: &mut Context,
@@ -35,7 +37,8 @@ impl Connections {
         reply_seq
     }
 
-    /// Sends a reply that is known now, after any pending replies.
+    /// Sends a reply that is known now, after any pending replies. Records its result in the
+    /// session, and drops it if CLIENT REPLY has muted it.
     pub(crate) fn send_reply(
         &mut self,
         connection_id: ConnectionId,
@@ -63,7 +66,8 @@ impl Connections {
         self.send_reply(connection_id, |reply| reply.error(text));
     }
 
-    /// Delivers the answer to a command of one of this shard's clients.
+    /// Delivers an answer: to the outbox if it is next, else to its position in the reply order, or
+    /// to the task that asked. Dropped if the client is gone, unless its task still runs.
     pub(super) fn deliver(&mut self, context: &mut Context, to: ReplyTo, answer: &[u8]) {
         let Some(Connection { outbox, session, .. }) = self.table.get_mut(to.connection_id) else {
             if self.task_queue.is_orphan(to) {
@@ -99,7 +103,8 @@ impl Connections {
     }
 
     /// Lets `send_reply` put a reply of `bytes` directly into the outbox. Returns false if it is
-    /// not the next reply and must be delivered in another way.
+    /// not the next reply and must be delivered in another way. Native clients always get false.
+    /// Returns true without sending if the reply is muted or nothing waits for it.
     pub(super) fn deliver_if_next_in_order(
         &mut self,
         context: &mut Context,

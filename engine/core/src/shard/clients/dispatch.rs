@@ -121,6 +121,8 @@ impl Clients {
         }
     }
 
+    /// Replies with the rejection's error, counts it, and fails an open transaction. A protocol
+    /// error also closes the connection; a blank line is ignored.
     fn reject(
         &mut self,
         context: &mut Context,
@@ -162,7 +164,8 @@ impl Clients {
         }
     }
 
-    /// Checks a command, then queues or routes it.
+    /// Checks authentication, WAL replay, backpressure and the members' features, then queues the
+    /// command for EXEC or routes it. A refusal is answered here, and counts as `Accepted`.
     pub(crate) fn dispatch(
         &mut self,
         slots: &mut Slots,
@@ -212,7 +215,8 @@ impl Clients {
         }
     }
 
-    /// Routes a command to where it executes.
+    /// Forwards a command to its slot, starts a task for it, or returns it as a server command. On
+    /// the cluster port it may reply with MOVED or CROSSSLOT instead.
     fn route(
         &mut self,
         slots: &mut Slots,

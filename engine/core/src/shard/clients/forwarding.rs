@@ -76,8 +76,8 @@ impl Forwarder {
         }
     }
 
-    /// Forwards a command whose slot may be led elsewhere, or which follows a pending reply.
-    /// Returns false if it must wait so as not to overtake an earlier command.
+    /// Reserves a position in the reply order and forwards a command to its slot's leader. Returns
+    /// false, and pauses the client, if the command could overtake an earlier one.
     pub(super) fn forward_in_order(
         &mut self,
         connections: &mut Connections,
@@ -158,6 +158,7 @@ impl Forwarder {
 
     /// Sends a request to the presumed leader of its slot, or parks it. A retry passes the `paths`
     /// of the requests in flight; on the first attempt the session has already checked the order.
+    /// Fails the request if it is too long for a link or a member is too old for it.
     fn send(
         &mut self,
         connections: &mut Connections,
@@ -223,7 +224,8 @@ impl Forwarder {
         }
     }
 
-    /// Out of line, so that a turn without such answers pays for the check only.
+    /// Delivers the answers that this shard's slots have queued for its own requests. Out of line,
+    /// so that a turn without such answers pays for the check only.
     #[inline(never)]
     fn deliver_same_shard_batch(
         &mut self,
@@ -280,7 +282,8 @@ impl Forwarder {
         }
     }
 
-    /// Handles a redirect. `route` names the slot's leader as far as the redirecting shard knows.
+    /// Handles a redirect: learns `route`, ends the slot's redirect round, and parks the request
+    /// for a retry, which is delayed if the destination is still the same.
     fn on_redirect(&mut self, slots: &mut Slots, env: &mut ShardEnv, id: u64, route: &Route) {
         let Some(request) = self.requests.get(id) else { return };
         let (head, previous, bytes) = (request.head, request.destination, request.body.len());
@@ -294,7 +297,8 @@ impl Forwarder {
         self.requests.park(id, if is_same_destination { now + PARKED_RETRY_DELAY } else { now });
     }
 
-    /// Fails a request whose answer will never arrive.
+    /// Fails a request whose answer will never arrive: a write with UNKNOWN, a read with
+    /// CLUSTERDOWN.
     fn fail_lost_request(&mut self, connections: &mut Connections, context: &mut Context, id: u64) {
         let write = self.requests.get(id).is_some_and(|request| request.write);
         self.fail(
@@ -305,6 +309,7 @@ impl Forwarder {
         );
     }
 
+    /// Removes a request and delivers `error` as its answer. Does nothing for an unknown id.
     fn fail(
         &mut self,
         connections: &mut Connections,
@@ -360,8 +365,8 @@ impl Forwarder {
         }
     }
 
-    /// Whether a read was executed and its client has since moved on to another command on the
-    /// slot. A retry might then see that command's effect.
+    /// Whether a read's long reply was offered, and a later command of its client on the slot is a
+    /// write or was executed. A retry might then see that command's effect.
     fn is_read_retry_unsafe(&self, connections: &Connections, id: u64) -> bool {
         let Some(request) =
             self.requests.get(id).filter(|request| request.incoming_reply.is_some())
@@ -403,6 +408,7 @@ impl Forwarder {
         }
     }
 
+    /// Retries the parked requests of the slots that are due, in order. Some may be parked again.
     fn send_parked(
         &mut self,
         connections: &mut Connections,
@@ -421,6 +427,8 @@ impl Forwarder {
         }
     }
 
+    /// Fails the requests past their deadline, if a scan is due: a write in flight with UNKNOWN,
+    /// any other with CLUSTERDOWN.
     fn time_out_overdue(&mut self, connections: &mut Connections, env: &mut ShardEnv) {
         for id in self.requests.scan_for_overdue_ids(env.context.now.moment) {
             let Some(request) = self.cancel_request(env, id) else { continue };

@@ -38,7 +38,8 @@ impl Clients {
         (read, is_exhausted)
     }
 
-    /// Returns whether no more commands are available now.
+    /// Parses commands into the batch, up to its size or the client's read-ahead, without consuming
+    /// them. Returns whether no more commands are available now.
     #[inline]
     fn parse_until_batch_full(
         &mut self,
@@ -133,6 +134,7 @@ impl Clients {
         env.shared_command_buffers.open(memory.unwrap_or_default())
     }
 
+    /// Ends the loan that `lend_inbox` began. `opened` is the token that it returned.
     #[cold]
     pub(crate) fn restore_inbox(
         &mut self,
@@ -146,7 +148,8 @@ impl Clients {
         }
     }
 
-    /// Consumes a connection's executed commands, up to and including `last`.
+    /// Consumes a connection's executed commands, up to and including `last`. Also marks it dirty,
+    /// notes it for the slow log, and ends its long upload, if any.
     #[inline]
     pub(crate) fn consume_executed_commands(
         &mut self,
@@ -182,6 +185,7 @@ impl Clients {
         }
     }
 
+    /// Whether a connection's commands must not run now: it is paused, closing or closed.
     #[inline]
     pub(crate) fn is_paused(&self, connection_id: ConnectionId) -> bool {
         let Some(connection) = self.connections.get(connection_id) else { return true };
@@ -191,7 +195,8 @@ impl Clients {
     }
 }
 
-/// Locates a command's keys, and prefetches the slot's state or its route.
+/// Locates a command's keys, and prefetches the slot's state or its route. `None` unless the keys
+/// share one slot and the command may take the fast path.
 #[inline]
 fn locate_keys(
     slots: &Slots,

@@ -193,7 +193,7 @@ impl ReplyOrder {
         self.pending.get_mut(usize::try_from(index).ok()?)
     }
 
-    /// Records that the command of a reply was parked and is now sent to `to`.
+    /// Records whether a reply's command, parked and now sent to `to`, has changed its destination.
     pub(super) fn record_resent(&mut self, reply_seq: u64, to: Destination) {
         if let Some(pending) = self.pending(reply_seq) {
             pending.is_rerouted = pending.sent.is_some_and(|sent| sent.to != to);
@@ -216,7 +216,8 @@ impl ReplyOrder {
         self.ready_bytes
     }
 
-    /// Number of ready replies that wait behind a pending one.
+    /// Number of ready replies that wait behind a pending one. Replies that `push_ready` has merged
+    /// count as one.
     pub(crate) fn ready_count(&self) -> usize {
         self.pending.iter().filter(|pending| matches!(pending.state, ReplyState::Ready(_))).count()
     }
@@ -232,7 +233,8 @@ impl ReplyOrder {
         !is_muted_by_client
     }
 
-    /// Stores the reply with this sequence number.
+    /// Stores the reply with this sequence number, updates the size estimate, and stops counting
+    /// its command as in flight. Sends nothing.
     pub(super) fn make_ready(&mut self, reply_seq: u64, reply: Vec<u8>) {
         self.update_estimate(reply.len());
         let bytes = reply.len();
@@ -305,7 +307,7 @@ impl ReplyOrder {
         }
     }
 
-    /// Appends a ready reply behind the pending ones.
+    /// Appends a ready reply behind the pending ones, merged into the last if that is ready too.
     pub(super) fn push_ready(&mut self, reply: &[u8]) {
         self.ready_bytes += reply.len();
         if let Some(QueuedReply {
@@ -320,7 +322,8 @@ impl ReplyOrder {
         }
     }
 
-    /// Moves the replies that are next and ready to `out`. Long ones are not copied.
+    /// Moves the replies that are next and ready to `out`, and drops muted ones. Long ones are not
+    /// copied.
     pub(crate) fn flush_ready(&mut self, out: &mut Outbox) {
         while let Some((bytes, mute)) = self.pop_ready() {
             if mute {

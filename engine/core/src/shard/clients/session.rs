@@ -163,7 +163,7 @@ impl Session {
     }
 
     /// Whether the client speaks the native protocol, detected from its first byte. That protocol
-    /// shares the client port.
+    /// shares the client port. The first call with input decides, and creates the native session.
     #[inline]
     pub(crate) fn is_native(&mut self, unread: &[u8]) -> bool {
         if let (false, Some(first)) = (self.is_protocol_known, unread.first()) {
@@ -201,7 +201,8 @@ impl Session {
             .unwrap_or(self.database)
     }
 
-    /// Clears the state that RESET clears.
+    /// Clears the name, RESP3, authentication, transaction and watched keys. This is only part of
+    /// RESET: the database and the reply mode are not touched here.
     pub(crate) fn reset(&mut self) {
         self.info.name.clear();
         self.resp3 = false;

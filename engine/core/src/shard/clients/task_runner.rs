@@ -50,7 +50,7 @@ impl TaskRunner {
     }
 
     /// Starts a task that collects an answer from every shard of the node. Returns the request id
-    /// for each shard; `None` if the command must wait.
+    /// for each shard; `None` if the command must wait. The caller sends the requests.
     pub(crate) fn begin_broadcast(
         &mut self,
         connections: &mut Connections,
@@ -93,6 +93,8 @@ impl TaskRunner {
         }
     }
 
+    /// Passes the oldest event to its task, then finishes the task or forwards its next requests.
+    /// Also charges the answer to the client's budget, and caches a fetched script.
     #[inline(never)]
     fn run_next(
         &mut self,
@@ -162,6 +164,8 @@ pub(crate) fn begin_task(
     true
 }
 
+/// Delivers a finished task's reply and counts the call. Applies a SELECT inside EXEC and the keys
+/// of a WATCH to the session. A task without a client is just dropped.
 fn finish_task(
     connections: &mut Connections,
     context: &mut Context,

@@ -50,7 +50,8 @@ impl MemoryLimit {
 }
 
 impl Context {
-    /// Whether the node is above its memory limit.
+    /// Whether the node is above its memory limit. Measures anew only if `may_be_full`, so it may
+    /// miss recent growth of other shards.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
         self.may_be_full() && self.measure_memory() > self.memory.limit()
@@ -67,7 +68,8 @@ impl Context {
         self.counters.entry_and_byte_totals.bytes() + self.memory.sibling_bytes.get()
     }
 
-    /// Publishes the bytes of this shard and reads those of the others. Returns their sum.
+    /// Publishes the bytes of this shard and reads those of the others. Returns their sum. Also
+    /// sets the size at which this shard measures again.
     #[cold]
     #[inline(never)]
     pub(crate) fn measure_memory(&self) -> usize {

@@ -64,7 +64,7 @@ pub(crate) struct LoggedCommand {
 }
 
 impl LoggedCommand {
-    /// A command from the client with this address and name.
+    /// A command from the client with this address and name, truncated and with passwords redacted.
     pub(crate) fn new(command: &[u8], address: SocketAddr, name: &[u8]) -> Self {
         let words = redacted_words_of(&command[..command.len().min(COMMAND_BYTES_MAX)]);
         Self { words, address: address.to_string(), name: name.to_vec() }
@@ -122,6 +122,7 @@ impl Slowlog {
         self.entries_max
     }
 
+    /// Sets the maximum length, and drops the oldest entries beyond it.
     pub(super) fn set_entries_max(&mut self, entries_max: usize) {
         self.entries_max = entries_max;
         self.entries.truncate(entries_max);
@@ -147,7 +148,8 @@ impl Slowlog {
         self.client = Some(client);
     }
 
-    /// Keeps the last command of a client connection that has closed.
+    /// Keeps the last command of a client connection that has closed, unless the one already kept
+    /// is the turn's last command.
     pub(crate) fn on_client_closed(
         &mut self,
         client: ConnectionId,
@@ -187,8 +189,8 @@ impl Slowlog {
         }
     }
 
-    /// Adds an entry if the turn was slow and executed commands. `last_of` returns the last command
-    /// of a client that is still connected.
+    /// Counts a slow turn, adds an entry if it executed commands, and resets the per-turn state.
+    /// `last_of` returns the last command of a client that is still connected.
     #[inline]
     pub(crate) fn end_turn(
         &mut self,
@@ -210,6 +212,8 @@ impl Slowlog {
         }
     }
 
+    /// Adds an entry with the turn's last command, and drops the oldest if the log is full.
+    /// `entries_max` must not be zero.
     fn add_entry(
         &mut self,
         at: UnixMillis,
@@ -266,6 +270,7 @@ fn redacted_words_of(command: &[u8]) -> Vec<Vec<u8>> {
     redacted
 }
 
+/// The first `LOGGED_WORDS_MAX` words of a possibly truncated RESP or inline command.
 fn unredacted_words_of(command: &[u8]) -> Vec<Vec<u8>> {
     if command.first() != Some(&b'*') {
         let line = command.split(|byte| *byte == b'\r' || *byte == b'\n').next();

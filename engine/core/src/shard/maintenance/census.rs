@@ -63,7 +63,8 @@ impl Census {
         self.is_stale = true;
     }
 
-    /// Checks an unsettled slot for a lagging follower, which sets no mark by itself.
+    /// Requests a new census if this node leads the slot and a reachable voter is not in sync. Such
+    /// a follower sets no mark by itself.
     pub(super) fn check_for_lag(&mut self, slots: &Slots, env: &ShardEnv, slot: Slot) {
         let lags = |group: &Group, node: NodeId| {
             node != env.context.me && !group.is_synced(node) && env.peers.is_reachable(node)
@@ -78,8 +79,9 @@ impl Census {
         if self.next_slot_index > 0 { self.next_part_at } else { Moment::NEVER }
     }
 
-    /// Scans the next part of the slots, if the published counts may be out of date.
-    /// `stranded_inactive` are the slots that would be recovered from an inactive replica here.
+    /// Scans the next part of the slots if the published counts may be out of date, and publishes
+    /// after the last. `stranded_inactive` are the slots that would be recovered from an inactive
+    /// replica here.
     pub(crate) fn scan_next_part(
         &mut self,
         slots: &Slots,
@@ -122,6 +124,8 @@ impl Census {
         self.reachable_nodes = reachable_nodes;
     }
 
+    /// Publishes and resets the counts of a finished census. Requests another if a follower is
+    /// catching up, a slot is leaderless, or the lagging followers could not be published.
     fn publish(&mut self, context: &Context) {
         let counts = std::mem::take(&mut self.counts);
         self.next_slot_index = 0;
@@ -140,7 +144,8 @@ impl Census {
         shared.keys_stranded.set(counts.keys_in_slots_without_quorum);
     }
 
-    /// Counts the slot at `slot_index`.
+    /// Adds the slot at `slot_index` to the census: by its replicas if it is led here, as
+    /// leaderless, or as without a quorum if this node would recover it.
     fn count_replicas(
         &mut self,
         slots: &Slots,
@@ -177,6 +182,7 @@ impl Census {
     }
 }
 
+/// Whether a majority of the group's voters is reachable.
 fn has_majority(group: &Group, is_reachable: &dyn Fn(NodeId) -> bool) -> bool {
     let live = group.config().voters.iter().filter(|voter| is_reachable(**voter)).count();
     live > 0 && live >= group.config().majority()

@@ -80,7 +80,8 @@ impl Defrag {
         }
     }
 
-    /// Starts a round over all tables if that may return memory.
+    /// Sets the work per step from the current fragmentation. Starts a round over all tables if
+    /// that may return memory, unless one is running or paused.
     #[cold]
     pub(crate) fn start_if_fragmented(&mut self, context: &Context) {
         let resident = resident_bytes(context);
@@ -93,7 +94,8 @@ impl Defrag {
         }
     }
 
-    /// Does the next step of a round.
+    /// Moves the next entries of a round. After the last slot, returns free memory to the OS and
+    /// sets the pause before the next round.
     #[cold]
     pub(crate) fn step(&mut self, slots: &mut Slots, context: &Context) {
         let resident = resident_bytes(context);

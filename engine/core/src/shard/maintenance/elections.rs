@@ -43,7 +43,8 @@ pub(super) struct Elections {
 }
 
 impl Elections {
-    /// Starts the campaigns that are due, as many as the turn and the links allow.
+    /// Starts the campaigns that are due, as many as the turn and the links allow. Each is planned
+    /// again with backoff, and dropped once its slot has a leader.
     pub(crate) fn start_due_campaigns(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let (now, congested) = (env.context.now.moment, env.peers.congested_nodes());
         let is_congested = |slot: Slot| {
@@ -83,7 +84,8 @@ impl Elections {
         }
     }
 
-    /// Handles a node that has become silent, and may be the leader or a follower of the slot.
+    /// Handles a silent node in one slot. A leader aborts its snapshot to that node and tries to
+    /// continue without silent voters; a follower of that node plans a campaign by its rank.
     pub(super) fn on_node_silent(
         &mut self,
         slots: &mut Slots,
@@ -142,7 +144,8 @@ impl Elections {
     }
 }
 
-/// Lets a leader continue without its silent voters, if the protocol allows it.
+/// Lets a leader that has lost its majority continue without the voters that grant it no lease, if
+/// that is safe, and then marks the slot for migration. May first pass a vote to a successor.
 pub(super) fn drop_silent_voters(slots: &mut Slots, env: &mut ShardEnv, slot_index: usize) {
     if slots.local_slots[slot_index].group.as_ref().is_some_and(|group| needs_successor(env, group))
     {

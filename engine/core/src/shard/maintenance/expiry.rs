@@ -64,7 +64,8 @@ impl Expiry {
     }
 }
 
-/// Returns how many entries were visited, and how many of them were deleted.
+/// Deletes expired entries of a slot that is served here, as a replicated change. Returns how many
+/// entries were visited, and how many of them were deleted.
 fn expire_in_slot(
     slots: &mut Slots,
     env: &mut ShardEnv,

@@ -82,12 +82,14 @@ impl Migrations {
             && self.advance_and_start_migrations(slots, env)
     }
 
+    /// Whether a migration is in progress, or a write waits for a second voter.
     #[inline]
     fn is_busy(&self, slots: &Slots) -> bool {
         !self.in_progress.is_empty() || !slots.pending_checks.awaiting_second_voter.is_empty()
     }
 
-    /// Takes the next steps of the migrations in progress, and starts others within the limits.
+    /// At most once per step interval: starts migrations within the limits, takes their next steps,
+    /// and sends snapshot chunks. Returns whether a migration has ended.
     fn advance_and_start_migrations(&mut self, slots: &mut Slots, env: &mut ShardEnv) -> bool {
         let now = env.context.now.moment;
         self.had_turn_since_last_steps = now < self.next_steps_at;
@@ -122,7 +124,8 @@ impl Migrations {
         self.in_progress.len() < before
     }
 
-    /// Checks which marked slots should migrate, and queues them by urgency.
+    /// Checks up to `CHECKS_PER_TURN_MAX` marked slots, and queues those that should migrate as
+    /// urgent, non-urgent or blocked.
     fn queue_marked_slots(&mut self, slots: &mut Slots, env: &ShardEnv) {
         for _ in 0..CHECKS_PER_TURN_MAX {
             let Some(slot) = slots.pending_checks.slots_to_check_for_migration.pop() else {

@@ -28,7 +28,8 @@ pub(super) struct Recovery {
 }
 
 impl Recovery {
-    /// Handles a membership change. `before` is the previous membership.
+    /// Records quorum losses if the majority or the gone nodes differ from `before`, and cancels
+    /// all polls if their participants do.
     pub(super) fn on_members_changed(
         &mut self,
         slots: &Slots,
@@ -44,7 +45,7 @@ impl Recovery {
         }
     }
 
-    /// Handles a new target placement.
+    /// Handles a new target placement: records every slot that has permanently lost its quorum.
     pub(super) fn on_target_changed(&mut self, slots: &Slots, context: &Context) {
         self.quorum_loss.record_all_quorum_losses(slots, context);
     }
@@ -76,12 +77,13 @@ impl Recovery {
         &self.polls.slots_awaiting_member_removal
     }
 
-    /// Handles records for a slot that its replica cannot decode.
+    /// Records, for a later warning, that the slot's replica cannot decode its records.
     pub(super) fn on_undecodable_records(&mut self, slot: Slot, now: Moment) {
         self.losses.record_undecodable(slot, now);
     }
 
-    /// Handles a vote that the replica of `slot` has passed to `node`, an unverified successor.
+    /// Handles a vote that the replica of `slot` has passed to `node`, an unverified successor:
+    /// starts the vote's timeout, and counts and records a possible data loss.
     pub(super) fn on_unverified_successor(
         &mut self,
         slots: &Slots,
@@ -95,7 +97,8 @@ impl Recovery {
         self.losses.record_unverified_successor(context, slot);
     }
 
-    /// Handles the loss of a slot's `keys`, because other nodes have continued without them.
+    /// Records, for a later warning, that other nodes have continued a slot without its `keys`
+    /// here. Counts a data loss unless `keys` is zero.
     pub(super) fn on_keys_lost_to_takeover(
         &mut self,
         context: &mut Context,
@@ -106,7 +109,7 @@ impl Recovery {
         self.losses.record_taken_over(slot, keys, context.now.moment);
     }
 
-    /// Checks whether an unsettled slot has permanently lost its quorum.
+    /// Records an unsettled slot for recovery if it has permanently lost its quorum.
     pub(super) fn check_quorum(&mut self, slots: &Slots, context: &Context, slot: Slot) {
         self.quorum_loss.record_if_quorum_lost(slots, context, slots.slot_index(slot));
     }

@@ -50,7 +50,8 @@ impl Retransmits {
         self.next_slot_number.is_none()
     }
 
-    /// Runs the next part of a round, and calls `visit` for each unsettled slot.
+    /// Starts or continues a round. For each unsettled slot it drops silent voters, adopts a lost
+    /// leader's term, calls `visit`, and retransmits. Idle slots leave the set.
     pub(super) fn continue_round(
         &mut self,
         slots: &mut Slots,
@@ -84,7 +85,8 @@ impl Retransmits {
     }
 }
 
-/// Retransmits the pending messages of a slot's replica.
+/// Retransmits the pending messages of a slot's replica, and reports its position to the routed
+/// leader. Aborts a leader transfer if the target placement wants the leader here again.
 fn retransmit(slots: &mut Slots, env: &mut ShardEnv, slot: Slot) {
     let slot_index = slots.slot_index(slot);
     let leader = slots.routes.get(slot).leader;

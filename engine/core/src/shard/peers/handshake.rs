@@ -90,7 +90,8 @@ impl Handshake {
         }
     }
 
-    /// Handles the first message on an inbound link.
+    /// Checks a hello's cluster, addressee and version, and that its sender is not gone. Answers
+    /// with a challenge if this node has a key, and otherwise with the welcome.
     fn on_hello(
         &mut self,
         context: &Context,
@@ -166,7 +167,8 @@ impl Handshake {
         Ok(())
     }
 
-    /// Handles the welcome on an outbound link.
+    /// Marks an outbound link as welcomed. Fails if the version is unsupported, or if this node has
+    /// a key and the peer has not proved that it has it too.
     fn on_welcome(&self, link: &mut OutboundLink, welcome: &Welcome) -> Result<(), String> {
         self.negotiate_version((welcome.protocol, welcome.protocol))?;
         if self.keys.is_some() && !link.is_authenticated {

@@ -80,7 +80,8 @@ impl ClientMemoryBudget {
         self.bytes_max().saturating_sub(self.bytes())
     }
 
-    /// Sets a client's `charge` to `bytes`.
+    /// Sets a client's `charge` to `bytes`. Sets `is_overdrawn` if it grows while the budget is
+    /// exceeded, and counts a decrease as freed memory.
     pub(crate) fn charge(&mut self, charge: &mut Option<BudgetCharge>, bytes: usize) {
         let before = charge.as_ref().map_or(0, |charge| charge.bytes);
         if bytes == 0 {
@@ -107,6 +108,7 @@ pub(crate) struct BudgetCharge {
 }
 
 impl BudgetCharge {
+    /// Sets the charge, and adjusts the shard's published total by the difference.
     fn set(&mut self, bytes: usize) {
         let counted = &self.shard_counters[usize::from(self.shard_index)].clients_bytes;
         counted.set(counted.get() + bytes as u64 - self.bytes as u64);

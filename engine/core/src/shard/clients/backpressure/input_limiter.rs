@@ -74,7 +74,8 @@ impl InputLimiter {
     }
 
     /// Reserves capacity in `inbox` for its first command, which has at least `bytes`. Called again
-    /// after each read that leaves the command incomplete.
+    /// after each read that leaves the command incomplete. A long command is also counted toward
+    /// the limit.
     pub(crate) fn reserve(&mut self, connection_id: ConnectionId, inbox: &mut Inbox, bytes: usize) {
         inbox.reserve_command(bytes);
         if inbox.has_long_command() {
@@ -82,6 +83,7 @@ impl InputLimiter {
         }
     }
 
+    /// Sets the total bytes `received` of a connection's long command, and registers it if new.
     #[cold]
     fn record_progress(&mut self, connection_id: ConnectionId, received: usize) {
         let upload = self.uploads.entry(connection_id).or_insert_with(|| {
@@ -125,6 +127,7 @@ impl InputLimiter {
     }
 
     /// The connection whose stalled command has kept the others waiting for too long, if any.
+    /// Renews the exclusive upload's deadline if it has progressed or no other waits.
     pub(crate) fn stalled_connection(
         &mut self,
         now: Moment,

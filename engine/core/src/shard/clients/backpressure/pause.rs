@@ -51,6 +51,7 @@ impl ClientPause {
         waits
     }
 
+    /// Whether the pause covers a command. A write pause also covers an EXEC with a queued write.
     fn applies_to(self, command: &Command, session: &Session) -> bool {
         let exec = matches!(command.place, Place::Session(SessionCommand::Exec));
         let queued = session.transaction.as_ref();

@@ -33,6 +33,7 @@ pub(crate) struct StalledReaders {
 }
 
 impl StalledReaders {
+    /// Checks every connection, and starts or resets its `not_reading_since` timer.
     pub(crate) fn find(connections: &mut Connections, now: Moment) -> Self {
         let mut found = Self::default();
         for connection in connections.iter_mut() {
@@ -48,8 +49,8 @@ impl StalledReaders {
     }
 }
 
-/// Discards the input of a stalled reader and sends it a last error. Returns true if it must be
-/// disconnected at once instead: the native protocol has no final message for this case.
+/// Logs a stalled reader, discards its input, and closes it after a last error. Returns true if it
+/// must be disconnected at once instead: the native protocol has no final message for this case.
 pub(crate) fn begin_cut_off(
     connections: &mut Connections,
     input_limiter: &mut InputLimiter,
@@ -70,7 +71,8 @@ pub(crate) fn begin_cut_off(
 }
 
 /// Recounts the memory of all clients. If it exceeds the budget, returns the client with the most
-/// unread bytes and the reason to log, unless another shard has a client with more.
+/// unread bytes and the reason to log, unless another shard has a client with more. Also clears
+/// `is_overdrawn` and publishes this shard's largest unread size.
 pub(crate) fn client_to_disconnect_for_budget(
     connections: &mut Connections,
     context: &Context,

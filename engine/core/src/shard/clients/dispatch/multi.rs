@@ -16,8 +16,8 @@ use crate::shard::task::{QueuedCommand, TRANSACTION_BYTES_MAX};
 /// new snapshot of the slot.
 const SINGLE_SLOT_DB_MULTI_BYTES_MAX: usize = 32 << 20;
 
-/// Queues a command for EXEC, with its `reply` if that is already known. If it cannot be
-/// queued, replies with the reason and makes EXEC fail.
+/// Queues a command for EXEC, with `precomputed_reply` if that is known, and replies QUEUED. If it
+/// cannot be queued, replies with the reason and makes EXEC fail.
 pub(super) fn queue(
     connections: &mut Connections,
     slots: &Slots,
@@ -73,6 +73,8 @@ pub(super) fn reply_or_queue(
     queue(connections, slots, context, call, reply)
 }
 
+/// The error if a command cannot be queued: the transaction is too large or over the budget, MULTI
+/// forbids the command, its leader would refuse it, or it gets MOVED or CROSSSLOT.
 fn refusal_to_queue(
     connections: &mut Connections,
     slots: &Slots,

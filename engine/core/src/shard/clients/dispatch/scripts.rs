@@ -53,7 +53,8 @@ impl Clients {
         })
     }
 
-    /// The fast path: a cached script on a slot whose writes can take the fast path.
+    /// Runs a cached script at once and replies, if its slot allows writes on the fast path. `None`
+    /// if the script was not run.
     fn try_fast_script(
         &mut self,
         slots: &mut Slots,
@@ -85,6 +86,8 @@ impl Clients {
         Some(())
     }
 
+    /// Routes a cached script as an EVAL. On a cache miss the command waits while a task fetches
+    /// the text from the cluster; a second miss is the NOSCRIPT error.
     fn dispatch_evalsha(
         &mut self,
         slots: &mut Slots,
@@ -112,7 +115,9 @@ impl Clients {
         Ok(DispatchResult::MustWait)
     }
 
-    /// Finds the slot of a script whose text is in its body, and sends it there or queues it.
+    /// Finds the slot of a script whose text is in its body, and sends it there or queues it. A
+    /// script without declared keys first runs here until it uses a key; if it uses none, that run
+    /// gives the reply.
     fn route_script(
         &mut self,
         slots: &mut Slots,
@@ -257,6 +262,7 @@ fn evalsha_as_eval(call: &Invocation<'_>, text: &[u8]) -> Vec<u8> {
     body
 }
 
+/// SCRIPT KILL for all shards of this node. Replies OK, or NOTBUSY if no script was killed.
 fn kill_running_scripts(context: &Context, reply: &mut Reply<'_>) {
     if context.shared.iter().filter(|shared| shared.scripts.kill()).count() > 0 {
         reply.ok();

@@ -28,7 +28,8 @@ pub(crate) fn selectable_database(
     Ok(database)
 }
 
-/// Switches a connection to another database.
+/// Switches a connection to another database. If keys then map to other slots, the commands that
+/// were read ahead are parsed again.
 pub(crate) fn select_database(
     connections: &mut Connections,
     connection_id: ConnectionId,

@@ -64,7 +64,8 @@ impl LongReplyFetches {
         alone || fetching + bytes <= FETCHING_BYTES_MAX.min(available / 2)
     }
 
-    /// Records that the first fetch must wait. Returns whether it has waited long enough.
+    /// Records that the first fetch must wait. Returns whether it has waited `FETCH_WAIT_MAX` and
+    /// no other fetch is in flight.
     fn is_overdue(&mut self, now: Moment) -> bool {
         let since = *self.blocked_since.get_or_insert(now);
         self.in_flight_bytes_by_request.is_empty() && now.since(since) >= FETCH_WAIT_MAX
@@ -72,7 +73,8 @@ impl LongReplyFetches {
 }
 
 impl Forwarder {
-    /// Handles a peer's offer of a long reply.
+    /// Handles a peer's offer of a long reply. A client's read is fetched when its reply is next; a
+    /// write or a task's part at once. The offer is declined if nothing waits for it.
     pub(crate) fn on_offer(
         &mut self,
         connections: &mut Connections,
@@ -103,7 +105,8 @@ impl Forwarder {
         env.peers.send_fetch(node, lane, Fetch { id: offer.id, wanted: true });
     }
 
-    /// Handles the next chunk of a fetched reply.
+    /// Appends a chunk of a fetched reply and renews the request's deadline. After the last chunk,
+    /// removes the request and delivers the reply.
     pub(crate) fn on_chunk(
         &mut self,
         connections: &mut Connections,
@@ -138,6 +141,7 @@ impl Forwarder {
         }
     }
 
+    /// Drains `long_reply_fetches_due`, and queues a fetch for each client that can take its reply.
     #[cold]
     fn queue_due_fetches(&mut self, connections: &mut Connections) {
         for connection_id in connections.long_reply_fetches_due.drain(..) {

@@ -162,6 +162,7 @@ type DestinationAndRound = (Destination, u32);
 pub(super) struct InFlightPathsBySlot(BTreeMap<Slot, Vec<(DestinationAndRound, u64)>>);
 
 impl InFlightPathsBySlot {
+    /// Records a request in flight on `path`. Only the lowest `seq` of each path is kept.
     pub(super) fn record(&mut self, slot: Slot, seq: u64, path: DestinationAndRound) {
         let paths = self.0.entry(slot).or_default();
         match paths.iter_mut().find(|(other, _)| *other == path) {
@@ -216,6 +217,7 @@ impl RedirectRounds {
 }
 
 impl Requests {
+    /// Stores a request under the next sequence number, and returns its id.
     pub(super) fn insert(&mut self, request: PendingRequest) -> u64 {
         let slab_generation = self.next_generation();
         self.bytes += request.body.len();
@@ -224,7 +226,8 @@ impl Requests {
         pack_request_id(slab_generation, index)
     }
 
-    /// Gives a request a new id, so that a late answer to the old id is ignored.
+    /// Gives a request a new id, so that a late answer to the old id is ignored. Drops any partly
+    /// received long reply.
     pub(super) fn assign_new_request_id(&mut self, id: u64) -> Option<u64> {
         let generation = self.next_generation();
         let request = self.get_mut(id)?;
@@ -232,6 +235,7 @@ impl Requests {
         Some(pack_request_id(generation, id as u32 as usize))
     }
 
+    /// Increments `last_seq` and returns its low 32 bits.
     fn next_generation(&mut self) -> u32 {
         self.last_seq += 1;
         self.last_seq as u32
@@ -254,6 +258,7 @@ impl Requests {
         Some(request)
     }
 
+    /// The ids of the matching requests, oldest first.
     pub(super) fn ids(&self, matches: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
         let entries = self.slab.iter().filter(|(_, request)| matches(request));
         let mut found: Vec<(u64, u64)> = entries

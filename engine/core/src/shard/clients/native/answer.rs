@@ -19,7 +19,8 @@ pub(super) enum AnswerKind {
     Page,
 }
 
-/// Decodes `reply`. An unreadable reply comes from a node with another build, or from a bug.
+/// Decodes `reply`: a null means absent, an integer an unmet condition, and an array an answer of
+/// `kind`. An unreadable reply, from another build or a bug, becomes `Answer::Unknown`.
 pub(super) fn answer_from_resp(kind: AnswerKind, reply: &[u8]) -> Answer<'_> {
     match reply.first() {
         Some(b'-') => answer_from_resp_error(reply),
@@ -34,6 +35,7 @@ pub(super) fn answer_from_resp(kind: AnswerKind, reply: &[u8]) -> Answer<'_> {
 const UNREADABLE_REPLY_ANSWER: Answer<'static> =
     Answer::Unknown("this node cannot parse the reply from the key's leader");
 
+/// Decodes an array reply as `kind`; `None` if it has another shape.
 fn try_answer_from_resp(kind: AnswerKind, reply: &[u8]) -> Option<Answer<'_>> {
     let mut items = value::array_items(reply)?;
     let mut integer = || value::integer(items.next()?);

@@ -172,6 +172,7 @@ fn prefetch_requests(
     prefetched
 }
 
+/// Converts an entry. The value is omitted for `Head`, and for `UpTo` if it is longer.
 fn to_native_entry<'a>(entry: &store::Entry<'a>, kind: GetKind) -> Entry<'a> {
     let whole = match kind {
         GetKind::Whole => true,

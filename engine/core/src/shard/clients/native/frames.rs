@@ -53,7 +53,8 @@ enum ReadStopReason {
 }
 
 impl NativeInputHandler<'_> {
-    /// Processes the input of a native client.
+    /// Processes the input of a native client, unless it is closing, paused or has a full outbox. A
+    /// protocol error closes the connection.
     pub(crate) fn run(&mut self) {
         let Some(connection) = self.connections.get_mut(self.connection_id) else { return };
         let Connection { inbox, outbox, session, is_closing, .. } = connection;
@@ -81,6 +82,8 @@ impl NativeInputHandler<'_> {
         self.connections.mark_dirty(self.connection_id);
     }
 
+    /// Reads the preface, then handles and consumes complete frames until it must wait or the
+    /// turn's limit is reached. A partly handled frame stays in the inbox and is resumed later.
     fn read_frames(&mut self, inbox: &mut Inbox) -> Result<ReadStopReason, ConnectionCloseCause> {
         let mut requests_left = CONNECTION_TURN_REQUESTS_MAX;
         loop {
@@ -187,8 +190,8 @@ impl NativeInputHandler<'_> {
         }
     }
 
-    /// Notifies a native client that the node is leaving, after the replies to its requests so far.
-    /// Returns false if the client is not native or has not completed its hello.
+    /// Processes a native client's buffered requests, then closes it with the reason `Leaving`.
+    /// Returns false, doing nothing, if the client is not native or has not completed its hello.
     pub(crate) fn notify_client_node_is_leaving(&mut self) -> bool {
         if !self
             .connections
@@ -227,8 +230,8 @@ fn read_preface(inbox: &mut Inbox) -> Result<bool, ConnectionCloseCause> {
     Ok(is_complete)
 }
 
-/// The extent of the frame at the start of the inbox, once the frame and its trailing value
-/// have arrived.
+/// The extent of the frame at the start of the inbox, once the frame and its trailing value have
+/// arrived. Until then, reserves inbox capacity for them. Fails if either is too long.
 fn complete_frame_extent(
     native: &mut NativeSession,
     input_limiter: &mut InputLimiter,
@@ -264,7 +267,8 @@ fn complete_frame_extent(
     Ok(Some(extent))
 }
 
-/// Checks a hello, and answers it with a welcome.
+/// Checks a hello's protocol version, password and name. Then authenticates the session, adopts the
+/// client's name and features, and answers with a welcome.
 fn on_hello(
     connection: &mut Connection,
     context: &Context,

@@ -46,6 +46,7 @@ impl Connections {
         self.mark_native_dirty(connection_id);
     }
 
+    /// Lists a native connection, once, for `write_native_replies` at the end of the turn.
     pub(super) fn mark_native_dirty(&mut self, connection_id: ConnectionId) {
         if let Some(native) = self.native_session_mut(connection_id)
             && !std::mem::replace(&mut native.is_dirty, true)
@@ -54,7 +55,8 @@ impl Connections {
         }
     }
 
-    /// Writes the turn's batched replies, one frame per connection.
+    /// Writes the turn's batched replies, one frame per connection. A closing connection's final
+    /// message follows once no reply is pending.
     pub(crate) fn write_native_replies(&mut self) {
         for connection_id in std::mem::take(&mut self.with_unwritten_native_replies) {
             let Some(connection) = self.get_mut(connection_id) else { continue };

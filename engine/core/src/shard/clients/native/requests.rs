@@ -57,6 +57,8 @@ impl NativeInputHandler<'_> {
         taken
     }
 
+    /// Whether a request may run now. If CLIENT PAUSE, a write pause or too many pending replies
+    /// prevent it, also pauses the session.
     #[inline]
     pub(super) fn admits_request(&mut self, writes: bool) -> bool {
         let Some(Connection { outbox, session, .. }) = self.connections.get_mut(self.connection_id)
@@ -69,6 +71,8 @@ impl NativeInputHandler<'_> {
             && session.admit_or_pause(outbox.unsent_bytes(), self.forwarder.is_full())
     }
 
+    /// Runs a request on one key as an internal command, here or at the slot's leader; a value that
+    /// is too large is refused. Returns false if the request must wait.
     pub(super) fn dispatch_key_request(
         &mut self,
         request: &Request<'_>,
@@ -178,7 +182,8 @@ impl NativeInputHandler<'_> {
         true
     }
 
-    /// Sends an answer that is known now, after any pending replies.
+    /// Sends an answer that is known now, after any pending replies, and counts the running
+    /// command.
     fn send_in_order(&mut self, id: u64, answer: Answer<'_>) {
         let refused = matches!(answer, Answer::Refused(_));
         let result = if refused { CallResult::Error } else { CallResult::Ok };
@@ -200,6 +205,7 @@ impl NativeInputHandler<'_> {
         );
     }
 
+    /// Records the request id and format of the next pending reply. Reserves no reply position.
     fn push_pending_reply(&mut self, id: u64, format: PendingReplyFormat) {
         if let Some(native) = self.connections.native_session_mut(self.connection_id) {
             native.pending_reply_formats.push_back((id, format));

@@ -11,6 +11,7 @@ use super::answer::AnswerKind;
 /// The native protocol's part of a session.
 #[derive(Debug, Default)]
 pub(crate) struct NativeSession {
+    /// The connection has been reclassified from RESP to native in the shard's counters.
     pub(super) is_counted_in_metrics: bool,
     pub(super) has_preface: bool,
     pub(super) has_hello: bool,
@@ -45,7 +46,8 @@ pub(super) enum PendingReplyFormat {
     Frame,
 }
 
-/// The command number under which calls of an internal command are counted.
+/// The command number under which calls of an internal command are counted. `OTHER` for an unknown
+/// name.
 pub(super) fn command_number_of(name: &str) -> CommandNumber {
     command::find_internal(name.as_bytes()).map_or(OTHER, |found| found.number)
 }

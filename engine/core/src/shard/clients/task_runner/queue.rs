@@ -21,7 +21,7 @@ pub(crate) struct TaskQueue {
 }
 
 impl TaskQueue {
-    /// Keeps the writing tasks of a client that has disconnected.
+    /// Empties the `replies` of a client that has disconnected, and keeps only its writing tasks.
     pub(crate) fn adopt_orphans(&mut self, connection_id: ConnectionId, replies: &mut ReplyOrder) {
         for (reply_seq, state) in replies.take_pending() {
             if let ReplyState::Task(mut task) = state

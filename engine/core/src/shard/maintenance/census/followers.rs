@@ -24,14 +24,15 @@ pub(super) struct LaggingFollowers {
 pub(super) struct ReplicaCounts {
     /// Voters that are not behind.
     pub(super) non_lagging_voter_count: usize,
-    /// The complete voters, except those that were unconfirmed in two censuses in a row.
+    /// The voters that are not behind, except those unconfirmed in two censuses in a row.
     pub(super) up_to_date_voter_count: usize,
     /// A reachable voter is behind or unconfirmed.
     pub(super) is_catching_up: bool,
 }
 
 impl LaggingFollowers {
-    /// Counts the replicas of a slot that is led here.
+    /// Counts the voters of a slot that is led here, after updating which followers are behind or
+    /// unconfirmed in it.
     pub(super) fn count_replicas(
         &mut self,
         group: &Group,

@@ -117,7 +117,7 @@ impl MigrationQueue {
     }
 
     /// Marks the slots that were blocked, by a node or by a recent leader transfer, for a new
-    /// check.
+    /// check. Also forgets the transfers whose cooldown is over.
     pub(crate) fn retry_blocked(&mut self, may_migrate: &mut SlotSet, now: Moment) {
         self.recent_leader_transfers.retain(|_, (_, at)| now.since(*at) < LEADER_TRANSFER_COOLDOWN);
         may_migrate.extend(self.slots_awaiting_unreachable_node.drain(..));

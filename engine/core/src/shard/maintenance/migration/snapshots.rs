@@ -114,7 +114,8 @@ impl SnapshotSender {
         }
     }
 
-    /// Sends chunks of one snapshot for as long as the limits allow.
+    /// Sends chunks of one snapshot for as long as the limits allow. An `urgent` snapshot ignores
+    /// the rate limit, and delays the others.
     fn send_chunks(
         &mut self,
         slots: &mut Slots,
@@ -167,6 +168,8 @@ impl SnapshotSender {
         })
     }
 
+    /// Sends one chunk from `cursor`, and counts its bytes against the turn. Returns the next
+    /// cursor; `None` after the last chunk.
     fn send_chunk(
         &mut self,
         slots: &mut Slots,

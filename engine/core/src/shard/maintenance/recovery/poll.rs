@@ -84,7 +84,9 @@ impl RecoveryPolls {
         self.polls.clear();
     }
 
-    /// Scans the next part of the slots, as far as earlier queries have been answered.
+    /// Advances the polls of the next part of the slots, as far as earlier queries have been
+    /// answered, and checks for unneeded inactive replicas. Cancels all polls if none can be
+    /// needed.
     pub(super) fn scan_next_part(
         &mut self,
         slots: &mut Slots,
@@ -189,7 +191,8 @@ impl RecoveryPolls {
         message.term == Term(0) || !self.polls.is_empty()
     }
 
-    /// Handles a message from another node. Returns true if it must not reach the local replica.
+    /// Answers a poll query, or records an answer, which may complete the poll and recover the
+    /// slot. Returns true if the message must not reach the local replica.
     pub(super) fn receive_message(
         &mut self,
         slots: &mut Slots,
@@ -237,7 +240,9 @@ impl RecoveryPolls {
         message.term == Term(0)
     }
 
-    /// Acts on the result of a poll, once all reachable members have answered.
+    /// Once all reachable members have answered, decides a poll and plans the next. Recovers the
+    /// slot or drops the local replica only if every member has answered; otherwise may mark it
+    /// stranded.
     fn act_on_answers(
         &mut self,
         slots: &mut Slots,
@@ -277,6 +282,8 @@ impl RecoveryPolls {
         }
     }
 
+    /// Sets whether the slot is in `slots_awaiting_member_removal`, and requests a recount on a
+    /// change.
     fn mark_stranded(&mut self, slots: &mut Slots, slot: Slot, is_stranded: bool) {
         if self.slots_awaiting_member_removal.contains(slot) != is_stranded {
             self.slots_awaiting_member_removal.set(slot, is_stranded);
@@ -301,6 +308,8 @@ fn may_have_missed_successor(context: &Context, config: &Config) -> bool {
 }
 
 impl RecoveryPoll {
+    /// Whether the local replica is unchanged since the poll was planned, and no answer can be
+    /// older than `ANSWER_VALIDITY`.
     fn is_valid(&self, now: Moment, replica_state: ReplicaStateAtPoll) -> bool {
         self.replica_state == replica_state
             && (!self.has_begun || now < self.start_at + ANSWER_VALIDITY)
@@ -323,8 +332,9 @@ fn replica_state(slots: &Slots, slot: Slot) -> ReplicaStateAtPoll {
     )
 }
 
-/// Recovers a slot in a new era from the local replica `held`. `is_doubtful` means that the replica
-/// may lack acknowledged writes.
+/// Recovers a slot in a new era from the local replica `held`, or empty without one, and records
+/// any loss. An active replica recovers nothing until its lease grant can be withdrawn.
+/// `is_doubtful` means that the replica may lack acknowledged writes.
 fn recover_slot(
     slots: &mut Slots,
     env: &mut ShardEnv,

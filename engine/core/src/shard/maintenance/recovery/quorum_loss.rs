@@ -70,6 +70,7 @@ impl QuorumLossRecovery {
         self.survivor_versions.contains_key(&slot)
     }
 
+    /// Cancels the countdown and the queries for recreating a slot empty.
     fn forget(&mut self, slot: Slot) {
         self.leaderless_since.remove(&slot);
         self.nodes_reporting_no_replica.remove(&slot);
@@ -113,7 +114,8 @@ impl QuorumLossRecovery {
             && is_unknown(context, node)
     }
 
-    /// Starts the timeout of each node in the group's config that gossip has not reported.
+    /// Starts the timeout of each node in the group's config that gossip has not reported. Without
+    /// a majority of the members, clears all such timeouts instead.
     fn record_unknown_nodes(&mut self, group: &Group, context: &Context) {
         if !context.members.majority {
             return self.unknown_node_deadlines.clear();
@@ -147,7 +149,8 @@ impl QuorumLossRecovery {
     }
 
     /// Starts a new era in each slot that has permanently lost its quorum, if this node has the
-    /// best replica.
+    /// best replica. Needs a majority of the members, and recovers nothing if recovery polls are in
+    /// use.
     pub(super) fn recover_lost_slots(
         &mut self,
         slots: &mut Slots,
@@ -167,8 +170,9 @@ impl QuorumLossRecovery {
         }
     }
 
-    /// Whether no surviving node has a more recent replica than this node. Changes that only the
-    /// lost nodes had are gone anyway.
+    /// Whether this node may recover the slot now: it has the best surviving replica, and has
+    /// withdrawn its lease grant here. Queries the nodes that have not reported, and is false
+    /// meanwhile.
     fn has_best_replica(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot) -> bool {
         let Some(group) = slots.group(slot) else { return false };
         let (last, Config { voters, learners, .. }) = (group.last(), group.config());
@@ -211,7 +215,8 @@ impl QuorumLossRecovery {
         free
     }
 
-    /// Recreates, empty, the slots that this node should lead and whose only replica is gone.
+    /// Recreates, empty, the slots that this node should lead and whose only replica is gone. Waits
+    /// for a delay, a majority and a settled ring, and does nothing if recovery polls are in use.
     pub(super) fn recreate_lost_slots(
         &mut self,
         slots: &mut Slots,
@@ -259,7 +264,8 @@ impl QuorumLossRecovery {
         queried.is_empty()
     }
 
-    /// Handles a node's answer to a position query.
+    /// Records a node's answer to a position query. A reported replica cancels the recreation of
+    /// the slot. Ignores other messages.
     pub(super) fn receive_message(&mut self, slots: &Slots, from: NodeId, message: &SlotMessage) {
         let SlotMessage { slot, era, ref body, .. } = *message;
         let Body::Ack { last, member, .. } = *body else { return };
@@ -319,7 +325,8 @@ fn may_member_return_with_replicas(env: &ShardEnv) -> bool {
             || env.peers.ids().any(|node| !env.peers.is_reachable(node)))
 }
 
-/// Recovers a slot from the local replica, because the other replicas are permanently gone.
+/// Recovers a slot in a new era from the local replica, because the other replicas are permanently
+/// gone. Always counts as a possible data loss.
 fn recover_slot(
     slots: &mut Slots,
     env: &mut ShardEnv,
@@ -361,6 +368,7 @@ fn query_positions(env: &mut ShardEnv, slot: Slot, nodes: &[NodeId]) {
     }
 }
 
+/// Discards any local replica, creates the slot empty in a new era, and records the data loss.
 fn recreate_empty(
     slots: &mut Slots,
     env: &mut ShardEnv,

@@ -20,8 +20,9 @@ use crate::shard::slots::Slots;
 pub(super) struct UnneededInactiveReplicas(BTreeMap<Slot, (SlotPosition, Moment)>);
 
 impl UnneededInactiveReplicas {
-    /// Asks the slot's leader whether the slot is durable, if the inactive replica here is
-    /// unneeded.
+    /// Asks the slot's leader whether the slot is durable, once the inactive replica here has been
+    /// unneeded for `ANSWER_VALIDITY`. Drops it without asking if the leader does not support
+    /// polls.
     pub(super) fn check_slot(&mut self, slots: &mut Slots, env: &mut ShardEnv, slot: Slot) {
         let Some(position) = unneeded_replica_position(slots, env, slot) else {
             self.0.remove(&slot);
@@ -49,7 +50,8 @@ impl UnneededInactiveReplicas {
         }
     }
 
-    /// Handles the leader's confirmation, for query `number`, that the slot is durable.
+    /// Drops the inactive replica now that the leader has the slot on disk, if `number` is that of
+    /// the current query and the replica is unchanged.
     pub(super) fn on_leader_confirmed_durable(&self, slots: &mut Slots, slot: Slot, number: u32) {
         let queried = self.0.get(&slot).filter(|(_, since)| query_number_at(*since) == number);
         if queried

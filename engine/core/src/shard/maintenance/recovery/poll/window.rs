@@ -25,7 +25,8 @@ impl QueryWindow {
         self.last_activity = now;
     }
 
-    /// A link keeps its order, so earlier queries have also arrived, or never will.
+    /// Removes the answered query and all earlier ones to `node`: a link keeps its order, so those
+    /// have also arrived, or never will.
     pub(super) fn record_answer(&mut self, node: NodeId, slot: Slot, now: Moment) {
         if let Some(unanswered) = self.unanswered.get_mut(&node)
             && let Some(index) = unanswered.iter().position(|record_query| *record_query == slot)
@@ -36,6 +37,8 @@ impl QueryWindow {
     }
 
     /// How many more queries every node may be sent, if each may have at most `size` unanswered.
+    /// First forgets the queries to unreachable nodes, and all of them after `QUERY_TIMEOUT` of
+    /// silence.
     pub(super) fn queries_available(
         &mut self,
         size: usize,
