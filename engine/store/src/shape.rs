@@ -85,6 +85,7 @@ impl Shape {
         Self { lengths_word_bytes: 6, is_collection: true, ..self }
     }
 
+    /// Packs the width code, the flags and both lengths into the word that starts an entry.
     #[inline]
     pub(super) fn to_lengths_word(self) -> u64 {
         let key_bits = match self.lengths_word_bytes {
@@ -100,6 +101,7 @@ impl Shape {
             | ((self.value_bytes as u64) << (3 + key_bits))
     }
 
+    /// Unpacks the word that starts an entry. Bits beyond the word's own width are ignored.
     #[inline]
     pub(super) fn from_lengths_word(word: u64) -> Self {
         // Most entries are short, and for them each shift and mask is a constant.

@@ -26,7 +26,7 @@ struct AtomicSizeCounters {
 }
 
 impl DatabaseSizes {
-    /// The size of a database in the slots that are led here.
+    /// The size of a database in the slots that are led here. Always zero for the first database.
     pub fn size_in_led_slots(&self, database: Database) -> Size {
         let [entries, bytes] = &self.0.led_entries_and_bytes[usize::from(database.number())];
         Size { entries: entries.load(Relaxed), bytes: bytes.load(Relaxed) }
@@ -37,7 +37,8 @@ impl DatabaseSizes {
         self.0.unevictable_bytes.load(Relaxed)
     }
 
-    /// Accounts for a change in a table's size.
+    /// Accounts for a change in a table's size: in the unevictable bytes unless the database is a
+    /// cache, and in the database's own size if the slot is led here.
     #[cold]
     #[inline(never)]
     pub(super) fn record_size_change(

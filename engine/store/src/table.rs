@@ -44,6 +44,7 @@ fn spare_capacity_for_appends(length: usize) -> usize {
 #[derive(Default)]
 pub struct SlotTable {
     parts: Parts,
+    /// Bytes allocated for the entries, including out-of-line values and excluding buckets.
     entry_bytes: usize,
     /// The state of an expiry sweep in progress.
     expiry_sweep: Option<Box<Sweep>>,
@@ -53,6 +54,7 @@ pub struct SlotTable {
 
 const _: () = assert!(size_of::<SlotTable>() == 48);
 
+/// The buckets of a table: a single part, or a directory of parts that each hold a hash range.
 enum Parts {
     One(Part),
     Many(Box<Directory>),
@@ -162,7 +164,8 @@ impl SlotTable {
     }
 
     /// Overwrites part of a string, or of an empty string if the key is absent. The rest is copied
-    /// only if the string outgrows its capacity, or a reply still references it.
+    /// only if the string outgrows its capacity, or a reply still references it. Pads with zeros up
+    /// to the offset, sets the expiry and version, and keeps the metadata.
     pub fn patch(&mut self, hash: u64, patch: &Patch<'_>) {
         let Patch { key, offset, bytes, expires, version } = *patch;
         let part = offset..offset + bytes.len();
@@ -227,7 +230,7 @@ impl SlotTable {
         exists
     }
 
-    /// Deletes an entry. Returns whether there was one.
+    /// Deletes an entry, and frees the table if it was the last. Returns whether there was one.
     pub fn remove(&mut self, hash: u64, key: &[u8]) -> bool {
         let Some(handle) = self.parts.modify_part_and_totals(hash, |part| part.remove(hash, key))
         else {
@@ -257,6 +260,8 @@ impl SlotTable {
         empty
     }
 
+    /// Writes an entry, in place if it fits, and updates the byte count, TTL count and earliest
+    /// expiry. Returns whether the key existed.
     #[inline]
     fn insert_or_overwrite(&mut self, hash: u64, key: &[u8], content: Content<'_>) -> bool {
         self.lower_first_expiry(hash, content.expires);
@@ -278,6 +283,7 @@ impl SlotTable {
         true
     }
 
+    /// Inserts an absent key and counts it. If `vacant` is `None`, first grows or splits its part.
     fn insert_new_entry(
         &mut self,
         vacant: Option<VacantBucket>,
@@ -316,6 +322,7 @@ impl Parts {
         }
     }
 
+    /// Runs `change` on the part that holds `hash`, and updates the directory's totals, if any.
     #[inline]
     fn modify_part_and_totals<R>(&mut self, hash: u64, change: impl FnOnce(&mut Part) -> R) -> R {
         match self {

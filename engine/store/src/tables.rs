@@ -20,6 +20,7 @@ pub struct Tables {
     #[expect(clippy::box_collection, reason = "one word instead of three in every slot")]
     unselected_databases: Option<Box<Vec<(Database, SlotTable)>>>,
     database: Database,
+    /// Set when a collection is stored, and not cleared when it is deleted.
     had_collections: bool,
     /// The table of the selected database.
     pub selected: SlotTable,
@@ -48,6 +49,7 @@ impl Tables {
         &mut self.selected
     }
 
+    /// Moves the table of `to` inline, and the previous one into the list unless it is empty.
     #[cold]
     #[inline(never)]
     fn switch_database(&mut self, to: Database) {
@@ -113,7 +115,7 @@ impl Tables {
         }
     }
 
-    /// Takes all entries out of the selected table.
+    /// Moves the selected table into a new `Tables`, where it counts as the first database.
     pub(crate) fn take_selected(&mut self) -> Self {
         Self { selected: std::mem::take(&mut self.selected), ..Self::default() }
     }

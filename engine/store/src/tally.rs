@@ -79,7 +79,8 @@ impl ShardTotals {
             self.net_leadership_gained_bytes.wrapping_add(leader_transfer_bytes);
     }
 
-    /// Accounts for a change in a table's size.
+    /// Accounts for a change in a table's size, in the led or followed total and by database.
+    /// Scripts count as bytes, but not as entries.
     #[expect(clippy::inline_always, reason = "a call costs every write 10 instructions")]
     #[inline(always)]
     fn record_size_change(&mut self, database: Database, is_led: bool, before: Size, after: Size) {
@@ -157,6 +158,7 @@ impl CountedTable {
 
     /// The fast path of [`Self::modify_and_update_totals`], for a slot that is led here and mostly
     /// read. `run` returns whether it has changed the selected table, and must not select another.
+    /// Returns that flag, and updates the totals only if it is true.
     #[expect(clippy::inline_always, reason = "a call costs every command 40 instructions")]
     #[inline(always)]
     pub fn run_fast_path(

@@ -20,13 +20,15 @@ pub struct Watches {
 
 #[derive(Debug)]
 struct WatchRecord {
+    /// Identifies this record: a watcher that holds another token has missed a modification.
     token: u64,
     /// Whether the key was watched since [`Watches::drop_stale_records`].
     is_recently_watched: bool,
 }
 
 impl Watches {
-    /// Returns the token of the key's record, which is `token` if the record is new.
+    /// Watches a key, or renews its record, and returns the record's token: `token` if it is new. A
+    /// change of `term` first drops all records.
     pub(crate) fn register(&mut self, term: Term, key: (Database, u64), token: u64) -> u64 {
         if std::mem::replace(&mut self.term, term) != term {
             self.records.clear();

@@ -112,6 +112,8 @@ impl SlotTable {
         None
     }
 
+    /// Lowers the earliest-expiry bound to `expires` in the part of `hash`, the directory and any
+    /// sweep in progress. Does nothing for `None`.
     #[inline]
     pub(super) fn lower_first_expiry(&mut self, hash: u64, expires: Option<UnixMillis>) {
         let Some(UnixMillis(at)) = expires else { return };

@@ -77,7 +77,8 @@ impl SlotTable {
         };
     }
 
-    /// The string under `key`, expired or not, if there is one.
+    /// The string under `key` with its metadata, expired or not. An out-of-line value is shared,
+    /// any other is copied. `None` if the key is absent or holds a collection.
     pub(crate) fn share_string(&self, hash: u64, key: &[u8]) -> Option<SharedString> {
         let handle = self.parts.part(hash).handle(hash, key)?;
         let entry = Some(handle.entry()).filter(|entry| !entry.is_collection)?;

@@ -49,6 +49,8 @@ impl SlotTable {
         }
     }
 
+    /// A `walk` that stops only between entries whose hashes differ within `mask`. Returns the
+    /// masked hash to resume from; `None` at the end.
     fn walk_with_mask(
         &self,
         mask: u64,

@@ -104,6 +104,7 @@ struct ChunkWriter<'a> {
     hasher: &'a KeyHasher,
     bytes_target: usize,
     output: &'a mut Vec<u8>,
+    /// Scratch buffer for the encoded elements of one collection.
     operations: Vec<u8>,
     /// Where to resume the collections that did not fit. Their keys share one hash, as the same key
     /// does in several databases. The lowest place wins, since sending an element twice is
@@ -132,6 +133,7 @@ impl ChunkWriter<'_> {
         self.resume_cursor = self.resume_cursor.into_iter().chain(next).min();
     }
 
+    /// Continues, from `from.place`, the large collections whose key hash is just below the cursor.
     fn resume_collections(&mut self, source: DatabaseAndTable<'_>, from: Cursor) {
         let hasher = self.hasher;
         source.1.walk(hasher, from.below - 1, |hash, entry| {
@@ -145,6 +147,7 @@ impl ChunkWriter<'_> {
     }
 }
 
+/// An `Alter` record that applies `operations` to the entry's key, with its expiry and version.
 pub(super) fn collection_edit_record<'a>(
     entry: Entry<'a>,
     collection: Collection<'_>,
@@ -154,6 +157,7 @@ pub(super) fn collection_edit_record<'a>(
     Record::Alter(Alter { key, kind: collection.kind(), operations, expires, version })
 }
 
+/// The collection that `entry` holds, looked up in `table`; `None` for a string.
 #[inline]
 pub(super) fn collection_of<'a>(
     table: &'a SlotTable,
