@@ -8,7 +8,7 @@ pub fn count_phrase(count: usize, singular: &str, plural: &str) -> String {
     }
 }
 
-/// A list of names, followed by the singular or the plural phrase.
+/// A list of names, followed by the singular or the plural phrase. Without names, only the plural.
 pub fn names_phrase(names: &[String], singular: &str, plural: &str) -> String {
     match names {
         [] => plural.to_owned(),
