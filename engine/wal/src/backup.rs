@@ -64,7 +64,8 @@ impl Backup {
         Ok(Self { node, reader, verified_segment_end_offsets, damage })
     }
 
-    /// Copies all verified blocks and fsyncs them. Returns the number of bytes copied.
+    /// Copies all verified blocks and fsyncs them, then writes the target's `node` file, which
+    /// completes the backup. Returns the number of segment bytes copied.
     ///
     /// # Errors
     ///

@@ -49,7 +49,7 @@ impl InactiveReplicas {
         self.replicas.len()
     }
 
-    /// The total size of all their entries.
+    /// The bytes allocated for the entries and tables of all inactive replicas.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -17,6 +17,7 @@ const UNUSED_DATABASE_BYTE: u8 = 0;
 /// One WAL item, which concerns one slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum WalItem<'a> {
+    /// A change of the slot: its encoded records, and the version that they bring the slot to.
     Change {
         version: Version,
         records: &'a [u8],
@@ -32,6 +33,7 @@ pub(super) enum WalItem<'a> {
         cursor: u64,
         records: &'a [u8],
     },
+    /// Completes a checkpoint, which reflects this position.
     CheckpointEnd(SlotPosition),
     /// The slot has entered a later era or term, with unchanged entries.
     Position(SlotPosition),

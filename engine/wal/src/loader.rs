@@ -65,7 +65,9 @@ impl<D: Directory> WalLoader<D> {
         self.reader.next_batch(&mut self.directory)
     }
 
-    /// Creates the writer that appends to the WAL. `shards` is 0 if keys are not persisted.
+    /// Records this start in the `node` file if the node has a cluster, fsyncs the segments that
+    /// were read, and creates the writer that appends to them. `shards` is 0 if keys are not
+    /// persisted.
     ///
     /// # Errors
     ///

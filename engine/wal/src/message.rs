@@ -13,6 +13,7 @@ pub struct Block {
     pub(super) item_bytes: usize,
     /// How many of the item bytes belong to checkpoints.
     pub(super) checkpoint_bytes: usize,
+    /// When the block was sealed.
     pub(super) wall_time: UnixMillis,
     pub(super) shard: u16,
     /// The block sequence number within the shard, starting at 1.

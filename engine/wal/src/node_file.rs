@@ -61,7 +61,8 @@ impl NodeFile {
         }
     }
 
-    /// Reads the file; `None` if no node has used the directory.
+    /// Reads the first intact copy; `None` if no node has used the directory. Fails if the format
+    /// is too new, or if there are segments or unreadable copies but no intact copy.
     pub(crate) fn read(directory: &mut impl Directory) -> Result<Option<Self>, DiskError> {
         let mut has_unreadable = false;
         for (copy, name) in FILE_NAMES.into_iter().enumerate() {
@@ -116,7 +117,8 @@ impl NodeFile {
         })
     }
 
-    /// Fsyncs the copy that was read: its writer may have been killed before the fsync.
+    /// Fsyncs the copy that was read: its writer may have been killed before the fsync. Also fsyncs
+    /// the directory, and deletes the other copy if it is unreadable.
     pub(super) fn sync_after_read(&self, directory: &mut impl Directory) -> io::Result<()> {
         directory.sync(FILE_NAMES[1 - self.first_copy_to_write])?;
         directory.sync_names()?;

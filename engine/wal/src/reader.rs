@@ -36,6 +36,7 @@ pub struct Reader {
     /// The error for that first bad segment.
     segment_error: Option<DiskError>,
     rewrite_first_segment: Option<u64>,
+    /// From the `node` file: a WAL that ends before this block is damaged, not merely torn.
     last_durable_block: u64,
     /// The index of the current segment, and the offset of the next block in it.
     pub(super) segment_index: usize,
@@ -50,7 +51,8 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Opens all live segments. Later writes and deletions are not seen.
+    /// Opens the live segments up to the first missing or damaged one, whose error is kept for when
+    /// reading gets there. Later writes and deletions are not seen.
     pub(crate) fn open(directory: &mut impl Directory, node: &NodeFile) -> Result<Self, DiskError> {
         let (mut segments, mut segment_error) = (Vec::new(), None);
         for number in node.live_segment_numbers.clone() {
@@ -127,7 +129,8 @@ impl Reader {
             .filter(|next| next.header.first_block == self.next_block_number)
     }
 
-    /// The items of the next block; `None` at the end.
+    /// Verifies the next block and returns its items; `None` at the end of the WAL or at a torn
+    /// tail. A bad block that is known to have been durable is an error.
     pub(crate) fn read_next_block_items(
         &mut self,
         directory: &mut impl Directory,
@@ -244,6 +247,7 @@ impl Reader {
     }
 }
 
+/// Opens a segment and reads its header, which must have this number and the node's cluster id.
 fn open_segment(
     directory: &mut impl Directory,
     node: &NodeFile,

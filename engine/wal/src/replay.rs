@@ -40,6 +40,7 @@ pub struct ReplayedSlot {
 #[derive(Debug, Default)]
 struct PartialCheckpoint {
     table: Tables,
+    /// The chunks so far cover the keys whose hash is below this; only their changes are applied.
     hash_cursor: u64,
     replaces_state: bool,
     /// A change with a rename was skipped: the next chunk carries its effect on the checkpoint.
@@ -55,7 +56,7 @@ impl Replay {
         }
     }
 
-    /// Applies the next WAL items, regardless of which shard wrote them.
+    /// Applies the next WAL items of this shard's slots, regardless of which shard wrote them.
     ///
     /// # Errors
     ///
@@ -96,6 +97,8 @@ impl Replay {
 }
 
 impl ReplayedSlot {
+    /// Applies one item. A change goes to the loaded table, or else to the partial checkpoint; a
+    /// checkpoint replaces the table only at its end. `of_rewrite`: it is in an unfinished rewrite.
     fn apply_item(
         &mut self,
         hasher: KeyHasher,

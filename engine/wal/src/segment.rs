@@ -55,6 +55,7 @@ impl SegmentHeader {
         [&self.checksummed_bytes()[..], &self.block_checksum_seed().to_le_bytes()].concat()
     }
 
+    /// Decodes a header; `None` unless its length, magic, format and checksum are all valid.
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader(bytes.get(16..)?);
         let (cluster, instance) = (ClusterId(fields.u128()?), NodeId(fields.u128()?));

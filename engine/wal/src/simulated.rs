@@ -38,6 +38,7 @@ pub(super) struct DiskState {
     /// The index of a call that fails, and of the call from which on the process is dead.
     pub(super) failing_call_index: Option<usize>,
     pub(super) crash_call_index: Option<usize>,
+    /// The size of the disk in bytes; `None` means practically unlimited.
     pub(super) capacity: Option<usize>,
     /// A write in place needs free space too, as on btrfs and ZFS.
     pub(super) is_copy_on_write: bool,
@@ -51,6 +52,7 @@ struct File {
     /// The contents as seen through the page cache.
     cached: Vec<u8>,
     synced: Vec<u8>,
+    /// The writes since the last fsync, as offset and bytes, oldest first.
     unsynced: Vec<(usize, Vec<u8>)>,
     /// A byte in a bad sector: reads and writes that touch it fail.
     bad_byte: Option<u64>,
@@ -69,11 +71,13 @@ fn write_at(file: &mut Vec<u8>, at: usize, bytes: &[u8]) {
 }
 
 impl DiskState {
+    /// Whether the simulated process has reached its crash point, so that mutating calls fail.
     pub(super) fn is_dead(&self) -> bool {
         self.crash_call_index.is_some_and(|at| self.mutating_call_count > at)
     }
 
-    /// Simulates a killed process: its writes remain in the page cache.
+    /// Simulates a killed process: its writes remain in the page cache. Clears the planned crash
+    /// and call failure, and abandons the background fsync.
     pub(super) fn kill(&mut self) {
         (self.crash_call_index, self.failing_call_index, self.syncing_file_and_write_count) =
             (None, None, None);
@@ -121,6 +125,7 @@ impl DiskState {
         self.file_index_by_name.values().map(|file| self.files[*file].cached.len()).sum()
     }
 
+    /// Counts a mutating call. Fails if it is the call chosen to fail, or the process is dead.
     fn count_call(&mut self) -> io::Result<()> {
         self.mutating_call_count += 1;
         let fails = self.is_dead() || self.failing_call_index == Some(self.mutating_call_count - 1);
@@ -131,7 +136,8 @@ impl DiskState {
         Ok(*self.file_index_by_name.get(name).ok_or(ErrorKind::NotFound)?)
     }
 
-    /// A failed fsync discards the pending writes, as on Linux.
+    /// Makes the oldest `writes` pending writes of a file durable. A failed fsync discards them, as
+    /// on Linux.
     fn sync(&mut self, file: usize, writes: usize) -> io::Result<()> {
         let result = self.count_call();
         if !self.is_dead() {

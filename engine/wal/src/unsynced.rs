@@ -93,7 +93,8 @@ impl UnsyncedChanges {
         Some(slot)
     }
 
-    /// The last durable version of a slot, or `None` if all of it is durable.
+    /// The last durable version of a slot, or `None` if all of it is durable. It is zero until the
+    /// first of the slot's pending changes becomes durable.
     #[inline]
     pub(super) fn last_durable_version(&self, slot: Slot) -> Option<Version> {
         self.count_and_durable_by_slot.get(&slot).map(|(_, durable)| *durable)

@@ -99,7 +99,8 @@ impl WalBuffer {
         }
     }
 
-    /// Appends a change.
+    /// Appends a change. For an unlogged slot, only adds the records behind the cursor to its
+    /// checkpoint, if one is in progress.
     #[inline]
     pub fn log_change(&mut self, slot: Slot, version: Version, records: &[u8]) {
         if self.is_unlogged(slot) {
@@ -110,20 +111,23 @@ impl WalBuffer {
         }
     }
 
-    /// Records that a slot has entered a new era or term.
+    /// Records that a slot has entered a new era or term, unless it is unlogged. Under `always`,
+    /// this counts as a change that awaits an fsync.
     pub fn log_new_position(&mut self, slot: Slot, position: SlotPosition) {
         self.log_resumed_position(slot, position);
         self.track_logged_change(slot, position.last, 0);
     }
 
-    /// Records the position of a slot that resumes from the WAL. Nothing waits for this item.
+    /// Records the position of a slot that resumes from the WAL, unless it is unlogged. Nothing
+    /// waits for this item.
     pub fn log_resumed_position(&mut self, slot: Slot, position: SlotPosition) {
         if !self.is_unlogged(slot) {
             WalItem::Position(position).write(slot, &mut self.open_block.bytes);
         }
     }
 
-    /// Accounts for `bytes` of items that have brought a slot to `version`.
+    /// Accounts for `bytes` of items that have brought a slot to `version`: a running rewrite owes
+    /// more checkpoint bytes, and under `always` the change awaits an fsync. Seals a full block.
     #[inline]
     fn track_logged_change(&mut self, slot: Slot, version: Version, bytes: usize) {
         if let Some(rewrite) = &mut self.rewrite {
@@ -136,11 +140,13 @@ impl WalBuffer {
     }
 
     /// Makes a slot unlogged because the disk cannot keep up: its changes are skipped from now on.
+    /// A new checkpoint ends that; a large slot gets it only after a backoff pause.
     pub fn suspend_logging(&mut self, slot: Slot, slot_bytes: usize) {
         self.mark_unlogged(slot);
         self.postpone_checkpoint(slot, slot_bytes);
     }
 
+    /// Makes a slot unlogged. `durable_until_time` stands still while any slot is.
     fn mark_unlogged(&mut self, slot: Slot) {
         self.unlogged_since = self.durable_until_time();
         self.unlogged_slots.insert(slot);
@@ -158,7 +164,8 @@ impl WalBuffer {
         !self.unlogged_slots.is_empty()
     }
 
-    /// Under `always`: the last durable version of a slot, or `None` if all of it is durable.
+    /// Under `always`: the last durable version of a slot, or `None` if all of it is durable. Zero
+    /// for an unlogged slot. Always `None` under the other policies.
     #[inline]
     pub fn last_durable_version(&self, slot: Slot) -> Option<Version> {
         if self.policy != SyncPolicy::Always {
@@ -209,6 +216,7 @@ impl WalBuffer {
         }
     }
 
+    /// Whether the open block is worth sealing: it has items, or a caller has requested an fsync.
     #[inline]
     fn has_items(&self) -> bool {
         self.open_block.bytes.len() > BLOCK_HEADER_BYTES || self.open_block.is_urgent
@@ -228,6 +236,7 @@ impl WalBuffer {
         }
     }
 
+    /// Queues the open block for the writer, counts it as unsynced, and opens the next one.
     fn seal(&mut self) {
         let Block { shard, block_seq, .. } = self.open_block;
         let bytes = self.open_block.bytes.len();
@@ -245,7 +254,8 @@ impl WalBuffer {
         self.sealed_blocks.pop_front()
     }
 
-    /// Handles a status from the writer. Returns the sequence number of the last durable block.
+    /// Handles a status from the writer: releases the durable blocks, and begins this shard's part
+    /// of a new rewrite. Returns the sequence number of the last durable block.
     pub fn on_disk_status(&mut self, status: DiskStatus) -> u64 {
         if self.unsynced.remove_through(status.synced) {
             self.stalled_since = None;
@@ -257,7 +267,9 @@ impl WalBuffer {
         status.synced
     }
 
-    /// Checks how far the disk is behind. Returns whether writes must wait (backpressure).
+    /// Sets the time, and checks how far the disk is behind. Returns whether writes must wait
+    /// (backpressure); false if the disk has stalled, failed or run out of space, as they are
+    /// refused.
     #[inline]
     pub fn begin_turn(&mut self, now: Now) -> bool {
         self.now = now;

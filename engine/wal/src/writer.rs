@@ -52,6 +52,7 @@ pub struct Writer<D> {
     next_space_check_at: Moment,
     /// When to retry after a disk failure.
     retry_at: Option<Moment>,
+    /// Why the last attempt to work failed; `None` once one succeeds.
     failure: Option<DiskFault>,
     /// What the metrics and INFO report.
     pub stats: WalStats,
@@ -71,10 +72,13 @@ struct Rewrite {
 pub struct WalStats {
     pub wal_bytes: u64,
     pub free_bytes: u64,
+    /// Bytes of items other than checkpoints that were queued for writing since the start.
     pub change_bytes: u64,
+    /// Bytes of checkpoints that were queued for writing since the start.
     pub checkpoint_bytes: u64,
     pub(crate) rewrite_count: u64,
     pub failure_count: u64,
+    /// The free space is reserved for a rewrite and for changes in flight, so writes are refused.
     pub(crate) is_full: bool,
     /// Segments were deleted externally: only memory has all data until the WAL is rewritten.
     pub has_missing_segments: bool,
@@ -130,7 +134,8 @@ impl<D: Directory> Writer<D> {
         self.roster_written
     }
 
-    /// Queues a block for writing.
+    /// Queues a block for writing, and counts its bytes. An urgent block makes an fsync due at
+    /// once.
     pub fn push(&mut self, block: Block) {
         if block.is_urgent {
             self.next_sync_at = Moment(0);
@@ -179,8 +184,9 @@ impl<D: Directory> Writer<D> {
         })
     }
 
-    /// Does the writes, fsyncs and checks that are due. `data_bytes` is the size of all entries, if
-    /// known.
+    /// Does the writes, fsyncs and checks that are due. After a failure it abandons the open
+    /// segment, and does nothing until the retry is due. `data_bytes` is the size of all entries,
+    /// if known.
     ///
     /// # Errors
     ///
@@ -201,6 +207,8 @@ impl<D: Directory> Writer<D> {
         result
     }
 
+    /// Writes the queued roster and blocks, fsyncs as the policy demands, deletes the segments that
+    /// a finished rewrite replaces, and checks the free space. Stops at the first error.
     fn try_work(&mut self, now: Now, data_bytes: Option<u64>) -> io::Result<()> {
         self.write_roster()?;
         if !self.has_wal() {
@@ -256,6 +264,7 @@ impl<D: Directory> Writer<D> {
         Ok(())
     }
 
+    /// Writes and fsyncs the queued roster, if there is one, and records its number as durable.
     fn write_roster(&mut self) -> io::Result<()> {
         if let Some((number, roster)) = &self.queued_roster {
             self.chain.write_roster(roster)?;
@@ -264,6 +273,7 @@ impl<D: Directory> Writer<D> {
         Ok(())
     }
 
+    /// Whether blocks can be written: the node has a cluster id and persists its keys.
     fn has_wal(&self) -> bool {
         self.chain.has_cluster() && !self.durable_block_seq_by_shard.is_empty()
     }
@@ -293,11 +303,14 @@ impl<D: Directory> Writer<D> {
             .ok_or(io::Error::other("WAL segments were deleted"))
     }
 
+    /// Queues an empty block, whose header will record which earlier blocks are durable.
     fn push_sync_marker(&mut self, now: Now) {
         self.unsynced_blocks.push_back(Block { wall_time: now.wall, ..Block::new(0, 0, 0) });
         self.next_sync_marker_at = Moment::NEVER;
     }
 
+    /// Appends the blocks that are not written yet. Starts a segment if none is open, or, after a
+    /// blocking fsync, if the open one is full.
     fn write_queued_blocks(&mut self) -> io::Result<()> {
         if self.chain.open_segment_bytes().is_none() {
             self.chain.begin_segment()?;
@@ -325,6 +338,8 @@ impl<D: Directory> Writer<D> {
         Ok(())
     }
 
+    /// If the background fsync has ended, marks the blocks that it covered as durable. With `wait`,
+    /// blocks until it ends.
     fn end_sync(&mut self, wait: bool) -> io::Result<()> {
         if let Some(count) = self.syncing_block_count
             && let Some(result) = self.chain.directory.end_sync(wait)
@@ -336,6 +351,8 @@ impl<D: Directory> Writer<D> {
         Ok(())
     }
 
+    /// Drops the oldest `count` blocks as durable, and advances their shards' durable sequence
+    /// numbers and the rewrite.
     fn mark_synced(&mut self, count: usize) {
         self.written_block_count -= count;
         for block in self.unsynced_blocks.drain(..count) {
@@ -348,8 +365,9 @@ impl<D: Directory> Writer<D> {
         }
     }
 
-    /// A failed fsync is never retried on the same file: the kernel may have dropped the dirty
-    /// pages and then report success.
+    /// Gives up the open segment, so that all unsynced blocks are written again to a new one. A
+    /// failed fsync is never retried on the same file: the kernel may have dropped the dirty pages
+    /// and then report success.
     fn abandon_segment(&mut self) {
         // Whatever the result, blocks that are not known to be durable are written again.
         drop(self.end_sync(true));
@@ -357,6 +375,8 @@ impl<D: Directory> Writer<D> {
         self.written_block_count = 0;
     }
 
+    /// Refreshes the size statistics and the flags for a full disk and missing segments. Starts a
+    /// rewrite if none is running and the space policy or a missing segment calls for one.
     fn check_space(&mut self, data_bytes: u64) -> io::Result<()> {
         let (wal_bytes, free_bytes) = (self.chain.bytes(), self.chain.directory.free_bytes()?);
         let change_bytes_max = self.largest_block_bytes.min(data_bytes);

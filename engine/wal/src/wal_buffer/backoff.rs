@@ -25,7 +25,8 @@ impl Backoff {
         self.last_checkpoint_ended_at = Some(now);
     }
 
-    /// Call when another checkpoint is needed. Returns when it may start.
+    /// Call when another checkpoint is needed; returns when it may start. Unless a pause is
+    /// running, starts one: doubled if the last checkpoint ended recently, and otherwise zero.
     pub(super) fn next_start_time(&mut self, now: Moment) -> Moment {
         if self.paused_until <= now {
             let is_recent =

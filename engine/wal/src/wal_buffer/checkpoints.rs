@@ -24,6 +24,7 @@ pub(super) struct ShardRewriteProgress {
     slot_index: usize,
     /// That slot and its cursor, if its checkpoint has started.
     current_checkpoint: Option<(Slot, Cursor)>,
+    /// Checkpoint bytes that the rewrite still has to write to keep pace.
     pending_checkpoint_bytes: usize,
     /// When the next checkpoint bytes are owed even if nothing changes.
     next_idle_chunk_at: Moment,
@@ -36,6 +37,8 @@ impl ShardRewriteProgress {
         self.pending_checkpoint_bytes += CHECKPOINT_BYTES_PER_CHANGE_BYTE * bytes;
     }
 
+    /// When the rewrite next has work: now if a whole chunk is owed, or else at the next idle
+    /// chunk.
     pub(super) fn deadline(&self, now: Moment) -> Moment {
         if self.pending_checkpoint_bytes >= CHUNK_BYTES_TARGET {
             now
@@ -47,6 +50,7 @@ impl ShardRewriteProgress {
 
 impl WalBuffer {
     /// Writes, in one turn, a checkpoint that replaces the slot's state. Returns the bytes written.
+    /// An unlogged slot is logged again, and a running rewrite counts the slot as done.
     #[cold]
     pub fn write_checkpoint(&mut self, state: &SlotState<'_>) -> usize {
         self.reset_slot(state.slot);
@@ -64,7 +68,8 @@ impl WalBuffer {
         written
     }
 
-    /// Logs a change that has no records, by means of a checkpoint of the whole slot.
+    /// Logs a change that has no records, by means of a checkpoint of the whole slot. For an
+    /// unlogged slot, only discards the progress of its checkpoint.
     #[cold]
     pub fn log_change_as_checkpoint(&mut self, state: &SlotState<'_>) {
         if self.is_unlogged(state.slot) {
@@ -111,7 +116,7 @@ impl WalBuffer {
             .map(|(_, cursor)| cursor)
     }
 
-    /// Records that the node no longer holds a slot.
+    /// Records that the node no longer holds a slot, and clears its unlogged mark and checkpoint.
     pub fn log_dropped(&mut self, slot: Slot) {
         self.reset_slot(slot);
         WalItem::Dropped.write(slot, &mut self.open_block.bytes);
@@ -165,11 +170,13 @@ impl WalBuffer {
             && self.fault().is_none()
     }
 
+    /// Whether the unsynced bytes are below half of their limit.
     pub(super) fn has_spare_capacity(&self) -> bool {
         self.unsynced.bytes() < self.unsynced.bytes_max() / 2
     }
 
-    /// Writes checkpoints of the next unlogged slots.
+    /// Writes about one block of checkpoints for unlogged slots: small slots whole while the disk
+    /// has spare capacity, then chunks of one large slot.
     pub(super) fn checkpoint_unlogged_slots(&mut self, slots: &impl SlotSource) {
         let (mut written, mut from) = (0, 0);
         while written < BLOCK_BYTES_TARGET
@@ -204,7 +211,8 @@ impl WalBuffer {
         large.filter(|_| !self.has_small_unlogged_slots()).unwrap_or_default().max(self.now.moment)
     }
 
-    /// Continues the WAL rewrite by the bytes that are owed.
+    /// Continues the WAL rewrite by the bytes that are owed. Writes about one block at most. After
+    /// the last slot, seals a block that ends the rewrite.
     pub(super) fn continue_rewrite(&mut self, slots: &impl SlotSource) {
         let Some(mut rewrite) = self.rewrite else { return };
         if rewrite.next_idle_chunk_at <= self.now.moment {

@@ -48,6 +48,7 @@ struct CheckpointProgress {
 }
 
 impl IncrementalCheckpoint {
+    /// When the next chunk may be written: at once if urgent or started, or else after the pause.
     pub(super) fn next_chunk_at(&self) -> Moment {
         if self.is_urgent || self.progress.is_some() { Moment(0) } else { self.resumes_at }
     }
@@ -62,7 +63,8 @@ impl IncrementalCheckpoint {
         self.progress.map(|progress| progress.cursor)
     }
 
-    /// Whether the slot has a non-durable change that is older than the sync policy allows.
+    /// Whether the slot has a non-durable change that is older than the sync policy allows. Always
+    /// true if the disk fell behind the slot.
     fn is_overdue(&self, now: Moment) -> bool {
         self.is_due_to_disk_lag || now.since(self.unlogged_since) >= UNSYNCED_AGE_MAX
     }
@@ -73,8 +75,8 @@ impl WalBuffer {
         slot_bytes > self.unsynced.bytes_max() / LARGE_SLOT_DIVISOR
     }
 
-    /// Call before a snapshot of this size replaces a slot's entries. A large slot is checkpointed
-    /// over the next turns.
+    /// Call before a snapshot of this size replaces a slot's entries. A large slot becomes
+    /// unlogged, and is checkpointed over the next turns. Does nothing for a small slot.
     pub fn expect_snapshot(&mut self, slot: Slot, slot_bytes: usize) {
         if self.is_large_slot(slot_bytes) {
             let (unlogged_since, is_due_to_disk_lag) = (self.now.moment, self.is_unlogged(slot));
@@ -116,6 +118,7 @@ impl WalBuffer {
     }
 
     /// Gives the slot's checkpoint priority and skips its pause, because a caller waits for it.
+    /// Does nothing if the slot has no incremental checkpoint.
     pub fn prioritize_checkpoint(&mut self, slot: Slot) {
         if let Some(checkpoint) = self.incremental_checkpoints.get_mut(&slot) {
             checkpoint.is_urgent = true;
@@ -127,7 +130,8 @@ impl WalBuffer {
         self.incremental_checkpoints.contains_key(&slot)
     }
 
-    /// Whether writes to a slot must wait until its checkpoint completes.
+    /// Whether writes to a slot must wait because its incremental checkpoint is overdue. False
+    /// during a disk fault.
     #[inline]
     pub fn awaits_checkpoint(&self, slot: Slot) -> bool {
         self.has_unlogged_slots()
@@ -147,7 +151,8 @@ impl WalBuffer {
         self.has_small_unlogged_slots() || self.incremental_checkpoints.values().any(counts)
     }
 
-    /// Adds the records of a change that are behind the cursor to the slot's checkpoint, if any.
+    /// Adds the records of a change that are behind the cursor to the slot's checkpoint, if any. A
+    /// malformed record restarts the checkpoint.
     #[cold]
     pub(super) fn add_change_to_checkpoint(&mut self, slot: Slot, records: &[u8]) {
         let Some(Cursor { below, .. }) = self.checkpoint_cursor(slot) else { return };
@@ -164,7 +169,8 @@ impl WalBuffer {
         self.append_to_checkpoint(slot, below, &behind);
     }
 
-    /// Adds records to a checkpoint without moving its cursor.
+    /// Adds records, if there are any, to a checkpoint without moving its cursor. The checkpoint
+    /// and any rewrite then owe more bytes, to keep pace.
     pub(super) fn append_to_checkpoint(&mut self, slot: Slot, below: u64, behind: &[u8]) {
         if !behind.is_empty() {
             WalItem::Chunk { cursor: below, records: behind }
@@ -200,6 +206,7 @@ impl WalBuffer {
         }
     }
 
+    /// Whether the checkpoint owes a whole chunk, or is due while the disk has spare capacity.
     fn may_write_chunk(&self, checkpoint: &IncrementalCheckpoint) -> bool {
         checkpoint.must_write_chunk()
             || self.has_spare_capacity() && checkpoint.next_chunk_at() <= self.now.moment

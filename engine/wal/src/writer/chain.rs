@@ -48,7 +48,8 @@ struct OpenSegment {
 }
 
 impl<D: Directory> SegmentChain<D> {
-    /// Resumes after the last block of `reader`, which must have read the whole WAL.
+    /// Resumes after the last block of `reader`, which must have read the whole WAL. Records
+    /// `instance` in the `node` file if the node has a cluster, and fsyncs all segments.
     pub(crate) fn resume(
         mut directory: D,
         mut node_file: NodeFile,
@@ -109,6 +110,7 @@ impl<D: Directory> SegmentChain<D> {
         self.closed_segment_sizes.values().sum::<u64>() + self.open_segment_bytes().unwrap_or(0)
     }
 
+    /// The number of closed segments, plus one for the open segment even if there is none.
     pub(super) fn segment_count(&self) -> u64 {
         self.closed_segment_sizes.len() as u64 + 1
     }
@@ -123,7 +125,8 @@ impl<D: Directory> SegmentChain<D> {
     }
 
     /// Starts a segment after the last durable block and returns its number. It replaces an empty
-    /// last segment, so that repeated disk failures do not accumulate files.
+    /// last segment, so that repeated disk failures do not accumulate files. Also closes the open
+    /// segment, writes the `node` file, and deletes segments that are not live.
     pub(super) fn begin_segment(&mut self) -> io::Result<u64> {
         self.close_segment();
         let number = self
@@ -167,6 +170,8 @@ impl<D: Directory> SegmentChain<D> {
         Some((first, self.closed_segment_sizes.range(first..).map(|(_, bytes)| bytes).sum()))
     }
 
+    /// Closes the open segment, if any, and records its durable size unless it has no durable
+    /// block.
     fn close_segment(&mut self) {
         let Some(open) = self.open_segment.take() else { return };
         self.directory.close(&open.name);
@@ -185,6 +190,8 @@ impl<D: Directory> SegmentChain<D> {
         self.close_segment();
     }
 
+    /// Numbers and checksums a block, and writes it to the open segment without an fsync. The first
+    /// block with a rename first raises the format in the `node` file.
     pub(super) fn append(&mut self, block: &mut Block) -> io::Result<()> {
         if block.has_rename && self.node_file.format < FORMAT {
             // The format is raised first, so that an older release refuses the directory instead of
