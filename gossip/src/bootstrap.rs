@@ -29,7 +29,7 @@ pub(crate) struct Bootstrap {
     promised_ballot: Ballot,
     /// The cluster id last accepted, and in which ballot.
     accepted: Option<(Ballot, ClusterId)>,
-    /// Our proposal, while `promised` is our own ballot.
+    /// Our proposal, while `promised_ballot` is our own ballot.
     proposed_cluster: Option<ClusterId>,
     /// Backoff: do not open a ballot before this time, since another node's is in progress.
     backoff_until: Moment,
@@ -104,7 +104,8 @@ impl Bootstrap {
         free.map(|node| node.member.clone()).collect()
     }
 
-    /// Whether a node can be recorded: there is room for it, and no other node has its name.
+    /// Whether a node can be recorded: its name is new and there is room, or the name belongs to
+    /// the same instance or to an older one at the same address.
     pub(crate) fn can_record_node(&self, member: &Member) -> bool {
         let Some(BootstrapNode { member: known, .. }) = self.nodes.get(&member.name) else {
             return self.nodes.len() < BOOTSTRAP_NODES_MAX;
@@ -150,7 +151,9 @@ impl Bootstrap {
         })
     }
 
-    /// Paxos phase 1: opens a ballot if enough nodes take part and this one has the lowest name.
+    /// Paxos phase 1: opens a ballot if enough nodes with a common version take part, this one has
+    /// the lowest name, and neither its own ballot nor a backoff is running. Returns whether it
+    /// did.
     pub(crate) fn open_ballot(&mut self, now: Moment, me: &Member) -> bool {
         let (participants, needed) = self.acceptors();
         let lowest = participants.iter().all(|node| node.member.name > me.name);
@@ -172,7 +175,8 @@ impl Bootstrap {
         true
     }
 
-    /// Paxos phase 2: proposes a cluster id once a quorum has promised our ballot.
+    /// Paxos phase 2: once a quorum has promised our ballot, proposes and accepts the id that was
+    /// last accepted, or else `own_cluster`. Returns whether it made a new proposal.
     pub(crate) fn propose(&mut self, me: &Member, own_cluster: ClusterId) -> bool {
         let ballot = self.promised_ballot;
         if ballot.node != me.id || self.proposed_cluster.is_some() {
@@ -195,7 +199,8 @@ impl Bootstrap {
     }
 
     /// The Paxos acceptor: promises the proposer's ballot and accepts its proposal, unless a higher
-    /// ballot was promised. Returns whether anything changed.
+    /// ballot was promised. Returns whether anything changed. A new promise also keeps this node
+    /// from opening a ballot for `backoff`.
     pub(crate) fn promise_and_accept(
         &mut self,
         now: Moment,
@@ -234,7 +239,8 @@ impl Bootstrap {
         (accepted + 1 >= needed).then_some(cluster)
     }
 
-    /// The other nodes that take part, and the quorum size.
+    /// The other nodes that take part, and the quorum size: the highest that any of them or we
+    /// expect.
     fn acceptors(&self) -> (Vec<&BootstrapNode>, usize) {
         let participants: Vec<_> =
             self.nodes.values().filter(|node| node.is_participant()).collect();

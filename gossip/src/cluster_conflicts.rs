@@ -118,7 +118,8 @@ impl ClusterConflicts {
         }
     }
 
-    /// The number of reachable members, including this node; zero if they are not a quorum.
+    /// The number of reachable members, including this node; zero if they are not a quorum. Exactly
+    /// half is a quorum, except shortly after a long pause of this node.
     pub(crate) fn quorum_size(&self, now: Moment) -> u32 {
         let reachable_until = &self.members_reachable_until;
         let quorum_size = 1 + reachable_until.iter().filter(|until| now < **until).count();
@@ -155,6 +156,8 @@ impl ClusterConflicts {
             && (listed.id == update.id || listed.peer == update.peer || moved())
     }
 
+    /// Whether the update's node was seen in another cluster at least `NAMESAKE_CONFIRMATION_TIME`
+    /// before our member entered its current state, so that the two ran side by side.
     fn is_namesake(&self, listed: &Member, update: &Member) -> bool {
         let known = self.same_name_foreign_nodes.get(&update.name);
         known.into_iter().flatten().any(|(peer, since)| {
@@ -238,6 +241,8 @@ impl ClusterConflicts {
     }
 
     /// Records a claim on this node by a member of `cluster` that reaches `quorum_size` members.
+    /// Only repeated claims that outrank our cluster add up; a weaker one resets that cluster's
+    /// count.
     pub(crate) fn record_claim(
         &mut self,
         now: Moment,

@@ -212,6 +212,7 @@ impl Config {
         }
     }
 
+    /// The durations that must not be zero, with their field names.
     fn named_duration_settings(&self) -> [(&'static str, Duration); 12] {
         [
             ("probe_interval", self.probe_interval),
@@ -229,6 +230,7 @@ impl Config {
         ]
     }
 
+    /// The counts that must not be zero, with their field names.
     fn named_count_settings(&self) -> [(&'static str, usize); 7] {
         [
             ("suspicion_multiplier", self.suspicion_multiplier as usize),

@@ -55,7 +55,8 @@ impl FailureDetector {
         self.probes.expects_ack(sequence, by) || self.relays.expects_ack(sequence, by)
     }
 
-    /// Records an ack from the member `by`, and returns the ping that it answers.
+    /// Records an ack from the member `by`, and returns the ping that it answers, if any. The first
+    /// ack of the current probe improves the local health.
     pub(crate) fn record_ack(&mut self, sequence: u32, by: NodeId) -> Option<AckedPing> {
         if let Some(probe) = &mut self.probes.current
             && (probe.sequence, probe.target_id) == (sequence, by)
@@ -78,7 +79,8 @@ impl FailureDetector {
             .map(|began| AckedPing::OutOfRound { began })
     }
 
-    /// Ends the current probe, and returns it if it has failed.
+    /// Ends the current probe, and returns it if it has failed. A failure degrades the local health
+    /// by each missed nack, or by one if no ping-req was sent.
     pub(crate) fn end_probe_and_take_if_failed(&mut self) -> Option<Probe> {
         let probe = self.probes.current.take().filter(|probe| !probe.is_acked)?;
         // A nack shows that this node's network works. Each missed nack suggests that this node is
@@ -91,8 +93,9 @@ impl FailureDetector {
         Some(probe)
     }
 
-    /// Compensates for this node's own pause: discards the current probe, and extends the suspicion
-    /// timeouts by the lost time.
+    /// Compensates for this node's own pause: degrades the local health, extends the suspicion
+    /// timeouts by the lost time, and discards the current probe, whose target is probed again
+    /// soon.
     pub(crate) fn compensate_for_pause(&mut self, late: Duration) {
         self.health.degrade(1);
         self.suspicions.extend_timeouts(late);

@@ -214,7 +214,9 @@ impl Gossip {
         })
     }
 
-    /// Sets the resolved seed addresses. They may include our own; at most 64 are used.
+    /// Sets the resolved seed addresses. They may include our own; at most 64 are used. A node that
+    /// seeks a cluster sends a join to each new seed at once; one that seeks its former members
+    /// introduces itself to the silent seeds.
     pub fn set_seeds(&mut self, seeds: &[SocketAddr]) {
         let own = self.own_peer_address;
         let known = std::mem::take(&mut self.seeds);
@@ -378,6 +380,7 @@ impl Gossip {
         self.stop(Event::Fatal(stop_with_fatal));
     }
 
+    /// Stops permanently and emits `event`. Does nothing if this node has already stopped.
     fn stop(&mut self, event: Event) {
         if self.phase != LifecyclePhase::Stopped {
             self.phase = LifecyclePhase::Stopped;
@@ -392,7 +395,8 @@ impl Gossip {
         }
     }
 
-    /// Enters a cluster; as its creator if this node chose the cluster's id.
+    /// Enters a cluster; as its creator if this node chose the cluster's id. Starts a member's
+    /// timers, emits `Event::Entered`, and loads the roster of a rejoin.
     fn enter_cluster(&mut self, now: Moment, cluster: ClusterId) {
         self.cluster = cluster;
         self.phase = LifecyclePhase::Member;
@@ -468,6 +472,7 @@ fn validate_own_identity(me: &Me) -> Result<(), ConfigError> {
     }
 }
 
+/// This node's first entry in the table: joining, with incarnation 0.
 fn initial_update(me: Me, now: Moment) -> Member {
     Member {
         name: me.name,

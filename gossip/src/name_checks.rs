@@ -54,7 +54,8 @@ impl NameChecks {
     }
 
     /// Starts a check of the name's holder, unless one is in progress for this newcomer or there
-    /// are too many. Returns whether it started one.
+    /// are too many. Returns whether it started one. A check in progress only notes that the
+    /// newcomer is still retrying.
     pub(crate) fn start(
         &mut self,
         now: Moment,

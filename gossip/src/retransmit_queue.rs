@@ -64,6 +64,7 @@ impl RetransmitQueue {
         }
     }
 
+    /// Whether any queued update is not yet known to have reached `id`.
     pub(crate) fn is_unsent_to(&self, id: NodeId) -> bool {
         self.queue.values().any(|queued| queued.is_unsent_to(id))
     }

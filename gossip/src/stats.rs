@@ -45,7 +45,8 @@ pub struct Stats {
     pub suspicions_refuted: u64,
     /// Times that this node refuted a suspicion or its own death.
     pub refutations: u64,
-    /// Members that this node declared dead because they did not refute.
+    /// Members that this node declared dead: they did not refute, failed a name conflict check, or
+    /// were restarted into another cluster.
     pub deaths: u64,
     /// Times that `advance` came so late that the node itself must have been paused.
     pub pauses: u64,

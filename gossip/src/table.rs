@@ -99,7 +99,8 @@ impl Table {
         self.live_count
     }
 
-    /// Equal for equal tables. Omits members that left, which nodes forget at different times.
+    /// Equal for equal tables. Omits members that left gracefully and hold no data, which nodes
+    /// forget at different times.
     pub(crate) fn digest(&self) -> u64 {
         self.range_digests.iter().fold(0, |all, range| all ^ range)
     }
@@ -109,6 +110,8 @@ impl Table {
         &self.range_digests
     }
 
+    /// Adds a member to the live and left counts and to its range's digest, or takes it out of
+    /// them.
     fn update_totals(&mut self, member: &Member, is_added: bool) {
         if member.state.is_live() {
             self.live_count = if is_added { self.live_count + 1 } else { self.live_count - 1 };

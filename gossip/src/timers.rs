@@ -25,6 +25,7 @@ pub(crate) enum Timer {
     Reconnect,
 }
 
+/// The order in which timers fire if several are due: a probe's timeout comes before its end.
 const ALL_TIMERS: [Timer; 9] = [
     Timer::Create,
     Timer::Join,

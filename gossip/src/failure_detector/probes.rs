@@ -52,14 +52,15 @@ struct OutOfRoundPing {
 }
 
 impl OutOfRoundPing {
+    /// Whether the ack answers this ping. If the target's id is unknown, any sender matches.
     fn is_acked_by(&self, sequence: u32, by: NodeId) -> bool {
         self.sequence == sequence && (self.target_id == by || !self.target_id.is_some())
     }
 }
 
 impl Probes {
-    /// `sequence` is the initial sequence number. It is random, so that acks to an earlier instance
-    /// do not match.
+    /// `last_sequence` is the initial sequence number. It is random, so that acks to an earlier
+    /// instance do not match.
     pub(super) const fn new(last_sequence: u32) -> Self {
         Self {
             targets_left_in_round: Vec::new(),

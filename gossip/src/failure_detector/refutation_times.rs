@@ -34,8 +34,8 @@ struct LearnedTimeout {
 }
 
 impl RefutationTimes {
-    /// Records a member's new state. A refutation that took longer than `max` is not counted as a
-    /// pause.
+    /// Notes when a member becomes suspect or dead, and learns a timeout from how long it takes to
+    /// refute, unless that exceeds `max`. Forgets a member that left.
     pub(super) fn record_member_state(&mut self, now: Moment, update: &Member, max: Duration) {
         match update.state {
             State::Suspect | State::Dead => {
@@ -59,6 +59,8 @@ impl RefutationTimes {
         }
     }
 
+    /// Raises a member's learned timeout to a multiple of `took`, up to `max`, and renews its TTL.
+    /// Does nothing if the refutation was quick compared with the timeout learned so far.
     fn learn_suspicion_timeout(&mut self, now: Moment, name: &str, took: Duration, max: Duration) {
         let (time, known) =
             ((took * TIMEOUT_PER_REFUTATION_TIME).min(max), self.timeout_min(now, name));

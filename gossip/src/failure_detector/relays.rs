@@ -46,6 +46,7 @@ impl Relays {
         self.awaiting_ack.remove(found).map(|relay| relay.requester)
     }
 
+    /// Registers a relayed ping. At `RELAYS_MAX`, drops the oldest first.
     pub(crate) fn add(
         &mut self,
         sequence: u32,
@@ -66,6 +67,7 @@ impl Relays {
         Some(relay.requester)
     }
 
+    /// When the next nack is due.
     pub(crate) fn next_deadline(&self) -> Moment {
         self.awaiting_ack.iter().map(|relay| relay.nack_at).min().unwrap_or(Moment::NEVER)
     }

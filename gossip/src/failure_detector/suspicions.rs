@@ -38,7 +38,7 @@ impl Suspicion {
 
 impl Suspicions {
     /// Starts, shortens or cancels a member's suspicion timeout to match its update. `live` is the
-    /// number of live members.
+    /// number of live members. Also records how long the member takes to refute.
     pub(crate) fn apply_member_update(
         &mut self,
         now: Moment,
@@ -66,6 +66,7 @@ impl Suspicions {
         running.insert(update.name.clone(), suspicion);
     }
 
+    /// When the next suspicion expires or the next extra ping is due, whichever is earlier.
     pub(crate) fn next_deadline(&self) -> Moment {
         let next = self
             .by_member_name
@@ -75,6 +76,7 @@ impl Suspicions {
         next.unwrap_or(Moment::NEVER)
     }
 
+    /// Returns the name of a suspect whose one extra ping is due, and marks that ping as sent.
     pub(crate) fn take_due_ping(&mut self, now: Moment) -> Option<String> {
         let (name, running) =
             self.by_member_name.iter_mut().find(|(_, running)| running.extra_ping_at <= now)?;
@@ -82,6 +84,7 @@ impl Suspicions {
         Some(name.clone())
     }
 
+    /// Removes a suspicion whose timeout has passed, and returns the suspect's name.
     pub(crate) fn take_expired(&mut self, now: Moment) -> Option<String> {
         let due = self.by_member_name.iter().find(|(_, running)| running.deadline() <= now);
         let name = due.map(|(name, _)| name.clone())?;
@@ -89,6 +92,7 @@ impl Suspicions {
         Some(name)
     }
 
+    /// Postpones the expiry and the extra ping of every running suspicion.
     pub(super) fn extend_timeouts(&mut self, by: Duration) {
         for running in self.by_member_name.values_mut() {
             running.started_at = running.started_at + by;

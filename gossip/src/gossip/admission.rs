@@ -16,7 +16,8 @@ use crate::protocol::reject::Reject;
 use crate::timers::Timer;
 
 impl Gossip {
-    /// Admits a newcomer, refuses it, or starts a name conflict check.
+    /// Admits a newcomer and sends it the table, refuses it, or starts a name conflict check. Of
+    /// the refusals, only a full table is an error.
     pub(super) fn admit(
         &mut self,
         now: Moment,
@@ -75,7 +76,8 @@ impl Gossip {
         self.send(to, id, Body::Refuse(why), Vec::new());
     }
 
-    /// Starts a check of the name's holder, unless one is in progress for this newcomer.
+    /// Starts a check of the name's holder and sends the first probe, unless a check is in progress
+    /// for this newcomer or there are too many.
     fn start_name_check(
         &mut self,
         now: Moment,
@@ -88,7 +90,8 @@ impl Gossip {
         }
     }
 
-    /// Runs the next step of every check that is due.
+    /// Runs the next step of every check that is due: probes the name's holder, or declares it dead
+    /// and admits the newcomer. Then sets the timer for the next step.
     pub(super) fn advance_name_checks(&mut self, now: Moment) {
         while let Some(step) = self.name_checks.take_due_step(now, &self.table, &self.config) {
             match step {

@@ -20,7 +20,8 @@ use crate::timers::Timer;
 const MEMBERS_PER_DATAGRAM_MAX: usize = 24;
 
 impl Gossip {
-    /// Starts an anti-entropy round with one random member.
+    /// Sends our digest to one random live member that is not suspect, and schedules the next
+    /// round: sooner while the table has not settled since the join.
     pub(super) fn start_anti_entropy(&mut self, now: Moment) {
         let Config { exchange_interval, exchange_retry, .. } = self.config;
         let settled = self.check_table_settled();
@@ -33,7 +34,8 @@ impl Gossip {
     }
 
     /// Whether the table has been unchanged between two rounds since this node joined. Until then
-    /// other nodes may be joining too, and this node misses some updates about them.
+    /// other nodes may be joining too, and this node misses some updates about them. Records the
+    /// digest for the next round. Once true, it stays true.
     fn check_table_settled(&mut self) -> bool {
         let digest = self.table.digest();
         self.last_round_table_digest =
@@ -41,6 +43,7 @@ impl Gossip {
         self.last_round_table_digest.is_none()
     }
 
+    /// Starts anti-entropy with a member: sends the table's digest, with piggybacked updates.
     pub(super) fn send_digest(&mut self, to: SocketAddr, id: NodeId) {
         let digest = self.table.digest();
         self.send_piggybacked(to, id, Body::Digest(digest));
@@ -58,7 +61,8 @@ impl Gossip {
         self.send(to, id, Body::RangeDigests { digests, is_reply }, Vec::new());
     }
 
-    /// Sends our members of the ranges that differ, and requests the sender's.
+    /// If any range differs: sends our members in those ranges, requests the sender's unless this
+    /// is a reply, and brings the next anti-entropy round forward.
     pub(super) fn handle_range_digests(
         &mut self,
         now: Moment,
@@ -117,7 +121,7 @@ impl Gossip {
     }
 
     /// Pings one absent member and one seed that is not a live member. Also forgets members that
-    /// left long ago.
+    /// left long ago. Then has the seeds resolved again. Sets the timer for its own next run.
     pub(super) fn ping_absent_and_forget_left(&mut self, now: Moment) {
         let next = self.with_jitter(self.config.dead_retry);
         self.timers.set(Timer::Reconnect, now + next);

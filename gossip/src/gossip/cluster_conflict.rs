@@ -22,7 +22,9 @@ impl Gossip {
         self.conflicts.members_reachable_until = reachable_until;
     }
 
-    /// Handles a message from a member of another cluster.
+    /// Handles a claim or an introduction from a member of another cluster, and answers a ping or a
+    /// message that lists this node with our own introduction. All but an introduction are
+    /// rejected.
     pub(super) fn handle_foreign_message(
         &mut self,
         now: Moment,
@@ -63,7 +65,9 @@ impl Gossip {
     }
 
     /// Handles the introduction of a node from another cluster. If that node is also one of our
-    /// members, one of the two clusters is a mistake or defunct.
+    /// members, one of the two clusters is a mistake or defunct. Our entry for it becomes left if
+    /// the id is the same. Otherwise it becomes dead and, unless our cluster looks defunct, we
+    /// report the dispute and reply with a claim.
     fn handle_foreign_introduction(
         &mut self,
         now: Moment,

@@ -16,7 +16,7 @@ use crate::timers::Timer;
 
 impl Gossip {
     /// `--create`: pings the seeds to check for an existing cluster, and creates one after the
-    /// wait.
+    /// wait, or at once if there are no seeds.
     pub(super) fn try_create_cluster(&mut self, now: Moment) {
         let LifecyclePhase::Creating { until } = self.phase else { return };
         let until = until.unwrap_or(now + self.config.create_wait);
@@ -31,7 +31,9 @@ impl Gossip {
         self.timers.set(Timer::Create, next.min(until));
     }
 
-    /// Handles a join from another node without a cluster, while this node has none either.
+    /// Handles a join from another node without a cluster, while this node has none either. Records
+    /// the sender, acts as Paxos acceptor, contacts the nodes that it lists, advances the
+    /// bootstrap, and replies or broadcasts our state if needed.
     pub(super) fn handle_bootstrap_join(
         &mut self,
         now: Moment,
@@ -89,7 +91,8 @@ impl Gossip {
         }
     }
 
-    /// Advances the bootstrap as far as possible. Returns whether our state has to be broadcast.
+    /// Opens a ballot, proposes, and enters the decided cluster, as far as possible. Does nothing
+    /// before `create_wait`, or if a cluster may exist. Returns whether to broadcast our state.
     pub(super) fn advance_bootstrap(&mut self, now: Moment) -> bool {
         let LifecyclePhase::Seeking { since } = self.phase else { return false };
         // Give an existing cluster time to reply before creating a new one.

@@ -78,6 +78,8 @@ impl Gossip {
         }
     }
 
+    /// Routes a message by whether sender and receiver are in a cluster, and in the same one.
+    /// Rejects everything once this node has stopped.
     pub(super) fn dispatch(
         &mut self,
         now: Moment,
@@ -114,7 +116,8 @@ impl Gossip {
         self.handle_bootstrap_join(now, from, update, others, *join)
     }
 
-    /// Handles a message from a member of a cluster while this node is in none.
+    /// Handles a message from a member of a cluster while this node is in none. Acts on a welcome
+    /// or a refusal. Some other messages about this node only reveal the cluster.
     fn handle_message_while_seeking(
         &mut self,
         now: Moment,
@@ -157,7 +160,8 @@ impl Gossip {
         }
     }
 
-    /// Handles a message from a node without a cluster while this node is in one.
+    /// Handles a message from a node without a cluster while this node is in one. A join for our
+    /// cluster goes to admission, any other join gets an advertisement, a ping an ack.
     fn handle_newcomer_message(
         &mut self,
         now: Moment,
@@ -183,7 +187,8 @@ impl Gossip {
         }
     }
 
-    /// Handles a message from a member of our own cluster.
+    /// Handles a message from a member of our own cluster: validates it, merges its updates, then
+    /// acts on its body. A ping for another id is merged too, and answered with `WrongId`.
     fn handle_member_message(
         &mut self,
         now: Moment,
@@ -231,6 +236,7 @@ impl Gossip {
         Ok(())
     }
 
+    /// Acts on a member's ping, ack, nack, ping-req, digests or heartbeat. Ignores other bodies.
     fn handle_body(&mut self, now: Moment, (from, id): (SocketAddr, NodeId), body: &Body) {
         match *body {
             Body::Ping(sequence) => {

@@ -15,7 +15,8 @@ use crate::protocol::message::Body;
 use crate::timers::Timer;
 
 impl Gossip {
-    /// Ends the current probe and starts the next.
+    /// Ends the current probe, suspecting its target if it failed, and starts the next. Also runs
+    /// the periodic check for cluster conflicts, which may stop this node.
     pub(super) fn end_probe_and_start_next(&mut self, now: Moment) {
         if let Some(failed) = self.detector.end_probe_and_take_if_failed() {
             self.stats.probes_failed += 1;
@@ -59,7 +60,8 @@ impl Gossip {
         count
     }
 
-    /// Pings `target` on behalf of the requester.
+    /// Pings `target` on behalf of the requester, and schedules a nack in case no ack comes in
+    /// time.
     pub(super) fn relay_ping(
         &mut self,
         now: Moment,
@@ -108,7 +110,8 @@ impl Gossip {
         self.send(to, id, Body::Ping(sequence), me);
     }
 
-    /// Handles an ack from the member `by`.
+    /// Handles an ack from the member `by`. Forwards it if the ping was relayed; otherwise refuses
+    /// the newcomers that want its name, and records the round-trip time of a direct probe.
     pub(super) fn handle_ack(&mut self, now: Moment, from: SocketAddr, sequence: u32, by: NodeId) {
         match self.detector.record_ack(sequence, by) {
             Some(AckedPing::Probe { to, began, is_first_ack }) => {
@@ -125,8 +128,8 @@ impl Gossip {
         }
     }
 
-    /// Suspects a member that failed a probe, or confirms an existing suspicion. Notifies the
-    /// suspect first (Lifeguard's Buddy System).
+    /// Suspects a member that failed a probe, or confirms an existing suspicion, and notifies the
+    /// suspect at once (Lifeguard's Buddy System). Ignores one that is dead, left or superseded.
     fn suspect(&mut self, now: Moment, name: &str, id: NodeId) {
         let Some(member) = self.table.get(name).filter(|member| member.id == id) else { return };
         let to = member.peer;
@@ -146,7 +149,8 @@ impl Gossip {
         self.send_piggybacked(to, id, Body::Gossip);
     }
 
-    /// Merges the accusers of a suspect, and disseminates the update if any of them is new.
+    /// Merges the accusers of a suspect. If any is new, recomputes the suspicion timeout and
+    /// disseminates the update; otherwise only notes that `sender` has it.
     pub(super) fn confirm_suspicion(
         &mut self,
         now: Moment,

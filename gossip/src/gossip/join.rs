@@ -27,7 +27,8 @@ const NODES_LISTED_PER_JOIN_MAX: usize = 8;
 pub(super) const ATTEMPTS_PER_CREATE_WAIT: u32 = 5;
 
 impl Gossip {
-    /// `--join`: sends joins to the seeds and to other nodes without a cluster. Retries forever.
+    /// One join attempt: has the seeds resolved, and advances the bootstrap or the rejoin. If this
+    /// node is still in no cluster, sends joins and schedules the next attempt, forever.
     pub(super) fn try_join(&mut self, now: Moment) {
         let LifecyclePhase::Seeking { since } = self.phase else { return };
         self.request_seed_resolution();
@@ -97,7 +98,8 @@ impl Gossip {
     }
 
     /// Handles a message that reveals a cluster while this node is in none. Delays the join
-    /// briefly, so that the other contacted nodes can advertise their clusters.
+    /// briefly, so that the other contacted nodes can advertise their clusters. Under `--create`,
+    /// stops this node instead.
     pub(super) fn on_cluster_discovered(
         &mut self,
         now: Moment,
@@ -120,7 +122,9 @@ impl Gossip {
         }
     }
 
-    /// Considers a cluster, and returns whether this node wants to join it.
+    /// Considers a cluster, and returns whether this node wants to join it. Withdraws the join to a
+    /// cluster that it replaces, and stops this node if the seeds turn out to be in two live
+    /// clusters.
     pub(super) fn choose_cluster(
         &mut self,
         now: Moment,
@@ -191,7 +195,9 @@ impl Gossip {
     }
 
     /// Handles a refused join. A name or version refusal is fatal only if it comes from an address
-    /// that this node was asked to contact or has found during the bootstrap.
+    /// that this node was asked to contact or has found during the bootstrap. Missing from the
+    /// roster is always fatal. A stale generation is raised and retried at once; a full cluster is
+    /// only reported.
     pub(super) fn handle_refusal(
         &mut self,
         now: Moment,

@@ -38,7 +38,7 @@ impl Gossip {
     }
 
     /// Sends the leave message in eight datagrams at once, and stops. If all of them are lost, this
-    /// node is declared dead instead.
+    /// node is declared dead instead. A node in no cluster yet withdraws its join instead.
     pub fn finish_leave(&mut self, now: Moment) {
         if self.phase == LifecyclePhase::Member {
             self.announce_state(now, State::Left);

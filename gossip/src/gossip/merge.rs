@@ -22,7 +22,8 @@ pub(crate) enum UpdateSource {
 }
 
 impl Gossip {
-    /// Applies the updates that override the table's entries.
+    /// Applies the updates that override the table's entries. An update about this node is refuted
+    /// if it is wrong, or stops this node if it was removed or superseded.
     pub(super) fn merge(
         &mut self,
         now: Moment,
@@ -53,6 +54,8 @@ impl Gossip {
             })
     }
 
+    /// Applies an update about another member if it is new or takes precedence; an equal one only
+    /// adds its accusers. A table's report of a live member's death is verified instead of applied.
     fn merge_update(
         &mut self,
         now: Moment,
@@ -90,7 +93,8 @@ impl Gossip {
     }
 
     /// Adds a member with an unknown name, unless it has left: nodes forget such a member at
-    /// different times, and would otherwise teach it to each other forever.
+    /// different times, and would otherwise teach it to each other forever. Also ignores the member
+    /// if the table is full.
     fn add_member(&mut self, now: Moment, sender: NodeId, update: Member) {
         if update.may_be_forgotten() {
             return;
@@ -104,7 +108,8 @@ impl Gossip {
         self.retransmits.mark_known_to(&name, sender);
     }
 
-    /// Handles an update about this node's name, and refutes it if it is wrong.
+    /// Handles an update about this node's name, and refutes it if it is wrong. Stops this node if
+    /// it was removed, or if a newer instance elsewhere has taken its name.
     fn merge_update_about_us(&mut self, now: Moment, update: &Member) {
         let me = self.me();
         if me.said == State::Left {
@@ -160,7 +165,8 @@ impl Gossip {
     }
 
     /// Stores an update in the table, notifies the caller of the change, and queues the update for
-    /// dissemination. The only place where a member's state changes.
+    /// dissemination. The only place where a member's state changes. Also updates the probe round
+    /// and the suspicion timeout, and reports a superseded instance dead.
     pub(super) fn apply_update(&mut self, now: Moment, mut update: Member) {
         if update.state != State::Suspect {
             update.accusers.clear();

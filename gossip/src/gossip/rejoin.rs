@@ -71,6 +71,8 @@ impl Gossip {
         }
     }
 
+    /// Sends a long heartbeat that reports `loading`, as a member of the roster's cluster. Does
+    /// nothing without a roster.
     fn announce_replay_to(&mut self, now: Moment, address: SocketAddr, id: NodeId) {
         let Some(cluster) = self.join_state.rejoin.as_ref().map(|rejoin| rejoin.roster.cluster)
         else {
@@ -98,7 +100,9 @@ impl Gossip {
         expected.map(|listed| listed.peer).filter(|peer| *peer != self.own_peer_address)
     }
 
-    /// Enters the roster's cluster once its members have had time to reply.
+    /// Introduces this node to all known addresses, and enters the roster's cluster by itself once
+    /// its members have had time to reply. Does nothing without a roster, or if a member has
+    /// replied.
     pub(super) fn advance_rejoin(&mut self, now: Moment) {
         let has_found_cluster = self.has_chosen_cluster(now);
         let Some(Rejoin { roster, first_attempt_at }) =
@@ -121,7 +125,8 @@ impl Gossip {
         }
     }
 
-    /// Adds the roster's members to the table, as updates that any other update overrides.
+    /// Adds the roster's members to the table as dead or left, as updates that any other update
+    /// overrides. Emits no events, and disseminates only our own entry.
     pub(super) fn load_roster_members(&mut self, now: Moment, roster: Roster) {
         for RosterEntry { name, id, generation, peer, features, fate } in roster.members {
             let (state, said) = match fate {
@@ -188,7 +193,8 @@ impl Gossip {
     }
 
     /// Prevents two parts of a cluster from merging if one has resumed from a stale roster, so that
-    /// an operator decides whose data to keep. Returns whether that has consumed the message.
+    /// an operator decides whose data to keep. Returns whether that has consumed the message. If
+    /// so, this node has either refused the sender or stopped with a fatal error.
     pub(super) fn prevent_stale_merge(&mut self, by: SocketAddr, message: &Message) -> bool {
         let is_unknown = |name| self.table.get(name).is_none();
         let mut updates = message.updates.iter();

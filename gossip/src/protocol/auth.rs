@@ -187,7 +187,8 @@ impl Authenticator {
         }
     }
 
-    /// Verifies the MAC. Returns the payload and its sequence number.
+    /// Verifies the MAC. Returns the payload and its sequence number. Without keys, accepts the
+    /// whole datagram with the number 0.
     ///
     /// # Errors
     ///
@@ -211,6 +212,7 @@ impl Authenticator {
 
     /// Records the sequence number of a verified datagram. An unknown sender is accepted only if it
     /// addressed our id: the id is new with each instance, so no older datagram contains it.
+    /// Without keys, accepts everything.
     ///
     /// # Errors
     ///
@@ -249,7 +251,7 @@ impl Authenticator {
 }
 
 impl ReplayWindow {
-    /// Records a sequence number. Returns whether it is new.
+    /// Records a sequence number. Returns false if it was seen before or is older than the window.
     fn insert(&mut self, number: u64) -> bool {
         if number > self.highest_sequence {
             if number - self.highest_sequence >= REPLAY_WINDOW_BITS {

@@ -27,7 +27,8 @@ pub(crate) struct Message {
 }
 
 impl Message {
-    /// The sender's own update, which must come first in a join or an introduction.
+    /// The sender's own update, which must come first in a join or an introduction. `None` if the
+    /// first update is about another node, or says suspect, dead or left.
     pub(crate) fn sender_update(&self) -> Option<Member> {
         let update = self.updates.first()?;
         let is_about_sender = update.id == self.from && update.name == self.from_name;

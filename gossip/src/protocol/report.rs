@@ -85,7 +85,8 @@ impl Report {
         self.memory_max > 0 && self.memory > self.memory_max
     }
 
-    /// Bytes by which a whole database can grow on the node; `None` without a limit.
+    /// Bytes by which a whole database can grow on the node; `None` without a limit. On a node that
+    /// evicts, only the unevictable bytes count as taken.
     pub fn free_bytes(&self) -> Option<u64> {
         let taken = if self.evicts { self.lasting } else { self.memory };
         (self.memory_max > 0).then(|| self.memory_max.saturating_sub(taken))

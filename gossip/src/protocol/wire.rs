@@ -46,6 +46,7 @@ pub(crate) fn encode_fitting(message: &Message, bytes_max: usize) -> (Vec<u8>, u
     }
 }
 
+/// Packs a message with its first `count` updates. A short heartbeat has only its body.
 fn encode(message: &Message, count: usize) -> Vec<u8> {
     // The default first segment is 8 KiB of zeros, and most datagrams take a tenth of it.
     let words = BASE_MESSAGE_CAPNP_WORDS + count as u32 * TYPICAL_UPDATE_CAPNP_WORDS;
@@ -75,6 +76,7 @@ fn write_message(mut datagram: wire::datagram::Builder<'_>, message: &Message, c
     }
 }
 
+/// Writes the short form, which truncates times to milliseconds and holds a 32-bit epoch.
 fn write_short_heartbeat(mut to: wire::beat::Builder<'_>, pair: u64, beat: &HeartbeatMessage) {
     to.set_pair(pair);
     if let Some(HeartbeatQuery { sent, asks, report }) = beat.question {
@@ -257,6 +259,7 @@ const fn message_without_ids(body: Body) -> Message {
     Message { cluster, from, from_name: String::new(), to, updates: Vec::new(), body }
 }
 
+/// Reads the short form. Times are in milliseconds; zero means that the request or reply is absent.
 fn read_short_heartbeat(beat: wire::beat::Reader<'_>) -> Result<Body, Malformed> {
     let report = if beat.has_report() { Some(Report::read(beat.get_report()?)) } else { None };
     let moment = |millis: u64| (millis > 0).then_some(Moment(millis.saturating_mul(1000)));
@@ -270,6 +273,7 @@ fn read_short_heartbeat(beat: wire::beat::Reader<'_>) -> Result<Body, Malformed>
     })
 }
 
+/// Reads the body. An unknown message type reads as `Body::Gossip`, so its updates still count.
 fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
     use wire::datagram::Which;
     // Forward compatibility: an unknown message type still delivers its updates.
@@ -357,6 +361,7 @@ fn read_ballot(ballot: wire::ballot::Reader<'_>) -> Result<Ballot, Malformed> {
     Ok(Ballot { round: ballot.get_round(), node: NodeId(read_id(ballot.get_node()?)) })
 }
 
+/// Reads the updates, skipping those with an unknown state. Any other invalid update is an error.
 fn read_updates(message: wire::datagram::Reader<'_>) -> Result<Vec<Member>, Malformed> {
     let updates = message.get_updates()?;
     if updates.len() > UPDATES_MAX {
@@ -366,6 +371,7 @@ fn read_updates(message: wire::datagram::Reader<'_>) -> Result<Vec<Member>, Malf
     updates.iter().filter(|update| update.get_state().is_ok()).map(read_member).collect()
 }
 
+/// Reads one update, and validates its name, zone, id, addresses, accusers and states.
 fn read_member(update: wire::update::Reader<'_>) -> Result<Member, Malformed> {
     let zone = update.get_zone()?.to_str().map_err(|_| TextFault::NotPrintable);
     let zone = zone.and_then(|zone| check_zone(zone).map(|()| zone.to_owned()));
