@@ -110,6 +110,8 @@ fn run_workers_and_measure<P: Protocol>(
     })
 }
 
+/// Connects a worker, reports it ready, waits for the common start, and runs it. Returns its tally
+/// with the CPU and wall time of its thread.
 fn run_worker<P: Protocol>(
     plan: &Plan,
     number: usize,
@@ -180,7 +182,8 @@ struct ResultCollector {
 }
 
 impl ResultCollector {
-    /// Collects outcomes until `deadline`, or until all have arrived.
+    /// Collects outcomes until `deadline`, or until all have arrived. Calls `progress` after each
+    /// second without a message. Fails if a worker has failed.
     fn collect_until(
         &mut self,
         deadline: u64,

@@ -211,6 +211,7 @@ pub(crate) enum OutputFormat {
 }
 
 impl ClientFlags {
+    /// The handshake for `target`. A password in its URL takes precedence over `--password`.
     pub(crate) fn handshake_settings(&self, target: &Target) -> HandshakeSettings {
         let password = target.password.clone().or_else(|| self.password.clone());
         HandshakeSettings { password, authority: target.authority.clone() }

@@ -37,6 +37,7 @@ pub(crate) fn run(flags: &CompareFlags, out: &mut dyn Write) -> Result<(), Loadg
     printed
 }
 
+/// One plan per target, with its server's process ids. Fails if `--pid` names no target.
 fn plan_per_target(flags: &CompareFlags) -> Result<Vec<Plan>, LoadgenError> {
     let named = |name: &String| flags.targets().any(|(target, _)| target == *name);
     if let Some((name, _)) = flags.pids.iter().find(|(name, _)| !named(name)) {
@@ -194,6 +195,8 @@ fn figures(run: &Report) -> Vec<(String, f64)> {
     figures
 }
 
+/// For each figure of a target's runs (`mine`): its median and range, and those of its ratio to the
+/// `first` target's run of the same round.
 fn summarize_metrics(mine: &[Vec<(String, f64)>], first: &[Vec<(String, f64)>]) -> Vec<Metric> {
     let names = mine.first().into_iter().flatten().map(|(name, _)| name);
     let value = |run: &[(String, f64)], name: &str| {

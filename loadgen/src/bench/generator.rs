@@ -16,6 +16,7 @@ pub(super) struct RequestGenerator {
     key_picker: KeyPicker,
     values: ValuePool,
     random: Xoshiro256PlusPlus,
+    /// The key formats for values and for counters.
     key_formatters: [KeyFormatter; 2],
     ttl_seconds: u32,
 }

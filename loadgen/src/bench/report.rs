@@ -33,7 +33,9 @@ pub(crate) struct Report {
     /// Requests that succeeded.
     pub(crate) operations: u64,
     pub(crate) operations_per_second: f64,
+    /// Successful requests that found no key.
     pub(crate) misses: u64,
+    /// MOVED redirects received.
     pub(crate) moved: u64,
     pub(crate) errors: ErrorCounts,
     pub(crate) by_operation: Vec<OperationLatencies>,
@@ -64,6 +66,7 @@ pub(crate) struct ErrorCounts {
     pub(crate) disconnects: u64,
     /// At the end, no connection was open or answers had stopped.
     pub(crate) target_gone: bool,
+    /// The first error message.
     pub(crate) first: Option<String>,
 }
 
@@ -102,6 +105,7 @@ pub(crate) struct GeneratorSaturation {
 }
 
 impl ErrorCounts {
+    /// One line with the error total and the first error, and a hint if a password is missing.
     fn summary(&self) -> String {
         let first = self.first.as_deref().unwrap_or("no reply received");
         let hint = if first.contains("NOAUTH") { " (give the password with -a)" } else { "" };
@@ -170,7 +174,7 @@ impl Report {
         report
     }
 
-    /// Describes how the achieved load falls short of the requested load, if it does.
+    /// Why the run fell short, if it did: an open loop missed its rate, or requests failed.
     fn describe_load_shortfall(&self) -> Option<String> {
         let ErrorCounts { total, unsent, .. } = self.errors;
         let reached = self.operations_per_second;
@@ -190,7 +194,8 @@ impl Report {
         }
     }
 
-    /// Whether the run of `plan` has failed, for the exit code.
+    /// Decides the exit code. `Runtime` if nothing succeeded, the target is gone, or a sequential
+    /// or `--requests` run is incomplete; `Invalid` for other errors or a missed rate.
     pub(crate) fn check_run_succeeded(&self, plan: &Plan) -> Result<(), LoadgenError> {
         let errors = &self.errors;
         let has_gaps = plan.key_distribution == KeyDistribution::Sequence && errors.total > 0;
@@ -253,6 +258,7 @@ impl Report {
         }
     }
 
+    /// Prints the error counts and the first error, after any misses, redirects and crowded sends.
     fn print_errors(&self, out: &mut dyn Write) -> io::Result<()> {
         let errors = &self.errors;
         if self.misses + self.moved > 0 {

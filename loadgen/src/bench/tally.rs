@@ -97,7 +97,8 @@ impl Tally {
     }
 
     /// Records an answer that arrived at `now`. [`Self::flush_answers_to_histograms`] must follow,
-    /// with the same `now`.
+    /// with the same `now`. Outside the measurement window it counts only as progress. A failure
+    /// records no latency.
     #[inline]
     pub(super) fn record(&mut self, request: &InFlight, answer: Answer<'_>, now: u64) {
         self.answer_count += 1;
@@ -157,6 +158,7 @@ impl Tally {
         }
     }
 
+    /// Counts an unknown outcome, an error reply or a lost connection, and keeps the first message.
     #[cold]
     fn record_failure(&mut self, answer: Answer<'_>) {
         let text = match answer {

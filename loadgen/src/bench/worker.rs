@@ -86,6 +86,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
         Ok(worker)
     }
 
+    /// Polls until every link is open. Fails at the first link error, or after 10 s.
     fn wait_until_links_open(&mut self) -> Result<(), String> {
         let until = clock::monotonic_nanos() + CONNECT_TIMEOUT_NANOS;
         let mut events = Events::with_capacity(EVENTS_PER_POLL_MAX);
@@ -174,6 +175,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
         (0..self.pool.links.len()).for_each(|link| self.flush_link(link));
     }
 
+    /// Takes `count` requests out of the in-flight counts, and notes when full pipelines became
+    /// free.
     fn on_requests_completed(&mut self, client: usize, count: u32, now: u64) {
         self.client_in_flight[client] -= count;
         self.in_flight -= count as usize;
@@ -182,7 +185,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
         }
     }
 
-    /// Resends the requests that were redirected with MOVED.
+    /// Applies MOVED replies to the slot map, and queues their requests again. A request counts as
+    /// refused instead if the target is no cluster or the redirect cannot be applied.
     fn follow_redirects(&mut self, client: usize) {
         for (request, to) in std::mem::take(&mut self.pool.redirected_requests) {
             self.tally.moved_redirects += 1;
@@ -198,7 +202,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
         }
     }
 
-    /// Closed loop: sends until the client's pipeline is full.
+    /// Closed loop: queues requests, without flushing, until the pipeline is full or the run is
+    /// over.
     fn fill_pipeline(&mut self, client: usize, now: u64) {
         while self.client_in_flight[client] < self.plan.pipeline_depth
             && self.is_within_run_limits(now)
@@ -221,11 +226,15 @@ impl<'a, P: Protocol> Worker<'a, P> {
         now < end && self.requests_left > 0
     }
 
+    /// Whether a request due at `due` may be sent: during the warm-up, or before the end of the
+    /// window while requests are left.
     #[inline]
     fn is_within_run_limits(&self, due: u64) -> bool {
         due < self.window.end && (self.requests_left > 0 || due < self.window.start)
     }
 
+    /// Generates a request, counts it as in flight, and queues it for its key's leader. Unless it
+    /// is part of the warm-up, it uses up one of `requests_left`.
     #[inline]
     fn queue_next_request(&mut self, client: usize, scheduled_at: u64, sent_at: u64) {
         if scheduled_at >= self.window.start {
@@ -257,6 +266,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
         self.pool.find_link(client, node).unwrap_or_else(|| self.new_link(client, node))
     }
 
+    /// Adds a link, starts connecting it, and returns its index. On failure, records the error and
+    /// schedules a reconnect.
     #[cold]
     fn new_link(&mut self, client: usize, node: usize) -> usize {
         let link = self.pool.add_link(client, node);
@@ -267,7 +278,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
         link
     }
 
-    /// Open loop: sends the requests that are due.
+    /// Open loop: sends the requests that are due while a pipeline has room, records their lag, and
+    /// arms the timer for the next. Does nothing in a closed loop.
     fn send_scheduled_requests(&mut self, now: u64) -> Result<(), String> {
         let Some(mut schedule) = self.schedule.take() else { return Ok(()) };
         let mut due = schedule.next_send_at_nanos();
@@ -325,6 +337,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
         }
     }
 
+    /// Reconnects the links whose delay has passed. In a closed loop, refills their clients'
+    /// pipelines.
     fn reconnect(&mut self, now: u64) -> Result<(), String> {
         while let Some(at) = self.pending_reconnects.iter().position(|(due, _)| *due <= now) {
             let (_, link) = self.pending_reconnects.swap_remove(at);
@@ -339,7 +353,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
         Ok(())
     }
 
-    /// Counts the requests that are still unanswered or unsent.
+    /// Ends the run: closes all links, records their pending requests as timed out, and counts the
+    /// requests that were never sent.
     fn count_unanswered_and_unsent(&mut self) {
         let now = clock::monotonic_nanos();
         for link in 0..self.pool.links.len() {
@@ -391,7 +406,8 @@ impl<P: Protocol> LinkEventHandler for Worker<'_, P> {
         done
     }
 
-    /// Closes a broken link, and schedules its reconnect.
+    /// Closes a broken link, fails its pending requests, schedules its reconnect, and refreshes a
+    /// cluster's slot map. A permanent error ends the run instead.
     #[cold]
     fn on_link_error(&mut self, link: usize, broken: &LinkError) -> Result<(), String> {
         let address = self.pool.links[link].address;
