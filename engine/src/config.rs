@@ -53,6 +53,7 @@ pub enum Start {
 }
 
 impl Start {
+    /// The addresses of `--join`; empty for `Create`.
     pub(crate) fn seeds(&self) -> &[String] {
         if let Self::Join { seeds, .. } = self { seeds } else { &[] }
     }

@@ -136,7 +136,8 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     saved.and(result)
 }
 
-/// A shard that lost a sibling would give wrong replies forever.
+/// Makes a panic in any thread abort the process: a shard that lost a sibling would give wrong
+/// replies forever.
 fn abort_on_panic() {
     let previous = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -156,6 +157,7 @@ fn starting_status(config: &Config, me: NodeId) -> Status {
     }
 }
 
+/// The access rules of the admin port. Reads the file of `--admin-token`.
 fn admin_access(config: &Config) -> Result<admin::Access, ServeError> {
     let token = config
         .admin_token

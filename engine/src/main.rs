@@ -63,6 +63,7 @@ fn main() -> ExitCode {
     })
 }
 
+/// Prints the error, if any, and returns its exit code. A broken output pipe counts as success.
 fn to_exit_code(outcome: Result<(), CliError>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -85,6 +86,8 @@ fn run_dev_cluster(flags: dev::DevFlags, out: &mut Stdout) -> ExitCode {
     code
 }
 
+/// Loads the configuration, starts the logger, and runs the node until it stops. With
+/// `--print-config`, prints the configuration instead of running.
 fn serve(flags: ServeFlags, log_format: Option<LogFormat>, out: &mut Stdout) -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let print_config = flags.print_config;

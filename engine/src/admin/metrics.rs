@@ -45,7 +45,7 @@ impl Metrics {
         Self { registry, shard_counters }
     }
 
-    /// The slow log of all shards, the latest entry first.
+    /// The latest `PUBLISHED_ENTRIES_MAX` slow log entries of all shards, newest first.
     pub(super) fn slowlog(&self) -> Vec<SlowEntry> {
         let mut all: Vec<_> =
             self.shard_counters.iter().flat_map(|of| of.slowlog.entries()).collect();

@@ -12,6 +12,7 @@ const PAGE_JAVASCRIPT: &str = concat!(
     include_str!("page/main.js"),
 );
 
+/// The page with its CSS and JavaScript inlined, and a header that forbids framing it.
 pub(super) fn reply() -> Reply {
     let document = include_str!("page/index.html")
         .replace("/* style */", include_str!("page/style.css"))

@@ -10,8 +10,9 @@ use super::requests::{AdminRequest, Requests};
 
 pub use crate::deprecated::admin_recovery::*;
 
-/// Removes the members that `query` names, all at once. The names make sure that only members that
-/// the operator saw in a `RecoveryReply` are removed, and none that died since.
+/// Asks the reactor to remove the members that `query` names, and replies 202; 409 unless all are
+/// dead. Naming them ensures that no member is removed that died after the operator saw the
+/// `RecoveryReply`.
 pub(super) fn recover(query: Option<&str>, status: &Status, requests: &Requests) -> Reply {
     let given: Vec<&str> = query::parameter_values(query, "dead").collect();
     if given.is_empty() {

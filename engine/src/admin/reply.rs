@@ -61,6 +61,7 @@ fn json_line(body: &impl Serialize) -> Vec<u8> {
     text
 }
 
+/// A reply with the media type `kind` and `cache-control: no-store`.
 fn build_reply(status: StatusCode, kind: &'static str, text: Vec<u8>) -> Reply {
     let mut reply = Response::new(Full::new(Bytes::from(text)));
     *reply.status_mut() = status;

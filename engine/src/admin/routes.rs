@@ -22,7 +22,8 @@ pub use crate::deprecated::admin_routes::*;
 /// Maximum size of a request body. No route takes one; a body up to this size is ignored.
 pub const BODY_BYTES_MAX: u64 = 1 << 10;
 
-/// Handles one request that has passed access control.
+/// Handles one request that has passed access control. A body of unknown length or above
+/// `BODY_BYTES_MAX` gets a 413, on any path.
 pub fn answer(
     request: &Request<impl Body>,
     view: &View,
@@ -46,7 +47,8 @@ pub fn answer(
     }
 }
 
-/// Handles the routes that change state; `None` for any other path.
+/// Handles the routes that change state, refusing a wrong method (405) and cross-origin requests
+/// (403); `None` for any other path.
 fn handle_mutating_route(
     request: &Request<impl Body>,
     status: &Status,
@@ -77,7 +79,8 @@ fn handle_mutating_route(
     })
 }
 
-/// Handles the read-only routes; `None` for an unknown path.
+/// Handles the read-only routes; `None` for an unknown path. A poll of `/v1/node` by
+/// `piccolo leave` is recorded, which delays the exit until it has the outcome.
 fn handle_read(path: &str, query: Option<&str>, view: &View, metrics: &Metrics) -> Option<Reply> {
     let (ok, status) = (StatusCode::OK, &view.status());
     Some(match path {
@@ -130,6 +133,7 @@ fn node(status: &Status) -> Reply {
     json(StatusCode::OK, &own)
 }
 
+/// Replies with the slot of `?key=`, its actual leader, and the leader that the ring wants.
 fn handle_locate_key(query: Option<&str>, status: &Status) -> Reply {
     let Some(encoded) = query::parameter_values(query, "key").next() else {
         return problem(StatusCode::BAD_REQUEST, "name the key: /v1/cluster/ring/locate?key=KEY");
@@ -152,6 +156,8 @@ fn handle_locate_key(query: Option<&str>, status: &Status) -> Reply {
     json(StatusCode::OK, &reply)
 }
 
+/// Asks the reactor to decommission this node, unless it is leaving already, and replies 202.
+/// Replies 409 if the node has no cluster or no live peer.
 fn handle_leave(status: &Status, requests: &Requests) -> Reply {
     if !status.leaving {
         if status.cluster.is_none() {
@@ -167,6 +173,7 @@ fn handle_leave(status: &Status, requests: &Requests) -> Reply {
     json(StatusCode::ACCEPTED, &json!({ "leaving": status.name }))
 }
 
+/// Asks the reactor to pause or resume rebalancing, and replies 202; 409 without a cluster.
 fn handle_pause_rebalancing(paused: bool, status: &Status, requests: &Requests) -> Reply {
     if status.cluster.is_none() {
         let detail = "this node is in no cluster yet: send the request to a cluster member";
@@ -203,6 +210,9 @@ const CANNOT_REMOVE_SUSPECT_MESSAGE: &str = "is not dead yet, but suspect: retry
                             members` shows it dead, within about 5 s, or up to about 25 s if \
                             several nodes failed at once";
 
+/// Asks the reactor to remove a member that is dead, or stopped for longer than `--down-grace`. For
+/// a dead member, `?force=true` overrides two refusals: this node sees no majority, or slots may
+/// need the member's disk.
 fn handle_remove_member(
     encoded: &str,
     query: Option<&str>,

@@ -59,7 +59,7 @@ pub(super) struct RequestState {
 }
 
 impl RequestState {
-    /// Records that a complete request head was read.
+    /// Records that a complete request head was read, and that its reply is now pending.
     pub(super) fn on_head_complete(&self) {
         self.is_head_complete.store(true, Ordering::Relaxed);
         self.is_reply_pending.store(true, Ordering::Relaxed);

@@ -35,7 +35,7 @@ impl View {
         Self { published, is_departure_watched: AtomicBool::new(false) }
     }
 
-    /// Shows `status` from now on.
+    /// Shows `status` from now on, and adds its changes from the previous one to the event history.
     pub fn publish(&self, status: Status) {
         let published = &mut *self.published.write().unwrap_or_else(PoisonError::into_inner);
         published.events.record_changes(&published.status, &status);
@@ -52,7 +52,8 @@ impl View {
         self.is_departure_watched.load(Relaxed)
     }
 
-    /// Records that `piccolo leave` is being sent `status`.
+    /// Records that `piccolo leave` is being sent `status`: the departure counts as watched unless
+    /// `status` says that it has finished.
     pub(super) fn record_leave_status_poll(&self, status: &Status) {
         let is_final = status.departure.as_ref().is_some_and(|departure| departure.finished);
         self.is_departure_watched.store(!is_final, Relaxed);

@@ -121,7 +121,8 @@ impl Cluster {
         Supervisor::new(self, out).run()
     }
 
-    /// Sends every child SIGTERM and waits for it; kills them after a while or a second signal.
+    /// Sends every child SIGTERM and waits for it; kills the rest after `STOP_TIMEOUT` or at
+    /// another signal. Nodes that were started outside `dev` keep running.
     pub fn stop(mut self, out: &mut dyn Write) {
         let external = self.node_names_where(|node| matches!(node.state, State::External));
         let nodes = self.nodes.iter_mut().filter_map(Node::child_mut);

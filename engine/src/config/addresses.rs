@@ -25,7 +25,8 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// Resolves the addresses of `settings`, for which [`missing_flags`] must be empty.
+    /// Resolves the addresses of `settings`, for which [`missing_flags`] must be empty. Fails if a
+    /// name does not resolve, a port is 0, or two listeners have the same address.
     pub(super) fn resolve(
         settings: &Settings,
         lookup: &HostResolver<'_>,
@@ -152,6 +153,7 @@ pub(super) fn missing_flags(settings: &Settings) -> Vec<ConfigError> {
     missing_flags
 }
 
+/// Whether `--admin-token` or `--admin-open-probes` allows a non-loopback admin port.
 fn has_admin_access_setting(settings: &Settings) -> bool {
     settings.admin_token.is_some() || settings.admin_open_probes == Some(true)
 }

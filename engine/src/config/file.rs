@@ -44,7 +44,8 @@ fn is_flag_without_value(command: &Command, key: &str) -> bool {
     flags.any(|flag| flag.get_long() == Some(key) && !flag.get_action().takes_values())
 }
 
-/// Converts a key and its value to a flag; `None` for a boolean flag that is `false`.
+/// Converts a key and its value to `--key=value`; a list is joined with commas. A `switch` is a
+/// flag that takes no value: it gives `--key` for `true`, and `None` for `false`.
 fn toml_entry_to_flag(
     file: &Path,
     key: &str,

@@ -264,7 +264,8 @@ impl fmt::Display for Pin {
     }
 }
 
-/// Ignores an empty variable: systemd and container templates leave it empty to mean unset.
+/// The name `variable` for clap to read, or `None` if it is set but empty: systemd and container
+/// templates leave a variable empty to mean unset.
 fn env_unless_empty(variable: &'static str) -> Option<&'static str> {
     std::env::var_os(variable).is_none_or(|value| !value.is_empty()).then_some(variable)
 }

@@ -75,7 +75,8 @@ impl FromStr for Address {
     }
 }
 
-/// Digits and dots alone are a mistyped IP address, which the OS would expand in its own way.
+/// Whether `text` is a valid host name. Digits and dots alone are not: they are a mistyped IP
+/// address, which the OS would expand in its own way.
 fn is_host_name(text: &str) -> bool {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     !is_number && is_host_and_port(&format!("{text}:1"))

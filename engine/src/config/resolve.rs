@@ -80,7 +80,8 @@ impl HostResolver<'_> {
         }
     }
 
-    /// Resolves an address to advertise, which may be that of a NAT router before this machine.
+    /// Resolves an address to advertise, which may be that of a NAT router before this machine. A
+    /// name other than `localhost` that resolves to loopback is replaced as by `external_address`.
     pub(super) fn resolve(
         &self,
         flag: &'static str,
@@ -129,7 +130,9 @@ impl HostResolver<'_> {
             .min_by_key(|ip| (ip.is_loopback(), !self.network.is_local_ip(*ip), ip.is_ipv6()))
     }
 
-    /// The address under which other nodes see a name that resolves to `loopback` here.
+    /// The address under which other nodes see a name that resolves to `loopback` here: the source
+    /// address of the route to a remote seed. If all seeds are local, it is `loopback` itself, or
+    /// for Debian's 127.0.1.1 the source address of the default route.
     fn external_address(&self, loopback: IpAddr) -> Option<IpAddr> {
         let seeds: Vec<_> = self.seeds.iter().map(|seed| self.best_address(seed)).collect();
         let all_are_local = seeds.iter().all(|seed| seed.is_some_and(|ip| ip.is_loopback()));

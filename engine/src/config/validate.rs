@@ -33,7 +33,7 @@ const VALUE_BYTES_MAX_LOWEST: u64 = 1 << 10;
 const BYTES_UNIT_HELP_TEXT: &str = "bytes, optionally with a suffix k, m or g";
 
 impl Config {
-    /// Checks `settings` and fills in what they leave out.
+    /// Checks `settings`, resolves their host names, and fills in what they leave out.
     pub(super) fn from_settings(settings: Settings, cores: usize) -> Result<Self, ConfigError> {
         let (start, disk) = check_required(&settings)?;
         if settings.requirepass.as_ref().is_some_and(String::is_empty) {
@@ -108,18 +108,21 @@ fn check_required(settings: &Settings) -> Result<(Start, Option<DiskSettings>), 
     }
 }
 
+/// `given` is in milliseconds, from 100 to `LEADER_WAIT_MAX`; the default is `DEADLINE`.
 fn validate_leader_wait(given: Option<u64>) -> Result<Duration, ConfigError> {
     let Some(millis) = given else { return Ok(DEADLINE) };
     within("leader-wait", millis, 100, LEADER_WAIT_MAX.as_millis() as u64, "milliseconds")?;
     Ok(Duration::from_millis(millis))
 }
 
+/// `given` is in milliseconds, at most 60,000.
 fn validate_script_time_max(given: Option<u64>) -> Result<Duration, ConfigError> {
     let Some(millis) = given else { return Ok(ScriptTime::default().max) };
     within("script-time-max", millis, 0, 60_000, "milliseconds")?;
     Ok(Duration::from_millis(millis))
 }
 
+/// The limit in bytes; 0, for no limit, if it is not given or is 0.
 fn validate_max_memory(given: Option<ByteCount>) -> Result<u64, ConfigError> {
     let Some(ByteCount(bytes @ 1..)) = given else { return Ok(0) };
     within("max-memory", bytes, MAX_MEMORY_MIN, 1 << 50, BYTES_UNIT_HELP_TEXT)?;
@@ -138,6 +141,8 @@ fn validate_value_bytes_max(given: Option<ByteCount>) -> Result<usize, ConfigErr
     Ok(bytes as usize)
 }
 
+/// `None` without `--data-dir`. Refuses a path that starts with `~`, `--sync` without `--data-dir`,
+/// and `--data-dir` together with `--members-dir`.
 fn validate_disk_settings(settings: &Settings) -> Result<Option<DiskSettings>, ConfigError> {
     for (flag, path) in [("data-dir", &settings.data_dir), ("members-dir", &settings.members_dir)] {
         if path.as_ref().is_some_and(|path| path.starts_with("~")) {
@@ -154,6 +159,8 @@ fn validate_disk_settings(settings: &Settings) -> Result<Option<DiskSettings>, C
     }
 }
 
+/// Requires exactly one of `--create` and `--join`. `--expect` must be more than half of the seeds,
+/// and at most all of them.
 fn validate_start_flags(flags: &StartFlags) -> Result<Start, ConfigError> {
     match (flags.create == Some(true), &flags.join, flags.expect) {
         (true, Some(_), _) => Err(ConfigError::TwoStarts),
@@ -178,6 +185,7 @@ fn validate_start_flags(flags: &StartFlags) -> Result<Start, ConfigError> {
     }
 }
 
+/// Returns `text` if it is 1 to `NAME_BYTES_MAX` printable ASCII characters without spaces.
 fn check_printable(flag: &'static str, text: String) -> Result<String, ConfigError> {
     let fits = (1..=NAME_BYTES_MAX).contains(&text.len());
     if fits && text.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -187,6 +195,8 @@ fn check_printable(flag: &'static str, text: String) -> Result<String, ConfigErr
     }
 }
 
+/// The default is the number of cores that `pin` lists, or else `cores` minus one, at least 1. Also
+/// checks that such a list has one distinct core per shard.
 fn validate_shard_count(
     given: Option<u16>,
     pin: &Pin,
@@ -241,6 +251,7 @@ fn validate_migration_budget(
     Ok(MigrationBudget { slots_max, bytes_per_second, steps_per_second })
 }
 
+/// `given`, or 30 by default, as seconds; it must be between `lowest` and an hour.
 fn seconds(flag: &'static str, given: Option<u64>, lowest: u64) -> Result<Duration, ConfigError> {
     let seconds = given.unwrap_or(30);
     within(flag, seconds, lowest, DRAIN_AND_GRACE_SECONDS_MAX, "seconds")?;

@@ -18,7 +18,7 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// Starts a clock whose monotonic time counts from now.
+    /// Starts a clock whose monotonic time is now one second.
     pub(super) fn start() -> Self {
         // Start at one second, so that the first timers are not due before they exist.
         Self { start: read(ClockId::Boottime).saturating_sub(Duration::from_secs(1)) }
@@ -61,7 +61,7 @@ fn read(clock: ClockId) -> Duration {
     Duration::new(time.tv_sec.max(0) as u64, time.tv_nsec as u32)
 }
 
-/// 128 unpredictable bits from the OS; never zero.
+/// 128 unpredictable bits from the OS; never zero. Panics if the OS has none.
 pub(super) fn random_u128() -> u128 {
     let mut bytes = [0; 16];
     if let Err(error) = SysRng.try_fill_bytes(&mut bytes) {

@@ -40,7 +40,8 @@ impl ClusterKeys {
         Ok((Self { file, fingerprints, warnings: AuthWarnings::default() }, keys))
     }
 
-    /// Reads the file again, and logs the outcome. Returns the keys if they are valid.
+    /// Reads the file again, updates the fingerprints, and logs the outcome. Returns the keys for
+    /// the caller to install; `None` if there is no file or it is invalid.
     pub(super) fn reload(&mut self) -> Option<Keys> {
         let Some(file) = &self.file else {
             tracing::info!(

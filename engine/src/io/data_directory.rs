@@ -31,6 +31,8 @@ impl DataDirectory {
         Self::lock_and_verify(config, path, persistence).map(Some).map_err(failed)
     }
 
+    /// Creates and locks the directory, and opens its WAL. Fails if it belongs to a node of another
+    /// name, or if a `--members-dir` holds a WAL.
     fn lock_and_verify(
         config: &Config,
         path: &Path,

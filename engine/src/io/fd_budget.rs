@@ -30,7 +30,8 @@ pub(super) struct FdBudget {
 }
 
 impl FdBudget {
-    /// Raises the soft limit on open files to what `clients_max` clients need, as far as allowed.
+    /// Raises the soft limit on open files to what `clients_max` clients need, as far as allowed,
+    /// and returns the budget under the resulting limit.
     pub(super) fn raise_limit(clients_max: u32, shards: u16) -> Self {
         let limit =
             open_files::raise(required_limit(clients_max, shards)).unwrap_or_else(|refused| {

@@ -64,7 +64,8 @@ impl FsDirectory {
         }
     }
 
-    /// Creates the directory if it is missing, and locks it exclusively for this process.
+    /// Creates the directory if it is missing, and locks it exclusively for this process. Waits up
+    /// to 10 s for another holder, and writes this process's id into the lock file.
     pub(crate) fn lock(path: &Path) -> Result<Self, DiskError> {
         ignore_sigxfsz()?;
         let file = create_dir_durably(path)
@@ -118,6 +119,8 @@ impl FsDirectory {
         Ok(())
     }
 
+    /// The cached handle of a file, opened on first use. Verifies the lock before opening with
+    /// `create`.
     fn get_or_open_file(&mut self, name: &str, create: bool) -> io::Result<&Arc<File>> {
         if !self.files.contains_key(name) {
             if create {
@@ -213,7 +216,7 @@ impl Directory for FsDirectory {
     }
 }
 
-/// The kind of an error as a [`Directory`] reports it.
+/// The kind of an error as a [`Directory`] reports it: `InvalidData` for `DATA_LOSS_ERRNOS`.
 fn classify_io_error(error: &io::Error) -> ErrorKind {
     let is_lost =
         Errno::from_io_error(error).is_some_and(|errno| DATA_LOSS_ERRNOS.contains(&errno));
@@ -252,6 +255,7 @@ fn write_pid_to_lock_file(lock: File) -> File {
     lock
 }
 
+/// Options to read, and to write if `write` is set. New files get mode 0600.
 fn options(write: bool) -> fs::OpenOptions {
     let mut options = File::options();
     options.read(true).write(write).mode(0o600);

@@ -45,19 +45,21 @@ pub(super) struct ReactorQueues {
 }
 
 impl ReactorQueues {
-    /// Assigns a connection to the next shard, round-robin. It stays there until it closes.
+    /// Assigns a connection to the next shard, round-robin. It stays there until it closes. The
+    /// shard gets it at the next `flush`.
     pub(super) fn assign_to_next_shard(&mut self, connection: ReactorToShardMessage) {
         self.last_assigned_shard = (self.last_assigned_shard + 1) % self.unsent_by_shard.len();
         self.unsent_by_shard[self.last_assigned_shard].push_back(connection);
     }
 
+    /// Queues `control` for every shard; `flush` sends it.
     pub(super) fn broadcast(&mut self, control: &Control) {
         for pending in &mut self.unsent_by_shard {
             pending.push_back(ReactorToShardMessage::Control(control.clone()));
         }
     }
 
-    /// Sends the pending messages, as far as the queues have room.
+    /// Sends the pending messages, as far as the queues have room, and wakes their shards.
     pub(super) fn flush(&mut self) {
         for ((pending, queue), waker) in
             self.unsent_by_shard.iter_mut().zip(&self.to_shards).zip(&self.shard_wakers)

@@ -34,7 +34,7 @@ pub(super) fn listed_cores(pin: &Pin) -> Result<Vec<CoreId>, ServeError> {
     Ok(list.iter().map(|id| CoreId { id: *id }).collect())
 }
 
-/// Pins the calling thread to `core`, if one is given.
+/// Pins the calling thread to `core`, if one is given. A failure only logs a warning.
 pub(super) fn pin(core: Option<CoreId>) {
     if let Some(core) = core
         && !core_affinity::set_for_current(core)
@@ -57,7 +57,8 @@ pub(super) struct AutoPinning {
 }
 
 impl AutoPinning {
-    /// Starts with the shards' `threads` unpinned. It stays inactive unless `pin` is `auto`.
+    /// Starts with the shards' `threads` unpinned. It stays inactive unless `pin` is `auto` and the
+    /// process has at least two cores, one for each shard, and no CPU quota.
     pub(super) fn new(pin: &Pin, mut threads: Vec<Pid>) -> Self {
         let allowed_cores = sched_getaffinity(None).unwrap_or_else(|_| CpuSet::new());
         let count = allowed_cores.count() as usize;
@@ -69,7 +70,8 @@ impl AutoPinning {
         Self { threads, allowed_cores, ..Self::default() }
     }
 
-    /// Pins or unpins the shards according to their recent waiting time, if a check is due.
+    /// Pins or unpins the shards according to their recent waiting time, if a check is due. Turns
+    /// automatic pinning off for good if the scheduler times cannot be read.
     pub(super) fn tick(&mut self, now: Moment) {
         if self.threads.is_empty() || now.since(self.last_check) < CHECK_INTERVAL {
             return;
@@ -118,7 +120,8 @@ fn set_affinity(thread: Pid, cores: &CpuSet) {
     }
 }
 
-/// A core for each shard: the one it runs on, unless that is taken.
+/// A distinct allowed core for each shard: the one it runs on if possible, else the lowest free
+/// one.
 fn assign_cores(running: &[Option<usize>], allowed: impl Fn(usize) -> bool) -> Vec<usize> {
     let mut taken = vec![None; running.len()];
     for (at, core) in running.iter().enumerate() {

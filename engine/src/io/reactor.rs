@@ -82,6 +82,8 @@ pub(super) struct ReactorResources {
 }
 
 impl Reactor {
+    /// Registers the sockets, installs the signal handlers, and gives `node` the seeds that need no
+    /// DNS lookup.
     pub(super) fn new(config: &Config, mut node: Node, with: ReactorResources) -> io::Result<Self> {
         let (registry, Sockets { listeners, gossip }) = (with.poll.registry(), with.sockets);
         let mut acceptor = Acceptor::new(
@@ -116,7 +118,8 @@ impl Reactor {
         })
     }
 
-    /// Runs until the node is to stop, or its WAL cannot be read.
+    /// Runs until the node is to stop, or its WAL cannot be read. The latter returns `Ok`:
+    /// `WalThread::finish` has the error.
     pub(super) fn run(&mut self) -> Result<(), ServeError> {
         let mut events = Events::with_capacity(64);
         loop {
@@ -150,6 +153,8 @@ impl Reactor {
         self.wal.take()
     }
 
+    /// Polls until an event, the node's deadline or the next tick; does not block if work is
+    /// pending.
     fn wait(&mut self, events: &mut Events) {
         let now = self.clock.now().moment;
         let node =
@@ -166,6 +171,8 @@ impl Reactor {
         self.waker.mark_awake();
     }
 
+    /// Marks sockets as ready, begins to stop on SIGTERM or SIGINT, and reloads the cluster keys on
+    /// SIGHUP.
     fn handle_events(&mut self, events: &Events) {
         let now = self.clock.now().moment;
         for event in events {
@@ -187,6 +194,8 @@ impl Reactor {
         }
     }
 
+    /// Passes waiting gossip datagrams to the node, and logs those that it rejects after WAL
+    /// replay.
     fn receive_datagrams(&mut self) {
         self.gossip.receive(|from, datagram| {
             // Read the clock again: a lease grant must not start before its request.
@@ -227,7 +236,9 @@ impl Reactor {
         }
     }
 
-    /// The periodic work: reads the shards' gauges, and publishes the status.
+    /// The periodic work: tells the node the shards' gauges and which roster is on disk, and
+    /// publishes the status. Also retries seed lookups and failed listeners, adjusts CPU pinning,
+    /// and ages the allocator's spare mappings.
     fn tick(&mut self, now: Moment) {
         self.last_tick = now;
         if self.node.seeks_former_members() {
@@ -250,6 +261,7 @@ impl Reactor {
         self.acceptor.retry_failed_listeners();
     }
 
+    /// Performs all pending actions of the node. Control messages wait for `ReactorQueues::flush`.
     fn run_node_actions(&mut self, now: Moment) {
         while let Some(action) = self.node.next_action() {
             match action {
@@ -278,7 +290,8 @@ impl Reactor {
         }
     }
 
-    /// Migrates all slots to other nodes, without a time limit.
+    /// Starts to decommission the node: it migrates all slots away, without a time limit, and
+    /// exits.
     fn leave(&mut self, now: Moment) {
         if !self.node.leaving() {
             tracing::info!(
@@ -289,7 +302,7 @@ impl Reactor {
     }
 
     /// Stops on the assumption that the node will be restarted: within `--drain`, even during a
-    /// leave. A second call stops at once.
+    /// leave. A second call, or `--drain 0`, stops at once.
     fn stop(&mut self, now: Moment) {
         let was_leaving = self.node.leaving();
         if !self.shutdown.is_requested() {

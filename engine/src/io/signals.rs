@@ -16,7 +16,8 @@ pub(super) struct Signals {
 }
 
 impl Signals {
-    /// Registers SIGTERM and SIGINT under the token `stops`, and SIGHUP under `hangups`.
+    /// Registers SIGTERM and SIGINT under the token `stops`, and SIGHUP under `hangups`. Also
+    /// ignores SIGXFSZ.
     pub(super) fn watch(registry: &Registry, stops: Token, hangups: Token) -> io::Result<Self> {
         ignore_sigxfsz()?;
         Ok(Self {
@@ -54,6 +55,7 @@ fn watch(signals: &[i32], registry: &Registry, token: Token) -> io::Result<UnixS
     Ok(reader)
 }
 
+/// Reads the socket until it is empty, and returns the number of bytes: one per signal.
 fn drain_and_count(stream: &mut UnixStream) -> usize {
     let (mut buffer, mut all) = ([0; 16], 0);
     while let Ok(bytes @ 1..) = stream.read(&mut buffer) {

@@ -33,7 +33,8 @@ impl SleepFlag {
         self.0.store(false, SeqCst);
     }
 
-    /// Whether a writer that has just pushed must wake the reader. True for one of several writers.
+    /// Whether a writer that has just pushed must wake the reader. Clears the flag, so it is true
+    /// for only one of several writers.
     pub fn must_wake(&self) -> bool {
         fence(SeqCst);
         self.0.load(SeqCst) && self.0.swap(false, SeqCst)

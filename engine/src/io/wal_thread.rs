@@ -53,7 +53,8 @@ struct WalWorker {
 }
 
 impl WalThread {
-    /// Starts the thread. `wakers` has the waker of each shard.
+    /// Starts the thread, which replays the WAL and then writes to it. With `--members-dir` it has
+    /// no channels to the shards, and writes only rosters.
     pub(super) fn start(
         directory: DataDirectory,
         me: NodeId,
@@ -92,6 +93,8 @@ impl WalThread {
         Some(ShardWalChannelEnd { channel, wal_thread: self.thread.thread().clone() })
     }
 
+    /// Hands the roster to the thread, replacing any that it has not taken yet. Does not wait:
+    /// `written_roster_number` says when it is on disk.
     pub(super) fn write_roster(&self, number: u64, roster: Roster) {
         self.worker.pending_roster.force_push((number, roster));
         self.thread.thread().unpark();
@@ -112,7 +115,8 @@ impl WalThread {
         self.thread.is_finished()
     }
 
-    /// Waits until all blocks from the shards are on disk. The shard threads must have exited.
+    /// Stops the thread once all blocks from the shards are on disk, and returns its error, if any,
+    /// including that of a failed replay. The shard threads must have exited.
     pub(super) fn finish(self) -> Result<(), ServeError> {
         self.worker.should_stop.store(true, SeqCst);
         self.thread.thread().unpark();
@@ -188,6 +192,8 @@ impl ShardWalChannelEnd {
 }
 
 impl WalWorker {
+    /// The thread's body: replays the WAL if keys are persisted, sets `is_replayed`, and writes
+    /// until it is told to stop.
     fn run(&self, mut directory: DataDirectory, me: NodeId) -> Result<(), DiskError> {
         if directory.persistence == Persistence::Keys {
             self.replay(&mut directory)?;
@@ -205,6 +211,7 @@ impl WalWorker {
     }
 
     /// Sends every item to every shard, which applies those of its slots, and waits for all shards.
+    /// Fails if the WAL is unreadable or a shard rejects an item. Returns early if told to stop.
     fn replay(&self, directory: &mut DataDirectory) -> Result<(), DiskError> {
         let DataDirectory { settings, wal_loader, .. } = directory;
         let (gauges, began) = (&self.shard_counters[0].wal_writer, self.clock.now().moment);
@@ -250,12 +257,15 @@ impl WalWorker {
         Ok(())
     }
 
+    /// Parks the thread until `is_done`, or until it is told to stop.
     fn wait_until(&self, mut is_done: impl FnMut() -> bool) {
         while !is_done() && !self.should_stop.load(SeqCst) {
             thread::park();
         }
     }
 
+    /// Writes the shards' blocks and the rosters, and sends each shard its disk status, until told
+    /// to stop. Write errors are logged and retried; only a failure of the final flush is returned.
     fn run_write_loop(&self, mut writer: Writer<FsDirectory>) -> Result<(), DiskError> {
         let (mut last_sent, mut error_limiter) =
             (vec![DiskStatus::default(); self.channels.len()], LogLimiter::default());
@@ -296,6 +306,8 @@ impl WalWorker {
         }
     }
 
+    /// Publishes the WAL gauges and the number of the last roster on disk. Logs when the disk fills
+    /// up, segments go missing, or writes work again.
     fn publish_gauges_and_log_faults(
         &self,
         writer: &Writer<FsDirectory>,

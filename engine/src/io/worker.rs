@@ -97,6 +97,8 @@ impl Worker {
         }
     }
 
+    /// Unlocks the shard for its siblings, and polls until an event or the shard's deadline. Does
+    /// not block if a queue or a connection has work.
     fn wait(&mut self, events: &mut Events) {
         let timeout = self.next_poll_timeout();
         self.queues.own_waker.announce_sleep();
@@ -114,6 +116,8 @@ impl Worker {
         }
     }
 
+    /// Zero if a connection has work. Otherwise records the last turn's busy time, and returns the
+    /// time to the shard's deadline, at most `QUEUE_FULL_RETRY_DELAY` if a push must be retried.
     fn next_poll_timeout(&mut self) -> Duration {
         if self.connections.has_work(self.shard.lock()) {
             return Duration::ZERO;
@@ -126,6 +130,7 @@ impl Worker {
         if full { due.min(QUEUE_FULL_RETRY_DELAY) } else { due }
     }
 
+    /// Takes new client connections and links, control messages, and the order to stop.
     fn receive_from_reactor(&mut self) {
         while let Some(handoff) = self.queues.from_reactor.pop() {
             match handoff {
@@ -152,6 +157,7 @@ impl Worker {
         self.shard.lock().set_now(self.clock.now());
     }
 
+    /// Delivers all queued batches to the shard, and refreshes its clock before each.
     fn receive_from_siblings(&mut self) {
         for from in 0..self.queues.from_siblings.len() {
             while let Some(batch) = self.queues.from_siblings[from].pop() {
@@ -165,6 +171,7 @@ impl Worker {
         self.connections.register(self.shard.lock(), socket);
     }
 
+    /// Performs the shard's pending actions, and then sends its route updates to the reactor.
     fn run_shard_actions(&mut self) {
         while let Some(action) = self.shard.lock().next_action() {
             match action {
@@ -197,7 +204,8 @@ impl Worker {
         }
     }
 
-    /// Sends each sibling its pending messages in one batch, and wakes the sibling if it sleeps.
+    /// Sends each sibling its pending messages in one batch, and wakes the sibling if it sleeps. A
+    /// batch that does not fit into the queue is kept, and sent instead of a new one next time.
     fn send_to_siblings(&mut self) {
         for to in 0..self.queues.to_siblings.len() {
             let batch = match self.unsent_batch_by_sibling[to].take() {

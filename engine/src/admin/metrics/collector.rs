@@ -27,6 +27,7 @@ pub(super) struct NodeCollector {
 }
 
 impl NodeCollector {
+    /// Runs one scrape, to learn the descriptors of the families.
     pub(super) fn new(view: Arc<View>, shard_counters: Arc<[SharedCounters]>) -> Self {
         let mut collector = Self { view, shard_counters, descriptions: Vec::new() };
         collector.descriptions = collector.collect_families().descriptions();
@@ -82,6 +83,7 @@ impl NodeCollector {
             .set(self.sum_over_shards(|shared| &shared.asking));
     }
 
+    /// Adds hits, misses and key counts, and also the node's memory use and limit.
     fn add_keyspace_metrics(&self, out: &mut Families) {
         let help = "Successful key lookups by read-only commands on this node.";
         out.counter("piccolo_keyspace_hits_total", help)
@@ -112,6 +114,7 @@ impl NodeCollector {
             .set(self.sum_over_shards(|shared| &shared.clients_bytes));
     }
 
+    /// Adds the client connection counts, and also network bytes by protocol and link faults.
     fn add_connection_metrics(&self, status: &Status, out: &mut Families) {
         let (resp, native) = (("proto", Proto::Resp.label()), ("proto", Proto::Native.label()));
         let open = self.sum_over_shards(|shared| &shared.connections);
@@ -224,6 +227,7 @@ impl NodeCollector {
         }
     }
 
+    /// Adds the slot counts by state, and the migration counters.
     fn add_slot_metrics(&self, out: &mut Families) {
         out.gauge("piccolo_slots_led", "Slots that this node leads.")
             .set(self.sum_over_shards(|shared| &shared.slots_led));
@@ -286,6 +290,7 @@ fn command_labels() -> impl Iterator<Item = (Proto, &'static str, u16)> {
     resp.chain(native.chain(rest).map(|(name, number)| (Proto::Native, name, number)))
 }
 
+/// Adds the version, the uptime and the readiness.
 fn add_node_metrics(status: &Status, out: &mut Families) {
     out.gauge("piccolo_build_info", "Always 1; the version is in the label.")
         .with_sample(&[("version", &status.version)], 1.0);
@@ -294,6 +299,7 @@ fn add_node_metrics(status: &Status, out: &mut Families) {
     out.gauge("piccolo_ready", help).set(u64::from(status.ready));
 }
 
+/// Adds rebalancing state, slots with a dead leader, lease grants, members and the ring digest.
 fn add_cluster_metrics(status: &Status, out: &mut Families) {
     let moves = MovesReply::of(status);
     let help = "1 if an operator has paused rebalancing in the cluster, else 0.";

@@ -65,7 +65,8 @@ impl Sample {
         Some(sample)
     }
 
-    /// Parses the contents of the `/proc` files (source: proc(5)).
+    /// Parses the `/proc` files (source: proc(5)); `system` is `/proc/stat`, and `ticks` is per
+    /// second. Leaves `open_fd_count` at 0.
     fn parse(stat: &str, status: &str, limits: &str, system: &str, ticks: f64) -> Option<Self> {
         let field = |field: StatField| field.of::<u64>(stat);
         let boot = parse_number_after_label(system, "btime")?;

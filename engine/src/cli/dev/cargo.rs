@@ -29,6 +29,7 @@ impl GatewayBuildCommand {
         Some(Self { cargo: variable("CARGO")?, arguments: arguments(&manifest, folder)? })
     }
 
+    /// The build, with stdout sent to stderr and without the package variables of `cargo run`.
     /// Keeps the working directory, by which cargo finds its configuration.
     pub(super) fn command(&self) -> Command {
         let mut command = Command::new(&self.cargo);

@@ -51,6 +51,7 @@ impl Events {
     }
 }
 
+/// Starts a thread that sends `Event::Signal` for each SIGHUP, SIGINT and SIGTERM.
 fn watch_signals(events: SyncSender<Event>) -> std::io::Result<()> {
     let (mut read, write) = UnixStream::pair()?;
     for signal in [SIGHUP, SIGINT, SIGTERM] {

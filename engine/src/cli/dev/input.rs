@@ -61,6 +61,7 @@ impl Command {
 }
 
 impl TargetProcess {
+    /// Parses `rest`, `cerializer`, `N` or `node-N`, where N counts from 1.
     fn parse(word: &str) -> Option<Self> {
         if word == "rest" || word == REST_GATEWAY_PROGRAM {
             return Some(Self::Cerializer);

@@ -28,10 +28,12 @@ impl Node {
         name(self.index)
     }
 
+    /// Whether its process runs, as a child or outside `dev`. It need not be ready.
     pub(super) fn is_up(&self) -> bool {
         !matches!(self.state, State::Down { .. })
     }
 
+    /// `None` if the node is down or was started outside `dev`.
     pub(super) fn pid(&self) -> Option<u32> {
         if let State::Child(child) = &self.state { Some(child.pid()) } else { None }
     }

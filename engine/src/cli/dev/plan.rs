@@ -39,7 +39,8 @@ impl CommandLineBuilder {
         Ok(Self { flags, program, program_as_typed_in_shell })
     }
 
-    /// The node of that index. Without `seeds` it creates the cluster.
+    /// The process for the node of that index, with unthrottled rebalancing. Without `seeds` it
+    /// creates the cluster.
     pub(super) fn node_process_plan(
         &self,
         index: usize,
@@ -70,6 +71,8 @@ impl CommandLineBuilder {
         format!("{} {}", self.program_as_typed_in_shell, words.join(" "))
     }
 
+    /// The arguments of `piccolo serve`, with `--create` if `seeds` is empty and `--join`
+    /// otherwise.
     fn serve_arguments(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> Vec<OsString> {
         let mut arguments = vec![OsString::from("serve")];
         let mut set = |flag: &str, value: String| arguments.extend([flag.into(), value.into()]);

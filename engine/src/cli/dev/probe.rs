@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 /// Short, since Ctrl-C is not handled meanwhile. Every query is retried.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// GETs `path` and parses the JSON; `None` on any failure.
 fn get<T: DeserializeOwned>(admin: SocketAddr, path: &str) -> Option<T> {
     http::get(&Nodes::at(&admin.to_string()), path, TIMEOUT).ok()
 }
@@ -29,6 +30,7 @@ pub(super) fn not_ready_reason(address: SocketAddr) -> Option<String> {
 }
 
 /// Whether this node does not yet see `nodes` ready nodes and all slots fully replicated.
+/// Replication is ignored with fewer nodes than replicas. True if the node does not answer.
 pub(super) fn sees_cluster_as_not_ready(admin: SocketAddr, nodes: usize) -> bool {
     get::<ClusterReply>(admin, "/v1/cluster").is_none_or(|cluster| {
         let has_room = cluster.nodes.len() >= cluster.copies as usize;

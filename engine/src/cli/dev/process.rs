@@ -29,6 +29,7 @@ pub(super) struct Child {
 
 impl Child {
     /// Starts the process and relays its output by line. [`Event::Exited`] follows the last line.
+    /// It does not inherit the `PICCOLO_*` and `CERIALIZER_*` variables, except the CORS origins.
     pub(super) fn start(
         plan: ProcessPlan,
         group: &ProcessGroup,
@@ -107,6 +108,7 @@ pub(super) struct ProcessGroup {
 }
 
 impl ProcessGroup {
+    /// Starts the watchdog shell that leads the group.
     pub(super) fn new() -> Self {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", WATCHDOG_SCRIPT]).process_group(0);
@@ -131,7 +133,7 @@ impl Drop for ProcessGroup {
 }
 
 /// Copies a child's output to stderr, each line prefixed with the child's name. Returns whether
-/// there was any output.
+/// there was any output. Drops WARN lines while `is_muted` is set.
 fn relay_output(output: impl Read, name: &str, is_muted: &AtomicBool) -> bool {
     let mut output = BufReader::new(output);
     let mut line = Vec::new();

@@ -39,6 +39,7 @@ impl From<CliError> for Interruption {
     }
 }
 
+/// Starts the nodes and the REST gateway, waits until they are ready, and prints the greeting.
 pub(super) fn run(cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Interruption> {
     Startup { cluster, out, next_progress_line_at: Deadline::after(PROGRESS_LINE_INTERVAL) }.run()
 }
@@ -51,6 +52,8 @@ struct Startup<'a> {
 }
 
 impl Startup<'_> {
+    /// Checks the ports, starts the nodes and the REST gateway, and prints the greeting. If the
+    /// gateway cannot be built or its port is taken, that is only reported.
     fn run(&mut self) -> Result<(), Interruption> {
         let ports = self.check_ports_free()?;
         let rest_address = self.cluster.planner.rest_address();
@@ -72,6 +75,8 @@ impl Startup<'_> {
         self.print(&text::greeting(self.cluster))
     }
 
+    /// Returns the ports of each node to start, after checking that they are free. These are more
+    /// than `--nodes` if more nodes have a directory in `--data-dir`.
     fn check_ports_free(&self) -> Result<Vec<Ports>, CliError> {
         let planner = &self.cluster.planner;
         // The other nodes would wait for one that has a data directory and is left out.
@@ -114,6 +119,7 @@ impl Startup<'_> {
         }
     }
 
+    /// Starts the nodes, of which the first creates the cluster, and waits until all are ready.
     fn start_nodes(&mut self, all: &[Ports]) -> Result<(), Interruption> {
         let first = all[0];
         for (index, &ports) in all.iter().enumerate() {
@@ -152,8 +158,8 @@ impl Startup<'_> {
         Ok(None)
     }
 
-    /// Waits until `not_ready` gives no reason, and shows the reason now and then. Progress changes
-    /// the reason, so a slow machine or a long WAL is no error.
+    /// Waits until `not_ready` gives no reason, and shows the reason now and then. Fails if the
+    /// reason stays the same for `READY_TIMEOUT`; progress changes it, so a long WAL is no error.
     fn wait_for(
         &mut self,
         name: &str,

@@ -85,7 +85,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Returns at a signal, at `quit`, or when no node is left.
+    /// Handles exits and typed commands until a signal, `quit`, or the exit of the last node. The
+    /// latter is an error unless all nodes exited cleanly.
     pub(super) fn run(mut self) -> Result<(), CliError> {
         let mut next_poll = Deadline::after(IDLE_POLL_INTERVAL);
         while self.cluster.nodes.iter().any(Node::is_up) {
@@ -115,6 +116,7 @@ impl<'a> Supervisor<'a> {
         Err(CliError::NoNodeLeft { data_dir: self.cluster.planner.flags.data_dir.clone() })
     }
 
+    /// Runs a typed command, and prints why if it is refused. The caller handles `Quit`.
     fn execute(&mut self, command: Command) {
         // The user may have pasted a `piccolo serve` command a moment ago.
         self.detect_manually_run_nodes();
@@ -134,7 +136,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// The process of `target`, or `None` if it is down.
+    /// The process of `target`, or `None` if it is down. Fails for a node that does not exist or
+    /// was started outside `dev`.
     fn child(&mut self, target: TargetProcess) -> Result<Option<&mut Child>, String> {
         let TargetProcess::Node(index) = target else {
             return Ok(self.cluster.rest_gateway.as_mut());
@@ -149,12 +152,15 @@ impl<'a> Supervisor<'a> {
         }
     }
 
+    /// Signals the process of `target` with `send`, and marks it as stopping. Fails if it is down.
     fn signal(&mut self, target: TargetProcess, send: fn(&mut Child)) -> Result<(), String> {
         send(self.child(target)?.ok_or_else(|| format!("{} is already down", name(target)))?);
         self.stopping.insert(target);
         Ok(())
     }
 
+    /// Starts `target` if it is down; otherwise sends it SIGTERM, and starts it when it has exited.
+    /// Refused if no other node stays up.
     fn restart(&mut self, target: TargetProcess) -> Result<(), String> {
         if self.child(target)?.is_none() {
             return self.start(target);
@@ -174,6 +180,7 @@ impl<'a> Supervisor<'a> {
         if self.stopping.contains(&target) { Ok(()) } else { self.signal(target, Child::terminate) }
     }
 
+    /// Spawns `target` without waiting for it: `poll` reports when it is ready.
     fn start(&mut self, target: TargetProcess) -> Result<(), String> {
         let started = match target {
             TargetProcess::Node(index) => self.start_node(index),
@@ -185,7 +192,8 @@ impl<'a> Supervisor<'a> {
         Ok(())
     }
 
-    /// Some other node exists, so this one joins: only startup creates a cluster.
+    /// Spawns the node of that index, and returns its pid. It joins through the other nodes: only
+    /// startup creates a cluster.
     fn start_node(&mut self, index: usize) -> Result<u32, String> {
         let cluster = &mut *self.cluster;
         if index >= NODES_MAX as usize {
@@ -209,6 +217,7 @@ impl<'a> Supervisor<'a> {
         Ok(pid)
     }
 
+    /// Spawns cerializer, and returns its pid.
     fn start_rest_gateway(&mut self) -> Result<u32, String> {
         let cluster = &mut *self.cluster;
         let listen = cluster.planner.rest_address().ok_or("--rest-port 0 turns REST off")?;
@@ -226,6 +235,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
+    /// Reaps the child and reports its exit. Starts it again if `restart` asked for that and some
+    /// node is up.
     fn on_child_exited(&mut self, pid: u32) {
         let target = self
             .cluster
@@ -252,7 +263,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// `is_clean` is unknown for a node that was started outside `dev`.
+    /// Marks the node as down. If another is up, starts timing the outage, and prints what the exit
+    /// means and how to restart. `is_clean` is unknown for a node that was started outside `dev`.
     fn on_node_exited(&mut self, index: usize, is_clean: Option<bool>) {
         self.cluster.nodes[index].state = State::Down { is_clean: is_clean == Some(true) };
         let Some(survivor) = self.cluster.nodes.iter().position(Node::is_up) else { return };
@@ -288,6 +300,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
+    /// Detects nodes started outside `dev`, checks the outage, and reports which starting processes
+    /// have become ready or are overdue.
     fn poll(&mut self) {
         self.detect_manually_run_nodes();
         self.poll_outage();
@@ -311,6 +325,7 @@ impl<'a> Supervisor<'a> {
         }
     }
 
+    /// Ends the outage, with a message, once all slots are served; says once if that takes long.
     fn poll_outage(&mut self) {
         let Some(mut outage) = self.outage.take() else { return };
         let admins = self.cluster.admin_addresses();
@@ -369,7 +384,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// A closed output, as in `piccolo dev | head -50`, is no reason to stop the cluster.
+    /// Prints a line and ignores errors: a closed output, as in `piccolo dev | head -50`, is no
+    /// reason to stop the cluster.
     fn print(&mut self, line: &str) {
         writeln!(self.out, "{line}").and_then(|()| self.out.flush()).unwrap_or_default();
     }

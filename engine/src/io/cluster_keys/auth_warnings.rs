@@ -30,7 +30,8 @@ pub(super) struct LocalKeyAndClusterState {
 }
 
 impl AuthWarnings {
-    /// The warning to log for a dropped datagram, if any.
+    /// The warning to log for a dropped datagram, if the cause may be a key mismatch. Records the
+    /// sender: each gets one warning a minute, and those beyond `LOGGED_SENDERS_MAX` share one.
     pub(super) fn warning_for(
         &mut self,
         now: Moment,

@@ -98,12 +98,14 @@ impl Acceptor {
         self.shard_counters.iter().map(|shared| shared.connections.get()).sum()
     }
 
-    /// An upper bound on the number of clients of the cluster port.
+    /// An upper bound on the number of clients of the cluster port: 0 if it never had one, else the
+    /// number of clients of all ports.
     pub(super) fn cluster_port_clients_bound(&self) -> u64 {
         if self.has_had_cluster_clients { self.published_client_count() } else { 0 }
     }
 
-    /// Accepts the pending connections of all listeners.
+    /// Accepts up to `ACCEPTS_PER_PASS_MAX` connections per listener, and assigns them to shards.
+    /// Clients may be refused; peer links never are.
     pub(super) fn accept(&mut self, now: Moment, shutdown: &Shutdown, shards: &mut ReactorQueues) {
         for index in 0..LISTENER_COUNT {
             for _ in 0..ACCEPTS_PER_PASS_MAX {
@@ -147,7 +149,9 @@ impl Acceptor {
         }
     }
 
-    /// Returns whether the client is admitted, and otherwise sends it the refusal.
+    /// Counts the client as admitted or refused, and returns whether it is admitted. It is refused
+    /// at the connection or descriptor limit, and during shutdown: on the cluster port only once
+    /// the drain is over. A refusal is sent where one is due.
     fn admit(&mut self, stream: &TcpStream, kind: ListenerKind, shutdown: &Shutdown) -> bool {
         match kind {
             // Cluster clients connect lazily, possibly while this node still leads slots or can
@@ -182,6 +186,7 @@ impl Acceptor {
     }
 }
 
+/// Writes the refusal, if one is due, and ignores errors. The caller closes the connection.
 fn refuse(mut stream: &TcpStream, reason: Reason, detail: &str) {
     let reply = encode_refusal(stream, reason, detail);
     if !reply.is_empty() {

@@ -28,7 +28,8 @@ impl GossipSocket {
         Ok(Self { socket, is_readable: false })
     }
 
-    /// Passes the waiting datagrams to `handle`, each with its sender.
+    /// Passes up to `DATAGRAMS_PER_PASS_MAX` waiting datagrams to `handle`, each with its sender.
+    /// Does nothing unless `is_readable`, which it clears once the socket is drained.
     pub(super) fn receive(&mut self, mut handle: impl FnMut(SocketAddr, &[u8])) {
         if !self.is_readable {
             return;
@@ -47,6 +48,7 @@ impl GossipSocket {
         }
     }
 
+    /// Best effort: a failure is only logged.
     pub(super) fn send(&self, datagram: &[u8], to: SocketAddr) {
         if let Err(error) = self.socket.send_to(datagram, to) {
             tracing::debug!("cannot send a datagram to {to}: {error}");

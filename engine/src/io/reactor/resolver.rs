@@ -56,7 +56,8 @@ impl Resolver {
         self.seed_names.iter().filter_map(|name| name.parse().ok()).collect()
     }
 
-    /// Starts resolving, unless a lookup is in progress.
+    /// Starts resolving in a new thread, unless a lookup is in progress; if all seeds are IP
+    /// addresses, the result is ready at once. Wakes the reactor for `take_resolved_seeds`.
     pub(super) fn start_lookup(&self) {
         if self.seed_names.iter().all(|name| name.parse::<SocketAddr>().is_ok()) {
             let literal_addresses =
@@ -104,7 +105,8 @@ impl Resolver {
 }
 
 impl UnresolvedNames {
-    /// Records a lookup result, and returns the line to log, if any.
+    /// Records a lookup result, and returns the line to log: a failure once a minute per name, and
+    /// a success only after a failure.
     fn record_lookup_result(
         &mut self,
         now: Moment,

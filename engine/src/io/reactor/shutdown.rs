@@ -56,7 +56,8 @@ impl Shutdown {
         self.exit_reason_and_deadline.is_some()
     }
 
-    /// Records a stop signal. Returns `false` if it repeats the previous one.
+    /// Records a stop signal. Returns `false`, and ignores it, within `SIGNAL_DEBOUNCE` of the last
+    /// one that counted.
     pub(super) fn on_signal(&mut self, now: Moment) -> bool {
         let is_new = self.last_signal.is_none_or(|last| now.since(last) >= SIGNAL_DEBOUNCE);
         if is_new {
@@ -91,8 +92,9 @@ impl Shutdown {
         self.exit_reason_and_deadline.get_or_insert((stop, now + FINAL_REPLIES_TIMEOUT));
     }
 
-    /// The reason to exit, once it is time. `is_watched` is whether `piccolo leave` has yet to read
-    /// the outcome.
+    /// The reason to exit, once the node has departed and either no client is left or the time for
+    /// final replies is over. While `piccolo leave` has yet to read the outcome (`is_watched`), it
+    /// waits out that time, plus `LEAVE_OUTCOME_READ_TIMEOUT` unless a stop was requested.
     pub(super) fn poll_exit(&self, now: Moment, is_watched: bool, clients: u64) -> Option<Stop> {
         let &(ref stop, until) = self.exit_reason_and_deadline.as_ref()?;
         let extra = if self.is_requested() { Duration::ZERO } else { LEAVE_OUTCOME_READ_TIMEOUT };

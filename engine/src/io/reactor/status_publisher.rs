@@ -74,7 +74,8 @@ impl StatusPublisher {
         self.view.publish(status);
     }
 
-    /// Adds the state of the data directory, and the progress of WAL replay.
+    /// Sets `status.disk`. During WAL replay, also sets the not-ready reason to the replay's
+    /// progress.
     fn add_disk_status(&self, status: &mut Status, wal: &WalThread) {
         let gauges = &self.shard_counters[0].wal_writer;
         if !wal.is_replayed() {

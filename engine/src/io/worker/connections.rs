@@ -71,6 +71,8 @@ impl Connections {
         }
     }
 
+    /// Completes or fails pending connects, and queues the sockets that became readable or
+    /// writable. Reads and writes nothing.
     pub(super) fn handle_events(&mut self, shard: &mut Shard, events: &Events) {
         for event in events {
             if event.token() == WAKER_TOKEN {
@@ -107,7 +109,8 @@ impl Connections {
         }
     }
 
-    /// Registers a connection with this thread's poll; its token is the index of its id.
+    /// Registers a connection with this thread's poll; its token is the index of its id. If that
+    /// fails, drops the socket and tells the shard that it is closed.
     pub(super) fn register(&mut self, shard: &mut Shard, mut socket: Socket) {
         let connection_id = socket.id;
         let index = connection_id.index as usize;
@@ -140,7 +143,9 @@ impl Connections {
         self.read_queue = read_queue;
     }
 
-    /// Returns whether there may be more to read. Subtracts the bytes read from the budget.
+    /// Reads once, passes the bytes to the shard, and subtracts them from `budget`. Closes the
+    /// connection on an error, or at EOF if the shard says so. Returns whether there may be more to
+    /// read, as there is under backpressure.
     fn read(&mut self, shard: &mut Shard, connection_id: ConnectionId, budget: &mut usize) -> bool {
         let Some(Some(socket)) = self.sockets.get_mut(connection_id.index as usize) else {
             return false;
@@ -201,7 +206,8 @@ impl Connections {
     }
 
     /// Writes as much as the OS accepts, but no more than `bytes_max` to a client; the rest waits
-    /// for the next turn. Returns the number of bytes written.
+    /// for the next turn. Returns the number of bytes written. Closes the connection on an error,
+    /// or when the shard is done with it. Skips one that is connecting or in the write queue.
     fn write(&mut self, shard: &mut Shard, connection_id: ConnectionId, bytes_max: usize) -> usize {
         let Some(Some(socket)) = self.sockets.get_mut(connection_id.index as usize) else {
             return 0;

@@ -53,6 +53,7 @@ pub(super) enum ReadResult {
 }
 
 impl Socket {
+    /// Also sets `TCP_NODELAY` and keepalive, and `TCP_USER_TIMEOUT` on a peer link.
     pub(super) fn new(
         id: ConnectionId,
         stream: TcpStream,
@@ -98,7 +99,8 @@ impl Socket {
         }
     }
 
-    /// Reads available bytes into `buffer`. A short read means that the socket is drained.
+    /// Reads available bytes into `buffer`. A short read means that the socket is drained. Updates
+    /// `readable` and `at_eof`.
     pub(super) fn read(&mut self, buffer: &mut [u8]) -> ReadResult {
         loop {
             match recv(&self.stream, &mut *buffer, RecvFlags::empty()).map(|(bytes, _)| bytes) {
@@ -121,6 +123,7 @@ impl Socket {
     }
 
     /// Writes as much as the OS accepts, and returns the count; `None` if the connection failed.
+    /// Clears `writable` when the send buffer is full, and writes nothing while it is clear.
     pub(super) fn write(&mut self, bytes: &[u8]) -> Option<usize> {
         let mut written = 0;
         while self.writable && written < bytes.len() {
