@@ -93,6 +93,8 @@ pub fn is_sparse(start: *const u8) -> bool {
     }
 }
 
+/// Whether `bytes` reaches the threshold and a mapping is aligned enough. The size in `layout` is
+/// ignored.
 fn needs_own_mmap(bytes: usize, layout: Layout) -> bool {
     bytes >= MMAP_THRESHOLD_BYTES && layout.align() <= MMAP_ALIGNMENT_BYTES
 }

@@ -33,7 +33,8 @@ pub fn apply(
 }
 
 /// Applies one record. Its value is shared, not copied, if `lender` has its buffer. Returns the old
-/// table if the record clears it.
+/// table if the record clears it. Leaves `database` selected, or the target's database after a
+/// rename.
 ///
 /// # Errors
 ///
@@ -66,6 +67,8 @@ pub fn apply_record(
     Ok(None)
 }
 
+/// Replays the operations on the key's collection, or on a new one if the key is absent. Fails if
+/// the key holds another type, or at a malformed operation; those before it remain applied.
 fn apply_collection_edit(
     tables: &mut Tables,
     hasher: KeyHasher,
@@ -83,6 +86,8 @@ fn apply_collection_edit(
     read.ok_or(record::NotARecord)
 }
 
+/// Moves the value, replacing the target's, and leaves the target's database selected. Fails if the
+/// source is absent.
 #[cold]
 fn apply_rename(
     tables: &mut Tables,
@@ -103,7 +108,8 @@ fn apply_rename(
     Ok(())
 }
 
-/// Applies a partial write to an entry, which must be the same as the leader's was.
+/// Applies a patch to a string, which must be the same as the leader's was. A patch without bytes
+/// sets only expiry and version, of any type. Fails if there is no such entry.
 fn apply_partial_write(
     table: &mut SlotTable,
     hasher: KeyHasher,

@@ -39,7 +39,7 @@ pub struct Victims {
     /// The total size of the entries.
     pub bytes: usize,
     concatenated_keys: Vec<u8>,
-    /// For each victim: its table, its hash and the range of its key in `keys`.
+    /// For each victim: its table, its hash and the range of its key in `concatenated_keys`.
     table_hash_and_key_ranges: Vec<(usize, u64, Range<usize>)>,
 }
 
@@ -76,7 +76,8 @@ impl Victims {
 impl ClockHand {
     /// Advances over the table with this number until `victims` holds `bytes_wanted`, or the budget
     /// of entries to examine, which it decrements, is used up. Returns whether it has reached the
-    /// end of the table.
+    /// end of the table. Under a volatile policy, skips a table without TTLs, and clears the
+    /// table's expiry bound if one call sees all of it and finds no TTL.
     pub fn advance(
         &mut self,
         policy: Policy,
@@ -111,7 +112,8 @@ impl ClockHand {
         self.cursor = 0;
     }
 
-    /// Selects the entry that expires first of the sample, even if the sample is incomplete.
+    /// Ends the `volatile-ttl` sample, even if it is incomplete, and adds its entry that expires
+    /// first, if any, to `victims`.
     pub fn finish_sample(&mut self, victims: &mut Victims) {
         self.sampled_entries = 0;
         if let Some(TtlCandidate { table_number, hash, bytes, key, .. }) =
@@ -121,6 +123,8 @@ impl ClockHand {
         }
     }
 
+    /// Adds the entry to `victims`, or under `volatile-ttl` to the sample. LRU and LFU instead
+    /// decrement a non-zero use count; a volatile policy spares entries without a TTL.
     fn consider_for_eviction(
         &mut self,
         policy: Policy,

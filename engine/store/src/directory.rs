@@ -106,7 +106,9 @@ impl Directory {
         }
     }
 
-    /// Drops at most `entries_max` entries. Returns number and bytes of those dropped.
+    /// One step of lazy freeing: drops at most `entries_max` entries, or about
+    /// `LAZY_FREE_STEP_BYTES_TARGET` bytes, and returns their number and size. The directory no
+    /// longer supports lookups afterwards.
     pub(super) fn drop_entries_up_to(&mut self, entries_max: usize) -> (usize, usize) {
         let (mut dropped, mut bytes) = (0, 0);
         while let Some(part) = self.cells.last_mut()
@@ -125,6 +127,8 @@ impl Directory {
         (dropped, bytes)
     }
 
+    /// Splits the part of a hash in two, after doubling the directory if the part has only one
+    /// cell.
     fn split_part(&mut self, hash: u64) {
         if self.part(hash).local_depth() == self.global_depth {
             self.double_cells();
@@ -153,6 +157,7 @@ impl Directory {
         self.global_depth += 1;
     }
 
+    /// The cell that stores the part of a hash: the first of those that the part owns.
     #[inline]
     fn cell_index(&self, hash: u64) -> usize {
         let cell_index = (hash >> (u64::BITS - u32::from(self.global_depth))) as usize;

@@ -173,6 +173,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// The bytes requested from the allocator for the live entry under `key`, without its bucket.
+    /// Deletes the entry if it has expired.
     pub fn entry_bytes(&mut self, key: Key<'_>) -> Option<usize> {
         self.expire(key);
         self.tables.selected.entry_bytes_of(key.hash, key.bytes)
@@ -189,6 +190,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// The recent use count of the live entry under `key`, at most 3. This call is not a use.
+    /// Deletes the entry if it has expired.
     pub fn use_count(&mut self, key: Key<'_>) -> Option<u8> {
         self.expire(key);
         self.tables.selected.use_count(key.hash, key.bytes)
@@ -203,7 +205,8 @@ impl<'a> Keyspace<'a> {
         self.get_no_touch(key)
     }
 
-    /// Like [`Self::get`], without counting a use for eviction.
+    /// Like [`Self::get`], without counting a use for eviction. It still deletes an expired entry,
+    /// and counts a hit or miss.
     #[inline]
     pub fn get_no_touch(&mut self, key: Key<'_>) -> Option<Entry<'_>> {
         self.expire(key);
@@ -232,7 +235,7 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Writes an entry without metadata.
+    /// Writes a string, as a change, replacing any value, metadata and expiry of `key`.
     #[inline]
     pub fn put(&mut self, key: Key<'_>, value: &[u8], expires: Option<UnixMillis>) {
         self.put_meta(key, value, b"", expires);
@@ -270,7 +273,8 @@ impl<'a> Keyspace<'a> {
         self.record_change(key.hash, &Record::Put(entry));
     }
 
-    /// Not inlined, to keep it out of the fast path of nodes that do not evict.
+    /// Counts a use of the entry, if the real policy is LRU or LFU. Not inlined, to keep it out of
+    /// the fast path of nodes that do not evict.
     #[inline(never)]
     fn count_use(&mut self, key: Key<'_>) {
         if self.policy().counts_uses() {
@@ -284,6 +288,8 @@ impl<'a> Keyspace<'a> {
         self.save_for_undo(key);
     }
 
+    /// Stores a long string, shared with the lender's buffer if possible, and counts a use of it.
+    /// The caller records the change.
     #[cold]
     fn put_long_value(&mut self, key: Key<'_>, entry: &Entry<'_>) {
         match self.lender.and_then(|lender| lender.lend(entry.value)) {
@@ -305,7 +311,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Writes `bytes` at `offset` of the live string under `key`, or of an empty string if the key
-    /// is absent. Any gap is filled with zeros.
+    /// is absent. Any gap is filled with zeros. Keeps the expiry.
     pub fn patch(&mut self, key: Key<'_>, offset: usize, bytes: &[u8]) {
         let old = self.get_no_touch(key).map(|entry| entry.expires);
         let (expires, version) = (old.flatten(), self.version);
@@ -320,7 +326,8 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Changes only the expiry of the live entry under `key`. Returns whether the entry exists.
+    /// Sets the expiry of the live entry under `key`, as a change that gives it a new version and
+    /// invalidates watches. Returns whether the entry exists.
     pub fn set_expires(&mut self, key: Key<'_>, expires: Option<UnixMillis>) -> bool {
         let exists = self.get_no_touch(key).is_some();
         if exists {
@@ -347,6 +354,7 @@ impl<'a> Keyspace<'a> {
         self.remove_stored(key);
     }
 
+    /// Deletes the entry if it has expired, as a change, and counts it in `expired_key_count`.
     #[inline(never)]
     fn remove_if_expired(&mut self, key: Key<'_>) {
         let entry = self.tables.selected.get(key.hash, key.bytes);
@@ -356,12 +364,15 @@ impl<'a> Keyspace<'a> {
         }
     }
 
+    /// Saves the entry for undo and deletes it, without checking its expiry. Records a deletion
+    /// even if the key is absent.
     fn remove_stored(&mut self, key: Key<'_>) {
         self.save_for_undo(key);
         self.remove_without_undo(key);
     }
 
-    /// Removes an entry that is already saved in the undo log.
+    /// Removes an entry that is already saved in the undo log, and invalidates its watches. Records
+    /// a deletion even if the key is absent.
     fn remove_without_undo(&mut self, key: Key<'_>) {
         if self.tables.selected.remove(key.hash, key.bytes) {
             self.invalidate_watch(key.hash);

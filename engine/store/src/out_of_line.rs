@@ -16,7 +16,8 @@ impl OutOfLine {
         Self::Collection([Collection::large(&large).kind() as u8], Some(large))
     }
 
-    /// The bytes that [`Entry::value`](super::Entry::value) exposes.
+    /// The bytes that [`Entry::value`](super::Entry::value) exposes: the string, or a collection's
+    /// kind byte.
     pub(super) fn value(&self) -> &[u8] {
         match self {
             Self::String(stored) => stored.value(),
@@ -31,6 +32,7 @@ impl OutOfLine {
         }
     }
 
+    /// `None` for a string, and while the collection is taken out for editing.
     pub(super) fn as_large_collection(&self) -> Option<&LargeCollection> {
         match self {
             Self::String(_) => None,

@@ -167,7 +167,8 @@ impl Part {
         (usize::from(self.entry_count) + 1) * 4 > self.buckets.len() * 3
     }
 
-    /// Puts a new entry into the bucket found for it.
+    /// Puts a new entry into the bucket found for it, and returns the entry's size in bytes. The
+    /// caller updates `first_expiry`.
     #[inline]
     pub(super) fn put(
         &mut self,
@@ -219,7 +220,7 @@ impl Part {
         (dropped, bytes)
     }
 
-    /// Makes room for more entries: 4, 6, 8, 12, 16, 24 .. buckets.
+    /// Makes room for more entries: 4, 6, 8, 12, 16, 24 .. buckets. Panics at `BUCKETS_MAX`.
     pub(super) fn grow(&mut self) {
         let count = self.buckets.len() as u32;
         assert!(
@@ -300,6 +301,8 @@ impl Part {
         if group.is_empty() { None } else { Some(next_position) }
     }
 
+    /// Adds bucket `index` to `group`, and prefetches its entry, if the entry's home is at or after
+    /// `position` and `wrapped` says rightly whether it wrapped around the end of the array.
     fn collect_if_in_run(
         &self,
         index: usize,
@@ -376,6 +379,7 @@ impl Part {
         }
     }
 
+    /// Moves all entries into a new array of `count` buckets.
     fn resize(&mut self, count: u32) {
         let mut old = std::mem::replace(&mut self.buckets, Buckets::new(count));
         for bucket in old.iter_mut() {
@@ -385,6 +389,7 @@ impl Part {
         }
     }
 
+    /// Puts an entry into the first empty bucket from its home. Does not change `entry_count`.
     fn reinsert(&mut self, handle: EntryHandle) {
         let at = self.first_empty_bucket(handle.tag());
         self.buckets[at] = Some(handle);
@@ -411,7 +416,7 @@ fn next_bucket_count(count: u32) -> u32 {
     }
 }
 
-/// The bucket count for this many entries plus one.
+/// The smallest bucket count that holds one more entry than `entries` at 3/4 load; 0 for none.
 fn bucket_count_for(entries: usize) -> u32 {
     let mut count = 0;
     while (entries + 1) * 4 > count as usize * 3 {

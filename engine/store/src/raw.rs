@@ -39,7 +39,8 @@ unsafe impl Send for EntryHandle {}
 unsafe impl Sync for EntryHandle {}
 
 impl EntryHandle {
-    /// Allocates an entry. `hash_bits` is stored for [`Self::stored_hash_bits`].
+    /// Allocates an entry. `hash_bits` is stored for [`Self::stored_hash_bits`]. Panics if the
+    /// metadata exceeds `META_BYTES_MAX`.
     #[inline]
     pub(super) fn new(tag: u16, hash_bits: u16, key: &[u8], content: Content<'_>) -> Self {
         let Content { expires, version, meta, value } = content;
@@ -87,7 +88,8 @@ impl EntryHandle {
         Self(start.map_addr(|address| address | tag_as_pointer_bits(tag)))
     }
 
-    /// Allocates a new entry with the same key and hash bits, to replace this one.
+    /// Allocates a new entry with the same key, hash bits and use count, to replace this one.
+    /// `Meta::Keep` copies this entry's metadata.
     pub(super) fn allocate_replacement(&self, content: Content<'_>) -> Self {
         let Content { expires, version, meta, value } = content;
         let meta = match meta {
@@ -118,7 +120,7 @@ impl EntryHandle {
         (word >> (8 * Shape::from_lengths_word(word).lengths_word_bytes)) as u16
     }
 
-    /// Sets the low byte of [`Self::stored_hash_bits`].
+    /// Sets the low byte of [`Self::stored_hash_bits`], which includes the use count.
     pub(super) fn set_hash_bits_low(&mut self, low: u8) {
         // SAFETY: the byte directly follows the lengths, within the allocation, which `self` owns.
         unsafe { self.untagged_pointer().add(self.shape().lengths_word_bytes).write(low) };

@@ -219,7 +219,8 @@ pub fn take_next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Database, Record<'a
 }
 
 /// The offset at which to split records so that the first part has at most `bytes_max` bytes or is
-/// a single record. `None` if no split is needed.
+/// a single record. `None` if no split is needed. Also `None` if there is only one record, or a
+/// malformed one comes first.
 pub fn split_offset(records: &[u8], bytes_max: usize) -> Option<usize> {
     let (mut rest, mut start) = (records, 0);
     if records.len() <= bytes_max {

@@ -26,7 +26,7 @@ pub struct Editor<'a> {
 }
 
 impl<'a> Editor<'a> {
-    /// An editor that appends its operations to `operations`, if they are replicated or logged.
+    /// An editor that appends its operations to `recorded_operations`, if given, for replication.
     pub fn new(
         collection: &'a mut OwnedCollection,
         hasher: &'a KeyHasher,
@@ -67,7 +67,8 @@ impl<'a> Editor<'a> {
         self.apply_and_record_if_resized(Operation::Set(Element::without_value(member)))
     }
 
-    /// Sets the score of a sorted set member, which must not be NaN. Returns the old score.
+    /// Sets the score of a sorted set member, which must not be NaN. Returns the old score. An
+    /// equal score is no change.
     pub fn set_score(&mut self, member: &[u8], score: f64) -> Option<f64> {
         debug_assert!(!score.is_nan());
         let old = self.read().score(member);
@@ -89,7 +90,7 @@ impl<'a> Editor<'a> {
         self.apply_and_record_if_resized(Operation::Insert(index, string));
     }
 
-    /// Replaces the string at `index` of a list.
+    /// Replaces the string at `index` of a list, or appends it if `index` is the length.
     pub fn replace(&mut self, index: usize, string: &[u8]) {
         let operation = Operation::Replace(index, string);
         self.record(operation);
@@ -140,8 +141,8 @@ impl<'a> Editor<'a> {
         }
     }
 
-    /// Replicated by name, because a replica that is receiving a snapshot has only part of the
-    /// stream.
+    /// Removes a clamped index range from a stream. The removals are replicated by name, because a
+    /// replica that is receiving a snapshot has only part of the stream.
     fn remove_stream_range(&mut self, indices: Range<usize>) {
         let stream = self.collection.read();
         let count = indices.end.min(stream.len()).saturating_sub(indices.start);
@@ -160,7 +161,8 @@ impl<'a> Editor<'a> {
         self.apply(Operation::Cut { index: indices.start, count });
     }
 
-    /// Replays the operations that another editor has recorded; `None` if they are malformed.
+    /// Replays the operations that another editor has recorded; `None` if they are malformed. The
+    /// operations before a malformed one remain applied.
     pub(crate) fn replay(&mut self, operations: &[u8]) -> Option<()> {
         let (kind, mut rest) = (self.read().kind(), PackedElements(operations));
         while !rest.0.is_empty() {
@@ -205,7 +207,8 @@ impl<'a> Editor<'a> {
         is_change
     }
 
-    /// Returns whether the number of elements has changed.
+    /// Applies an operation and logs its inverse, but does not record it for replication. An index
+    /// past the end does nothing, and a cut is clamped. Returns whether the length has changed.
     fn apply(&mut self, mut operation: Operation<'_>) -> bool {
         let len = self.read().len();
         match &mut operation {
@@ -226,6 +229,8 @@ impl<'a> Editor<'a> {
         self.read().len() != len
     }
 
+    /// Marks the collection as changed, and appends the operation for replication, unless the
+    /// buffer already exceeds `CHANGE_BYTES_MAX`. Does not apply it.
     fn record(&mut self, operation: Operation<'_>) {
         self.has_changed = true;
         if let Some(to) =

@@ -110,7 +110,7 @@ impl<'a> PackedElements<'a> {
         self.collect::<Vec<_>>().into_iter().rev()
     }
 
-    /// Reads a varint from the front.
+    /// Consumes a varint from the front; `None` if it is truncated or longer than six bytes.
     #[inline]
     pub(super) fn read_varint(&mut self) -> Option<usize> {
         let mut varint = 0;

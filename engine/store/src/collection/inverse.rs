@@ -71,7 +71,8 @@ impl InverseOperations {
         }
     }
 
-    /// Returns the earlier collection. `edited` is the result of the edits; `None` if it was empty.
+    /// Undoes the edits, and returns the collection as it was at `begin`. `edited` is the result of
+    /// the edits; `None` if it was empty.
     pub(crate) fn apply(
         self,
         edited: Option<OwnedCollection>,
@@ -94,6 +95,7 @@ impl InverseOperations {
         OwnedCollection(SmallOrLarge::Large(large))
     }
 
+    /// Appends the encoded operation, followed by its length.
     fn push(&mut self, operation: Operation<'_>) {
         let start = self.operations.len();
         operation.write(&mut self.operations);

@@ -134,6 +134,8 @@ impl LargeCollection {
         end.min(start + place.saturating_sub(first_place) as usize)
     }
 
+    /// For a list or stream: the place of the element at `index`, whose name gives a stream's
+    /// section.
     fn cursor_at_index(&self, index: usize, name: &[u8]) -> u64 {
         let (start, first_place) = if self.kind == Kind::List {
             (0, self.list_head_cursor)
@@ -154,7 +156,8 @@ impl LargeCollection {
         )
     }
 
-    /// Applies an operation whose indices are within bounds.
+    /// Applies an operation whose indices are within bounds. Also updates the counters that keep
+    /// the places of a list or stream stable.
     pub(super) fn apply(&mut self, operation: Operation<'_>) {
         let elements = &mut self.elements;
         match operation {
@@ -205,6 +208,8 @@ impl LargeCollection {
         self.removals_by_stream_section[section] += count as u64;
     }
 
+    /// Replaces or inserts the element of that name, or removes it if `new` is `None`. Also updates
+    /// a sorted set's score order, and counts a stream's removal.
     fn put_or_remove(&mut self, name: &[u8], new: Option<Element<'_>>) {
         let (location, old) = self.elements.find(Element::without_value(name));
         if let Some(by_score) = &mut self.by_score {

@@ -73,6 +73,8 @@ impl<'a> Operation<'a> {
     }
 }
 
+/// Whether the element's value suits `kind`: empty in a list or set, a non-NaN score in a sorted
+/// set.
 fn is_valid_for(kind: Kind, element: Element<'_>) -> bool {
     match kind {
         Kind::Hash | Kind::Stream => true,

@@ -33,7 +33,8 @@ impl OwnedCollection {
         }
     }
 
-    /// Applies an operation whose indices are within bounds.
+    /// Applies an operation whose indices are within bounds. Converts a small collection to a large
+    /// one if the result does not fit.
     pub(super) fn apply(&mut self, hasher: &KeyHasher, operation: Operation<'_>) {
         match &mut self.0 {
             SmallOrLarge::Large(large) => large.apply(operation),

@@ -80,7 +80,8 @@ impl Page {
         self.elements().next().expect("empty pages are removed")
     }
 
-    /// Whether `element` fits when it replaces this many bytes, which are one element or none.
+    /// Whether `element` fits when it replaces this many bytes, which are one element or none. An
+    /// element of any size fits if it would be alone in the page.
     pub(super) fn has_room(&self, replaced_bytes: usize, element: Element<'_>) -> bool {
         let kept_bytes = self.packed.len() - replaced_bytes;
         kept_bytes == 0
@@ -120,6 +121,8 @@ impl Page {
         self.packed = [&self.packed[..], &next.packed].concat().into();
     }
 
+    /// Runs `change` on the bytes. `from` is the first offset that it changes: if that is 0, the
+    /// sort key is recomputed. The caller updates `len`.
     fn edit_packed_bytes(&mut self, order: &Order, from: usize, change: impl FnOnce(&mut Vec<u8>)) {
         let mut packed = Vec::from(std::mem::take(&mut self.packed));
         change(&mut packed);

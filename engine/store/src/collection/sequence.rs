@@ -190,6 +190,8 @@ impl Sequence {
     }
 
     /// Splits a full page at the insertion point, so that pages stay full under sequential inserts.
+    /// The element gets a new page, which is merged with a neighbor if both fit in one. Also splits
+    /// the block if it has too many pages.
     fn split_and_put(
         &mut self,
         Location { block_index, page_index, offset_in_page }: Location,
@@ -216,7 +218,7 @@ impl Sequence {
     }
 
     /// Removes up to `count_max` elements from a location, within its page. Returns the number
-    /// removed.
+    /// removed. Drops or merges the page and its block if they become empty or sparse.
     pub(super) fn remove_within_page(&mut self, location: Location, count_max: usize) -> usize {
         #[cfg(any(test, feature = "testing"))]
         super::testing::count_step();
@@ -245,6 +247,7 @@ impl Sequence {
         }
     }
 
+    /// Merges page `at` with one neighbor, if together they fill at most `1 / parts` of a page.
     fn merge_pages(&mut self, block: usize, at: usize, parts: usize) {
         if let Some(first) = find_mergeable_pair(&self.blocks[block].pages, at, |one, next| {
             one.can_merge_with(next, parts)
@@ -254,6 +257,8 @@ impl Sequence {
         }
     }
 
+    /// Removes block `at` if it is empty; otherwise merges it with one neighbor, if together they
+    /// are at most half full.
     fn merge_blocks(&mut self, at: usize) {
         let fit = |one: &Block, next: &Block| {
             one.pages.len() + next.pages.len() <= pages_per_block_max() / MERGE_FILL_DIVISOR
@@ -269,12 +274,14 @@ impl Sequence {
         }
     }
 
+    /// Inserts a page, and counts only its header: the caller accounts for its elements.
     fn add_page(&mut self, block: usize, at: usize, page: Page) {
         self.stored_bytes += size_of::<Page>();
         self.blocks[block].pages.reserve_exact(1);
         self.blocks[block].pages.insert(at, page);
     }
 
+    /// Removes a page, and subtracts only its header: the caller accounts for its elements.
     fn take_page(&mut self, block: usize, at: usize) -> Page {
         self.stored_bytes -= size_of::<Page>();
         let page = self.blocks[block].pages.remove(at);

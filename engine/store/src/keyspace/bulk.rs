@@ -9,7 +9,7 @@ use crate::{Entry, Policy, Tables};
 impl Keyspace<'_> {
     /// Active expiry: deletes expired entries, as changes, in the database with the earliest
     /// expiry. Examines about `entries_max` entries, from where the last sweep stopped. Returns the
-    /// numbers of entries examined and deleted.
+    /// numbers of entries examined and deleted. Leaves that database selected.
     pub fn sweep(&mut self, entries_max: usize) -> (usize, usize) {
         let expiries =
             self.tables.iter().filter_map(|(of, table)| Some((table.first_expiry()?, of)));
@@ -27,7 +27,8 @@ impl Keyspace<'_> {
     }
 
     /// Evicts the entries given by hash and key, as changes. Returns how many were live. A volatile
-    /// `policy` spares an entry whose TTL was removed after it was selected.
+    /// `policy` spares an entry whose TTL was removed after it was selected. Turns off the counting
+    /// of hits and misses.
     pub fn evict<'k>(
         &mut self,
         policy: Policy,
@@ -45,7 +46,9 @@ impl Keyspace<'_> {
         evicted
     }
 
-    /// Deletes every entry of the selected database. Returns the old table, to be freed lazily.
+    /// Deletes every entry of the selected database, as a change unless it is empty, and
+    /// invalidates their watches. Returns the old table, to be freed lazily; the undo log does not
+    /// get it.
     pub fn clear(&mut self) -> Tables {
         self.invalidate_watches_of_existing_keys();
         let old = self.tables.take_selected();
@@ -55,7 +58,7 @@ impl Keyspace<'_> {
         old
     }
 
-    /// Like [`Self::clear`], but keeps the old table for [`Self::take_cleared`].
+    /// Like [`Self::clear`], but keeps the old table for an undo and for [`Self::take_cleared`].
     pub fn clear_and_keep(&mut self) {
         let old = self.clear();
         if !old.is_empty() {
@@ -63,7 +66,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Like [`Self::clear_and_keep`], for every database except that of the scripts.
+    /// Like [`Self::clear_and_keep`], for every database except that of the scripts. Leaves the
+    /// last cleared database selected.
     pub fn clear_all(&mut self) {
         while let Some(database) =
             self.tables.first_database_from(0).filter(|next| *next != Database::SCRIPTS)
@@ -73,7 +77,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// The tables cleared in this execution, one per clear, to be freed lazily.
+    /// Takes the tables cleared in this execution, one per clear, to be freed lazily. Also discards
+    /// the undo log that holds them.
     pub fn take_cleared(&mut self) -> Vec<Tables> {
         self.undo.take().map(|log| log.cleared_tables).unwrap_or_default()
     }

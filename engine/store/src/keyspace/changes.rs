@@ -37,6 +37,8 @@ pub struct Changes {
 }
 
 impl Changes {
+    /// Appends a record and its span. If the records then exceed `CHANGE_BYTES_MAX`, discards them
+    /// all and sets `too_long`, after which it does nothing.
     pub(super) fn push(&mut self, database: Database, hash: u64, record: &Record<'_>) {
         if self.too_long {
             return;
@@ -69,6 +71,7 @@ impl Keyspace<'_> {
         self.tables.bytes() + cleared.map(Tables::bytes).sum::<usize>()
     }
 
+    /// Marks the execution as dirty, and adds the record to `changes`, if they are collected.
     #[inline]
     pub(super) fn record_change(&mut self, hash: u64, record: &Record<'_>) {
         self.dirty = true;
@@ -77,7 +80,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Records that only this range of an existing entry's value has changed.
+    /// Marks the execution as dirty, and records that this range of an existing entry has changed:
+    /// as a patch, as a put for a short string, or as an edit for a collection.
     pub(super) fn record_partial_change(&mut self, key: Key<'_>, part: Range<usize>) {
         self.dirty = true;
         let Some(changes) = &mut self.changes else { return };
@@ -97,7 +101,8 @@ impl Keyspace<'_> {
         );
     }
 
-    /// Records the buffered operations as a change of the collection under `key`.
+    /// Marks the execution as dirty, and records the buffered operations as a change of the
+    /// collection under `key`. The buffer is not cleared.
     pub(super) fn record_collection_edit(
         &mut self,
         key: Key<'_>,
@@ -113,6 +118,7 @@ impl Keyspace<'_> {
         changes.collection_operations = operations;
     }
 
+    /// Marks the execution as dirty, and records the whole string now under `key` as a put.
     pub(super) fn record_stored_entry(&mut self, key: Key<'_>) {
         self.dirty = true;
         if let Some(changes) = &mut self.changes

@@ -19,7 +19,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// The live collection under `key`, or an empty one if the key is absent. Counts a use.
+    /// The live collection under `key`, or an empty one if the key is absent. Counts a use. Fails
+    /// if the key holds another type.
     pub fn collection(
         &mut self,
         key: Key<'_>,
@@ -31,7 +32,7 @@ impl Keyspace<'_> {
     }
 
     /// The collection of any kind under `key`, after [`Self::get`] has checked its expiry. It takes
-    /// `&self`, so that several collections can be read at once.
+    /// `&self`, so that several collections can be read at once. Fails if the key holds a string.
     pub fn peek(&self, key: Key<'_>) -> Result<Option<Collection<'_>>, CollectionError> {
         self.tables.selected.collection(key.hash, key.bytes)
     }
@@ -42,7 +43,8 @@ impl Keyspace<'_> {
         (!entry.is_collection).then_some(entry.value)
     }
 
-    /// Checks that [`Self::alter`] would accept new elements.
+    /// Checks that [`Self::alter`] would accept new elements: the key holds this kind, or is absent
+    /// while collections may be created. Counts a use.
     pub fn may_alter(&mut self, key: Key<'_>, kind: Kind) -> Result<(), CollectionError> {
         if self.collection(key, kind)?.is_empty() {
             self.check_collections_allowed()
@@ -52,7 +54,8 @@ impl Keyspace<'_> {
     }
 
     /// Runs `edit` on the live collection under `key`, or on an empty one if the key is absent. The
-    /// key is deleted if the result is empty.
+    /// key is deleted if the result is empty. If `edit` changes nothing, the version stays and
+    /// nothing is recorded.
     pub fn alter<R>(
         &mut self,
         key: Key<'_>,
@@ -92,7 +95,7 @@ impl Keyspace<'_> {
         Ok(result)
     }
 
-    /// Runs `edit` on an empty collection, which then replaces any value of `key`.
+    /// Runs `edit` on an empty collection, and then stores it under `key` as `store` does.
     pub fn replace<R>(
         &mut self,
         key: Key<'_>,
@@ -114,7 +117,8 @@ impl Keyspace<'_> {
         (collection, result)
     }
 
-    /// Replaces any value of `key` with a new collection. An empty collection deletes the key.
+    /// Replaces any value of `key` with a new collection without a TTL, or fails if collections may
+    /// not be created. An empty collection deletes the key.
     pub fn store(
         &mut self,
         key: Key<'_>,
@@ -180,7 +184,8 @@ impl Keyspace<'_> {
         if self.allows_collections { Ok(()) } else { Err(CollectionError::OldMember) }
     }
 
-    /// Stores an edited collection, and records the buffered operations.
+    /// Stores an edited collection with the new version, invalidates its watches, and records and
+    /// clears the buffered operations. An empty collection deletes the key instead.
     fn put_edited_collection(
         &mut self,
         key: Key<'_>,

@@ -39,7 +39,8 @@ impl Keyspace<'_> {
         self.rewrite_under_new_key(from, database, to, true);
     }
 
-    /// Writes the target as a new value, so that its records contain the whole value.
+    /// Writes the live entry under `from`, with its expiry and metadata, as a new value of `to`, so
+    /// that its records contain the whole value. Deletes `from` unless it `stays`.
     fn rewrite_under_new_key(
         &mut self,
         from: Key<'_>,
@@ -63,6 +64,8 @@ impl Keyspace<'_> {
         self.select(source_database);
     }
 
+    /// Moves a long string with its expiry, without copying it. Does not record the target's write:
+    /// the caller records a rename.
     fn move_string(&mut self, from: Key<'_>, database: Database, to: Key<'_>) {
         let (source_database, table) = (self.database(), &self.tables.selected);
         let expires = table.get(from.hash, from.bytes).and_then(|entry| entry.expires);

@@ -84,6 +84,7 @@ enum OldValue {
 }
 
 impl UndoLog {
+    /// Appends a step with the expiry and version of `entry`, and copies the key into the arena.
     fn push(
         &mut self,
         database: Database,
@@ -129,6 +130,7 @@ impl UndoLog {
         Some(inverse)
     }
 
+    /// Drops all steps and stops recording. Keeps `cleared_tables`.
     fn reset(&mut self) {
         self.steps.clear();
         self.steps.shrink_to(BUFFER_BYTES_KEPT / size_of::<UndoStep>());
@@ -164,7 +166,8 @@ impl Keyspace<'_> {
         self.undo.insert(spare.unwrap_or_default()).real_policy = Some(policy);
     }
 
-    /// Commits the writes. Returns the undo log for reuse, unless it still holds cleared tables.
+    /// Stops recording, which commits the writes, and restores the real eviction policy. Returns
+    /// the emptied undo log for reuse, unless it still holds cleared tables.
     pub fn end_undo_log(&mut self) -> Option<Box<UndoLog>> {
         self.policy = self.policy();
         self.undo.as_mut()?.reset();
@@ -183,13 +186,14 @@ impl Keyspace<'_> {
         })
     }
 
-    /// The eviction policy.
+    /// The real eviction policy, even while the undo log has replaced the field `policy`.
     pub fn policy(&self) -> Policy {
         self.undo.as_ref().and_then(|log| log.real_policy).unwrap_or(self.policy)
     }
 
-    /// Call before the entry under `key` is replaced or removed. A large collection is moved into
-    /// the undo log, after which its entry must not be read.
+    /// Saves the entry under `key`, or its absence, if the undo log records. Call before it is
+    /// replaced or removed: a large collection is moved into the log, after which its entry must
+    /// not be read.
     #[inline]
     pub(super) fn save_for_undo(&mut self, key: Key<'_>) {
         if self.undo.is_some() {
@@ -197,6 +201,8 @@ impl Keyspace<'_> {
         }
     }
 
+    /// Pushes a step that restores the whole entry, or its absence, and closes the key's open step.
+    /// Does nothing if the log does not record, or the entry is already saved.
     fn save_entry(&mut self, key: Key<'_>) {
         let Some(log) = log_if_recording_mut(&mut self.undo) else { return };
         let (database, table) = (self.tables.database(), &mut self.tables.selected);
@@ -229,8 +235,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Call before this range of a string is overwritten. Call with an empty range before the
-    /// expiry of any entry changes.
+    /// Saves this range of a string for undo, before it is overwritten; a short string is saved
+    /// whole. Call with an empty range before the expiry of any entry changes.
     pub(super) fn save_range(&mut self, key: Key<'_>, range: Range<usize>) {
         let Some(index) = self.find_or_open_undo_step(key) else { return self.save_for_undo(key) };
         if let Some(log) = &mut self.undo
@@ -252,6 +258,9 @@ impl Keyspace<'_> {
         index.or_else(|| self.open_new_step(key, false))
     }
 
+    /// Opens a step for partial writes to `key`, and returns its index. `None` if the log does not
+    /// record, or the entry is absent, small enough to save whole, or already written by this
+    /// execution, which `was_moved` overrides.
     fn open_new_step(&mut self, key: Key<'_>, was_moved: bool) -> Option<usize> {
         let (log, table) = (log_if_recording_mut(&mut self.undo)?, &self.tables.selected);
         let entry = table.get(key.hash, key.bytes)?;
@@ -270,7 +279,8 @@ impl Keyspace<'_> {
         Some(index)
     }
 
-    /// Call after an editor has recorded into the step at `index`, whose size was `bytes_before`.
+    /// Counts the bytes that an editor has added to the step at `index`, whose size was
+    /// `bytes_before`. Closes the step if the collection was emptied.
     pub(super) fn account_for_recorded_edit(
         &mut self,
         index: usize,
@@ -286,7 +296,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Call before the collection under `key` is taken out, to be stored under another key.
+    /// Call before the collection under `key` is taken out, to be stored under another key. Logs
+    /// the move of a large collection, and saves a small one whole.
     pub(super) fn save_move_source(&mut self, key: Key<'_>) {
         let Some(index) = self.find_or_open_undo_step(key) else { return self.save_for_undo(key) };
         let Some(log) = &mut self.undo else { return };
@@ -296,8 +307,8 @@ impl Keyspace<'_> {
         log.push(self.tables.database(), key, entry, OldValue::MovedAway);
     }
 
-    /// Call after a collection was stored under `key`, which was [saved](Self::save_for_undo)
-    /// before.
+    /// Completes a logged move, if one is pending, and opens a step for further edits. Call after a
+    /// collection was stored under `key`, which was [saved](Self::save_for_undo) before.
     pub(super) fn save_move_target(&mut self, key: Key<'_>) {
         if let Some(log) = log_if_recording_mut(&mut self.undo)
             && std::mem::take(&mut log.awaits_move_target)
@@ -307,7 +318,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Keeps the table that the selected database had before it was cleared.
+    /// Keeps the table that the selected database had before it was cleared, even if the log does
+    /// not record. If it does, also closes the database's open steps and pushes a `Cleared` step.
     pub(super) fn save_cleared_tables(&mut self, table: Tables) {
         let (database, log) = (self.tables.database(), self.undo.get_or_insert_default());
         log.cleared_tables.push(table);

@@ -14,7 +14,8 @@ const ABSENT_KEY_FLAG: u64 = 1 << 63;
 
 impl Keyspace<'_> {
     /// Returns a token that [`Self::is_unmodified`] accepts until `key` is modified. Until then
-    /// further calls return the same token.
+    /// further calls return the same token. Registers a watch record if the key is absent or a
+    /// stream.
     pub fn watch(&mut self, key: Key<'_>) -> u64 {
         let (token, needs_record) = self.watch_token_and_needs_record(key);
         if !needs_record {
@@ -56,7 +57,8 @@ impl Keyspace<'_> {
         result
     }
 
-    /// Call when the key with this hash was deleted, or its expiry or collection was modified.
+    /// Drops the watch record of the key with this hash, if any. Call when the key was deleted, or
+    /// its expiry or collection was modified.
     #[inline]
     pub(super) fn invalidate_watch(&mut self, hash: u64) {
         let database = self.database();
@@ -65,7 +67,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Call before all keys of the database are deleted, which does not modify the absent ones.
+    /// Drops the watch records of the selected database's existing keys. Call before all its keys
+    /// are deleted, which does not modify the absent ones.
     pub(super) fn invalidate_watches_of_existing_keys(&mut self) {
         let (database, table, hasher) = (self.database(), &self.tables.selected, &self.hasher);
         let Some(watches) = &mut self.tables.watches else { return };
@@ -79,7 +82,8 @@ impl Keyspace<'_> {
         });
     }
 
-    /// The token that `key` gets without a record, and whether it needs a record.
+    /// The token that `key` gets without a record, and whether it needs a record: if it is absent
+    /// or a stream. Looks the key up as `get` does.
     fn watch_token_and_needs_record(&mut self, key: Key<'_>) -> (u64, bool) {
         let absent = (ABSENT_KEY_FLAG | self.version.packed(), true);
         let entry = self.get(key);

@@ -22,7 +22,8 @@ impl Keyspace<'_> {
     }
 }
 
-/// `moving` carries a large collection back from the target of a move to its source.
+/// Undoes one step, and leaves its database selected. `moving` carries a large collection back from
+/// the target of a move to its source.
 fn restore_old_value(
     step: UndoStep,
     log: &mut UndoLog,
@@ -68,6 +69,8 @@ fn restore_old_value(
     }
 }
 
+/// Restores a string's expiry and version, truncates it to `len`, and writes back the overwritten
+/// `parts`, the latest first.
 fn restore_patched(
     table: &mut SlotTable,
     hash: u64,
