@@ -43,8 +43,8 @@ pub struct Config {
     /// Maximum requests in flight on one connection to a node, 1 to 4096; more are answered 503.
     /// Default 4096, which is a node's own limit per connection.
     pub requests_max: u32,
-    /// Maximum bodies above 64 KiB in flight, 1 to 4096; more wait. Default 64: each takes up to
-    /// 128 KiB of buffers and a connection to a node.
+    /// Maximum bodies above 64 KiB and Redis command requests in flight, 1 to 4096; more wait.
+    /// Default 64: each takes up to 128 KiB of buffers and a connection to a node.
     pub bodies_max: u32,
     /// How long a new connection may be silent. Default 10 s.
     pub first_byte_timeout: Duration,

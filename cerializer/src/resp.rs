@@ -30,6 +30,7 @@ impl Commands {
         }
     }
 
+    /// Appends a RESP header line: `mark` (`*` or `$`), then `length`.
     fn length(&mut self, mark: u8, length: usize) {
         self.bytes.push(mark);
         self.push_line(itoa::Buffer::new().format(length).as_bytes());

@@ -27,6 +27,7 @@ impl Config {
         text
     }
 
+    /// Every setting except the tokens and the password, as its flag name and TOML value.
     fn non_secret_settings(&self) -> Vec<(&'static str, Value)> {
         let text = |text: &dyn ToString| Value::String(text.to_string());
         let number = |number: u64| Value::Integer(number.cast_signed());

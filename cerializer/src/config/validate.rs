@@ -90,6 +90,7 @@ impl Config {
     }
 }
 
+/// Normalizes the origins and drops blank ones. Rejects an invalid origin, and `*` without a token.
 fn validate_cors_origins(given: Vec<String>, has_token: bool) -> Result<Vec<String>, ConfigError> {
     let checked = |given: String| match cors::origin(&given) {
         Some(origin) if origin == cors::ANY && !has_token => Err(ConfigError::AnyOrigin),
@@ -123,6 +124,7 @@ fn validate_node_password(given: Option<String>) -> Result<Option<String>, Confi
     }
 }
 
+/// Trims and validates the seeds: 1 to `SEEDS_MAX` of `HOST:PORT`. The default is 127.0.0.1:7379.
 fn nodes(given: Option<Vec<String>>) -> Result<Vec<String>, ConfigError> {
     let given = given.unwrap_or_else(|| vec!["127.0.0.1:7379".to_owned()]);
     let nodes: Vec<String> = given.iter().map(|node| node.trim().to_owned()).collect();
@@ -135,6 +137,7 @@ fn nodes(given: Option<Vec<String>>) -> Result<Vec<String>, ConfigError> {
     }
 }
 
+/// The duration of `flag`, or its default. Fails unless it is from `lowest` seconds to an hour.
 fn seconds(
     flag: &'static str,
     given: Option<u64>,

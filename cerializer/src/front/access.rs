@@ -25,8 +25,8 @@ impl AccessPolicy {
         }
     }
 
-    /// Admits a request with a valid token. If no token is configured, admits any request that does
-    /// not come from a foreign web page.
+    /// Admits a request with the token, or a safe method (such as GET) with the read token, which a
+    /// watch may pass as `?token=`. If no token is configured, checks `Host` and `Origin` instead.
     pub(super) fn authorize<B>(&self, request: &Request<B>) -> Result<(), Problem> {
         let Some(token) = &self.token else { return self.authorize_without_token(request) };
         let carries = |token| bearer::carries(request.headers(), token);
@@ -50,6 +50,8 @@ impl AccessPolicy {
         }
     }
 
+    /// Rejects a `Host` that is not an IP address or localhost (against DNS rebinding), and a POST
+    /// from an origin that is not allowed.
     fn authorize_without_token<B>(&self, request: &Request<B>) -> Result<(), Problem> {
         if !host::of(request).is_none_or(host::is_literal) {
             let detail = "without --token, Host must be an IP address or localhost";

@@ -96,7 +96,8 @@ impl Activity {
         }
     }
 
-    /// Records that a complete head has arrived.
+    /// Records that a complete head has arrived: a response is now pending, and the connection's
+    /// idle and head timeouts are suspended.
     pub fn serving(&self) {
         self.response_pending.set(true);
         self.phase.set(ConnectionPhase::Serving);
@@ -107,7 +108,7 @@ impl Activity {
         self.response_pending.get()
     }
 
-    /// Records that the handler has produced the response.
+    /// Records that the handler has produced the response, and restarts the inactivity timeout.
     pub fn answered(&self) {
         self.last_active_at_ms.set(self.clock.millis());
         self.phase.set(ConnectionPhase::Answered);
@@ -128,7 +129,8 @@ impl Activity {
         Streaming(Rc::clone(self))
     }
 
-    /// Registers the task to wake when the connection is stopped or killed.
+    /// Registers the task to wake when the connection is stopped or killed. Does nothing if a waker
+    /// is already registered.
     pub fn register_waker(&self, waker: &Waker) {
         let mut known = self.waker.borrow_mut();
         if known.is_none() {
@@ -158,7 +160,8 @@ impl Activity {
         }
     }
 
-    /// Records that bytes were read.
+    /// Records that bytes were read. Also starts the head timeout, unless a head is already
+    /// arriving, or a request is being handled or its response streamed.
     pub fn on_read(&self) {
         let now = self.clock.millis();
         self.last_active_at_ms.set(now);
@@ -171,13 +174,15 @@ impl Activity {
         }
     }
 
-    /// Records that a write completed or failed.
+    /// Records that a write completed or failed: clears the blocked flag, and restarts the
+    /// inactivity timeout.
     pub fn on_write(&self) {
         self.is_write_blocked.set(false);
         self.last_active_at_ms.set(self.clock.millis());
     }
 
-    /// Records progress on a streamed response, even if there is no output yet.
+    /// Records progress on a streamed response, even if there is no output yet. Does nothing while
+    /// a write is blocked, so that a client that does not read still times out.
     pub fn on_progress(&self) {
         if !self.is_write_blocked.get() {
             self.last_active_at_ms.set(self.clock.millis());
@@ -189,7 +194,8 @@ impl Activity {
         self.is_write_blocked.set(true);
     }
 
-    /// Records that no output is left to write.
+    /// Records that no output is left to write: the response is no longer pending, and an answered
+    /// connection becomes idle. Does nothing while a handler runs or a body is streamed.
     pub fn on_flush(&self) {
         if self.phase.get() == ConnectionPhase::Serving || self.streaming.get() {
             return;
@@ -253,7 +259,8 @@ impl Connections {
         }
     }
 
-    /// Starts a graceful shutdown: each connection closes after its current response.
+    /// Starts a graceful shutdown: each connection closes after its current response. One that has
+    /// not sent a byte yet is closed at once.
     pub fn stop(&self) {
         for activity in self.activity_by_id.borrow().values() {
             activity.stopping.set(true);

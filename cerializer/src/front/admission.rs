@@ -13,7 +13,8 @@ use crate::http::problem::{Kind, Problem};
 /// Maximum length of one batch or pipeline, and of its response.
 pub(super) const BATCH_JSON_BYTES_MAX: usize = 16 << 20;
 
-/// The total budget: enough for the longest import line plus the longest batch.
+/// The memory budget for all buffered JSON: enough for the longest import line plus the longest
+/// batch.
 const JSON_BUDGET_BYTES: usize = 128 << 20;
 
 /// Maximum concurrent imports and exports; each may hold a sub-batch in memory.
@@ -66,7 +67,8 @@ impl AdmissionControl {
         Arc::clone(&self.import_export_permits).try_acquire_owned().map_err(busy)
     }
 
-    /// Waits for a permit for one more large body (`--bodies-max`).
+    /// Waits for a permit for one more large body or RESP request (`--bodies-max`). Fails with
+    /// `Busy` after `--body-timeout`.
     pub(super) async fn acquire_body_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
         let permit = Arc::clone(&self.large_body_permits).acquire_owned();
         match tokio::time::timeout(self.permit_timeout, permit).await {
@@ -75,7 +77,8 @@ impl AdmissionControl {
         }
     }
 
-    /// Waits for capacity for a sub-batch. A single operation skips the wait, as a GET does.
+    /// Waits for `weight` permits for a sub-batch; fails with `Busy` after `--body-timeout`. A
+    /// single operation skips the wait, as a GET does, and gets `None`.
     pub(super) async fn acquire_sub_batch_permit(
         &self,
         operation_count: usize,

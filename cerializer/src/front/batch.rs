@@ -39,6 +39,9 @@ struct BatchResponseBuilder<'a> {
 }
 
 impl Service {
+    /// `POST /v1/batch`: runs the operations in sub-batches, and answers 200 with a result for
+    /// each. Operations not yet sent after `--body-timeout` are not executed, and get a `Busy`
+    /// result.
     pub(super) async fn handle_batch(
         &self,
         mut request: Request<Inbound>,
@@ -68,6 +71,8 @@ impl Service {
         Ok(results.into_reply())
     }
 
+    /// `POST /v1/kv/KEY?op=`: runs one operation, and answers with its JSON result. The version
+    /// that it wrote, if any, is the `ETag`.
     pub(super) async fn handle_single_operation(
         &self,
         mut request: Request<Inbound>,
@@ -85,6 +90,8 @@ impl Service {
         Ok(reply)
     }
 
+    /// Completes each operation, and appends its result or problem to `results`, followed by a
+    /// comma.
     async fn complete_sub_batch(
         &self,
         mut sub_batch: SubBatch<'_>,
@@ -156,6 +163,8 @@ impl BatchResponseBuilder<'_> {
         self.json_body.push(b'}');
     }
 
+    /// Grows the reservation to cover the response with this entry added. Fails if the response
+    /// would exceed 16 MiB, or the memory budget is used up.
     fn reserve_memory_for_entry(
         &mut self,
         key: &[u8],
@@ -170,6 +179,8 @@ impl BatchResponseBuilder<'_> {
         self.reservation.grow_to(bytes)
     }
 
+    /// Appends the JSON result of a successful write, and returns its new version (`None` for a
+    /// delete). Any other answer is returned as a problem, and appends nothing.
     fn add_write_result(
         &mut self,
         action: &Action<'_>,

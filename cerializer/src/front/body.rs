@@ -64,7 +64,8 @@ impl Body for Inbound {
     }
 }
 
-/// The next chunk of `body`; `None` at its end.
+/// The next chunk of `body`; `None` at its end. Fails if none arrives within `limit`. Trailers
+/// yield an empty chunk.
 pub(super) async fn next_chunk<B>(body: &mut B, limit: Duration) -> Result<Option<Bytes>, Problem>
 where
     B: Body<Data = Bytes, Error: Display> + Unpin,

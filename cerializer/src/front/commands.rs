@@ -36,7 +36,8 @@ impl Service {
     }
 
     /// Sends `commands` once, to the leader of `key` if possible, and returns the replies. The
-    /// commands run in the key's database, and must not select another.
+    /// commands run in the key's database, and must not select another. Waits for a body permit
+    /// first.
     pub(super) async fn execute_resp_commands(
         &self,
         key: Key<'_>,
@@ -50,7 +51,8 @@ impl Service {
         Ok(replies)
     }
 
-    /// Executes `transaction` only if `key` does not exist. Returns whether it was executed.
+    /// Executes `transaction` only if `key` does not exist, using WATCH. Returns whether it was
+    /// executed; fails with `Busy` if a concurrent write aborts it.
     pub(super) async fn execute_if_absent(
         &self,
         key: Key<'_>,
@@ -84,6 +86,9 @@ impl Service {
         self.cluster.redis(key).await.map_err(|failure| problem_from_failure(&failure, true))
     }
 
+    /// Sends `commands` and reads their replies within the node timeout, growing `reservation` to
+    /// hold them. Every failure is reported as an unknown outcome; a timeout or I/O error is also
+    /// counted.
     async fn send_and_read_resp_replies(
         &self,
         connection: &Connection,

@@ -33,7 +33,8 @@ pub(super) struct ValueDownload {
 }
 
 impl Service {
-    /// Reads `key` again. The entry may be newer than the one that was found too long.
+    /// Waits for a body permit, and reads `key` again on a dedicated connection. The entry may be
+    /// newer than the one that was found too long; its value comes only from the download.
     pub(super) async fn start_value_download(
         &self,
         key: Key<'_>,
@@ -85,6 +86,8 @@ impl ValueDownload {
         Ok(all.freeze())
     }
 
+    /// The next chunk of the whole value, ignoring the range. Returns the connection to its pool
+    /// once the last byte is read.
     fn poll_chunk_from_node(&mut self, cx: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
         let Some((_, connection)) = &mut self.node_connection else { return Poll::Ready(None) };
         let chunk = match self.inline_value.take() {

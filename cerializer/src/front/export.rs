@@ -42,6 +42,8 @@ struct Export {
 }
 
 impl Service {
+    /// `GET /v1/bulk`: takes an export permit, scans the first page of keys, and spawns the task
+    /// that streams the response body.
     pub(super) async fn export(
         self: &Rc<Self>,
         request: &Request<Inbound>,
@@ -67,6 +69,7 @@ impl Service {
 }
 
 impl Export {
+    /// Streams all pages. A failure aborts the response body, so that the client notices.
     async fn run(mut self, first: KeysAndNextCursor) {
         if let Err(problem) = self.write_pages(first).await
             && self.chunk_sender.send(Err(io::Error::other(problem.detail.clone()))).await.is_ok()
@@ -100,6 +103,8 @@ impl Export {
         }
     }
 
+    /// Reads the keys in sub-batches, and writes the lines of each string or collection. Keys
+    /// deleted since the scan are skipped.
     async fn export_keys_with_values(&mut self, keys: Vec<Vec<u8>>) -> Result<(), Problem> {
         let database = self.database;
         let read = |key: Vec<u8>| Operation { database, key: key.into(), action: Action::Get };
@@ -136,7 +141,8 @@ impl Export {
         self.buffer_output(b"}\n").await
     }
 
-    /// A value above 1 MiB is always written in base64, since only its end shows if it is UTF-8.
+    /// Downloads the value and writes its line; does nothing if the key is gone. A value above 1
+    /// MiB is always written in base64, since only its end shows if it is UTF-8.
     async fn write_long_value(&mut self, key: &[u8]) -> Result<(), Problem> {
         let target = Key { database: self.database, name: key };
         let (entry, mut download) = match self.service.start_value_download(target).await {
@@ -157,11 +163,14 @@ impl Export {
         self.buffer_output(&after).await
     }
 
+    /// Appends `text` to the output, and flushes once 64 KiB are buffered.
     async fn buffer_output(&mut self, text: &[u8]) -> Result<(), Problem> {
         self.text.extend_from_slice(text);
         if self.text.len() as u64 >= SMALL_BODY_BYTES_MAX { self.flush().await } else { Ok(()) }
     }
 
+    /// Waits until the client can take a chunk, and passes on the buffered output, if any. Fails if
+    /// the client has disconnected.
     async fn flush(&mut self) -> Result<(), Problem> {
         let permit = self.chunk_sender.reserve().await;
         let permit = permit.map_err(|_| Problem::new(Kind::BodyTimeout, "client disconnected"))?;

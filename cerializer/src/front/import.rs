@@ -40,6 +40,7 @@ struct Import<'a> {
 #[derive(Default, Serialize)]
 struct ImportedKeyCounts {
     imported: u64,
+    /// Keys that already existed and were not overwritten (`existing=keep`).
     kept: u64,
     /// Imported keys that had already expired.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -59,6 +60,8 @@ impl ImportedKeyCounts {
 }
 
 impl Service {
+    /// `POST /v1/bulk`: stores the lines of the body, and answers with the counts of keys. It stops
+    /// at the first line that fails, and names it; earlier lines stay stored.
     pub(super) async fn import(&self, request: Request<Inbound>) -> Result<Reply, Problem> {
         let database = route::database(request.uri().path())?;
         let parameters = query::parse(request.uri().query(), ["existing"]);
@@ -123,6 +126,8 @@ impl Import<'_> {
         self.execute_writes(&operations).await
     }
 
+    /// Runs the writes in sub-batches, counts each key as imported or kept, and advances
+    /// `self.line`. Returns at the first write that fails.
     async fn execute_writes(&mut self, mut operations: &[Operation<'_>]) -> Result<(), Problem> {
         while !operations.is_empty() {
             let answers = self.service.sub_batch(operations).await;
@@ -143,6 +148,7 @@ impl Import<'_> {
     }
 }
 
+/// Whether `written` is a put with an absolute expiry time that has passed.
 fn is_expired(written: &Action<'_>, now_ms: u64) -> bool {
     let (Action::Put(_, put, _) | Action::PutLong(_, put, _)) = written else { return false };
     matches!(put.expiry, Expiry::AtMs(expires_at_ms) if expires_at_ms <= now_ms)

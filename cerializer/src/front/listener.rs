@@ -69,6 +69,8 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     runtime.block_on(run(config))
 }
 
+/// Listens, raises the open file limit, spawns the topology and timeout tasks, serves until SIGTERM
+/// or SIGINT, and then drains.
 async fn run(config: &Config) -> Result<(), ServeError> {
     let listener = listen(config.listen)
         .map_err(|error| ServeError::Listen { address: config.listen, error })?;
@@ -138,7 +140,8 @@ struct Server {
 }
 
 impl Server {
-    /// Accepts until a signal comes.
+    /// Accepts connections and spawns a task for each, until a signal comes. Those beyond
+    /// `connections_max` get a 503.
     async fn accept_until_signal(
         &self,
         listener: &TcpListener,
@@ -171,7 +174,7 @@ impl Server {
     }
 
     /// Sends "too many connections". The short response fits the buffer of a new socket; if it does
-    /// not, the close is signal enough.
+    /// not, the close is signal enough. Logs the count of refusals at most every 10 s.
     fn refuse_with_503(&self, stream: &TcpStream) {
         let response = Problem::new(Kind::Busy, "too many connections").to_closing_response();
         if let Err(error) = stream.try_write(&response) {
@@ -191,7 +194,8 @@ impl Server {
         }
     }
 
-    /// Waits for the connections to close: at most `limit`, or until another signal arrives.
+    /// Stops the service and the connections gracefully, then waits for them to close: at most
+    /// `limit`, or until another signal arrives.
     async fn drain(&self, limit: Duration, terminate: &mut Signal, interrupt: &mut Signal) {
         self.service.stop();
         self.connections.stop();

@@ -57,6 +57,9 @@ struct MemberJson {
 }
 
 impl Service {
+    /// `GET /v1/keys`: one page of keys and the next cursor. Scans until the page has `limit` keys
+    /// or 256 KiB, the scan ends, or 250 ms have passed. A page above 64 KiB waits for a body
+    /// permit.
     pub(super) async fn keys(&self, uri: &Uri) -> Result<Reply, Problem> {
         let database = route::database(uri.path())?;
         let (prefix, limit, mut cursor) =
@@ -96,6 +99,7 @@ impl Service {
         Ok(whole(StatusCode::OK, "application/json", with_permit(json(&page), permit)))
     }
 
+    /// `GET /v1/cluster/members`, from the cached topology. Fails unless the cluster is ready.
     pub(super) fn members(&self, query: Option<&str>) -> Result<Reply, Problem> {
         let [] = query::parse(query, []).map_err(bad_query_problem)?;
         if !self.cluster.is_ready() {
@@ -116,6 +120,7 @@ impl Service {
     }
 }
 
+/// The prefix, the limit (1 to 1000, default 100) and the cursor (default 0), in that order.
 fn parse_page_query(query: Option<&str>) -> Result<(Vec<u8>, u64, u64), BadQuery> {
     let [prefix, limit, cursor] = query::parse(query, ["prefix", "limit", "cursor"])?;
     let hint = "write a number from 1 to 1000";

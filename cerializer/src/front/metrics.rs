@@ -110,7 +110,7 @@ impl Metrics {
         InFlightGuard(&self.in_flight_count)
     }
 
-    /// Records a finished request.
+    /// Records a finished request in the request counter and the duration histogram.
     pub fn count(&self, method: &Method, route: Route, status: StatusCode, took: Duration) {
         let method = HTTP_METHOD_LABELS.iter().position(|name| *name == method.as_str());
         let method = method.unwrap_or(HTTP_METHOD_LABELS.len() - 1);
@@ -129,7 +129,8 @@ impl Metrics {
         histogram.observe(took.as_secs_f64());
     }
 
-    /// All metrics in the Prometheus text format.
+    /// Updates the in-flight, connection and upstream error metrics, and returns all metrics in the
+    /// Prometheus text format.
     pub fn text(&self, cluster: &Cluster, connections: usize) -> Vec<u8> {
         self.in_flight_gauge.set(self.in_flight_count.get());
         self.connections.set(connections as i64);

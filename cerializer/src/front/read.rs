@@ -26,6 +26,7 @@ struct ReadRequest {
     key: OwnedKey,
     conditions: Conditions,
     is_json_wanted: bool,
+    /// The `Range` header; ignored for HEAD and for the JSON envelope.
     range: Option<RequestedRange>,
 }
 
@@ -50,6 +51,7 @@ impl ReadRequest {
     }
 
     /// The representation to serve, or in the inner `Err` the 304 if the client has it cached.
+    /// Fails if `If-Match` does not hold, or if JSON is wanted for a value above 1 MiB.
     fn representation(&self, entry: &Entry) -> Result<Result<ValueRepresentation, Reply>, Problem> {
         if self.is_json_wanted && u64::from(entry.value_bytes) > BUFFERED_BODY_BYTES_MAX {
             let detail = "values above 1 MiB are not available as JSON: omit Accept";
@@ -106,7 +108,7 @@ impl Service {
         }
     }
 
-    /// Fetches the entry of `key`.
+    /// Fetches the entry of `key`. A missing key is a `NoSuchKey` problem.
     pub(super) async fn entry(&self, key: Key<'_>, kind: GetKind) -> Result<Entry, Problem> {
         match self.cluster.call(key, Op::Get(kind)).await {
             Ok(Answer::Entry(entry)) => Ok(entry),
@@ -117,7 +119,7 @@ impl Service {
 
     /// Fetches a short range of a long value with GETRANGE, so that the rest is not transferred.
     /// GETRANGE returns no version, so the result counts only if the version of `entry` is still
-    /// current afterwards.
+    /// current afterwards. `None` otherwise, on any error, and for a range above 1 MiB.
     async fn fetch_range(&self, key: Key<'_>, entry: &Entry, part: &Range<u64>) -> Option<Bytes> {
         if part.end - part.start > BUFFERED_BODY_BYTES_MAX {
             return None;

@@ -105,6 +105,7 @@ impl ValueRepresentation {
         reply
     }
 
+    /// Sets `ETag`, `Vary: accept` and `Cache-Control`: `no-store` for JSON, else `no-cache`.
     fn add_cache_headers(&self, reply: &mut Reply) {
         let cache_control = if self.json { "no-store" } else { "no-cache" };
         let headers = reply.headers_mut();

@@ -70,7 +70,8 @@ impl Service {
         self.watch_feeds.stop();
     }
 
-    /// Answers one request.
+    /// Answers one request: dispatches it, turns a problem into its response, adds the CORS
+    /// headers, and records the metrics.
     pub async fn answer(self: &Rc<Self>, request: Request<Inbound>) -> Reply {
         let started_at = stopwatch();
         let _in_flight = self.metrics.begin();
@@ -88,8 +89,9 @@ impl Service {
         reply
     }
 
-    /// Large handler futures are boxed, since every request moves a future as large as the largest
-    /// branch.
+    /// Validates the head, answers a CORS preflight, authorizes the request unless its route is
+    /// open, and calls the handler. Large handler futures are boxed, since every request moves a
+    /// future as large as the largest branch.
     async fn dispatch(
         self: &Rc<Self>,
         route: Route,
@@ -166,7 +168,8 @@ impl Service {
         }
     }
 
-    /// Buffers a body that must be complete before it is processed.
+    /// Reads the whole body into memory, which counts against the JSON budget until it is freed.
+    /// Fails if the body exceeds `max` bytes or stalls, or the budget is used up.
     pub(super) async fn buffer_body(
         &self,
         body: &mut Inbound,

@@ -54,7 +54,8 @@ impl<'a> SubBatch<'a> {
         }
     }
 
-    /// Takes the result of the operation at this index.
+    /// Takes the result of the operation at this index. A failure, or an increment that overflows,
+    /// becomes a problem.
     pub(super) fn take_result(&mut self, at: usize) -> Result<Answer, Problem> {
         let answer = match &mut self.outcome {
             SubBatchResults::PerOperation(answers) => answers.take(at),
@@ -99,7 +100,8 @@ impl Service {
         SubBatch { operations: sub_batch, outcome: SubBatchResults::PerOperation(answers) }
     }
 
-    /// The leading operations that form one sub-batch, and their weight.
+    /// The leading operations that form one sub-batch, and their weight. It ends at the weight
+    /// limit and, unless all are reads, before a repeated key or a long value.
     fn first_sub_batch<'a>(&self, operations: &'a [Operation<'a>]) -> (&'a [Operation<'a>], usize) {
         let mut candidates = operations.iter().take(self.admission.sub_batch_weight_max);
         let only_reads = candidates.all(|operation| matches!(operation.action, Action::Get));
@@ -116,6 +118,7 @@ impl Service {
         (operations, total_weight)
     }
 
+    /// Whether the operation's value is above 64 KiB or above `--body-bytes-max`.
     fn needs_own_sub_batch(&self, operation: &Operation<'_>) -> bool {
         operation.value_bytes() as u64 > SMALL_BODY_BYTES_MAX.min(self.body_bytes_max)
     }
@@ -141,7 +144,8 @@ impl Service {
         self.stream_value_to_node(key, set, source).await
     }
 
-    /// `entry` and its value. Downloads both again if the value was not inline.
+    /// `entry` and its value. Downloads both again if the value was not inline. Fails for a value
+    /// above 1 MiB.
     pub(super) async fn entry_with_value(
         &self,
         key: Key<'_>,
@@ -195,6 +199,7 @@ impl Call for Operation<'_> {
     }
 }
 
+/// The native operation for `action`; for `getdel`, only its read. Panics on `PutLong`.
 #[inline]
 fn op<'a>(action: &'a Action<'_>) -> Op<'a> {
     match action {

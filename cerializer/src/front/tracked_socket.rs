@@ -114,6 +114,7 @@ impl AsyncRead for ActivityTrackingSocket {
 }
 
 impl AsyncWrite for ActivityTrackingSocket {
+    /// Writes `bytes`, or a problem in their place if no response is pending.
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -148,6 +149,8 @@ impl AsyncWrite for ActivityTrackingSocket {
         flushed
     }
 
+    /// Closes the write side. If request input may be unread, then discards input until EOF (a
+    /// lingering close).
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.activity.unread.get() {
             return Pin::new(&mut self.stream).poll_shutdown(cx);

@@ -29,6 +29,9 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const SSE_CONTENT_TYPE: &str = "text/event-stream";
 
 impl Service {
+    /// `GET /v1/watch`: subscribes to the database's feed, resuming after `Last-Event-ID` or
+    /// `?after=`, and spawns the task that streams events. An `EventSource` that cannot subscribe
+    /// gets a 200 with a `problem` event.
     pub(super) async fn handle_watch(&self, request: &Request<Inbound>) -> Result<Reply, Problem> {
         let database = route::database(request.uri().path())?;
         let [prefix, after, duration, _] =

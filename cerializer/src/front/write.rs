@@ -54,6 +54,8 @@ fn parse_expiry_and_metadata<B>(request: &Request<B>) -> Result<Put, Problem> {
 }
 
 impl Service {
+    /// Handles PUT of a key. A value above 64 KiB is streamed on a dedicated connection. A body
+    /// without `Content-Length` is buffered first, and may have at most 1 MiB.
     pub(super) async fn put(&self, request: Request<Inbound>) -> Result<Reply, Problem> {
         let write_request = WriteRequest::parse(&request)?;
         let put = parse_expiry_and_metadata(&request)?;
@@ -94,6 +96,8 @@ impl Service {
         Self::reply_for_write_answer(self.write_conditionally(&write_request, write).await?)
     }
 
+    /// Handles DELETE of a key, under its preconditions: 204, or 404 for a missing key unless
+    /// `?missing=ok` is given.
     pub(super) async fn handle_delete<B>(&self, request: &Request<B>) -> Result<Reply, Problem> {
         let bad = |error: BadQuery| Problem::new(Kind::BadRequest, error);
         let write_request = WriteRequest::parse(request)?;
@@ -116,7 +120,8 @@ impl Service {
         }
     }
 
-    /// Writes under the request's preconditions.
+    /// Writes under the request's preconditions. If a node cannot check them, reads the version,
+    /// checks them here, and writes only if it is unchanged; that is tried up to 4 times.
     async fn write_conditionally<'a>(
         &self,
         write_request: &WriteRequest,
@@ -138,6 +143,8 @@ impl Service {
         Err(Problem::new(Kind::Busy, "too many concurrent writes to the key: retry"))
     }
 
+    /// Sends one write, with failover. A failure becomes a problem, `OutcomeUnknown` if the write
+    /// may have been executed. A node's refusal is an `Ok` answer.
     pub(super) async fn try_write(&self, key: Key<'_>, op: Op<'_>) -> Result<Answer, Problem> {
         self.cluster.call(key, op).await.map_err(|failure| problem_from_failure(&failure, true))
     }
@@ -167,6 +174,8 @@ impl Service {
         Ok(if met { Ok(unchanged(current)) } else { Err(current) })
     }
 
+    /// 201 if the key was created, else 204, with the `ETag`. Any answer but `Written` is a
+    /// problem.
     fn reply_for_write_answer(answer: Answer) -> Result<Reply, Problem> {
         let Answer::Written { version, created } = answer else {
             return Err(problem_from_answer(answer));
@@ -177,7 +186,9 @@ impl Service {
         Ok(reply)
     }
 
-    /// Writes a long value under the request's preconditions.
+    /// Streams a long value under the request's preconditions, and builds the response. Waits for a
+    /// body permit unless `permit` is given. Fails with `Busy` if it loses a race with another
+    /// write.
     async fn put_long_value(
         &self,
         write_request: &WriteRequest,

@@ -76,6 +76,8 @@ impl<'a> Line<'a> {
         Chunk { key, kind, offset: first_element_index, expires_at_ms }
     }
 
+    /// Validates the fields, and flattens the elements into strings. A `ttl_ms` becomes an absolute
+    /// time, counted from `now_ms`.
     fn of(fields: CollectionLineJson<'a>, now_ms: u64) -> Result<Self, String> {
         item::check_key_length(&fields.key.0)?;
         let kind = Kind::plain_named(fields.r#type.as_bytes());
@@ -147,6 +149,8 @@ pub fn append_type_and_expiry(
     to.extend(format!(r#","type":"{}","ttl_ms":{expiry}"#, kind.name()).bytes());
 }
 
+/// Appends the one or two strings of an element. `None` if it is malformed, its score is NaN, or
+/// `kind` is a stream.
 fn parse_element_into<'a>(kind: Kind, json: &'a str, to: &mut Vec<Cow<'a, [u8]>>) -> Option<()> {
     match kind {
         Kind::List | Kind::Set => to.push(serde_json::from_str::<Binary<'_>>(json).ok()?.0),

@@ -49,7 +49,8 @@ impl Origins {
         Err(Problem::new(Kind::Forbidden, format!("--cors-origins does not allow {origin:?}")))
     }
 
-    /// Adds the CORS headers that let the `allowed` origin read `reply`.
+    /// Adds the CORS headers that let the `allowed` origin read `reply`. If any origin is
+    /// configured, adds `Vary: origin` even when `allowed` is `None`.
     pub fn grant(&self, allowed: Option<HeaderValue>, reply: &mut Reply) {
         let headers = reply.headers_mut();
         if !self.0.is_empty() {

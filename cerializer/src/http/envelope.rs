@@ -83,6 +83,8 @@ pub fn around_base64(key: &[u8], entry_meta: &EntryMeta<'_>) -> (Vec<u8>, Vec<u8
     (before, after)
 }
 
+/// Appends the fields `version` and `ttl_ms`, and those of `expires_at_ms`, `content_type` and
+/// `content_encoding` that are set, each after a comma.
 fn append_entry_meta(entry_meta: &EntryMeta<'_>, to: &mut Vec<u8>) {
     let digits_at = to.len() + r#","version":""#.len();
     to.extend_from_slice(br#","version":"0123456789abcdef","ttl_ms":"#);

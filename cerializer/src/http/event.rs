@@ -60,7 +60,8 @@ impl Reset {
     }
 }
 
-/// A `put` or `delete` event. `now_ms` is the Unix time that `ttl_ms` counts from.
+/// A `put` or `delete` event. `now_ms` is the Unix time that `ttl_ms` counts from. A `put` without
+/// an inline value has the value's length, or the collection's type, instead.
 pub fn change(id: EventId, change: &Change, now_ms: u64) -> Vec<u8> {
     let Change { key, version, stored, .. } = change;
     let name = if stored.is_some() { "put" } else { "delete" };

@@ -39,7 +39,8 @@ pub fn batch(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Prob
     Ok(operations)
 }
 
-/// Parses an import line into its write.
+/// Parses an import line into its put. With `keep_existing`, the put applies only if the key is
+/// absent.
 ///
 /// # Errors
 ///
@@ -81,8 +82,8 @@ pub(super) fn check_key_length(key: &[u8]) -> Result<(), String> {
     fits.then_some(()).ok_or_else(|| format!("the key exceeds {KEY_BYTES_MAX} bytes"))
 }
 
-/// The absolute time takes precedence over the TTL, so a key that has expired since its export
-/// stays expired.
+/// Validates the fields `expires_at_ms` and `ttl_ms`; `None` if neither is given. The absolute time
+/// takes precedence, so a key that has expired since its export stays expired.
 pub(super) fn expiry(at_ms: Option<i64>, ttl_ms: Option<u64>) -> Result<Option<Expiry>, String> {
     match (at_ms, ttl_ms) {
         // Read as milliseconds, this is in 1970 and would delete the key.
@@ -195,6 +196,7 @@ impl<'a> UnvalidatedOperation<'a> {
         }
     }
 
+    /// Takes the fields `value` and `encoding`, and returns the decoded bytes.
     fn value(&mut self) -> Result<Cow<'a, [u8]>, String> {
         let value = self.value.take().ok_or("value is missing")?;
         let is_string = value.get().starts_with('"');
@@ -224,6 +226,8 @@ impl<'a> UnvalidatedOperation<'a> {
         expiry(self.expires_at_ms.take(), self.ttl_ms.take())
     }
 
+    /// Takes `if_version` or `if_exists` as the precondition: `Always` with neither, an error with
+    /// both.
     fn take_condition(&mut self) -> Result<Condition, &'static str> {
         match (self.if_version.take(), self.if_exists.take()) {
             (None, None) => Ok(Condition::Always),
@@ -236,6 +240,7 @@ impl<'a> UnvalidatedOperation<'a> {
         }
     }
 
+    /// The first optional field that was given, and that the operation has not taken.
     fn first_unused_field_name(&self) -> Option<&'static str> {
         let fields = [
             ("value", self.value.is_some()),

@@ -16,6 +16,7 @@ pub struct LongValue<'a> {
     escaped_rest: &'a str,
     /// For base64: the digits that do not yet fill a group of four.
     leftover_base64_digits: Option<String>,
+    /// The decoded length of the whole value, including the chunks already yielded.
     bytes: usize,
 }
 

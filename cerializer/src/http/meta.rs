@@ -20,7 +20,8 @@ const IGNORED_FORM_TYPE: &[u8] = b"application/x-www-form-urlencoded";
 )]
 pub struct BadMeta;
 
-/// The metadata to store for `headers`; empty without a type and an encoding.
+/// The metadata to store for `headers`; empty without a type and an encoding. The form type that
+/// curl sends by default is not stored.
 ///
 /// # Errors
 ///
@@ -73,7 +74,8 @@ fn get_header_rejecting_repeats(
 }
 
 /// The `Content-Type` and `Content-Encoding` for `meta`. A part that is not a valid header value,
-/// which another client may have written, counts as absent.
+/// which another client may have written, counts as absent. The default type is
+/// `application/octet-stream`.
 pub fn headers(meta: &[u8]) -> (HeaderValue, Option<HeaderValue>) {
     let mut lines = meta.split(|&byte| byte == b'\n');
     let mut next = || {

@@ -44,6 +44,8 @@ pub fn page() -> Reply {
     reply
 }
 
+/// Parses the TOML source, and adds the version, the `/v1/db/N` paths, the error responses and the
+/// HEAD operations.
 fn build_spec() -> Value {
     let mut spec: Value = toml::from_str(SPEC_TOML).expect("a test parses this constant");
     spec["info"]["version"] = env!("CARGO_PKG_VERSION").into();
@@ -62,7 +64,8 @@ fn build_spec() -> Value {
     spec
 }
 
-/// The variant of a path's operations that has a database parameter.
+/// The variant of a path's operations that has a database parameter. Their ids get the suffix
+/// `InDatabase`, and they get a tag of their own.
 fn with_database_parameter(mut path: Value) -> Value {
     if path["parameters"].is_null() {
         path["parameters"] = json!([]);
@@ -78,6 +81,8 @@ fn with_database_parameter(mut path: Value) -> Value {
     path
 }
 
+/// Replaces the operation's `problems` list with a response for each status. Adds the common
+/// statuses, and 401 and 403 unless the operation has its own `security`.
 fn add_error_responses(operation: &mut Map<String, Value>) {
     let own = operation.remove("problems").and_then(|own| serde_json::from_value(own).ok());
     let mut statuses: Vec<u16> = own.unwrap_or_default();

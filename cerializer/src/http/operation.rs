@@ -108,6 +108,7 @@ pub fn expiry(text: &[u8]) -> Result<Expiry, Problem> {
     ttl::parse(text).map(Expiry::InMs).map_err(bad)
 }
 
+/// The precondition of a POST: `Always`, or `If-Match` with `*` or one tag. Any other is a 400.
 fn condition<B>(request: &Request<B>) -> Result<Condition, Problem> {
     let conditions = Conditions::of(request.headers())
         .map_err(|(name, error)| Problem::bad_request(format!("{name}: {error}")))?;
@@ -116,6 +117,7 @@ fn condition<B>(request: &Request<B>) -> Result<Condition, Problem> {
     single.ok_or_else(|| Problem::bad_request(detail))
 }
 
+/// Parses `?by=`; 1 if it is absent.
 fn parse_increment(by: Option<&[u8]>) -> Result<i64, Problem> {
     let by = query::shown(by.unwrap_or(b"1"));
     by.parse().map_err(|_| Problem::bad_request(format!("by={by:?}: write a whole number")))

@@ -90,7 +90,8 @@ impl Problem {
         Self { allow, ..Self::new(Kind::MethodNotAllowed, detail) }
     }
 
-    /// The HTTP response.
+    /// The HTTP response, with the header that its kind needs (`WWW-Authenticate`, `Allow`,
+    /// `Content-Range` or `Retry-After`), and the current version, if any, as `ETag`.
     pub fn reply(&self) -> Reply {
         let status = self.kind.parts().1;
         let mut reply = reply::whole(status, MEDIA_TYPE, self.body());
@@ -117,7 +118,8 @@ impl Problem {
         reply
     }
 
-    /// [`Self::reply`] as raw HTTP/1.1 bytes, for a connection that closes afterwards.
+    /// [`Self::reply`] as raw HTTP/1.1 bytes, for a connection that closes afterwards. Of the
+    /// kind's headers, only `Retry-After` is included.
     pub fn to_closing_response(&self) -> Vec<u8> {
         let status = self.kind.parts().1;
         let headers = if status == StatusCode::SERVICE_UNAVAILABLE {

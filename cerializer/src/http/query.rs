@@ -95,6 +95,7 @@ pub fn shown(bytes: &[u8]) -> String {
     String::from_utf8_lossy(cut).into_owned()
 }
 
+/// Percent-decodes a parameter value, with `+` as a space.
 fn decode(value: &str) -> Result<Cow<'_, [u8]>, BadPercent> {
     if !value.contains('+') {
         return percent::decode(value.as_bytes());

@@ -41,7 +41,8 @@ impl RequestedRange {
         unit.eq_ignore_ascii_case("bytes").then_some(Self { span, of })
     }
 
-    /// Resolves the range for a value of length `bytes`; `None` to send the whole value.
+    /// Resolves the range for a value of length `bytes`. `None` to send the whole value: `If-Range`
+    /// does not match `version`, or a suffix of an empty value is requested.
     ///
     /// # Errors
     ///

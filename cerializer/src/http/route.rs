@@ -176,6 +176,8 @@ pub enum BadKey {
     Percent(#[from] BadPercent),
 }
 
+/// The unparsed database and the rest of a `/v1/` path; the database is "0" without `db/N`. `None`
+/// for any other path.
 fn split_database_from_path(path: &str) -> Option<(&str, &str)> {
     let rest = path.strip_prefix("/v1/")?;
     let Some(rest) = rest.strip_prefix("db/") else { return Some(("0", rest)) };

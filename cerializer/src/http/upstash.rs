@@ -44,9 +44,11 @@ pub enum Shape {
 pub struct Call {
     /// The commands to send to a node.
     pub commands: Commands,
-    /// The first argument of any command. It is usually a key, so it serves as a routing hint.
+    /// The first non-empty first argument among the commands. It is usually a key, so it serves as
+    /// a routing hint.
     pub key: Vec<u8>,
     shape: Shape,
+    /// Whether strings in replies are encoded in base64 (`Upstash-Encoding`).
     base64: bool,
     /// For each command, why it is rejected, if it is. Clients batch the commands of unrelated
     /// callers into one pipeline, so one command must not fail the others.
@@ -80,6 +82,8 @@ impl Call {
         all.0.iter().try_for_each(|command| self.parse_and_add_command(command.get().as_bytes()))
     }
 
+    /// Parses and queues one command, and sets the routing key if there is none yet. A forbidden
+    /// command is an error, except in a pipeline, where only its rejection is recorded.
     fn parse_and_add_command(&mut self, text: &[u8]) -> Result<(), Problem> {
         let args: AtMost<&RawValue, ARGS_MAX> = json::parse(text, EXAMPLE_COMMAND)?;
         let args = args.0.into_iter().map(arg).collect::<Result<Vec<_>, _>>()?;
@@ -97,7 +101,8 @@ impl Call {
         Ok(())
     }
 
-    /// The status and body of the response, built from the node's `replies`.
+    /// The status and body of the response, built from the node's `replies`. The status is 400 if a
+    /// single command fails or a transaction is aborted, else 200.
     pub fn answer(&self, replies: &[u8]) -> (StatusCode, Vec<u8>) {
         let mut tokens = resp::tokens(replies).peekable();
         let failure = match (self.shape, tokens.peek()) {
@@ -117,6 +122,7 @@ impl Call {
         (if failure.is_some() { StatusCode::BAD_REQUEST } else { StatusCode::OK }, text)
     }
 
+    /// Writes a JSON array with one item per command: its rejection, or else the next reply.
     fn write_result_array(&self, tokens: &mut dyn Iterator<Item = Token<'_>>, to: &mut Vec<u8>) {
         to.push(b'[');
         for refusal in &self.rejection_by_command {
@@ -178,6 +184,8 @@ impl Call {
     }
 }
 
+/// Whether `Upstash-Encoding` is base64. Fails on any other encoding, and on an
+/// `Upstash-Response-Format` other than json.
 fn wants_base64(headers: &HeaderMap) -> Result<bool, Problem> {
     if headers.get("upstash-response-format").is_some_and(|format| format != "json") {
         return Err(Problem::bad_request("Upstash-Response-Format: only json is supported"));

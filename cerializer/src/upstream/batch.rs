@@ -31,6 +31,8 @@ struct CallsForConnection {
 }
 
 impl CallsForConnection {
+    /// Queues these calls on the lane's connection, connecting first if needed, and does not wait
+    /// for answers. If connecting fails, each call fails in `collector`.
     async fn send(&self, calls: &[impl Call], collector: &AnswerCollector) {
         let channel = match self.node.channel(self.lane) {
             Some(channel) => Ok(channel),
@@ -77,6 +79,8 @@ impl Cluster {
         answers
     }
 
+    /// Groups the calls at the indexes `unanswered` by node and lane. A call goes to its slot's
+    /// leader, or to another node if the leader is unknown, dead or among `failed`.
     fn group_calls_by_connection(
         &self,
         calls: &[impl Call],

@@ -117,6 +117,8 @@ impl BodyConnection {
         }
     }
 
+    /// Selects the key's database and queues the request, without sending it. Panics if the
+    /// previous value is not fully sent, or the connection is full.
     fn queue_request(&mut self, key: Key<'_>, op: Op<'_>) -> Result<(), Failure> {
         if !self.socket.conversation.select(key.database) {
             return Err(Failure::databases_unsupported());

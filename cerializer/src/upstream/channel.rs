@@ -106,7 +106,7 @@ fn complete_oldest_request(
 }
 
 impl Channel {
-    /// Connects.
+    /// Connects, completes the handshake, and spawns the task that does the socket's I/O.
     ///
     /// # Errors
     ///
@@ -204,7 +204,8 @@ impl Channel {
         state.wake();
     }
 
-    /// Moves bytes between the socket and the state until the connection closes.
+    /// Moves bytes between the socket and the state until the connection closes. Then logs the
+    /// reason, if any, and fails the requests still in flight.
     async fn run_socket_io(self, stream: tokio::net::TcpStream) {
         let mut driver = SocketDriver { stream, buffer: bytes::BytesMut::new(), state: self.0 };
         let why = poll_fn(|cx| driver.poll_io(cx)).await;
@@ -218,6 +219,8 @@ impl Channel {
 }
 
 impl ChannelState {
+    /// Selects the key's database and adds the request to the next frame. Fails if the connection
+    /// has failed or is full, the request is too long, or the node lacks that database.
     #[expect(clippy::inline_always, reason = "moving the request costs more than encoding it")]
     #[inline(always)]
     fn encode_request(&mut self, key: Key<'_>, op: Op<'_>) -> Result<(), Failure> {
@@ -241,6 +244,7 @@ impl ChannelState {
         }
     }
 
+    /// Appends `requester` to the queue with the current time, and wakes the I/O task.
     fn push_in_flight(&mut self, requester: Requester) {
         self.in_flight
             .push_back(InFlightRequest { queued_at_ms: self.endpoint.clock.millis(), requester });
@@ -259,7 +263,8 @@ impl ChannelState {
         Failure::Lost { sent: false, why }
     }
 
-    /// Marks the connection as failed, and fails every request in flight.
+    /// Marks the connection as failed, and fails every request in flight. Does nothing if it has
+    /// already failed.
     fn fail_connection_and_requests(&mut self, failure: &Failure) {
         if self.failure.is_some() {
             return;
@@ -276,6 +281,8 @@ impl ChannelState {
         self.wake();
     }
 
+    /// Decodes `bytes`, and delivers each answer to the oldest request. `Err` says why the
+    /// connection must close.
     fn receive(&mut self, bytes: &[u8]) -> Result<(), String> {
         let Self { conversation: Some(conversation), in_flight, .. } = self else { return Ok(()) };
         let mut unexpected = None;
@@ -329,6 +336,8 @@ impl SocketDriver {
     }
 }
 
+/// Reads from the socket until it would block, and delivers the answers. Yields after
+/// `READS_PER_TURN_MAX` reads, and wakes itself. `Err` says why the connection must close.
 fn receive(
     stream: &mut tokio::net::TcpStream,
     buffer: &mut bytes::BytesMut,

@@ -122,6 +122,8 @@ impl Cluster {
         Ok(self.connect_with_failover(key, connect).await?.1)
     }
 
+    /// Runs `connect` on the leader of `key`, then on other nodes, up to `NODES_TRIED_MAX` in all.
+    /// Counts each failure, and returns the last if none succeeds.
     async fn connect_with_failover<T>(
         &self,
         key: Key<'_>,
@@ -167,6 +169,8 @@ impl Cluster {
         }
     }
 
+    /// Asks one known node after another, for 1 s each, until one returns a topology. Fails once
+    /// all were tried.
     async fn fetch_topology(&self) -> Result<Answer, Failure> {
         let mut tried = Vec::new();
         loop {
@@ -206,7 +210,9 @@ impl Cluster {
         self.routing.borrow().nodes().map(|node| node.address().to_owned()).collect()
     }
 
-    /// Periodic check for stalled and timed-out requests.
+    /// Periodic check: drops closed idle RESP connections, fails timed-out connections, and
+    /// replaces stalled ones and marks their slots as suspect. If a node has stalled connections,
+    /// fails their requests if it is reported dead, and else schedules a topology refresh.
     pub fn check(&self) {
         self.idle.check();
         let routing = self.routing.borrow();
@@ -248,8 +254,9 @@ impl Cluster {
         self.routing.borrow().leader(slot)
     }
 
-    /// The lane for a request for `key` to a node that is its leader or not. A request without a
-    /// key involves all nodes, so it counts as forwarded.
+    /// The lane for `key`: `Doubted` if its slot is suspect or has no live leader in the topology,
+    /// else `Led` if the node is its leader, else `Forwarded`. A request without a key is
+    /// `Forwarded`.
     #[inline]
     pub(super) fn choose_connection_lane(&self, key: Key<'_>, is_leader: bool) -> Lane {
         let is_fast_path =
@@ -257,6 +264,8 @@ impl Cluster {
         if is_fast_path { Lane::Led } else { self.choose_lane_slow_path(key, is_leader) }
     }
 
+    /// `Forwarded` without a key; `Doubted` if the slot is suspect or has no live leader in the
+    /// topology; else `Led` for the leader and `Forwarded` for any other node.
     #[cold]
     fn choose_lane_slow_path(&self, key: Key<'_>, is_leader: bool) -> Lane {
         if key.name.is_empty() {
@@ -289,7 +298,7 @@ impl Cluster {
         }
     }
 
-    /// Records that the slot of `key` is served.
+    /// Clears the suspect mark of the slot of `key`, if it has one.
     #[inline]
     pub(super) fn mark_slot_served(&self, key: Key<'_>) {
         if !self.stalled_or_unserved_slots.borrow().is_empty() {
@@ -297,11 +306,15 @@ impl Cluster {
         }
     }
 
+    /// Picks an untried node round-robin, a connected one if possible; the first of `tried` if none
+    /// is left.
     pub(super) fn pick_untried_node(&self, tried: &[Rc<Node>]) -> Rc<Node> {
         self.routing.borrow().pick_untried_node(tried)
     }
 
-    /// Whether to retry the request on another node. Also counts the failure, if there is one.
+    /// Whether to retry on another node: if this one is leaving or cannot be connected to, or the
+    /// connection broke and the request is a read or was not sent. Also counts a failure, and
+    /// schedules a topology refresh after a failure or `NotServed`.
     pub(super) fn should_fail_over(&self, answer: &Result<Answer, Failure>, read: bool) -> bool {
         match answer {
             Ok(Answer::Refused { reason: Reason::Leaving, .. }) => true,

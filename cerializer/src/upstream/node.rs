@@ -37,7 +37,9 @@ pub struct Node {
     connection_by_lane: [LaneConnection; Lane::ALL.len()],
     /// Stalled connections: they get no new requests, and close once drained.
     stalled_channels: RefCell<Vec<Channel>>,
+    /// The last failed attempt to connect, with its time in coarse clock milliseconds.
     last_connect_failure: RefCell<Option<(u64, Failure)>>,
+    /// The pool of idle connections for large bodies.
     idle: RefCell<Vec<BodyConnection>>,
     is_removed_from_cluster: Cell<bool>,
     /// Whether a handshake ever succeeded, which proves that the address is right.
@@ -118,7 +120,8 @@ impl Node {
         pending.await.unwrap_or(Err(Failure::Timeout))
     }
 
-    /// The shared connection of a lane; connects if there is none.
+    /// The shared connection of a lane; connects if there is none. During the backoff after a
+    /// failed attempt, returns that failure without connecting.
     pub(super) async fn get_or_connect_channel(&self, lane: Lane) -> Result<Channel, Failure> {
         let lane = &self.connection_by_lane[lane as usize];
         let _connecting = lane.connect_lock.lock().await;
@@ -177,7 +180,8 @@ impl Node {
             .map_err(|failure| self.record_connect_failure(failure))
     }
 
-    /// Returns a connection to the pool after its body is complete.
+    /// Returns a connection to the pool after its body is complete. Drops it instead if it is not
+    /// idle, the pool is full, or the node is no longer a member.
     pub fn put_back(&self, connection: BodyConnection) {
         let mut idle = self.idle.borrow_mut();
         if idle.len() < IDLE_BODY_CONNECTIONS_MAX
@@ -218,6 +222,8 @@ impl Node {
         self.stalled_channels.take().iter().for_each(Channel::abandon);
     }
 
+    /// Moves `channel` to the stalled list, where it drains, and reconnects the lane in the
+    /// background. Does nothing if that list is full or the node is no longer a member.
     fn replace_stalled_channel(self: &Rc<Self>, lane: Lane, channel: Channel) {
         let mut stalled = self.stalled_channels.borrow_mut();
         if stalled.len() >= STALLED_CHANNELS_MAX || self.is_removed_from_cluster.get() {
@@ -231,7 +237,8 @@ impl Node {
         tokio::task::spawn_local(async move { drop(node.get_or_connect_channel(lane).await) });
     }
 
-    /// Closes all connections once no request is in flight on them.
+    /// Marks the node as no longer a member, drops its idle body connections, and closes the shared
+    /// ones once no request is in flight on them.
     pub fn retire(&self) {
         self.is_removed_from_cluster.set(true);
         self.idle.borrow_mut().clear();
@@ -252,7 +259,8 @@ impl Node {
         }
     }
 
-    /// Logs an error of this node, unless it was logged already.
+    /// Logs an error of this node as a warning, unless it or `LOGGED_ERRORS_MAX` others were logged
+    /// since a lane last connected.
     pub fn log_error(&self, why: &str) {
         let mut logged_errors = self.logged_errors.borrow_mut();
         if logged_errors.len() < LOGGED_ERRORS_MAX && !logged_errors.iter().any(|text| text == why)
@@ -275,6 +283,8 @@ impl Node {
         }
     }
 
+    /// Logs the failure and starts the reconnect backoff. Returns it, with the likely cause added
+    /// to a handshake timeout.
     fn record_connect_failure(&self, failure: Failure) -> Failure {
         let failure = match failure {
             Failure::Connect(why) if why == HANDSHAKE_TIMEOUT_MESSAGE => {

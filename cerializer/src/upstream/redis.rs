@@ -42,6 +42,7 @@ impl Connection {
         Err(Failure::Refused { reason, detail: String::from_utf8_lossy(why).into_owned() })
     }
 
+    /// Connects, and sends AUTH if there is a password, then PING. Returns the replies unchecked.
     async fn connect_and_authenticate(endpoint: &Endpoint) -> io::Result<(Self, Vec<u8>)> {
         let stream = TcpStream::connect(&endpoint.address).await?;
         stream.set_nodelay(true)?;
@@ -57,7 +58,7 @@ impl Connection {
     }
 
     /// Selects `database` and waits for the reply: commands pipelined behind a rejected SELECT
-    /// would run in the wrong database.
+    /// would run in the wrong database. Does nothing if it is already selected.
     ///
     /// # Errors
     ///
@@ -75,6 +76,7 @@ impl Connection {
         Ok(Self { database, ..self })
     }
 
+    /// Sends `commands` and returns their replies. Fails if those reach `READ_BUFFER_BYTES`.
     async fn send_setup_commands(&self, commands: &Commands) -> io::Result<Vec<u8>> {
         let replies = self.exchange(commands, |bytes| bytes < READ_BUFFER_BYTES).await?;
         Ok(replies.ok_or(io::ErrorKind::InvalidData)?)
@@ -118,7 +120,8 @@ async fn with_connect_timeout<T>(step: impl Future<Output = io::Result<T>>) -> R
         .map_err(|why| Failure::Connect(why.to_string()))
 }
 
-/// The bytes that a nonblocking read or write transferred; 0 if it would block.
+/// The bytes that a nonblocking read or write transferred; 0 if it would block. A result of 0 bytes
+/// means that the node has closed the connection, and becomes an error.
 fn transferred_bytes(result: io::Result<usize>) -> io::Result<usize> {
     match result {
         Ok(0) => Err(io::Error::other("the node closed the connection")),
@@ -135,7 +138,8 @@ impl IdlePool {
     /// The pool size: as many as can be in use at once by default (`--bodies-max`).
     const CONNECTIONS_MAX: usize = 64;
 
-    /// Takes a connection to `address` that is still open.
+    /// Takes a connection to `address` that is still open. Drops the closed ones that it finds on
+    /// the way.
     pub fn take(&self, address: &str) -> Option<Connection> {
         let mut idle = self.0.borrow_mut();
         loop {
@@ -147,7 +151,8 @@ impl IdlePool {
         }
     }
 
-    /// Returns a connection to the pool. All its replies must have arrived.
+    /// Returns a connection to the pool. All its replies must have arrived. A full pool drops its
+    /// oldest connection.
     pub fn put_back(&self, connection: Connection) {
         let mut idle = self.0.borrow_mut();
         if idle.len() == Self::CONNECTIONS_MAX {

@@ -91,7 +91,7 @@ impl Socket {
         self.stream.read_buf(&mut self.buffer).await
     }
 
-    /// Parses the buffered bytes, and passes each event to `on_event`.
+    /// Parses the buffered bytes, passes each event to `on_event`, and clears the buffer.
     ///
     /// # Errors
     ///
@@ -103,7 +103,7 @@ impl Socket {
     }
 }
 
-/// Whether `stream` is still open and has no unread bytes.
+/// Whether `stream` is still open and has no unread bytes. If it has some, one byte is consumed.
 pub fn is_silent(stream: &TcpStream) -> bool {
     stream.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
 }

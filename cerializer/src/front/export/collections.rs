@@ -13,7 +13,8 @@ use crate::key::Key;
 use crate::resp::{self, Commands, Token};
 
 impl Export {
-    /// Writes one line per page of the collection.
+    /// Writes one line per page of the collection. A stream gets only a marker line, and a key that
+    /// is gone gets none.
     pub(super) async fn write_collection(&mut self, key: &[u8]) -> Result<(), Problem> {
         let Some((mut chunk, mut walk)) = self.fetch_collection_header(key).await? else {
             return Ok(());

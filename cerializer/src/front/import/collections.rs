@@ -39,6 +39,8 @@ impl Import<'_> {
         }
     }
 
+    /// Replaces the key with this chunk, unless it exists and `keep_existing` is set. Counts the
+    /// key as imported or kept, and makes it the current collection.
     async fn store_first_chunk(
         &mut self,
         chunk: &Chunk<'_>,
@@ -60,6 +62,9 @@ impl Import<'_> {
         Ok(())
     }
 
+    /// Appends a chunk, or skips it if its collection was kept. Fails if the earlier chunks are
+    /// missing and the key has not expired, or if `keep_existing` is set and it is not the current
+    /// collection.
     async fn store_later_chunk(
         &self,
         chunk: &Chunk<'_>,
@@ -90,7 +95,8 @@ impl Import<'_> {
             && chunk.has_earlier_chunks(self.run_transaction(chunk, transaction).await?))
     }
 
-    /// Runs `transaction` and returns its first result.
+    /// Runs `transaction` on the chunk's key. Returns its first result, or 0 if that is not an
+    /// integer.
     async fn run_transaction(
         &self,
         chunk: &Chunk<'_>,

@@ -16,6 +16,7 @@ pub(super) struct Backlog {
     events: VecDeque<BacklogEvent>,
     /// The number of events dropped from the front.
     dropped_event_count: u64,
+    /// The approximate memory of `events`.
     bytes: usize,
     pub(super) waiters: RefCell<Waiters>,
     pub(super) is_feed_ready: bool,
@@ -31,6 +32,7 @@ pub(super) enum BacklogEvent {
 }
 
 impl BacklogEvent {
+    /// Whether a client that watches `prefix` gets this event. A reset matches every prefix.
     pub(super) fn matches_prefix(&self, prefix: &[u8]) -> bool {
         match self {
             Self::Change { key, .. } => key.starts_with(prefix),
@@ -65,6 +67,8 @@ impl Backlog {
         Some(self.events.range(number.checked_sub(self.dropped_event_count)? as usize..))
     }
 
+    /// Appends the event for `notice`, and wakes the waiters that it matches. `Notice::Ready` adds
+    /// no event, and only marks the feed as ready. Never trims.
     pub(super) fn push(&mut self, notice: Notice, now_ms: u64) {
         let backlog_event = match notice {
             Notice::Ready => return self.is_feed_ready = true,
@@ -86,6 +90,7 @@ impl Backlog {
         self.events.push_back(backlog_event);
     }
 
+    /// Records why the feed has closed, and wakes all waiters.
     pub(super) fn close(&mut self, why: Problem) {
         self.close_reason = Some(why);
         self.waiters.borrow_mut().wake_all(self.last_event_number());

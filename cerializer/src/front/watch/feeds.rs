@@ -70,7 +70,7 @@ impl Feeds {
     }
 
     /// Subscribes a client to a database's backlog. Returns once every later change is certain to
-    /// reach the backlog.
+    /// reach the backlog. Starts the feed if there is none. Fails with `Busy` at `clients_max`.
     pub(super) async fn add_subscriber(
         self: &Rc<Self>,
         database: Database,
@@ -92,6 +92,8 @@ impl Feeds {
         problem.map_or(Ok(backlog), Err)
     }
 
+    /// Starts a thread that watches `database`, and a task that fills its backlog and removes the
+    /// feed when it ends. Returns the first subscription.
     fn start_feed(
         self: &Rc<Self>,
         database: Database,
@@ -118,7 +120,8 @@ impl Feeds {
         Ok(first)
     }
 
-    /// Moves notices into the backlog until the feed closes. Returns why it closed.
+    /// Moves notices into the backlog, and trims it to its share of `BACKLOG_BYTES_MAX`, until the
+    /// watch fails or has had no client for a minute. Returns why it ended.
     async fn fill_backlog(
         &self,
         backlog: &watch::Sender<Backlog>,
@@ -151,6 +154,8 @@ impl Feeds {
     }
 }
 
+/// Blocks about a second for a notice, and adds those already received, up to `BATCH_NOTICES_MAX`.
+/// The batch is empty if none came.
 fn wait_for_notice_batch(watch: &mut Watch) -> NoticeBatch {
     let first = watch.wait_for(EMPTY_BATCH_INTERVAL)?;
     // Errors are sticky, so one that is ignored here is returned by the next call.

@@ -28,7 +28,8 @@ pub(super) struct Subscriber {
 }
 
 impl Subscriber {
-    /// Sets the position: after `last_id`, or else at the end. Returns the first message.
+    /// Sets the position: after `last_id`, or else at the end. Returns the first message: `ready`
+    /// without an id, only the id when resuming, or `reset` if the id is not of this feed.
     pub(super) fn seek_and_encode_first_event(&mut self, last_id: Option<&[u8]>) -> Vec<u8> {
         self.last_consumed_event_number = self.backlog.borrow().last_event_number();
         let end = self.id();
@@ -93,6 +94,8 @@ impl Subscriber {
         }
     }
 
+    /// Consumes events until about `CHUNK_BYTES` match the prefix, and returns those. If unread
+    /// events were dropped, skips to the end and returns a `too-slow` reset instead.
     fn take_encoded_events(&mut self) -> Vec<u8> {
         let backlog = self.backlog.borrow();
         let Some(mut events) = backlog.events_after(self.last_consumed_event_number) else {
@@ -116,11 +119,13 @@ impl Subscriber {
         chunk
     }
 
+    /// Encodes a `reset` event at the current position, and counts it in the metrics.
     fn reset(&self, reset: Reset) -> Vec<u8> {
         self.feeds.metrics.reset_events_sent.with_label_values(&[reset.label()]).inc();
         event::read_now(self.id(), Some(reset), &self.resync_export_url_path)
     }
 
+    /// The event id of the client's position.
     fn id(&self) -> EventId {
         self.backlog.borrow().event_id(self.last_consumed_event_number)
     }

@@ -58,7 +58,8 @@ impl Answers {
         if let StoredAnswer::Other(answer) = &self.by_request[index] { Some(answer) } else { None }
     }
 
-    /// Removes and returns the answer at this index, short or not.
+    /// Returns the answer at this index. A short entry is copied; any other answer is moved out, so
+    /// that taking it again gives `Failure::Timeout`.
     ///
     /// # Errors
     ///
@@ -73,6 +74,8 @@ impl Answers {
         }
     }
 
+    /// Stores `answer` at this index. An entry with a short inline value goes into the shared
+    /// buffer.
     #[inline]
     fn store(&mut self, index: usize, answer: &kv::Answer<'_>) {
         self.by_request[index] = match answer {
@@ -186,6 +189,8 @@ impl PendingRequests {
         self.remaining.as_slice().first()?.slot
     }
 
+    /// Stores `result` for the oldest request, and wakes the collector if it was the batch's last.
+    /// The result is discarded if the collector was dropped.
     #[expect(clippy::inline_always, reason = "mostly optimized out for a short entry")]
     #[inline(always)]
     pub(crate) fn complete_next(&mut self, result: Result<&kv::Answer<'_>, Failure>) {
