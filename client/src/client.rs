@@ -302,8 +302,8 @@ impl Client {
         results.into_iter().map(|result| result.unwrap_or_else(|| Err(last.clone()))).collect()
     }
 
-    /// Sends the calls at the indexes `todo` to their nodes. Returns the last retryable error, if
-    /// any.
+    /// Sends the calls at the indexes `todo` to their nodes, and waits for the replies. Calls that
+    /// may be retried stay `None` in `results`. Returns the last connection error, if any.
     fn attempt_calls(
         &mut self,
         calls: &[Call<'_>],
@@ -354,7 +354,8 @@ impl Client {
         failed
     }
 
-    /// The address of an open link to the leader of the key of `call`, or else to any node.
+    /// The address of an open link to the leader of the key of `call`, or else to any node. An
+    /// unreachable leader is skipped until the next ring refresh, which is brought forward.
     fn connect_to_node_for(&mut self, call: &Call<'_>) -> Result<String, Error> {
         let index = self.ring.owner_at(self.database.home(call.key)).filter(|_| call.is_keyed());
         let owner = index.map(|index| self.ring.nodes()[index].client.clone());
@@ -380,6 +381,7 @@ impl Client {
         Ok(address)
     }
 
+    /// The address of an open link, or else of the first seed or member that accepts a new one.
     fn connect_to_any_node(&mut self) -> Result<String, Error> {
         // Each iteration returns an open link or removes one.
         while let Some(address) = self.links.keys().next().cloned() {
@@ -407,7 +409,8 @@ impl Client {
         Greeting { password, name, pieces: false }
     }
 
-    /// Ensures that there is a link to `address` which the node has not closed.
+    /// Ensures that there is a link to `address` which the node has not closed. Also selects the
+    /// client's database on it.
     fn ensure_link(&mut self, address: &str) -> Result<(), Error> {
         if let Some(link) = self.links.get_mut(address)
             && link.is_open()
@@ -422,7 +425,8 @@ impl Client {
         Ok(())
     }
 
-    /// Fetches the slot leaders from any node. Keeps the old ring if that fails.
+    /// Fetches the slot leaders from any node. Keeps the old ring if that fails. Either way,
+    /// restarts the refresh countdown and forgets which addresses were unreachable.
     fn refresh_ring(&mut self) {
         self.calls_until_ring_refresh = RING_REFRESH_CALLS;
         self.unreachable_addresses.clear();
@@ -437,7 +441,8 @@ impl Client {
 }
 
 impl NodeCalls {
-    /// Sends as many calls as the link's window allows.
+    /// Sends as many calls as the link's window allows. A call that is too long gets its error in
+    /// `results` instead.
     fn send(
         &mut self,
         link: &mut Link,
@@ -481,7 +486,7 @@ impl NodeCalls {
     }
 
     /// Handles a failed link: fails the writes whose outcome is unknown. The other calls are
-    /// retried.
+    /// retried. Returns the link's error as an `Error`.
     fn handle_link_error(
         &mut self,
         link: &Link,

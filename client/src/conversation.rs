@@ -209,7 +209,8 @@ impl Conversation {
         self.in_flight.len()
     }
 
-    /// Whether a request of about `bytes` (key and value) may be queued now.
+    /// Whether a request of about `bytes` (key and value) may be queued now. Never while a value is
+    /// partly sent; otherwise always if no request is in flight.
     pub fn has_room(&self, bytes: usize) -> bool {
         let few = self.in_flight.len() < UNANSWERED_MAX;
         let small = self.in_flight_bytes + bytes <= UNANSWERED_BYTES_MAX;
@@ -280,7 +281,7 @@ impl Conversation {
         &self.outbox[self.outbox_sent_bytes..]
     }
 
-    /// Reports that `bytes` bytes of the output were sent.
+    /// Reports that `bytes` bytes of the output were sent. Panics if that is more than was queued.
     pub fn sent(&mut self, bytes: usize) {
         self.outbox_sent_bytes += bytes;
         self.total_sent_bytes += bytes as u64;
@@ -297,7 +298,7 @@ impl Conversation {
         self.value_bytes_unsent
     }
 
-    /// Reports that `bytes` bytes of that value were sent.
+    /// Reports that `bytes` bytes of that value were sent. Panics if that is more than was left.
     pub fn value_sent(&mut self, bytes: u64) {
         assert!(bytes <= self.value_bytes_unsent, "more bytes sent than were announced");
         self.value_bytes_unsent -= bytes;
@@ -400,6 +401,8 @@ impl Conversation {
         }
     }
 
+    /// Decodes one frame and handles its messages, up to the first error. `value` is the long value
+    /// that follows the frame, unless it is delivered in chunks.
     fn read_frame(
         &mut self,
         frame: &[u8],
@@ -415,6 +418,8 @@ impl Conversation {
         result
     }
 
+    /// Handles one message of the node: a welcome records its limits and features, and a reply is
+    /// passed to `take`. A refusal, or a message out of place, is an error.
     fn handle_message(
         &mut self,
         item: Item<'_>,
@@ -452,6 +457,8 @@ impl Conversation {
         }
     }
 
+    /// Completes the oldest request, and passes its answer to `take`; fails if the ids differ. An
+    /// entry gets `value` as its long value, or else chunked delivery of that value starts.
     fn handle_reply(
         &mut self,
         reply: Reply<'_>,

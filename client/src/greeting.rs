@@ -27,7 +27,8 @@ impl std::fmt::Debug for Greeting {
 }
 
 impl Greeting {
-    /// The first bytes of a connection.
+    /// The first bytes of a connection: the preface and the hello. Silently cuts the password to 1
+    /// KiB, and the name to its first 64 visible ASCII characters.
     pub(crate) fn hello(self, features: u64) -> Vec<u8> {
         let Self { mut password, mut name, .. } = self;
         password.truncate(HELLO_BYTES_MAX / 4);

@@ -48,7 +48,7 @@ pub(crate) struct Link {
     stream: TcpStream,
     conversation: Conversation,
     buffer: Vec<u8>,
-    /// Bytes of the requests that are unanswered.
+    /// Bytes of the requests queued since the link last had none in flight.
     in_flight_bytes: usize,
     /// The connection was checked and found open during the current attempt.
     is_known_open: bool,
@@ -128,7 +128,7 @@ impl Link {
         requests == 0 || (requests < IN_FLIGHT_REQUESTS_MAX && small)
     }
 
-    /// Queues a call for [`Self::send`].
+    /// Queues a call for [`Self::send`], and returns its request id.
     pub(crate) fn enqueue(&mut self, call: &Call<'_>) -> Result<u64, Unasked> {
         let id = self.conversation.ask(call.key, call.op)?;
         if self.conversation.unanswered() == 1 {
@@ -173,6 +173,8 @@ impl Link {
     }
 }
 
+/// Connects to the first resolved address that accepts, and sets `TCP_NODELAY`. `timeout` applies
+/// to each attempt, and to later reads and writes.
 pub(crate) fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for socket in address.to_socket_addrs()? {

@@ -91,6 +91,8 @@ impl Watch {
         }
     }
 
+    /// Passes the available bytes of each open socket to the watcher, without blocking, and reports
+    /// closed or failed connections to it.
     fn receive(&mut self) {
         for (address, socket) in &self.sockets {
             let Socket::Open(stream) = socket else { continue };
@@ -109,6 +111,8 @@ impl Watch {
         }
     }
 
+    /// Sends the watcher's output without blocking. Opens the connections that it lists, closes all
+    /// others, and reports failures to it.
     fn send(&mut self) {
         let (mut before, mut lost) = (std::mem::take(&mut self.sockets), Vec::new());
         for (address, output) in self.watcher.outputs() {
@@ -125,6 +129,7 @@ impl Watch {
 }
 
 impl Socket {
+    /// Starts connecting in a new thread, and returns at once.
     fn connect(address: &str) -> io::Result<Self> {
         let address = address.to_owned();
         let connecting = thread::Builder::new().spawn(move || {

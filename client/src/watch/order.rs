@@ -66,11 +66,14 @@ impl ReorderBuffer {
     }
 
     /// Forgets all positions: further steps may come from another cluster, with unrelated versions.
+    /// Starts a resync.
     pub(super) fn reset_positions(&mut self) {
         self.start_resync(Cause::Gap);
         self.applied_position_by_slot.fill(UNKNOWN_POSITION);
     }
 
+    /// Buffers `step` if an earlier step of its era is missing and no resync is running. Otherwise
+    /// applies it, and then the buffered steps that follow it.
     pub(super) fn receive(&mut self, step: Step) {
         let (slot, (era, version)) = (step.slot, self.applied_position_by_slot[step.slot.index()]);
         if step.era == era && step.from > version && self.resync.is_none() {
@@ -82,6 +85,8 @@ impl ReorderBuffer {
         }
     }
 
+    /// Advances the slot's position and, outside a resync, queues a notice per edit. Ignores an old
+    /// step. A gap, a new era, a flush or an untold edit starts a resync.
     fn apply(&mut self, step: Step) {
         let position = &mut self.applied_position_by_slot[step.slot.index()];
         if (step.era, step.to) <= *position {
@@ -105,6 +110,8 @@ impl ReorderBuffer {
         }
     }
 
+    /// Keeps `step` until its predecessors arrive, ignoring a duplicate. Starts a resync if the
+    /// buffer exceeds `OUT_OF_ORDER_BYTES_MAX`.
     fn buffer_out_of_order(&mut self, step: Step) {
         self.out_of_order_steps.entry((step.slot, step.from, step.to)).or_insert_with(|| {
             self.out_of_order_bytes += step.bytes();
@@ -126,7 +133,8 @@ impl ReorderBuffer {
         Some(step)
     }
 
-    /// Some change cannot be delivered: starts or extends a resync.
+    /// Some change cannot be delivered: starts or extends a resync. Discards the buffered steps,
+    /// and moves their slots' positions past them. A running resync keeps its cause.
     fn start_resync(&mut self, cause: Cause) {
         let now = self.elapsed_ticks;
         self.resync
@@ -150,7 +158,9 @@ impl ReorderBuffer {
         }
     }
 
-    /// Ends a round. `is_behind` means that some node has more steps to send.
+    /// Ends a round. `is_behind` means that some node has more steps to send. Ends a resync that
+    /// has settled or timed out, and queues `Ready` or `Reset`; or starts one if a buffered step
+    /// has waited too long.
     pub(super) fn advance_time_by_poll_round(&mut self, is_behind: bool) {
         self.elapsed_ticks += if is_behind { 1 } else { TICKS_PER_ROUND_WITHOUT_LAG };
         let is_late = |since: u64| self.elapsed_ticks - since >= GAP_OR_RESYNC_TIMEOUT_TICKS;

@@ -19,6 +19,7 @@ pub(super) struct PolledNode {
     pub(super) inbox: Vec<u8>,
     /// The node's id, once it has replied to a poll.
     pub(super) node: Option<NodeId>,
+    /// The id and address of each member, as this node last reported them.
     pub(super) members: Vec<(NodeId, String)>,
     /// The number of rounds since it last sent anything.
     pub(super) poll_rounds_without_input: u32,
@@ -39,7 +40,8 @@ impl PolledNode {
         self.has_more_changes || self.poll_rounds_without_input > SILENT_ROUNDS_UNTIL_LAGGING
     }
 
-    /// Polls, if the last poll is answered.
+    /// Counts one more round without input, and queues the next poll if the handshake or the last
+    /// poll is fully answered.
     pub(super) fn tick_and_poll_if_due(&mut self) {
         self.poll_rounds_without_input += 1;
         if std::mem::take(&mut self.is_poll_due) {
@@ -48,7 +50,8 @@ impl PolledNode {
         }
     }
 
-    /// Takes the next poll reply out of the inbox.
+    /// Takes the next poll reply out of the inbox and records its cursor; `None` if no whole reply
+    /// is there. Also consumes the handshake reply, which makes the first poll due.
     pub(super) fn next_reply(&mut self) -> Result<Option<PollReply>, Broken> {
         if self.inbox.starts_with(b"-") {
             return parse_resp_refusal(&self.inbox).map_or(Ok(None), Err);
@@ -68,6 +71,8 @@ impl PolledNode {
         Ok(None)
     }
 
+    /// Stores the shard's cursor, any member list, and whether more changes wait. The next poll is
+    /// due once every shard has replied.
     fn record_reply(&mut self, reply: &PollReply) {
         self.next_poll_request.cursors.resize(reply.shards.into(), 0);
         self.next_poll_request.cursors[usize::from(reply.shard)] = reply.cursor;
@@ -82,6 +87,7 @@ impl PolledNode {
     }
 }
 
+/// Accepts only a welcome from a node that can be watched and has joined a cluster.
 fn check_handshake_reply(frame: &[u8]) -> Result<(), Broken> {
     let refused = |reason, detail: &str| Err(Broken::Refused { reason, detail: detail.to_owned() });
     let mut outcome = Err(Broken::OutOfPlace("an unexpected handshake message"));

@@ -97,7 +97,8 @@ impl Watcher {
         }
     }
 
-    /// Reports that the connection to `address` failed or was closed.
+    /// Reports that the connection to `address` failed or was closed. The address is not tried
+    /// again for 10 rounds.
     pub fn lost(&mut self, address: &str, why: &str) {
         if self.polled_nodes_by_address.remove(address).is_some() {
             self.retry_rounds_left_by_address.insert(address.to_owned(), RETRY_DELAY_ROUNDS);
@@ -106,7 +107,8 @@ impl Watcher {
         }
     }
 
-    /// Lets one [`ROUND`] pass.
+    /// Lets one [`ROUND`] pass: queues the polls that are due, drops a silent connection, updates
+    /// the members and reconnects to them, and advances the timers that lead to `Ready` or `Reset`.
     pub fn end_round(&mut self) {
         self.polled_nodes_by_address.values_mut().for_each(PolledNode::tick_and_poll_if_due);
         let hung = self
@@ -142,6 +144,8 @@ impl Watcher {
         }
     }
 
+    /// Adds a polled node, with its hello queued, for each address that has none and is not waiting
+    /// for a retry.
     fn start_polling_addresses(&mut self, addresses: Vec<String>) {
         for address in
             addresses.into_iter().filter(|one| !self.retry_rounds_left_by_address.contains_key(one))
@@ -161,7 +165,9 @@ impl Watcher {
     }
 
     /// Whether to accept `node` as a source. A node that no member list names may belong to another
-    /// cluster. It is accepted only if no other node answers, and then the watch starts over.
+    /// cluster. It is accepted only if no other node answers, and then the watch starts over. A
+    /// node that already answers at another address is rejected. Records the id of an accepted
+    /// node, and drops the connection of a rejected one.
     fn accept_polled_node_if_valid(&mut self, address: &str, node: NodeId) -> bool {
         self.rebuild_members();
         let (responding_nodes, is_member) =
@@ -180,11 +186,15 @@ impl Watcher {
             .is_some()
     }
 
+    /// Passes the reply's steps to the reorder buffer, and marks the members as stale if it lists
+    /// any.
     fn apply_reply(&mut self, reply: PollReply) {
         self.are_members_stale |= !reply.members.is_empty();
         reply.steps.into_iter().for_each(|step| self.reorder_buffer.receive(step));
     }
 
+    /// Drops the connection, to retry later. An `Unauthorised` or `Malformed` refusal fails the
+    /// whole watch.
     fn on_connection_error(&mut self, address: &str, broken: Broken) {
         self.lost(address, &broken.to_string());
         if let Broken::Refused { reason: Reason::Unauthorised | Reason::Malformed, .. } = broken {
@@ -206,7 +216,8 @@ impl Watcher {
         }
     }
 
-    /// Opens the missing connections. Returns whether every member has replied.
+    /// Opens the missing connections. Returns whether every member has replied. Fails the watch if
+    /// a member has been unreachable for too long, or if no member is known and no seed is left.
     fn connect_to_members(&mut self) -> bool {
         if self.members.is_empty() {
             if self.polled_nodes_by_address.is_empty() {
