@@ -325,7 +325,8 @@ pub struct MovesHealth {
 }
 
 impl MovesHealth {
-    /// Combines the progress of two nodes, which migrate in parallel.
+    /// Combines the progress of two nodes, which migrate in parallel. The counts are summed, and
+    /// the longer time estimate is kept.
     pub(super) fn merge(self, other: Self) -> Self {
         Self {
             slots_left: self.slots_left + other.slots_left,

@@ -40,7 +40,8 @@ impl Token {
         token.map_err(|why| format!("--admin-token {}: {why}", path.display()))
     }
 
-    /// Parses the contents of a token file.
+    /// Parses the contents of a token file: one word of at least 16 printable ASCII characters. A
+    /// BOM and surrounding whitespace are ignored.
     ///
     /// # Errors
     ///

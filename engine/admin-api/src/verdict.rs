@@ -98,6 +98,8 @@ fn unserved_slot_count(cluster: &ClusterReply) -> u32 {
     u32::from(Slot::COUNT) - cluster.slots_served()
 }
 
+/// The `Down` finding, with cause and advice, if slots are not served, all nodes replay their WAL,
+/// or there is no cluster yet.
 fn outage_finding(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     let lost = cluster.slots_without_majority;
     let unserved_slots = unserved_slot_count(cluster);
@@ -243,6 +245,8 @@ fn seed_in_other_cluster_finding(cluster: &ClusterReply) -> Option<Finding> {
     )))
 }
 
+/// `Degraded` findings for suspect members and, only while every slot is served, for dead members,
+/// and for stopped ones if slots lack replicas.
 fn absent_member_findings(cluster: &ClusterReply, members: &[MemberStatus]) -> Vec<Finding> {
     let (dead, silent) = (
         MemberState::Dead.names_of_members_in_state(members),
@@ -305,13 +309,15 @@ fn mixed_persistence_finding(cluster: &ClusterReply) -> Option<Finding> {
     })
 }
 
+/// A `Degraded` finding if the node's disk has a fault, or else if it is replaying its WAL.
 fn disk_finding(node: &NodeHealth) -> Option<Finding> {
     let fault = node.disk_trouble.map(|state| describe_disk(&node.name, state));
     let loading = node.loading.then(|| format!("{} is replaying its WAL", node.name));
     fault.or(loading).map(|text| Grade::Degraded.finding(text))
 }
 
-/// The node answers heartbeats and keeps its leases, so nothing else shows it.
+/// A `Degraded` finding if a shard of the node has stalled. The node still answers heartbeats and
+/// keeps its leases, so nothing else shows it.
 fn stalled_shard_finding(node: &NodeHealth) -> Option<Finding> {
     node.stalled.then(|| {
         Grade::Degraded.finding(format!(
@@ -337,6 +343,7 @@ pub fn describe_disk(name: &str, state: DiskState) -> String {
     format!("the disk of {name} {how}")
 }
 
+/// A `Degraded` finding if the node uses 90 % or more of its memory limit, and does not evict.
 fn memory_finding(node: &NodeHealth) -> Option<Finding> {
     let NodeHealth { name, memory_used_bytes: used, memory_limit_bytes: limit, .. } = node;
     let percent = used.saturating_mul(100).checked_div(*limit)?;
@@ -349,6 +356,7 @@ fn memory_finding(node: &NodeHealth) -> Option<Finding> {
     })
 }
 
+/// A `Degraded` finding if a single-slot database uses 90 % or more of its capacity.
 fn database_capacity_finding(database: &WholeDatabase) -> Option<Finding> {
     let WholeDatabase { number, bytes, room_bytes, .. } = *database;
     let percent = bytes.saturating_mul(100).checked_div(bytes.saturating_add(room_bytes?))?;
@@ -360,6 +368,8 @@ fn database_capacity_finding(database: &WholeDatabase) -> Option<Finding> {
     })
 }
 
+/// The finding for slots with too few live replicas, with the likely cause: `Degraded`, or `Ok` if
+/// migrations explain it. A one-node cluster only gets an `Ok` note, if it has no data directory.
 fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding> {
     let (count, replicas) = (cluster.slots_short_of_copies, cluster.copies);
     if count == 0 {
@@ -407,8 +417,8 @@ fn replicas(cluster: &ClusterReply, members: &[MemberStatus]) -> Option<Finding>
     Some(grade.finding(format!("{text}: {why}")))
 }
 
-/// A migrating slot may briefly count as lacking a replica, which should not raise an alert. A
-/// replica that is missing or still being copied is never excused.
+/// Whether the slots short of replicas are few enough to be those that migrate, which should not
+/// raise an alert. A replica that is missing or still being copied is never excused.
 fn migrations_explain_replica_gap(cluster: &ClusterReply) -> bool {
     let under_way = cluster.moves.total.slots_left.min(SLOTS_EXCUSED_BY_MIGRATION_MAX);
     cluster.nodes.len() >= cluster.copies as usize
