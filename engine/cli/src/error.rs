@@ -29,7 +29,8 @@ pub enum CliError {
         address: String,
         /// The OS error.
         reason: String,
-        /// Whether the port is known to be closed, which means that no node runs there.
+        /// Whether the connection was refused or reset, which means that no node runs there any
+        /// more.
         closed: bool,
     },
     /// No node answers at any of several addresses.
@@ -259,6 +260,7 @@ fn likely_port_user(flag: &str) -> &'static str {
     if flag == "rest-port" { "a web server" } else { "another Redis or Piccolo" }
 }
 
+/// The message suffix " (N slots were not handed over)"; empty for 0.
 fn unconfirmed(slots: u32) -> String {
     match slots {
         0 => String::new(),

@@ -82,6 +82,7 @@ pub fn delete(nodes: &Nodes, path: &str, timeout: Duration) -> Result<(), CliErr
 }
 
 /// Sends the request to one node, without retry: a node that did not reply may have applied it.
+/// With several addresses, first finds one that replies. Any status but 202 is an error.
 fn send_mutating_request(
     method: &str,
     nodes: &Nodes,
@@ -95,7 +96,7 @@ fn send_mutating_request(
     expect_status(nodes.current_address(), response, 202).map(drop)
 }
 
-/// Sends one request and reads its reply, whatever its status.
+/// Sends one request without a token, and reads its reply, whatever its status.
 ///
 /// # Errors
 ///
@@ -109,6 +110,8 @@ pub fn exchange(
     resolve_and_send(None, method, address, path, timeout)
 }
 
+/// Resolves `address`, and sends the request to the first IP address that accepts a connection. All
+/// attempts share `timeout`.
 fn resolve_and_send(
     token: Option<&Token>,
     method: &str,
@@ -130,6 +133,8 @@ fn resolve_and_send(
     outcome.map_err(|error| to_cli_error(address, error))
 }
 
+/// Sends one request without a body, using no proxy and following no redirect. Returns the reply,
+/// whatever its status.
 fn send(
     token: Option<&Token>,
     method: &str,
@@ -176,7 +181,7 @@ fn expect_status(address: &str, response: HttpResponse, wanted: u16) -> Result<V
     Err(CliError::Refused { address: address.into(), status: response.status, detail })
 }
 
-/// The `detail` field of a problem+json body.
+/// The `detail` field of a problem+json body, with spaces in place of control characters.
 pub fn parse_problem_detail(body: &[u8]) -> Option<String> {
     let problem: serde_json::Value = serde_json::from_slice(body).ok()?;
     Some(problem.get("detail")?.as_str()?.replace(char::is_control, " "))
@@ -186,6 +191,7 @@ fn not_an_admin_port_error(address: &str, what: String) -> CliError {
     CliError::NotANode { address: address.into(), what }
 }
 
+/// `NotANode` if the reply is not HTTP, `System` if the URI is too long, else `Unreachable`.
 fn to_cli_error(address: &str, error: Error) -> CliError {
     let not_http = || not_an_admin_port_error(address, "the reply is not valid HTTP".into());
     let (reason, closed) = match error {

@@ -25,7 +25,8 @@ pub(super) struct Address {
 }
 
 impl Address {
-    /// `None` if `text` names a file.
+    /// Parses the source URL; `None` if `text` names a file. `database` is `--database`: it applies
+    /// if the URL names none, and must not contradict it.
     pub(super) fn parse_source(
         text: &OsStr,
         database: Option<u64>,
@@ -38,6 +39,7 @@ impl Address {
         Ok(Some(Self { database: address.database.or(database), ..address }))
     }
 
+    /// Parses `--to`. The default port is 7379, and a database above 31 is rejected.
     pub(super) fn parse_target(text: &str) -> Result<Self, ImportError> {
         let address = Self::parse("the target", text, DEFAULT_TARGET_PORT)?;
         match address.database.map(Database::new) {
@@ -50,6 +52,8 @@ impl Address {
         ImportError::Unfit(self.to_string(), why)
     }
 
+    /// Parses a `redis://` or `valkey://` URL, whose scheme is optional; `port` is the default
+    /// port. TLS schemes are rejected.
     fn parse(
         source_or_target_label: &'static str,
         text: &str,

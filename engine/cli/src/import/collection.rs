@@ -18,6 +18,7 @@ pub(super) struct CollectionWriter<'a> {
     target: &'a mut Target,
     chunk: Chunk<'a>,
     buffered_element_strings: Vec<Vec<u8>>,
+    /// The total length of the buffered strings.
     bytes: usize,
     skip_reason: Option<SkipReason>,
 }
@@ -33,7 +34,9 @@ impl<'a> CollectionWriter<'a> {
         Self { target, chunk, buffered_element_strings: Vec::new(), bytes: 0, skip_reason: None }
     }
 
-    /// Adds the next element, given as its strings.
+    /// Buffers the next element, given as its strings, after writing the chunk if it is full. An
+    /// element that is too long marks the whole collection as skipped; then nothing more is
+    /// buffered.
     pub(super) fn add(&mut self, element: &[impl AsRef<[u8]>]) -> Result<(), ImportError> {
         let lengths = || element.iter().map(|string| string.as_ref().len());
         let bytes: usize = lengths().sum();
@@ -57,6 +60,7 @@ impl<'a> CollectionWriter<'a> {
         self.skip_reason.is_none()
     }
 
+    /// Marks the whole collection as skipped. The first reason is kept.
     pub(super) fn skip(&mut self, reason: SkipReason) {
         self.skip_reason.get_or_insert(reason);
     }
@@ -65,7 +69,8 @@ impl<'a> CollectionWriter<'a> {
         self.skip(SkipReason::TooLong(self.target.string_bytes_max.min(ELEMENT_BYTES_MAX)));
     }
 
-    /// Writes the last chunk. If the collection is skipped, deletes what was already written.
+    /// Writes the last chunk, or queues it if it is the only one, and counts the key. If the
+    /// collection is skipped, deletes what was already written. An empty one is skipped as expired.
     pub(super) fn finish(mut self) -> Result<(), ImportError> {
         let (key, expires) = (self.chunk.key, self.chunk.expires_at_ms.is_some());
         if self.buffered_element_strings.is_empty() {
@@ -93,6 +98,8 @@ impl<'a> CollectionWriter<'a> {
         Ok(())
     }
 
+    /// Writes the buffered elements, waits for the reply, and clears the buffer. Marks the
+    /// collection as skipped if it has expired, or if the target has lost the earlier chunks.
     fn write_chunk(&mut self) -> Result<(), ImportError> {
         let results = self.target.write_now(self.request())?;
         let found = value::array_items(&results).and_then(|mut all| value::integer(all.next()?));
@@ -109,6 +116,7 @@ impl<'a> CollectionWriter<'a> {
         Ok(())
     }
 
+    /// The transaction that writes the buffered elements as one chunk.
     fn request(&self) -> Request {
         let mut request = Request::default();
         self.chunk.write(&self.buffered_element_strings, |words| request.push(words));

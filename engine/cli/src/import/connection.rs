@@ -56,6 +56,8 @@ impl RetryingConnection {
         }
     }
 
+    /// Sends one command, with retries, and returns its raw RESP reply, which may be a permanent
+    /// error.
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>, ImportError> {
         Ok(self.call_all(&[encode_command(words)])?.concat())
     }
@@ -67,7 +69,9 @@ impl RetryingConnection {
         Ok(replies)
     }
 
-    /// Gives `each` the index and the reply of every request, once, in any order.
+    /// Pipelines the requests, and gives `each` the index and the reply of every one, once, in any
+    /// order. Retries after I/O errors and transient errors, until the timeout passes without
+    /// progress.
     pub(super) fn pipeline(
         &mut self,
         requests: &[Request],
@@ -107,6 +111,8 @@ impl RetryingConnection {
         }
     }
 
+    /// One attempt: connects if needed, sends the `pending` requests, and passes their replies to
+    /// `each`. Requests that got a transient error or no reply stay in `pending`.
     fn try_pending_requests(
         &mut self,
         requests: &[Request],
@@ -130,6 +136,7 @@ impl RetryingConnection {
         outcome
     }
 
+    /// Opens a socket, and sends AUTH if there are credentials and SELECT if the database is not 0.
     fn connect(&self) -> Result<RespSocket, AttemptError> {
         let Address { host_and_port, credentials, database, .. } = &self.address;
         let mut socket = RespSocket::connect(host_and_port)?;
@@ -152,6 +159,8 @@ impl RetryingConnection {
         Ok(socket)
     }
 
+    /// The text to show if `failure` can be retried, or else the error that ends the import. An I/O
+    /// error is retried only if the server has replied before, and never after invalid data.
     fn retry_reason(&self, failure: AttemptError) -> Result<String, ImportError> {
         let error = match failure {
             AttemptError::Socket(error) => error,

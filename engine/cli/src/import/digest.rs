@@ -21,6 +21,8 @@ impl KeyspaceChecksum {
         }
     }
 
+    /// Adds the key's hash to the sum for the second in which it expires; `expiry` is in Unix
+    /// milliseconds.
     pub(super) fn add(&mut self, key_and_value: impl Hash, expiry: Option<i64>) {
         let second = expiry.map_or(i64::MAX, |at| self.last_expiry_bucket_second.min(at / 1000));
         let sum = self.hash_sums_by_expiry_second.entry(second).or_default();
