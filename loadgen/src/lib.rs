@@ -76,6 +76,7 @@ pub fn run() -> ExitCode {
     })
 }
 
+/// Prints the error, if any, and returns its exit code. A closed output pipe counts as success.
 fn exit_code_of(outcome: Result<(), LoadgenError>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -87,6 +88,7 @@ fn exit_code_of(outcome: Result<(), LoadgenError>) -> ExitCode {
     }
 }
 
+/// Runs one benchmark and prints its report. Fails if the run failed, even with a printed report.
 fn bench_once(plan: &Plan, format: OutputFormat, out: &mut dyn Write) -> Result<(), LoadgenError> {
     let mut progress = Progress::new();
     let report = bench::run(plan, &mut |count| progress.show(count, "answers"));

@@ -52,7 +52,8 @@ impl<P: Protocol, F> Link<P, F> {
         }
     }
 
-    /// Starts connecting. Requests that are already queued are sent once it is established.
+    /// Starts connecting, and queues the handshake ahead of any requests. They are all sent once
+    /// the connection is established.
     pub(crate) fn connect(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         let mut stream = TcpStream::connect(self.address)?;
         registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
@@ -63,6 +64,7 @@ impl<P: Protocol, F> Link<P, F> {
         Ok(())
     }
 
+    /// Whether the connection is established; false while it is still connecting.
     pub(crate) fn is_open(&self) -> bool {
         self.is_connected
     }
@@ -89,7 +91,8 @@ impl<P: Protocol, F> Link<P, F> {
         self.in_flight.push_back(context);
     }
 
-    /// Writes as much as the socket accepts; the rest follows when it is writable again.
+    /// Writes as much as the socket accepts; the rest follows when it is writable again. Does
+    /// nothing until the connection is established.
     pub(crate) fn flush(&mut self) -> Result<(), LinkError> {
         if !self.is_connected {
             return Ok(());
@@ -158,7 +161,8 @@ impl<P: Protocol, F> Link<P, F> {
         }
     }
 
-    /// Decodes the complete replies in `input`, and keeps the rest.
+    /// Passes each complete reply in `input` to `sink`, with the oldest request in flight, and
+    /// keeps the rest. Fails on a reply that has no request or is too long.
     fn decode_replies<S: FnMut(F, Answer<'_>)>(
         &mut self,
         input: &[u8],
@@ -178,7 +182,8 @@ impl<P: Protocol, F> Link<P, F> {
         Ok(())
     }
 
-    /// Closes the socket. Each request in flight gets [`Answer::Lost`].
+    /// Closes the socket and discards all buffered bytes. Each request in flight gets
+    /// [`Answer::Lost`].
     pub(crate) fn close<S: FnMut(F, Answer<'_>)>(&mut self, registry: &Registry, sink: &mut S) {
         if let Some(mut stream) = self.stream.take() {
             // Closing also removes it from epoll, so an error here does not matter.

@@ -64,7 +64,7 @@ impl<P: Protocol, F> LinkPool<P, F> {
         *self.links_by_client[client].get(node)?
     }
 
-    /// Creates the client's link to a node, without connecting it.
+    /// Creates the client's link to a node, without connecting it. Returns the link's index.
     pub(crate) fn add_link(&mut self, client: usize, node: usize) -> usize {
         let link = self.links.len();
         self.links.push(Link::new(self.slots.nodes()[node], P::new(&self.handshake)));
@@ -108,7 +108,7 @@ impl<P: Protocol, F> LinkPool<P, F> {
     }
 
     /// Refreshes the slot map from a node other than `failed_node`, at most once per second. If no
-    /// node answers, the old map stays.
+    /// node answers, the old map stays. Blocks while it queries the nodes.
     pub(crate) fn refresh_slot_map(&mut self, failed_node: SocketAddr, now: u64) {
         if now < self.next_slot_map_refresh_at {
             return;

@@ -57,7 +57,8 @@ impl SlotMap {
         usize::from(self.leader_index_by_slot[usize::from(slot_of(key).number())])
     }
 
-    /// Applies a MOVED redirect, `SLOT HOST:PORT`. Returns the index of the new leader.
+    /// Applies a MOVED redirect, `SLOT HOST:PORT`, adding the node if it is new. Returns the new
+    /// leader's index, or `None` if the text cannot be parsed or resolved.
     pub(crate) fn apply_moved(&mut self, text: &[u8]) -> Option<usize> {
         let (slot, to) = str::from_utf8(text).ok()?.split_once(' ')?;
         let slot = slot.parse::<usize>().ok().filter(|slot| *slot < SLOT_COUNT)?;
@@ -76,6 +77,8 @@ impl SlotMap {
         index as u16
     }
 
+    /// Sets the leader of each listed range, adding new nodes. Fails if the reply is malformed or
+    /// covers too few slots; the ranges applied until then stay.
     fn apply_cluster_slots_reply(
         &mut self,
         reply: &RespValue,
@@ -102,7 +105,8 @@ impl SlotMap {
 /// Slots of a cluster (source: Redis Cluster specification).
 const SLOT_COUNT: usize = 16384;
 
-/// First slot, last slot and leader of one range.
+/// First slot, last slot and leader of one range. `None` if it is invalid. An empty host stands for
+/// the `queried` node's.
 fn parse_slot_range(range: &RespValue, queried: SocketAddr) -> Option<(usize, usize, SocketAddr)> {
     let RespValue::Array(parts) = range else { return None };
     let [RespValue::Number(first), RespValue::Number(last), RespValue::Array(node), ..] =
@@ -131,6 +135,7 @@ enum RespValue {
     Null,
 }
 
+/// Sends CLUSTER SLOTS on a new blocking connection, after AUTH if there is a password.
 fn fetch_cluster_slots(
     address: SocketAddr,
     setup: &HandshakeSettings,

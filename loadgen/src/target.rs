@@ -32,7 +32,8 @@ pub(crate) enum ProtocolKind {
 }
 
 impl Target {
-    /// Resolves the host name to one address.
+    /// Resolves the host name. Of several addresses it picks the first that accepts a test
+    /// connection, or else the first.
     pub(crate) fn resolve(&self) -> Result<SocketAddr, String> {
         let found = self.authority.to_socket_addrs().map_err(|error| {
             format!("cannot resolve {}: {error}; check the host name", self.authority)

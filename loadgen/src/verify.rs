@@ -48,7 +48,9 @@ pub(crate) fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), Loadge
     report_findings(&findings, flags.format, out)
 }
 
-/// Prints the findings and returns the verdict, which a failure to print must not hide.
+/// Prints the findings and returns the verdict, which a failure to print must not hide. A run
+/// without violations still fails as inconclusive if no write was acknowledged or a final read
+/// never succeeded.
 fn report_findings(
     findings: &Findings,
     format: OutputFormat,
@@ -98,7 +100,8 @@ fn validate_flags(flags: &VerifyFlags) -> Result<(), LoadgenError> {
 /// Maximum keys times clients: each client remembers 8 bytes per key.
 const KEY_CLIENT_PAIRS_MAX: u64 = 64 << 20;
 
-/// The plan of all workers together.
+/// Builds the plan of all workers together. Also resolves the targets, fetches a cluster's slot
+/// map, installs the signal handlers, and starts the clock of the write phase.
 fn build_plan(flags: &VerifyFlags) -> Result<Plan, String> {
     let target = &flags.targets[0];
     let handshake = flags.clients.handshake_settings(target);
@@ -132,7 +135,8 @@ fn build_plan(flags: &VerifyFlags) -> Result<Plan, String> {
     })
 }
 
-/// A flag that SIGINT and SIGTERM set. Writing then stops, and the read-back runs as usual.
+/// A flag that SIGINT and SIGTERM set. Writing then stops, and the read-back runs as usual. A
+/// second signal terminates the process.
 fn stop_flag_on_signals() -> Result<Arc<AtomicBool>, String> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
@@ -144,6 +148,8 @@ fn stop_flag_on_signals() -> Result<Arc<AtomicBool>, String> {
     Ok(stop)
 }
 
+/// Splits the clients and keys among the threads, shows their progress, and merges their findings.
+/// Returns the first worker's error, if any, once all threads have ended.
 fn run_workers<P: Protocol>(flags: &VerifyFlags, plan: &Plan) -> Result<Findings, String> {
     let threads = u64::from(flags.clients.threads);
     let answer_count: Vec<AtomicU64> = (0..threads).map(|_| AtomicU64::new(0)).collect();

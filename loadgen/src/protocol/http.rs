@@ -61,6 +61,7 @@ impl Protocol for Http {
     }
 }
 
+/// The length in bytes and the answer of the first response in `input`, if it is complete.
 fn parse_reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
     if input.is_empty() {
         return Ok(None);
@@ -85,6 +86,8 @@ fn parse_reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolErro
     Ok(Some((head + length, answer_from_status(status, body))))
 }
 
+/// Zero for 204 and 304; otherwise `Content-Length`, which must be present and within the reply
+/// limit. `input` is only quoted in the error.
 fn body_length(
     status: u16,
     headers: &[httparse::Header<'_>],
@@ -100,6 +103,8 @@ fn body_length(
     })
 }
 
+/// 404 is a miss, unless the admin port sent it. 500, 502 and 504 are unknown outcomes. Any other
+/// status but 200, 201 and 204 is a refusal.
 fn answer_from_status(status: u16, body: &[u8]) -> Answer<'_> {
     match status {
         200 => Answer::Value(body),

@@ -25,6 +25,7 @@ impl Protocol for NativeProtocol {
     /// A new `Conversation` has already queued its handshake.
     fn write_handshake(&mut self, _out: &mut Vec<u8>) {}
 
+    /// Buffers the request in the conversation. If that fails, the next `decode` returns the error.
     fn encode(&mut self, request: &Request<'_>, _out: &mut Vec<u8>) {
         let op = match request.action {
             Action::Get => Op::Get(GetKind::Whole),
@@ -53,6 +54,7 @@ impl Protocol for NativeProtocol {
         self.conversation = Conversation::new(self.greeting.clone());
     }
 
+    /// Consumes all of `input`: the conversation buffers an incomplete frame itself.
     fn decode<S: FnMut(Answer<'_>)>(
         &mut self,
         input: &[u8],
@@ -80,6 +82,7 @@ impl Protocol for NativeProtocol {
     }
 }
 
+/// An entry without its value, or an answer that no request of loadgen can get, becomes a refusal.
 fn convert_native_answer<'a>(answer: &kv::Answer<'a>) -> Answer<'a> {
     match answer {
         kv::Answer::Entry(entry) => match entry.value {

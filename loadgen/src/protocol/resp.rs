@@ -45,6 +45,7 @@ impl Protocol for Resp {
         }
     }
 
+    /// Handshake replies are not passed to `sink`. An error reply to `AUTH` fails the connection.
     #[inline]
     fn decode<S: FnMut(Answer<'_>)>(
         &mut self,
@@ -127,7 +128,8 @@ fn parse_reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolErro
     Ok(Some((bytes, answer)))
 }
 
-/// Refuses the start of a reply whose rest is not worth waiting for.
+/// Fails if an incomplete reply is already invalid: its first line is malformed or too long, or
+/// announces a bulk string above the reply limit.
 fn validate_partial_reply(input: &[u8]) -> Result<(), ProtocolError> {
     let line_end = input.iter().take(LINE_BYTES_MAX).position(|&byte| byte == b'\r');
     let is_too_long = |digits| parse_u64(digits) > Some(super::REPLY_BYTES_MAX as u64);
@@ -143,6 +145,7 @@ fn validate_partial_reply(input: &[u8]) -> Result<(), ProtocolError> {
 /// Maximum length of a line, as in Redis.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
+/// `MOVED` is a redirect, `UNKNOWN` an unknown outcome, and any other error a refusal.
 fn classify_error_reply(text: &[u8]) -> Answer<'_> {
     if let Some(to) = text.strip_prefix(b"MOVED ") {
         return Answer::Moved(to);

@@ -11,8 +11,10 @@ use crate::protocol::Answer;
 /// A request in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlight {
+    /// The key's index among this worker's keys.
     pub(super) key: usize,
     pub(super) kind: RequestKind,
+    /// Monotonic time, in nanoseconds.
     pub(super) sent_at: u64,
 }
 
@@ -71,14 +73,15 @@ impl Checker {
         self.is_reading_back = true;
     }
 
-    /// Begins a write, if the key's register allows one now.
+    /// Begins a write and counts it as attempted. `None` if the key has a write in flight, or too
+    /// many unknown or refused ones.
     pub(super) fn begin_write(&mut self, key: usize) -> Option<RequestKind> {
         let number = self.registers[key].begin_write()?;
         self.findings.attempted += 1;
         Some(RequestKind::Write(number))
     }
 
-    /// Begins a read by a client.
+    /// Returns a read with the current lower bounds for this key and client. Changes nothing.
     pub(super) fn begin_read(&self, key: usize, client: usize) -> RequestKind {
         let newest_write_seen = self.newest_write_seen[client * self.registers.len() + key];
         RequestKind::Read(ReadLowerBounds {
@@ -87,7 +90,8 @@ impl Checker {
         })
     }
 
-    /// Checks and counts an answer that `client` received from `address`.
+    /// Checks and counts an answer that `client` received from `address`. A write's outcome updates
+    /// the key's register; a read is checked against the register.
     pub(super) fn check_and_count_answer(
         &mut self,
         request: &InFlight,
@@ -130,6 +134,8 @@ impl Checker {
         self.record_error(request, address, answer);
     }
 
+    /// Notes and counts an error reply, or a reply of the wrong type. A write's unknown outcome is
+    /// noted but not counted; any other answer is ignored.
     fn record_error(&mut self, request: &InFlight, address: SocketAddr, answer: Answer<'_>) {
         let shown = |message: &[u8]| {
             let message = &message[..message.len().min(200)];
@@ -152,7 +158,8 @@ impl Checker {
         }
     }
 
-    /// Checks a read that returned write `number`, which is `None` for a damaged value.
+    /// Counts and checks a read that returned write `number` (`None` for a damaged value). A
+    /// consistent read raises what the client has seen; any other is recorded as a violation.
     fn check_read(
         &mut self,
         key: usize,

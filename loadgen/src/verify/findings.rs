@@ -16,6 +16,7 @@ pub(crate) struct Findings {
     pub(crate) corrupt: u64,
     /// Error replies.
     pub(crate) errors: u64,
+    /// Writes that were begun, whatever their outcome.
     pub(crate) attempted: u64,
     pub(crate) acknowledged: u64,
     /// Writes that were refused, and so must never be read.
@@ -30,6 +31,7 @@ pub(crate) struct Findings {
     /// Connections that closed with requests in flight (`cut`), and between requests (`closed`).
     pub(crate) cut: u64,
     pub(crate) closed: u64,
+    /// MOVED redirects received.
     pub(crate) moved: u64,
     /// Descriptions of the first violations.
     pub(crate) faults: Vec<String>,
@@ -43,10 +45,12 @@ impl Findings {
         self.lost + self.stale + self.corrupt > 0
     }
 
+    /// Keeps the description, unless it is a duplicate or the list is full. Changes no counter.
     pub(crate) fn add_violation(&mut self, text: String) {
         push_bounded(&mut self.faults, text);
     }
 
+    /// Keeps the message, unless it is a duplicate or the list is full. Changes no counter.
     pub(crate) fn add_error_message(&mut self, text: String) {
         push_bounded(&mut self.notes, text);
     }
@@ -94,6 +98,7 @@ impl Findings {
     }
 }
 
+/// Appends `text`, unless it is a duplicate or the list is full.
 fn push_bounded(texts: &mut Vec<String>, text: String) {
     if texts.len() < MESSAGES_PER_KIND_MAX && !texts.contains(&text) {
         texts.push(text);

@@ -51,7 +51,8 @@ pub(crate) enum ReadVerdict {
 }
 
 impl KeyRegisterModel {
-    /// Begins the next write. `None` while a write is in flight, or if too many are unknown.
+    /// Begins the next write and returns its number. `None` while a write is in flight, or if too
+    /// many are unknown or refused.
     pub(crate) fn begin_write(&mut self) -> Option<u64> {
         if self.is_write_in_flight
             || self.unknown_outcome_writes.len() + self.refused_write_ranges.len()
@@ -70,7 +71,7 @@ impl KeyRegisterModel {
         self.newest_executed = self.newest_executed.max(self.last_attempted_write);
     }
 
-    /// Records that the write in flight has an unknown outcome.
+    /// Ends the write in flight and records its outcome as unknown, unless a read has seen it.
     pub(crate) fn mark_unknown(&mut self) {
         self.is_write_in_flight = false;
         // If a read has already seen the write, it is known to be executed.
@@ -98,7 +99,9 @@ impl KeyRegisterModel {
         self.newest_executed
     }
 
-    /// Checks a read that returned `number` (0 for a missing key) against its `bounds`.
+    /// Checks a read that returned `number` (0 for a missing key) against its `bounds`. Also learns
+    /// from it: a valid number above the newest executed one becomes the floor for later reads, and
+    /// the first sighting of an unknown write is recorded.
     pub(crate) fn check_read(&mut self, bounds: ReadLowerBounds, number: u64) -> ReadVerdict {
         let refused = |(first, last): &(u64, u64)| (*first..=*last).contains(&number);
         if number > self.last_attempted_write || self.refused_write_ranges.iter().any(refused) {

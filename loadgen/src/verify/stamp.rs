@@ -18,7 +18,8 @@ impl ValueHeader {
         format!("verify:{run_id:016x}:{key:08}")
     }
 
-    /// A value of `length` bytes, at least [`VALUE_BYTES_MIN`].
+    /// Replaces the contents of `out` by a value of `length` bytes, at least [`VALUE_BYTES_MIN`]:
+    /// this header, padding, and a checksum.
     pub(crate) fn write_full_value(&self, length: usize, out: &mut Vec<u8>) {
         out.clear();
         let head = format!(

@@ -30,7 +30,7 @@ pub(super) struct Plan {
     pub(super) value_bytes: usize,
     pub(super) run_id: u64,
     pub(super) seed: u64,
-    /// When writing stops.
+    /// When writing stops, in monotonic nanoseconds.
     pub(super) writes_end_at: u64,
     /// Set to stop writing early.
     pub(super) stop_writing_flag: Arc<AtomicBool>,
@@ -124,7 +124,7 @@ impl<P: Protocol> Worker<P> {
         self.clients.iter().map(Client::pending_read_backs).sum()
     }
 
-    /// Whether the write phase is over.
+    /// Whether the planned end of writing has passed, or the stop flag is set.
     fn is_write_phase_over(&self, now: u64) -> bool {
         now >= self.plan.writes_end_at || self.plan.stop_writing_flag.load(Ordering::Relaxed)
     }
@@ -133,7 +133,7 @@ impl<P: Protocol> Worker<P> {
         self.clients.iter().map(|client| client.in_flight).sum()
     }
 
-    /// Assigns each key to as many readers as there are targets, plus two.
+    /// Assigns each key to as many clients as there are targets, plus two, or to all if fewer.
     fn assign_read_back_keys(&mut self) {
         let count = self.clients.len();
         let readers = (self.pool.slots.nodes().len() + 2).min(count);
@@ -144,6 +144,8 @@ impl<P: Protocol> Worker<P> {
         }
     }
 
+    /// Runs the event loop until `is_done` or an error. At each tick it also checks timeouts,
+    /// refills the pipelines, and passes the answer count to `progress`.
     fn run_until(
         &mut self,
         progress: &dyn Fn(u64),
@@ -166,7 +168,8 @@ impl<P: Protocol> Worker<P> {
         }
     }
 
-    /// Closes the connections that have timed out, and refills the clients' pipelines.
+    /// Closes the connections that have timed out, requeues the failed read-backs, and refills the
+    /// clients' pipelines.
     fn check_timeouts_and_refill(&mut self, now: u64) -> Result<(), String> {
         for link in 0..self.pool.links.len() {
             let oldest = self.pool.links[link].oldest_in_flight();
@@ -184,7 +187,8 @@ impl<P: Protocol> Worker<P> {
         Ok(())
     }
 
-    /// Resends the requests that were redirected with MOVED, and so were not executed.
+    /// Applies each MOVED redirect to the slot map and resends its request. Without slot routing or
+    /// a link to the new leader, the request counts as refused.
     fn follow_redirects(&mut self, client: usize, from: SocketAddr) {
         for (request, to) in std::mem::take(&mut self.pool.redirected_requests) {
             self.checker.findings.moved += 1;
@@ -206,7 +210,8 @@ impl<P: Protocol> Worker<P> {
         }
     }
 
-    /// Sends until the client's pipeline is full.
+    /// Sends until the client's pipeline is full, or no key or link is available. It writes a key
+    /// of its own if the register allows; otherwise, and in the read-back, it reads.
     fn fill_pipeline(&mut self, client: usize, now: u64) {
         while self.clients[client].in_flight < self.plan.pipeline_depth {
             let Some(key) = self.next_key(client, now) else { break };
@@ -227,7 +232,8 @@ impl<P: Protocol> Worker<P> {
         self.pool.flush_client(client).unwrap_or_default();
     }
 
-    /// The client's next key: half the time, one that it writes.
+    /// A random key, half the time from those that the client writes; `None` once writing is over.
+    /// In the read-back it pops the client's next key to read instead.
     fn next_key(&mut self, client: usize, now: u64) -> Option<usize> {
         if self.is_reading_back {
             return self.clients[client].keys_to_read_back.pop();
@@ -243,6 +249,7 @@ impl<P: Protocol> Worker<P> {
         Some(client + count * self.random.random_range(0..own))
     }
 
+    /// Queues the request on the link without flushing. A write gets its self-describing value.
     fn send(&mut self, link: usize, request: InFlight) {
         let key = self.checker.key_name(request.key);
         let action = match request.kind {
@@ -257,7 +264,8 @@ impl<P: Protocol> Worker<P> {
         self.pool.links[link].enqueue(&Request { key, action }, request);
     }
 
-    /// The client's link to the node for `key`; `None` while that link cannot be connected.
+    /// The client's link to the node for `key`, which it creates and starts connecting if needed.
+    /// `None` during the reconnect delay, or if connecting fails at once.
     fn link_for(&mut self, client: usize, key: usize, now: u64) -> Option<usize> {
         let node = if self.plan.routes_by_slot {
             self.pool.slots.leader_of(self.checker.key_name(key))
@@ -284,6 +292,8 @@ impl<P: Protocol> LinkEventHandler for Worker<P> {
         self.pool.links[link].on_writable()
     }
 
+    /// Checks the link's answers, follows redirects, and refills the client's pipeline. A failed
+    /// read-back is queued for a retry.
     fn on_readable(&mut self, link: usize) -> Result<(), LinkError> {
         let client = self.pool.client_of(link);
         let Self { pool, checker, clients, is_reading_back, .. } = self;
@@ -306,7 +316,8 @@ impl<P: Protocol> LinkEventHandler for Worker<P> {
         done
     }
 
-    /// Closes a broken link. Its writes in flight become unknown, and the client fails over.
+    /// Closes a broken link. Its writes in flight become unknown, and the client fails over. A
+    /// permanent error aborts the run instead.
     fn on_link_error(&mut self, link: usize, broken: &LinkError) -> Result<(), String> {
         let (address, client) = (self.pool.links[link].address, self.pool.client_of(link));
         if broken.is_permanent() {
