@@ -173,6 +173,7 @@ pub fn scalar(value: &Value) -> Option<String> {
     }
 }
 
+/// The error suggests a known key if one is spelled alike or replaces this `redis.conf` setting.
 fn unknown_key_error(file: &Path, key: &str, known: &[String], program: &str) -> FileError {
     let normalized = key.replace('_', "-").to_lowercase();
     let renamed = RENAMED_REDIS_SETTINGS

@@ -21,7 +21,8 @@ pub fn fail(program: &str, message: &str, code: u8) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Prints the program's whole output on standard output.
+/// Prints the program's whole output on standard output. Returns success, even on a closed pipe;
+/// any other write error is reported and gives exit code 1.
 pub fn print(program: &str, text: impl AsRef<[u8]>) -> ExitCode {
     match std::io::stdout().write_all(text.as_ref()) {
         Ok(()) => ExitCode::SUCCESS,

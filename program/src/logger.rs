@@ -44,7 +44,8 @@ impl Drop for FlushGuard {
 }
 
 /// Starts logging records at `level` or more severe, through a queue. While standard error is
-/// blocked and the queue is full, lines are dropped and counted. Only the first start counts.
+/// blocked and the queue is full, lines are dropped and counted. Only the first start counts. Also
+/// spawns the writer thread, and replaces the panic hook by one that uses the queue.
 pub fn start_nonblocking(level: LevelFilter, format: LogFormat) -> FlushGuard {
     let queue = Arc::new(Queue::new(format));
     let (producer, consumer) = (queue.clone(), queue.clone());
@@ -71,8 +72,8 @@ pub fn start(level: LevelFilter) {
     );
 }
 
-/// Writes a fatal error after the queued lines: `text` itself, or a record of `message` in a JSON
-/// log. Returns `false` if there is no queue.
+/// Queues a fatal error, `text` itself or a record of `message` in a JSON log, and waits up to
+/// `FLUSH_TIMEOUT` until it is written. Returns `false` if there is no queue.
 pub(crate) fn write_fatal(program: &str, message: &str, text: &str) -> bool {
     let Some(queue) = QUEUE.get() else { return false };
     queue.push_fatal(match queue.format {
@@ -83,8 +84,8 @@ pub(crate) fn write_fatal(program: &str, message: &str, text: &str) -> bool {
     true
 }
 
-/// Installs the global subscriber, which also gets the records of crates that use `log`. Does
-/// nothing if the program has a logger of its own.
+/// Installs the global subscriber, which also gets the records of crates that use `log`. Returns
+/// false if the program already has a logger or a subscriber.
 fn install_global_subscriber(
     level: LevelFilter,
     layer: LineLayer<impl Fn(String) + Send + Sync + 'static>,
@@ -100,8 +101,9 @@ fn write_blocking(line: String) {
     io::stderr().write_all(line.as_bytes()).unwrap_or_default();
 }
 
-/// Reports a panic through the queue. The process may abort without dropping the [`FlushGuard`],
-/// and the default hook would hang on a blocked standard error, which prevents the abort.
+/// Installs a panic hook that reports through the queue and flushes it. The process may abort
+/// without dropping the [`FlushGuard`], and the default hook would hang on a blocked standard
+/// error, which prevents the abort.
 fn flush_on_panic() {
     panic::set_hook(Box::new(|panic| {
         let thread = thread::current();
@@ -114,7 +116,7 @@ fn flush_on_panic() {
     }));
 }
 
-/// Formats each event as one line, and passes the line to `output`.
+/// Formats each event as one line, and passes the line to `write_line`.
 struct LineLayer<F> {
     format: LogFormat,
     write_line: F,

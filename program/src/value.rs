@@ -69,7 +69,8 @@ pub fn level(text: &str) -> Result<LevelFilter, &'static str> {
     text.parse().map_err(|_| "write off, error, warn, info, debug or trace, such as info")
 }
 
-/// Whether the text has the form `HOST:PORT`. An IPv6 address needs its brackets.
+/// Whether the text has the form `HOST:PORT`. An IPv6 address needs its brackets. Port 0 is
+/// refused.
 pub fn is_host_and_port(text: &str) -> bool {
     text.parse::<SocketAddr>().is_ok_and(|address| address.port() != 0)
         || text.rsplit_once(':').is_some_and(|(host, port)| {

@@ -51,7 +51,7 @@ impl Queue {
         }
     }
 
-    /// Queues the reason for an exit, even if the queue is full.
+    /// Queues the reason for an exit, even if the queue is full, after a report of any drops.
     pub(super) fn push_fatal(&self, line: String) {
         let mut state = self.lock();
         self.report_dropped(&mut state);
@@ -59,7 +59,8 @@ impl Queue {
     }
 
     /// Waits until the lines queued so far are written, and returns whether they are. Does not wait
-    /// again if nothing was written since the last timeout.
+    /// again if nothing was written since the last timeout. First queues a report of any dropped
+    /// lines.
     pub(super) fn flush(&self, timeout: Duration) -> bool {
         let mut state = self.lock();
         self.report_dropped(&mut state);
@@ -86,7 +87,7 @@ impl Queue {
         }
     }
 
-    /// Waits for the next line.
+    /// Waits for the next line and removes it. On an empty queue it first reports any drops.
     fn pop(&self) -> String {
         let mut state = self.lock();
         loop {
@@ -101,6 +102,8 @@ impl Queue {
         }
     }
 
+    /// If lines were dropped, queues a warning with their count and resets the count, after which
+    /// `push` accepts lines again.
     fn report_dropped(&self, state: &mut State) {
         let dropped = std::mem::take(&mut state.unreported_drops);
         if dropped > 0 {
@@ -109,6 +112,7 @@ impl Queue {
         }
     }
 
+    /// Appends the line whatever the size limit, and wakes the writer thread.
     fn enqueue(&self, state: &mut State, line: String) {
         state.queued_bytes += line.len();
         state.lines_queued += 1;
