@@ -94,6 +94,7 @@ impl<'a> Assignment<'a> {
     }
 
     /// Assigns the next slot to the primary `first` and to as many nodes along `walk` as it needs.
+    /// If all fitting nodes are at their cap, it tries a swap, then overloads the least loaded.
     fn assign_slot(&mut self, first: u16, walk: &(impl Iterator<Item = u16> + Clone)) {
         let begin = self.owners.len();
         self.owners.push(first);
@@ -131,7 +132,8 @@ impl<'a> Assignment<'a> {
 
     /// Frees capacity when every node that fits the slot at `begin` is full, as happens near the
     /// end. A node below its cap takes over a replica of the latest possible earlier slot from a
-    /// full node that fits this slot. Returns that formerly full node.
+    /// full node that fits this slot. Returns that formerly full node. `None` once the search
+    /// passes are used up.
     fn free_capacity_by_swap(&mut self, begin: usize) -> Option<u16> {
         let replica_load = &self.replica_load;
         let below_cap: Vec<u16> =

@@ -301,6 +301,8 @@ impl Group {
         self.advance_last_and_commit(version);
     }
 
+    /// Becomes a follower of `leader` in `term`, which must not be lower. Drops any staged snapshot
+    /// and the cached lease, shrinks a leader's backlog, and clears the vote if the term rises.
     fn become_follower(&mut self, term: Term, leader: NodeId, out: &mut Vec<Effect>) {
         self.drop_staged_snapshot(out);
         if term > self.term {
@@ -313,7 +315,8 @@ impl Group {
         self.role = Role::Follower { leader, staged_snapshot: None };
     }
 
-    /// Sends an acknowledgement with this replica's position and lease epoch.
+    /// Sends an acknowledgement with this replica's position and lease epoch. Also records that
+    /// epoch if `to` is the acknowledged leader, since its lease may rely on it.
     fn send_ack(&mut self, to: NodeId, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) {
         let epoch = grants.epoch(to);
         if let Some(acknowledged_leader) = &mut self.acknowledged_leader
@@ -328,6 +331,7 @@ impl Group {
 
     /// Sends this follower's position to `leader`, the leader according to the routes. Call it
     /// after a reconnect or a long silence. A leader whose config lacks this replica dismisses it.
+    /// Does nothing if this replica leads, or `leader` is this node.
     pub fn report_position_to(
         &mut self,
         leader: NodeId,
@@ -339,7 +343,8 @@ impl Group {
         }
     }
 
-    /// Makes a follower enter a higher `term`, and tells its leader, which then steps down.
+    /// Makes a follower enter a higher `term`, and tells its leader, which then steps down. Does
+    /// nothing unless `term` is higher and this replica is a follower that knows its leader.
     pub fn depose_leader(&mut self, term: Term, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) {
         let leader = self.leader();
         if term > self.term && !self.is_leader() && leader.is_some() {
@@ -374,7 +379,9 @@ impl Group {
     }
 
     /// Becomes leader of the current term. After a leader transfer, `transferred_from` is the old
-    /// leader, which is known to be at the same position as this replica.
+    /// leader, which is known to be at the same position as this replica. Emits `Leads`, appends
+    /// the term's first change (a no-op, or the config if it passed a vote on), and probes the
+    /// other members.
     fn become_leader(&mut self, transferred_from: NodeId, out: &mut Vec<Effect>) {
         self.drop_staged_snapshot(out);
         self.voted_for = self.me;
@@ -400,6 +407,7 @@ impl Group {
         }
     }
 
+    /// Gives the change the next version and replicates it.
     fn append_change(
         &mut self,
         kind: ChangeKind,

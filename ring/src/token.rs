@@ -40,8 +40,8 @@ impl Ring {
         Self::of(tokens.collect())
     }
 
-    /// Among equal tokens, keeps the one whose node's name sorts first. `hashring` would return
-    /// whichever its binary search finds.
+    /// Builds the ring from tokens in any order. Among equal tokens, keeps the one whose node's
+    /// name sorts first. `hashring` would return whichever its binary search finds.
     fn of(mut sorted_tokens: Vec<Token>) -> Self {
         sorted_tokens.sort_unstable_by_key(|token| (token.position, token.node));
         sorted_tokens.dedup_by_key(|token| token.position);

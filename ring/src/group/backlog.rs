@@ -33,12 +33,15 @@ const UNCOPIED_RECORDS_BYTES_MIN: usize = 8 << 10;
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Backlog {
     changes: VecDeque<(Version, Change)>,
+    /// The size of `changes`, with a fixed overhead for each.
     bytes: usize,
+    /// The size of the slot's data, from which the backlog's limit is derived.
     slot_bytes: usize,
 }
 
 impl Group {
-    /// Sets the slot's size. The more a snapshot costs, the more changes the backlog keeps.
+    /// Sets the slot's size. The more a snapshot costs, the more changes the backlog keeps. A
+    /// replica that does not lead drops its backlog if the slot is small.
     #[inline]
     pub fn set_slot_bytes(&mut self, bytes: usize) {
         match &mut self.role {
@@ -56,7 +59,7 @@ impl Group {
         }
     }
 
-    /// A leader that steps down keeps a follower's share of its backlog.
+    /// A leader that steps down keeps a follower's share of its backlog, if the slot is large.
     pub(super) fn shrink_backlog_for_follower(&mut self) {
         if let Role::Leader(leader_state) = &mut self.role
             && leader_state.backlog.slot_bytes >= FOLLOWER_BACKLOG_SLOT_BYTES_MIN
@@ -68,13 +71,14 @@ impl Group {
         }
     }
 
-    /// The backlog with which a new leader starts.
+    /// Takes the follower's backlog, or an empty one, for a new leader to start with.
     pub(super) fn take_backlog_for_leader(&mut self) -> Backlog {
         self.follower_backlog.take().map_or_else(Backlog::default, |backlog| *backlog)
     }
 }
 
 impl Backlog {
+    /// Appends the change that follows `prev`, and drops the oldest beyond the leader's limit.
     pub(super) fn push_as_leader(&mut self, prev: Version, change: Change) {
         self.append(prev, change);
         self.limit_to(
@@ -82,6 +86,8 @@ impl Backlog {
         );
     }
 
+    /// Appends the change, copying short records, and drops the oldest beyond the follower's limit.
+    /// A long newest change raises that limit, up to the leader's fraction of the slot.
     fn push_as_follower(&mut self, prev: Version, change: &Change) {
         let kind = match &change.kind {
             ChangeKind::Data(records) if records.len() < UNCOPIED_RECORDS_BYTES_MIN => {
@@ -126,6 +132,7 @@ impl Backlog {
         self.changes.front().map_or(0, |(prev, _)| prev.seq)
     }
 
+    /// Drops all changes, and keeps the slot's size.
     pub(super) fn clear(&mut self) {
         *self = Self { slot_bytes: self.slot_bytes, ..Self::default() };
     }
@@ -144,6 +151,7 @@ impl Backlog {
     }
 }
 
+/// The length of the change's records plus a fixed overhead.
 fn change_bytes(change: &Change) -> usize {
     64 + match &change.kind {
         ChangeKind::Data(records) => records.len(),

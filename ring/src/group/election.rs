@@ -62,7 +62,8 @@ impl Group {
         is_withdrawn
     }
 
-    /// Becomes a candidate and sends Raft's `RequestVote`, or a pre-vote, to the other voters.
+    /// Becomes a candidate and sends Raft's `RequestVote`, or a pre-vote, to the other voters. Also
+    /// drops any staged snapshot, and counts the votes at once: they may be a majority already.
     fn request_vote(
         &mut self,
         pre_vote: bool,
@@ -84,7 +85,8 @@ impl Group {
     }
 
     /// With a majority of the latest config's voters, moves from pre-vote to vote, or from vote to
-    /// leader.
+    /// leader. The first step raises the term, and is taken only if no lease grant forbids it; an
+    /// expired grant is withdrawn.
     fn count_votes(&mut self, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) {
         let Role::Candidate(candidacy) = &self.role else { return };
         let Candidacy { pre_vote, votes, resignation } = &**candidacy;
@@ -107,7 +109,8 @@ impl Group {
     }
 
     /// Whether a vote for `candidate` cannot break the lease of the leader that this replica last
-    /// acknowledged.
+    /// acknowledged. True if there is no such leader, it is the candidate, it resigned, or its
+    /// grant has expired.
     fn lease_allows_vote(
         &self,
         candidate: NodeId,
@@ -120,6 +123,9 @@ impl Group {
         leader == candidate || term == resigned_term || has_expired(leader, epoch)
     }
 
+    /// Handles Raft's `RequestVote`, or a pre-vote. Beyond Raft's rules, it refuses if this replica
+    /// may have forgotten data, or if a lease grant forbids the vote, in which case it requests a
+    /// release. A refusal is an acknowledgement; a leader probes or dismisses the candidate.
     pub(super) fn receive_request_vote(
         &mut self,
         from: NodeId,
@@ -153,6 +159,8 @@ impl Group {
         self.send(from, Lane::Ordinary, Body::Vote { pre: pre_vote }, out);
     }
 
+    /// Records a new vote or pre-vote for the current round, and moves on if that makes a majority.
+    /// Does nothing unless this replica is a candidate.
     pub(super) fn receive_vote(
         &mut self,
         from: NodeId,
@@ -168,7 +176,9 @@ impl Group {
     }
 
     /// Handles Raft's `TimeoutNow`: the leader of `resigned_term` transfers leadership to this
-    /// replica. The message is also that leader's vote in the next term.
+    /// replica. The message is also that leader's vote in the next term. This replica then commits
+    /// `last` and campaigns without a pre-vote. It ignores the message unless it is a voter at
+    /// `last`, still in that term, and bound by no other lease.
     pub(super) fn receive_timeout_now(
         &mut self,
         from: NodeId,

@@ -8,7 +8,8 @@ use super::{Effect, Group, Role};
 
 impl Group {
     /// Handles Raft's `AppendEntries`: applies the changes only if they continue from this
-    /// replica's last version. The caller acknowledges with the position either way.
+    /// replica's last version. The caller acknowledges with the position either way. Also accepts
+    /// `from` as leader, and advances the commit version as far as this replica is known to match.
     pub(super) fn receive_append(
         &mut self,
         from: NodeId,
@@ -42,7 +43,8 @@ impl Group {
         }
     }
 
-    /// Takes `from` as the leader of the current term.
+    /// Takes `from` as the leader of the current term, whose lease may now rely on this replica. A
+    /// candidate becomes a follower. Emits `Follows` if the leader is new.
     pub(super) fn accept_leader(&mut self, from: NodeId, out: &mut Vec<Effect>) {
         let same = self.acknowledged_leader.filter(|acknowledged| acknowledged.leader == from);
         let epoch = same.map_or(0, |acknowledged| acknowledged.epoch);
@@ -62,6 +64,8 @@ impl Group {
         out.push(Effect::Follows);
     }
 
+    /// Makes the change this follower's last, and keeps it in the backlog, if any. Records are
+    /// emitted as `Apply`; a config takes effect at once, before it is committed.
     fn apply(&mut self, change: Change, out: &mut Vec<Effect>) {
         self.keep_in_backlog(&change);
         self.advance_last_version(change.version);
@@ -74,7 +78,8 @@ impl Group {
 
     /// Discards the entries because a change to them cannot be decoded, and requests a snapshot.
     /// The replica does not campaign until the snapshot is complete. It remembers that it `held`
-    /// everything up to that version, and votes for no candidate that is behind it.
+    /// everything up to that version, and votes for no candidate that is behind it. Does nothing
+    /// unless this replica is a follower that knows its leader.
     pub fn discard_entries(&mut self, held: Version, out: &mut Vec<Effect>) {
         if matches!(self.role, Role::Follower { leader, .. } if leader.is_some()) {
             if !self.entries_discarded {

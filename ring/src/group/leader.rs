@@ -31,6 +31,7 @@ pub(super) struct LeaderState {
 }
 
 impl LeaderState {
+    /// Starts every follower as probing, except `transferred_from`, which is known to be at `last`.
     pub(super) fn new(others: &[NodeId], transferred_from: NodeId, last: Version) -> Self {
         let progress = |node: &NodeId| {
             if *node == transferred_from {
@@ -48,6 +49,7 @@ impl LeaderState {
         }
     }
 
+    /// Touches the followers and the backlog to warm the cache. The number is meaningless.
     pub(super) fn prefetch(&self) -> u64 {
         let acked = |progress: &Progress| progress.acked.seq;
         let followers = self.followers.iter().fold(0, |all, progress| all ^ acked(progress));
@@ -92,6 +94,9 @@ impl Group {
         self.commit_majority_acked(out);
     }
 
+    /// Makes `change` the last, sends it to the replicating followers, keeps it in the backlog, and
+    /// commits what a majority holds. A snapshot's receiver gets only the records behind its
+    /// cursor.
     pub(super) fn replicate(
         &mut self,
         change: Change,
@@ -130,7 +135,9 @@ impl Group {
     }
 
     /// Advances the commit version to the highest change of this term that a majority of the voters
-    /// holds. As in Raft, a change of an earlier term is never committed by counting.
+    /// holds. As in Raft, a change of an earlier term is never committed by counting. Emits
+    /// `Committed`, and `Serves` if serving begins. Then applies a committed config, and completes
+    /// a leader transfer that is ready.
     pub(super) fn commit_majority_acked(&mut self, out: &mut Vec<Effect>) {
         let Role::Leader(leader_state) = &self.role else { return };
         let held = |voter: &NodeId| {
@@ -154,6 +161,9 @@ impl Group {
         self.send_timeout_now_if_ready(out);
     }
 
+    /// Records a follower's position and lease epoch, catches it up if it was probed, trims the
+    /// backlog, and commits. `None` means it holds no replica, so it needs a snapshot. A sender
+    /// that is no follower is probed or dismissed. Does nothing unless this replica leads.
     pub(super) fn receive_ack(
         &mut self,
         from: NodeId,
@@ -202,8 +212,8 @@ impl Group {
         self.commit_majority_acked(out);
     }
 
-    /// Sends a follower at version `last` the missing changes from the backlog, or marks it as
-    /// needing a snapshot.
+    /// Sends a follower at version `last` the missing changes from the backlog and resumes
+    /// replicating to it. If the backlog lacks them, marks it as needing a snapshot.
     fn catch_up(&mut self, node: NodeId, last: Version, out: &mut Vec<Effect>) {
         let (current, committed) = (self.last, self.committed);
         let Role::Leader(leader_state) = &mut self.role else { return };
@@ -228,6 +238,7 @@ impl Group {
         }
     }
 
+    /// Drops the changes that every follower has acknowledged from a leader's backlog.
     fn trim_backlog(&mut self) {
         if let Role::Leader(leader_state) = &mut self.role
             && let Some(acked) = leader_state.followers.iter().map(|progress| progress.acked).min()
@@ -274,8 +285,8 @@ impl Group {
         }
     }
 
-    /// Retransmits messages that may have been lost, and times out a leader transfer. Call it
-    /// periodically unless the group [is quiet](Self::is_quiet).
+    /// Probes the followers that are stalled or lack a lease epoch, and retransmits or times out a
+    /// leader transfer. Call it periodically unless the group [is quiet](Self::is_quiet).
     pub fn tick(&mut self, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) {
         self.resend_timeout_now(grants, out);
         let Role::Leader(leader_state) = &mut self.role else { return };
@@ -299,8 +310,8 @@ impl Group {
         self.abort_overdue_transfer(out);
     }
 
-    /// Whether nothing needs retransmitting: a leader's followers have acknowledged everything, or
-    /// a follower knows its leader.
+    /// Whether nothing needs retransmitting: a leader has no transfer and its followers have
+    /// acknowledged everything, or a follower knows its leader and is receiving no snapshot.
     pub fn is_quiet(&self) -> bool {
         match &self.role {
             Role::Leader(leader_state) => {

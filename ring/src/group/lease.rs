@@ -57,7 +57,7 @@ impl Group {
     /// When this leader's lease expires. The lease holds while so many voters, including the
     /// leader, grant it that no majority is left to elect another. `until` returns how long a
     /// voter's grant under an epoch is confirmed by heartbeat replies. With one or two voters the
-    /// leader needs no grant.
+    /// leader needs no grant. Zero if this replica does not lead.
     pub fn leased_until(&self, until: impl Fn(NodeId, u64) -> Moment) -> Moment {
         let Role::Leader(leader_state) = &self.role else { return Moment(0) };
         let granted_until = |voter: &NodeId| {
@@ -77,7 +77,8 @@ impl Group {
 
     /// Handles a new epoch of `voter`'s lease grant. Its earlier acknowledgements no longer count
     /// toward the lease, so it is probed. That includes a voter that has not acknowledged yet: an
-    /// acknowledgement in flight may carry the old epoch.
+    /// acknowledgement in flight may carry the old epoch. Does nothing unless this replica leads
+    /// and the voter has yet to acknowledge under `epoch`.
     pub fn epoch_changed(&mut self, voter: NodeId, epoch: u64, out: &mut Vec<Effect>) {
         let Role::Leader(leader_state) = &mut self.role else { return };
         let Some(progress) = leader_state.progress_mut(voter) else { return };
@@ -94,9 +95,9 @@ impl Group {
         }
     }
 
-    /// `from` acknowledged this replica as the leader of `term`, and now wants to vote. A leader of
-    /// a later term releases it too. The leader of `term` itself must reply, or a follower that
-    /// briefly lost contact would wait for a new leader forever.
+    /// Handles a release request from a replica that acknowledged this one as leader of `term`.
+    /// Releases it unless this replica still leads that term or has not reached it. The leader of
+    /// `term` probes or dismisses it instead, or the follower would wait for a new leader forever.
     pub(super) fn receive_release_request(&self, from: NodeId, term: Term, out: &mut Vec<Effect>) {
         if self.term > term || (self.term == term && !self.is_leader()) {
             self.send(from, Lane::Ordinary, Body::Released(term), out);
@@ -105,13 +106,15 @@ impl Group {
         }
     }
 
-    /// `from` no longer leads in `term` or any earlier term.
+    /// Handles a release: `from` no longer leads in `term` or earlier. If it is the acknowledged
+    /// leader of such a term, this replica forgets it, and so is free to vote.
     pub(super) fn receive_lease_release(&mut self, from: NodeId, term: Term) {
         self.acknowledged_leader
             .take_if(|acknowledged| acknowledged.leader == from && acknowledged.term <= term);
     }
 
-    /// Any message implies a release: its sender no longer leads in an earlier term.
+    /// Treats any message of this era as a lease release for the terms before `term`, in which its
+    /// sender no longer leads.
     pub(super) fn release_earlier_terms(&mut self, from: NodeId, era: Era, term: Term) {
         if era == self.era && term > Term(0) {
             self.receive_lease_release(from, Term(term.0 - 1));
@@ -120,7 +123,8 @@ impl Group {
 }
 
 /// Replies to a release request on a node that has dropped its replica. The node leads in no term
-/// up to the era and term at which it `dropped` the replica.
+/// up to the era and term at which it `dropped` the replica. `None` for any other message, or a
+/// later term.
 pub(super) fn reply_to_release_request(
     message: &SlotMessage,
     from: NodeId,

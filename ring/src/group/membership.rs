@@ -21,6 +21,8 @@ impl Group {
 
     /// Appends a config with these members and replicates it like any other change. It may differ
     /// by one server only, and the previous config must be committed, unless this one reverts it.
+    /// The config takes effect at once, and new members are marked as needing a snapshot. A leader
+    /// left as the only voter may have to abandon its uncommitted writes.
     pub(super) fn change_config(
         &mut self,
         voters: Vec<NodeId>,
@@ -53,7 +55,8 @@ impl Group {
         self.append_change(ChangeKind::Config(config), None, out);
     }
 
-    /// Once the latest config is committed, dismisses the replicas that it no longer lists.
+    /// Once the latest config is committed, dismisses the replicas that it no longer lists. Also
+    /// recomputes `is_alone`, and clears the backlog if no follower is left.
     pub(super) fn apply_committed_config(&mut self, out: &mut Vec<Effect>) {
         if !self.config_committed() {
             self.is_alone = false;
@@ -78,8 +81,9 @@ impl Group {
         self.is_alone = alone && self.serves();
     }
 
-    /// Continues without the voters that have been silent for a whole lease, where this leader can
-    /// safely decide that alone. Returns whether it changed the config.
+    /// If the voters that have been silent for a whole lease cost this leader its majority,
+    /// continues without them where it can safely decide that alone, and aborts any transfer.
+    /// Returns whether it changed the config. In any case it may first probe a replaced voter.
     ///
     /// There are two such cases. A config change that the silent voters keep from committing is
     /// reverted: every majority of the previous config overlaps every majority of either config.

@@ -44,7 +44,8 @@ pub enum Presence {
 
 impl Group {
     /// This leader's next step toward the nodes in `desired`, of which the first should lead. Steps
-    /// that are possible now come before steps that wait for an unreachable node.
+    /// that are possible now come before steps that wait for an unreachable node. `Settled` if this
+    /// replica does not lead, or `desired` is empty.
     pub fn next_step(&self, desired: &[NodeId], presence: &dyn Fn(NodeId) -> Presence) -> Step {
         let Some(&first) = desired.first().filter(|_| self.is_leader()) else {
             return Step::Settled;
@@ -65,7 +66,9 @@ impl Group {
             })
     }
 
-    /// The next membership step that is possible now.
+    /// The next membership step that is possible now. In order: remove a stray learner or surplus
+    /// voter, add a learner, promote, resync, and then reserve a vote or remove a leaving voter.
+    /// With a placeholder, resyncing a voter comes before adding a learner.
     fn next_membership_step(
         &self,
         desired: &[NodeId],
@@ -123,7 +126,8 @@ impl Group {
         }
     }
 
-    /// Of three voters only two are `desired`: the step that reserves the vote of the third.
+    /// Of three voters only two are `desired`: the step that reserves the vote of the third. `None`
+    /// while the third is reachable and staying, or both other voters are unreachable.
     fn next_vote_reservation_step(
         &self,
         desired: &[NodeId],
@@ -172,7 +176,8 @@ impl Group {
         1 + leader_state.followers.iter().filter(is_complete).count()
     }
 
-    /// The next step that has to wait for an unreachable node.
+    /// The next step that has to wait for an unreachable node: adding a missing desired node as a
+    /// learner, or else resyncing a member that is behind.
     fn next_blocked_step(&self, desired: &[NodeId]) -> Option<Step> {
         if let Some(&absent) = desired.iter().find(|node| !self.config.has(**node)) {
             return Some(Step::Learn(absent));
@@ -199,7 +204,8 @@ impl Group {
         leader_state.followers.iter().find(|progress| progress.node == node)
     }
 
-    /// Takes a step that [`Self::next_step`] has just returned.
+    /// Takes a step that [`Self::next_step`] has just returned. `Settled`, `Wait` and `Resync` do
+    /// nothing here.
     ///
     /// # Panics
     ///

@@ -19,13 +19,14 @@ use super::placeholder::VoteReservation;
 mod tests;
 
 impl Group {
-    /// Terms never decrease within an era.
+    /// Sets the term. Panics if it is lower: terms never decrease within an era.
     pub(super) fn advance_term(&mut self, term: Term) {
         assert!(term >= self.term, "the term goes backwards");
         self.term = term;
     }
 
-    /// Blanks the replica for a higher era, whose term may be lower.
+    /// Blanks the replica for a higher era, whose term may be lower. Keeps only its identity,
+    /// safeguards and `is_new_to_slot`. Panics if the era is not higher.
     pub(super) fn advance_era(&mut self, era: Era, term: Term) {
         assert!(era > self.era, "the era does not increase");
         let Self { is_new_to_slot, safeguards, .. } = *self;
@@ -33,7 +34,7 @@ impl Group {
             Self { is_new_to_slot, safeguards, ..Self::new_empty(self.me, self.slot, era, term) };
     }
 
-    /// Versions strictly increase, and none belongs to a term that the replica has not reached.
+    /// Sets the last version. Panics unless it is higher, and of a term the replica has reached.
     #[inline]
     pub(super) fn advance_last_version(&mut self, version: Version) {
         assert!(
@@ -44,7 +45,7 @@ impl Group {
         self.last = version;
     }
 
-    /// The commit version never decreases, and never passes the last version.
+    /// Sets the commit version. Panics if it would decrease, or pass the last version.
     #[inline]
     pub(super) fn advance_commit(&mut self, version: Version) {
         assert!(
@@ -58,10 +59,10 @@ impl Group {
         self.committed = version;
     }
 
-    /// Both steps at once, for every write on the fast path. A higher sequence number in the term
-    /// of the last version passes all four assertions, since earlier steps have asserted that this
-    /// term is reached and that the commit version is not past the last version. Any other version
-    /// takes the two checked steps.
+    /// Sets both the last and the commit version, for every write on the fast path. A higher
+    /// sequence number in the term of the last version passes all four assertions, since earlier
+    /// steps have asserted that this term is reached and that the commit version is not past the
+    /// last version. Any other version takes the two checked steps.
     #[inline]
     pub(super) fn advance_last_and_commit(&mut self, version: Version) {
         if version.term == self.last.term && version.seq > self.last.seq {
@@ -79,7 +80,8 @@ impl Group {
         self.advance_commit(version);
     }
 
-    /// Configs take effect in the order of the changes that carry them.
+    /// Adopts the config that the change `at` carries, and resets the vote reservation. Panics
+    /// unless `at` is later than the change that carried the current config.
     pub(super) fn advance_config(&mut self, config: Config, at: Version) {
         assert!(at > self.config_at, "the config goes backwards");
         self.config_at = at;
@@ -87,8 +89,8 @@ impl Group {
         self.vote_reservation = VoteReservation::Replicated;
     }
 
-    /// A leader adds or removes at most one voter per config, so that majorities of consecutive
-    /// configs overlap.
+    /// Panics if `voters` adds or removes more than one voter. With single changes, majorities of
+    /// consecutive configs overlap.
     pub(super) fn assert_single_voter_change(&self, voters: &[NodeId]) {
         let old = &self.config.voters[..];
         let mut changed =

@@ -50,7 +50,8 @@ impl Group {
         self.config.voters.iter().copied().find(|voter| is_placeholder(*voter))
     }
 
-    /// Replaces `node`, one of three voters, by its placeholder. The change is never reverted.
+    /// Replaces `node` by its placeholder and replicates that config, to `node` only if `informs`.
+    /// The change is never reverted. Panics unless the config is committed and has three voters.
     pub(super) fn replace_voter_by_placeholder(
         &mut self,
         node: NodeId,
@@ -70,8 +71,8 @@ impl Group {
         self.vote_reservation = VoteReservation::Proposed;
     }
 
-    /// If the remaining follower is silent, sends the replaced voter its replacement to
-    /// acknowledge.
+    /// If the remaining follower is silent, a leader makes the replaced voter a follower again and
+    /// probes it, so that it catches up and acknowledges its own replacement.
     pub(super) fn notify_replaced_voter(
         &mut self,
         is_silent: &dyn Fn(NodeId) -> bool,
@@ -85,7 +86,8 @@ impl Group {
         }
     }
 
-    /// Gives the placeholder's vote to `successor`, if that is safe now. Returns whether it did.
+    /// Gives the placeholder's vote to `successor`, if that is safe now. Returns whether it did. A
+    /// leader replicates the new config at once; any other replica changes only its own.
     ///
     /// Every replica must name the same successor, and that node must not have been a voter before.
     pub fn pass_vote_to(&mut self, successor: NodeId, out: &mut Vec<Effect>) -> bool {
@@ -114,8 +116,9 @@ impl Group {
         true
     }
 
-    /// Skips a number of terms that `successor` determines; a leader steps down. The other replica
-    /// may have used the next few terms with an earlier instance of that node.
+    /// Skips a number of terms that `successor` determines; this replica becomes a follower without
+    /// a leader. The other replica may have used the next few terms with an earlier instance of
+    /// that node.
     pub fn skip_terms(&mut self, successor: NodeId, out: &mut Vec<Effect>) {
         if self.is_leader() {
             out.push(Effect::Deposed);
@@ -192,6 +195,7 @@ impl Group {
     }
 }
 
+/// Also removes `new` from the learners. Does nothing if `old` is not a voter.
 fn replace_voter(config: &mut Config, old: NodeId, new: NodeId) {
     if let Some(voter) = config.voters.iter_mut().find(|voter| **voter == old) {
         *voter = new;

@@ -89,6 +89,7 @@ impl Progress {
         }
     }
 
+    /// A follower that counts as having acknowledged `last`, and gets every later change.
     pub(super) fn replicating_from(node: NodeId, last: Version) -> Self {
         Self { stage: Stage::Follows, acked: last, sent: last, ..Self::probing(node) }
     }

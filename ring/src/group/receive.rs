@@ -95,8 +95,8 @@ impl Group {
     }
 
     /// Handles a message of an earlier term or era. A stale leader gets an acknowledgement with the
-    /// current term. Stale acknowledgements get none in return, since only their content would be
-    /// of use to the current leader.
+    /// current term. A leader probes or dismisses a stale follower or candidate; any other replica
+    /// answers a stale vote request or `TimeoutNow` with an acknowledgement. The rest is ignored.
     fn receive_stale(
         &mut self,
         from: NodeId,
@@ -121,7 +121,8 @@ impl Group {
         }
     }
 
-    /// Enters a higher era, which discards everything that this replica held.
+    /// Enters a higher era, which discards everything that this replica held. Emits `Void`, after
+    /// `Deposed` if it led.
     fn enter_era(&mut self, era: Era, term: Term, out: &mut Vec<Effect>) {
         if self.is_leader() {
             out.push(Effect::Deposed);

@@ -22,8 +22,8 @@ impl Group {
         !self.safeguards.needs_two_voters || self.config.voters.len() > 1
     }
 
-    /// The config has changed. If this leader is its only voter, the next commit includes writes
-    /// that no other replica may hold, so those must not be acknowledged.
+    /// Emits `Abandon` if this leader has uncommitted changes and is now the only voter where two
+    /// are required: the next commit would acknowledge writes that no other replica may hold.
     pub(super) fn abandon_unreplicated_writes(&self, out: &mut Vec<Effect>) {
         if self.is_leader() && !self.takes_writes() && self.committed < self.last {
             out.push(Effect::Abandon);

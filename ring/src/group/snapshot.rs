@@ -31,8 +31,9 @@ impl Group {
         })
     }
 
-    /// Aborts a snapshot to `node`, whose messages are being dropped. The snapshot would have
-    /// holes, so it must restart. Lost changes need no handling: the follower detects the gap.
+    /// Marks `node`, whose messages are being dropped, as needing a new snapshot if one is in
+    /// progress. The snapshot would have holes, so it must restart. Lost changes need no handling:
+    /// the follower detects the gap.
     pub fn abort_snapshot(&mut self, node: NodeId) {
         let Role::Leader(leader_state) = &mut self.role else { return };
         if let Some(progress) = leader_state.progress_mut(node)
@@ -42,7 +43,9 @@ impl Group {
         }
     }
 
-    /// Starts a snapshot for a follower that needs one. The id `snapshot` must be new.
+    /// Starts a snapshot for a follower that needs one. The id `snapshot` must be new. Moves the
+    /// follower to the bulk link. Does nothing unless this replica leads and `node` is its
+    /// follower.
     pub fn open_snapshot(&mut self, node: NodeId, snapshot: u64, ring: u64, out: &mut Vec<Effect>) {
         let Role::Leader(leader_state) = &mut self.role else { return };
         let Some(progress) = leader_state.progress_mut(node) else { return };
@@ -52,7 +55,8 @@ impl Group {
     }
 
     /// Sends the entries from the cursor up to `next`, the new cursor. `None` completes the
-    /// snapshot with its end marker, and the follower gets every change from then on.
+    /// snapshot with its end marker, and the follower gets every change from then on. Does nothing
+    /// unless a snapshot to `node` is in progress.
     pub fn send_snapshot_chunk(
         &mut self,
         node: NodeId,
@@ -86,8 +90,9 @@ impl Group {
 
 // The follower's side.
 impl Group {
-    /// Starts staging a snapshot. Returns false if this replica is empty and the sender has a
-    /// different ring: under the local ring, the slot might have to migrate on at once.
+    /// Accepts `from` as leader and starts staging its snapshot; a leader ignores it and returns
+    /// true. Returns false if this replica is empty and the sender has a different ring: under the
+    /// local ring, the slot might have to migrate on at once.
     pub(super) fn receive_snapshot_start(
         &mut self,
         from: NodeId,
@@ -113,6 +118,9 @@ impl Group {
         matches!(self.role, Role::Follower { staged_snapshot: Some(own), .. } if own == snapshot)
     }
 
+    /// Installs the staged snapshot: adopts its versions and config, and clears the backlog and the
+    /// vote reservation. Drops it instead if it would undo a change of this term, or ends in a
+    /// future term.
     pub(super) fn receive_snapshot_end(
         &mut self,
         last: Version,

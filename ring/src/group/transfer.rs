@@ -28,7 +28,8 @@ pub(super) struct ResignedTerm {
 }
 
 impl Group {
-    /// Starts a leader transfer to the voter `to`. This leader stops serving.
+    /// Starts a leader transfer to the voter `to`. This leader stops serving. It resigns at once if
+    /// the target is up to date and everything is committed.
     pub(super) fn begin_transfer(&mut self, to: NodeId, out: &mut Vec<Effect>) {
         debug_assert!(self.serves() && self.config.has_voter(to) && to != self.me);
         if let Role::Leader(leader_state) = &mut self.role {
@@ -49,7 +50,8 @@ impl Group {
         aborted
     }
 
-    /// Resigns and sends `TimeoutNow` once the target holds every change and all are committed.
+    /// In a leader transfer, once the target holds every change and all are committed: becomes a
+    /// follower in the next term, votes for the target, and sends it `TimeoutNow`.
     pub(super) fn send_timeout_now_if_ready(&mut self, out: &mut Vec<Effect>) {
         let Role::Leader(leader_state) = &mut self.role else { return };
         let Some(Transfer { to: transfer_target, .. }) = leader_state.transfer else { return };
@@ -86,10 +88,10 @@ impl Group {
         }
     }
 
-    /// Retransmits `TimeoutNow`, since the link may have broken. At the next tick this replica
-    /// campaigns itself, since the target may have failed. That is safe for the reads of its last
-    /// term: no other replica has led since, so a replica that lacks what they saw is behind this
-    /// one.
+    /// If this replica has resigned, retransmits `TimeoutNow` once, since the link may have broken.
+    /// At later ticks, or in a later term, this replica campaigns itself, since the target may have
+    /// failed. That is safe for the reads of its last term: no other replica has led since, so a
+    /// replica that lacks what they saw is behind this one.
     pub(super) fn resend_timeout_now(&mut self, grants: &dyn LeaseGrants, out: &mut Vec<Effect>) {
         let Some(ResignedTerm { transfer_target, term, has_resent_timeout_now }) =
             &mut self.resigned
