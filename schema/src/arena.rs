@@ -23,7 +23,8 @@ pub struct Arena {
 }
 
 impl Arena {
-    /// Returns the bytes of `slice` as an owned value.
+    /// Returns the bytes of `slice` as an owned value. A short slice is copied into the shared
+    /// chunk; a long one shares `source` if it covers nearly all of it, or else is copied alone.
     pub fn keep(&mut self, slice: &[u8]) -> Bytes {
         if slice.len() > SLICE_BYTES_MAX {
             return self
@@ -37,6 +38,7 @@ impl Arena {
         self.chunk.split().freeze()
     }
 
+    /// `slice` as a shared part of `source`, if it lies there and `source` is at most 1/16 longer.
     fn slice_source_without_copy(&self, slice: &[u8]) -> Option<Bytes> {
         let source = self.source.as_ref()?;
         let is_in_source = source.as_ptr_range().contains(&slice.as_ptr());

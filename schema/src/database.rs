@@ -45,7 +45,7 @@ impl Database {
         self.0
     }
 
-    /// Whether its keys may be evicted.
+    /// Whether its keys may be evicted: true for databases 0 to 15.
     pub const fn is_cache(self) -> bool {
         self.0 < Self::OF_EACH_KIND as u8
     }

@@ -131,7 +131,7 @@ impl Term {
     /// The highest term: what 24 bits of a packed [`Version`] can hold.
     pub const MAX: Self = Self((1 << 24) - 1);
 
-    /// The term after this one.
+    /// The term after this one. Panics at `Term::MAX`.
     #[must_use]
     pub const fn next(self) -> Self {
         assert!(self.0 < Self::MAX.0, "a slot has had 16 million leaders");

@@ -26,8 +26,8 @@ pub fn hashtag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// Most keys are short and have no brace. A branch-free test of eight bytes at a time (SWAR) finds
-/// that out in a tenth of the instructions that `contains` takes.
+/// Whether `key` contains `{`. Most keys are short and have no brace. A branch-free test of eight
+/// bytes at a time (SWAR) finds that out in a tenth of the instructions that `contains` takes.
 #[inline]
 fn has_open_brace(key: &[u8]) -> bool {
     const ONE_IN_EACH_BYTE: u64 = u64::from_ne_bytes([1; 8]);

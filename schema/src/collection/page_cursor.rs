@@ -17,6 +17,7 @@ pub struct PageCursor {
 
 impl PageCursor {
     /// A cursor at the start of a collection of about `bytes` bytes, as reported by `MEMORY USAGE`.
+    /// The first page has only one element if the collection exceeds a page's target size.
     pub fn new(kind: Kind, bytes: usize) -> Self {
         let page_elements = if bytes <= CHUNK_BYTES_TARGET { CHUNK_ELEMENTS_TARGET } else { 1 };
         Self { kind, position: 0, page_elements }
@@ -39,6 +40,7 @@ impl PageCursor {
     }
 
     /// The cursor after a page of `strings`, given the scan's `cursor`. `None` after the last page.
+    /// Also resizes the next page toward the target size in bytes. A list passes no `cursor`.
     pub fn advance(self, cursor: Option<u64>, strings: &[&[u8]]) -> Option<Self> {
         let is_last = cursor.map_or(strings.len() < self.page_elements, |cursor| cursor == 0);
         let bytes: usize = strings.iter().map(|string| string.len()).sum();

@@ -69,6 +69,8 @@ impl RequestBatch {
         self.flat_run.push(request.id, self.database, request.key, *kind);
     }
 
+    /// Buffers the request for an ordinary frame, after writing the batch if it has a flat run or
+    /// no room. A scan or a long value is not buffered: it is written at once, after the batch.
     #[inline(never)]
     fn push_non_flat(&mut self, request: &Request<'_>, buffer: &mut Vec<u8>) {
         let bytes = request_bytes(request);
@@ -113,6 +115,7 @@ impl RequestBatch {
         self.flat_run.write(buffer);
     }
 
+    /// Appends the non-flat requests as one frame and clears them. Does nothing if there are none.
     fn write_non_flat_frame(&mut self, buffer: &mut Vec<u8>) {
         if self.non_flat_requests.is_empty() {
             return;
@@ -167,6 +170,8 @@ impl ReplyBatch {
         self.flat_run.push(reply);
     }
 
+    /// Buffers the reply for an ordinary frame, after writing the batch if it has a flat run or no
+    /// room. A long entry, page, topology or error is written at once, after the batch.
     #[inline(never)]
     fn push_non_flat(&mut self, reply: &Reply<'_>, buffer: &mut Vec<u8>) {
         let bytes = reply_bytes(reply);
@@ -208,6 +213,7 @@ impl ReplyBatch {
         self.flat_run.write(buffer);
     }
 
+    /// Appends the non-flat replies as one frame and clears them. Does nothing if there are none.
     fn write_non_flat_frame(&mut self, buffer: &mut Vec<u8>) {
         if self.non_flat_replies.is_empty() {
             return;
@@ -336,6 +342,7 @@ impl BufferedReply {
     }
 }
 
+/// Whether the value is in memory, and short enough to go inside a frame.
 fn is_inline(value: Value<'_>) -> bool {
     matches!(value, Value::Here(bytes) if bytes.len() <= INLINE_BYTES_MAX)
 }

@@ -29,6 +29,7 @@ pub(super) struct FlatFrameBuffer<R> {
 #[derive(Debug)]
 pub(super) struct GetRow {
     id: u64,
+    /// The offset in the payloads at which this row's key ends.
     key_end: u32,
     database: Database,
     kind: GetKind,
@@ -39,6 +40,7 @@ pub(super) struct EntryRow {
     id: u64,
     version: u64,
     expires_at_ms: u64,
+    /// The offset in the payloads at which this row's metadata and value end.
     payloads_end: u32,
     meta_bytes: u8,
     is_absent: bool,
@@ -56,7 +58,8 @@ impl<R> Default for FlatFrameBuffer<R> {
 }
 
 impl<R> FlatFrameBuffer<R> {
-    /// Counts the next message, and returns whether to encode it flat.
+    /// Counts the next message, and returns whether to encode it flat: only a read that follows a
+    /// long enough run of reads, and only if the peer accepts flat frames.
     pub(super) fn should_be_flat(&mut self, is_read: bool) -> bool {
         let is_long = self.consecutive_reads == READS_BEFORE_FLAT_ENCODING;
         self.consecutive_reads =
@@ -80,6 +83,8 @@ impl<R> FlatFrameBuffer<R> {
         self.payloads.len() + size_of_val(&*self.rows)
     }
 
+    /// Appends the frame that `put` builds from the buffered rows, and clears the rows. Does
+    /// nothing if there are none.
     fn write_with(&mut self, buffer: &mut Vec<u8>, put: impl Fn(&Self, wire::frame::Builder<'_>)) {
         if self.is_empty() {
             return;
@@ -99,6 +104,7 @@ impl FlatFrameBuffer<GetRow> {
         self.rows.push(GetRow { id, key_end: self.payloads.len() as u32, database, kind });
     }
 
+    /// Appends the buffered gets as one flat frame and clears them. Does nothing if there are none.
     pub(super) fn write(&mut self, buffer: &mut Vec<u8>) {
         self.write_with(buffer, |run, frame| {
             let mut gets = frame.init_gets();
@@ -137,6 +143,7 @@ impl FlatFrameBuffer<EntryRow> {
         self.rows.push(row);
     }
 
+    /// Appends the buffered replies as one flat frame and clears them. Does nothing without any.
     pub(super) fn write(&mut self, buffer: &mut Vec<u8>) {
         self.write_with(buffer, |run, frame| {
             let mut entries = frame.init_entries();
@@ -155,7 +162,7 @@ impl FlatFrameBuffer<EntryRow> {
     }
 }
 
-/// Whether a flat row can encode this answer.
+/// Whether a flat row can encode this answer: `Absent`, or an entry with an inline value.
 #[inline]
 pub(super) fn fits_flat_row(answer: &Answer<'_>) -> bool {
     match answer {

@@ -204,6 +204,7 @@ pub fn read_keys(frame: &[u8], first: u32, mut take: impl FnMut(&[u8]) -> bool) 
     }
 }
 
+/// Opens a frame with a traversal limit of about twice its length.
 fn open(frame: &[u8]) -> capnp::Result<Reader<BufferSegments<&[u8]>>> {
     // Twice what a well-formed frame needs, which is read once. Data that many pointers share
     // counts each time it is read.
@@ -248,6 +249,7 @@ fn read_welcome(welcome: wire::welcome::Reader<'_>) -> Result<Welcome<'_>, Malfo
     })
 }
 
+/// A reason that this version does not know reads as `Malformed`.
 fn read_refusal(refusal: wire::refusal::Reader<'_>) -> Result<Refusal<'_>, Malformed> {
     let reason = match refusal.get_reason() {
         // For a reason that this version does not know, the detail has to explain it.
@@ -269,6 +271,7 @@ fn read_database(number: u8) -> capnp::Result<Database> {
     Database::new(number).ok_or_else(unknown)
 }
 
+/// `alone` says that the request is the only one in its frame, which a trailing value requires.
 fn read_request(request: wire::request::Reader<'_>, alone: bool) -> Result<Request<'_>, Malformed> {
     use wire::request as w;
     let key = request.get_key()?;
@@ -316,6 +319,8 @@ fn read_scan(scan: wire::scan::Reader<'_>) -> Result<Scan<'_>, Malformed> {
     Ok(Scan { cursor: scan.get_cursor(), count: scan.get_count(), prefix, pattern })
 }
 
+/// The inline value, or the length of a trailing one if `trailing_bytes` is not zero. Checks the
+/// size limits. A trailing value must be `alone` in its frame, without inline bytes.
 fn read_value(inline: &[u8], trailing_bytes: u32, alone: bool) -> Result<Value<'_>, Malformed> {
     if trailing_bytes == 0 {
         check_length("a value in a frame", inline.len(), INLINE_BYTES_MAX)?;
@@ -352,6 +357,8 @@ fn read_expiry(expiry: wire::expiry::Reader<'_>) -> Result<Expiry, Malformed> {
     })
 }
 
+/// A reply of a kind that this version does not know reads as `Unknown`. `alone` says that it is
+/// the only one in its frame, which a trailing value requires.
 fn read_reply(reply: wire::reply::Reader<'_>, alone: bool) -> Result<Reply<'_>, Malformed> {
     use wire::reply as w;
     let Ok(variant) = reply.which() else {
@@ -398,6 +405,8 @@ fn read_entry(entry: wire::entry::Reader<'_>, alone: bool) -> Result<Entry<'_>, 
     })
 }
 
+/// Fails on too many nodes or ranges, and on a range that is out of order, overlaps, or names a
+/// slot or node that does not exist.
 fn read_topology(topology: wire::topology::Reader<'_>) -> Result<Topology, Malformed> {
     let (nodes, leaders) = (topology.get_nodes()?, topology.get_leaders()?);
     count("nodes", nodes.len(), NODES_MAX)?;
@@ -430,6 +439,7 @@ fn check_length(what: &'static str, bytes: usize, max: usize) -> Result<(), Malf
     if bytes > max { Err(Malformed::TooLong { what, bytes, max }) } else { Ok(()) }
 }
 
+/// Fails with `TooMany` if `count` exceeds `max`.
 fn count(what: &'static str, count: u32, max: usize) -> Result<(), Malformed> {
     if count as usize > max { Err(Malformed::TooMany { what, count, max }) } else { Ok(()) }
 }

@@ -20,6 +20,7 @@ pub fn write_request(request: &Request<'_>, buffer: &mut Vec<u8>) {
     write_request_in(Database::FIRST, request, buffer);
 }
 
+/// As `write_request`, in the given database.
 pub(super) fn write_request_in(database: Database, request: &Request<'_>, buffer: &mut Vec<u8>) {
     let (trailing_bytes, raw) = match request.op {
         Op::Set(set) => trailing_value(set.value),
@@ -87,11 +88,13 @@ fn trailing_value(value: Value<'_>) -> (u32, &[u8]) {
     }
 }
 
+/// A builder whose first segment holds about `bytes` bytes.
 pub(super) fn new_message_builder(bytes: usize) -> Builder<HeapAllocator> {
     let words = (bytes / 8 + 32) as u32;
     Builder::new(HeapAllocator::new().first_segment_words(words))
 }
 
+/// An estimate of the encoded size. A value counts only if it is in memory.
 pub(super) fn request_bytes(request: &Request<'_>) -> usize {
     let inline_bytes =
         |value: Value<'_>| if let Value::Here(bytes) = value { bytes.len() } else { 0 };
@@ -105,6 +108,7 @@ pub(super) fn request_bytes(request: &Request<'_>) -> usize {
         }
 }
 
+/// An estimate of the encoded size. A value counts only if it is in memory.
 pub(super) fn reply_bytes(reply: &Reply<'_>) -> usize {
     MESSAGE_OVERHEAD_BYTES
         + match &reply.answer {
@@ -161,6 +165,7 @@ pub(super) fn put_request(
     }
 }
 
+/// A nonzero `trailing_bytes` is written instead of the value. Default fields are left out.
 fn put_set(mut to: wire::set::Builder<'_>, set: &Set<'_>, trailing_bytes: u32) {
     match set.value {
         Value::Here(value) if trailing_bytes == 0 => to.set_value(value),
@@ -196,6 +201,7 @@ fn put_expiry(mut to: wire::expiry::Builder<'_>, expiry: Expiry) {
     }
 }
 
+/// `trailing_bytes` is the value's length if it follows the frame, and otherwise 0.
 pub(super) fn put_reply(mut to: wire::reply::Builder<'_>, reply: &Reply<'_>, trailing_bytes: u32) {
     to.set_id(reply.id);
     match &reply.answer {
@@ -226,6 +232,7 @@ pub(super) fn put_reply(mut to: wire::reply::Builder<'_>, reply: &Reply<'_>, tra
     }
 }
 
+/// A nonzero `trailing_bytes` is written instead of the value. No value is marked as head only.
 fn put_entry(mut to: wire::entry::Builder<'_>, entry: &Entry<'_>, trailing_bytes: u32) {
     to.set_version(entry.version);
     to.set_expires_at_ms(entry.expires_at_ms);

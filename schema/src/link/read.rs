@@ -98,6 +98,9 @@ fn read_welcome(welcome: wire::welcome::Reader<'_>) -> Result<Welcome, Malformed
     })
 }
 
+/// Passes on routes, slot messages, a prefetch hint per request, requests, replies, offers,
+/// fetches, chunks and route digests, in that order. Skips slot messages and requests of an unknown
+/// kind; a reply of an unknown kind becomes `Unknown`.
 fn read_batch(
     batch: wire::batch::Reader<'_>,
     arena: &mut Arena,
@@ -244,6 +247,7 @@ fn read_short_append(
     })
 }
 
+/// A change of an unknown kind becomes undecodable records, so that the follower gets a snapshot.
 fn read_change(change: wire::change::Reader<'_>, arena: &mut Arena) -> Result<Change, Malformed> {
     let kind = match change.which() {
         Ok(wire::change::Empty(())) => ChangeKind::Empty,
@@ -254,6 +258,7 @@ fn read_change(change: wire::change::Reader<'_>, arena: &mut Arena) -> Result<Ch
     Ok(Change { version: read_version(change.get_version()?)?, kind })
 }
 
+/// Fails if there are more than `VOTERS_MAX + 1` voters, or learners.
 fn read_config(config: wire::config::Reader<'_>) -> Result<Config, Malformed> {
     let ids = |list: capnp::struct_list::Reader<'_, wire::id::Owned>| {
         // One more than a stable group has, since members change one at a time.
@@ -286,14 +291,17 @@ fn read_term(term: u32) -> Result<Term, Malformed> {
     if term > term_max { Err(Malformed::Number(u64::from(term))) } else { Ok(Term(term)) }
 }
 
+/// Refuses an era in the upper half of the range, so that later eras cannot overflow.
 fn read_era(era: u64) -> Result<Era, Malformed> {
     if era > u64::MAX / 2 { Err(Malformed::Number(era)) } else { Ok(Era(era)) }
 }
 
+/// Refuses a term or sequence number in the upper half of its range.
 fn read_version(from: wire::version::Reader<'_>) -> Result<Version, Malformed> {
     validated_version(from.get_term(), from.get_seq())
 }
 
+/// Refuses a term or sequence number in the upper half of its range.
 fn validated_version(term: u32, seq: u64) -> Result<Version, Malformed> {
     if seq >= 1 << 39 {
         return Err(Malformed::Number(seq));

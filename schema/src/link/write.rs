@@ -52,6 +52,7 @@ enum BufferedOutcome {
 }
 
 impl BufferedOutcome {
+    /// An estimate of the encoded size: the body plus a fixed overhead.
     fn bytes(&self) -> usize {
         64 + match self {
             Self::Done(body) => body.len(),
@@ -70,6 +71,7 @@ struct FrameBoundary {
     route_digests_written: usize,
     reply_offers_written: usize,
     reply_fetches_written: usize,
+    /// The number of reply chunks written.
     reply_chunks: usize,
 }
 
@@ -168,7 +170,8 @@ impl Batch {
         self.clear();
     }
 
-    /// Where a frame that begins at `from` ends; `None` if nothing is left.
+    /// Where a frame that begins at `from` ends; `None` if nothing is left. The frame takes from
+    /// each list what fits in `FRAME_BYTES_TARGET`, and at least one item.
     fn next_boundary(&self, from: &FrameBoundary) -> Option<FrameBoundary> {
         let mut to = *from;
         let mut bytes = 0;
@@ -213,6 +216,7 @@ impl Batch {
         (bytes > 0).then_some(to)
     }
 
+    /// Appends the items between two boundaries to `buffer` as one frame, built in `scratch`.
     fn write_frame(
         &self,
         from: &FrameBoundary,
@@ -324,12 +328,14 @@ impl Batch {
         }
     }
 
+    /// Appends `body` to the body buffer, and returns its range there.
     fn copy_body(&mut self, body: &[u8]) -> Range<usize> {
         let start = self.body_buffer.len();
         self.body_buffer.extend_from_slice(body);
         start..self.body_buffer.len()
     }
 
+    /// Empties the batch, and frees the buffer memory beyond what a busy turn needs.
     fn clear(&mut self) {
         self.body_buffer.clear();
         self.requests.clear();
@@ -349,6 +355,7 @@ impl Batch {
     }
 }
 
+/// An estimate of the encoded size: the records plus fixed overheads.
 fn slot_message_bytes(message: &SlotMessage) -> usize {
     64 + match &message.body {
         Body::Append { changes, .. } => changes.iter().map(change_bytes).sum(),
@@ -357,6 +364,7 @@ fn slot_message_bytes(message: &SlotMessage) -> usize {
     }
 }
 
+/// An estimate of the encoded size: the records plus a fixed overhead.
 fn change_bytes(change: &Change) -> usize {
     64 + match &change.kind {
         ChangeKind::Data(records) => records.len(),
@@ -460,7 +468,7 @@ fn write_slot_message(mut to: wire::slot_message::Builder<'_>, message: &SlotMes
     }
 }
 
-/// Most appends carry one data change of the current term. They have a shorter encoding.
+/// Writes an append. One with a single data change of `term`, as most are, has a shorter encoding.
 fn write_append(
     to: wire::slot_message::Builder<'_>,
     term: Term,

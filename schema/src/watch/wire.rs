@@ -157,6 +157,7 @@ fn read_step(step: wire::step::Reader<'_>) -> Result<Step, Malformed> {
     })
 }
 
+/// An edit or collection type that this version does not know reads as `Untold`.
 fn read_edit(edit: wire::edit::Reader<'_>) -> Result<Edit, Malformed> {
     let kind = match edit.which() {
         // An edit kind of a later version must not be skipped: the watcher has to reread the keys.

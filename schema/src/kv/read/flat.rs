@@ -6,6 +6,8 @@ use crate::kv::{Answer, Entry, GetKind, Item, Op, Reply, Request, Value};
 use crate::kv_capnp as wire;
 use crate::limits::{FRAME_ITEMS_MAX, INLINE_BYTES_MAX, KEY_BYTES_MAX};
 
+/// Passes each get from row `first` on to `take`, until it returns false. Returns the index of the
+/// declined row, or `None` if all were taken.
 pub(super) fn read_gets(
     gets: wire::gets::Reader<'_>,
     first: u32,
@@ -32,6 +34,8 @@ pub(super) fn read_gets(
     Ok(None)
 }
 
+/// Passes each reply from row `first` on to `take`, until it returns false. Returns the index of
+/// the declined row, or `None` if all were taken.
 pub(super) fn read_entries(
     entries: wire::entries::Reader<'_>,
     first: u32,
@@ -70,6 +74,7 @@ struct Payloads<'a> {
 }
 
 impl<'a> Payloads<'a> {
+    /// The bytes from the previous end to the offset `end`; `None` if that range is invalid.
     fn take_up_to(&mut self, end: u32) -> Option<&'a [u8]> {
         self.concatenated.get(std::mem::replace(&mut self.next_offset, end) as usize..end as usize)
     }
