@@ -101,6 +101,7 @@ pub(crate) fn install(state: &mut State) -> RegistryRef {
 }
 
 impl Embedder for ScriptRun<'_> {
+    /// Numbers past the native functions select an argument adapter, which returns no results.
     fn call(&mut self, function: usize, stack: &mut Stack) -> Option<usize> {
         let Some(&(path, function)) = NATIVE_FUNCTIONS.get(function) else {
             let (.., adapt) = ADAPTERS[function - NATIVE_FUNCTIONS.len()];
@@ -118,6 +119,8 @@ impl Embedder for ScriptRun<'_> {
     }
 }
 
+/// Leaves the value to raise on top of the stack: nil for an abort, an error table for a reply, or
+/// a message with the caller's line. `path` names the function in an argument error.
 #[cold]
 fn push_error(stack: &mut Stack, path: &str, error: NativeError) {
     let line = stack.caller_line(1);

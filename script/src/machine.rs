@@ -14,7 +14,7 @@ pub use crate::libraries::TEXT_BYTES_MAX;
 /// Bytes of stack that a thread needs to run any script, in any build profile.
 ///
 /// Every recursion has a bound: Luau allows 200 nested native calls and 1000 levels of syntax,
-/// `nesting` limits chains of operators, and `DEPTH_MAX` limits values.
+/// `nesting` limits chains of operators, and `TABLE_NESTING_DEPTH_MAX` limits values.
 pub const STACK_BYTES: usize = 8 << 20;
 
 /// Size limit of the script cache, in source bytes. Beyond it the whole cache is dropped, and
@@ -35,6 +35,7 @@ pub struct Machine {
     error_handler: RegistryRef,
     compiled: BTreeMap<Box<[u8]>, (RegistryRef, Header)>,
     cached_script_bytes: usize,
+    /// The state of `math.random`, which carries over from one run to the next.
     random_state: u64,
 }
 
@@ -89,6 +90,8 @@ impl Machine {
         Ok(Script { header, text, function, machine: self })
     }
 
+    /// Parses the shebang, compiles the code and caches it. First recreates the VM, which drops all
+    /// cached scripts, if the cache or the heap has grown too large.
     fn compile(&mut self, text: &[u8]) -> Result<(RegistryRef, Header), String> {
         let (header, code) = Header::parse_shebang(text)?;
         if self.cached_script_bytes > CACHE_BYTES_MAX || self.bytes() > LEFTOVER_HEAP_BYTES_MAX {
@@ -130,6 +133,8 @@ impl Script<'_> {
         self.call_and_reply(host, input.resp3, out)
     }
 
+    /// Calls the script and appends its result, or an error with its SHA-1 and line. Returns
+    /// whether it was aborted. Recreates the VM if the run left too much on the heap.
     fn call_and_reply(self, host: &mut dyn Host, resp3: bool, out: &mut Vec<u8>) -> bool {
         let Machine { state, error_handler, random_state, .. } = self.machine;
         let (mut run, start) = (ScriptRun::new(host, random_state), out.len());

@@ -18,7 +18,7 @@ pub(crate) fn push_single_field_table(stack: &mut Stack, tag: &str, value: Value
 }
 
 /// Pushes the first value of a RESP reply, and returns the remaining bytes; `None` if out of
-/// memory.
+/// memory, or if the reply is malformed.
 pub(crate) fn push_reply<'a>(stack: &mut Stack, reply: &'a [u8]) -> Option<&'a [u8]> {
     let end = reply.iter().position(|byte| *byte == b'\r')?;
     let (line, mut rest) = (reply.get(1..end)?, reply.get(end + 2..)?);
@@ -88,7 +88,8 @@ fn push_items<'a>(stack: &mut Stack, kind: u8, count: i64, mut rest: &'a [u8]) -
     Some(rest)
 }
 
-/// Appends a single-line RESP value. It is cut off at a NUL byte, like a C string.
+/// Appends a single-line RESP value. Line breaks become spaces, and it is cut off at a NUL byte,
+/// like a C string.
 pub(crate) fn write_line(kind: u8, text: &[u8], out: &mut Vec<u8>) {
     out.push(kind);
     out.extend(replace_line_breaks(text).take_while(|byte| *byte != 0));
@@ -112,6 +113,9 @@ pub(crate) struct ReplyWriter<'a, 'r> {
 }
 
 impl ReplyWriter<'_, '_> {
+    /// Writes the value at `index` by Redis' rules: a number is truncated to an integer, and unless
+    /// the script chose RESP3, true is 1 and false is null. A table nested too deeply becomes an
+    /// error reply. Fails only if the run is aborted.
     pub(crate) fn write_value(
         &mut self,
         stack: &mut Stack,
@@ -142,6 +146,8 @@ impl ReplyWriter<'_, '_> {
         Ok(())
     }
 
+    /// Writes a table as the RESP type that a field such as `err` or `map` selects, or else as an
+    /// array of its items up to the first nil.
     fn write_table(
         &mut self,
         stack: &mut Stack,
@@ -197,6 +203,7 @@ impl ReplyWriter<'_, '_> {
         Ok(true)
     }
 
+    /// Writes the top table's pairs as a map, or its keys as a set. RESP2 gets a flat array.
     fn write_map_or_set(
         &mut self,
         stack: &mut Stack,
@@ -218,6 +225,8 @@ impl ReplyWriter<'_, '_> {
         })
     }
 
+    /// Writes the top table's `string`, in RESP3 with its `format`. Returns false, and writes
+    /// nothing, unless both fields are strings.
     fn try_write_verbatim_string(&mut self, stack: &mut Stack) -> bool {
         let table = stack.top_index();
         stack.push_table_field(table, c"format");

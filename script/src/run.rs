@@ -101,7 +101,8 @@ impl<'a> ScriptRun<'a> {
         }
     }
 
-    /// Counts a step of native code, and returns whether the run is aborted.
+    /// Counts a step of native code, polls the host every few steps, and returns whether the run is
+    /// aborted.
     #[inline]
     fn count_step(&mut self) -> bool {
         self.native_step_count = self.native_step_count.wrapping_add(1);
@@ -111,6 +112,7 @@ impl<'a> ScriptRun<'a> {
         self.abort_reason.is_some()
     }
 
+    /// Asks the host whether to abort, and records its reason. Does nothing if already aborted.
     pub(crate) fn poll_abort(&mut self) {
         if self.abort_reason.is_none() {
             self.abort_reason = self.host.end();

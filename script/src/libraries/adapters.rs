@@ -41,7 +41,7 @@ pub(super) const ADAPTERS: &[(&CStr, &CStr, Lua51ArgumentAdapter)] = &[
     (c"table", c"remove", |stack, _| wrap_to_32_bits(stack, &[2])),
 ];
 
-/// Lua 5.1 converts counts and indices to 64 bits, and keeps the lower 32.
+/// Wraps the numbers at these indices to 32 bits, as Lua 5.1 does with counts and indices.
 fn wrap_to_32_bits(stack: &mut Stack, stack_indices: &[usize]) -> Result<(), NativeError> {
     for &stack_index in stack_indices {
         narrow_argument(stack, stack_index, |integer| integer as i32);
@@ -49,7 +49,8 @@ fn wrap_to_32_bits(stack: &mut Stack, stack_indices: &[usize]) -> Result<(), Nat
     Ok(())
 }
 
-/// Lua 5.1 keeps all 64 bits of a position in a string, so these are clamped, not wrapped.
+/// Clamps arguments 2 and 3 to 32 bits. Lua 5.1 keeps all 64 bits of a position in a string, so
+/// these are not wrapped.
 fn clamp_string_positions(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result<(), NativeError> {
     for stack_index in [2, 3] {
         narrow_argument(stack, stack_index, |position| {
@@ -59,14 +60,15 @@ fn clamp_string_positions(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result<()
     Ok(())
 }
 
-/// A search that starts beyond the end starts at the end.
+/// Clamps argument 3, so that a search that starts beyond the string's end starts at the end.
 fn clamp_search_start(stack: &mut Stack) -> Result<(), NativeError> {
     let end = text(stack, 1).map_or(0, |text| text.len()) as i64 + 1;
     narrow_argument(stack, 3, |position| position.clamp(i32::MIN.into(), end) as i32);
     Ok(())
 }
 
-/// Returns the new argument, if it is a number.
+/// Truncates a numeric argument to an integer, and replaces it if `narrow` changes that. Returns
+/// the narrowed integer, or `None` if the argument is not a number.
 fn narrow_argument(
     stack: &mut Stack,
     stack_index: usize,
@@ -80,6 +82,7 @@ fn narrow_argument(
     Some(narrowed)
 }
 
+/// Makes `cjson.null` print as `userdata: (nil)`.
 fn adapt_tostring_arguments(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result<(), NativeError> {
     if stack.at(1) == Value::Null {
         stack.replace(1, Value::Text(b"userdata: (nil)"));
@@ -87,13 +90,14 @@ fn adapt_tostring_arguments(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result<
     Ok(())
 }
 
-/// Lua 5.1's `math.log` takes no base.
+/// Drops all arguments but the first: Lua 5.1's `math.log` takes no base.
 fn adapt_math_log_arguments(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result<(), NativeError> {
     stack.truncate(1);
     Ok(())
 }
 
-/// Luau returns up to a million values, Redis 7999. Dramatiq probes for this limit at each start.
+/// Wraps the bounds to 32 bits, and refuses more than 7999 results, as Redis does; Luau allows a
+/// million. Dramatiq probes for this limit at each start.
 fn adapt_unpack_arguments(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result<(), NativeError> {
     let [first, last] =
         [2, 3].map(|stack_index| narrow_argument(stack, stack_index, |index| index as i32));
@@ -107,7 +111,8 @@ fn adapt_unpack_arguments(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result<()
     Ok(())
 }
 
-/// Below position 1, Luau does not move the other items up.
+/// Wraps the position to 32 bits. Below position 1 it also moves the table's items up, which Luau
+/// does not do.
 fn adapt_table_insert_arguments(
     stack: &mut Stack,
     run: &mut ScriptRun<'_>,
@@ -123,6 +128,8 @@ fn adapt_table_insert_arguments(
     Ok(())
 }
 
+/// Clamps the start, and refuses a search that costs too much. A pattern without special characters
+/// is forced to a plain search; a real pattern is rewritten for Lua 5.1.
 fn adapt_string_find_arguments(
     stack: &mut Stack,
     _: &mut ScriptRun<'_>,
@@ -141,8 +148,8 @@ fn adapt_string_find_arguments(
     Ok(())
 }
 
-/// In a Lua 5.1 replacement, `%` before anything but a digit stands for that byte. At the end it
-/// stands for NUL.
+/// Wraps the count to 32 bits, and rewrites the pattern and the replacement. In a Lua 5.1
+/// replacement, `%` before anything but a digit stands for that byte. At the end it stands for NUL.
 fn adapt_string_gsub_arguments(
     stack: &mut Stack,
     _: &mut ScriptRun<'_>,
@@ -163,7 +170,8 @@ fn adapt_string_gsub_arguments(
     pattern(stack)
 }
 
-/// In Lua 5.1 a pattern ends at a NUL byte, and `%g` is not a character class.
+/// Refuses a search that costs too much, and rewrites the pattern in argument 2: in Lua 5.1 it ends
+/// at a NUL byte, and `%g` is not a character class.
 fn pattern(stack: &mut Stack) -> Result<(), NativeError> {
     check_search_cost(stack)?;
     if let Value::Text(pattern) = stack.at(2)
@@ -205,6 +213,7 @@ fn replace_percent_g_by_literal(mut rest: &[u8]) -> Vec<u8> {
     new
 }
 
+/// Fails if the lengths of the string and the pattern, arguments 1 and 2, exceed the cost limit.
 fn check_search_cost(stack: &Stack) -> Result<(), NativeError> {
     if let (Value::Text(text), Value::Text(pattern)) = (stack.at(1), stack.at(2))
         && text.len() * pattern.len().saturating_sub(COST_FREE_PATTERN_BYTES) > SEARCH_COST_MAX
@@ -214,7 +223,8 @@ fn check_search_cost(stack: &Stack) -> Result<(), NativeError> {
     Ok(())
 }
 
-/// In Lua 5.1 the output of `%s` and `%c` ends at a NUL byte, like a C string.
+/// Cuts a short `%s` argument at its first NUL byte, and makes `%c` of zero print nothing: in Lua
+/// 5.1 their output is a C string.
 fn adapt_string_format_arguments(
     stack: &mut Stack,
     _: &mut ScriptRun<'_>,

@@ -12,17 +12,19 @@ pub(super) type ResultCount = Result<usize, NativeError>;
 /// Maximum number of results of one call (source: Lua 5.1, `LUAI_MAXCSTACK`).
 pub(super) const RESULTS_MAX: usize = 8000;
 
-/// Returns one value.
+/// Pushes `value`, and returns the result count 1.
 #[expect(clippy::unnecessary_wraps, reason = "library functions return its result")]
 pub(super) fn return_one_value(stack: &mut Stack, value: Value<'_>) -> ResultCount {
     stack.push(value);
     Ok(1)
 }
 
+/// A number argument, or a numeric string converted to a number.
 pub(super) fn number_argument(stack: &Stack, index: usize) -> Result<f64, NativeError> {
     stack.number(index).ok_or_else(|| type_error(stack, index, "number"))
 }
 
+/// A number argument, truncated toward zero. A fraction is not an error.
 pub(super) fn integer_argument(stack: &Stack, index: usize) -> Result<i64, NativeError> {
     number_argument(stack, index).map(truncated)
 }
@@ -49,7 +51,8 @@ pub(super) fn check_argument(holds: bool, index: usize, why: &str) -> Result<(),
     if holds { Ok(()) } else { Err(NativeError::Argument(index, why.to_owned())) }
 }
 
-/// Returns the number of keys of a table, and the highest key if all are positive integers.
+/// Returns the number of keys of a table, and the highest key if all are positive integers. The
+/// highest key of an empty table is `Some(0)`. Fails if the run is aborted meanwhile.
 pub(super) fn count_keys(
     stack: &mut Stack,
     table: usize,

@@ -10,7 +10,8 @@ use crate::run::{NativeError, ScriptRun};
 /// Maximum size of a script: nothing else limits the compiler's time and memory.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// Compiles code and pushes it as a function, or returns the compile error.
+/// Translates Lua 5.1 code to Luau, compiles it, and pushes it as a function. Returns the error if
+/// it is too long, in UTF-16, nested too deeply, or does not compile.
 pub(crate) fn compile(stack: &mut Stack, name: &CStr, code: &[u8]) -> Result<(), String> {
     if code.len() > TEXT_BYTES_MAX {
         return Err(format!(
@@ -37,6 +38,8 @@ pub(super) fn record_error_line(stack: &mut Stack, run: &mut ScriptRun<'_>) -> R
     Ok(1)
 }
 
+/// Lua's `loadstring`: returns the function, or nil and the compile error. Checks the run's limits
+/// first, since compiling cannot be interrupted.
 pub(super) fn loadstring(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     let code = text(stack, 1)?.into_owned();
     run.poll_abort();
@@ -64,7 +67,7 @@ pub(super) fn collectgarbage(stack: &mut Stack, _: &mut ScriptRun<'_>) -> Result
     return_one_value(stack, Value::Number(kibibytes))
 }
 
-/// Uses POSIX `lrand48`, so that a seed gives the same numbers as in Redis.
+/// Lua's `math.random`. Uses POSIX `lrand48`, so that a seed gives the same numbers as in Redis.
 pub(super) fn random(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     *run.random_state = run.random_state.wrapping_mul(0x5_deec_e66d).wrapping_add(11) % (1 << 48);
     let fraction = f64::from((*run.random_state >> 17) as i32 % i32::MAX) / f64::from(i32::MAX);
@@ -81,6 +84,7 @@ pub(super) fn random(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount 
     return_one_value(stack, Value::Number((fraction * (most - least + 1.0)).floor() + least))
 }
 
+/// Seeds like POSIX `srand48`. The seed outlives the run: the VM's later scripts continue from it.
 pub(super) fn randomseed(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     *run.random_state = u64::from(integer_argument(stack, 1)? as u32) << 16 | 0x330e;
     Ok(0)

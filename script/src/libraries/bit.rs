@@ -34,10 +34,12 @@ pub(super) fn tohex(stack: &mut Stack) -> ResultCount {
     )
 }
 
+/// Rounds a number argument to the nearest integer, and keeps its lowest 32 bits.
 fn argument_as_u32(stack: &Stack, index: usize) -> Result<u32, NativeError> {
     Ok((number_argument(stack, index)? + ROUNDING_BIAS).to_bits() as u32)
 }
 
+/// Pushes `bits` as a signed 32-bit number, the only result.
 fn return_signed(bits: u32, stack: &mut Stack) -> ResultCount {
     return_one_value(stack, Value::Number(f64::from(bits as i32)))
 }

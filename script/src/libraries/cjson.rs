@@ -46,6 +46,8 @@ impl Encoder<'_, '_> {
         Ok(())
     }
 
+    /// Uses the configured precision. NaN and infinity are an error, `null` or written out, as
+    /// `encode_invalid_numbers` says.
     fn format_number(&self, number: f64) -> Result<String, NativeError> {
         match (number.is_finite(), self.run.cjson_settings.encode_invalid_numbers) {
             (false, 0) => Err(cannot_serialize("number", "must not be NaN or Inf")),
@@ -72,6 +74,9 @@ impl Encoder<'_, '_> {
         Ok(())
     }
 
+    /// Writes the top table as an array if its keys are positive integers and not too sparse, and
+    /// otherwise, or if it is empty, as an object. Fails on deep nesting, and by default on a
+    /// sparse array.
     fn encode_table(&mut self, stack: &mut Stack, depth: usize) -> Result<(), NativeError> {
         if depth > self.run.cjson_settings.encode_depth_max.min(TABLE_NESTING_DEPTH_MAX) {
             return Err(NativeError::Text(format!(
@@ -136,7 +141,8 @@ fn cannot_serialize(what: &str, why: &str) -> NativeError {
     NativeError::Text(format!("Cannot serialise {what}: {why}"))
 }
 
-/// Unlike a strict JSON parser, it accepts any bytes in strings and any number that `strtod` reads.
+/// `cjson.decode`. Unlike a strict JSON parser, it accepts any bytes in strings and any number that
+/// `strtod` reads.
 pub(super) fn decode(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     check_argument(stack.top_index() == 1, 1, "expected 1 argument")?;
     let json = text(stack, 1)?.into_owned();
@@ -194,6 +200,7 @@ impl Decoder<'_, '_> {
         Ok(())
     }
 
+    /// Parses and pushes a string key, and consumes the colon after it.
     fn push_object_key(&mut self, stack: &mut Stack) -> Result<(), NativeError> {
         if self.peek() != b'"' {
             return Err(self.unexpected_token_error("object key string"));
@@ -202,6 +209,7 @@ impl Decoder<'_, '_> {
         self.expect(b':', "colon")
     }
 
+    /// Parses and pushes the next scalar. `wanted` names what was expected, for the error.
     fn push_scalar(&mut self, stack: &mut Stack, wanted: &str) -> Result<(), NativeError> {
         let pushed = self.parse_scalar().map(|value| stack.push(value));
         pushed.map_err(|found| expected_but_found_error(wanted, found, self.read_offset))
@@ -230,6 +238,8 @@ impl Decoder<'_, '_> {
         })
     }
 
+    /// Consumes a number as `strtod` reads it. Hexadecimal, a leading zero or plus, `inf` and `nan`
+    /// give `None` if `decode_invalid_numbers` is off.
     fn parse_number(&mut self) -> Option<Value<'static>> {
         let rest = &self.json[self.read_offset..];
         let size = rest.strip_prefix(b"-").unwrap_or(rest);
@@ -241,6 +251,7 @@ impl Decoder<'_, '_> {
         Some(Value::Number(number))
     }
 
+    /// Consumes the quoted string at the read offset, and returns it with its escapes decoded.
     fn unescaped_string(&mut self) -> Result<Value<'_>, &'static str> {
         self.unescaped_string.clear();
         self.read_offset += 1;
@@ -268,7 +279,8 @@ impl Decoder<'_, '_> {
         Ok(Value::Text(&self.unescaped_string))
     }
 
-    /// Decodes a character written as one `\uXXXX` escape, or as a surrogate pair of two.
+    /// Decodes a character written as one `\uXXXX` escape, or as a surrogate pair of two. Appends
+    /// it to the string buffer as UTF-8; `None` if it is invalid.
     fn decode_unicode_escape(&mut self) -> Option<()> {
         let units = self.json[self.read_offset..].as_chunks::<6>().0.iter().map_while(|escape| {
             let mut digits = escape.strip_prefix(b"\\u")?.iter();
@@ -291,6 +303,7 @@ impl Decoder<'_, '_> {
         self.json.get(self.read_offset).copied().unwrap_or(0)
     }
 
+    /// Skips whitespace, and consumes the next byte if it is `expected`. Returns whether it was.
     fn consume(&mut self, expected: u8) -> bool {
         let is_next = self.peek() == expected;
         self.read_offset += usize::from(is_next);
@@ -301,6 +314,7 @@ impl Decoder<'_, '_> {
         if self.consume(expected) { Ok(()) } else { Err(self.unexpected_token_error(wanted)) }
     }
 
+    /// Parses the next token, to name it in the error.
     fn unexpected_token_error(&mut self, wanted: &str) -> NativeError {
         let start = self.read_offset;
         match self.parse_scalar() {
@@ -372,6 +386,8 @@ pub(super) fn configure_number_precision(
     configure_integer_setting(stack, 1, 1..=14, &mut run.cjson_settings.encode_number_precision)
 }
 
+/// Sets `setting` from argument 1, unless that is nil: 0 for off, 1 for on, 2 for `"null"`. Pushes
+/// the current value.
 pub(super) fn configure_on_off_setting(stack: &mut Stack, setting: &mut usize) -> ResultCount {
     *setting = match stack.at(1) {
         Value::Nil => *setting,
@@ -386,6 +402,8 @@ pub(super) fn configure_on_off_setting(stack: &mut Stack, setting: &mut usize) -
     )
 }
 
+/// Sets `setting` from the argument at `index`, unless that is nil, and pushes the current value.
+/// Fails outside `range`.
 fn configure_integer_setting(
     stack: &mut Stack,
     index: usize,

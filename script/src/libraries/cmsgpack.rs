@@ -25,6 +25,7 @@ struct Packer<'a, 'r> {
 }
 
 impl Packer<'_, '_> {
+    /// A type that MessagePack lacks, or a table nested too deeply, is packed as nil.
     fn pack_value(
         &mut self,
         stack: &mut Stack,
@@ -48,6 +49,7 @@ impl Packer<'_, '_> {
         Ok(())
     }
 
+    /// Packs the shortest integer, or else a 32-bit float if that is exact, or else a 64-bit float.
     fn pack_number(&mut self, number: f64) {
         match exact_integer(number) {
             Some(small @ -32..128) => self.out.push(small as u8),
@@ -65,6 +67,8 @@ impl Packer<'_, '_> {
         }
     }
 
+    /// Packs a table that is empty or has exactly the keys 1 to n as an array, and any other as a
+    /// map.
     fn pack_table(
         &mut self,
         stack: &mut Stack,
@@ -107,16 +111,19 @@ pub(super) fn unpack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount 
     unpack_values(0, 0, stack, run)
 }
 
+/// Returns the next offset, or -1 at the end, and the value at the offset in argument 2.
 pub(super) fn unpack_one(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     unpack_values(1, integer_argument_or(stack, 2, 0)?, stack, run)
 }
 
+/// Returns the next offset, or -1 at the end, and up to argument 2 values from the offset in
+/// argument 3. With both zero it returns all values, and no offset.
 pub(super) fn unpack_limit(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     unpack_values(integer_argument(stack, 2)?, integer_argument_or(stack, 3, 0)?, stack, run)
 }
 
-/// A limit and an offset of zero unpack everything. Otherwise the first result is the next offset,
-/// or -1 at the end.
+/// Unpacks up to `limit` values of argument 1, from the byte `offset` on. A limit and an offset of
+/// zero unpack everything. Otherwise the first result is the next offset, or -1 at the end.
 fn unpack_values(
     limit: i64,
     offset: i64,

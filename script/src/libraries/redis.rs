@@ -15,6 +15,8 @@ const LOG_LINE_BYTES_MAX: usize = 1024;
 
 const WRONG_ARGUMENTS_ERROR: &[u8] = b"ERR wrong number or type of arguments";
 
+/// `redis.call`: has the host execute the arguments as a command, and returns its reply as a Lua
+/// value. An error reply is raised. A reply that exceeds the memory limit aborts the run.
 pub(super) fn call(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     let bytes = stringify_arguments(stack)?;
     run.check_limits(stack, bytes)?;
@@ -32,6 +34,8 @@ pub(super) fn call(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     Ok(1)
 }
 
+/// As `call`, but returns an error as a table `{err = ...}` instead of raising it. An abort is
+/// still raised.
 pub(super) fn pcall(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     match call(stack, run) {
         Err(NativeError::Reply(text)) => push_error_reply(stack, text),
@@ -41,7 +45,8 @@ pub(super) fn pcall(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     Ok(1)
 }
 
-/// Converts all arguments to strings. Returns the total size of those that were strings already.
+/// Converts number arguments to strings in place; fails on any other type, or without arguments.
+/// Returns the total size of those that were strings already.
 fn stringify_arguments(stack: &mut Stack) -> Result<usize, NativeError> {
     const NO_ARGUMENTS_ERROR: &str = "Please specify at least one argument for this redis lib call";
     const ARGUMENT_TYPE_ERROR: &str = "Lua redis lib command arguments must be strings or integers";
@@ -60,11 +65,13 @@ fn stringify_arguments(stack: &mut Stack) -> Result<usize, NativeError> {
     Ok(bytes)
 }
 
+/// Pushes the table `{err = "ERR <text>"}`.
 pub(super) fn push_error_reply(stack: &mut Stack, text: &str) {
     push_single_field_table(stack, "err", Value::Text(format!("ERR {text}").as_bytes()));
 }
 
-/// A message of a single word gets the error code `ERR`.
+/// Returns the table `{err = message}`, without a leading `-`. A message of a single word gets the
+/// error code `ERR`.
 pub(super) fn error_reply(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     return_tagged_table(stack, "err", |text| {
         let text = text.strip_prefix(b"-").unwrap_or(text);
@@ -76,6 +83,8 @@ pub(super) fn status_reply(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCo
     return_tagged_table(stack, "ok", <[u8]>::to_vec)
 }
 
+/// Returns `{tag = make(argument)}`. Unless there is exactly one argument, a string, it returns an
+/// error table instead, without raising it.
 #[expect(clippy::unnecessary_wraps, reason = "library functions return its result")]
 fn return_tagged_table(stack: &mut Stack, tag: &str, make: fn(&[u8]) -> Vec<u8>) -> ResultCount {
     let (tag, text) = match (stack.top_index(), stack.at(1)) {
@@ -86,6 +95,7 @@ fn return_tagged_table(stack: &mut Stack, tag: &str, make: fn(&[u8]) -> Vec<u8>)
     Ok(1)
 }
 
+/// An argument that is neither a string nor a number is hashed as the empty string.
 pub(super) fn sha1hex(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     if stack.top_index() != 1 {
         return Err(NativeError::Reply("wrong number of arguments"));
@@ -94,6 +104,8 @@ pub(super) fn sha1hex(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     return_one_value(stack, Value::Text(digest.to_string().as_bytes()))
 }
 
+/// `redis.log`: logs the arguments after the level as one escaped line, cut to the length limit.
+/// Lines beyond the limit per run are dropped.
 pub(super) fn log(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     let level = match integer_argument(stack, 1) {
         _ if stack.top_index() < 2 => Err("redis.log() requires two arguments or more."),
@@ -127,6 +139,7 @@ pub(super) fn log(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     Ok(0)
 }
 
+/// Selects RESP2 or RESP3 for the replies of the commands that this run calls.
 pub(super) fn setresp(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     run.resp3 = match (stack.top_index(), integer_argument(stack, 1)) {
         (1, Ok(version @ (2 | 3))) => version == 3,
@@ -147,7 +160,7 @@ pub(super) fn set_repl(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount 
     }
 }
 
-/// There is only one user, which may run every command.
+/// Returns true, or raises an error for an unknown command: the only user may run every command.
 pub(super) fn acl_check_cmd(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     stringify_arguments(stack)?;
     if !run.host.knows(&text(stack, 1)?) {

@@ -96,6 +96,7 @@ pub(super) fn size(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     return_one_value(stack, Value::Number(end as f64))
 }
 
+/// The IEEE 754 bits for `f` and `d`; otherwise the truncated integer in two's complement.
 fn number_to_field_bits(letter: u8, number: f64) -> u64 {
     match letter {
         b'f' => (number as f32).to_bits().into(),
@@ -105,6 +106,7 @@ fn number_to_field_bits(letter: u8, number: f64) -> u64 {
     }
 }
 
+/// `f` and `d` are floats; other lowercase letters are signed integers, uppercase ones unsigned.
 fn decode_number_field(letter: u8, field: &[u8], is_big_endian: bool) -> f64 {
     let append = |bits: u64, byte: &u8| bits << 8 | u64::from(*byte);
     let bits =
@@ -129,6 +131,7 @@ struct FormatStringParser {
 
 struct Field {
     format_char: u8,
+    /// The field's byte offset in the packed data, after alignment.
     start: usize,
     /// Zero for a string of any length.
     bytes: usize,
@@ -145,7 +148,8 @@ impl FormatStringParser {
         })
     }
 
-    /// Parses the next field, which starts at or after `offset`.
+    /// Applies any options, and parses the next field, which starts at `offset` plus alignment
+    /// padding. `None` at the end of the format.
     fn next_field(&mut self, offset: usize) -> Result<Option<Field>, NativeError> {
         while let Some(format_char) = self.remaining_format_chars.next() {
             let bytes = match format_char {
@@ -201,6 +205,7 @@ impl FormatStringParser {
         Ok(())
     }
 
+    /// Consumes the digits that follow as a size; `default` if there are none.
     fn parse_size_or(&mut self, default: usize) -> Result<usize, NativeError> {
         let mut count = None;
         while let Some(digit) = self.remaining_format_chars.next_if(u8::is_ascii_digit) {

@@ -97,6 +97,7 @@ impl Stack {
         unsafe { ffi::lua_settop(self.0, values.min(self.top_index()) as c_int) }
     }
 
+    /// The value at an index, counted from 1; nil if the index is out of range.
     pub(crate) fn at(&self, stack_index: usize) -> Value<'_> {
         let Some(index) = self.checked_index(stack_index) else { return Value::Nil };
         // SAFETY: each value is read as its own type. A string stays valid while it is on the
@@ -124,7 +125,7 @@ impl Stack {
         self.at(self.top_index())
     }
 
-    /// The number at an index, converting a numeric string.
+    /// The number at an index, converting a numeric string unless it is very long.
     pub(crate) fn number(&self, stack_index: usize) -> Option<f64> {
         if let Value::Text(text) = self.at(stack_index)
             && text.len() > NUMERIC_STRING_BYTES_MAX
@@ -167,7 +168,7 @@ impl Stack {
         }
     }
 
-    /// Replaces the value at an index.
+    /// Replaces the value at an index. Does nothing if the index is out of range.
     pub(crate) fn replace(&mut self, stack_index: usize, value: Value<'_>) {
         let Some(index) = self.checked_index(stack_index) else { return };
         self.push(value);
@@ -208,6 +209,7 @@ impl Stack {
     }
 
     /// Calls `visit` with the stack index of each key of a table. The value is at the next index.
+    /// Pops whatever `visit` pushed after each call, and stops at its first error.
     pub(crate) fn for_pairs<E>(
         &mut self,
         table: usize,
@@ -328,6 +330,7 @@ impl Stack {
         (1..=self.top_index()).contains(&stack_index).then_some(stack_index as c_int)
     }
 
+    /// Returns the index for the C API. Panics unless a table is there.
     fn assert_table_index(&self, stack_index: usize) -> c_int {
         assert!(matches!(self.at(stack_index), Value::Table), "no table at {stack_index}");
         stack_index as c_int

@@ -66,6 +66,7 @@ struct CallbackContext {
     /// Points to a `&mut dyn Embedder` while Lua code runs. Taken out while a callback runs.
     embedder: Cell<Option<NonNull<c_void>>>,
     allocated_bytes: Cell<usize>,
+    /// Set when the heap exceeds a memory limit; cleared when the next call starts.
     is_out_of_memory: Cell<bool>,
     large_allocation_count: Cell<usize>,
     /// Luau's callback table, while the state is alive.
@@ -221,6 +222,8 @@ unsafe fn with_embedder<R>(
     Some(result)
 }
 
+/// The callback for a native function: runs it in the embedder, and returns its result count, or -1
+/// to raise the top value. An error forces an abort check. Without an embedder it returns 0.
 unsafe extern "C" fn call(thread: *mut ffi::lua_State) -> c_int {
     let run = |embedder: &mut dyn Embedder, control: &CallbackContext| {
         // SAFETY: the thread is blocked in this call, the embedder is taken out, and each native
@@ -244,12 +247,15 @@ unsafe extern "C" fn call(thread: *mut ffi::lua_State) -> c_int {
     unsafe { with_embedder(thread, run) }.unwrap_or(0)
 }
 
+/// The Luau library function that the running adapter wraps.
 unsafe extern "C" fn adapted(thread: *mut ffi::lua_State) -> Option<ffi::lua_CFunction> {
     // SAFETY: a closure from `State::wrap_with_adapter` is running, whose second upvalue is the
     // function.
     unsafe { ffi::lua_tocfunction(thread, ffi::lua_upvalueindex(2)) }
 }
 
+/// The abort check: nonzero if the script is out of memory or the embedder aborts it. First
+/// collects garbage if the heap is large and `may_collect`. Also schedules the next check.
 unsafe extern "C" fn must_end(thread: *mut ffi::lua_State, may_collect: c_int) -> c_int {
     let check = |embedder: &mut dyn Embedder, control: &CallbackContext| {
         if control.allocated_bytes.get() > GC_THRESHOLD_BYTES

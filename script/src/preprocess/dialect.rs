@@ -17,10 +17,11 @@ const OPTIMIZED_FUNCTIONS_MAX: usize = 18;
 /// Code for Luau's compiler.
 pub(crate) struct TranslatedSource<'a> {
     pub(crate) code: Cow<'a, [u8]>,
+    /// False if the optimizer could take too long on this code, or change how `x^3` rounds.
     pub(crate) may_optimize: bool,
 }
 
-/// Replaces `bytes` bytes at the offset `at` with `text`.
+/// Replaces `replaced_bytes` bytes at the offset `at` with `replacement`.
 struct Edit {
     at: usize,
     replaced_bytes: usize,
@@ -81,7 +82,7 @@ impl Rewriter {
         self.edits.push(Edit { at, replaced_bytes, replacement });
     }
 
-    /// In Lua 5.1 `\u`, `\x` and `\z` stand for their letters.
+    /// Removes the backslash of `\u`, `\x` and `\z`, which stand for their letters in Lua 5.1.
     fn remove_luau_only_escapes(&mut self, at: usize, string: &[u8]) {
         let mut bytes = (at..).zip(string);
         while let Some((backslash, _)) = bytes.find(|(_, byte)| **byte == b'\\') {
@@ -118,7 +119,8 @@ impl Rewriter {
         }
     }
 
-    /// In Lua 5.1 a vararg function has a local `arg`: its arguments, or nil if it uses `...`.
+    /// Closes a block. If that ends a vararg function that mentions `arg`, inserts Lua 5.1's local
+    /// `arg`: its arguments, or nil if it uses `...`.
     fn end_block(&mut self) {
         self.open_block_count = self.open_block_count.saturating_sub(1);
         let open_blocks = self.open_block_count;

@@ -80,7 +80,8 @@ fn skip_while(code: &[u8], is_skipped: impl Fn(&u8) -> bool) -> &[u8] {
     &code[code.iter().position(|byte| !is_skipped(byte)).unwrap_or(code.len())..]
 }
 
-/// The first of `ends` that is not escaped, and the code after it.
+/// The first of `ends` that is not escaped, and the code after it. Zero and no code if there is
+/// none.
 fn skip_quoted_string<'a>(mut code: &'a [u8], ends: &[u8]) -> (u8, &'a [u8]) {
     loop {
         code = match code {
@@ -91,7 +92,8 @@ fn skip_quoted_string<'a>(mut code: &'a [u8], ends: &[u8]) -> (u8, &'a [u8]) {
     }
 }
 
-/// The code after `[[...]]` or `[==[...]==]`, if it begins with such a string.
+/// The code after `[[...]]` or `[==[...]==]`, if it begins with such a string. Empty if the string
+/// is never closed.
 fn skip_long_bracket_string(code: &[u8]) -> Option<&[u8]> {
     let is_equals = |byte: &u8| *byte == b'=';
     let opening = code.strip_prefix(b"[")?;

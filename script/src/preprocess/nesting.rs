@@ -23,7 +23,7 @@ struct BracketLevel {
     is_interpolation: bool,
 }
 
-/// Refuses code that could overflow the compiler's stack.
+/// Refuses code that could overflow the compiler's stack. Also refuses Luau attributes (`@`).
 pub(crate) fn check_syntax_tree_depth(mut code: &[u8]) -> Result<(), String> {
     let (mut level, mut outer, mut previous) =
         (BracketLevel::default(), Vec::new(), Token::Separator);
