@@ -41,8 +41,8 @@ impl ClusterEventHistory {
     }
 
     pub(super) fn events_with_seconds_ago(&self, uptime_seconds: u64) -> Vec<Event> {
-        let event = |(with_ages, text): &(u64, String)| Event {
-            seconds_ago: uptime_seconds.saturating_sub(*with_ages),
+        let event = |(at_uptime, text): &(u64, String)| Event {
+            seconds_ago: uptime_seconds.saturating_sub(*at_uptime),
             text: text.clone(),
         };
         self.0.iter().map(event).collect()

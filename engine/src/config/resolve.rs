@@ -108,12 +108,10 @@ impl HostResolver<'_> {
     /// address always count as a possible match: a container's name resolves only after a while.
     pub(super) fn may_be_in_seed_list(&self, host: &Host, advertised: IpAddr) -> bool {
         let may_mean_host = |seed: &String| match (host, seed.parse()) {
-            (Host::Name(resolve_listen_address), Ok(Address::Named(name, _))) => {
-                without_domain(resolve_listen_address).eq_ignore_ascii_case(without_domain(&name))
+            (Host::Name(own), Ok(Address::Named(name, _))) => {
+                without_domain(own).eq_ignore_ascii_case(without_domain(&name))
             }
-            (Host::Ip(resolve_listen_address), Ok(Address::Known(address))) => {
-                *resolve_listen_address == address.ip()
-            }
+            (Host::Ip(own), Ok(Address::Known(address))) => *own == address.ip(),
             _ => true,
         };
         let mut addresses = self.seeds.iter().flat_map(|seed| self.network.addresses(seed));

@@ -138,8 +138,8 @@ impl Directory {
         let cells = &mut self.cells[first..][..1 << (self.global_depth - depth)];
         let part = std::mem::replace(&mut cells[0], Part::new(depth));
         self.bucket_bytes -= part.bucket_bytes();
-        for cell_index in &mut *cells {
-            cell_index.set_local_depth(depth + 1);
+        for cell in &mut *cells {
+            cell.set_local_depth(depth + 1);
         }
         let (lower, upper) = part.split();
         self.bucket_bytes += lower.bucket_bytes() + upper.bucket_bytes();

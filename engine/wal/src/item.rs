@@ -18,21 +18,13 @@ const UNUSED_DATABASE_BYTE: u8 = 0;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum WalItem<'a> {
     /// A change of the slot: its encoded records, and the version that they bring the slot to.
-    Change {
-        version: Version,
-        records: &'a [u8],
-    },
+    Change { version: Version, records: &'a [u8] },
     /// Starts a checkpoint. If `replaces_state` is false, it only repeats the slot's state, so that
     /// old segments can be deleted.
-    CheckpointBegin {
-        replaces_state: bool,
-    },
+    CheckpointBegin { replaces_state: bool },
     /// The next entries of a checkpoint. From here on, changes to keys whose hash is below `cursor`
     /// apply to the checkpoint.
-    Chunk {
-        cursor: u64,
-        records: &'a [u8],
-    },
+    Chunk { cursor: u64, records: &'a [u8] },
     /// Completes a checkpoint, which reflects this position.
     CheckpointEnd(SlotPosition),
     /// The slot has entered a later era or term, with unchanged entries.

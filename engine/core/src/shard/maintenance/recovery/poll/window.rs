@@ -29,7 +29,7 @@ impl QueryWindow {
     /// have also arrived, or never will.
     pub(super) fn record_answer(&mut self, node: NodeId, slot: Slot, now: Moment) {
         if let Some(unanswered) = self.unanswered.get_mut(&node)
-            && let Some(index) = unanswered.iter().position(|record_query| *record_query == slot)
+            && let Some(index) = unanswered.iter().position(|queried| *queried == slot)
         {
             unanswered.drain(..=index);
             self.last_activity = now;
