@@ -67,7 +67,7 @@ impl FromStr for OperationMix {
             let (name, count) = part.split_once('=').ok_or_else(|| shape(part))?;
             let op = Op::ALL.into_iter().find(|op| op.name() == name).ok_or_else(|| shape(part))?;
             let count: usize = count.parse().map_err(|_| shape(part))?;
-            if sample_table.len() + count > RATIO_SUM_MAX {
+            if sample_table.len().saturating_add(count) > RATIO_SUM_MAX {
                 return Err(format!("the weights must add up to at most {RATIO_SUM_MAX}"));
             }
             sample_table.extend(std::iter::repeat_n(op, count));
@@ -101,5 +101,6 @@ mod tests {
         for text in ["", "get", "get=", "put=1", "get=-1", "get=0", "get=1001", "get=1;set=1"] {
             assert!(text.parse::<OperationMix>().is_err(), "{text:?} was taken");
         }
+        assert!(format!("get=1,set={}", usize::MAX).parse::<OperationMix>().is_err());
     }
 }
