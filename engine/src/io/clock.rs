@@ -18,10 +18,16 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// Starts a clock whose monotonic time is now one second.
+    /// The monotonic time at the start: not zero, so that no timer is due before it is set.
+    const FIRST_READING: Duration = Duration::from_secs(1);
+
     pub(super) fn start() -> Self {
-        // Start at one second, so that the first timers are not due before they exist.
-        Self { start: read(ClockId::Boottime).saturating_sub(Duration::from_secs(1)) }
+        Self { start: read(ClockId::Boottime).saturating_sub(Self::FIRST_READING) }
+    }
+
+    /// The time from a clock's start to its reading `now`.
+    pub(super) fn uptime(now: Moment) -> Duration {
+        now.since(Moment(0) + Self::FIRST_READING)
     }
 
     /// The current monotonic and wall-clock time.
@@ -82,5 +88,12 @@ mod tests {
         assert!(thread_cpu_time() < began + time);
         while thread_cpu_time() < began + time {}
         assert!(read(ClockId::ThreadCPUTime) + CACHED_CPU_TIME_AGE_MAX >= began + time);
+    }
+
+    #[test]
+    fn the_uptime_counts_from_the_start() {
+        let before = read(ClockId::Boottime);
+        let uptime = Clock::uptime(Clock::start().now().moment);
+        assert!(uptime <= read(ClockId::Boottime).saturating_sub(before), "{uptime:?}");
     }
 }

@@ -12,6 +12,7 @@ use piccolo_schema::time::Moment;
 
 use super::acceptor::RefusedClientCounts;
 use crate::admin::{Status, View};
+use crate::io::clock::Clock;
 use crate::io::wal_thread::WalThread;
 
 /// The state from which the status and the report are built, besides the node's own.
@@ -64,7 +65,7 @@ impl StatusPublisher {
             clients_refused_full: refusals.refused_at_connection_limit,
             clients_refused_leaving: refusals.refused_while_leaving,
         };
-        let uptime = now.since(Moment(0)).as_secs();
+        let uptime = Clock::uptime(now).as_secs();
         let mut status =
             admin_status::status(node, &self.routes, &self.shard_counters, uptime, &counts);
         status.cluster_keys = key_fingerprints.to_vec();
