@@ -1,5 +1,5 @@
 //! The command table. Names, arities, flags and key positions are those of Redis 7, since clients
-//! route by them.
+//! route by them. The rows for collections, streams and bits are `ROWS` beside their handlers.
 
 use piccolo_schema::features::COLLECTIONS;
 

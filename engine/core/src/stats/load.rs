@@ -30,26 +30,28 @@ impl LoadMeter {
         if window < MEASUREMENT_WINDOW {
             return self.load;
         }
-        let commands_at_window_start: u64 = shards.iter().map(|shard| shard.commands.get()).sum();
+        let commands: u64 = shards.iter().map(|shard| shard.commands.get()).sum();
         let paths = shards.iter().flat_map(|shard| &shard.durations);
-        let histogram_at_window_start = paths.fold([0; HISTOGRAM_BUCKET_COUNT], |sums, path| {
+        let histogram = paths.fold([0; HISTOGRAM_BUCKET_COUNT], |sums, path| {
             let counts = path.counts();
             from_fn(|at| sums[at] + counts[at])
         });
-        // CONFIG RESETSTAT can decrease the counters.
-        let window_counts = from_fn(|at| {
-            histogram_at_window_start[at].saturating_sub(self.histogram_at_window_start[at])
-        });
-        let rate = commands_at_window_start.saturating_sub(self.commands_at_window_start) as f64
-            / window.as_secs_f64();
+        let window_counts =
+            from_fn(|at| histogram[at].saturating_sub(self.histogram_at_window_start[at]));
+        let rate =
+            commands.saturating_sub(self.commands_at_window_start) as f64 / window.as_secs_f64();
         let load = Load {
             commands_per_second: rate.round() as u32,
             p50_micros: quantile_micros(&window_counts, 0.5),
             p99_micros: quantile_micros(&window_counts, 0.99),
             connections: shards.iter().map(|shard| shard.connections.get() as u32).sum(),
         };
-        *self =
-            Self { window_start: now, commands_at_window_start, histogram_at_window_start, load };
+        *self = Self {
+            window_start: now,
+            commands_at_window_start: commands,
+            histogram_at_window_start: histogram,
+            load,
+        };
         load
     }
 }
