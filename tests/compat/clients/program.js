@@ -27,7 +27,9 @@ class Run {
   }
 
   async round(number) {
-    const key = `${this.prefix}:${number % KEYS}`;
+    const { slotsMax } = this.client;
+    const tag = slotsMax ? `{${this.prefix}:${number % slotsMax}}` : this.prefix;
+    const key = `${tag}:${number % KEYS}`;
     const value = `${number} of ${this.prefix}`;
     await this.attempt(`SET ${key}`, () => this.client.set(key, value), "OK");
     await this.attempt(`GET ${key}`, () => this.client.get(key), value);
