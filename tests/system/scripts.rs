@@ -184,7 +184,8 @@ fn script_kill_undoes_a_script_that_has_written() {
 #[ignore = "needs an optimized build"]
 fn a_runaway_script_causes_no_failover_and_loaded_scripts_survive_one() {
     let _cpu = cpu::reserve();
-    let mut cluster = Cluster::start("scripts-cluster", 3, &[]);
+    // The script gets 2 s of CPU time, which on a busy machine outlasts the default wait.
+    let mut cluster = Cluster::start("scripts-cluster", 3, &["--leader-wait=10000"]);
     let leaders = cluster.settle();
     let mut client = connect_to_database(&cluster.nodes[0], "16");
     let mut native =
@@ -192,7 +193,8 @@ fn a_runaway_script_causes_no_failover_and_loaded_scripts_survive_one() {
             .unwrap();
     native.select(Database::new(16).unwrap());
     let before = native.set(b"count", b"0").unwrap();
-    assert!(client.call(&["EVAL", "while true do end", "0"]).text().contains(TIME_LIMIT_ERROR));
+    let reply = client.call(&["EVAL", "while true do end", "0"]).text();
+    assert!(reply.contains(TIME_LIMIT_ERROR), "{reply}");
     // A leader change in between would have started a new term, and the version would have jumped.
     assert_eq!(native.set(b"count", b"0"), Ok(before + 1));
     assert!(cluster.nodes.iter().all(|node| node.admin.leaders().as_ref() == Ok(&leaders)));
