@@ -19,7 +19,8 @@ use crate::roster::Roster;
 /// `create_wait` divided by this is the time in which other seeds may advertise another cluster.
 const CHOICE_WAIT_DIVISOR: u32 = 10;
 
-/// The progress of a node toward a cluster. Reset when the node enters one.
+/// What a node keeps until it enters a cluster: the cluster that it has chosen, a welcome that came
+/// out of order, and the roster after a restart.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JoinState {
     choice: Option<ClusterChoice>,

@@ -60,6 +60,7 @@ pub(super) struct Reactor {
     shard_counters: Arc<[SharedCounters]>,
     pinning: AutoPinning,
     wal: Option<WalThread>,
+    /// Publishes the admin status, and updates the health report that peers get.
     publisher: StatusPublisher,
     shutdown: Shutdown,
 }

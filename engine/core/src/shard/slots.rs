@@ -62,6 +62,7 @@ pub(crate) struct Slots {
     pub(crate) feed: ChangeFeed,
     pub(crate) eviction: Eviction,
     pub(crate) pending_checks: PendingChecks,
+    /// The Lua VM and the script cache, and the sources of TIME and LASTSAVE.
     pub(crate) scripts: Box<ScriptingState>,
     pending_replies: PendingReplies,
     held_requests: HeldRequests,
