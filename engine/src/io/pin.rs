@@ -71,7 +71,7 @@ impl AutoPinning {
     }
 
     /// Pins or unpins the shards according to their recent waiting time, if a check is due. Turns
-    /// automatic pinning off for good if the scheduler times cannot be read.
+    /// automatic pinning off permanently if the scheduler times cannot be read.
     pub(super) fn tick(&mut self, now: Moment) {
         if self.threads.is_empty() || now.since(self.last_check) < CHECK_INTERVAL {
             return;

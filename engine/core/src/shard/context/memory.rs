@@ -50,7 +50,7 @@ impl MemoryLimit {
 }
 
 impl Context {
-    /// Whether the node is above its memory limit. Measures anew only if `may_be_full`, so it may
+    /// Whether the node is above its memory limit. Recounts only if `may_be_full`, so it may
     /// miss recent growth of other shards.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
