@@ -21,10 +21,10 @@ pub(crate) mod root {
         pub type Stored = StoredValue;
     }
 
-    #[deprecated = "moved to `piccolo_core::lease`"]
+    #[deprecated = "moved to `piccolo_core::lease_grants`"]
     #[doc(hidden)]
     pub mod support {
-        pub use piccolo_core::lease::*;
+        pub use piccolo_core::lease_grants::*;
 
         #[deprecated = "renamed to `LEASE_GRANT`"]
         #[doc(hidden)]

@@ -8,7 +8,7 @@ use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::time::Moment;
 use piccolo_wal::{DiskSettings, DiskStatus};
 
-use crate::lease::{PeerLease, PeerLeases};
+use crate::lease_grants::{PeerLease, PeerLeases};
 use crate::node::{MigrationTotals, Node, PendingMigrations, Progress};
 use crate::shard::{
     CallResult, ChangeListener, ConnectionId, ListenerSettings, MeshBatch, MigrationBudget, Path,

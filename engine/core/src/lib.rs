@@ -2,7 +2,7 @@
 //!
 //! * [`shard`]: one per core. Owns client connections, slots and their replicas, and peer links.
 //! * [`node`]: one per process. Owns membership, and tells the shards where slots belong.
-//! * [`lease`]: the heartbeats between nodes, on which leader leases depend.
+//! * [`lease_grants`]: the heartbeats between nodes, on which leader leases depend.
 //! * [`stats`]: the counters that shards publish.
 //! * [`admin_status`]: builds the status that the admin API shows.
 //!
@@ -11,7 +11,7 @@
 
 pub mod admin_status;
 mod deprecated;
-pub mod lease;
+pub mod lease_grants;
 pub mod node;
 pub mod shard;
 pub mod stats;

@@ -25,7 +25,7 @@ use piccolo_gossip::{
 use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::time::Moment;
 
-use crate::lease::{Heartbeat, Heartbeats, PeerLeases};
+use crate::lease_grants::{Heartbeat, Heartbeats, PeerLeases};
 use crate::shard::{Control, Members, PollMode, TargetPlacement};
 
 use departure::DepartureState;

@@ -8,7 +8,7 @@
 #[expect(unreachable_pub, reason = "a module of another crate, compiled into this one")]
 mod sleep_flag;
 
-#[path = "../../../engine/core/src/lease/atomic_lease.rs"]
+#[path = "../../../engine/core/src/lease_grants/atomic_lease.rs"]
 #[expect(dead_code, reason = "what one thread alone does needs no interleavings")]
 mod atomic_lease;
 

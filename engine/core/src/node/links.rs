@@ -8,7 +8,7 @@ use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
 use super::{Node, NodeAction};
-use crate::lease::LEASE_GRANT;
+use crate::lease_grants::LEASE_GRANT;
 use crate::shard::{PeerView, SharedCounters};
 
 /// Time for which a link is down before it is reported. After a full partition heartbeats pass at

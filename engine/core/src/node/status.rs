@@ -10,7 +10,7 @@ use piccolo_schema::time::Moment;
 
 use super::links::Links;
 use super::{Node, NodeAction};
-use crate::lease::HeartbeatContent;
+use crate::lease_grants::HeartbeatContent;
 use crate::shard::{Control, Gauge, SharedCounters};
 
 /// How long a disk fault must last before leadership is transferred. Writes that wait for the disk

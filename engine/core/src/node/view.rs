@@ -16,7 +16,7 @@ use piccolo_schema::time::Moment;
 
 use super::roster::has_kept_wal;
 use super::{Node, NodeAction, Persistence, advice};
-use crate::lease::{LEASE, PeerLeases};
+use crate::lease_grants::{LEASE, PeerLeases};
 use crate::shard::{
     Control, Members, NodeView, PeerView, PollMode, STAYS_FULL_ABOVE_PERCENT, TargetPlacement,
 };

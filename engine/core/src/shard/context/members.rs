@@ -10,7 +10,7 @@ use piccolo_ring::placement::Placement;
 use piccolo_schema::features::{COLLECTIONS, RENAMES, SUPPORTED};
 use piccolo_schema::ids::NodeId;
 
-use crate::lease::PeerLeases;
+use crate::lease_grants::PeerLeases;
 
 /// Another node that shards open links to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,7 +9,7 @@ use piccolo_ring::group::LeaseGrants as _;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
-use crate::lease::PeerLeases;
+use crate::lease_grants::PeerLeases;
 
 /// The liveness of the peers at the shard's last check.
 #[derive(Debug, Default)]

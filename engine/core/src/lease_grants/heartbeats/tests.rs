@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::lease::{LEASE, LEASE_GRANT};
+use crate::lease_grants::{LEASE, LEASE_GRANT};
 
 fn address() -> SocketAddr {
     ([127, 0, 0, 1], 7380).into()
