@@ -34,10 +34,10 @@ use crate::bootstrap::Bootstrap;
 use crate::cluster_conflicts::ClusterConflicts;
 use crate::config::{Config, ConfigError};
 use crate::failure_detector::FailureDetector;
-use crate::join_state::JoinState;
 use crate::member::{Member, State, check_name, check_zone, is_unicast_destination};
 use crate::name_checks::NameChecks;
 use crate::outbox::Outbox;
+use crate::pending_join::PendingJoin;
 use crate::protocol::auth::{Authenticator, Keys};
 use crate::protocol::message::{Body, Message};
 use crate::protocol::reject::Reject;
@@ -135,7 +135,7 @@ pub struct Gossip {
     /// unchanged between two rounds after the join.
     last_round_table_digest: Option<u64>,
 
-    join_state: JoinState,
+    pending_join: PendingJoin,
     bootstrap: Bootstrap,
     /// Whether this node has resumed a cluster of which it was the only member.
     resumed_as_only_member: bool,
@@ -200,7 +200,7 @@ impl Gossip {
             detector,
             retransmits: RetransmitQueue::default(),
             last_round_table_digest: None,
-            join_state: JoinState::default(),
+            pending_join: PendingJoin::default(),
             bootstrap: Bootstrap::new(expect),
             resumed_as_only_member: false,
             name_checks: NameChecks::default(),
@@ -408,7 +408,7 @@ impl Gossip {
         self.timers.set(Timer::Reconnect, now + self.config.dead_retry);
         let created = cluster == self.own_proposed_cluster;
         self.outbox.push_event(Event::Entered { cluster, created });
-        if let Some(rejoin) = std::mem::take(&mut self.join_state).rejoin {
+        if let Some(rejoin) = std::mem::take(&mut self.pending_join).rejoin {
             self.load_roster_members(now, rejoin.roster);
         }
     }

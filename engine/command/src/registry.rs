@@ -49,11 +49,13 @@ pub fn all() -> &'static [Command] {
 pub fn resolve(args: &Args<'_>) -> Result<&'static Command, ResolveError> {
     // Fast path: nearly every name fits in one `u64`.
     let found = match args.short_arg_as_u64(0) {
-        Some((word, name_bytes)) => CLIENT_COMMANDS_BY_NAME.find_lowercase(LowercaseName {
-            head: ascii_lowercase_u64(word),
-            tail: 0,
-            name_bytes,
-        }),
+        Some((word, name_bytes)) => {
+            CLIENT_COMMANDS_BY_NAME.find_by_lowercase_prefix(LowercaseName {
+                head: ascii_lowercase_u64(word),
+                tail: 0,
+                name_bytes,
+            })
+        }
         None => find(args.get(0)),
     };
     let mut command = found.ok_or_else(|| unknown_command_error(args))?;
@@ -166,7 +168,7 @@ impl CommandHashTable {
     }
 
     fn find(&self, name: &[u8]) -> Option<&'static Command> {
-        self.find_lowercase(LowercaseName::new(name)).filter(|command| {
+        self.find_by_lowercase_prefix(LowercaseName::new(name)).filter(|command| {
             name.len() <= PACKED_NAME_BYTES_MAX
                 || command.name.as_bytes().eq_ignore_ascii_case(name)
         })
@@ -174,7 +176,7 @@ impl CommandHashTable {
 
     /// Probes for the packed name. For a name over 16 bytes, the caller must compare the rest.
     #[inline]
-    fn find_lowercase(&self, name: LowercaseName) -> Option<&'static Command> {
+    fn find_by_lowercase_prefix(&self, name: LowercaseName) -> Option<&'static Command> {
         let mut bucket = name.first_bucket();
         while let Some((other, command)) = &self.buckets[bucket] {
             if name == *other {

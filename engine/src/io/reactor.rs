@@ -61,7 +61,7 @@ pub(super) struct Reactor {
     pinning: AutoPinning,
     wal: Option<WalThread>,
     /// Publishes the admin status, and updates the health report that peers get.
-    publisher: StatusPublisher,
+    status_publisher: StatusPublisher,
     shutdown: Shutdown,
 }
 
@@ -101,7 +101,10 @@ impl Reactor {
             // Handle SIGHUP even without a key file: a closing terminal must not kill a node and
             // lose its data.
             signals: Signals::watch(registry, STOP_SIGNAL_TOKEN, SIGHUP_TOKEN)?,
-            publisher: StatusPublisher::new(with.admin_status_view, with.shard_counters.clone()),
+            status_publisher: StatusPublisher::new(
+                with.admin_status_view,
+                with.shard_counters.clone(),
+            ),
             shutdown: Shutdown::new(config.drain, TICK_INTERVAL),
             last_tick: Moment(0),
             node,
@@ -214,7 +217,7 @@ impl Reactor {
         for route in self.shards.take_routes() {
             self.node.observe_leader(
                 now,
-                self.publisher.routes.replace_leader(&route),
+                self.status_publisher.routes.replace_leader(&route),
                 route.leader,
             );
         }
@@ -256,9 +259,9 @@ impl Reactor {
             Observed::of(&self.shard_counters, self.acceptor.cluster_port_clients_bound()),
         );
         self.node.observe_links(now, &self.shard_counters);
-        self.publisher.update_health_report(now, &mut self.node, is_replaying(wal));
+        self.status_publisher.update_health_report(now, &mut self.node, is_replaying(wal));
         let (refusals, fingerprints) = (self.acceptor.refusals, self.keys.fingerprints());
-        self.publisher.publish(now, &self.node, refusals, fingerprints, wal);
+        self.status_publisher.publish(now, &self.node, refusals, fingerprints, wal);
         self.acceptor.retry_failed_listeners();
     }
 
@@ -332,7 +335,7 @@ impl Reactor {
         if !self.shutdown.is_exiting() {
             return None;
         }
-        let is_watched = self.publisher.view.is_departure_watched();
+        let is_watched = self.status_publisher.view.is_departure_watched();
         self.shutdown.poll_exit(now, is_watched, self.acceptor.published_client_count())
     }
 }

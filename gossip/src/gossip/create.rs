@@ -71,7 +71,7 @@ impl Gossip {
         } else if changed || !join.is_reply {
             let reply = Body::Join(
                 self.bootstrap
-                    .build_join_message(true, self.join_state.wanted_cluster(now, &self.config)),
+                    .build_join_message(true, self.pending_join.wanted_cluster(now, &self.config)),
             );
             let updates = self.updates_for_join_message();
             self.send(from, to, reply, updates);

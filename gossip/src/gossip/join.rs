@@ -11,8 +11,8 @@ use rand::seq::SliceRandom;
 use super::merge::UpdateSource;
 use super::{Gossip, LifecyclePhase};
 use crate::action::{Event, Fatal};
-use crate::join_state::{ClusterChoice, ClusterRank, JoinDecision, choice_wait};
 use crate::member::{Member, State};
+use crate::pending_join::{ClusterChoice, ClusterRank, JoinDecision, choice_wait};
 use crate::protocol::message::{Body, Refusal};
 use crate::timers::Timer;
 
@@ -59,8 +59,8 @@ impl Gossip {
     /// Sends joins to the chosen cluster and to a random sample of the other known addresses.
     pub(super) fn send_joins(&mut self, now: Moment) {
         let mut addresses = self.join_addresses();
-        let wanted = self.join_state.wanted_cluster(now, &self.config);
-        if let Some(choice) = self.join_state.current_choice(now, &self.config) {
+        let wanted = self.pending_join.wanted_cluster(now, &self.config);
+        if let Some(choice) = self.pending_join.current_choice(now, &self.config) {
             addresses.retain(|address| *address != choice.advertised_by);
             self.send_join(choice.advertised_by, choice.advertiser_id, wanted);
         }
@@ -111,7 +111,7 @@ impl Gossip {
             LifecyclePhase::Creating { .. } => self.stop(Event::CreateRefused { by: by.0 }),
             LifecyclePhase::Seeking { .. } => {
                 let known = self
-                    .join_state
+                    .pending_join
                     .current_choice(now, &self.config)
                     .is_some_and(|choice| choice.cluster == cluster);
                 if self.choose_cluster(now, by, cluster, has_quorum) && !known {
@@ -136,7 +136,7 @@ impl Gossip {
             return false;
         }
         let rank = ClusterRank { is_seed: self.seeds.contains(&by.0), has_quorum };
-        match self.join_state.consider_cluster(now, by, cluster, rank, &self.config) {
+        match self.pending_join.consider_cluster(now, by, cluster, rank, &self.config) {
             JoinDecision::Chosen => return true,
             JoinDecision::Replaces(earlier) => {
                 self.withdraw_join(earlier);
@@ -154,7 +154,7 @@ impl Gossip {
 
     /// Whether there is a cluster to join, in which case this node must not bootstrap one.
     pub(super) fn has_chosen_cluster(&self, now: Moment) -> bool {
-        self.join_state.current_choice(now, &self.config).is_some()
+        self.pending_join.current_choice(now, &self.config).is_some()
     }
 
     /// Schedules a join attempt for as soon as other seeds have had time to reply.
@@ -185,7 +185,7 @@ impl Gossip {
         cluster: ClusterId,
         members: Vec<Member>,
     ) {
-        let Some(members) = self.join_state.collect_welcome(by, members, self.config.members_max)
+        let Some(members) = self.pending_join.collect_welcome(by, members, self.config.members_max)
         else {
             return self.schedule_join(now);
         };
@@ -207,7 +207,7 @@ impl Gossip {
         let is_join_address = self.join_addresses().contains(&from);
         match why {
             Refusal::NameTaken(_) | Refusal::Version(_) if !is_join_address => {
-                self.join_state.take_choice();
+                self.pending_join.take_choice();
             }
             Refusal::NameTaken(by) => self.stop_with_fatal(Fatal::NameTaken { by }),
             Refusal::Version(theirs) => {
@@ -219,7 +219,7 @@ impl Gossip {
                 let mut update = self.me().clone();
                 update.generation = update.generation.max(generation.saturating_add(1));
                 self.apply_update(now, update);
-                self.send_join(from, id, self.join_state.wanted_cluster(now, &self.config));
+                self.send_join(from, id, self.pending_join.wanted_cluster(now, &self.config));
             }
             // Keep retrying: removing dead members makes room.
             Refusal::Full(members_max) => {
@@ -268,7 +268,7 @@ mod tests {
             for by in [first, seed, stray] {
                 gossip.choose_cluster(Moment(1), by, ClusterId(by.1.0), true);
             }
-            assert_eq!(gossip.join_state.wanted_cluster(Moment(1), &gossip.config), ClusterId(9));
+            assert_eq!(gossip.pending_join.wanted_cluster(Moment(1), &gossip.config), ClusterId(9));
         }
         let mut gossip = bootstrap_node("me");
         gossip.set_seeds(&[seed.0, stray.0]);
@@ -279,7 +279,7 @@ mod tests {
         {
             gossip.choose_cluster(at(time), by, ClusterId(by.1.0), true);
             assert_eq!(
-                gossip.join_state.wanted_cluster(at(time), &gossip.config),
+                gossip.pending_join.wanted_cluster(at(time), &gossip.config),
                 ClusterId(wanted_cluster)
             );
             assert_ne!(
@@ -307,7 +307,7 @@ mod tests {
             "the node must not bootstrap a third cluster"
         );
         assert!(gossip.choose_cluster(end, new, ClusterId(8), true));
-        assert_eq!(gossip.join_state.wanted_cluster(end, &gossip.config), ClusterId(8));
+        assert_eq!(gossip.pending_join.wanted_cluster(end, &gossip.config), ClusterId(8));
     }
 
     /// When all nodes restart into a new cluster, an address advertises it soon after the old one.
@@ -319,7 +319,7 @@ mod tests {
         for (cluster, id) in [(7, 9), (8, 10)] {
             assert!(gossip.choose_cluster(Moment(1), (by.0, NodeId(id)), ClusterId(cluster), true));
             assert_eq!(
-                gossip.join_state.wanted_cluster(Moment(1), &gossip.config),
+                gossip.pending_join.wanted_cluster(Moment(1), &gossip.config),
                 ClusterId(cluster)
             );
         }

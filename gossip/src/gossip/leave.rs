@@ -44,7 +44,7 @@ impl Gossip {
             self.announce_state(now, State::Left);
             self.send_leave();
         } else if let (LifecyclePhase::Seeking { .. }, Some(choice)) =
-            (self.phase, self.join_state.take_choice())
+            (self.phase, self.pending_join.take_choice())
         {
             self.withdraw_join(choice);
         }

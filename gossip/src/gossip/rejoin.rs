@@ -10,8 +10,8 @@ use piccolo_schema::time::Moment;
 
 use super::{Gossip, LifecyclePhase};
 use crate::action::{Event, Fatal};
-use crate::join_state::Rejoin;
 use crate::member::{Member, State, UNKNOWN_PORT};
+use crate::pending_join::Rejoin;
 use crate::protocol::message::{Body, Message, Refusal};
 use crate::protocol::report::Report;
 use crate::roster::{Roster, RosterEntry, RosterStatus};
@@ -48,7 +48,7 @@ impl Gossip {
         self.phase = LifecyclePhase::Seeking { since: now };
         self.timers = Timers::new();
         self.timers.set(Timer::Join, now);
-        self.join_state.rejoin = Some(Rejoin { roster, first_attempt_at: None });
+        self.pending_join.rejoin = Some(Rejoin { roster, first_attempt_at: None });
     }
 
     /// Notifies the roster's members that this node is replaying its WAL, during which it must not
@@ -74,7 +74,7 @@ impl Gossip {
     /// Sends a long heartbeat that reports `loading`, as a member of the roster's cluster. Does
     /// nothing without a roster.
     fn announce_replay_to(&mut self, now: Moment, address: SocketAddr, id: NodeId) {
-        let Some(cluster) = self.join_state.rejoin.as_ref().map(|rejoin| rejoin.roster.cluster)
+        let Some(cluster) = self.pending_join.rejoin.as_ref().map(|rejoin| rejoin.roster.cluster)
         else {
             return;
         };
@@ -96,7 +96,7 @@ impl Gossip {
 
     /// The last known addresses of the roster's members.
     pub(super) fn roster_addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        let expected = self.join_state.rejoin.iter().flat_map(|rejoin| rejoin.roster.expected());
+        let expected = self.pending_join.rejoin.iter().flat_map(|rejoin| rejoin.roster.expected());
         expected.map(|listed| listed.peer).filter(|peer| *peer != self.own_peer_address)
     }
 
@@ -106,7 +106,7 @@ impl Gossip {
     pub(super) fn advance_rejoin(&mut self, now: Moment) {
         let has_found_cluster = self.has_chosen_cluster(now);
         let Some(Rejoin { roster, first_attempt_at }) =
-            self.join_state.rejoin.as_mut().filter(|_| !has_found_cluster)
+            self.pending_join.rejoin.as_mut().filter(|_| !has_found_cluster)
         else {
             return;
         };
@@ -175,8 +175,11 @@ impl Gossip {
 
     /// Whether `cluster` differs from the roster's cluster. Emits an event if a seed is in it.
     pub(super) fn check_differs_from_roster(&mut self, cluster: ClusterId, by: SocketAddr) -> bool {
-        let rejects_cluster =
-            self.join_state.rejoin.as_ref().is_some_and(|rejoin| rejoin.roster.cluster != cluster);
+        let rejects_cluster = self
+            .pending_join
+            .rejoin
+            .as_ref()
+            .is_some_and(|rejoin| rejoin.roster.cluster != cluster);
         if rejects_cluster && self.seeds.contains(&by) {
             self.outbox.push_event(Event::ForeignSeed { cluster, by });
         }

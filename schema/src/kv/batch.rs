@@ -59,7 +59,7 @@ impl RequestBatch {
     #[expect(clippy::inline_always, reason = "most of it is optimized out for a get")]
     #[inline(always)]
     pub fn push(&mut self, request: &Request<'_>, buffer: &mut Vec<u8>) {
-        let is_flat = self.flat_run.should_be_flat(matches!(request.op, Op::Get(_)));
+        let is_flat = self.flat_run.should_use_flat_frame(matches!(request.op, Op::Get(_)));
         let (true, Op::Get(kind)) = (is_flat, &request.op) else {
             return self.push_non_flat(request, buffer);
         };
@@ -161,7 +161,7 @@ impl ReplyBatch {
     #[expect(clippy::inline_always, reason = "most of it is optimized out for an entry")]
     #[inline(always)]
     pub fn push(&mut self, reply: &Reply<'_>, buffer: &mut Vec<u8>) {
-        if !self.flat_run.should_be_flat(flat::fits_flat_row(&reply.answer)) {
+        if !self.flat_run.should_use_flat_frame(flat::fits_flat_row(&reply.answer)) {
             return self.push_non_flat(reply, buffer);
         }
         if self.flat_run.is_full() {

@@ -60,7 +60,7 @@ impl<R> Default for FlatFrameBuffer<R> {
 impl<R> FlatFrameBuffer<R> {
     /// Counts the next message, and returns whether to encode it flat: only a read that follows a
     /// long enough run of reads, and only if the peer accepts flat frames.
-    pub(super) fn should_be_flat(&mut self, is_read: bool) -> bool {
+    pub(super) fn should_use_flat_frame(&mut self, is_read: bool) -> bool {
         let is_long = self.consecutive_reads == READS_BEFORE_FLAT_ENCODING;
         self.consecutive_reads =
             if is_read { READS_BEFORE_FLAT_ENCODING.min(self.consecutive_reads + 1) } else { 0 };
@@ -85,7 +85,11 @@ impl<R> FlatFrameBuffer<R> {
 
     /// Appends the frame that `put` builds from the buffered rows, and clears the rows. Does
     /// nothing if there are none.
-    fn write_with(&mut self, buffer: &mut Vec<u8>, put: impl Fn(&Self, wire::frame::Builder<'_>)) {
+    fn flush_rows_as_frame(
+        &mut self,
+        buffer: &mut Vec<u8>,
+        put: impl Fn(&Self, wire::frame::Builder<'_>),
+    ) {
         if self.is_empty() {
             return;
         }
@@ -106,7 +110,7 @@ impl FlatFrameBuffer<GetRow> {
 
     /// Appends the buffered gets as one flat frame and clears them. Does nothing if there are none.
     pub(super) fn write(&mut self, buffer: &mut Vec<u8>) {
-        self.write_with(buffer, |run, frame| {
+        self.flush_rows_as_frame(buffer, |run, frame| {
             let mut gets = frame.init_gets();
             gets.set_keys(&run.payloads);
             let mut list = gets.init_rows(run.len() as u32);
@@ -145,7 +149,7 @@ impl FlatFrameBuffer<EntryRow> {
 
     /// Appends the buffered replies as one flat frame and clears them. Does nothing without any.
     pub(super) fn write(&mut self, buffer: &mut Vec<u8>) {
-        self.write_with(buffer, |run, frame| {
+        self.flush_rows_as_frame(buffer, |run, frame| {
             let mut entries = frame.init_entries();
             entries.set_texts(&run.payloads);
             let mut list = entries.init_rows(run.len() as u32);

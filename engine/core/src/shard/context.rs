@@ -92,7 +92,7 @@ impl Context {
     }
 
     /// Whether the node has a WAL and has not entered a cluster yet, even if the replay is over.
-    pub(crate) fn is_replaying_wal(&self) -> bool {
+    pub(crate) fn is_loading_from_disk(&self) -> bool {
         self.is_loading() && self.settings.disk.is_some()
     }
 

@@ -153,7 +153,7 @@ impl InboundHandler<'_> {
                 forwarder.on_offer(connections, env, node, lane, offer);
             }
             (LinkRemoteEnd::Responder(..), Item::Part(id, part)) => {
-                forwarder.on_chunk(connections, &mut env.context, id, part);
+                forwarder.on_reply_chunk(connections, &mut env.context, id, part);
             }
             (_, item) => return env.peers.handle_handshake(&env.context, connection_id, &item),
         }

@@ -184,7 +184,7 @@ impl Clients {
                 "NOAUTH Authentication required.",
             );
         }
-        if env.context.is_replaying_wal() && !command.flags.contains(Flags::LOADING) {
+        if env.context.is_loading_from_disk() && !command.flags.contains(Flags::LOADING) {
             let error = "LOADING this node is replaying its WAL or looking for its cluster";
             return refuse_and_fail_transaction(&mut self.connections, connection_id, error);
         }

@@ -104,7 +104,7 @@ impl Elections {
                 group.abort_snapshot(node);
             });
             if !alone && votes {
-                drop_silent_voters(slots, env, slot_index);
+                remove_silent_voters_from_quorum(slots, env, slot_index);
             }
         } else if group.leader() == node {
             slots.pending_checks.slots_to_check_for_retransmit.insert(slot);
@@ -146,7 +146,11 @@ impl Elections {
 
 /// Lets a leader that has lost its majority continue without the voters that grant it no lease, if
 /// that is safe, and then marks the slot for migration. May first pass a vote to a successor.
-pub(super) fn drop_silent_voters(slots: &mut Slots, env: &mut ShardEnv, slot_index: usize) {
+pub(super) fn remove_silent_voters_from_quorum(
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    slot_index: usize,
+) {
     if slots.local_slots[slot_index].group.as_ref().is_some_and(|group| needs_successor(env, group))
     {
         slots.transfer_vote_to_successor(env, slot_index);

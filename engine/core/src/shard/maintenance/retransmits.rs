@@ -5,7 +5,7 @@ use std::time::Duration;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::time::Moment;
 
-use super::elections::drop_silent_voters;
+use super::elections::remove_silent_voters_from_quorum;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 
@@ -75,7 +75,7 @@ impl Retransmits {
             if slots.is_replica_idle(env, slot_index) {
                 slots.pending_checks.slots_to_check_for_retransmit.remove(slot);
             } else {
-                drop_silent_voters(slots, env, slot_index);
+                remove_silent_voters_from_quorum(slots, env, slot_index);
                 slots.adopt_term_of_lost_leader(env, slot);
                 visit(slots, env, slot);
                 retransmit(slots, env, slot);

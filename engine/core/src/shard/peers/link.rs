@@ -27,10 +27,13 @@ const STALLED_LINK_QUEUED_BYTES_MAX: usize = 64 << 20;
 /// heartbeats but reads nothing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Queued bytes above which shorter replies are offered too, and the minimum length of those
-/// replies. The peer then fetches only as much as its clients read.
-const BACKPRESSURE_QUEUED_BYTES: usize = 16 << 20;
-const BACKPRESSURE_OFFER_BYTES_MIN: usize = 1 << 10;
+/// Queued bytes above which a link counts as congested.
+const CONGESTED_LINK_QUEUED_BYTES: usize = 16 << 20;
+
+/// On a congested link, a reply of this length is not sent but offered for the peer to fetch. The
+/// peer then fetches only as much as its clients read.
+const CONGESTED_LINK_OFFER_BYTES_MIN: usize = 1 << 10;
+
 /// The reason that is logged for a stuck link.
 pub(crate) const STUCK_LINK_REASON: &str =
     "the peer does not read from it: check the peer's load and the network";
@@ -177,7 +180,8 @@ impl InboundLink {
     pub(super) fn reply(&mut self, unsent: usize, id: u64, reply: &[u8]) {
         let queued = unsent + self.batch.bytes();
         let long = reply.len() >= OFFERED_BYTES_MIN
-            || queued > BACKPRESSURE_QUEUED_BYTES && reply.len() >= BACKPRESSURE_OFFER_BYTES_MIN;
+            || queued > CONGESTED_LINK_QUEUED_BYTES
+                && reply.len() >= CONGESTED_LINK_OFFER_BYTES_MIN;
         let waiting = if long { self.long_replies.copied_bytes() } else { queued };
         let dropped = (waiting + reply.len() > LINK_QUEUED_BYTES_MAX)
             .then(|| ClusterError::ReplyDropped.reply());

@@ -107,7 +107,7 @@ impl Forwarder {
 
     /// Appends a chunk of a fetched reply and renews the request's deadline. After the last chunk,
     /// removes the request and delivers the reply.
-    pub(crate) fn on_chunk(
+    pub(crate) fn on_reply_chunk(
         &mut self,
         connections: &mut Connections,
         context: &mut Context,

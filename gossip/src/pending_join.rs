@@ -22,7 +22,7 @@ const CHOICE_WAIT_DIVISOR: u32 = 10;
 /// What a node keeps until it enters a cluster: the cluster that it has chosen, a welcome that came
 /// out of order, and the roster after a restart.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct JoinState {
+pub(crate) struct PendingJoin {
     choice: Option<ClusterChoice>,
     /// The sender and the members of welcome datagrams that overtook the first one.
     out_of_order_welcome: (NodeId, Vec<Member>),
@@ -71,7 +71,7 @@ struct RivalCluster {
     seen_at: Moment,
 }
 
-/// The outcome of [`JoinState::consider_cluster`].
+/// The outcome of [`PendingJoin::consider_cluster`].
 #[derive(Clone, Debug)]
 pub(crate) enum JoinDecision {
     /// This node wants to join the cluster.
@@ -86,7 +86,7 @@ pub(crate) enum JoinDecision {
     Ignored,
 }
 
-impl JoinState {
+impl PendingJoin {
     /// The cluster to request in a join. [`ClusterId::NONE`] if none is known, if two are, or if
     /// the chosen one has no quorum and another one may still reply.
     pub(crate) fn wanted_cluster(&self, now: Moment, config: &Config) -> ClusterId {
