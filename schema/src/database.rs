@@ -17,22 +17,25 @@ impl Database {
     pub const OF_EACH_KIND: usize = 16;
     /// The number of databases that clients can select.
     pub const COUNT: usize = 2 * Self::OF_EACH_KIND;
-    /// The internal database that maps script names to their source. It is spread over all slots.
-    pub const SCRIPTS: Self = Self(Self::COUNT as u8);
+    /// The system database, which clients never see. It is spread over all slots, and holds script
+    /// texts, the subscription directory and the receipts of blocking commands.
+    pub const SYSTEM: Self = Self(Self::COUNT as u8);
+    /// The database that maps script names to their source: the system database.
+    pub const SCRIPTS: Self = Self::SYSTEM;
 
     /// The database with this number, if clients may select it.
     pub fn new(number: impl TryInto<u8>) -> Option<Self> {
-        number.try_into().ok().map(Self).filter(|database| *database < Self::SCRIPTS)
+        number.try_into().ok().map(Self).filter(|database| *database < Self::SYSTEM)
     }
 
-    /// The database with this number in a message from a node, which may also be [`Self::SCRIPTS`].
+    /// The database with this number in a message from a node, which may also be [`Self::SYSTEM`].
     pub fn of_node(number: u8) -> Option<Self> {
-        Some(Self(number)).filter(|database| *database <= Self::SCRIPTS)
+        Some(Self(number)).filter(|database| *database <= Self::SYSTEM)
     }
 
     /// The databases that clients can select, in order.
     pub fn all() -> impl Iterator<Item = Self> {
-        (0..Self::SCRIPTS.0).map(Self)
+        (0..Self::SYSTEM.0).map(Self)
     }
 
     /// The single-slot databases, in order.

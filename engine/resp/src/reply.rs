@@ -112,6 +112,11 @@ impl<'a> Reply<'a> {
         self.out.truncate(bytes);
     }
 
+    /// Like [`Self::truncate`], and returns what is removed. That must hold no shared value.
+    pub fn split_off(&mut self, bytes: usize) -> Vec<u8> {
+        self.out.split_off(bytes)
+    }
+
     /// Writes the error that replaces a reply longer than `bytes_max`.
     pub fn too_long(&mut self, bytes_max: usize) {
         self.error(&format!(

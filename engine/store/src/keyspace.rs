@@ -4,6 +4,7 @@
 mod bulk;
 mod changes;
 mod collections;
+mod events;
 mod rename;
 mod undo;
 mod watch;
@@ -19,6 +20,7 @@ use crate::record::{Patch, Record};
 use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN, Policy, Tables};
 
 pub use changes::Changes;
+pub use events::{EventClasses, Events, KeyEvent};
 pub use piccolo_schema::key::Key;
 pub use undo::UndoLog;
 
@@ -360,7 +362,8 @@ impl<'a> Keyspace<'a> {
         let entry = self.tables.selected.get(key.hash, key.bytes);
         if entry.and_then(|entry| entry.expires).is_some_and(|at| at <= self.now) {
             self.remove_stored(key);
-            self.expired_key_count += 1;
+            self.expired_key_count += u32::from(self.database() != Database::SYSTEM);
+            self.notify(b'x', "expired", self.database(), key.bytes);
         }
     }
 

@@ -7,7 +7,8 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
-use super::collection::OwnedCollection;
+use super::collection::{Collection, CollectionError, OwnedCollection};
+use super::keyspace::Key;
 use super::watches::Watches;
 use super::{KeyHasher, SlotTable};
 
@@ -82,15 +83,33 @@ impl Tables {
         selected.into_iter().chain(unselected.iter().map(|(database, table)| (*database, table)))
     }
 
+    /// The collection under `key` in any database, unless it has expired by `now`.
+    ///
+    /// # Errors
+    ///
+    /// The key holds a string.
+    pub fn live_collection(
+        &self,
+        database: Database,
+        key: Key<'_>,
+        now: UnixMillis,
+    ) -> Result<Option<Collection<'_>>, CollectionError> {
+        let Some((_, table)) = self.iter().find(|(of, _)| *of == database) else { return Ok(None) };
+        let is_over = |at: Option<UnixMillis>| at.is_some_and(|at| at <= now);
+        let has_expired = is_over(table.first_expiry())
+            && table.get(key.hash, key.bytes).is_some_and(|entry| is_over(entry.expires));
+        if has_expired { Ok(None) } else { table.collection(key.hash, key.bytes) }
+    }
+
     /// The lowest non-empty database whose number is at least `number`.
     pub fn first_database_from(&self, number: u8) -> Option<Database> {
         self.iter().map(|(database, _)| database).filter(|next| next.number() >= number).min()
     }
 
-    /// The number of client keys, including expired ones and excluding scripts.
+    /// The number of client keys, including expired ones but not the system database.
     pub fn len(&self) -> usize {
         self.iter()
-            .filter(|(database, _)| *database != Database::SCRIPTS)
+            .filter(|(database, _)| *database != Database::SYSTEM)
             .map(|(_, table)| table.len())
             .sum()
     }

@@ -89,7 +89,7 @@ impl ShardTotals {
         if database != Database::FIRST {
             self.databases.record_size_change(database, is_led, before, after);
         }
-        if database != Database::SCRIPTS {
+        if database != Database::SYSTEM {
             side.entries = side.entries + after.entries - before.entries;
         }
     }

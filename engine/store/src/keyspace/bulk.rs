@@ -39,8 +39,9 @@ impl Keyspace<'_> {
         for (hash, bytes) in victims {
             let key = Key { bytes, hash };
             let is_spared = |entry: Entry<'_>| policy.is_volatile() && entry.expires.is_none();
-            if !self.get_no_touch(key).is_some_and(is_spared) {
-                evicted += usize::from(self.remove(key));
+            if !self.get_no_touch(key).is_some_and(is_spared) && self.remove(key) {
+                evicted += 1;
+                self.notify(b'e', "evicted", self.database(), bytes);
             }
         }
         evicted
@@ -66,11 +67,11 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Like [`Self::clear_and_keep`], for every database except that of the scripts. Leaves the
+    /// Like [`Self::clear_and_keep`], for every database except the system database. Leaves the
     /// last cleared database selected.
     pub fn clear_all(&mut self) {
         while let Some(database) =
-            self.tables.first_database_from(0).filter(|next| *next != Database::SCRIPTS)
+            self.tables.first_database_from(0).filter(|next| *next != Database::SYSTEM)
         {
             self.select(database);
             self.clear_and_keep();

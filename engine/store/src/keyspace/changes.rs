@@ -32,6 +32,8 @@ pub struct Changes {
     /// Some member cannot read a [`Record::Rename`], so none is written. A setting: it outlasts
     /// [`Self::clear`].
     pub avoids_renames: bool,
+    /// The keyspace events, which outlast [`Self::clear`]: an execution has them without a change too.
+    pub events: super::Events,
     /// The operations applied so far to the collection that is being edited.
     pub(super) collection_operations: Vec<u8>,
 }
@@ -47,7 +49,8 @@ impl Changes {
         record.write_in(database, &mut self.records);
         self.spans.push((hash, start..self.records.len()));
         if self.records.len() > CHANGE_BYTES_MAX {
-            *self = Self { too_long: true, avoids_renames: self.avoids_renames, ..Self::default() };
+            let (avoids_renames, events) = (self.avoids_renames, std::mem::take(&mut self.events));
+            *self = Self { too_long: true, avoids_renames, events, ..Self::default() };
         }
     }
 

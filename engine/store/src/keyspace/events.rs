@@ -1,0 +1,111 @@
+//! Keyspace events: what an execution reports for Redis' keyspace notifications.
+
+use std::fmt;
+
+use piccolo_schema::database::Database;
+
+use super::Keyspace;
+
+/// The letters of `notify-keyspace-events`, in the order in which CONFIG GET prints them.
+const LETTERS: &[u8] = b"g$lshzxetdnKEm";
+/// `A` stands for this many of the first letters.
+const LETTERS_IN_ALL: usize = 10;
+
+/// A value of `notify-keyspace-events`: a set of Redis' letters.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct EventClasses(u16);
+
+impl EventClasses {
+    const ALL: u16 = (1 << LETTERS_IN_ALL) - 1;
+
+    /// Parses letters; `None` if one is unknown.
+    pub fn parse(text: &[u8]) -> Option<Self> {
+        let bits = |letter| if letter == b'A' { Some(Self::ALL) } else { bit_of(letter) };
+        text.iter().try_fold(0, |all, letter| Some(all | bits(*letter)?)).map(Self)
+    }
+
+    /// Whether the set has this letter.
+    pub fn contains(self, letter: u8) -> bool {
+        bit_of(letter).is_some_and(|bit| self.0 & bit != 0)
+    }
+
+    /// Whether any event is published. That needs a class, and `K` or `E` for the channel.
+    pub fn publishes(self) -> bool {
+        let is_channel = |letter: &u8| matches!(letter, b'K' | b'E');
+        let letters = || LETTERS.iter().filter(|letter| self.contains(**letter));
+        letters().any(is_channel) && !letters().all(is_channel)
+    }
+}
+
+fn bit_of(letter: u8) -> Option<u16> {
+    LETTERS.iter().position(|known| *known == letter).map(|at| 1 << at)
+}
+
+impl fmt::Display for EventClasses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let has_all = self.0 & Self::ALL == Self::ALL;
+        let (all, rest) = if has_all { ("A", &LETTERS[LETTERS_IN_ALL..]) } else { ("", LETTERS) };
+        let rest = rest.iter().filter(|letter| self.contains(**letter));
+        write!(f, "{all}{}", rest.map(|letter| char::from(*letter)).collect::<String>())
+    }
+}
+
+/// Something that happened to a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct KeyEvent {
+    /// Redis' name of the event, such as `lpush` or `expired`.
+    pub name: &'static str,
+    /// The key's database.
+    pub database: Database,
+    /// The key.
+    pub key: Vec<u8>,
+}
+
+/// The events of one execution.
+#[derive(Debug, Default)]
+pub struct Events {
+    /// The classes to collect; `None` while notifications are off.
+    pub classes: Option<EventClasses>,
+    /// The events, in order.
+    pub collected: Vec<KeyEvent>,
+}
+
+impl Keyspace<'_> {
+    /// Whether keyspace notifications are on.
+    #[inline]
+    pub fn collects_events(&self) -> bool {
+        self.changes.as_ref().is_some_and(|changes| changes.events.classes.is_some())
+    }
+
+    /// Reports an event, if the class with this letter is on.
+    pub fn notify(&mut self, class: u8, name: &'static str, database: Database, key: &[u8]) {
+        if let Some(changes) = &mut self.changes
+            && changes.events.classes.is_some_and(|classes| classes.contains(class))
+            && database != Database::SYSTEM
+        {
+            changes.events.collected.push(KeyEvent { name, database, key: key.to_vec() });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::EventClasses;
+
+    #[test]
+    fn letters_are_printed_in_the_order_of_redis() {
+        for (given, printed) in
+            [("", ""), ("KA", "AK"), ("EA", "AE"), ("gKE", "gKE"), ("$lE", "$lE")]
+        {
+            assert_eq!(EventClasses::parse(given.as_bytes()).unwrap().to_string(), printed);
+        }
+        assert_eq!(EventClasses::parse(b"Kq"), None);
+    }
+
+    #[test]
+    fn publishing_needs_a_class_and_a_channel() {
+        let publishes = |text: &[u8]| EventClasses::parse(text).unwrap().publishes();
+        assert!(publishes(b"Ex"));
+        assert!(!publishes(b"KE") && !publishes(b"A") && !publishes(b""));
+    }
+}
