@@ -55,6 +55,8 @@ struct Batch {
   parts @7 :List(Part);    # consecutive chunks of fetched replies
 }
 
+# A `sweep` request whose id has bit 31 set is a direct request (feature bit 15; docs/messaging.md).
+# The shard that owns `slot` handles it at once, may answer it several times, and never redirects it.
 struct Request {
   id @0 :UInt64;           # chosen by the requester, and echoed in the reply
   slot @1 :UInt16;

@@ -53,6 +53,9 @@ pub const KEY_COUNTS: u64 = 1 << 13;
 /// The node reads the record that moves a value to another key.
 pub const RENAMES: u64 = 1 << 14;
 
+/// The node has blocking commands, Pub/Sub and client tracking, and answers direct requests.
+pub const MESSAGING: u64 = 1 << 15;
+
 /// The features of this build.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -63,4 +66,5 @@ pub const SUPPORTED: u64 = DATABASES
     | EVICTS_FOR_FOLLOWERS
     | RECOVERY_POLLS
     | RENAMES
-    | RESERVED_VOTES;
+    | RESERVED_VOTES
+    | MESSAGING;

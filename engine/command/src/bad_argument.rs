@@ -81,6 +81,9 @@ pub(super) enum BadArgument {
     #[error("ERR wrong number of arguments for '{0}' command")]
     Arity(&'static str),
 
+    /// Holds what is wrong with it.
+    #[error("ERR timeout is {0}")]
+    Timeout(&'static str),
     #[error("ERR invalid cursor")]
     InvalidCursor,
     #[error("ERR index out of range")]

@@ -9,7 +9,7 @@ pub mod packed;
 
 mod algebra;
 mod operands;
-mod pops;
+pub(crate) mod pops;
 mod sets;
 mod sort;
 mod sorted_sets;

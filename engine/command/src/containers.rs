@@ -3,6 +3,9 @@
 
 use super::databases::SCRIPT_FEATURES;
 use super::object;
+use super::pubsub::MessagingCommand::{
+    ClientCaching, ClientGetRedir, ClientTracking, ClientTrackingInfo, ClientUnblock,
+};
 use super::row::{Row, commands, tip};
 use super::spec::Place::{Session, Slot, Texts};
 use super::spec::ScriptCommand::{Exists, Flush, Kill, Load};
@@ -14,9 +17,12 @@ use super::spec::SessionCommand::{
 pub(super) const CLIENT: &[Row] = commands! {
     "client|getname" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.6.9" Session(Client),
         "Get the name of the connection";
+    "client|caching" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0" Session(Client),
+        "Choose whether the keys of the next command are tracked",
+        messaging: Some(ClientCaching);
     "client|getredir" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0" Session(Client),
         "Get the id of the client that receives invalidation messages",
-        note: "Always -1.";
+        messaging: Some(ClientGetRedir);
     "client|help" 2 [LOADING STALE UNLISTED] (0 0 0) Connection "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "client|id" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "5.0.0" Session(Client),
@@ -27,13 +33,12 @@ pub(super) const CLIENT: &[Row] = commands! {
     "client|kill" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.4.0"
         Session(Client),
         "Close connections to this node",
-        note: "Filters: `ID`, `ADDR`, `LADDR`, `USER`, `TYPE` and `SKIPME`. All clients have the \
-            type `normal`.";
+        note: "Filters: `ID`, `ADDR`, `LADDR`, `USER`, `TYPE` and `SKIPME`.";
     "client|list" -2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.4.0"
         Session(Client),
         "List the connections of this node",
         tips: &[tip::NONDETERMINISTIC],
-        note: "Filters: `ID` or `TYPE`. All clients have the type `normal`.";
+        note: "Filters: `ID` or `TYPE`.";
     "client|no-evict" 3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "7.0.0"
         Session(Client),
         "Exempt the connection from client eviction",
@@ -54,11 +59,17 @@ pub(super) const CLIENT: &[Row] = commands! {
     "client|tracking" -3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0"
         Session(Client),
         "Turn client-side caching on or off",
-        note: "`OFF` is accepted, anything else refused.";
+        messaging: Some(ClientTracking),
+        note: "`REDIRECT` must name a client of the same node. See [messaging](messaging.md).";
+    "client|trackinginfo" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.2.0"
+        Session(Client),
+        "Return the tracking settings of the connection",
+        messaging: Some(ClientTrackingInfo);
     "client|unblock" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "5.0.0"
         Session(Client),
         "Unblock a client that waits in a blocking command",
-        note: "Always 0: no command blocks.";
+        messaging: Some(ClientUnblock),
+        note: "Finds the client on any node.";
     "client|unpause" 2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.2.0"
         Session(Client),
         "Resume clients suspended by CLIENT PAUSE";

@@ -52,7 +52,9 @@ fn write_details(command: &Command, reply: &mut Reply<'_>) {
     reply.array(10);
     reply.bulk(command.name.as_bytes());
     reply.integer(i64::from(command.arity));
-    write_simple_string_set(command.flags.names(), reply);
+    // The flag of the PUBSUB container only names its group.
+    let hidden = if command.subcommands().is_empty() { Flags::empty() } else { Flags::PUBSUB };
+    write_simple_string_set(command.flags.difference(hidden).names(), reply);
     reply.integer(i64::from(keys.first));
     reply.integer(i64::from(keys.last));
     reply.integer(i64::from(keys.step));
@@ -161,6 +163,7 @@ fn categories(command: &Command) -> Vec<&'static str> {
     let group = match command.group {
         // A container has no category; its subcommands do.
         _ if matches!(command.place, Place::Container(_)) => None,
+        _ if command.flags.contains(Flags::PUBSUB) => Some("@pubsub"),
         Group::Generic => Some("@keyspace"),
         Group::String => Some("@string"),
         Group::Bitmap => Some("@bitmap"),
@@ -179,6 +182,7 @@ fn categories(command: &Command) -> Vec<&'static str> {
         flagged(Flags::READONLY, "@read").filter(|_| command.group != Group::Scripting),
         flagged(Flags::WRITE, "@write"),
         flagged(Flags::FAST, "@fast").or(Some("@slow")),
+        flagged(Flags::BLOCKING, "@blocking"),
         flagged(Flags::ADMIN, "@admin"),
         flagged(Flags::ADMIN | Flags::DANGEROUS, "@dangerous"),
     ];
@@ -214,7 +218,7 @@ fn write_docs<'c>(commands: impl ExactSizeIterator<Item = &'c Command>, reply: &
         for (name, text) in [
             ("summary", command.summary),
             ("since", command.since),
-            ("group", command.group.name()),
+            ("group", command.group_name()),
         ] {
             reply.bulk(name.as_bytes());
             reply.bulk(text.as_bytes());
@@ -265,7 +269,7 @@ fn get_keys(args: &Args<'_>, reply: &mut Reply<'_>) {
         return reply.error("ERR Invalid command specified");
     };
     let is_script = matches!(command.place, Place::Script(_));
-    if command.keys.first == 0 && !is_script {
+    if command.keys.first == 0 && !is_script || command.flags.contains(Flags::PUBSUB) {
         return reply.error("ERR The command has no key arguments");
     }
     if !command.arity_ok(arguments) {

@@ -5,10 +5,12 @@ use piccolo_resp::{Args, Reply};
 use super::registry::find;
 
 pub(super) const CLIENT: &[&str] = &[
+    "CACHING (YES|NO)",
+    "    Track, or do not track, the keys of the next command in OPTIN or OPTOUT mode.",
     "GETNAME",
     "    Return the name of the current connection.",
     "GETREDIR",
-    "    Return -1: there is no client-side caching, so nothing is redirected.",
+    "    Return the ID of the client that gets the invalidation messages.",
     "ID",
     "    Return the ID of the current connection.",
     "INFO",
@@ -21,11 +23,11 @@ pub(super) const CLIENT: &[&str] = &[
     "      Kill connections made from the specified address",
     "    * ID <client-id>",
     "      Kill the connection of this ID.",
-    "    * TYPE NORMAL",
+    "    * TYPE (NORMAL|PUBSUB)",
     "      Kill connections by type.",
     "    * SKIPME (YES|NO)",
     "      Skip killing current connection (default: yes).",
-    "LIST [TYPE NORMAL]",
+    "LIST [TYPE (NORMAL|PUBSUB)]",
     "    Return information about client connections of this node.",
     "NO-EVICT (ON|OFF)",
     "    Accepted and ignored.",
@@ -41,10 +43,27 @@ pub(super) const CLIENT: &[&str] = &[
     "    * LIB-VER: the client lib version.",
     "SETNAME <name>",
     "    Assign the name <name> to the current connection.",
+    "TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]] [OPTIN] [OPTOUT] [NOLOOP]",
+    "    Control server-assisted client-side caching.",
+    "TRACKINGINFO",
+    "    Report the tracking status of the current connection.",
     "UNBLOCK <clientid> [TIMEOUT|ERROR]",
-    "    Return 0: no command blocks.",
+    "    Unblock the specified blocked client.",
     "UNPAUSE",
     "    Stop the current client pause, resuming traffic.",
+];
+
+pub(super) const PUBSUB: &[&str] = &[
+    "CHANNELS [<pattern>]",
+    "    Return the channels that have subscribers and match <pattern> (default: '*').",
+    "NUMPAT",
+    "    Return the number of patterns that have subscribers.",
+    "NUMSUB [<channel> ...]",
+    "    Return the number of subscribers of each channel, without those of patterns.",
+    "SHARDCHANNELS [<pattern>]",
+    "    Return the shard channels that have subscribers and match <pattern> (default: '*').",
+    "SHARDNUMSUB [<shardchannel> ...]",
+    "    Return the number of subscribers of each shard channel.",
 ];
 
 pub(super) const CLUSTER: &[&str] = &[

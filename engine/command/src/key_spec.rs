@@ -32,6 +32,8 @@ pub enum Movable {
 impl KeySpec {
     /// As in `ZUNION 2 a b`.
     pub const COUNTED: Self = Self::with_movable(2, Movable::Count(1));
+    /// As in `BLMPOP 0 2 a b LEFT`.
+    pub const TIMEOUT_AND_COUNTED: Self = Self::with_movable(3, Movable::Count(2));
     /// As in `ZUNIONSTORE destination 2 a b`.
     pub const ONE_AND_COUNTED: Self = Self::with_movable(1, Movable::Count(2));
     /// As in `SORT a STORE destination`.

@@ -1,6 +1,7 @@
 //! The Redis commands: the command table, lookup by name, and the handlers that run on one slot.
 #![forbid(unsafe_code)]
 
+pub mod blocking;
 pub mod docs;
 pub mod glob;
 pub mod help;
@@ -8,6 +9,7 @@ pub mod key_spec;
 pub mod native;
 pub mod number;
 pub mod page;
+pub mod pubsub;
 pub mod registry;
 pub mod spec;
 

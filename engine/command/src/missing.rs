@@ -32,17 +32,6 @@ pub(super) const UNSUPPORTED_COMMANDS: &[(&str, &str, &str)] = &[
     ),
     ("hyperloglog", "pfadd pfcount pfdebug pfmerge pfselftest", UNSUPPORTED_TYPE_HINT),
     (
-        "list",
-        "blmove blmpop blpop brpop brpoplpush",
-        "Blocking commands are not supported: poll with LPOP, RPOP or LMOVE",
-    ),
-    (
-        "pubsub",
-        "psubscribe publish pubsub punsubscribe spublish ssubscribe subscribe sunsubscribe \
-         unsubscribe",
-        "Pub/Sub is not supported",
-    ),
-    (
         "scripting",
         "fcall fcall_ro function",
         "Functions are not supported: use EVAL or SCRIPT LOAD",
@@ -55,11 +44,6 @@ pub(super) const UNSUPPORTED_COMMANDS: &[(&str, &str, &str)] = &[
     ),
     ("server, logs", "commandlog", "Use SLOWLOG"),
     ("server, saving", "bgrewriteaof bgsave save", "See --data-dir and `piccolo backup`"),
-    (
-        "sorted-set",
-        "bzmpop bzpopmax bzpopmin",
-        "Blocking commands are not supported: poll with ZPOPMIN or ZPOPMAX",
-    ),
     ("stream", "xcfgset xidmprecord xnack", COMMAND_LIST_HINT),
     ("stream, deleting", "xackdel xdelex", "Use XACK and XDEL, inside MULTI if both are needed"),
     ("string", "digest lcs", COMMAND_LIST_HINT),

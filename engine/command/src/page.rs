@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use super::combine::gathering::CrossSlotStrategy;
+use super::key_spec::KeySpec;
 use super::missing::UNSUPPORTED_COMMANDS;
 use super::registry::all;
 use super::spec::{Command, Flags, Group, Place, SessionCommand};
@@ -36,25 +37,26 @@ In a single-slot database (16 to 31), all keys are in one slot.
 pub fn page() -> String {
     let mut text = PAGE_INTRO.to_owned();
     let groups = [
-        ("Strings", Group::String),
-        ("Bitmaps", Group::Bitmap),
-        ("Hashes", Group::Hash),
-        ("Lists", Group::List),
-        ("Sets", Group::Set),
-        ("Sorted sets", Group::SortedSet),
-        ("Streams", Group::Stream),
-        ("Keys", Group::Generic),
-        ("Transactions", Group::Transactions),
-        ("Scripts", Group::Scripting),
-        ("Connections", Group::Connection),
-        ("Server", Group::Server),
-        ("Cluster", Group::Cluster),
+        ("Strings", Group::String.name()),
+        ("Bitmaps", Group::Bitmap.name()),
+        ("Hashes", Group::Hash.name()),
+        ("Lists", Group::List.name()),
+        ("Sets", Group::Set.name()),
+        ("Sorted sets", Group::SortedSet.name()),
+        ("Streams", Group::Stream.name()),
+        ("Pub/Sub", "pubsub"),
+        ("Keys", Group::Generic.name()),
+        ("Transactions", Group::Transactions.name()),
+        ("Scripts", Group::Scripting.name()),
+        ("Connections", Group::Connection.name()),
+        ("Server", Group::Server.name()),
+        ("Cluster", Group::Cluster.name()),
     ];
     for (title, group) in groups {
         line(&mut text, format_args!("\n## {title}\n"));
         line(&mut text, format_args!("| command | since | what it does | notes |"));
         line(&mut text, format_args!("|---|---|---|---|"));
-        for command in all().iter().filter(|command| command.group == group) {
+        for command in all().iter().filter(|command| command.group_name() == group) {
             for row in std::iter::once(command).chain(command.subcommands()) {
                 write_row(row, &mut text);
             }
@@ -65,10 +67,9 @@ pub fn page() -> String {
         let names = names.to_uppercase().replace(' ', ", ");
         line(&mut text, format_args!("* {group}: {names}"));
     }
-    let missing = "\nUnsupported subcommands: `CLIENT CACHING` and \
-                   `TRACKINGINFO`, `CLUSTER BUMPEPOCH`,\n`LINKS`, `SAVECONFIG` and \
-                   `SET-CONFIG-EPOCH`, `COMMAND GETKEYSANDFLAGS`, `LATENCY GRAPH`,\n\
-                   `SCRIPT DEBUG`, and all `MEMORY` subcommands except `USAGE`.\n";
+    let missing = "\nUnsupported subcommands: `CLUSTER BUMPEPOCH`, `LINKS`, `SAVECONFIG` and \
+        `SET-CONFIG-EPOCH`,\n`COMMAND GETKEYSANDFLAGS`, `LATENCY GRAPH`, `SCRIPT DEBUG`, and all \
+        `MEMORY` subcommands except\n`USAGE`.\n";
     text.push_str(missing);
     text
 }
@@ -92,6 +93,7 @@ fn write_row(command: &Command, text: &mut String) {
 fn scope_note(command: &Command) -> Option<&'static str> {
     match command.place {
         _ if command.keys.is_single_key() => None,
+        _ if command.keys == KeySpec::STREAMS => Some("Per slot; one slot inside MULTI."),
         _ if CrossSlotStrategy::of(command) == Some(CrossSlotStrategy::KeyByKey) => {
             Some("Across slots, tries one key at a time.")
         }

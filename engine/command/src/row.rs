@@ -1,7 +1,9 @@
 //! A row of the command table, the `commands!` macro for writing rows, and their numbering at
 //! compile time.
 
+use super::blocking::Syntax;
 use super::combine::Combiner;
+use super::pubsub::MessagingCommand;
 use super::spec::{Command, Place};
 
 /// The place of a container in its row. [`numbered_commands`] fills in the row's `subcommands`.
@@ -21,6 +23,10 @@ pub(super) struct Row {
     pub(super) help: &'static [&'static str],
     /// Executes the command on sources that may have been gathered from several slots.
     pub(super) combiner: Option<Combiner>,
+    /// The syntax of a command that may block.
+    pub(super) blocks: Option<Syntax>,
+    /// See [`Command::messaging`].
+    pub(super) messaging: Option<MessagingCommand>,
     /// The flags of each of Redis' key specifications, separated by spaces. The default is
     /// `RW access update` for a write, and otherwise `RO access`.
     pub(super) key_flags: &'static [&'static str],
@@ -46,6 +52,8 @@ impl Row {
             subcommands: &[],
             help: &[],
             combiner: None,
+            blocks: None,
+            messaging: None,
             key_flags: &[],
             tips: &[],
             categories: "",

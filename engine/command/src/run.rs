@@ -8,6 +8,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::keyspace::Keyspace;
 
+use super::pubsub::MessagingCommand;
 use super::script::{ScriptLimits, ScriptingState};
 use super::spec::Flags;
 use super::{Command, Place, ScriptGivenBy, databases, in_slot};
@@ -132,7 +133,11 @@ impl Execution<'_> {
             let mut command_reply = Reply::new(&mut replies, resp3).after(start);
             let is_internal =
                 INTERNAL_COMMAND_PREFIXES.iter().any(|head| self.body[at..].starts_with(head));
+            let published = self.scripts.published.messages.len();
             let end = self.run_one(at, is_internal, keyspace, &mut command_reply);
+            for message in self.scripts.published.messages.iter_mut().skip(published) {
+                message.reply_index = message.reply_index.and(Some(count));
+            }
             if end <= at {
                 return reply.error("ERR malformed transaction");
             }
@@ -202,6 +207,14 @@ impl Execution<'_> {
                 let limits =
                     ScriptLimits { slot: Some(slot), only_reads: !command.is_write(), oom_error };
                 scripts.run(args.get(1), &args, limits, keyspace, reply);
+            }
+            (Some(command), _) if command.flags.contains(Flags::PUBSUB) => {
+                match command.messaging() {
+                    Some(MessagingCommand::Publish(kind)) => {
+                        scripts.published.publish(kind, &args, Some(0), reply);
+                    }
+                    _ => reply.error("ERR malformed request"),
+                }
             }
             (Some(command), _) => {
                 if keyspace.database() == Database::SCRIPTS

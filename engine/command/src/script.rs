@@ -21,6 +21,7 @@ use piccolo_script::{Input, Machine};
 use piccolo_store::keyspace::Keyspace;
 use piccolo_text::log_limiter::LogLimiter;
 
+use super::pubsub::PendingMessages;
 use super::time::TimeSource;
 use cache::{ScriptCache, ScriptSha};
 use calls::{BUFFER_BYTES_KEPT, CallBuffers, SCRIPT_KILLED_ERROR, ScriptHost, ScriptRun};
@@ -44,6 +45,8 @@ pub struct ScriptingState {
     pub time: TimeSource,
     /// The reply to LASTSAVE. The shard updates it 20 times a second.
     pub lastsave_reply: u64,
+    /// What the scripts or the transaction of the current execution have published.
+    pub published: PendingMessages,
     pub(super) execution: ScriptExecution,
     /// Seeds random choices, and is incremented for each. Its start value differs between shards.
     pub(super) next_random_seed: u64,
@@ -143,6 +146,9 @@ impl ScriptingState {
         self.gauges.set_running(false);
         self.gauges.set_bytes(self.vm.as_ref().map_or(0, Machine::bytes));
         keyspace.select(database);
+        if self.execution.is_aborted {
+            self.published.take();
+        }
         if !is_in_transaction {
             self.execution.finish(keyspace);
         }
@@ -176,6 +182,7 @@ impl ScriptingState {
             buffers,
             execution,
             reply_buffer,
+            published,
             ..
         } = self;
         let keys = declared_keys(args.get(2), args.len())?;
@@ -192,6 +199,7 @@ impl ScriptingState {
             lastsave_reply: self.lastsave_reply,
             next_random_seed,
             gauges,
+            published,
             slot_bytes_before_writes: &mut execution.slot_bytes_before_writes,
             has_written: false,
             has_hit_limit: false,

@@ -194,6 +194,10 @@ bitflags::bitflags! {
         const UNLISTED = 1 << 19;
         /// Refused inside MULTI, although Redis queues it: `COMMAND INFO` reports no `no_multi`.
         const NOQUEUE = 1 << 20;
+        /// May wait for a key to get elements.
+        const BLOCKING = 1 << 21;
+        /// A Pub/Sub command. Its group is `pubsub`, whatever [`Group`] it has.
+        const PUBSUB = 1 << 22;
     }
 }
 
@@ -204,7 +208,9 @@ impl Flags {
             (Flags::WRITE, "write"),
             (Flags::READONLY, "readonly"),
             (Flags::DENYOOM, "denyoom"),
+            (Flags::PUBSUB, "pubsub"),
             (Flags::NOSCRIPT, "noscript"),
+            (Flags::BLOCKING, "blocking"),
             (Flags::LOADING, "loading"),
             (Flags::STALE, "stale"),
             (Flags::FAST, "fast"),

@@ -13,10 +13,14 @@ mod pending;
 mod read;
 mod reply_budget;
 mod trim;
+mod waiting;
+
+pub(crate) use waiting::{has_entries_after, parse_blocking, undelivered_count, write_last_id};
 
 use piccolo_schema::features::COLLECTIONS;
 
 use super::arguments::End;
+use super::blocking::Syntax;
 use super::call::slot;
 use super::help;
 use super::row::{CONTAINER, Row, commands, tip};
@@ -46,13 +50,13 @@ pub(super) const ROWS: &[Row] = commands! {
     "xsetid" -3 [WRITE DENYOOM FAST] (1 1 1) Stream "5.0.0" slot!(entries::xsetid),
         "Set the last id of a stream",
         key_flags: &["RW update"];
-    "xread" -4 [READONLY MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xread),
+    "xread" -4 [READONLY BLOCKING MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xread),
         "Get the entries after an id from one or more streams",
-        note: "`BLOCK` is refused.";
-    "xreadgroup" -7 [WRITE MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xreadgroup),
+        blocks: Some(Syntax::StreamRead);
+    "xreadgroup" -7 [WRITE BLOCKING MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xreadgroup),
         "Deliver new or pending entries to a consumer",
         key_flags: &["RO access"],
-        note: "`BLOCK` is refused.";
+        blocks: Some(Syntax::StreamRead);
     "xack" -4 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(pending::xack),
         "Acknowledge pending entries",
         key_flags: &["RW update"];

@@ -2,12 +2,14 @@
 //! commands that run them on one slot.
 
 use piccolo_resp::{Args, Reply, number};
+use piccolo_schema::database::Database;
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{Entry, WALK_BITS};
 
 use super::bad_argument::BadArgument;
 use super::glob;
+use super::script::cache::ScriptSha;
 
 const SYNTAX_ERROR: &str = "ERR syntax error";
 
@@ -98,11 +100,27 @@ pub(super) fn write_key_after(seed: u64, keyspace: &Keyspace<'_>, reply: &mut Re
 
 /// `SLOT.CLEAR`: removes the slot's keys in the selected database.
 pub(super) fn clear(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    keyspace.clear_and_keep();
+    if keyspace.database() == Database::SYSTEM {
+        remove_script_texts(keyspace);
+    } else {
+        keyspace.clear_and_keep();
+    }
     reply.ok();
 }
 
-/// `SLOT.CLEARALL`: removes the slot's keys in every database except that of the scripts.
+/// SCRIPT FLUSH: the other entries of the system database stay.
+fn remove_script_texts(keyspace: &mut Keyspace<'_>) {
+    let mut names = Vec::new();
+    keyspace.walk(0, usize::MAX, |entry| {
+        names.extend(ScriptSha::parse(entry.key));
+        true
+    });
+    for name in names {
+        keyspace.remove(keyspace.key(&name.0));
+    }
+}
+
+/// `SLOT.CLEARALL`: removes the slot's keys in every database except the system database.
 pub(super) fn clear_all(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     keyspace.clear_all();
     reply.ok();

@@ -1,13 +1,17 @@
 //! The command table. Names, arities, flags and key positions are those of Redis 7, since clients
 //! route by them. The rows for collections, streams and bits are `ROWS` beside their handlers.
 
-use piccolo_schema::features::COLLECTIONS;
+use piccolo_resp::{Args, Reply};
+use piccolo_schema::features::{COLLECTIONS, MESSAGING};
+use piccolo_store::keyspace::Keyspace;
 
+use super::bad_argument::BadArgument;
+use super::blocking::{self, take};
 use super::collections::{hashes, lists, sets, sorted_sets};
 use super::combine::{self, gathering};
 use super::databases::SCRIPT_FEATURES;
+use super::pubsub::{self, MessagingCommand, directory};
 use super::row::{self, CONTAINER, Row, commands, tip};
-use super::spec::Command;
 use super::spec::Merge::{Ok, Sum, Values};
 use super::spec::Place::{self, Across, Script, Session, Slot, Split};
 use super::spec::ScriptGivenBy::{Name, Text};
@@ -16,6 +20,7 @@ use super::spec::SessionCommand::{
     Readwrite, Reset, Select, Shutdown, SwapDb, Time, Unwatch, Wait, WaitAof, Watch,
 };
 use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
+use super::spec::{Command, Flags};
 use super::{
     bits, containers, expiry, help, multi_key, native, object, rename, streams, strings, sweep,
     transaction,
@@ -31,6 +36,8 @@ const COMMAND_TABLES: &[&[Row]] = &[
     sorted_sets::ROWS,
     combine::ROWS,
     streams::ROWS,
+    blocking::ROWS,
+    pubsub::ROWS,
     INTERNAL_ROWS,
 ];
 
@@ -60,6 +67,17 @@ impl Command {
     /// The [feature bits](piccolo_schema::features) that a slot's leader needs for the command.
     pub fn requires(&self) -> u64 {
         self.row().requires
+    }
+
+    /// What the client's shard does for a command of Pub/Sub or client tracking, or for
+    /// CLIENT UNBLOCK. It takes precedence over the command's [`Place`].
+    pub fn messaging(&self) -> Option<MessagingCommand> {
+        self.row().messaging
+    }
+
+    /// The name of the command's group, as `COMMAND DOCS` reports it.
+    pub(crate) fn group_name(&self) -> &'static str {
+        if self.flags.contains(Flags::PUBSUB) { "pubsub" } else { self.group.name() }
     }
 
     /// The arguments that are passwords: each keyword, and how many of them follow it.
@@ -338,6 +356,11 @@ const BASIC: &[Row] = commands! {
         categories: "@connection @fast";
 };
 
+/// Stands for the handler of a take, which the shard runs itself because it knows the waiters.
+fn needs_waiters(_: &Args<'_>, _: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    BadArgument::Malformed.write(reply);
+}
+
 /// The internal commands, which only shards send to each other.
 const INTERNAL_ROWS: &[Row] = commands! {
     "expect" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(transaction::expect),
@@ -376,6 +399,24 @@ const INTERNAL_ROWS: &[Row] = commands! {
     "gather.put" 3 [WRITE DENYOOM MAY_TAKE_LONG] (1 1 1) Internal "0.2.0" Slot(gathering::put),
         "Store a result computed in another slot",
         requires: COLLECTIONS;
+    "blocked.take" -7 [WRITE] (0 0 0) Internal "0.3.0" Slot(needs_waiters),
+        "One attempt of a blocking command that changes keys",
+        requires: MESSAGING;
+    "blocked.read" -7 [READONLY] (0 0 0) Internal "0.3.0" Slot(needs_waiters),
+        "One attempt of XREAD",
+        requires: MESSAGING;
+    "blocked.return" 5 [WRITE] (0 0 0) Internal "0.3.0" Slot(take::return_elements),
+        "Put back the elements that were popped for a client that has gone",
+        requires: MESSAGING;
+    "directory.add" -5 [WRITE] (0 0 0) Internal "0.3.0" Slot(directory::add),
+        "Register a shard's subscriptions",
+        requires: MESSAGING;
+    "directory.remove" -5 [WRITE] (0 0 0) Internal "0.3.0" Slot(directory::remove),
+        "Remove a shard's subscriptions",
+        requires: MESSAGING;
+    "directory.find" -3 [READONLY] (0 0 0) Internal "0.3.0" Slot(directory::find),
+        "The shards that have subscribers for channels",
+        requires: MESSAGING;
     "n.get" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(native::get),
         "An entry, with or without its value",
         native_op: "get";

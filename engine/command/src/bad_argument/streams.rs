@@ -70,8 +70,6 @@ pub(crate) enum BadStreamArgument {
     #[error("ERR COUNT must be > 0")]
     CountNotPositive,
 
-    #[error("ERR BLOCK is not supported: poll without it")]
-    BlockUnsupported,
     #[error("ERR group and consumer names are limited to {0} bytes")]
     NameTooLong(usize),
     #[error("ERR the fields of a stream entry are limited to {0} bytes in total")]

@@ -157,7 +157,7 @@ fn lmove(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 /// Moves one element from the first key's list to the second's, and replies with it, or with null
 /// if the source is missing. Pushes before it pops. So an error at the destination changes nothing,
 /// and a list that is both source and destination never becomes empty and keeps its TTL.
-fn move_element(call: &mut Call<'_, '_, '_>, from: End, to: End) -> HandlerResult {
+pub(crate) fn move_element(call: &mut Call<'_, '_, '_>, from: End, to: End) -> HandlerResult {
     let destination = key_at(call.args, call.keyspace, 2);
     let source = call.keyspace.collection(call.key, List)?;
     let element =

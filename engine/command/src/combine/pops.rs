@@ -1,5 +1,7 @@
 //! LMPOP and ZMPOP: `numkeys key [key ...] end [COUNT count]`.
 
+use std::ops::Range;
+
 use piccolo_resp::{Args, Reply};
 use piccolo_store::collection::Kind;
 use piccolo_store::keyspace::Keyspace;
@@ -13,47 +15,66 @@ use crate::key_at;
 use crate::key_spec::keys_after_count;
 
 pub(super) fn lmpop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    run_or_write_error(reply, |reply| pop_from_first_nonempty(Kind::List, args, keyspace, reply));
+    pop(Kind::List, args, keyspace, reply);
 }
 
 pub(super) fn zmpop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    pop(Kind::SortedSet, args, keyspace, reply);
+}
+
+fn pop(kind: Kind, args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     run_or_write_error(reply, |reply| {
-        pop_from_first_nonempty(Kind::SortedSet, args, keyspace, reply)
+        PopRequest::parse(kind, args, 1)?.run(kind, args, keyspace, reply)
     });
 }
 
-/// Parses the arguments, pops up to COUNT elements from the first key that has any, and replies
-/// with that key and the elements; with a null array if no key has any.
-fn pop_from_first_nonempty(
-    kind: Kind,
-    args: &Args<'_>,
-    keyspace: &mut Keyspace<'_>,
-    reply: &mut Reply<'_>,
-) -> HandlerResult {
-    parse_positive(args.get(1), "numkeys")?;
-    let keys = keys_after_count(args, 1).ok_or(BadArgument::Syntax)?;
-    let mut options = args.iter().skip(keys.end);
-    let end = options.next().ok_or(BadArgument::Syntax)?;
-    let (end, format) = match kind {
-        Kind::List => (End::parse_left_or_right(end)?, ReplyFormat::NAMES),
-        _ => (
-            match_keyword(end, [("min", End::Head), ("max", End::Tail)])?,
-            ReplyFormat::SCORED_PAIRS,
-        ),
-    };
-    let count = count(options)?;
-    for index in keys {
-        let key = key_at(args, keyspace, index);
-        if !keyspace.collection(key, kind)?.is_empty() {
-            reply.array(2);
-            reply.bulk(key.bytes);
-            keyspace
-                .alter(key, kind, |editor| common::pop_many(editor, end, count, format, reply))??;
-            return Ok(());
-        }
+/// The arguments from `numkeys` on.
+pub(crate) struct PopRequest {
+    /// The argument indices of the keys.
+    pub(crate) keys: Range<usize>,
+    pub(crate) end: End,
+    pub(crate) count: usize,
+}
+
+impl PopRequest {
+    /// `at` is the argument index of `numkeys`.
+    pub(crate) fn parse(kind: Kind, args: &Args<'_>, at: usize) -> Result<Self, BadArgument> {
+        parse_positive(args.get(at), "numkeys")?;
+        let keys = keys_after_count(args, at).ok_or(BadArgument::Syntax)?;
+        let mut options = args.iter().skip(keys.end);
+        let end = options.next().ok_or(BadArgument::Syntax)?;
+        let end = match kind {
+            Kind::List => End::parse_left_or_right(end)?,
+            _ => match_keyword(end, [("min", End::Head), ("max", End::Tail)])?,
+        };
+        Ok(Self { keys, end, count: count(options)? })
     }
-    reply.null_array();
-    Ok(())
+
+    /// Pops up to COUNT elements from the first key that has any, and replies with that key and the
+    /// elements; with a null array if no key has any.
+    pub(crate) fn run(
+        self,
+        kind: Kind,
+        args: &Args<'_>,
+        keyspace: &mut Keyspace<'_>,
+        reply: &mut Reply<'_>,
+    ) -> HandlerResult {
+        let Self { keys, end, count } = self;
+        let format =
+            if kind == Kind::List { ReplyFormat::NAMES } else { ReplyFormat::SCORED_PAIRS };
+        for index in keys {
+            let key = key_at(args, keyspace, index);
+            if !keyspace.collection(key, kind)?.is_empty() {
+                reply.array(2);
+                reply.bulk(key.bytes);
+                return keyspace.alter(key, kind, |editor| {
+                    common::pop_many(editor, end, count, format, reply)
+                })?;
+            }
+        }
+        reply.null_array();
+        Ok(())
+    }
 }
 
 /// Parses `[COUNT count]`, which must end the arguments. The default is 1.

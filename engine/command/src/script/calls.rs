@@ -15,10 +15,11 @@ use super::info;
 use super::timer::Timer;
 use crate::bad_argument::BadArgument;
 use crate::in_slot;
+use crate::pubsub::{MessagingCommand, PendingMessages};
 use crate::script::gauges::ScriptGauges;
 use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
 use crate::time::TimeSource;
-use crate::{databases, docs, help, missing, registry};
+use crate::{MEMBER_TOO_OLD_ERROR, databases, docs, help, missing, registry};
 
 /// Bytes of each buffer that stay allocated between scripts.
 pub(super) const BUFFER_BYTES_KEPT: usize = 64 << 10;
@@ -40,6 +41,7 @@ const LIMIT_ERROR_CODES: [&[u8]; 2] = [b"LIMIT ", b"CROSSSLOT "];
 /// The start of the error of a command whose reply would not fit in Lua's memory.
 const REPLY_TOO_LONG_PREFIX: &[u8] = b"-ERR the reply is longer";
 
+const READ_ONLY_ERROR: &str = "ERR Write commands are not allowed from read-only scripts.";
 pub(super) const SCRIPT_KILLED_ERROR: &str = "ERR Script killed by user with SCRIPT KILL...";
 const CROSS_SLOT_ERROR: &str = "CROSSSLOT Script attempted to access keys that do not hash to the \
      same slot: give them the same {hashtag}, or use a single-slot database (16 to 31)";
@@ -117,6 +119,7 @@ pub(super) struct ScriptRun<'a, 'k> {
     pub(super) lastsave_reply: u64,
     pub(super) next_random_seed: &'a mut u64,
     pub(super) gauges: &'a ScriptGauges,
+    pub(super) published: &'a mut PendingMessages,
     /// The slot's size before the first write of this script, or of any script in its transaction.
     pub(super) slot_bytes_before_writes: &'a mut Option<usize>,
     pub(super) has_written: bool,
@@ -228,9 +231,29 @@ impl ScriptRun<'_, '_> {
                     .select(databases::parse_in_same_slot(self.keyspace.database(), args.get(1))?);
                 reply.ok();
             }
-            _ => return Err("ERR This Redis command is not allowed from script".into()),
+            _ => self.publish(command, args, reply)?,
         }
         Ok(())
+    }
+
+    /// Runs PUBLISH or SPUBLISH, and refuses any other command.
+    fn publish(
+        &mut self,
+        command: &Command,
+        args: &Args<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), &'static str> {
+        match command.messaging() {
+            Some(MessagingCommand::Publish(_)) if self.limits.only_reads => Err(READ_ONLY_ERROR),
+            Some(MessagingCommand::Publish(_)) if self.published.is_refused => {
+                Err(MEMBER_TOO_OLD_ERROR)
+            }
+            Some(MessagingCommand::Publish(kind)) => {
+                self.published.publish(kind, args, None, reply);
+                Ok(())
+            }
+            _ => Err("ERR This Redis command is not allowed from script"),
+        }
     }
 
     /// Fails if a key is outside the script's slot. A trial run has no slot: it records the slot of
@@ -266,7 +289,7 @@ impl ScriptRun<'_, '_> {
     /// `limit_error` if the slot or the undo log has grown too much.
     fn check_write(&mut self, command: &Command, args: &Args<'_>) -> Result<(), Cow<'static, str>> {
         if self.limits.only_reads {
-            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+            return Err(READ_ONLY_ERROR.into());
         }
         if args.iter().any(|word| word.len() > self.keyspace.value_bytes_max()) {
             return Err(BadArgument::StringTooLong.to_string().into());

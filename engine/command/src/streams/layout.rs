@@ -85,7 +85,7 @@ pub(super) struct PendingEntry<'a> {
 
 /// A read-only view of a stream. A missing key reads as an empty stream.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stream<'a>(Collection<'a>);
+pub(super) struct Stream<'a>(pub(super) Collection<'a>);
 
 impl<'a> Stream<'a> {
     pub(super) fn look_up(

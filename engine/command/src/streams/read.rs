@@ -11,6 +11,7 @@ use super::reply_budget::{ITEM_OVERHEAD_BYTES, ReplyBudget, write_delivered};
 use crate::arguments::is_keyword;
 use crate::bad_argument::streams::BadStreamArgument;
 use crate::bad_argument::{BadArgument, parse_integer};
+use crate::blocking::Timeout;
 use crate::call::{Call, HandlerResult};
 
 /// The id that stands for `>`, as in Redis: the entries never delivered to the group.
@@ -18,7 +19,7 @@ const NEW_ENTRIES_SENTINEL_ID: Id = Id::MAX;
 
 const XREADGROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
 
-/// `[GROUP group consumer] [COUNT count] [NOACK] STREAMS key [key ...] id [id ...]`
+/// `[GROUP group consumer] [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]`
 struct XreadRequest<'a> {
     /// The group and consumer of XREADGROUP; `None` for XREAD.
     caller: Option<CallingConsumer<'a>>,
@@ -79,7 +80,8 @@ impl<'a> XreadRequest<'a> {
             if has("streams", 1) {
                 return Ok(at + 1);
             } else if has("block", 1) {
-                return Err(BadStreamArgument::BlockUnsupported.into());
+                Timeout::parse_millis(args.get(at + 1))?;
+                at += 2;
             } else if has("count", 1) {
                 let count = parse_integer(args.get(at + 1))?;
                 (self.count, at) = (if count > 0 { count as usize } else { usize::MAX }, at + 2);

@@ -1,0 +1,269 @@
+//! The blocking commands: their rows, their arguments, and what they wait for.
+//!
+//! A handler never waits. It is one attempt, which is also what the command does inside MULTI or a
+//! script. The client's shard waits between attempts, and sends each attempt as a [take].
+
+pub mod take;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use piccolo_resp::{Args, Reply, number};
+use piccolo_schema::features::MESSAGING;
+use piccolo_store::collection::{Collection, CollectionError, Kind};
+
+use crate::arguments::End::{self, Head, Tail};
+use crate::bad_argument::BadArgument;
+use crate::call::{Call, HandlerResult, slot};
+use crate::collections::{lists, score};
+use crate::combine::pops::PopRequest;
+use crate::key_spec::Movable;
+use crate::row::{Row, commands};
+use crate::spec::Command;
+use crate::{key_at, streams};
+
+pub(crate) const ROWS: &[Row] = commands! {
+    requires MESSAGING;
+    "blpop" -3 [WRITE BLOCKING KEY_BY_KEY] (1 -2 1) List "2.0.0" slot!(pop, Kind::List, Head),
+        "Pop the head of the first non-empty list, or wait for one",
+        blocks: Some(Syntax::Pop(Kind::List, Head)), key_flags: &["RW access delete"];
+    "brpop" -3 [WRITE BLOCKING KEY_BY_KEY] (1 -2 1) List "2.0.0" slot!(pop, Kind::List, Tail),
+        "Pop the tail of the first non-empty list, or wait for one",
+        blocks: Some(Syntax::Pop(Kind::List, Tail)), key_flags: &["RW access delete"];
+    "blmpop" -5 [WRITE BLOCKING MOVABLEKEYS KEY_BY_KEY] (TIMEOUT_AND_COUNTED) List "7.0.0"
+        slot!(pop_many, Kind::List),
+        "Pop elements from the first non-empty list, or wait for one",
+        blocks: Some(Syntax::MultiPop(Kind::List)), key_flags: &["RW access delete"];
+    "blmove" 6 [WRITE DENYOOM BLOCKING] (1 2 1) List "6.2.0" slot!(move_element),
+        "Pop an element from one list and push it to another, or wait for one",
+        blocks: Some(Syntax::Move), key_flags: &["RW access delete", "RW insert"];
+    "brpoplpush" 4 [WRITE DENYOOM BLOCKING] (1 2 1) List "2.2.0" slot!(move_element),
+        "Move the tail of one list to the head of another, or wait for one",
+        blocks: Some(Syntax::Move), key_flags: &["RW access delete", "RW insert"];
+    "bzpopmin" -3 [WRITE FAST BLOCKING KEY_BY_KEY] (1 -2 1) SortedSet "5.0.0"
+        slot!(pop, Kind::SortedSet, Head),
+        "Pop the lowest member of the first non-empty sorted set, or wait for one",
+        blocks: Some(Syntax::Pop(Kind::SortedSet, Head)), key_flags: &["RW access delete"];
+    "bzpopmax" -3 [WRITE FAST BLOCKING KEY_BY_KEY] (1 -2 1) SortedSet "5.0.0"
+        slot!(pop, Kind::SortedSet, Tail),
+        "Pop the highest member of the first non-empty sorted set, or wait for one",
+        blocks: Some(Syntax::Pop(Kind::SortedSet, Tail)), key_flags: &["RW access delete"];
+    "bzmpop" -5 [WRITE BLOCKING MOVABLEKEYS KEY_BY_KEY] (TIMEOUT_AND_COUNTED) SortedSet "7.0.0"
+        slot!(pop_many, Kind::SortedSet),
+        "Pop members from the first non-empty sorted set, or wait for one",
+        blocks: Some(Syntax::MultiPop(Kind::SortedSet)), key_flags: &["RW access delete"];
+};
+
+/// The longest timeout in milliseconds. Redis refuses one that overflows when added to the time.
+const TIMEOUT_MILLIS_MAX: i64 = i64::MAX - (1 << 42);
+
+/// How the arguments of a blocking command are laid out.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Syntax {
+    /// `key [key ...] timeout`
+    Pop(Kind, End),
+    /// `timeout numkeys key [key ...] end [COUNT count]`
+    MultiPop(Kind),
+    /// `source destination [end end] timeout`
+    Move,
+    /// XREAD and XREADGROUP.
+    StreamRead,
+}
+
+/// What a blocked client waits for in a key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Awaited {
+    /// Elements of a list.
+    List,
+    /// Members of a sorted set.
+    SortedSet,
+    /// Stream entries after an id.
+    Entries,
+    /// Stream entries that a consumer group has not been given yet.
+    GroupEntries,
+}
+
+impl Awaited {
+    /// Every variant, at the index of its number in a request.
+    pub const ALL: [Self; 4] = [Self::List, Self::SortedSet, Self::Entries, Self::GroupEntries];
+
+    fn elements_of(kind: Kind) -> Self {
+        if kind == Kind::List { Self::List } else { Self::SortedSet }
+    }
+
+    /// How many elements a key with this value has for its waiters. `operand` is the id or the
+    /// group. `usize::MAX` means that every waiter gets a reply.
+    pub fn available(
+        self,
+        operand: &[u8],
+        value: Result<Option<Collection<'_>>, CollectionError>,
+    ) -> usize {
+        let of_kind = |kind| value.ok().flatten().filter(|found| found.kind() == kind);
+        match self {
+            Self::List => of_kind(Kind::List).map_or(0, Collection::len),
+            Self::SortedSet => of_kind(Kind::SortedSet).map_or(0, Collection::len),
+            Self::Entries => match of_kind(Kind::Stream) {
+                Some(stream) if streams::has_entries_after(stream, operand) => usize::MAX,
+                _ => 0,
+            },
+            // Without the stream or the group, the reply is an error.
+            Self::GroupEntries => of_kind(Kind::Stream)
+                .and_then(|stream| streams::undelivered_count(stream, operand))
+                .unwrap_or(usize::MAX),
+        }
+    }
+}
+
+/// How long a command waits if it finds nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Timeout {
+    /// XREAD or XREADGROUP without BLOCK.
+    NoWait,
+    /// A positive timeout.
+    After(Duration),
+    /// A timeout of 0.
+    Forever,
+}
+
+impl Timeout {
+    fn parse_seconds(word: &[u8]) -> Result<Self, BadArgument> {
+        let seconds =
+            score::parse(word).ok_or(BadArgument::Timeout("not a float or out of range"))?;
+        // The nearest double of a decimal fraction may be slightly above it.
+        Self::of_millis((seconds * 1000.0 * (1.0 - f64::EPSILON)).ceil() as i64)
+    }
+
+    pub(crate) fn parse_millis(word: &[u8]) -> Result<Self, BadArgument> {
+        let millis = number::parse_i64(word);
+        Self::of_millis(millis.ok_or(BadArgument::Timeout("not an integer or out of range"))?)
+    }
+
+    fn of_millis(millis: i64) -> Result<Self, BadArgument> {
+        match millis {
+            ..0 => Err(BadArgument::Timeout("negative")),
+            0 => Ok(Self::Forever),
+            1..=TIMEOUT_MILLIS_MAX => Ok(Self::After(Duration::from_millis(millis as u64))),
+            _ => Err(BadArgument::Timeout("out of range")),
+        }
+    }
+}
+
+/// The parsed arguments of a blocking command.
+#[derive(Clone, Debug)]
+pub struct Blocking {
+    /// What the command waits for.
+    pub awaited: Awaited,
+    /// The argument indices of the keys that it waits on.
+    pub keys: Range<usize>,
+    /// How long it waits.
+    pub timeout: Timeout,
+    /// The most elements that it takes from one key.
+    pub count: usize,
+    /// The argument index of XREADGROUP's group.
+    pub(crate) group: usize,
+    /// The end from which it pops; `None` if the elements stay in the database.
+    pub(crate) pops_from: Option<End>,
+}
+
+impl Blocking {
+    /// `None` for any other command, and for invalid arguments, which the handler reports.
+    pub fn parse(command: &Command, args: &Args<'_>) -> Option<Self> {
+        let last = args.len() - 1;
+        let (kind, keys, timeout, count, pops_from) = match command.row().blocks? {
+            Syntax::Pop(kind, end) => (kind, 1..last, last, 1, Some(end)),
+            Syntax::MultiPop(kind) => {
+                let PopRequest { keys, end, count } = PopRequest::parse(kind, args, 2).ok()?;
+                (kind, keys, 1, count, Some(end))
+            }
+            Syntax::Move => (Kind::List, 1..2, last, 1, None),
+            Syntax::StreamRead => return streams::parse_blocking(args, command.is_write()),
+        };
+        let timeout = Timeout::parse_seconds(args.get(timeout)).ok()?;
+        Some(Self {
+            awaited: Awaited::elements_of(kind),
+            keys,
+            timeout,
+            count,
+            group: 0,
+            pops_from,
+        })
+    }
+
+    /// Whether the command reads streams. It then replies with all its keys that have entries,
+    /// not only with the first.
+    pub fn reads_streams(&self) -> bool {
+        matches!(self.awaited, Awaited::Entries | Awaited::GroupEntries)
+    }
+
+    /// The id or the group that belongs to the key at argument index `key`; empty for a pop.
+    pub fn operand<'a>(&self, args: &Args<'a>, key: usize) -> &'a [u8] {
+        match self.awaited {
+            Awaited::List | Awaited::SortedSet => b"",
+            Awaited::Entries => args.get(key + self.keys.len()),
+            Awaited::GroupEntries => args.get(self.group),
+        }
+    }
+}
+
+/// Encodes a command that has its keys at the argument indices `keys`, with only the keys at `kept`.
+pub fn encode_with_keys(
+    command: &Command,
+    args: &Args<'_>,
+    keys: Range<usize>,
+    kept: &[usize],
+) -> Vec<u8> {
+    let count = kept.len().to_string();
+    let mut words: Vec<&[u8]> = args.iter().take(keys.start).collect();
+    if let Some(Movable::Count(at)) = command.keys.movable {
+        words[usize::from(at)] = count.as_bytes();
+    }
+    words.extend(kept.iter().map(|key| args.get(*key)));
+    if command.keys.movable == Some(Movable::Streams) {
+        words.extend(kept.iter().map(|key| args.get(key + keys.len())));
+    } else {
+        words.extend(args.iter().skip(keys.end));
+    }
+    let mut encoded = Vec::new();
+    let mut writer = Reply::new(&mut encoded, false);
+    writer.array(words.len());
+    for word in words {
+        writer.bulk(word);
+    }
+    encoded
+}
+
+/// BLPOP, BRPOP, BZPOPMIN and BZPOPMAX: replies with the key, its element and any score.
+fn pop(call: &mut Call<'_, '_, '_>, kind: Kind, end: End) -> HandlerResult {
+    let last = call.args.len() - 1;
+    Timeout::parse_seconds(call.args.get(last))?;
+    for index in 1..last {
+        let key = key_at(call.args, call.keyspace, index);
+        let collection = call.keyspace.collection(key, kind)?;
+        let popped = end.take_range_from_end(0..collection.len(), 0, 1);
+        let Some(element) = collection.at(popped.start) else { continue };
+        call.reply.array(if kind == Kind::List { 2 } else { 3 });
+        call.reply.bulk(key.bytes);
+        call.reply.bulk(element.name);
+        if kind == Kind::SortedSet {
+            call.reply.double(element.score());
+        }
+        return Ok(call.keyspace.alter(key, kind, |editor| editor.cut(popped))?);
+    }
+    call.reply.null_array();
+    Ok(())
+}
+
+/// BLMPOP and BZMPOP.
+fn pop_many(call: &mut Call<'_, '_, '_>, kind: Kind) -> HandlerResult {
+    let request = PopRequest::parse(kind, call.args, 2)?;
+    Timeout::parse_seconds(call.args.get(1))?;
+    request.run(kind, call.args, call.keyspace, call.reply)
+}
+
+/// BLMOVE and BRPOPLPUSH.
+fn move_element(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let end = |index| End::parse_left_or_right(call.args.get(index));
+    let (from, to) = if call.args.len() == 4 { (Tail, Head) } else { (end(3)?, end(4)?) };
+    Timeout::parse_seconds(call.args.get(call.args.len() - 1))?;
+    lists::move_element(call, from, to)
+}

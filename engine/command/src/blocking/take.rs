@@ -1,0 +1,251 @@
+//! A *take*: one attempt of a blocking command at the leader of its keys.
+//!
+//! A take that changes keys also stores a *receipt* in the system database, in the same change: its
+//! number and its answer. So a shard that gets no answer can repeat the take at any later leader,
+//! and no element is popped twice or lost. If the client has gone, the shard *returns* the elements.
+
+use piccolo_resp::{Args, Reply, number, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::time::UnixMillis;
+use piccolo_store::collection::Kind;
+use piccolo_store::keyspace::Keyspace;
+
+use super::{Awaited, Blocking};
+use crate::arguments::End;
+use crate::bad_argument::BadArgument;
+use crate::call::{HandlerResult, run_or_write_error};
+use crate::collections::score;
+use crate::spec::Command;
+use crate::{in_slot, streams};
+
+/// How long a receipt is kept, in milliseconds. A take must not be repeated later than that.
+pub const RECEIPT_LIFETIME_MILLIS: u64 = 60_000;
+
+/// The longest answer that a receipt holds. The change also holds the element of a BLMOVE.
+const STORED_ANSWER_BYTES_MAX: usize = 16 << 20;
+
+/// Stored in place of a longer answer. Not `UNKNOWN`, after which a take is repeated.
+const ANSWER_NOT_STORED: &[u8] = b"-ERR the command was executed, but its reply of more than 16 \
+    MiB was lost when the slot's leader changed\r\n";
+
+/// The answer to a take.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TakeAnswer<'a> {
+    /// The command has a reply.
+    Found {
+        /// The expiry of the key that was popped, in Unix milliseconds; 0 if it has none.
+        expiry: u64,
+        /// The reply for the client.
+        reply: &'a [u8],
+    },
+    /// Nothing was found. For XREAD the array has the last id of each stream.
+    Empty(&'a [u8]),
+    /// An error reply.
+    Error(&'a [u8]),
+}
+
+impl<'a> TakeAnswer<'a> {
+    /// Decodes an answer: an integer followed by the reply, an array, or an error.
+    pub fn parse(answer: &'a [u8]) -> Self {
+        match value::first_token(answer) {
+            Ok(Some((value::Token::Integer(expiry), end))) => {
+                Self::Found { expiry: expiry as u64, reply: &answer[end..] }
+            }
+            Ok(Some((value::Token::Array(_), _))) => Self::Empty(answer),
+            _ => Self::Error(answer),
+        }
+    }
+}
+
+/// Makes a take repeatable.
+#[derive(Clone, Copy, Debug)]
+pub struct Receipt<'a> {
+    /// The key in the system database. It has at most one unresolved take at a time.
+    pub key: &'a [u8],
+    /// Rises with each take under the key.
+    pub number: u64,
+    /// The take was sent before. The original may still arrive, and must then pop nothing.
+    pub is_repeat: bool,
+}
+
+impl Receipt<'_> {
+    /// The stored answer if this take or a later one was executed.
+    fn stored_answer(&self, keyspace: &mut Keyspace<'_>) -> Option<Vec<u8>> {
+        in_system_database(keyspace, |keyspace| {
+            let (number, answer) =
+                keyspace.get(keyspace.key(self.key))?.value.split_first_chunk()?;
+            // Nothing waits for the answer to an earlier take.
+            (u64::from_le_bytes(*number) >= self.number).then(|| answer.to_vec())
+        })
+    }
+
+    fn store(&self, keyspace: &mut Keyspace<'_>, answer: &[u8]) {
+        let answer =
+            if answer.len() > STORED_ANSWER_BYTES_MAX { ANSWER_NOT_STORED } else { answer };
+        let value = [&self.number.to_le_bytes(), answer].concat();
+        let expires = UnixMillis(keyspace.now().0 + RECEIPT_LIFETIME_MILLIS);
+        in_system_database(keyspace, |it| it.put(it.key(self.key), &value, Some(expires)));
+    }
+}
+
+fn in_system_database<R>(
+    keyspace: &mut Keyspace<'_>,
+    run: impl FnOnce(&mut Keyspace<'_>) -> R,
+) -> R {
+    let selected = keyspace.database();
+    keyspace.set_reading(false);
+    keyspace.select(Database::SYSTEM);
+    let result = run(keyspace);
+    keyspace.select(selected);
+    result
+}
+
+/// One attempt of a blocking command whose keys share a slot.
+#[derive(Clone, Copy, Debug)]
+pub struct Take<'a> {
+    /// The command.
+    pub command: &'static Command,
+    /// Its arguments.
+    pub args: Args<'a>,
+    /// What they say.
+    pub blocking: &'a Blocking,
+    /// Whether the client speaks RESP3.
+    pub resp3: bool,
+    /// `None` if the answer cannot be lost.
+    pub receipt: Option<Receipt<'a>>,
+    /// Set if memory is full: the error for commands that need memory.
+    pub oom_error: Option<&'static str>,
+    /// All elements of its keys are reserved for clients that have waited longer.
+    pub yields: bool,
+}
+
+impl Take<'_> {
+    /// Executes the take, unless its receipt shows that it was executed. Returns the encoded
+    /// [`TakeAnswer`].
+    pub fn run(&self, keyspace: &mut Keyspace<'_>) -> Vec<u8> {
+        if let Some(answer) = self.receipt.and_then(|receipt| receipt.stored_answer(keyspace)) {
+            return answer;
+        }
+        let mut answer = Vec::with_capacity(128);
+        let is_found = !self.yields && self.attempt(keyspace, &mut answer);
+        if answer.is_empty() {
+            self.write_last_ids(keyspace, &mut Reply::new(&mut answer, false));
+        }
+        if let Some(receipt) = self.receipt.filter(|receipt| is_found || receipt.is_repeat) {
+            receipt.store(keyspace, &answer);
+        }
+        answer
+    }
+
+    /// Runs the command, and returns whether it found something. Leaves `answer` empty if the
+    /// command's reply is null.
+    fn attempt(&self, keyspace: &mut Keyspace<'_>, answer: &mut Vec<u8>) -> bool {
+        if let Some(text) = self.oom_error.filter(|_| self.command.needs_memory()) {
+            Reply::new(answer, false).error(text);
+            return false;
+        }
+        let expiry = self.expiry_of_popped_key(keyspace).map_or(0, |at| at.0);
+        Reply::new(answer, false).integer(expiry.cast_signed());
+        let start = answer.len();
+        let reply = &mut Reply::new(answer, self.resp3);
+        in_slot::run(self.command, &self.args, &mut 0, keyspace, reply);
+        match &answer[start..] {
+            b"*-1\r\n" | b"$-1\r\n" | b"_\r\n" => answer.clear(),
+            [b'-', ..] => _ = answer.drain(..start),
+            _ => return true,
+        }
+        false
+    }
+
+    /// The expiry of the first key that exists, which a pop of its last element deletes.
+    fn expiry_of_popped_key(&self, keyspace: &mut Keyspace<'_>) -> Option<UnixMillis> {
+        self.blocking.pops_from?;
+        keyspace.set_reading(false);
+        let expiry = |key| Some(keyspace.get_no_touch(keyspace.key(self.args.get(key)))?.expires);
+        self.blocking.keys.clone().find_map(expiry)?
+    }
+
+    /// Writes the ids that XREAD's `$` stands for now; an empty array for any other command.
+    fn write_last_ids(&self, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+        let is_xread = self.blocking.awaited == Awaited::Entries;
+        let keys = if is_xread { self.blocking.keys.clone() } else { 0..0 };
+        reply.array(keys.len());
+        for key in keys {
+            streams::write_last_id(keyspace, keyspace.key(self.args.get(key)), reply);
+        }
+    }
+}
+
+impl Blocking {
+    /// The `place` argument of [`return_elements`]; `None` if the command removes no elements from
+    /// the database.
+    pub fn return_place(&self) -> Option<&'static [u8]> {
+        Some(match (self.awaited, self.pops_from?) {
+            (Awaited::List, End::Head) => b"head",
+            (Awaited::List, End::Tail) => b"tail",
+            _ => b"sorted",
+        })
+    }
+}
+
+/// `BLOCKED.RETURN receipt place expiry reply`: puts the elements of a pop's reply back, unless the
+/// receipt shows that this was done.
+pub(crate) fn return_elements(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let receipt = Receipt { key: args.get(1), number: 0, is_repeat: false };
+    run_or_write_error(reply, |reply| {
+        if receipt.stored_answer(keyspace).is_none() {
+            let expiry = number::parse_u64(args.get(3)).ok_or(BadArgument::Malformed)?;
+            put_back(
+                keyspace,
+                args.get(2),
+                (expiry > 0).then_some(UnixMillis(expiry)),
+                args.get(4),
+            )?;
+            receipt.store(keyspace, b"");
+        }
+        reply.ok();
+        Ok(())
+    });
+}
+
+/// Undoes a pop. A key that the pop deleted gets its expiry again.
+fn put_back(
+    keyspace: &mut Keyspace<'_>,
+    place: &[u8],
+    expiry: Option<UnixMillis>,
+    popped: &[u8],
+) -> HandlerResult {
+    let words = scalars(popped, 3);
+    let (key, elements) = words.split_first().ok_or(BadArgument::Malformed)?;
+    let key = keyspace.key(key);
+    let was_deleted = keyspace.get_no_touch(key).is_none();
+    if place == b"sorted" {
+        keyspace.alter(key, Kind::SortedSet, |set| {
+            for [member, score] in elements.as_chunks().0 {
+                // A member that was added again since keeps its newer score.
+                if let (None, Some(score)) = (set.read().score(member), score::parse(score)) {
+                    set.set_score(member, score);
+                }
+            }
+        })?;
+    } else {
+        keyspace.alter(key, Kind::List, |list| {
+            for element in elements.iter().rev() {
+                list.insert(if place == b"head" { 0 } else { list.read().len() }, element);
+            }
+        })?;
+    }
+    if was_deleted && expiry.is_some() {
+        keyspace.set_expires(key, expiry);
+    }
+    Ok(())
+}
+
+/// The strings and doubles of a reply, in order, from at most `depth` levels of arrays.
+fn scalars(reply: &[u8], depth: usize) -> Vec<&[u8]> {
+    match (value::array_items(reply), reply) {
+        (Some(items), _) if depth > 0 => items.flat_map(|item| scalars(item, depth - 1)).collect(),
+        (_, [b',', double @ ..]) => vec![double.trim_ascii_end()],
+        _ => value::bulk(reply).into_iter().collect(),
+    }
+}

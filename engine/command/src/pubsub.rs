@@ -1,0 +1,193 @@
+//! The Pub/Sub commands: their rows, and PUBLISH inside a script or a transaction. The client's
+//! shard executes all others, with the help of the [directory].
+
+pub mod directory;
+
+use piccolo_resp::{Args, Reply};
+use piccolo_schema::features::MESSAGING;
+
+use crate::help;
+use crate::row::{CONTAINER, Row, commands};
+use crate::spec::{Place, SessionCommand};
+use MessagingCommand::{Channels, NumPat, NumSub, Publish, Subscribe, Unsubscribe};
+use TopicKind::{Channel, Pattern, ShardChannel};
+
+/// The longest channel name or pattern, in bytes.
+pub const NAME_BYTES_MAX: usize = 16 << 10;
+/// The longest message, in bytes. The messages of one script or transaction share this limit.
+pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
+
+/// The error for a name above [`NAME_BYTES_MAX`].
+pub const NAME_TOO_LONG_ERROR: &str = "ERR a channel name or pattern is limited to 16 KiB";
+const MESSAGE_TOO_LONG_ERROR: &str = "ERR a message is limited to 32 MiB, as are all messages of \
+    one script or transaction. This message was not published.";
+
+/// The place of a command that has the `messaging` column, which says what the shard does.
+pub(crate) const CLIENT_SHARD: Place = Place::Session(SessionCommand::Client);
+
+pub(crate) const ROWS: &[Row] = commands! {
+    requires MESSAGING;
+    "publish" 3 [PUBSUB STALE FAST MAY_WRITE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
+        "Send a message to the subscribers of a channel",
+        messaging: Some(Publish(Channel)),
+        note: "Counts the receivers on all nodes; 0 inside a script. See [messaging](messaging.md).";
+    "subscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
+        "Listen for messages to channels",
+        messaging: Some(Subscribe(Channel));
+    "unsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
+        "Stop listening to channels",
+        messaging: Some(Unsubscribe(Channel));
+    "psubscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
+        "Listen for messages to channels that match patterns",
+        messaging: Some(Subscribe(Pattern));
+    "punsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
+        "Stop listening to patterns",
+        messaging: Some(Unsubscribe(Pattern));
+    "spublish" 3 [PUBSUB STALE FAST MAY_WRITE] (1 1 1) Server "7.0.0" CLIENT_SHARD,
+        "Send a message to the subscribers of a shard channel",
+        messaging: Some(Publish(ShardChannel)), key_flags: &["not_key"];
+    "ssubscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (1 -1 1) Server "7.0.0" CLIENT_SHARD,
+        "Listen for messages to shard channels",
+        messaging: Some(Subscribe(ShardChannel)), key_flags: &["not_key"],
+        note: "Any node accepts it, and a slot migration unsubscribes no client.";
+    "sunsubscribe" -1 [PUBSUB NOSCRIPT STALE NOQUEUE] (1 -1 1) Server "7.0.0" CLIENT_SHARD,
+        "Stop listening to shard channels",
+        messaging: Some(Unsubscribe(ShardChannel)), key_flags: &["not_key"];
+    "pubsub" -2 [PUBSUB] (0 0 0) Server "2.8.0" CONTAINER,
+        "A container for Pub/Sub introspection commands",
+        subcommands: PUBSUB, help: help::PUBSUB;
+};
+
+const PUBSUB: &[Row] = commands! {
+    requires MESSAGING;
+    "pubsub|channels" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" CLIENT_SHARD,
+        "List the channels that have subscribers",
+        messaging: Some(Channels(Channel)),
+        note: "Every `PUBSUB` subcommand covers all nodes, but only this node at the cluster port.";
+    "pubsub|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "6.2.0"
+        Place::Session(SessionCommand::Help),
+        "Show helpful text about the subcommands";
+    "pubsub|numpat" 2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" CLIENT_SHARD,
+        "Count the patterns that have subscribers",
+        messaging: Some(NumPat);
+    "pubsub|numsub" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "2.8.0" CLIENT_SHARD,
+        "Count the subscribers of channels",
+        messaging: Some(NumSub(Channel));
+    "pubsub|shardchannels" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "7.0.0" CLIENT_SHARD,
+        "List the shard channels that have subscribers",
+        messaging: Some(Channels(ShardChannel));
+    "pubsub|shardnumsub" -2 [PUBSUB STALE NOQUEUE] (0 0 0) Server "7.0.0" CLIENT_SHARD,
+        "Count the subscribers of shard channels",
+        messaging: Some(NumSub(ShardChannel));
+};
+
+/// What a client can subscribe to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum TopicKind {
+    /// A channel.
+    Channel,
+    /// A glob pattern that matches channels.
+    Pattern,
+    /// A shard channel, which no pattern matches.
+    ShardChannel,
+}
+
+impl TopicKind {
+    /// Every kind, at the index of its number.
+    pub const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::ShardChannel];
+
+    /// Its name in requests between shards, and the prefix of its keys in the directory.
+    pub fn tag(self) -> &'static [u8] {
+        [b"c:", b"p:", b"s:"][self as usize]
+    }
+
+    /// The inverse of [`Self::tag`].
+    pub fn from_tag(tag: &[u8]) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| kind.tag() == tag)
+    }
+}
+
+/// A command that the client's shard executes with its subscriptions, or with other shards.
+#[expect(missing_docs, reason = "each is the command of the same name")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MessagingCommand {
+    Publish(TopicKind),
+    Subscribe(TopicKind),
+    Unsubscribe(TopicKind),
+    Channels(TopicKind),
+    NumSub(TopicKind),
+    NumPat,
+    ClientUnblock,
+    ClientTracking,
+    ClientCaching,
+    ClientGetRedir,
+    ClientTrackingInfo,
+}
+
+/// A message to publish.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Message {
+    /// A channel or a shard channel.
+    pub kind: TopicKind,
+    /// The channel's name.
+    pub channel: Vec<u8>,
+    /// The message itself.
+    pub payload: Vec<u8>,
+    /// The element of a transaction's reply that is to hold the number of receivers.
+    pub reply_index: Option<usize>,
+}
+
+/// Checks the lengths in `PUBLISH channel message`, after `earlier_bytes` of other messages.
+///
+/// # Errors
+///
+/// The error reply for the client.
+pub fn check_publish(args: &Args<'_>, earlier_bytes: usize) -> Result<(), &'static str> {
+    if args.get(1).len() > NAME_BYTES_MAX {
+        Err(NAME_TOO_LONG_ERROR)
+    } else if earlier_bytes + args.get(2).len() > MESSAGE_BYTES_MAX {
+        Err(MESSAGE_TOO_LONG_ERROR)
+    } else {
+        Ok(())
+    }
+}
+
+/// The messages of one execution on a slot. They are published once its change is committed.
+#[derive(Debug, Default)]
+pub struct PendingMessages {
+    pub(crate) messages: Vec<Message>,
+    bytes: usize,
+    /// A member is too old for Pub/Sub. A setting: it outlasts [`Self::take`].
+    pub is_refused: bool,
+}
+
+impl PendingMessages {
+    /// Whether the execution has published nothing.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    /// Removes and returns the messages.
+    pub fn take(&mut self) -> Vec<Message> {
+        self.bytes = 0;
+        std::mem::take(&mut self.messages)
+    }
+
+    /// Runs `PUBLISH channel message`. Replies 0, since the receivers are not known yet.
+    pub(crate) fn publish(
+        &mut self,
+        kind: TopicKind,
+        args: &Args<'_>,
+        reply_index: Option<usize>,
+        reply: &mut Reply<'_>,
+    ) {
+        if let Err(text) = check_publish(args, self.bytes) {
+            return reply.error(text);
+        }
+        let (channel, payload) = (args.get(1).to_vec(), args.get(2).to_vec());
+        self.bytes += size_of::<Message>() + channel.len() + payload.len();
+        self.messages.push(Message { kind, channel, payload, reply_index });
+        reply.integer(0);
+    }
+}

@@ -1,0 +1,172 @@
+//! The subscription directory: which shards of the cluster have subscribers for a channel.
+//!
+//! The directory is a set of hashes in the system database of a few fixed slots, so it is
+//! replicated, stored and migrated like any other data. A channel has one hash, with a field for
+//! each subscribed shard. Each of the slots also has a hash of all patterns, so that one lookup
+//! finds every receiver.
+//!
+//! A field's value is a serial number of its shard. A removal names a serial number too, so a
+//! delayed removal cannot undo a newer subscription.
+
+use piccolo_resp::{Args, Reply, number};
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::key_slot::slot_of;
+use piccolo_store::collection::{Collection, Editor, Kind};
+use piccolo_store::keyspace::Keyspace;
+use smallvec::SmallVec;
+
+use super::TopicKind;
+use crate::bad_argument::BadArgument;
+use crate::call::run_or_write_error;
+use crate::glob;
+
+/// The number of slots that hold the directory. More would spread lookups further, and make each
+/// PSUBSCRIBE more expensive.
+pub const SLOT_COUNT: u16 = 16;
+
+/// The directory's slots. They are a prime apart, to spread over shards as well as nodes.
+pub fn slots() -> impl Iterator<Item = Slot> {
+    (0..SLOT_COUNT).map(slot_with_index)
+}
+
+/// The directory slot of a channel.
+pub fn slot_of_channel(channel: &[u8]) -> Slot {
+    slot_with_index(slot_of(channel).number() % SLOT_COUNT)
+}
+
+fn slot_with_index(index: u16) -> Slot {
+    Slot::of_hash(100 + 1021 * index)
+}
+
+/// One shard of the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct ShardAddress {
+    /// Its node.
+    pub node: NodeId,
+    /// Its index in the node.
+    pub shard: u16,
+}
+
+impl ShardAddress {
+    /// The length of an encoded address.
+    pub const BYTES: usize = 18;
+
+    /// The node's id and then the index, both little-endian.
+    pub fn encode(self) -> [u8; Self::BYTES] {
+        let mut bytes = [0; Self::BYTES];
+        bytes[..16].copy_from_slice(&self.node.0.to_le_bytes());
+        bytes[16..].copy_from_slice(&self.shard.to_le_bytes());
+        bytes
+    }
+
+    /// Decodes the address at the start of `bytes`, and returns it with the rest.
+    pub fn decode(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let (node, rest) = bytes.split_first_chunk()?;
+        let (shard, rest) = rest.split_first_chunk()?;
+        let (node, shard) = (NodeId(u128::from_le_bytes(*node)), u16::from_le_bytes(*shard));
+        Some((Self { node, shard }, rest))
+    }
+}
+
+/// The shards with subscribers for one message, sorted.
+pub type Receivers = SmallVec<[ShardAddress; 2]>;
+
+/// The receivers of a message. `hash_at` looks up a key in the channel's directory slot.
+pub fn find_receivers<'a>(
+    kind: TopicKind,
+    channel: &[u8],
+    hash_at: impl Fn(&[u8]) -> Option<Collection<'a>>,
+) -> Receivers {
+    let fields = |key: &[u8]| {
+        let fields = hash_at(key).into_iter().flat_map(Collection::iter);
+        fields.filter_map(|field| ShardAddress::decode(field.name))
+    };
+    let mut key = SmallVec::<[u8; 64]>::from_slice(kind.tag());
+    key.extend_from_slice(channel);
+    let mut receivers: Receivers = fields(&key).map(|(shard, _)| shard).collect();
+    if kind == TopicKind::Channel {
+        for (shard, pattern) in fields(TopicKind::Pattern.tag()) {
+            if !receivers.contains(&shard) && glob::matches(pattern, channel) {
+                receivers.push(shard);
+            }
+        }
+    }
+    receivers.sort_unstable();
+    receivers
+}
+
+/// `DIRECTORY.FIND tag channel [tag channel ...]`: the encoded receivers of each channel.
+pub(crate) fn find(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    run_or_write_error(reply, |reply| {
+        reply.array(args.len() / 2);
+        for at in (2..args.len()).step_by(2) {
+            let kind = TopicKind::from_tag(args.get(at - 1)).ok_or(BadArgument::Malformed)?;
+            let hash_at = |key: &[u8]| keyspace.peek(keyspace.key(key)).ok().flatten();
+            let receivers = find_receivers(kind, args.get(at), hash_at);
+            reply.bulk(&receivers.iter().flat_map(|shard| shard.encode()).collect::<Vec<_>>());
+        }
+        Ok(())
+    });
+}
+
+/// `DIRECTORY.ADD shard serial tag name [name ...]`
+pub(crate) fn add(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    edit_older_fields(args, keyspace, reply, |hash, field, serial| _ = hash.set(field, serial));
+}
+
+/// `DIRECTORY.REMOVE shard serial tag name [name ...]`
+pub(crate) fn remove(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    edit_older_fields(args, keyspace, reply, |hash, field, _| _ = hash.remove(field));
+}
+
+/// Calls `edit` with the shard's field for each name, unless that has a later serial number.
+fn edit_older_fields(
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+    edit: impl Fn(&mut Editor<'_>, &[u8], &[u8]),
+) {
+    let (shard, serial, tag) = (args.get(1), args.get(2), args.get(3));
+    run_or_write_error(reply, |reply| {
+        let kind = TopicKind::from_tag(tag).ok_or(BadArgument::Malformed)?;
+        for name in args.iter().skip(4) {
+            let (key, field) = match kind {
+                TopicKind::Pattern => (tag.to_vec(), [shard, name].concat()),
+                _ => ([tag, name].concat(), shard.to_vec()),
+            };
+            keyspace.alter(keyspace.key(&key), Kind::Hash, |hash| {
+                if hash.read().get(&field).and_then(number::parse_u64) < number::parse_u64(serial) {
+                    edit(hash, &field, serial);
+                }
+            })?;
+        }
+        reply.ok();
+        Ok(())
+    });
+}
+
+/// Removes the fields of the nodes that `is_gone` names, from about `entries_max` entries of the
+/// selected system database, starting at hash `from`. Returns the hash to resume from.
+pub fn remove_gone_nodes(
+    keyspace: &mut Keyspace<'_>,
+    from: u64,
+    entries_max: usize,
+    mut is_gone: impl FnMut(NodeId) -> bool,
+) -> Option<u64> {
+    let mut stale = Vec::new();
+    let next = keyspace.walk(from, entries_max, |entry| {
+        let hash = keyspace.peek(keyspace.key(entry.key)).ok().flatten();
+        for field in hash.into_iter().flat_map(Collection::iter) {
+            if ShardAddress::decode(field.name).is_some_and(|(shard, _)| is_gone(shard.node)) {
+                stale.push((entry.key.to_vec(), field.name.to_vec()));
+            }
+        }
+        true
+    });
+    keyspace.set_reading(false);
+    for (key, field) in stale {
+        let removed = keyspace.alter(keyspace.key(&key), Kind::Hash, |hash| hash.remove(&field));
+        debug_assert!(removed.is_ok(), "every collection of the system database is a hash");
+    }
+    next
+}
