@@ -199,6 +199,7 @@ impl Shard {
                 slots.eviction.evict_for_full_peers(&env.context, &slots.local_slots, &before);
                 env.peers.sync_with_members(&mut env.context);
                 slots.update_rename_support(&env.context);
+                slots.scripts.published.is_refused = !env.context.members.all_support_messaging();
                 slots.update_safeguards(&env.context);
                 server_commands.on_members_changed();
             }
@@ -334,7 +335,7 @@ impl Shard {
     /// shard first answers the commands that it has received.
     pub fn received_eof(&mut self, connection_id: ConnectionId) -> bool {
         match connection_id.remote_kind() {
-            ClientOrPeer::Client => self.clients.on_eof(connection_id),
+            ClientOrPeer::Client => self.clients.on_client_eof(&mut self.env, connection_id),
             ClientOrPeer::Peer => self.env.peers.on_eof(connection_id),
         }
         self.clients.connections.get(connection_id).is_none()

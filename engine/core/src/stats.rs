@@ -7,5 +7,6 @@ pub mod durations;
 pub(crate) mod gauge;
 pub(crate) mod info;
 pub mod load;
+pub mod messaging;
 pub(crate) mod peers;
 pub mod slowlog;

@@ -15,6 +15,7 @@ pub(crate) mod dispatch;
 pub(crate) mod fast_path;
 mod forwarding;
 mod memory_release;
+pub(crate) mod messaging;
 mod native;
 mod parse;
 mod reply_order;
@@ -24,6 +25,7 @@ pub(crate) mod topology;
 
 use std::time::Duration;
 
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 use piccolo_store::allocator;
 
@@ -39,6 +41,8 @@ use backpressure::slow_clients::{self, StalledReaders};
 use connection::Connections;
 use cork::Corks;
 use forwarding::Forwarder;
+use messaging::io::MessagingIo;
+use messaging::{Disconnect, Messaging};
 use native::NativeInputHandler;
 use session::{NewClient, Session};
 use task_runner::TaskRunner;
@@ -53,6 +57,7 @@ pub(crate) struct Clients {
     pub(crate) backpressure: Backpressure,
     pub(crate) forwarder: Forwarder,
     pub(crate) tasks: TaskRunner,
+    messaging: Box<Messaging>,
     corked_connections: Corks,
     /// When unused capacity was last freed.
     buffers_shrunk_at: Moment,
@@ -69,6 +74,7 @@ impl Clients {
             backpressure: Backpressure::new(context.shards),
             forwarder: Forwarder::default(),
             tasks: TaskRunner::default(),
+            messaging: Box::default(),
             corked_connections: Corks::default(),
             buffers_shrunk_at: context.now.moment,
         }
@@ -81,7 +87,10 @@ impl Clients {
         port.set(new_client.local.port().into());
         context.counters.connections_accepted += 1;
         context.counters.open_client_connections += 1;
-        let id = SharedCounters::next_client_id(&context.shared);
+        // A tag of the node keeps CLIENT UNBLOCK and REDIRECT from finding a client of another node
+        // under the same id. The id stays below 2^53, which JavaScript can represent.
+        let tag = context.me.0 as u64 & 0xf_ffff << 32;
+        let id = tag + SharedCounters::next_client_id(&context.shared);
         self.connections.open(Session::new(id, new_client, &context.settings, context.now.moment))
     }
 
@@ -141,8 +150,22 @@ impl Clients {
         is_finished
     }
 
-    /// Handles EOF from a client: its commands are still answered, then the connection is closed.
-    pub(crate) fn on_eof(&mut self, connection_id: ConnectionId) {
+    /// Handles EOF from a client. A blocked client counts as gone, and so does one with popped
+    /// elements in its outbox. Writing to its socket might succeed, and lose them.
+    pub(crate) fn on_client_eof(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
+        let Some(session) = self.connections.session(connection_id) else { return };
+        if session.unsent_pops.is_some() {
+            return self.on_closed(env, connection_id);
+        }
+        if let Some(to) = self.messaging.abandon_blocking_command(session) {
+            self.connections.close_after_replies(connection_id);
+            self.connections.deliver(&mut env.context, to, b"");
+        }
+        self.on_eof(connection_id);
+    }
+
+    /// Reads no more from a client: its commands are still answered, then the connection is closed.
+    fn on_eof(&mut self, connection_id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(connection_id) {
             connection.eof_received = true;
         }
@@ -154,6 +177,8 @@ impl Clients {
     /// on another node. Redis clients are not, because they would pass the error on to the user.
     pub(crate) fn close_all_gracefully(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         self.backpressure.unpause(&mut self.connections, &env.context);
+        let (messaging, mut io) = self.messaging_with_io(slots, env);
+        messaging.begin_shutdown(&mut io);
         let clients: Vec<ConnectionId> =
             self.connections.iter().map(|connection| connection.id).collect();
         for connection_id in clients {
@@ -175,6 +200,7 @@ impl Clients {
     pub(crate) fn on_closed(&mut self, env: &mut ShardEnv, connection_id: ConnectionId) {
         let Some(mut connection) = self.connections.close(connection_id) else { return };
         self.backpressure.input_limiter.remove(connection_id);
+        self.messaging.on_closed(connection_id, &mut connection.session);
         self.forwarder.decline_long_reply_offers(env, &connection.session.replies);
         self.connections.task_queue.adopt_orphans(connection_id, &mut connection.session.replies);
         let Context { slowlog, counters, .. } = &mut env.context;
@@ -285,6 +311,63 @@ impl Clients {
             return now;
         }
         backpressure.deadline().min(corked_connections.deadline()).min(forwarder.deadline())
+    }
+}
+
+/// [Messaging](messaging).
+impl Clients {
+    pub(crate) fn messaging_with_io<'a>(
+        &'a mut self,
+        slots: &'a mut Slots,
+        env: &'a mut ShardEnv,
+    ) -> (&'a mut Messaging, MessagingIo<'a>) {
+        let Self { connections, forwarder, messaging, .. } = self;
+        (messaging, MessagingIo { connections, forwarder, slots, env })
+    }
+
+    /// Does the work of messaging, and disconnects the clients that cannot get further pushes.
+    #[inline(never)]
+    pub(crate) fn run_messaging(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        let (messaging, mut io) = self.messaging_with_io(slots, env);
+        messaging.run(&mut io);
+        let mut missed_count = 0;
+        while let Some((client, why)) = self.messaging.pop_disconnect() {
+            if why == Disconnect::Slow {
+                self.disconnect_slow_client(env, client, "does not read its messages");
+            } else if self.connections.get(client).is_some() {
+                missed_count += 1;
+                self.disconnect(env, client);
+            }
+        }
+        if missed_count > 0 {
+            let total = &env.context.own_shared_counters().messaging.closed_after_missed_message;
+            total.set(total.get() + missed_count);
+            env.context.warn(format!(
+                "closed {missed_count} subscribers or tracking clients that may have missed a message"
+            ));
+        }
+    }
+
+    /// The periodic checks of messaging. `silent` are the nodes that have just become silent.
+    pub(crate) fn tick_messaging(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        silent: &[NodeId],
+    ) {
+        slots.tick_standing_requests(env, silent);
+        for node in silent {
+            self.forwarder
+                .direct
+                .lose_all_at(&mut self.connections.task_queue.messaging_answers, *node);
+        }
+        let (messaging, mut io) = self.messaging_with_io(slots, env);
+        messaging.tick(&mut io);
+    }
+
+    /// When messaging needs a turn.
+    pub(crate) fn messaging_deadline(&self, slots: &Slots, now: Moment) -> Moment {
+        self.messaging.deadline(&self.connections, slots, now)
     }
 }
 

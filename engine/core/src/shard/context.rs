@@ -12,6 +12,7 @@ use std::sync::Arc;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
+use piccolo_store::keyspace::EventClasses;
 
 use crate::stats::counters::{Counters, Proto, SharedCounters};
 use crate::stats::info::InfoGauges;
@@ -44,6 +45,8 @@ pub(crate) struct Context {
     pub(crate) shared: Arc<[SharedCounters]>,
     /// Pending actions for the thread that drives the shard.
     pub(crate) actions: VecDeque<Action>,
+    /// Set for good when messaging is first used. Until then a turn skips it.
+    pub(crate) uses_messaging: bool,
 }
 
 impl Context {
@@ -68,12 +71,14 @@ impl Context {
                 listeners: ListenerSettings::default(),
                 acks,
                 disk: None,
+                event_classes: EventClasses::default(),
             },
             memory: MemoryLimit::new(memory_max, policy),
             counters: Counters::default(),
             slowlog: Slowlog::new(index, shards),
             shared,
             actions: VecDeque::new(),
+            uses_messaging: false,
         };
         context.counters.entry_and_byte_totals.databases =
             context.own_shared_counters().databases.clone();
@@ -116,6 +121,8 @@ impl Context {
             Setting::Policy(policy) => self.memory.policy = *policy,
             Setting::Password(password) => self.settings.password.clone_from(password),
             Setting::SlowlogSlowerThan(micros) => self.slowlog.slower_than_micros = *micros,
+            // Spreads with its version, in a direct request.
+            Setting::EventClasses(_) => {}
             Setting::SlowlogEntriesMax(entries) => self.slowlog.set_entries_max(*entries),
         }
         self.update_memory_limit();

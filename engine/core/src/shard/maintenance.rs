@@ -4,6 +4,7 @@
 
 mod census;
 mod defrag;
+mod directory;
 mod elections;
 mod expiry;
 pub(crate) mod migration;
@@ -24,6 +25,7 @@ use crate::shard::slots::pending_checks::ReplicaEvent;
 use census::Census;
 use census::slot_count::SlotCounter;
 use defrag::Defrag;
+use directory::DirectorySweep;
 use elections::Elections;
 use expiry::Expiry;
 use migration::Migrations;
@@ -42,6 +44,7 @@ pub(crate) struct Maintenance {
     census: Census,
     pub(crate) slot_counter: SlotCounter,
     expiry: Expiry,
+    directory_sweep: DirectorySweep,
     defrag: Defrag,
 }
 
@@ -56,6 +59,7 @@ impl Maintenance {
             census: Census::default(),
             slot_counter: SlotCounter::default(),
             expiry: Expiry::default(),
+            directory_sweep: DirectorySweep::default(),
             defrag: Defrag::new(),
         }
     }
@@ -140,6 +144,7 @@ impl Maintenance {
         self.continue_census(slots, env);
         self.recovery.poll_next_slot_range(slots, env);
         self.route_digest_sender.send_if_due(slots, env);
+        self.directory_sweep.tick(slots, env);
         (self.elections.has_more_work, self.expiry.has_more_work) = (true, true);
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod answers;
 pub(crate) mod batch;
+pub(crate) mod direct;
 pub(crate) mod error;
 pub(crate) mod shard_request;
 pub(crate) mod too_long;

@@ -54,12 +54,14 @@ pub(crate) struct Peers {
     reachability_checked_at: Moment,
 }
 
-/// A change in the state of an outbound link.
+/// A change in the state of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LinkEvent {
     Opened(NodeId, Lane),
     /// The link is closed, and everything in flight on it is lost.
     Lost(NodeId, Lane),
+    /// A link that a peer opened is closed.
+    InboundClosed(ConnectionId),
 }
 
 impl Peers {
@@ -134,6 +136,12 @@ impl Peers {
         if let Some(outbound_batch) = self.outbound_batch(node, lane) {
             outbound_batch.push_fetch(fetch);
         }
+    }
+
+    /// Whether a node is not silent and the ordinary link to it is open.
+    pub(crate) fn can_send_to(&self, node: NodeId) -> bool {
+        let is_open = |peer: &Peer| peer.id == node && peer.ordinary_link.is_open;
+        !self.liveness.is_silent(node) && self.nodes.iter().any(is_open)
     }
 
     /// Whether a node is not silent and both links to it are open.

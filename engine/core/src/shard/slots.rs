@@ -19,16 +19,19 @@ mod mutation;
 pub(crate) mod partition;
 pub(crate) mod pending_checks;
 mod prefetch;
+pub(crate) mod publications;
 mod replicas;
 pub(crate) mod routes;
 mod scratch;
 mod second_voter;
 mod serve;
+pub(crate) mod standing;
 pub(crate) mod successor;
+mod takes;
 pub(crate) mod wal;
 pub(crate) mod watched_keys;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use piccolo_command::script::ScriptingState;
 use piccolo_ring::group::{Group, Safeguards};
@@ -45,9 +48,11 @@ use lazy_free::LazyFree;
 use local_slot::LocalSlot;
 use partition::SlotPartition;
 use pending_checks::PendingChecks;
+use publications::Publications;
 use replicas::DroppedReplicas;
 use routes::Routes;
 use scratch::Scratch;
+use standing::ClientsRequest;
 
 /// The slots of one shard.
 #[derive(Debug)]
@@ -64,6 +69,9 @@ pub(crate) struct Slots {
     pub(crate) pending_checks: PendingChecks,
     /// The Lua VM and the script cache, and the sources of TIME and LASTSAVE.
     pub(crate) scripts: Box<ScriptingState>,
+    pub(crate) publications: Publications,
+    /// Direct requests for the `clients` part.
+    pub(crate) clients_requests: VecDeque<ClientsRequest>,
     pending_replies: PendingReplies,
     held_requests: HeldRequests,
     dropped_replicas: DroppedReplicas,
@@ -99,6 +107,8 @@ impl Slots {
                 context.started_at_wall,
                 context.own_shared_counters().scripts.clone(),
             )),
+            publications: Publications::default(),
+            clients_requests: VecDeque::new(),
             pending_replies: PendingReplies::default(),
             held_requests: HeldRequests::default(),
             dropped_replicas: DroppedReplicas::default(),

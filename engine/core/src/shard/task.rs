@@ -25,7 +25,6 @@ pub(crate) use keyspace_info::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, KeyspaceInfo
 pub(crate) use script_texts::{ScriptSourceOperation, ScriptSourceTask};
 pub(crate) use slot_query::{SlotQuery, SlotQueryKind};
 pub(crate) use slot_request::SlotRequest;
-#[cfg(test)]
 pub(crate) use slot_request::encode_command;
 pub(crate) use split::Split;
 pub(crate) use sweep::{Scan, Sweep, SweepKind};

@@ -24,7 +24,7 @@ use crate::shard::transport::{ClientOrPeer, ConnectionId, ConnectionTable};
 use crate::stats::counters::SharedCounters;
 
 /// An address that belongs to no request.
-pub(super) const NO_REQUEST: ReturnAddress = ReturnAddress::Own(u64::MAX);
+pub(super) const NO_REQUEST: ReturnAddress = ReturnAddress::Own(1 << 30);
 
 /// The only shard of a node, in no cluster.
 pub(super) fn single_shard(me: NodeId, now: Now) -> Shard {

@@ -18,6 +18,18 @@ pub struct ConnectionId {
 }
 
 impl ConnectionId {
+    /// An index that no connection has.
+    const NO_CLIENT_INDEX: u32 = u32::MAX - 1;
+
+    /// An id that stands for the sender of a request that no client has sent.
+    pub(crate) fn of_no_client(tag: u32) -> Self {
+        Self { index: Self::NO_CLIENT_INDEX, generation: tag }
+    }
+
+    pub(crate) fn is_of_no_client(self) -> bool {
+        self.index == Self::NO_CLIENT_INDEX
+    }
+
     /// Whether the remote end is a client or a peer.
     #[inline]
     pub(crate) fn remote_kind(self) -> ClientOrPeer {

@@ -15,6 +15,7 @@ use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::fast_path::run_fast_path;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::peers::LinkEvent;
 use crate::shard::server_commands::dispatch::ServerCommandCall;
 use crate::shard::slots::fast_path::{NoSiblings, Siblings};
@@ -49,6 +50,9 @@ impl Shard {
         self.slots.resume_held_requests(&mut self.env);
         self.dispatch_events();
         self.clients.run_tasks(&mut self.slots, &mut self.env);
+        if self.env.context.uses_messaging {
+            self.clients.run_messaging(&mut self.slots, &mut self.env);
+        }
         self.clients.tick_fetches(&mut self.env);
         self.env.peers.encode_link_batches(&mut self.env.context);
         self.dispatch_events();
@@ -88,6 +92,9 @@ impl Shard {
         for node in &liveness_changes.newly_silent_or_removed {
             clients.forwarder.retry_reads_sent_to(&clients.connections, env, *node);
         }
+        if env.context.uses_messaging {
+            clients.tick_messaging(slots, env, &liveness_changes.newly_silent_or_removed);
+        }
         maintenance.tick(slots, env, &liveness_changes);
         slots.drop_idle_history(env.context.now.moment);
         slots.scripts.lastsave_reply = super::server_commands::last_save_unix_seconds(&env.context);
@@ -124,6 +131,11 @@ impl Shard {
         while let Some(event) = env.peers.events.pop_front() {
             match event {
                 LinkEvent::Opened(node, lane) => slots.on_link_opened(env, node, lane),
+                LinkEvent::InboundClosed(link) => {
+                    slots.drop_standing_requests_of_link(env.context.index, link);
+                    env.mesh
+                        .broadcast(&ShardRequest::DropStandingRequests(env.context.index, link));
+                }
                 LinkEvent::Lost(node, lane) => {
                     clients.forwarder.on_link_lost(&mut clients.connections, env, node, lane);
                 }
@@ -157,6 +169,8 @@ impl Shard {
         let now = context.now.moment;
         let own = if peers.has_pending_output() || self.slots.has_more_work() {
             now
+        } else if context.uses_messaging {
+            self.clients.messaging_deadline(&self.slots, now).min(self.last_tick + TICK_INTERVAL)
         } else {
             self.last_tick + TICK_INTERVAL
         };

@@ -14,6 +14,7 @@ use super::disk::{WalBufferGauges, WalWriterGauges};
 use super::durations::{Durations, Path, SharedDurations};
 use super::gauge::Gauge;
 use super::info::InfoGauges;
+use super::messaging::MessagingGauges;
 use super::peers::{LinkState, PeerList};
 use super::slowlog::SharedSlowlog;
 
@@ -57,6 +58,7 @@ pub(crate) struct Counters {
     pub(crate) slow_clients_closed: u64,
     pub(crate) forwarded_commands: u64,
     pub(crate) redirected_commands: u64,
+    pub(crate) published_messages: u64,
     /// Also counts undecodable changes and snapshot chunks, which close no link.
     pub(crate) links_closed_for_peer_fault: u64,
     pub(crate) slots_led: u64,
@@ -183,6 +185,8 @@ pub struct SharedCounters {
     pub(crate) eviction_clock_revolutions: Gauge,
     /// 1 if eviction has found nothing to evict.
     pub(crate) has_nothing_to_evict: Gauge,
+    /// Blocked clients, subscribers and tracking clients.
+    pub messaging: MessagingGauges,
     /// The shard's Lua VM.
     pub scripts: Arc<ScriptGauges>,
     /// The latest slow turns.

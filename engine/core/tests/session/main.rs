@@ -396,11 +396,11 @@ fn commands_of_unsupported_features_get_empty_replies_or_errors() {
     let (replies, _) = send(
         "WAIT 1 0\nLATENCY LATEST\nLATENCY HISTORY command\nLATENCY RESET\nLATENCY HISTOGRAM\n\
          CLIENT GETREDIR\nCLIENT UNBLOCK 7\nCLIENT NO-EVICT on\nCLIENT NO-TOUCH off\n\
-         CLIENT TRACKING off\nCLIENT TRACKING on\nCLIENT NO-EVICT maybe\nWAITAOF 1 0 0\n",
+         CLIENT TRACKING off\nCLIENT NO-EVICT maybe\nWAITAOF 1 0 0\n",
     );
     assert_eq!(
         replies,
-        ":0\n*0\n*0\n:0\n*0\n:-1\n:0\n+OK\n+OK\n+OK\n-ERR CLIENT TRACKING is not supported\n\
+        ":0\n*0\n*0\n:0\n*0\n:-1\n:0\n+OK\n+OK\n+OK\n\
          -ERR syntax error\n-ERR WAITAOF cannot be used: this node has no --data-dir\n"
     );
 }

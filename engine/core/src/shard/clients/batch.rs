@@ -3,7 +3,9 @@
 use std::ops::Range;
 
 use piccolo_command as command;
+use piccolo_command::blocking::{Blocking, Timeout};
 use piccolo_command::script::declared_keys;
+use piccolo_command::spec::Flags;
 use piccolo_command::{Command, Place, ResolveError};
 use piccolo_resp::parse::{Parsed, Parser, ProtocolError};
 use piccolo_resp::prefix::CommandPrefix;
@@ -142,7 +144,9 @@ fn shared_slot_of_several_keys(
     database: Database,
     args: &Args<'_>,
 ) -> Option<(Slot, usize)> {
+    let waits = || Blocking::parse(command, args).is_some_and(|it| it.timeout != Timeout::NoWait);
     match command.place {
+        _ if command.flags.contains(Flags::BLOCKING) && waits() => None,
         Place::Slot(_) | Place::Split(..) if command.keys.first != 0 => {
             slot_of_all(command.keys(args), database, args)
         }

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use piccolo_schema::time::Moment;
 
 use super::backpressure::budget::{BudgetCharge, CHARGED_CLIENT_BYTES_MIN, ClientMemoryBudget};
+use super::messaging::noloop::Noloop;
 use super::session::{Pause, Session};
 use super::task_runner::queue::TaskQueue;
 use crate::shard::context::slowlog::LoggedCommand;
@@ -83,6 +84,7 @@ impl Connection {
     pub(super) fn on_sent(&mut self, bytes: usize, now: Moment) {
         self.outbox.on_sent(bytes);
         if bytes > 0 {
+            self.session.unsent_pops.take_if(|unsent| unsent.on_sent(bytes));
             self.session.not_reading_since = None;
             self.cut_off_at = self.cut_off_at.map(|_| now);
         }
@@ -136,6 +138,7 @@ pub(crate) struct Connections {
     pub(super) with_unwritten_native_replies: Vec<ConnectionId>,
     /// The answers for the tasks in the connections' reply orders.
     pub(super) task_queue: TaskQueue,
+    pub(super) noloop: Noloop,
 }
 
 impl Connections {
@@ -147,6 +150,7 @@ impl Connections {
             long_reply_fetches_due: Vec::new(),
             with_unwritten_native_replies: Vec::new(),
             task_queue: TaskQueue::default(),
+            noloop: Noloop::default(),
         }
     }
 

@@ -3,6 +3,7 @@
 //! A long value is shared, not copied, if it is the reply to a GET with no pending reply before it.
 //! All other replies copy their values.
 
+use bytes::Bytes;
 use piccolo_resp::Reply;
 use piccolo_schema::long_value::LongValue;
 
@@ -58,6 +59,33 @@ impl Connections {
                 return;
             }
             session.replies.push_ready(&bytes);
+        }
+        self.mark_dirty(connection_id);
+    }
+
+    /// Sends a push of `item_count` encoded items, of which `last_item` is shared if possible. The
+    /// push follows the client's pending replies, except that of a blocking command.
+    #[inline]
+    pub(super) fn send_push(
+        &mut self,
+        connection_id: ConnectionId,
+        item_count: u8,
+        items: &[u8],
+        last_item: Option<&Bytes>,
+    ) {
+        let connection = self.table.get_mut(connection_id).filter(|it| it.cut_off_at.is_none());
+        let Some(Connection { outbox, session, is_closing: false, .. }) = connection else {
+            return;
+        };
+        let header = [if session.resp3 { b'>' } else { b'*' }, b'0' + item_count, b'\r', b'\n'];
+        if session.replies.is_empty() || session.blocked.is_some() {
+            outbox.bytes.extend_from_slice(&header);
+            outbox.bytes.extend_from_slice(items);
+            last_item.inspect(|item| outbox.push_shared((*item).clone()));
+        } else {
+            session
+                .replies
+                .push_ready(&[&header[..], items, last_item.map_or(&[], |it| it)].concat());
         }
         self.mark_dirty(connection_id);
     }

@@ -161,6 +161,7 @@ impl Clients {
                 context.counters.calls.count(number, connection.session.last_result);
             }
             connection.session.advance_reply_skip();
+            connection.session.end_client_caching();
         }
     }
 
@@ -203,6 +204,12 @@ impl Clients {
         let slot =
             call.slot.filter(|_| database == session.database).or_else(|| call.slot_in(database));
         let call = &Invocation { slot, ..*call };
+        if session.pushes.is_some() {
+            let (messaging, mut io) = self.messaging_with_io(slots, env);
+            if let Some(result) = messaging.before_command(&mut io, call) {
+                return result;
+            }
+        }
         match command.place {
             Place::Script(given) => self.dispatch_script(slots, env, call, given),
             Place::Texts(which) if !(is_queued && command.is_refused_in_multi()) => {
@@ -211,7 +218,30 @@ impl Clients {
             _ if is_queued => {
                 multi::queue(&mut self.connections, slots, &env.context, call, Vec::new())
             }
-            _ => self.route(slots, env, call, listener_kind, database),
+            _ => self
+                .dispatch_messaging(slots, env, call, listener_kind)
+                .unwrap_or_else(|| self.route(slots, env, call, listener_kind, database)),
+        }
+    }
+
+    /// Runs a command that blocks, or belongs to Pub/Sub or tracking; `None` for any other.
+    #[inline]
+    fn dispatch_messaging(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        listener_kind: ListenerKind,
+    ) -> Option<DispatchResult> {
+        let Invocation { command, slot, ref args, .. } = *call;
+        let is_blocking = command.flags.contains(Flags::BLOCKING)
+            && command_routing_error(slots, &env.context, listener_kind, slot, command, args)
+                .is_none();
+        let (messaging, mut io) = self.messaging_with_io(slots, env);
+        match command.place {
+            Place::Session(_) => Some(messaging.run_command(&mut io, call, command.messaging()?)),
+            _ if is_blocking => messaging.run_blocking(&mut io, call),
+            _ => None,
         }
     }
 

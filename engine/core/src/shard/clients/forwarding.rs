@@ -1,6 +1,7 @@
 //! Forwards commands to the leader of their slot: this shard, a sibling or a peer. A command is
 //! retried after a redirect, and after a node failure if that is safe.
 
+pub(super) mod direct;
 mod long_replies;
 mod mixed_versions;
 pub(super) mod requests;
@@ -24,6 +25,7 @@ use super::session::Pause;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::{Answer, AnswerBuffer};
+use crate::shard::mesh::direct::DIRECT_REQUEST_BIT;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{
     DEADLINE, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
@@ -32,6 +34,7 @@ use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 use crate::shard::task::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, SlotRequest};
 use crate::shard::transport::ConnectionId;
+use direct::DirectRequests;
 use long_replies::LongReplyFetches;
 use requests::{InFlightPathsBySlot, PARKED_RETRY_DELAY, PendingRequest, RequestTimeout, Requests};
 
@@ -40,6 +43,7 @@ use requests::{InFlightPathsBySlot, PARKED_RETRY_DELAY, PendingRequest, RequestT
 pub(crate) struct Forwarder {
     requests: Requests,
     long_reply_fetches: LongReplyFetches,
+    pub(super) direct: DirectRequests,
 }
 
 impl Forwarder {
@@ -153,6 +157,9 @@ impl Forwarder {
             deadline,
         };
         let id = self.requests.insert(PendingRequest::new(head, is_write, body, reply_to));
+        if is_write && connections.noloop.has_clients() {
+            connections.noloop.record_write(id, reply_to.connection_id);
+        }
         self.send(connections, slots, env, id, None);
     }
 
@@ -250,6 +257,7 @@ impl Forwarder {
             match address {
                 ReturnAddress::Own(id) => self.on_answer(connections, slots, env, id, answer),
                 ReturnAddress::Link(link, id) => env.peers.answer(link, id, answer),
+                ReturnAddress::Publication(key) => slots.on_publication_outcome(env, key, answer),
             }
         }
     }
@@ -264,6 +272,9 @@ impl Forwarder {
         answer: Answer<'_>,
     ) {
         match answer {
+            _ if id & DIRECT_REQUEST_BIT != 0 => {
+                self.direct.on_answer(&mut connections.task_queue.messaging_answers, id, answer);
+            }
             Answer::Outcome(Outcome::Done(reply)) => {
                 let Some(request) = self.requests.remove(id) else { return };
                 if let Some(error) = request.old_member_error(reply) {
@@ -331,6 +342,9 @@ impl Forwarder {
         node: NodeId,
         lane: Lane,
     ) {
+        if lane == Lane::Ordinary {
+            self.direct.lose_all_at(&mut connections.task_queue.messaging_answers, node);
+        }
         let lost_link = Some(Destination::Peer(node, lane));
         let last_reads = BTreeSet::from_iter(self.requests.retryable_reads_sent_to(node));
         for id in self.requests.ids(|request| request.destination == lost_link) {

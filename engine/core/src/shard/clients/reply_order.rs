@@ -147,6 +147,16 @@ impl ReplyOrder {
         self.pending.len()
     }
 
+    /// The sequence number of the first pending reply. All earlier replies are in the outbox.
+    pub(super) fn first_seq(&self) -> u64 {
+        self.first_seq
+    }
+
+    /// The sequence number that the next pending reply gets.
+    pub(super) fn next_seq(&self) -> u64 {
+        self.first_seq + self.pending.len() as u64
+    }
+
     pub(super) fn is_first(&self, reply_seq: u64) -> bool {
         reply_seq == self.first_seq
     }

@@ -1,5 +1,6 @@
 //! The session: a client's settings and the state of its connection.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use piccolo_command::ResolveError;
@@ -11,6 +12,9 @@ use piccolo_schema::kv::PREFACE;
 use piccolo_schema::time::Moment;
 
 use super::batch::{BATCH_COMMANDS_MAX, Rejection};
+use super::messaging::PushState;
+use super::messaging::returns::UnsentPops;
+use super::messaging::tracking::options::TrackingOptions;
 use super::native::session::NativeSession;
 use super::reply_order::ReplyOrder;
 use crate::shard::context::settings::Settings;
@@ -104,6 +108,11 @@ pub(crate) struct Session {
     pub(crate) reply_mode: ReplyMode,
     pub(crate) transaction: Option<Transaction>,
     pub(crate) watched: WatchList,
+    /// Set while the client subscribes or tracks.
+    pub(crate) pushes: Option<Box<PushState>>,
+    /// While the client is in a blocking command: the index of its waiter.
+    pub(crate) blocked: Option<usize>,
+    pub(super) unsent_pops: Option<Box<UnsentPops>>,
     pub(crate) pause: Pause,
     /// Size of the server command that is running; zero if none is.
     pub(crate) running_server_command_bytes: usize,
@@ -145,6 +154,9 @@ impl Session {
             reply_mode: ReplyMode::On,
             transaction: None,
             watched: WatchList::default(),
+            pushes: None,
+            blocked: None,
+            unsent_pops: None,
             pause: Pause::No,
             running_server_command_bytes: 0,
             running_command: None,
@@ -212,12 +224,13 @@ impl Session {
     }
 
     /// Whether the fast path is allowed: the client is authenticated, has no pending reply or open
-    /// transaction, and wants replies.
+    /// transaction, gets no pushes, and wants replies.
     #[inline]
     pub(super) fn allows_fast_path(&self) -> bool {
         self.authenticated
             && self.replies.is_empty()
             && self.transaction.is_none()
+            && self.pushes.is_none()
             && self.reply_mode == ReplyMode::On
     }
 
@@ -236,6 +249,42 @@ impl Session {
             self.pause = Pause::UntilPendingAtMost(self.replies.len() / 2);
         }
         has_capacity
+    }
+
+    /// The client's numbers of channels, patterns and shard channels.
+    pub(crate) fn subscription_counts(&self) -> [usize; 3] {
+        self.pushes.as_ref().map_or([0; 3], |pushes| pushes.topics.each_ref().map(BTreeSet::len))
+    }
+
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.subscription_counts() != [0; 3]
+    }
+
+    pub(crate) fn tracking(&self) -> Option<&TrackingOptions> {
+        self.pushes.as_ref()?.tracking.as_ref()
+    }
+
+    pub(super) fn tracking_mut(&mut self) -> Option<&mut TrackingOptions> {
+        self.pushes.as_mut()?.tracking.as_mut()
+    }
+
+    /// Allows the fast path again if the client neither subscribes nor tracks.
+    pub(super) fn drop_unused_push_state(&mut self) {
+        if !self.is_subscribed() && self.tracking().is_none() {
+            self.pushes = None;
+        }
+    }
+
+    /// CLIENT CACHING covers the next command or transaction, apart from CLIENT itself.
+    pub(super) fn end_client_caching(&mut self) {
+        let goes_on =
+            || self.transaction.is_some() || self.info.last_command.starts_with("client|");
+        if self.pushes.is_some()
+            && !goes_on()
+            && let Some(tracking) = self.tracking_mut()
+        {
+            tracking.is_caching_set = false;
+        }
     }
 
     /// CLIENT REPLY SKIP covers exactly the next command, whatever its result.

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use piccolo_resp::parse::Limits;
 use piccolo_store::Policy;
+use piccolo_store::keyspace::EventClasses;
 use piccolo_wal::DiskSettings;
 use subtle::ConstantTimeEq;
 
@@ -18,6 +19,8 @@ pub(crate) struct Settings {
     pub(crate) listeners: ListenerSettings,
     pub(crate) acks: Acks,
     pub(crate) disk: Option<DiskSettings>,
+    /// `notify-keyspace-events`.
+    pub(crate) event_classes: EventClasses,
 }
 
 impl Settings {
@@ -42,6 +45,8 @@ pub(crate) enum Setting {
     SlowlogSlowerThan(i64),
     /// The maximum length of each shard's slow log.
     SlowlogEntriesMax(usize),
+    /// `notify-keyspace-events`, which applies to the whole cluster.
+    EventClasses(EventClasses),
 }
 
 /// Settings of the client listeners, which CONFIG reports and checks.

@@ -7,6 +7,7 @@ use piccolo_schema::time::Moment;
 use piccolo_schema::watch::Poll;
 
 use crate::shard::context::settings::Setting;
+use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
 
 /// A request to a shard itself, not to one of its slots.
@@ -14,6 +15,8 @@ use crate::stats::calls::CallResult;
 pub(crate) enum ShardRequest {
     /// Return the CLIENT LIST lines of all connections, or of those with these client ids.
     ListClients(Option<Vec<u64>>),
+    /// Return the CLIENT LIST lines of the connections of this type.
+    ListClientsOfType(ClientType),
     /// Close the matching connections and return their number.
     KillClients(KillFilter),
     /// Pause all commands of clients, or only writes.
@@ -41,8 +44,19 @@ pub(crate) enum ShardRequest {
     CacheScript(ScriptSha, Arc<[u8]>),
     /// Clear the script cache.
     ClearScripts,
+    /// Drop the standing requests that arrived on this link of this shard, which has closed.
+    DropStandingRequests(u16, ConnectionId),
     /// Return the shard's events for a watcher, as a frame.
     Poll(Poll),
+}
+
+/// The type of a client, for CLIENT LIST and CLIENT KILL.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ClientType {
+    Normal,
+    PubSub,
+    /// Redis' master and replica. No client has this type.
+    Replication,
 }
 
 /// The filter of CLIENT KILL. A connection must match every given field.
@@ -52,8 +66,7 @@ pub(crate) struct KillFilter {
     /// The client's address; the next field is this node's address.
     pub(crate) address: Option<String>,
     pub(crate) local_address: Option<String>,
-    /// The filter names a client type that does not exist here.
-    pub(crate) matches_none: bool,
+    pub(crate) client_type: Option<ClientType>,
     /// The client id to skip (SKIPME).
     pub(crate) skip_id: Option<u64>,
 }

@@ -124,6 +124,19 @@ pub(crate) enum ReturnAddress {
     Own(u64),
     /// Over one of its links, to the peer's request with this id.
     Link(ConnectionId, u64),
+    /// To the messages that wait for a commit, under this key.
+    Publication(usize),
+}
+
+impl ReturnAddress {
+    /// The requester's id for the request; 0 for a publication.
+    #[inline]
+    pub(crate) fn request_id(self) -> u64 {
+        match self {
+            Self::Own(id) | Self::Link(_, id) => id,
+            Self::Publication(_) => 0,
+        }
+    }
 }
 
 /// The shard of this node that waits for an answer, and where it delivers the answer.

@@ -193,9 +193,12 @@ impl Peers {
     /// Removes a link that either side closed. For an outbound link, also discards its batched
     /// requests and queues `LinkEvent::Lost`.
     pub(crate) fn on_closed(&mut self, connection_id: ConnectionId) {
-        let Some(Link { direction: Direction::Out(link), .. }) = self.links.close(connection_id)
-        else {
-            return;
+        let link = match self.links.close(connection_id).map(|link| link.direction) {
+            Some(Direction::Out(link)) => link,
+            Some(Direction::In(InboundLink { source: Some(_), .. })) => {
+                return self.events.push_back(LinkEvent::InboundClosed(connection_id));
+            }
+            _ => return,
         };
         if let Some(end) = self.link_state(link.node, link.lane) {
             *end = OutboundLinkState {

@@ -9,6 +9,7 @@ use piccolo_schema::link::{Batch, Hello, Outcome};
 use piccolo_schema::time::Moment;
 
 use super::offers::{LongReply, PendingLongReplies};
+use crate::shard::mesh::direct::DIRECT_REQUEST_BIT;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::RequestingShard;
 use crate::shard::transport::inbox::Inbox;
@@ -182,6 +183,7 @@ impl InboundLink {
         let long = reply.len() >= OFFERED_BYTES_MIN
             || queued > CONGESTED_LINK_QUEUED_BYTES
                 && reply.len() >= CONGESTED_LINK_OFFER_BYTES_MIN;
+        let long = long && id & DIRECT_REQUEST_BIT == 0;
         let waiting = if long { self.long_replies.copied_bytes() } else { queued };
         let dropped = (waiting + reply.len() > LINK_QUEUED_BYTES_MAX)
             .then(|| ClusterError::ReplyDropped.reply());

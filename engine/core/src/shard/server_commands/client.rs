@@ -8,8 +8,9 @@ use piccolo_schema::time::Moment;
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::backpressure::pause::PAUSE_MILLIS_MAX;
 use crate::shard::clients::connection::Connection;
+use crate::shard::clients::messaging::tracking::options::TrackingOptions;
 use crate::shard::clients::session::{Pause, ReplyMode, Session, is_valid_name};
-use crate::shard::mesh::shard_request::{KillFilter, ShardRequest};
+use crate::shard::mesh::shard_request::{ClientType, KillFilter, ShardRequest};
 use crate::shard::task::AnswerMergeFormat;
 
 pub(super) const INVALID_CLIENT_NAME_ERROR: &str =
@@ -33,7 +34,6 @@ enum ThisConnection {
     SetLibrary(Option<Vec<u8>>, Option<Vec<u8>>),
     Info,
     Reply(ReplyMode),
-    FixedInteger(i64),
     FixedOk,
 }
 
@@ -68,7 +68,6 @@ impl ServerCommandCall<'_> {
         let now = self.env.context.now.moment;
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         match own {
-            ThisConnection::FixedInteger(number) => self.send_reply(|reply| reply.integer(number)),
             ThisConnection::FixedOk => self.send_ok(),
             ThisConnection::Id => {
                 let id = session.info.id;
@@ -131,9 +130,8 @@ fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
             ClientCommand::AllShards(ShardRequest::ListClients(None), AnswerMergeFormat::Text)
         }
         (b"list", 4) if args.get(2).eq_ignore_ascii_case(b"type") => {
-            let no_ids = Some(Vec::new());
-            let ids = if is_normal_client_type(args.get(3))? { None } else { no_ids };
-            ClientCommand::AllShards(ShardRequest::ListClients(ids), AnswerMergeFormat::Text)
+            let request = ShardRequest::ListClientsOfType(parse_client_type(args.get(3))?);
+            ClientCommand::AllShards(request, AnswerMergeFormat::Text)
         }
         (b"list", 4..) if args.get(2).eq_ignore_ascii_case(b"id") => {
             let ids = args.iter().skip(3).map(number::parse_i64);
@@ -155,20 +153,13 @@ fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
             ShardRequest::KillClients(filter(args)?),
             AnswerMergeFormat::Count,
         ),
-        // Tracking, client eviction, NO-TOUCH and blocking do not exist here: the replies are
-        // fixed.
-        (b"getredir", _) => ClientCommand::ThisConnection(ThisConnection::FixedInteger(-1)),
+        // Client eviction and NO-TOUCH do not exist here.
         (b"no-evict" | b"no-touch", _) => {
             if !matches!(&args.get(2).to_ascii_lowercase()[..], b"on" | b"off") {
                 return Err("ERR syntax error".into());
             }
             ClientCommand::ThisConnection(ThisConnection::FixedOk)
         }
-        (b"tracking", _) if args.get(2).eq_ignore_ascii_case(b"off") => {
-            ClientCommand::ThisConnection(ThisConnection::FixedOk)
-        }
-        (b"tracking", _) => return Err("ERR CLIENT TRACKING is not supported".into()),
-        (b"unblock", _) => parse_unblock(args)?,
         (b"pause", 5..) => return Err(wrong_arguments(args, "CLIENT")),
         (b"pause", _) => {
             ClientCommand::AllShards(parse_client_pause(args, now)?, AnswerMergeFormat::Ok)
@@ -188,24 +179,12 @@ pub(super) fn wrong_arguments(args: &Args<'_>, container: &str) -> String {
     )
 }
 
-/// Whether a client type is `normal`, the only type here: no client is a replica or a subscriber.
-fn is_normal_client_type(name: &[u8]) -> Result<bool, String> {
+fn parse_client_type(name: &[u8]) -> Result<ClientType, String> {
     match &name.to_ascii_lowercase()[..] {
-        b"normal" => Ok(true),
-        b"master" | b"pubsub" | b"replica" | b"slave" => Ok(false),
+        b"normal" => Ok(ClientType::Normal),
+        b"pubsub" => Ok(ClientType::PubSub),
+        b"master" | b"replica" | b"slave" => Ok(ClientType::Replication),
         _ => Err(format!("ERR Unknown client type '{}'", String::from_utf8_lossy(name))),
-    }
-}
-
-/// Only validates CLIENT UNBLOCK: no client ever blocks, so its reply is always 0.
-fn parse_unblock(args: &Args<'_>) -> Result<ClientCommand, String> {
-    let reason = args.iter().nth(3).map(<[u8]>::to_ascii_lowercase);
-    if args.len() > 4 || !matches!(reason.as_deref(), None | Some(b"timeout" | b"error")) {
-        return Err("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR".into());
-    }
-    match number::parse_i64(args.get(2)) {
-        Some(_) => Ok(ClientCommand::ThisConnection(ThisConnection::FixedInteger(0))),
-        None => Err("ERR value is not an integer or out of range".into()),
     }
 }
 
@@ -251,7 +230,7 @@ fn filter(args: &Args<'_>) -> Result<KillFilter, String> {
             b"laddr" => filter.local_address = Some(value),
             b"skipme" if value.eq_ignore_ascii_case("yes") => {}
             b"skipme" if value.eq_ignore_ascii_case("no") => filter.skip_id = Some(0),
-            b"type" => filter.matches_none |= !is_normal_client_type(value.as_bytes())?,
+            b"type" => filter.client_type = Some(parse_client_type(value.as_bytes())?),
             b"user" if value == "default" => {}
             b"user" => return Err(format!("ERR No such user '{value}'")),
             _ => return Err("ERR syntax error".into()),
@@ -297,12 +276,15 @@ fn format_client_list_line(session: &Session, buffers: &BufferSizes, now: Moment
         output_len_and_capacity: (unsent, output_capacity),
     } = *buffers;
     let queued = transaction.map_or(0, |queued| queued.queued_bytes);
+    let [channels, patterns, shard_channels] = session.subscription_counts();
+    let redirect = TrackingOptions::redirect_id(session.tracking());
     let fixed = size_of::<Connection>() + size_of::<Session>();
     format!(
-        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub=0 psub=0 ssub=0 \
+        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} \
+         sub={channels} psub={patterns} ssub={shard_channels} \
          multi={} qbuf={} qbuf-free={} argv-mem=0 multi-mem={queued} rbs={output_capacity} \
          rbp={output_capacity} obl={unsent} oll={} omem={waiting} tot-mem={} events={} cmd={} \
-         user=default redir=-1 resp={} lib-name={} lib-ver={} watch={}{}\n",
+         user=default redir={redirect} resp={} lib-name={} lib-ver={} watch={}{}\n",
         session.info.id,
         session.info.address,
         session.info.local_address,
@@ -327,12 +309,17 @@ fn format_client_list_line(session: &Session, buffers: &BufferSizes, now: Moment
     )
 }
 
-/// The flags: in a transaction, paused by CLIENT PAUSE, or neither.
-fn client_list_flags(session: &Session) -> &'static str {
-    match (session.transaction.is_some(), session.pause == Pause::UntilUnpaused) {
-        (true, true) => "xb",
-        (true, false) => "x",
-        (false, true) => "b",
-        (false, false) => "N",
-    }
+/// Redis' letters for the client's state, or `N` for none.
+fn client_list_flags(session: &Session) -> String {
+    let tracking = session.tracking();
+    let flags = [
+        (session.is_subscribed(), 'P'),
+        (session.transaction.is_some(), 'x'),
+        (session.blocked.is_some() || session.pause == Pause::UntilUnpaused, 'b'),
+        (tracking.is_some(), 't'),
+        (tracking.and_then(|it| it.redirect).is_some_and(|to| to.is_broken), 'R'),
+        (tracking.is_some_and(TrackingOptions::is_broadcast), 'B'),
+    ];
+    let letters: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, it)| it).collect();
+    if letters.is_empty() { "N".to_owned() } else { letters }
 }

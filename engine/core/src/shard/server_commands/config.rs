@@ -1,14 +1,17 @@
 //! The CONFIG command: reads a node's settings, and changes some of them at run time.
 
+use piccolo_command::MEMBER_TOO_OLD_ERROR;
 use piccolo_command::glob;
 use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
 use piccolo_store::Policy;
 use piccolo_store::collection::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
+use piccolo_store::keyspace::EventClasses;
 
 use super::dispatch::ServerCommandCall;
 use super::info;
 use crate::shard::clients::session::ListenerKind;
+use crate::shard::clients::session::Session;
 use crate::shard::context::Context;
 use crate::shard::context::settings::Setting;
 use crate::shard::context::slowlog::SLOWLOG_ENTRIES_MAX;
@@ -76,6 +79,7 @@ fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec
         ("maxclients", text(&settings.listeners.clients_max.to_string())),
         ("maxmemory", text(&memory.node_bytes_max.to_string())),
         ("maxmemory-policy", text(memory.policy.name())),
+        ("notify-keyspace-events", text(&settings.event_classes.to_string())),
         ("proto-max-bulk-len", text(&settings.limits.bulk_bytes_max.to_string())),
         ("requirepass", settings.password.clone().unwrap_or_default()),
         ("save", Vec::new()),
@@ -113,12 +117,32 @@ impl ServerCommandCall<'_> {
             _ => Err(REWRITE_UNSUPPORTED_ERROR.to_owned()),
         };
         match request {
-            Ok(request) => self.broadcast(&request, AnswerMergeFormat::Ok),
+            Ok(request) => self.apply_to_all_shards(&request),
             Err(text) => {
                 self.send_error(&text);
                 true
             }
         }
+    }
+
+    /// Runs a request on every shard of this node. A new `notify-keyspace-events` also goes to the
+    /// other nodes. Returns false if the command must wait for earlier ones.
+    fn apply_to_all_shards(&mut self, request: &ShardRequest) -> bool {
+        let settings = if let ShardRequest::ChangeSettings(all) = request { &all[..] } else { &[] };
+        let Some(Setting::EventClasses(classes)) =
+            settings.iter().find(|setting| matches!(setting, Setting::EventClasses(_)))
+        else {
+            return self.broadcast(request, AnswerMergeFormat::Ok);
+        };
+        let Self { connection_id, server_commands, clients, slots, env } = self;
+        if !clients.connections.session(*connection_id).is_some_and(Session::pause_until_answered) {
+            return false;
+        }
+        server_commands.run_shard_request(clients, slots, env, request);
+        env.mesh.broadcast(request);
+        let (messaging, mut io) = clients.messaging_with_io(slots, env);
+        messaging.set_event_classes(&mut io, *connection_id, *classes);
+        true
     }
 }
 
@@ -148,6 +172,9 @@ fn settings(
             return Err(failed(
                 "this node is reachable from other machines, so it needs a password",
             ));
+        }
+        if name == b"notify-keyspace-events" && !context.members.all_support_messaging() {
+            return Err(MEMBER_TOO_OLD_ERROR.to_owned());
         }
         match parse_setting(&name, value) {
             Some(setting) => settings.push(setting.map_err(|why| failed(&why))?),
@@ -191,6 +218,9 @@ fn parse_setting(name: &[u8], value: &[u8]) -> Option<Result<Setting, String>> {
                 format!("argument(s) must be one of the following: {known}")
             })
         }
+        b"notify-keyspace-events" => EventClasses::parse(value)
+            .map(Setting::EventClasses)
+            .ok_or_else(|| "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned()),
         b"requirepass" => Ok(Setting::Password((!value.is_empty()).then(|| value.to_vec()))),
         b"slowlog-log-slower-than" => between(-1, i64::MAX).map(Setting::SlowlogSlowerThan),
         b"slowlog-max-len" => between(0, SLOWLOG_ENTRIES_MAX as i64)

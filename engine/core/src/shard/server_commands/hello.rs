@@ -1,11 +1,14 @@
 //! HELLO and AUTH: authentication and the choice of RESP version.
 
-use piccolo_command::REDIS_VERSION;
 use piccolo_resp::{Args, Reply};
 
 use super::client::INVALID_CLIENT_NAME_ERROR;
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::{ListenerKind, is_valid_name};
+
+/// The version in the reply to HELLO. It is above that of INFO, because redis-py refuses to cache
+/// with an older server.
+const HELLO_VERSION: &str = "7.4.0";
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NO_PASSWORD_CONFIGURED_ERROR: &str = "ERR AUTH <password> called without any password \
@@ -95,7 +98,7 @@ fn hello_option_syntax_error(option: &[u8]) -> String {
 fn write_hello(id: u64, resp3: bool, listener_kind: ListenerKind, reply: &mut Reply<'_>) {
     let mode = if listener_kind == ListenerKind::Cluster { "cluster" } else { "standalone" };
     reply.map(7);
-    for (name, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
+    for (name, value) in [("server", "redis"), ("version", HELLO_VERSION)] {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
     }

@@ -231,13 +231,16 @@ fn write_clients_section(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut 
         format_args!("connected_clients:{}", sum_over_shards(context, |s| s.connections.get())),
     );
     line(text, format_args!("maxclients:{}", context.settings.listeners.clients_max));
-    line(
-        text,
-        format_args!(
-            "blocked_clients:{}",
-            sum_over_shards(context, |s| s.info().paused_clients.get())
-        ),
-    );
+    let gauges: [(&str, CounterReader); 3] = [
+        ("blocked_clients", |it| {
+            it.info().paused_clients.get() + it.messaging.blocked_clients.get()
+        }),
+        ("tracking_clients", |shared| shared.messaging.tracking_clients.get()),
+        ("pubsub_clients", |shared| shared.messaging.subscribers.get()),
+    ];
+    for (name, gauge) in gauges {
+        line(text, format_args!("{name}:{}", sum_over_shards(context, gauge)));
+    }
 }
 
 fn write_memory_section(
@@ -305,8 +308,15 @@ fn write_stats_section(&InfoInput { context, baseline, .. }: &InfoInput<'_>, tex
     let errors: u64 =
         (0..=OTHER).map(|number| call_and_error_counts(baseline, &now, number).1).sum();
     line(text, format_args!("total_error_replies:{errors}"));
-    for absent in ["pubsub_channels", "pubsub_patterns", "latest_fork_usec"] {
-        line(text, format_args!("{absent}:0"));
+    let gauges: [(&str, CounterReader); 5] = [
+        ("pubsub_channels", |shared| shared.messaging.channels.get()),
+        ("pubsub_patterns", |shared| shared.messaging.patterns.get()),
+        ("pubsubshard_channels", |shared| shared.messaging.shard_channels.get()),
+        ("tracking_total_keys", |shared| shared.messaging.tracked_keys.get()),
+        ("latest_fork_usec", |_| 0),
+    ];
+    for (name, gauge) in gauges {
+        line(text, format_args!("{name}:{}", sum_over_shards(context, gauge)));
     }
 }
 

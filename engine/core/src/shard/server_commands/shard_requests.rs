@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 
 use piccolo_resp::Reply;
+use piccolo_schema::time::Moment;
 
 use super::ServerCommands;
 use super::client::client_list_line;
 use crate::shard::clients::Clients;
-use crate::shard::clients::session::ClientInfo;
+use crate::shard::clients::session::Session;
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::shard_request::{KillFilter, ShardRequest};
+use crate::shard::mesh::shard_request::{ClientType, KillFilter, ShardRequest};
 use crate::shard::slots::Slots;
 
 impl ServerCommands {
@@ -25,12 +26,16 @@ impl ServerCommands {
         let (reply, context) = (&mut Reply::new(&mut answer, false), &mut env.context);
         match request {
             ShardRequest::ListClients(ids) => {
-                let is_wanted = |id| ids.as_ref().is_none_or(|ids| ids.contains(&id));
-                let wanted =
-                    clients.connections.iter().filter(|one| is_wanted(one.session.info.id));
-                let lines: String =
-                    wanted.map(|one| client_list_line(one, context.now.moment)).collect();
-                reply.bulk(lines.as_bytes());
+                let is_wanted =
+                    |it: &Session| ids.as_ref().is_none_or(|ids| ids.contains(&it.info.id));
+                reply.bulk(list(clients, context.now.moment, is_wanted).as_bytes());
+            }
+            ShardRequest::ListClientsOfType(wanted) => {
+                let is_wanted = |session: &Session| client_type(session) == *wanted;
+                reply.bulk(list(clients, context.now.moment, is_wanted).as_bytes());
+            }
+            ShardRequest::DropStandingRequests(shard, link) => {
+                slots.drop_standing_requests_of_link(*shard, *link);
             }
             ShardRequest::KillClients(filter) => reply.integer(kill(clients, env, filter)),
             ShardRequest::PauseClients { until, all } => clients.backpressure.pause(*until, *all),
@@ -56,11 +61,20 @@ impl ServerCommands {
     }
 }
 
+/// The lines of CLIENT LIST for this shard's wanted clients.
+fn list(clients: &Clients, now: Moment, is_wanted: impl Fn(&Session) -> bool) -> String {
+    let wanted = clients.connections.iter().filter(|client| is_wanted(&client.session));
+    wanted.map(|client| client_list_line(client, now)).collect()
+}
+
+fn client_type(session: &Session) -> ClientType {
+    if session.is_subscribed() { ClientType::PubSub } else { ClientType::Normal }
+}
+
 /// Closes this shard's matching connections, the caller's only after its replies. Returns their
 /// number.
 fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &KillFilter) -> i64 {
-    let matching =
-        clients.connections.iter().filter(|one| matches_filter(filter, &one.session.info));
+    let matching = clients.connections.iter().filter(|one| matches_filter(filter, &one.session));
     let killed: Vec<_> =
         matching.map(|one| (one.id, one.session.running_server_command_bytes > 0)).collect();
     for (connection_id, is_caller) in &killed {
@@ -74,11 +88,12 @@ fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &KillFilter) -> i64 {
     killed.len() as i64
 }
 
-fn matches_filter(filter: &KillFilter, info: &ClientInfo) -> bool {
+fn matches_filter(filter: &KillFilter, session: &Session) -> bool {
+    let info = &session.info;
     let is = |wanted: &Option<String>, address: SocketAddr| {
         wanted.as_ref().is_none_or(|wanted| *wanted == address.to_string())
     };
-    !filter.matches_none
+    filter.client_type.is_none_or(|wanted| wanted == client_type(session))
         && filter.id.is_none_or(|id| id == info.id)
         && is(&filter.address, info.address)
         && is(&filter.local_address, info.local_address)

@@ -3,6 +3,7 @@
 use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::run::execabort_error;
+use piccolo_command::spec::Flags;
 use piccolo_command::{Place, SessionCommand};
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::ids::Version;
@@ -126,6 +127,7 @@ impl ServerCommandCall<'_> {
             let mut bytes = Vec::new();
             let reply = &mut Reply::new(&mut bytes, resp3);
             task::with_args(queued, |args| match queued.command.place {
+                _ if queued.command.flags.contains(Flags::PUBSUB) => {}
                 Place::Session(SessionCommand::Info) if info::requests_keyspace_section(args) => {}
                 Place::Session(command) => {
                     self.stateless_answer(command, args, listener_kind, reply);

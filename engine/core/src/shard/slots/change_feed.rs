@@ -1,15 +1,17 @@
 //! The change feed: every change to a slot's entries passes through here, in order and with its
 //! version. That holds on a leader, whichever shard executed the change, and on a follower. The
-//! WAL, the history for watchers and custom listeners consume the feed.
+//! WAL, the history for watchers, standing requests and custom listeners consume the feed.
 
 use std::fmt::Debug;
 
 use piccolo_schema::ids::{Era, Slot, Version};
 use piccolo_store::Tables;
+use piccolo_store::keyspace::EventClasses;
 use piccolo_wal::position::{SlotPosition, SlotState};
 
 use super::history::WatcherHistory;
 use super::local_slot::LocalSlot;
+use super::standing::StandingRequests;
 use super::wal::WalState;
 use crate::shard::mesh::work::SlotWorkRequest;
 
@@ -45,6 +47,9 @@ pub trait ChangeListener: Debug + Send {
 pub(crate) struct ChangeFeed {
     pub(crate) disk: Option<Box<WalState>>,
     pub(super) history: Option<Box<WatcherHistory>>,
+    pub(super) standing: Option<Box<StandingRequests>>,
+    /// Set while keyspace notifications are on.
+    event_classes: Option<EventClasses>,
     listeners: Vec<Box<dyn ChangeListener>>,
     has_consumers: bool,
 }
@@ -62,8 +67,45 @@ impl ChangeFeed {
 
     /// Starts or stops keeping changes for watchers.
     pub(super) fn set_history(&mut self, history: Option<WatcherHistory>) {
-        self.has_consumers = history.is_some() || self.disk.is_some() || !self.listeners.is_empty();
         self.history = history.map(Box::new);
+        self.update_has_consumers();
+    }
+
+    /// The standing requests, which consume the feed from now on.
+    pub(super) fn standing_requests(&mut self) -> &mut StandingRequests {
+        self.has_consumers = true;
+        self.standing.get_or_insert_default()
+    }
+
+    pub(super) fn drop_standing_requests(&mut self) {
+        self.standing = None;
+        self.update_has_consumers();
+    }
+
+    pub(super) fn set_event_classes(&mut self, classes: Option<EventClasses>) {
+        self.event_classes = classes;
+        self.update_has_consumers();
+    }
+
+    fn update_has_consumers(&mut self) {
+        self.has_consumers = self.history.is_some()
+            || self.disk.is_some()
+            || self.standing.is_some()
+            || self.event_classes.is_some()
+            || !self.listeners.is_empty();
+    }
+
+    /// Whether a command may cause a keyspace event, which only the slow path publishes. A read
+    /// does if it finds an expired key, or none.
+    #[inline]
+    pub(super) fn may_notify(&self, writes: bool, has_expired_keys: impl Fn() -> bool) -> bool {
+        self.event_classes.is_some_and(|it| writes || it.contains(b'm') || has_expired_keys())
+    }
+
+    /// Whether a change of this slot may answer a standing request.
+    #[inline]
+    pub(super) fn has_standing_requests_for(&self, slot: Slot) -> bool {
+        self.standing.as_ref().is_some_and(|standing| standing.concerns(slot))
     }
 
     /// Whether the state of the disk allows a command to take the fast path.
@@ -139,6 +181,11 @@ impl ChangeFeed {
                 Delta::Whole(..) => None,
             };
             history.record_change(change.slot, change.version, records, local_slot);
+        }
+        if let Some(standing) = &mut self.standing
+            && local_slot.group.as_ref().is_some_and(|group| group.is_leader())
+        {
+            standing.on_change(change);
         }
         for listener in &mut self.listeners {
             listener.changed(change);

@@ -131,7 +131,8 @@ impl Eviction {
             }
             Setting::Password(_)
             | Setting::SlowlogSlowerThan(_)
-            | Setting::SlowlogEntriesMax(_) => {}
+            | Setting::SlowlogEntriesMax(_)
+            | Setting::EventClasses(_) => {}
         }
     }
 

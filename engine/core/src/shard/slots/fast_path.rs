@@ -14,6 +14,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::time::Now;
+use piccolo_store::Tables;
 use piccolo_store::keyspace::Keyspace;
 
 use super::Slots;
@@ -88,7 +89,9 @@ impl Slots {
         }
         let changes = match self.feed.has_consumers() {
             false => None,
-            true if self.feed.allows_fast_path(call.slot, writes) => {
+            true if self.feed.allows_fast_path(call.slot, writes)
+                && !self.feed.may_notify(writes, || has_expired_keys(table, now)) =>
+            {
                 Some(&mut self.scratch.changes)
             }
             true => return false,
@@ -136,6 +139,11 @@ impl Slots {
     }
 }
 
+#[inline]
+fn has_expired_keys(tables: &Tables, now: Now) -> bool {
+    tables.selected.first_expiry().is_some_and(|at| at <= now.wall)
+}
+
 /// Executes a command from `requester` in the shard `sibling_index`, if that shard can be borrowed
 /// and the fast path applies there. Returns whether it was executed.
 #[inline(never)]
@@ -156,7 +164,10 @@ pub(crate) fn run_at_sibling(
             if context.now.moment > requester.now.moment { context.now } else { requester.now };
         // A change must not sit in the WAL buffer for as long as its shard sleeps.
         let is_logged = |disk: &WalState| disk.wal.is_seal_scheduled() || !call.command.is_write();
+        // Nor must an answer to a standing request.
+        let wakes = call.command.is_write() && slots.feed.has_standing_requests_for(call.slot);
         let ran = led
+            && !wakes
             && slots.feed.disk.as_deref().is_none_or(is_logged)
             && slots.run_fast_path(context, slots.slot_index(call.slot), now, call, reply);
         // The client may ask for the key count next, and the sibling may not run a turn for a

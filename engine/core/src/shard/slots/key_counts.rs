@@ -21,7 +21,7 @@ impl Slots {
         let (mut all, mut visits) = (KeyCounts::default(), [0; Database::COUNT]);
         let tables =
             counted.iter().flat_map(|slot| self.local_slots[self.slot_index(slot)].table.iter());
-        for (database, table) in tables.filter(|(database, _)| *database != Database::SCRIPTS) {
+        for (database, table) in tables.filter(|(database, _)| *database != Database::SYSTEM) {
             let counts = all.0.entry(database.number().into()).or_default();
             counts.keys += table.len() as u64;
             counts.keys_with_ttl += table.entries_with_ttl() as u64;

@@ -61,7 +61,12 @@ impl Slots {
             self.replicate(env, slot_index);
         }
         let group = self.local_slots[slot_index].group.as_ref()?;
-        version_required_for_reply(group, env.context.settings.acks, self.feed.disk.as_deref())
+        let awaited =
+            version_required_for_reply(group, env.context.settings.acks, self.feed.disk.as_deref());
+        if !self.scratch.changes.events.collected.is_empty() {
+            self.publish_events(env, slot, awaited);
+        }
+        awaited
     }
 
     /// Finishes a change in a slot without followers: only the change feed needs it.

@@ -7,19 +7,24 @@ use piccolo_resp::reply;
 use piccolo_resp::reply::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
+use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::link::{Outcome, RequestKind};
 use piccolo_store::Tables;
 use piccolo_store::keyspace::Keyspace;
 
 use super::Slots;
+use super::publications::ReplyTarget;
 use super::scratch::RETAINED_REPLY_BYTES_MAX;
+use super::standing::RequestKey;
+use super::takes;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
+use crate::shard::mesh::direct::DIRECT_REQUEST_BIT;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
-use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
+use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::task::KeyCounts;
 
 impl Slots {
@@ -31,6 +36,11 @@ impl Slots {
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
+        if work.head.kind == RequestKind::Sweep
+            && requester.address.request_id() & DIRECT_REQUEST_BIT != 0
+        {
+            return self.serve_direct(env, work, requester);
+        }
         if work.head.deadline <= env.context.now.moment {
             // Past its deadline, and the client already got UNKNOWN: do not execute.
             return env.refuse(requester, ClusterError::NotServed(work.head.slot));
@@ -107,7 +117,10 @@ impl Slots {
         let mut reply = std::mem::take(&mut self.scratch.reply);
         let mut chunks = std::mem::take(&mut self.scratch.long_reply_value_chunks);
         let writer = &mut Reply::new(&mut reply, resp3).with_chunks(&mut chunks);
-        let awaited = self.run_request_commands(env, slot_index, database, kind, work.body, writer);
+        self.set_writer(Some((source.node, source.shard, requester.address.request_id())));
+        let request = (kind, source, work.body);
+        let awaited = self.run_request_commands(env, slot_index, database, request, writer);
+        self.set_writer(None);
         // Only a reply of one value has a chunk: GET, GETDEL and similar commands.
         if let (Some(chunk), None) = (chunks.first(), awaited) {
             env.answer(requester, Answer::Value(&chunk.value));
@@ -119,7 +132,10 @@ impl Slots {
                 reply = too_long::fit_into_frame(kind, &reply, resp3);
             }
             self.held_requests.budget.spend(reply.len());
-            if let Some(version) = awaited {
+            if !self.scripts.published.is_empty() {
+                let (target, reply) = (ReplyTarget::Requester(requester), reply.clone());
+                self.publish_before_reply(env, slot_index, awaited, target, reply);
+            } else if let Some(version) = awaited {
                 self.pending_replies.push(
                     &mut self.local_slots[slot_index].pending_replies,
                     version,
@@ -137,6 +153,14 @@ impl Slots {
         self.scratch.recycle_reply(reply);
     }
 
+    /// Tells the standing requests which request is being executed.
+    #[inline]
+    fn set_writer(&mut self, writer: Option<RequestKey>) {
+        if let Some(standing) = &mut self.feed.standing {
+            standing.writer = writer;
+        }
+    }
+
     /// Executes an internal command in a slot that allows the [fast
     /// path](Self::slot_index_if_fast_path), and passes the reply to `take`.
     pub(crate) fn run_internal_command<R>(
@@ -152,8 +176,7 @@ impl Slots {
             env,
             slot_index,
             database,
-            RequestKind::Sweep,
-            body,
+            (RequestKind::Sweep, env.request_source(), body),
             &mut Reply::new(&mut reply, false),
         );
         let taken = take(&reply);
@@ -170,8 +193,7 @@ impl Slots {
         env: &mut ShardEnv,
         slot_index: usize,
         database: Database,
-        kind: RequestKind,
-        body: &[u8],
+        (kind, source, body): (RequestKind, RequestingShard, &[u8]),
         reply: &mut Reply<'_>,
     ) -> Option<Version> {
         if kind == RequestKind::Sweep && KeyCounts::is_request(body) {
@@ -189,6 +211,15 @@ impl Slots {
             self.slot_at(slot_index),
             self.oom_error_for_slot(env, slot_index, database, body.len()),
         );
+        if kind == RequestKind::Sweep && takes::is_take(body) {
+            return self.run_take_request(
+                env,
+                (slot_index, database),
+                (source, body),
+                oom_error,
+                reply,
+            );
+        }
         let cluster_supports_databases = env.context.members.all_support_databases();
         let mut spans = std::mem::take(&mut self.scratch.argument_spans);
         let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, scripts| {
@@ -244,6 +275,8 @@ impl Slots {
         let mut keyspace =
             Keyspace::new(&mut empty_tables, context.hasher, context.now.wall, Version::ZERO, None);
         let slot = self.scripts.run(text, args, limits, &mut keyspace, reply);
+        // Only a leader publishes for a script, so a script without keys runs again in some slot.
+        let slot = slot.or(self.scripts.published.take().first().map(|it| slot_of(&it.channel)));
         self.held_requests.budget.spend_time(self.scripts.end_execution(&mut context.now.wall));
         slot
     }

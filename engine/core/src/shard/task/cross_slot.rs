@@ -23,7 +23,7 @@ impl CrossSlot {
     /// Starts the task. If the arguments alone exceed the transfer limit, it is done at once, with
     /// an error as its reply.
     pub(crate) fn new(
-        command: &Command,
+        command: &'static Command,
         how: CrossSlotStrategy,
         database: Database,
         args: &Args<'_>,
@@ -38,7 +38,7 @@ impl CrossSlot {
             CrossSlotStrategy::Gathered => {
                 Self::Gather(Box::new(CrossSlotSourceGather::new(command, database, args, budget)))
             }
-            CrossSlotStrategy::KeyByKey => Self::MultiPop(MultiPop::new(database, args)),
+            CrossSlotStrategy::KeyByKey => Self::MultiPop(MultiPop::new(command, database, args)),
         }
     }
 

@@ -2,16 +2,19 @@
 //!
 //! The commands on one slot are sent as one request and executed atomically, as one change. A
 //! transaction on several slots is atomic per slot, and its observable order is that of the queue.
-//! A command that spans several slots is a separate step.
+//! A command that spans several slots is a separate step. PUBLISH runs with the other commands if
+//! they share a slot, and otherwise after all of them.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::run::execabort_reason;
+use piccolo_command::spec::Flags;
 use piccolo_command::{Place, ReplyErrorKind};
 use piccolo_resp::{Args, Reply, Span, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 
@@ -76,7 +79,7 @@ impl Exec {
     ) -> Self {
         let mut replies = vec![Vec::new(); queue.len()];
         let (mut steps, mut info_steps) = (VecDeque::new(), Vec::new());
-        let mut per_slot: BTreeMap<Slot, Vec<usize>> = BTreeMap::new();
+        let (mut per_slot, mut publishes) = (BTreeMap::<Slot, Vec<usize>>::new(), Vec::new());
         for (position, reply) in local {
             replies[position] = reply;
         }
@@ -84,7 +87,9 @@ impl Exec {
             if !replies[position].is_empty() {
                 continue;
             }
-            if let Some(slot) = queued.slot {
+            if queued.command.flags.contains(Flags::PUBSUB) {
+                publishes.push(position);
+            } else if let Some(slot) = queued.slot {
                 per_slot.entry(slot).or_default().push(position);
             } else if let Some(task) = multi_slot_task(queued) {
                 if matches!(task, Task::KeyspaceInfo(_)) {
@@ -99,6 +104,14 @@ impl Exec {
         }
         if !per_slot.is_empty() {
             steps.push_back(TransactionStep::PerSlot(per_slot));
+        }
+        if let Some(&first) = publishes.first() {
+            let any_slot = || with_args(&queue[first], |args| slot_of(args.get(1)));
+            add_publishes(
+                &mut steps,
+                publishes,
+                watched.first().map_or_else(any_slot, WatchedKey::slot),
+            );
         }
         let part_count = steps.iter().map(|step| {
             if let TransactionStep::PerSlot(per_slot) = step { per_slot.len() } else { 1 }
@@ -335,6 +348,19 @@ pub(crate) fn multi_key_task(queued: &QueuedCommand, bytes_max: usize) -> Option
             Task::CrossSlot(CrossSlot::new(command, strategy, database, args))
         })
     })
+}
+
+/// Adds the PUBLISH commands at these queue positions to the only slot's commands, or as a last step
+/// in `slot`.
+fn add_publishes(steps: &mut VecDeque<TransactionStep>, mut publishes: Vec<usize>, mut slot: Slot) {
+    if let Some(only) = single_slot(steps, &[])
+        && let Some(TransactionStep::PerSlot(per_slot)) = steps.pop_front()
+    {
+        publishes.extend(per_slot.into_values().flatten());
+        publishes.sort_unstable();
+        slot = only;
+    }
+    steps.push_back(TransactionStep::PerSlot([(slot, publishes)].into()));
 }
 
 /// The slot of all commands and watched keys, if they share one.

@@ -1,29 +1,33 @@
-//! LMPOP and ZMPOP on keys in several slots: tries one key after another until a pop succeeds.
+//! LMPOP and ZMPOP on keys in several slots, and blocking pops inside MULTI: tries one key after
+//! another until a pop succeeds.
 
 use std::ops::Range;
 
-use piccolo_command::key_spec::keys_after_count;
+use piccolo_command::Command;
+use piccolo_command::blocking::encode_with_keys;
 use piccolo_resp::{OwnedArgs, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::link::RequestKind;
 
-use super::slot_request::{SlotRequest, encode_command, is_error};
+use super::slot_request::{SlotRequest, is_error};
 
-/// A running LMPOP or ZMPOP.
+/// A running pop.
 #[derive(Debug)]
 pub(crate) struct MultiPop {
+    command: &'static Command,
     args: OwnedArgs,
     database: Database,
-    /// Argument indices of the keys not tried yet. The options follow them.
+    /// Argument indices of all keys, and of those not tried yet.
+    keys: Range<usize>,
     untried_keys: Range<usize>,
     is_in_flight: bool,
 }
 
 impl MultiPop {
-    pub(super) fn new(database: Database, args: OwnedArgs) -> Self {
-        let untried_keys = keys_after_count(&args.args(), 1)
-            .expect("a command with an invalid key count is routed to one slot");
-        Self { args, database, untried_keys, is_in_flight: false }
+    pub(super) fn new(command: &'static Command, database: Database, args: OwnedArgs) -> Self {
+        let indices = || command.keys(&args.args());
+        let keys = indices().next().unwrap_or(0)..indices().last().map_or(0, |last| last + 1);
+        Self { command, args, database, untried_keys: keys.clone(), keys, is_in_flight: false }
     }
 
     /// The pop on the next untried key; `None` while one is in flight, or if no key is left.
@@ -32,10 +36,9 @@ impl MultiPop {
             return None;
         }
         let (args, database) = (self.args.args(), self.database);
-        let key = args.get(self.untried_keys.next()?);
-        let mut words = vec![args.get(0), b"1", key];
-        words.extend((self.untried_keys.end..args.len()).map(|index| args.get(index)));
-        let (slot, body) = (database.home(key), encode_command(&words).into());
+        let key = self.untried_keys.next()?;
+        let body = encode_with_keys(self.command, &args, self.keys.clone(), &[key]).into();
+        let slot = database.home(args.get(key));
         Some(SlotRequest {
             task_part_id: 0,
             slot,

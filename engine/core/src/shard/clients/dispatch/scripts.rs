@@ -18,12 +18,15 @@ use super::moved::CROSS_SLOT;
 use super::multi::reply_or_queue;
 use super::{DispatchResult, Invocation, refuse_and_fail_transaction};
 use crate::shard::clients::Clients;
+use crate::shard::clients::reply_order::ReplyState;
 use crate::shard::clients::session::ListenerKind;
+use crate::shard::clients::session::Session;
 use crate::shard::clients::task_runner::begin_task;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
+use crate::shard::slots::publications::ReplyTarget;
 use crate::shard::task::{ScriptSourceOperation, ScriptSourceTask, Sweep, SweepKind, Task};
 
 const NO_SCRIPT_ERROR: &str = "NOSCRIPT No matching script. Please use EVAL.";
@@ -39,6 +42,10 @@ impl Clients {
     ) -> DispatchResult {
         if self.try_fast_script(slots, env, call, given).is_some() {
             return DispatchResult::Accepted;
+        }
+        if self.messaging.is_publishing(call.connection_id) {
+            self.connections.session(call.connection_id).map(Session::pause_until_answered);
+            return DispatchResult::MustWait;
         }
         let (word, call) = (call.args.get(1), &Invocation { slot: None, ..*call });
         let taken = match given {
@@ -80,9 +87,18 @@ impl Clients {
             only_reads: !call.command.is_write(),
             oom_error: None,
         };
+        let mut held_reply = None;
         self.connections.send_reply(call.connection_id, |reply| {
+            let start = reply.written();
             slots.run_fast_path_script(env, slot_index, &text, &call.args, terms, reply);
+            held_reply = (!slots.scripts.published.is_empty()).then(|| reply.split_off(start));
         });
+        if let Some(reply) = held_reply {
+            let (client, state) = (call.connection_id, ReplyState::Waiting);
+            let reply_seq = self.connections.reserve_reply(&mut env.context, client, state, None);
+            let target = ReplyTarget::Client(client, reply_seq);
+            slots.publish_before_reply(env, slot_index, None, target, reply);
+        }
         Some(())
     }
 
@@ -149,6 +165,7 @@ impl Clients {
                 only_reads,
                 reply,
             );
+            answer.truncate(if slot.is_some() { 0 } else { answer.len() });
             // The client named no key, so it cannot follow a MOVED error: forward the script
             // instead.
             listener_kind = ListenerKind::Client;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::shard::clients::messaging::owner::{Answered, Answers, Owner};
 use crate::shard::clients::reply_order::{ReplyOrder, ReplyState, ReplyTo};
 use crate::shard::task::Task;
 use crate::shard::transport::ConnectionId;
@@ -18,6 +19,8 @@ pub(crate) struct TaskQueue {
     /// Tasks without a client, by the original connection and reply sequence number, which their
     /// answers carry.
     pub(super) tasks_of_closed_clients: BTreeMap<(ConnectionId, u64), Box<Task>>,
+    /// The answers to the requests of messaging, which belong to no client either.
+    pub(crate) messaging_answers: Answers,
 }
 
 impl TaskQueue {
@@ -33,13 +36,18 @@ impl TaskQueue {
         }
     }
 
-    /// Whether an answer is for a task without a client.
+    /// Whether an answer is for a task without a client, or for messaging.
     pub(crate) fn is_orphan(&self, to: ReplyTo) -> bool {
-        self.tasks_of_closed_clients.contains_key(&(to.connection_id, to.reply_seq))
+        to.connection_id.is_of_no_client()
+            || self.tasks_of_closed_clients.contains_key(&(to.connection_id, to.reply_seq))
     }
 
     /// Queues an answer for its task.
     pub(crate) fn push_answer(&mut self, to: ReplyTo, answer: &[u8]) {
+        if let Some(owner) = Owner::of_reply(to) {
+            let answer = Some(answer.to_vec());
+            return self.messaging_answers.push_back(Answered { owner, request: 0, answer });
+        }
         self.events.push_back((
             to.connection_id,
             to.reply_seq,

@@ -1,0 +1,347 @@
+//! Messaging: blocking commands, Pub/Sub and client tracking, as the client's shard sees them.
+//!
+//! `docs/messaging.md` explains the design. Until a shard first uses messaging, a turn skips this
+//! module.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | [`commands`] | dispatches the commands |
+//! | [`blocking`], [`returns`] | blocked clients, and the elements of those that have gone |
+//! | [`subscriptions`], [`fan_out`] | subscribers, and the messages for them |
+//! | [`publisher`], [`deliveries`] | messages on their way to the subscribers' shards |
+//! | [`tracking`], [`noloop`] | client-side caching |
+//! | [`queries`], [`event_setting`] | commands and a setting that involve all shards |
+
+mod blocking;
+mod commands;
+mod deliveries;
+mod event_setting;
+mod fan_out;
+pub(crate) mod io;
+pub(super) mod noloop;
+pub(super) mod owner;
+mod publisher;
+mod queries;
+pub(super) mod returns;
+mod subscriptions;
+pub(crate) mod tracking;
+
+use std::time::Duration;
+
+use piccolo_command::glob;
+use piccolo_command::pubsub::{TopicKind, directory};
+use piccolo_resp::{Args, Reply};
+use piccolo_schema::ids::Era;
+use piccolo_schema::time::Moment;
+
+use super::connection::Connections;
+use super::reply_order::ReplyTo;
+use super::session::Session;
+use crate::shard::mesh::direct::{READY, number_at, with_args};
+use crate::shard::slots::Slots;
+use crate::shard::slots::publications::Publication;
+use crate::shard::slots::standing::ClientsRequest;
+use crate::shard::transport::ConnectionId;
+use blocking::{BlockedClients, EndOfWait};
+use event_setting::EventSetting;
+use fan_out::FanOut;
+use io::MessagingIo;
+use owner::{Answered, Purpose};
+use publisher::{Origin, Publisher};
+use queries::{Merged, Queries};
+use subscriptions::{ClientTopics, Subscriptions};
+use tracking::Tracking;
+use tracking::options::TrackingOptions;
+
+/// After a pause of the process this long, other nodes may have forgotten that they skipped it.
+const PAUSE_MAX: Duration = Duration::from_secs(20);
+
+const NO_REDIRECT_TARGET_ERROR: &[u8] = b"-ERR The client ID you want redirect to does not exist. \
+    It must be a client of the same node.\r\n";
+
+/// The state of a client that gets pushes.
+#[derive(Debug, Default)]
+pub(crate) struct PushState {
+    pub(crate) topics: ClientTopics,
+    pub(crate) tracking: Option<TrackingOptions>,
+}
+
+/// Why messaging disconnects a client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Disconnect {
+    /// It has left too many pushes unread.
+    Slow,
+    /// It may have missed a push.
+    Missed,
+}
+
+/// The messaging of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct Messaging {
+    blocked: BlockedClients,
+    subscriptions: Subscriptions,
+    fan_out: FanOut,
+    publisher: Publisher,
+    tracking: Tracking,
+    queries: Queries,
+    event_setting: EventSetting,
+    /// Clients that have closed since the last turn.
+    closed: Vec<(ConnectionId, PushState)>,
+    /// Clients that may have missed a push.
+    missed: Vec<ConnectionId>,
+    /// The era of each directory slot at the last tick. A new era may have lost entries.
+    directory_eras: Vec<Option<Era>>,
+    last_tick: Option<Moment>,
+}
+
+impl Messaging {
+    /// Does all work that is possible now.
+    pub(super) fn run(&mut self, io: &mut MessagingIo<'_>) {
+        while let Some((client, pushes)) = self.closed.pop() {
+            self.release(io, client, pushes);
+        }
+        loop {
+            self.blocked.run(io);
+            io.slots.answer_standing_requests(io.env);
+            io.forwarder.deliver_same_shard_answers(io.connections, io.slots, io.env);
+            while let Some(answered) = io.connections.task_queue.messaging_answers.pop_front() {
+                self.on_answer(io, &answered);
+            }
+            while let Some(request) = io.slots.clients_requests.pop_front() {
+                with_args(&request.body, |args| self.on_request(io, &request, args));
+            }
+            self.run_publisher(io);
+            self.subscriptions.send_removals(io);
+            self.tracking.invalidations.send(io, &mut self.fan_out);
+            if !self.has_work(io.connections, io.slots) && !io.env.mesh.has_own_answers() {
+                break;
+            }
+        }
+        self.publish_gauges(io);
+    }
+
+    fn has_work(&self, connections: &Connections, slots: &Slots) -> bool {
+        !connections.task_queue.messaging_answers.is_empty()
+            || !slots.clients_requests.is_empty()
+            || !slots.publications.committed.is_empty()
+            || slots.has_standing_work()
+            || self.publisher.has_work()
+    }
+
+    /// When [`Self::run`] has something to do.
+    #[inline(never)]
+    pub(super) fn deadline(&self, connections: &Connections, slots: &Slots, now: Moment) -> Moment {
+        if self.has_work(connections, slots) || !self.closed.is_empty() {
+            return now;
+        }
+        self.blocked.deadline().max(now)
+    }
+
+    fn run_publisher(&mut self, io: &mut MessagingIo<'_>) {
+        let Self { publisher, subscriptions, fan_out, .. } = self;
+        while let Some(publication) = io.slots.publications.committed.pop_front() {
+            let Publication { slot, messages, target, reply } = publication;
+            publisher.publish(io, (Origin::Slot(slot), messages, None), target, reply);
+        }
+        publisher.run(io, |io, message| {
+            let (now, topic) = (io.now(), (message.kind, &message.channel[..]));
+            fan_out.deliver((subscriptions, io.connections), now, topic, Some(&message.payload))
+        });
+        publisher.collect_deliveries(io);
+    }
+
+    /// Passes an answer to its owner.
+    fn on_answer(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        Answered { owner, request, answer }: &Answered,
+    ) {
+        let (answer, id, index, request) =
+            (answer.as_deref(), owner.id, owner.id as usize, *request);
+        let (bytes, is_lost) = (answer.unwrap_or_default(), answer.is_none());
+        let (deliveries, invalidations) =
+            (&mut self.publisher.deliveries, &mut self.tracking.invalidations);
+        match owner.purpose {
+            Purpose::Take => self.blocked.on_take_answer(io, index, bytes),
+            Purpose::Return => self.blocked.returns.on_answer(io, id, bytes),
+            Purpose::Wait => self.blocked.on_wait_answer(io, id, request, !is_lost),
+            Purpose::Register => self.subscriptions.on_register_answer(io, index, bytes),
+            Purpose::Unregister => self.subscriptions.on_removal_answer(index, bytes),
+            Purpose::Lookup => self.publisher.on_lookup_answer(io, index, bytes),
+            Purpose::Delivery => deliveries.on_answer(io.now(), index, request, answer),
+            Purpose::Missed => deliveries.on_missed_answer(index, request, is_lost),
+            Purpose::Query => {
+                if let Some((client, merged)) = self.queries.on_answer(index, answer) {
+                    self.finish_query(io, client, merged);
+                }
+            }
+            Purpose::TrackKey => self.tracking.on_key_answer(io, id, answer),
+            Purpose::TrackPrefix => {
+                self.tracking.prefixes.on_answer(io, invalidations, request, answer);
+            }
+            Purpose::Redirect => {
+                invalidations.on_redirect_answer(io.connections, request, bytes == b":0\r\n");
+            }
+            Purpose::EventClasses => self.event_setting.on_answer(request, is_lost),
+            Purpose::Ping => {}
+        }
+    }
+
+    fn finish_query(&mut self, io: &mut MessagingIo<'_>, client: ReplyTo, merged: Merged) {
+        match merged {
+            Merged::Redirect(0, _) => io.reply(client, NO_REDIRECT_TARGET_ERROR),
+            Merged::Redirect(answer, mut options) => {
+                options.redirect.iter_mut().for_each(|to| to.shard = answer as u16 - 1);
+                self.tracking.enable(io, client, *options);
+            }
+            merged => io.reply(client, &merged.reply()),
+        }
+    }
+
+    /// Answers a [direct request](crate::shard::mesh::direct) about this shard's clients.
+    fn on_request(&mut self, io: &mut MessagingIo<'_>, request: &ClientsRequest, args: &Args<'_>) {
+        let mut answer = Vec::new();
+        let mut reply = Reply::new(&mut answer, false);
+        let kind_at = |index| TopicKind::from_tag(args.get(index)).unwrap_or(TopicKind::Channel);
+        let topics_at = |index| &self.subscriptions.topics[kind_at(index) as usize];
+        match (args.get(0), args.len()) {
+            (b"DELIVER", 5) => {
+                let is_new = self.fan_out.is_new(request.source, number_at(args, 1));
+                let (now, topic) = (io.now(), (kind_at(2), args.get(3)));
+                let here = (&self.subscriptions, &mut *io.connections);
+                reply.count(self.fan_out.deliver(here, now, topic, is_new.then(|| args.get(4))));
+            }
+            (b"MISSED", _) => {
+                self.close_subscribers(io);
+                reply.raw(READY);
+            }
+            (b"NAMES", 3) => {
+                let active = topics_at(1).iter().filter(|(_, topic)| !topic.subscribers.is_empty());
+                let names =
+                    active.map(|(name, _)| name).filter(|it| glob::matches(args.get(2), it));
+                reply.array(names.clone().count());
+                names.for_each(|name| reply.bulk(name));
+            }
+            (b"NUMSUB", 2..) => {
+                reply.array(args.len() - 2);
+                for channel in args.iter().skip(2) {
+                    reply.count(topics_at(1).get(channel).map_or(0, |it| it.subscribers.len()));
+                }
+            }
+            (b"UNBLOCK", 2..) => {
+                let end = if args.len() > 2 { EndOfWait::Unblocked } else { EndOfWait::Timeout };
+                match self.blocked.find(io, number_at(args, 1)) {
+                    Some(waiter) => {
+                        return self.blocked.unblock(io, waiter, end, request.requester);
+                    }
+                    None => reply.integer(0),
+                }
+            }
+            (b"LOCATE", 2) => {
+                let is_here =
+                    self.tracking.invalidations.locate(io.connections, number_at(args, 1));
+                reply.integer(if is_here { i64::from(io.env.context.index) + 1 } else { 0 });
+            }
+            (b"INVALIDATE", 3) => {
+                let (invalidations, client) = (&self.tracking.invalidations, number_at(args, 1));
+                reply.integer(
+                    invalidations.receive(io, &mut self.fan_out, client, args.get(2)).into(),
+                );
+            }
+            (b"EVENTS", 4) => {
+                self.event_setting.receive(io, args);
+                reply.raw(READY);
+            }
+            _ => reply.error("ERR malformed request"),
+        }
+        io.env.reply(request.requester, &answer);
+    }
+
+    /// Repeats lost and refused requests, and closes the subscribers if the cluster may have
+    /// skipped them without telling this shard.
+    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        let (now, members) = (io.now(), io.env.context.members.clone());
+        let was_paused =
+            self.last_tick.replace(now).is_some_and(|last| now.since(last) > PAUSE_MAX);
+        let era_of = |slot| Some(io.slots.routes.get(slot)).filter(|it| it.leader.is_some());
+        let eras: Vec<_> = directory::slots().map(|slot| era_of(slot).map(|it| it.era)).collect();
+        let before = std::mem::replace(&mut self.directory_eras, eras);
+        let has_new_era =
+            before.iter().zip(&self.directory_eras).any(|(was, is)| was.is_some() && was != is);
+        let is_cut_off = !members.majority && !members.peers.is_empty();
+        if was_paused || has_new_era || is_cut_off || !members.all_support_messaging() {
+            self.close_subscribers(io);
+            self.subscriptions.forget_registrations();
+        }
+        if members.all_support_messaging() {
+            self.event_setting.tick(io);
+        } else {
+            self.blocked.end_all_waits(io, EndOfWait::OldMember);
+            self.missed.extend(&self.tracking.clients);
+        }
+        let answers = &mut io.connections.task_queue.messaging_answers;
+        io.forwarder.direct.tick(io.slots, io.env, answers);
+        self.blocked.tick(io);
+        self.subscriptions.tick();
+        self.publisher.tick(io);
+        self.tracking.prefixes.tick(io);
+        self.fan_out.tick(io.connections, now, |node| members.over.contains(&node));
+    }
+
+    /// No subscriber gets a further push, since it would not notice the gap.
+    fn close_subscribers(&mut self, io: &mut MessagingIo<'_>) {
+        let now = io.now();
+        for client in &self.subscriptions.subscribers {
+            if let Some(connection) = io.connections.get_mut(*client) {
+                connection.cut_off_at = Some(now);
+                self.missed.push(*client);
+            }
+        }
+    }
+
+    /// The next client to disconnect.
+    pub(super) fn pop_disconnect(&mut self) -> Option<(ConnectionId, Disconnect)> {
+        let slow = self.fan_out.slow_clients.pop().map(|client| (client, Disconnect::Slow));
+        slow.or_else(|| Some((self.missed.pop()?, Disconnect::Missed)))
+    }
+
+    /// Takes over what a closed client leaves behind.
+    #[inline(never)]
+    pub(super) fn on_closed(&mut self, client: ConnectionId, session: &mut Session) {
+        self.abandon_blocking_command(session);
+        if let Some(unsent) = session.unsent_pops.take() {
+            self.blocked.returns.queue_unsent(*unsent);
+        }
+        self.closed.extend(session.pushes.take().map(|pushes| (client, *pushes)));
+    }
+
+    /// Ends a client's blocking command without a reply, and returns the position of that reply.
+    pub(super) fn abandon_blocking_command(&mut self, session: &mut Session) -> Option<ReplyTo> {
+        self.blocked.abandon(session.blocked.take()?)
+    }
+
+    /// Closes the blocked clients once their open takes are answered.
+    pub(super) fn begin_shutdown(&mut self, io: &mut MessagingIo<'_>) {
+        self.blocked.is_shutting_down = true;
+        self.blocked.end_all_waits(io, EndOfWait::Shutdown);
+    }
+
+    fn release(&mut self, io: &mut MessagingIo<'_>, client: ConnectionId, pushes: PushState) {
+        self.subscriptions.unsubscribe_all(client, pushes.topics);
+        pushes.tracking.inspect(|options| self.tracking.disable(io, client, options));
+    }
+
+    fn publish_gauges(&self, io: &MessagingIo<'_>) {
+        let context = &io.env.context;
+        let gauges = &context.own_shared_counters().messaging;
+        let [channels, patterns, shard_channels] = &self.subscriptions.topics;
+        gauges.blocked_clients.set(self.blocked.waiting_count as u64);
+        gauges.subscribers.set(self.subscriptions.subscribers.len() as u64);
+        gauges.channels.set(channels.len() as u64);
+        gauges.patterns.set(patterns.len() as u64);
+        gauges.shard_channels.set(shard_channels.len() as u64);
+        gauges.tracking_clients.set(self.tracking.clients.len() as u64);
+        gauges.tracked_keys.set(self.tracking.key_count() as u64);
+        gauges.published_messages.set(context.counters.published_messages);
+    }
+}

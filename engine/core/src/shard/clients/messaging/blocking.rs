@@ -1,0 +1,531 @@
+//! Blocked clients.
+//!
+//! A blocking command first sends a [take](piccolo_command::blocking::take) for each run of keys in
+//! one slot, in order. If all are empty, it sends a standing WAIT for each run, and a further take
+//! when a leader answers one. A client has at most one take in flight, and its timeout and CLIENT
+//! UNBLOCK wait for that take. So this shard alone decides whether the command returns elements.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use piccolo_command::blocking::take::{RECEIPT_LIFETIME_MILLIS, Take, TakeAnswer};
+use piccolo_command::blocking::{Awaited, Blocking, Timeout, encode_with_keys};
+use piccolo_command::{Command, ReplyErrorKind};
+use piccolo_resp::{Args, OwnedArgs, Reply, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::lender::Lender;
+use piccolo_schema::time::Moment;
+use slab::Slab;
+use smallvec::SmallVec;
+
+use super::io::{LeaderRequest, MessagingIo};
+use super::owner::Purpose;
+use super::returns::{Popped, Returns};
+use crate::shard::clients::dispatch::Invocation;
+use crate::shard::clients::forwarding::direct::Target;
+use crate::shard::clients::reply_order::ReplyTo;
+use crate::shard::mesh::direct::with_args;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::mesh::work::{DEADLINE, LEADER_WAIT_MAX, Requester};
+use crate::shard::task::encode_command;
+use crate::shard::transport::ConnectionId;
+use crate::stats::calls::CallResult;
+
+/// How long a take is repeated. The last repeat must arrive before the receipt expires.
+pub(super) const REPEAT_TIME_MAX: Duration =
+    Duration::from_millis(RECEIPT_LIFETIME_MILLIS).saturating_sub(LEADER_WAIT_MAX);
+
+const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
+
+/// Why a client stops waiting.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum EndOfWait {
+    /// The reply is null.
+    Timeout,
+    /// CLIENT UNBLOCK with ERROR.
+    Unblocked,
+    /// A member that is too old has joined.
+    OldMember,
+    /// The node stops, and closes the connection.
+    Shutdown,
+}
+
+/// Consecutive keys of a command that share a slot.
+#[derive(Debug)]
+struct KeyRun {
+    slot: Slot,
+    /// Their argument indices.
+    keys: Range<usize>,
+    wait: WaitState,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum WaitState {
+    NotSent,
+    /// With the id of the request.
+    Sent(u64),
+    Woken(u64),
+    /// To be sent again at the next tick.
+    Lost,
+}
+
+/// A take whose outcome is not known yet.
+#[derive(Clone, Copy, Debug)]
+struct OpenTake {
+    run: usize,
+    number: u64,
+    first_sent_at: Moment,
+    is_repeat: bool,
+    /// The WAIT that woke the client; 0 for none.
+    wait: u64,
+}
+
+/// One blocking command.
+#[derive(Debug)]
+struct Waiter {
+    /// `None` once the client has gone, while a take is still open.
+    client: Option<ReplyTo>,
+    command: &'static Command,
+    args: OwnedArgs,
+    blocking: Blocking,
+    database: Database,
+    resp3: bool,
+    started_at: Moment,
+    runs: SmallVec<[KeyRun; 1]>,
+    /// How many runs have had their first take.
+    runs_tried: usize,
+    take: Option<OpenTake>,
+    /// The number of streams with entries so far, and their part of the reply.
+    streams: (usize, Vec<u8>),
+    has_waited: bool,
+    end: Option<EndOfWait>,
+    /// The CLIENT UNBLOCK requests that wait for the open take.
+    unblockers: Vec<Requester>,
+}
+
+impl Waiter {
+    fn deadline(&self) -> Option<Moment> {
+        let Timeout::After(timeout) = self.blocking.timeout else { return None };
+        Some(self.started_at + timeout)
+    }
+
+    /// Calls `use_args` with the command's arguments, without the keys of other runs.
+    fn with_args_of<R>(&self, run: usize, use_args: impl FnOnce(&Args<'_>, &Blocking) -> R) -> R {
+        if self.runs.len() == 1 {
+            return use_args(&self.args.args(), &self.blocking);
+        }
+        let (mut blocking, kept) =
+            (self.blocking.clone(), self.runs[run].keys.clone().collect::<Vec<_>>());
+        let body = encode_with_keys(self.command, &self.args.args(), blocking.keys.clone(), &kept);
+        blocking.keys.end = blocking.keys.start + kept.len();
+        with_args(&body, |args| use_args(args, &blocking)).expect("the command was just encoded")
+    }
+
+    /// Replaces XREAD's `$` with the ids that a run's first take found, so that no entry that is
+    /// added later is skipped.
+    fn resolve_last_ids(&mut self, run: usize, ids: &[u8]) {
+        if self.blocking.awaited != Awaited::Entries {
+            return;
+        }
+        let args = self.args.args();
+        let mut words: Vec<&[u8]> = args.iter().collect();
+        let ids = value::array_items(ids).into_iter().flatten().filter_map(value::bulk);
+        for (key, id) in self.runs[run].keys.clone().zip(ids) {
+            let word = &mut words[key + self.blocking.keys.len()];
+            *word = if *word == b"$" { id } else { word };
+        }
+        let resolved = with_args(&encode_command(&words), |args| args.owned(&Lender::default()));
+        self.args = resolved.expect("the command was just encoded");
+    }
+
+    /// The reply once no further take is to be sent; `None` while the client is to wait.
+    fn final_reply(&self) -> Option<Vec<u8>> {
+        let mut bytes = Vec::new();
+        let mut reply = Reply::new(&mut bytes, self.resp3);
+        match (self.streams.0, self.end) {
+            (0, None) if self.blocking.timeout != Timeout::NoWait => return None,
+            (0, None | Some(EndOfWait::Timeout)) => reply.null_array(),
+            (0, Some(EndOfWait::Unblocked)) => reply.raw(UNBLOCKED_ERROR),
+            (0, Some(EndOfWait::OldMember)) => reply.raw(&ClusterError::MemberLacksFeature.reply()),
+            (0, Some(EndOfWait::Shutdown)) => {}
+            (count, _) => {
+                if self.resp3 {
+                    reply.map(count);
+                } else {
+                    reply.array(count);
+                }
+                reply.raw(&self.streams.1);
+            }
+        }
+        Some(bytes)
+    }
+}
+
+/// The blocked clients of one shard.
+#[derive(Debug, Default)]
+pub(super) struct BlockedClients {
+    waiters: Slab<Waiter>,
+    deadlines: BTreeSet<(Moment, usize)>,
+    /// Waiters with a lost WAIT, and those whose open take was refused.
+    lost_waits: BTreeSet<usize>,
+    refused_takes: Vec<usize>,
+    /// Waiters whose client has gone since the last turn.
+    abandoned: Vec<usize>,
+    last_take_number: u64,
+    /// Clients that have found nothing and wait.
+    pub(super) waiting_count: usize,
+    pub(super) returns: Returns,
+    pub(super) is_shutting_down: bool,
+}
+
+impl BlockedClients {
+    /// Runs a blocking command of a client that has no pending reply.
+    pub(super) fn begin(&mut self, io: &mut MessagingIo<'_>, call: &Invocation<'_>, it: Blocking) {
+        let Invocation { connection_id, command, args, .. } = *call;
+        let Some(session) = io.connections.session(connection_id) else { return };
+        let (database, resp3) = (session.database, session.resp3);
+        let take = (command, args, &it, resp3);
+        let answer = call.slot.and_then(|slot| take_on_fast_path(io, slot, database, take, 0));
+        match answer.as_deref().map(TakeAnswer::parse) {
+            Some(TakeAnswer::Found { expiry, reply }) => {
+                io.connections.send_reply(connection_id, |out| out.raw(reply));
+                let popped = call.slot.and_then(|at| Popped::new(&it, at, database, expiry, reply));
+                return Returns::keep_until_sent(io.connections, connection_id, popped);
+            }
+            Some(TakeAnswer::Error(reply)) => {
+                return io.connections.send_reply(connection_id, |out| out.raw(reply));
+            }
+            _ => {}
+        }
+        let index = self.waiters.vacant_key();
+        if let Some(session) = io.connections.session(connection_id) {
+            // Counted when it ends, but without its duration, which is no latency.
+            (session.running_command, session.blocked) = (None, Some(index));
+        }
+        let mut waiter = Waiter {
+            client: Some(io.reserve_reply_and_pause(connection_id)),
+            command,
+            args: args.owned(&Lender::default()),
+            runs: key_runs(&args, it.keys.clone(), database),
+            blocking: it,
+            database,
+            resp3,
+            started_at: io.now(),
+            runs_tried: usize::from(answer.is_some()),
+            take: None,
+            streams: (0, Vec::new()),
+            has_waited: false,
+            end: self.is_shutting_down.then_some(EndOfWait::Shutdown),
+            unblockers: Vec::new(),
+        };
+        answer.inspect(|ids| waiter.resolve_last_ids(0, ids));
+        self.deadlines.extend(waiter.deadline().map(|deadline| (deadline, index)));
+        self.waiters.insert(waiter);
+        self.advance(io, index);
+    }
+
+    /// Sends the next take, replies, or waits. Does nothing while a take is open.
+    fn advance(&mut self, io: &mut MessagingIo<'_>, index: usize) {
+        while let Some(waiter) = self.waiters.get_mut(index).filter(|it| it.take.is_none()) {
+            let is_woken = |run: &KeyRun| matches!(run.wait, WaitState::Woken(_));
+            if waiter.client.is_none() {
+                self.remove(io, index);
+            } else if waiter.runs_tried < waiter.runs.len() {
+                waiter.runs_tried += 1;
+                let run = waiter.runs_tried - 1;
+                self.begin_take(io, index, run);
+            } else if let Some(reply) = waiter.final_reply() {
+                let was_ended = waiter.streams.0 == 0;
+                self.reply(io, index, &reply, was_ended);
+            } else if let Some(run) = waiter.runs.iter().position(is_woken) {
+                self.begin_take(io, index, run);
+            } else {
+                self.waiting_count += usize::from(!std::mem::replace(&mut waiter.has_waited, true));
+                return send_waits(io, index, waiter);
+            }
+        }
+    }
+
+    fn begin_take(&mut self, io: &mut MessagingIo<'_>, index: usize, run: usize) {
+        let waiter = &mut self.waiters[index];
+        let wait = match std::mem::replace(&mut waiter.runs[run].wait, WaitState::NotSent) {
+            WaitState::Woken(id) => id,
+            _ => 0,
+        };
+        // The take removes the WAIT at the leader.
+        io.forwarder.direct.forget(wait);
+        self.last_take_number += 1;
+        let (number, first_sent_at) = (self.last_take_number, io.now());
+        waiter.take = Some(OpenTake { run, number, first_sent_at, is_repeat: false, wait });
+        let answer = waiter.with_args_of(run, |args, blocking| {
+            let take = (waiter.command, *args, blocking, waiter.resp3);
+            take_on_fast_path(io, waiter.runs[run].slot, waiter.database, take, wait)
+        });
+        match answer {
+            Some(answer) => self.resolve_take(io, index, &answer),
+            None => forward_take(io, index, waiter),
+        }
+    }
+
+    /// Handles the answer to a forwarded take, and repeats the take if its outcome is unknown.
+    pub(super) fn on_take_answer(&mut self, io: &mut MessagingIo<'_>, index: usize, answer: &[u8]) {
+        let waiter = &mut self.waiters[index];
+        let Some(take) = &mut waiter.take else { return };
+        let error = ReplyErrorKind::of(answer);
+        let is_refused_repeat = take.is_repeat && error.is_some_and(ReplyErrorKind::is_refusal);
+        if error != Some(ReplyErrorKind::OutcomeUnknown) && !is_refused_repeat {
+            self.resolve_take(io, index, answer);
+            return self.advance(io, index);
+        }
+        take.is_repeat = true;
+        let open_for = io.now().since(take.first_sent_at);
+        if is_refused_repeat && open_for >= DEADLINE || open_for >= 2 * DEADLINE {
+            self.reply(io, index, &ClusterError::OutcomeUnknown.reply(), false);
+        }
+        let waiter = &mut self.waiters[index];
+        let may_return = waiter.blocking.return_place().is_some() && open_for < REPEAT_TIME_MAX;
+        if waiter.client.is_none() && !may_return {
+            self.remove(io, index);
+        } else if is_refused_repeat {
+            self.refused_takes.push(index);
+        } else {
+            forward_take(io, index, waiter);
+        }
+    }
+
+    /// Closes the open take, whose outcome is known, and replies if that ends the command.
+    fn resolve_take(&mut self, io: &mut MessagingIo<'_>, index: usize, answer: &[u8]) {
+        let waiter = &mut self.waiters[index];
+        let Some(OpenTake { run, .. }) = waiter.take.take() else { return };
+        let (has_others, reads_streams) = (waiter.runs.len() > 1, waiter.blocking.reads_streams());
+        match TakeAnswer::parse(answer) {
+            TakeAnswer::Found { reply, .. } if has_others && reads_streams => {
+                let header = reply.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+                let count = piccolo_resp::number::parse_u64(reply[1..header].trim_ascii_end());
+                waiter.streams.0 += count.unwrap_or(0) as usize;
+                waiter.streams.1.extend_from_slice(&reply[header..]);
+            }
+            TakeAnswer::Found { expiry, reply } => {
+                let slot = waiter.runs[run].slot;
+                let popped = Popped::new(&waiter.blocking, slot, waiter.database, expiry, reply);
+                match waiter.client {
+                    Some(client) => {
+                        self.reply(io, index, reply, false);
+                        Returns::keep_until_sent(io.connections, client.connection_id, popped);
+                    }
+                    None => self.returns.queue(popped),
+                }
+            }
+            TakeAnswer::Empty(ids) => waiter.resolve_last_ids(run, ids),
+            // Entries that a group was given must reach the client. Its next read finds the error.
+            TakeAnswer::Error(_) if waiter.streams.0 > 0 && waiter.command.is_write() => {}
+            // A slot without a leader does not stop the client's other queues.
+            TakeAnswer::Error(error)
+                if has_others
+                    && !reads_streams
+                    && ReplyErrorKind::of(error) == Some(ReplyErrorKind::ClusterDown) => {}
+            TakeAnswer::Error(error) => self.reply(io, index, error, false),
+        }
+    }
+
+    /// Sends the command's reply, unless the client has gone. `was_ended`: the reply is that of
+    /// the [`EndOfWait`].
+    fn reply(&mut self, io: &mut MessagingIo<'_>, index: usize, reply: &[u8], was_ended: bool) {
+        let waiter = &mut self.waiters[index];
+        for unblocker in waiter.unblockers.drain(..) {
+            io.env.reply(unblocker, if was_ended { b":1\r\n" } else { b":0\r\n" });
+        }
+        let Some(client) = waiter.client.take() else { return };
+        self.waiting_count -= usize::from(waiter.has_waited);
+        io.env.context.counters.calls.count(waiter.command.number, CallResult::from_reply(reply));
+        if let Some(session) = io.connections.session(client.connection_id) {
+            session.blocked = None;
+        }
+        if reply.is_empty() {
+            io.connections.close_after_replies(client.connection_id);
+        }
+        io.reply(client, reply);
+    }
+
+    fn remove(&mut self, io: &mut MessagingIo<'_>, index: usize) {
+        let waiter = self.waiters.remove(index);
+        self.lost_waits.remove(&index);
+        waiter.deadline().map(|deadline| self.deadlines.remove(&(deadline, index)));
+        for unblocker in waiter.unblockers {
+            io.env.reply(unblocker, b":0\r\n");
+        }
+        for run in waiter.runs {
+            if let WaitState::Sent(id) | WaitState::Woken(id) = run.wait {
+                io.cancel(id);
+            }
+        }
+    }
+
+    /// Handles the answer to a WAIT, or its loss.
+    pub(super) fn on_wait_answer(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        owner_id: u64,
+        request: u64,
+        is_woken: bool,
+    ) {
+        let (index, run) = (owner_id as u32 as usize, (owner_id >> 32) as usize);
+        let run = self.waiters.get_mut(index).and_then(|waiter| waiter.runs.get_mut(run));
+        let Some(run) = run.filter(|run| run.wait == WaitState::Sent(request)) else { return };
+        if is_woken {
+            run.wait = WaitState::Woken(request);
+            self.advance(io, index);
+        } else {
+            run.wait = WaitState::Lost;
+            self.lost_waits.insert(index);
+        }
+    }
+
+    /// The waiter's client has gone. Returns the position of the reply that it will not get.
+    pub(super) fn abandon(&mut self, index: usize) -> Option<ReplyTo> {
+        let waiter = &mut self.waiters[index];
+        let client = waiter.client.take()?;
+        self.waiting_count -= usize::from(waiter.has_waited);
+        self.abandoned.push(index);
+        Some(client)
+    }
+
+    /// CLIENT UNBLOCK. `requester` learns whether it ended the command.
+    pub(super) fn unblock(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        index: usize,
+        end: EndOfWait,
+        requester: Requester,
+    ) {
+        self.waiters[index].unblockers.push(requester);
+        self.end_wait(io, index, end);
+    }
+
+    pub(super) fn end_all_waits(&mut self, io: &mut MessagingIo<'_>, end: EndOfWait) {
+        for index in self.waiters.iter().map(|(index, _)| index).collect::<Vec<_>>() {
+            self.end_wait(io, index, end);
+        }
+    }
+
+    fn end_wait(&mut self, io: &mut MessagingIo<'_>, index: usize, end: EndOfWait) {
+        self.waiters[index].end.get_or_insert(end);
+        self.advance(io, index);
+    }
+
+    /// Ends the waits whose time is up or whose client has gone, and returns elements.
+    pub(super) fn run(&mut self, io: &mut MessagingIo<'_>) {
+        while let Some(index) = self.abandoned.pop() {
+            self.advance(io, index);
+        }
+        while let Some(&(deadline, index)) = self.deadlines.first()
+            && deadline <= io.now()
+        {
+            self.deadlines.pop_first();
+            self.end_wait(io, index, EndOfWait::Timeout);
+        }
+        self.returns.send_queued(io);
+    }
+
+    /// When [`Self::run`] has something to do.
+    pub(super) fn deadline(&self) -> Moment {
+        if !self.abandoned.is_empty() || self.returns.has_queued() {
+            return Moment(0);
+        }
+        self.deadlines.first().map_or(Moment::NEVER, |(deadline, _)| *deadline)
+    }
+
+    /// Sends lost WAITs, refused takes and refused returns again.
+    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        for index in std::mem::take(&mut self.lost_waits) {
+            let lost = self.waiters[index].runs.iter_mut().filter(|it| it.wait == WaitState::Lost);
+            lost.for_each(|run| run.wait = WaitState::NotSent);
+            self.advance(io, index);
+        }
+        for index in std::mem::take(&mut self.refused_takes) {
+            forward_take(io, index, &self.waiters[index]);
+        }
+        self.returns.send_refused(io);
+        if self.waiters.capacity() > 4 * self.waiters.len().max(1024) {
+            self.waiters.shrink_to_fit();
+        }
+    }
+
+    /// The waiter of the client with this id.
+    pub(super) fn find(&self, io: &MessagingIo<'_>, client_id: u64) -> Option<usize> {
+        let has_id = |id: ConnectionId| {
+            io.connections.get(id).is_some_and(|client| client.session.info.id == client_id)
+        };
+        let is_it = |waiter: &Waiter| waiter.client.is_some_and(|to| has_id(to.connection_id));
+        self.waiters.iter().find(|(_, waiter)| is_it(waiter)).map(|(index, _)| index)
+    }
+}
+
+fn key_runs(args: &Args<'_>, keys: Range<usize>, database: Database) -> SmallVec<[KeyRun; 1]> {
+    let mut runs = SmallVec::<[KeyRun; 1]>::new();
+    for key in keys {
+        let slot = database.home(args.get(key));
+        match runs.last_mut().filter(|run| run.slot == slot) {
+            Some(run) => run.keys.end = key + 1,
+            None => runs.push(KeyRun { slot, keys: key..key + 1, wait: WaitState::NotSent }),
+        }
+    }
+    runs
+}
+
+/// Executes a take at once if its slot allows the fast path. Its answer then cannot be lost, so it
+/// needs no receipt.
+fn take_on_fast_path(
+    io: &mut MessagingIo<'_>,
+    slot: Slot,
+    database: Database,
+    (command, args, blocking, resp3): (&'static Command, Args<'_>, &Blocking, bool),
+    wait: u64,
+) -> Option<Vec<u8>> {
+    let context = &io.env.context;
+    if command.needs_memory() && context.is_full() {
+        return None;
+    }
+    let slot_index =
+        io.slots.slot_index_if_fast_path(context, slot, database, command.is_write())?;
+    let wait = (wait != 0).then_some((context.me, context.index, wait));
+    let take =
+        Take { command, args, blocking, resp3, receipt: None, oom_error: None, yields: false };
+    Some(io.slots.run_take(io.env, slot_index, database, &take, wait).0)
+}
+
+/// Sends the waiter's open take to the leader. The receipt's key is that of the waiter's index, so
+/// that short-lived connections leave no more receipts than long-lived ones.
+fn forward_take(io: &mut MessagingIo<'_>, index: usize, waiter: &Waiter) {
+    let Some(OpenTake { run, number, is_repeat, wait, .. }) = waiter.take else { return };
+    let is_write = waiter.command.is_write();
+    let name: &[u8] = if is_write { b"BLOCKED.TAKE" } else { b"BLOCKED.READ" };
+    let receipt = [b"t:", &io.own_address().encode()[..], &(index as u32).to_le_bytes()].concat();
+    let numbers = [number, is_repeat.into(), wait].map(|number| number.to_string());
+    let body = waiter.with_args_of(run, |args, _| {
+        let header = [name, &receipt].into_iter().chain(numbers.iter().map(String::as_bytes));
+        encode_command(&header.chain(args.iter()).collect::<Vec<_>>())
+    });
+    let Waiter { database, resp3, .. } = *waiter;
+    let request = LeaderRequest { slot: waiter.runs[run].slot, database, is_write, resp3, body };
+    io.forward(Purpose::Take.of(index as u64), request);
+}
+
+/// Sends a WAIT for each run that has none. It says how long the client has waited, so that the
+/// client keeps its place in the queue at a new leader.
+fn send_waits(io: &mut MessagingIo<'_>, index: usize, waiter: &mut Waiter) {
+    let (args, blocking) = (waiter.args.args(), &waiter.blocking);
+    let waited = io.now().since(waiter.started_at).as_micros() as u64;
+    let numbers = [waited, blocking.awaited as u64, blocking.count as u64].map(|it| it.to_string());
+    let runs = waiter.runs.iter_mut().zip(0_u64..);
+    for (run, number) in runs.filter(|(run, _)| run.wait == WaitState::NotSent) {
+        let mut words: Vec<&[u8]> = vec![b"WAIT"];
+        words.extend(numbers.iter().map(String::as_bytes));
+        words
+            .extend(run.keys.clone().flat_map(|key| [args.get(key), blocking.operand(&args, key)]));
+        let (owner, to) = (number << 32 | index as u64, Target::Leader(run.slot, waiter.database));
+        run.wait = WaitState::Sent(io.send(Purpose::Wait.of(owner), to, &encode_command(&words)));
+    }
+}

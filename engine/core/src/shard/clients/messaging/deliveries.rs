@@ -1,0 +1,195 @@
+//! Delivers messages to other shards: once, in order, or not at all with a notice.
+//!
+//! Messages are numbered. After a lost link the unanswered ones are sent again, and the receiver
+//! drops those that it has. A shard that is unreachable or too far behind is skipped. It gets MISSED
+//! before any further message, and then closes its subscribers.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use piccolo_command::pubsub::Message;
+use piccolo_command::pubsub::directory::ShardAddress;
+use piccolo_resp::value;
+use piccolo_schema::time::Moment;
+use slab::Slab;
+
+use super::io::MessagingIo;
+use super::owner::Purpose;
+use super::publisher::MessageId;
+use crate::shard::clients::forwarding::direct::Target;
+use crate::shard::task::encode_command;
+
+/// Unanswered bytes above which a shard is skipped.
+const UNANSWERED_BYTES_MAX: usize = 256 << 20;
+/// Time without any answer after which a shard is skipped, although its node is not silent.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+struct Delivery {
+    message: MessageId,
+    body: Bytes,
+    /// The id of its request; 0 before it is sent.
+    request: u64,
+}
+
+/// The deliveries to one shard.
+#[derive(Debug)]
+struct Receiver {
+    address: ShardAddress,
+    unanswered: VecDeque<Delivery>,
+    /// How many of them are in flight. The others wait for the link.
+    sent_count: usize,
+    bytes: usize,
+    /// When the shard last answered, or had nothing to answer.
+    progress_at: Moment,
+    /// A message was skipped, and the shard has not been told.
+    has_missed: bool,
+    /// The id of the MISSED that is in flight.
+    missed_request: Option<u64>,
+}
+
+/// The deliveries of one shard.
+#[derive(Debug, Default)]
+pub(super) struct Deliveries {
+    receivers: Slab<Receiver>,
+    index_by_address: BTreeMap<ShardAddress, usize>,
+    last_seq: u64,
+    /// The deliveries that have ended, each with its number of subscribers.
+    pub(super) ended: VecDeque<(MessageId, usize)>,
+}
+
+impl Deliveries {
+    /// Sends a message to each of `shards` but this one. Returns how many deliveries will end later.
+    pub(super) fn send(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        id: MessageId,
+        message: &Message,
+        shards: &[ShardAddress],
+    ) -> usize {
+        let (own, mut body, mut count) = (io.own_address(), None, 0);
+        self.last_seq += 1;
+        for shard in shards.iter().filter(|shard| **shard != own) {
+            let (index, seq) = (self.index_of(*shard, io.now()), self.last_seq);
+            let receiver = &mut self.receivers[index];
+            receiver.flush(io, index);
+            if receiver.has_missed || receiver.bytes > UNANSWERED_BYTES_MAX || is_down(io, *shard) {
+                receiver.has_missed = true;
+                continue;
+            }
+            let body: &Bytes = body.get_or_insert_with(|| {
+                let (Message { kind, channel, payload, .. }, seq) = (message, seq.to_string());
+                encode_command(&[b"DELIVER", seq.as_bytes(), kind.tag(), channel, payload]).into()
+            });
+            if receiver.unanswered.is_empty() {
+                receiver.progress_at = io.now();
+            }
+            receiver.bytes += body.len();
+            receiver.unanswered.push_back(Delivery { message: id, body: body.clone(), request: 0 });
+            receiver.flush(io, index);
+            count += 1;
+        }
+        count
+    }
+
+    /// A message is dropped whose receivers are unknown, so every shard may have missed it.
+    pub(super) fn report_missed_everywhere(&mut self, io: &mut MessagingIo<'_>) {
+        for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
+            let index = self.index_of(shard, io.now());
+            self.receivers[index].has_missed = true;
+        }
+    }
+
+    fn index_of(&mut self, address: ShardAddress, now: Moment) -> usize {
+        *self.index_by_address.entry(address).or_insert_with(|| {
+            self.receivers.insert(Receiver {
+                address,
+                unanswered: VecDeque::new(),
+                sent_count: 0,
+                bytes: 0,
+                progress_at: now,
+                has_missed: false,
+                missed_request: None,
+            })
+        })
+    }
+
+    /// Handles the answer to a DELIVER, or its loss. A shard answers in order.
+    pub(super) fn on_answer(&mut self, now: Moment, index: usize, id: u64, answer: Option<&[u8]>) {
+        let Some(receiver) = self.receivers.get_mut(index) else { return };
+        if receiver.sent_count == 0 || receiver.unanswered[0].request != id {
+            return;
+        }
+        let Some(answer) = answer else { return receiver.sent_count = 0 };
+        if let Some(Delivery { message, body, .. }) = receiver.unanswered.pop_front() {
+            receiver.sent_count -= 1;
+            (receiver.bytes, receiver.progress_at) = (receiver.bytes - body.len(), now);
+            self.ended.push_back((message, value::integer(answer).unwrap_or(0) as usize));
+        }
+    }
+
+    pub(super) fn on_missed_answer(&mut self, index: usize, id: u64, is_lost: bool) {
+        if let Some(receiver) = self.receivers.get_mut(index)
+            && receiver.missed_request.take_if(|sent| *sent == id).is_some()
+        {
+            receiver.has_missed |= is_lost;
+        }
+    }
+
+    /// Skips the shards that do not answer, sends what has waited for a link, and forgets idle
+    /// shards.
+    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        self.receivers.retain(|index, receiver| {
+            let is_late = io.now().since(receiver.progress_at) > ANSWER_TIMEOUT;
+            if !receiver.unanswered.is_empty() && (is_late || is_down(io, receiver.address)) {
+                for Delivery { message, request, .. } in receiver.unanswered.drain(..) {
+                    io.forwarder.direct.forget(request);
+                    self.ended.push_back((message, 0));
+                }
+                (receiver.sent_count, receiver.bytes, receiver.has_missed) = (0, 0, true);
+            }
+            receiver.flush(io, index);
+            let has_notice = receiver.has_missed || receiver.missed_request.is_some();
+            let is_over = io.env.context.members.over.contains(&receiver.address.node);
+            let is_needed = !receiver.unanswered.is_empty() || has_notice && !is_over;
+            if !is_needed {
+                self.index_by_address.remove(&receiver.address);
+            }
+            is_needed
+        });
+    }
+}
+
+impl Receiver {
+    /// Sends the deliveries that are not in flight, or once all are answered, a due MISSED.
+    fn flush(&mut self, io: &mut MessagingIo<'_>, index: usize) {
+        let is_missed_due = self.has_missed && self.unanswered.is_empty();
+        let has_unsent = self.sent_count < self.unanswered.len();
+        if !(is_missed_due || has_unsent) || !io.can_reach(self.address.node) {
+            return;
+        }
+        let (to, index) = (Target::Once(self.address), index as u64);
+        if is_missed_due {
+            let id = io.send(Purpose::Missed.of(index), to, &encode_command(&[b"MISSED"]));
+            (self.has_missed, self.missed_request) = (false, Some(id));
+        }
+        for delivery in self.unanswered.range_mut(self.sent_count..) {
+            delivery.request = io.send(Purpose::Delivery.of(index), to, &delivery.body);
+        }
+        self.sent_count = self.unanswered.len();
+    }
+}
+
+/// Whether waiting for a shard is useless. A node that this one has not heard of yet may have just
+/// joined, and is waited for.
+fn is_down(io: &MessagingIo<'_>, ShardAddress { node, .. }: ShardAddress) -> bool {
+    let (me, members) = (io.env.context.me, &io.env.context.members);
+    let is_dead = || members.node(node).is_some_and(|member| !member.state.is_live());
+    node != me
+        && !io.can_reach(node)
+        && (io.env.peers.liveness.is_silent(node)
+            || members.peers.is_empty()
+            || members.gone.contains(&node)
+            || is_dead())
+}

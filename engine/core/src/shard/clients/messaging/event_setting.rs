@@ -1,0 +1,69 @@
+//! Spreads `notify-keyspace-events` to all nodes: the leader of a key publishes its events,
+//! wherever the subscriber is.
+//!
+//! CONFIG SET sends the value to every reachable shard, with a version. The first shard of each
+//! node also sends it to every peer that it has not told yet, so a node that joins or returns gets
+//! it too. The latest version wins.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use piccolo_resp::Args;
+use piccolo_schema::ids::NodeId;
+use piccolo_store::keyspace::EventClasses;
+
+use super::io::MessagingIo;
+use super::owner::Purpose;
+use crate::shard::clients::forwarding::direct::Target;
+use crate::shard::mesh::direct::number_at;
+use crate::shard::task::encode_command;
+
+/// The version of this shard's setting, and who has it.
+#[derive(Debug, Default)]
+pub(super) struct EventSetting {
+    /// The wall time of the CONFIG SET, and a number from its node's id. Zero if it was never set.
+    version: (u64, u64),
+    told: BTreeSet<NodeId>,
+    in_flight: BTreeMap<u64, NodeId>,
+}
+
+impl EventSetting {
+    /// The arguments of the request that sets a new value.
+    pub(super) fn request_for(&self, io: &MessagingIo<'_>, classes: EventClasses) -> [String; 4] {
+        let context = &io.env.context;
+        arguments((context.now.wall.0.max(self.version.0 + 1), context.me.0 as u64), classes)
+    }
+
+    /// Handles `EVENTS time node classes`.
+    pub(super) fn receive(&mut self, io: &mut MessagingIo<'_>, args: &Args<'_>) {
+        let version = (number_at(args, 1), number_at(args, 2));
+        if let Some(classes) = EventClasses::parse(args.get(3)).filter(|_| version > self.version) {
+            (self.version, self.told) = (version, BTreeSet::new());
+            io.env.context.settings.event_classes = classes;
+            io.slots.set_event_classes(classes);
+        }
+    }
+
+    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        if self.version == (0, 0) || io.env.context.index > 0 {
+            return;
+        }
+        self.told.retain(|node| io.env.peers.contains(*node));
+        for shard in io.peer_shards(|node| !self.told.contains(&node) && io.can_reach(node)) {
+            let words = arguments(self.version, io.env.context.settings.event_classes);
+            let body = encode_command(&words.each_ref().map(String::as_bytes));
+            let request = io.send(Purpose::EventClasses.of(0), Target::Once(shard), &body);
+            self.in_flight.insert(request, shard.node);
+            self.told.insert(shard.node);
+        }
+    }
+
+    pub(super) fn on_answer(&mut self, request: u64, is_lost: bool) {
+        if let Some(node) = self.in_flight.remove(&request).filter(|_| is_lost) {
+            self.told.remove(&node);
+        }
+    }
+}
+
+fn arguments((time, node): (u64, u64), classes: EventClasses) -> [String; 4] {
+    ["EVENTS".to_owned(), time.to_string(), node.to_string(), classes.to_string()]
+}

@@ -1,0 +1,274 @@
+//! Publishes messages: looks up their receivers in the directory, then [delivers](super::deliveries)
+//! them, and replies once all are delivered.
+//!
+//! Lookups overlap, and are batched. Deliveries start in order for each *origin*: the client of a
+//! PUBLISH, or the slot of a script, a transaction or a keyspace event.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use piccolo_command::pubsub::Message;
+use piccolo_command::pubsub::directory::{self, Receivers, ShardAddress};
+use piccolo_resp::{Reply, value};
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+use slab::Slab;
+
+use super::deliveries::Deliveries;
+use super::io::{LeaderRequest, MessagingIo};
+use super::owner::Purpose;
+use crate::shard::clients::reply_order::ReplyTo;
+use crate::shard::slots::publications::ReplyTarget;
+use crate::shard::transport::ConnectionId;
+
+/// The most channels in one lookup.
+const CHANNELS_PER_LOOKUP: usize = 256;
+/// Bytes of unfinished messages above which a client's pipeline waits (backpressure).
+const PIPELINED_BYTES_MAX: usize = 64 << 20;
+/// Bytes of unfinished messages above which keyspace notifications are dropped.
+const NOTIFICATION_BYTES_MAX: usize = 256 << 20;
+/// How long a slot's messages wait for a directory slot that has no leader.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Whose messages stay in order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Origin {
+    Client(ConnectionId),
+    Slot(Slot),
+}
+
+/// One message of a batch: the batch's index, and the position in it.
+pub(super) type MessageId = (usize, usize);
+
+#[derive(Debug)]
+struct Outgoing {
+    message: Message,
+    receivers: Receivers,
+    received_count: usize,
+}
+
+/// The messages of one command.
+#[derive(Debug)]
+struct Batch {
+    origin: Origin,
+    messages: Vec<Outgoing>,
+    bytes: usize,
+    unresolved_count: usize,
+    undelivered_count: usize,
+    started_at: Moment,
+    target: ReplyTarget,
+    /// Empty for PUBLISH, whose reply is the number of receivers.
+    reply: Vec<u8>,
+}
+
+#[derive(Debug, Default)]
+struct OriginState {
+    /// The batches whose delivery has not started, in order.
+    waiting: VecDeque<usize>,
+    /// The number of batches that have no reply yet.
+    unfinished_count: usize,
+}
+
+/// The sending side of Pub/Sub on one shard.
+#[derive(Debug, Default)]
+pub(super) struct Publisher {
+    batches: Slab<Batch>,
+    bytes: usize,
+    origins: BTreeMap<Origin, OriginState>,
+    /// Origins whose first waiting batch may have all its receivers.
+    resolved_origins: Vec<Origin>,
+    to_look_up: BTreeMap<Slot, Vec<MessageId>>,
+    lookups: Slab<Vec<MessageId>>,
+    failed_lookups: Vec<MessageId>,
+    pub(super) deliveries: Deliveries,
+}
+
+impl Publisher {
+    /// The number of a client's PUBLISH commands that have no reply yet.
+    pub(super) fn unfinished_count(&self, client: ConnectionId) -> usize {
+        self.origins.get(&Origin::Client(client)).map_or(0, |state| state.unfinished_count)
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes > PIPELINED_BYTES_MAX
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.to_look_up.is_empty() || !self.resolved_origins.is_empty()
+    }
+
+    /// Queues the messages of one command. `receivers` are those of its only message, if known.
+    pub(super) fn publish(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        (origin, messages, receivers): (Origin, Vec<Message>, Option<Receivers>),
+        target: ReplyTarget,
+        reply: Vec<u8>,
+    ) {
+        if matches!(target, ReplyTarget::Nobody) && self.bytes > NOTIFICATION_BYTES_MAX {
+            return self.deliveries.report_missed_everywhere(io);
+        }
+        let (index, is_resolved) = (self.batches.vacant_key(), receivers.is_some());
+        let mut bytes = size_of::<Batch>() + reply.len();
+        let outgoing = |(position, message): (usize, Message)| {
+            bytes += size_of::<Outgoing>() + message.channel.len() + message.payload.len();
+            if !is_resolved {
+                let slot = directory::slot_of_channel(&message.channel);
+                self.to_look_up.entry(slot).or_default().push((index, position));
+            }
+            Outgoing {
+                message,
+                receivers: receivers.clone().unwrap_or_default(),
+                received_count: 0,
+            }
+        };
+        let messages: Vec<Outgoing> = messages.into_iter().enumerate().map(outgoing).collect();
+        self.batches.insert(Batch {
+            origin,
+            unresolved_count: if is_resolved { 0 } else { messages.len() },
+            messages,
+            bytes,
+            undelivered_count: 0,
+            started_at: io.now(),
+            target,
+            reply,
+        });
+        self.bytes += bytes;
+        let state = self.origins.entry(origin).or_default();
+        state.waiting.push_back(index);
+        state.unfinished_count += 1;
+        self.resolved_origins.push(origin);
+    }
+
+    /// Sends the queued lookups, and starts the deliveries that are next in their origin's order.
+    /// `deliver_here` hands a message to this shard's subscribers.
+    pub(super) fn run(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        mut deliver_here: impl FnMut(&mut MessagingIo<'_>, &Message) -> usize,
+    ) {
+        while let Some((slot, ids)) = self.to_look_up.pop_first() {
+            for ids in ids.chunks(CHANNELS_PER_LOOKUP) {
+                let messages =
+                    ids.iter().map(|(batch, at)| &self.batches[*batch].messages[*at].message);
+                let mut words: Vec<&[u8]> = vec![b"DIRECTORY.FIND"];
+                words.extend(messages.flat_map(|message| [message.kind.tag(), &message.channel]));
+                let owner = Purpose::Lookup.of(self.lookups.insert(ids.to_vec()) as u64);
+                io.forward(owner, LeaderRequest::for_directory(slot, false, &words));
+            }
+        }
+        for origin in std::mem::take(&mut self.resolved_origins) {
+            let is_resolved = |batches: &Slab<Batch>, at: usize| batches[at].unresolved_count == 0;
+            while let Some(state) = self.origins.get_mut(&origin)
+                && let Some(index) =
+                    state.waiting.pop_front_if(|at| is_resolved(&self.batches, *at))
+            {
+                let batch = &mut self.batches[index];
+                for (position, outgoing) in batch.messages.iter_mut().enumerate() {
+                    let Outgoing { message, receivers, received_count } = outgoing;
+                    if receivers.contains(&io.own_address()) {
+                        *received_count += deliver_here(io, message);
+                    }
+                    batch.undelivered_count +=
+                        self.deliveries.send(io, (index, position), message, receivers);
+                }
+                self.finish_if_delivered(io, index);
+            }
+        }
+    }
+
+    /// Handles the directory's answer. After an error a PUBLISH fails; a slot's messages are looked
+    /// up again, because their change is committed.
+    pub(super) fn on_lookup_answer(&mut self, io: &mut MessagingIo<'_>, lookup: usize, it: &[u8]) {
+        let mut found = value::array_items(it);
+        for (index, position) in self.lookups.remove(lookup) {
+            let batch = &mut self.batches[index];
+            match (found.as_mut().and_then(Iterator::next).and_then(value::bulk), batch.origin) {
+                (Some(shards), _) => {
+                    let shards =
+                        shards.chunks(ShardAddress::BYTES).filter_map(ShardAddress::decode);
+                    batch.messages[position].receivers = shards.map(|(shard, _)| shard).collect();
+                }
+                (None, Origin::Client(_)) => batch.reply = it.to_vec(),
+                (None, Origin::Slot(_)) if io.now().since(batch.started_at) < LOOKUP_TIME_MAX => {
+                    self.failed_lookups.push((index, position));
+                    continue;
+                }
+                (None, Origin::Slot(_)) => self.deliveries.report_missed_everywhere(io),
+            }
+            batch.unresolved_count -= 1;
+            if batch.unresolved_count == 0 && self.resolved_origins.last() != Some(&batch.origin) {
+                self.resolved_origins.push(batch.origin);
+            }
+        }
+    }
+
+    /// Counts the deliveries that have ended, and replies to the commands that have no others.
+    pub(super) fn collect_deliveries(&mut self, io: &mut MessagingIo<'_>) {
+        while let Some(((index, position), count)) = self.deliveries.ended.pop_front() {
+            let batch = &mut self.batches[index];
+            batch.messages[position].received_count += count;
+            batch.undelivered_count -= 1;
+            self.finish_if_delivered(io, index);
+        }
+    }
+
+    fn finish_if_delivered(&mut self, io: &mut MessagingIo<'_>, index: usize) {
+        if self.batches[index].undelivered_count > 0 {
+            return;
+        }
+        let Batch { origin, messages, bytes, target, reply, .. } = self.batches.remove(index);
+        self.bytes -= bytes;
+        io.env.context.counters.published_messages += messages.len() as u64;
+        if let Some(state) = self.origins.get_mut(&origin) {
+            state.unfinished_count -= 1;
+            if state.unfinished_count == 0 {
+                self.origins.remove(&origin);
+            }
+        }
+        match target {
+            ReplyTarget::Nobody => {}
+            ReplyTarget::Requester(to) => io.env.reply(to, &with_counts(reply, &messages)),
+            ReplyTarget::Client(connection_id, reply_seq) => {
+                let to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
+                io.reply(to, &with_counts(reply, &messages));
+            }
+        }
+    }
+
+    /// Repeats failed lookups and lost deliveries, and skips receivers that are unreachable.
+    pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        for (index, position) in self.failed_lookups.drain(..) {
+            let channel = &self.batches[index].messages[position].message.channel;
+            let slot = directory::slot_of_channel(channel);
+            self.to_look_up.entry(slot).or_default().push((index, position));
+        }
+        self.deliveries.tick(io);
+        if self.batches.capacity() > 4 * self.batches.len().max(1024) {
+            self.batches.shrink_to_fit();
+        }
+    }
+}
+
+/// A command's reply, with the numbers of receivers in their places.
+fn with_counts(reply: Vec<u8>, messages: &[Outgoing]) -> Vec<u8> {
+    let counts =
+        messages.iter().filter_map(|it| Some((it.message.reply_index?, it.received_count)));
+    let (mut counts, mut patched) = (counts.peekable(), Vec::new());
+    let mut writer = Reply::new(&mut patched, false);
+    match value::array_items(&reply).filter(|_| counts.peek().is_some()) {
+        Some(items) => {
+            let items: Vec<&[u8]> = items.collect();
+            writer.array(items.len());
+            for (index, item) in items.into_iter().enumerate() {
+                match counts.next_if(|(at, _)| *at == index) {
+                    Some((_, count)) => writer.count(count),
+                    None => writer.raw(item),
+                }
+            }
+        }
+        None if reply.is_empty() => writer.count(messages.iter().map(|it| it.received_count).sum()),
+        None => return reply,
+    }
+    patched
+}

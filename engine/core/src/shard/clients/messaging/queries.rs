@@ -1,0 +1,114 @@
+//! Commands that ask many shards and merge their answers: PUBSUB, CLIENT UNBLOCK and others. A
+//! shard that cannot be reached is left out.
+
+use std::collections::BTreeSet;
+
+use piccolo_command::pubsub::directory::ShardAddress;
+use piccolo_resp::{Reply, value};
+use slab::Slab;
+
+use super::io::MessagingIo;
+use super::owner::Purpose;
+use crate::shard::clients::forwarding::direct::Target;
+use crate::shard::clients::messaging::tracking::options::TrackingOptions;
+use crate::shard::clients::reply_order::ReplyTo;
+use crate::shard::task::encode_command;
+use crate::shard::transport::ConnectionId;
+
+/// The answers so far.
+#[derive(Debug)]
+pub(super) enum Merged {
+    /// The reply is an array of the distinct names.
+    Names(BTreeSet<Vec<u8>>),
+    /// The reply is the number of distinct names.
+    NameCount(BTreeSet<Vec<u8>>),
+    /// The sum for each channel.
+    Counts(Vec<(Vec<u8>, i64)>),
+    Sum(i64),
+    Ok,
+    /// CLIENT TRACKING looks for the client of REDIRECT: the sum of the answers to LOCATE.
+    Redirect(i64, Box<TrackingOptions>),
+}
+
+impl Merged {
+    fn add(&mut self, answer: &[u8]) {
+        let items = value::array_items(answer).into_iter().flatten();
+        match self {
+            Self::Names(names) | Self::NameCount(names) => {
+                names.extend(items.filter_map(value::bulk).map(<[u8]>::to_vec));
+            }
+            Self::Counts(counts) => {
+                for ((_, sum), count) in counts.iter_mut().zip(items.filter_map(value::integer)) {
+                    *sum += count;
+                }
+            }
+            Self::Sum(sum) | Self::Redirect(sum, _) => *sum += value::integer(answer).unwrap_or(0),
+            Self::Ok => {}
+        }
+    }
+
+    pub(super) fn reply(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let mut reply = Reply::new(&mut bytes, false);
+        match self {
+            Self::Names(names) => {
+                reply.array(names.len());
+                for name in names {
+                    reply.bulk(name);
+                }
+            }
+            Self::NameCount(names) => reply.count(names.len()),
+            Self::Counts(counts) => {
+                reply.array(2 * counts.len());
+                for (channel, count) in counts {
+                    reply.bulk(channel);
+                    reply.integer(*count);
+                }
+            }
+            Self::Sum(sum) => reply.integer(*sum),
+            Self::Ok | Self::Redirect(..) => reply.ok(),
+        }
+        bytes
+    }
+}
+
+#[derive(Debug)]
+struct Query {
+    client: ReplyTo,
+    unanswered_count: usize,
+    merged: Merged,
+}
+
+/// The running queries of one shard.
+#[derive(Debug, Default)]
+pub(super) struct Queries(Slab<Query>);
+
+impl Queries {
+    /// Sends a direct request to `shards`, which include this one. The client's later commands wait.
+    pub(super) fn begin(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        client: ConnectionId,
+        shards: &[ShardAddress],
+        words: &[&[u8]],
+        merged: Merged,
+    ) {
+        let (client, body) = (io.reserve_reply_and_pause(client), encode_command(words));
+        let index = self.0.insert(Query { client, unanswered_count: shards.len(), merged });
+        for shard in shards {
+            io.send(Purpose::Query.of(index as u64), Target::Once(*shard), &body);
+        }
+    }
+
+    /// Handles an answer or a loss. Returns the result after the last one.
+    pub(super) fn on_answer(
+        &mut self,
+        index: usize,
+        it: Option<&[u8]>,
+    ) -> Option<(ReplyTo, Merged)> {
+        let query = &mut self.0[index];
+        it.inspect(|answer| query.merged.add(answer));
+        query.unanswered_count -= 1;
+        (query.unanswered_count == 0).then(|| self.0.remove(index)).map(|it| (it.client, it.merged))
+    }
+}

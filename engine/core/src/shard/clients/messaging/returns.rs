@@ -1,0 +1,134 @@
+//! Returns popped elements whose client disconnected before their reply was written to its socket.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use piccolo_command::ReplyErrorKind;
+use piccolo_command::blocking::Blocking;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+
+use super::blocking::REPEAT_TIME_MAX;
+use super::io::{LeaderRequest, MessagingIo};
+use super::owner::Purpose;
+use crate::shard::clients::connection::Connections;
+use crate::shard::task::encode_command;
+use crate::shard::transport::ConnectionId;
+
+/// What is needed to undo a pop.
+#[derive(Debug)]
+pub(super) struct Popped {
+    slot: Slot,
+    database: Database,
+    place: &'static [u8],
+    expiry: u64,
+    reply: Vec<u8>,
+}
+
+impl Popped {
+    /// `None` if the command leaves its elements in the database.
+    pub(super) fn new(
+        blocking: &Blocking,
+        slot: Slot,
+        database: Database,
+        expiry: u64,
+        reply: &[u8],
+    ) -> Option<Self> {
+        let place = blocking.return_place()?;
+        Some(Self { slot, database, place, expiry, reply: reply.to_vec() })
+    }
+}
+
+/// The pops whose replies are in a client's outbox.
+#[derive(Debug, Default)]
+pub(crate) struct UnsentPops {
+    /// Bytes written to the socket since the first of them.
+    sent_bytes: usize,
+    /// Each with the value of `sent_bytes` at which its reply is completely written.
+    pops: VecDeque<(usize, Popped)>,
+}
+
+impl UnsentPops {
+    /// Records that `bytes` were written. Returns whether all replies are written now.
+    #[cold]
+    pub(crate) fn on_sent(&mut self, bytes: usize) -> bool {
+        self.sent_bytes += bytes;
+        while self.pops.pop_front_if(|(end, _)| *end <= self.sent_bytes).is_some() {}
+        self.pops.is_empty()
+    }
+}
+
+/// The returns of one shard.
+#[derive(Debug, Default)]
+pub(super) struct Returns {
+    queued: Vec<Popped>,
+    /// By number, with the time of the first attempt.
+    open: BTreeMap<u64, (Popped, Moment)>,
+    refused: Vec<u64>,
+    last_number: u64,
+}
+
+impl Returns {
+    /// Remembers a pop whose reply was just appended to the client's outbox.
+    pub(super) fn keep_until_sent(all: &mut Connections, client: ConnectionId, it: Option<Popped>) {
+        if let (Some(client), Some(popped)) = (all.get_mut(client), it)
+            && let bytes @ 1.. = client.outbox.unsent_bytes()
+        {
+            let unsent = client.session.unsent_pops.get_or_insert_default();
+            unsent.pops.push_back((unsent.sent_bytes + bytes, popped));
+        }
+    }
+
+    pub(super) fn queue(&mut self, popped: Option<Popped>) {
+        self.queued.extend(popped);
+    }
+
+    /// Queues the pops of a closed client, the latest first, which restores their order.
+    pub(super) fn queue_unsent(&mut self, unsent: UnsentPops) {
+        self.queued.extend(unsent.pops.into_iter().rev().map(|(_, popped)| popped));
+    }
+
+    pub(super) fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    pub(super) fn send_queued(&mut self, io: &mut MessagingIo<'_>) {
+        for popped in std::mem::take(&mut self.queued) {
+            self.last_number += 1;
+            self.open.insert(self.last_number, (popped, io.now()));
+            self.send(io, self.last_number);
+        }
+    }
+
+    pub(super) fn send_refused(&mut self, io: &mut MessagingIo<'_>) {
+        for number in std::mem::take(&mut self.refused) {
+            self.send(io, number);
+        }
+    }
+
+    fn send(&self, io: &mut MessagingIo<'_>, number: u64) {
+        let Popped { slot, database, place, expiry, ref reply } = self.open[&number].0;
+        let receipt = [b"r:", &io.own_address().encode()[..], &number.to_le_bytes()].concat();
+        let expiry = expiry.to_string();
+        let body = encode_command(&[b"BLOCKED.RETURN", &receipt, place, expiry.as_bytes(), reply]);
+        let request = LeaderRequest { slot, database, is_write: true, resp3: false, body };
+        io.forward(Purpose::Return.of(number), request);
+    }
+
+    /// Repeats a return that may not have been executed, and logs one that has failed.
+    pub(super) fn on_answer(&mut self, io: &mut MessagingIo<'_>, number: u64, answer: &[u8]) {
+        let error = ReplyErrorKind::of(answer);
+        let may_pass = |it: ReplyErrorKind| it.is_refusal() || it == ReplyErrorKind::OutcomeUnknown;
+        if error.is_some_and(may_pass) && io.now().since(self.open[&number].1) < REPEAT_TIME_MAX {
+            return self.refused.push(number);
+        }
+        if let (Some((popped, _)), Some(_)) = (self.open.remove(&number), error) {
+            io.env.context.warn(format!(
+                "elements that were popped in slot {} for a client that has disconnected could not \
+                 be put back: {}",
+                popped.slot,
+                answer[1..].trim_ascii_end().escape_ascii()
+            ));
+        }
+    }
+}

@@ -1,0 +1,327 @@
+//! The subscriptions of this shard's clients, and their entries in the
+//! [directory](piccolo_command::pubsub::directory).
+//!
+//! SUBSCRIBE is confirmed once the directory has committed this shard's entry, so every later
+//! PUBLISH finds it. UNSUBSCRIBE is confirmed at once, and the entry is removed in the background.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use piccolo_command::ReplyErrorKind;
+use piccolo_command::pubsub::{NAME_BYTES_MAX, NAME_TOO_LONG_ERROR, TopicKind, directory};
+use piccolo_resp::Reply;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+use slab::Slab;
+
+use super::io::{LeaderRequest, MessagingIo};
+use super::owner::{Owner, Purpose};
+use crate::shard::clients::reply_order::ReplyTo;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::mesh::work::DEADLINE;
+use crate::shard::transport::ConnectionId;
+
+/// The most distinct names of each [`TopicKind`] on one shard. Every PUBLISH is matched against
+/// every pattern.
+const NAMES_MAX: [usize; 3] = [250_000, 10_000, 250_000];
+/// The most bytes of the names on one shard. A pattern counts once for each directory slot.
+const NAME_BYTES_TOTAL_MAX: usize = 32 << 20;
+/// The most names in one request to the directory.
+const NAMES_PER_REQUEST: usize = 256;
+/// The most removals in flight, so that closing a client with many channels delays no others.
+const REMOVALS_IN_FLIGHT_MAX: usize = 16;
+
+const LIMIT_ERROR: &str = "ERR too many subscriptions: a shard of a node holds at most 250000 \
+    channels, 250000 shard channels, 10000 patterns and 32 MiB of names. Nothing was subscribed.";
+
+/// The names to which one client is subscribed, by [`TopicKind`].
+pub(crate) type ClientTopics = [BTreeSet<Bytes>; 3];
+
+/// A channel or a pattern on this shard.
+#[derive(Debug, Default)]
+pub(super) struct Topic {
+    pub(super) subscribers: BTreeSet<ConnectionId>,
+    /// SUBSCRIBE commands that name it and are not confirmed yet.
+    pending_count: usize,
+    /// The directory has committed this shard's entry.
+    is_registered: bool,
+}
+
+/// A SUBSCRIBE that waits for the directory.
+#[derive(Debug)]
+struct PendingSubscribe {
+    client: ReplyTo,
+    kind: TopicKind,
+    names: Vec<Bytes>,
+    started_at: Moment,
+    unanswered_count: usize,
+    error: Option<Vec<u8>>,
+}
+
+/// The subscriptions of one shard.
+#[derive(Debug, Default)]
+pub(super) struct Subscriptions {
+    /// By [`TopicKind`].
+    pub(super) topics: [BTreeMap<Bytes, Topic>; 3],
+    name_bytes: usize,
+    pending: Slab<PendingSubscribe>,
+    /// Rises with each request to the directory.
+    serial: u64,
+    to_remove: BTreeMap<(Slot, TopicKind), Vec<Bytes>>,
+    removals_in_flight: Slab<(Slot, TopicKind, Vec<Bytes>)>,
+    /// A removal has failed, so the next waits for the tick.
+    is_removal_paused: bool,
+    /// Clients with at least one subscription.
+    pub(super) subscribers: BTreeSet<ConnectionId>,
+}
+
+impl Subscriptions {
+    /// Runs SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE of a client that has no pending reply.
+    pub(super) fn subscribe<'a>(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        client: ConnectionId,
+        kind: TopicKind,
+        names: impl Iterator<Item = &'a [u8]>,
+    ) {
+        let names: Vec<&[u8]> = names.collect();
+        if let Err(text) = self.check_limits(kind, &names) {
+            return io.connections.send_error(client, text);
+        }
+        let names: Vec<Bytes> = names.into_iter().map(|name| self.hold(kind, name)).collect();
+        let (client, started_at) = (io.reserve_reply_and_pause(client), io.now());
+        let pending =
+            PendingSubscribe { client, kind, names, started_at, unanswered_count: 0, error: None };
+        let index = self.pending.insert(pending);
+        self.register(io, index);
+    }
+
+    fn check_limits(&self, kind: TopicKind, names: &[&[u8]]) -> Result<(), &'static str> {
+        if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
+            return Err(NAME_TOO_LONG_ERROR);
+        }
+        let topics = &self.topics[kind as usize];
+        let (mut count, mut bytes) = (topics.len(), self.name_bytes);
+        for name in names.iter().filter(|name| !topics.contains_key(**name)) {
+            (count, bytes) = (count + 1, bytes + charged_bytes(kind, name));
+            if count > NAMES_MAX[kind as usize] || bytes > NAME_BYTES_TOTAL_MAX {
+                return Err(LIMIT_ERROR);
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps a topic for a pending SUBSCRIBE, and returns its name.
+    fn hold(&mut self, kind: TopicKind, name: &[u8]) -> Bytes {
+        let topics = &mut self.topics[kind as usize];
+        let known = topics.get_key_value(name).map(|(name, _)| name.clone());
+        self.name_bytes += if known.is_none() { charged_bytes(kind, name) } else { 0 };
+        let name = known.unwrap_or_else(|| Bytes::copy_from_slice(name));
+        topics.entry(name.clone()).or_default().pending_count += 1;
+        name
+    }
+
+    /// Adds the names of a pending SUBSCRIBE to the directory, or confirms it if all are there.
+    fn register(&mut self, io: &mut MessagingIo<'_>, index: usize) {
+        let pending = &mut self.pending[index];
+        let (kind, mut by_slot) = (pending.kind, BTreeMap::<Slot, Vec<Bytes>>::new());
+        let topics = &self.topics[kind as usize];
+        for name in pending.names.iter().filter(|name| !topics[*name].is_registered) {
+            slots_of(kind, name).for_each(|it| by_slot.entry(it).or_default().push(name.clone()));
+        }
+        for (slot, names) in by_slot {
+            for names in names.chunks(NAMES_PER_REQUEST) {
+                (pending.unanswered_count, self.serial) =
+                    (pending.unanswered_count + 1, self.serial + 1);
+                let owner = Purpose::Register.of(index as u64);
+                edit_directory(io, owner, (b"DIRECTORY.ADD", self.serial), (slot, kind), names);
+            }
+        }
+        if pending.unanswered_count == 0 {
+            self.finish_subscribe(io, index);
+        }
+    }
+
+    pub(super) fn on_register_answer(&mut self, io: &mut MessagingIo<'_>, index: usize, it: &[u8]) {
+        let pending = &mut self.pending[index];
+        pending.unanswered_count -= 1;
+        if ReplyErrorKind::of(it).is_some() {
+            pending.error = Some(it.to_vec());
+        }
+        if pending.unanswered_count > 0 {
+            return;
+        }
+        if pending.error.as_deref().and_then(ReplyErrorKind::of)
+            == Some(ReplyErrorKind::OutcomeUnknown)
+        {
+            if io.now().since(pending.started_at) < 2 * DEADLINE {
+                pending.error = None;
+                return self.register(io, index);
+            }
+            let slot = directory::slot_of_channel(&pending.names[0]);
+            pending.error = Some(ClusterError::NotServed(slot).reply());
+        }
+        self.finish_subscribe(io, index);
+    }
+
+    fn finish_subscribe(&mut self, io: &mut MessagingIo<'_>, index: usize) {
+        let PendingSubscribe { client, kind, names, error, .. } = self.pending.remove(index);
+        io.reply(client, error.as_deref().unwrap_or_default());
+        let client = client.connection_id;
+        for name in names {
+            let Some(topic) = self.topics[kind as usize].get_mut(&name) else { continue };
+            topic.pending_count -= 1;
+            topic.is_registered |= error.is_none();
+            if let (None, Some(session)) = (&error, io.connections.session(client)) {
+                topic.subscribers.insert(client);
+                self.subscribers.insert(client);
+                session.pushes.get_or_insert_default().topics[kind as usize].insert(name.clone());
+                confirm(io, client, kind, true, Some(&name));
+            }
+            self.drop_if_unused(kind, &name);
+        }
+    }
+
+    /// Runs UNSUBSCRIBE, PUNSUBSCRIBE or SUNSUBSCRIBE. Without names it covers all of its kind.
+    pub(super) fn unsubscribe<'a>(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        client: ConnectionId,
+        kind: TopicKind,
+        names: impl Iterator<Item = &'a [u8]>,
+    ) {
+        let mut names: Vec<Bytes> = names.map(Bytes::copy_from_slice).collect();
+        if names.is_empty() {
+            let pushes = io.connections.session(client).and_then(|it| it.pushes.as_ref());
+            names
+                .extend(pushes.into_iter().flat_map(|it| it.topics[kind as usize].iter().cloned()));
+        }
+        if names.is_empty() {
+            confirm(io, client, kind, false, None);
+        }
+        for name in names {
+            let pushes = io.connections.session(client).and_then(|it| it.pushes.as_mut());
+            if pushes.is_some_and(|pushes| pushes.topics[kind as usize].remove(&name)) {
+                self.remove_subscriber(client, kind, &name);
+            }
+            confirm(io, client, kind, false, Some(&name));
+        }
+        if let Some(session) = io.connections.session(client).filter(|it| !it.is_subscribed()) {
+            self.subscribers.remove(&client);
+            session.drop_unused_push_state();
+        }
+    }
+
+    /// Ends the subscriptions of a client that has closed, or sent RESET.
+    pub(super) fn unsubscribe_all(&mut self, client: ConnectionId, topics: ClientTopics) {
+        self.subscribers.remove(&client);
+        for (kind, names) in TopicKind::ALL.into_iter().zip(topics) {
+            for name in &names {
+                self.remove_subscriber(client, kind, name);
+            }
+        }
+    }
+
+    fn remove_subscriber(&mut self, client: ConnectionId, kind: TopicKind, name: &Bytes) {
+        if let Some(topic) = self.topics[kind as usize].get_mut(name) {
+            topic.subscribers.remove(&client);
+            self.drop_if_unused(kind, name);
+        }
+    }
+
+    fn drop_if_unused(&mut self, kind: TopicKind, name: &Bytes) {
+        let topics = &mut self.topics[kind as usize];
+        if topics.get(name).is_some_and(|it| it.subscribers.is_empty() && it.pending_count == 0) {
+            topics.remove(name);
+            self.name_bytes -= charged_bytes(kind, name);
+            for slot in slots_of(kind, name) {
+                self.to_remove.entry((slot, kind)).or_default().push(name.clone());
+            }
+        }
+    }
+
+    /// The directory may have lost this shard's entries, so the next SUBSCRIBE adds them again.
+    pub(super) fn forget_registrations(&mut self) {
+        self.topics
+            .iter_mut()
+            .flat_map(BTreeMap::values_mut)
+            .for_each(|it| it.is_registered = false);
+    }
+
+    /// Removes dropped names from the directory, in batches.
+    pub(super) fn send_removals(&mut self, io: &mut MessagingIo<'_>) {
+        while !self.is_removal_paused
+            && self.removals_in_flight.len() < REMOVALS_IN_FLIGHT_MAX
+            && let Some(mut entry) = self.to_remove.first_entry()
+        {
+            let ((slot, kind), queued) = (*entry.key(), entry.get_mut());
+            let mut names = queued.split_off(queued.len().saturating_sub(NAMES_PER_REQUEST));
+            if queued.is_empty() {
+                entry.remove();
+            }
+            // The removal's serial number is higher than that of a subscription made meanwhile.
+            names.retain(|name| !self.topics[kind as usize].contains_key(name));
+            if !names.is_empty() {
+                self.serial += 1;
+                let owner = Purpose::Unregister.of(self.removals_in_flight.vacant_key() as u64);
+                edit_directory(io, owner, (b"DIRECTORY.REMOVE", self.serial), (slot, kind), &names);
+                self.removals_in_flight.insert((slot, kind, names));
+            }
+        }
+    }
+
+    pub(super) fn on_removal_answer(&mut self, index: usize, answer: &[u8]) {
+        let (slot, kind, names) = self.removals_in_flight.remove(index);
+        if ReplyErrorKind::of(answer).is_some() {
+            self.to_remove.entry((slot, kind)).or_default().extend(names);
+            self.is_removal_paused = true;
+        }
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.is_removal_paused = false;
+    }
+}
+
+fn charged_bytes(kind: TopicKind, name: &[u8]) -> usize {
+    name.len() * if kind == TopicKind::Pattern { directory::SLOT_COUNT.into() } else { 1 }
+}
+
+/// The directory slots that hold a name.
+fn slots_of(kind: TopicKind, name: &[u8]) -> impl Iterator<Item = Slot> + use<> {
+    let own = (kind != TopicKind::Pattern).then(|| directory::slot_of_channel(name));
+    directory::slots().filter(move |slot| own.is_none_or(|own| own == *slot))
+}
+
+fn edit_directory(
+    io: &mut MessagingIo<'_>,
+    owner: Owner,
+    (command, serial): (&[u8], u64),
+    (slot, kind): (Slot, TopicKind),
+    names: &[Bytes],
+) {
+    let (shard, serial) = (io.own_address().encode(), serial.to_string());
+    let mut words = vec![command, &shard, serial.as_bytes(), kind.tag()];
+    words.extend(names.iter().map(|name| &name[..]));
+    io.forward(owner, LeaderRequest::for_directory(slot, true, &words));
+}
+
+/// Pushes the confirmation of one name, with the client's number of subscriptions.
+fn confirm(
+    io: &mut MessagingIo<'_>,
+    client: ConnectionId,
+    kind: TopicKind,
+    has_subscribed: bool,
+    name: Option<&[u8]>,
+) {
+    let Some(session) = io.connections.session(client) else { return };
+    let [channels, patterns, shard_channels] = session.subscription_counts();
+    let prefix = ["", "p", "s"][kind as usize];
+    let verb = if has_subscribed { "subscribe" } else { "unsubscribe" };
+    let mut items = Vec::new();
+    let mut reply = Reply::new(&mut items, session.resp3);
+    reply.bulk([prefix, verb].concat().as_bytes());
+    reply.bulk_or_null(name);
+    reply.count(if kind == TopicKind::ShardChannel { shard_channels } else { channels + patterns });
+    io.connections.send_push(client, 3, &items, None);
+}

@@ -1,0 +1,181 @@
+//! Client-side caching (CLIENT TRACKING): tells a client when a key that it caches has changed.
+//!
+//! Before a client's read, the shard sends a standing TRACK on the same path, so the leader has it
+//! before it executes the read. For BCAST it sends a standing PREFIX to every shard of the cluster.
+//! A request that is lost invalidates what it covered, so no state is handed from leader to leader.
+
+mod invalidations;
+pub(crate) mod options;
+mod prefixes;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use piccolo_command::Command;
+use piccolo_command::Place;
+use piccolo_command::script::declared_keys;
+use piccolo_command::spec::Flags;
+use piccolo_resp::{Args, value};
+use piccolo_schema::database::Database;
+
+use super::io::MessagingIo;
+use super::owner::Purpose;
+use crate::shard::clients::forwarding::direct::Target;
+use crate::shard::clients::reply_order::ReplyTo;
+use crate::shard::mesh::direct::FLUSHED;
+use crate::shard::task::encode_command;
+use crate::shard::transport::ConnectionId;
+pub(super) use invalidations::Invalidations;
+use options::TrackingOptions;
+use prefixes::Prefixes;
+
+/// The most keys that one shard tracks, and their most bytes. Beyond that, it invalidates the
+/// oldest.
+const KEYS_MAX: usize = 250_000;
+const KEY_BYTES_TOTAL_MAX: usize = 64 << 20;
+/// The most BCAST prefixes on one shard. Each is a request to every shard of the cluster.
+const PREFIXES_MAX: usize = 1000;
+const PREFIX_LIMIT_ERROR: &str = "ERR too many prefixes: a shard of a node tracks at most 1000";
+
+#[derive(Debug)]
+struct TrackedKey {
+    database: Database,
+    key: Bytes,
+    /// The id of its TRACK.
+    request: u64,
+    readers: BTreeSet<ConnectionId>,
+}
+
+/// The tracking clients of one shard.
+#[derive(Debug, Default)]
+pub(super) struct Tracking {
+    pub(super) clients: BTreeSet<ConnectionId>,
+    /// By a number that rises, so the first is the oldest.
+    keys: BTreeMap<u64, TrackedKey>,
+    number_by_key: BTreeMap<Database, BTreeMap<Bytes, u64>>,
+    last_number: u64,
+    key_bytes: usize,
+    pub(super) prefixes: Prefixes,
+    pub(super) invalidations: Invalidations,
+}
+
+impl Tracking {
+    pub(super) fn key_count(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Turns tracking on, or changes its settings. The reply waits until every shard has the
+    /// prefixes.
+    pub(super) fn enable(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        to: ReplyTo,
+        options: TrackingOptions,
+    ) {
+        let client = to.connection_id;
+        if !self.prefixes.has_room_for(&options.prefixes) {
+            return io.reply(to, format!("-{PREFIX_LIMIT_ERROR}\r\n").as_bytes());
+        }
+        let Some(session) = io.connections.session(client) else { return };
+        let (prefixes, is_noloop) = (options.prefixes.clone(), options.is_noloop);
+        session.pushes.get_or_insert_default().tracking = Some(options);
+        io.connections.noloop.set(client, is_noloop);
+        self.clients.insert(client);
+        self.prefixes.add(io, to, prefixes);
+    }
+
+    /// Turns tracking off for a client whose settings were removed from its session.
+    pub(super) fn disable(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        id: ConnectionId,
+        it: &TrackingOptions,
+    ) {
+        self.clients.remove(&id);
+        io.connections.noloop.set(id, false);
+        self.prefixes.remove(io, id, &it.prefixes);
+        while self.clients.is_empty() && self.remove_oldest(io).is_some() {}
+    }
+
+    /// Tracks the keys that a command reads. Call it before the command is sent. A command that
+    /// `may_overtake` its TRACK, on the bulk link, has its keys invalidated at once instead.
+    pub(super) fn track_reads(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        (client, database): (ConnectionId, Database),
+        (command, args): (&Command, &Args<'_>),
+        may_overtake: bool,
+    ) {
+        let keys: Vec<usize> = match command.place {
+            Place::Script(_) => {
+                declared_keys(args.get(2), args.len()).unwrap_or_default().collect()
+            }
+            _ if command.flags.contains(Flags::READONLY) => command.keys(args).collect(),
+            _ => return,
+        };
+        for key in keys.into_iter().map(|index| args.get(index)) {
+            if may_overtake {
+                self.invalidations.add_key(client, Bytes::copy_from_slice(key));
+            } else {
+                self.track(io, client, database, key);
+            }
+        }
+        while (self.keys.len() > KEYS_MAX || self.key_bytes > KEY_BYTES_TOTAL_MAX)
+            && let Some(TrackedKey { key, readers, .. }) = self.remove_oldest(io)
+        {
+            for reader in readers {
+                self.invalidations.add_key(reader, key.clone());
+            }
+        }
+    }
+
+    fn track(&mut self, io: &mut MessagingIo<'_>, client: ConnectionId, at: Database, key: &[u8]) {
+        let numbers = self.number_by_key.entry(at).or_default();
+        if let Some(TrackedKey { readers, .. }) =
+            numbers.get(key).and_then(|it| self.keys.get_mut(it))
+        {
+            // Closed clients would pile up at a key that never changes.
+            if readers.insert(client) && readers.len() > 2 * self.clients.len() {
+                readers.retain(|reader| self.clients.contains(reader));
+            }
+            return;
+        }
+        (self.last_number, self.key_bytes) = (self.last_number + 1, self.key_bytes + key.len());
+        let (owner, to) =
+            (Purpose::TrackKey.of(self.last_number), Target::Leader(at.home(key), at));
+        let request = io.send(owner, to, &encode_command(&[b"TRACK", key]));
+        let (key, readers) = (Bytes::copy_from_slice(key), [client].into());
+        numbers.insert(key.clone(), self.last_number);
+        self.keys.insert(self.last_number, TrackedKey { database: at, key, request, readers });
+    }
+
+    fn remove(&mut self, number: u64) -> Option<TrackedKey> {
+        let tracked = self.keys.remove(&number)?;
+        self.number_by_key.get_mut(&tracked.database)?.remove(&tracked.key);
+        self.key_bytes -= tracked.key.len();
+        Some(tracked)
+    }
+
+    fn remove_oldest(&mut self, io: &mut MessagingIo<'_>) -> Option<TrackedKey> {
+        self.remove(*self.keys.first_key_value()?.0).inspect(|tracked| io.cancel(tracked.request))
+    }
+
+    /// Handles the answer to a TRACK, or its loss: either invalidates the key.
+    pub(super) fn on_key_answer(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        number: u64,
+        it: Option<&[u8]>,
+    ) {
+        let Some(TrackedKey { key, request, readers, .. }) = self.remove(number) else { return };
+        io.forwarder.direct.forget(request);
+        let writer = it.and_then(value::integer).and_then(|id| io.connections.noloop.writer(id));
+        for reader in readers.into_iter().filter(|reader| Some(*reader) != writer) {
+            if it == Some(FLUSHED) {
+                self.invalidations.add_flush(reader);
+            } else {
+                self.invalidations.add_key(reader, key.clone());
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Sends invalidation messages: to the tracking client, or to the client of its REDIRECT.
+//!
+//! An invalidation never overtakes a reply that was pending when the key changed. Otherwise the
+//! client would cache a value that is no longer tracked.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use piccolo_command::pubsub::directory::ShardAddress;
+use piccolo_resp::Reply;
+
+use crate::shard::clients::connection::Connections;
+use crate::shard::clients::forwarding::direct::Target;
+use crate::shard::clients::messaging::fan_out::FanOut;
+use crate::shard::clients::messaging::io::MessagingIo;
+use crate::shard::clients::messaging::owner::Purpose;
+use crate::shard::task::encode_command;
+use crate::shard::transport::ConnectionId;
+
+/// What one client is told in one turn.
+#[derive(Debug, Default)]
+struct Due {
+    /// All keys are invalid.
+    is_flush: bool,
+    /// Each is a message of its own.
+    keys: Vec<Bytes>,
+    /// Each prefix has one message.
+    keys_by_prefix: BTreeMap<Bytes, BTreeSet<Bytes>>,
+}
+
+impl Due {
+    /// The encoded list of keys of each message; empty for all keys.
+    fn messages(self) -> Vec<Vec<u8>> {
+        let encode =
+            |keys: &[Bytes]| encode_command(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
+        if self.is_flush {
+            return vec![Vec::new()];
+        }
+        let by_prefix = self.keys_by_prefix.into_values().map(|keys| encode(&Vec::from_iter(keys)));
+        self.keys.chunks(1).map(encode).chain(by_prefix).collect()
+    }
+}
+
+/// The invalidations of one shard.
+#[derive(Debug, Default)]
+pub(crate) struct Invalidations {
+    due: BTreeMap<ConnectionId, Due>,
+    /// Messages for a REDIRECT, each with the reply sequence number that its client must reach.
+    deferred: BTreeMap<ConnectionId, VecDeque<(u64, Vec<u8>)>>,
+    /// The tracking client of each INVALIDATE in flight.
+    redirected: BTreeMap<u64, ConnectionId>,
+    /// This shard's clients that others redirect to, by client id.
+    redirect_targets: BTreeMap<u64, ConnectionId>,
+}
+
+impl Invalidations {
+    pub(super) fn add_key(&mut self, client: ConnectionId, key: Bytes) {
+        self.due.entry(client).or_default().keys.push(key);
+    }
+
+    pub(super) fn add_key_of_prefix(&mut self, client: ConnectionId, prefix: &Bytes, key: Bytes) {
+        let by_prefix = &mut self.due.entry(client).or_default().keys_by_prefix;
+        by_prefix.entry(prefix.clone()).or_default().insert(key);
+    }
+
+    pub(crate) fn add_flush(&mut self, client: ConnectionId) {
+        self.due.entry(client).or_default().is_flush = true;
+    }
+
+    /// Sends what is due.
+    pub(crate) fn send(&mut self, io: &mut MessagingIo<'_>, fan_out: &mut FanOut) {
+        while let Some((client, due)) = self.due.pop_first() {
+            let Some(session) = io.connections.session(client) else { continue };
+            let Some(options) = session.tracking() else { continue };
+            // In BCAST mode a client gets nothing for the keys that it read in the default mode.
+            let due = if options.is_broadcast() { Due { keys: Vec::new(), ..due } } else { due };
+            if options.redirect.is_some() {
+                let after = if session.blocked.is_some() { 0 } else { session.replies.next_seq() };
+                let messages = due.messages().into_iter().map(|keys| (after, keys));
+                self.deferred.entry(client).or_default().extend(messages);
+            } else if session.resp3 {
+                for keys in due.messages() {
+                    push(io, fan_out, client, &keys);
+                }
+            }
+        }
+        self.deferred.retain(|client, queue| {
+            while let Some(session) = io.connections.session(*client)
+                && let Some(to) = session.tracking().and_then(|options| options.redirect)
+            {
+                let is_due = |(after, _): &mut (u64, _)| *after <= session.replies.first_seq();
+                let Some((_, keys)) = queue.pop_front_if(is_due) else { return !queue.is_empty() };
+                let body =
+                    encode_command(&[b"INVALIDATE", to.client_id.to_string().as_bytes(), &keys]);
+                let shard = Target::Once(ShardAddress { shard: to.shard, ..io.own_address() });
+                self.redirected.insert(io.send(Purpose::Redirect.of(0), shard, &body), *client);
+            }
+            false
+        });
+    }
+
+    /// LOCATE: whether this shard has the client with this id.
+    pub(crate) fn locate(&mut self, connections: &Connections, client_id: u64) -> bool {
+        self.redirect_targets.retain(|_, target| connections.get(*target).is_some());
+        let found = connections.iter().find(|client| client.session.info.id == client_id);
+        found.map(|client| self.redirect_targets.insert(client_id, client.id)).is_some()
+    }
+
+    /// INVALIDATE: returns whether this shard still has the client with this id.
+    pub(crate) fn receive(
+        &self,
+        io: &mut MessagingIo<'_>,
+        fan_out: &mut FanOut,
+        client_id: u64,
+        keys: &[u8],
+    ) -> bool {
+        let target =
+            self.redirect_targets.get(&client_id).filter(|it| io.connections.get(**it).is_some());
+        target.inspect(|target| push(io, fan_out, **target, keys)).is_some()
+    }
+
+    /// Tells the tracking client if the client of its REDIRECT has gone.
+    pub(crate) fn on_redirect_answer(
+        &mut self,
+        all: &mut Connections,
+        request: u64,
+        is_broken: bool,
+    ) {
+        let Some(client) = self.redirected.remove(&request).filter(|_| is_broken) else { return };
+        let Some(session) = all.session(client) else { return };
+        let resp3 = session.resp3;
+        let Some(to) = session.tracking_mut().and_then(|it| it.redirect.as_mut()) else { return };
+        to.is_broken = true;
+        let mut items = Vec::new();
+        let mut reply = Reply::new(&mut items, true);
+        reply.bulk(b"tracking-redir-broken");
+        reply.integer(to.client_id.cast_signed());
+        if resp3 {
+            all.send_push(client, 2, &items, None);
+        }
+    }
+}
+
+/// Pushes one invalidation. In RESP2 it is a Pub/Sub message, which only a subscriber gets.
+fn push(io: &mut MessagingIo<'_>, fan_out: &mut FanOut, client: ConnectionId, keys: &[u8]) {
+    let now = io.now();
+    let Some(session) = io.connections.session(client) else { return };
+    let header: &[&[u8]] = match session.resp3 {
+        true => &[b"invalidate"],
+        false if session.is_subscribed() => &[b"message", b"__redis__:invalidate"],
+        false => return,
+    };
+    let mut items = Vec::new();
+    let mut reply = Reply::new(&mut items, session.resp3);
+    for word in header {
+        reply.bulk(word);
+    }
+    if keys.is_empty() {
+        reply.null();
+    } else {
+        reply.raw(keys);
+    }
+    fan_out.push(io.connections, now, client, (header.len() as u8 + 1, &items, None));
+}

@@ -1,0 +1,158 @@
+//! The BCAST mode of tracking: each prefix stands at every reachable shard of the cluster.
+//!
+//! While a shard lacks the prefix, its changes are not reported. So the prefix's clients get the
+//! invalidation of all keys when a request is lost, and again when a shard confirms a later one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use piccolo_command::pubsub::directory::ShardAddress;
+use piccolo_resp::value;
+
+use super::{Invalidations, PREFIXES_MAX};
+use crate::shard::clients::forwarding::direct::Target;
+use crate::shard::clients::messaging::io::MessagingIo;
+use crate::shard::clients::messaging::owner::Purpose;
+use crate::shard::clients::reply_order::ReplyTo;
+use crate::shard::mesh::direct::READY;
+use crate::shard::task::encode_command;
+use crate::shard::transport::ConnectionId;
+
+#[derive(Debug, Default)]
+struct Prefix {
+    clients: BTreeSet<ConnectionId>,
+    /// The id of the request at each shard.
+    requests: BTreeMap<ShardAddress, u64>,
+}
+
+#[derive(Debug)]
+struct PrefixRequest {
+    prefix: Bytes,
+    shard: ShardAddress,
+    /// Sent after the prefix's first client was confirmed.
+    is_late: bool,
+}
+
+/// The prefixes of one shard's clients.
+#[derive(Debug, Default)]
+pub(crate) struct Prefixes {
+    by_name: BTreeMap<Bytes, Prefix>,
+    requests: BTreeMap<u64, PrefixRequest>,
+    unconfirmed: BTreeSet<u64>,
+    /// The CLIENT TRACKING commands that wait until no request is unconfirmed.
+    waiting_replies: Vec<ReplyTo>,
+}
+
+impl Prefixes {
+    pub(super) fn has_room_for(&self, prefixes: &BTreeSet<Bytes>) -> bool {
+        let new = prefixes.iter().filter(|prefix| !self.by_name.contains_key(*prefix));
+        self.by_name.len() + new.count() <= PREFIXES_MAX
+    }
+
+    /// Adds a client's prefixes, and replies OK once all shards have them.
+    pub(super) fn add(&mut self, io: &mut MessagingIo<'_>, to: ReplyTo, prefixes: BTreeSet<Bytes>) {
+        if prefixes.is_empty() {
+            return io.reply(to, b"+OK\r\n");
+        }
+        let shards = io.reachable_shards();
+        for prefix in prefixes {
+            let clients = &mut self.by_name.entry(prefix.clone()).or_default().clients;
+            let is_late = !clients.is_empty();
+            clients.insert(to.connection_id);
+            self.send_missing(io, &prefix, &shards, is_late);
+        }
+        self.waiting_replies.push(to);
+        self.reply_if_confirmed(io);
+    }
+
+    pub(super) fn remove(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        id: ConnectionId,
+        all: &BTreeSet<Bytes>,
+    ) {
+        for name in all {
+            let Some(prefix) = self.by_name.get_mut(name) else { continue };
+            prefix.clients.remove(&id);
+            if prefix.clients.is_empty() {
+                for request in self.by_name.remove(name).unwrap_or_default().requests.into_values()
+                {
+                    self.requests.remove(&request);
+                    self.unconfirmed.remove(&request);
+                    io.cancel(request);
+                }
+            }
+        }
+        self.reply_if_confirmed(io);
+    }
+
+    /// Sends every prefix to the shards that have become reachable.
+    pub(crate) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        if !self.by_name.is_empty() {
+            let shards = io.reachable_shards();
+            for prefix in self.by_name.keys().cloned().collect::<Vec<_>>() {
+                self.send_missing(io, &prefix, &shards, true);
+            }
+        }
+    }
+
+    fn send_missing(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        prefix: &Bytes,
+        shards: &[ShardAddress],
+        is_late: bool,
+    ) {
+        let Some(Prefix { requests, .. }) = self.by_name.get_mut(prefix) else { return };
+        for &shard in shards {
+            requests.entry(shard).or_insert_with(|| {
+                let body = encode_command(&[b"PREFIX", prefix]);
+                let id = io.send(Purpose::TrackPrefix.of(0), Target::Shard(shard), &body);
+                self.requests.insert(id, PrefixRequest { prefix: prefix.clone(), shard, is_late });
+                self.unconfirmed.insert(id);
+                id
+            });
+        }
+    }
+
+    /// Handles a confirmation, a changed key, a flush or a loss.
+    pub(crate) fn on_answer(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        invalidations: &mut Invalidations,
+        id: u64,
+        answer: Option<&[u8]>,
+    ) {
+        let Some(request) = self.requests.get(&id) else { return };
+        let Some(prefix) = self.by_name.get_mut(&request.prefix) else { return };
+        if let Some(mut items) = answer.and_then(value::array_items) {
+            let writer = items.next().and_then(value::integer);
+            let writer = writer.and_then(|writer| io.connections.noloop.writer(writer));
+            let key =
+                Bytes::copy_from_slice(items.next().and_then(value::bulk).unwrap_or_default());
+            for client in prefix.clients.iter().filter(|client| Some(**client) != writer) {
+                invalidations.add_key_of_prefix(*client, &request.prefix, key.clone());
+            }
+            return;
+        }
+        if answer != Some(READY) || request.is_late {
+            for client in &prefix.clients {
+                invalidations.add_flush(*client);
+            }
+        }
+        if answer.is_none() {
+            prefix.requests.remove(&request.shard);
+            self.requests.remove(&id);
+        }
+        self.unconfirmed.remove(&id);
+        self.reply_if_confirmed(io);
+    }
+
+    fn reply_if_confirmed(&mut self, io: &mut MessagingIo<'_>) {
+        if self.unconfirmed.is_empty() {
+            for client in self.waiting_replies.drain(..) {
+                io.reply(client, b"+OK\r\n");
+            }
+        }
+    }
+}

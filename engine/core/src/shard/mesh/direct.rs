@@ -1,0 +1,46 @@
+//! Direct requests: requests to one shard of the cluster, not to whichever node leads a slot.
+//!
+//! The shard that owns the request's slot handles it at once. A direct request is never held,
+//! redirected or retried, and its answers are never offered. A *standing* request is a direct
+//! request that stays at its shard until something happens, and may be answered several times. The
+//! answer `Unknown` means that the shard has dropped it.
+//!
+//! | request | answers |
+//! |---|---|
+//! | `WAIT waited_micros awaited count [key operand]...` | [`READY`], when a key has elements |
+//! | `TRACK key` | at the key's next change: its writer, or [`FLUSHED`] |
+//! | `PREFIX prefix` | [`READY`]; then for each change the writer and the key, or [`FLUSHED`] |
+//! | `CANCEL id` | none; drops a standing request |
+//! | `PING` | [`READY`] |
+//! | `DELIVER seq tag channel payload` | the number of receivers |
+//! | `MISSED` | [`READY`]; the shard closes its subscribers |
+//! | `NAMES tag pattern`, `NUMSUB tag [channel]...` | the shard's part of PUBSUB |
+//! | `UNBLOCK client [ERROR]` | 1 if the client was unblocked, else 0 |
+//! | `LOCATE client` | 1 plus the shard's index if it has the client, else 0 |
+//! | `INVALIDATE client keys` | 1 if the shard has the client, else 0 |
+//! | `EVENTS time node classes` | [`READY`]; sets `notify-keyspace-events` |
+//!
+//! A *writer* is the id of the request that changed the key, if the same shard sent it, and else 0.
+
+use piccolo_resp::parse::{Limits, Parsed, Parser};
+use piccolo_resp::{Args, number};
+
+/// Set in the id of a direct request.
+pub(crate) const DIRECT_REQUEST_BIT: u64 = 1 << 31;
+
+/// The answer that has no content.
+pub(crate) const READY: &[u8] = b"+READY\r\n";
+/// The answer after a flush of a slot's database.
+pub(crate) const FLUSHED: &[u8] = b"+FLUSHED\r\n";
+
+/// Parses the command in `body` and passes on its arguments; `None` if there is none.
+pub(crate) fn with_args<R>(body: &[u8], use_args: impl FnOnce(&Args<'_>) -> R) -> Option<R> {
+    let mut spans = Vec::new();
+    let parsed = Parser::new(Limits::default()).next(body, 0, &mut spans);
+    matches!(parsed, Ok(Parsed::Command { .. })).then(|| use_args(&Args::new(body, &spans)))
+}
+
+/// The argument at `index` as a number; 0 if it is none.
+pub(crate) fn number_at(args: &Args<'_>, index: usize) -> u64 {
+    number::parse_u64(args.get(index)).unwrap_or(0)
+}

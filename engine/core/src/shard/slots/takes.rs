@@ -1,0 +1,119 @@
+//! Executes [takes](piccolo_command::blocking::take), and keeps a client that has just arrived from
+//! taking the elements for which others were woken.
+
+use piccolo_command::blocking::take::{Receipt, Take};
+use piccolo_command::blocking::{Blocking, encode_with_keys};
+use piccolo_resp::Reply;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Version;
+use piccolo_store::keyspace::Key;
+
+use super::Slots;
+use super::standing::RequestKey;
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::direct::{number_at, with_args};
+use crate::shard::mesh::work::RequestingShard;
+
+/// The arguments before the command in `BLOCKED.TAKE receipt number repeat wait command...`.
+const HEADER_ARGUMENTS: usize = 5;
+
+/// Whether an internal command is `BLOCKED.TAKE` or `BLOCKED.READ`.
+pub(super) fn is_take(body: &[u8]) -> bool {
+    let name = body.splitn(3, |byte| *byte == b'\n').nth(2).unwrap_or_default();
+    name.starts_with(b"BLOCKED.TAKE\r") || name.starts_with(b"BLOCKED.READ\r")
+}
+
+impl Slots {
+    /// Executes an encoded take. Returns the version that its answer must wait for, if any.
+    #[inline(never)]
+    pub(super) fn run_take_request(
+        &mut self,
+        env: &mut ShardEnv,
+        (slot_index, database): (usize, Database),
+        (source, body): (RequestingShard, &[u8]),
+        oom_error: Option<&'static str>,
+        reply: &mut Reply<'_>,
+    ) -> Option<Version> {
+        let executed = with_args(body, |header| {
+            let args =
+                (header.len() > HEADER_ARGUMENTS).then(|| header.starting_at(HEADER_ARGUMENTS))?;
+            let command = piccolo_command::resolve(&args).ok()?;
+            let blocking = &Blocking::parse(command, &args)?;
+            let (key, number) = (header.get(1), number_at(header, 2));
+            let is_repeat = number_at(header, 3) > 0;
+            let receipt = command.is_write().then_some(Receipt { key, number, is_repeat });
+            let wait = Some(number_at(header, 4)).filter(|id| *id != 0);
+            let resp3 = reply.resp3();
+            let take = Take { command, args, blocking, resp3, receipt, oom_error, yields: false };
+            let wait = wait.map(|id| (source.node, source.shard, id));
+            Some(self.run_take(env, slot_index, database, &take, wait))
+        });
+        let Some((answer, awaited)) = executed.flatten() else {
+            reply.error("ERR malformed request");
+            return None;
+        };
+        reply.raw(&answer);
+        awaited
+    }
+
+    /// Executes a take, and returns its answer and the version that the answer must wait for.
+    /// `wait` is the request by which its client was woken.
+    pub(crate) fn run_take(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        database: Database,
+        take: &Take<'_>,
+        wait: Option<RequestKey>,
+    ) -> (Vec<u8>, Option<Version>) {
+        let mut unreserved = None;
+        if let Some(wait) = wait {
+            self.feed.standing.as_mut().map(|standing| standing.remove(wait));
+        } else if self.feed.standing.is_some() && !take.blocking.reads_streams() {
+            self.answer_standing_requests(env);
+            unreserved = self.keys_not_reserved(env, slot_index, database, take);
+        }
+        let mut answer = Vec::new();
+        let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, _| {
+            keyspace.select(database);
+            let Some(kept) = unreserved.as_deref().filter(|kept| !kept.is_empty()) else {
+                return answer = Take { yields: unreserved.is_some(), ..*take }.run(keyspace);
+            };
+            let body = encode_with_keys(take.command, &take.args, take.blocking.keys.clone(), kept);
+            with_args(&body, |args| {
+                let start = take.blocking.keys.start;
+                let mut blocking = take.blocking.clone();
+                blocking.keys = start..start + kept.len();
+                answer = Take { args: *args, blocking: &blocking, ..*take }.run(keyspace);
+            });
+        });
+        (answer, awaited)
+    }
+
+    /// The argument indices of the take's keys, without those whose elements are all reserved.
+    /// `None` if there is no such key.
+    fn keys_not_reserved(
+        &self,
+        env: &ShardEnv,
+        slot_index: usize,
+        database: Database,
+        take: &Take<'_>,
+    ) -> Option<Vec<usize>> {
+        let (waiters, slot) = (&self.feed.standing.as_ref()?.waiters, self.slot_at(slot_index));
+        let (context, awaited) = (&env.context, take.blocking.awaited);
+        let is_reserved = |index: &usize| {
+            let bytes = take.args.get(*index);
+            let available = || {
+                let key = Key { bytes, hash: context.hasher.hash(bytes) };
+                let tables = &self.local_slots[slot_index].table;
+                awaited.available(b"", tables.live_collection(database, key, context.now.wall))
+            };
+            let reserved = waiters.reserved((slot, database), bytes, awaited);
+            reserved > 0 && reserved >= available()
+        };
+        let keys = || take.blocking.keys.clone();
+        keys()
+            .any(|key| is_reserved(&key))
+            .then(|| keys().filter(|key| !is_reserved(key)).collect())
+    }
+}

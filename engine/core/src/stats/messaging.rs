@@ -1,0 +1,27 @@
+//! The gauges of blocking commands, Pub/Sub and client tracking.
+
+use super::gauge::Gauge;
+
+/// One per shard. A name to which clients of several shards subscribe counts in each.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct MessagingGauges {
+    /// Clients that wait in a blocking command.
+    pub blocked_clients: Gauge,
+    /// Clients with at least one subscription.
+    pub subscribers: Gauge,
+    /// Channels with subscribers.
+    pub channels: Gauge,
+    /// Patterns with subscribers.
+    pub patterns: Gauge,
+    /// Shard channels with subscribers.
+    pub shard_channels: Gauge,
+    /// Clients with tracking on.
+    pub tracking_clients: Gauge,
+    /// Keys that clients may have cached.
+    pub tracked_keys: Gauge,
+    /// Messages published so far, keyspace notifications included.
+    pub published_messages: Gauge,
+    /// Clients closed so far because they may have missed a message.
+    pub closed_after_missed_message: Gauge,
+}
