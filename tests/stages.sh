@@ -232,6 +232,9 @@ stage_cache_libraries() { python3 -m tests.compat.cache_libraries; }
 stage applications full nodes "suites and examples of locks, rate limiters and queues"
 stage_applications() { python3 -m tests.compat.applications; }
 
+stage messaging full nodes "suites and examples of job queues, Pub/Sub and client-side caching"
+stage_messaging() { python3 -m tests.compat.messaging; }
+
 stage crowds full nodes "thousands of idle and slow clients"
 stage_crowds() { python3 -m tests.load.crowds; }
 

@@ -15,14 +15,12 @@ Needs `tests/setup --full`. Some tests of these suites measure time: run nothing
 import argparse
 import contextlib
 import functools
-import os
 import subprocess
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from xml.etree import ElementTree
 
+from tests.compat.suites import outcomes, passed, wrong_of
 from tests.harness.checks import Checks
 from tests.harness.dependencies import APPLICATIONS
 from tests.harness.nodes import cluster, joining, redis_server, settle
@@ -44,45 +42,10 @@ SUITES = {
 DISTURBED_MAX = 2
 
 
-def outcomes(python, tree, arguments, port):
-    """Runs a suite. Maps each test to its failure text, or to None if it passed."""
-    report = tree / f"{port}.xml"
-    report.unlink(missing_ok=True)
-    command = [
-        python,
-        "-m",
-        "pytest",
-        "-pelsewhere",
-        "-oaddopts=",
-        "-ofilterwarnings=",
-        f"--timeout={PATIENCE}",
-    ]
-    command += ["--tb=short", f"--junitxml={report}", *arguments]
-    environment = {**os.environ, "PYTHONPATH": str(PROGRAMS), "APPLICATIONS_PORT": str(port)}
-    with open(report.with_suffix(".log"), "w") as log:
-        subprocess.run(command, cwd=tree, env=environment, stdout=log, stderr=log)
-    cases = ElementTree.parse(report).iter("testcase")
-    return {
-        f"{case.get('classname')}.{case.get('name')}": "".join(case.itertext())
-        if len(case)
-        else None
-        for case in cases
-    }
-
-
 @functools.cache
 def passing_on_redis(python, tree, package):
     with redis_server() as redis:
-        theirs = outcomes(python, tree, SUITES[package], redis.port)
-    return [test for test, wrong in theirs.items() if wrong is None]
-
-
-def wrong_of(tests, ours):
-    """Returns the tests that failed, and prints the end of each failure text."""
-    wrong = [test for test in tests if ours[test] is not None]
-    for test in wrong:
-        print(f"{test}: {ours[test][-600:]}", file=sys.stderr)
-    return wrong
+        return passed(outcomes(python, tree, SUITES[package], redis.port))
 
 
 def suites(args, python, nodes, checks):

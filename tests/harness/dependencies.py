@@ -27,6 +27,26 @@ CACHE_LIBRARIES = Environment(
     python=("django==5.2.20", "django-redis==7.0.0", "redis==8.1.0"),
     node=("keyv@5.6.0", "@keyv/redis@5.1.6"),
 )
+_MESSAGING_SUITES = ("redis==8.1.0", "rq==3.1.0", "huey==3.5.5")
+MESSAGING = Environment(
+    "messaging",
+    python=(
+        *_MESSAGING_SUITES,
+        *("celery==5.7.0", "channels-redis==4.3.0", "faststream==0.7.8", "flask-sse==1.0.0"),
+        *("pydocket==0.36.1", "python-redis-lock==4.0.1", "python-socketio==5.20.0"),
+        *("taskiq==0.13.0", "taskiq-redis==1.2.4"),
+        *("pytest==9.2.0", "pytest-asyncio==1.5.0", "pytest-timeout"),
+        *("aiohttp", "psutil", "redis-entraid"),
+    ),
+    node=(
+        *("bee-queue@2.0.0", "bottleneck@2.19.5", "bull@4.16.5", "bullmq@6.9.0", "ioredis@5.11.1"),
+        *("graphql@16", "graphql-redis-subscriptions@2.7.0", "graphql-subscriptions@3.1.0"),
+        *("socket.io@4.8.4", "socket.io-client@4.8.4", "@socket.io/redis-adapter@8.3.0"),
+    ),
+    sources=_MESSAGING_SUITES,
+)
+# SAQ does not accept redis-py 8, and does not declare typing-extensions.
+SAQ = Environment("saq", python=("saq[redis]==0.26.4", "typing-extensions"), node=())
 CONTAINERS = Environment(
     "containers",
     python=("check-jsonschema==0.39.0", "kubernetes-validate==1.37.0", "pyyaml==6.0.5"),
@@ -35,4 +55,7 @@ CONTAINERS = Environment(
 REDIS = DebianSource("redis", "7.0.15")
 CARGO_DEB = CargoTool("cargo-deb", "3.8.0")
 
-ALL: tuple[Dependency, ...] = (APPLICATIONS, CACHE_LIBRARIES, CONTAINERS, REDIS, CARGO_DEB)
+ALL: tuple[Dependency, ...] = (
+    *(APPLICATIONS, CACHE_LIBRARIES, MESSAGING, SAQ, CONTAINERS),
+    *(REDIS, CARGO_DEB),
+)

@@ -81,7 +81,8 @@ class Environment(Dependency):
             _run(*pip, "download", "--no-deps", "--no-binary", name, "--dest", sources, package)
             _run("tar", "-xf", sources / f"{name}-{version}.tar.gz", "-C", sources)
         quiet = ("--no-audit", "--no-fund", "--loglevel=error")
-        _run("npm", "install", "--prefix", folder, *quiet, *self.node)
+        if self.node:
+            _run("npm", "install", "--prefix", folder, *quiet, *self.node)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -1,5 +1,6 @@
 """A pytest plugin that redirects suites to the port in APPLICATIONS_PORT, and blocks the rest."""
 
+import multiprocessing
 import os
 import socket
 
@@ -20,6 +21,12 @@ def connect(self, address):
 
 
 socket.socket.connect = connect
+
+
+def pytest_unconfigure():
+    """Python would wait forever for the workers that a failed test leaves running."""
+    for child in multiprocessing.active_children():
+        child.kill()
 
 
 @pytest.fixture
