@@ -11,6 +11,7 @@ use crate::conversation::{Event, Unasked};
 use crate::error::Error;
 use crate::greeting::Greeting;
 use crate::link::{Link, LinkError};
+use crate::pubsub::{Publisher, Subscription, Topic};
 use crate::ring::Ring;
 use crate::watch::{Watch, Watcher};
 
@@ -84,6 +85,7 @@ pub struct Client {
     database: Database,
     seeds: Vec<String>,
     links: BTreeMap<String, Link>,
+    publisher: Publisher,
     ring: Ring,
     /// The node that gets this attempt's calls without a reachable leader. It is a single node, so
     /// that calls on one key stay in order.
@@ -117,6 +119,7 @@ impl Client {
             database: Database::FIRST,
             seeds,
             links: BTreeMap::new(),
+            publisher: Publisher::default(),
             ring: Ring::default(),
             fallback_address: None,
             unreachable_addresses: BTreeSet::new(),
@@ -254,6 +257,30 @@ impl Client {
             self.database,
             prefix,
         ))
+    }
+
+    /// Publishes a message, and returns the number of subscriptions in the cluster that received
+    /// it. Channels belong to no database.
+    ///
+    /// # Errors
+    ///
+    /// See [`Error`]. After [`Error::Unknown`], subscribers may have received the message.
+    pub fn publish(&mut self, channel: &[u8], payload: &[u8]) -> Result<u64, Error> {
+        let mut publisher = std::mem::take(&mut self.publisher);
+        let addresses = || self.seed_and_member_addresses();
+        let receivers = publisher.publish(addresses, &self.options, channel, payload);
+        self.publisher = publisher;
+        receivers
+    }
+
+    /// Subscribes to channels and patterns, over a separate connection. The subscription gets
+    /// every message that is published after this call has returned.
+    ///
+    /// # Errors
+    ///
+    /// A name is too long, or no node accepts the subscription.
+    pub fn subscribe(&self, topics: &[Topic]) -> Result<Subscription, Error> {
+        Subscription::start(self.seed_and_member_addresses(), self.options.clone(), topics)
     }
 
     /// The slot leaders, as last fetched.

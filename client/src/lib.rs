@@ -5,6 +5,7 @@
 //!   event loop.
 //! * [`Ring`]: which node leads which slot.
 //! * [`watch`]: changes of keys as they are committed.
+//! * [`pubsub`]: messages that clients publish to channels.
 //! * [`kv`]: the protocol's messages, as Rust values.
 #![forbid(unsafe_code)]
 
@@ -19,6 +20,7 @@ mod conversation;
 mod error;
 mod greeting;
 mod link;
+pub mod pubsub;
 mod ring;
 pub mod watch;
 

@@ -113,10 +113,7 @@ impl Link {
     /// it never arrives.
     pub(crate) fn is_open(&mut self) -> bool {
         if !self.is_known_open && self.in_flight_request_count() == 0 {
-            let seen = self.stream.set_nonblocking(true).and_then(|()| self.stream.peek(&mut [0]));
-            let blocks = self.stream.set_nonblocking(false);
-            let nothing = seen.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
-            self.is_known_open = nothing && blocks.is_ok();
+            self.is_known_open = is_idle_and_open(&self.stream);
         }
         self.is_known_open
     }
@@ -171,6 +168,13 @@ impl Link {
     pub(crate) fn unanswered_after_failure(&self) -> impl Iterator<Item = (u64, bool)> + '_ {
         self.conversation.lost()
     }
+}
+
+/// Whether the peer has neither closed the blocking `stream` nor sent unread bytes.
+pub(crate) fn is_idle_and_open(stream: &TcpStream) -> bool {
+    let seen = stream.set_nonblocking(true).and_then(|()| stream.peek(&mut [0]));
+    let blocks = stream.set_nonblocking(false);
+    seen.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) && blocks.is_ok()
 }
 
 /// Connects to the first resolved address that accepts, and sets `TCP_NODELAY`. `timeout` applies

@@ -36,6 +36,7 @@ mod long_values;
 mod membership;
 mod memory_limits;
 mod native;
+mod native_pubsub;
 mod open_files;
 mod outage;
 mod page;

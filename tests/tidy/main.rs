@@ -29,7 +29,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("http", ""),
     ("ring", "schema"),
     ("gossip", "schema"),
-    ("client", "schema"),
+    ("client", "schema resp"),
     ("text", "schema"),
     ("resp", "schema"),
     ("rdb", "schema"),

@@ -1,0 +1,183 @@
+//! A blocking RESP connection.
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use piccolo_resp::Reply;
+use piccolo_schema::kv::Reason;
+
+use super::incoming::Incoming;
+use crate::client::Options;
+use crate::error::Error;
+use crate::link::{connect, is_idle_and_open};
+
+/// Bytes read at once.
+const READ_BUFFER_BYTES: usize = 64 << 10;
+
+/// An authenticated connection to one node.
+#[derive(Debug)]
+pub(super) struct Connection {
+    address: String,
+    stream: TcpStream,
+    reply_timeout: Duration,
+    input: Vec<u8>,
+    /// The length of the part of `input` that was already returned.
+    consumed_bytes: usize,
+}
+
+impl Connection {
+    /// Connects, authenticates, and names the connection.
+    pub(super) fn open(address: &str, options: &Options) -> Result<Self, Error> {
+        let stream = connect(address, options.timeout)
+            .map_err(|error| Error::Unreachable { detail: format!("{address}: {error}") })?;
+        let mut connection = Self {
+            address: address.to_owned(),
+            stream,
+            reply_timeout: options.timeout,
+            input: Vec::new(),
+            consumed_bytes: 0,
+        };
+        // Only the reply to PING decides: a node without a password rejects AUTH but still serves.
+        if !options.password.is_empty() {
+            drop(connection.call(&[b"AUTH", &options.password])?);
+        }
+        drop(connection.call(&[b"CLIENT", b"SETNAME", options.name.as_bytes()])?);
+        connection.call(&[b"PING"])??;
+        Ok(connection)
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Whether the node has neither closed the connection nor sent anything.
+    pub(super) fn is_idle_and_open(&self) -> bool {
+        is_idle_and_open(&self.stream)
+    }
+
+    /// Sends one command, and returns its reply as [`Self::reply`] does.
+    pub(super) fn call(&mut self, command: &[&[u8]]) -> Result<Result<Option<i64>, Error>, Error> {
+        self.send([command])?;
+        self.reply()
+    }
+
+    /// Sends a pipeline of commands.
+    pub(super) fn send<'a>(
+        &mut self,
+        commands: impl IntoIterator<Item = impl AsRef<[&'a [u8]]>>,
+    ) -> Result<(), Error> {
+        let mut bytes = Vec::new();
+        // A command has the encoding of an array reply.
+        let mut writer = Reply::new(&mut bytes, false);
+        for command in commands {
+            writer.array(command.as_ref().len());
+            command.as_ref().iter().for_each(|arg| writer.bulk(arg));
+        }
+        self.stream.write_all(&bytes).map_err(|error| self.unreachable(&error))
+    }
+
+    /// Waits for the next reply, and returns its value if it is an integer. Discards the messages
+    /// before it. The outer error is a failed connection, and the inner one an error reply.
+    pub(super) fn reply(&mut self) -> Result<Result<Option<i64>, Error>, Error> {
+        loop {
+            match self.next_buffered()? {
+                Some(Incoming::Message { .. }) => {}
+                Some(Incoming::Error(why)) => return Ok(Err(error_from_reply(why))),
+                Some(Incoming::Integer(number)) => return Ok(Ok(Some(number))),
+                Some(Incoming::Other) => return Ok(Ok(None)),
+                None => {
+                    if !self.receive(self.reply_timeout)? {
+                        return Err(self.unreachable(&ErrorKind::TimedOut.into()));
+                    }
+                }
+            }
+        }
+    }
+
+    /// The next value that has been received completely.
+    pub(super) fn next_buffered(&mut self) -> Result<Option<Incoming<'_>>, Error> {
+        let parsed = Incoming::parse(&self.input[self.consumed_bytes..]).map_err(|error| {
+            Error::Misbehaved { address: self.address.clone(), detail: error.to_string() }
+        })?;
+        self.consumed_bytes += parsed.map_or(0, |(_, length)| length);
+        Ok(parsed.map(|(incoming, _)| incoming))
+    }
+
+    /// Waits up to `limit` for more input. Returns whether any arrived.
+    pub(super) fn receive(&mut self, limit: Duration) -> Result<bool, Error> {
+        if self.consumed_bytes > 0 {
+            self.input.drain(..std::mem::take(&mut self.consumed_bytes));
+            self.input.shrink_to(2 * READ_BUFFER_BYTES);
+        }
+        let filled = self.input.len();
+        self.input.resize(filled + READ_BUFFER_BYTES, 0);
+        let read = read_within(&self.stream, &mut self.input[filled..], limit);
+        self.input.truncate(filled + read.as_ref().unwrap_or(&0));
+        match read {
+            Ok(0) => Err(self.unreachable(&io::Error::other("the node closed the connection"))),
+            Ok(_) => Ok(true),
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                Ok(false)
+            }
+            Err(error) => Err(self.unreachable(&error)),
+        }
+    }
+
+    pub(super) fn unreachable(&self, error: &io::Error) -> Error {
+        Error::Unreachable { detail: format!("{}: {error}", self.address) }
+    }
+}
+
+/// Calls `attempt` with one address after another until it succeeds, and records that address in
+/// `last_address`. The previous `last_address` is tried last. Fails with the last error.
+pub(super) fn try_each_address<T>(
+    addresses: &[String],
+    last_address: &mut String,
+    mut attempt: impl FnMut(&str) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let mut addresses: Vec<&String> = addresses.iter().collect();
+    addresses.sort_by_key(|address| *address == last_address);
+    let mut tried = BTreeSet::new();
+    let mut last_error = Error::Unreachable { detail: "no address was given".to_owned() };
+    for address in addresses.into_iter().filter(|address| tried.insert(*address)) {
+        match attempt(address) {
+            Ok(done) => {
+                last_address.clone_from(address);
+                return Ok(done);
+            }
+            Err(error) => last_error = error,
+        }
+    }
+    Err(last_error)
+}
+
+fn read_within(mut stream: &TcpStream, buffer: &mut [u8], limit: Duration) -> io::Result<usize> {
+    // A socket does not accept a timeout of zero.
+    if limit.is_zero() {
+        stream.set_nonblocking(true)?;
+        let read = stream.read(buffer);
+        return stream.set_nonblocking(false).and(read);
+    }
+    stream.set_read_timeout(Some(limit))?;
+    loop {
+        match stream.read(buffer) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            read => return read,
+        }
+    }
+}
+
+fn error_from_reply(why: &[u8]) -> Error {
+    let detail = String::from_utf8_lossy(why).into_owned();
+    let reason = match detail.split(' ').next() {
+        Some("UNKNOWN") => return Error::Unknown { detail },
+        Some("CLUSTERDOWN" | "LOADING") => Reason::NotServed,
+        Some("NOAUTH") => Reason::Unauthorised,
+        Some("OOM") => Reason::OutOfMemory,
+        Some("BUSY" | "MISCONF") => Reason::Busy,
+        _ => Reason::Malformed,
+    };
+    Error::Refused { reason, detail }
+}
