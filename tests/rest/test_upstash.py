@@ -87,6 +87,24 @@ def test_no_request_leaves_its_state_to_the_next(rest):
     assert rest.ask("POST", "/", ["GET", "n"]).json == {"result": "1"}
 
 
+def test_commands_that_would_wait_or_subscribe_are_refused(rest: Gateway) -> None:
+    lines = ["blpop k 0", "BRPOP k 0", "BLMOVE k k LEFT LEFT 0", "BRPOPLPUSH k k 0"]
+    lines += ["BLMPOP 0 1 k LEFT", "BZPOPMIN k 0", "BZPOPMAX k 0", "BZMPOP 0 1 k MIN"]
+    lines += ["XREAD COUNT 1 block 0 STREAMS k $", "XREADGROUP GROUP STREAMS c BLOCK 0 STREAMS k >"]
+    lines += ["SUBSCRIBE a", "PSUBSCRIBE *", "SSUBSCRIBE a", "CLIENT TRACKING ON"]
+    for command in map(str.split, lines):
+        assert "not allowed over REST" in rest.ask("POST", "/", command).json["error"], command
+        refusal, last = rest.ask("POST", "/pipeline", [command, ["PING"]]).json
+        assert "not allowed over REST" in refusal["error"] and last == {"result": "PONG"}
+
+
+def test_a_stream_a_group_and_a_consumer_may_be_named_block(rest: Gateway) -> None:
+    lines = ["XGROUP CREATE BLOCK BLOCK $ MKSTREAM", "XREAD STREAMS BLOCK 0"]
+    lines += ["XREADGROUP GROUP BLOCK BLOCK STREAMS BLOCK >"]
+    results = rest.ask("POST", "/pipeline", [line.split() for line in lines]).json
+    assert results == [{"result": "OK"}, {"result": None}, {"result": None}]
+
+
 def test_a_pipeline_that_is_long_both_ways_gets_through(rest):
     word = "v" * 10_000
     assert rest.ask("POST", "/pipeline", [["ECHO", word]] * 1200).json == [{"result": word}] * 1200

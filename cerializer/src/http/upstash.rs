@@ -26,7 +26,15 @@ const REJECTED_CONNECTION_COMMANDS: &str = "AUTH CLIENT DISCARD EXEC HELLO MONIT
     UNSUBSCRIBE UNWATCH WATCH";
 
 /// Rejected operator commands: the token grants access to keys, not to nodes or their password.
-const REJECTED_ADMIN_COMMANDS: &str = "ACL CLUSTER CONFIG DEBUG SHUTDOWN SLOWLOG";
+const REJECTED_ADMIN_COMMANDS: &str = "ACL CLUSTER CONFIG DEBUG SENTINEL SHUTDOWN SLOWLOG";
+
+/// Rejected: a waiting command holds a permit that other requests need, and an element that it pops
+/// is lost if the request has timed out.
+const REJECTED_BLOCKING_COMMANDS: &str =
+    "BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN";
+
+/// The commands that wait only if they have the option `BLOCK`.
+const STREAM_READ_COMMANDS: &str = "XREAD XREADGROUP";
 
 /// What a request body holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -87,8 +95,9 @@ impl Call {
     fn parse_and_add_command(&mut self, text: &[u8]) -> Result<(), Problem> {
         let args: AtMost<&RawValue, ARGS_MAX> = json::parse(text, EXAMPLE_COMMAND)?;
         let args = args.0.into_iter().map(arg).collect::<Result<Vec<_>, _>>()?;
-        let name = args.first().ok_or_else(|| Problem::bad_request("a command is empty"))?;
-        let refusal = command_rejection_message(name);
+        let (name, rest) =
+            args.split_first().ok_or_else(|| Problem::bad_request("a command is empty"))?;
+        let refusal = command_rejection_message(name, rest);
         match &refusal {
             None => self.commands.push(&args),
             Some(_) if self.shape == Shape::Pipeline => {}
@@ -205,11 +214,40 @@ fn arg(raw: &RawValue) -> Result<Cow<'_, [u8]>, Problem> {
     }
 }
 
-fn command_rejection_message(name: &[u8]) -> Option<String> {
-    let mut refused =
-        REJECTED_CONNECTION_COMMANDS.split(' ').chain(REJECTED_ADMIN_COMMANDS.split(' '));
-    let name = refused.find(|refused| refused.as_bytes().eq_ignore_ascii_case(name))?;
-    Some(format!("ERR {name} is not allowed over REST: use a Redis client"))
+fn command_rejection_message(name: &[u8], args: &[Cow<'_, [u8]>]) -> Option<String> {
+    let find_in = |names: &'static str| {
+        names.split(' ').find(|listed| listed.as_bytes().eq_ignore_ascii_case(name))
+    };
+    if let Some(name) = find_in(REJECTED_BLOCKING_COMMANDS) {
+        return Some(format!(
+            "ERR {name} is not allowed over REST: use a non-blocking command or a Redis client"
+        ));
+    }
+    if let Some(name) = find_in(STREAM_READ_COMMANDS).filter(|_| has_block_option(args)) {
+        return Some(format!(
+            "ERR {name} with BLOCK is not allowed over REST: omit BLOCK or use a Redis client"
+        ));
+    }
+    let name =
+        find_in(REJECTED_CONNECTION_COMMANDS).or_else(|| find_in(REJECTED_ADMIN_COMMANDS))?;
+    let is_subscription = matches!(name, "SUBSCRIBE" | "PSUBSCRIBE");
+    let or = if is_subscription { "GET /v1/channels or " } else { "" };
+    Some(format!("ERR {name} is not allowed over REST: use {or}a Redis client"))
+}
+
+/// Whether the arguments of `XREAD` or `XREADGROUP` have the option `BLOCK`. A group, a consumer or
+/// a stream may have the name of an option.
+fn has_block_option(args: &[Cow<'_, [u8]>]) -> bool {
+    let mut args = args.iter();
+    while let Some(option) = args.next().filter(|arg| !arg.eq_ignore_ascii_case(b"STREAMS")) {
+        if option.eq_ignore_ascii_case(b"BLOCK") {
+            return true;
+        }
+        if option.eq_ignore_ascii_case(b"GROUP") {
+            args.nth(1);
+        }
+    }
+    false
 }
 
 /// Why a transaction was aborted, from the first token of each reply from MULTI to EXEC.
