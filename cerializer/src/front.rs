@@ -4,7 +4,9 @@
 //! * [`activity`]: inactivity timeouts.
 //! * [`service`]: dispatches requests to their handlers.
 //! * `access`, `admission`: which requests are allowed, and how many may run at once.
-//! * `read`, `write`, `listing`, `batch`, `import`, `export`, `commands`, `watch`: the handlers.
+//! * `read`, `write`, `listing`, `batch`, `import`, `export`, `commands`, `watch`, `channels`: the
+//!   handlers.
+//! * `event_stream`: the responses of `watch` and `channels`.
 //! * `errors`: the problem that a client gets for each error of a node.
 //! * [`metrics`]: Prometheus metrics.
 
@@ -13,10 +15,12 @@ pub mod activity;
 mod admission;
 mod batch;
 mod body;
+mod channels;
 mod commands;
 mod descriptors;
 mod download;
 mod errors;
+mod event_stream;
 mod export;
 mod import;
 pub mod listener;

@@ -2,6 +2,7 @@
 //! responses.
 //!
 //! * [`route`]: routing, and the key in a path.
+//! * [`resource`]: the routes, and the paths of channels.
 //! * [`percent`]: the percent-encoding of URLs.
 //! * [`query`]: query parameters.
 //! * [`ttl`]: times to live, such as `60s`.
@@ -25,11 +26,13 @@
 //! * [`long_value`]: a value in JSON that is decoded in chunks.
 //! * [`upstash`]: Redis commands in JSON.
 //! * [`event`]: changes as server-sent events.
+//! * `channel`: channel names, and messages as server-sent events.
 //! * [`openapi`]: the OpenAPI description.
 
 pub mod accept;
 pub mod base64;
 pub mod bearer;
+pub(crate) mod channel;
 pub mod collection;
 pub mod condition;
 pub mod cors;
@@ -46,6 +49,7 @@ pub mod problem;
 pub mod query;
 pub mod range;
 pub mod reply;
+pub mod resource;
 pub mod route;
 pub mod tag;
 pub mod ttl;

@@ -1,4 +1,4 @@
-"""Reads the server-sent events of /v1/watch, as a browser would."""
+"""Reads the server-sent events of /v1/watch and /v1/channels, as a browser would."""
 
 import contextlib
 import json

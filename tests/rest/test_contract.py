@@ -53,8 +53,9 @@ class Contract:
     def ask(self, rest, method, path, key="k", query=None, **more):
         query = query or ("op=append" if method == "POST" and "{key}" in path else "")
         query = query or ("for=1ms" if path.endswith("/watch") else "")
+        query = query or ("for=1ms&name=c" if path.endswith("/channels") else "")
         more.setdefault("body", BODIES.get((method, path)))
-        answer = rest.ask(method, f"{path.format(key=key, database=0)}?{query}", **more)
+        answer = rest.ask(method, f"{path.format(key=key, name='c', database=0)}?{query}", **more)
         response = self.responses[method, path].get(str(answer.status))
         assert response, f"{method} {path} is not described with {answer}"
         self.check(response, answer)
@@ -112,7 +113,7 @@ def walk_bad_requests(contract, rest):
     for path in contract.api["paths"]:
         allowed = {method for method in METHODS if (method, path) in contract.responses}
         for method in set(METHODS) - allowed:
-            answer = rest.ask(method, path.format(key="k", database=0))
+            answer = rest.ask(method, path.format(key="k", name="c", database=0))
             assert (answer.status, set(answer.headers["Allow"].split(", "))) == (405, allowed)
 
 

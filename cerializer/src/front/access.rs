@@ -5,7 +5,7 @@ use hyper::{Method, Request};
 use crate::config::Config;
 use crate::http::cors::Origins;
 use crate::http::problem::{Kind, Problem};
-use crate::http::route::Route;
+use crate::http::resource::Resource;
 use crate::http::{bearer, host};
 
 /// The tokens and the allowed origins.
@@ -25,15 +25,15 @@ impl AccessPolicy {
         }
     }
 
-    /// Admits a request with the token, or a safe method (such as GET) with the read token, which a
-    /// watch may pass as `?token=`. If no token is configured, checks `Host` and `Origin` instead.
+    /// Admits a request with the token, or a safe method (such as GET) with the read token, which
+    /// an event stream may pass as `?token=`. Without `--token`, checks `Host` and `Origin`.
     pub(super) fn authorize<B>(&self, request: &Request<B>) -> Result<(), Problem> {
         let Some(token) = &self.token else { return self.authorize_without_token(request) };
         let carries = |token| bearer::carries(request.headers(), token);
         // A browser's EventSource cannot send headers. URLs end up in logs, so only the read token
         // is accepted in the query.
-        let is_watch = || Route::of(request.uri().path()) == Route::Watch;
-        let is_in_query = |token| is_watch() && bearer::is_in_query(request.uri().query(), token);
+        let is_stream = || Resource::of(request.uri().path()).is_event_stream();
+        let is_in_query = |token| is_stream() && bearer::is_in_query(request.uri().query(), token);
         if carries(token) {
             Ok(())
         } else if !self
@@ -41,7 +41,7 @@ impl AccessPolicy {
             .as_deref()
             .is_some_and(|token| carries(token) || is_in_query(token))
         {
-            let or = if is_watch() { ", or the read token as ?token=" } else { "" };
+            let or = if is_stream() { ", or the read token as ?token=" } else { "" };
             Err(Problem::new(Kind::Unauthorised, format!("send Authorization: Bearer TOKEN{or}")))
         } else if request.method().is_safe() {
             Ok(())

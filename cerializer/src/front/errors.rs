@@ -57,6 +57,16 @@ pub(super) fn problem_from_failure(failure: &Failure, is_write: bool) -> Problem
 pub(super) fn fail_on_error_reply(replies: Vec<u8>) -> Result<Vec<u8>, Problem> {
     let error = resp::tokens(&replies).find(|token| matches!(token, Token::Error(_)));
     let Some(Token::Error(why)) = error else { return Ok(replies) };
+    Err(problem_from_error_reply(why, Kind::BadRequest))
+}
+
+/// The problem for an error reply to `PUBLISH` or `SUBSCRIBE`. Their arguments are validated, so an
+/// error without a specific code is the cluster's, such as a member that is too old.
+pub(super) fn problem_from_pubsub_error(why: &[u8]) -> Problem {
+    problem_from_error_reply(why, Kind::BadGateway)
+}
+
+fn problem_from_error_reply(why: &[u8], default: Kind) -> Problem {
     let why = String::from_utf8_lossy(why);
     let why = why.trim_start_matches("EXECABORT Transaction discarded because of: ");
     let kind = match why.split(' ').next() {
@@ -64,9 +74,9 @@ pub(super) fn fail_on_error_reply(replies: Vec<u8>) -> Result<Vec<u8>, Problem> 
         Some("CLUSTERDOWN" | "LOADING") => Kind::NotServed,
         Some("BUSY" | "MISCONF") => Kind::Busy,
         Some("OOM") => Kind::OutOfMemory,
-        _ => Kind::BadRequest,
+        _ => default,
     };
-    Err(Problem::new(kind, why))
+    Problem::new(kind, why)
 }
 
 #[cfg(test)]

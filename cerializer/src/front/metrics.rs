@@ -11,7 +11,7 @@ use prometheus::{
 };
 
 use crate::http::event::Reset;
-use crate::http::route::Route;
+use crate::http::resource::Resource;
 use crate::upstream::answer::Failure;
 use crate::upstream::cluster::Cluster;
 
@@ -30,6 +30,7 @@ const HTTP_METHOD_LABELS: [&str; 7] = ["GET", "HEAD", "PUT", "DELETE", "POST", "
 #[derive(Debug)]
 pub struct Metrics {
     pub(super) watch: WatchMetrics,
+    pub(super) channels: ChannelMetrics,
     registry: Registry,
     requests: IntCounterVec,
     request_durations: HistogramVec,
@@ -38,8 +39,8 @@ pub struct Metrics {
     upstream_connections: IntGauge,
     upstream_errors: IntCounterVec,
     /// Cached counters: looking one up by its labels costs more than incrementing it.
-    cached_request_counters: RefCell<BTreeMap<(usize, Route, u16), IntCounter>>,
-    cached_duration_histograms: RefCell<BTreeMap<(usize, Route), Histogram>>,
+    cached_request_counters: RefCell<BTreeMap<(usize, Resource, u16), IntCounter>>,
+    cached_duration_histograms: RefCell<BTreeMap<(usize, Resource), Histogram>>,
     in_flight_count: Cell<i64>,
 }
 
@@ -91,6 +92,7 @@ impl Metrics {
         registry.register(Box::new(upstream_errors.clone()))?;
         Ok(Self {
             watch: WatchMetrics::new(&registry)?,
+            channels: ChannelMetrics::new(&registry)?,
             registry,
             requests,
             request_durations,
@@ -111,7 +113,14 @@ impl Metrics {
     }
 
     /// Records a finished request in the request counter and the duration histogram.
-    pub fn count(&self, method: &Method, route: Route, status: StatusCode, took: Duration) {
+    pub fn count(
+        &self,
+        method: &Method,
+        route: impl Into<Resource>,
+        status: StatusCode,
+        took: Duration,
+    ) {
+        let route = route.into();
         let method = HTTP_METHOD_LABELS.iter().position(|name| *name == method.as_str());
         let method = method.unwrap_or(HTTP_METHOD_LABELS.len() - 1);
         let mut cached_counters = self.cached_request_counters.borrow_mut();
@@ -173,6 +182,37 @@ impl WatchMetrics {
         registry.register(Box::new(change_events_sent.clone()))?;
         registry.register(Box::new(reset_events_sent.clone()))?;
         Ok(Self { connected_clients, change_events_sent, reset_events_sent })
+    }
+}
+
+/// The metrics of `/v1/channels`.
+#[derive(Clone, Debug)]
+pub(super) struct ChannelMetrics {
+    pub(super) connected_clients: IntGauge,
+    pub(super) message_events_sent: IntCounter,
+    pub(super) reset_events_sent: IntCounterVec,
+}
+
+impl ChannelMetrics {
+    fn new(registry: &Registry) -> prometheus::Result<Self> {
+        let clients = prefixed_metric_opts("channel_clients", "Open subscriber connections.");
+        let messages = prefixed_metric_opts("channel_messages_total", "Messages sent to clients.");
+        let resets = prefixed_metric_opts(
+            "channel_resets_total",
+            "Reset events sent to subscribers, by reason.",
+        );
+        let metrics = Self {
+            connected_clients: IntGauge::with_opts(clients)?,
+            message_events_sent: IntCounter::with_opts(messages)?,
+            reset_events_sent: IntCounterVec::new(resets, &["reason"])?,
+        };
+        for reset in [Reset::Gap, Reset::TooSlow] {
+            metrics.reset_events_sent.with_label_values(&[reset.label()]);
+        }
+        registry.register(Box::new(metrics.connected_clients.clone()))?;
+        registry.register(Box::new(metrics.message_events_sent.clone()))?;
+        registry.register(Box::new(metrics.reset_events_sent.clone()))?;
+        Ok(metrics)
     }
 }
 

@@ -12,12 +12,14 @@ use super::access::AccessPolicy;
 use super::activity::Connections;
 use super::admission::AdmissionControl;
 use super::body::{Inbound, next_chunk};
+use super::channels::connection::SharedConnection;
 use super::metrics::Metrics;
 use super::watch::feeds::Feeds;
 use crate::clock::stopwatch;
 use crate::config::Config;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
+use crate::http::resource::Resource;
 use crate::http::route::Route;
 use crate::http::upstash::Shape;
 use crate::http::{cors, head, host, openapi, query};
@@ -32,6 +34,9 @@ pub struct Service {
     pub(super) node_timeout: Duration,
     pub(super) admission: AdmissionControl,
     pub(super) watch_feeds: Rc<Feeds>,
+    pub(super) channels: Rc<SharedConnection>,
+    /// Half of all connections: the rest is for requests.
+    pub(super) event_streams_max: usize,
     connections: Rc<Connections>,
     access: AccessPolicy,
     metrics: Metrics,
@@ -50,6 +55,11 @@ impl Service {
         connections: Rc<Connections>,
     ) -> prometheus::Result<Rc<Self>> {
         let metrics = Metrics::new()?;
+        let channels = SharedConnection::new(
+            Rc::clone(&cluster),
+            config.node_timeout,
+            metrics.channels.clone(),
+        );
         Ok(Rc::new(Self {
             cluster,
             body_bytes_max: config.body_bytes_max,
@@ -59,15 +69,18 @@ impl Service {
             connections,
             access: AccessPolicy::from_config(config),
             watch_feeds: Feeds::new(config, metrics.watch.clone()),
+            channels,
+            event_streams_max: config.connections_max.div_ceil(2) as usize,
             metrics,
             stopping: Cell::new(false),
         }))
     }
 
-    /// Starts the shutdown: fails the readiness check, and closes the endless watch streams.
+    /// Starts the shutdown: fails the readiness check, and closes the endless event streams.
     pub fn stop(&self) {
         self.stopping.set(true);
         self.watch_feeds.stop();
+        self.channels.stop();
     }
 
     /// Answers one request: dispatches it, turns a problem into its response, adds the CORS
@@ -75,17 +88,17 @@ impl Service {
     pub async fn answer(self: &Rc<Self>, request: Request<Inbound>) -> Reply {
         let started_at = stopwatch();
         let _in_flight = self.metrics.begin();
-        let route = Route::of(request.uri().path());
+        let resource = Resource::of(request.uri().path());
         let method = request.method().clone();
         let origin = self.access.origins.allowed(&request);
-        let mut reply = match self.dispatch(route, request).await {
+        let mut reply = match self.dispatch(resource, request).await {
             Ok(reply) => reply,
-            Err(problem) if route.takes_commands() => problem.with_error().reply(),
+            Err(problem) if resource.takes_commands() => problem.with_error().reply(),
             Err(problem) => problem.reply(),
         };
         self.access.origins.grant(origin, &mut reply);
         let took = stopwatch().saturating_sub(started_at);
-        self.metrics.count(&method, route, reply.status(), took);
+        self.metrics.count(&method, resource, reply.status(), took);
         reply
     }
 
@@ -94,14 +107,18 @@ impl Service {
     /// future as large as the largest branch.
     async fn dispatch(
         self: &Rc<Self>,
-        route: Route,
+        resource: Resource,
         request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
         head::check(&request)?;
         if cors::is_preflight(&request) {
             self.access.origins.check(&request)?;
-            return Ok(cors::preflight_reply(&request, route.allow()));
+            return Ok(cors::preflight_reply(&request, resource.allow()));
         }
+        let Resource::Route(route) = resource else {
+            self.access.authorize(&request)?;
+            return Box::pin(self.dispatch_channels(resource, request)).await;
+        };
         if !route.is_open(request.method()) {
             self.access.authorize(&request)?;
         }
@@ -125,6 +142,18 @@ impl Service {
             }
             (route, Method::GET | Method::HEAD) => self.dispatch_get(route, request.uri()).await,
             (route, _) => Err(Problem::method_not_allowed(route.allow())),
+        }
+    }
+
+    async fn dispatch_channels(
+        &self,
+        resource: Resource,
+        request: Request<Inbound>,
+    ) -> Result<Reply, Problem> {
+        match (resource, request.method()) {
+            (Resource::Channel, &Method::POST) => self.publish(request).await,
+            (Resource::Channels, &Method::GET | &Method::HEAD) => self.subscribe(&request).await,
+            _ => Err(Problem::method_not_allowed(resource.allow())),
         }
     }
 

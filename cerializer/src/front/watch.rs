@@ -10,23 +10,17 @@ mod subscriber;
 mod waiters;
 
 use std::rc::Rc;
-use std::time::Duration;
 
-use hyper::header::{ACCEPT, HeaderValue};
-use hyper::{Request, StatusCode};
-use tokio::sync::mpsc;
+use hyper::Request;
+use hyper::header::HeaderValue;
 
 use super::body::Inbound;
+use super::event_stream;
 use super::service::Service;
 use crate::http::problem::Problem;
-use crate::http::reply::{Body, Reply, whole};
-use crate::http::{event, percent, query, route, ttl};
+use crate::http::reply::Reply;
+use crate::http::{percent, query, route};
 use subscriber::Subscriber;
-
-/// The keepalive interval of an event stream. Only a write detects a client that is gone.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-
-const SSE_CONTENT_TYPE: &str = "text/event-stream";
 
 impl Service {
     /// `GET /v1/watch`: subscribes to the database's feed, resuming after `Last-Event-ID` or
@@ -37,18 +31,15 @@ impl Service {
         let [prefix, after, duration, _] =
             query::parse(request.uri().query(), ["prefix", "after", "for", "token"])
                 .map_err(Problem::bad_request)?;
-        let duration =
-            duration.map(|text| ttl::parse(&text).map(Duration::from_millis)).transpose();
-        let duration = duration.map_err(|error| Problem::bad_request(format!("for: {error}")))?;
+        let duration = event_stream::parse_duration(duration.as_deref())?;
         let last_id = request.headers().get("last-event-id").map(HeaderValue::as_bytes);
-        let wants_events =
-            request.headers().get(ACCEPT).is_some_and(|kind| kind == SSE_CONTENT_TYPE);
-        let backlog = match self.watch_feeds.add_subscriber(database, &self.cluster).await {
-            // A browser's EventSource never reconnects after an error status.
-            Err(problem) if wants_events || last_id.is_some() => {
-                return Ok(whole(StatusCode::OK, SSE_CONTENT_TYPE, event::problem(&problem)));
-            }
-            joined => joined?,
+        let joined = async {
+            self.check_event_stream_limit()?;
+            self.watch_feeds.add_subscriber(database, &self.cluster).await
+        };
+        let backlog = match joined.await {
+            Ok(backlog) => backlog,
+            Err(problem) => return event_stream::refuse(request, problem),
         };
         let prefix = prefix.unwrap_or_default().into_owned();
         let export = request.uri().path().replace("/watch", "/bulk");
@@ -59,15 +50,12 @@ impl Service {
             prefix,
             resync_export_url_path,
             last_consumed_event_number: 0,
-            keepalive_interval: KEEPALIVE_INTERVAL.min(self.body_timeout / 2),
+            keepalive_interval: self.keepalive_interval(),
         };
         let first = subscriber
             .seek_and_encode_first_event(last_id.or(after.as_deref()).filter(|id| !id.is_empty()));
-        let (client, events) = mpsc::channel(1);
-        tokio::task::spawn_local(subscriber.run(first, duration.unwrap_or(Duration::MAX), client));
-        let mut reply = whole(StatusCode::OK, SSE_CONTENT_TYPE, "").map(|_| Body::streamed(events));
-        // Otherwise nginx delays events until its buffer is full.
-        reply.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+        let (client, reply) = event_stream::open();
+        tokio::task::spawn_local(subscriber.run(first, duration, client));
         Ok(reply)
     }
 }

@@ -125,14 +125,17 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::http::resource::Resource;
 
     #[test]
     fn every_route_is_described_with_its_methods() {
         let paths = &build_spec()["paths"];
-        let routes = paths.as_object().unwrap().keys().map(|path| Route::of(path));
-        assert!(routes.collect::<BTreeSet<_>>().iter().eq(&Route::ALL[..Route::ALL.len() - 1]));
+        let resources = paths.as_object().unwrap().keys().map(|path| Resource::of(path));
+        let routes = Route::ALL.into_iter().filter(|route| *route != Route::None);
+        let served = routes.map(Resource::from).chain([Resource::Channels, Resource::Channel]);
+        assert_eq!(resources.collect::<BTreeSet<_>>(), served.collect());
         for (path, item) in paths.as_object().unwrap() {
-            let route = Route::of(path);
+            let route = Resource::of(path);
             let names = item.as_object().unwrap().keys();
             let described: BTreeSet<_> =
                 names.filter(|name| *name != "parameters").cloned().collect();

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use piccolo_schema::ids::Slot;
 use piccolo_schema::kv::{self, Op, Reason};
+use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 use super::answer::{Answer, Failure};
@@ -109,7 +110,8 @@ impl Cluster {
         &self,
         key: Key<'_>,
     ) -> Result<(Rc<Node>, BodyConnection), Failure> {
-        self.connect_with_failover(key, async |node| node.body_connection().await).await
+        let connect = async |node: &Node| node.body_connection().await;
+        self.connect_with_failover(self.leader(key.slot()), connect).await
     }
 
     /// A RESP connection in the database of `key`, to its leader or else to another node.
@@ -119,17 +121,29 @@ impl Cluster {
     /// No node can be reached.
     pub async fn redis(&self, key: Key<'_>) -> Result<redis::Connection, Failure> {
         let connect = async |node: &Node| node.redis(&self.idle).await?.select(key.database).await;
-        Ok(self.connect_with_failover(key, connect).await?.1)
+        Ok(self.connect_with_failover(self.leader(key.slot()), connect).await?.1)
     }
 
-    /// Runs `connect` on the leader of `key`, then on other nodes, up to `NODES_TRIED_MAX` in all.
+    /// A new, authenticated RESP connection that never enters the pool, to any node. Prefers
+    /// another node to `avoided`.
+    pub(crate) async fn dedicated_redis(
+        &self,
+        avoided: Option<Rc<Node>>,
+    ) -> Result<(Rc<Node>, TcpStream), Failure> {
+        // A pooled connection may lead to a frozen node, which the handshake of a new one detects.
+        let no_pool = redis::IdlePool::default();
+        let connect = async |node: &Node| Ok(node.redis(&no_pool).await?.into_stream());
+        self.connect_with_failover(Some(self.pick_untried_node(avoided.as_slice())), connect).await
+    }
+
+    /// Runs `connect` on `preferred`, then on other nodes, up to `NODES_TRIED_MAX` in all.
     /// Counts each failure, and returns the last if none succeeds.
     async fn connect_with_failover<T>(
         &self,
-        key: Key<'_>,
+        preferred: Option<Rc<Node>>,
         connect: impl AsyncFn(&Node) -> Result<T, Failure>,
     ) -> Result<(Rc<Node>, T), Failure> {
-        let mut node = self.leader(key.slot()).unwrap_or_else(|| self.pick_untried_node(&[]));
+        let mut node = preferred.unwrap_or_else(|| self.pick_untried_node(&[]));
         let mut tried = Vec::new();
         loop {
             let failure = match connect(&node).await {

@@ -76,6 +76,11 @@ impl Connection {
         Ok(Self { database, ..self })
     }
 
+    /// The socket, for a caller that does not alternate between commands and replies.
+    pub(super) fn into_stream(self) -> TcpStream {
+        self.stream
+    }
+
     /// Sends `commands` and returns their replies. Fails if those reach `READ_BUFFER_BYTES`.
     async fn send_setup_commands(&self, commands: &Commands) -> io::Result<Vec<u8>> {
         let replies = self.exchange(commands, |bytes| bytes < READ_BUFFER_BYTES).await?;
@@ -122,7 +127,7 @@ async fn with_connect_timeout<T>(step: impl Future<Output = io::Result<T>>) -> R
 
 /// The bytes that a nonblocking read or write transferred; 0 if it would block. A result of 0 bytes
 /// means that the node has closed the connection, and becomes an error.
-fn transferred_bytes(result: io::Result<usize>) -> io::Result<usize> {
+pub(crate) fn transferred_bytes(result: io::Result<usize>) -> io::Result<usize> {
     match result {
         Ok(0) => Err(io::Error::other("the node closed the connection")),
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),

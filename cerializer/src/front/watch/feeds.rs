@@ -42,8 +42,6 @@ type NoticeBatch = Result<Vec<Notice>, Error>;
 pub(in crate::front) struct Feeds {
     backlogs: RefCell<BTreeMap<Database, watch::Sender<Backlog>>>,
     greeting: Greeting,
-    /// Half of all connections: the rest is for requests.
-    clients_max: usize,
     pub(super) metrics: WatchMetrics,
 }
 
@@ -53,7 +51,6 @@ impl Feeds {
         Rc::new(Self {
             backlogs: RefCell::default(),
             greeting: Greeting { password, name: "cerializer-watch".to_owned(), pieces: false },
-            clients_max: config.connections_max.div_ceil(2) as usize,
             metrics,
         })
     }
@@ -70,17 +67,12 @@ impl Feeds {
     }
 
     /// Subscribes a client to a database's backlog. Returns once every later change is certain to
-    /// reach the backlog. Starts the feed if there is none. Fails with `Busy` at `clients_max`.
+    /// reach the backlog. Starts the feed if there is none.
     pub(super) async fn add_subscriber(
         self: &Rc<Self>,
         database: Database,
         cluster: &Cluster,
     ) -> Result<watch::Receiver<Backlog>, Problem> {
-        if self.clients() >= self.clients_max {
-            let detail =
-                format!("at most {} watchers: half of --connections-max", self.clients_max);
-            return Err(Problem::new(Kind::Busy, detail));
-        }
         let running = self.backlogs.borrow().get(&database).map(watch::Sender::subscribe);
         let mut backlog = running.map_or_else(|| self.start_feed(database, cluster), Ok)?;
         let started_or_failed =

@@ -1,0 +1,66 @@
+//! Pub/Sub: `POST /v1/channels/NAME` publishes, and `GET /v1/channels` streams messages as
+//! server-sent events.
+//!
+//! All clients share one [`connection`] to a node, on which each topic is subscribed once
+//! ([`subscriptions`]). Recent messages are kept in a [`backlog`], and each client holds only its
+//! position in that ([`subscriber`]). So the connection never waits for a client.
+
+mod backlog;
+pub(super) mod connection;
+mod subscriber;
+mod subscriptions;
+
+use hyper::{Request, StatusCode};
+
+use super::body::Inbound;
+use super::errors::problem_from_pubsub_error;
+use super::event_stream;
+use super::service::Service;
+use crate::http::channel::{self, MESSAGE_BYTES_MAX, SubscribeQuery};
+use crate::http::problem::{Kind, Problem};
+use crate::http::reply::{Reply, whole};
+use crate::http::{envelope, query};
+use crate::key::Key;
+use crate::resp::{self, Commands, Token};
+use subscriber::Subscriber;
+
+impl Service {
+    /// `POST /v1/channels/NAME`: publishes the body, at most once.
+    pub(super) async fn publish(&self, mut request: Request<Inbound>) -> Result<Reply, Problem> {
+        let name = channel::name_in_path(request.uri().path())?;
+        let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
+        let bytes_max = MESSAGE_BYTES_MAX.min(self.body_bytes_max as usize);
+        let message = self.buffer_body(request.body_mut(), bytes_max).await?;
+        let command = Commands::of(&[b"PUBLISH", &name[..], &message[..]]);
+        // Any node can publish. The name only spreads the channels over the nodes.
+        let key = Key { name: &name, ..Key::NONE };
+        let reservation = &mut self.admission.empty_memory_reservation();
+        let reply = self.execute_resp_commands(key, &command, reservation).await?;
+        match resp::tokens(&reply).next() {
+            Some(Token::Integer(receivers)) => {
+                let body = envelope::json(&serde_json::json!({ "receivers": receivers }));
+                Ok(whole(StatusCode::OK, "application/json", body))
+            }
+            Some(Token::Error(why)) => Err(problem_from_pubsub_error(why)),
+            _ => Err(Problem::new(Kind::OutcomeUnknown, "the node's reply is not a count")),
+        }
+    }
+
+    /// `GET /v1/channels`: waits until a node has confirmed the topics, and spawns the task that
+    /// streams events.
+    pub(super) async fn subscribe(&self, request: &Request<Inbound>) -> Result<Reply, Problem> {
+        let SubscribeQuery { topics, duration } = SubscribeQuery::parse(request.uri().query())?;
+        let duration = event_stream::parse_duration(duration.as_deref())?;
+        let started = async {
+            self.check_event_stream_limit()?;
+            Subscriber::start(&self.channels, topics).await
+        };
+        let subscriber = match started.await {
+            Ok(subscriber) => subscriber,
+            Err(problem) => return event_stream::refuse(request, problem),
+        };
+        let (client, reply) = event_stream::open();
+        tokio::task::spawn_local(subscriber.run(duration, self.keepalive_interval(), client));
+        Ok(reply)
+    }
+}

@@ -1,0 +1,173 @@
+//! The RESP connection that all subscribers share. It exists while there are subscribers, and moves
+//! to another node when it fails.
+
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::BufMut as _;
+use piccolo_client::pubsub::Incoming;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+
+use super::subscriptions::{ClientId, Subscriptions};
+use crate::clock::stopwatch;
+use crate::front::errors::problem_from_failure;
+use crate::front::metrics::ChannelMetrics;
+use crate::upstream::answer::Failure;
+use crate::upstream::cluster::Cluster;
+use crate::upstream::redis::transferred_bytes;
+use crate::upstream::socket::READ_BYTES;
+
+/// The interval of pings. A frozen or powered-off machine does not close its connections.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause before connecting again.
+const RECONNECT_DELAY: Duration = Duration::from_millis(250);
+
+/// The state that all subscribers share.
+#[derive(Debug)]
+pub(in crate::front) struct SharedConnection {
+    pub(super) subscriptions: RefCell<Subscriptions>,
+    pub(super) metrics: ChannelMetrics,
+    pub(super) is_stopping: Cell<bool>,
+    cluster: Rc<Cluster>,
+    node_timeout: Duration,
+    last_client_id: Cell<ClientId>,
+    is_task_running: Cell<bool>,
+    topics_changed: Notify,
+}
+
+impl SharedConnection {
+    pub(in crate::front) fn new(
+        cluster: Rc<Cluster>,
+        node_timeout: Duration,
+        metrics: ChannelMetrics,
+    ) -> Rc<Self> {
+        Rc::new(Self {
+            subscriptions: RefCell::default(),
+            metrics,
+            is_stopping: Cell::new(false),
+            cluster,
+            node_timeout,
+            last_client_id: Cell::new(0),
+            is_task_running: Cell::new(false),
+            topics_changed: Notify::new(),
+        })
+    }
+
+    pub(in crate::front) fn clients(&self) -> usize {
+        self.metrics.connected_clients.get() as usize
+    }
+
+    /// Closes every event stream.
+    pub(in crate::front) fn stop(&self) {
+        self.is_stopping.set(true);
+        self.subscriptions.borrow().wake_all();
+    }
+
+    /// Counts a client, which must join its topics before it yields.
+    pub(super) fn add_client(self: &Rc<Self>) -> ClientId {
+        if !self.is_task_running.replace(true) {
+            tokio::task::spawn_local(Rc::clone(self).run());
+        }
+        self.metrics.connected_clients.inc();
+        self.topics_changed.notify_one();
+        self.last_client_id.replace(self.last_client_id.get() + 1)
+    }
+
+    pub(super) fn remove_client(&self) {
+        self.metrics.connected_clients.dec();
+        self.topics_changed.notify_one();
+    }
+
+    /// Connects and reconnects until no topic is left, and then frees the backlog.
+    async fn run(self: Rc<Self>) {
+        let mut failed_node = None;
+        while !self.subscriptions.borrow().is_empty() {
+            match self.cluster.dedicated_redis(failed_node.take()).await {
+                Ok((node, stream)) => {
+                    self.subscriptions.borrow_mut().on_connected();
+                    let Err(error) = self.serve(&stream).await else { break };
+                    tracing::warn!("{}: subscribing again: {error}", node.address());
+                    self.subscriptions.borrow_mut().on_disconnected();
+                    let failure = Failure::Lost { sent: true, why: error.to_string() };
+                    self.cluster.record_failure(&failure);
+                    failed_node = Some(node);
+                }
+                Err(failure) => {
+                    let problem = problem_from_failure(&failure, false);
+                    self.subscriptions.borrow_mut().on_connect_failed(problem);
+                }
+            }
+            tokio::time::sleep(RECONNECT_DELAY).await;
+        }
+        self.subscriptions.take();
+        self.is_task_running.set(false);
+    }
+
+    /// Writes commands and reads messages until no topic is left. Fails if the connection breaks,
+    /// or the node owes a reply and sends nothing for `--node-timeout`.
+    async fn serve(&self, stream: &TcpStream) -> io::Result<()> {
+        let (mut input, mut output, mut written_bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut ticked_at, mut responsive_at) = (stopwatch(), stopwatch());
+        while !self.subscriptions.borrow().is_empty() {
+            if written_bytes == output.len() {
+                let unsent = std::mem::take(&mut self.subscriptions.borrow_mut().unsent);
+                (output, written_bytes) = (unsent.bytes, 0);
+            }
+            let unwritten = &output[written_bytes..];
+            let owes_reply = self.subscriptions.borrow().has_unanswered_commands();
+            self.wait_for_work(stream, !unwritten.is_empty()).await?;
+            if !unwritten.is_empty() {
+                written_bytes += transferred_bytes(stream.try_write(unwritten))?;
+            }
+            if self.receive(stream, &mut input)? || !owes_reply {
+                responsive_at = stopwatch();
+            } else if stopwatch() >= responsive_at + self.node_timeout {
+                return Err(io::Error::other("timed out waiting for the node"));
+            }
+            if stopwatch() >= ticked_at + PING_INTERVAL {
+                ticked_at = stopwatch();
+                self.subscriptions.borrow_mut().on_tick();
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Waits until the socket is ready, the topics change, or `PING_INTERVAL` has passed.
+    async fn wait_for_work(&self, stream: &TcpStream, has_output: bool) -> io::Result<()> {
+        let interest =
+            if has_output { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
+        let (mut ready, mut changed) =
+            (pin!(stream.ready(interest)), pin!(self.topics_changed.notified()));
+        let either = poll_fn(|cx| match changed.as_mut().poll(cx) {
+            Poll::Ready(()) => Poll::Ready(Ok(())),
+            Poll::Pending => ready.as_mut().poll(cx).map_ok(drop),
+        });
+        tokio::time::timeout(PING_INTERVAL, either).await.unwrap_or(Ok(()))
+    }
+
+    /// Reads once, and handles the values that are complete. Returns whether any byte arrived.
+    fn receive(&self, stream: &TcpStream, input: &mut Vec<u8>) -> io::Result<bool> {
+        input.reserve(READ_BYTES);
+        // After a long message the buffer is large, and a read that fills it would delay clients.
+        let read_bytes = transferred_bytes(stream.try_read_buf(&mut input.limit(READ_BYTES)))?;
+        let (mut subscriptions, mut parsed_bytes) = (self.subscriptions.borrow_mut(), 0);
+        while let Some((incoming, length)) = Incoming::parse(&input[parsed_bytes..])? {
+            subscriptions.on_incoming(incoming).map_err(io::Error::other)?;
+            parsed_bytes += length;
+        }
+        if parsed_bytes > 0 {
+            input.drain(..parsed_bytes);
+            input.shrink_to(4 * READ_BYTES);
+        }
+        Ok(read_bytes > 0)
+    }
+}

@@ -1,0 +1,115 @@
+//! Pub/Sub over HTTP: the channels that a request names, and the events of a subscription.
+
+use std::collections::BTreeSet;
+
+use piccolo_client::pubsub::{NAME_BYTES_MAX, Topic};
+use serde::Serialize;
+
+use super::envelope::{self, Text};
+use super::event::Reset;
+use super::problem::Problem;
+use super::query::{self, BadQuery};
+use super::{percent, resource};
+
+/// Maximum length of a message that is published or delivered over HTTP. As for an envelope, its
+/// JSON may be six times as long.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 1 << 20;
+
+/// Maximum channels and patterns of one event stream.
+const TOPICS_MAX: usize = 64;
+
+/// The first event: every later message follows.
+pub(crate) const READY_EVENT: &[u8] = b"event: ready\ndata: {}\n\n";
+
+/// A comment, which keeps the connection alive.
+pub(crate) const KEEPALIVE: &[u8] = b":\n\n";
+
+/// The query of `GET /v1/channels`.
+#[derive(Debug, Default)]
+pub(crate) struct SubscribeQuery {
+    pub(crate) topics: BTreeSet<Topic>,
+    /// The value of `for`.
+    pub(crate) duration: Option<Vec<u8>>,
+}
+
+impl SubscribeQuery {
+    /// Unlike other parameters, `name` and `pattern` may be repeated.
+    pub(crate) fn parse(query: Option<&str>) -> Result<Self, Problem> {
+        let mut parsed = Self::default();
+        for part in query.unwrap_or_default().split('&') {
+            let [name, pattern, duration, _] =
+                query::parse(Some(part), ["name", "pattern", "for", "token"])
+                    .map_err(Problem::bad_request)?;
+            if let Some(name) = name {
+                parsed.topics.insert(Topic::Channel(checked_name("name", &name)?));
+            } else if let Some(pattern) = pattern {
+                parsed.topics.insert(Topic::Pattern(checked_name("pattern", &pattern)?));
+            } else if let Some(duration) = duration
+                && parsed.duration.replace(duration.into_owned()).is_some()
+            {
+                return Err(Problem::bad_request(BadQuery::Twice { name: "for" }));
+            }
+        }
+        if !(1..=TOPICS_MAX).contains(&parsed.topics.len()) {
+            let detail = format!("give name=CHANNEL or pattern=GLOB, 1 to {TOPICS_MAX} times");
+            return Err(Problem::bad_request(detail));
+        }
+        Ok(parsed)
+    }
+}
+
+/// The channel of `POST /v1/channels/NAME`: everything after the prefix, percent-decoded.
+pub(crate) fn name_in_path(path: &str) -> Result<Vec<u8>, Problem> {
+    let text = path.strip_prefix(resource::CHANNEL_PREFIX).unwrap_or_default();
+    let name = percent::decode(text.as_bytes()).map_err(|error| {
+        Problem::bad_request(format!("the channel name is not percent-encoded: {error}"))
+    })?;
+    checked_name("the channel name", &name)
+}
+
+/// A `message` event. Its data is one line of JSON, whatever bytes the message holds. A message
+/// above `MESSAGE_BYTES_MAX` is replaced by its length.
+pub(crate) fn message_event(pattern: Option<&[u8]>, channel: &[u8], payload: &[u8]) -> Vec<u8> {
+    let text = (payload.len() <= MESSAGE_BYTES_MAX).then(|| Text::of(payload));
+    let content = match &text {
+        Some(Text::Plain(message)) => Content::Inline { message, encoding: "utf-8" },
+        Some(Text::Bytes { base64 }) => Content::Inline { message: base64, encoding: "base64" },
+        None => Content::Omitted { length: payload.len() },
+    };
+    let data = MessageJson { channel: Text::of(channel), pattern: pattern.map(Text::of), content };
+    let mut event = b"event: message\ndata: ".to_vec();
+    envelope::append(&data, &mut event);
+    event.extend_from_slice(b"\n\n");
+    event
+}
+
+/// A `reset` event: messages may have been missed, and every later message follows.
+pub(crate) fn reset_event(reset: Reset) -> Vec<u8> {
+    format!("event: reset\ndata: {{\"reason\":\"{}\"}}\n\n", reset.label()).into_bytes()
+}
+
+#[derive(Serialize)]
+struct MessageJson<'a> {
+    channel: Text<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pattern: Option<Text<'a>>,
+    #[serde(flatten)]
+    content: Content<'a>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Content<'a> {
+    Inline { message: &'a str, encoding: &'static str },
+    Omitted { length: usize },
+}
+
+fn checked_name(what: &str, name: &[u8]) -> Result<Vec<u8>, Problem> {
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Ok(name.to_vec());
+    }
+    Err(Problem::bad_request(format!(
+        "{what} has {} bytes: give 1 to {NAME_BYTES_MAX}",
+        name.len()
+    )))
+}
