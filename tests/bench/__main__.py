@@ -64,7 +64,7 @@ def main() -> None:
     chosen = {name: BENCHMARKS[name] for name in args.names or BENCHMARKS}
     if args.list:
         for name, benchmark in chosen.items():
-            print(f"{name:14} {benchmark.about}")
+            print(f"{name:15} {benchmark.about}")
         return
     build(list(chosen.values()))
     rows, has_failed = [], False
@@ -74,8 +74,8 @@ def main() -> None:
         missed = run(benchmark, flags)
         has_failed |= missed is None
         result = "FAILED" if missed is None else f"goals missed: {missed}" if missed else "ok"
-        rows.append(f"{name:14} {time.monotonic() - began:7.0f}  {result}")
-    print(f"\n{'benchmark':14} seconds  result", *rows, sep="\n")
+        rows.append(f"{name:15} {time.monotonic() - began:7.0f}  {result}")
+    print(f"\n{'benchmark':15} seconds  result", *rows, sep="\n")
     sys.exit(int(has_failed))
 
 

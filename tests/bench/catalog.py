@@ -62,6 +62,17 @@ BENCHMARKS = {
     "large": Benchmark("memory and latency with values of 64 MiB", python("bench.large"), (NODE,)),
     "many": Benchmark("latency beside an MGET of a million keys", python("bench.many"), (NODE,)),
     "idle": Benchmark("memory of an idle connection", python("bench.idle"), (NODE,)),
+    "messaging": Benchmark(
+        "CPU of PUBLISH, and of LPUSH to a waiting BRPOP",
+        python("bench.messaging"),
+        (NODE, REDIS_SERVER),
+    ),
+    "messaging-scale": Benchmark(
+        "CPU of a message with 12 nodes and with 3", python("bench.messaging_scale"), (NODE,)
+    ),
+    "blocked": Benchmark(
+        "memory and CPU of 10,000 blocked clients", python("bench.blocked"), (NODE, REDIS_SERVER)
+    ),
     "crowds": Benchmark(
         "latency beside idle and greedy clients", python("load.crowds"), (NODE, "prlimit")
     ),

@@ -14,16 +14,11 @@ import time
 from tests.bench.subjects import node_or_redis
 from tests.harness.project import PICCOLO
 from tests.harness.resp import Client
+from tests.harness.usage import private
 
 ALL = 10_000
 # These connections absorb the one-time allocations.
 FIRST = 500
-
-
-def private(server):
-    """The private memory of the process, in KiB."""
-    with open(f"/proc/{server.process.pid}/smaps_rollup") as lines:
-        return sum(int(line.split()[1]) for line in lines if line.startswith("Private_"))
 
 
 def clients(port, count):
@@ -46,7 +41,7 @@ def main():
         held = clients(server.port, FIRST)
         before = private(server)
         held += clients(server.port, ALL - len(held))
-        each = 1024 * (private(server) - before) / (ALL - FIRST)
+        each = (private(server) - before) / (ALL - FIRST)
         print(f"{len(held)} idle connections: {each:.0f} bytes each")
 
 

@@ -4,7 +4,7 @@ import ctypes
 import os
 import subprocess
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from tests.harness.nodes import Server
@@ -29,6 +29,19 @@ def microseconds(server: Server, calls: int, load: str) -> float:
     before = cpu_s([server])
     subprocess.run(command, check=True, capture_output=True)
     return (cpu_s([server]) - before) * 1e6 / calls
+
+
+def idle_cores(servers: Sequence[Server], seconds: float) -> float:
+    """The share of one core that these servers use together while the caller sleeps."""
+    began, before = time.monotonic(), cpu_s(servers)
+    time.sleep(seconds)
+    return (cpu_s(servers) - before) / (time.monotonic() - began)
+
+
+def private(server: Server) -> int:
+    """Resident bytes that no other process shares."""
+    with open(f"/proc/{server.process.pid}/smaps_rollup") as lines:
+        return sum(int(line.split()[1]) for line in lines if line.startswith("Private_")) << 10
 
 
 def resident(server: Server) -> int:
