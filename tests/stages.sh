@@ -241,6 +241,9 @@ stage_crowds() { python3 -m tests.load.crowds; }
 stage full-cache full nodes "18 million requests on a cache that evicts"
 stage_full_cache() { python3 -m tests.load.full_cache; }
 
+stage leader-kills full nodes "100 leaders of queues killed under BRPOP load"
+stage_leader_kills() { python3 -m tests.load.leader_kills; }
+
 stage installing full nodes "cargo install, packed crates, Debian packages and systemd (root)"
 stage_installing() {
   need_root
