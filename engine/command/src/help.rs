@@ -151,6 +151,23 @@ pub(super) const SCRIPT: &[&str] = &[
     "    Load a script into the script cache on every node, and return its SHA-1.",
 ];
 
+pub(super) const SENTINEL: &[&str] = &[
+    "CKQUORUM <master-name>",
+    "    Check whether this node reaches a quorum of the members.",
+    "GET-MASTER-ADDR-BY-NAME <master-name>",
+    "    Return the IP address and port of a live node: this node, unless it is leaving.",
+    "MASTER <master-name>",
+    "    Describe that node.",
+    "MASTERS",
+    "    Describe that node once for each master name.",
+    "MYID",
+    "    Return the ID of this node.",
+    "REPLICAS <master-name>",
+    "    Return an empty list: every node accepts writes.",
+    "SENTINELS <master-name>",
+    "    List the other live nodes.",
+];
+
 pub(super) const SLOWLOG: &[&str] = &[
     "GET [<count>]",
     "    Return top <count> entries from the slowlog (default: 10, -1 mean all).",

@@ -11,6 +11,7 @@ pub mod number;
 pub mod page;
 pub mod pubsub;
 pub mod registry;
+pub mod sentinel;
 pub mod spec;
 
 mod arguments;

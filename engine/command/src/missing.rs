@@ -39,7 +39,7 @@ pub(super) const UNSUPPORTED_COMMANDS: &[(&str, &str, &str)] = &[
     (
         "server",
         "acl debug failover hotkeys lolwut module monitor psync replconf replicaof restore-asking \
-         role slaveof sync trimslots",
+         slaveof sync trimslots",
         COMMAND_LIST_HINT,
     ),
     ("server, logs", "commandlog", "Use SLOWLOG"),

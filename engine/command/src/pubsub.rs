@@ -22,7 +22,7 @@ pub const NAME_TOO_LONG_ERROR: &str = "ERR a channel name or pattern is limited 
 const MESSAGE_TOO_LONG_ERROR: &str = "ERR a message is limited to 32 MiB, as are all messages of \
     one script or transaction. This message was not published.";
 
-/// The place of a command that has the `messaging` column, which says what the shard does.
+/// The place of a command that has the column `messaging` or `sentinel`, which says what to do.
 pub(crate) const CLIENT_SHARD: Place = Place::Session(SessionCommand::Client);
 
 pub(crate) const ROWS: &[Row] = commands! {

@@ -4,6 +4,7 @@
 use super::blocking::Syntax;
 use super::combine::Combiner;
 use super::pubsub::MessagingCommand;
+use super::sentinel::SentinelCommand;
 use super::spec::{Command, Place};
 
 /// The place of a container in its row. [`numbered_commands`] fills in the row's `subcommands`.
@@ -27,6 +28,8 @@ pub(super) struct Row {
     pub(super) blocks: Option<Syntax>,
     /// See [`Command::messaging`].
     pub(super) messaging: Option<MessagingCommand>,
+    /// See [`Command::sentinel`].
+    pub(super) sentinel: Option<SentinelCommand>,
     /// The flags of each of Redis' key specifications, separated by spaces. The default is
     /// `RW access update` for a write, and otherwise `RO access`.
     pub(super) key_flags: &'static [&'static str],
@@ -54,6 +57,7 @@ impl Row {
             combiner: None,
             blocks: None,
             messaging: None,
+            sentinel: None,
             key_flags: &[],
             tips: &[],
             categories: "",

@@ -12,6 +12,7 @@ use super::combine::{self, gathering};
 use super::databases::SCRIPT_FEATURES;
 use super::pubsub::{self, MessagingCommand, directory};
 use super::row::{self, CONTAINER, Row, commands, tip};
+use super::sentinel::{self, SentinelCommand};
 use super::spec::Merge::{Ok, Sum, Values};
 use super::spec::Place::{self, Across, Script, Session, Slot, Split};
 use super::spec::ScriptGivenBy::{Name, Text};
@@ -38,6 +39,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     streams::ROWS,
     blocking::ROWS,
     pubsub::ROWS,
+    sentinel::ROWS,
     INTERNAL_ROWS,
 ];
 
@@ -73,6 +75,12 @@ impl Command {
     /// CLIENT UNBLOCK. It takes precedence over the command's [`Place`].
     pub fn messaging(&self) -> Option<MessagingCommand> {
         self.row().messaging
+    }
+
+    /// What the client's shard answers for ROLE or a subcommand of SENTINEL. It takes precedence
+    /// over the command's [`Place`].
+    pub fn sentinel(&self) -> Option<SentinelCommand> {
+        self.row().sentinel
     }
 
     /// The name of the command's group, as `COMMAND DOCS` reports it.

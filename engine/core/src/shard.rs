@@ -45,7 +45,7 @@ pub use crate::stats::gauge::Gauge;
 pub use clients::session::{ListenerKind, NewClient};
 pub use context::control::{Action, Control, ShardConfig};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
-pub use context::settings::{Acks, ListenerSettings};
+pub use context::settings::{Acks, DEFAULT_SENTINEL_NAME, ListenerSettings};
 pub use maintenance::migration::budget::MigrationBudget;
 pub use mesh::batch::MeshBatch;
 pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};
@@ -60,8 +60,9 @@ use std::net::SocketAddr;
 
 use piccolo_schema::ids::ClusterId;
 use piccolo_schema::slot_message::Route;
-use piccolo_schema::time::{Moment, Now};
+use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
+use piccolo_store::keyspace::EventClasses;
 use piccolo_store::record::NotARecord;
 use piccolo_wal::DiskSettings;
 use piccolo_wal::message::{Block, DiskStatus, ReplayBatch};
@@ -128,6 +129,18 @@ impl Shard {
     /// Sets the client listener settings. The default is [`ListenerSettings::default`].
     pub fn set_listener_settings(&mut self, listener_settings: ListenerSettings) {
         self.env.context.settings.listeners = listener_settings;
+    }
+
+    /// Sets the master names for Sentinel clients. The default is [`DEFAULT_SENTINEL_NAME`].
+    pub fn set_sentinel_names(&mut self, names: &[String]) {
+        self.env.context.settings.sentinel_names = names.iter().cloned().collect();
+    }
+
+    /// Sets `notify-keyspace-events` until a CONFIG SET, or until a node starts later with its own
+    /// value. `started_at` must be the same for all shards of the node.
+    pub fn set_initial_event_classes(&mut self, classes: EventClasses, started_at: UnixMillis) {
+        let (messaging, mut io) = self.clients.messaging_with_io(&mut self.slots, &mut self.env);
+        messaging.event_setting.set_initial(&mut io, classes, started_at);
     }
 
     /// Sets how long a command waits for the leader of its slot. The default is [`DEADLINE`].

@@ -19,7 +19,7 @@ use crate::stats::info::InfoGauges;
 use control::{Action, ShardConfig};
 use members::{Members, TargetPlacement};
 use memory::MemoryLimit;
-use settings::{Acks, ListenerSettings, Setting, Settings};
+use settings::{Acks, DEFAULT_SENTINEL_NAME, ListenerSettings, Setting, Settings};
 use slowlog::Slowlog;
 
 /// State that all parts of a shard share.
@@ -72,6 +72,7 @@ impl Context {
                 acks,
                 disk: None,
                 event_classes: EventClasses::default(),
+                sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
             },
             memory: MemoryLimit::new(memory_max, policy),
             counters: Counters::default(),

@@ -9,6 +9,7 @@ pub(crate) mod dispatch;
 mod hello;
 mod info;
 mod persistence;
+pub(crate) mod sentinel;
 mod shard_requests;
 mod shutdown;
 mod slowlog;
@@ -18,11 +19,13 @@ mod transaction;
 use crate::shard::mesh::shard_request::ResettableStatsSnapshot;
 use cluster::TopologyCache;
 pub(crate) use persistence::last_save_unix_seconds;
+use sentinel::SentinelEvents;
 
 /// A shard's state for these commands.
 #[derive(Debug, Default)]
 pub(crate) struct ServerCommands {
     topology: TopologyCache,
+    pub(crate) sentinel_events: SentinelEvents,
     /// The values that INFO subtracts from the node's counters.
     stats_baseline: ResettableStatsSnapshot,
 }

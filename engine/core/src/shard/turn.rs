@@ -86,7 +86,7 @@ impl Shard {
         self.command_batch.shrink();
         self.env.peers.tick(&mut self.env.context);
         self.dispatch_events();
-        let Self { clients, maintenance, slots, env, .. } = self;
+        let Self { server_commands, clients, maintenance, slots, env, .. } = self;
         clients.tick(slots, env);
         let liveness_changes = env.peers.check_liveness(&env.context);
         for node in &liveness_changes.newly_silent_or_removed {
@@ -94,6 +94,10 @@ impl Shard {
         }
         if env.context.uses_messaging {
             clients.tick_messaging(slots, env, &liveness_changes.newly_silent_or_removed);
+            for (channel, text) in server_commands.sentinel_events.poll(env) {
+                let (messaging, mut io) = clients.messaging_with_io(slots, env);
+                messaging.publish_on_this_shard(&mut io, channel, &text);
+            }
         }
         maintenance.tick(slots, env, &liveness_changes);
         slots.drop_idle_history(env.context.now.moment);

@@ -84,7 +84,7 @@ pub(crate) struct Messaging {
     publisher: Publisher,
     tracking: Tracking,
     queries: Queries,
-    event_setting: EventSetting,
+    pub(crate) event_setting: EventSetting,
     /// Clients that have closed since the last turn.
     closed: Vec<(ConnectionId, PushState)>,
     /// Clients that may have missed a push.
@@ -286,6 +286,13 @@ impl Messaging {
         self.publisher.tick(io);
         self.tracking.prefixes.tick(io);
         self.fan_out.tick(io.connections, now, |node| members.over.contains(&node));
+    }
+
+    /// Sends a message to the subscribers of this shard only.
+    pub(crate) fn publish_on_this_shard(&mut self, io: &mut MessagingIo<'_>, to: &str, text: &str) {
+        let (now, topic) = (io.now(), (TopicKind::Channel, to.as_bytes()));
+        let here = (&self.subscriptions, &mut *io.connections);
+        self.fan_out.deliver(here, now, topic, Some(text.as_bytes()));
     }
 
     /// No subscriber gets a further push, since it would not notice the gap.

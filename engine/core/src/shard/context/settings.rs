@@ -1,5 +1,6 @@
 //! Settings that an operator gives at startup or changes at run time.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -8,6 +9,9 @@ use piccolo_store::Policy;
 use piccolo_store::keyspace::EventClasses;
 use piccolo_wal::DiskSettings;
 use subtle::ConstantTimeEq;
+
+/// The name by which Sentinel clients ask for the master, as in Redis' example configuration.
+pub const DEFAULT_SENTINEL_NAME: &str = "mymaster";
 
 /// All settings except those for [memory](super::memory) and the [slow log](super::slowlog).
 #[derive(Debug)]
@@ -21,6 +25,8 @@ pub(crate) struct Settings {
     pub(crate) disk: Option<DiskSettings>,
     /// `notify-keyspace-events`.
     pub(crate) event_classes: EventClasses,
+    /// The names by which Sentinel clients ask for the master.
+    pub(crate) sentinel_names: BTreeSet<String>,
 }
 
 impl Settings {

@@ -221,7 +221,7 @@ fn parse_slot_query(args: &Args<'_>) -> Option<Result<(Slot, SlotQueryKind), &'s
 
 /// A node id with 40 digits, as in Redis. The 32 real digits come first: tools show the first
 /// eight.
-fn format_redis_node_id(id: NodeId) -> String {
+pub(super) fn format_redis_node_id(id: NodeId) -> String {
     format!("{:032x}{:08}", id.0, 0)
 }
 

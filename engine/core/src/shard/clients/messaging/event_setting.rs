@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_resp::Args;
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::EventClasses;
 
 use super::io::MessagingIo;
@@ -19,8 +20,9 @@ use crate::shard::task::encode_command;
 
 /// The version of this shard's setting, and who has it.
 #[derive(Debug, Default)]
-pub(super) struct EventSetting {
+pub(crate) struct EventSetting {
     /// The wall time of the CONFIG SET, and a number from its node's id. Zero if it was never set.
+    /// A value from a flag has the time zero.
     version: (u64, u64),
     told: BTreeSet<NodeId>,
     in_flight: BTreeMap<u64, NodeId>,
@@ -37,10 +39,27 @@ impl EventSetting {
     pub(super) fn receive(&mut self, io: &mut MessagingIo<'_>, args: &Args<'_>) {
         let version = (number_at(args, 1), number_at(args, 2));
         if let Some(classes) = EventClasses::parse(args.get(3)).filter(|_| version > self.version) {
-            (self.version, self.told) = (version, BTreeSet::new());
-            io.env.context.settings.event_classes = classes;
-            io.slots.set_event_classes(classes);
+            self.set(io, version, classes);
         }
+    }
+
+    /// Sets the value of the flag. Any CONFIG SET wins over it, and so does the flag of a node that
+    /// starts later: a rolling restart can change the value.
+    pub(crate) fn set_initial(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        classes: EventClasses,
+        started_at: UnixMillis,
+    ) {
+        io.env.context.uses_messaging = true;
+        let tie_breaker = u64::from(io.env.context.me.0 as u16 | 1);
+        self.set(io, (0, started_at.0 << 16 | tie_breaker), classes);
+    }
+
+    fn set(&mut self, io: &mut MessagingIo<'_>, version: (u64, u64), classes: EventClasses) {
+        (self.version, self.told) = (version, BTreeSet::new());
+        io.env.context.settings.event_classes = classes;
+        io.slots.set_event_classes(classes);
     }
 
     pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {

@@ -1,0 +1,124 @@
+//! SENTINEL and ROLE: every node acts as a Redis Sentinel, and names a live node as the master.
+//!
+//! Any node serves any key, so nodes need not agree on the master. Each names itself if it can.
+//! That spreads the clients, and a client that has reached a node keeps using it.
+
+mod events;
+#[cfg(test)]
+mod tests;
+mod view;
+
+use piccolo_command::sentinel::SentinelCommand;
+use piccolo_resp::{Args, Reply};
+
+use super::cluster::format_redis_node_id;
+use crate::shard::clients::session::ListenerKind;
+use crate::shard::context::members::NodeView;
+use crate::shard::env::ShardEnv;
+pub(crate) use events::SentinelEvents;
+use view::SentinelView;
+
+const CLUSTER_PORT_ERROR: &str = "ERR SENTINEL is not available at the cluster port: use the \
+    client port";
+/// An unknown name is refused, because its clients would ignore `+switch-master`: they would work
+/// until their node fails, and then never fail over.
+const UNKNOWN_NAME_ERROR: &str = "ERR No such master with that name. SENTINEL MASTERS lists the \
+    names, and --sentinel-name sets them.";
+const NO_MASTER_ERROR: &str = "NOQUORUM this node reaches no quorum, or no node that stays in the \
+    cluster: ask another node";
+
+/// Answers a command that has the `sentinel` column.
+#[cold]
+pub(crate) fn answer(
+    env: &ShardEnv,
+    listener_kind: ListenerKind,
+    (which, args): (SentinelCommand, &Args<'_>),
+    reply: &mut Reply<'_>,
+) {
+    use SentinelCommand as C;
+    let (names, view) = (&env.context.settings.sentinel_names, SentinelView::new(env));
+    let name = names.iter().find(|name| args.iter().nth(2) == Some(name.as_bytes()));
+    match (which, name, view.master) {
+        (C::Role, ..) => {
+            reply.array(3);
+            reply.bulk(b"master");
+            reply.integer(0);
+            reply.array(0);
+        }
+        _ if listener_kind == ListenerKind::Cluster => reply.error(CLUSTER_PORT_ERROR),
+        (C::MyId, ..) => reply.bulk(format_redis_node_id(env.context.me).as_bytes()),
+        (C::Masters, _, Some(master)) => {
+            reply.array(names.len());
+            for name in names {
+                write_master(&view, name, master, reply);
+            }
+        }
+        // Without a master, each reply is the one after which clients ask the next Sentinel:
+        // redis-py does not after an error from MASTERS, and node-redis does only after an error.
+        (C::Masters, _, None) | (C::Replicas, Some(_), _) => reply.array(0),
+        (_, None, _) => reply.error(UNKNOWN_NAME_ERROR),
+        (C::MasterAddress, _, None) => reply.null_array(),
+        (C::Master | C::CheckQuorum, _, None) => reply.error(NO_MASTER_ERROR),
+        (C::MasterAddress, _, Some(master)) => {
+            reply.array(2);
+            reply.bulk(master.client.ip().to_string().as_bytes());
+            reply.bulk(master.client.port().to_string().as_bytes());
+        }
+        (C::Master, Some(name), Some(master)) => write_master(&view, name, master, reply),
+        (C::CheckQuorum, ..) => reply.status(&format!(
+            "OK {} usable Sentinels. Quorum and failover authorization can be reached",
+            view.other_nodes().count() + 1
+        )),
+        (C::Sentinels, ..) => {
+            reply.array(view.other_nodes().count());
+            for node in view.other_nodes() {
+                write_node(&format_redis_node_id(node.id), node, "sentinel", &[], reply);
+            }
+        }
+    }
+}
+
+fn write_master(view: &SentinelView<'_>, name: &str, master: &NodeView, reply: &mut Reply<'_>) {
+    let fields = [
+        ("role-reported", "master"),
+        ("role-reported-time", "0"),
+        ("info-refresh", "0"),
+        // Constant, so that no node's answer looks older than that of another.
+        ("config-epoch", "0"),
+        ("num-slaves", "0"),
+        ("num-other-sentinels", &view.other_nodes().count().to_string()),
+        ("quorum", &view.quorum.to_string()),
+        ("failover-timeout", "0"),
+        ("parallel-syncs", "0"),
+    ];
+    write_node(name, master, "master", &fields, reply);
+}
+
+/// Writes the fields that Sentinel reports for any server, and then `more`. Typed clients such as
+/// Spring Data Redis parse the timers, which have no meaning here.
+fn write_node(
+    name: &str,
+    node: &NodeView,
+    flags: &str,
+    more: &[(&str, &str)],
+    reply: &mut Reply<'_>,
+) {
+    let fields = [
+        ("name", name),
+        ("ip", &node.client.ip().to_string()),
+        ("port", &node.client.port().to_string()),
+        ("runid", &format_redis_node_id(node.id)),
+        ("flags", flags),
+        ("link-pending-commands", "0"),
+        ("link-refcount", "1"),
+        ("last-ping-sent", "0"),
+        ("last-ok-ping-reply", "0"),
+        ("last-ping-reply", "0"),
+        ("down-after-milliseconds", "0"),
+    ];
+    reply.map(fields.len() + more.len());
+    for (field, value) in fields.iter().chain(more) {
+        reply.bulk(field.as_bytes());
+        reply.bulk(value.as_bytes());
+    }
+}
