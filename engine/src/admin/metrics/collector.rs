@@ -46,6 +46,7 @@ impl NodeCollector {
         add_wal_metrics(&self.shard_counters, &mut out);
         add_database_metrics(&status, &self.shard_counters, &mut out);
         add_script_metrics(&self.shard_counters, &mut out);
+        add_messaging_metrics(&self.shard_counters, &mut out);
         add_cluster_metrics(&status, &mut out);
         add_gossip_metrics(&status.counts.gossip, &mut out);
         out
@@ -433,4 +434,29 @@ fn add_script_metrics(shared: &[SharedCounters], out: &mut Families) {
         .set(gauges().map(|gauges| gauges.bytes()).sum());
     out.counter("piccolo_scripts_overdue_total", "Scripts aborted at the time limit.")
         .set(gauges().map(|gauges| gauges.timeout_count()).sum());
+}
+
+fn add_messaging_metrics(shared: &[SharedCounters], out: &mut Families) {
+    let sum = |field: fn(&SharedCounters) -> &Gauge| -> u64 {
+        shared.iter().map(|shared| field(shared).get()).sum()
+    };
+    out.gauge("piccolo_blocked_clients", "Clients that wait in a blocking command.")
+        .set(sum(|it| &it.messaging.blocked_clients));
+    out.gauge("piccolo_pubsub_clients", "Clients with at least one subscription.")
+        .set(sum(|it| &it.messaging.subscribers));
+    out.gauge("piccolo_pubsub_names", "Names with subscribers, summed over the shards.")
+        .with_sample(&[("kind", "channel")], sum(|it| &it.messaging.channels) as f64)
+        .with_sample(&[("kind", "pattern")], sum(|it| &it.messaging.patterns) as f64)
+        .with_sample(&[("kind", "shard_channel")], sum(|it| &it.messaging.shard_channels) as f64);
+    out.counter("piccolo_pubsub_messages_total", "Messages published by this node.")
+        .set(sum(|it| &it.messaging.published_messages));
+    out.gauge("piccolo_tracking_clients", "Clients with tracking on.")
+        .set(sum(|it| &it.messaging.tracking_clients));
+    out.gauge("piccolo_tracking_keys", "Keys that clients may have cached.")
+        .set(sum(|it| &it.messaging.tracked_keys));
+    out.counter(
+        "piccolo_connections_missed_message_total",
+        "Clients closed because they may have missed a message.",
+    )
+    .set(sum(|it| &it.messaging.closed_after_missed_message));
 }

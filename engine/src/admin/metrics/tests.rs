@@ -284,3 +284,29 @@ fn the_memory_limit_follows_config_set() {
     test_shard.client_sends_text("CONFIG SET maxmemory 3mb\r\n");
     assert_has(&text(&test_shard.shared), &["piccolo_memory_limit_bytes 3145728"]);
 }
+
+#[test]
+fn blocked_clients_subscribers_and_tracked_keys_are_counted() {
+    let mut test_shard = TestShard::new();
+    for commands in [
+        "BLPOP list 0\r\n",
+        "SUBSCRIBE a b c\r\nPSUBSCRIBE p* q*\r\n",
+        "SSUBSCRIBE s\r\n",
+        "PUBLISH a hello\r\n",
+        "HELLO 3\r\nCLIENT TRACKING ON\r\nGET k\r\nGET l\r\n",
+    ] {
+        test_shard.client_sends_text(commands);
+    }
+    let expected = [
+        "piccolo_blocked_clients 1",
+        "piccolo_pubsub_clients 2",
+        "piccolo_pubsub_names{kind=\"channel\"} 3",
+        "piccolo_pubsub_names{kind=\"pattern\"} 2",
+        "piccolo_pubsub_names{kind=\"shard_channel\"} 1",
+        "piccolo_pubsub_messages_total 1",
+        "piccolo_tracking_clients 1",
+        "piccolo_tracking_keys 2",
+        "piccolo_connections_missed_message_total 0",
+    ];
+    assert_has(&text(&test_shard.shared), &expected);
+}
