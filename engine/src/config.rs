@@ -1,6 +1,7 @@
 //! A node's validated configuration. Flags override environment variables, which override the file.
 //!
 //! * [`flags`]: the settings, defined once for flag, environment and file.
+//! * [`AddedSettings`]: further settings, which are no fields of the released structs.
 //! * [`StartFlags`]: `--create`, `--join` and `--expect`: how a node gets into a cluster.
 //! * [`mod@file`]: the configuration file.
 //! * [`Host`], [`Address`]: IP addresses or host names; names are resolved at startup.
@@ -9,6 +10,7 @@
 //!
 //! The guide's page `docs/guide/configuration.md` is checked against [`flags`] by a test.
 
+mod added;
 mod addresses;
 pub mod error;
 pub mod file;
@@ -31,6 +33,7 @@ use piccolo_schema::limits::VOTERS_MAX;
 use piccolo_store::Policy;
 use piccolo_wal::DiskSettings;
 
+pub use added::AddedSettings;
 pub use error::ConfigError;
 pub use flags::{Pin, ServeFlags, Settings};
 pub use host::{Address, Host};
@@ -179,12 +182,27 @@ impl Config {
         log_format: Option<LogFormat>,
         cores: usize,
     ) -> Result<(Self, LogFormat), ConfigError> {
-        let from_file = flags.config.as_deref().map(file::read_with_log_format).transpose()?;
-        let (lower, lower_format) = from_file.unwrap_or_default();
+        let added = AddedSettings { log_format, ..AddedSettings::default() };
+        let (config, added) = Self::load_with_added(flags, added, cores)?;
+        Ok((config, added.log_format.unwrap_or_default()))
+    }
+
+    /// As [`Self::load`], and also merges `added` with the file.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::load`].
+    pub fn load_with_added(
+        flags: ServeFlags,
+        added: AddedSettings,
+        cores: usize,
+    ) -> Result<(Self, AddedSettings), ConfigError> {
+        let from_file = flags.config.as_deref().map(file::read_with_added).transpose()?;
+        let (lower, lower_added) = from_file.unwrap_or_default();
         let settings = flags.settings.over(lower);
         let attempt = || Self::from_settings(settings.clone(), cores);
         let config = if flags.print_config { attempt() } else { resolve::retry_transient(attempt) };
-        Ok((config?, log_format.or(lower_format).unwrap_or_default()))
+        Ok((config?, added.over(lower_added)))
     }
 }
 

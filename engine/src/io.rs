@@ -41,7 +41,7 @@ use piccolo_schema::limits::PROTOCOL;
 use piccolo_schema::time::Now;
 
 use crate::admin::{self, Metrics, Requests, Status, View};
-use crate::config::{Config, Start};
+use crate::config::{AddedSettings, Config, Start};
 use clock::Clock;
 use cluster_keys::ClusterKeys;
 use data_directory::DataDirectory;
@@ -58,6 +58,15 @@ use wal_thread::WalThread;
 ///
 /// The node could not start, or had to exit; the message says what to do.
 pub fn serve(config: &Config) -> Result<(), ServeError> {
+    serve_with_added(config, &AddedSettings::default())
+}
+
+/// As [`serve`], with the settings that are no fields of [`Config`].
+///
+/// # Errors
+///
+/// As [`serve`].
+pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), ServeError> {
     abort_on_panic();
     let clock = Clock::start();
     let (cluster_keys, keys) = ClusterKeys::load(config.cluster_key.clone())?;
@@ -101,6 +110,8 @@ pub fn serve(config: &Config) -> Result<(), ServeError> {
     .map_err(ServeError::System)?;
     let factory = ShardFactory {
         config,
+        added,
+        started_at: clock.now().wall,
         me,
         cluster_keys: keys.as_ref(),
         shard_counters: &shard_counters,

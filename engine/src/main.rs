@@ -4,13 +4,13 @@
 use std::io::{Stdout, Write};
 use std::process::ExitCode;
 
-use clap::CommandFactory;
 use clap::error::ErrorKind;
+use clap::{CommandFactory, FromArgMatches};
 use piccolo_cli::{CliError, terminal};
 use piccolo_engine::cli::{self, Cli, Command, dev};
-use piccolo_engine::config::{Config, ServeFlags};
+use piccolo_engine::config::{AddedSettings, Config, ServeFlags};
 use piccolo_program::exit::{USAGE, fail, one_line, print_stderr};
-use piccolo_program::logger::{self, LogFormat};
+use piccolo_program::logger;
 use piccolo_program::variables;
 use piccolo_store::allocator::Allocator;
 
@@ -21,7 +21,7 @@ static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     let mut out = std::io::stdout();
-    let (cli, log_format) = match LogFormat::parse_with::<Cli>() {
+    let (cli, added) = match parse_command_line() {
         Ok(parsed) => parsed,
         Err(help_or_version) if !help_or_version.use_stderr() => {
             return to_exit_code(write!(out, "{help_or_version}").map_err(CliError::Output));
@@ -39,7 +39,7 @@ fn main() -> ExitCode {
         }
     };
     to_exit_code(match cli.command {
-        Command::Serve(flags) => return serve(*flags, log_format, &mut out),
+        Command::Serve(flags) => return serve(*flags, added, &mut out),
         Command::Dev(flags) => return run_dev_cluster(flags, &mut out),
         Command::Status(flags) => {
             match piccolo_cli::status::run(&flags, terminal::is_colored(), &mut out) {
@@ -61,6 +61,11 @@ fn main() -> ExitCode {
         Command::Remove(flags) => piccolo_cli::remove::run(&flags, &mut out),
         Command::Manual(manual) => return manual.run(Cli::command()),
     })
+}
+
+fn parse_command_line() -> Result<(Cli, AddedSettings), clap::Error> {
+    let matches = Cli::command().try_get_matches()?;
+    Ok((Cli::from_arg_matches(&matches)?, AddedSettings::from_parsed_args(&matches)))
 }
 
 /// Prints the error, if any, and returns its exit code. A broken output pipe counts as success.
@@ -88,20 +93,20 @@ fn run_dev_cluster(flags: dev::DevFlags, out: &mut Stdout) -> ExitCode {
 
 /// Loads the configuration, starts the logger, and runs the node until it stops. With
 /// `--print-config`, prints the configuration instead of running.
-fn serve(flags: ServeFlags, log_format: Option<LogFormat>, out: &mut Stdout) -> ExitCode {
+fn serve(flags: ServeFlags, added: AddedSettings, out: &mut Stdout) -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let print_config = flags.print_config;
-    let (config, log_format) = match Config::load_with_log_format(flags, log_format, cores) {
+    let (config, added) = match Config::load_with_added(flags, added, cores) {
         Ok(loaded) => loaded,
         Err(error) => return fail(PROGRAM, &error.to_string(), error.exit_code()),
     };
-    let _flush = logger::start_nonblocking(config.log_level, log_format);
+    let _flush = logger::start_nonblocking(config.log_level, added.log_format.unwrap_or_default());
     variables::warn_of_misspelt::<ServeFlags>("PICCOLO_");
     if print_config {
-        let toml = config.to_toml() + &log_format.to_toml();
+        let toml = config.to_toml() + &added.to_toml();
         return to_exit_code(write!(out, "{toml}").map_err(CliError::Output));
     }
-    match piccolo_engine::io::serve(&config) {
+    match piccolo_engine::io::serve_with_added(&config, &added) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(PROGRAM, &error.to_string(), error.exit_code()),
     }

@@ -4,13 +4,13 @@ use std::path::Path;
 
 use clap::{Args, Command};
 use piccolo_program::config_file::{self, FileError, scalar};
-use piccolo_program::logger::LogFormat;
 use toml::Value;
 
+use super::added::AddedSettings;
 use super::error::ConfigError;
 use super::flags::Settings;
 
-type FileSettings = (Settings, Option<LogFormat>);
+type FileSettings = (Settings, AddedSettings);
 
 /// Reads the settings in `file`.
 ///
@@ -18,11 +18,11 @@ type FileSettings = (Settings, Option<LogFormat>);
 ///
 /// The file cannot be read or is not TOML, or has a key or value that no flag accepts.
 pub fn read(file: &Path) -> Result<Settings, ConfigError> {
-    read_with_log_format(file).map(|(settings, _)| settings)
+    read_with_added(file).map(|(settings, _)| settings)
 }
 
-/// As [`read`], and also returns the file's `log-format`.
-pub(super) fn read_with_log_format(file: &Path) -> Result<FileSettings, ConfigError> {
+/// As [`read`], and also returns the file's [`AddedSettings`].
+pub(super) fn read_with_added(file: &Path) -> Result<FileSettings, ConfigError> {
     let text = String::from_utf8(config_file::read(file)?).map_err(|_| FileError::Unreadable {
         file: file.to_owned(),
         reason: "it has to be saved as UTF-8".into(),
@@ -34,9 +34,11 @@ pub(super) fn read_with_log_format(file: &Path) -> Result<FileSettings, ConfigEr
 /// Parses the `text` of `file`.
 fn parse(file: &Path, text: &str) -> Result<FileSettings, ConfigError> {
     let command = Settings::augment_args(Command::new("settings"));
-    config_file::parse_with_log_format(file, text, "piccolo serve", |key, value| {
-        toml_entry_to_flag(file, key, value, is_flag_without_value(&command, key))
-    })
+    let (settings, matches) =
+        config_file::parse_with_matches(file, text, "piccolo serve", |key, value| {
+            toml_entry_to_flag(file, key, value, is_flag_without_value(&command, key))
+        })?;
+    Ok((settings, AddedSettings::from_parsed_args(&matches)))
 }
 
 fn is_flag_without_value(command: &Command, key: &str) -> bool {

@@ -14,11 +14,13 @@ use piccolo_program::value::{level, whole};
 use piccolo_store::Policy;
 use piccolo_wal::SyncPolicy;
 
+use super::added::AddedSettings;
 use super::host::{Address, Host};
 use super::start::{CLUSTER, StartFlags};
 
 // The headings of `--help`.
 const ACCESS: &str = "Access";
+const CLIENTS: &str = "Clients";
 const DATA: &str = "Memory and disk";
 const ADDRESSES: &str = "Addresses, as HOST:PORT (--host sets them all)";
 const LIMITS: &str = "Limits";
@@ -43,6 +45,7 @@ pub struct ServeFlags {
 /// default and the reason of each.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
 #[command(arg = LogFormat::flag("PICCOLO_LOG_FORMAT").help_heading(PROCESS))]
+#[command(args = AddedSettings::client_flags().map(|flag| flag.help_heading(CLIENTS)))]
 pub struct Settings {
     /// Whether the node bootstraps a cluster or joins one.
     #[command(flatten)]
@@ -266,7 +269,7 @@ impl fmt::Display for Pin {
 
 /// The name `variable` for clap to read, or `None` if it is set but empty: systemd and container
 /// templates leave a variable empty to mean unset.
-fn env_unless_empty(variable: &'static str) -> Option<&'static str> {
+pub(super) fn env_unless_empty(variable: &'static str) -> Option<&'static str> {
     std::env::var_os(variable).is_none_or(|value| !value.is_empty()).then_some(variable)
 }
 

@@ -1,6 +1,6 @@
 mod hosts;
 
-use clap::{Command, FromArgMatches};
+use clap::{ArgMatches, Command, FromArgMatches};
 use piccolo_program::config_file::setting_names;
 use piccolo_program::exit::one_line;
 
@@ -8,12 +8,15 @@ use super::*;
 
 const CORES: usize = 4;
 
-fn flags(line: &str) -> ServeFlags {
+fn matches(line: &str) -> ArgMatches {
     use clap::Args;
     let command = ServeFlags::augment_args(Command::new("serve").no_binary_name(true));
     let command = command.mut_args(|flag| flag.env(None::<&str>));
-    let matches = command.try_get_matches_from(line.split_whitespace()).unwrap();
-    ServeFlags::from_arg_matches(&matches).unwrap()
+    command.try_get_matches_from(line.split_whitespace()).unwrap()
+}
+
+fn flags(line: &str) -> ServeFlags {
+    ServeFlags::from_arg_matches(&matches(line)).unwrap()
 }
 
 fn config(line: &str) -> Config {
@@ -316,7 +319,7 @@ fn a_printed_configuration_has_every_key_but_no_password() {
     let printed = config("--create --requirepass hush --data-dir d --host 10.0.0.1").to_toml();
     assert!(!printed.contains("hush") && printed.contains("# requirepass is set"), "{printed}");
     let both = printed
-        + &LogFormat::default().to_toml()
+        + &AddedSettings::default().to_toml()
         + &config("--join a:1 --expect 1 --cluster-key k --admin-token t --members-dir m")
             .to_toml();
     let hidden = ["requirepass"];
@@ -333,6 +336,31 @@ fn the_log_format_of_a_flag_overrides_the_file() {
     assert_eq!(format("--create", None), LogFormat::Text);
     assert_eq!(format(&with_file, None), LogFormat::Json);
     assert_eq!(format(&with_file, Some(LogFormat::Text)), LogFormat::Text);
+}
+
+#[test]
+fn added_settings_survive_printing_and_flags_override_the_file() {
+    let added = |line: &str| {
+        let given = AddedSettings::from_parsed_args(&matches(line));
+        Config::load_with_added(flags(line), given, CORES).unwrap().1
+    };
+    let given = added("--create --sentinel-name a,b --sentinel-name c --notify-keyspace-events Ex");
+    assert_eq!(given.sentinel_names.as_deref().unwrap(), ["a", "b", "c"]);
+    assert_eq!(given.event_classes.unwrap().to_string(), "xE");
+    let file = TempFile::with_text("added", &given.to_toml());
+    let with_file = format!("--create --config {}", file.0.display());
+    assert_eq!(added(&with_file), given);
+    let overridden = added(&format!("{with_file} --sentinel-name d --notify-keyspace-events="));
+    assert_eq!(overridden.sentinel_names.unwrap(), ["d"]);
+    assert_eq!(overridden.event_classes.unwrap().to_string(), "");
+}
+
+#[test]
+fn bad_sentinel_names_and_event_letters_are_refused() {
+    for name in ["", "a,,b", "\u{e4}", &"n".repeat(65)] {
+        assert!(error_text(&format!("--sentinel-name={name}")).ends_with("such as mymaster"));
+    }
+    assert!(error_text("--notify-keyspace-events EX").ends_with("such as Ex"));
 }
 
 /// The error of clap for a command line that it cannot parse.
@@ -357,6 +385,8 @@ fn parse_errors_give_a_valid_example() {
         "create",
         "admin-token",
         "admin-open-probes",
+        "sentinel-name",
+        "notify-keyspace-events",
     ];
     for word in words.iter().filter(|word| !texts.contains(&word.as_str())) {
         for wrong in ["30s", "-1", "1.5", "x", "99999999999999999999"] {

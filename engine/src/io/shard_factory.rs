@@ -10,6 +10,7 @@ use piccolo_core::shard::{
 use piccolo_gossip::Keys;
 use piccolo_resp::parse::Limits;
 use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::UnixMillis;
 use rustix::thread::gettid;
 
 use super::clock::{self, Clock};
@@ -22,12 +23,14 @@ use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
 use super::worker::Worker;
 use crate::admin::Requests;
-use crate::config::Config;
+use crate::config::{AddedSettings, Config};
 
 /// The inputs from which all shards of a node are built.
 #[derive(Clone, Copy)]
 pub(super) struct ShardFactory<'a> {
     pub(super) config: &'a Config,
+    pub(super) added: &'a AddedSettings,
+    pub(super) started_at: UnixMillis,
     pub(super) me: NodeId,
     pub(super) cluster_keys: Option<&'a Keys>,
     pub(super) shard_counters: &'a Arc<[SharedCounters]>,
@@ -44,7 +47,7 @@ pub(super) struct Threads {
 
 impl ShardFactory<'_> {
     fn build_shard(self, index: u16, directory: Option<&DataDirectory>) -> Shard {
-        let Self { config, me, cluster_keys, shard_counters, clock } = self;
+        let Self { config, added, started_at, me, cluster_keys, shard_counters, clock } = self;
         let mut shard = Shard::new(
             ShardConfig {
                 index,
@@ -69,6 +72,12 @@ impl ShardFactory<'_> {
             max: config.script_time_max,
             clock: Some(clock::thread_cpu_time),
         });
+        if let Some(names) = &added.sentinel_names {
+            shard.set_sentinel_names(names);
+        }
+        if let Some(classes) = added.event_classes {
+            shard.set_initial_event_classes(classes, started_at);
+        }
         if let Some(keys) = cluster_keys {
             shard.control(Control::Keys(keys.clone()));
         }

@@ -48,7 +48,7 @@ impl LogFormat {
     }
 
     /// The value of [`Self::flag`] in a command or its subcommand.
-    pub(crate) fn from_parsed_args(matches: &ArgMatches) -> Option<Self> {
+    pub fn from_parsed_args(matches: &ArgMatches) -> Option<Self> {
         let matches = matches.subcommand().map_or(matches, |(_, subcommand)| subcommand);
         matches.try_get_one(LOG_FORMAT_FLAG).ok().flatten().copied()
     }

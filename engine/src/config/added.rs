@@ -1,0 +1,92 @@
+//! Settings that are no fields of [`Settings`](super::Settings) and [`Config`](super::Config):
+//! users of the released libraries may build those with literals, which a new field would break.
+
+use clap::{Arg, ArgAction, ArgMatches};
+use piccolo_core::shard::DEFAULT_SENTINEL_NAME;
+use piccolo_program::logger::LogFormat;
+use piccolo_store::keyspace::EventClasses;
+use toml::Value;
+
+use super::flags::env_unless_empty;
+
+const SENTINEL_NAME_FLAG: &str = "sentinel-name";
+const EVENTS_FLAG: &str = "notify-keyspace-events";
+const SENTINEL_NAME_BYTES_MAX: usize = 64;
+
+/// The settings that were added after the first release. `None` means not given.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AddedSettings {
+    /// `--log-format`.
+    pub log_format: Option<LogFormat>,
+    /// `--sentinel-name`: the names by which Sentinel clients ask for the master.
+    pub sentinel_names: Option<Vec<String>>,
+    /// `--notify-keyspace-events`.
+    pub event_classes: Option<EventClasses>,
+}
+
+impl AddedSettings {
+    /// The flags for Sentinel clients and notifications.
+    pub(super) fn client_flags() -> [Arg; 2] {
+        let sentinel_name = Arg::new(SENTINEL_NAME_FLAG)
+            .env(env_unless_empty("PICCOLO_SENTINEL_NAME"))
+            .value_name("NAME")
+            .value_parser(parse_sentinel_name)
+            .value_delimiter(',')
+            .action(ArgAction::Append)
+            .help("Master name for Sentinel clients; may be repeated [default: mymaster]");
+        let events = Arg::new(EVENTS_FLAG)
+            .env(env_unless_empty("PICCOLO_NOTIFY_KEYSPACE_EVENTS"))
+            .value_name("LETTERS")
+            .value_parser(parse_event_classes)
+            .help("Keyspace notifications to publish, as in Redis, such as Ex [default: none]");
+        [sentinel_name.long(SENTINEL_NAME_FLAG), events.long(EVENTS_FLAG)]
+    }
+
+    /// The settings in a parsed command, or in its subcommand.
+    pub fn from_parsed_args(matches: &ArgMatches) -> Self {
+        let matches = matches.subcommand().map_or(matches, |(_, subcommand)| subcommand);
+        let names = matches.try_get_many(SENTINEL_NAME_FLAG).ok().flatten();
+        Self {
+            log_format: LogFormat::from_parsed_args(matches),
+            sentinel_names: names.map(|names| names.cloned().collect()),
+            event_classes: matches.try_get_one(EVENTS_FLAG).ok().flatten().copied(),
+        }
+    }
+
+    /// Merges two layers of settings: `self` wins, and `lower` fills in what is unset.
+    pub(super) fn over(self, lower: Self) -> Self {
+        Self {
+            log_format: self.log_format.or(lower.log_format),
+            sentinel_names: self.sentinel_names.or(lower.sentinel_names),
+            event_classes: self.event_classes.or(lower.event_classes),
+        }
+    }
+
+    /// Their lines in a configuration file. A default is a comment, because release 0.2.0 refuses
+    /// the keys.
+    pub fn to_toml(&self) -> String {
+        let line = |key: &str, given: Option<Value>, default: Value| match given {
+            Some(value) => format!("{key} = {value}\n"),
+            None => format!("# {key} = {default}\n"),
+        };
+        let names = self.sentinel_names.clone().map(Value::from);
+        let events = self.event_classes.map(|classes| classes.to_string().into());
+        self.log_format.unwrap_or_default().to_toml()
+            + &line(SENTINEL_NAME_FLAG, names, vec![DEFAULT_SENTINEL_NAME].into())
+            + &line(EVENTS_FLAG, events, "".into())
+    }
+}
+
+/// Clients split `+switch-master` at spaces.
+fn parse_sentinel_name(text: &str) -> Result<String, &'static str> {
+    let is_valid = (1..=SENTINEL_NAME_BYTES_MAX).contains(&text.len())
+        && text.bytes().all(|byte| byte.is_ascii_graphic());
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("write 1 to 64 printable ASCII characters without spaces, such as mymaster")
+}
+
+fn parse_event_classes(text: &str) -> Result<EventClasses, &'static str> {
+    EventClasses::parse(text.as_bytes()).ok_or("write letters from Ag$lshzxeKEtmdn, such as Ex")
+}
