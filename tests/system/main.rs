@@ -35,6 +35,7 @@ mod logging;
 mod long_values;
 mod membership;
 mod memory_limits;
+mod messaging;
 mod native;
 mod native_pubsub;
 mod open_files;

@@ -43,6 +43,9 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
     } else {
         assert_eq!(replies, served);
     }
+    for reply in try_messaging(&cluster.nodes[0]) {
+        assert!(reply.text().contains("upgrade every node first"), "{reply:?}");
+    }
     // Node b crashes, and restarts with the new version.
     cluster.nodes[1].kill();
     restart_as(&mut cluster, 1, &piccolo());
@@ -54,6 +57,10 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
         assert_every_node_serves_all(&cluster);
     }
     assert_eq!(try_features_of_0_2(&cluster.nodes[0]), served);
+    until("every node to know that all support messaging", HANG_TIMEOUT, || {
+        let mut replies = cluster.nodes.iter().flat_map(try_messaging);
+        replies.all(|reply| reply.error().is_none()).then_some(())
+    });
     let found = finish_without_error(&mut verify);
     for node in &cluster.nodes {
         let printed = node.complete_log();
@@ -208,6 +215,20 @@ fn join_released(cluster: &mut Cluster, name: &str) {
 fn try_features_of_0_2(node: &Node) -> [Reply; 3] {
     let commands: [&[&str]; 3] =
         [&["SELECT", "1"], &["EVAL", "return 1", "1", "k"], &["MOVE", "k", "2"]];
+    commands.map(|command| node.connect().call(command))
+}
+
+/// The replies to the commands that need every node to support messaging.
+fn try_messaging(node: &Node) -> [Reply; 7] {
+    let commands: [&[&str]; 7] = [
+        &["BLPOP", "no list", "0.001"],
+        &["XREAD", "BLOCK", "1", "STREAMS", "no stream", "$"],
+        &["SUBSCRIBE", "news"],
+        &["PUBLISH", "news", "text"],
+        &["EVAL", "return redis.call('publish', 'news', 'text')", "1", "k"],
+        &["CLIENT", "TRACKING", "on"],
+        &["CONFIG", "SET", "notify-keyspace-events", ""],
+    ];
     commands.map(|command| node.connect().call(command))
 }
 

@@ -4,6 +4,7 @@ mod cluster;
 mod keyspace;
 mod leader_change;
 mod memory;
+mod messaging;
 mod node;
 mod ordering;
 mod overdue;

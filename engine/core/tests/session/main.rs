@@ -1,10 +1,13 @@
 //! Tests of a RESP client's session with one shard, from bytes in to bytes out.
 
+mod blocking;
 mod databases;
 mod gathering;
+mod pubsub;
 mod scripts;
 mod streams;
 mod tools;
+mod tracking;
 
 use std::time::Duration;
 
@@ -30,6 +33,17 @@ impl Node {
         shard.control(Control::Enter { cluster: ClusterId(7), create: true });
         let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
         Self { shard, client, now }
+    }
+
+    /// Connects another client.
+    fn connect(&mut self) -> ConnectionId {
+        self.shard.accept_client(([127, 0, 0, 1], 2).into(), ListenerKind::Client)
+    }
+
+    /// Like [`Self::send_as`], with a space in place of each line break.
+    fn call(&mut self, client: ConnectionId, lines: &str) -> String {
+        let lines = if lines.is_empty() { String::new() } else { format!("{lines}\n") };
+        self.send_as(client, &lines).0.trim_end().replace('\n', " ")
     }
 
     fn wait(&mut self, millis: u64) {

@@ -222,31 +222,67 @@ impl Cluster {
 
     /// Has all nodes take turns, until no packet can be delivered.
     pub(super) fn run(&mut self) {
-        for _ in 0..100 {
-            self.shards.iter_mut().for_each(Shard::turn);
-            let mut arrivals = Vec::new();
-            for index in 0..self.wires.len() {
-                let packet = self.take_output(self.wires[index].sender);
-                let wire = &mut self.wires[index];
-                wire.packets.extend((!packet.is_empty()).then_some(packet));
-                if !self.paused.contains(&wire.pipe) {
-                    let receiver = wire.receiver;
-                    arrivals.extend(wire.packets.drain(..).map(|packet| (receiver, packet)));
-                }
-            }
-            if arrivals.is_empty() {
-                return;
-            }
-            for (receiver, packet) in arrivals {
-                self.receive(receiver, &packet);
+        assert!((0..100).any(|_| !self.run_round()), "the nodes keep sending");
+    }
+
+    /// Has each node take one turn, and delivers the packets. Returns whether there were any.
+    pub(super) fn run_round(&mut self) -> bool {
+        self.shards.iter_mut().for_each(Shard::turn);
+        let mut arrivals = Vec::new();
+        for index in 0..self.wires.len() {
+            let packet = self.take_output(self.wires[index].sender);
+            let wire = &mut self.wires[index];
+            wire.packets.extend((!packet.is_empty()).then_some(packet));
+            if !self.paused.contains(&wire.pipe) {
+                let receiver = wire.receiver;
+                arrivals.extend(wire.packets.drain(..).map(|packet| (receiver, packet)));
             }
         }
-        panic!("the nodes keep sending");
+        for (receiver, packet) in &arrivals {
+            self.receive(*receiver, packet);
+        }
+        !arrivals.is_empty()
+    }
+
+    /// Closes the ordinary link that `client` opened to `server`, with its packets in flight, and
+    /// lets `client` open a new one.
+    pub(super) fn break_link(&mut self, client: NodeId, server: NodeId) {
+        let pipes = [requests(client, server), replies(server, client)];
+        for wire in self.wires.extract_if(.., |it| pipes.contains(&it.pipe)).collect::<Vec<_>>() {
+            self.disconnect(wire.sender);
+        }
+        self.paused.retain(|pipe| !pipes.contains(pipe));
+        self.wait(Duration::from_millis(100));
+        self.connect_links(client);
+        self.run();
+        self.wait(Duration::from_millis(100));
+    }
+
+    pub(super) fn disconnect(&mut self, connection: Connection) {
+        self.shard(connection.node).closed(connection.connection_id);
+    }
+
+    /// Whether the node has not closed the client's connection.
+    pub(super) fn is_open(&mut self, client: Connection) -> bool {
+        self.shard(client.node).clients.connections.get(client.connection_id).is_some()
+    }
+
+    /// Tells every node that it sees a quorum.
+    pub(super) fn report_quorum(&mut self) {
+        for shard in &mut self.shards {
+            let members = Members { majority: true, ..Members::clone(&shard.env.context.members) };
+            shard.control(Control::Members(Arc::new(members)));
+        }
     }
 
     /// Advances the clock until parked requests are retried, and runs.
     pub(super) fn retry(&mut self) {
-        self.now.moment = self.now.moment + RETRY;
+        self.wait(RETRY);
+    }
+
+    /// Advances the clock, and runs.
+    pub(super) fn wait(&mut self, time: Duration) {
+        self.now.moment = self.now.moment + time;
         for shard in &mut self.shards {
             shard.set_now(self.now);
         }
@@ -279,7 +315,10 @@ impl Cluster {
         self.take_output(client)
     }
 
-    fn take_output(&mut self, Connection { node, connection_id }: Connection) -> Vec<u8> {
+    pub(super) fn take_output(
+        &mut self,
+        Connection { node, connection_id }: Connection,
+    ) -> Vec<u8> {
         let (shard, mut bytes) = (self.shard(node), Vec::new());
         while !shard.output(connection_id).is_empty() {
             let length = shard.output(connection_id).len();

@@ -1,0 +1,219 @@
+//! Blocking commands, Pub/Sub and tracking across nodes, with a fault at every step.
+
+use std::time::Duration;
+
+use piccolo_command::pubsub::directory;
+use piccolo_schema::ids::NodeId;
+
+use super::cluster::{A, B, C, Cluster, Connection, KEY, replies, requests};
+use crate::shard::task::encode_command;
+
+/// More rounds than any command here takes.
+const ROUNDS: usize = 12;
+const TICK: Duration = Duration::from_millis(50);
+
+/// `A` also leads the directory slot of the channel `news`.
+fn cluster() -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.report_quorum();
+    cluster.create_slot(A, directory::slot_of_channel(b"news"));
+    cluster.run();
+    cluster
+}
+
+/// Passes a command to its node, which takes no turn yet.
+fn submit(cluster: &mut Cluster, client: Connection, line: &str) {
+    cluster
+        .receive(client, &encode_command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()));
+}
+
+/// What the client has received, with a space in place of each line break.
+fn read(cluster: &mut Cluster, client: Connection) -> String {
+    String::from_utf8(cluster.take_output(client)).unwrap().trim_end().replace("\r\n", " ")
+}
+
+fn call(cluster: &mut Cluster, client: Connection, line: &str) -> String {
+    submit(cluster, client, line);
+    cluster.run();
+    read(cluster, client)
+}
+
+fn call_at(cluster: &mut Cluster, node: NodeId, line: &str) -> String {
+    let client = cluster.client(node);
+    call(cluster, client, line)
+}
+
+/// Calls `fault` after each number of rounds of a BLPOP at `node`, which finds its elements at once
+/// or waits for them. `check` gets the client and the list that is left.
+fn with_a_fault_at_every_step(
+    node: NodeId,
+    fault: impl Fn(&mut Cluster, Connection),
+    check: impl Fn(&mut Cluster, Connection, &str),
+) {
+    for (waits, rounds) in
+        [false, true].into_iter().flat_map(|it| (0..ROUNDS).map(move |n| (it, n)))
+    {
+        let mut cluster = cluster();
+        let (client, producer) = (cluster.client(node), cluster.client(A));
+        let mut steps = [(producer, "RPUSH k a b"), (client, "BLPOP k 0")];
+        steps.rotate_left(waits.into());
+        call(&mut cluster, steps[0].0, steps[0].1);
+        submit(&mut cluster, steps[1].0, steps[1].1);
+        (0..rounds).for_each(|_| _ = cluster.run_round());
+        fault(&mut cluster, client);
+        (0..4).for_each(|_| cluster.wait(TICK));
+        println!("{node:?}, waits: {waits}, fault after {rounds} rounds");
+        let left = call_at(&mut cluster, A, "LRANGE k 0 -1");
+        check(&mut cluster, client, &left);
+    }
+}
+
+fn assert_popped_once(cluster: &mut Cluster, client: Connection, left: &str) {
+    assert_eq!((&read(cluster, client)[..], left), ("*2 $1 k $1 a", "*1 $1 b"));
+}
+
+#[test]
+fn no_element_is_lost_if_the_client_disconnects_at_any_step_before_its_reply_is_written() {
+    for node in [A, B, C] {
+        with_a_fault_at_every_step(node, Cluster::disconnect, |_, _, left| {
+            assert_eq!(left, "*2 $1 a $1 b");
+        });
+    }
+}
+
+#[test]
+fn an_element_is_popped_once_if_the_link_breaks_at_any_step() {
+    with_a_fault_at_every_step(C, |cluster, _| cluster.break_link(C, A), assert_popped_once);
+}
+
+#[test]
+fn an_element_is_popped_once_if_the_answer_is_lost_and_another_node_leads() {
+    let fault = |cluster: &mut Cluster, _| {
+        cluster.pause(replies(A, C));
+        cluster.run();
+        cluster.transfer(A, B);
+        cluster.break_link(C, A);
+    };
+    with_a_fault_at_every_step(C, fault, assert_popped_once);
+}
+
+#[test]
+fn an_element_is_returned_once_if_its_client_has_gone_and_the_link_breaks_at_any_step() {
+    for rounds in 0..ROUNDS {
+        let mut cluster = cluster();
+        let client = cluster.client(C);
+        call_at(&mut cluster, A, "RPUSH k a b");
+        cluster.send(client, &["BLPOP", KEY, "0"]);
+        cluster.disconnect(client);
+        (0..rounds).for_each(|_| _ = cluster.run_round());
+        cluster.break_link(C, A);
+        assert_eq!(call_at(&mut cluster, A, "LRANGE k 0 -1"), "*2 $1 a $1 b", "{rounds} rounds");
+    }
+}
+
+#[test]
+fn waiters_keep_their_order_at_a_new_leader() {
+    let mut cluster = cluster();
+    let waiters = [C, A, B].map(|node| {
+        let client = cluster.client(node);
+        assert_eq!(call(&mut cluster, client, "BLPOP k 0"), "");
+        cluster.wait(TICK);
+        client
+    });
+    cluster.transfer(A, B);
+    (0..3).for_each(|_| cluster.wait(TICK));
+    for (waiter, element) in waiters.into_iter().zip(["a", "b", "c"]) {
+        call_at(&mut cluster, C, &format!("RPUSH k {element}"));
+        assert_eq!(read(&mut cluster, waiter), format!("*2 $1 k $1 {element}"));
+    }
+}
+
+#[test]
+fn the_next_waiter_is_woken_if_a_woken_one_does_not_come() {
+    let mut cluster = cluster();
+    let [first, second] = [C, B].map(|node| cluster.client(node));
+    call(&mut cluster, first, "BLPOP k 0");
+    cluster.wait(TICK);
+    call(&mut cluster, second, "BLPOP k 0");
+    cluster.pause(replies(A, C));
+    call_at(&mut cluster, A, "RPUSH k a");
+    assert_eq!(read(&mut cluster, second), "");
+    (0..3).for_each(|_| cluster.wait(TICK));
+    assert_eq!(read(&mut cluster, second), "*2 $1 k $1 a");
+}
+
+#[test]
+fn messages_arrive_once_and_in_order_if_the_link_breaks_at_any_step() {
+    for rounds in 0..ROUNDS {
+        let mut cluster = cluster();
+        let (subscriber, publisher) = (cluster.client(B), cluster.client(C));
+        call(&mut cluster, subscriber, "SUBSCRIBE news");
+        submit(&mut cluster, publisher, "PUBLISH news 1");
+        cluster.run_round();
+        submit(&mut cluster, publisher, "PUBLISH news 2");
+        (0..rounds).for_each(|_| _ = cluster.run_round());
+        cluster.break_link(C, B);
+        assert_eq!(read(&mut cluster, publisher), ":1 :1", "{rounds} rounds");
+        let both = "*3 $7 message $4 news $1 1 *3 $7 message $4 news $1 2";
+        assert_eq!(read(&mut cluster, subscriber), both, "{rounds} rounds");
+    }
+}
+
+#[test]
+fn a_subscriber_that_was_skipped_is_closed_before_it_gets_a_later_message() {
+    let mut cluster = cluster();
+    let (subscriber, publisher) = (cluster.client(B), cluster.client(C));
+    call(&mut cluster, subscriber, "SUBSCRIBE news");
+    cluster.pause(requests(C, B));
+    assert_eq!(call(&mut cluster, publisher, "PUBLISH news 1"), "");
+    (0..4).for_each(|_| cluster.wait(Duration::from_secs(1)));
+    assert_eq!(read(&mut cluster, publisher), ":0");
+    assert!(cluster.is_open(subscriber));
+    cluster.break_link(C, B);
+    assert!(!cluster.is_open(subscriber));
+}
+
+#[test]
+fn a_message_waits_for_the_commit_of_the_writes_before_it() {
+    let script = "return(redis.call('set',KEYS[1],1))and(redis.call('publish','news',1))";
+    let script = format!("EVAL {script} 1 k");
+    for lines in [
+        &["SET k 1", "PUBLISH news 1"][..],
+        &["MULTI", "SET k 1", "PUBLISH news 1", "EXEC"],
+        &[&script],
+    ] {
+        let mut cluster = cluster();
+        let (subscriber, publisher) = (cluster.client(C), cluster.client(C));
+        call(&mut cluster, subscriber, "SUBSCRIBE news");
+        cluster.pause(requests(A, B));
+        for line in lines {
+            call(&mut cluster, publisher, line);
+        }
+        assert_eq!(read(&mut cluster, subscriber), "", "{lines:?}");
+        cluster.resume(requests(A, B));
+        cluster.wait(TICK);
+        assert_eq!(read(&mut cluster, subscriber), "*3 $7 message $4 news $1 1", "{lines:?}");
+    }
+}
+
+#[test]
+fn a_tracked_key_is_invalidated_by_a_change_and_by_every_fault_that_could_hide_one() {
+    let faults: [fn(&mut Cluster); 4] = [
+        |cluster| _ = call_at(cluster, B, "SET k 1"),
+        |cluster| cluster.break_link(C, A),
+        |cluster| cluster.transfer(A, B),
+        |cluster| cluster.pause(replies(A, C)),
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let mut cluster = cluster();
+        let client = cluster.client(C);
+        call(&mut cluster, client, "HELLO 3");
+        call(&mut cluster, client, "CLIENT TRACKING on");
+        assert_eq!(call(&mut cluster, client, "GET k"), "_");
+        (0..30).for_each(|_| cluster.wait(TICK));
+        assert_eq!(read(&mut cluster, client), "");
+        fault(&mut cluster);
+        (0..30).for_each(|_| cluster.wait(TICK));
+        assert_eq!(read(&mut cluster, client), ">2 $10 invalidate *1 $1 k", "fault {number}");
+    }
+}

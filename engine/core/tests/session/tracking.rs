@@ -1,0 +1,90 @@
+//! CLIENT TRACKING on one shard.
+
+use piccolo_core::shard::ConnectionId;
+
+use crate::Node;
+
+/// A node whose first client writes, and a RESP3 client that tracks with these options.
+fn tracking(options: &str) -> (Node, ConnectionId) {
+    let mut node = Node::new(None);
+    let client = node.connect();
+    assert!(node.call(client, &format!("HELLO 3\nCLIENT TRACKING on {options}")).ends_with("+OK"));
+    (node, client)
+}
+
+fn invalidation(key: &str) -> String {
+    format!(">2 $10 invalidate *1 ${} {key}", key.len())
+}
+
+#[test]
+fn a_key_is_invalidated_once_after_each_read() {
+    let script = "EVAL_RO \"return redis.call('get', KEYS[1])\" 1 a";
+    for read in ["GET a", "MGET b a", "MULTI\nPTTL a\nEXEC", script] {
+        let (mut node, client) = tracking("");
+        node.call(client, read);
+        node.call(node.client, "SET c 1\nSET a 1\nSET a 2");
+        assert_eq!(node.call(client, ""), invalidation("a"), "{read}");
+    }
+}
+
+#[test]
+fn an_expiry_invalidates_its_key_and_a_flush_all_keys() {
+    let (mut node, client) = tracking("");
+    node.call(client, "SET a 1 PX 10\nSET b 1\nGET a\nGET b");
+    node.now.wall.0 += 100;
+    node.wait(100);
+    assert_eq!(node.call(client, ""), invalidation("a"));
+    node.call(node.client, "FLUSHALL");
+    assert_eq!(node.call(client, ""), ">2 $10 invalidate _");
+}
+
+#[test]
+fn client_caching_covers_the_next_command_or_transaction() {
+    for (mode, word, tracked) in [("OPTIN", "yes", "a"), ("OPTOUT", "no", "b")] {
+        for read in ["GET a", "MULTI\nPING\nGET a\nEXEC"] {
+            let (mut node, client) = tracking(mode);
+            node.call(client, &format!("CLIENT CACHING {word}\n{read}\nGET b"));
+            node.call(node.client, "SET a 1\nSET b 1");
+            assert_eq!(node.call(client, ""), invalidation(tracked), "{mode} {read}");
+        }
+    }
+}
+
+#[test]
+fn bcast_reports_every_change_under_a_prefix_and_noloop_omits_the_clients_own() {
+    let (mut node, client) = tracking("BCAST PREFIX a NOLOOP");
+    assert_eq!(node.call(client, "SET a1 1"), "+OK");
+    node.call(node.client, "MSET a2 1 b 1 a3 1");
+    assert_eq!(node.call(client, ""), ">2 $10 invalidate *2 $2 a2 $2 a3");
+}
+
+#[test]
+fn a_write_with_noloop_that_changes_nothing_leaves_its_key_tracked() {
+    let (mut node, client) = tracking("NOLOOP");
+    assert_eq!(node.call(client, "SET a 1\nGET a\nSETNX a 2"), "+OK $1 1 :0");
+    node.call(node.client, "SET a 3");
+    assert_eq!(node.call(client, ""), invalidation("a"));
+}
+
+#[test]
+fn a_blocked_client_gets_its_invalidations_at_once() {
+    let (mut node, client) = tracking("");
+    node.call(client, "GET a\nBLPOP list 0");
+    node.call(node.client, "SET a 1");
+    assert_eq!(node.call(client, ""), invalidation("a"));
+}
+
+#[test]
+fn invalidations_are_redirected_until_their_target_disconnects() {
+    let (mut node, client) = tracking("");
+    let target = node.connect();
+    let id = node.call(target, "CLIENT ID")[1..].to_owned();
+    node.call(target, "SUBSCRIBE __redis__:invalidate");
+    assert!(node.call(client, "CLIENT TRACKING on REDIRECT 99").contains("does not exist"));
+    node.call(client, &format!("CLIENT TRACKING on REDIRECT {id}\nGET a\nGET b"));
+    node.call(node.client, "SET a 1");
+    assert_eq!(node.call(target, ""), "*3 $7 message $20 __redis__:invalidate *1 $1 a");
+    node.shard.closed(target);
+    node.call(node.client, "SET b 1");
+    assert_eq!(node.call(client, ""), format!(">2 $21 tracking-redir-broken :{id}"));
+}
