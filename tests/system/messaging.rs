@@ -18,9 +18,9 @@ fn waiters_and_subscribers_survive_the_death_of_another_node() {
         waiter
     });
     let mut waiters: Vec<_> = waiters.collect();
-    until("all waiters to block", HANG_TIMEOUT, || {
+    until(HANG_TIMEOUT, "all waiters are blocked", || {
         let info = cluster.nodes[0].connect().call(&["INFO", "clients"]).text();
-        info.contains(&format!("blocked_clients:{NAMES}")).then_some(())
+        info.contains(&format!("blocked_clients:{NAMES}")).then_some(()).ok_or(info)
     });
     cluster.nodes[2].kill();
 

@@ -57,9 +57,9 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
         assert_every_node_serves_all(&cluster);
     }
     assert_eq!(try_features_of_0_2(&cluster.nodes[0]), served);
-    until("every node to know that all support messaging", HANG_TIMEOUT, || {
+    until(HANG_TIMEOUT, "every node knows that all support messaging", || {
         let mut replies = cluster.nodes.iter().flat_map(try_messaging);
-        replies.all(|reply| reply.error().is_none()).then_some(())
+        replies.find(|reply| reply.error().is_some()).map_or(Ok(()), |error| Err(error.text()))
     });
     let found = finish_without_error(&mut verify);
     for node in &cluster.nodes {

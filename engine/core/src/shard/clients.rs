@@ -274,7 +274,7 @@ impl Clients {
         let now = env.context.now.moment;
         self.cut_off_stalled_readers(env);
         let blocked =
-            self.connections.iter().filter(|connection| connection.awaits_unpause()).count();
+            self.connections.iter_active().filter(|connection| connection.awaits_unpause()).count();
         env.context.own_shared_counters().info().paused_clients.set(blocked as u64);
         if let Some(connection_id) =
             self.backpressure.stalled_long_command_sender(&self.connections, now)

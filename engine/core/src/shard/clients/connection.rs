@@ -39,6 +39,9 @@ pub(crate) struct Connection {
     pub(crate) corked_since: Option<Moment>,
     /// It is in the shard's queue of connections with input.
     pub(crate) is_in_ready_queue: bool,
+    /// It waits in a blocking command. Kept here for the periodic checks, which then need not read
+    /// the session of each of thousands of idle workers.
+    pub(super) is_blocked: bool,
     /// To be closed once everything is sent.
     pub(crate) is_closing: bool,
     /// When the client was cut off for not reading, or last read after that. Its input is
@@ -58,6 +61,11 @@ impl Connection {
     #[inline]
     fn needs_memory_accounting(&self) -> bool {
         self.outbox.may_hold_extra_memory() || self.memory_budget_charge.is_some()
+    }
+
+    /// Whether it is blocked and holds no replies, so that the periodic checks can skip it.
+    fn is_idle_waiter(&self) -> bool {
+        self.is_blocked && self.outbox.bytes.is_empty() && !self.needs_memory_accounting()
     }
 
     /// Whether its next command would execute on arrival: it is not paused, and the client reads
@@ -165,6 +173,7 @@ impl Connections {
             turn_output_limit: 0,
             corked_since: None,
             is_in_ready_queue: false,
+            is_blocked: false,
             is_closing: false,
             cut_off_at: None,
             eof_received: false,
@@ -197,8 +206,9 @@ impl Connections {
         self.table.iter()
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Connection> {
-        self.table.iter_mut()
+    /// The connections that the periodic checks must examine.
+    pub(super) fn iter_active(&mut self) -> impl Iterator<Item = &mut Connection> {
+        self.table.iter_mut().filter(|connection| !connection.is_idle_waiter())
     }
 
     /// Stops executing a client's commands, and closes its connection after the last reply.
@@ -237,7 +247,7 @@ impl Connections {
 
     /// Updates the charges of all clients. Only this counts replies that wait behind pending ones.
     pub(super) fn update_all_charges(&mut self) {
-        for connection in self.table.iter_mut() {
+        for connection in self.table.iter_mut().filter(|it| !it.is_idle_waiter()) {
             let bytes = connection.memory_bytes();
             if bytes > 0 || connection.memory_budget_charge.is_some() {
                 self.budget.charge(&mut connection.memory_budget_charge, bytes);

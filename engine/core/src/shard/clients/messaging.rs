@@ -56,6 +56,9 @@ use tracking::options::TrackingOptions;
 /// After a pause of the process this long, other nodes may have forgotten that they skipped it.
 const PAUSE_MAX: Duration = Duration::from_secs(20);
 
+/// After this time without a quorum, publishers elsewhere skip this node and cannot tell it.
+const NO_QUORUM_TIME_MAX: Duration = Duration::from_secs(1);
+
 const NO_REDIRECT_TARGET_ERROR: &[u8] = b"-ERR The client ID you want redirect to does not exist. \
     It must be a client of the same node.\r\n";
 
@@ -92,6 +95,7 @@ pub(crate) struct Messaging {
     /// The era of each directory slot at the last tick. A new era may have lost entries.
     directory_eras: Vec<Option<Era>>,
     last_tick: Option<Moment>,
+    had_quorum_at: Moment,
 }
 
 impl Messaging {
@@ -268,7 +272,12 @@ impl Messaging {
         let before = std::mem::replace(&mut self.directory_eras, eras);
         let has_new_era =
             before.iter().zip(&self.directory_eras).any(|(was, is)| was.is_some() && was != is);
-        let is_cut_off = !members.majority && !members.peers.is_empty();
+        // `majority` alone is also false for a while after a node has joined.
+        let granted = io.env.peers.liveness.lease_grantors.len();
+        if members.majority || 2 * (granted + 1) > members.peers.len() + 1 {
+            self.had_quorum_at = now;
+        }
+        let is_cut_off = now.since(self.had_quorum_at) > NO_QUORUM_TIME_MAX;
         if was_paused || has_new_era || is_cut_off || !members.all_support_messaging() {
             self.close_subscribers(io);
             self.subscriptions.forget_registrations();

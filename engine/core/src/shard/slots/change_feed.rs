@@ -5,8 +5,8 @@
 use std::fmt::Debug;
 
 use piccolo_schema::ids::{Era, Slot, Version};
-use piccolo_store::Tables;
 use piccolo_store::keyspace::EventClasses;
+use piccolo_store::{KeyHasher, Tables};
 use piccolo_wal::position::{SlotPosition, SlotState};
 
 use super::history::WatcherHistory;
@@ -72,9 +72,9 @@ impl ChangeFeed {
     }
 
     /// The standing requests, which consume the feed from now on.
-    pub(super) fn standing_requests(&mut self) -> &mut StandingRequests {
+    pub(super) fn standing_requests(&mut self, hasher: KeyHasher) -> &mut StandingRequests {
         self.has_consumers = true;
-        self.standing.get_or_insert_default()
+        self.standing.get_or_insert_with(|| Box::new(StandingRequests::new(hasher)))
     }
 
     pub(super) fn drop_standing_requests(&mut self) {

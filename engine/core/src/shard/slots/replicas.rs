@@ -134,6 +134,9 @@ impl Slots {
             return;
         }
         if leads != counted {
+            if let Some(standing) = &mut self.feed.standing {
+                standing.drop_slot(slot);
+            }
             env.context.counters.entry_and_byte_totals.set_leadership(
                 slot,
                 leads,

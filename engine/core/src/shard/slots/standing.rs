@@ -1,36 +1,50 @@
 //! The [standing requests](crate::shard::mesh::direct) that wait at this shard for keys to change.
 //!
-//! They are kept in memory only, and dropped with their link, their requester or the lease of their
-//! slot. The requester then sends them again. While there are none, the change feed skips this
+//! They are kept in memory only, and dropped with their link, their requester or the leadership
+//! of their slot. The requester then sends them again. While there are none, the change feed skips this
 //! module.
 
 mod waiters;
 
+use std::borrow::Cow;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use piccolo_command::blocking::Awaited;
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::Outcome;
+use piccolo_schema::time::Moment;
+use piccolo_store::KeyHasher;
 use piccolo_store::record::{self, Record};
-use smallvec::SmallVec;
 
 use super::Slots;
 use super::change_feed::{Delta, SlotChange};
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::direct::{self, FLUSHED, READY, number_at};
-use crate::shard::mesh::work::{Requester, RequestingShard, ReturnAddress, SlotWorkRequest};
+use crate::shard::mesh::work::{
+    Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
+};
 use crate::shard::transport::ConnectionId;
+use waiters::AwaitedKey;
 pub(super) use waiters::Waiters;
-use waiters::{AwaitedKey, WaitRequest};
 
 /// Identifies a request in the whole cluster: its requester's node and shard, and its id there.
 pub(super) type RequestKey = (NodeId, u16, u64);
 
-/// Values by slot, database and key.
-type ByKey<T> = BTreeMap<(Slot, Database), BTreeMap<Box<[u8]>, T>>;
+/// A key by its slot, database and hash. Keys with the same hash cause a needless answer at most.
+pub(super) type KeyId = (Slot, Database, u64);
+
+fn keys_of_database(slot: Slot, database: Database) -> RangeInclusive<KeyId> {
+    (slot, database, 0)..=(slot, database, u64::MAX)
+}
+
+fn keys_of_slot(slot: Slot) -> RangeInclusive<KeyId> {
+    (slot, Database::FIRST, 0)..=(slot, Database::SYSTEM, u64::MAX)
+}
 
 /// A direct request for the clients of this shard, which a higher part handles.
 #[derive(Debug)]
@@ -48,40 +62,58 @@ struct Standing {
 
 #[derive(Debug)]
 enum Subject {
-    /// WAIT. [`Waiters`] has the details.
-    Elements(Slot),
+    /// WAIT, with its index among the [`Waiters`].
+    Elements(usize),
     /// TRACK.
-    Key(Slot, Database, Box<[u8]>),
+    Key(KeyId),
     /// PREFIX.
     Prefix,
 }
 
 /// The standing requests at one shard.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct StandingRequests {
+    hasher: KeyHasher,
     requests: BTreeMap<RequestKey, Standing>,
     pub(super) waiters: Waiters,
-    trackers: ByKey<SmallVec<[RequestKey; 1]>>,
+    trackers: BTreeSet<(KeyId, RequestKey)>,
     prefixes: BTreeMap<RequestKey, Box<[u8]>>,
     /// The request that is being executed.
     pub(super) writer: Option<RequestKey>,
     /// Answers to send in this turn. `None` says that the request was dropped.
-    answers: Vec<(Requester, Option<Vec<u8>>)>,
+    answers: Vec<(Requester, Option<Cow<'static, [u8]>>)>,
 }
 
 impl StandingRequests {
+    pub(super) fn new(hasher: KeyHasher) -> Self {
+        Self {
+            hasher,
+            requests: BTreeMap::new(),
+            waiters: Waiters::default(),
+            trackers: BTreeSet::new(),
+            prefixes: BTreeMap::new(),
+            writer: None,
+            answers: Vec::new(),
+        }
+    }
+
+    /// The TRACK requests for the keys in this range.
+    fn trackers_in(&self, keys: RangeInclusive<KeyId>) -> impl Iterator<Item = RequestKey> {
+        let (first, last) = ((NodeId(0), 0, 0), (NodeId(u128::MAX), u16::MAX, u64::MAX));
+        self.trackers.range((*keys.start(), first)..=(*keys.end(), last)).map(|(_, it)| *it)
+    }
+
     /// Whether a change of this slot may answer a request.
     pub(super) fn concerns(&self, slot: Slot) -> bool {
-        !self.prefixes.is_empty() || has_slot(&self.trackers, slot) || self.waiters.has_slot(slot)
+        !self.prefixes.is_empty()
+            || self.trackers_in(keys_of_slot(slot)).next().is_some()
+            || self.waiters.has_key_in(keys_of_slot(slot))
     }
 
     /// Handles a change that this shard has made as the slot's leader.
     #[inline(never)]
     pub(super) fn on_change(&mut self, change: &SlotChange<'_>) {
         let slot = change.slot;
-        if !self.concerns(slot) {
-            return;
-        }
         let Delta::Records(mut records) = change.delta else {
             return Database::all().for_each(|database| self.on_flush(slot, database));
         };
@@ -98,16 +130,15 @@ impl StandingRequests {
     }
 
     fn on_key_change(&mut self, slot: Slot, database: Database, key: &[u8]) {
-        self.waiters.mark_changed(slot, database, key);
-        let writer = self.writer;
+        let (id, writer) = ((slot, database, self.hasher.hash(key)), self.writer);
+        self.waiters.mark_changed(id..=id);
         let writer_for = |to: RequestKey| {
             writer.filter(|by| (by.0, by.1) == (to.0, to.1)).map_or(0, |by| by.2.cast_signed())
         };
-        for tracker in remove_key(&mut self.trackers, slot, database, key).unwrap_or_default() {
+        for tracker in self.trackers_in(id..=id).collect::<Vec<_>>() {
             let mut answer = Vec::new();
             Reply::new(&mut answer, false).integer(writer_for(tracker));
-            self.answers
-                .extend(self.requests.remove(&tracker).map(|it| (it.requester, Some(answer))));
+            self.remove_and_answer(tracker, Some(answer.into()));
         }
         for (tracker, _) in self.prefixes.iter().filter(|(_, prefix)| key.starts_with(prefix)) {
             let mut answer = Vec::new();
@@ -115,58 +146,87 @@ impl StandingRequests {
             reply.array(2);
             reply.integer(writer_for(*tracker));
             reply.bulk(key);
-            self.answers.push((self.requests[tracker].requester, Some(answer)));
+            self.answers.push((self.requests[tracker].requester, Some(answer.into())));
         }
     }
 
     fn on_flush(&mut self, slot: Slot, database: Database) {
-        self.waiters.mark_all_changed(slot, database);
-        let trackers = self.trackers.remove(&(slot, database)).unwrap_or_default();
-        let mut told: Vec<Requester> = (trackers.into_values().flatten())
-            .filter_map(|tracker| Some(self.requests.remove(&tracker)?.requester))
-            .collect();
-        told.extend(self.prefixes.keys().map(|tracker| self.requests[tracker].requester));
-        self.answers.extend(told.into_iter().map(|to| (to, Some(FLUSHED.to_vec()))));
+        self.waiters.mark_changed(keys_of_database(slot, database));
+        for tracker in self.trackers_in(keys_of_database(slot, database)).collect::<Vec<_>>() {
+            self.remove_and_answer(tracker, Some(FLUSHED.into()));
+        }
+        let told = self.prefixes.keys().map(|tracker| self.requests[tracker].requester);
+        self.answers.extend(told.map(|to| (to, Some(FLUSHED.into()))));
     }
 
     /// Removes a request without answering it.
     pub(super) fn remove(&mut self, request: RequestKey) -> Option<Requester> {
         let Standing { requester, subject } = self.requests.remove(&request)?;
         match subject {
-            Subject::Elements(_) => self.waiters.remove(request),
-            Subject::Key(slot, database, key) => {
-                let mut others = remove_key(&mut self.trackers, slot, database, &key)?;
-                others.retain(|other| *other != request);
-                if !others.is_empty() {
-                    self.trackers.entry((slot, database)).or_default().insert(key, others);
-                }
-            }
+            Subject::Elements(index) => self.waiters.remove(index),
+            Subject::Key(id) => _ = self.trackers.remove(&(id, request)),
             Subject::Prefix => _ = self.prefixes.remove(&request),
         }
         Some(requester)
     }
 
+    fn remove_and_answer(&mut self, request: RequestKey, answer: Option<Cow<'static, [u8]>>) {
+        let requester = self.remove(request);
+        self.answers.extend(requester.map(|to| (to, answer)));
+    }
+
     /// Drops the matching requests, and tells their requesters.
-    fn drop_if(&mut self, matches: impl Fn(RequestKey, &Standing) -> bool) {
-        let dropped = self.requests.iter().filter(|(key, standing)| matches(**key, standing));
+    fn drop_if(&mut self, matches: impl Fn(RequestKey, Requester) -> bool) {
+        let dropped = self.requests.iter().filter(|(key, it)| matches(**key, it.requester));
         for request in dropped.map(|(key, _)| *key).collect::<Vec<_>>() {
-            let requester = self.remove(request);
-            self.answers.extend(requester.map(|to| (to, None)));
+            self.remove_and_answer(request, None);
         }
     }
-}
 
-fn has_slot<T>(values: &ByKey<T>, slot: Slot) -> bool {
-    values.range((slot, Database::FIRST)..=(slot, Database::SYSTEM)).next().is_some()
-}
-
-fn remove_key<T>(values: &mut ByKey<T>, slot: Slot, database: Database, key: &[u8]) -> Option<T> {
-    let keys = values.get_mut(&(slot, database))?;
-    let removed = keys.remove(key);
-    if keys.is_empty() {
-        values.remove(&(slot, database));
+    /// Drops the requests for a slot whose changes this shard may not see any more.
+    pub(super) fn drop_slot(&mut self, slot: Slot) {
+        let mut dropped = self.waiters.requests_in(keys_of_slot(slot));
+        dropped.extend(self.trackers_in(keys_of_slot(slot)));
+        for request in dropped {
+            self.remove_and_answer(request, None);
+        }
     }
-    removed
+
+    /// Adds a WAIT, TRACK or PREFIX, unless it is there already.
+    fn insert(
+        &mut self,
+        work: &SlotWorkRequest<'_>,
+        args: &Args<'_>,
+        requester: Requester,
+        now: Moment,
+    ) {
+        let SlotRequestHeader { slot, database, source, .. } = work.head;
+        let request = (source.node, source.shard, requester.address.request_id());
+        let Entry::Vacant(entry) = self.requests.entry(request) else { return };
+        let id_of = |key| (slot, database, self.hasher.hash(key));
+        let subject = match args.get(0) {
+            b"WAIT" => {
+                let awaited = Awaited::ALL[number_at(args, 2) as usize % Awaited::ALL.len()];
+                let since = now.0.cast_signed().saturating_sub_unsigned(number_at(args, 1));
+                let keys = (5..args.len()).step_by(2).map(|at| {
+                    let (key, operand) = (args.get(at - 1), args.get(at));
+                    AwaitedKey { id: id_of(key), key, awaited, operand }
+                });
+                let count = number_at(args, 3) as usize;
+                Subject::Elements(self.waiters.insert(request, since, count, keys))
+            }
+            b"TRACK" => {
+                self.trackers.insert((id_of(args.get(1)), request));
+                Subject::Key(id_of(args.get(1)))
+            }
+            _ => {
+                self.prefixes.insert(request, args.get(1).into());
+                self.answers.push((requester, Some(READY.into())));
+                Subject::Prefix
+            }
+        };
+        entry.insert(Standing { requester, subject });
+    }
 }
 
 impl Slots {
@@ -179,8 +239,7 @@ impl Slots {
         requester: Requester,
     ) {
         env.context.uses_messaging = true;
-        let (slot, database, source) = (work.head.slot, work.head.database, work.head.source);
-        let request = (source.node, source.shard, requester.address.request_id());
+        let SlotRequestHeader { slot, source, .. } = work.head;
         direct::with_args(work.body, |args| match (args.get(0), args.len()) {
             (b"PING", _) => env.reply(requester, READY),
             (b"CANCEL", 2) => {
@@ -191,22 +250,9 @@ impl Slots {
             (b"WAIT" | b"TRACK", _) if !self.may_serve(&env.context, self.slot_index(slot)) => {
                 env.answer(requester, Answer::Outcome(Outcome::Unknown));
             }
-            (b"WAIT", 6..) => {
-                let wait = parse_wait(args, env, slot, database);
-                self.add_standing(request, requester, Subject::Elements(slot))
-                    .waiters
-                    .insert(request, wait);
-            }
-            (b"TRACK", 2) => {
-                let subject = Subject::Key(slot, database, args.get(1).into());
-                let trackers = &mut self.add_standing(request, requester, subject).trackers;
-                let keys = trackers.entry((slot, database)).or_default();
-                keys.entry(args.get(1).into()).or_default().push(request);
-            }
-            (b"PREFIX", 2) => {
-                let standing = self.add_standing(request, requester, Subject::Prefix);
-                standing.prefixes.insert(request, args.get(1).into());
-                env.reply(requester, READY);
+            (b"WAIT", 6..) | (b"TRACK" | b"PREFIX", 2) => {
+                let standing = self.feed.standing_requests(env.context.hasher);
+                standing.insert(work, args, requester, env.context.now.moment);
             }
             _ => {
                 let body = work.body.to_vec();
@@ -215,24 +261,12 @@ impl Slots {
         });
     }
 
-    fn add_standing(
-        &mut self,
-        request: RequestKey,
-        requester: Requester,
-        subject: Subject,
-    ) -> &mut StandingRequests {
-        let standing = self.feed.standing_requests();
-        standing.remove(request);
-        standing.requests.insert(request, Standing { requester, subject });
-        standing
-    }
-
     /// Wakes the waiters of the keys that have changed, and sends the queued answers.
     pub(crate) fn answer_standing_requests(&mut self, env: &mut ShardEnv) {
         let Some(standing) = &mut self.feed.standing else { return };
         let tables_of = |slot| &*self.local_slots[self.partition.slot_index(slot)].table;
-        standing.waiters.wake(&env.context, tables_of, |woken| {
-            standing.answers.push((standing.requests[&woken].requester, Some(READY.to_vec())));
+        standing.waiters.wake((env.context.now.moment, env.context.now.wall), tables_of, |woken| {
+            standing.answers.push((standing.requests[&woken].requester, Some(READY.into())));
         });
         for (requester, answer) in standing.answers.drain(..) {
             let outcome = answer.as_deref().map_or(Outcome::Unknown, Outcome::Done);
@@ -246,22 +280,26 @@ impl Slots {
         standing.is_some_and(|it| !it.answers.is_empty() || it.waiters.has_changed_keys())
     }
 
-    /// Drops the requests of silent nodes and of slots without a lease, and reservations that were
+    /// Drops the requests of silent nodes and of tracked slots without a lease, and reservations that were
     /// not used in time.
     pub(crate) fn tick_standing_requests(&mut self, env: &ShardEnv, silent: &[NodeId]) {
         let Some(standing) = &mut self.feed.standing else { return };
         let (now, members) = (env.context.now.moment, &env.context.members);
-        let slots = standing.trackers.keys().map(|(slot, _)| *slot).chain(standing.waiters.slots());
-        let unserved: BTreeSet<Slot> = slots
-            .filter(|it| !self.local_slots[self.partition.slot_index(*it)].may_serve(now, members))
-            .collect();
-        if !unserved.is_empty() || !silent.is_empty() {
-            standing.drop_if(|(node, ..), standing| match standing.subject {
-                Subject::Elements(slot) | Subject::Key(slot, ..) if unserved.contains(&slot) => {
-                    true
-                }
-                _ => silent.contains(&node),
-            });
+        let mut tracked: Vec<Slot> = Vec::new();
+        let after = |slot: &Slot| ((*slot, Database::SYSTEM, u64::MAX), (NodeId(0), 0, 0));
+        while let Some(((slot, ..), _)) = match tracked.last() {
+            Some(last) => standing.trackers.range(after(last)..).next(),
+            None => standing.trackers.first(),
+        } {
+            tracked.push(*slot);
+        }
+        for slot in tracked {
+            if !self.local_slots[self.partition.slot_index(slot)].may_serve(now, members) {
+                standing.drop_slot(slot);
+            }
+        }
+        if !silent.is_empty() {
+            standing.drop_if(|(node, ..), _| silent.contains(&node));
         }
         while let Some(request) = standing.waiters.overdue_reservation(now) {
             standing.remove(request);
@@ -274,23 +312,10 @@ impl Slots {
     /// Drops the requests that arrived on a link of `shard`, which has closed.
     pub(crate) fn drop_standing_requests_of_link(&mut self, shard: u16, link: ConnectionId) {
         if let Some(standing) = &mut self.feed.standing {
-            standing.drop_if(|_, Standing { requester, .. }| {
+            standing.drop_if(|_, requester| {
                 requester.shard == shard
                     && matches!(requester.address, ReturnAddress::Link(on, _) if on == link)
             });
         }
-    }
-}
-
-fn parse_wait(args: &Args<'_>, env: &ShardEnv, slot: Slot, database: Database) -> WaitRequest {
-    let awaited = Awaited::ALL[number_at(args, 2) as usize % Awaited::ALL.len()];
-    let key = |at| AwaitedKey { key: args.get(at - 1).into(), operand: args.get(at).into() };
-    WaitRequest {
-        slot,
-        database,
-        awaited,
-        since: env.context.now.moment.0.cast_signed().saturating_sub_unsigned(number_at(args, 1)),
-        count: number_at(args, 3) as usize,
-        keys: (5..args.len()).step_by(2).map(key).collect(),
     }
 }

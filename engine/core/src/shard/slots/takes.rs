@@ -103,12 +103,12 @@ impl Slots {
         let (context, awaited) = (&env.context, take.blocking.awaited);
         let is_reserved = |index: &usize| {
             let bytes = take.args.get(*index);
+            let key = Key { bytes, hash: context.hasher.hash(bytes) };
             let available = || {
-                let key = Key { bytes, hash: context.hasher.hash(bytes) };
                 let tables = &self.local_slots[slot_index].table;
                 awaited.available(b"", tables.live_collection(database, key, context.now.wall))
             };
-            let reserved = waiters.reserved((slot, database), bytes, awaited);
+            let reserved = waiters.reserved((slot, database, key.hash), bytes, awaited);
             reserved > 0 && reserved >= available()
         };
         let keys = || take.blocking.keys.clone();

@@ -36,7 +36,7 @@ impl StalledReaders {
     /// Checks every connection, and starts or resets its `not_reading_since` timer.
     pub(crate) fn find(connections: &mut Connections, now: Moment) -> Self {
         let mut found = Self::default();
-        for connection in connections.iter_mut() {
+        for connection in connections.iter_active() {
             if let Some(since) = connection.cut_off_at {
                 found
                     .to_disconnect
@@ -79,7 +79,8 @@ pub(crate) fn client_to_disconnect_for_budget(
 ) -> Option<(ConnectionId, String)> {
     connections.update_all_charges();
     connections.budget.is_overdrawn = false;
-    let largest = connections.iter().map(|client| (client.unread_reply_bytes(), client.id)).max();
+    let largest =
+        connections.iter_active().map(|client| (client.unread_reply_bytes(), client.id)).max();
     context
         .own_shared_counters()
         .largest_client_output_bytes

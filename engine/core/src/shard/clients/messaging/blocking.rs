@@ -23,6 +23,7 @@ use smallvec::SmallVec;
 use super::io::{LeaderRequest, MessagingIo};
 use super::owner::Purpose;
 use super::returns::{Popped, Returns};
+use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::reply_order::ReplyTo;
@@ -200,9 +201,10 @@ impl BlockedClients {
             _ => {}
         }
         let index = self.waiters.vacant_key();
-        if let Some(session) = io.connections.session(connection_id) {
+        if let Some(Connection { session, is_blocked, .. }) = io.connections.get_mut(connection_id)
+        {
             // Counted when it ends, but without its duration, which is no latency.
-            (session.running_command, session.blocked) = (None, Some(index));
+            (session.running_command, session.blocked, *is_blocked) = (None, Some(index), true);
         }
         let mut waiter = Waiter {
             client: Some(io.reserve_reply_and_pause(connection_id)),
@@ -340,8 +342,8 @@ impl BlockedClients {
         let Some(client) = waiter.client.take() else { return };
         self.waiting_count -= usize::from(waiter.has_waited);
         io.env.context.counters.calls.count(waiter.command.number, CallResult::from_reply(reply));
-        if let Some(session) = io.connections.session(client.connection_id) {
-            session.blocked = None;
+        if let Some(connection) = io.connections.get_mut(client.connection_id) {
+            (connection.session.blocked, connection.is_blocked) = (None, false);
         }
         if reply.is_empty() {
             io.connections.close_after_replies(client.connection_id);

@@ -4,191 +4,242 @@
 //! first, and reserves the elements until their shards send a take. So a wake needs no commit, and
 //! an idle waiter has no write in flight when its leader fails.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use piccolo_command::blocking::Awaited;
-use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::time::Moment;
+use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_store::Tables;
 use piccolo_store::keyspace::Key;
+use slab::Slab;
 use smallvec::SmallVec;
 
-use super::{ByKey, RequestKey, has_slot, remove_key};
-use crate::shard::context::Context;
+use super::{KeyId, RequestKey};
 
 /// How long elements stay reserved for a woken waiter. Then the next waiter is woken too.
 const RESERVATION_TIME: Duration = Duration::from_millis(100);
 
-/// A key, and the id or the group for which it is awaited.
-#[derive(Debug)]
-pub(super) struct AwaitedKey {
-    pub(super) key: Box<[u8]>,
-    pub(super) operand: Box<[u8]>,
-}
-
-/// The arguments of WAIT.
-#[derive(Debug)]
-pub(super) struct WaitRequest {
-    pub(super) slot: Slot,
-    pub(super) database: Database,
+/// What a waiter awaits in one key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AwaitedKey<'a> {
+    pub(super) id: KeyId,
+    pub(super) key: &'a [u8],
     pub(super) awaited: Awaited,
-    /// When the client blocked, in microseconds of this node's clock. That may be before this node
-    /// started, if the client has waited at an earlier leader.
-    pub(super) since: i64,
-    /// The most elements that the client takes.
-    pub(super) count: usize,
-    pub(super) keys: SmallVec<[AwaitedKey; 1]>,
+    /// The stream id or the group.
+    pub(super) operand: &'a [u8],
 }
 
 #[derive(Debug)]
 struct Waiter {
-    request: WaitRequest,
-    /// Once woken: the index of the key, and the number of its elements that are reserved.
-    reservation: Option<(usize, usize)>,
+    request: RequestKey,
+    /// When the client blocked, in microseconds of this node's clock. That may be before this node
+    /// started, if the client has waited at an earlier leader.
+    since: i64,
+    /// The most elements that the client takes; once it is woken, those reserved for it.
+    count: usize,
+    /// The queues in which it waits; once it is woken, only the one that holds its reservation.
+    queues: SmallVec<[usize; 2]>,
+    reserved_until: Option<Moment>,
 }
 
 /// The waiters that await the same thing in one key.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Queue {
-    /// Those that are not woken yet, the oldest first.
-    waiting: BTreeSet<(i64, RequestKey)>,
+    id: KeyId,
+    key: Box<[u8]>,
+    awaited: Awaited,
+    operand: Box<[u8]>,
+    /// Those that are not woken yet, by `since`.
+    waiting: VecDeque<(i64, usize)>,
     reserved: usize,
-    woken: usize,
+    woken_count: usize,
+    is_changed: bool,
 }
-
-type Queues = BTreeMap<(Awaited, Box<[u8]>), Queue>;
 
 /// All waiters at one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
-    by_request: BTreeMap<RequestKey, Waiter>,
-    queues: ByKey<Queues>,
-    /// Keys that may have elements for their waiters.
-    changed: BTreeSet<(Slot, Database, Box<[u8]>)>,
+    all: Slab<Waiter>,
+    queues: Slab<Queue>,
+    queues_by_key: BTreeMap<KeyId, SmallVec<[usize; 2]>>,
+    /// The queues whose key may have elements for them.
+    changed: Vec<usize>,
     /// When each reservation ends, in order.
-    reservations: VecDeque<(Moment, RequestKey)>,
+    reservations: VecDeque<(Moment, usize)>,
 }
 
 impl Waiters {
-    pub(super) fn has_slot(&self, slot: Slot) -> bool {
-        has_slot(&self.queues, slot)
+    /// The requests that wait for a key in this range, and are not woken.
+    pub(super) fn requests_in(&self, keys: RangeInclusive<KeyId>) -> Vec<RequestKey> {
+        let queues = self.queues_by_key.range(keys).flat_map(|(_, queues)| queues);
+        let waiting = queues.flat_map(|queue| &self.queues[*queue].waiting);
+        waiting.map(|(_, waiter)| self.all[*waiter].request).collect()
     }
 
-    pub(super) fn slots(&self) -> impl Iterator<Item = Slot> {
-        self.queues.keys().map(|(slot, _)| *slot)
+    pub(super) fn has_key_in(&self, keys: RangeInclusive<KeyId>) -> bool {
+        self.queues_by_key.range(keys).next().is_some()
     }
 
     pub(super) fn has_changed_keys(&self) -> bool {
         !self.changed.is_empty()
     }
 
-    pub(super) fn insert(&mut self, id: RequestKey, request: WaitRequest) {
-        let WaitRequest { slot, database, awaited, since, .. } = request;
-        for AwaitedKey { key, operand } in &request.keys {
-            let queues = self.queues.entry((slot, database)).or_default();
-            let queue = queues.entry(key.clone()).or_default().entry((awaited, operand.clone()));
-            queue.or_default().waiting.insert((since, id));
-            self.changed.insert((slot, database, key.clone()));
+    /// Adds a waiter that takes up to `count` elements, and returns its index.
+    pub(super) fn insert<'a>(
+        &mut self,
+        request: RequestKey,
+        since: i64,
+        count: usize,
+        keys: impl Iterator<Item = AwaitedKey<'a>>,
+    ) -> usize {
+        let (index, mut queues) = (self.all.vacant_key(), SmallVec::new());
+        for key in keys {
+            let queue = self.find_queue(key).unwrap_or_else(|| self.add_queue(key));
+            let waiting = &mut self.queues[queue].waiting;
+            let at = waiting.partition_point(|(other, _)| *other <= since);
+            // A command may name a key twice.
+            if at == 0 || waiting[at - 1].1 != index {
+                waiting.insert(at, (since, index));
+                queues.push(queue);
+                self.mark_queue_changed(queue);
+            }
         }
-        self.by_request.insert(id, Waiter { request, reservation: None });
+        self.all.insert(Waiter { request, since, count, queues, reserved_until: None })
+    }
+
+    fn find_queue(&self, wanted: AwaitedKey<'_>) -> Option<usize> {
+        self.queues_by_key.get(&wanted.id)?.iter().copied().find(|queue| {
+            let Queue { key, awaited, operand, .. } = &self.queues[*queue];
+            (*awaited, &**operand, &**key) == (wanted.awaited, wanted.operand, wanted.key)
+        })
+    }
+
+    fn add_queue(&mut self, AwaitedKey { id, key, awaited, operand }: AwaitedKey<'_>) -> usize {
+        let index = self.queues.insert(Queue {
+            id,
+            key: key.into(),
+            awaited,
+            operand: operand.into(),
+            waiting: VecDeque::new(),
+            reserved: 0,
+            woken_count: 0,
+            is_changed: false,
+        });
+        self.queues_by_key.entry(id).or_default().push(index);
+        index
     }
 
     /// Removes a waiter. Elements that were reserved for it go to the next waiter.
-    pub(super) fn remove(&mut self, id: RequestKey) {
-        let Some(Waiter { request, reservation }) = self.by_request.remove(&id) else { return };
-        let Some((index, count)) = reservation else {
-            return leave_queues(&mut self.queues, id, &request);
-        };
-        edit_queue(&mut self.queues, &request, index, |queue| {
-            (queue.reserved, queue.woken) = (queue.reserved - count, queue.woken - 1);
-        });
-        self.mark_changed(request.slot, request.database, &request.keys[index].key);
-    }
-
-    pub(super) fn mark_changed(&mut self, slot: Slot, database: Database, key: &[u8]) {
-        if self.queues.get(&(slot, database)).is_some_and(|keys| keys.contains_key(key)) {
-            self.changed.insert((slot, database, key.into()));
+    pub(super) fn remove(&mut self, index: usize) {
+        let Waiter { since, count, queues, reserved_until, .. } = self.all.remove(index);
+        for queue in queues {
+            if reserved_until.is_some() {
+                let Queue { reserved, woken_count, .. } = &mut self.queues[queue];
+                (*reserved, *woken_count) = (*reserved - count, *woken_count - 1);
+                self.mark_queue_changed(queue);
+            } else {
+                self.leave_queue(queue, since, index);
+            }
         }
     }
 
-    pub(super) fn mark_all_changed(&mut self, slot: Slot, database: Database) {
-        let keys = self.queues.get(&(slot, database)).into_iter().flat_map(BTreeMap::keys);
-        self.changed.extend(keys.map(|key| (slot, database, key.clone())));
+    /// An unused queue is removed when it is next examined.
+    fn leave_queue(&mut self, queue: usize, since: i64, waiter: usize) {
+        let waiting = &mut self.queues[queue].waiting;
+        let first = waiting.partition_point(|(other, _)| *other < since);
+        if let Some(offset) = waiting.range(first..).position(|(_, other)| *other == waiter) {
+            waiting.remove(first + offset);
+        }
+        if waiting.is_empty() {
+            self.mark_queue_changed(queue);
+        }
+    }
+
+    pub(super) fn mark_changed(&mut self, keys: RangeInclusive<KeyId>) {
+        for queue in self.queues_by_key.range(keys).flat_map(|(_, queues)| queues) {
+            if !std::mem::replace(&mut self.queues[*queue].is_changed, true) {
+                self.changed.push(*queue);
+            }
+        }
+    }
+
+    fn mark_queue_changed(&mut self, queue: usize) {
+        if !std::mem::replace(&mut self.queues[queue].is_changed, true) {
+            self.changed.push(queue);
+        }
     }
 
     /// The number of a list's or sorted set's elements that are reserved for woken waiters.
-    pub(crate) fn reserved(&self, at: (Slot, Database), key: &[u8], awaited: Awaited) -> usize {
-        let queue = || self.queues.get(&at)?.get(key)?.get(&(awaited, Box::default()));
-        queue().map_or(0, |queue| queue.reserved)
+    pub(crate) fn reserved(&self, id: KeyId, key: &[u8], awaited: Awaited) -> usize {
+        let queue = self.find_queue(AwaitedKey { id, key, awaited, operand: b"" });
+        queue.map_or(0, |queue| self.queues[queue].reserved)
     }
 
-    /// A woken waiter whose take has not arrived in time.
+    /// The request of a woken waiter whose take has not arrived in time.
     pub(super) fn overdue_reservation(&mut self, now: Moment) -> Option<RequestKey> {
-        self.reservations.pop_front_if(|(until, _)| *until <= now).map(|(_, id)| id)
+        while let Some((until, index)) = self.reservations.pop_front_if(|(until, _)| *until <= now)
+        {
+            if let Some(waiter) = self.all.get(index).filter(|it| it.reserved_until == Some(until))
+            {
+                return Some(waiter.request);
+            }
+        }
+        None
     }
 
     /// Calls `wake` for each waiter for which a changed key has elements that are not reserved.
     pub(super) fn wake<'t>(
         &mut self,
-        context: &Context,
+        (now, wall): (Moment, UnixMillis),
         tables_of: impl Fn(Slot) -> &'t Tables,
         mut wake: impl FnMut(RequestKey),
     ) {
-        while let Some((slot, database, key)) = self.changed.pop_first() {
-            let hashed = Key { bytes: &key, hash: context.hasher.hash(&key) };
-            let value = tables_of(slot).live_collection(database, hashed, context.now.wall);
-            let queues = self.queues.get_mut(&(slot, database)).and_then(|it| it.get_mut(&key));
-            let mut woken = SmallVec::<[RequestKey; 2]>::new();
-            for ((awaited, operand), queue) in queues.into_iter().flatten() {
-                let available = awaited.available(operand, value);
-                while available > queue.reserved
-                    && let Some((_, id)) = queue.waiting.pop_first()
-                {
-                    let waiter = self.by_request.get_mut(&id).filter(|it| it.reservation.is_none());
-                    let Some(Waiter { request, reservation }) = waiter else { continue };
-                    let is_this = |it: &AwaitedKey| it.key == key && it.operand == *operand;
-                    let index = request.keys.iter().position(is_this).unwrap_or_default();
-                    let left = if available == usize::MAX { 0 } else { available - queue.reserved };
-                    let count = request.count.min(left);
-                    *reservation = Some((index, count));
-                    (queue.reserved, queue.woken) = (queue.reserved + count, queue.woken + 1);
-                    woken.push(id);
+        let mut next = 0;
+        // Waking a waiter may add its other queues.
+        while let Some(&index) = self.changed.get(next) {
+            next += 1;
+            let Queue { id: id @ (slot, database, hash), ref key, awaited, ref operand, .. } =
+                self.queues[index];
+            let value =
+                || tables_of(slot).live_collection(database, Key { bytes: key, hash }, wall);
+            let has_waiters = !self.queues[index].waiting.is_empty();
+            let available = if has_waiters { awaited.available(operand, value()) } else { 0 };
+            while available > self.queues[index].reserved
+                && let Some((_, waiter)) = self.queues[index].waiting.pop_front()
+            {
+                wake(self.reserve(waiter, index, available, now));
+            }
+            let queue = &mut self.queues[index];
+            queue.is_changed = false;
+            if queue.waiting.is_empty() && queue.woken_count == 0 {
+                self.queues.remove(index);
+                let others = self.queues_by_key.entry(id).or_default();
+                others.retain(|other| *other != index);
+                if others.is_empty() {
+                    self.queues_by_key.remove(&id);
                 }
             }
-            for id in woken {
-                leave_queues(&mut self.queues, id, &self.by_request[&id].request);
-                self.reservations.push_back((context.now.moment + RESERVATION_TIME, id));
-                wake(id);
+        }
+        self.changed.clear();
+    }
+
+    /// Reserves elements for a waiter that has left `queue`, and takes it out of its other queues.
+    fn reserve(&mut self, index: usize, queue: usize, available: usize, now: Moment) -> RequestKey {
+        let (waiter, Queue { reserved, woken_count, .. }) =
+            (&mut self.all[index], &mut self.queues[queue]);
+        let left = if available == usize::MAX { 0 } else { available - *reserved };
+        (waiter.count, waiter.reserved_until) =
+            (waiter.count.min(left), Some(now + RESERVATION_TIME));
+        (*reserved, *woken_count) = (*reserved + waiter.count, *woken_count + 1);
+        self.reservations.push_back((now + RESERVATION_TIME, index));
+        let (request, since) = (waiter.request, waiter.since);
+        for other in std::mem::replace(&mut waiter.queues, SmallVec::from_slice(&[queue])) {
+            if other != queue {
+                self.leave_queue(other, since, index);
             }
         }
-    }
-}
-
-fn leave_queues(queues: &mut ByKey<Queues>, id: RequestKey, request: &WaitRequest) {
-    for index in 0..request.keys.len() {
-        edit_queue(queues, request, index, |queue| _ = queue.waiting.remove(&(request.since, id)));
-    }
-}
-
-/// Edits the queue of the request's key with this index, and removes the queue if it is then unused.
-fn edit_queue(
-    all: &mut ByKey<Queues>,
-    request: &WaitRequest,
-    index: usize,
-    edit: impl FnOnce(&mut Queue),
-) {
-    let (AwaitedKey { key, operand }, at) =
-        (&request.keys[index], (request.slot, request.database));
-    let Some(queues) = all.get_mut(&at).and_then(|keys| keys.get_mut(key)) else { return };
-    let name = (request.awaited, operand.clone());
-    let Some(queue) = queues.get_mut(&name) else { return };
-    edit(queue);
-    if queue.waiting.is_empty() && queue.woken == 0 {
-        queues.remove(&name);
-    }
-    if queues.is_empty() {
-        remove_key(all, request.slot, request.database, key);
+        request
     }
 }
