@@ -1,7 +1,7 @@
-//! Blocked clients and subscribers on real nodes, while a node is killed.
+//! Blocked clients and subscribers on real nodes.
 
 use crate::harness::resp::command;
-use crate::harness::{Cluster, HANG_TIMEOUT, Reply, until};
+use crate::harness::{Cluster, HANG_TIMEOUT, Node, Reply, until};
 
 /// Enough queues and channels that every node leads some.
 const NAMES: usize = 24;
@@ -35,4 +35,24 @@ fn waiters_and_subscribers_survive_the_death_of_another_node() {
         assert_eq!(producer.call_retrying(&["PUBLISH", name, "done"]), Reply::Integer(1));
         assert_eq!(subscriber.receive().unwrap(), array(&["message", name, "done"]));
     }
+}
+
+#[test]
+fn a_client_that_closes_with_much_input_behind_its_blocking_command_gets_no_element() {
+    let node = Node::start_single("messaging-eof", &[]);
+    let (mut client, mut producer) = (node.connect(), node.connect());
+    let mut wait_for_blocked_clients = |count: usize| {
+        until(HANG_TIMEOUT, "the number of blocked clients", || {
+            let info = producer.call(&["INFO", "clients"]).text();
+            info.contains(&format!("blocked_clients:{count}")).then_some(()).ok_or(info)
+        });
+    };
+    client.send(&command(&["BRPOP", "jobs", "0"])).unwrap();
+    wait_for_blocked_clients(1);
+    // Slightly more than a node reads from a waiting client.
+    client.send(&b"PING\r\n".repeat((1 << 20) / 6 + 1000)).unwrap();
+    drop(client);
+    wait_for_blocked_clients(0);
+    assert_eq!(producer.call(&["LPUSH", "jobs", "job"]), Reply::Integer(1));
+    assert_eq!(producer.call(&["LLEN", "jobs"]), Reply::Integer(1));
 }

@@ -221,7 +221,7 @@ pub fn encode_with_keys(
     if command.keys.movable == Some(Movable::Streams) {
         words.extend(kept.iter().map(|key| args.get(key + keys.len())));
     } else {
-        words.extend(args.iter().skip(keys.end));
+        words.extend((keys.end..args.len()).map(|index| args.get(index)));
     }
     let mut encoded = Vec::new();
     let mut writer = Reply::new(&mut encoded, false);

@@ -12,13 +12,16 @@ use crate::spec::{Place, SessionCommand};
 use MessagingCommand::{Channels, NumPat, NumSub, Publish, Subscribe, Unsubscribe};
 use TopicKind::{Channel, Pattern, ShardChannel};
 
-/// The longest channel name or pattern, in bytes.
+/// The longest channel name, in bytes.
 pub const NAME_BYTES_MAX: usize = 16 << 10;
+/// The longest pattern, in bytes. Matching may take the product of both lengths.
+pub const PATTERN_BYTES_MAX: usize = 1 << 10;
 /// The longest message, in bytes. The messages of one script or transaction share this limit.
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
-/// The error for a name above [`NAME_BYTES_MAX`].
-pub const NAME_TOO_LONG_ERROR: &str = "ERR a channel name or pattern is limited to 16 KiB";
+/// The error for a name above [`NAME_BYTES_MAX`] or [`PATTERN_BYTES_MAX`].
+pub const NAME_TOO_LONG_ERROR: &str =
+    "ERR a pattern is limited to 1 KiB, and a channel name is limited to 16 KiB";
 const MESSAGE_TOO_LONG_ERROR: &str = "ERR a message is limited to 32 MiB, as are all messages of \
     one script or transaction. This message was not published.";
 

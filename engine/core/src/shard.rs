@@ -354,6 +354,12 @@ impl Shard {
         self.clients.connections.get(connection_id).is_none()
     }
 
+    /// Whether the caller should report EOF as soon as the other side has closed, even while
+    /// [`Self::read_capacity`] is zero. An element must not be popped for such a client.
+    pub fn wants_early_eof(&self, connection_id: ConnectionId) -> bool {
+        self.clients.is_gone_at_eof(connection_id)
+    }
+
     /// Reports that a connection is closed, by either side.
     pub fn closed(&mut self, connection_id: ConnectionId) {
         match connection_id.remote_kind() {

@@ -126,7 +126,7 @@ impl Take<'_> {
         if let Some(answer) = self.receipt.and_then(|receipt| receipt.stored_answer(keyspace)) {
             return answer;
         }
-        let mut answer = Vec::with_capacity(128);
+        let mut answer = Vec::with_capacity(256);
         let is_found = !self.yields && self.attempt(keyspace, &mut answer);
         if answer.is_empty() {
             self.write_last_ids(keyspace, &mut Reply::new(&mut answer, false));

@@ -164,6 +164,12 @@ impl Clients {
         self.on_eof(connection_id);
     }
 
+    /// Whether a client counts as gone as soon as it has closed its side, even if the shard has not
+    /// read all its input.
+    pub(crate) fn is_gone_at_eof(&self, connection_id: ConnectionId) -> bool {
+        self.connections.get(connection_id).is_some_and(|connection| connection.is_blocked)
+    }
+
     /// Reads no more from a client: its commands are still answered, then the connection is closed.
     fn on_eof(&mut self, connection_id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(connection_id) {
@@ -356,6 +362,7 @@ impl Clients {
         silent: &[NodeId],
     ) {
         slots.tick_standing_requests(env, silent);
+        slots.send_overdue_transfers(env);
         for node in silent {
             self.forwarder
                 .direct

@@ -73,6 +73,7 @@ impl Context {
                 disk: None,
                 event_classes: EventClasses::default(),
                 sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
+                tracking_keys_max: 250_000,
             },
             memory: MemoryLimit::new(memory_max, policy),
             counters: Counters::default(),
@@ -124,6 +125,7 @@ impl Context {
             Setting::SlowlogSlowerThan(micros) => self.slowlog.slower_than_micros = *micros,
             // Spreads with its version, in a direct request.
             Setting::EventClasses(_) => {}
+            Setting::TrackingKeysMax(keys) => self.settings.tracking_keys_max = *keys,
             Setting::SlowlogEntriesMax(entries) => self.slowlog.set_entries_max(*entries),
         }
         self.update_memory_limit();

@@ -20,6 +20,10 @@ pub struct MessagingGauges {
     pub tracking_clients: Gauge,
     /// Keys that clients may have cached.
     pub tracked_keys: Gauge,
+    /// Pairs of a tracked key and a client that has read it.
+    pub tracked_items: Gauge,
+    /// Prefixes of the clients that track with BCAST.
+    pub tracked_prefixes: Gauge,
     /// Messages published so far, keyspace notifications included.
     pub published_messages: Gauge,
     /// Clients closed so far because they may have missed a message.

@@ -150,3 +150,11 @@ fn a_client_that_has_sent_eof_gets_its_earlier_replies_but_no_element() {
         assert_eq!(node.call(node.client, "LLEN a"), ":1");
     }
 }
+
+#[test]
+fn a_command_on_too_many_slots_is_refused() {
+    let mut node = Node::new(None);
+    let keys: Vec<_> = (0..5000).map(|number| number.to_string()).collect();
+    let refusal = node.call(node.client, &format!("BLPOP {} 0", keys.join(" ")));
+    assert!(refusal.starts_with("-ERR the keys are spread over more than 4096"), "{refusal:.80}");
+}

@@ -88,3 +88,18 @@ fn invalidations_are_redirected_until_their_target_disconnects() {
     node.call(node.client, "SET b 1");
     assert_eq!(node.call(client, ""), format!(">2 $21 tracking-redir-broken :{id}"));
 }
+
+#[test]
+fn noloop_does_not_hide_that_a_key_read_after_the_own_write_is_untracked() {
+    for lines in ["GET a\nSET a 1\nGET a", "MULTI\nSET a 1\nGET a\nEXEC"] {
+        let (mut node, client) = tracking("NOLOOP");
+        assert!(node.call(client, lines).ends_with(&invalidation("a")), "{lines}");
+    }
+}
+
+#[test]
+fn the_oldest_key_is_invalidated_when_too_many_are_tracked() {
+    let (mut node, client) = tracking("");
+    node.call(client, "CONFIG SET tracking-table-max-keys 2\nGET a\nGET b");
+    assert_eq!(node.call(client, "GET c"), format!("_ {}", invalidation("a")));
+}

@@ -154,10 +154,12 @@ impl Connections {
             return false;
         }
         let wanted = shard.read_capacity(connection_id).min(CONNECTION_READ_BYTES_MAX);
-        if wanted == 0 {
-            return true;
-        }
-        match socket.read(&mut self.buffer[..wanted]) {
+        let result = match wanted {
+            0 if socket.read_closed && shard.wants_early_eof(connection_id) => ReadResult::Eof,
+            0 => return true,
+            _ => socket.read(&mut self.buffer[..wanted]),
+        };
+        match result {
             ReadResult::Bytes(bytes) => {
                 let (more, is_link) = (socket.readable, socket.is_peer_link);
                 *budget = budget.saturating_sub(bytes);
@@ -166,8 +168,10 @@ impl Connections {
                 if is_link {
                     shard.set_now(self.clock.now());
                 }
+                let eof_follows = socket.read_closed && bytes < wanted;
                 shard.received(connection_id, &self.buffer[..bytes]);
-                more
+                // The shard must see EOF before it pops an element for this input.
+                if eof_follows { self.read(shard, connection_id, budget) } else { more }
             }
             ReadResult::WouldBlock => false,
             ReadResult::Eof => {

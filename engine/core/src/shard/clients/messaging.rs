@@ -29,6 +29,7 @@ pub(crate) mod tracking;
 use std::time::Duration;
 
 use piccolo_command::glob;
+use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_command::pubsub::{TopicKind, directory};
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::ids::Era;
@@ -116,6 +117,7 @@ impl Messaging {
             }
             self.run_publisher(io);
             self.subscriptions.send_removals(io);
+            self.tracking.evict(io);
             self.tracking.invalidations.send(io, &mut self.fan_out);
             if !self.has_work(io.connections, io.slots) && !io.env.mesh.has_own_answers() {
                 break;
@@ -215,6 +217,13 @@ impl Messaging {
                 let here = (&self.subscriptions, &mut *io.connections);
                 reply.count(self.fan_out.deliver(here, now, topic, is_new.then(|| args.get(4))));
             }
+            (b"MISSED", 2) => {
+                let shard = ShardAddress::decode(args.get(1));
+                shard.inspect(|(shard, _)| {
+                    self.publisher.deliveries.report_missed(io.now(), *shard);
+                });
+                reply.raw(READY);
+            }
             (b"MISSED", _) => {
                 self.close_subscribers(io);
                 reply.raw(READY);
@@ -272,9 +281,9 @@ impl Messaging {
         let before = std::mem::replace(&mut self.directory_eras, eras);
         let has_new_era =
             before.iter().zip(&self.directory_eras).any(|(was, is)| was.is_some() && was != is);
-        // `majority` alone is also false for a while after a node has joined.
-        let granted = io.env.peers.liveness.lease_grantors.len();
-        if members.majority || 2 * (granted + 1) > members.peers.len() + 1 {
+        let heard =
+            io.env.peers.ids().filter(|node| !io.env.peers.liveness.is_silent(*node)).count();
+        if 2 * (heard + 1) > members.peers.len() + 1 {
             self.had_quorum_at = now;
         }
         let is_cut_off = now.since(self.had_quorum_at) > NO_QUORUM_TIME_MAX;
@@ -358,6 +367,8 @@ impl Messaging {
         gauges.shard_channels.set(shard_channels.len() as u64);
         gauges.tracking_clients.set(self.tracking.clients.len() as u64);
         gauges.tracked_keys.set(self.tracking.key_count() as u64);
+        gauges.tracked_items.set(self.tracking.reader_count as u64);
+        gauges.tracked_prefixes.set(self.tracking.prefixes.len() as u64);
         gauges.published_messages.set(context.counters.published_messages);
     }
 }

@@ -27,6 +27,8 @@ pub(crate) struct Settings {
     pub(crate) event_classes: EventClasses,
     /// The names by which Sentinel clients ask for the master.
     pub(crate) sentinel_names: BTreeSet<String>,
+    /// `tracking-table-max-keys`, for each shard; 0 for no limit.
+    pub(crate) tracking_keys_max: usize,
 }
 
 impl Settings {
@@ -53,6 +55,8 @@ pub(crate) enum Setting {
     SlowlogEntriesMax(usize),
     /// `notify-keyspace-events`, which applies to the whole cluster.
     EventClasses(EventClasses),
+    /// The most keys that each shard tracks for its clients.
+    TrackingKeysMax(usize),
 }
 
 /// Settings of the client listeners, which CONFIG reports and checks.

@@ -13,7 +13,7 @@
 //! | `CANCEL id` | none; drops a standing request |
 //! | `PING` | [`READY`] |
 //! | `DELIVER seq tag channel payload` | the number of receivers |
-//! | `MISSED` | [`READY`]; the shard closes its subscribers |
+//! | `MISSED [shard]` | [`READY`]; the shard closes its subscribers, or tells the named one to |
 //! | `NAMES tag pattern`, `NUMSUB tag [channel]...` | the shard's part of PUBSUB |
 //! | `UNBLOCK client [ERROR]` | 1 if the client was unblocked, else 0 |
 //! | `LOCATE client` | 1 plus the shard's index if it has the client, else 0 |
@@ -35,7 +35,7 @@ pub(crate) const FLUSHED: &[u8] = b"+FLUSHED\r\n";
 
 /// Parses the command in `body` and passes on its arguments; `None` if there is none.
 pub(crate) fn with_args<R>(body: &[u8], use_args: impl FnOnce(&Args<'_>) -> R) -> Option<R> {
-    let mut spans = Vec::new();
+    let mut spans = Vec::with_capacity(16);
     let parsed = Parser::new(Limits::default()).next(body, 0, &mut spans);
     matches!(parsed, Ok(Parsed::Command { .. })).then(|| use_args(&Args::new(body, &spans)))
 }

@@ -86,6 +86,7 @@ fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec
         ("slowlog-log-slower-than", text(&slowlog.slower_than_micros.to_string())),
         ("slowlog-max-len", text(&slowlog.entries_max().to_string())),
         ("timeout", text("0")),
+        ("tracking-table-max-keys", text(&settings.tracking_keys_max.to_string())),
     ];
     all.extend(COMPACT_ENCODING_SETTINGS.map(|(name, limit)| (name, text(&limit.to_string()))));
     if let Some(disk) = &settings.disk {
@@ -222,6 +223,9 @@ fn parse_setting(name: &[u8], value: &[u8]) -> Option<Result<Setting, String>> {
             .map(Setting::EventClasses)
             .ok_or_else(|| "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned()),
         b"requirepass" => Ok(Setting::Password((!value.is_empty()).then(|| value.to_vec()))),
+        b"tracking-table-max-keys" => {
+            between(0, i64::MAX).map(|keys| Setting::TrackingKeysMax(keys as usize))
+        }
         b"slowlog-log-slower-than" => between(-1, i64::MAX).map(Setting::SlowlogSlowerThan),
         b"slowlog-max-len" => between(0, SLOWLOG_ENTRIES_MAX as i64)
             .map(|entries| Setting::SlowlogEntriesMax(entries as usize)),

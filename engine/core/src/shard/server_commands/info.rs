@@ -308,11 +308,13 @@ fn write_stats_section(&InfoInput { context, baseline, .. }: &InfoInput<'_>, tex
     let errors: u64 =
         (0..=OTHER).map(|number| call_and_error_counts(baseline, &now, number).1).sum();
     line(text, format_args!("total_error_replies:{errors}"));
-    let gauges: [(&str, CounterReader); 5] = [
+    let gauges: [(&str, CounterReader); 7] = [
         ("pubsub_channels", |shared| shared.messaging.channels.get()),
         ("pubsub_patterns", |shared| shared.messaging.patterns.get()),
         ("pubsubshard_channels", |shared| shared.messaging.shard_channels.get()),
         ("tracking_total_keys", |shared| shared.messaging.tracked_keys.get()),
+        ("tracking_total_items", |shared| shared.messaging.tracked_items.get()),
+        ("tracking_total_prefixes", |shared| shared.messaging.tracked_prefixes.get()),
         ("latest_fork_usec", |_| 0),
     ];
     for (name, gauge) in gauges {

@@ -161,8 +161,8 @@ impl Slots {
         Ok(())
     }
 
-    /// Sends a message of the replica of `slot`, after an fsync if the message needs one. Withholds
-    /// a rename from a node that cannot decode it, and reports a vote to maintenance.
+    /// Sends a message of the replica of `slot`. Withholds a rename from a node that cannot decode
+    /// it, reports a vote to maintenance, and lets a leader transfer wait for Pub/Sub messages.
     #[inline]
     fn send_message(
         &mut self,
@@ -175,9 +175,29 @@ impl Slots {
         if !env.peers.without_rename_support.is_empty() && self.withhold_rename(env, to, &message) {
             return;
         }
-        if matches!(message.body, Body::Vote { .. }) {
-            self.pending_checks.events.push((slot, ReplicaEvent::Voted));
+        match message.body {
+            Body::Vote { .. } => self.pending_checks.events.push((slot, ReplicaEvent::Voted)),
+            Body::Stand(_) => {
+                let now = env.context.now.moment;
+                if let Some(message) = self.publications.delay_transfer(now, (to, lane, message)) {
+                    self.send_when_durable(env, to, lane, message);
+                }
+                return;
+            }
+            _ => {}
         }
+        self.send_when_durable(env, to, lane, message);
+    }
+
+    /// Sends a replica's message, after an fsync if the message needs one.
+    #[inline]
+    pub(super) fn send_when_durable(
+        &mut self,
+        env: &mut ShardEnv,
+        to: NodeId,
+        lane: Lane,
+        message: SlotMessage,
+    ) {
         match &mut self.feed.disk {
             Some(disk) if disk.must_wait_for_fsync(&message) => {
                 disk.send_when_durable(&mut env.peers, to, message);

@@ -132,7 +132,8 @@ impl Eviction {
             Setting::Password(_)
             | Setting::SlowlogSlowerThan(_)
             | Setting::SlowlogEntriesMax(_)
-            | Setting::EventClasses(_) => {}
+            | Setting::EventClasses(_)
+            | Setting::TrackingKeysMax(_) => {}
         }
     }
 

@@ -1,19 +1,30 @@
 //! Messages that an execution on a slot has produced: those of scripts and transactions, and
 //! keyspace notifications. They wait like a reply until the execution's change is committed.
+//!
+//! A leader transfer waits briefly for them, so that the next leader's messages do not overtake.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
-use piccolo_command::pubsub::{Message, TopicKind};
-use piccolo_schema::ids::{Slot, Version};
+use piccolo_command::pubsub::{Message, TopicKind, directory};
+use piccolo_ring::group::Lane;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{NodeId, Slot, Version};
 use piccolo_schema::link::Outcome;
-use piccolo_store::keyspace::{EventClasses, KeyEvent};
+use piccolo_schema::slot_message::SlotMessage;
+use piccolo_schema::time::Moment;
+use piccolo_store::keyspace::{EventClasses, Key, KeyEvent};
 use slab::Slab;
 
 use super::Slots;
+use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::work::{Requester, ReturnAddress};
 use crate::shard::transport::ConnectionId;
+
+/// The longest that a leader transfer waits for messages. The slot serves no commands meanwhile.
+const TRANSFER_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// Where a reply goes once the messages of its command are delivered.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +51,29 @@ pub(crate) struct Publications {
     uncommitted: Slab<Publication>,
     /// Those to publish now, in commit order within each slot.
     pub(crate) committed: VecDeque<Publication>,
+    /// The number of each slot's publications that are not delivered yet.
+    unfinished: BTreeMap<Slot, usize>,
+    /// The messages that complete leader transfers, with their receivers and deadlines.
+    delayed_transfers: BTreeMap<Slot, (NodeId, Lane, SlotMessage, Moment)>,
+}
+
+impl Publications {
+    /// Keeps the message that completes a leader transfer while the slot has undelivered messages.
+    /// Returns it otherwise. A directory slot does not wait: its messages may need its leader.
+    #[cold]
+    pub(super) fn delay_transfer(
+        &mut self,
+        now: Moment,
+        (to, lane, message): (NodeId, Lane, SlotMessage),
+    ) -> Option<SlotMessage> {
+        let slot = message.slot;
+        if !self.unfinished.contains_key(&slot) || directory::slots().any(|it| it == slot) {
+            return Some(message);
+        }
+        let until = self.delayed_transfers.get(&slot).map_or(now + TRANSFER_DELAY_MAX, |it| it.3);
+        self.delayed_transfers.insert(slot, (to, lane, message, until));
+        None
+    }
 }
 
 impl Slots {
@@ -91,6 +125,7 @@ impl Slots {
         publication: Publication,
     ) {
         env.context.uses_messaging = true;
+        *self.publications.unfinished.entry(publication.slot).or_default() += 1;
         let slot_index = self.slot_index(publication.slot);
         let address = ReturnAddress::Publication(self.publications.uncommitted.insert(publication));
         let requester = Requester { shard: env.context.index, address };
@@ -110,10 +145,52 @@ impl Slots {
         it: Answer<'_>,
     ) {
         let publication = self.publications.uncommitted.remove(key);
-        match (it, publication.target) {
-            (Answer::Outcome(Outcome::Unknown), ReplyTarget::Requester(to)) => env.answer(to, it),
-            (Answer::Outcome(Outcome::Unknown), _) => {}
-            _ => self.publications.committed.push_back(publication),
+        if !matches!(it, Answer::Outcome(Outcome::Unknown)) {
+            return self.publications.committed.push_back(publication);
+        }
+        if let ReplyTarget::Requester(to) = publication.target {
+            env.answer(to, it);
+        }
+        self.on_publication_finished(env, publication.slot);
+    }
+
+    /// One of the slot's publications is delivered, or dropped.
+    pub(crate) fn on_publication_finished(&mut self, env: &mut ShardEnv, slot: Slot) {
+        let Some(count) = self.publications.unfinished.get_mut(&slot) else { return };
+        *count -= 1;
+        if *count == 0 {
+            self.publications.unfinished.remove(&slot);
+            if let Some((to, lane, message, _)) = self.publications.delayed_transfers.remove(&slot)
+            {
+                self.send_when_durable(env, to, lane, message);
+            }
+        }
+    }
+
+    /// Completes the leader transfers that have waited long enough.
+    pub(crate) fn send_overdue_transfers(&mut self, env: &mut ShardEnv) {
+        let (now, delayed) = (env.context.now.moment, &mut self.publications.delayed_transfers);
+        for (_, (to, lane, message, _)) in
+            delayed.extract_if(.., |_, it| it.3 <= now).collect::<Vec<_>>()
+        {
+            self.send_when_durable(env, to, lane, message);
+        }
+    }
+
+    /// Charges the turn for matching channel names of this many bytes against the patterns in a
+    /// directory slot, so that many patterns delay publishers but not all clients.
+    pub(crate) fn charge_pattern_matching(
+        &mut self,
+        context: &Context,
+        slot_index: usize,
+        bytes: usize,
+    ) {
+        let tag = TopicKind::Pattern.tag();
+        let key = Key { bytes: tag, hash: context.hasher.hash(tag) };
+        let tables = &self.local_slots[slot_index].table;
+        if let Ok(Some(patterns)) = tables.live_collection(Database::SYSTEM, key, context.now.wall)
+        {
+            self.held_requests.budget.spend(patterns.bytes() * bytes.div_ceil(8));
         }
     }
 

@@ -220,6 +220,9 @@ impl Slots {
                 reply,
             );
         }
+        if kind == RequestKind::Sweep && database == Database::SYSTEM {
+            self.charge_pattern_matching(&env.context, slot_index, body.len());
+        }
         let cluster_supports_databases = env.context.members.all_support_databases();
         let mut spans = std::mem::take(&mut self.scratch.argument_spans);
         let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, scripts| {

@@ -78,6 +78,8 @@ pub(super) struct StandingRequests {
     pub(super) waiters: Waiters,
     trackers: BTreeSet<(KeyId, RequestKey)>,
     prefixes: BTreeMap<RequestKey, Box<[u8]>>,
+    /// A slot was flushed in this turn, which each PREFIX is told once.
+    is_flush_due: bool,
     /// The request that is being executed.
     pub(super) writer: Option<RequestKey>,
     /// Answers to send in this turn. `None` says that the request was dropped.
@@ -92,6 +94,7 @@ impl StandingRequests {
             waiters: Waiters::default(),
             trackers: BTreeSet::new(),
             prefixes: BTreeMap::new(),
+            is_flush_due: false,
             writer: None,
             answers: Vec::new(),
         }
@@ -155,8 +158,7 @@ impl StandingRequests {
         for tracker in self.trackers_in(keys_of_database(slot, database)).collect::<Vec<_>>() {
             self.remove_and_answer(tracker, Some(FLUSHED.into()));
         }
-        let told = self.prefixes.keys().map(|tracker| self.requests[tracker].requester);
-        self.answers.extend(told.map(|to| (to, Some(FLUSHED.into()))));
+        self.is_flush_due = true;
     }
 
     /// Removes a request without answering it.
@@ -268,6 +270,11 @@ impl Slots {
         standing.waiters.wake((env.context.now.moment, env.context.now.wall), tables_of, |woken| {
             standing.answers.push((standing.requests[&woken].requester, Some(READY.into())));
         });
+        if std::mem::take(&mut standing.is_flush_due) {
+            for tracker in standing.prefixes.keys() {
+                env.reply(standing.requests[tracker].requester, FLUSHED);
+            }
+        }
         for (requester, answer) in standing.answers.drain(..) {
             let outcome = answer.as_deref().map_or(Outcome::Unknown, Outcome::Done);
             env.answer(requester, Answer::Outcome(outcome));
@@ -277,7 +284,9 @@ impl Slots {
     /// Whether [`Self::answer_standing_requests`] has something to do.
     pub(crate) fn has_standing_work(&self) -> bool {
         let standing = self.feed.standing.as_ref();
-        standing.is_some_and(|it| !it.answers.is_empty() || it.waiters.has_changed_keys())
+        standing.is_some_and(|it| {
+            it.is_flush_due || !it.answers.is_empty() || it.waiters.has_changed_keys()
+        })
     }
 
     /// Drops the requests of silent nodes and of tracked slots without a lease, and reservations that were

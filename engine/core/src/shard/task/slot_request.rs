@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use piccolo_resp::Reply;
+use piccolo_resp::reply::bulk_bytes;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
@@ -31,7 +32,8 @@ pub(crate) fn write_command<'a>(to: &mut Vec<u8>, args: impl ExactSizeIterator<I
 
 /// Encodes a command in RESP.
 pub(crate) fn encode_command(args: &[&[u8]]) -> Vec<u8> {
-    let mut body = Vec::new();
+    let mut body =
+        Vec::with_capacity(16 + args.iter().map(|arg| bulk_bytes(arg.len())).sum::<usize>());
     write_command(&mut body, args.iter().copied());
     body
 }

@@ -267,14 +267,6 @@ impl Cluster {
         self.shard(client.node).clients.connections.get(client.connection_id).is_some()
     }
 
-    /// Tells every node that it sees a quorum.
-    pub(super) fn report_quorum(&mut self) {
-        for shard in &mut self.shards {
-            let members = Members { majority: true, ..Members::clone(&shard.env.context.members) };
-            shard.control(Control::Members(Arc::new(members)));
-        }
-    }
-
     /// Advances the clock until parked requests are retried, and runs.
     pub(super) fn retry(&mut self) {
         self.wait(RETRY);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use piccolo_command::pubsub::directory;
+use piccolo_ring::group::Step;
 use piccolo_schema::ids::NodeId;
 
 use super::cluster::{A, B, C, Cluster, Connection, KEY, replies, requests};
@@ -15,7 +16,6 @@ const TICK: Duration = Duration::from_millis(50);
 /// `A` also leads the directory slot of the channel `news`.
 fn cluster() -> Cluster {
     let mut cluster = Cluster::new();
-    cluster.report_quorum();
     cluster.create_slot(A, directory::slot_of_channel(b"news"));
     cluster.run();
     cluster
@@ -165,6 +165,7 @@ fn a_subscriber_that_was_skipped_is_closed_before_it_gets_a_later_message() {
     let (subscriber, publisher) = (cluster.client(B), cluster.client(C));
     call(&mut cluster, subscriber, "SUBSCRIBE news");
     cluster.pause(requests(C, B));
+    cluster.pause(requests(A, B));
     assert_eq!(call(&mut cluster, publisher, "PUBLISH news 1"), "");
     (0..4).for_each(|_| cluster.wait(Duration::from_secs(1)));
     assert_eq!(read(&mut cluster, publisher), ":0");
@@ -215,5 +216,35 @@ fn a_tracked_key_is_invalidated_by_a_change_and_by_every_fault_that_could_hide_o
         fault(&mut cluster);
         (0..30).for_each(|_| cluster.wait(TICK));
         assert_eq!(read(&mut cluster, client), ">2 $10 invalidate *1 $1 k", "fault {number}");
+    }
+}
+
+#[test]
+fn another_node_tells_a_subscriber_that_its_publisher_cannot_reach() {
+    let mut cluster = cluster();
+    let (subscriber, publisher) = (cluster.client(B), cluster.client(C));
+    call(&mut cluster, subscriber, "SUBSCRIBE news");
+    cluster.pause(requests(C, B));
+    call(&mut cluster, publisher, "PUBLISH news 1");
+    (0..5).for_each(|_| cluster.wait(Duration::from_secs(1)));
+    assert!(!cluster.is_open(subscriber));
+}
+
+#[test]
+fn a_leader_transfer_waits_for_the_slots_messages_but_not_for_long() {
+    for is_delivered in [true, false] {
+        let mut cluster = cluster();
+        let subscriber = cluster.client(C);
+        call(&mut cluster, subscriber, "SUBSCRIBE news");
+        cluster.pause(requests(A, C));
+        call_at(&mut cluster, A, "EVAL return(redis.call('publish','news',1)) 1 k");
+        cluster.step(A, Step::Transfer(B));
+        assert!(!cluster.group(B).serves());
+        if is_delivered {
+            cluster.resume(requests(A, C));
+        } else {
+            (0..2).for_each(|_| cluster.wait(TICK));
+        }
+        assert!(cluster.group(B).serves());
     }
 }

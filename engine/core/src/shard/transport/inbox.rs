@@ -37,7 +37,8 @@ impl Inbox {
         Self { capacity_kept_when_empty, ..Self::default() }
     }
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "a call costs every turn 12 instructions")]
+    #[inline(always)]
     pub(crate) fn unread(&self) -> &[u8] {
         &self.buffer()[self.unread_offset..]
     }

@@ -120,7 +120,7 @@ impl DirectRequests {
             self.remove(id);
         }
         if owner.purpose != Purpose::Ping {
-            answers.push_back(Answered { owner, request: id, answer: Some(answer.to_vec()) });
+            answers.push_back(Answered { owner, request: id, answer: Some(answer.into()) });
         } else if let Some(peer) = self.peers.get_mut(&node) {
             peer.unanswered_ping = None;
         }

@@ -38,6 +38,11 @@ use crate::stats::calls::CallResult;
 pub(super) const REPEAT_TIME_MAX: Duration =
     Duration::from_millis(RECEIPT_LIFETIME_MILLIS).saturating_sub(LEADER_WAIT_MAX);
 
+/// The most runs of keys in one command. Each costs a round trip.
+const RUNS_MAX: usize = 4096;
+const TOO_MANY_SLOTS_ERROR: &str = "ERR the keys are spread over more than 4096 slots: name fewer \
+    keys, or give them the same {hashtag}";
+
 const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 
 /// Why a client stops waiting.
@@ -100,6 +105,7 @@ struct Waiter {
     take: Option<OpenTake>,
     /// The number of streams with entries so far, and their part of the reply.
     streams: (usize, Vec<u8>),
+    last_ids: Vec<Vec<u8>>,
     has_waited: bool,
     end: Option<EndOfWait>,
     /// The CLIENT UNBLOCK requests that wait for the open take.
@@ -124,21 +130,23 @@ impl Waiter {
         with_args(&body, |args| use_args(args, &blocking)).expect("the command was just encoded")
     }
 
-    /// Replaces XREAD's `$` with the ids that a run's first take found, so that no entry that is
-    /// added later is skipped.
-    fn resolve_last_ids(&mut self, run: usize, ids: &[u8]) {
-        if self.blocking.awaited != Awaited::Entries {
+    /// Records the ids that a first take of XREAD has found. After the last one they replace each
+    /// `$`, so that no entry that is added later is skipped.
+    fn resolve_last_ids(&mut self, ids: &[u8]) {
+        if self.blocking.awaited != Awaited::Entries || self.has_waited {
             return;
         }
-        let args = self.args.args();
-        let mut words: Vec<&[u8]> = args.iter().collect();
         let ids = value::array_items(ids).into_iter().flatten().filter_map(value::bulk);
-        for (key, id) in self.runs[run].keys.clone().zip(ids) {
-            let word = &mut words[key + self.blocking.keys.len()];
-            *word = if *word == b"$" { id } else { word };
+        self.last_ids.extend(ids.map(<[u8]>::to_vec));
+        if self.last_ids.len() == self.blocking.keys.len() {
+            let (args, ids) = (self.args.args(), std::mem::take(&mut self.last_ids));
+            let mut words: Vec<&[u8]> = args.iter().collect();
+            for (word, id) in words[self.blocking.keys.end..].iter_mut().zip(&ids) {
+                *word = if *word == b"$" { id } else { word };
+            }
+            let resolved = with_args(&encode_command(&words), |it| it.owned(&Lender::default()));
+            self.args = resolved.expect("the command was just encoded");
         }
-        let resolved = with_args(&encode_command(&words), |args| args.owned(&Lender::default()));
-        self.args = resolved.expect("the command was just encoded");
     }
 
     /// The reply once no further take is to be sent; `None` while the client is to wait.
@@ -200,6 +208,10 @@ impl BlockedClients {
             }
             _ => {}
         }
+        let runs = key_runs(&args, it.keys.clone(), database);
+        if runs.len() > RUNS_MAX {
+            return io.connections.send_error(connection_id, TOO_MANY_SLOTS_ERROR);
+        }
         let index = self.waiters.vacant_key();
         if let Some(Connection { session, is_blocked, .. }) = io.connections.get_mut(connection_id)
         {
@@ -210,7 +222,7 @@ impl BlockedClients {
             client: Some(io.reserve_reply_and_pause(connection_id)),
             command,
             args: args.owned(&Lender::default()),
-            runs: key_runs(&args, it.keys.clone(), database),
+            runs,
             blocking: it,
             database,
             resp3,
@@ -218,11 +230,12 @@ impl BlockedClients {
             runs_tried: usize::from(answer.is_some()),
             take: None,
             streams: (0, Vec::new()),
+            last_ids: Vec::new(),
             has_waited: false,
             end: self.is_shutting_down.then_some(EndOfWait::Shutdown),
             unblockers: Vec::new(),
         };
-        answer.inspect(|ids| waiter.resolve_last_ids(0, ids));
+        answer.inspect(|ids| waiter.resolve_last_ids(ids));
         self.deadlines.extend(waiter.deadline().map(|deadline| (deadline, index)));
         self.waiters.insert(waiter);
         self.advance(io, index);
@@ -320,7 +333,7 @@ impl BlockedClients {
                     None => self.returns.queue(popped),
                 }
             }
-            TakeAnswer::Empty(ids) => waiter.resolve_last_ids(run, ids),
+            TakeAnswer::Empty(ids) => waiter.resolve_last_ids(ids),
             // Entries that a group was given must reach the client. Its next read finds the error.
             TakeAnswer::Error(_) if waiter.streams.0 > 0 && waiter.command.is_write() => {}
             // A slot without a leader does not stop the client's other queues.
@@ -520,11 +533,12 @@ fn forward_take(io: &mut MessagingIo<'_>, index: usize, waiter: &Waiter) {
 fn send_waits(io: &mut MessagingIo<'_>, index: usize, waiter: &mut Waiter) {
     let (args, blocking) = (waiter.args.args(), &waiter.blocking);
     let waited = io.now().since(waiter.started_at).as_micros() as u64;
-    let numbers = [waited, blocking.awaited as u64, blocking.count as u64].map(|it| it.to_string());
+    let [a, b, c] = &mut [itoa::Buffer::new(); 3];
+    let numbers = [a.format(waited), b.format(blocking.awaited as u8), c.format(blocking.count)];
     let runs = waiter.runs.iter_mut().zip(0_u64..);
     for (run, number) in runs.filter(|(run, _)| run.wait == WaitState::NotSent) {
-        let mut words: Vec<&[u8]> = vec![b"WAIT"];
-        words.extend(numbers.iter().map(String::as_bytes));
+        let mut words = SmallVec::<[&[u8]; 8]>::from_slice(&[b"WAIT"]);
+        words.extend(numbers.map(str::as_bytes));
         words
             .extend(run.keys.clone().flat_map(|key| [args.get(key), blocking.operand(&args, key)]));
         let (owner, to) = (number << 32 | index as u64, Target::Leader(run.slot, waiter.database));

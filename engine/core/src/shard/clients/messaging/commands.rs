@@ -77,7 +77,12 @@ impl Messaging {
             let text = || io.slots.scripts.cache.get(&ScriptSha::parse(args.get(1))?);
             let text_bytes = is_script.then(text).flatten().map_or(0, |text| text.len());
             let is_long = resp_bytes.len() + text_bytes > ORDINARY_BYTES_MAX / 2;
-            return self.tracking.track_reads(io, (client, database), (command, &args), is_long);
+            return self.tracking.track_reads(
+                io,
+                (client, database),
+                (command, &args, false),
+                is_long,
+            );
         };
         if matches!(command.place, Place::Session(SessionCommand::Exec)) {
             let bytes = transaction.memory_bytes() + session.watched.memory_bytes();
@@ -85,7 +90,7 @@ impl Messaging {
                 with_args(queued, |args| {
                     let (reader, is_long) =
                         ((client, queued.database), bytes > ORDINARY_BYTES_MAX / 2);
-                    self.tracking.track_reads(io, reader, (queued.command, args), is_long);
+                    self.tracking.track_reads(io, reader, (queued.command, args, true), is_long);
                 });
             }
         }
@@ -187,6 +192,10 @@ impl Messaging {
         let is_pipelined = || pending == self.publisher.unfinished_count(client);
         if pending > 0 && (self.publisher.is_full() || !is_pipelined()) {
             session.pause_until_answered();
+            return DispatchResult::MustWait;
+        }
+        if io.slots.is_turn_budget_exhausted() {
+            io.connections.mark_ready(client);
             return DispatchResult::MustWait;
         }
         let (channel, payload, own) = (args.get(1), args.get(2), io.own_address());
@@ -321,6 +330,7 @@ fn find_receivers_on_fast_path(
 ) -> Option<directory::Receivers> {
     let (context, slot) = (&io.env.context, directory::slot_of_channel(channel));
     let slot_index = io.slots.slot_index_if_fast_path(context, slot, Database::SYSTEM, false)?;
+    io.slots.charge_pattern_matching(context, slot_index, channel.len());
     let tables = &io.slots.local_slots[slot_index].table;
     Some(directory::find_receivers(kind, channel, |bytes| {
         let key = Key { bytes, hash: context.hasher.hash(bytes) };

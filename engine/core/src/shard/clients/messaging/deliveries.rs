@@ -2,7 +2,8 @@
 //!
 //! Messages are numbered. After a lost link the unanswered ones are sent again, and the receiver
 //! drops those that it has. A shard that is unreachable or too far behind is skipped. It gets MISSED
-//! before any further message, and then closes its subscribers.
+//! before any further message, and then closes its subscribers. If only the link to it is down,
+//! other nodes pass MISSED on.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -25,6 +26,14 @@ const UNANSWERED_BYTES_MAX: usize = 256 << 20;
 /// Time without any answer after which a shard is skipped, although its node is not silent.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The same for a node that this one has not heard of. It has just joined, or more likely the
+/// directory still names it from before a restart of the cluster.
+const UNKNOWN_NODE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long such a node is remembered. By then the directory has dropped it too.
+const UNKNOWN_NODE_MEMORY: Duration = Duration::from_mins(5);
+/// How many nodes are asked to pass MISSED on.
+const RELAYS_MAX: usize = 3;
+
 #[derive(Debug)]
 struct Delivery {
     message: MessageId,
@@ -45,6 +54,8 @@ struct Receiver {
     progress_at: Moment,
     /// A message was skipped, and the shard has not been told.
     has_missed: bool,
+    /// A message was skipped since other nodes were last asked to tell the shard.
+    needs_relay: bool,
     /// The id of the MISSED that is in flight.
     missed_request: Option<u64>,
 }
@@ -75,7 +86,7 @@ impl Deliveries {
             let receiver = &mut self.receivers[index];
             receiver.flush(io, index);
             if receiver.has_missed || receiver.bytes > UNANSWERED_BYTES_MAX || is_down(io, *shard) {
-                receiver.has_missed = true;
+                (receiver.has_missed, receiver.needs_relay) = (true, true);
                 continue;
             }
             let body: &Bytes = body.get_or_insert_with(|| {
@@ -96,9 +107,14 @@ impl Deliveries {
     /// A message is dropped whose receivers are unknown, so every shard may have missed it.
     pub(super) fn report_missed_everywhere(&mut self, io: &mut MessagingIo<'_>) {
         for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
-            let index = self.index_of(shard, io.now());
-            self.receivers[index].has_missed = true;
+            self.report_missed(io.now(), shard);
         }
+    }
+
+    /// Sends MISSED to a shard as soon as that is possible.
+    pub(super) fn report_missed(&mut self, now: Moment, shard: ShardAddress) {
+        let index = self.index_of(shard, now);
+        self.receivers[index].has_missed = true;
     }
 
     fn index_of(&mut self, address: ShardAddress, now: Moment) -> usize {
@@ -110,6 +126,7 @@ impl Deliveries {
                 bytes: 0,
                 progress_at: now,
                 has_missed: false,
+                needs_relay: false,
                 missed_request: None,
             })
         })
@@ -141,17 +158,28 @@ impl Deliveries {
     /// shards.
     pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
         self.receivers.retain(|index, receiver| {
-            let is_late = io.now().since(receiver.progress_at) > ANSWER_TIMEOUT;
+            let is_known = receiver.address.node == io.env.context.me
+                || io.env.peers.contains(receiver.address.node);
+            let waited = io.now().since(receiver.progress_at);
+            let is_late = waited > if is_known { ANSWER_TIMEOUT } else { UNKNOWN_NODE_TIMEOUT };
             if !receiver.unanswered.is_empty() && (is_late || is_down(io, receiver.address)) {
                 for Delivery { message, request, .. } in receiver.unanswered.drain(..) {
                     io.forwarder.direct.forget(request);
                     self.ended.push_back((message, 0));
                 }
-                (receiver.sent_count, receiver.bytes, receiver.has_missed) = (0, 0, true);
+                (receiver.sent_count, receiver.bytes) = (0, 0);
+                (receiver.has_missed, receiver.needs_relay) = (true, true);
+            }
+            if std::mem::take(&mut receiver.needs_relay) {
+                relay_missed(io, receiver.address);
             }
             receiver.flush(io, index);
             let has_notice = receiver.has_missed || receiver.missed_request.is_some();
-            let is_over = io.env.context.members.over.contains(&receiver.address.node);
+            let members = &io.env.context.members;
+            let is_forgotten = !is_known
+                && members.node(receiver.address.node).is_none()
+                && waited > UNKNOWN_NODE_MEMORY;
+            let is_over = is_forgotten || members.over.contains(&receiver.address.node);
             let is_needed = !receiver.unanswered.is_empty() || has_notice && !is_over;
             if !is_needed {
                 self.index_by_address.remove(&receiver.address);
@@ -178,6 +206,20 @@ impl Receiver {
             delivery.request = io.send(Purpose::Delivery.of(index), to, &delivery.body);
         }
         self.sent_count = self.unanswered.len();
+    }
+}
+
+/// Asks a few other nodes to send MISSED to a shard, unless its node is known to be dead.
+fn relay_missed(io: &mut MessagingIo<'_>, shard: ShardAddress) {
+    if io.env.context.members.node(shard.node).is_some_and(|member| !member.state.is_live())
+        || io.env.context.members.gone.contains(&shard.node)
+    {
+        return;
+    }
+    let others = io.env.peers.ids().filter(|node| *node != shard.node && io.can_reach(*node));
+    let body = encode_command(&[b"MISSED", &shard.encode()]);
+    for node in others.take(RELAYS_MAX).collect::<Vec<_>>() {
+        io.send(Purpose::Missed.of(u64::MAX), Target::Once(ShardAddress { node, shard: 0 }), &body);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Routes an answer to the part of messaging that sent the request.
 
+use smallvec::SmallVec;
 use std::collections::VecDeque;
 
 use crate::shard::clients::reply_order::ReplyTo;
@@ -65,7 +66,7 @@ pub(crate) struct Answered {
     /// The id of a direct request; 0 for a forwarded one.
     pub(crate) request: u64,
     /// `None` if a direct request is lost.
-    pub(crate) answer: Option<Vec<u8>>,
+    pub(crate) answer: Option<SmallVec<[u8; 16]>>,
 }
 
 /// The answers that their owners have not handled yet.

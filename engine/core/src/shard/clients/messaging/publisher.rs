@@ -22,7 +22,7 @@ use crate::shard::slots::publications::ReplyTarget;
 use crate::shard::transport::ConnectionId;
 
 /// The most channels in one lookup.
-const CHANNELS_PER_LOOKUP: usize = 256;
+const CHANNELS_PER_LOOKUP: usize = 64;
 /// Bytes of unfinished messages above which a client's pipeline waits (backpressure).
 const PIPELINED_BYTES_MAX: usize = 64 << 20;
 /// Bytes of unfinished messages above which keyspace notifications are dropped.
@@ -35,6 +35,14 @@ const LOOKUP_TIME_MAX: Duration = Duration::from_secs(30);
 pub(super) enum Origin {
     Client(ConnectionId),
     Slot(Slot),
+}
+
+impl Origin {
+    fn on_finished(self, io: &mut MessagingIo<'_>) {
+        if let Self::Slot(slot) = self {
+            io.slots.on_publication_finished(io.env, slot);
+        }
+    }
 }
 
 /// One message of a batch: the batch's index, and the position in it.
@@ -106,6 +114,7 @@ impl Publisher {
         reply: Vec<u8>,
     ) {
         if matches!(target, ReplyTarget::Nobody) && self.bytes > NOTIFICATION_BYTES_MAX {
+            origin.on_finished(io);
             return self.deliveries.report_missed_everywhere(io);
         }
         let (index, is_resolved) = (self.batches.vacant_key(), receivers.is_some());
@@ -219,6 +228,7 @@ impl Publisher {
         }
         let Batch { origin, messages, bytes, target, reply, .. } = self.batches.remove(index);
         self.bytes -= bytes;
+        origin.on_finished(io);
         io.env.context.counters.published_messages += messages.len() as u64;
         if let Some(state) = self.origins.get_mut(&origin) {
             state.unfinished_count -= 1;

@@ -1,12 +1,13 @@
 //! Returns popped elements whose client disconnected before their reply was written to its socket.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use piccolo_command::ReplyErrorKind;
 use piccolo_command::blocking::Blocking;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
+use smallvec::SmallVec;
 
 use super::blocking::REPEAT_TIME_MAX;
 use super::io::{LeaderRequest, MessagingIo};
@@ -45,7 +46,7 @@ pub(crate) struct UnsentPops {
     /// Bytes written to the socket since the first of them.
     sent_bytes: usize,
     /// Each with the value of `sent_bytes` at which its reply is completely written.
-    pops: VecDeque<(usize, Popped)>,
+    pops: SmallVec<[(usize, Popped); 1]>,
 }
 
 impl UnsentPops {
@@ -53,7 +54,7 @@ impl UnsentPops {
     #[cold]
     pub(crate) fn on_sent(&mut self, bytes: usize) -> bool {
         self.sent_bytes += bytes;
-        while self.pops.pop_front_if(|(end, _)| *end <= self.sent_bytes).is_some() {}
+        self.pops.drain(..self.pops.partition_point(|(end, _)| *end <= self.sent_bytes));
         self.pops.is_empty()
     }
 }
@@ -75,7 +76,7 @@ impl Returns {
             && let bytes @ 1.. = client.outbox.unsent_bytes()
         {
             let unsent = client.session.unsent_pops.get_or_insert_default();
-            unsent.pops.push_back((unsent.sent_bytes + bytes, popped));
+            unsent.pops.push((unsent.sent_bytes + bytes, popped));
         }
     }
 

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use piccolo_command::ReplyErrorKind;
-use piccolo_command::pubsub::{NAME_BYTES_MAX, NAME_TOO_LONG_ERROR, TopicKind, directory};
+use piccolo_command::pubsub::{
+    NAME_BYTES_MAX, NAME_TOO_LONG_ERROR, PATTERN_BYTES_MAX, TopicKind, directory,
+};
 use piccolo_resp::Reply;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
@@ -97,7 +99,8 @@ impl Subscriptions {
     }
 
     fn check_limits(&self, kind: TopicKind, names: &[&[u8]]) -> Result<(), &'static str> {
-        if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
+        let bytes_max = if kind == TopicKind::Pattern { PATTERN_BYTES_MAX } else { NAME_BYTES_MAX };
+        if names.iter().any(|name| name.len() > bytes_max) {
             return Err(NAME_TOO_LONG_ERROR);
         }
         let topics = &self.topics[kind as usize];

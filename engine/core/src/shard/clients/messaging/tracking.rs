@@ -29,9 +29,7 @@ pub(super) use invalidations::Invalidations;
 use options::TrackingOptions;
 use prefixes::Prefixes;
 
-/// The most keys that one shard tracks, and their most bytes. Beyond that, it invalidates the
-/// oldest.
-const KEYS_MAX: usize = 250_000;
+/// The most bytes of the keys that one shard tracks.
 const KEY_BYTES_TOTAL_MAX: usize = 64 << 20;
 /// The most BCAST prefixes on one shard. Each is a request to every shard of the cluster.
 const PREFIXES_MAX: usize = 1000;
@@ -43,7 +41,9 @@ struct TrackedKey {
     key: Bytes,
     /// The id of its TRACK.
     request: u64,
-    readers: BTreeSet<ConnectionId>,
+    /// Each with the last write that may precede its read. NOLOOP hides only later writes, since
+    /// the client caches what it has read after its own write.
+    readers: BTreeMap<ConnectionId, u64>,
 }
 
 /// The tracking clients of one shard.
@@ -55,6 +55,8 @@ pub(super) struct Tracking {
     number_by_key: BTreeMap<Database, BTreeMap<Bytes, u64>>,
     last_number: u64,
     key_bytes: usize,
+    /// The sum of the keys' readers.
+    pub(super) reader_count: usize,
     pub(super) prefixes: Prefixes,
     pub(super) invalidations: Invalidations,
 }
@@ -103,7 +105,7 @@ impl Tracking {
         &mut self,
         io: &mut MessagingIo<'_>,
         (client, database): (ConnectionId, Database),
-        (command, args): (&Command, &Args<'_>),
+        (command, args, is_queued): (&Command, &Args<'_>, bool),
         may_overtake: bool,
     ) {
         let keys: Vec<usize> = match command.place {
@@ -113,38 +115,56 @@ impl Tracking {
             _ if command.flags.contains(Flags::READONLY) => command.keys(args).collect(),
             _ => return,
         };
+        let is_plain_read = command.flags.contains(Flags::READONLY) && !is_queued;
+        let after_write = if is_plain_read { io.connections.noloop.last_write() } else { u64::MAX };
         for key in keys.into_iter().map(|index| args.get(index)) {
             if may_overtake {
                 self.invalidations.add_key(client, Bytes::copy_from_slice(key));
             } else {
-                self.track(io, client, database, key);
+                self.track(io, (client, after_write), database, key);
             }
         }
-        while (self.keys.len() > KEYS_MAX || self.key_bytes > KEY_BYTES_TOTAL_MAX)
+        self.evict(io);
+    }
+
+    /// Invalidates the oldest keys while there are too many.
+    pub(super) fn evict(&mut self, io: &mut MessagingIo<'_>) {
+        let keys_max = io.env.context.settings.tracking_keys_max;
+        while (keys_max > 0 && self.keys.len() > keys_max || self.key_bytes > KEY_BYTES_TOTAL_MAX)
             && let Some(TrackedKey { key, readers, .. }) = self.remove_oldest(io)
         {
-            for reader in readers {
+            for reader in readers.into_keys() {
                 self.invalidations.add_key(reader, key.clone());
             }
         }
     }
 
-    fn track(&mut self, io: &mut MessagingIo<'_>, client: ConnectionId, at: Database, key: &[u8]) {
+    fn track(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        (client, after_write): (ConnectionId, u64),
+        at: Database,
+        key: &[u8],
+    ) {
         let numbers = self.number_by_key.entry(at).or_default();
         if let Some(TrackedKey { readers, .. }) =
             numbers.get(key).and_then(|it| self.keys.get_mut(it))
         {
+            self.reader_count -= readers.len();
             // Closed clients would pile up at a key that never changes.
-            if readers.insert(client) && readers.len() > 2 * self.clients.len() {
-                readers.retain(|reader| self.clients.contains(reader));
+            if readers.insert(client, after_write).is_none()
+                && readers.len() > 2 * self.clients.len()
+            {
+                readers.retain(|reader, _| self.clients.contains(reader));
             }
-            return;
+            return self.reader_count += readers.len();
         }
         (self.last_number, self.key_bytes) = (self.last_number + 1, self.key_bytes + key.len());
         let (owner, to) =
             (Purpose::TrackKey.of(self.last_number), Target::Leader(at.home(key), at));
         let request = io.send(owner, to, &encode_command(&[b"TRACK", key]));
-        let (key, readers) = (Bytes::copy_from_slice(key), [client].into());
+        let (key, readers) = (Bytes::copy_from_slice(key), [(client, after_write)].into());
+        self.reader_count += 1;
         numbers.insert(key.clone(), self.last_number);
         self.keys.insert(self.last_number, TrackedKey { database: at, key, request, readers });
     }
@@ -153,6 +173,7 @@ impl Tracking {
         let tracked = self.keys.remove(&number)?;
         self.number_by_key.get_mut(&tracked.database)?.remove(&tracked.key);
         self.key_bytes -= tracked.key.len();
+        self.reader_count -= tracked.readers.len();
         Some(tracked)
     }
 
@@ -169,8 +190,11 @@ impl Tracking {
     ) {
         let Some(TrackedKey { key, request, readers, .. }) = self.remove(number) else { return };
         io.forwarder.direct.forget(request);
-        let writer = it.and_then(value::integer).and_then(|id| io.connections.noloop.writer(id));
-        for reader in readers.into_iter().filter(|reader| Some(*reader) != writer) {
+        let write = it.and_then(value::integer).unwrap_or(0);
+        let writer = io.connections.noloop.writer(write);
+        let is_own =
+            |reader, after_write| Some(reader) == writer && write.cast_unsigned() > after_write;
+        for (reader, _) in readers.into_iter().filter(|(it, after)| !is_own(*it, *after)) {
             if it == Some(FLUSHED) {
                 self.invalidations.add_flush(reader);
             } else {

@@ -45,7 +45,7 @@ impl TaskQueue {
     /// Queues an answer for its task.
     pub(crate) fn push_answer(&mut self, to: ReplyTo, answer: &[u8]) {
         if let Some(owner) = Owner::of_reply(to) {
-            let answer = Some(answer.to_vec());
+            let answer = Some(answer.into());
             return self.messaging_answers.push_back(Answered { owner, request: 0, answer });
         }
         self.events.push_back((

@@ -48,7 +48,7 @@ struct Waiter {
 #[derive(Debug)]
 struct Queue {
     id: KeyId,
-    key: Box<[u8]>,
+    key: SmallVec<[u8; 32]>,
     awaited: Awaited,
     operand: Box<[u8]>,
     /// Those that are not woken yet, by `since`.

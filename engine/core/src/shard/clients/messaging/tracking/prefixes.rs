@@ -44,6 +44,10 @@ pub(crate) struct Prefixes {
 }
 
 impl Prefixes {
+    pub(crate) fn len(&self) -> usize {
+        self.by_name.len()
+    }
+
     pub(super) fn has_room_for(&self, prefixes: &BTreeSet<Bytes>) -> bool {
         let new = prefixes.iter().filter(|prefix| !self.by_name.contains_key(*prefix));
         self.by_name.len() + new.count() <= PREFIXES_MAX
