@@ -56,7 +56,7 @@ struct Batch {
 }
 
 # A `sweep` request whose id has bit 31 set is a direct request (feature bit 15; docs/messaging.md).
-# The shard that owns `slot` handles it at once, may answer it several times, and never redirects it.
+# The shard that owns `slot` handles it at once, may answer it several times, and never redirects.
 struct Request {
   id @0 :UInt64;           # chosen by the requester, and echoed in the reply
   slot @1 :UInt16;

@@ -205,7 +205,8 @@ impl Blocking {
     }
 }
 
-/// Encodes a command that has its keys at the argument indices `keys`, with only the keys at `kept`.
+/// Encodes a command that has its keys at the argument indices `keys`, with only the keys at
+/// `kept`.
 pub fn encode_with_keys(
     command: &Command,
     args: &Args<'_>,

@@ -33,7 +33,7 @@ pub(crate) const ROWS: &[Row] = commands! {
     "publish" 3 [PUBSUB STALE FAST MAY_WRITE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
         "Send a message to the subscribers of a channel",
         messaging: Some(Publish(Channel)),
-        note: "Counts the receivers on all nodes; 0 inside a script. See [messaging](messaging.md).";
+        note: "Counts receivers on all nodes; 0 inside a script. See [messaging](messaging.md).";
     "subscribe" -2 [PUBSUB NOSCRIPT STALE NOQUEUE] (0 0 0) Server "2.0.0" CLIENT_SHARD,
         "Listen for messages to channels",
         messaging: Some(Subscribe(Channel));

@@ -416,6 +416,9 @@ const INTERNAL_ROWS: &[Row] = commands! {
     "blocked.return" 5 [WRITE] (0 0 0) Internal "0.3.0" Slot(take::return_elements),
         "Put back the elements that were popped for a client that has gone",
         requires: MESSAGING;
+    "blocked.forget" 3 [WRITE] (0 0 0) Internal "0.3.0" Slot(take::forget_answer),
+        "Free the answer in a receipt",
+        requires: MESSAGING;
     "directory.add" -5 [WRITE] (0 0 0) Internal "0.3.0" Slot(directory::add),
         "Register a shard's subscriptions",
         requires: MESSAGING;

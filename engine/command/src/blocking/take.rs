@@ -2,7 +2,8 @@
 //!
 //! A take that changes keys also stores a *receipt* in the system database, in the same change: its
 //! number and its answer. So a shard that gets no answer can repeat the take at any later leader,
-//! and no element is popped twice or lost. If the client has gone, the shard *returns* the elements.
+//! and no element is popped twice or lost. If the client has gone, the shard *returns* the
+//! elements.
 
 use piccolo_resp::{Args, Reply, number, value};
 use piccolo_schema::database::Database;
@@ -186,6 +187,17 @@ impl Blocking {
             _ => b"sorted",
         })
     }
+}
+
+/// `BLOCKED.FORGET receipt number`: frees a stored answer that its shard has received. The number
+/// stays, since it may still have to stop a delayed take.
+pub(crate) fn forget_answer(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let number = number::parse_u64(args.get(2)).unwrap_or(0);
+    let stored = keyspace.get(keyspace.key(args.get(1)));
+    if stored.is_some_and(|entry| entry.value.starts_with(&number.to_le_bytes())) {
+        Receipt { key: args.get(1), number, is_repeat: false }.store(keyspace, b"");
+    }
+    reply.ok();
 }
 
 /// `BLOCKED.RETURN receipt place expiry reply`: puts the elements of a pop's reply back, unless the

@@ -349,7 +349,7 @@ impl Clients {
             let total = &env.context.own_shared_counters().messaging.closed_after_missed_message;
             total.set(total.get() + missed_count);
             env.context.warn(format!(
-                "closed {missed_count} subscribers or tracking clients that may have missed a message"
+                "closed {missed_count} subscribers or tracking clients: they missed a message"
             ));
         }
     }

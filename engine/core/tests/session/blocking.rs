@@ -125,7 +125,8 @@ fn elements_whose_replies_are_not_written_return_in_order_with_their_scores_and_
         node.call(node.client, "RPUSH l a b c d e\nPEXPIRE l 5000\nZADD z 0.1 a -inf b 3 c");
         node.call(client, &format!("HELLO {protocol}\nBLPOP l 0"));
         let before = node.call(node.client, check);
-        let pops = "BRPOP l 0\r\nBLMPOP 0 1 l LEFT COUNT 9\r\nBZPOPMIN z 0\r\nBZMPOP 0 1 z MAX COUNT 9\r\n";
+        let pops = "BRPOP l 0\r\nBLMPOP 0 1 l LEFT COUNT 9\r\nBZPOPMIN z 0\r\n\
+            BZMPOP 0 1 z MAX COUNT 9\r\n";
         node.shard.received(client, pops.as_bytes());
         assert_eq!(node.call(node.client, "EXISTS l z"), ":0");
         node.shard.sent(client, 3);

@@ -61,9 +61,16 @@ impl Node {
         for _ in 0..100 {
             self.shard.turn();
         }
-        let replies = String::from_utf8_lossy(self.shard.output(client)).into_owned();
-        let closes = self.shard.sent(client, replies.len());
-        (replies.replace("\r\n", "\n"), closes)
+        let mut replies = Vec::new();
+        loop {
+            let output = self.shard.output(client);
+            let length = output.len();
+            replies.extend_from_slice(output);
+            let closes = self.shard.sent(client, length);
+            if closes || length == 0 {
+                return (String::from_utf8_lossy(&replies).replace("\r\n", "\n"), closes);
+            }
+        }
     }
 }
 

@@ -32,7 +32,8 @@ pub struct Changes {
     /// Some member cannot read a [`Record::Rename`], so none is written. A setting: it outlasts
     /// [`Self::clear`].
     pub avoids_renames: bool,
-    /// The keyspace events, which outlast [`Self::clear`]: an execution has them without a change too.
+    /// The keyspace events, which outlast [`Self::clear`]: an execution has them without a change
+    /// too.
     pub events: super::Events,
     /// The operations applied so far to the collection that is being edited.
     pub(super) collection_operations: Vec<u8>,

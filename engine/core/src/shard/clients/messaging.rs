@@ -6,7 +6,7 @@
 //! | part | what it does |
 //! |---|---|
 //! | [`commands`] | dispatches the commands |
-//! | [`blocking`], [`returns`] | blocked clients, and the elements of those that have gone |
+//! | [`blocking`], [`receipts`], [`returns`] | blocked clients, and what their pops leave behind |
 //! | [`subscriptions`], [`fan_out`] | subscribers, and the messages for them |
 //! | [`publisher`], [`deliveries`] | messages on their way to the subscribers' shards |
 //! | [`tracking`], [`noloop`] | client-side caching |
@@ -22,6 +22,7 @@ pub(super) mod noloop;
 pub(super) mod owner;
 mod publisher;
 mod queries;
+mod receipts;
 pub(super) mod returns;
 mod subscriptions;
 pub(crate) mod tracking;
@@ -112,14 +113,17 @@ impl Messaging {
             while let Some(answered) = io.connections.task_queue.messaging_answers.pop_front() {
                 self.on_answer(io, &answered);
             }
-            while let Some(request) = io.slots.clients_requests.pop_front() {
+            while !io.slots.is_turn_budget_exhausted()
+                && let Some(request) = io.slots.clients_requests.pop_front()
+            {
                 with_args(&request.body, |args| self.on_request(io, &request, args));
             }
             self.run_publisher(io);
             self.subscriptions.send_removals(io);
             self.tracking.evict(io);
             self.tracking.invalidations.send(io, &mut self.fan_out);
-            if !self.has_work(io.connections, io.slots) && !io.env.mesh.has_own_answers() {
+            let has_work = self.has_work(io.connections, io.slots) || io.env.mesh.has_own_answers();
+            if !has_work || io.slots.is_turn_budget_exhausted() {
                 break;
             }
         }
@@ -150,8 +154,8 @@ impl Messaging {
             publisher.publish(io, (Origin::Slot(slot), messages, None), target, reply);
         }
         publisher.run(io, |io, message| {
-            let (now, topic) = (io.now(), (message.kind, &message.channel[..]));
-            fan_out.deliver((subscriptions, io.connections), now, topic, Some(&message.payload))
+            let topic = (message.kind, &message.channel[..]);
+            fan_out.deliver(io, subscriptions, topic, Some(&message.payload))
         });
         publisher.collect_deliveries(io);
     }
@@ -189,7 +193,7 @@ impl Messaging {
                 invalidations.on_redirect_answer(io.connections, request, bytes == b":0\r\n");
             }
             Purpose::EventClasses => self.event_setting.on_answer(request, is_lost),
-            Purpose::Ping => {}
+            Purpose::Forget | Purpose::Ping => {}
         }
     }
 
@@ -213,9 +217,8 @@ impl Messaging {
         match (args.get(0), args.len()) {
             (b"DELIVER", 5) => {
                 let is_new = self.fan_out.is_new(request.source, number_at(args, 1));
-                let (now, topic) = (io.now(), (kind_at(2), args.get(3)));
-                let here = (&self.subscriptions, &mut *io.connections);
-                reply.count(self.fan_out.deliver(here, now, topic, is_new.then(|| args.get(4))));
+                let (topic, payload) = ((kind_at(2), args.get(3)), is_new.then(|| args.get(4)));
+                reply.count(self.fan_out.deliver(io, &self.subscriptions, topic, payload));
             }
             (b"MISSED", 2) => {
                 let shard = ShardAddress::decode(args.get(1));
@@ -308,9 +311,8 @@ impl Messaging {
 
     /// Sends a message to the subscribers of this shard only.
     pub(crate) fn publish_on_this_shard(&mut self, io: &mut MessagingIo<'_>, to: &str, text: &str) {
-        let (now, topic) = (io.now(), (TopicKind::Channel, to.as_bytes()));
-        let here = (&self.subscriptions, &mut *io.connections);
-        self.fan_out.deliver(here, now, topic, Some(text.as_bytes()));
+        let topic = (TopicKind::Channel, to.as_bytes());
+        self.fan_out.deliver(io, &self.subscriptions, topic, Some(text.as_bytes()));
     }
 
     /// No subscriber gets a further push, since it would not notice the gap.

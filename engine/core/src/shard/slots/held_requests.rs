@@ -79,6 +79,11 @@ impl Slots {
         self.held_requests.budget.is_exhausted()
     }
 
+    /// Charges this turn for output other than replies.
+    pub(crate) fn charge_turn(&mut self, bytes: usize) {
+        self.held_requests.budget.spend(bytes);
+    }
+
     /// Resumes the held requests of slots whose state has changed, or that waited for a later turn.
     /// Also renews the turn's reply budget.
     #[inline]

@@ -1,8 +1,8 @@
 //! The [standing requests](crate::shard::mesh::direct) that wait at this shard for keys to change.
 //!
 //! They are kept in memory only, and dropped with their link, their requester or the leadership
-//! of their slot. The requester then sends them again. While there are none, the change feed skips this
-//! module.
+//! of their slot. The requester then sends them again. While there are none, the change feed skips
+//! this module.
 
 mod waiters;
 
@@ -289,8 +289,8 @@ impl Slots {
         })
     }
 
-    /// Drops the requests of silent nodes and of tracked slots without a lease, and reservations that were
-    /// not used in time.
+    /// Drops the requests of silent nodes and of tracked slots without a lease, and reservations
+    /// that were not used in time.
     pub(crate) fn tick_standing_requests(&mut self, env: &ShardEnv, silent: &[NodeId]) {
         let Some(standing) = &mut self.feed.standing else { return };
         let (now, members) = (env.context.now.moment, &env.context.members);

@@ -66,13 +66,14 @@ impl Slots {
         take: &Take<'_>,
         wait: Option<RequestKey>,
     ) -> (Vec<u8>, Option<Version>) {
-        let mut unreserved = None;
-        if let Some(wait) = wait {
-            self.feed.standing.as_mut().map(|standing| standing.remove(wait));
-        } else if self.feed.standing.is_some() && !take.blocking.reads_streams() {
-            self.answer_standing_requests(env);
-            unreserved = self.keys_not_reserved(env, slot_index, database, take);
-        }
+        self.answer_standing_requests(env);
+        // A client whose reservation has ended yields to none, or on a slow link all would.
+        let is_late = wait.is_some_and(|wait| {
+            self.feed.standing.as_mut().and_then(|standing| standing.remove(wait)).is_none()
+        });
+        let unreserved = (!is_late && !take.blocking.reads_streams())
+            .then(|| self.keys_not_reserved(env, slot_index, database, take))
+            .flatten();
         let mut answer = Vec::new();
         let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, _| {
             keyspace.select(database);

@@ -289,12 +289,14 @@ impl Exec {
                     for position in positions {
                         self.replies[*position].clone_from(&error);
                     }
+                    self.refuse_publishes(&error);
                 } else if self.part_count > 1
                     && ReplyErrorKind::of(answer) == Some(ReplyErrorKind::Disk)
                 {
                     for position in positions {
                         self.replies[*position] = answer.to_vec();
                     }
+                    self.refuse_publishes(answer);
                 } else if is_error(answer) {
                     let is_refusal =
                         ReplyErrorKind::of(answer).is_some_and(ReplyErrorKind::is_refusal);
@@ -316,6 +318,18 @@ impl Exec {
         self.outstanding_answer_count -= 1;
         if self.outstanding_answer_count == 0 {
             self.running_step = None;
+        }
+    }
+
+    /// A slot has refused its commands, so the messages that would announce them are not sent.
+    fn refuse_publishes(&mut self, error: &[u8]) {
+        let is_publish = |at: &usize| self.queue[*at].command.flags.contains(Flags::PUBSUB);
+        let at = self.steps.iter().position(|step| match step {
+            TransactionStep::PerSlot(commands) => commands.values().flatten().all(is_publish),
+            _ => false,
+        });
+        if let Some(TransactionStep::PerSlot(step)) = at.and_then(|at| self.steps.remove(at)) {
+            step.into_values().flatten().for_each(|at| self.replies[at] = error.to_vec());
         }
     }
 
@@ -350,8 +364,8 @@ pub(crate) fn multi_key_task(queued: &QueuedCommand, bytes_max: usize) -> Option
     })
 }
 
-/// Adds the PUBLISH commands at these queue positions to the only slot's commands, or as a last step
-/// in `slot`.
+/// Adds the PUBLISH commands at these queue positions to the only slot's commands, or as a last
+/// step in `slot`.
 fn add_publishes(steps: &mut VecDeque<TransactionStep>, mut publishes: Vec<usize>, mut slot: Slot) {
     if let Some(only) = single_slot(steps, &[])
         && let Some(TransactionStep::PerSlot(per_slot)) = steps.pop_front()

@@ -248,3 +248,31 @@ fn a_leader_transfer_waits_for_the_slots_messages_but_not_for_long() {
         assert!(cluster.group(B).serves());
     }
 }
+
+#[test]
+fn a_receipt_does_not_keep_a_long_element_in_memory() {
+    let mut cluster = cluster();
+    let bytes =
+        |cluster: &mut Cluster| cluster.shard(B).env.context.counters.entry_and_byte_totals.bytes();
+    call_at(&mut cluster, C, &format!("RPUSH k {}", "x".repeat(50_000)));
+    assert!(call_at(&mut cluster, C, "BLPOP k 0").ends_with('x'));
+    assert!(bytes(&mut cluster) > 50_000);
+    (0..12).for_each(|_| cluster.wait(TICK));
+    assert!(bytes(&mut cluster) < 1000);
+}
+
+#[test]
+fn a_woken_waiter_leaves_the_elements_that_are_reserved_for_an_earlier_one() {
+    let mut cluster = cluster();
+    let [first, second] = [C, B].map(|node| cluster.client(node));
+    for waiter in [first, second] {
+        call(&mut cluster, waiter, "BLPOP {k}a {k}b 0");
+        cluster.wait(TICK);
+    }
+    cluster.pause(replies(A, C));
+    call_at(&mut cluster, A, "RPUSH {k}a 1");
+    call_at(&mut cluster, A, "RPUSH {k}b 2");
+    assert_eq!(read(&mut cluster, second), "*2 $4 {k}b $1 2");
+    cluster.resume(replies(A, C));
+    assert_eq!(read(&mut cluster, first), "*2 $4 {k}a $1 1");
+}

@@ -22,6 +22,7 @@ use smallvec::SmallVec;
 
 use super::io::{LeaderRequest, MessagingIo};
 use super::owner::Purpose;
+use super::receipts::{self, LongReceipts};
 use super::returns::{Popped, Returns};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::Invocation;
@@ -183,6 +184,7 @@ pub(super) struct BlockedClients {
     /// Waiters whose client has gone since the last turn.
     abandoned: Vec<usize>,
     last_take_number: u64,
+    long_receipts: LongReceipts,
     /// Clients that have found nothing and wait.
     pub(super) waiting_count: usize,
     pub(super) returns: Returns,
@@ -291,6 +293,9 @@ impl BlockedClients {
         let error = ReplyErrorKind::of(answer);
         let is_refused_repeat = take.is_repeat && error.is_some_and(ReplyErrorKind::is_refusal);
         if error != Some(ReplyErrorKind::OutcomeUnknown) && !is_refused_repeat {
+            let stored_bytes = if waiter.command.is_write() { answer.len() } else { 0 };
+            let receipt = (waiter.runs[take.run].slot, index);
+            self.long_receipts.on_answer(receipt, take.number, stored_bytes, io.now());
             self.resolve_take(io, index, answer);
             return self.advance(io, index);
         }
@@ -463,6 +468,7 @@ impl BlockedClients {
             forward_take(io, index, &self.waiters[index]);
         }
         self.returns.send_refused(io);
+        self.long_receipts.tick(io);
         if self.waiters.capacity() > 4 * self.waiters.len().max(1024) {
             self.waiters.shrink_to_fit();
         }
@@ -511,13 +517,12 @@ fn take_on_fast_path(
     Some(io.slots.run_take(io.env, slot_index, database, &take, wait).0)
 }
 
-/// Sends the waiter's open take to the leader. The receipt's key is that of the waiter's index, so
-/// that short-lived connections leave no more receipts than long-lived ones.
+/// Sends the waiter's open take to the leader.
 fn forward_take(io: &mut MessagingIo<'_>, index: usize, waiter: &Waiter) {
     let Some(OpenTake { run, number, is_repeat, wait, .. }) = waiter.take else { return };
     let is_write = waiter.command.is_write();
     let name: &[u8] = if is_write { b"BLOCKED.TAKE" } else { b"BLOCKED.READ" };
-    let receipt = [b"t:", &io.own_address().encode()[..], &(index as u32).to_le_bytes()].concat();
+    let receipt = receipts::key_of(io, index);
     let numbers = [number, is_repeat.into(), wait].map(|number| number.to_string());
     let body = waiter.with_args_of(run, |args, _| {
         let header = [name, &receipt].into_iter().chain(numbers.iter().map(String::as_bytes));

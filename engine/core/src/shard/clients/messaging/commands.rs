@@ -205,9 +205,8 @@ impl Messaging {
             && !is_subscribed
             && receivers.as_ref().is_some_and(|it| it.iter().all(|it| *it == own))
         {
-            let now = io.now();
-            let here = (&self.subscriptions, &mut *io.connections);
-            let count = self.fan_out.deliver(here, now, (kind, channel), Some(payload));
+            let count =
+                self.fan_out.deliver(io, &self.subscriptions, (kind, channel), Some(payload));
             io.env.context.counters.published_messages += 1;
             io.connections.send_reply(client, |reply| reply.count(count));
         } else {
@@ -242,7 +241,8 @@ impl Messaging {
             ),
             MessagingCommand::Channels(_) if given.len() > 1 => {
                 return Err(format!(
-                    "ERR unknown subcommand or wrong number of arguments for '{}'. Try PUBSUB HELP.",
+                    "ERR unknown subcommand or wrong number of arguments for '{}'. \
+                     Try PUBSUB HELP.",
                     args.get(1).escape_ascii()
                 ));
             }

@@ -1,9 +1,9 @@
 //! Delivers messages to other shards: once, in order, or not at all with a notice.
 //!
 //! Messages are numbered. After a lost link the unanswered ones are sent again, and the receiver
-//! drops those that it has. A shard that is unreachable or too far behind is skipped. It gets MISSED
-//! before any further message, and then closes its subscribers. If only the link to it is down,
-//! other nodes pass MISSED on.
+//! drops those that it has. A shard that is unreachable or too far behind is skipped. It gets
+//! MISSED before any further message, and then closes its subscribers. If only the link to it is
+//! down, other nodes pass MISSED on.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -71,7 +71,8 @@ pub(super) struct Deliveries {
 }
 
 impl Deliveries {
-    /// Sends a message to each of `shards` but this one. Returns how many deliveries will end later.
+    /// Sends a message to each of `shards` but this one. Returns how many deliveries will end
+    /// later.
     pub(super) fn send(
         &mut self,
         io: &mut MessagingIo<'_>,

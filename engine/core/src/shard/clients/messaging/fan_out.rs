@@ -8,9 +8,9 @@ use piccolo_command::glob;
 use piccolo_command::pubsub::TopicKind;
 use piccolo_resp::Reply;
 use piccolo_schema::ids::NodeId;
-use piccolo_schema::limits::LONG_VALUE_BYTES_MIN;
 use piccolo_schema::time::Moment;
 
+use super::io::MessagingIo;
 use super::subscriptions::Subscriptions;
 use crate::shard::clients::connection::Connections;
 use crate::shard::mesh::work::RequestingShard;
@@ -21,6 +21,9 @@ const UNREAD_BYTES_MAX: usize = 32 << 20;
 /// A client is also closed after it has had this many bytes unread for this long.
 const UNREAD_BYTES_SOFT_MAX: usize = 8 << 20;
 const SOFT_LIMIT_TIME: Duration = Duration::from_mins(1);
+
+/// A payload of this length is shared by its subscribers, although that costs a write of its own.
+const SHARED_PAYLOAD_BYTES_MIN: usize = 16 << 10;
 
 /// The receiving side of Pub/Sub on one shard.
 #[derive(Debug, Default)]
@@ -48,8 +51,8 @@ impl FanOut {
     /// counts them.
     pub(super) fn deliver(
         &mut self,
-        (subscriptions, connections): (&Subscriptions, &mut Connections),
-        now: Moment,
+        io: &mut MessagingIo<'_>,
+        subscriptions: &Subscriptions,
         (kind, channel): (TopicKind, &[u8]),
         payload: Option<&[u8]>,
     ) -> usize {
@@ -58,7 +61,7 @@ impl FanOut {
         let patterns = patterns
             .filter(|(pattern, _)| kind == TopicKind::Channel && glob::matches(pattern, channel))
             .map(|(pattern, topic)| (Some(pattern), topic));
-        let long = payload.filter(|it| it.len() >= LONG_VALUE_BYTES_MIN).map(|payload| {
+        let long = payload.filter(|it| it.len() >= SHARED_PAYLOAD_BYTES_MIN).map(|payload| {
             let mut encoded = Vec::new();
             Reply::new(&mut encoded, false).bulk(payload);
             Bytes::from(encoded)
@@ -77,8 +80,10 @@ impl FanOut {
                 reply.bulk(payload);
             }
             let item_count = 3 + u8::from(pattern.is_some());
+            io.slots.charge_turn(items.len() * topic.subscribers.len());
+            let now = io.now();
             for client in &topic.subscribers {
-                self.push(connections, now, *client, (item_count, &items, long.as_ref()));
+                self.push(io.connections, now, *client, (item_count, &items, long.as_ref()));
             }
         }
         self.items = items;

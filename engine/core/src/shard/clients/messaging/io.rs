@@ -35,8 +35,7 @@ pub(super) struct LeaderRequest {
 }
 
 impl LeaderRequest {
-    /// A request for the subscription directory.
-    pub(super) fn for_directory(slot: Slot, is_write: bool, words: &[&[u8]]) -> Self {
+    pub(super) fn in_system_database(slot: Slot, is_write: bool, words: &[&[u8]]) -> Self {
         Self {
             slot,
             database: Database::SYSTEM,

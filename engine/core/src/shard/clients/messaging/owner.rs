@@ -14,6 +14,7 @@ pub(crate) enum Purpose {
     Register,
     Unregister,
     Lookup,
+    Forget,
     Wait,
     Delivery,
     Missed,
@@ -27,8 +28,8 @@ pub(crate) enum Purpose {
 
 impl Purpose {
     /// The purposes of the requests that are forwarded to a leader, at the index of their number.
-    const FORWARDED: [Self; 5] =
-        [Self::Take, Self::Return, Self::Register, Self::Unregister, Self::Lookup];
+    const FORWARDED: [Self; 6] =
+        [Self::Take, Self::Return, Self::Register, Self::Unregister, Self::Lookup, Self::Forget];
 
     /// The owner with this purpose and id.
     pub(crate) fn of(self, id: u64) -> Owner {

@@ -1,5 +1,5 @@
-//! Publishes messages: looks up their receivers in the directory, then [delivers](super::deliveries)
-//! them, and replies once all are delivered.
+//! Publishes messages: looks up their receivers in the directory, then
+//! [delivers](super::deliveries) them, and replies once all are delivered.
 //!
 //! Lookups overlap, and are batched. Deliveries start in order for each *origin*: the client of a
 //! PUBLISH, or the slot of a script, a transaction or a keyspace event.
@@ -163,7 +163,7 @@ impl Publisher {
                 let mut words: Vec<&[u8]> = vec![b"DIRECTORY.FIND"];
                 words.extend(messages.flat_map(|message| [message.kind.tag(), &message.channel]));
                 let owner = Purpose::Lookup.of(self.lookups.insert(ids.to_vec()) as u64);
-                io.forward(owner, LeaderRequest::for_directory(slot, false, &words));
+                io.forward(owner, LeaderRequest::in_system_database(slot, false, &words));
             }
         }
         for origin in std::mem::take(&mut self.resolved_origins) {

@@ -84,7 +84,8 @@ struct Query {
 pub(super) struct Queries(Slab<Query>);
 
 impl Queries {
-    /// Sends a direct request to `shards`, which include this one. The client's later commands wait.
+    /// Sends a direct request to `shards`, which include this one. The client's later commands
+    /// wait.
     pub(super) fn begin(
         &mut self,
         io: &mut MessagingIo<'_>,

@@ -30,8 +30,6 @@ const NAMES_MAX: [usize; 3] = [250_000, 10_000, 250_000];
 const NAME_BYTES_TOTAL_MAX: usize = 32 << 20;
 /// The most names in one request to the directory.
 const NAMES_PER_REQUEST: usize = 256;
-/// The most removals in flight, so that closing a client with many channels delays no others.
-const REMOVALS_IN_FLIGHT_MAX: usize = 16;
 
 const LIMIT_ERROR: &str = "ERR too many subscriptions: a shard of a node holds at most 250000 \
     channels, 250000 shard channels, 10000 patterns and 32 MiB of names. Nothing was subscribed.";
@@ -58,6 +56,8 @@ struct PendingSubscribe {
     started_at: Moment,
     unanswered_count: usize,
     error: Option<Vec<u8>>,
+    /// The directory may have lost entries since the requests were sent.
+    must_repeat: bool,
 }
 
 /// The subscriptions of one shard.
@@ -69,10 +69,11 @@ pub(super) struct Subscriptions {
     pending: Slab<PendingSubscribe>,
     /// Rises with each request to the directory.
     serial: u64,
-    to_remove: BTreeMap<(Slot, TopicKind), Vec<Bytes>>,
+    to_remove: BTreeMap<(Slot, TopicKind), BTreeSet<Bytes>>,
     removals_in_flight: Slab<(Slot, TopicKind, Vec<Bytes>)>,
-    /// A removal has failed, so the next waits for the tick.
-    is_removal_paused: bool,
+    /// The slots with a removal in flight, or one that has failed since the last tick. One at a
+    /// time keeps a client with many channels from delaying others when it closes.
+    busy_slots: BTreeSet<Slot>,
     /// Clients with at least one subscription.
     pub(super) subscribers: BTreeSet<ConnectionId>,
 }
@@ -92,8 +93,15 @@ impl Subscriptions {
         }
         let names: Vec<Bytes> = names.into_iter().map(|name| self.hold(kind, name)).collect();
         let (client, started_at) = (io.reserve_reply_and_pause(client), io.now());
-        let pending =
-            PendingSubscribe { client, kind, names, started_at, unanswered_count: 0, error: None };
+        let pending = PendingSubscribe {
+            client,
+            kind,
+            names,
+            started_at,
+            unanswered_count: 0,
+            error: None,
+            must_repeat: false,
+        };
         let index = self.pending.insert(pending);
         self.register(io, index);
     }
@@ -153,6 +161,9 @@ impl Subscriptions {
         }
         if pending.unanswered_count > 0 {
             return;
+        }
+        if std::mem::take(&mut pending.must_repeat) && pending.error.is_none() {
+            return self.register(io, index);
         }
         if pending.error.as_deref().and_then(ReplyErrorKind::of)
             == Some(ReplyErrorKind::OutcomeUnknown)
@@ -238,13 +249,14 @@ impl Subscriptions {
             topics.remove(name);
             self.name_bytes -= charged_bytes(kind, name);
             for slot in slots_of(kind, name) {
-                self.to_remove.entry((slot, kind)).or_default().push(name.clone());
+                self.to_remove.entry((slot, kind)).or_default().insert(name.clone());
             }
         }
     }
 
     /// The directory may have lost this shard's entries, so the next SUBSCRIBE adds them again.
     pub(super) fn forget_registrations(&mut self) {
+        self.pending.iter_mut().for_each(|(_, pending)| pending.must_repeat = true);
         self.topics
             .iter_mut()
             .flat_map(BTreeMap::values_mut)
@@ -253,36 +265,37 @@ impl Subscriptions {
 
     /// Removes dropped names from the directory, in batches.
     pub(super) fn send_removals(&mut self, io: &mut MessagingIo<'_>) {
-        while !self.is_removal_paused
-            && self.removals_in_flight.len() < REMOVALS_IN_FLIGHT_MAX
-            && let Some(mut entry) = self.to_remove.first_entry()
-        {
-            let ((slot, kind), queued) = (*entry.key(), entry.get_mut());
-            let mut names = queued.split_off(queued.len().saturating_sub(NAMES_PER_REQUEST));
-            if queued.is_empty() {
-                entry.remove();
+        self.to_remove.retain(|&(slot, kind), queued| {
+            if self.busy_slots.contains(&slot) {
+                return true;
             }
             // The removal's serial number is higher than that of a subscription made meanwhile.
-            names.retain(|name| !self.topics[kind as usize].contains_key(name));
+            let is_unused = |name: &Bytes| !self.topics[kind as usize].contains_key(name);
+            let names = std::iter::from_fn(|| queued.pop_first()).filter(is_unused);
+            let names: Vec<Bytes> = names.take(NAMES_PER_REQUEST).collect();
             if !names.is_empty() {
                 self.serial += 1;
                 let owner = Purpose::Unregister.of(self.removals_in_flight.vacant_key() as u64);
                 edit_directory(io, owner, (b"DIRECTORY.REMOVE", self.serial), (slot, kind), &names);
                 self.removals_in_flight.insert((slot, kind, names));
+                self.busy_slots.insert(slot);
             }
-        }
+            !queued.is_empty()
+        });
     }
 
     pub(super) fn on_removal_answer(&mut self, index: usize, answer: &[u8]) {
         let (slot, kind, names) = self.removals_in_flight.remove(index);
         if ReplyErrorKind::of(answer).is_some() {
             self.to_remove.entry((slot, kind)).or_default().extend(names);
-            self.is_removal_paused = true;
+        } else {
+            self.busy_slots.remove(&slot);
         }
     }
 
+    /// Allows the removals that have failed to be sent again.
     pub(super) fn tick(&mut self) {
-        self.is_removal_paused = false;
+        self.busy_slots = self.removals_in_flight.iter().map(|(_, (slot, ..))| *slot).collect();
     }
 }
 
@@ -306,7 +319,7 @@ fn edit_directory(
     let (shard, serial) = (io.own_address().encode(), serial.to_string());
     let mut words = vec![command, &shard, serial.as_bytes(), kind.tag()];
     words.extend(names.iter().map(|name| &name[..]));
-    io.forward(owner, LeaderRequest::for_directory(slot, true, &words));
+    io.forward(owner, LeaderRequest::in_system_database(slot, true, &words));
 }
 
 /// Pushes the confirmation of one name, with the client's number of subscriptions.
