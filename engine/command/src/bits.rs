@@ -8,6 +8,7 @@ use piccolo_schema::features::COLLECTIONS;
 use super::arguments::match_keyword;
 use super::bad_argument::{BadArgument, parse_integer};
 use super::call::{Call, HandlerResult, slot};
+use super::events::{self, Event};
 use super::key_at;
 use super::row::{Row, commands};
 use bitfield::{Field, bitfield, store_field_value, stored_string_or_empty};
@@ -26,12 +27,12 @@ pub(super) const ROWS: &[Row] = commands! {
         "Find the first set or clear bit";
     "bitfield" -2 [WRITE DENYOOM] (1 1 1) Bitmap "3.2.0" slot!(bitfield, true),
         "Read and change integers of any width within a string",
-        key_flags: &["RW access update variable_flags"];
+        key_flags: &["RW access update variable_flags"], event: Event::NewKey;
     "bitfield_ro" -2 [READONLY FAST] (1 1 1) Bitmap "6.0.0" slot!(bitfield, false),
         "Read integers of any width within a string";
     "bitop" -4 [WRITE DENYOOM] (2 -1 1) Bitmap "2.6.0" slot!(bitop),
         "Store the result of a bitwise operation on strings",
-        key_flags: &["OW update", "RO access"];
+        key_flags: &["OW update", "RO access"], event: Event::ByHandler;
 };
 
 fn getbit(call: &mut Call<'_, '_, '_>) -> HandlerResult {
@@ -72,7 +73,9 @@ fn bitop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     }
     let (mut result, mut shortest) = (Vec::new(), usize::MAX);
     for (index, source) in args.iter().skip(3).enumerate() {
-        let source = keyspace.string(keyspace.key(source))?.map_or(&b""[..], |entry| entry.value);
+        let source = keyspace.key(source);
+        events::notify_if_missing(keyspace, source);
+        let source = keyspace.string(source)?.map_or(&b""[..], |entry| entry.value);
         result.resize(result.len().max(source.len()), 0);
         shortest = shortest.min(source.len());
         let pairs = result.iter_mut().zip(source);
@@ -87,11 +90,13 @@ fn bitop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         result[shortest..].fill(0);
     }
     let destination = key_at(args, keyspace, 2);
-    if result.is_empty() {
-        keyspace.remove(destination);
-    } else {
-        keyspace.put(destination, &result, None);
-    }
     reply.count(result.len());
-    Ok(())
+    events::store_and_notify(keyspace, destination, (b'$', "set"), |keyspace| {
+        if result.is_empty() {
+            keyspace.remove(destination);
+        } else {
+            keyspace.put(destination, &result, None);
+        }
+        Ok(())
+    })
 }

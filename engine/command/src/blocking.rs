@@ -17,6 +17,7 @@ use crate::bad_argument::BadArgument;
 use crate::call::{Call, HandlerResult, slot};
 use crate::collections::{lists, score};
 use crate::combine::pops::PopRequest;
+use crate::events::Event;
 use crate::key_spec::Movable;
 use crate::row::{Row, commands};
 use crate::spec::Command;
@@ -26,32 +27,40 @@ pub(crate) const ROWS: &[Row] = commands! {
     requires MESSAGING;
     "blpop" -3 [WRITE BLOCKING KEY_BY_KEY] (1 -2 1) List "2.0.0" slot!(pop, Kind::List, Head),
         "Pop the head of the first non-empty list, or wait for one",
-        blocks: Some(Syntax::Pop(Kind::List, Head)), key_flags: &["RW access delete"];
+        blocks: Some(Syntax::Pop(Kind::List, Head)), key_flags: &["RW access delete"],
+        event: Event::Edit("lpop");
     "brpop" -3 [WRITE BLOCKING KEY_BY_KEY] (1 -2 1) List "2.0.0" slot!(pop, Kind::List, Tail),
         "Pop the tail of the first non-empty list, or wait for one",
-        blocks: Some(Syntax::Pop(Kind::List, Tail)), key_flags: &["RW access delete"];
+        blocks: Some(Syntax::Pop(Kind::List, Tail)), key_flags: &["RW access delete"],
+        event: Event::Edit("rpop");
     "blmpop" -5 [WRITE BLOCKING MOVABLEKEYS KEY_BY_KEY] (TIMEOUT_AND_COUNTED) List "7.0.0"
         slot!(pop_many, Kind::List),
         "Pop elements from the first non-empty list, or wait for one",
-        blocks: Some(Syntax::MultiPop(Kind::List)), key_flags: &["RW access delete"];
+        blocks: Some(Syntax::MultiPop(Kind::List)), key_flags: &["RW access delete"],
+        event: Event::MultiPop(Kind::List, 2);
     "blmove" 6 [WRITE DENYOOM BLOCKING] (1 2 1) List "6.2.0" slot!(move_element),
         "Pop an element from one list and push it to another, or wait for one",
-        blocks: Some(Syntax::Move), key_flags: &["RW access delete", "RW insert"];
+        blocks: Some(Syntax::Move), key_flags: &["RW access delete", "RW insert"],
+        event: Event::MoveElement;
     "brpoplpush" 4 [WRITE DENYOOM BLOCKING] (1 2 1) List "2.2.0" slot!(move_element),
         "Move the tail of one list to the head of another, or wait for one",
-        blocks: Some(Syntax::Move), key_flags: &["RW access delete", "RW insert"];
+        blocks: Some(Syntax::Move), key_flags: &["RW access delete", "RW insert"],
+        event: Event::MoveElement;
     "bzpopmin" -3 [WRITE FAST BLOCKING KEY_BY_KEY] (1 -2 1) SortedSet "5.0.0"
         slot!(pop, Kind::SortedSet, Head),
         "Pop the lowest member of the first non-empty sorted set, or wait for one",
-        blocks: Some(Syntax::Pop(Kind::SortedSet, Head)), key_flags: &["RW access delete"];
+        blocks: Some(Syntax::Pop(Kind::SortedSet, Head)), key_flags: &["RW access delete"],
+        event: Event::Edit("zpopmin");
     "bzpopmax" -3 [WRITE FAST BLOCKING KEY_BY_KEY] (1 -2 1) SortedSet "5.0.0"
         slot!(pop, Kind::SortedSet, Tail),
         "Pop the highest member of the first non-empty sorted set, or wait for one",
-        blocks: Some(Syntax::Pop(Kind::SortedSet, Tail)), key_flags: &["RW access delete"];
+        blocks: Some(Syntax::Pop(Kind::SortedSet, Tail)), key_flags: &["RW access delete"],
+        event: Event::Edit("zpopmax");
     "bzmpop" -5 [WRITE BLOCKING MOVABLEKEYS KEY_BY_KEY] (TIMEOUT_AND_COUNTED) SortedSet "7.0.0"
         slot!(pop_many, Kind::SortedSet),
         "Pop members from the first non-empty sorted set, or wait for one",
-        blocks: Some(Syntax::MultiPop(Kind::SortedSet)), key_flags: &["RW access delete"];
+        blocks: Some(Syntax::MultiPop(Kind::SortedSet)), key_flags: &["RW access delete"],
+        event: Event::MultiPop(Kind::SortedSet, 2);
 };
 
 /// The longest timeout in milliseconds. Redis refuses one that overflows when added to the time.

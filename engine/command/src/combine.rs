@@ -16,10 +16,12 @@ mod sorted_sets;
 
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::features::COLLECTIONS;
+use piccolo_store::collection::Kind;
 use piccolo_store::keyspace::Keyspace;
 
 use super::bad_argument::BadArgument;
 use super::call::{HandlerResult, run_or_write_error};
+use super::events::Event;
 use super::registry::find;
 use super::row::{Row, commands, tip};
 use super::spec::Place::Slot;
@@ -40,10 +42,10 @@ pub(super) const ROWS: &[Row] = commands! {
     requires COLLECTIONS;
     "lmpop" -4 [WRITE MOVABLEKEYS KEY_BY_KEY] (COUNTED) List "7.0.0" Slot(pops::lmpop),
         "Pop elements from the first non-empty list",
-        key_flags: &["RW access delete"];
+        key_flags: &["RW access delete"], event: Event::MultiPop(Kind::List, 1);
     "zmpop" -4 [WRITE MOVABLEKEYS KEY_BY_KEY] (COUNTED) SortedSet "7.0.0" Slot(pops::zmpop),
         "Pop members from the first non-empty sorted set",
-        key_flags: &["RW access delete"];
+        key_flags: &["RW access delete"], event: Event::MultiPop(Kind::SortedSet, 1);
     "sinter" -2 [READONLY] (1 -1 1) Set "1.0.0" Slot(run_in_slot),
         "Get the intersection of sets",
         combiner: combiner!(sets::write_result, Intersection), tips: &[tip::UNORDERED];

@@ -186,7 +186,8 @@ pub(super) const CONFIG: &[Row] = commands! {
         secrets: &[("requirepass", 1), ("masterauth", 1)],
         note: "`maxmemory`, `maxmemory-policy`, `requirepass` (not empty if other machines can \
             reach the node), `slowlog-log-slower-than` (-1 or more), `slowlog-max-len` (up to \
-            16384). `hash-max-listpack-entries` and similar settings are accepted and ignored.";
+            16384). `notify-keyspace-events` applies to the whole cluster. \
+            `hash-max-listpack-entries` and similar settings are accepted and ignored.";
 };
 
 /// LATENCY
@@ -222,6 +223,7 @@ pub(super) const MEMORY: &[Row] = commands! {
     "memory|usage" -3 [READONLY] (2 2 1) Server "4.0.0" Slot(object::memory_usage),
         "Return the memory usage of a key and its value",
         key_flags: &["RO"],
+        keymiss: false,
         note: "The entry's size in bytes, as counted in `used_memory`.";
 };
 
@@ -230,21 +232,25 @@ pub(super) const OBJECT: &[Row] = commands! {
     "object|encoding" 3 [READONLY] (2 2 1) Generic "2.2.3" Slot(object::encoding),
         "Return how Redis would store the value of a key",
         key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
+        keymiss: false,
         note: "For a string, the encoding that `SET` would choose, even after `APPEND`. For a \
             collection, depends on whether it is [small](collections.md#differences-from-redis).";
     "object|freq" 3 [READONLY] (2 2 1) Generic "4.0.0" Slot(object::freq),
         "Return the access frequency of a key",
         key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
+        keymiss: false,
         note: "0 to 3: accesses since eviction last visited the key. Requires an `lfu` policy.";
     "object|help" 2 [LOADING STALE UNLISTED] (0 0 0) Generic "6.2.0" Session(Help),
         "Show helpful text about the subcommands";
     "object|idletime" 3 [READONLY] (2 2 1) Generic "2.2.3" Slot(object::idletime),
         "Return the time since a key was last used",
         key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
+        keymiss: false,
         note: "Refused: access times are not tracked. The error text differs from Redis.";
     "object|refcount" 3 [READONLY] (2 2 1) Generic "2.2.3" Slot(object::refcount),
         "Return the number of references to the value of a key",
         key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
+        keymiss: false,
         note: "Always 1; Redis shares small integers.";
 };
 

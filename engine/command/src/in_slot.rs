@@ -4,6 +4,7 @@
 use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::Keyspace;
 
+use super::events;
 use super::spec::{Command, Place, Sweep};
 use super::sweep::{self, ScanOptions, check_flush_mode};
 
@@ -22,6 +23,11 @@ pub(super) fn run(
 ) {
     keyspace.set_reading(!command.is_write());
     match command.place {
+        Place::Slot(handler) | Place::Split(handler, _) | Place::Across(handler)
+            if keyspace.collects_events() =>
+        {
+            events::run_and_notify(command, handler, args, keyspace, reply);
+        }
         Place::Slot(handler) | Place::Split(handler, _) | Place::Across(handler) => {
             handler(args, keyspace, reply);
         }

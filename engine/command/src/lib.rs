@@ -24,6 +24,7 @@ mod containers;
 pub mod databases;
 mod deprecated;
 mod error_kind;
+mod events;
 mod expiry;
 mod in_slot;
 mod long_double;

@@ -5,8 +5,7 @@ use piccolo_schema::database::Database;
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::bad_argument::BadArgument;
-use super::databases;
-use super::key_at;
+use super::{databases, events, key_at};
 
 pub(super) fn rename(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let (from, to) = source_and_destination(args, keyspace);
@@ -76,13 +75,26 @@ fn move_or_copy_if_allowed(
         return BadArgument::SameKey.write(reply);
     }
     let exists = keyspace.get(from).is_some();
+    if transfer != MoveOrCopy::Move && !exists {
+        events::notify(keyspace, b'm', "keymiss", from);
+    }
     keyspace.select(database);
     let can_transfer =
         exists && (transfer == MoveOrCopy::Copy { replace: true } || keyspace.get(to).is_none());
     keyspace.select(current);
     match transfer {
-        MoveOrCopy::Move if can_transfer => keyspace.rename(from, database, to),
-        MoveOrCopy::Copy { .. } if can_transfer => keyspace.copy(from, database, to),
+        MoveOrCopy::Move if can_transfer => {
+            keyspace.rename(from, database, to);
+            keyspace.notify(b'n', "new", database, to.bytes);
+            keyspace.notify(b'g', "move_from", current, from.bytes);
+            keyspace.notify(b'g', "move_to", database, to.bytes);
+        }
+        MoveOrCopy::Copy { .. } if can_transfer => {
+            keyspace.copy(from, database, to);
+            // Redis deletes an existing destination first, so the destination is always new.
+            keyspace.notify(b'n', "new", database, to.bytes);
+            keyspace.notify(b'g', "copy_to", database, to.bytes);
+        }
         MoveOrCopy::Move | MoveOrCopy::Copy { .. } => {}
     }
     reply.integer(can_transfer.into());

@@ -3,9 +3,10 @@
 
 use super::blocking::Syntax;
 use super::combine::Combiner;
+use super::events::Event;
 use super::pubsub::MessagingCommand;
 use super::sentinel::SentinelCommand;
-use super::spec::{Command, Place};
+use super::spec::{Command, Flags, Place};
 
 /// The place of a container in its row. [`numbered_commands`] fills in the row's `subcommands`.
 pub(super) const CONTAINER: Place = Place::Container(&[]);
@@ -26,6 +27,11 @@ pub(super) struct Row {
     pub(super) combiner: Option<Combiner>,
     /// The syntax of a command that may block.
     pub(super) blocks: Option<Syntax>,
+    /// The keyspace events of a change. For the default, see [`Event::default_for`].
+    pub(super) event: Event,
+    /// Whether an absent key causes a `keymiss` event; by default, for a read-only command. A
+    /// combiner reports all its events itself, whatever these two columns say.
+    pub(super) keymiss: bool,
     /// See [`Command::messaging`].
     pub(super) messaging: Option<MessagingCommand>,
     /// See [`Command::sentinel`].
@@ -56,6 +62,8 @@ impl Row {
             help: &[],
             combiner: None,
             blocks: None,
+            event: Event::default_for(&command),
+            keymiss: command.flags.contains(Flags::READONLY),
             messaging: None,
             sentinel: None,
             key_flags: &[],

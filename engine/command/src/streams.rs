@@ -22,6 +22,7 @@ use piccolo_schema::features::COLLECTIONS;
 use super::arguments::End;
 use super::blocking::Syntax;
 use super::call::slot;
+use super::events::Event;
 use super::help;
 use super::row::{CONTAINER, Row, commands, tip};
 use super::spec::Place::Session;
@@ -56,19 +57,22 @@ pub(super) const ROWS: &[Row] = commands! {
     "xreadgroup" -7 [WRITE BLOCKING MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xreadgroup),
         "Deliver new or pending entries to a consumer",
         key_flags: &["RO access"],
-        blocks: Some(Syntax::StreamRead);
+        blocks: Some(Syntax::StreamRead), event: Event::ByHandler, keymiss: true,
+        note: "If the stream is deleted or replaced during `BLOCK`, the error is that of \
+            Redis 7.2: `NOGROUP` or `WRONGTYPE`.";
     "xack" -4 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(pending::xack),
         "Acknowledge pending entries",
-        key_flags: &["RW update"];
+        key_flags: &["RW update"], event: Event::ByHandler, keymiss: true;
     "xpending" -3 [READONLY] (1 1 1) Stream "5.0.0" slot!(pending::xpending),
         "List the entries that were delivered but not acknowledged",
         tips: &[tip::NONDETERMINISTIC];
     "xclaim" -6 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(claim::xclaim),
         "Transfer pending entries to another consumer",
-        key_flags: &["RW update"], tips: &[tip::NONDETERMINISTIC];
+        key_flags: &["RW update"], tips: &[tip::NONDETERMINISTIC],
+        event: Event::ByHandler, keymiss: true;
     "xautoclaim" -6 [WRITE FAST] (1 1 1) Stream "6.2.0" slot!(claim::xautoclaim),
         "Find idle pending entries and transfer them to another consumer",
-        key_flags: &["RW delete"], tips: &[tip::NONDETERMINISTIC];
+        key_flags: &["RW delete"], tips: &[tip::NONDETERMINISTIC], event: Event::ByHandler;
     "xgroup" -2 [] (0 0 0) Stream "5.0.0" CONTAINER,
         "A container for commands on consumer groups",
         subcommands: XGROUP, help: help::XGROUP;
@@ -81,21 +85,21 @@ const XGROUP: &[Row] = commands! {
     requires COLLECTIONS;
     "xgroup|create" -5 [WRITE DENYOOM] (2 2 1) Stream "5.0.0" slot!(groups::create),
         "Create a consumer group",
-        key_flags: &["RW insert"];
+        key_flags: &["RW insert"], event: Event::Edit("xgroup-create");
     "xgroup|createconsumer" 5 [WRITE DENYOOM] (2 2 1) Stream "6.2.0" slot!(groups::add_consumer),
         "Add a consumer to a group",
-        key_flags: &["RW insert"];
+        key_flags: &["RW insert"], event: Event::Edit("xgroup-createconsumer");
     "xgroup|delconsumer" 5 [WRITE] (2 2 1) Stream "5.0.0" slot!(groups::remove_consumer),
         "Remove a consumer and its pending entries from a group",
-        key_flags: &["RW delete"];
+        key_flags: &["RW delete"], event: Event::Edit("xgroup-delconsumer");
     "xgroup|destroy" 4 [WRITE] (2 2 1) Stream "5.0.0" slot!(groups::destroy),
         "Remove a group",
-        key_flags: &["RW delete"];
+        key_flags: &["RW delete"], event: Event::Edit("xgroup-destroy");
     "xgroup|help" 2 [LOADING STALE UNLISTED] (0 0 0) Stream "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "xgroup|setid" -5 [WRITE] (2 2 1) Stream "5.0.0" slot!(groups::set_id),
         "Set the last delivered id of a group",
-        key_flags: &["RW update"];
+        key_flags: &["RW update"], event: Event::Edit("xgroup-setid");
 };
 
 const XINFO: &[Row] = commands! {

@@ -10,6 +10,7 @@ use super::blocking::{self, take};
 use super::collections::{hashes, lists, sets, sorted_sets};
 use super::combine::{self, gathering};
 use super::databases::SCRIPT_FEATURES;
+use super::events::Event;
 use super::pubsub::{self, MessagingCommand, directory};
 use super::row::{self, CONTAINER, Row, commands, tip};
 use super::sentinel::{self, SentinelCommand};
@@ -112,23 +113,26 @@ const BASIC: &[Row] = commands! {
     "set" -3 [WRITE DENYOOM] (1 1 1) String "1.0.0" Slot(strings::set),
         "Set the string value of a key",
         key_flags: &["RW access update variable_flags"],
+        event: Event::SetWithOptions,
         note: "With all options of Redis 7, and `IFEQ` and `IFNE`.";
     "setnx" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::setnx),
         "Set the value of a key, only if the key does not exist",
-        key_flags: &["OW insert"];
+        key_flags: &["OW insert"], event: Event::Set;
     "setex" 4 [WRITE DENYOOM] (1 1 1) String "2.0.0" Slot(strings::setex),
         "Set the value and expiration of a key",
-        key_flags: &["OW update"];
+        key_flags: &["OW update"], event: Event::Set;
     "psetex" 4 [WRITE DENYOOM] (1 1 1) String "2.6.0" Slot(strings::psetex),
         "Set the value and expiration in milliseconds of a key",
-        key_flags: &["OW update"];
+        key_flags: &["OW update"], event: Event::Set;
     "getset" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::getset),
-        "Set the string value of a key and return its old value";
+        "Set the string value of a key and return its old value",
+        event: Event::Set, keymiss: true;
     "getdel" 2 [WRITE FAST ONLY_DELETES] (1 1 1) String "6.2.0" Slot(strings::getdel),
         "Get the value of a key and delete the key",
-        key_flags: &["RW access delete"];
+        key_flags: &["RW access delete"], keymiss: true;
     "getex" -2 [WRITE FAST] (1 1 1) String "6.2.0" Slot(strings::getex),
-        "Get the value of a key and optionally set its expiration";
+        "Get the value of a key and optionally set its expiration",
+        event: Event::Expiry, keymiss: true;
     "strlen" 2 [READONLY FAST] (1 1 1) String "2.2.0" Slot(strings::strlen),
         "Get the length of the value stored in a key",
         key_flags: &["RO"];
@@ -143,23 +147,26 @@ const BASIC: &[Row] = commands! {
         "Overwrite part of a string at key starting at the specified offset",
         key_flags: &["RW update"];
     "incr" 2 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::incr),
-        "Increment the integer value of a key by one";
+        "Increment the integer value of a key by one",
+        event: Event::Edit("incrby");
     "decr" 2 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::decr),
-        "Decrement the integer value of a key by one";
+        "Decrement the integer value of a key by one",
+        event: Event::Edit("incrby");
     "incrby" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::incrby),
         "Increment the integer value of a key by the given amount";
     "decrby" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::decrby),
-        "Decrement the integer value of a key by the given number";
+        "Decrement the integer value of a key by the given number",
+        event: Event::Edit("incrby");
     "incrbyfloat" 3 [WRITE DENYOOM FAST] (1 1 1) String "2.6.0" Slot(strings::incrbyfloat),
         "Increment the float value of a key by the given amount";
     "mget" -2 [READONLY FAST] (1 -1 1) String "1.0.0" Split(multi_key::mget, Values),
         "Get the values of all the given keys";
     "mset" -3 [WRITE DENYOOM] (1 -1 2) String "1.0.1" Split(multi_key::mset, Ok),
         "Set multiple keys to multiple values",
-        key_flags: &["OW update"];
+        key_flags: &["OW update"], event: Event::Set;
     "msetnx" -3 [WRITE DENYOOM] (1 -1 2) String "1.0.1" Slot(multi_key::msetnx),
         "Set multiple keys to multiple values, only if none of the keys exist",
-        key_flags: &["OW insert"];
+        key_flags: &["OW insert"], event: Event::Set;
     "delex" -2 [WRITE FAST ONLY_DELETES] (1 1 1) String "8.4.0" Slot(strings::delex),
         "Delete a key if its value equals, or differs from, the given value",
         key_flags: &["RW delete"],
@@ -182,16 +189,16 @@ const BASIC: &[Row] = commands! {
         key_flags: &["RO"];
     "expire" -3 [WRITE FAST] (1 1 1) Generic "1.0.0" Slot(expiry::expire),
         "Set a key's time to live in seconds",
-        key_flags: &["RW update"];
+        key_flags: &["RW update"], event: Event::Expiry;
     "pexpire" -3 [WRITE FAST] (1 1 1) Generic "2.6.0" Slot(expiry::pexpire),
         "Set a key's time to live in milliseconds",
-        key_flags: &["RW update"];
+        key_flags: &["RW update"], event: Event::Expiry;
     "expireat" -3 [WRITE FAST] (1 1 1) Generic "1.2.0" Slot(expiry::expireat),
         "Set the expiration for a key as a UNIX timestamp",
-        key_flags: &["RW update"];
+        key_flags: &["RW update"], event: Event::Expiry;
     "pexpireat" -3 [WRITE FAST] (1 1 1) Generic "2.6.0" Slot(expiry::pexpireat),
         "Set the expiration for a key as a UNIX timestamp specified in milliseconds",
-        key_flags: &["RW update"];
+        key_flags: &["RW update"], event: Event::Expiry;
     "ttl" 2 [READONLY FAST] (1 1 1) Generic "1.0.0" Slot(expiry::ttl),
         "Get the time to live for a key in seconds",
         tips: &[tip::NONDETERMINISTIC];
@@ -204,19 +211,21 @@ const BASIC: &[Row] = commands! {
         "Get the expiration Unix timestamp for a key in milliseconds";
     "persist" 2 [WRITE FAST] (1 1 1) Generic "2.2.0" Slot(expiry::persist),
         "Remove the expiration from a key",
-        key_flags: &["RW update"];
+        key_flags: &["RW update"], event: Event::Expiry;
     "rename" 3 [WRITE MAY_TAKE_LONG] (1 2 1) Generic "1.0.0" Slot(rename::rename),
         "Rename a key",
-        key_flags: &["RW access delete", "OW update"];
+        key_flags: &["RW access delete", "OW update"], event: Event::Rename;
     "renamenx" 3 [WRITE FAST] (1 2 1) Generic "1.0.0" Slot(rename::renamenx),
         "Rename a key, only if the new key does not exist",
-        key_flags: &["RW access delete", "OW insert"];
+        key_flags: &["RW access delete", "OW insert"], event: Event::Rename;
     "copy" -3 [WRITE DENYOOM MAY_TAKE_LONG] (1 2 1) Generic "6.2.0" Across(rename::copy),
         "Copy a key",
         key_flags: &["RO access", "OW update"],
+        event: Event::ByHandler,
         note: "`DB` works only among databases 0 to 15.";
     "move" 3 [WRITE FAST] (1 1 1) Generic "1.0.0" Across(rename::move_key),
         "Move a key to another database",
+        event: Event::ByHandler,
         note: "Only among databases 0 to 15.";
     "object" -2 [] (0 0 0) Generic "2.2.3" CONTAINER,
         "A container for object introspection commands",
@@ -372,9 +381,11 @@ fn needs_waiters(_: &Args<'_>, _: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
 /// The internal commands, which only shards send to each other.
 const INTERNAL_ROWS: &[Row] = commands! {
     "expect" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(transaction::expect),
-        "Whether a watched key is unmodified";
+        "Whether a watched key is unmodified",
+        keymiss: false;
     "version" 2 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(transaction::version),
-        "Watch a key, and return the token for its state";
+        "Watch a key, and return the token for its state",
+        keymiss: false;
     "slot.count" 1 [READONLY FAST] (0 0 0) Internal "0.1.0" Slot(sweep::count),
         "The number of keys of a slot",
         part_of: "dbsize";
@@ -406,7 +417,7 @@ const INTERNAL_ROWS: &[Row] = commands! {
         requires: COLLECTIONS;
     "gather.put" 3 [WRITE DENYOOM MAY_TAKE_LONG] (1 1 1) Internal "0.2.0" Slot(gathering::put),
         "Store a result computed in another slot",
-        requires: COLLECTIONS;
+        requires: COLLECTIONS, event: Event::ByHandler;
     "blocked.take" -7 [WRITE] (0 0 0) Internal "0.3.0" Slot(needs_waiters),
         "One attempt of a blocking command that changes keys",
         requires: MESSAGING;
@@ -433,19 +444,19 @@ const INTERNAL_ROWS: &[Row] = commands! {
         native_op: "get";
     "n.set" 6 [WRITE DENYOOM FAST] (1 1 1) Internal "0.1.0" Slot(native::set),
         "Write an entry under a condition",
-        native_op: "set";
+        native_op: "set", event: Event::NativeSet;
     "n.delete" 3 [WRITE FAST ONLY_DELETES] (1 1 1) Internal "0.1.0" Slot(native::delete),
         "Delete an entry under a condition",
         native_op: "delete";
     "n.incr" 3 [WRITE DENYOOM FAST] (1 1 1) Internal "0.1.0" Slot(native::incr),
         "Add to an integer",
-        native_op: "increment";
+        native_op: "increment", event: Event::Edit("incrby");
     "n.append" 3 [WRITE DENYOOM FAST] (1 1 1) Internal "0.1.0" Slot(native::append),
         "Add bytes at the end of a value",
-        native_op: "append";
+        native_op: "append", event: Event::Edit("append");
     "n.expire" 4 [WRITE FAST] (1 1 1) Internal "0.1.0" Slot(native::expire),
         "Set an entry's expiry under a condition",
-        native_op: "expire";
+        native_op: "expire", event: Event::Expiry;
 };
 
 #[cfg(test)]

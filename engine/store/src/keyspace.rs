@@ -20,7 +20,7 @@ use crate::record::{Patch, Record};
 use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN, Policy, Tables};
 
 pub use changes::Changes;
-pub use events::{EventClasses, Events, KeyEvent};
+pub use events::{EventClasses, Events, KeyEvent, Observed};
 pub use piccolo_schema::key::Key;
 pub use undo::UndoLog;
 

@@ -5,6 +5,7 @@ use std::ops::Range;
 use crate::arguments::{is_keyword, match_keyword, parse_non_negative};
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult};
+use crate::events;
 
 /// Redis rejects offsets from this value on. Below it, a read past the end of the string sees
 /// zeros.
@@ -30,8 +31,12 @@ pub(super) fn bitfield(call: &mut Call<'_, '_, '_>, may_write: bool) -> HandlerR
     if end > 0 && !may_write {
         return Err(BadArgument::BitFieldReadOnly);
     }
+    if end == 0 && may_write {
+        events::notify_if_missing(call.keyspace, call.key);
+    }
     // Grow the string once. As in Redis, it grows even for an operation that fails.
-    if stored_string_or_empty(call)?.len() < end {
+    let (grows, mut has_written) = (stored_string_or_empty(call)?.len() < end, false);
+    if grows {
         call.keyspace.patch(call.key, end - 1, &[0]);
     }
     call.reply.array(operations.len());
@@ -51,9 +56,14 @@ pub(super) fn bitfield(call: &mut Call<'_, '_, '_>, may_write: bool) -> HandlerR
             (Some(new), Operation::Add(..)) => call.reply.integer(new),
             (Some(_), _) => call.reply.integer(old),
         }
-        if let Some(new) = new.filter(|new| *new != old) {
+        let is_write = !matches!(operation, Operation::Get);
+        if let Some(new) = new.filter(|new| *new != old || grows && is_write) {
             store_field_value(call, field, new)?;
+            has_written = true;
         }
+    }
+    if has_written {
+        events::notify(call.keyspace, b'$', "setbit", call.key);
     }
     Ok(())
 }

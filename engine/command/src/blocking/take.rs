@@ -8,7 +8,7 @@
 use piccolo_resp::{Args, Reply, number, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::time::UnixMillis;
-use piccolo_store::collection::Kind;
+use piccolo_store::collection::{Editor, Kind};
 use piccolo_store::keyspace::Keyspace;
 
 use super::{Awaited, Blocking};
@@ -17,7 +17,7 @@ use crate::bad_argument::BadArgument;
 use crate::call::{HandlerResult, run_or_write_error};
 use crate::collections::score;
 use crate::spec::Command;
-use crate::{in_slot, streams};
+use crate::{events, in_slot, streams};
 
 /// How long a receipt is kept, in milliseconds. A take must not be repeated later than that.
 pub const RECEIPT_LIFETIME_MILLIS: u64 = 60_000;
@@ -231,24 +231,29 @@ fn put_back(
     let (key, elements) = words.split_first().ok_or(BadArgument::Malformed)?;
     let key = keyspace.key(key);
     let was_deleted = keyspace.get_no_touch(key).is_none();
-    if place == b"sorted" {
-        keyspace.alter(key, Kind::SortedSet, |set| {
-            for [member, score] in elements.as_chunks().0 {
-                // A member that was added again since keeps its newer score.
-                if let (None, Some(score)) = (set.read().score(member), score::parse(score)) {
-                    set.set_score(member, score);
-                }
-            }
-        })?;
-    } else {
-        keyspace.alter(key, Kind::List, |list| {
+    let (kind, event) = match place {
+        b"head" => (Kind::List, (b'l', "lpush")),
+        b"tail" => (Kind::List, (b'l', "rpush")),
+        _ => (Kind::SortedSet, (b'z', "zadd")),
+    };
+    let insert = |editor: &mut Editor<'_>| {
+        if kind == Kind::List {
             for element in elements.iter().rev() {
-                list.insert(if place == b"head" { 0 } else { list.read().len() }, element);
+                editor.insert(if place == b"head" { 0 } else { editor.read().len() }, element);
             }
-        })?;
-    }
+            return;
+        }
+        for [member, score] in elements.as_chunks().0 {
+            // A member that was added again since keeps its newer score.
+            if let (None, Some(score)) = (editor.read().score(member), score::parse(score)) {
+                editor.set_score(member, score);
+            }
+        }
+    };
+    events::store_and_notify(keyspace, key, event, |keyspace| keyspace.alter(key, kind, insert))?;
     if was_deleted && expiry.is_some() {
         keyspace.set_expires(key, expiry);
+        events::notify(keyspace, b'g', "expire", key);
     }
     Ok(())
 }

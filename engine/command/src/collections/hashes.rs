@@ -11,6 +11,7 @@ use super::random::random_elements;
 use super::reply_format::{ReplyFormat, count_if_all_fit_reply};
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult, slot};
+use crate::events::Event;
 use crate::long_double::LongDouble;
 use crate::row::{Row, commands, tip};
 
@@ -21,10 +22,10 @@ pub(crate) const ROWS: &[Row] = commands! {
         key_flags: &["RW update"];
     "hmset" -4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.0.0" slot!(hmset),
         "Set fields of a hash, and reply OK",
-        key_flags: &["RW update"];
+        key_flags: &["RW update"], event: Event::Edit("hset");
     "hsetnx" 4 [WRITE DENYOOM FAST] (1 1 1) Hash "2.0.0" slot!(hsetnx),
         "Set a field that does not exist yet",
-        key_flags: &["RW insert"];
+        key_flags: &["RW insert"], event: Event::Edit("hset");
     "hget" 3 [READONLY FAST] (1 1 1) Hash "2.0.0" slot!(hget),
         "Get the value of a field";
     "hmget" -3 [READONLY FAST] (1 1 1) Hash "2.0.0" slot!(hmget),

@@ -14,6 +14,7 @@ use crate::arguments::{
 };
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult, slot};
+use crate::events::Event;
 use crate::key_at;
 use crate::row::{Row, commands};
 
@@ -27,10 +28,10 @@ pub(crate) const ROWS: &[Row] = commands! {
         key_flags: &["RW insert"];
     "lpushx" -3 [WRITE DENYOOM FAST] (1 1 1) List "2.2.0" slot!(push_if_exists, Head),
         "Prepend elements to a list, only if it exists",
-        key_flags: &["RW insert"];
+        key_flags: &["RW insert"], event: Event::Edit("lpush");
     "rpushx" -3 [WRITE DENYOOM FAST] (1 1 1) List "2.2.0" slot!(push_if_exists, Tail),
         "Append elements to a list, only if it exists",
-        key_flags: &["RW insert"];
+        key_flags: &["RW insert"], event: Event::Edit("rpush");
     "lpop" -2 [WRITE FAST] (1 1 1) List "1.0.0" slot!(pop_elements, Head, "lpop"),
         "Pop elements from the head of a list",
         key_flags: &["RW access delete"];
@@ -60,10 +61,10 @@ pub(crate) const ROWS: &[Row] = commands! {
         key_flags: &["RW delete"];
     "lmove" 5 [WRITE DENYOOM] (1 2 1) List "6.2.0" slot!(lmove),
         "Pop an element from one list and push it to another",
-        key_flags: &["RW access delete", "RW insert"];
+        key_flags: &["RW access delete", "RW insert"], event: Event::MoveElement;
     "rpoplpush" 3 [WRITE DENYOOM] (1 2 1) List "1.2.0" slot!(move_element, Tail, Head),
         "Move an element from the tail of one list to the head of another",
-        key_flags: &["RW access delete", "RW insert"];
+        key_flags: &["RW access delete", "RW insert"], event: Event::MoveElement;
 };
 
 /// LPUSH and RPUSH: pushes each element at `end`, and replies with the list's new length.

@@ -8,6 +8,7 @@ use super::common::{contains, len, remove, scan};
 use super::random::{random_elements, spop};
 use super::reply_format::ReplyFormat;
 use crate::call::{Call, HandlerResult, slot};
+use crate::events::{self, Event};
 use crate::key_at;
 use crate::row::{Row, commands, tip};
 
@@ -43,7 +44,7 @@ pub(crate) const ROWS: &[Row] = commands! {
         key_flags: &["RW access delete"], tips: &[tip::NONDETERMINISTIC];
     "smove" 4 [WRITE FAST] (1 2 1) Set "1.0.0" slot!(smove),
         "Move a member from one set to another",
-        key_flags: &["RW access delete", "RW insert"];
+        key_flags: &["RW access delete", "RW insert"], event: Event::MoveMember;
     "sscan" -3 [READONLY] (1 1 1) Set "2.8.0" slot!(scan, Set, ReplyFormat::NAMES),
         "Iterate over the members of a set",
         tips: &[tip::NONDETERMINISTIC];
@@ -84,7 +85,9 @@ fn smove(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let is_member = source.get(member).is_some();
     if is_member && destination.bytes != call.key.bytes {
         // Add first, since that step can fail.
-        call.keyspace.alter(destination, Set, |set| set.add(member))?;
+        if call.keyspace.alter(destination, Set, |set| set.add(member))? {
+            events::notify(call.keyspace, b's', "sadd", destination);
+        }
         call.keyspace.alter(call.key, Set, |set| set.remove(member))?;
     } else if !source.is_empty() {
         // Redis checks the destination's type whenever the source exists.

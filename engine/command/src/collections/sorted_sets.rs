@@ -6,7 +6,7 @@ use piccolo_store::collection::Kind::SortedSet;
 use super::common::{self, len, remove, scan};
 use super::random::random_elements;
 use super::reply_format::ReplyFormat;
-use super::zadd::{zadd, zincrby};
+use super::zadd::{zadd, zadd_event_name, zincrby};
 use super::zrange::RangeBy::{self, Lex, Rank, Score};
 use super::zrange::RangeSyntax::{self, Fixed, Full};
 use super::zrange::{Interval, RangeQuery};
@@ -14,15 +14,17 @@ use crate::arguments::End::{self, Head, Tail};
 use crate::arguments::{has_trailing_option, parse_optional_count};
 use crate::bad_argument::BadArgument;
 use crate::call::{Call, HandlerResult, slot};
+use crate::events::Event;
 use crate::row::{Row, commands, tip};
 
 pub(crate) const ROWS: &[Row] = commands! {
     requires COLLECTIONS;
     "zadd" -4 [WRITE DENYOOM FAST] (1 1 1) SortedSet "1.2.0" slot!(zadd),
         "Add members to a sorted set, or change their scores",
-        key_flags: &["RW update"];
+        key_flags: &["RW update"], event: Event::EditNamedBy(zadd_event_name);
     "zincrby" 4 [WRITE DENYOOM FAST] (1 1 1) SortedSet "1.2.0" slot!(zincrby),
-        "Add a number to the score of a member";
+        "Add a number to the score of a member",
+        event: Event::Edit("zincr");
     "zrem" -3 [WRITE FAST] (1 1 1) SortedSet "1.2.0" slot!(remove, SortedSet),
         "Remove members from a sorted set",
         key_flags: &["RW delete"];

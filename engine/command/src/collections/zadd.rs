@@ -1,5 +1,6 @@
 //! ZADD and ZINCRBY.
 
+use piccolo_resp::Args;
 use piccolo_store::collection::{Editor, Kind};
 use smallvec::SmallVec;
 
@@ -11,6 +12,13 @@ use crate::call::{Call, HandlerResult};
 /// `key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]`
 pub(super) fn zadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     add_members(call, ZaddOptions::default())
+}
+
+/// The keyspace event of ZADD, which depends on INCR.
+pub(super) fn zadd_event_name(args: &Args<'_>) -> &'static str {
+    let mut flags = ZaddOptions::default();
+    args.iter().skip(2).all(|word| flags.parse_option(word));
+    if flags.is_increment { "zincr" } else { "zadd" }
 }
 
 /// `key increment member`

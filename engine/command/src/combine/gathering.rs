@@ -9,11 +9,12 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::collection::{Collection, Kind};
 use piccolo_store::keyspace::{Key, Keyspace};
 
-use super::operands::{Operands, SET_KINDS};
+use super::operands::{Operands, SET_KINDS, store_result};
 use super::packed::{PackedCollection, TransferSize, pack};
 use crate::arguments::parse_non_negative;
 use crate::bad_argument::BadArgument;
 use crate::call::{HandlerResult, run_or_write_error};
+use crate::find;
 use crate::key_spec::KeySpec;
 use crate::spec::{Command, Flags};
 
@@ -94,11 +95,18 @@ pub(crate) fn store(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     run_or_write_error(reply, |reply| run_with_gathered_sources(true, args, keyspace, reply));
 }
 
-/// `GATHER.PUT key packed`: stores the collection and replies with its number of elements.
+/// `GATHER.PUT key packed`: stores the collection and replies with its number of elements. The name
+/// of a command may precede the packed bytes, which never start with a letter.
 pub(crate) fn put(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     run_or_write_error(reply, |reply| {
-        let result = PackedCollection::parse(args.get(2))?.to_collection(keyspace);
-        Operands::new(*args, keyspace).store(args.get(1), result, reply)
+        let name_bytes = args.get(2).iter().take_while(|byte| byte.is_ascii_lowercase()).count();
+        let (name, packed) = args.get(2).split_at(name_bytes);
+        let command = match name {
+            [] => None,
+            name => Some(find(name).ok_or(BadArgument::Malformed)?),
+        };
+        let result = PackedCollection::parse(packed)?.to_collection(keyspace);
+        store_result(keyspace, args.get(1), result, command, reply)
     });
 }
 

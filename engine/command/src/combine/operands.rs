@@ -10,7 +10,8 @@ use piccolo_store::keyspace::{Key, Keyspace};
 use super::packed::{PackedCollection, TransferSize, pack};
 use crate::bad_argument::BadArgument;
 use crate::call::HandlerResult;
-use crate::key_at;
+use crate::spec::Command;
+use crate::{events, find, key_at};
 
 /// The source types of the sorted set operations. No other type is fetched from another slot.
 pub(super) const SET_KINDS: &[Kind] = &[Kind::Set, Kind::SortedSet];
@@ -41,6 +42,11 @@ impl<'a, 'k> Operands<'a, 'k> {
         let keys: Vec<_> = indices.map(|index| key_at(&self.args, self.keyspace, index)).collect();
         for key in keys.iter().filter(|key| !self.fetched_sources.contains_key(key.bytes)) {
             self.keyspace.get(*key);
+            if self.keyspace.collects_events() {
+                events::notify_if_missing(self.keyspace, *key);
+                // Redis looks up no key after one of the wrong type.
+                self.collection_of_kinds(*key, kinds)?;
+            }
         }
         let source = |key: Key<'_>| match self.fetched_sources.get(key.bytes) {
             Some(packed) if kinds.contains(&packed.kind) => Ok(Source::Fetched(packed)),
@@ -59,6 +65,7 @@ impl<'a, 'k> Operands<'a, 'k> {
     ) -> Result<(Collection<'_>, &Keyspace<'k>), CollectionError> {
         let key = key_at(&self.args, self.keyspace, index);
         self.keyspace.get(key);
+        events::notify_if_missing(self.keyspace, key);
         Ok((self.collection_of_kinds(key, kinds)?, self.keyspace))
     }
 
@@ -78,23 +85,44 @@ impl<'a, 'k> Operands<'a, 'k> {
     }
 
     /// Replaces the destination's value with `result` and replies with its length. If the
-    /// destination is in another slot, replies with the packed result instead.
+    /// destination is in another slot, replies with the packed result instead: after the command's
+    /// name while keyspace notifications are on, since the event is named after the command.
     pub(super) fn store(
         &mut self,
         destination: &[u8],
         result: OwnedCollection,
         reply: &mut Reply<'_>,
     ) -> HandlerResult {
-        if let Some(mut result_budget) = self.result_size_limit {
-            reply.bulk(
-                &pack(result.read(), &mut result_budget).ok_or(BadArgument::TransferTooLarge)?,
-            );
-        } else {
-            reply.integer(result.read().len() as i64);
-            self.keyspace.store(self.keyspace.key(destination), result)?;
+        let command = self.keyspace.collects_events().then(|| find(self.args.get(0))).flatten();
+        let Some(mut result_budget) = self.result_size_limit else {
+            return store_result(self.keyspace, destination, result, command, reply);
+        };
+        let packed =
+            pack(result.read(), &mut result_budget).ok_or(BadArgument::TransferTooLarge)?;
+        match command {
+            Some(command) => reply.bulk(&[command.name.as_bytes(), &packed].concat()),
+            None => reply.bulk(&packed),
         }
         Ok(())
     }
+}
+
+/// Replaces the destination's value with `result`, and replies with its length. Reports the
+/// keyspace event of `command`, if one is given.
+pub(super) fn store_result(
+    keyspace: &mut Keyspace<'_>,
+    destination: &[u8],
+    result: OwnedCollection,
+    command: Option<&Command>,
+    reply: &mut Reply<'_>,
+) -> HandlerResult {
+    reply.integer(result.read().len() as i64);
+    let key = keyspace.key(destination);
+    let store = |keyspace: &mut Keyspace<'_>| keyspace.store(key, result);
+    Ok(match command.map(events::store_event) {
+        Some(event) => events::store_and_notify(keyspace, key, event, store),
+        None => store(keyspace),
+    }?)
 }
 
 /// An input of a set operation: a set or sorted set in this slot, or fetched from another slot.

@@ -16,6 +16,7 @@ use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::HandlerResult;
 use crate::collections::reply_format::count_if_all_fit_reply;
 use crate::collections::score;
+use crate::events;
 
 /// Maximum total bytes that GET patterns may yield: a short command can refer to one long value
 /// many times.
@@ -250,7 +251,9 @@ impl<'a> Pattern<'a> {
         self.key_for_element(b"*").map_or(Ok(()), |key| check(&key))?;
         for key in elements.filter_map(|element| self.key_for_element(element)) {
             check(&key)?;
-            keyspace.get(keyspace.key(&key));
+            let key = keyspace.key(&key);
+            keyspace.get(key);
+            events::notify_if_missing(keyspace, key);
         }
         Ok(())
     }

@@ -4,13 +4,14 @@ use piccolo_resp::Reply;
 
 use super::groups::{self, CallingConsumer};
 use super::id::Id;
-use super::layout::{Group, PendingEntry, Stream, StreamEditor, edit_groups};
+use super::layout::{Group, PendingEntry, Stream, StreamEditor};
 use super::pending::idle_ms;
 use super::reply_budget::{ReplyBudget, write_delivered};
 use crate::arguments::{is_keyword, parse_non_negative};
 use crate::bad_argument::streams::{BadStreamArgument, truncate_for_error};
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult};
+use crate::events;
 
 /// The default and the maximum COUNT of XAUTOCLAIM (source: redis).
 const COUNT_DEFAULT: usize = 100;
@@ -136,7 +137,7 @@ pub(super) fn xclaim(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let mut claim = ClaimRequest::parse(call, "XCLAIM")?;
     let ids: Vec<_> = call.args.iter().skip(5).map_while(|word| Id::parse(word).ok()).collect();
     let last_delivered = claim.parse_options(call.args.iter().skip(5 + ids.len()))?;
-    edit_groups(call.keyspace, call.key, |stream| {
+    claim.caller.edit(call.keyspace, call.key, |stream| {
         claim.claim_all(stream, &ids, call.reply)?;
         if last_delivered > group.last_delivered {
             stream.set_group(Group { last_delivered, ..group });
@@ -147,6 +148,8 @@ pub(super) fn xclaim(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 
 /// `key group consumer min-idle-time start [COUNT count] [JUSTID]`
 pub(super) fn xautoclaim(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    // Redis looks up the key before it parses the arguments.
+    events::notify_if_missing(call.keyspace, call.key);
     let mut claim = ClaimRequest::parse(call, "XAUTOCLAIM")?;
     let ids = Id::parse_range(call.args.get(5), b"+")?;
     let (mut words, mut count) = (call.args.iter().skip(6), COUNT_DEFAULT);
@@ -170,8 +173,9 @@ pub(super) fn xautoclaim(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     call.reply.array(3);
     rest.next().map_or(Id::ZERO, |pending| pending.id).write(call.reply);
     drop(rest);
-    let deleted =
-        edit_groups(call.keyspace, call.key, |it| claim.claim_all(it, &found, call.reply))??;
+    let deleted = claim
+        .caller
+        .edit(call.keyspace, call.key, |it| claim.claim_all(it, &found, call.reply))??;
     write_ids(&deleted, call.reply);
     Ok(())
 }

@@ -12,6 +12,7 @@ use crate::arguments::{End, is_keyword};
 use crate::bad_argument::streams::BadStreamArgument;
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult};
+use crate::events;
 
 /// `key [NOMKSTREAM] [trimming] id field value [field value ...]`
 pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
@@ -27,10 +28,10 @@ pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         return Err(BadStreamArgument::ZeroId.into());
     }
     let now = call.keyspace.now();
-    edit_stream(call.keyspace, call.key, |stream| {
+    let trimmed = edit_stream(call.keyspace, call.key, |stream| {
         if !creates && !stream.as_stream().exists() {
             call.reply.null();
-            return Ok(());
+            return Ok(0);
         }
         let metadata = stream.as_stream().metadata();
         let id = id_spec.assign(metadata.last_id, now)?;
@@ -40,10 +41,13 @@ pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
             ..metadata
         });
         stream.add_entry(id, fields);
-        trim.apply(stream);
         id.write(call.reply);
-        Ok(())
-    })?
+        Ok::<_, BadArgument>(trim.apply(stream))
+    })??;
+    if trimmed > 0 {
+        events::notify(call.keyspace, b't', "xtrim", call.key);
+    }
+    Ok(())
 }
 
 /// The field-value pairs from argument `first` on. Their size is limited, because an entry too long

@@ -1,6 +1,8 @@
 //! XGROUP, and the lookup of consumer groups and consumers for the other stream commands.
 
 use piccolo_resp::{Args, Reply};
+use piccolo_store::collection::CollectionError;
+use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::id::Id;
 use super::layout::{
@@ -10,10 +12,10 @@ use crate::arguments::is_keyword;
 use crate::bad_argument::streams::{BadStreamArgument, truncate_for_error};
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult};
-use crate::key_at;
+use crate::{events, key_at};
 
-/// How often empty reads update a consumer's seen time. Consumers cannot block here, so they poll,
-/// and each update is replicated and written to the WAL.
+/// How often empty reads update a consumer's seen time. Each update is replicated and written to
+/// the WAL, and some consumers poll.
 const SEEN_TIME_UPDATE_INTERVAL_MS: u64 = 1000;
 
 /// The consumer on whose behalf a command runs.
@@ -33,6 +35,27 @@ impl<'a> CallingConsumer<'a> {
         let (group, consumer) =
             (call.args.get(index), check_name_length(call.args.get(index + 1))?);
         Ok(Self { group, consumer, now_ms: call.keyspace.now().0 as i64 })
+    }
+
+    /// Runs [`edit_groups`], and reports the keyspace event if `edit` creates this consumer.
+    pub(super) fn edit<R>(
+        self,
+        keyspace: &mut Keyspace<'_>,
+        key: Key<'_>,
+        edit: impl FnOnce(&mut StreamEditor<'_, '_>) -> R,
+    ) -> Result<R, CollectionError> {
+        let (collects_events, mut is_created) = (keyspace.collects_events(), false);
+        let exists = |stream: Stream<'_>| stream.consumer(self.group, self.consumer).is_some();
+        let result = edit_groups(keyspace, key, |stream| {
+            let was_absent = collects_events && !exists(stream.as_stream());
+            let result = edit(stream);
+            is_created = was_absent && exists(stream.as_stream());
+            result
+        });
+        if is_created {
+            events::notify(keyspace, b't', "xgroup-createconsumer", key);
+        }
+        result
     }
 
     /// Updates the consumer's seen time, and its active time if `got_entries`; creates the consumer

@@ -6,13 +6,14 @@ use piccolo_store::keyspace::Key;
 use super::groups::{self, CallingConsumer};
 use super::id::Id;
 use super::lag::StreamStats;
-use super::layout::{Group, PendingEntry, Stream, StreamEditor, edit_groups};
+use super::layout::{Group, PendingEntry, Stream, StreamEditor};
 use super::reply_budget::{ITEM_OVERHEAD_BYTES, ReplyBudget, write_delivered};
 use crate::arguments::is_keyword;
 use crate::bad_argument::streams::BadStreamArgument;
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::blocking::Timeout;
 use crate::call::{Call, HandlerResult};
+use crate::events;
 
 /// The id that stands for `>`, as in Redis: the entries never delivered to the group.
 const NEW_ENTRIES_SENTINEL_ID: Id = Id::MAX;
@@ -105,6 +106,8 @@ pub(super) fn xread(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     // Parsing has already counted the keyspace hits and misses.
     call.keyspace.set_reading(false);
     for (key, id) in request.keys_and_after_ids {
+        // Redis looks up each key twice.
+        events::notify_if_missing(call.keyspace, key);
         let entries =
             Stream::look_up(call.keyspace, key)?.entries(id.greater_ids()).take(request.count);
         if entries.clone().next().is_some() {
@@ -153,7 +156,7 @@ pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> HandlerResult {
             without_entries.push(key);
             continue;
         }
-        edit_groups(call.keyspace, key, |stream| match id {
+        caller.edit(call.keyspace, key, |stream| match id {
             NEW_ENTRIES_SENTINEL_ID => {
                 advance_last_delivered(stream, group, &ids);
                 deliver(stream, caller, if needs_ack { &ids } else { &[] });
@@ -162,7 +165,7 @@ pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         })?;
     }
     for key in without_entries {
-        edit_groups(call.keyspace, key, |stream| caller.record_seen(stream, false))?;
+        caller.edit(call.keyspace, key, |stream| caller.record_seen(stream, false))?;
     }
     replies.write(call.reply);
     Ok(())

@@ -6,7 +6,7 @@ use crate::generate::Random;
 use crate::grammar::Grammar;
 use crate::ours::Node;
 use crate::redis::{Redis, words};
-use crate::{compare_all, seeds};
+use crate::{Words, compare_all, seeds};
 
 const RULES: &str = "step: <bits> | <bits> | <bits> | <bits> | <bits> | <other> | <bits> x
 bits: SETBIT <key> <offset> <bit> | GETBIT <key> <offset> | BITFIELD <key> <field>
@@ -30,15 +30,17 @@ operator: AND | or | XOR | NOT | x";
 #[test]
 #[ignore = "needs redis-server"]
 fn random_commands_on_bits_give_the_replies_of_redis() {
-    let (redis, grammar) = (Redis::start("bits"), Grammar::new(RULES));
+    let redis = Redis::start("bits");
     let (mut connection, mut node) = (redis.connect(), Node::start(UnixMillis(1 << 40)));
     for seed in seeds() {
-        let random = &mut Random(seed);
-        let steps: Vec<_> = (0..300).map(|_| grammar.generate("step", random)).collect();
-        let lines = ["SELECT 16", "DEL a b c"]
-            .into_iter()
-            .chain(steps.iter().flat_map(|step| step.lines()));
-        let commands: Vec<_> = lines.map(|line| words(line.split(' '))).collect();
-        compare_all(seed, commands, |words| (node.send(words), connection.send(words)));
+        compare_all(seed, commands(seed), |words| (node.send(words), connection.send(words)));
     }
+}
+
+pub(crate) fn commands(seed: u64) -> Vec<Words> {
+    let (grammar, random) = (Grammar::new(RULES), &mut Random(seed));
+    let steps: Vec<_> = (0..300).map(|_| grammar.generate("step", random)).collect();
+    let lines =
+        ["SELECT 16", "DEL a b c"].into_iter().chain(steps.iter().flat_map(|step| step.lines()));
+    lines.map(|line| words(line.split(' '))).collect()
 }

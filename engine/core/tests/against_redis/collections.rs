@@ -20,7 +20,7 @@ const KEYS: &str = "{t}h {t}l {t}l2 {t}s {t}s2 {t}z {t}z2 {t}lex {t}a {t}b s3 z3
 #[test]
 #[ignore = "needs redis-server"]
 fn random_commands_on_collections_give_the_replies_of_redis() {
-    let (redis, grammar) = (Redis::start("collections"), Grammar::new(RULES));
+    let redis = Redis::start("collections");
     let mut connection = redis.connect();
     for seed in seeds() {
         // A fresh node per seed: SPOP's choice depends on the time and on all earlier commands.
@@ -28,7 +28,7 @@ fn random_commands_on_collections_give_the_replies_of_redis() {
         let hello = words(["HELLO", if seed % 2 == 0 { "2" } else { "3" }]);
         node.send(&hello);
         connection.send(&hello);
-        compare_all(seed, commands(&grammar, seed), |words| {
+        compare_all(seed, commands(seed), |words| {
             let ours = node.send(words);
             let theirs = expected_reply(words, &ours, &mut connection);
             (ours, theirs)
@@ -46,7 +46,8 @@ fn the_grammar_covers_every_collection_command() {
 
 /// The commands of one seed, in a spread or a single-slot database. The last commands read and
 /// delete all keys.
-fn commands(grammar: &Grammar, seed: u64) -> Vec<Words> {
+pub(crate) fn commands(seed: u64) -> Vec<Words> {
+    let grammar = Grammar::new(RULES);
     let (is_single_slot, random) = (seed % 4 >= 2, &mut Random(seed));
     let mut commands = vec![words(["SELECT", if is_single_slot { "16" } else { "1" }])];
     for _ in 0..STEPS_PER_SEED {

@@ -4,6 +4,7 @@
 
 mod bits;
 mod collections;
+mod events;
 mod generate;
 mod grammar;
 mod lua;
@@ -16,7 +17,7 @@ mod streams;
 
 use generate::{Random, VALUES, random_command};
 use ours::{Node, Slot};
-use piccolo_command as command;
+use piccolo_command::{self as command, spec::Flags};
 use piccolo_resp::value;
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
@@ -314,11 +315,11 @@ fn the_guide_names_what_is_missing() {
     }
 }
 
-const IGNORED_FLAGS: [&str; 5] =
-    ["blocking", "allow_busy", "skip_slowlog", "no_async_loading", "response_policy:special"];
+const IGNORED_FLAGS: [&str; 4] =
+    ["allow_busy", "skip_slowlog", "no_async_loading", "response_policy:special"];
 
-/// Compares what clients route by: name, arity, flags, key positions, categories and tips. Four
-/// flags are ignored, on blocking, scripts, the slow log and replicas, which Piccolo lacks or does
+/// Compares what clients route by: name, arity, flags, key positions, categories and tips. Three
+/// flags are ignored, on scripts, the slow log and replicas, which Piccolo lacks or does
 /// differently. So is a tip that SCAN and RANDOMKEY got in a later version.
 #[test]
 #[ignore = "needs redis-server"]
@@ -337,10 +338,18 @@ fn command_info_is_that_of_redis() {
         if !later {
             // Redis 7.0's tips let clients split MSETNX, which breaks atomicity; later tips do not.
             let fields = if command.name == "msetnx" { 7 } else { 8 };
-            assert_eq!(details(&ours, fields), details(&theirs, fields), "{}", command.name);
+            let mut expected = details(&theirs, fields);
+            expected[2].retain(|flag| !lacks_flag(command, flag));
+            assert_eq!(details(&ours, fields), expected, "{}", command.name);
             assert_eq!(key_specs(&ours), key_specs(&theirs), "{}", command.name);
         }
     }
+}
+
+/// Redis 7.2 allows blocking commands in scripts, and Pub/Sub needs a node that has joined.
+fn lacks_flag(command: &command::Command, flag: &str) -> bool {
+    command.flags.contains(Flags::BLOCKING) && flag.contains("noscript")
+        || command.flags.contains(Flags::PUBSUB) && flag.contains("loading")
 }
 
 /// The fields of each key specification, except its notes.

@@ -10,6 +10,9 @@ use piccolo_store::{KeyHasher, Tables};
 
 use crate::redis::encoded;
 
+/// Enough turns for a shard to look up its own subscribers and deliver to them.
+const TURNS_PER_DELIVERY: usize = 8;
+
 /// One Piccolo slot.
 pub(crate) struct Slot {
     pub(crate) table: Tables,
@@ -74,15 +77,36 @@ impl Node {
         Self { shard, client }
     }
 
+    /// Connects a further client.
+    pub(crate) fn connect(&mut self) -> ConnectionId {
+        self.shard.accept_client(([127, 0, 0, 1], 2).into(), ListenerKind::Client)
+    }
+
     pub(crate) fn send(&mut self, words: &[Vec<u8>]) -> Vec<u8> {
-        self.shard.received(self.client, &encoded(words));
+        self.send_from(self.client, words)
+    }
+
+    pub(crate) fn send_from(&mut self, client: ConnectionId, words: &[Vec<u8>]) -> Vec<u8> {
+        self.shard.received(client, &encoded(words));
         for _ in 0..100 {
-            if self.shard.output(self.client).is_empty() {
+            if self.shard.output(client).is_empty() {
                 self.shard.turn();
             }
         }
-        let reply = self.shard.output(self.client).to_vec();
-        self.shard.sent(self.client, reply.len());
-        reply
+        self.take_output(client)
+    }
+
+    /// The messages that a subscriber has got since the last call.
+    pub(crate) fn messages(&mut self, subscriber: ConnectionId) -> Vec<u8> {
+        for _ in 0..TURNS_PER_DELIVERY {
+            self.shard.turn();
+        }
+        self.take_output(subscriber)
+    }
+
+    fn take_output(&mut self, client: ConnectionId) -> Vec<u8> {
+        let output = self.shard.output(client).to_vec();
+        self.shard.sent(client, output.len());
+        output
     }
 }

@@ -59,9 +59,22 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn send(&mut self, words: &[Vec<u8>]) -> Vec<u8> {
+        self.send_and_read(words, |reply| {
+            value::skip(reply).expect("redis-server replies") == Some(reply.len())
+        })
+    }
+
+    /// The messages that this subscriber has got since the last call.
+    pub(crate) fn messages(&mut self) -> Vec<u8> {
+        const PONG: &[u8] = b"*2\r\n$4\r\npong\r\n$0\r\n\r\n";
+        let output = self.send_and_read(&words(["PING"]), |output| output.ends_with(PONG));
+        output[..output.len() - PONG.len()].to_vec()
+    }
+
+    fn send_and_read(&mut self, words: &[Vec<u8>], is_whole: fn(&[u8]) -> bool) -> Vec<u8> {
         self.socket.write_all(&encoded(words)).expect("redis-server reads");
         let (mut reply, mut chunk) = (Vec::new(), vec![0; 64 << 10]);
-        while value::skip(&reply).expect("redis-server replies") != Some(reply.len()) {
+        while !is_whole(&reply) {
             let bytes = self.socket.read(&mut chunk).expect("redis-server replies");
             assert!(bytes > 0, "redis-server closed the connection");
             reply.extend_from_slice(&chunk[..bytes]);

@@ -36,7 +36,9 @@ info: XINFO STREAM <key> | XINFO STREAM <key> FULL | XINFO STREAM <key> FULL COU
 other: TYPE <key> | DEL b | COPY a b REPLACE | SORT a | SUNION a b | HLEN a | GET a | <entries> x
     | <pending> x | <info> x | MULTI~<add>~<read>~EXEC | COMMAND GETKEYS <read>
     | XREAD NOACK STREAMS a 0 | XREADGROUP COUNT 1 NOACK STREAMS a > | XREAD COUNT 1 a 0
-    | EVAL return(redis.pcall(unpack(ARGV))) 0 <entries>
+    | EVAL return(redis.pcall(unpack(ARGV))) 0 <entries> | MULTI~<blocking>~EXEC
+blocking: XREAD BLOCK <count> STREAMS <key> <behind>
+    | XREADGROUP GROUP <who> BLOCK <count> STREAMS <key> >
 trim: MAXLEN 40 | MAXLEN = <count> | MINID <id> | minid = <id> | MAXLEN 300 | <trim> LIMIT <count>
     | LIMIT <count> | MAXLEN 1 MINID 1
 term: FORCE | JUSTID | IDLE 9000000 | TIME <count> | RETRYCOUNT <count> | LASTID <id> | FORCE
@@ -82,7 +84,7 @@ fn comparable(reply: &[u8], fields: &[&str]) -> Vec<u8> {
 #[test]
 #[ignore = "needs redis-server"]
 fn random_commands_on_streams_give_the_replies_of_redis() {
-    let (redis, grammar) = (Redis::start("streams"), Grammar::new(RULES));
+    let redis = Redis::start("streams");
     let mut connection = redis.connect();
     let mut node = Node::start(connection.now());
     let info = connection.send_line("INFO server");
@@ -90,22 +92,32 @@ fn random_commands_on_streams_give_the_replies_of_redis() {
     let fields = [&INCOMPARABLE[..], if is_old { &FIXED_AFTER_7_0 } else { &[] }].concat();
     let mut send = |words: &Words| {
         let ours = node.send(words);
-        // Redis 7.0 would accept such an XSETID.
-        let skips_redis = is_old && ours.windows(19).any(|part| part == b"current max_deleted");
+        let skips_redis = is_old && is_refused_only_after_7_0(&ours);
         let theirs = if skips_redis { ours.clone() } else { connection.send(words) };
+        // Redis 7.0 takes the error for a sequence number that overflows from a stale `errno`.
+        let is_stale = is_old && ours[0] == b'-' && theirs.starts_with(b"-ERR Elements are too");
+        let theirs = if is_stale { ours.clone() } else { theirs };
         (comparable(&ours, &fields), comparable(&theirs, &fields))
     };
     for seed in seeds() {
         send(&words(["HELLO", ["2", "3"][seed as usize % 2]]));
-        let random = &mut Random(seed);
-        let step =
-            |at: usize| grammar.generate("step", random).replace('@', &(at / 20).to_string());
-        let steps: Vec<_> = (0..400).map(step).collect();
-        let lines = ["SELECT 16", "DEL a b", "SET string v"]
-            .into_iter()
-            .chain(steps.iter().flat_map(|step| step.lines()));
-        compare_all(seed, lines.map(|line| words(line.split(' '))).collect(), &mut send);
+        compare_all(seed, commands(seed), &mut send);
     }
+}
+
+/// Whether we refused an XSETID that Redis 7.0 would accept.
+pub(crate) fn is_refused_only_after_7_0(reply: &[u8]) -> bool {
+    reply.windows(19).any(|part| part == b"current max_deleted")
+}
+
+pub(crate) fn commands(seed: u64) -> Vec<Words> {
+    let (grammar, random) = (Grammar::new(RULES), &mut Random(seed));
+    let step = |at: usize| grammar.generate("step", random).replace('@', &(at / 20).to_string());
+    let steps: Vec<_> = (0..400).map(step).collect();
+    let lines = ["SELECT 16", "DEL a b", "SET string v"]
+        .into_iter()
+        .chain(steps.iter().flat_map(|step| step.lines()));
+    lines.map(|line| words(line.split(' '))).collect()
 }
 
 /// The clock is fixed at 1 ms.

@@ -4,7 +4,8 @@ use std::fmt;
 
 use piccolo_schema::database::Database;
 
-use super::Keyspace;
+use super::{Key, Keyspace};
+use crate::Entry;
 
 /// The letters of `notify-keyspace-events`, in the order in which CONFIG GET prints them.
 const LETTERS: &[u8] = b"g$lshzxetdnKEm";
@@ -70,6 +71,17 @@ pub struct Events {
     pub collected: Vec<KeyEvent>,
 }
 
+/// What one command has done, as far as its events depend on it.
+#[derive(Debug)]
+pub struct Observed {
+    /// Whether it has changed anything.
+    pub has_changed: bool,
+    /// How many of its lookups found no key.
+    pub misses: usize,
+    /// The events that it has reported. They are held back for [`Keyspace::notify_all`].
+    pub events: Vec<KeyEvent>,
+}
+
 impl Keyspace<'_> {
     /// Whether keyspace notifications are on.
     #[inline]
@@ -85,6 +97,39 @@ impl Keyspace<'_> {
         {
             changes.events.collected.push(KeyEvent { name, database, key: key.to_vec() });
         }
+    }
+
+    /// Reports the events that [`Self::observe`] has held back.
+    pub fn notify_all(&mut self, events: Vec<KeyEvent>) {
+        if let Some(changes) = &mut self.changes {
+            changes.events.collected.extend(events);
+        }
+    }
+
+    /// Like [`Self::get`], but counts neither a use nor a lookup.
+    pub fn inspect(&mut self, key: Key<'_>) -> Option<Entry<'_>> {
+        self.expire(key);
+        self.tables.selected.get(key.hash, key.bytes)
+    }
+
+    /// Runs one command. It reads the `dirty` flag and the lookup counters, which are maintained
+    /// anyway, so that lookups and writes need no branch for notifications.
+    pub fn observe(&mut self, run: impl FnOnce(&mut Self)) -> Observed {
+        let (was_dirty, is_reading) = (std::mem::take(&mut self.dirty), self.lookups.is_some());
+        let start = self.changes.as_ref().map_or(0, |changes| changes.events.collected.len());
+        self.set_reading(true);
+        let before = self.lookups.as_deref().copied().unwrap_or_default();
+        run(self);
+        self.set_reading(true);
+        let misses = self.lookups.as_ref().map_or(0, |after| after.misses - before.misses) as usize;
+        if let Some(lookups) = self.lookups.as_deref_mut().filter(|_| !is_reading) {
+            *lookups = before;
+        }
+        self.set_reading(is_reading);
+        let has_changed = self.dirty;
+        self.dirty |= was_dirty;
+        let events = self.changes.as_mut().map(|changes| changes.events.collected.split_off(start));
+        Observed { has_changed, misses, events: events.unwrap_or_default() }
     }
 }
 

@@ -1,0 +1,277 @@
+//! The keyspace events of commands, with the names, classes and order of Redis 7.2.
+//!
+//! Most events follow from the command's row, from whether the command changed anything, and from
+//! which of its keys existed before and after. Change records would not do: they do not show that a
+//! key is new, and those of a very long change are discarded. A handler reports only what cannot be
+//! derived in this way, and its events come last.
+
+use std::collections::BTreeSet;
+
+use piccolo_resp::{Args, Reply};
+use piccolo_store::collection::Kind;
+use piccolo_store::keyspace::{Key, Keyspace};
+
+use crate::arguments::End::{self, Head, Tail};
+use crate::combine::pops::PopRequest;
+use crate::options::{Expiry, Options};
+use crate::spec::{Command, Flags, Group, Handler};
+
+/// The events of a command that has changed something. Unless a variant names a class, it is that
+/// of the command's group.
+#[derive(Clone, Copy)]
+pub(crate) enum Event {
+    /// None, or only those that the handler reports.
+    ByHandler,
+    /// `new` for a created key. The handler reports the rest.
+    NewKey,
+    /// This event for the first key that exists, or else for the created key. `new` precedes it,
+    /// and `del` follows the removal of the last element.
+    Edit(&'static str),
+    /// As [`Self::Edit`], with a name that depends on the arguments.
+    EditNamedBy(fn(&Args<'_>) -> &'static str),
+    /// As [`Self::Edit`], for LMPOP and its variants, with `numkeys` at this argument index.
+    MultiPop(Kind, usize),
+    /// LMOVE and its variants: the push, then the pop.
+    MoveElement,
+    /// SMOVE: the removal. The handler reports the addition.
+    MoveMember,
+    /// `set` for each key, and `expire` if the key has a TTL.
+    Set,
+    /// As [`Self::Set`], for the options of SET.
+    SetWithOptions,
+    /// As [`Self::Set`], for the expiry argument of `N.SET`.
+    NativeSet,
+    /// `del` for each key that existed.
+    Delete,
+    /// `expire`, `persist` or `del`.
+    Expiry,
+    /// `rename_from` and `rename_to`.
+    Rename,
+}
+
+impl Event {
+    /// In Redis, most events have the name of their command.
+    pub(crate) const fn default_for(command: &Command) -> Self {
+        if command.flags.contains(Flags::ONLY_DELETES) {
+            Self::Delete
+        } else if command.flags.contains(Flags::WRITE) {
+            Self::Edit(command.name)
+        } else {
+            Self::ByHandler
+        }
+    }
+}
+
+/// The class of the events of this group's commands. Native operations work on strings.
+fn class_of(group: Group) -> u8 {
+    match group {
+        Group::Hash => b'h',
+        Group::List => b'l',
+        Group::Set => b's',
+        Group::SortedSet => b'z',
+        Group::Stream => b't',
+        _ => b'$',
+    }
+}
+
+/// Runs the command's handler, and reports its events.
+#[cold]
+pub(crate) fn run_and_notify(
+    command: &Command,
+    handler: Handler,
+    args: &Args<'_>,
+    keyspace: &mut Keyspace<'_>,
+    reply: &mut Reply<'_>,
+) {
+    if command.row().combiner.is_some() {
+        return handler(args, keyspace, reply);
+    }
+    // This deletes the expired keys first, so that any later change is the command's own.
+    let look_up = |index| {
+        let key = keyspace.key(args.get(index));
+        KeyBefore { key, existed: keyspace.inspect(key).is_some() }
+    };
+    let keys: Vec<_> = command.keys(args).map(look_up).collect();
+    let observed = keyspace.observe(|keyspace| handler(args, keyspace, reply));
+    let (row, class) = (command.row(), class_of(command.group));
+    let mut executed = Executed { args, keys: &keys, class, keyspace };
+    if row.keymiss {
+        // A command that fails has not looked up all of its keys.
+        for missing in keys.iter().filter(|it| !it.existed).take(observed.misses) {
+            executed.notify(b'm', "keymiss", missing.key);
+        }
+    }
+    match row.event {
+        Event::SetWithOptions => executed.set_with_options(observed.has_changed),
+        event if observed.has_changed && !keys.is_empty() => executed.changed(event),
+        _ => {}
+    }
+    keyspace.notify_all(observed.events);
+}
+
+/// A key of a command, and whether it existed before the command.
+#[derive(Clone, Copy)]
+struct KeyBefore<'a> {
+    key: Key<'a>,
+    existed: bool,
+}
+
+/// A command that has just been executed.
+struct Executed<'a, 'k> {
+    args: &'a Args<'a>,
+    keys: &'a [KeyBefore<'a>],
+    class: u8,
+    keyspace: &'a mut Keyspace<'k>,
+}
+
+impl Executed<'_, '_> {
+    fn notify(&mut self, class: u8, name: &'static str, key: Key<'_>) {
+        notify(self.keyspace, class, name, key);
+    }
+
+    /// Reports the events of a command that has changed something, so its arguments are valid.
+    fn changed(&mut self, event: Event) {
+        let (args, keys) = (self.args, self.keys);
+        let edited = *keys.iter().find(|it| it.existed).unwrap_or(&keys[0]);
+        match event {
+            Event::ByHandler | Event::SetWithOptions => {}
+            Event::NewKey => self.new_if_created(edited),
+            Event::Edit(name) => self.edit(name, edited),
+            Event::EditNamedBy(name) => self.edit(name(args), edited),
+            Event::MultiPop(kind, at) => {
+                let end = PopRequest::parse(kind, args, at).map_or(Head, |request| request.end);
+                self.edit(pop_name(kind, end), edited);
+            }
+            Event::MoveElement => {
+                let end = |index| End::parse_left_or_right(args.get(index)).unwrap_or(Head);
+                let (from, to) = if args.len() < 5 { (Tail, Head) } else { (end(3), end(4)) };
+                self.edit(if to == Head { "lpush" } else { "rpush" }, keys[1]);
+                self.edit(pop_name(Kind::List, from), keys[0]);
+            }
+            Event::MoveMember => {
+                self.edit("srem", keys[0]);
+                self.new_if_created(keys[1]);
+            }
+            Event::Set => self.set(false),
+            Event::NativeSet => self.set(args.get(4) == b"keep"),
+            Event::Delete => {
+                let mut seen = BTreeSet::new();
+                for it in keys.iter().filter(|it| it.existed && seen.insert(it.key.bytes)) {
+                    self.notify(b'g', "del", it.key);
+                }
+            }
+            Event::Expiry => {
+                let name = match self.keyspace.inspect(edited.key).map(|entry| entry.expires) {
+                    Some(Some(_)) => "expire",
+                    Some(None) => "persist",
+                    None => "del",
+                };
+                self.notify(b'g', name, edited.key);
+            }
+            Event::Rename => {
+                // Redis deletes an existing target first, so the target is always new.
+                self.notify(b'n', "new", keys[1].key);
+                self.notify(b'g', "rename_from", keys[0].key);
+                self.notify(b'g', "rename_to", keys[1].key);
+            }
+        }
+    }
+
+    fn new_if_created(&mut self, it: KeyBefore<'_>) {
+        if !it.existed {
+            self.notify(b'n', "new", it.key);
+        }
+    }
+
+    fn edit(&mut self, name: &'static str, it: KeyBefore<'_>) {
+        self.new_if_created(it);
+        self.notify(self.class, name, it.key);
+        if self.keyspace.inspect(it.key).is_none() {
+            self.notify(b'g', "del", it.key);
+        }
+    }
+
+    /// With an expiry in the past the key is absent now. Redis writes it and lets it expire.
+    fn set(&mut self, keeps_expiry: bool) {
+        let mut seen = BTreeSet::new();
+        for &KeyBefore { key, existed } in self.keys {
+            self.new_if_created(KeyBefore { key, existed: existed || !seen.insert(key.bytes) });
+            self.notify(b'$', "set", key);
+            let has_expiry = self.keyspace.inspect(key).map(|entry| entry.expires.is_some());
+            if has_expiry != Some(false) && !keeps_expiry {
+                self.notify(b'g', "expire", key);
+            }
+            if has_expiry.is_none() {
+                self.notify(b'x', "expired", key);
+            }
+        }
+    }
+
+    fn set_with_options(&mut self, has_changed: bool) {
+        let Ok(options) = Options::parse_set(self.args, self.keyspace.now()) else { return };
+        let KeyBefore { key, existed } = self.keys[0];
+        if options.returns_old_value && !existed {
+            self.notify(b'm', "keymiss", key);
+        }
+        // Setting an absent key with an expiry in the past changes nothing.
+        if has_changed || !existed && options.condition.holds(None) {
+            self.set(matches!(options.expiry, Expiry::Keep));
+        }
+    }
+}
+
+fn pop_name(kind: Kind, end: End) -> &'static str {
+    match (kind, end) {
+        (Kind::List, Head) => "lpop",
+        (Kind::List, Tail) => "rpop",
+        (_, Head) => "zpopmin",
+        (_, Tail) => "zpopmax",
+    }
+}
+
+/// Reports an event for a key of the selected database.
+pub(crate) fn notify(keyspace: &mut Keyspace<'_>, class: u8, name: &'static str, key: Key<'_>) {
+    keyspace.notify(class, name, keyspace.database(), key.bytes);
+}
+
+/// Reports `keymiss` if the key is absent.
+pub(crate) fn notify_if_missing(keyspace: &mut Keyspace<'_>, key: Key<'_>) {
+    if keyspace.collects_events() && keyspace.inspect(key).is_none() {
+        notify(keyspace, b'm', "keymiss", key);
+    }
+}
+
+/// Calls `write`, which stores a result under `key`. Reports the event with this class and name,
+/// or `del` if an empty result has deleted the key.
+pub(crate) fn store_and_notify<E>(
+    keyspace: &mut Keyspace<'_>,
+    key: Key<'_>,
+    (class, name): (u8, &'static str),
+    write: impl FnOnce(&mut Keyspace<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    if !keyspace.collects_events() {
+        return write(keyspace);
+    }
+    let existed = keyspace.inspect(key).is_some();
+    write(keyspace)?;
+    if keyspace.inspect(key).is_some() {
+        if !existed {
+            notify(keyspace, b'n', "new", key);
+        }
+        notify(keyspace, class, name, key);
+    } else if existed {
+        notify(keyspace, b'g', "del", key);
+    }
+    Ok(())
+}
+
+/// The class and name of the event of a command that stores a combination of collections.
+pub(crate) fn store_event(command: &Command) -> (u8, &'static str) {
+    match command.group {
+        Group::Generic => (b'l', "sortstore"),
+        group => (class_of(group), command.name),
+    }
+}
+
+#[cfg(test)]
+mod tests;
