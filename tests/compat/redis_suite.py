@@ -25,8 +25,8 @@ from tests.harness.project import PICCOLO, ROOT, TARGET
 
 HERE = Path(__file__).resolve().parent
 GUIDE = "".join(
-    (ROOT / "docs/guide" / page).read_text()
-    for page in ("commands.md", "clients.md", "collections.md", "scripts.md", "streams.md")
+    (ROOT / f"docs/guide/{page}.md").read_text()
+    for page in ("commands", "clients", "collections", "messaging", "scripts", "streams")
 )
 UNSUPPORTED = GUIDE.split("## Not supported")[1].split("Unsupported subcommands")[0]
 ABSENT = set(re.findall(r"[A-Z][A-Z_-]+", UNSUPPORTED))
@@ -36,21 +36,26 @@ UNITS = (
     *("other", "info-command", "introspection", "introspection-2", "pause", "slowlog"),
     *("latency-monitor", "lazyfree", "querybuf", "scripting", "bitops", "bitfield"),
     *("type/hash", "type/list", "type/list-2", "type/list-3", "type/set", "type/zset", "sort"),
-    *("type/stream", "type/stream-cgroups"),
+    *("type/stream", "type/stream-cgroups", "pubsub", "pubsubshard", "tracking"),
 )
 # The patterns of SORT reach only keys in the same slot, and database 16 lives in a single slot.
 DATABASES = {"sort": "16"}
 OPTIONS = ("--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--timeout", "120")
 LEFT_OUT = "-needs:repl -needs:debug -needs:save"
+# For each of these units, a text and what replaces its first occurrence.
+EDITS = {
+    # The suite also runs each script as a function, and one of those runs would hang.
+    "scripting": ("is_eval {0 1}", "is_eval {1}"),
+    # Only the unit's second part needs servers of its own.
+    "pubsubshard": (" external:skip", ""),
+}
 
 # Quotes from the guide, and the error that each documents.
 REFUSALS = {
     "This node. `maxmemory`, `maxmemory-policy`, `requirepass`": (
         r"CONFIG SET [^']*'(?!(maxmemory|maxmemory-policy|requirepass|slowlog-.*)')"
     ),
-    "`BLOCK` is refused": "BLOCK is not supported",
     "Not inside MULTI": "not allowed inside a transaction",
-    "`OFF` is accepted, anything else refused": "CLIENT TRACKING is not supported",
     "Refused: access times are not tracked": "idle time not tracked",
     "`COMMAND GETKEYSANDFLAGS`": "unknown subcommand 'getkeysandflags'",
 }
@@ -59,7 +64,9 @@ DIFFERENCES = {
     "Only settings that Redis also has": "CONFIG GET (hidden configs|multiple args)",
     "Empty: nothing is recorded": "LATENCY HISTOGRAM",
     "Always 0: nothing is recorded": "LATENCY RESET",
-    "replicas and lazy freeing": "FLUSHDB ASYNC can reclaim|lazy free a stream",
+    "replicas and lazy freeing": (
+        "FLUSHDB ASYNC can reclaim|lazy free a stream|Tracking invalidation message of eviction"
+    ),
     "`FUNCTION`, `FCALL` and the debugger": "COMMAND LIST FILTERBY ACLCAT - list all",
     "counts neither the commands inside": "Consistent eval error|LUA redis.error_reply API",
     # An empty node is not full. The second test finds what the first has written.
@@ -75,6 +82,8 @@ DIFFERENCES = {
     "`~` trims exactly": "XADD with LIMIT delete entries no more|XTRIM with MAXLEN option basic",
     # It reads rdb_changes_since_last_save.
     "Omits the fields for forks, files": "SETBIT/BITFIELD only increase dirty",
+    "the error is that of Redis 7.2": "Blocking XREADGROUP: (key deleted|key type changed|flushed)",
+    "For a script, the keys in `KEYS` are tracked": "Tracking only occurs for scripts",
     "`qbuf` is what waits": "query buffer resized correctly",
 }
 
@@ -88,9 +97,9 @@ def unpack(target):
     helper = tree / "tests/test_helper.tcl"
     procedures, rest = helper.read_text().split("# parse arguments\n")
     helper.write_text(f"{procedures}source {{{HERE}/redis_suite.tcl}}\n{rest}")
-    # The suite also runs each script as a function, and one of those runs would hang.
-    scripting = tree / "tests/unit/scripting.tcl"
-    scripting.write_text(scripting.read_text().replace("is_eval {0 1}", "is_eval {1}"))
+    for unit, (old, new) in EDITS.items():
+        path = tree / f"tests/unit/{unit}.tcl"
+        path.write_text(path.read_text().replace(old, new, 1))
     return tree
 
 
@@ -103,6 +112,7 @@ def run(args, tree, unit):
         command += ["--tags", LEFT_OUT, "--host", "127.0.0.1", "--port", str(node.port)]
         environment = {**os.environ, "PICCOLO_SUITE_EVENTS": str(events)}
         environment["PICCOLO_SUITE_DATABASE"] = DATABASES.get(unit, "0")
+        environment["PICCOLO_SUITE_SHARDS"] = str(args.shards)
         with open(events.with_suffix(".log"), "w") as log:
             subprocess.run(command, cwd=tree, env=environment, stdout=log, stderr=log)
         if not node.is_ready():

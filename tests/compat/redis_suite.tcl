@@ -24,17 +24,6 @@ wrap ::redis::redis_read_reply {args} {
     return $reply
 }
 
-# A blocking command is refused at once. Its test would poll for seconds to see it block.
-wrap ::redis::__dispatch__raw__ {id method words} {
-    set reply [plain___dispatch__raw__ $id $method $words]
-    set waits {^(b[lrz]m?(pop|move)|xread.* block )}
-    if {[regexp -nocase $waits "$method [lrange $words 0 7]"] && $::redis::deferred($id)} {
-        set ::redis::readraw($id) 0
-        while 1 {plain___dispatch__raw__ $id read {}}
-    }
-    return $reply
-}
-
 wrap send_data_packet {fd status data args} {
     note $status $data
     plain_send_data_packet $fd $status $data {*}$args
@@ -43,7 +32,7 @@ wrap send_data_packet {fd status data args} {
 # Between tests the suite sets things up, such as functions: those may be refused.
 set ::hello ""
 wrap r {args} {
-    if {$::running eq "" && [string equal -nocase [lindex $args 0] hello]} {
+    if {[string equal -nocase [lindex $args 0] hello] && [llength $args] == 2} {
         set ::hello $args
     }
     if {[catch {plain_r {*}$args} reply] && $::running ne ""} {
@@ -66,12 +55,14 @@ wrap test {name args} {
     set outer $::running
     set ::running $name
     set failed $::num_failed
+    set hello $::hello
     uplevel 1 [list plain_test $name {*}$args]
     set ::running $outer
     if {$::num_failed > $failed && [llength $::servers]} {
         reconnect
-        if {$::hello ne ""} {
-            r {*}$::hello
+        set ::hello $hello
+        if {$hello ne ""} {
+            r {*}$hello
         }
         r client unpause
         r config set maxmemory 0
@@ -84,4 +75,30 @@ proc find_available_port {args} {
     set port [lindex [fconfigure $listener -sockname] 2]
     close $listener
     return $port
+}
+
+# Some tests send a blocking command and, without waiting, the next command on another connection.
+# Only a single shard executes them in that order. So wait until the client blocks or has a reply.
+wrap ::redis::__dispatch__raw__ {id method words} {
+    set reply [plain___dispatch__raw__ $id $method $words]
+    set blocks [regexp -nocase {^(b[lrz]m?(pop|move)|xread.* block )} "$method [lrange $words 0 7]"]
+    if {$blocks && $::redis::deferred($id) && $::env(PICCOLO_SUITE_SHARDS) > 1} {
+        wait_until_blocked_or_answered $::redis::fd($id)
+    }
+    return $reply
+}
+
+proc wait_until_blocked_or_answered {socket} {
+    set ::answered 0
+    fileevent $socket readable [list apply {{socket} {
+        set ::answered 1
+        fileevent $socket readable {}
+    }} $socket]
+    set observer [plain_redis $::host $::port]
+    set blocked " addr=127.0.0.1:[lindex [fconfigure $socket -sockname] 2] .* flags=\\w*b"
+    while {!$::answered && ![regexp -line $blocked [$observer client list]]} {
+        update
+    }
+    fileevent $socket readable {}
+    $observer close
 }
