@@ -335,7 +335,8 @@ fn command_info_is_that_of_redis() {
         // Not every redis-server 7 knows the commands added after 7.0. Some arities have changed.
         let later = command.since > "7.0.0"
             || ["command|getkeys", "zrank", "zrevrank"].contains(&command.name);
-        if !later {
+        // Redis has SENTINEL only in Sentinel mode.
+        if !later && !command.name.starts_with("sentinel") {
             // Redis 7.0's tips let clients split MSETNX, which breaks atomicity; later tips do not.
             let fields = if command.name == "msetnx" { 7 } else { 8 };
             let mut expected = details(&theirs, fields);
