@@ -38,6 +38,27 @@ fn waiters_and_subscribers_survive_the_death_of_another_node() {
 }
 
 #[test]
+fn a_failover_disconnects_the_subscribers_of_notifications_and_no_others() {
+    let mut cluster = Cluster::start("messaging-events", 3, &["--notify-keyspace-events=KEx"]);
+    let subscribe = |words: [&str; 2]| {
+        let mut subscriber = cluster.nodes[0].connect();
+        assert_eq!(subscriber.call(&words).error(), None);
+        subscriber
+    };
+    let of_events = [["SUBSCRIBE", "__keyevent@0__:expired"], ["PSUBSCRIBE", "__*"]].map(subscribe);
+    let others = [["SUBSCRIBE", "news"], ["PSUBSCRIBE", "n*"]].map(subscribe);
+    cluster.nodes[2].kill();
+
+    let mut client = cluster.nodes[0].connect();
+    until(HANG_TIMEOUT, "two subscribers are left", || {
+        let list = client.call(&["CLIENT", "LIST", "TYPE", "pubsub"]).text();
+        (list.lines().count() == others.len()).then_some(()).ok_or(list)
+    });
+    assert!(of_events.into_iter().all(|mut subscriber| subscriber.receive().is_err()));
+    assert_eq!(client.call_retrying(&["PUBLISH", "news", "hello"]), Reply::Integer(2));
+}
+
+#[test]
 fn a_client_that_closes_with_much_input_behind_its_blocking_command_gets_no_element() {
     let node = Node::start_single("messaging-eof", &[]);
     let (mut client, mut producer) = (node.connect(), node.connect());

@@ -180,6 +180,7 @@ impl Messaging {
             Purpose::Lookup => self.publisher.on_lookup_answer(io, index, bytes),
             Purpose::Delivery => deliveries.on_answer(io.now(), index, request, answer),
             Purpose::Missed => deliveries.on_missed_answer(index, request, is_lost),
+            Purpose::MissedEvents => deliveries.on_missed_events_answer(index, is_lost),
             Purpose::Query => {
                 if let Some((client, merged)) = self.queries.on_answer(index, answer) {
                     self.finish_query(io, client, merged);
@@ -229,6 +230,10 @@ impl Messaging {
             }
             (b"MISSED", _) => {
                 self.close_subscribers(io);
+                reply.raw(READY);
+            }
+            (b"MISSED-EVENTS", 1) => {
+                cut_off(io, self.subscriptions.event_subscribers(), &mut self.missed);
                 reply.raw(READY);
             }
             (b"NAMES", 3) => {
@@ -300,6 +305,9 @@ impl Messaging {
             self.blocked.end_all_waits(io, EndOfWait::OldMember);
             self.missed.extend(&self.tracking.clients);
         }
+        if std::mem::take(&mut io.slots.publications.may_lack_events) {
+            self.publisher.deliveries.report_missed_events(io);
+        }
         let answers = &mut io.connections.task_queue.messaging_answers;
         io.forwarder.direct.tick(io.slots, io.env, answers);
         self.blocked.tick(io);
@@ -315,15 +323,8 @@ impl Messaging {
         self.fan_out.deliver(io, &self.subscriptions, topic, Some(text.as_bytes()));
     }
 
-    /// No subscriber gets a further push, since it would not notice the gap.
     fn close_subscribers(&mut self, io: &mut MessagingIo<'_>) {
-        let now = io.now();
-        for client in &self.subscriptions.subscribers {
-            if let Some(connection) = io.connections.get_mut(*client) {
-                connection.cut_off_at = Some(now);
-                self.missed.push(*client);
-            }
-        }
+        cut_off(io, self.subscriptions.subscribers.iter().copied(), &mut self.missed);
     }
 
     /// The next client to disconnect.
@@ -372,5 +373,20 @@ impl Messaging {
         gauges.tracked_items.set(self.tracking.reader_count as u64);
         gauges.tracked_prefixes.set(self.tracking.prefixes.len() as u64);
         gauges.published_messages.set(context.counters.published_messages);
+    }
+}
+
+/// Stops the pushes to `clients`, which would not notice a gap, and adds them to `to_close`.
+fn cut_off(
+    io: &mut MessagingIo<'_>,
+    clients: impl IntoIterator<Item = ConnectionId>,
+    to_close: &mut Vec<ConnectionId>,
+) {
+    let now = io.now();
+    for client in clients {
+        if let Some(connection) = io.connections.get_mut(client) {
+            connection.cut_off_at = Some(now);
+            to_close.push(client);
+        }
     }
 }

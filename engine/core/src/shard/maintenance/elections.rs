@@ -67,11 +67,11 @@ impl Elections {
         for (_, slot) in planned_campaigns.into_iter().take(CAMPAIGNS_PER_TURN_MAX) {
             let tries = self.planned_campaigns.remove(&slot).map_or(0, |(_, tries)| tries);
             let slot_index = slots.slot_index(slot);
-            if slots.local_slots[slot_index]
-                .group
-                .as_ref()
-                .is_some_and(|group| lacks_leader(env, group))
-            {
+            let Some(group) = &slots.local_slots[slot_index].group else { continue };
+            let has_won = tries > 0 && group.is_leader();
+            slots.publications.may_lack_events |=
+                has_won && env.context.settings.event_classes.publishes();
+            if lacks_leader(env, group) {
                 // Answers may be delayed by the vote requests of all other slots.
                 let pause = (ELECTION_TIMEOUT + jitter(&env.context, slot))
                     * (1 << tries.min(BACKOFF_DOUBLINGS_MAX));

@@ -14,6 +14,7 @@
 //! | `PING` | [`READY`] |
 //! | `DELIVER seq tag channel payload` | the number of receivers |
 //! | `MISSED [shard]` | [`READY`]; the shard closes its subscribers, or tells the named one to |
+//! | `MISSED-EVENTS` | [`READY`]; the shard closes its subscribers of keyspace notifications |
 //! | `NAMES tag pattern`, `NUMSUB tag [channel]...` | the shard's part of PUBSUB |
 //! | `UNBLOCK client [ERROR]` | 1 if the client was unblocked, else 0 |
 //! | `LOCATE client` | 1 plus the shard's index if it has the client, else 0 |

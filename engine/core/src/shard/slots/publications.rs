@@ -51,6 +51,8 @@ pub(crate) struct Publications {
     uncommitted: Slab<Publication>,
     /// Those to publish now, in commit order within each slot.
     pub(crate) committed: VecDeque<Publication>,
+    /// This shard has replaced a failed leader, which may not have sent its last notifications.
+    pub(crate) may_lack_events: bool,
     /// The number of each slot's publications that are not delivered yet.
     unfinished: BTreeMap<Slot, usize>,
     /// The messages that complete leader transfers, with their receivers and deadlines.

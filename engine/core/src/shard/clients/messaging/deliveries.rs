@@ -58,6 +58,8 @@ struct Receiver {
     needs_relay: bool,
     /// The id of the MISSED that is in flight.
     missed_request: Option<u64>,
+    /// The number of MISSED-EVENTS in flight.
+    open_event_notices: usize,
 }
 
 /// The deliveries of one shard.
@@ -112,6 +114,24 @@ impl Deliveries {
         }
     }
 
+    /// Tells every shard that keyspace notifications may be lost.
+    pub(super) fn report_missed_events(&mut self, io: &mut MessagingIo<'_>) {
+        let body = encode_command(&[b"MISSED-EVENTS"]);
+        for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
+            let index = self.index_of(shard, io.now());
+            self.receivers[index].open_event_notices += 1;
+            io.send(Purpose::MissedEvents.of(index as u64), Target::Once(shard), &body);
+        }
+    }
+
+    /// A shard that may not have got MISSED-EVENTS gets MISSED, which is repeated and relayed.
+    pub(super) fn on_missed_events_answer(&mut self, index: usize, is_lost: bool) {
+        let receiver = &mut self.receivers[index];
+        receiver.open_event_notices -= 1;
+        receiver.has_missed |= is_lost;
+        receiver.needs_relay |= is_lost;
+    }
+
     /// Sends MISSED to a shard as soon as that is possible.
     pub(super) fn report_missed(&mut self, now: Moment, shard: ShardAddress) {
         let index = self.index_of(shard, now);
@@ -129,6 +149,7 @@ impl Deliveries {
                 has_missed: false,
                 needs_relay: false,
                 missed_request: None,
+                open_event_notices: 0,
             })
         })
     }
@@ -181,7 +202,8 @@ impl Deliveries {
                 && members.node(receiver.address.node).is_none()
                 && waited > UNKNOWN_NODE_MEMORY;
             let is_over = is_forgotten || members.over.contains(&receiver.address.node);
-            let is_needed = !receiver.unanswered.is_empty() || has_notice && !is_over;
+            let is_busy = !receiver.unanswered.is_empty() || receiver.open_event_notices > 0;
+            let is_needed = is_busy || has_notice && !is_over;
             if !is_needed {
                 self.index_by_address.remove(&receiver.address);
             }

@@ -18,6 +18,7 @@ pub(crate) enum Purpose {
     Wait,
     Delivery,
     Missed,
+    MissedEvents,
     Query,
     TrackKey,
     TrackPrefix,

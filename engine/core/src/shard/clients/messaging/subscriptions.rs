@@ -31,6 +31,9 @@ const NAME_BYTES_TOTAL_MAX: usize = 32 << 20;
 /// The most names in one request to the directory.
 const NAMES_PER_REQUEST: usize = 256;
 
+/// What `__keyspace@` and `__keyevent@` have in common.
+const EVENT_CHANNEL_PREFIX: &[u8] = b"__key";
+
 const LIMIT_ERROR: &str = "ERR too many subscriptions: a shard of a node holds at most 250000 \
     channels, 250000 shard channels, 10000 patterns and 32 MiB of names. Nothing was subscribed.";
 
@@ -252,6 +255,17 @@ impl Subscriptions {
                 self.to_remove.entry((slot, kind)).or_default().insert(name.clone());
             }
         }
+    }
+
+    /// The clients whose channels or patterns may match keyspace notifications.
+    pub(super) fn event_subscribers(&self) -> BTreeSet<ConnectionId> {
+        let [channels, patterns, _] = &self.topics;
+        let channels = channels.iter().filter(|(name, _)| name.starts_with(EVENT_CHANNEL_PREFIX));
+        let patterns = patterns.iter().filter(|(name, _)| {
+            let literal = name.iter().take_while(|byte| !b"*?[\\".contains(byte));
+            literal.zip(EVENT_CHANNEL_PREFIX).all(|(a, b)| a == b)
+        });
+        channels.chain(patterns).flat_map(|(_, topic)| &topic.subscribers).copied().collect()
     }
 
     /// The directory may have lost this shard's entries, so the next SUBSCRIBE adds them again.
