@@ -128,7 +128,7 @@ impl FsDirectory {
             }
             let file = options(self.lock.is_some()).create(create).open(self.path.join(name));
             let file = file.map_err(|error| {
-                io::Error::new(classify_io_error(&error), format!("{name}: {error}"))
+                io::Error::new(reported_error_kind(&error), format!("{name}: {error}"))
             })?;
             self.files.insert(name.to_owned(), Arc::new(file));
         }
@@ -217,7 +217,7 @@ impl Directory for FsDirectory {
 }
 
 /// The kind of an error as a [`Directory`] reports it: `InvalidData` for `DATA_LOSS_ERRNOS`.
-fn classify_io_error(error: &io::Error) -> ErrorKind {
+fn reported_error_kind(error: &io::Error) -> ErrorKind {
     let is_lost =
         Errno::from_io_error(error).is_some_and(|errno| DATA_LOSS_ERRNOS.contains(&errno));
     if is_lost { ErrorKind::InvalidData } else { error.kind() }
@@ -226,7 +226,8 @@ fn classify_io_error(error: &io::Error) -> ErrorKind {
 /// Adds the file name to a read error. If data is lost, the OS error is also logged, since a damage
 /// report has only file and offset, and a bad copy of the file `node` is not reported at all.
 fn name_and_log_read_error(name: &str, error: &io::Error) -> io::Error {
-    let named = io::Error::new(classify_io_error(error), format!("{name} cannot be read: {error}"));
+    let named =
+        io::Error::new(reported_error_kind(error), format!("{name} cannot be read: {error}"));
     if named.kind() == ErrorKind::InvalidData {
         tracing::warn!("{named}; check the disk");
     }
@@ -235,7 +236,7 @@ fn name_and_log_read_error(name: &str, error: &io::Error) -> io::Error {
 
 /// Adds advice if the directory itself cannot be read.
 fn add_damaged_directory_advice(error: io::Error) -> io::Error {
-    match classify_io_error(&error) {
+    match reported_error_kind(&error) {
         kind @ ErrorKind::InvalidData => {
             io::Error::new(kind, format!("{error}: {DAMAGED_DIRECTORY_ADVICE}"))
         }

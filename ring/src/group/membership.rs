@@ -95,7 +95,7 @@ impl Group {
         is_silent: &dyn Fn(NodeId) -> bool,
         out: &mut Vec<Effect>,
     ) -> bool {
-        self.notify_replaced_voter(is_silent, out);
+        self.recall_replaced_voter(is_silent, out);
         let Role::Leader(leader_state) = &self.role else { return false };
         let lacks_majority = |voters: &[NodeId]| {
             let is_responsive = |node: &&NodeId| **node == self.me || !is_silent(**node);

@@ -73,7 +73,7 @@ impl Group {
 
     /// If the remaining follower is silent, a leader makes the replaced voter a follower again and
     /// probes it, so that it catches up and acknowledges its own replacement.
-    pub(super) fn notify_replaced_voter(
+    pub(super) fn recall_replaced_voter(
         &mut self,
         is_silent: &dyn Fn(NodeId) -> bool,
         out: &mut Vec<Effect>,

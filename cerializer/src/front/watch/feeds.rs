@@ -29,7 +29,7 @@ const BATCH_NOTICES_MAX: usize = 512;
 
 /// After this long without a notice the thread sends an empty batch, to find out whether the feed
 /// is still in use.
-const EMPTY_BATCH_INTERVAL: Duration = Duration::from_secs(1);
+const FEED_IN_USE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a client waits for a feed to start. The watch itself times out sooner on an
 /// unresponsive member, and its error names the member.
@@ -149,7 +149,7 @@ impl Feeds {
 /// Blocks about a second for a notice, and adds those already received, up to `BATCH_NOTICES_MAX`.
 /// The batch is empty if none came.
 fn wait_for_notice_batch(watch: &mut Watch) -> NoticeBatch {
-    let first = watch.wait_for(EMPTY_BATCH_INTERVAL)?;
+    let first = watch.wait_for(FEED_IN_USE_CHECK_INTERVAL)?;
     // Errors are sticky, so one that is ignored here is returned by the next call.
     let rest = std::iter::from_fn(|| watch.wait_for(Duration::ZERO).ok().flatten());
     Ok(first.into_iter().chain(rest).take(BATCH_NOTICES_MAX).collect())

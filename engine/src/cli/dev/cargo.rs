@@ -26,7 +26,10 @@ impl GatewayBuildCommand {
             return None;
         }
         let manifest = PathBuf::from(variable("CARGO_MANIFEST_DIR")?).with_file_name("Cargo.toml");
-        Some(Self { cargo: variable("CARGO")?, arguments: arguments(&manifest, folder)? })
+        Some(Self {
+            cargo: variable("CARGO")?,
+            arguments: gateway_build_arguments(&manifest, folder)?,
+        })
     }
 
     /// The build, with stdout sent to stderr and without the package variables of `cargo run`.
@@ -51,7 +54,7 @@ impl GatewayBuildCommand {
 
 /// `folder` is `TARGET_DIR/[TRIPLE/]PROFILE`. No package is selected: cargo then unifies features
 /// as it did for `cargo run`, and reuses the dependencies that it built for that.
-fn arguments(manifest: &Path, folder: &Path) -> Option<Vec<OsString>> {
+fn gateway_build_arguments(manifest: &Path, folder: &Path) -> Option<Vec<OsString>> {
     let profile = folder.file_name()?;
     let profile = if profile == "debug" { OsStr::new("dev") } else { profile };
     let mut arguments = vec![OsString::from("build")];
@@ -87,7 +90,8 @@ mod tests {
     use super::*;
 
     fn line(folder: &str) -> String {
-        let arguments = arguments(Path::new("/a b/Cargo.toml"), Path::new(folder)).unwrap();
+        let arguments =
+            gateway_build_arguments(Path::new("/a b/Cargo.toml"), Path::new(folder)).unwrap();
         GatewayBuildCommand { cargo: "cargo".into(), arguments }.shell_command_line()
     }
 

@@ -15,8 +15,8 @@ pub(crate) const MULTI_QUEUE_OOM_ERROR: &str =
 /// The budget of a node without a memory limit.
 const BUDGET_BYTES_WITHOUT_MEMORY_LIMIT: usize = 1 << 30;
 
-/// The minimum budget: enough for eight clients with full output buffers.
-const BUDGET_BYTES_MIN: usize = REPLY_BYTES_MAX;
+/// The least memory that all clients share: enough for eight with full output buffers.
+const CLIENT_MEMORY_BYTES_MIN: usize = REPLY_BYTES_MAX;
 
 /// The budget is the node's memory limit divided by this.
 const MEMORY_LIMIT_DIVISOR: usize = 8;
@@ -58,7 +58,7 @@ impl ClientMemoryBudget {
         }
         match self.shard_counters[usize::from(self.shard_index)].memory_bytes_max.get() as usize {
             0 => BUDGET_BYTES_WITHOUT_MEMORY_LIMIT,
-            entries => (entries / MEMORY_LIMIT_DIVISOR).max(BUDGET_BYTES_MIN),
+            entries => (entries / MEMORY_LIMIT_DIVISOR).max(CLIENT_MEMORY_BYTES_MIN),
         }
     }
 
