@@ -9,7 +9,7 @@ pub(crate) mod dispatch;
 mod hello;
 mod info;
 mod persistence;
-pub(crate) mod sentinel;
+mod sentinel;
 mod shard_requests;
 mod shutdown;
 mod slowlog;

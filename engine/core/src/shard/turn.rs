@@ -307,7 +307,13 @@ impl Shard {
             DispatchResult::ServerCommand(which) => {
                 let mut server_call =
                     ServerCommandCall { connection_id, server_commands, clients, slots, env };
-                server_call.answer(which, &call.args, resp_bytes.len())
+                match command.sentinel() {
+                    Some(which) => {
+                        server_call.sentinel(which, &call.args);
+                        true
+                    }
+                    None => server_call.answer(which, &call.args, resp_bytes.len()),
+                }
             }
         };
         clients.end_command(&mut env.context, connection_id, inbox, taken);

@@ -28,7 +28,6 @@ use super::task_runner::begin_task;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
-use crate::shard::server_commands::sentinel;
 use crate::shard::slots::Slots;
 use crate::shard::task;
 use crate::shard::task::{
@@ -225,7 +224,7 @@ impl Clients {
         }
     }
 
-    /// Runs a command that blocks, or belongs to Pub/Sub, tracking or Sentinel; otherwise `None`.
+    /// Runs a command that blocks, or belongs to Pub/Sub or tracking; `None` for any other.
     #[inline]
     fn dispatch_messaging(
         &mut self,
@@ -235,14 +234,6 @@ impl Clients {
         listener_kind: ListenerKind,
     ) -> Option<DispatchResult> {
         let Invocation { command, slot, ref args, .. } = *call;
-        if let Place::Session(_) = command.place
-            && let Some(which) = command.sentinel()
-        {
-            self.connections.send_reply(call.connection_id, |reply| {
-                sentinel::answer(env, listener_kind, (which, args), reply);
-            });
-            return Some(DispatchResult::Accepted);
-        }
         let is_blocking = command.flags.contains(Flags::BLOCKING)
             && command_routing_error(slots, &env.context, listener_kind, slot, command, args)
                 .is_none();

@@ -12,6 +12,7 @@ use piccolo_command::sentinel::SentinelCommand;
 use piccolo_resp::{Args, Reply};
 
 use super::cluster::format_redis_node_id;
+use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::members::NodeView;
 use crate::shard::env::ShardEnv;
@@ -27,9 +28,19 @@ const UNKNOWN_NAME_ERROR: &str = "ERR No such master with that name. SENTINEL MA
 const NO_MASTER_ERROR: &str = "NOQUORUM this node reaches no quorum, or no node that stays in the \
     cluster: ask another node";
 
-/// Answers a command that has the `sentinel` column.
-#[cold]
-pub(crate) fn answer(
+impl ServerCommandCall<'_> {
+    /// Answers a command that has the `sentinel` column.
+    #[cold]
+    pub(crate) fn sentinel(&mut self, which: SentinelCommand, args: &Args<'_>) {
+        let Some(session) = self.clients.connections.session(self.connection_id) else { return };
+        let (env, listener_kind) = (&*self.env, session.listener_kind);
+        self.clients.connections.send_reply(self.connection_id, |reply| {
+            write_reply(env, listener_kind, (which, args), reply);
+        });
+    }
+}
+
+fn write_reply(
     env: &ShardEnv,
     listener_kind: ListenerKind,
     (which, args): (SentinelCommand, &Args<'_>),
