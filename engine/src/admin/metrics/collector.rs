@@ -454,6 +454,10 @@ fn add_messaging_metrics(shared: &[SharedCounters], out: &mut Families) {
         .set(sum(|it| &it.messaging.tracking_clients));
     out.gauge("piccolo_tracking_keys", "Keys that clients may have cached.")
         .set(sum(|it| &it.messaging.tracked_keys));
+    out.gauge("piccolo_tracking_items", "Pairs of a tracked key and a client that has read it.")
+        .set(sum(|it| &it.messaging.tracked_items));
+    out.gauge("piccolo_tracking_prefixes", "Prefixes of the clients that track with BCAST.")
+        .set(sum(|it| &it.messaging.tracked_prefixes));
     out.counter(
         "piccolo_connections_missed_message_total",
         "Clients closed because they may have missed a message.",
