@@ -6,13 +6,14 @@ use piccolo_command::blocking::{Blocking, encode_with_keys};
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
-use piccolo_store::keyspace::Key;
+use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::Slots;
 use super::standing::RequestKey;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::direct::{number_at, with_args};
 use crate::shard::mesh::work::RequestingShard;
+use crate::shard::task::encode_command;
 
 /// The arguments before the command in `BLOCKED.TAKE receipt number repeat wait command...`.
 const HEADER_ARGUMENTS: usize = 5;
@@ -72,49 +73,74 @@ impl Slots {
             self.feed.standing.as_mut().and_then(|standing| standing.remove(wait)).is_none()
         });
         let unreserved = (!is_late && !take.blocking.reads_streams())
-            .then(|| self.keys_not_reserved(env, slot_index, database, take))
+            .then(|| self.find_unreserved(env, slot_index, database, take))
             .flatten();
         let mut answer = Vec::new();
         let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, _| {
             keyspace.select(database);
-            let Some(kept) = unreserved.as_deref().filter(|kept| !kept.is_empty()) else {
-                return answer = Take { yields: unreserved.is_some(), ..*take }.run(keyspace);
+            answer = match unreserved {
+                Some(part) => part.run(take, keyspace).expect("the command was just encoded"),
+                None => take.run(keyspace),
             };
-            let body = encode_with_keys(take.command, &take.args, take.blocking.keys.clone(), kept);
-            with_args(&body, |args| {
-                let start = take.blocking.keys.start;
-                let mut blocking = take.blocking.clone();
-                blocking.keys = start..start + kept.len();
-                answer = Take { args: *args, blocking: &blocking, ..*take }.run(keyspace);
-            });
         });
         (answer, awaited)
     }
 
-    /// The argument indices of the take's keys, without those whose elements are all reserved.
-    /// `None` if there is no such key.
-    fn keys_not_reserved(
+    /// What a take may pop. `None` if reservations do not restrict it.
+    fn find_unreserved(
         &self,
         env: &ShardEnv,
         slot_index: usize,
         database: Database,
         take: &Take<'_>,
-    ) -> Option<Vec<usize>> {
+    ) -> Option<Unreserved> {
         let (waiters, slot) = (&self.feed.standing.as_ref()?.waiters, self.slot_at(slot_index));
-        let (context, awaited) = (&env.context, take.blocking.awaited);
-        let is_reserved = |index: &usize| {
-            let bytes = take.args.get(*index);
-            let key = Key { bytes, hash: context.hasher.hash(bytes) };
-            let available = || {
-                let tables = &self.local_slots[slot_index].table;
-                awaited.available(b"", tables.live_collection(database, key, context.now.wall))
-            };
-            let reserved = waiters.reserved((slot, database, key.hash), bytes, awaited);
-            reserved > 0 && reserved >= available()
+        let (context, Blocking { awaited, count, .. }) = (&env.context, take.blocking);
+        let key_at = |index: usize| {
+            let bytes = take.args.get(index);
+            Key { bytes, hash: context.hasher.hash(bytes) }
         };
-        let keys = || take.blocking.keys.clone();
-        keys()
-            .any(|key| is_reserved(&key))
-            .then(|| keys().filter(|key| !is_reserved(key)).collect())
+        let reserved =
+            |key: Key<'_>| waiters.reserved((slot, database, key.hash), key.bytes, *awaited);
+        if take.blocking.keys.clone().all(|index| reserved(key_at(index)) == 0) {
+            return None;
+        }
+        let tables = &self.local_slots[slot_index].table;
+        let first = take.blocking.keys.clone().find_map(|index| {
+            let key = key_at(index);
+            let value = tables.live_collection(database, key, context.now.wall);
+            let free = awaited.available(b"", value).saturating_sub(reserved(key));
+            (free > 0).then_some(Unreserved { key: index, count: free.min(*count) })
+        });
+        Some(first.unwrap_or_default())
+    }
+}
+
+/// The first key of a take with elements that are not reserved, and how many the take may pop.
+#[derive(Clone, Copy, Debug, Default)]
+struct Unreserved {
+    /// The argument index.
+    key: usize,
+    /// 0 if there is no such key.
+    count: usize,
+}
+
+impl Unreserved {
+    /// Runs the take with only this key and count.
+    fn run(self, take: &Take<'_>, keyspace: &mut Keyspace<'_>) -> Option<Vec<u8>> {
+        if self.count == 0 {
+            return Some(Take { yields: true, ..*take }.run(keyspace));
+        }
+        let (mut blocking, count) = (take.blocking.clone(), self.count.to_string());
+        let mut words: Vec<&[u8]> = take.args.iter().collect();
+        if self.count < blocking.count {
+            // Only BLMPOP and BZMPOP have a count above 1, as their last argument.
+            *words.last_mut()? = count.as_bytes();
+        }
+        let body = with_args(&encode_command(&words), |args| {
+            encode_with_keys(take.command, args, blocking.keys.clone(), &[self.key])
+        })?;
+        blocking.keys.end = blocking.keys.start + 1;
+        with_args(&body, |args| Take { args: *args, blocking: &blocking, ..*take }.run(keyspace))
     }
 }

@@ -276,3 +276,18 @@ fn a_woken_waiter_leaves_the_elements_that_are_reserved_for_an_earlier_one() {
     cluster.resume(replies(A, C));
     assert_eq!(read(&mut cluster, first), "*2 $4 {k}a $1 1");
 }
+
+#[test]
+fn a_waiter_with_a_count_leaves_the_element_that_is_reserved_for_an_earlier_one() {
+    let mut cluster = cluster();
+    let [first, second] = [C, B].map(|node| cluster.client(node));
+    for (waiter, line) in [(first, "BLPOP k 0"), (second, "BLMPOP 0 1 k RIGHT COUNT 10")] {
+        call(&mut cluster, waiter, line);
+        cluster.wait(TICK);
+    }
+    cluster.pause(replies(A, C));
+    call_at(&mut cluster, A, "RPUSH k a b c");
+    assert_eq!(read(&mut cluster, second), "*2 $1 k *2 $1 c $1 b");
+    cluster.resume(replies(A, C));
+    assert_eq!(read(&mut cluster, first), "*2 $1 k $1 a");
+}
