@@ -84,6 +84,8 @@ DIFFERENCES = {
     "Omits the fields for forks, files": "SETBIT/BITFIELD only increase dirty",
     "the error is that of Redis 7.2": "Blocking XREADGROUP: (key deleted|key type changed|flushed)",
     "For a script, the keys in `KEYS` are tracked": "Tracking only occurs for scripts",
+    "A flush need not invalidate a tracked key that did not exist": "Test ASYNC flushall",
+    "and `errorstats`": "XGROUP DESTROY should unblock XREADGROUP with -NOGROUP",
     "`qbuf` is what waits": "query buffer resized correctly",
 }
 

@@ -90,10 +90,16 @@ fn invalidations_are_redirected_until_their_target_disconnects() {
 }
 
 #[test]
-fn noloop_does_not_hide_that_a_key_read_after_the_own_write_is_untracked() {
-    for lines in ["GET a\nSET a 1\nGET a", "MULTI\nSET a 1\nGET a\nEXEC"] {
+fn noloop_keeps_a_key_tracked_after_the_clients_own_write() {
+    for lines in [
+        "GET a\nSET a 1\nGET a",
+        "MULTI\nSET a 1\nGET a\nEXEC",
+        "EVAL \"redis.call('set','a',1) return redis.call('get','a')\" 1 a",
+    ] {
         let (mut node, client) = tracking("NOLOOP");
-        assert!(node.call(client, lines).ends_with(&invalidation("a")), "{lines}");
+        assert!(node.call(client, lines).ends_with("$1 1"), "{lines}");
+        node.call(node.client, "SET a 2\nSET a 3");
+        assert_eq!(node.call(client, ""), invalidation("a"), "{lines}");
     }
 }
 

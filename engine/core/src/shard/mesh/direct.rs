@@ -22,6 +22,7 @@
 //! | `EVENTS time node classes` | [`READY`]; sets `notify-keyspace-events` |
 //!
 //! A *writer* is the id of the request that changed the key, if the same shard sent it, and else 0.
+//! A TRACK stays after an answer with a writer other than 0, since the writer may have NOLOOP.
 
 use piccolo_resp::parse::{Limits, Parsed, Parser};
 use piccolo_resp::{Args, number};

@@ -141,7 +141,11 @@ impl StandingRequests {
         for tracker in self.trackers_in(id..=id).collect::<Vec<_>>() {
             let mut answer = Vec::new();
             Reply::new(&mut answer, false).integer(writer_for(tracker));
-            self.remove_and_answer(tracker, Some(answer.into()));
+            if writer_for(tracker) == 0 {
+                self.remove_and_answer(tracker, Some(answer.into()));
+            } else {
+                self.answers.push((self.requests[&tracker].requester, Some(answer.into())));
+            }
         }
         for (tracker, _) in self.prefixes.iter().filter(|(_, prefix)| key.starts_with(prefix)) {
             let mut answer = Vec::new();

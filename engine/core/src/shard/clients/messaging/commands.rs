@@ -77,12 +77,7 @@ impl Messaging {
             let text = || io.slots.scripts.cache.get(&ScriptSha::parse(args.get(1))?);
             let text_bytes = is_script.then(text).flatten().map_or(0, |text| text.len());
             let is_long = resp_bytes.len() + text_bytes > ORDINARY_BYTES_MAX / 2;
-            return self.tracking.track_reads(
-                io,
-                (client, database),
-                (command, &args, false),
-                is_long,
-            );
+            return self.tracking.track_reads(io, (client, database), (command, &args), is_long);
         };
         if matches!(command.place, Place::Session(SessionCommand::Exec)) {
             let bytes = transaction.memory_bytes() + session.watched.memory_bytes();
@@ -90,7 +85,7 @@ impl Messaging {
                 with_args(queued, |args| {
                     let (reader, is_long) =
                         ((client, queued.database), bytes > ORDINARY_BYTES_MAX / 2);
-                    self.tracking.track_reads(io, reader, (queued.command, args, true), is_long);
+                    self.tracking.track_reads(io, reader, (queued.command, args), is_long);
                 });
             }
         }

@@ -37,11 +37,6 @@ impl Noloop {
         }
     }
 
-    /// The id of the latest write. Later writes have higher ids.
-    pub(super) fn last_write(&self) -> u64 {
-        self.writes.back().map_or(0, |(id, _)| *id)
-    }
-
     /// The client with NOLOOP that sent this request.
     pub(super) fn writer(&self, request: i64) -> Option<ConnectionId> {
         let at = self.writes.binary_search_by_key(&request.cast_unsigned(), |(id, _)| *id).ok()?;

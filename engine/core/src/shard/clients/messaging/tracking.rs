@@ -41,9 +41,7 @@ struct TrackedKey {
     key: Bytes,
     /// The id of its TRACK.
     request: u64,
-    /// Each with the last write that may precede its read. NOLOOP hides only later writes, since
-    /// the client caches what it has read after its own write.
-    readers: BTreeMap<ConnectionId, u64>,
+    readers: BTreeSet<ConnectionId>,
 }
 
 /// The tracking clients of one shard.
@@ -105,7 +103,7 @@ impl Tracking {
         &mut self,
         io: &mut MessagingIo<'_>,
         (client, database): (ConnectionId, Database),
-        (command, args, is_queued): (&Command, &Args<'_>, bool),
+        (command, args): (&Command, &Args<'_>),
         may_overtake: bool,
     ) {
         let keys: Vec<usize> = match command.place {
@@ -115,13 +113,11 @@ impl Tracking {
             _ if command.flags.contains(Flags::READONLY) => command.keys(args).collect(),
             _ => return,
         };
-        let is_plain_read = command.flags.contains(Flags::READONLY) && !is_queued;
-        let after_write = if is_plain_read { io.connections.noloop.last_write() } else { u64::MAX };
         for key in keys.into_iter().map(|index| args.get(index)) {
             if may_overtake {
                 self.invalidations.add_key(client, Bytes::copy_from_slice(key));
             } else {
-                self.track(io, (client, after_write), database, key);
+                self.track(io, client, database, key);
             }
         }
         self.evict(io);
@@ -133,29 +129,21 @@ impl Tracking {
         while (keys_max > 0 && self.keys.len() > keys_max || self.key_bytes > KEY_BYTES_TOTAL_MAX)
             && let Some(TrackedKey { key, readers, .. }) = self.remove_oldest(io)
         {
-            for reader in readers.into_keys() {
+            for reader in readers {
                 self.invalidations.add_key(reader, key.clone());
             }
         }
     }
 
-    fn track(
-        &mut self,
-        io: &mut MessagingIo<'_>,
-        (client, after_write): (ConnectionId, u64),
-        at: Database,
-        key: &[u8],
-    ) {
+    fn track(&mut self, io: &mut MessagingIo<'_>, client: ConnectionId, at: Database, key: &[u8]) {
         let numbers = self.number_by_key.entry(at).or_default();
         if let Some(TrackedKey { readers, .. }) =
             numbers.get(key).and_then(|it| self.keys.get_mut(it))
         {
             self.reader_count -= readers.len();
             // Closed clients would pile up at a key that never changes.
-            if readers.insert(client, after_write).is_none()
-                && readers.len() > 2 * self.clients.len()
-            {
-                readers.retain(|reader, _| self.clients.contains(reader));
+            if readers.insert(client) && readers.len() > 2 * self.clients.len() {
+                readers.retain(|reader| self.clients.contains(reader));
             }
             return self.reader_count += readers.len();
         }
@@ -163,7 +151,7 @@ impl Tracking {
         let (owner, to) =
             (Purpose::TrackKey.of(self.last_number), Target::Leader(at.home(key), at));
         let request = io.send(owner, to, &encode_command(&[b"TRACK", key]));
-        let (key, readers) = (Bytes::copy_from_slice(key), [(client, after_write)].into());
+        let (key, readers) = (Bytes::copy_from_slice(key), [client].into());
         self.reader_count += 1;
         numbers.insert(key.clone(), self.last_number);
         self.keys.insert(self.last_number, TrackedKey { database: at, key, request, readers });
@@ -181,25 +169,35 @@ impl Tracking {
         self.remove(*self.keys.first_key_value()?.0).inspect(|tracked| io.cancel(tracked.request))
     }
 
-    /// Handles the answer to a TRACK, or its loss: either invalidates the key.
+    /// Handles the answer to a TRACK, or its loss: either invalidates the key. The key stays tracked
+    /// for a writer with NOLOOP, which is not told and may cache what it reads after its write.
     pub(super) fn on_key_answer(
         &mut self,
         io: &mut MessagingIo<'_>,
         number: u64,
         it: Option<&[u8]>,
     ) {
-        let Some(TrackedKey { key, request, readers, .. }) = self.remove(number) else { return };
-        io.forwarder.direct.forget(request);
+        let Some(TrackedKey { key, request, readers, .. }) = self.keys.get_mut(&number) else {
+            return;
+        };
         let write = it.and_then(value::integer).unwrap_or(0);
         let writer = io.connections.noloop.writer(write);
-        let is_own =
-            |reader, after_write| Some(reader) == writer && write.cast_unsigned() > after_write;
-        for (reader, _) in readers.into_iter().filter(|(it, after)| !is_own(*it, *after)) {
+        for reader in readers.extract_if(.., |reader| Some(*reader) != writer) {
+            self.reader_count -= 1;
             if it == Some(FLUSHED) {
                 self.invalidations.add_flush(reader);
             } else {
                 self.invalidations.add_key(reader, key.clone());
             }
+        }
+        if readers.is_empty() {
+            // The leader keeps the TRACK after a write that this shard has sent.
+            if write == 0 {
+                io.forwarder.direct.forget(*request)
+            } else {
+                io.cancel(*request)
+            }
+            self.remove(number);
         }
     }
 }
