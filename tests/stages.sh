@@ -244,6 +244,9 @@ stage_full_cache() { python3 -m tests.load.full_cache; }
 stage leader-kills full nodes "100 leaders of queues killed under BRPOP load"
 stage_leader_kills() { python3 -m tests.load.leader_kills; }
 
+stage sentinel-jobs full nodes "job queues with Sentinel addresses while their node is killed"
+stage_sentinel_jobs() { python3 -m tests.load.sentinel_jobs; }
+
 stage installing full nodes "cargo install, packed crates, Debian packages and systemd (root)"
 stage_installing() {
   need_root

@@ -257,13 +257,14 @@ def main() -> None:
         stack.callback(load.stop)
         load.start()
         await_deliveries(load)
-        for _ in range(args.kills):
+        for kills in range(1, args.kills + 1):
             leader = random.choice(leaders)
             kill_during_burst(load, leader, client)
             await_deliveries(load)
             leader.start(survivor)
             settle(nodes)
-        print(f"{args.kills} leaders killed")
+            if kills % 10 == 0 or kills == args.kills:
+                print(f"{kills} leaders killed", flush=True)
         drain(load, client, checks)
     check(load, checks)
     checks.end()
