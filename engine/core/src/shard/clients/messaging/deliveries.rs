@@ -173,6 +173,11 @@ impl Deliveries {
             && receiver.missed_request.take_if(|sent| *sent == id).is_some()
         {
             receiver.has_missed |= is_lost;
+            if is_lost {
+                // These follow the gap, and would be sent again before the next MISSED.
+                self.ended.extend(receiver.unanswered.drain(..).map(|it| (it.message, 0)));
+                (receiver.sent_count, receiver.bytes) = (0, 0);
+            }
         }
     }
 
