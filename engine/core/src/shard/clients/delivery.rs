@@ -90,6 +90,14 @@ impl Connections {
         self.mark_dirty(connection_id);
     }
 
+    /// Sends an encoded push ahead of the client's pending replies.
+    pub(super) fn send_push_first(&mut self, connection_id: ConnectionId, push: &[u8]) {
+        if let Some(connection) = self.table.get_mut(connection_id).filter(|it| !it.is_closing) {
+            connection.outbox.bytes.extend_from_slice(push);
+            self.mark_dirty(connection_id);
+        }
+    }
+
     pub(crate) fn send_error(&mut self, connection_id: ConnectionId, text: &str) {
         self.send_reply(connection_id, |reply| reply.error(text));
     }

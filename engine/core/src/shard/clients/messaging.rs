@@ -314,6 +314,7 @@ impl Messaging {
         self.subscriptions.tick();
         self.publisher.tick(io);
         self.tracking.prefixes.tick(io);
+        self.tracking.invalidations.tick(io);
         self.fan_out.tick(io.connections, now, |node| members.over.contains(&node));
     }
 

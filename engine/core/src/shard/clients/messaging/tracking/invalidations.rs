@@ -1,7 +1,8 @@
 //! Sends invalidation messages: to the tracking client, or to the client of its REDIRECT.
 //!
 //! An invalidation never overtakes a reply that was pending when the key changed. Otherwise the
-//! client would cache a value that is no longer tracked.
+//! client would cache a value that is no longer tracked. But a reply can take seconds during a
+//! failure, so while it delays an invalidation, the client is told to drop all keys at each tick.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,6 +17,16 @@ use crate::shard::clients::messaging::io::MessagingIo;
 use crate::shard::clients::messaging::owner::Purpose;
 use crate::shard::task::encode_command;
 use crate::shard::transport::ConnectionId;
+
+const INVALIDATE_ALL_PUSH: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
+
+/// The reply sequence numbers that a client must reach to get its queued invalidations.
+#[derive(Debug, Default)]
+struct Delayed {
+    all: u64,
+    /// For those that were queued before the last tick.
+    overdue: u64,
+}
 
 /// What one client is told in one turn.
 #[derive(Debug, Default)]
@@ -47,6 +58,7 @@ pub(crate) struct Invalidations {
     due: BTreeMap<ConnectionId, Due>,
     /// Messages for a REDIRECT, each with the reply sequence number that its client must reach.
     deferred: BTreeMap<ConnectionId, VecDeque<(u64, Vec<u8>)>>,
+    delayed: BTreeMap<ConnectionId, Delayed>,
     /// The tracking client of each INVALIDATE in flight.
     redirected: BTreeMap<u64, ConnectionId>,
     /// This shard's clients that others redirect to, by client id.
@@ -74,8 +86,11 @@ impl Invalidations {
             let Some(options) = session.tracking() else { continue };
             // In BCAST mode a client gets nothing for the keys that it read in the default mode.
             let due = if options.is_broadcast() { Due { keys: Vec::new(), ..due } } else { due };
+            let after = if session.blocked.is_some() { 0 } else { session.replies.next_seq() };
+            if after > session.replies.first_seq() {
+                self.delayed.entry(client).or_default().all = after;
+            }
             if options.redirect.is_some() {
-                let after = if session.blocked.is_some() { 0 } else { session.replies.next_seq() };
                 let messages = due.messages().into_iter().map(|keys| (after, keys));
                 self.deferred.entry(client).or_default().extend(messages);
             } else if session.resp3 {
@@ -96,6 +111,23 @@ impl Invalidations {
                 self.redirected.insert(io.send(Purpose::Redirect.of(0), shard, &body), *client);
             }
             false
+        });
+    }
+
+    /// Invalidates all keys of the clients whose invalidations have waited for a whole tick.
+    pub(crate) fn tick(&mut self, io: &mut MessagingIo<'_>) {
+        self.delayed.retain(|client, delayed| {
+            let Some(session) = io.connections.session(*client) else { return false };
+            let Some(options) = session.tracking() else { return false };
+            let reached = session.replies.first_seq();
+            if reached < std::mem::replace(&mut delayed.overdue, delayed.all) {
+                if options.redirect.is_some() {
+                    self.deferred.entry(*client).or_default().push_front((0, Vec::new()));
+                } else if session.resp3 {
+                    io.connections.send_push_first(*client, INVALIDATE_ALL_PUSH);
+                }
+            }
+            reached < delayed.all
         });
     }
 
