@@ -281,6 +281,12 @@ stage_linearizability() {
     slots --seeds "${PICCOLO_SEEDS:-10000}"
 }
 
+stage messaging-seeds full cpu "3000 clusters with waiters, subscribers and caches (PICCOLO_SEEDS)"
+stage_messaging_seeds() {
+  cargo run --locked --profile "$profile" -p piccolo-sim --features few-slots --bin sim -- \
+    messaging --seeds "${PICCOLO_SEEDS:-3000}"
+}
+
 stage mutants full cpu "each planted fault is caught by a test"
 stage_mutants() { python3 -m tests.mutants "$target/mutants"; }
 

@@ -12,6 +12,7 @@ pub mod drive;
 pub mod history;
 pub mod linearizable;
 pub mod membership;
+pub mod messaging;
 pub mod model;
 pub mod network;
 mod operator;

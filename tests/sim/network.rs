@@ -230,6 +230,11 @@ impl Network {
         }
     }
 
+    /// Sends EOF from one end, which continues to receive.
+    pub fn shut_down(&mut self, time: &mut Timeline, id: u64, end: usize) {
+        self.push(time, id, 1 - end, Segment::Eof);
+    }
+
     /// Resets a connection. The data in flight is lost, and both ends see EOF.
     pub fn reset(&mut self, time: &mut Timeline, id: u64) {
         let Some(connection) = self.connections.get_mut(&id) else { return };

@@ -1,7 +1,7 @@
-//! A minimal RESP2 reply parser and command encoder. It is independent of the engine's parser on
+//! A minimal RESP reply parser and command encoder. It is independent of the engine's parser on
 //! purpose: a checker that shares the code it checks finds nothing.
 
-/// A reply in RESP2.
+/// A reply. The types of RESP3 become their counterparts in RESP2.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Value {
     /// `+OK` and the like.
@@ -23,6 +23,14 @@ impl Value {
         std::str::from_utf8(bytes).ok()
     }
 
+    /// The bulk strings at all levels, in order.
+    pub fn words(&self) -> Vec<&str> {
+        match self {
+            Self::Array(Some(items)) => items.iter().flat_map(Self::words).collect(),
+            _ => self.text().into_iter().collect(),
+        }
+    }
+
     /// The integer, or the bulk string parsed as one.
     pub fn number(&self) -> Option<i64> {
         if let Self::Integer(number) = self { Some(*number) } else { self.text()?.parse().ok() }
@@ -34,7 +42,7 @@ impl Value {
 ///
 /// # Panics
 ///
-/// If the bytes are not a RESP2 reply.
+/// If the bytes are not a RESP reply.
 pub fn read(bytes: &[u8]) -> Option<(Value, usize)> {
     let line_end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
     let line = std::str::from_utf8(&bytes[1..line_end]).expect("a reply's first line is text");
@@ -54,11 +62,13 @@ pub fn read(bytes: &[u8]) -> Option<(Value, usize)> {
                 Value::Bulk(Some(content))
             }
         },
-        b'*' => match usize::try_from(number()) {
+        b'_' => Value::Bulk(None),
+        b',' => Value::Bulk(Some(line.into())),
+        b'*' | b'>' | b'%' => match usize::try_from(number()) {
             Err(_) => Value::Array(None),
             Ok(count) => {
                 let mut items = Vec::new();
-                for _ in 0..count {
+                for _ in 0..count * if bytes[0] == b'%' { 2 } else { 1 } {
                     let (item, length) = read(&bytes[at..])?;
                     items.push(item);
                     at += length;

@@ -248,7 +248,7 @@ impl SharedKeys {
 }
 
 /// Whether an error guarantees that the command had no effect.
-fn is_refusal(text: &str) -> bool {
+pub(crate) fn is_refusal(text: &str) -> bool {
     let has_refusal_code = text.starts_with("CLUSTERDOWN ")
         || text.starts_with("BUSY ")
         || text.starts_with("MISCONF ");

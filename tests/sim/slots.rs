@@ -2,7 +2,7 @@
 
 mod fault;
 pub mod report;
-mod simulation;
+pub(crate) mod simulation;
 
 pub use fault::Fault;
 pub use simulation::{Outcome, run_seed};

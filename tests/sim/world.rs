@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use piccolo_core::node::{NodeAction, Stop};
-use piccolo_core::shard::Control;
+use piccolo_core::shard::{Control, ListenerKind};
 use piccolo_gossip::Keys;
 use piccolo_schema::time::Moment;
 
@@ -13,6 +13,7 @@ use crate::client::Client;
 use crate::cluster::{Host, Instance, StartMode, host_at};
 use crate::conditions::NetworkConditions;
 use crate::history::History;
+use crate::messaging::{self, FIRST_CLIENT};
 use crate::network::{End, Network, Segment};
 use crate::shared_keys::SharedKeys;
 use crate::status_check::StatusCheck;
@@ -57,6 +58,7 @@ pub struct World {
     pub status_check: Option<StatusCheck>,
     /// The processes that exited by themselves: (host, reason).
     pub stops: Vec<(usize, Stop)>,
+    pub(crate) messaging: messaging::Clients,
     last_check: Moment,
 }
 
@@ -89,6 +91,7 @@ impl World {
             warnings: Vec::new(),
             status_check: None,
             stops: Vec::new(),
+            messaging: messaging::Clients::default(),
         }
     }
 
@@ -121,6 +124,7 @@ impl World {
     /// Kills a process, like SIGKILL: its memory is lost and its connections close.
     pub fn kill(&mut self, host: usize) {
         self.record_positions(host);
+        self.record_exit(host);
         let Some(instance) = self.hosts[host].instance.take() else { return };
         for shard_thread in &instance.shards {
             for (id, end) in shard_thread.sockets.values() {
@@ -247,6 +251,7 @@ impl World {
                 paused_until = paused_until.max(stalled_until);
             }
             if paused_until > self.time.now {
+                self.messaging.were_links_slow = true;
                 return self.time.schedule(paused_until, event);
             }
         }
@@ -256,6 +261,9 @@ impl World {
             Event::Mesh(instance, from, to) => self.deliver_batch(instance, from, to),
             Event::Opening(id) => self.accept_connection(id),
             Event::Arrival(id, end) => self.deliver_segment(id, end),
+            Event::Client(index @ FIRST_CLIENT..) => {
+                self.wake_messaging_client(index - FIRST_CLIENT)
+            }
             Event::Client(index) => self.wake_client(index),
             Event::Stopping(instance) => self.advance_shutdown(instance),
         }
@@ -413,6 +421,7 @@ impl World {
             return self.network.close(&mut self.time, id, 1);
         }
         if self.network.is_cut(id, 0) || self.network.is_cut(id, 1) {
+            self.messaging.were_links_slow = true;
             return self.time.schedule_in(Duration::from_secs(1), Event::Opening(id));
         }
         let now = self.time.now;
@@ -427,7 +436,9 @@ impl World {
         let connection_id = match opener {
             End::Client(index) => {
                 let address = SocketAddr::from(([10, 1, 0, index as u8], 40_000));
-                shard_thread.shard.accept_client(address, self.clients[index].listener_kind)
+                let kind =
+                    self.clients.get(index).map_or(ListenerKind::Client, |it| it.listener_kind);
+                shard_thread.shard.accept_client(address, kind)
             }
             _ => shard_thread.shard.accept_link(),
         };
@@ -437,8 +448,22 @@ impl World {
         }
     }
 
+    fn deliver_to_client(&mut self, index: usize, id: u64, end: usize) {
+        let Some(segment) = self.network.take(id, end) else { return };
+        if matches!(segment, Segment::Eof) {
+            self.network.close(&mut self.time, id, end);
+        }
+        match (segment, index.checked_sub(FIRST_CLIENT)) {
+            (Segment::Bytes(bytes), None) => self.client_received(index, id, &bytes),
+            (Segment::Bytes(bytes), Some(index)) => self.messaging_client_received(index, &bytes),
+            (Segment::Eof, None) => self.client_closed(index, id),
+            (Segment::Eof, Some(index)) => self.messaging_client_closed(index),
+        }
+    }
+
     fn deliver_segment(&mut self, id: u64, end: usize) {
         if self.network.is_cut(id, end) {
+            self.messaging.were_links_slow = true;
             self.time_out(id, end);
             return self.time.schedule_in(Duration::from_millis(200), Event::Arrival(id, end));
         }
@@ -452,14 +477,7 @@ impl World {
                 return;
             }
             End::Closed => drop(self.network.take(id, end)),
-            End::Client(index) => match self.network.take(id, end) {
-                Some(Segment::Bytes(bytes)) => self.client_received(index, id, &bytes),
-                Some(Segment::Eof) => {
-                    self.network.close(&mut self.time, id, end);
-                    self.client_closed(index, id);
-                }
-                None => {}
-            },
+            End::Client(index) => self.deliver_to_client(index, id, end),
             End::Shard(instance_id, shard, connection_id) => {
                 let shard = usize::from(shard);
                 let Some(instance) = self.hosts[instance_id.host].instance.as_mut() else { return };
@@ -479,6 +497,11 @@ impl World {
                     Some(Segment::Bytes(bytes)) => {
                         shard_thread.shard.received(connection_id, &bytes);
                     }
+                    // A client that only shuts its side down is seen as EOF, or as a reset.
+                    Some(Segment::Eof)
+                        if matches!(source, End::Client(FIRST_CLIENT..))
+                            && self.time.chance(0.5)
+                            && !shard_thread.shard.received_eof(connection_id) => {}
                     Some(Segment::Eof) => {
                         shard_thread.shard.closed(connection_id);
                         shard_thread.sockets.remove(&connection_id);

@@ -13,8 +13,8 @@ use piccolo_gossip::Config;
 use piccolo_sim::membership::report::{self, Plan, Scenario};
 use piccolo_sim::membership::scenarios::Setting;
 use piccolo_sim::seeds::cores;
-use piccolo_sim::slots;
 use piccolo_sim::table::Row;
+use piccolo_sim::{messaging, slots};
 
 /// The allocator of the real node. A simulated cluster allocates constantly.
 #[global_allocator]
@@ -34,6 +34,9 @@ enum Command {
     /// Whole clusters that serve while nodes and links fail: every answer is checked. Built with
     /// `--features few-slots` a seed takes a tenth of the time.
     Slots(Slots),
+    /// The same clusters and faults with waiters, subscribers and caches. With `--seeds 1` a
+    /// violation also prints the log.
+    Messaging(Slots),
 }
 
 #[derive(clap::Args)]
@@ -121,22 +124,45 @@ fn loss(text: &str) -> Result<f64, &'static str> {
 fn main() -> ExitCode {
     #[expect(clippy::disallowed_methods, reason = "how long the program itself took")]
     let began = Instant::now();
+    let mut failed_seeds = 0;
     let rows = match Cli::parse().what {
         Command::Membership(options) => membership(&options),
         Command::Slots(Slots { seeds, from, jobs }) => {
-            print_replay_on_panic();
+            print_replay_on_panic("slots");
             slots::report::rows(from..from + seeds, jobs.unwrap_or_else(cores), |finished| {
                 if finished.is_multiple_of(PROGRESS_INTERVAL) {
                     eprintln!("{finished} of {seeds} seeds played, no violation");
                 }
             })
         }
+        Command::Messaging(options) => {
+            let rows;
+            (rows, failed_seeds) = run_messaging(&options);
+            rows
+        }
     };
     for row in rows {
         println!("{:<44} {}", row.label, row.value);
     }
     println!("{:<44} {:.1} s", "wall time", began.elapsed().as_secs_f64());
-    ExitCode::SUCCESS
+    if failed_seeds == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Prints the violations of each seed, and continues with the next.
+fn run_messaging(&Slots { seeds, from, jobs }: &Slots) -> (Vec<Row>, usize) {
+    print_replay_on_panic("messaging");
+    messaging::report::rows(from..from + seeds, jobs.unwrap_or_else(cores), |seed, findings| {
+        if !findings.violations.is_empty() {
+            let (log, shown) =
+                if seeds == 1 { (&findings.log[..], usize::MAX) } else { (&[][..], 3) };
+            let mut lines = log.to_vec();
+            lines.extend(findings.violations.iter().take(shown).cloned());
+            eprintln!("{}\n{}", lines.join("\n"), replay_line("messaging", seed));
+        }
+        if (seed + 1).is_multiple_of(PROGRESS_INTERVAL) {
+            eprintln!("seed {seed} played");
+        }
+    })
 }
 
 fn membership(options: &Membership) -> Vec<Row> {
@@ -157,16 +183,20 @@ fn membership(options: &Membership) -> Vec<Row> {
 /// The replay command needs this feature too: a seed runs differently with another slot count.
 const FEATURES: &str = if cfg!(feature = "few-slots") { "--features few-slots " } else { "" };
 
+fn replay_line(scenario: &str, seed: impl Display) -> String {
+    format!(
+        "replay: cargo run --release -p piccolo-sim {FEATURES}--bin sim -- \
+         {scenario} --seeds 1 --from {seed}"
+    )
+}
+
 /// Makes a panic print the command that replays it. Each thread is named after its seed.
-fn print_replay_on_panic() {
+fn print_replay_on_panic(scenario: &'static str) {
     let default = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         default(panic);
         let seed = std::thread::current().name().unwrap_or("?").to_owned();
-        eprintln!(
-            "replay: cargo run --release -p piccolo-sim {FEATURES}--bin sim -- \
-             slots --seeds 1 --from {seed}"
-        );
+        eprintln!("{}", replay_line(scenario, seed));
         std::process::exit(1);
     }));
 }
@@ -216,7 +246,7 @@ mod tests {
         let line = format!("sim membership {line}");
         Cli::try_parse_from(line.split(' ')).map(|cli| match cli.what {
             Command::Membership(options) => options,
-            Command::Slots(_) => panic!("another subcommand"),
+            Command::Slots(_) | Command::Messaging(_) => panic!("another subcommand"),
         })
     }
 

@@ -2,6 +2,7 @@
 //! result.
 
 mod disks;
+pub(crate) mod messaging;
 mod restart_and_cut;
 
 use std::collections::BTreeMap;
@@ -57,7 +58,15 @@ pub struct Outcome {
     pub simulated: Duration,
 }
 
+/// Which clients run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scenario {
+    SharedKeys,
+    Messaging,
+}
+
 struct Simulation {
+    scenario: Scenario,
     world: World,
     replicas: usize,
     /// The fsync policy of all hosts, or `None` if they have no disks.
@@ -78,21 +87,10 @@ struct Simulation {
 ///
 /// If an invariant is violated.
 pub fn run_seed(seed: u64) -> Outcome {
-    let mut simulation = Simulation::new(seed);
+    let mut simulation = Simulation::new(seed, Scenario::SharedKeys);
     for _ in 0..3 + simulation.world.time.random_below(3) {
-        let healthy = simulation.world.network.conditions;
-        if simulation.world.time.chance(0.25) {
-            simulation.world.network.conditions =
-                NetworkConditions::degraded(&mut simulation.world.time.rng);
-            simulation.log(0, "the network is lossy");
-        }
-        simulation.resets_links = simulation.world.time.chance(0.3);
-        simulation.inject_fault();
-        simulation.world.network.conditions = healthy;
-        if simulation.is_under_replicated
-            || simulation.replicas < 3
-            || simulation.world.time.chance(0.5)
-        {
+        simulation.inject_round();
+        if simulation.must_settle() {
             simulation.settle();
         }
     }
@@ -100,7 +98,7 @@ pub fn run_seed(seed: u64) -> Outcome {
 }
 
 impl Simulation {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, scenario: Scenario) -> Self {
         // A separate generator: the world needs the sizes before its own generator exists.
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(!seed);
         let nodes = rng.random_range(3..=5);
@@ -110,6 +108,8 @@ impl Simulation {
         let mut world = World::with_replicas(seed, &shards, replicas);
         let (always, everysec) = (Some(SyncPolicy::Always), Some(SyncPolicy::EverySecond));
         let sync = [None, everysec, always, always][rng.random_range(0..4)];
+        // The promises of messaging assume that no acknowledged write is lost.
+        let sync = sync.filter(|_| scenario == Scenario::SharedKeys || sync == always);
         if let Some(sync) = sync {
             (0..=nodes).for_each(|host| world.give_drive(host, Persistence::Keys, sync));
         }
@@ -117,14 +117,19 @@ impl Simulation {
         world.settle(60 * SECOND);
         world.checkers.allow_slow_replies = true;
         world.checkers.replicas.set_enabled(replicas == 3);
-        let hosts: Vec<usize> = (0..=nodes).collect();
-        // Half of the seeds use collections, both with and without a cluster key.
-        world.shared_keys.has_collections = seed % 4 >= 2;
-        let keys = if world.shared_keys.has_collections { 4..=12 } else { 1..=5 };
-        world.add_shared_key_clients(rng.random_range(4..=8), &hosts, rng.random_range(keys));
-        world.status_check = Some(StatusCheck::default());
+        if scenario == Scenario::Messaging {
+            world.add_messaging_clients();
+        } else {
+            let hosts: Vec<usize> = (0..=nodes).collect();
+            // Half of the seeds use collections, both with and without a cluster key.
+            world.shared_keys.has_collections = seed % 4 >= 2;
+            let keys = if world.shared_keys.has_collections { 4..=12 } else { 1..=5 };
+            world.add_shared_key_clients(rng.random_range(4..=8), &hosts, rng.random_range(keys));
+            world.status_check = Some(StatusCheck::default());
+        }
         let (outcome, resets_links, is_under_replicated) = (Outcome::default(), false, false);
         let mut simulation = Self {
+            scenario,
             world,
             replicas,
             sync,
@@ -152,6 +157,9 @@ impl Simulation {
 
     /// Runs for a random number of milliseconds in the range, resetting links if that is enabled.
     fn run(&mut self, least: u64, most: u64) {
+        if self.scenario == Scenario::Messaging {
+            return self.run_with_bursts(least, most);
+        }
         let span = self.world.time.random_micros(least * 1000..=most * 1000);
         if !self.resets_links {
             return self.world.run(span);
@@ -175,6 +183,23 @@ impl Simulation {
             .replicas
             .set_enabled(self.replicas == 3 && self.world.running().len() >= 3);
         self.is_under_replicated = false;
+    }
+
+    /// Injects one fault, sometimes on a lossy network or with link resets.
+    fn inject_round(&mut self) {
+        let healthy = self.world.network.conditions;
+        if self.world.time.chance(0.25) {
+            self.world.network.conditions = NetworkConditions::degraded(&mut self.world.time.rng);
+            self.log(0, "the network is lossy");
+        }
+        self.resets_links = self.world.time.chance(0.3);
+        self.inject_fault();
+        self.world.network.conditions = healthy;
+    }
+
+    /// Whether the cluster is to settle before the next fault.
+    fn must_settle(&mut self) -> bool {
+        self.is_under_replicated || self.replicas < 3 || self.world.time.chance(0.5)
     }
 
     fn inject_fault(&mut self) {

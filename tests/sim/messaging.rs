@@ -1,0 +1,22 @@
+//! Waiters, subscribers and caches under faults, and the checks of the promises that
+//! `docs/messaging.md` makes to them.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | `clients` | connects the clients, and times their commands and disconnects |
+//! | `queues`, `channels`, `caches` | the commands of each kind of client, and their replies |
+//! | `checks` | judges what the clients have seen |
+//! | `audit` | inspects the cluster after the faults have healed |
+
+mod audit;
+mod caches;
+mod channels;
+mod checks;
+mod clients;
+mod queues;
+pub mod report;
+
+pub use checks::Findings;
+pub(crate) use clients::{Clients, FIRST_CLIENT};
+
+pub use crate::slots::simulation::messaging::run_seed;

@@ -1,0 +1,60 @@
+//! Runs one seed of `sim messaging`: the same clusters and faults, with other clients.
+
+use std::time::Duration;
+
+use super::{Scenario, Simulation};
+use crate::messaging::Findings;
+
+/// The longest step of a fault. Longer ones cost CPU, and `sim slots` has them.
+const STEP_MILLIS_MAX: u64 = 8000;
+
+/// The clients send at a high rate for this long before and after each step of a fault.
+const BURST_TIME: Duration = Duration::from_millis(4);
+
+/// Runs one seed to its end.
+///
+/// # Panics
+///
+/// If an invariant of replication is violated, or the cluster does not heal.
+pub fn run_seed(seed: u64) -> Findings {
+    let mut simulation = Simulation::new(seed, Scenario::Messaging);
+    simulation.world.prepare_messaging();
+    simulation.world.resume_messaging();
+    simulation.inject_round();
+    if simulation.must_settle() {
+        simulation.settle();
+        simulation.world.audit_messaging();
+        simulation.world.resume_messaging();
+    }
+    simulation.inject_round();
+    simulation.settle();
+    let Simulation { mut world, outcome, .. } = simulation;
+    world.audit_messaging();
+    world.finish_messaging();
+    let mut findings = std::mem::take(&mut world.messaging.findings);
+    for (fault, count) in outcome.faults {
+        findings.count(&format!("fault: {fault:?}"), count as u64);
+    }
+    findings.count("fault: link reset", outcome.link_resets as u64);
+    findings.count("simulated seconds", world.time.now.0 / 1_000_000);
+    if !findings.violations.is_empty() {
+        let lines = world.log_lines.iter().map(|(host, text)| format!("host {host}: {text}"));
+        findings.log = lines.collect();
+    }
+    findings
+}
+
+impl Simulation {
+    /// Like [`Self::run`], and ends in the middle of a burst, where the fault's next step happens.
+    pub(super) fn run_with_bursts(&mut self, least: u64, most: u64) {
+        let span = self.world.time.random_micros(least * 1000..=most.min(STEP_MILLIS_MAX) * 1000);
+        self.world.run(span);
+        self.world.begin_messaging_burst(2 * BURST_TIME);
+        self.world.run(BURST_TIME);
+        // Few of the links have a request in flight, so several are reset at once.
+        for _ in 0..if self.resets_links { 8 } else { 0 } {
+            self.world.reset_random_link();
+            self.outcome.link_resets += 1;
+        }
+    }
+}
