@@ -262,7 +262,7 @@ impl World {
             Event::Opening(id) => self.accept_connection(id),
             Event::Arrival(id, end) => self.deliver_segment(id, end),
             Event::Client(index @ FIRST_CLIENT..) => {
-                self.wake_messaging_client(index - FIRST_CLIENT)
+                self.wake_messaging_client(index - FIRST_CLIENT);
             }
             Event::Client(index) => self.wake_client(index),
             Event::Stopping(instance) => self.advance_shutdown(instance),

@@ -70,7 +70,7 @@ impl World {
             _ if fate != Fate::Acknowledged || self.connection(index).is_closing => {}
             CacheRequest::Track => self.connection(index).is_tracking = true,
             CacheRequest::Get(key) => {
-                _ = self.connection(index).cache.insert(key, Cached { value, since: now })
+                _ = self.connection(index).cache.insert(key, Cached { value, since: now });
             }
             CacheRequest::Increment(key) => self.messaging.counters.on_written(key, value, now),
         }
@@ -119,8 +119,8 @@ impl World {
             &mut clients.findings,
         );
         for violation in &mut clients.findings.violations[before..] {
-            violation
-                .push_str(&format!(" in {:?} at host {}", clients.all[index].role, host.index));
+            *violation =
+                format!("{violation} in {:?} at host {}", clients.all[index].role, host.index);
         }
     }
 }

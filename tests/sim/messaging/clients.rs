@@ -320,7 +320,9 @@ impl World {
             Request::Other => {}
             Request::ClientId => self.connection(index).client_id = reply.number(),
             Request::Push(all) => {
-                all.iter().for_each(|it| self.messaging.elements.on_pushed(*it, fate))
+                for element in all {
+                    self.messaging.elements.on_pushed(element, fate);
+                }
             }
             Request::Wait(wait) => self.on_wait_reply(index, &wait, fate, &reply),
             Request::Channel(request) => self.on_channel_reply(index, request, fate, &reply),

@@ -62,7 +62,7 @@ struct Unanswered {
 /// The history of all elements.
 #[derive(Debug, Default)]
 pub(crate) struct Elements {
-    elements: Vec<Element>,
+    all: Vec<Element>,
     unanswered: Vec<Unanswered>,
     deaths: BTreeMap<InstanceId, Moment>,
     /// The results of XREAD: the element before them if known, and the elements.
@@ -72,17 +72,17 @@ pub(crate) struct Elements {
 impl Elements {
     /// Returns the number of a new element.
     pub(crate) fn add(&mut self, key: &'static str, sent_at: Moment) -> usize {
-        self.elements.push(Element { key, fate: Fate::Unknown, sent_at, deliveries: Vec::new() });
-        self.elements.len() - 1
+        self.all.push(Element { key, fate: Fate::Unknown, sent_at, deliveries: Vec::new() });
+        self.all.len() - 1
     }
 
     pub(crate) fn on_pushed(&mut self, element: usize, fate: Fate) {
-        self.elements[element].fate = fate;
+        self.all[element].fate = fate;
     }
 
     /// Records the elements that a waiter got from one key.
     pub(crate) fn on_delivered(&mut self, wait: &Wait, got: &[usize], findings: &mut Findings) {
-        let is_awaited = |element: &usize| wait.keys.contains(&self.elements[*element].key);
+        let is_awaited = |element: &usize| wait.keys.contains(&self.all[*element].key);
         findings.require(got.len() <= wait.count && got.iter().all(is_awaited), || {
             format!("W1: {wait:?} returned {got:?}")
         });
@@ -92,7 +92,7 @@ impl Elements {
         }
         findings.count("elements delivered", got.len() as u64);
         for element in got {
-            self.elements[*element].deliveries.push(wait.effect);
+            self.all[*element].deliveries.push(wait.effect);
         }
     }
 
@@ -118,13 +118,17 @@ impl Elements {
     /// Accounts for every element.
     pub(crate) fn check(&mut self, contents: &AllContents, findings: &mut Findings) {
         findings.count("W3: elements lost with their client's node", 0);
-        let mut stored = vec![(0, 0); self.elements.len()];
+        let mut stored = vec![(0, 0); self.all.len()];
         for Contents { ready, claimed } in contents.values() {
-            ready.iter().for_each(|element| stored[*element].0 += 1);
-            claimed.iter().for_each(|element| stored[*element].1 += 1);
+            for element in ready {
+                stored[*element].0 += 1;
+            }
+            for element in claimed {
+                stored[*element].1 += 1;
+            }
         }
         self.unanswered.sort_by_key(|it| it.node_died_at);
-        for (number, (element, (ready, claimed))) in self.elements.iter().zip(stored).enumerate() {
+        for (number, (element, (ready, claimed))) in self.all.iter().zip(stored).enumerate() {
             let count = |effect| element.deliveries.iter().filter(|it| **it == effect).count();
             let (claims, copies) = (count(Effect::Claim), count(Effect::Remove) + ready + claimed);
             let state = || format!("{number} {element:?}, {ready} ready, {claimed} claimed");
@@ -147,7 +151,7 @@ impl Elements {
             }
         }
         for (after, got) in &self.reads {
-            let Contents { ready, claimed } = &contents[self.elements[got[0]].key];
+            let Contents { ready, claimed } = &contents[self.all[got[0]].key];
             let (stream, run) = ([&claimed[..], ready].concat(), [after.as_slice(), got].concat());
             findings.require(stream.windows(run.len()).any(|it| it == run), || {
                 format!("W2: XREAD after {after:?} returned {got:?} of {stream:?}")

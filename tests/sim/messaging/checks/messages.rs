@@ -117,8 +117,8 @@ impl Messages {
                 let is_abandoned = message.acknowledged_at.is_some_and(|at| {
                     at.since(message.sent_at) > SKIP_TIME_MIN && at > subscriber.open_at
                 });
-                let is_other = |it: &&usize| self.sent[**it].connection != message.connection;
-                if is_abandoned && overtaker.filter(is_other).is_some() {
+                let is_other = |it: &usize| self.sent[*it].connection != message.connection;
+                if is_abandoned && overtaker.is_some_and(is_other) {
                     findings.count("P3: late messages before a close", 1);
                     continue;
                 }
