@@ -17,8 +17,11 @@ pub use topic::Topic;
 
 use crate::error::Error;
 
-/// The maximum length of a channel name or a pattern (source: the nodes).
+/// The maximum length of a channel name (source: the nodes).
 pub const NAME_BYTES_MAX: usize = 16 << 10;
+
+/// The maximum length of a pattern (source: the nodes).
+pub const PATTERN_BYTES_MAX: usize = 1 << 10;
 
 /// The maximum length of a message (source: the nodes).
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;

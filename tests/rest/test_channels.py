@@ -199,7 +199,7 @@ def test_invalid_names_and_long_messages_are_refused(rest: Gateway) -> None:
     longest, many = "n" * (16 << 10), "&".join(f"name={number}" for number in range(64))
     with subscribed(rest, f"name={longest}"), subscribed(rest, many):
         assert publish(rest, longest, "") == publish(rest, "63", bytes(MIB)) == 1
-    bad = ["", "name=", "name=%", "nam=a", f"pattern={longest}n", f"{many}&pattern=*"]
+    bad = ["", "name=", "name=%", "nam=a", f"pattern={longest[:1025]}", f"{many}&pattern=*"]
     for query in [*bad, "name=a&for=1", "name=a&for=1s&for=1s"]:
         assert rest.ask("GET", f"/v1/channels?{query}").status == 400, query
     for name in ["", "%", f"{longest}n", "a?ttl=1s"]:

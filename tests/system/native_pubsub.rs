@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use piccolo_client::kv::Reason;
-use piccolo_client::pubsub::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Notice, Subscription, Topic};
+use piccolo_client::pubsub::{
+    MESSAGE_BYTES_MAX, NAME_BYTES_MAX, Notice, PATTERN_BYTES_MAX, Subscription, Topic,
+};
 use piccolo_client::{Client, Error, Options};
 
 use crate::harness::{Cluster, HANG_TIMEOUT, Node, Reply, until};
@@ -59,7 +61,8 @@ fn names_and_messages_above_the_limits_are_not_sent() {
     let is_too_long = |error| matches!(error, Error::TooLong { .. });
     assert!(client.publish(&name, b"").is_err_and(is_too_long));
     assert!(client.publish(b"a", &vec![0; MESSAGE_BYTES_MAX + 1]).is_err_and(is_too_long));
-    assert!(client.subscribe(&[Topic::Pattern(name.clone())]).is_err_and(is_too_long));
+    let pattern = Topic::Pattern(name[..=PATTERN_BYTES_MAX].to_vec());
+    assert!(client.subscribe(&[pattern]).is_err_and(is_too_long));
     assert_eq!(client.publish(&name[1..], &vec![0; MESSAGE_BYTES_MAX]), Ok(0));
 }
 

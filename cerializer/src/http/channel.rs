@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use piccolo_client::pubsub::{NAME_BYTES_MAX, Topic};
+use piccolo_client::pubsub::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, Topic};
 use serde::Serialize;
 
 use super::envelope::{self, Text};
@@ -41,9 +41,10 @@ impl SubscribeQuery {
                 query::parse(Some(part), ["name", "pattern", "for", "token"])
                     .map_err(Problem::bad_request)?;
             if let Some(name) = name {
-                parsed.topics.insert(Topic::Channel(checked_name("name", &name)?));
+                parsed.topics.insert(Topic::Channel(checked_name("name", &name, NAME_BYTES_MAX)?));
             } else if let Some(pattern) = pattern {
-                parsed.topics.insert(Topic::Pattern(checked_name("pattern", &pattern)?));
+                let pattern = checked_name("pattern", &pattern, PATTERN_BYTES_MAX)?;
+                parsed.topics.insert(Topic::Pattern(pattern));
             } else if let Some(duration) = duration
                 && parsed.duration.replace(duration.into_owned()).is_some()
             {
@@ -64,7 +65,7 @@ pub(crate) fn name_in_path(path: &str) -> Result<Vec<u8>, Problem> {
     let name = percent::decode(text.as_bytes()).map_err(|error| {
         Problem::bad_request(format!("the channel name is not percent-encoded: {error}"))
     })?;
-    checked_name("the channel name", &name)
+    checked_name("the channel name", &name, NAME_BYTES_MAX)
 }
 
 /// A `message` event. Its data is one line of JSON, whatever bytes the message holds. A message
@@ -104,12 +105,9 @@ enum Content<'a> {
     Omitted { length: usize },
 }
 
-fn checked_name(what: &str, name: &[u8]) -> Result<Vec<u8>, Problem> {
-    if (1..=NAME_BYTES_MAX).contains(&name.len()) {
+fn checked_name(what: &str, name: &[u8], bytes_max: usize) -> Result<Vec<u8>, Problem> {
+    if (1..=bytes_max).contains(&name.len()) {
         return Ok(name.to_vec());
     }
-    Err(Problem::bad_request(format!(
-        "{what} has {} bytes: give 1 to {NAME_BYTES_MAX}",
-        name.len()
-    )))
+    Err(Problem::bad_request(format!("{what} has {} bytes: give 1 to {bytes_max}", name.len())))
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::connection::{Connection, try_each_address};
 use super::incoming::Incoming;
 use super::topic::Topic;
-use super::{NAME_BYTES_MAX, check_length};
+use super::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, check_length};
 use crate::client::{Client, Options};
 use crate::error::Error;
 
@@ -80,7 +80,10 @@ impl Subscription {
         topics: &[Topic],
     ) -> Result<Self, Error> {
         for topic in topics {
-            check_length("a channel name or pattern", topic.name(), NAME_BYTES_MAX)?;
+            match topic {
+                Topic::Channel(name) => check_length("a channel name", name, NAME_BYTES_MAX)?,
+                Topic::Pattern(pattern) => check_length("a pattern", pattern, PATTERN_BYTES_MAX)?,
+            }
         }
         let mut subscription = Self {
             topics: topics.to_vec(),
