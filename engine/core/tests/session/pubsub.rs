@@ -115,3 +115,21 @@ fn an_expired_key_is_published_whether_a_read_or_the_sweep_finds_it() {
         assert_eq!(node.call(subscriber, ""), "*3 $7 message $22 __keyevent@0__:expired $1 k");
     }
 }
+
+#[test]
+fn the_messages_of_a_script_are_copied_for_many_subscribers_over_several_turns() {
+    const MESSAGES: usize = 100;
+    let mut node = Node::new(None);
+    let subscribers = [(); 50].map(|()| node.connect());
+    for subscriber in subscribers {
+        node.call(subscriber, "SUBSCRIBE c");
+    }
+    let script = format!("for i=1,{MESSAGES} do redis.call('publish','c',('x'):rep(9000)) end");
+    node.shard.received(node.client, format!("EVAL \"{script}\" 0\r\n").as_bytes());
+    while node.shard.output(subscribers[0]).is_empty() {
+        node.shard.turn();
+    }
+    let first = node.shard.output(subscribers[0]).len();
+    assert!(first < 9000 * MESSAGES / 2, "{first} bytes in one turn");
+    assert_eq!(node.call(subscribers[0], "").matches("message").count(), MESSAGES);
+}

@@ -62,6 +62,8 @@ struct Batch {
     messages: Vec<Outgoing>,
     bytes: usize,
     unresolved_count: usize,
+    /// The number of messages whose delivery has started.
+    started_count: usize,
     undelivered_count: usize,
     started_at: Moment,
     target: ReplyTarget,
@@ -71,7 +73,7 @@ struct Batch {
 
 #[derive(Debug, Default)]
 struct OriginState {
-    /// The batches whose delivery has not started, in order.
+    /// The batches with a message whose delivery has not started, in order.
     waiting: VecDeque<usize>,
     /// The number of batches that have no reply yet.
     unfinished_count: usize,
@@ -137,6 +139,7 @@ impl Publisher {
             unresolved_count: if is_resolved { 0 } else { messages.len() },
             messages,
             bytes,
+            started_count: 0,
             undelivered_count: 0,
             started_at: io.now(),
             target,
@@ -167,23 +170,45 @@ impl Publisher {
             }
         }
         for origin in std::mem::take(&mut self.resolved_origins) {
-            let is_resolved = |batches: &Slab<Batch>, at: usize| batches[at].unresolved_count == 0;
-            while let Some(state) = self.origins.get_mut(&origin)
-                && let Some(index) =
-                    state.waiting.pop_front_if(|at| is_resolved(&self.batches, *at))
-            {
-                let batch = &mut self.batches[index];
-                for (position, outgoing) in batch.messages.iter_mut().enumerate() {
-                    let Outgoing { message, receivers, received_count } = outgoing;
-                    if receivers.contains(&io.own_address()) {
-                        *received_count += deliver_here(io, message);
-                    }
-                    batch.undelivered_count +=
-                        self.deliveries.send(io, (index, position), message, receivers);
-                }
-                self.finish_if_delivered(io, index);
+            if !self.start_deliveries(io, origin, &mut deliver_here) {
+                self.resolved_origins.push(origin);
             }
         }
+    }
+
+    /// Starts the deliveries of an origin's resolved batches. Returns false if the turn's budget
+    /// has ended first, which bounds the copies for subscribers until their memory is checked.
+    fn start_deliveries(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        origin: Origin,
+        deliver_here: &mut impl FnMut(&mut MessagingIo<'_>, &Message) -> usize,
+    ) -> bool {
+        while let Some(state) = self.origins.get_mut(&origin)
+            && let Some(&index) = state.waiting.front()
+            && let batch = &mut self.batches[index]
+            && batch.unresolved_count == 0
+        {
+            let mut has_copied = false;
+            if let Some(outgoing) = batch.messages.get_mut(batch.started_count) {
+                let Outgoing { message, receivers, received_count } = outgoing;
+                has_copied = receivers.contains(&io.own_address());
+                if has_copied {
+                    *received_count += deliver_here(io, message);
+                }
+                batch.undelivered_count +=
+                    self.deliveries.send(io, (index, batch.started_count), message, receivers);
+                batch.started_count += 1;
+            }
+            if batch.started_count == batch.messages.len() {
+                state.waiting.pop_front();
+                self.finish_if_delivered(io, index);
+            }
+            if has_copied && io.slots.is_turn_budget_exhausted() {
+                return false;
+            }
+        }
+        true
     }
 
     /// Handles the directory's answer. After an error a PUBLISH fails; a slot's messages are looked
@@ -223,7 +248,8 @@ impl Publisher {
     }
 
     fn finish_if_delivered(&mut self, io: &mut MessagingIo<'_>, index: usize) {
-        if self.batches[index].undelivered_count > 0 {
+        let batch = &self.batches[index];
+        if batch.undelivered_count > 0 || batch.started_count < batch.messages.len() {
             return;
         }
         let Batch { origin, messages, bytes, target, reply, .. } = self.batches.remove(index);

@@ -169,8 +169,8 @@ impl Tracking {
         self.remove(*self.keys.first_key_value()?.0).inspect(|tracked| io.cancel(tracked.request))
     }
 
-    /// Handles the answer to a TRACK, or its loss: either invalidates the key. The key stays tracked
-    /// for a writer with NOLOOP, which is not told and may cache what it reads after its write.
+    /// Handles the answer to a TRACK, or its loss: either invalidates the key. The key stays
+    /// tracked for a writer with NOLOOP, which is not told and may cache what it reads next.
     pub(super) fn on_key_answer(
         &mut self,
         io: &mut MessagingIo<'_>,
