@@ -133,3 +133,19 @@ fn the_messages_of_a_script_are_copied_for_many_subscribers_over_several_turns()
     assert!(first < 9000 * MESSAGES / 2, "{first} bytes in one turn");
     assert_eq!(node.call(subscribers[0], "").matches("message").count(), MESSAGES);
 }
+
+#[test]
+fn a_script_with_too_many_events_disconnects_their_subscribers_at_most_every_five_seconds() {
+    let mut node = Node::new(None);
+    node.call(node.client, "CONFIG SET notify-keyspace-events E$");
+    let script = "for i=1,600 do redis.call('incr',KEYS[1]) end";
+    for (wait_millis, is_closed) in [(100, true), (100, false), (5000, true)] {
+        let subscriber = node.connect();
+        node.call(subscriber, "SUBSCRIBE __keyevent@0__:expired");
+        node.call(node.client, &format!("EVAL \"{script}\" 1 {}", "k".repeat(60_000)));
+        node.wait(wait_millis);
+        node.call(node.client, "");
+        let actions: Vec<_> = std::iter::from_fn(|| node.shard.next_action()).collect();
+        assert_eq!(actions.contains(&Action::Close(subscriber)), is_closed);
+    }
+}

@@ -69,6 +69,25 @@ pub struct Events {
     pub classes: Option<EventClasses>,
     /// The events, in order.
     pub collected: Vec<KeyEvent>,
+    /// The size of all reported events, including those that were dropped.
+    reported_bytes: usize,
+}
+
+impl Events {
+    /// Later events of an execution are dropped. A script can report any number of them.
+    const BYTES_MAX: usize = 32 << 20;
+
+    /// Whether an event was reported since the last [`Self::take`].
+    #[inline]
+    pub fn has_reports(&self) -> bool {
+        self.reported_bytes > 0
+    }
+
+    /// Removes the collected events. Also returns whether any were dropped.
+    pub fn take(&mut self) -> (Vec<KeyEvent>, bool) {
+        let has_dropped = std::mem::take(&mut self.reported_bytes) > Self::BYTES_MAX;
+        (std::mem::take(&mut self.collected), has_dropped)
+    }
 }
 
 /// What one command has done, as far as its events depend on it.
@@ -95,7 +114,10 @@ impl Keyspace<'_> {
             && changes.events.classes.is_some_and(|classes| classes.contains(class))
             && database != Database::SYSTEM
         {
-            changes.events.collected.push(KeyEvent { name, database, key: key.to_vec() });
+            changes.events.reported_bytes += size_of::<KeyEvent>() + key.len();
+            if changes.events.reported_bytes <= Events::BYTES_MAX {
+                changes.events.collected.push(KeyEvent { name, database, key: key.to_vec() });
+            }
         }
     }
 

@@ -61,6 +61,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(20);
 /// After this time without a quorum, publishers elsewhere skip this node and cannot tell it.
 const NO_QUORUM_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// The least time between two disconnects for missed notifications. One failure causes thousands of
+/// elections, and a client that is disconnected for each would give up.
+const MISSED_EVENTS_INTERVAL: Duration = Duration::from_secs(5);
+
 const NO_REDIRECT_TARGET_ERROR: &[u8] = b"-ERR The client ID you want redirect to does not exist. \
     It must be a client of the same node.\r\n";
 
@@ -98,6 +102,9 @@ pub(crate) struct Messaging {
     directory_eras: Vec<Option<Era>>,
     last_tick: Option<Moment>,
     had_quorum_at: Moment,
+    /// A MISSED-EVENTS has arrived since the subscribers of notifications were last closed.
+    has_missed_events: bool,
+    event_subscribers_closed_at: Option<Moment>,
 }
 
 impl Messaging {
@@ -233,7 +240,8 @@ impl Messaging {
                 reply.raw(READY);
             }
             (b"MISSED-EVENTS", 1) => {
-                cut_off(io, self.subscriptions.event_subscribers(), &mut self.missed);
+                self.has_missed_events = true;
+                self.close_event_subscribers_if_due(io);
                 reply.raw(READY);
             }
             (b"NAMES", 3) => {
@@ -308,6 +316,7 @@ impl Messaging {
         if std::mem::take(&mut io.slots.publications.may_lack_events) {
             self.publisher.deliveries.report_missed_events(io);
         }
+        self.close_event_subscribers_if_due(io);
         let answers = &mut io.connections.task_queue.messaging_answers;
         io.forwarder.direct.tick(io.slots, io.env, answers);
         self.blocked.tick(io);
@@ -326,6 +335,14 @@ impl Messaging {
 
     fn close_subscribers(&mut self, io: &mut MessagingIo<'_>) {
         cut_off(io, self.subscriptions.subscribers.iter().copied(), &mut self.missed);
+    }
+
+    fn close_event_subscribers_if_due(&mut self, io: &mut MessagingIo<'_>) {
+        let is_long_ago = |at| io.now().since(at) >= MISSED_EVENTS_INTERVAL;
+        if self.has_missed_events && self.event_subscribers_closed_at.is_none_or(is_long_ago) {
+            (self.has_missed_events, self.event_subscribers_closed_at) = (false, Some(io.now()));
+            cut_off(io, self.subscriptions.event_subscribers(), &mut self.missed);
+        }
     }
 
     /// The next client to disconnect.

@@ -63,7 +63,7 @@ impl Slots {
         let group = self.local_slots[slot_index].group.as_ref()?;
         let awaited =
             version_required_for_reply(group, env.context.settings.acks, self.feed.disk.as_deref());
-        if !self.scratch.changes.events.collected.is_empty() {
+        if self.scratch.changes.events.has_reports() {
             self.publish_events(env, slot, awaited);
         }
         awaited

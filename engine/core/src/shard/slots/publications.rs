@@ -51,7 +51,7 @@ pub(crate) struct Publications {
     uncommitted: Slab<Publication>,
     /// Those to publish now, in commit order within each slot.
     pub(crate) committed: VecDeque<Publication>,
-    /// This shard has replaced a failed leader, which may not have sent its last notifications.
+    /// Events may be lost: an execution had too many, or this shard replaced a failed leader.
     pub(crate) may_lack_events: bool,
     /// The number of each slot's publications that are not delivered yet.
     unfinished: BTreeMap<Slot, usize>,
@@ -103,7 +103,12 @@ impl Slots {
     ) {
         let events = &mut self.scratch.changes.events;
         let (classes, mut messages) = (events.classes.unwrap_or_default(), Vec::new());
-        for KeyEvent { name, database, key } in std::mem::take(&mut events.collected) {
+        let (collected, has_dropped) = events.take();
+        self.publications.may_lack_events |= has_dropped;
+        if collected.is_empty() {
+            return;
+        }
+        for KeyEvent { name, database, key } in collected {
             let mut add = |prefix: &str, suffix: &[u8], payload: &[u8]| {
                 let channel = [format!("__{prefix}@{database}__:").as_bytes(), suffix].concat();
                 let (kind, payload) = (TopicKind::Channel, payload.to_vec());

@@ -17,7 +17,7 @@ impl Keyspace<'_> {
         self.tables.select(selected);
         if let Some(changes) = &mut self.changes {
             changes.clear();
-            changes.events.collected.clear();
+            changes.events.take();
         }
         (self.dirty, self.expired_key_count) = (false, 0);
     }
