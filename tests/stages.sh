@@ -171,6 +171,7 @@ stage_simulator() {
   cargo test --locked --config tests/sim/optimized.toml \
     --features few-slots --test simulated --test replicated --test operating -- --include-ignored
   "$target/debug/sim" slots --seeds 48
+  "$target/debug/sim" messaging --seeds 32
 }
 
 # released_program COMMIT prints the path of that release's piccolo, which is built once.

@@ -74,7 +74,9 @@ impl ChangeFeed {
     /// The standing requests, which consume the feed from now on.
     pub(super) fn standing_requests(&mut self, hasher: KeyHasher) -> &mut StandingRequests {
         self.has_consumers = true;
-        self.standing.get_or_insert_with(|| Box::new(StandingRequests::new(hasher)))
+        let standing = self.standing.get_or_insert_with(|| Box::new(StandingRequests::new(hasher)));
+        standing.hasher = hasher;
+        standing
     }
 
     pub(super) fn drop_standing_requests(&mut self) {

@@ -73,7 +73,8 @@ enum Subject {
 /// The standing requests at one shard.
 #[derive(Debug)]
 pub(super) struct StandingRequests {
-    hasher: KeyHasher,
+    /// Changes when the node enters its cluster, which a PREFIX can precede.
+    pub(super) hasher: KeyHasher,
     requests: BTreeMap<RequestKey, Standing>,
     pub(super) waiters: Waiters,
     trackers: BTreeSet<(KeyId, RequestKey)>,
