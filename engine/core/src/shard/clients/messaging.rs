@@ -61,6 +61,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(20);
 /// After this time without a quorum, publishers elsewhere skip this node and cannot tell it.
 const NO_QUORUM_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// What a round of [`Messaging::run`] costs of the turn's budget, so that every turn ends.
+const BUDGET_BYTES_PER_ROUND: usize = 256;
+
 /// The least time between two disconnects for missed notifications. One failure causes thousands of
 /// elections, and a client that is disconnected for each would give up.
 const MISSED_EVENTS_INTERVAL: Duration = Duration::from_secs(5);
@@ -113,7 +116,9 @@ impl Messaging {
         while let Some((client, pushes)) = self.closed.pop() {
             self.release(io, client, pushes);
         }
+        io.slots.renew_turn_budget();
         loop {
+            io.slots.charge_turn(BUDGET_BYTES_PER_ROUND);
             self.blocked.run(io);
             io.slots.answer_standing_requests(io.env);
             io.forwarder.deliver_same_shard_answers(io.connections, io.slots, io.env);

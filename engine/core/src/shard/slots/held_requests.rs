@@ -84,6 +84,11 @@ impl Slots {
         self.held_requests.budget.spend(bytes);
     }
 
+    /// Gives the next part of the turn a budget of its own.
+    pub(crate) fn renew_turn_budget(&mut self) {
+        self.held_requests.budget.reset();
+    }
+
     /// Resumes the held requests of slots whose state has changed, or that waited for a later turn.
     /// Also renews the turn's reply budget.
     #[inline]

@@ -193,9 +193,9 @@ impl Tracking {
         if readers.is_empty() {
             // The leader keeps the TRACK after a write that this shard has sent.
             if write == 0 {
-                io.forwarder.direct.forget(*request)
+                io.forwarder.direct.forget(*request);
             } else {
-                io.cancel(*request)
+                io.cancel(*request);
             }
             self.remove(number);
         }
