@@ -315,6 +315,10 @@ impl World {
         };
         let is_unblocked = matches!(&reply, Value::Error(text) if text.starts_with("UNBLOCKED "));
         let reply = if is_unblocked { Value::Array(None) } else { reply };
+        // The node may have closed the target of a REDIRECT, which the client has yet to notice.
+        if matches!(&reply, Value::Error(text) if text.contains("redirect to does not exist")) {
+            return;
+        }
         let fate = Fate::of(&reply, &mut self.messaging.findings);
         match request {
             Request::Other => {}
