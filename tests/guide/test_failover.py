@@ -21,12 +21,11 @@ FLAGS = ["--shards=1", "--pin=off"]
 
 # For each line of input, these print the value of a key and the id of the node that they use.
 IN_PYTHON = """
-import sys, redis
-from redis.backoff import ConstantBackoff, NoBackoff
-from redis.retry import Retry
+import sys
 {}
 for _ in sys.stdin:
-    print(client.get("k").decode(), client.info("server")["piccolo_node"], flush=True)
+    value = retried(lambda: client.get("k"))
+    print(value.decode(), client.info("server")["piccolo_node"], flush=True)
 """
 IN_JAVASCRIPT = """
 import {{ createInterface }} from "node:readline";
@@ -104,6 +103,17 @@ def test_sentinel_clients_survive_their_node(reader: Reader, nodes: list[Node]) 
         client.call_patiently("GET", "k")
     for program in programs:
         assert ask(program) in [["v", other] for other in others]
+
+
+def test_a_blocked_sentinel_client_survives_its_node(reader: Reader, nodes: list[Node]) -> None:
+    first, second, _ = (connect(reader, node.port) for node in nodes)
+    [example] = examples("python", nodes)
+    pop = 'print(retried(lambda: client.blpop("jobs", 0))[1].decode())'
+    program = start(reader, "python", example + pop)
+    assert until(PATIENCE, lambda: "blocked_clients:1" in str(first.call("INFO", "clients")))
+    nodes[0].kill()
+    second.call_patiently("RPUSH", "jobs", "job")
+    assert program.communicate()[0] == "job\n"
 
 
 def test_a_node_reports_a_lost_member_and_names_no_master_alone(
