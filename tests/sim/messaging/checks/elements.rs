@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use piccolo_core::shard::DEADLINE;
 use piccolo_schema::time::Moment;
 
 use super::{Fate, Findings};
@@ -134,7 +135,9 @@ impl Elements {
             let state = || format!("{number} {element:?}, {ready} ready, {claimed} claimed");
             let mut is_excused = |effect| {
                 let could_take = |it: &&mut Unanswered| {
-                    let died_later = it.node_died_at.is_some_and(|at| at >= element.sent_at);
+                    // A take can reach its leader, or wait there, after its node has died.
+                    let died_later =
+                        it.node_died_at.is_some_and(|at| at + DEADLINE >= element.sent_at);
                     (it.key, it.wait.effect) == (element.key, effect)
                         && it.wait.count > 0
                         && (effect == Effect::Claim || died_later)

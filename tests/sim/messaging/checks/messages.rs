@@ -117,7 +117,11 @@ impl Messages {
                 let is_abandoned = message.acknowledged_at.is_some_and(|at| {
                     at.since(message.sent_at) > SKIP_TIME_MIN && at > subscriber.open_at
                 });
-                let is_other = |it: &usize| self.sent[*it].connection != message.connection;
+                // A slot's leader sends an atomic message, not its connection's shard.
+                let is_other = |it: &usize| {
+                    let other = &self.sent[*it];
+                    other.connection != message.connection || other.is_atomic || message.is_atomic
+                };
                 if is_abandoned && overtaker.is_some_and(is_other) {
                     findings.count("P3: late messages before a close", 1);
                     continue;
