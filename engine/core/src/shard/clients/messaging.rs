@@ -41,7 +41,7 @@ use super::reply_order::ReplyTo;
 use super::session::Session;
 use crate::shard::mesh::direct::{READY, number_at, with_args};
 use crate::shard::slots::Slots;
-use crate::shard::slots::publications::Publication;
+use crate::shard::slots::publications::{Leadership, Publication};
 use crate::shard::slots::standing::ClientsRequest;
 use crate::shard::transport::ConnectionId;
 use blocking::{BlockedClients, EndOfWait};
@@ -160,12 +160,16 @@ impl Messaging {
     }
 
     fn run_publisher(&mut self, io: &mut MessagingIo<'_>) {
-        let Self { publisher, subscriptions, fan_out, .. } = self;
+        let Self { publisher, subscriptions, fan_out, missed, .. } = self;
         while let Some(publication) = io.slots.publications.committed.pop_front() {
-            let Publication { slot, messages, target, reply } = publication;
-            publisher.publish(io, (Origin::Slot(slot), messages, None), target, reply);
+            let Publication { leadership, messages, target, reply } = publication;
+            let origin = (Origin::Slot(leadership.slot), Some(leadership));
+            publisher.publish(io, origin, (messages, None), target, reply);
         }
-        publisher.run(io, |io, message| {
+        publisher.run(io, |io, message, leadership| {
+            if leadership.is_some_and(|it| fan_out.is_overtaken(it)) {
+                cut_off(io, subscriptions.subscribers.iter().copied(), missed);
+            }
             let topic = (message.kind, &message.channel[..]);
             fan_out.deliver(io, subscriptions, topic, Some(&message.payload))
         });
@@ -191,7 +195,7 @@ impl Messaging {
             Purpose::Unregister => self.subscriptions.on_removal_answer(index, bytes),
             Purpose::Lookup => self.publisher.on_lookup_answer(io, index, bytes),
             Purpose::Delivery => deliveries.on_answer(io.now(), index, request, answer),
-            Purpose::Missed => deliveries.on_missed_answer(index, request, is_lost),
+            Purpose::Missed => deliveries.on_missed_answer(io, index, request, is_lost),
             Purpose::MissedEvents => deliveries.on_missed_events_answer(index, is_lost),
             Purpose::Query => {
                 if let Some((client, merged)) = self.queries.on_answer(index, answer) {
@@ -228,8 +232,12 @@ impl Messaging {
         let kind_at = |index| TopicKind::from_tag(args.get(index)).unwrap_or(TopicKind::Channel);
         let topics_at = |index| &self.subscriptions.topics[kind_at(index) as usize];
         match (args.get(0), args.len()) {
-            (b"DELIVER", 5) => {
+            (b"DELIVER", 6) => {
                 let is_new = self.fan_out.is_new(request.source, number_at(args, 1));
+                let leadership = Leadership::decode(args.get(5)).filter(|_| is_new);
+                if leadership.is_some_and(|it| self.fan_out.is_overtaken(it)) {
+                    cut_off(io, self.subscriptions.subscribers.iter().copied(), &mut self.missed);
+                }
                 let (topic, payload) = ((kind_at(2), args.get(3)), is_new.then(|| args.get(4)));
                 reply.count(self.fan_out.deliver(io, &self.subscriptions, topic, payload));
             }

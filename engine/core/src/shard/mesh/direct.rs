@@ -12,7 +12,7 @@
 //! | `PREFIX prefix` | [`READY`]; then for each change the writer and the key, or [`FLUSHED`] |
 //! | `CANCEL id` | none; drops a standing request |
 //! | `PING` | [`READY`] |
-//! | `DELIVER seq tag channel payload` | the number of receivers |
+//! | `DELIVER seq tag channel payload leadership` | the number of receivers |
 //! | `MISSED [shard]` | [`READY`]; the shard closes its subscribers, or tells the named one to |
 //! | `MISSED-EVENTS` | [`READY`]; the shard closes its subscribers of keyspace notifications |
 //! | `NAMES tag pattern`, `NUMSUB tag [channel]...` | the shard's part of PUBSUB |

@@ -9,7 +9,7 @@ use std::time::Duration;
 use piccolo_command::pubsub::{Message, TopicKind, directory};
 use piccolo_ring::group::Lane;
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::{NodeId, Slot, Version};
+use piccolo_schema::ids::{Era, NodeId, Slot, Term, Version};
 use piccolo_schema::link::Outcome;
 use piccolo_schema::slot_message::SlotMessage;
 use piccolo_schema::time::Moment;
@@ -36,10 +36,32 @@ pub(crate) enum ReplyTarget {
     Client(ConnectionId, u64),
 }
 
+/// One term of one slot. A leader sends its own messages in order, so a receiver needs only this to
+/// notice a message that a later leader's has overtaken.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Leadership {
+    pub(crate) slot: Slot,
+    pub(crate) term: (Era, Term),
+}
+
+impl Leadership {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let Self { slot, term: (era, term) } = self;
+        [&slot.number().to_le_bytes()[..], &era.0.to_le_bytes(), &term.0.to_le_bytes()].concat()
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (slot, rest) = bytes.split_first_chunk()?;
+        let (era, term) = rest.split_first_chunk()?;
+        let term = (Era(u64::from_le_bytes(*era)), Term(u32::from_le_bytes(term.try_into().ok()?)));
+        Some(Self { slot: Slot::new(u16::from_le_bytes(*slot))?, term })
+    }
+}
+
 /// The messages of one execution, and its reply.
 #[derive(Debug)]
 pub(crate) struct Publication {
-    pub(crate) slot: Slot,
+    pub(crate) leadership: Leadership,
     pub(crate) messages: Vec<Message>,
     pub(crate) target: ReplyTarget,
     pub(crate) reply: Vec<u8>,
@@ -90,7 +112,7 @@ impl Slots {
         reply: Vec<u8>,
     ) {
         let (slot, messages) = (self.slot_at(slot_index), self.scripts.published.take());
-        self.publish_when_committed(env, awaited, Publication { slot, messages, target, reply });
+        self.publish_when_committed(env, (slot, awaited), messages, target, reply);
     }
 
     /// Queues the keyspace notifications for the collected events.
@@ -121,19 +143,29 @@ impl Slots {
                 add("keyevent", name.as_bytes(), &key);
             }
         }
-        let (target, reply) = (ReplyTarget::Nobody, Vec::new());
-        self.publish_when_committed(env, awaited, Publication { slot, messages, target, reply });
+        self.publish_when_committed(
+            env,
+            (slot, awaited),
+            messages,
+            ReplyTarget::Nobody,
+            Vec::new(),
+        );
     }
 
     fn publish_when_committed(
         &mut self,
         env: &mut ShardEnv,
-        awaited: Option<Version>,
-        publication: Publication,
+        (slot, awaited): (Slot, Option<Version>),
+        messages: Vec<Message>,
+        target: ReplyTarget,
+        reply: Vec<u8>,
     ) {
         env.context.uses_messaging = true;
-        *self.publications.unfinished.entry(publication.slot).or_default() += 1;
-        let slot_index = self.slot_index(publication.slot);
+        *self.publications.unfinished.entry(slot).or_default() += 1;
+        let slot_index = self.slot_index(slot);
+        let term = self.group(slot).map(|group| (group.era(), group.term())).unwrap_or_default();
+        let leadership = Leadership { slot, term };
+        let publication = Publication { leadership, messages, target, reply };
         let address = ReturnAddress::Publication(self.publications.uncommitted.insert(publication));
         let requester = Requester { shard: env.context.index, address };
         let queue = &mut self.local_slots[slot_index].pending_replies;
@@ -158,7 +190,7 @@ impl Slots {
         if let ReplyTarget::Requester(to) = publication.target {
             env.answer(to, it);
         }
-        self.on_publication_finished(env, publication.slot);
+        self.on_publication_finished(env, publication.leadership.slot);
     }
 
     /// One of the slot's publications is delivered, or dropped.

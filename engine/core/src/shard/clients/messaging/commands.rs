@@ -210,7 +210,8 @@ impl Messaging {
             let target = ReplyTarget::Client(client, io.reserve_reply(client).reply_seq);
             self.publisher.publish(
                 io,
-                (Origin::Client(client), messages, receivers),
+                (Origin::Client(client), None),
+                (messages, receivers),
                 target,
                 Vec::new(),
             );

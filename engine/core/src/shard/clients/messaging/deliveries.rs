@@ -12,6 +12,7 @@ use bytes::Bytes;
 use piccolo_command::pubsub::Message;
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::value;
+use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 use slab::Slab;
 
@@ -19,6 +20,7 @@ use super::io::MessagingIo;
 use super::owner::Purpose;
 use super::publisher::MessageId;
 use crate::shard::clients::forwarding::direct::Target;
+use crate::shard::slots::publications::Leadership;
 use crate::shard::task::encode_command;
 
 /// Unanswered bytes above which a shard is skipped.
@@ -68,8 +70,9 @@ pub(super) struct Deliveries {
     receivers: Slab<Receiver>,
     index_by_address: BTreeMap<ShardAddress, usize>,
     last_seq: u64,
-    /// The deliveries that have ended, each with its number of subscribers.
-    pub(super) ended: VecDeque<(MessageId, usize)>,
+    /// The deliveries that have ended, each with its number of subscribers. `None` if subscribers
+    /// may have missed the message without being told.
+    pub(super) ended: VecDeque<(MessageId, Option<usize>)>,
 }
 
 impl Deliveries {
@@ -79,7 +82,7 @@ impl Deliveries {
         &mut self,
         io: &mut MessagingIo<'_>,
         id: MessageId,
-        message: &Message,
+        (message, leadership): (&Message, Option<Leadership>),
         shards: &[ShardAddress],
     ) -> usize {
         let (own, mut body, mut count) = (io.own_address(), None, 0);
@@ -90,11 +93,15 @@ impl Deliveries {
             receiver.flush(io, index);
             if receiver.has_missed || receiver.bytes > UNANSWERED_BYTES_MAX || is_down(io, *shard) {
                 (receiver.has_missed, receiver.needs_relay) = (true, true);
+                self.ended.push_back((id, count_of_skipped(io, *shard)));
+                count += 1;
                 continue;
             }
             let body: &Bytes = body.get_or_insert_with(|| {
                 let (Message { kind, channel, payload, .. }, seq) = (message, seq.to_string());
-                encode_command(&[b"DELIVER", seq.as_bytes(), kind.tag(), channel, payload]).into()
+                let leadership = leadership.map(Leadership::encode).unwrap_or_default();
+                let seq = seq.as_bytes();
+                encode_command(&[b"DELIVER", seq, kind.tag(), channel, payload, &leadership]).into()
             });
             if receiver.unanswered.is_empty() {
                 receiver.progress_at = io.now();
@@ -164,18 +171,25 @@ impl Deliveries {
         if let Some(Delivery { message, body, .. }) = receiver.unanswered.pop_front() {
             receiver.sent_count -= 1;
             (receiver.bytes, receiver.progress_at) = (receiver.bytes - body.len(), now);
-            self.ended.push_back((message, value::integer(answer).unwrap_or(0) as usize));
+            self.ended.push_back((message, Some(value::integer(answer).unwrap_or(0) as usize)));
         }
     }
 
-    pub(super) fn on_missed_answer(&mut self, index: usize, id: u64, is_lost: bool) {
+    pub(super) fn on_missed_answer(
+        &mut self,
+        io: &MessagingIo<'_>,
+        index: usize,
+        id: u64,
+        is_lost: bool,
+    ) {
         if let Some(receiver) = self.receivers.get_mut(index)
             && receiver.missed_request.take_if(|sent| *sent == id).is_some()
         {
             receiver.has_missed |= is_lost;
             if is_lost {
                 // These follow the gap, and would be sent again before the next MISSED.
-                self.ended.extend(receiver.unanswered.drain(..).map(|it| (it.message, 0)));
+                let count = count_of_skipped(io, receiver.address);
+                self.ended.extend(receiver.unanswered.drain(..).map(|it| (it.message, count)));
                 (receiver.sent_count, receiver.bytes) = (0, 0);
             }
         }
@@ -192,7 +206,7 @@ impl Deliveries {
             if !receiver.unanswered.is_empty() && (is_late || is_down(io, receiver.address)) {
                 for Delivery { message, request, .. } in receiver.unanswered.drain(..) {
                     io.forwarder.direct.forget(request);
-                    self.ended.push_back((message, 0));
+                    self.ended.push_back((message, count_of_skipped(io, receiver.address)));
                 }
                 (receiver.sent_count, receiver.bytes) = (0, 0);
                 (receiver.has_missed, receiver.needs_relay) = (true, true);
@@ -237,16 +251,36 @@ impl Receiver {
     }
 }
 
-/// Asks a few other nodes to send MISSED to a shard, unless its node is known to be dead.
+/// The number of subscribers to report for a skipped shard. `None` if MISSED may never reach it,
+/// because this node has stopped or is cut off.
+fn count_of_skipped(io: &MessagingIo<'_>, shard: ShardAddress) -> Option<usize> {
+    // The directory can name a node of an earlier run of the cluster.
+    let is_member = io.env.context.members.node(shard.node).is_some();
+    let is_running = is_member && !has_exited(io, shard.node);
+    let can_tell = io.can_reach(shard.node) || relays_to(io, shard).next().is_some();
+    (!is_running || can_tell && !has_exited(io, io.env.context.me)).then_some(0)
+}
+
+/// Whether a node is known to be dead, stopped or removed.
+fn has_exited(io: &MessagingIo<'_>, node: NodeId) -> bool {
+    let members = &io.env.context.members;
+    members.node(node).is_some_and(|member| !member.state.is_live())
+        || members.gone.contains(&node)
+        || members.over.contains(&node)
+}
+
+/// The nodes that can be asked to pass MISSED on to a shard.
+fn relays_to(io: &MessagingIo<'_>, shard: ShardAddress) -> impl Iterator<Item = NodeId> {
+    io.env.peers.ids().filter(move |node| *node != shard.node && io.can_reach(*node))
+}
+
+/// Asks a few other nodes to send MISSED to a shard, unless its node has exited.
 fn relay_missed(io: &mut MessagingIo<'_>, shard: ShardAddress) {
-    if io.env.context.members.node(shard.node).is_some_and(|member| !member.state.is_live())
-        || io.env.context.members.gone.contains(&shard.node)
-    {
+    if has_exited(io, shard.node) {
         return;
     }
-    let others = io.env.peers.ids().filter(|node| *node != shard.node && io.can_reach(*node));
     let body = encode_command(&[b"MISSED", &shard.encode()]);
-    for node in others.take(RELAYS_MAX).collect::<Vec<_>>() {
+    for node in relays_to(io, shard).take(RELAYS_MAX).collect::<Vec<_>>() {
         io.send(Purpose::Missed.of(u64::MAX), Target::Once(ShardAddress { node, shard: 0 }), &body);
     }
 }

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use piccolo_command::glob;
 use piccolo_command::pubsub::TopicKind;
 use piccolo_resp::Reply;
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{Era, NodeId, Slot, Term};
 use piccolo_schema::time::Moment;
 
 use super::io::MessagingIo;
 use super::subscriptions::Subscriptions;
 use crate::shard::clients::connection::Connections;
 use crate::shard::mesh::work::RequestingShard;
+use crate::shard::slots::publications::Leadership;
 use crate::shard::transport::ConnectionId;
 
 /// A client with more unread bytes gets no further push, and is closed. These are Redis' limits.
@@ -30,6 +31,8 @@ const SHARED_PAYLOAD_BYTES_MIN: usize = 16 << 10;
 pub(crate) struct FanOut {
     /// The sequence number of the last message from each shard, to drop repeated ones.
     last_seq_by_sender: BTreeMap<(NodeId, u16), u64>,
+    /// The latest term in which each slot has sent a message to this shard.
+    last_term_by_slot: BTreeMap<Slot, (Era, Term)>,
     /// Since when each client has been above the soft limit.
     above_soft_limit: BTreeMap<ConnectionId, Moment>,
     /// Clients to disconnect because they do not read.
@@ -45,6 +48,13 @@ impl FanOut {
         let is_new = seq > *last;
         *last = seq.max(*last);
         is_new
+    }
+
+    /// Records the term of a slot's message. Returns true if a later leader's has arrived before.
+    pub(super) fn is_overtaken(&mut self, Leadership { slot, term }: Leadership) -> bool {
+        let last = self.last_term_by_slot.entry(slot).or_insert(term);
+        *last = term.max(*last);
+        term < *last
     }
 
     /// Pushes a message to each subscriber, and returns their number. Without a payload it only

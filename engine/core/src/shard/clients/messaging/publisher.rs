@@ -18,7 +18,8 @@ use super::deliveries::Deliveries;
 use super::io::{LeaderRequest, MessagingIo};
 use super::owner::Purpose;
 use crate::shard::clients::reply_order::ReplyTo;
-use crate::shard::slots::publications::ReplyTarget;
+use crate::shard::mesh::error::ClusterError;
+use crate::shard::slots::publications::{Leadership, ReplyTarget};
 use crate::shard::transport::ConnectionId;
 
 /// The most channels in one lookup.
@@ -59,6 +60,8 @@ struct Outgoing {
 #[derive(Debug)]
 struct Batch {
     origin: Origin,
+    /// `None` for PUBLISH.
+    leadership: Option<Leadership>,
     messages: Vec<Outgoing>,
     bytes: usize,
     unresolved_count: usize,
@@ -111,7 +114,8 @@ impl Publisher {
     pub(super) fn publish(
         &mut self,
         io: &mut MessagingIo<'_>,
-        (origin, messages, receivers): (Origin, Vec<Message>, Option<Receivers>),
+        (origin, leadership): (Origin, Option<Leadership>),
+        (messages, receivers): (Vec<Message>, Option<Receivers>),
         target: ReplyTarget,
         reply: Vec<u8>,
     ) {
@@ -136,6 +140,7 @@ impl Publisher {
         let messages: Vec<Outgoing> = messages.into_iter().enumerate().map(outgoing).collect();
         self.batches.insert(Batch {
             origin,
+            leadership,
             unresolved_count: if is_resolved { 0 } else { messages.len() },
             messages,
             bytes,
@@ -157,7 +162,7 @@ impl Publisher {
     pub(super) fn run(
         &mut self,
         io: &mut MessagingIo<'_>,
-        mut deliver_here: impl FnMut(&mut MessagingIo<'_>, &Message) -> usize,
+        mut deliver_here: impl FnMut(&mut MessagingIo<'_>, &Message, Option<Leadership>) -> usize,
     ) {
         while let Some((slot, ids)) = self.to_look_up.pop_first() {
             for ids in ids.chunks(CHANNELS_PER_LOOKUP) {
@@ -182,7 +187,7 @@ impl Publisher {
         &mut self,
         io: &mut MessagingIo<'_>,
         origin: Origin,
-        deliver_here: &mut impl FnMut(&mut MessagingIo<'_>, &Message) -> usize,
+        deliver_here: &mut impl FnMut(&mut MessagingIo<'_>, &Message, Option<Leadership>) -> usize,
     ) -> bool {
         while let Some(state) = self.origins.get_mut(&origin)
             && let Some(&index) = state.waiting.front()
@@ -194,10 +199,11 @@ impl Publisher {
                 let Outgoing { message, receivers, received_count } = outgoing;
                 has_copied = receivers.contains(&io.own_address());
                 if has_copied {
-                    *received_count += deliver_here(io, message);
+                    *received_count += deliver_here(io, message, batch.leadership);
                 }
+                let id = (index, batch.started_count);
                 batch.undelivered_count +=
-                    self.deliveries.send(io, (index, batch.started_count), message, receivers);
+                    self.deliveries.send(io, id, (message, batch.leadership), receivers);
                 batch.started_count += 1;
             }
             if batch.started_count == batch.messages.len() {
@@ -241,7 +247,10 @@ impl Publisher {
     pub(super) fn collect_deliveries(&mut self, io: &mut MessagingIo<'_>) {
         while let Some(((index, position), count)) = self.deliveries.ended.pop_front() {
             let batch = &mut self.batches[index];
-            batch.messages[position].received_count += count;
+            match count {
+                Some(count) => batch.messages[position].received_count += count,
+                None => batch.reply = ClusterError::OutcomeUnknown.reply(),
+            }
             batch.undelivered_count -= 1;
             self.finish_if_delivered(io, index);
         }
