@@ -172,6 +172,8 @@ stage_simulator() {
     --features few-slots --test simulated --test replicated --test operating -- --include-ignored
   "$target/debug/sim" slots --seeds 48
   "$target/debug/sim" messaging --seeds 32
+  # A node that has stopped cannot deliver a message.
+  "$target/debug/sim" messaging --seeds 1 --from 273
 }
 
 # released_program COMMIT prints the path of that release's piccolo, which is built once.
