@@ -178,7 +178,7 @@ impl Take<'_> {
 }
 
 impl Blocking {
-    /// The `place` argument of [`return_elements`]; `None` if the command removes no elements from
+    /// The `place` argument of `return_elements`; `None` if the command removes no elements from
     /// the database.
     pub fn return_place(&self) -> Option<&'static [u8]> {
         Some(match (self.awaited, self.pops_from?) {

@@ -1,5 +1,5 @@
 //! The subscriptions of this shard's clients, and their entries in the
-//! [directory](piccolo_command::pubsub::directory).
+//! [directory].
 //!
 //! SUBSCRIBE is confirmed once the directory has committed this shard's entry, so every later
 //! PUBLISH finds it. UNSUBSCRIBE is confirmed at once, and the entry is removed in the background.
