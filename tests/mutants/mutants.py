@@ -237,7 +237,7 @@ ORDERING = [
            " || before.redirect_round != sent.redirect_round", "",
            ordering("a_command_waits_for_an_earlier_one_of_an_earlier_round")),
     Mutant("the order check misses the end of a round", SHARD + "clients/forwarding.rs",
-           " + self.requests.redirect_rounds.ended", "",
+           " + self.requests.redirect_rounds.ended_round_count", "",
            ordering("a_command_waits_for_an_earlier_one_of_an_earlier_round")),
     Mutant("the order check misses a local election", SHARD + "slots/routes.rs",
            "self.change_count + self.handled_here_change_count", "self.change_count",

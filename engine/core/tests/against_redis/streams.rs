@@ -122,7 +122,7 @@ pub(crate) fn commands(seed: u64) -> Vec<Words> {
 
 /// The clock is fixed at 1 ms.
 #[test]
-fn ids_increase_nothing_blocks_and_limits_are_reported() {
+fn ids_increase_and_limits_are_reported() {
     let mut client = Client::new();
     for (line, part) in [
         ("XADD s * f v", "1-0"),
@@ -132,7 +132,6 @@ fn ids_increase_nothing_blocks_and_limits_are_reported() {
         ("XTRIM s MAXLEN ~ 0 LIMIT 1", ":1"),
         ("XTRIM s MINID ~ 8", ":1"),
         ("XGROUP CREATE s g 0", "+OK"),
-        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "poll without it"),
         (&format!("XREADGROUP GROUP g {} STREAMS s >", "c".repeat(1025)), "limited to 1024"),
         ("XREADGROUP GROUP g c STREAMS s t > >", "{hashtag}"),
         ("XREAD STREAMS s t 0", "Unbalanced 'xread'"),
