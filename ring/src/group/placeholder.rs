@@ -134,7 +134,11 @@ impl Group {
         // A vote that only this replica has passed on changes the voters, and not the version.
         let differs =
             *config != self.config && self.vote_reservation != VoteReservation::PassedToSuccessor;
-        let is_other = config.version == self.config.version && differs;
+        // One config change cannot turn a voter into a learner.
+        let demotes = || config.learners.iter().any(|node| self.config.has_voter(*node));
+        let is_other = differs
+            && (config.version == self.config.version
+                || config.version == self.config.version + 1 && demotes());
         self.config_committed() && (config.version < self.config.version || is_other)
     }
 

@@ -67,6 +67,10 @@ fn only_a_committed_config_can_have_diverged() {
     let mut other = config.clone();
     other.voters[2] = id(4);
     assert!(follower.has_diverged_from(&other));
+    other.version += 1;
+    assert!(!follower.has_diverged_from(&other));
+    other.learners.push(other.voters.remove(1));
+    assert!(follower.has_diverged_from(&other), "one change cannot make a voter a learner");
 
     assert!(follower.pass_vote_to(id(3), &mut Vec::new()));
     assert!(!follower.has_diverged_from(&config), "only this replica has passed the vote on");
