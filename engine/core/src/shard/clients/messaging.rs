@@ -335,7 +335,7 @@ impl Messaging {
         self.blocked.tick(io);
         self.subscriptions.tick();
         self.publisher.tick(io);
-        self.tracking.prefixes.tick(io);
+        self.tracking.prefixes.tick(io, &mut self.tracking.invalidations, !is_cut_off);
         self.tracking.invalidations.tick(io);
         self.fan_out.tick(io.connections, now, |node| members.over.contains(&node));
     }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use piccolo_gossip::State;
 use piccolo_ring::group::{ANY_RING, Effect, Group, Lane, LeaseGrants, Step};
 use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
@@ -15,7 +16,7 @@ use piccolo_schema::slot_message::Records;
 use piccolo_schema::time::Now;
 
 use crate::shard::testing::{connect, single_shard};
-use crate::shard::{Action, ConnectionId, Control, Members, PeerView, Shard, task};
+use crate::shard::{Action, ConnectionId, Control, Members, NodeView, PeerView, Shard, task};
 
 /// The node that leads the slot at first.
 pub(super) const A: NodeId = NodeId(1);
@@ -114,6 +115,24 @@ impl Cluster {
         cluster.step(A, Step::Promote(B));
         assert!(cluster.group(A).config_committed() && cluster.group(B).has_vote());
         cluster
+    }
+
+    /// Tells `node` the states of `A`, `B` and `C`, as gossip would.
+    pub(super) fn set_states(&mut self, node: NodeId, states: [State; 3]) {
+        let view = |(id, state): (NodeId, State)| NodeView {
+            id,
+            name: id.0.to_string(),
+            client: address(id),
+            cluster_client: address(id),
+            peer: address(id),
+            state,
+            zone: String::new(),
+            weight: 1,
+            shards: 1,
+        };
+        let nodes = NODES.into_iter().zip(states).map(view).collect();
+        let members = Members { nodes, ..Members::clone(&self.shard(node).env.context.members) };
+        self.shard(node).control(Control::Members(Arc::new(members)));
     }
 
     /// Creates a slot with `node` as its only voter.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use piccolo_command::pubsub::directory;
+use piccolo_gossip::State::{Alive, Dead};
 use piccolo_ring::group::Step;
 use piccolo_schema::ids::NodeId;
 
@@ -305,4 +306,18 @@ fn a_waiter_with_a_count_leaves_the_element_that_is_reserved_for_an_earlier_one(
     assert_eq!(read(&mut cluster, second), "*2 $1 k *2 $1 c $1 b");
     cluster.resume(replies(A, C));
     assert_eq!(read(&mut cluster, first), "*2 $1 k $1 a");
+}
+
+#[test]
+fn a_broadcast_cache_is_flushed_every_second_while_an_unreachable_node_may_lead() {
+    let mut cluster = Cluster::with_paused(&[requests(C, B)]);
+    let client = cluster.client(C);
+    cluster.set_states(C, [Alive; 3]);
+    call(&mut cluster, client, "HELLO 3");
+    assert!(call(&mut cluster, client, "CLIENT TRACKING ON BCAST").starts_with("+OK"));
+    for (state, flushes) in [(Alive, 3), (Dead, 0)] {
+        cluster.set_states(C, [Alive, state, Alive]);
+        (0..60).for_each(|_| cluster.wait(TICK));
+        assert_eq!(read(&mut cluster, client).matches("invalidate _").count(), flushes);
+    }
 }

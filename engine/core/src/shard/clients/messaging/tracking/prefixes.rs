@@ -1,13 +1,16 @@
 //! The BCAST mode of tracking: each prefix stands at every reachable shard of the cluster.
 //!
 //! While a shard lacks the prefix, its changes are not reported. So the prefix's clients get the
-//! invalidation of all keys when a request is lost, and again when a shard confirms a later one.
+//! invalidation of all keys when a request is lost, again when a shard confirms a later one, and in
+//! between for as long as the shard may become the leader of a slot that this shard can read.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_resp::value;
+use piccolo_schema::time::Moment;
 
 use super::{Invalidations, PREFIXES_MAX};
 use crate::shard::clients::forwarding::direct::Target;
@@ -17,6 +20,9 @@ use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::direct::READY;
 use crate::shard::task::encode_command;
 use crate::shard::transport::ConnectionId;
+
+/// The time between two invalidations of all keys while an unreachable node may become a leader.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 struct Prefix {
@@ -41,6 +47,7 @@ pub(crate) struct Prefixes {
     unconfirmed: BTreeSet<u64>,
     /// The CLIENT TRACKING commands that wait until no request is unconfirmed.
     waiting_replies: Vec<ReplyTo>,
+    next_flush_at: Moment,
 }
 
 impl Prefixes {
@@ -90,12 +97,29 @@ impl Prefixes {
         self.reply_if_confirmed(io);
     }
 
-    /// Sends every prefix to the shards that have become reachable.
-    pub(crate) fn tick(&mut self, io: &mut MessagingIo<'_>) {
-        if !self.by_name.is_empty() {
-            let shards = io.reachable_shards();
-            for prefix in self.by_name.keys().cloned().collect::<Vec<_>>() {
-                self.send_missing(io, &prefix, &shards, true);
+    /// Sends every prefix to the shards that have become reachable, and invalidates all keys if an
+    /// unreachable node may change them. Without a quorum, a node that seems down may be running.
+    pub(crate) fn tick(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        invalidations: &mut Invalidations,
+        has_quorum: bool,
+    ) {
+        if self.by_name.is_empty() {
+            return;
+        }
+        let shards = io.reachable_shards();
+        for prefix in self.by_name.keys().cloned().collect::<Vec<_>>() {
+            self.send_missing(io, &prefix, &shards, true);
+        }
+        let members = &io.env.context.members;
+        let may_lead =
+            |node| !has_quorum || members.node(node).is_some_and(|it| it.state.is_live());
+        let unobserved = io.peer_shards(|node| !io.can_reach(node) && may_lead(node));
+        if !unobserved.is_empty() && io.now() >= self.next_flush_at {
+            self.next_flush_at = io.now() + FLUSH_INTERVAL;
+            for client in self.by_name.values().flat_map(|prefix| &prefix.clients) {
+                invalidations.add_flush(*client);
             }
         }
     }
