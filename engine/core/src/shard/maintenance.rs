@@ -64,8 +64,8 @@ impl Maintenance {
         }
     }
 
-    /// Handles a membership change: recovery reacts to it, and queued non-urgent migrations are
-    /// checked again. `before` is the previous membership.
+    /// Handles a membership change: recovery reacts to it, and the migrations that it may affect
+    /// are checked again. `before` is the previous membership.
     pub(crate) fn on_members_changed(
         &mut self,
         slots: &mut Slots,
@@ -73,9 +73,13 @@ impl Maintenance {
         before: &Members,
     ) {
         self.recovery.on_members_changed(slots, context, before);
-        self.migrations
-            .queue
-            .recheck_non_urgent(&mut slots.pending_checks.slots_to_check_for_migration);
+        let to_check = &mut slots.pending_checks.slots_to_check_for_migration;
+        self.migrations.queue.recheck_non_urgent(to_check);
+        // A leaving member that was a suspect is leaving again, with no new target placement.
+        let starts_leaving = |id| context.members.is_leaving(id) && !before.is_leaving(id);
+        if context.members.nodes.iter().any(|node| starts_leaving(node.id)) {
+            to_check.extend(slots.partition.slots());
+        }
     }
 
     /// Handles a new target placement: empties the migration queue, records quorum losses, and

@@ -1,5 +1,6 @@
 //! A change of leader: the writes that are in flight, and the replicas that are behind.
 
+use piccolo_gossip::State::{Alive, Leaving, Suspect};
 use piccolo_ring::group::ANY_RING;
 use piccolo_schema::slot_message::{Body, SlotMessage};
 
@@ -43,4 +44,15 @@ fn snapshots_after_a_missed_change(slot_bytes: usize) -> usize {
 #[test]
 fn a_follower_of_a_large_slot_that_is_one_change_behind_needs_no_snapshot() {
     assert_eq!([200_000, 1_200_000].map(snapshots_after_a_missed_change), [1, 0]);
+}
+
+#[test]
+fn a_leader_checks_its_slots_again_when_a_suspect_turns_out_to_be_leaving() {
+    let mut cluster = Cluster::new();
+    for (state, is_marked) in [(Suspect, false), (Leaving, true)] {
+        cluster.shard(A).slots.pending_checks.slots_to_check_for_migration.remove(slot());
+        cluster.set_states(A, [Alive, state, Alive]);
+        let marked = &cluster.shard(A).slots.pending_checks.slots_to_check_for_migration;
+        assert_eq!(marked.contains(slot()), is_marked, "{state:?}");
+    }
 }
