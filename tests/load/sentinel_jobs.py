@@ -76,6 +76,14 @@ def applications(python: Path) -> dict[str, Application]:
 
 
 class Worker(Server):
+    restart_count = 0
+
+    def restart_if_exited(self) -> None:
+        """As a supervisor would: Celery's worker can crash when its master is gone."""
+        if self.process.poll() is not None:
+            self.restart_count += 1
+            self.start()
+
     def executions(self) -> Counter[int]:
         """How often each job has run."""
         return Counter(map(int, re.findall(rb"done (\d+)\n", self.log.read_bytes())))
@@ -147,6 +155,7 @@ def run_jobs(
             producer.await_acknowledged(max(args.jobs, len(producer.acknowledged) + quarter))
         await_empty_queue(application, deployment.survivor(), worker)
         until(FINISH_SECONDS, lambda: producer.acknowledged <= worker.executions().keys())
+        print(f"the worker has exited {worker.restart_count} times", flush=True)
         return producer, worker.executions()
 
 
@@ -155,7 +164,8 @@ def await_empty_queue(application: Application, server: Server, worker: Worker) 
         client.call("SELECT", DATABASE)
 
         def is_empty() -> bool:
-            return worker.is_ready() and client.call_patiently("EXISTS", *application.keys) == b"0"
+            worker.restart_if_exited()
+            return client.call_patiently("EXISTS", *application.keys) == b"0"
 
         before = worker.executions().total()
         while not until(PATIENCE, is_empty):
