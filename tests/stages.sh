@@ -174,6 +174,7 @@ stage_simulator() {
   "$target/debug/sim" messaging --seeds 32
   # A node that has stopped cannot deliver a message.
   "$target/debug/sim" messaging --seeds 1 --from 273
+  "$target/debug/sim" transactions --seeds 12 --database 16
 }
 
 # released_program COMMIT prints the path of that release's piccolo, which is built once.

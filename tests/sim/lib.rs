@@ -25,6 +25,7 @@ pub mod status_check;
 pub mod table;
 pub mod timeline;
 pub mod traffic;
+pub mod transactions;
 mod turns;
 pub mod world;
 

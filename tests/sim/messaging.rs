@@ -3,7 +3,7 @@
 //!
 //! | part | what it does |
 //! |---|---|
-//! | `clients` | connects the clients, and times their commands and disconnects |
+//! | `clients` | connects these clients and those of `transactions`, and times their commands |
 //! | `queues`, `channels`, `caches` | the commands of each kind of client, and their replies |
 //! | `checks` | judges what the clients have seen |
 //! | `audit` | inspects the cluster after the faults have healed |
@@ -16,7 +16,9 @@ mod clients;
 mod queues;
 pub mod report;
 
+pub(crate) use checks::Fate;
 pub use checks::Findings;
-pub(crate) use clients::{Clients, FIRST_CLIENT};
+pub(crate) use clients::{Clients, FIRST_CLIENT, Request, Role};
+pub(crate) use queues::elements_in;
 
 pub use crate::slots::simulation::messaging::run_seed;

@@ -64,7 +64,7 @@ pub fn read(bytes: &[u8]) -> Option<(Value, usize)> {
         },
         b'_' => Value::Bulk(None),
         b',' => Value::Bulk(Some(line.into())),
-        b'*' | b'>' | b'%' => match usize::try_from(number()) {
+        b'*' | b'>' | b'~' | b'%' => match usize::try_from(number()) {
             Err(_) => Value::Array(None),
             Ok(count) => {
                 let mut items = Vec::new();

@@ -18,6 +18,7 @@ use crate::network::{End, Network, Segment};
 use crate::shared_keys::SharedKeys;
 use crate::status_check::StatusCheck;
 use crate::timeline::{Event, InstanceId, Timeline};
+use crate::transactions;
 
 /// Interval of the invariant checks. Each check covers a part of the slots.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -59,6 +60,7 @@ pub struct World {
     /// The processes that exited by themselves: (host, reason).
     pub stops: Vec<(usize, Stop)>,
     pub(crate) messaging: messaging::Clients,
+    pub(crate) transactions: transactions::Workload,
     last_check: Moment,
 }
 
@@ -92,6 +94,7 @@ impl World {
             status_check: None,
             stops: Vec::new(),
             messaging: messaging::Clients::default(),
+            transactions: transactions::Workload::default(),
         }
     }
 

@@ -8,13 +8,16 @@ use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 use piccolo_gossip::Config;
+use piccolo_schema::database::Database;
 use piccolo_sim::membership::report::{self, Plan, Scenario};
 use piccolo_sim::membership::scenarios::Setting;
+use piccolo_sim::messaging::{self, Findings};
 use piccolo_sim::seeds::cores;
+use piccolo_sim::slots;
 use piccolo_sim::table::Row;
-use piccolo_sim::{messaging, slots};
+use piccolo_sim::transactions::{self, Kind};
 
 /// The allocator of the real node. A simulated cluster allocates constantly.
 #[global_allocator]
@@ -37,6 +40,21 @@ enum Command {
     /// The same clusters and faults with waiters, subscribers and caches. With `--seeds 1` a
     /// violation also prints the log.
     Messaging(Slots),
+    /// The same clusters and faults with transactions, which must be atomic and strictly
+    /// serializable. With `--seeds 1` a violation also prints the log.
+    Transactions(Transactions),
+}
+
+#[derive(clap::Args)]
+struct Transactions {
+    #[command(flatten)]
+    seeds: Slots,
+    /// The database of the keys: 0 to 15 spread them over slots, 16 to 31 have one slot each.
+    #[arg(long, default_value = "16", value_parser = database)]
+    database: Database,
+    /// The kinds of operations.
+    #[arg(long, value_delimiter = ',', default_value = "multi,watch,move,script")]
+    kinds: Vec<Kind>,
 }
 
 #[derive(clap::Args)]
@@ -121,6 +139,11 @@ fn loss(text: &str) -> Result<f64, &'static str> {
     share.ok_or("give a share from 0 to below 1 (at 1 nothing gets through), such as 0.05")
 }
 
+fn database(text: &str) -> Result<Database, &'static str> {
+    let database = text.parse::<u8>().ok().and_then(Database::new);
+    database.ok_or("give a database from 0 to 31, such as 16")
+}
+
 fn main() -> ExitCode {
     #[expect(clippy::disallowed_methods, reason = "how long the program itself took")]
     let began = Instant::now();
@@ -137,7 +160,12 @@ fn main() -> ExitCode {
         }
         Command::Messaging(options) => {
             let rows;
-            (rows, failed_seeds) = run_messaging(&options);
+            (rows, failed_seeds) = run_checked("messaging", &options, messaging::run_seed);
+            rows
+        }
+        Command::Transactions(options) => {
+            let rows;
+            (rows, failed_seeds) = run_transactions(options);
             rows
         }
     };
@@ -148,16 +176,29 @@ fn main() -> ExitCode {
     if failed_seeds == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
+fn run_transactions(Transactions { seeds, database, kinds }: Transactions) -> (Vec<Row>, usize) {
+    let names = kinds.iter().filter_map(Kind::to_possible_value).map(|it| it.get_name().to_owned());
+    let names = names.collect::<Vec<_>>().join(",");
+    let scenario = format!("transactions --database {database} --kinds {names}");
+    let options = transactions::Options { database, kinds };
+    run_checked(&scenario, &seeds, |seed| transactions::run_seed(seed, &options))
+}
+
 /// Prints the violations of each seed, and continues with the next.
-fn run_messaging(&Slots { seeds, from, jobs }: &Slots) -> (Vec<Row>, usize) {
-    print_replay_on_panic("messaging");
-    messaging::report::rows(from..from + seeds, jobs.unwrap_or_else(cores), |seed, findings| {
+fn run_checked(
+    scenario: &str,
+    &Slots { seeds, from, jobs }: &Slots,
+    run_seed: impl Fn(u64) -> Findings + Sync,
+) -> (Vec<Row>, usize) {
+    print_replay_on_panic(scenario);
+    let jobs = jobs.unwrap_or_else(cores);
+    messaging::report::rows(from..from + seeds, jobs, run_seed, |seed, findings| {
         if !findings.violations.is_empty() {
             let (log, shown) =
                 if seeds == 1 { (&findings.log[..], usize::MAX) } else { (&[][..], 3) };
             let mut lines = log.to_vec();
             lines.extend(findings.violations.iter().take(shown).cloned());
-            eprintln!("{}\n{}", lines.join("\n"), replay_line("messaging", seed));
+            eprintln!("{}\n{}", lines.join("\n"), replay_line(scenario, seed));
         }
         if (seed + 1).is_multiple_of(PROGRESS_INTERVAL) {
             eprintln!("seed {seed} played");
@@ -191,12 +232,12 @@ fn replay_line(scenario: &str, seed: impl Display) -> String {
 }
 
 /// Makes a panic print the command that replays it. Each thread is named after its seed.
-fn print_replay_on_panic(scenario: &'static str) {
-    let default = std::panic::take_hook();
+fn print_replay_on_panic(scenario: &str) {
+    let (default, scenario) = (std::panic::take_hook(), scenario.to_owned());
     std::panic::set_hook(Box::new(move |panic| {
         default(panic);
         let seed = std::thread::current().name().unwrap_or("?").to_owned();
-        eprintln!("{}", replay_line(scenario, seed));
+        eprintln!("{}", replay_line(&scenario, seed));
         std::process::exit(1);
     }));
 }
@@ -246,7 +287,7 @@ mod tests {
         let line = format!("sim membership {line}");
         Cli::try_parse_from(line.split(' ')).map(|cli| match cli.what {
             Command::Membership(options) => options,
-            Command::Slots(_) | Command::Messaging(_) => panic!("another subcommand"),
+            _ => panic!("another subcommand"),
         })
     }
 

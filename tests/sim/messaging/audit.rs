@@ -148,7 +148,7 @@ impl World {
     }
 
     /// Runs until `is_open` holds for no connection.
-    fn await_answers(&mut self, violation: &str, is_open: impl Fn(&Connection) -> bool) {
+    pub(crate) fn await_answers(&mut self, violation: &str, is_open: impl Fn(&Connection) -> bool) {
         let until = self.time.now + ANSWER_TIME_MAX;
         loop {
             let mut connections = self.messaging.all.iter().filter_map(|it| it.connection.as_ref());
@@ -171,15 +171,20 @@ impl World {
     }
 
     /// Sends a command, which a healed cluster must execute, and waits for its reply.
-    fn call(&mut self, words: &str) -> Value {
-        self.send_audit(READER, words);
-        let id = self.connection(READER).id;
-        self.await_answers("the audit waits", |it| it.id == id && !it.requests.is_empty());
-        match self.connection(READER).audit_reply.take() {
+    pub(crate) fn call(&mut self, words: &str) -> Value {
+        match self.try_call(words) {
             error @ (None | Some(Value::Error(_))) => {
                 panic!("{words}: {error:?}\n{}", self.describe())
             }
             Some(reply) => reply,
         }
+    }
+
+    /// Sends a command, and returns its reply if that arrives in time.
+    pub(crate) fn try_call(&mut self, words: &str) -> Option<Value> {
+        self.send_audit(READER, words);
+        let id = self.connection(READER).id;
+        self.await_answers("the audit waits", |it| it.id == id && !it.requests.is_empty());
+        self.messaging.all[READER].connection.as_mut()?.audit_reply.take()
     }
 }

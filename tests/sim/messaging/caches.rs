@@ -10,7 +10,7 @@ pub(super) const COUNTERS: [&str; 3] = ["counter0", "counter1", "counter2"];
 
 /// How a cache gets its invalidations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum CacheMode {
+pub(crate) enum CacheMode {
     Default,
     Broadcast,
     Redirect,
@@ -18,7 +18,7 @@ pub(super) enum CacheMode {
 
 /// A command of a cache or of the writer.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum CacheRequest {
+pub(crate) enum CacheRequest {
     /// CLIENT TRACKING, or the SUBSCRIBE of a REDIRECT's target.
     Track,
     Get(&'static str),

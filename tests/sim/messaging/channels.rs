@@ -17,7 +17,7 @@ const SCRIPT: &str =
 
 /// A command of a publisher or subscriber. The numbers are those of messages.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum ChannelRequest {
+pub(crate) enum ChannelRequest {
     /// The write before a plain PUBLISH.
     Log(usize),
     Publish(usize),

@@ -29,7 +29,7 @@ impl Findings {
     }
 
     /// Records a violation unless `holds`.
-    pub(super) fn require(&mut self, holds: bool, violation: impl FnOnce() -> String) {
+    pub(crate) fn require(&mut self, holds: bool, violation: impl FnOnce() -> String) {
         if !holds {
             self.violations.push(violation());
         }
@@ -37,14 +37,14 @@ impl Findings {
 
     /// The names of the broken promises.
     #[cfg(test)]
-    fn broken(&self) -> Vec<&str> {
+    pub(crate) fn broken(&self) -> Vec<&str> {
         self.violations.iter().filter_map(|text| text.split(':').next()).collect()
     }
 }
 
 /// What a client knows about the effect of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Fate {
+pub(crate) enum Fate {
     /// The reply is `UNKNOWN`, or has not arrived.
     #[default]
     Unknown,
@@ -54,7 +54,7 @@ pub(super) enum Fate {
 
 impl Fate {
     /// Classifies a reply. Any error that a fault does not explain is a violation.
-    pub(super) fn of(reply: &Value, findings: &mut Findings) -> Self {
+    pub(crate) fn of(reply: &Value, findings: &mut Findings) -> Self {
         match reply {
             Value::Error(text) if is_refusal(text) || text.starts_with("EXECABORT ") => {
                 Self::Refused

@@ -1,4 +1,4 @@
-//! The connections of the messaging clients, and the timing of their commands.
+//! The connections of the messaging and transaction clients, and the timing of their commands.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,7 +13,8 @@ use super::checks::staleness::{Cached, Counters};
 use super::checks::{Fate, Findings};
 use crate::network::End;
 use crate::reply::{self, Value};
-use crate::timeline::{Event, InstanceId};
+use crate::timeline::{Event, InstanceId, Timeline};
+use crate::transactions::Pending;
 use crate::world::World;
 
 /// The number of the first messaging client in events and connections. Lower numbers are those of
@@ -27,7 +28,7 @@ const CALM_THINK_MICROS: (u64, u64) = (1000, 1_000_000);
 
 /// What a client does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Role {
+pub(crate) enum Role {
     Producer,
     Waiter,
     Unblocker,
@@ -38,13 +39,15 @@ pub(super) enum Role {
     Cache(CacheMode),
     /// Gets the invalidations of the next client, whose mode is REDIRECT.
     RedirectTarget,
+    /// Runs the workload of [`crate::transactions`].
+    Transactions,
     /// Sends only the commands of the audit.
     Auditor,
 }
 
 /// A command without a reply yet.
 #[derive(Debug)]
-pub(super) enum Request {
+pub(crate) enum Request {
     /// Its reply tells nothing.
     Other,
     ClientId,
@@ -52,18 +55,19 @@ pub(super) enum Request {
     Wait(Wait),
     Channel(ChannelRequest),
     Cache(CacheRequest),
+    Transaction(Pending),
     /// The audit reads its reply.
     Audit,
 }
 
 /// The state of a client that ends with its connection.
 #[derive(Debug)]
-pub(super) struct Connection {
+pub(crate) struct Connection {
     pub(super) id: u64,
     pub(super) node: InstanceId,
     pub(super) is_resp3: bool,
     pub(super) client_id: Option<i64>,
-    pub(super) requests: VecDeque<Request>,
+    pub(crate) requests: VecDeque<Request>,
     /// The client has disconnected. It still counts the replies that were written to the socket,
     /// because a node cannot know whether those arrive.
     pub(super) is_closing: bool,
@@ -98,12 +102,28 @@ pub(crate) struct Clients {
     pub(super) line: Vec<(usize, Moment)>,
     /// A cut or a pause has held up data between nodes since those auditors arrived.
     pub(crate) were_links_slow: bool,
-    pub(super) is_paused: bool,
+    pub(crate) is_paused: bool,
     pub(super) uses_scripts: bool,
     database: u8,
     /// The probability that a client disconnects when it wakes.
     disconnect_chance: f64,
     burst_until: Moment,
+}
+
+impl Clients {
+    /// Creates the given number of paused clients for each role.
+    pub(crate) fn new(roles: &[(Role, usize)], database: u8, time: &mut Timeline) -> Self {
+        let roles = roles.iter().flat_map(|&(role, count)| std::iter::repeat_n(role, count));
+        Self {
+            all: roles
+                .map(|role| Client { role, connection: None, wake_at: Moment::NEVER })
+                .collect(),
+            is_paused: true,
+            database,
+            disconnect_chance: [0.0, 0.02, 0.15][time.random_below(3)],
+            ..Self::default()
+        }
+    }
 }
 
 impl World {
@@ -122,17 +142,9 @@ impl World {
             (Role::RedirectTarget, 1),
             (Role::Cache(CacheMode::Redirect), 1),
         ];
-        let roles = roles.into_iter().flat_map(|(role, count)| std::iter::repeat_n(role, count));
-        self.messaging = Clients {
-            all: roles
-                .map(|role| Client { role, connection: None, wake_at: Moment::NEVER })
-                .collect(),
-            is_paused: true,
-            uses_scripts: self.time.chance(0.5),
-            database: if self.time.chance(0.1) { 16 } else { 0 },
-            disconnect_chance: [0.0, 0.02, 0.15][self.time.random_below(3)],
-            ..Clients::default()
-        };
+        let uses_scripts = self.time.chance(0.5);
+        let database = if self.time.chance(0.1) { 16 } else { 0 };
+        self.messaging = Clients { uses_scripts, ..Clients::new(&roles, database, &mut self.time) };
     }
 
     /// Makes all clients send at a high rate for `span` from now.
@@ -179,6 +191,7 @@ impl World {
                 Role::Writer => self.change_counter(index),
                 Role::Cache(mode) => self.fill_cache(index, mode),
                 Role::RedirectTarget => self.subscribe_to_invalidations(index),
+                Role::Transactions => self.begin_transaction(index),
                 Role::Auditor => {}
             }
             self.flush_commands(index);
@@ -235,7 +248,7 @@ impl World {
         }
     }
 
-    pub(super) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+    pub(crate) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.time.random_below(choices.len())]
     }
 
@@ -244,7 +257,7 @@ impl World {
     }
 
     /// Adds a command to a client's pipeline.
-    pub(super) fn send(&mut self, index: usize, words: &str, request: Request) {
+    pub(crate) fn send(&mut self, index: usize, words: &str, request: Request) {
         let connection = self.connection(index);
         connection.outbox.extend(reply::line(words));
         connection.requests.push_back(request);
@@ -313,6 +326,9 @@ impl World {
             let violation = format!("W1: client {index} got {reply:?} without a request");
             return self.messaging.findings.violations.push(violation);
         };
+        if let Request::Transaction(pending) = request {
+            return self.on_transaction_reply(index, pending, &reply);
+        }
         let is_unblocked = matches!(&reply, Value::Error(text) if text.starts_with("UNBLOCKED "));
         let reply = if is_unblocked { Value::Array(None) } else { reply };
         // The node may have closed the target of a REDIRECT, which the client has yet to notice.
@@ -321,7 +337,7 @@ impl World {
         }
         let fate = Fate::of(&reply, &mut self.messaging.findings);
         match request {
-            Request::Other => {}
+            Request::Other | Request::Transaction(_) => {}
             Request::ClientId => self.connection(index).client_id = reply.number(),
             Request::Push(all) => {
                 for element in all {

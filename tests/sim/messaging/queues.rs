@@ -17,7 +17,7 @@ pub(super) const STREAMS: [&str; 2] = ["stream0", "stream1"];
 pub(super) const MOVED: &str = "{a}moved";
 
 /// The elements in a reply. The text of element 7 is `#7`.
-pub(super) fn elements_in(reply: &Value) -> Vec<usize> {
+pub(crate) fn elements_in(reply: &Value) -> Vec<usize> {
     reply.words().iter().filter_map(|word| word.strip_prefix('#')?.parse().ok()).collect()
 }
 

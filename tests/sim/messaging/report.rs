@@ -1,8 +1,8 @@
-//! The table that `sim messaging` prints.
+//! The table that `sim messaging` and `sim transactions` print.
 
 use std::ops::Range;
 
-use super::{Findings, run_seed};
+use super::Findings;
 use crate::seeds::run_seeds;
 use crate::table::{Row, row};
 
@@ -11,6 +11,7 @@ use crate::table::{Row, row};
 pub fn rows(
     seeds: Range<u64>,
     jobs: usize,
+    run_seed: impl Fn(u64) -> Findings + Sync,
     on_seed: impl Fn(u64, &Findings) + Sync,
 ) -> (Vec<Row>, usize) {
     let all = run_seeds(seeds, jobs, |seed| {

@@ -4,6 +4,7 @@
 mod disks;
 pub(crate) mod messaging;
 mod restart_and_cut;
+pub(crate) mod transactions;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,6 +64,7 @@ pub struct Outcome {
 enum Scenario {
     SharedKeys,
     Messaging,
+    Transactions,
 }
 
 struct Simulation {
@@ -109,7 +111,7 @@ impl Simulation {
         let (always, everysec) = (Some(SyncPolicy::Always), Some(SyncPolicy::EverySecond));
         let sync = [None, everysec, always, always][rng.random_range(0..4)];
         // The promises of messaging assume that no acknowledged write is lost.
-        let sync = sync.filter(|_| scenario == Scenario::SharedKeys || sync == always);
+        let sync = sync.filter(|_| scenario != Scenario::Messaging || sync == always);
         if let Some(sync) = sync {
             (0..=nodes).for_each(|host| world.give_drive(host, Persistence::Keys, sync));
         }
@@ -119,7 +121,7 @@ impl Simulation {
         world.checkers.replicas.set_enabled(replicas == 3);
         if scenario == Scenario::Messaging {
             world.add_messaging_clients();
-        } else {
+        } else if scenario == Scenario::SharedKeys {
             let hosts: Vec<usize> = (0..=nodes).collect();
             // Half of the seeds use collections, both with and without a cluster key.
             world.shared_keys.has_collections = seed % 4 >= 2;
@@ -157,7 +159,7 @@ impl Simulation {
 
     /// Runs for a random number of milliseconds in the range, resetting links if that is enabled.
     fn run(&mut self, least: u64, most: u64) {
-        if self.scenario == Scenario::Messaging {
+        if self.scenario != Scenario::SharedKeys {
             return self.run_with_bursts(least, most);
         }
         let span = self.world.time.random_micros(least * 1000..=most * 1000);
@@ -231,7 +233,8 @@ impl Simulation {
 
     /// Picks a host, usually the leader of a shared key, since a fault there is the hardest test.
     fn victim(&mut self) -> usize {
-        let (running, slots) = (self.world.running(), self.world.shared_keys.slots());
+        let slots = [self.world.shared_keys.slots(), self.world.transactions.slots()].concat();
+        let running = self.world.running();
         let any = running[self.world.time.random_below(running.len())];
         if slots.is_empty() || self.world.time.chance(0.3) {
             return any;

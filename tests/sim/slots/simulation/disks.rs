@@ -5,7 +5,7 @@
 use piccolo_core::node::Persistence;
 use piccolo_wal::SyncPolicy;
 
-use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, SECOND, Simulation};
+use super::{BUSY_THINK_MICROS, IDLE_THINK_MICROS, SECOND, Scenario, Simulation};
 use crate::cluster::StartMode;
 use crate::slots::Fault;
 
@@ -26,7 +26,7 @@ impl Simulation {
         self.is_under_replicated = true;
     }
 
-    fn syncs_always(&self) -> bool {
+    pub(super) fn syncs_always(&self) -> bool {
         self.sync == Some(SyncPolicy::Always)
     }
 
@@ -54,7 +54,9 @@ impl Simulation {
     }
 
     fn cut_power(&mut self, affected: &[usize]) {
-        if !self.syncs_always() {
+        if self.scenario == Scenario::Transactions {
+            self.allow_lost_transactions(self.world.time.now);
+        } else if !self.syncs_always() {
             if affected == self.world.running() && self.world.time.chance(0.5) {
                 // The last writes to these keys may be lost; their histories end here.
                 self.world.shared_keys.retire();
@@ -68,7 +70,7 @@ impl Simulation {
     }
 
     /// Stops all writes for as long as `everysec` may lose them.
-    fn pause_writers(&mut self) {
+    pub(super) fn pause_writers(&mut self) {
         self.world.clients.iter_mut().for_each(|client| client.is_read_only = true);
         self.settle();
         self.world.run(2 * SECOND);
@@ -113,6 +115,7 @@ impl Simulation {
         self.settle();
         self.set_think_time(BUSY_THINK_MICROS);
         self.run(0, 500);
+        self.prepare_for_lost_disk();
         self.cut_power(&self.world.running());
         self.start_again(others);
         self.set_think_time(IDLE_THINK_MICROS);
@@ -147,7 +150,7 @@ impl Simulation {
     /// Stalls or fills a disk for a while, possibly followed by a power cut.
     fn stall_or_fill_disk(&mut self, fault: Fault, victim: usize) {
         let span = self.world.time.random_micros(100_000..=12_000_000);
-        let until = self.world.time.now + span;
+        let (began, until) = (self.world.time.now, self.world.time.now + span);
         if fault == Fault::StuckDisk {
             self.world.drive(victim).stalled_until = until;
         } else {
@@ -161,6 +164,7 @@ impl Simulation {
         if self.world.time.chance(0.5) {
             self.run(0, 1500);
             let all = self.world.running();
+            self.allow_lost_transactions(began);
             self.cut_power(&all);
             self.start_again(&all);
         }

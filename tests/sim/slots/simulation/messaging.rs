@@ -1,5 +1,6 @@
 //! Runs one seed of `sim messaging`: the same clusters and faults, with other clients.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::{Scenario, Simulation};
@@ -10,6 +11,9 @@ const STEP_MILLIS_MAX: u64 = 8000;
 
 /// The clients send at a high rate for this long before and after each step of a fault.
 const BURST_TIME: Duration = Duration::from_millis(4);
+
+/// A transaction may wait for several fsyncs, and a fault must be able to hit each of its phases.
+const TRANSACTION_BURST_MICROS: RangeInclusive<u64> = 4000..=60_000;
 
 /// Runs one seed to its end.
 ///
@@ -28,29 +32,38 @@ pub fn run_seed(seed: u64) -> Findings {
     }
     simulation.inject_round();
     simulation.settle();
-    let Simulation { mut world, outcome, .. } = simulation;
-    world.audit_messaging();
-    world.finish_messaging();
-    let mut findings = std::mem::take(&mut world.messaging.findings);
-    for (fault, count) in outcome.faults {
-        findings.count(&format!("fault: {fault:?}"), count as u64);
-    }
-    findings.count("fault: link reset", outcome.link_resets as u64);
-    findings.count("simulated seconds", world.time.now.0 / 1_000_000);
-    if !findings.violations.is_empty() {
-        let lines = world.log_lines.iter().map(|(host, text)| format!("host {host}: {text}"));
-        findings.log = lines.collect();
-    }
-    findings
+    simulation.world.audit_messaging();
+    simulation.world.finish_messaging();
+    simulation.into_findings()
 }
 
 impl Simulation {
+    /// The findings of the clients, with the faults, and with the log if there is a violation.
+    pub(super) fn into_findings(self) -> Findings {
+        let Self { world, outcome, .. } = self;
+        let mut findings = world.messaging.findings;
+        for (fault, count) in outcome.faults {
+            findings.count(&format!("fault: {fault:?}"), count as u64);
+        }
+        findings.count("fault: link reset", outcome.link_resets as u64);
+        findings.count("simulated seconds", world.time.now.0 / 1_000_000);
+        if !findings.violations.is_empty() {
+            let lines = world.log_lines.iter().map(|(host, text)| format!("host {host}: {text}"));
+            findings.log = lines.collect();
+        }
+        findings
+    }
+
     /// Like [`Self::run`], and ends in the middle of a burst, where the fault's next step happens.
     pub(super) fn run_with_bursts(&mut self, least: u64, most: u64) {
         let span = self.world.time.random_micros(least * 1000..=most.min(STEP_MILLIS_MAX) * 1000);
         self.world.run(span);
-        self.world.begin_messaging_burst(2 * BURST_TIME);
-        self.world.run(BURST_TIME);
+        let lead_time = match self.scenario {
+            Scenario::Transactions => self.world.time.random_micros(TRANSACTION_BURST_MICROS),
+            _ => BURST_TIME,
+        };
+        self.world.begin_messaging_burst(lead_time + BURST_TIME);
+        self.world.run(lead_time);
         // Few of the links have a request in flight, so several are reset at once.
         for _ in 0..if self.resets_links { 8 } else { 0 } {
             self.world.reset_random_link();

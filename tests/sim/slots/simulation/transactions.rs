@@ -1,0 +1,56 @@
+//! Runs one seed of `sim transactions`: the clusters and faults of `sim slots`, with other clients.
+
+use std::time::Duration;
+
+use piccolo_schema::time::Moment;
+
+use super::{Scenario, Simulation};
+use crate::messaging::Findings;
+use crate::transactions::Options;
+
+const FAULT_COUNT: usize = 3;
+
+/// With `everysec` and a healthy disk, an acknowledged write is durable after this time.
+const UNSYNCED_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Runs one seed to its end.
+///
+/// # Panics
+///
+/// If an invariant of replication is violated, or the cluster does not heal.
+pub fn run_seed(seed: u64, options: &Options) -> Findings {
+    let mut simulation = Simulation::new(seed, Scenario::Transactions);
+    simulation.world.add_transaction_clients(options);
+    simulation.world.create_tokens();
+    simulation.world.run(UNSYNCED_TIME_MAX);
+    simulation.world.messaging.is_paused = false;
+    for _ in 0..FAULT_COUNT {
+        simulation.inject_round();
+        if simulation.must_settle() {
+            simulation.settle();
+        }
+    }
+    simulation.world.messaging.is_paused = true;
+    simulation.settle();
+    simulation.world.audit_transactions();
+    simulation.into_findings()
+}
+
+impl Simulation {
+    /// Records a power cut now, with disks that were healthy until `healthy_until`.
+    pub(super) fn allow_lost_transactions(&mut self, healthy_until: Moment) {
+        if !self.syncs_always() {
+            self.world.transactions.allow_losses(healthy_until - UNSYNCED_TIME_MAX);
+        }
+    }
+
+    /// Pauses the clients until their transactions are durable on all disks. With `everysec`, a
+    /// step of a transaction may be on one disk only, so the loss of that disk could tear it.
+    pub(super) fn prepare_for_lost_disk(&mut self) {
+        if self.scenario == Scenario::Transactions && !self.syncs_always() {
+            self.world.messaging.is_paused = true;
+            self.pause_writers();
+            self.world.messaging.is_paused = false;
+        }
+    }
+}

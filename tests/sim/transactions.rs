@@ -1,0 +1,43 @@
+//! Transactions under faults, and the check that they are atomic and strictly serializable. The
+//! clients use the connections and the timing of [`crate::messaging`].
+//!
+//! | part | what it does |
+//! |---|---|
+//! | `workload` | sends the transactions, and records their replies |
+//! | `tokens` | moves values between keys, and checks that none is lost or doubled |
+//! | `history` | the recorded transactions on lists, and their check |
+//! | `graph` | finds a cycle among the dependencies of transactions |
+//! | `audit` | reads and writes every key after the faults have healed |
+
+mod audit;
+mod graph;
+mod history;
+mod tokens;
+mod workload;
+
+use piccolo_schema::database::Database;
+pub(crate) use workload::{Pending, Workload};
+
+pub use crate::slots::simulation::transactions::run_seed;
+
+/// A kind of operation. All but `Move` are mixed with RPUSH and LRANGE on single keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub enum Kind {
+    /// MULTI with RPUSH and LRANGE.
+    Multi,
+    /// WATCH and LRANGE, then MULTI with RPUSH.
+    Watch,
+    /// LMOVE, RPOPLPUSH, SMOVE, RENAME, RENAMENX and MSETNX.
+    Move,
+    /// EVAL with RPUSH and LRANGE, on declared and undeclared keys.
+    Script,
+}
+
+/// What the clients of every seed do.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// The database of all keys.
+    pub database: Database,
+    /// The kinds to choose from, at least one.
+    pub kinds: Vec<Kind>,
+}
