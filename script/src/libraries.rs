@@ -117,6 +117,10 @@ impl Embedder for ScriptRun<'_> {
         self.poll_abort();
         self.abort_reason.is_some()
     }
+
+    fn is_suspended(&self) -> bool {
+        self.awaits_reply == Some(true)
+    }
 }
 
 /// Leaves the value to raise on top of the stack: nil for an abort, an error table for a reply, or
@@ -125,7 +129,7 @@ impl Embedder for ScriptRun<'_> {
 fn push_error(stack: &mut Stack, path: &str, error: NativeError) {
     let line = stack.caller_line(1);
     let text = match error {
-        NativeError::TopOfStack => return,
+        NativeError::TopOfStack | NativeError::Suspend => return,
         NativeError::Abort => return stack.push(Value::Nil),
         NativeError::Reply(text) => return redis::push_error_reply(stack, text),
         NativeError::Text(text) => text,

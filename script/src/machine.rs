@@ -1,5 +1,7 @@
 //! The script VM: compiles, caches and runs scripts.
 
+mod resumable;
+
 use std::collections::BTreeMap;
 
 use crate::header::Header;
@@ -10,6 +12,7 @@ use crate::reply::{ReplyWriter, write_line};
 use crate::run::{Host, OUT_OF_MEMORY, ScriptRun};
 
 pub use crate::libraries::TEXT_BYTES_MAX;
+pub use resumable::ResumableRun;
 
 /// Bytes of stack that a thread needs to run any script, in any build profile.
 ///
@@ -120,56 +123,90 @@ impl Script<'_> {
         host: &mut dyn Host,
         out: &mut Vec<u8>,
     ) -> bool {
-        let stack = self.machine.state.stack();
-        for (name, words) in [(c"KEYS", input.keys), (c"ARGV", input.arguments)] {
-            // An empty string takes a value's 16 bytes, and a short one four times that.
-            if words.len() > MEMORY_BYTES_MAX / 64 {
-                write_line(b'-', OUT_OF_MEMORY.as_bytes(), out);
-                return true;
-            }
-            stack.push_list(words);
-            stack.set_global(name);
+        let resp3 = input.resp3;
+        if self.machine.push_call(self.function, input).is_err() {
+            write_line(b'-', OUT_OF_MEMORY.as_bytes(), out);
+            return true;
         }
-        self.call_and_reply(host, input.resp3, out)
-    }
-
-    /// Calls the script and appends its result, or an error with its SHA-1 and line. Returns
-    /// whether it was aborted. Recreates the VM if the run left too much on the heap.
-    fn call_and_reply(self, host: &mut dyn Host, resp3: bool, out: &mut Vec<u8>) -> bool {
-        let Machine { state, error_handler, random_state, .. } = self.machine;
-        let (mut run, start) = (ScriptRun::new(host, random_state), out.len());
-        state.stack().push_from_registry(*error_handler);
-        state.stack().push_from_registry(self.function);
-        let returned = state.call(Some(&mut run));
-        if state.is_out_of_memory() {
-            run.abort_reason = Some(OUT_OF_MEMORY.to_owned());
-        }
-        let stack = state.stack();
-        let has_failed = !returned
-            || (ReplyWriter { run: &mut run, resp3, out })
-                .write_value(stack, RESULT_STACK_INDEX, 0)
-                .is_err();
-        let is_aborted = has_failed && run.abort_reason.is_some();
-        if has_failed {
-            let mut error = run.abort_reason.map_or_else(|| error_text(stack), String::into_bytes);
-            let (name, line) =
-                (sha1_smol::Sha1::from(self.text).digest(), run.error_line.unwrap_or(1));
-            error.extend(format!(" script: {name}, on @user_script:{line}.").bytes());
-            out.truncate(start);
-            write_line(b'-', &error, out);
-        }
-        stack.truncate(0);
-        if state.allocated_bytes() > LEFTOVER_HEAP_BYTES_MAX {
-            *self.machine = Machine::new(*random_state);
-        }
+        let Machine { state, random_state, .. } = self.machine;
+        let mut run = ScriptRun::new(host, random_state);
+        let error = (!state.call(Some(&mut run))).then_some(RESULT_STACK_INDEX);
+        let is_aborted = write_outcome(state, run, error, (self.text, resp3), out);
+        self.machine.clean_up_after_run();
         is_aborted
     }
 }
 
+/// The input of a script does not fit in its memory.
+struct InputTooLarge;
+
+impl Machine {
+    /// Sets `KEYS` and `ARGV`, and pushes the error handler and the script's function.
+    #[inline]
+    fn push_call<'w>(
+        &mut self,
+        function: RegistryRef,
+        input: Input<impl ExactSizeIterator<Item = &'w [u8]>>,
+    ) -> Result<(), InputTooLarge> {
+        let stack = self.state.stack();
+        for (name, words) in [(c"KEYS", input.keys), (c"ARGV", input.arguments)] {
+            // An empty string takes a value's 16 bytes, and a short one four times that.
+            if words.len() > MEMORY_BYTES_MAX / 64 {
+                return Err(InputTooLarge);
+            }
+            stack.push_list(words);
+            stack.set_global(name);
+        }
+        stack.push_from_registry(self.error_handler);
+        stack.push_from_registry(function);
+        Ok(())
+    }
+
+    /// Empties the stack, and recreates the VM if the run left too much on the heap.
+    #[inline]
+    fn clean_up_after_run(&mut self) {
+        self.state.stack().truncate(0);
+        if self.bytes() > LEFTOVER_HEAP_BYTES_MAX {
+            *self = Self::new(self.random_state);
+        }
+    }
+}
+
+/// Appends the result of the script `text`, or an error with its SHA-1 and line. `error` is the
+/// stack index of the value that it has raised. Returns whether it was aborted.
+#[inline]
+fn write_outcome(
+    state: &mut State,
+    mut run: ScriptRun<'_>,
+    error: Option<usize>,
+    (text, resp3): (&[u8], bool),
+    out: &mut Vec<u8>,
+) -> bool {
+    if state.is_out_of_memory() {
+        run.abort_reason = Some(OUT_OF_MEMORY.to_owned());
+    }
+    let (stack, start) = (state.stack(), out.len());
+    let has_failed = error.is_some()
+        || (ReplyWriter { run: &mut run, resp3, out })
+            .write_value(stack, RESULT_STACK_INDEX, 0)
+            .is_err();
+    let is_aborted = has_failed && run.abort_reason.is_some();
+    if has_failed {
+        let index = error.unwrap_or(RESULT_STACK_INDEX);
+        let mut error =
+            run.abort_reason.map_or_else(|| error_text(stack, index), String::into_bytes);
+        let (name, line) = (sha1_smol::Sha1::from(text).digest(), run.error_line.unwrap_or(1));
+        error.extend(format!(" script: {name}, on @user_script:{line}.").bytes());
+        out.truncate(start);
+        write_line(b'-', &error, out);
+    }
+    is_aborted
+}
+
 /// Formats the value that a script raised as an error reply.
-fn error_text(stack: &mut Stack) -> Vec<u8> {
-    let text = match stack.at(RESULT_STACK_INDEX) {
-        Value::Table => match stack.push_table_field(RESULT_STACK_INDEX, c"err") {
+fn error_text(stack: &mut Stack, index: usize) -> Vec<u8> {
+    let text = match stack.at(index) {
+        Value::Table => match stack.push_table_field(index, c"err") {
             Value::Text(text) => return text.to_vec(),
             _ => "unknown error".to_owned(),
         },

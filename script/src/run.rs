@@ -9,6 +9,12 @@ pub trait Host {
     /// Executes a command, and returns its reply in RESP2 or RESP3.
     fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8];
 
+    /// Whether [`Self::call`] can reply to this command now. If not, a [resumable
+    /// run](crate::ResumableRun) is suspended, and asks again when it is resumed.
+    fn is_ready(&mut self, _words: &mut dyn Iterator<Item = &[u8]>, _resp3: bool) -> bool {
+        true
+    }
+
     /// Whether a command with this name exists.
     fn knows(&self, name: &[u8]) -> bool;
 
@@ -30,6 +36,8 @@ pub(crate) enum NativeError {
     TopOfStack,
     /// The run is aborted.
     Abort,
+    /// No error: the run is suspended.
+    Suspend,
 }
 
 impl From<&str> for NativeError {
@@ -83,6 +91,8 @@ pub(crate) struct ScriptRun<'a> {
     /// The line at which an uncaught error was raised.
     pub(crate) error_line: Option<u32>,
     pub(crate) abort_reason: Option<String>,
+    /// Set in a resumable run: whether it waits for the reply to a command.
+    pub(crate) awaits_reply: Option<bool>,
     native_step_count: u32,
 }
 
@@ -97,6 +107,7 @@ impl<'a> ScriptRun<'a> {
             lines_logged: 0,
             error_line: None,
             abort_reason: None,
+            awaits_reply: None,
             native_step_count: 0,
         }
     }

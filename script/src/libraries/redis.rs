@@ -13,6 +13,10 @@ use crate::run::{NativeError, OUT_OF_MEMORY, ScriptRun};
 const LOG_LINES_PER_RUN_MAX: usize = 100;
 const LOG_LINE_BYTES_MAX: usize = 1024;
 
+const CANNOT_SUSPEND_ERROR: &str = "CROSSSLOT Script aborted: with keys in several slots it cannot \
+    call a command from a coroutine, a metamethod, or a callback such as that of table.sort. Give \
+    the keys the same {hashtag}, or use a single-slot database (16 to 31).";
+
 const WRONG_ARGUMENTS_ERROR: &[u8] = b"ERR wrong number or type of arguments";
 
 /// `redis.call`: has the host execute the arguments as a command, and returns its reply as a Lua
@@ -21,6 +25,14 @@ pub(super) fn call(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     let bytes = stringify_arguments(stack)?;
     run.check_limits(stack, bytes)?;
     let word = |index| if let Value::Text(word) = stack.at(index) { Some(word) } else { None };
+    if run.awaits_reply.is_some() && !run.host.is_ready(&mut (1..).map_while(word), run.resp3) {
+        if !stack.can_suspend() {
+            run.abort_reason = Some(CANNOT_SUSPEND_ERROR.to_owned());
+            return Err(NativeError::Abort);
+        }
+        run.awaits_reply = Some(true);
+        return Err(NativeError::Suspend);
+    }
     let reply = run.host.call(&mut (1..).map_while(word), run.resp3);
     let failed = reply.starts_with(b"-");
     if push_reply(stack, reply).is_none() {

@@ -21,13 +21,26 @@ struct lua_Callbacks *lua_callbacks(lua_State *);
 void lua_rawcheckstack(lua_State *, int);
 void lua_pushnil(lua_State *);
 void lua_error(lua_State *);
+int lua_yield(lua_State *, int);
+
+/* `SUSPEND` in state.rs. */
+enum { SUSPEND = -2 };
 
 int piccolo_call(lua_State *state) {
     int results = lua_callbacks(state)->userdata->call(state);
+    if (results == SUSPEND) {
+        return lua_yield(state, 0);
+    }
     if (results < 0) {
         lua_error(state);
     }
     return results;
+}
+
+/* A function that has suspended its thread is called again, with the same arguments. */
+int piccolo_continue(lua_State *state, int status) {
+    (void)status;
+    return piccolo_call(state);
 }
 
 /* Rust rewrites the arguments, then the function of Luau runs in the same frame. */

@@ -314,6 +314,13 @@ impl Stack {
         u32::try_from(caller_line).ok().filter(|caller_line| *caller_line > 0)
     }
 
+    /// Whether the running native function can suspend the whole script: not in one of the script's
+    /// own coroutines, in a metamethod, or in a callback of a library function.
+    pub(crate) fn can_suspend(&self) -> bool {
+        // SAFETY: the type's invariants.
+        unsafe { ffi::lua_isyieldable(self.0) != 0 && ffi::lua_mainthread(self.0) == self.0 }
+    }
+
     /// The size of the Lua heap in bytes, including garbage.
     pub(crate) fn memory_bytes(&self) -> usize {
         // SAFETY: a negative category means all.

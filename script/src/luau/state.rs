@@ -26,11 +26,15 @@ pub(crate) const STEPS_PER_ABORT_CHECK: c_int = 16;
 /// Maximum number of arguments of a native function. Luau raises an error at a million values in
 /// one call.
 const ARGUMENTS_MAX: usize = 500_000;
+/// Makes `raise.c` suspend the thread.
+const SUSPEND: c_int = -2;
+
 /// The alignment that `malloc` would give.
 const ALIGNMENT: usize = 16;
 
 unsafe extern "C-unwind" {
     fn piccolo_call(thread: *mut ffi::lua_State) -> c_int;
+    fn piccolo_continue(thread: *mut ffi::lua_State, status: c_int) -> c_int;
     fn piccolo_adapt(thread: *mut ffi::lua_State) -> c_int;
     fn piccolo_interrupt(thread: *mut ffi::lua_State, collector: c_int);
     fn piccolo_step(thread: *mut ffi::lua_State, about: *mut ffi::lua_Debug);
@@ -46,6 +50,10 @@ pub(crate) trait Embedder {
     /// Whether to abort the script. Called every [`STEPS_PER_ABORT_CHECK`] steps. While a large
     /// allocation exists, every instruction is a step.
     fn must_abort(&mut self) -> bool;
+
+    /// Whether the last call, which returned `None`, suspends the script instead of raising an
+    /// error. It is repeated when the script is resumed.
+    fn is_suspended(&self) -> bool;
 }
 
 /// A Luau state.
@@ -135,7 +143,10 @@ impl State {
     pub(crate) fn push_native_function(&mut self, number: usize) {
         self.stack.push(Value::Number(number as f64));
         // SAFETY: its one upvalue is on the stack.
-        unsafe { ffi::lua_pushcclosure(self.stack.thread(), piccolo_call, 1) }
+        unsafe {
+            let (thread, name) = (self.stack.thread(), ptr::null());
+            ffi::lua_pushcclosurek(thread, piccolo_call, name, 1, Some(piccolo_continue));
+        }
     }
 
     /// Wraps a Luau library function so that the native function with this number first rewrites
@@ -178,6 +189,20 @@ impl State {
         let status = unsafe { ffi::lua_pcall(self.stack.thread(), 0, 1, 1) };
         control.embedder.set(None);
         status == ffi::LUA_OK
+    }
+
+    /// Starts the function on top of the stack, or continues it. Returns `None` if it is suspended,
+    /// and else whether it has returned. After an error the state can run nothing more.
+    pub(crate) fn resume(&mut self, mut embedder: &mut dyn Embedder) -> Option<bool> {
+        let control = self.callback_context();
+        control.is_out_of_memory.set(false);
+        control.steps_until_abort_check.set(STEPS_PER_ABORT_CHECK);
+        control.embedder.set(Some(NonNull::from(&mut embedder).cast()));
+        // SAFETY: errors are caught here, also that of a thread with nothing to run, and the
+        // embedder outlives the call.
+        let status = unsafe { ffi::lua_resume_(self.stack.thread(), ptr::null_mut(), 0) };
+        control.embedder.set(None);
+        (status != ffi::LUA_YIELD).then_some(status == ffi::LUA_OK)
     }
 
     /// Whether the last call exceeded the memory limit.
@@ -237,6 +262,9 @@ unsafe extern "C" fn call(thread: *mut ffi::lua_State) -> c_int {
         }
         let results = embedder.call(function as usize, &mut stack);
         assert!(results.unwrap_or(1) <= stack.top_index(), "more results than values on the stack");
+        if results.is_none() && embedder.is_suspended() && stack.can_suspend() {
+            return SUSPEND;
+        }
         if results.is_none() {
             // Check at once: the error may be an abort, which the script must not catch.
             control.steps_until_abort_check.set(0);

@@ -1,0 +1,80 @@
+//! A run that is suspended while its host fetches the reply to a command.
+
+use super::{Input, Machine, write_outcome};
+use crate::header::Header;
+use crate::luau::Value;
+use crate::run::{Host, JsonSettings, OUT_OF_MEMORY, ScriptRun};
+
+/// A script that has been started. It owns its VM, which can run nothing else meanwhile.
+#[derive(Debug)]
+pub struct ResumableRun {
+    /// The flags from the script's shebang.
+    pub header: Header,
+    machine: Machine,
+    text: Box<[u8]>,
+    is_reply_resp3: bool,
+    /// What the script has set so far.
+    resp3: bool,
+    cjson_settings: JsonSettings,
+    lines_logged: usize,
+    has_returned: bool,
+}
+
+impl ResumableRun {
+    /// Prepares a run of the script `text`. The first [`Self::resume`] starts it.
+    ///
+    /// # Errors
+    ///
+    /// The error message for the client.
+    pub fn new<'w>(
+        mut machine: Machine,
+        text: &[u8],
+        input: Input<impl ExactSizeIterator<Item = &'w [u8]>>,
+    ) -> Result<Self, String> {
+        let (script, is_reply_resp3) = (machine.load(text)?, input.resp3);
+        let (header, function) = (script.header, script.function);
+        machine.push_call(function, input).map_err(|_| OUT_OF_MEMORY)?;
+        Ok(Self {
+            header,
+            machine,
+            text: text.into(),
+            is_reply_resp3,
+            resp3: false,
+            cjson_settings: JsonSettings::default(),
+            lines_logged: 0,
+            has_returned: false,
+        })
+    }
+
+    /// Runs the script until its host is not [ready](Host::is_ready), and then returns `None`.
+    /// Otherwise appends its reply to `out`, and returns whether it was aborted.
+    pub fn resume(&mut self, host: &mut dyn Host, out: &mut Vec<u8>) -> Option<bool> {
+        let Machine { state, random_state, .. } = &mut self.machine;
+        let mut run = ScriptRun::new(host, random_state);
+        (run.resp3, run.cjson_settings, run.lines_logged, run.awaits_reply) =
+            (self.resp3, self.cjson_settings, self.lines_logged, Some(false));
+        let outcome = state.resume(&mut run);
+        (self.resp3, self.cjson_settings, self.lines_logged) =
+            (run.resp3, run.cjson_settings, run.lines_logged);
+        if outcome.is_none() && run.awaits_reply == Some(true) {
+            return None;
+        }
+        self.has_returned = outcome == Some(true);
+        let stack = state.stack();
+        if outcome.is_none() {
+            stack.push(Value::Text(b"attempt to yield from outside a coroutine"));
+        }
+        // The stack is not unwound after an error.
+        let error = (!self.has_returned).then(|| stack.top_index());
+        run.error_line = (0..8).find_map(|level| stack.caller_line(level));
+        Some(write_outcome(state, run, error, (&self.text, self.is_reply_resp3), out))
+    }
+
+    /// The VM for further runs; `None` unless the script has returned.
+    pub fn into_machine(mut self) -> Option<Machine> {
+        self.has_returned.then(|| {
+            self.machine.clean_up_after_run();
+            self.machine
+        })
+    }
+}
