@@ -6,6 +6,7 @@ mod changes;
 mod collections;
 mod events;
 mod rename;
+mod tentative;
 mod undo;
 mod watch;
 
@@ -22,6 +23,7 @@ use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN, Policy, Tables};
 pub use changes::Changes;
 pub use events::{EventClasses, Events, KeyEvent, Observed};
 pub use piccolo_schema::key::Key;
+pub use tentative::TentativeChange;
 pub use undo::UndoLog;
 
 /// Counts of key lookups.

@@ -9,7 +9,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Term;
 
 /// The keys that are unmodified since they were watched, by database and hash.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Watches {
     /// Records of another term are invalid: another leader may have modified their keys.
     term: Term,
@@ -18,7 +18,7 @@ pub struct Watches {
     renewed_count: usize,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct WatchRecord {
     /// Identifies this record: a watcher that holds another token has missed a modification.
     token: u64,

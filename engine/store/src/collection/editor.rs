@@ -175,6 +175,13 @@ impl<'a> Editor<'a> {
         Some(())
     }
 
+    /// As [`Self::replay`], and records the operations again.
+    pub(crate) fn replay_and_record(&mut self, operations: &[u8]) -> Option<()> {
+        self.has_changed = true;
+        self.recorded_operations.iter_mut().for_each(|to| to.extend_from_slice(operations));
+        self.replay(operations)
+    }
+
     /// Consumes the next operations while they remove the stream elements that followed `name`, and
     /// applies them a page at a time.
     fn replay_adjacent_removals(&mut self, name: &[u8], rest: &mut PackedElements<'_>) {

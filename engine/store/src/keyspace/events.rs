@@ -128,6 +128,14 @@ impl Keyspace<'_> {
         }
     }
 
+    /// Reports the events of a [tentative](Self::run_tentatively) execution.
+    pub fn report_again(&mut self, events: Vec<KeyEvent>) {
+        if let Some(changes) = &mut self.changes {
+            changes.events.reported_bytes += events.len();
+            changes.events.collected.extend(events);
+        }
+    }
+
     /// Like [`Self::get`], but counts neither a use nor a lookup.
     pub fn inspect(&mut self, key: Key<'_>) -> Option<Entry<'_>> {
         self.expire(key);

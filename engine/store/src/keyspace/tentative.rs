@@ -1,0 +1,140 @@
+//! Writes that take effect later, or in another slot: they are kept as records, and then executed
+//! again.
+
+use piccolo_schema::time::UnixMillis;
+
+use super::{Key, KeyEvent, Keyspace};
+use crate::entry::Entry;
+use crate::record::{self, Alter, NotARecord, Patch, Record, Rename};
+
+/// What an execution would have changed.
+#[derive(Debug)]
+pub struct TentativeChange {
+    /// Its records; `None` if they were too long to keep.
+    pub records: Option<Vec<u8>>,
+    /// Its keyspace events.
+    pub events: Vec<KeyEvent>,
+}
+
+impl Keyspace<'_> {
+    /// Calls `run` as if the records `earlier` had been applied, and then rolls everything back.
+    /// The keyspace must collect changes, and have none yet.
+    ///
+    /// # Errors
+    ///
+    /// `earlier` does not fit the entries.
+    pub fn run_tentatively(
+        &mut self,
+        earlier: &[u8],
+        run: impl FnOnce(&mut Self),
+    ) -> Result<TentativeChange, NotARecord> {
+        let watches = self.tables.watches.clone();
+        self.begin_undo_log(None);
+        let change = self.apply_records(earlier).map(|()| {
+            self.changes.iter_mut().for_each(|changes| changes.clear());
+            run(self);
+            let changes = self.changes.as_mut().expect("the keyspace collects changes");
+            let records = (!changes.too_long).then(|| changes.records.clone());
+            TentativeChange { records, events: changes.events.take().0 }
+        });
+        self.undo();
+        self.end_undo_log();
+        self.tables.watches = watches;
+        change
+    }
+
+    /// Repeats the writes of an earlier execution, with the version of this one. No key expires
+    /// meanwhile. Causes no events, and counts no lookups.
+    ///
+    /// # Errors
+    ///
+    /// A record is malformed or does not fit its entry. The records before it remain applied.
+    pub fn apply_records(&mut self, mut records: &[u8]) -> Result<(), NotARecord> {
+        self.without_expiry(|keyspace| {
+            while let Some((database, record)) = record::take_next(&mut records)? {
+                keyspace.select(database);
+                keyspace.apply_record(keyspace.key(record.key().unwrap_or_default()), &record)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// The live entry under `key` as one record without a key, and its number of elements. The
+    /// record is empty if the key is absent. `None` if it would exceed `bytes_max`.
+    pub fn dump(&mut self, key: Key<'_>, bytes_max: usize) -> Option<(Vec<u8>, usize)> {
+        let (mut dump, mut operations) = (Vec::new(), Vec::new());
+        self.get(key);
+        let Some(entry) = self.tables.selected.get(key.hash, key.bytes) else {
+            return Some((dump, 0));
+        };
+        let Ok(Some(collection)) = self.peek(key) else {
+            (entry.value.len() <= bytes_max).then_some(())?;
+            Record::Put(Entry { key: b"", ..entry }).write(&mut dump);
+            return Some((dump, 1));
+        };
+        if collection.encode_as_operations(0, bytes_max, &mut operations).is_some() {
+            return None;
+        }
+        let (Entry { expires, version, .. }, kind) = (entry, collection.kind());
+        Record::Alter(Alter { key: b"", kind, operations: &operations, expires, version })
+            .write(&mut dump);
+        Some((dump, collection.len()))
+    }
+
+    /// Replaces the entry under `key` with a [dump](Self::dump). An empty dump deletes the key.
+    ///
+    /// # Errors
+    ///
+    /// The dump is malformed.
+    pub fn restore(&mut self, key: Key<'_>, dump: &[u8]) -> Result<(), NotARecord> {
+        let record = record::read(dump)?;
+        self.remove(key);
+        match record {
+            None => Ok(()),
+            Some((record @ (Record::Put(_) | Record::Alter(_)), _)) => {
+                self.without_expiry(|keyspace| keyspace.apply_record(key, &record))
+            }
+            Some(_) => Err(NotARecord),
+        }
+    }
+
+    fn without_expiry<R>(&mut self, run: impl FnOnce(&mut Self) -> R) -> R {
+        let (now, database) = (std::mem::replace(&mut self.now, UnixMillis(0)), self.database());
+        let lookups = self.lookups.take();
+        let result = run(self);
+        (self.now, self.lookups) = (now, lookups);
+        self.select(database);
+        result
+    }
+
+    /// Applies a record to `key`, whichever key the record names.
+    fn apply_record(&mut self, key: Key<'_>, record: &Record<'_>) -> Result<(), NotARecord> {
+        match *record {
+            Record::Put(Entry { value, meta, expires, .. }) => {
+                self.put_meta(key, value, meta, expires);
+            }
+            Record::Patch(Patch { offset, bytes, expires, .. }) => {
+                self.string(key).ok().flatten().ok_or(NotARecord)?;
+                self.patch(key, offset, bytes);
+                self.set_expires_if_different(key, expires);
+            }
+            Record::Alter(Alter { kind, operations, expires, .. }) => {
+                let replayed = self.alter(key, kind, |it| it.replay_and_record(operations));
+                replayed.ok().flatten().ok_or(NotARecord)?;
+                self.set_expires_if_different(key, expires);
+            }
+            Record::Rename(Rename { database, target, .. }) => {
+                self.rename(key, database, self.key(target));
+            }
+            Record::Delete(_) => self.force_remove(key),
+            Record::Clear => self.clear_and_keep(),
+        }
+        Ok(())
+    }
+
+    fn set_expires_if_different(&mut self, key: Key<'_>, expires: Option<UnixMillis>) {
+        if self.get_no_touch(key).is_some_and(|entry| entry.expires != expires) {
+            self.set_expires(key, expires);
+        }
+    }
+}
