@@ -208,6 +208,7 @@ impl WalBuffer {
         if self.has_items() {
             let seal_deadline = *self.seal_deadline.get_or_insert(now.moment + BATCH_DELAY);
             if self.policy == SyncPolicy::Always
+                || self.open_block.is_urgent
                 || seal_deadline <= now.moment
                 || self.open_block.bytes.len() >= BLOCK_BYTES_TARGET
             {
