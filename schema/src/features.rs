@@ -56,6 +56,9 @@ pub const RENAMES: u64 = 1 << 14;
 /// The node has blocking commands, Pub/Sub and client tracking, and answers direct requests.
 pub const MESSAGING: u64 = 1 << 15;
 
+/// The node takes part in transactions across slots.
+pub const TRANSACTIONS: u64 = 1 << 16;
+
 /// The features of this build.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -67,4 +70,5 @@ pub const SUPPORTED: u64 = DATABASES
     | RECOVERY_POLLS
     | RENAMES
     | RESERVED_VOTES
-    | MESSAGING;
+    | MESSAGING
+    | TRANSACTIONS;

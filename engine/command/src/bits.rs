@@ -11,6 +11,7 @@ use super::call::{Call, HandlerResult, slot};
 use super::events::{self, Event};
 use super::key_at;
 use super::row::{Row, commands};
+use crate::cross_slot::CrossSlotPlan;
 use bitfield::{Field, bitfield, store_field_value, stored_string_or_empty};
 use search::{bitcount, bitpos};
 
@@ -32,7 +33,8 @@ pub(super) const ROWS: &[Row] = commands! {
         "Read integers of any width within a string";
     "bitop" -4 [WRITE DENYOOM] (2 -1 1) Bitmap "2.6.0" slot!(bitop),
         "Store the result of a bitwise operation on strings",
-        key_flags: &["OW update", "RO access"], event: Event::ByHandler;
+        key_flags: &["OW update", "RO access"], event: Event::ByHandler,
+        cross_slot: Some(CrossSlotPlan::Bitop);
 };
 
 fn getbit(call: &mut Call<'_, '_, '_>) -> HandlerResult {

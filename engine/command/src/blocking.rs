@@ -17,6 +17,7 @@ use crate::bad_argument::BadArgument;
 use crate::call::{Call, HandlerResult, slot};
 use crate::collections::{lists, score};
 use crate::combine::pops::PopRequest;
+use crate::cross_slot::CrossSlotPlan;
 use crate::events::Event;
 use crate::key_spec::Movable;
 use crate::row::{Row, commands};
@@ -41,11 +42,13 @@ pub(crate) const ROWS: &[Row] = commands! {
     "blmove" 6 [WRITE DENYOOM BLOCKING] (1 2 1) List "6.2.0" slot!(move_element),
         "Pop an element from one list and push it to another, or wait for one",
         blocks: Some(Syntax::Move), key_flags: &["RW access delete", "RW insert"],
-        event: Event::MoveElement;
+        event: Event::MoveElement,
+        cross_slot: Some(CrossSlotPlan::MoveElement);
     "brpoplpush" 4 [WRITE DENYOOM BLOCKING] (1 2 1) List "2.2.0" slot!(move_element),
         "Move the tail of one list to the head of another, or wait for one",
         blocks: Some(Syntax::Move), key_flags: &["RW access delete", "RW insert"],
-        event: Event::MoveElement;
+        event: Event::MoveElement,
+        cross_slot: Some(CrossSlotPlan::MoveElement);
     "bzpopmin" -3 [WRITE FAST BLOCKING KEY_BY_KEY] (1 -2 1) SortedSet "5.0.0"
         slot!(pop, Kind::SortedSet, Head),
         "Pop the lowest member of the first non-empty sorted set, or wait for one",

@@ -11,7 +11,7 @@ mod algebra;
 mod operands;
 pub(crate) mod pops;
 mod sets;
-mod sort;
+pub(crate) mod sort;
 mod sorted_sets;
 
 use piccolo_resp::{Args, Reply};
@@ -25,6 +25,7 @@ use super::events::Event;
 use super::registry::find;
 use super::row::{Row, commands, tip};
 use super::spec::Place::Slot;
+use crate::cross_slot::CrossSlotPlan;
 use algebra::Operator::{Difference, Intersection, Union};
 use operands::Operands;
 
@@ -42,10 +43,12 @@ pub(super) const ROWS: &[Row] = commands! {
     requires COLLECTIONS;
     "lmpop" -4 [WRITE MOVABLEKEYS KEY_BY_KEY] (COUNTED) List "7.0.0" Slot(pops::lmpop),
         "Pop elements from the first non-empty list",
-        key_flags: &["RW access delete"], event: Event::MultiPop(Kind::List, 1);
+        key_flags: &["RW access delete"], event: Event::MultiPop(Kind::List, 1),
+        cross_slot: Some(CrossSlotPlan::FirstNonEmpty);
     "zmpop" -4 [WRITE MOVABLEKEYS KEY_BY_KEY] (COUNTED) SortedSet "7.0.0" Slot(pops::zmpop),
         "Pop members from the first non-empty sorted set",
-        key_flags: &["RW access delete"], event: Event::MultiPop(Kind::SortedSet, 1);
+        key_flags: &["RW access delete"], event: Event::MultiPop(Kind::SortedSet, 1),
+        cross_slot: Some(CrossSlotPlan::FirstNonEmpty);
     "sinter" -2 [READONLY] (1 -1 1) Set "1.0.0" Slot(run_in_slot),
         "Get the intersection of sets",
         combiner: combiner!(sets::write_result, Intersection), tips: &[tip::UNORDERED];
@@ -101,13 +104,15 @@ pub(super) const ROWS: &[Row] = commands! {
         combiner: combiner!(sort::sort, true), key_flags: &["RO access", "RO access", "OW update"],
         categories: "@write @slow @dangerous @set @sortedset @list",
         note: "Patterns of `BY` and `GET` must stay in the slot of the key. `ALPHA` compares \
-            bytes.";
+            bytes.",
+        cross_slot: Some(CrossSlotPlan::Sort);
     "sort_ro" -2 [READONLY MOVABLEKEYS DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "7.0.0"
         Slot(run_in_slot),
         "Sort a list, set or sorted set, and get the result",
         combiner: combiner!(sort::sort, false), key_flags: &["RO access", "RO access"],
         categories: "@read @slow @dangerous @set @sortedset @list",
-        note: "As `SORT`.";
+        note: "As `SORT`.",
+        cross_slot: Some(CrossSlotPlan::Sort);
 };
 
 /// The handler of every command with a combiner, when its keys are in one slot.

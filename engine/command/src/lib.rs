@@ -2,7 +2,9 @@
 #![forbid(unsafe_code)]
 
 pub mod blocking;
+pub mod cross_slot;
 pub mod docs;
+pub mod footprint;
 pub mod glob;
 pub mod help;
 pub mod key_spec;

@@ -105,7 +105,7 @@ fn source_and_destination<'a>(args: &Args<'a>, keyspace: &Keyspace<'_>) -> (Key<
 }
 
 /// Parses `[DB number] [REPLACE]`: the destination database, and whether to overwrite.
-fn parse_copy_options(
+pub(super) fn parse_copy_options(
     args: &Args<'_>,
     current: Database,
 ) -> Result<(Database, bool), &'static str> {

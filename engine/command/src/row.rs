@@ -3,6 +3,7 @@
 
 use super::blocking::Syntax;
 use super::combine::Combiner;
+use super::cross_slot::CrossSlotPlan;
 use super::events::Event;
 use super::pubsub::MessagingCommand;
 use super::sentinel::SentinelCommand;
@@ -25,6 +26,8 @@ pub(super) struct Row {
     pub(super) help: &'static [&'static str],
     /// Executes the command on sources that may have been gathered from several slots.
     pub(super) combiner: Option<Combiner>,
+    /// See [`Command::cross_slot`].
+    pub(super) cross_slot: Option<CrossSlotPlan>,
     /// The syntax of a command that may block.
     pub(super) blocks: Option<Syntax>,
     /// The keyspace events of a change. For the default, see [`Event::default_for`].
@@ -61,6 +64,7 @@ impl Row {
             subcommands: &[],
             help: &[],
             combiner: None,
+            cross_slot: None,
             blocks: None,
             event: Event::default_for(&command),
             keymiss: command.flags.contains(Flags::READONLY),

@@ -4,6 +4,7 @@
 
 pub mod cache;
 mod calls;
+mod cross_slot;
 mod execution;
 pub mod gauges;
 pub(crate) mod info;
@@ -25,11 +26,14 @@ use super::pubsub::PendingMessages;
 use super::time::TimeSource;
 use cache::{ScriptCache, ScriptSha};
 use calls::{BUFFER_BYTES_KEPT, CallBuffers, SCRIPT_KILLED_ERROR, ScriptHost, ScriptRun};
-use execution::ScriptExecution;
+use execution::{Restart, ScriptExecution};
 use gauges::ScriptGauges;
 use timer::Timer;
 
 pub use calls::ScriptLimits;
+pub use cross_slot::{
+    CrossSlotScript, CrossSlotScripts, ScriptCall, ScriptProgress, stays_in_slot,
+};
 
 const SCRIPTS_DISABLED: &str =
     "ERR scripts are turned off: a node was started with --script-time-max 0";
@@ -58,6 +62,8 @@ pub struct ScriptingState {
     warning_limiter: LogLimiter,
     buffers: CallBuffers,
     reply_buffer: Vec<u8>,
+    /// The VMs that scripts across slots have finished with.
+    spare_machines: cross_slot::SpareMachines,
 }
 
 /// The argument indices of a script's keys. `count` is the `numkeys` argument, and `arguments` the
@@ -106,6 +112,20 @@ impl ScriptingState {
         (self.cache, self.vm) = (ScriptCache::default(), None);
         self.gauges.set_cached_scripts(0);
         self.gauges.set_bytes(0);
+    }
+
+    /// Until [`Self::must_restart`], a script that needs another slot is aborted, whether or not it
+    /// catches errors.
+    #[inline]
+    pub fn allow_restart(&mut self) {
+        self.execution.restart = Restart::Allowed;
+    }
+
+    /// Whether a script was aborted since [`Self::allow_restart`] because it needs another slot.
+    /// Its execution has changed nothing, and must run again as a transaction across slots.
+    #[inline]
+    pub fn must_restart(&mut self) -> bool {
+        std::mem::take(&mut self.execution.restart) == Restart::Needed
     }
 
     /// Returns a rate-limited warning if a script's writes were rolled back since the last warning.
@@ -201,6 +221,7 @@ impl ScriptingState {
             gauges,
             published,
             slot_bytes_before_writes: &mut execution.slot_bytes_before_writes,
+            restart: &mut execution.restart,
             has_written: false,
             has_hit_limit: false,
             limit_error: None,
@@ -218,7 +239,8 @@ impl ScriptingState {
             execution.is_aborted = true;
             return Err(SCRIPT_KILLED_ERROR.to_owned());
         }
-        if has_written && execution.is_aborted && !gauges.is_killed() {
+        let restarts = execution.restart == Restart::Needed;
+        if has_written && execution.is_aborted && !gauges.is_killed() && !restarts {
             self.abort_warning = Some(abort_warning_text(text, keyspace.database()));
         }
         Ok(first_key_slot)

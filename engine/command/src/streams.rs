@@ -27,6 +27,7 @@ use super::help;
 use super::row::{CONTAINER, Row, commands, tip};
 use super::spec::Place::Session;
 use super::spec::SessionCommand::Help;
+use crate::cross_slot::CrossSlotPlan;
 
 pub(super) const ROWS: &[Row] = commands! {
     requires COLLECTIONS;
@@ -53,13 +54,15 @@ pub(super) const ROWS: &[Row] = commands! {
         key_flags: &["RW update"];
     "xread" -4 [READONLY BLOCKING MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xread),
         "Get the entries after an id from one or more streams",
-        blocks: Some(Syntax::StreamRead);
+        blocks: Some(Syntax::StreamRead),
+        cross_slot: Some(CrossSlotPlan::ReadStreams);
     "xreadgroup" -7 [WRITE BLOCKING MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xreadgroup),
         "Deliver new or pending entries to a consumer",
         key_flags: &["RO access"],
         blocks: Some(Syntax::StreamRead), event: Event::ByHandler, keymiss: true,
         note: "If the stream is deleted or replaced during `BLOCK`, the error is that of \
-            Redis 7.2: `NOGROUP` or `WRONGTYPE`.";
+            Redis 7.2: `NOGROUP` or `WRONGTYPE`.",
+        cross_slot: Some(CrossSlotPlan::ReadStreams);
     "xack" -4 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(pending::xack),
         "Acknowledge pending entries",
         key_flags: &["RW update"], event: Event::ByHandler, keymiss: true;

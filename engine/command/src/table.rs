@@ -2,13 +2,14 @@
 //! route by them. The rows for collections, streams and bits are `ROWS` beside their handlers.
 
 use piccolo_resp::{Args, Reply};
-use piccolo_schema::features::{COLLECTIONS, MESSAGING};
+use piccolo_schema::features::{COLLECTIONS, MESSAGING, TRANSACTIONS};
 use piccolo_store::keyspace::Keyspace;
 
 use super::bad_argument::BadArgument;
 use super::blocking::{self, take};
 use super::collections::{hashes, lists, sets, sorted_sets};
 use super::combine::{self, gathering};
+use super::cross_slot::{self, CrossSlotPlan};
 use super::databases::SCRIPT_FEATURES;
 use super::events::Event;
 use super::pubsub::{self, MessagingCommand, directory};
@@ -76,6 +77,12 @@ impl Command {
     /// CLIENT UNBLOCK. It takes precedence over the command's [`Place`].
     pub fn messaging(&self) -> Option<MessagingCommand> {
         self.row().messaging
+    }
+
+    /// How the command runs in a transaction if its keys are in several slots. A command with a
+    /// plan always runs in a transaction then.
+    pub fn cross_slot(&self) -> Option<CrossSlotPlan> {
+        self.row().cross_slot
     }
 
     /// What the client's shard answers for ROLE or a subcommand of SENTINEL. It takes precedence
@@ -166,7 +173,8 @@ const BASIC: &[Row] = commands! {
         key_flags: &["OW update"], event: Event::Set;
     "msetnx" -3 [WRITE DENYOOM] (1 -1 2) String "1.0.1" Slot(multi_key::msetnx),
         "Set multiple keys to multiple values, only if none of the keys exist",
-        key_flags: &["OW insert"], event: Event::Set;
+        key_flags: &["OW insert"], event: Event::Set,
+        cross_slot: Some(CrossSlotPlan::SetIfNoneExist);
     "delex" -2 [WRITE FAST ONLY_DELETES] (1 1 1) String "8.4.0" Slot(strings::delex),
         "Delete a key if its value equals, or differs from, the given value",
         key_flags: &["RW delete"],
@@ -214,15 +222,18 @@ const BASIC: &[Row] = commands! {
         key_flags: &["RW update"], event: Event::Expiry;
     "rename" 3 [WRITE MAY_TAKE_LONG] (1 2 1) Generic "1.0.0" Slot(rename::rename),
         "Rename a key",
-        key_flags: &["RW access delete", "OW update"], event: Event::Rename;
+        key_flags: &["RW access delete", "OW update"], event: Event::Rename,
+        cross_slot: Some(CrossSlotPlan::Rename { replaces: true });
     "renamenx" 3 [WRITE FAST] (1 2 1) Generic "1.0.0" Slot(rename::renamenx),
         "Rename a key, only if the new key does not exist",
-        key_flags: &["RW access delete", "OW insert"], event: Event::Rename;
+        key_flags: &["RW access delete", "OW insert"], event: Event::Rename,
+        cross_slot: Some(CrossSlotPlan::Rename { replaces: false });
     "copy" -3 [WRITE DENYOOM MAY_TAKE_LONG] (1 2 1) Generic "6.2.0" Across(rename::copy),
         "Copy a key",
         key_flags: &["RO access", "OW update"],
         event: Event::ByHandler,
-        note: "`DB` works only among databases 0 to 15.";
+        note: "`DB` works only among databases 0 to 15.",
+        cross_slot: Some(CrossSlotPlan::Copy);
     "move" 3 [WRITE FAST] (1 1 1) Generic "1.0.0" Across(rename::move_key),
         "Move a key to another database",
         event: Event::ByHandler,
@@ -374,8 +385,8 @@ const BASIC: &[Row] = commands! {
         categories: "@connection @fast";
 };
 
-/// Stands for the handler of a take, which the shard runs itself because it knows the waiters.
-fn needs_waiters(_: &Args<'_>, _: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+/// Stands for the handler of a command that the shard runs itself: it has the waiters and locks.
+fn needs_shard(_: &Args<'_>, _: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     BadArgument::Malformed.write(reply);
 }
 
@@ -419,10 +430,10 @@ const INTERNAL_ROWS: &[Row] = commands! {
     "gather.put" 3 [WRITE DENYOOM MAY_TAKE_LONG] (1 1 1) Internal "0.2.0" Slot(gathering::put),
         "Store a result computed in another slot",
         requires: COLLECTIONS, event: Event::ByHandler;
-    "blocked.take" -7 [WRITE] (0 0 0) Internal "0.3.0" Slot(needs_waiters),
+    "blocked.take" -7 [WRITE] (0 0 0) Internal "0.3.0" Slot(needs_shard),
         "One attempt of a blocking command that changes keys",
         requires: MESSAGING;
-    "blocked.read" -7 [READONLY] (0 0 0) Internal "0.3.0" Slot(needs_waiters),
+    "blocked.read" -7 [READONLY] (0 0 0) Internal "0.3.0" Slot(needs_shard),
         "One attempt of XREAD",
         requires: MESSAGING;
     "blocked.return" 5 [WRITE] (0 0 0) Internal "0.3.0" Slot(take::return_elements),
@@ -431,6 +442,21 @@ const INTERNAL_ROWS: &[Row] = commands! {
     "blocked.forget" 3 [WRITE] (0 0 0) Internal "0.3.0" Slot(take::forget_answer),
         "Free the answer in a receipt",
         requires: MESSAGING;
+    "value.get" -2 [READONLY MAY_TAKE_LONG] (1 -1 1) Internal "0.3.0" Slot(cross_slot::get_values),
+        "Whole values, for another slot",
+        requires: TRANSACTIONS, keymiss: false;
+    "value.put" 4 [WRITE DENYOOM] (1 1 1) Internal "0.3.0" Slot(cross_slot::put_value),
+        "Store a value that was copied or computed",
+        requires: TRANSACTIONS, event: Event::ByHandler;
+    "value.move" 4 [WRITE] (1 1 1) Internal "0.3.0" Slot(cross_slot::put_value),
+        "Store or delete a value that is renamed",
+        requires: TRANSACTIONS, event: Event::ByHandler;
+    "txn.step" -3 [READONLY] (0 0 0) Internal "0.3.0" Slot(needs_shard),
+        "A step of a transaction that is never refused for a disk fault",
+        requires: TRANSACTIONS;
+    "txn.write" -3 [WRITE] (0 0 0) Internal "0.3.0" Slot(needs_shard),
+        "A step of a transaction that adds data",
+        requires: TRANSACTIONS;
     "directory.add" -5 [WRITE] (0 0 0) Internal "0.3.0" Slot(directory::add),
         "Register a shard's subscriptions",
         requires: MESSAGING;

@@ -14,6 +14,7 @@ use crate::arguments::{
 };
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult, slot};
+use crate::cross_slot::CrossSlotPlan;
 use crate::events::Event;
 use crate::key_at;
 use crate::row::{Row, commands};
@@ -61,10 +62,12 @@ pub(crate) const ROWS: &[Row] = commands! {
         key_flags: &["RW delete"];
     "lmove" 5 [WRITE DENYOOM] (1 2 1) List "6.2.0" slot!(lmove),
         "Pop an element from one list and push it to another",
-        key_flags: &["RW access delete", "RW insert"], event: Event::MoveElement;
+        key_flags: &["RW access delete", "RW insert"], event: Event::MoveElement,
+        cross_slot: Some(CrossSlotPlan::MoveElement);
     "rpoplpush" 3 [WRITE DENYOOM] (1 2 1) List "1.2.0" slot!(move_element, Tail, Head),
         "Move an element from the tail of one list to the head of another",
-        key_flags: &["RW access delete", "RW insert"], event: Event::MoveElement;
+        key_flags: &["RW access delete", "RW insert"], event: Event::MoveElement,
+        cross_slot: Some(CrossSlotPlan::MoveElement);
 };
 
 /// LPUSH and RPUSH: pushes each element at `end`, and replies with the list's new length.

@@ -8,6 +8,7 @@ use super::common::{contains, len, remove, scan};
 use super::random::{random_elements, spop};
 use super::reply_format::ReplyFormat;
 use crate::call::{Call, HandlerResult, slot};
+use crate::cross_slot::CrossSlotPlan;
 use crate::events::{self, Event};
 use crate::key_at;
 use crate::row::{Row, commands, tip};
@@ -44,7 +45,8 @@ pub(crate) const ROWS: &[Row] = commands! {
         key_flags: &["RW access delete"], tips: &[tip::NONDETERMINISTIC];
     "smove" 4 [WRITE FAST] (1 2 1) Set "1.0.0" slot!(smove),
         "Move a member from one set to another",
-        key_flags: &["RW access delete", "RW insert"], event: Event::MoveMember;
+        key_flags: &["RW access delete", "RW insert"], event: Event::MoveMember,
+        cross_slot: Some(CrossSlotPlan::MoveMember);
     "sscan" -3 [READONLY] (1 1 1) Set "2.8.0" slot!(scan, Set, ReplyFormat::NAMES),
         "Iterate over the members of a set",
         tips: &[tip::NONDETERMINISTIC];

@@ -1,10 +1,12 @@
 //! SORT and `SORT_RO`.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use piccolo_resp::reply::bulk_bytes;
 use piccolo_resp::{Args, Reply};
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use piccolo_store::collection::{Collection, Element, Kind};
@@ -86,6 +88,24 @@ pub(super) fn sort(
             .for_each(|(index, value)| editor.insert(index, value.unwrap_or_default()));
     });
     operands.store(destination, result, reply)
+}
+
+/// Whether a BY or GET pattern can name a key outside the slot of the sorted key.
+pub(crate) fn has_pattern_in_other_slot(args: &Args<'_>, database: Database) -> bool {
+    let slot = database.home(args.get(1));
+    // Only a hash tag without the `*` gives several elements the same slot.
+    let keys = pattern_keys(args, [&b"*"[..], b"a", b"{b}", b"}"].into_iter());
+    keys.iter().any(|key| database.home(key) != slot)
+}
+
+/// The keys that the BY and GET patterns name for these elements.
+pub(crate) fn pattern_keys<'e>(
+    args: &Args<'_>,
+    elements: impl Iterator<Item = &'e [u8]>,
+) -> BTreeSet<Vec<u8>> {
+    let Ok(options) = Options::parse(args, true) else { return BTreeSet::new() };
+    let patterns = || options.by_pattern.iter().chain(&options.get_patterns);
+    elements.flat_map(|element| patterns().filter_map(|it| it.key_for_element(element))).collect()
 }
 
 fn write_values<'a>(

@@ -11,6 +11,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_script::{Header, Host, MEMORY_BYTES_MAX};
 use piccolo_store::keyspace::Keyspace;
 
+use super::execution::Restart;
 use super::info;
 use super::timer::Timer;
 use crate::bad_argument::BadArgument;
@@ -122,6 +123,7 @@ pub(super) struct ScriptRun<'a, 'k> {
     pub(super) published: &'a mut PendingMessages,
     /// The slot's size before the first write of this script, or of any script in its transaction.
     pub(super) slot_bytes_before_writes: &'a mut Option<usize>,
+    pub(super) restart: &'a mut Restart,
     pub(super) has_written: bool,
     /// Whether a call failed with one of [`LIMIT_ERROR_CODES`]; the script may have caught the
     /// error.
@@ -157,6 +159,13 @@ impl Host for ScriptHost<'_, '_, '_> {
         if let [b'-', error @ ..] = &buffers.reply[..] {
             script_run.has_hit_limit |=
                 LIMIT_ERROR_CODES.iter().any(|code| error.starts_with(code));
+            if error.starts_with(b"CROSSSLOT ")
+                && *script_run.restart == Restart::Allowed
+                && script_run.first_key_slot.is_none()
+            {
+                (*script_run.restart, script_run.limit_error) =
+                    (Restart::Needed, Some(CROSS_SLOT_ERROR));
+            }
         }
         &buffers.reply
     }
@@ -287,7 +296,11 @@ impl ScriptRun<'_, '_> {
     /// Checks that the script may run a write command. As in Redis, a script that has already
     /// written is not stopped halfway because memory is full. Sets `has_written` if it may, and
     /// `limit_error` if the slot or the undo log has grown too much.
-    fn check_write(&mut self, command: &Command, args: &Args<'_>) -> Result<(), Cow<'static, str>> {
+    pub(super) fn check_write(
+        &mut self,
+        command: &Command,
+        args: &Args<'_>,
+    ) -> Result<(), Cow<'static, str>> {
         if self.limits.only_reads {
             return Err(READ_ONLY_ERROR.into());
         }

@@ -10,8 +10,18 @@ pub(crate) struct ScriptExecution {
     pub(crate) is_aborted: bool,
     /// The slot's size before the first write of a script.
     pub(super) slot_bytes_before_writes: Option<usize>,
+    pub(super) restart: Restart,
     /// Kept between executions to reuse its allocation.
     spare_undo_log: Option<Box<UndoLog>>,
+}
+
+/// Whether an execution can start again as a transaction across slots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Restart {
+    #[default]
+    Impossible,
+    Allowed,
+    Needed,
 }
 
 impl ScriptExecution {

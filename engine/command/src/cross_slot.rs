@@ -1,0 +1,141 @@
+//! Commands whose keys are in several slots, inside a transaction: which plan each follows, and the
+//! parts of those plans that need the store.
+
+use std::collections::BTreeSet;
+
+use piccolo_resp::{Args, Reply};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Version;
+use piccolo_schema::time::UnixMillis;
+use piccolo_store::keyspace::Keyspace;
+use piccolo_store::{KeyHasher, Tables};
+
+use crate::bad_argument::BadArgument;
+use crate::combine::packed::TransferSize;
+use crate::combine::sort;
+use crate::{Command, events, in_slot, key_at, rename};
+
+/// How a command is split into commands on single slots.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CrossSlotPlan {
+    /// RENAME and RENAMENX: the value is transferred.
+    Rename {
+        /// Whether an existing destination is overwritten.
+        replaces: bool,
+    },
+    /// COPY: the value is transferred.
+    Copy,
+    /// LMOVE and its variants: a pop and a push.
+    MoveElement,
+    /// SMOVE: a removal and an addition.
+    MoveMember,
+    /// MSETNX: EXISTS, then MSET.
+    SetIfNoneExist,
+    /// LMPOP and ZMPOP: a pop of one key after another.
+    FirstNonEmpty,
+    /// XREAD and XREADGROUP: a read of each stream.
+    ReadStreams,
+    /// BITOP: runs on [`Copies`] of its sources.
+    Bitop,
+    /// SORT: runs on [`Copies`] of the collection and of the keys that its patterns name.
+    Sort,
+}
+
+/// Whether the command is a SORT that may read keys outside the slot of the sorted key.
+pub fn has_pattern_in_other_slot(command: &Command, args: &Args<'_>, database: Database) -> bool {
+    command.cross_slot() == Some(CrossSlotPlan::Sort)
+        && sort::has_pattern_in_other_slot(args, database)
+}
+
+/// The destination database of a COPY, and whether it overwrites.
+///
+/// # Errors
+///
+/// The error reply for the client.
+pub fn copy_options(args: &Args<'_>, database: Database) -> Result<(Database, bool), &'static str> {
+    rename::parse_copy_options(args, database)
+}
+
+/// Copies of keys from any slots, on which a command runs as if they shared one. None expires.
+#[derive(Debug)]
+pub struct Copies {
+    tables: Tables,
+    hasher: KeyHasher,
+}
+
+impl Copies {
+    /// No keys.
+    pub fn new(hasher: KeyHasher) -> Self {
+        let mut tables = Tables::new();
+        tables.select(Database::whole().next().unwrap_or_default());
+        Self { tables, hasher }
+    }
+
+    fn keyspace(&mut self) -> Keyspace<'_> {
+        Keyspace::new(&mut self.tables, self.hasher, UnixMillis(0), Version::ZERO, None)
+    }
+
+    /// Adds a key with a value from `VALUE.GET`. A malformed value counts as absent.
+    pub fn insert(&mut self, key: &[u8], dump: &[u8]) {
+        let mut keyspace = self.keyspace();
+        _ = keyspace.restore(keyspace.key(key), dump);
+    }
+
+    /// A key's value for `VALUE.PUT`; `None` if it is too large to transfer.
+    pub fn dump(&mut self, key: &[u8]) -> Option<Vec<u8>> {
+        let mut keyspace = self.keyspace();
+        let (dump, elements) = keyspace.dump(keyspace.key(key), TransferSize::MAX.bytes)?;
+        (elements <= TransferSize::MAX.elements).then_some(dump)
+    }
+
+    /// The keys that the patterns of a SORT name for the elements of its collection.
+    pub fn sort_pattern_keys(&mut self, args: &Args<'_>) -> BTreeSet<Vec<u8>> {
+        let keyspace = self.keyspace();
+        let collection = keyspace.peek(keyspace.key(args.get(1))).ok().flatten();
+        sort::pattern_keys(args, collection.iter().flat_map(|it| it.iter()).map(|it| it.name))
+    }
+
+    /// Runs a command on the copies.
+    pub fn run(&mut self, command: &Command, args: &Args<'_>, reply: &mut Reply<'_>) {
+        in_slot::run(command, args, &mut 0, &mut self.keyspace(), reply);
+    }
+}
+
+/// `VALUE.GET key [key ...]`: replies with the dump of each key, or with null if they are too large
+/// to transfer.
+pub(crate) fn get_values(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let mut budget = TransferSize::MAX;
+    let dump = |index| {
+        let (dump, elements) = keyspace.dump(key_at(args, keyspace, index), budget.bytes)?;
+        budget = budget.checked_sub(TransferSize { elements, bytes: dump.len() })?;
+        Some(dump)
+    };
+    let Some(dumps) = (1..args.len()).map(dump).collect::<Option<Vec<_>>>() else {
+        return reply.null();
+    };
+    reply.array(dumps.len());
+    dumps.iter().for_each(|dump| reply.bulk(dump));
+}
+
+/// `VALUE.PUT key dump event`: replaces the key's value, and reports the event of that name.
+pub(crate) fn put_value(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let key = key_at(args, keyspace, 1);
+    let restore = |keyspace: &mut Keyspace<'_>| keyspace.restore(key, args.get(2));
+    let stored = match args.get(3) {
+        b"set" => events::store_and_notify(keyspace, key, (b'$', "set"), restore),
+        b"sortstore" => events::store_and_notify(keyspace, key, (b'l', "sortstore"), restore),
+        b"rename_from" => {
+            restore(keyspace).map(|()| events::notify(keyspace, b'g', "rename_from", key))
+        }
+        // Redis deletes an existing destination first, so the destination is always new.
+        event => restore(keyspace).map(|()| {
+            events::notify(keyspace, b'n', "new", key);
+            let name = if event == b"copy_to" { "copy_to" } else { "rename_to" };
+            events::notify(keyspace, b'g', name, key);
+        }),
+    };
+    match stored {
+        Ok(()) => reply.ok(),
+        Err(_) => BadArgument::Malformed.write(reply),
+    }
+}

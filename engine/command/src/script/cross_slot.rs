@@ -1,0 +1,267 @@
+//! Scripts whose keys are in several slots. Such a script runs at its transaction's coordinator, and
+//! is suspended while a slot executes one of its commands.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use piccolo_resp::{Args, OwnedArgs, Reply, Span};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Version;
+use piccolo_schema::lender::Lender;
+use piccolo_schema::time::UnixMillis;
+use piccolo_script::{DeclaredKeyCall, Host, Input, Machine, ResumableRun, declared_key_calls};
+use piccolo_store::keyspace::Keyspace;
+use piccolo_store::{KeyHasher, Tables};
+
+use super::calls::{CallBuffers, ScriptHost, ScriptRun};
+use super::execution::Restart;
+use super::gauges::ScriptGauges;
+use super::timer::{ScriptTime, Timer};
+use super::{SCRIPTS_DISABLED, ScriptLimits, ScriptingState, declared_keys};
+use crate::pubsub::{Message, PendingMessages};
+use crate::time::TimeSource;
+use crate::{Command, Place, registry};
+
+/// The most idle VMs that a shard keeps. Each takes about 400 KiB, and a millisecond to create.
+const SPARE_MACHINES_MAX: usize = 32;
+
+/// Whether the source of a script shows that it uses only its declared keys.
+pub fn stays_in_slot(text: &[u8]) -> bool {
+    let stays = |call: &DeclaredKeyCall<'_>| match registry::find(call.command) {
+        Some(Command { place: Place::Session(_), .. }) => true,
+        Some(command @ Command { place: Place::Slot(_) | Place::Split(..), keys, .. }) => {
+            call.has_declared_key
+                && command.cross_slot().is_none()
+                && (keys.is_single_key() && keys.first == 1 || !call.has_other_arguments)
+        }
+        _ => false,
+    };
+    declared_key_calls(text).is_some_and(|calls| calls.iter().all(stays))
+}
+
+/// Idle VMs, shared by the transactions of one shard.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SpareMachines(Arc<Mutex<Vec<Machine>>>);
+
+impl SpareMachines {
+    fn lock(&self) -> MutexGuard<'_, Vec<Machine>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What a transaction needs of its shard to run scripts.
+#[derive(Clone, Debug)]
+pub struct CrossSlotScripts {
+    spare_machines: SpareMachines,
+    gauges: Arc<ScriptGauges>,
+    time_limit: ScriptTime,
+    wall_clock: Option<fn() -> Duration>,
+    lastsave_reply: u64,
+    seed: u64,
+    hasher: KeyHasher,
+    value_bytes_max: usize,
+}
+
+impl ScriptingState {
+    /// The settings for the scripts of one transaction across slots.
+    pub fn for_transaction(
+        &mut self,
+        hasher: KeyHasher,
+        value_bytes_max: usize,
+    ) -> CrossSlotScripts {
+        self.next_random_seed = self.next_random_seed.wrapping_add(1);
+        CrossSlotScripts {
+            spare_machines: self.spare_machines.clone(),
+            gauges: self.gauges.clone(),
+            time_limit: self.timer.time_limit,
+            wall_clock: self.time.clock,
+            lastsave_reply: self.lastsave_reply,
+            seed: hasher.hash(&self.next_random_seed.to_le_bytes()),
+            hasher,
+            value_bytes_max,
+        }
+    }
+}
+
+/// A command that a script has called, and that needs keys.
+#[derive(Debug)]
+pub struct ScriptCall {
+    /// The command.
+    pub command: &'static Command,
+    /// Its arguments.
+    pub args: OwnedArgs,
+    /// The database that the script has selected.
+    pub database: Database,
+    /// Whether the script wants the reply in RESP3.
+    pub resp3: bool,
+}
+
+/// Why a script has stopped running.
+#[derive(Debug)]
+pub enum ScriptProgress {
+    /// It waits for the reply to a command.
+    Called(ScriptCall),
+    /// It has ended with this reply, possibly an error, and has published these messages.
+    Finished(Vec<u8>, Vec<Message>),
+    /// It has hit a limit or was killed, with this error. Its writes must be rolled back.
+    Aborted(Vec<u8>),
+}
+
+/// One run of a script across slots.
+#[derive(Debug)]
+pub struct CrossSlotScript {
+    settings: CrossSlotScripts,
+    run: ResumableRun,
+    limits: ScriptLimits,
+    /// Has no entries. Commands without keys run on it, and it keeps the selected database.
+    tables: Tables,
+    timer: Timer,
+    time: TimeSource,
+    published: PendingMessages,
+    buffers: CallBuffers,
+}
+
+impl CrossSlotScript {
+    /// Prepares the EVAL or `EVAL_RO` in `args`.
+    ///
+    /// # Errors
+    ///
+    /// The error reply for the client.
+    pub fn new(
+        settings: &CrossSlotScripts,
+        command: &Command,
+        args: &Args<'_>,
+        database: Database,
+        resp3: bool,
+    ) -> Result<Self, String> {
+        if settings.time_limit.max.is_zero() {
+            return Err(SCRIPTS_DISABLED.to_owned());
+        }
+        let (keys, word) = (declared_keys(args.get(2), args.len())?, |index| args.get(index));
+        let input =
+            Input { arguments: (keys.end..args.len()).map(word), keys: keys.map(word), resp3 };
+        let spare = settings.spare_machines.lock().pop();
+        let machine = spare.unwrap_or_else(|| Machine::new(settings.seed));
+        let run = ResumableRun::new(machine, args.get(1), input)?;
+        let limits = ScriptLimits { slot: None, only_reads: !command.is_write(), oom_error: None };
+        let (mut tables, mut timer, mut time) =
+            (Tables::new(), Timer::default(), TimeSource::default());
+        tables.select(database);
+        (timer.time_limit, time.clock) = (settings.time_limit, settings.wall_clock);
+        Ok(Self {
+            settings: settings.clone(),
+            limits: limits.with_header(run.header)?,
+            run,
+            tables,
+            timer,
+            time,
+            published: PendingMessages::default(),
+            buffers: CallBuffers::default(),
+        })
+    }
+
+    /// Starts the script, or continues it with the `reply` to its last call.
+    pub fn resume(&mut self, reply: Option<&[u8]>, now: UnixMillis) -> ScriptProgress {
+        let Self { settings, run, limits, tables, timer, time, published, buffers } = self;
+        // Scripts that run in one turn must not get the same TIME.
+        let now = time.clock.map_or(now, |clock| UnixMillis(clock().as_millis() as u64));
+        let keyspace = &mut Keyspace::new(tables, settings.hasher, now, Version::ZERO, None)
+            .with_value_bytes_max(settings.value_bytes_max);
+        let mut script_run = ScriptRun {
+            keyspace,
+            limits: *limits,
+            timer,
+            time,
+            lastsave_reply: settings.lastsave_reply,
+            next_random_seed: &mut settings.seed,
+            gauges: &settings.gauges,
+            published,
+            slot_bytes_before_writes: &mut None,
+            restart: &mut Restart::Impossible,
+            has_written: false,
+            has_hit_limit: false,
+            limit_error: None,
+            has_key_in_slot: false,
+            first_key_slot: None,
+        };
+        let local = ScriptHost { script_run: &mut script_run, buffers };
+        let mut host = SuspendingHost { local, reply, refusal: Vec::new(), call: None };
+        let mut out = Vec::new();
+        settings.gauges.set_running(true);
+        let is_aborted = run.resume(&mut host, &mut out);
+        settings.gauges.set_running(false);
+        let call = host.call;
+        // The time limit counts only the time in which the script runs.
+        let used = timer.restart();
+        timer.time_limit.max = timer.time_limit.max.saturating_sub(used);
+        match (is_aborted, call) {
+            (None, Some(call)) => ScriptProgress::Called(call),
+            (Some(false), _) => ScriptProgress::Finished(out, published.take()),
+            _ => ScriptProgress::Aborted(out),
+        }
+    }
+
+    /// Keeps the VM of a script that has finished for the next script.
+    pub fn recycle(self) {
+        let mut spare_machines = self.settings.spare_machines.lock();
+        if spare_machines.len() < SPARE_MACHINES_MAX {
+            spare_machines.extend(self.run.into_machine());
+        }
+    }
+}
+
+/// Answers the commands that need no keys, and suspends the script for the others.
+struct SuspendingHost<'h, 'r, 'a, 'k> {
+    local: ScriptHost<'r, 'a, 'k>,
+    /// The reply to the call at which the script was suspended.
+    reply: Option<&'h [u8]>,
+    /// The error for a command that the script may not call; otherwise empty.
+    refusal: Vec<u8>,
+    call: Option<ScriptCall>,
+}
+
+impl Host for SuspendingHost<'_, '_, '_, '_> {
+    fn is_ready(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> bool {
+        use Place::{Across, Slot, Split, Sweep};
+        self.refusal.clear();
+        if self.reply.is_some() {
+            return true;
+        }
+        let (mut bytes, mut spans) = (Vec::new(), Vec::new());
+        for word in words {
+            spans.push(Span { start: bytes.len() as u32, bytes: word.len() as u32 });
+            bytes.extend_from_slice(word);
+        }
+        let (args, run) = (Args::new(&bytes, &spans), &mut *self.local.script_run);
+        let Ok(command @ Command { place: Slot(_) | Split(..) | Across(_) | Sweep(_), .. }) =
+            registry::resolve(&args)
+        else {
+            return true;
+        };
+        if command.is_write()
+            && let Err(text) = run.check_write(command, &args)
+        {
+            Reply::new(&mut self.refusal, resp3).error(&text);
+            return true;
+        }
+        let (args, database) = (args.owned(&Lender::default()), run.keyspace.database());
+        self.call = Some(ScriptCall { command, args, database, resp3 });
+        false
+    }
+
+    fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
+        match self.reply.take() {
+            Some(reply) => reply,
+            None if self.refusal.is_empty() => self.local.call(words, resp3),
+            None => &self.refusal,
+        }
+    }
+
+    fn knows(&self, name: &[u8]) -> bool {
+        self.local.knows(name)
+    }
+
+    fn end(&mut self) -> Option<String> {
+        self.local.end()
+    }
+}
