@@ -45,7 +45,7 @@ pub use crate::stats::gauge::Gauge;
 pub use clients::session::{ListenerKind, NewClient};
 pub use context::control::{Action, Control, ShardConfig};
 pub use context::members::{Members, NodeView, PeerView, PollMembers, PollMode, TargetPlacement};
-pub use context::settings::{Acks, DEFAULT_SENTINEL_NAME, ListenerSettings};
+pub use context::settings::{Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings};
 pub use maintenance::migration::budget::MigrationBudget;
 pub use mesh::batch::MeshBatch;
 pub use mesh::work::{DEADLINE, LEADER_WAIT_MAX};

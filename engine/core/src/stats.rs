@@ -10,3 +10,4 @@ pub mod load;
 pub mod messaging;
 pub(crate) mod peers;
 pub mod slowlog;
+pub mod transactions;

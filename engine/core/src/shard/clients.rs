@@ -33,6 +33,7 @@ use crate::shard::context::Context;
 use crate::shard::context::control::Action;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
+use crate::shard::task::Unresolved;
 use crate::shard::transport::ConnectionId;
 use crate::stats::counters::SharedCounters;
 use backpressure::Backpressure;
@@ -266,6 +267,11 @@ impl Clients {
     #[inline]
     pub(crate) fn run_tasks(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         self.tasks.run(&mut self.connections, &mut self.forwarder, slots, env);
+    }
+
+    /// Starts a task for each intent or decision that has waited too long for its coordinator.
+    pub(crate) fn resolve_transactions(&mut self, unresolved: Vec<Unresolved>) {
+        unresolved.into_iter().for_each(|it| self.connections.task_queue.spawn(it.resolve(), None));
     }
 
     /// Starts the fetches of long replies that are due.

@@ -14,12 +14,13 @@ use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
+use super::task::AttemptIds;
 use crate::stats::counters::{Counters, Proto, SharedCounters};
 use crate::stats::info::InfoGauges;
 use control::{Action, ShardConfig};
 use members::{Members, TargetPlacement};
 use memory::MemoryLimit;
-use settings::{Acks, DEFAULT_SENTINEL_NAME, ListenerSettings, Setting, Settings};
+use settings::{Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings, Setting, Settings};
 use slowlog::Slowlog;
 
 /// State that all parts of a shard share.
@@ -47,6 +48,7 @@ pub(crate) struct Context {
     pub(crate) actions: VecDeque<Action>,
     /// Set for good when messaging is first used. Until then a turn skips it.
     pub(crate) uses_messaging: bool,
+    pub(crate) attempt_ids: AttemptIds,
 }
 
 impl Context {
@@ -70,6 +72,7 @@ impl Context {
                 password,
                 listeners: ListenerSettings::default(),
                 acks,
+                atomicity: Atomicity::default(),
                 disk: None,
                 event_classes: EventClasses::default(),
                 sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
@@ -81,6 +84,7 @@ impl Context {
             shared,
             actions: VecDeque::new(),
             uses_messaging: false,
+            attempt_ids: AttemptIds::new(me, index),
         };
         context.counters.entry_and_byte_totals.databases =
             context.own_shared_counters().databases.clone();

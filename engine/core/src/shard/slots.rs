@@ -16,6 +16,7 @@ mod key_counts;
 mod lazy_free;
 pub(crate) mod local_slot;
 mod mutation;
+mod participant;
 pub(crate) mod partition;
 pub(crate) mod pending_checks;
 mod prefetch;
@@ -46,6 +47,7 @@ use eviction::Eviction;
 use held_requests::HeldRequests;
 use lazy_free::LazyFree;
 use local_slot::LocalSlot;
+use participant::Participants;
 use partition::SlotPartition;
 use pending_checks::PendingChecks;
 use publications::Publications;
@@ -74,6 +76,7 @@ pub(crate) struct Slots {
     pub(crate) clients_requests: VecDeque<ClientsRequest>,
     pending_replies: PendingReplies,
     held_requests: HeldRequests,
+    participants: Participants,
     dropped_replicas: DroppedReplicas,
     /// The safeguards that apply to every replica in this shard.
     replication_safeguards: Safeguards,
@@ -111,6 +114,7 @@ impl Slots {
             clients_requests: VecDeque::new(),
             pending_replies: PendingReplies::default(),
             held_requests: HeldRequests::default(),
+            participants: Participants::default(),
             dropped_replicas: DroppedReplicas::default(),
             replication_safeguards: Safeguards::default(),
             refuses_snapshots_until: BTreeMap::new(),

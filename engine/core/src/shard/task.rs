@@ -4,6 +4,8 @@
 //! ([`Task::on_answer`]), and takes the reply once it is done.
 
 mod broadcast;
+mod coordinator;
+mod coroutine;
 mod cross_slot;
 mod cursor;
 mod exec;
@@ -14,12 +16,15 @@ mod script_texts;
 mod slot_query;
 mod slot_request;
 mod split;
+pub(crate) mod step;
 mod sweep;
 mod transaction;
 
 pub(crate) use broadcast::{AnswerMergeFormat, Broadcast};
+pub(crate) use coordinator::resolution::Unresolved;
+pub(crate) use coordinator::{AttemptIds, Coordinator, only_slot};
+pub(crate) use coroutine::Coroutine;
 pub(crate) use cross_slot::CrossSlot;
-pub(crate) use cursor::Cursor;
 pub(crate) use exec::{Exec, QueueIndexAndReply, multi_key_task, with_args};
 pub(crate) use keyspace_info::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, KeyspaceInfo};
 pub(crate) use script_texts::{ScriptSourceOperation, ScriptSourceTask};
@@ -27,7 +32,7 @@ pub(crate) use slot_query::{SlotQuery, SlotQueryKind};
 pub(crate) use slot_request::SlotRequest;
 pub(crate) use slot_request::encode_command;
 pub(crate) use split::Split;
-pub(crate) use sweep::{Scan, Sweep, SweepKind};
+pub(crate) use sweep::{Sweep, SweepKind, SweepSettings};
 pub(crate) use transaction::{
     QueuedCommand, TRANSACTION_BYTES_MAX, Transaction, WATCHED_KEY_OVERHEAD_BYTES, WatchList,
     WatchTask, WatchedKey,
@@ -47,6 +52,8 @@ pub(crate) enum Task {
     Broadcast(Broadcast),
     SlotQuery(SlotQuery),
     ScriptTexts(ScriptSourceTask),
+    /// A transaction across slots, or the rest of one.
+    Coroutine(Coroutine),
 }
 
 impl Task {
@@ -62,6 +69,7 @@ impl Task {
             Self::Broadcast(_) => Vec::new(),
             Self::SlotQuery(query) => query.poll(),
             Self::ScriptTexts(texts) => texts.poll(),
+            Self::Coroutine(coroutine) => coroutine.poll(),
         }
     }
 
@@ -80,6 +88,7 @@ impl Task {
         match self {
             Self::Split(split) => split.needs_next_turn(),
             Self::Exec(exec) => exec.needs_next_turn(),
+            Self::Coroutine(coroutine) => coroutine.needs_next_turn(),
             _ => false,
         }
     }
@@ -91,6 +100,8 @@ impl Task {
             Self::CrossSlot(cross_slot) => cross_slot.writes(),
             Self::Sweep(sweep) => sweep.writes(),
             Self::Exec(exec) => exec.writes(),
+            // Even a transaction that only reads has to release its locks.
+            Self::Coroutine(_) => true,
             Self::KeyspaceInfo(_)
             | Self::Watch(_)
             | Self::Broadcast(_)
@@ -106,10 +117,14 @@ impl Task {
         }
     }
 
-    /// Whether the task keeps the answers that it has received: false only for a split command
-    /// whose reply is over its limit.
+    /// Whether the task keeps the answers that it has received: false for a split command whose
+    /// reply is over its limit, and for a script.
     pub(crate) fn keeps_answers(&self) -> bool {
-        !matches!(self, Self::Split(split) if split.is_reply_too_long())
+        match self {
+            Self::Split(split) => !split.is_reply_too_long(),
+            Self::Coroutine(coroutine) => coroutine.keeps_answers(),
+            _ => true,
+        }
     }
 
     /// Handles the answer to one of the task's requests.
@@ -124,6 +139,7 @@ impl Task {
             Self::Broadcast(broadcast) => broadcast.on_answer(answer),
             Self::SlotQuery(query) => query.on_answer(answer),
             Self::ScriptTexts(texts) => texts.on_answer(part, answer),
+            Self::Coroutine(coroutine) => coroutine.on_answer(part, answer),
         }
     }
 
@@ -139,6 +155,7 @@ impl Task {
             Self::Broadcast(broadcast) => broadcast.is_done(),
             Self::SlotQuery(query) => query.is_done(),
             Self::ScriptTexts(texts) => texts.is_done(),
+            Self::Coroutine(coroutine) => coroutine.is_done(),
         }
     }
 
@@ -157,6 +174,7 @@ impl Task {
             Self::Broadcast(broadcast) => broadcast.write(reply),
             Self::SlotQuery(query) => query.write(reply),
             Self::ScriptTexts(texts) => texts.write(reply),
+            Self::Coroutine(coroutine) => return coroutine.take_reply(),
         }
         bytes
     }

@@ -48,6 +48,7 @@ impl Shard {
         }
         self.maintenance.continue_due_jobs(&mut self.slots, &mut self.env);
         self.slots.resume_held_requests(&mut self.env);
+        self.slots.send_durable_votes(&mut self.env);
         self.dispatch_events();
         self.clients.run_tasks(&mut self.slots, &mut self.env);
         if self.env.context.uses_messaging {
@@ -100,6 +101,7 @@ impl Shard {
             }
         }
         maintenance.tick(slots, env, &liveness_changes);
+        clients.resolve_transactions(slots.tick_transactions(env));
         slots.drop_idle_history(env.context.now.moment);
         slots.scripts.lastsave_reply = super::server_commands::last_save_unix_seconds(&env.context);
         if let Some(warning) = slots.scripts.take_warning(env.context.now.moment) {

@@ -17,6 +17,7 @@ use super::info::InfoGauges;
 use super::messaging::MessagingGauges;
 use super::peers::{LinkState, PeerList};
 use super::slowlog::SharedSlowlog;
+use super::transactions::TransactionGauges;
 
 /// The protocol of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -187,6 +188,8 @@ pub struct SharedCounters {
     pub(crate) has_nothing_to_evict: Gauge,
     /// Blocked clients, subscribers and tracking clients.
     pub messaging: MessagingGauges,
+    /// Transactions across slots.
+    pub transactions: Arc<TransactionGauges>,
     /// The shard's Lua VM.
     pub scripts: Arc<ScriptGauges>,
     /// The latest slow turns.

@@ -6,6 +6,7 @@ mod multi;
 mod scripts;
 pub(crate) mod select;
 pub(crate) mod sweeps;
+pub(crate) mod transactions;
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
@@ -38,6 +39,7 @@ use crate::shard::transport::inbox::Inbox;
 use crate::stats::calls::CallResult;
 use moved::command_routing_error;
 use sweeps::{sweep_kind, swept_slots};
+use transactions::command_needs_coordinator;
 
 /// A command that cannot take the fast path.
 #[derive(Clone, Copy)]
@@ -264,6 +266,11 @@ impl Clients {
                 command_routing_error(slots, context, listener_kind, slot, command, args)
         {
             return refuse_and_fail_transaction(connections, connection_id, &text);
+        }
+        if command_needs_coordinator(context, (command, args), database, slot.is_some())
+            && transactions::are_available(context, listener_kind)
+        {
+            return transactions::begin(connections, slots, &mut env.context, call);
         }
         let taken = match (command.place, slot) {
             (Place::Session(which), _) => return DispatchResult::ServerCommand(which),

@@ -189,6 +189,7 @@ impl Messaging {
             (&mut self.publisher.deliveries, &mut self.tracking.invalidations);
         match owner.purpose {
             Purpose::Take => self.blocked.on_take_answer(io, index, bytes),
+            Purpose::Move => self.blocked.on_move_reply(io, index, bytes),
             Purpose::Return => self.blocked.returns.on_answer(io, id, bytes),
             Purpose::Wait => self.blocked.on_wait_answer(io, id, request, !is_lost),
             Purpose::Register => self.subscriptions.on_register_answer(io, index, bytes),

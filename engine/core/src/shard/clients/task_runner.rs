@@ -3,6 +3,7 @@
 
 pub(super) mod queue;
 
+use piccolo_resp::value;
 use slab::Slab;
 
 use super::connection::Connections;
@@ -124,13 +125,18 @@ impl TaskRunner {
         {
             slots.scripts.cache_script(*name, text);
         }
+        if let Task::Coroutine(coroutine) = task {
+            coroutine.set_now(env.context.now);
+        }
         let requests = task.poll();
+        let spawned = if let Task::Coroutine(it) = task { it.take_spawned() } else { Vec::new() };
         let (needs_next_turn, done) = (task.needs_next_turn(), task.is_done());
         if !task.keeps_answers()
             && let Some(connection) = connections.get_mut(connection_id)
         {
             connection.partial_result_bytes = 0;
         }
+        spawned.into_iter().for_each(|coroutine| connections.task_queue.spawn(coroutine, None));
         if needs_next_turn {
             self.tasks_for_next_turn.push((connection_id, reply_seq, None));
         }
@@ -172,7 +178,7 @@ fn finish_task(
     connection_id: ConnectionId,
     reply_seq: u64,
 ) {
-    connections.task_queue.tasks_of_closed_clients.remove(&(connection_id, reply_seq));
+    connections.task_queue.finish_orphan(connection_id, reply_seq);
     let Some(connection) = connections.get_mut(connection_id) else { return };
     connection.partial_result_bytes = 0;
     let session = &mut connection.session;
@@ -180,9 +186,14 @@ fn finish_task(
     let Some(pending) = session.replies.pending(reply_seq) else { return };
     let ReplyState::Task(task) = &mut pending.state else { return };
     let bytes = task.take_reply(resp3);
-    if let Task::Exec(exec) = &**task {
-        session.database = exec.selected_database().unwrap_or(session.database);
-    }
+    let selected = match &**task {
+        Task::Exec(exec) => exec.selected_database(),
+        Task::Coroutine(it) => {
+            it.database_to_select.filter(|_| value::array_items(&bytes).is_some())
+        }
+        _ => None,
+    };
+    session.database = selected.unwrap_or(session.database);
     let watched = match &mut **task {
         Task::Watch(watch) if watch.error_reply.is_none() => std::mem::take(&mut watch.keys),
         _ => Vec::new(),

@@ -7,7 +7,7 @@ use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_gossip::State;
 use piccolo_ring::group::is_placeholder;
 use piccolo_ring::placement::Placement;
-use piccolo_schema::features::{COLLECTIONS, MESSAGING, RENAMES, SUPPORTED};
+use piccolo_schema::features::{COLLECTIONS, MESSAGING, RENAMES, SUPPORTED, TRANSACTIONS};
 use piccolo_schema::ids::NodeId;
 
 use crate::lease_grants::PeerLeases;
@@ -129,6 +129,12 @@ impl Members {
     /// Whether all members support blocking commands, Pub/Sub and client tracking.
     pub(crate) fn all_support_messaging(&self) -> bool {
         self.features & MESSAGING != 0 || self.peers.is_empty()
+    }
+
+    /// Whether all members take part in transactions across slots.
+    #[inline]
+    pub(crate) fn all_support_transactions(&self) -> bool {
+        self.features & TRANSACTIONS != 0 || self.peers.is_empty()
     }
 
     /// Whether all members can decode rename records.

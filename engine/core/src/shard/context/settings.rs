@@ -22,6 +22,7 @@ pub(crate) struct Settings {
     pub(crate) password: Option<Vec<u8>>,
     pub(crate) listeners: ListenerSettings,
     pub(crate) acks: Acks,
+    pub(crate) atomicity: Atomicity,
     pub(crate) disk: Option<DiskSettings>,
     /// `notify-keyspace-events`.
     pub(crate) event_classes: EventClasses,
@@ -103,4 +104,17 @@ impl fmt::Display for Acks {
             Self::Leader => "leader",
         })
     }
+}
+
+/// Which commands with keys in several slots run as one transaction. WATCH, scripts, and commands
+/// such as RENAME always do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Atomicity {
+    /// Also MGET, MSET, DEL, EXISTS and the set operations.
+    All,
+    /// Also any MULTI.
+    #[default]
+    Multi,
+    /// No others: a MULTI without WATCH runs slot by slot, like a pipeline.
+    Watch,
 }

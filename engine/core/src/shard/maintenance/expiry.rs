@@ -64,8 +64,8 @@ impl Expiry {
     }
 }
 
-/// Deletes expired entries of a slot that is served here, as a replicated change. Returns how many
-/// entries were visited, and how many of them were deleted.
+/// Deletes expired entries of a slot that is served here and has no locks, as a replicated change.
+/// Returns how many entries were visited, and how many of them were deleted.
 fn expire_in_slot(
     slots: &mut Slots,
     env: &mut ShardEnv,
@@ -77,6 +77,7 @@ fn expire_in_slot(
     // entries.
     if local_slot.table.first_expiry().is_none_or(|at| at > wall)
         || local_slot.group.as_ref().is_none_or(|group| !group.serves())
+        || local_slot.locks().is_some()
     {
         return (0, 0);
     }

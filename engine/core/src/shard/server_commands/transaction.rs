@@ -1,11 +1,14 @@
 //! MULTI, EXEC, DISCARD and WATCH.
 
+use std::collections::BTreeMap;
+
 use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::run::execabort_error;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Place, SessionCommand};
 use piccolo_resp::{Args, Reply};
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::key_slot::slot_of;
 
@@ -14,6 +17,7 @@ use super::info;
 use crate::shard::clients::backpressure::budget::MULTI_QUEUE_OOM_ERROR;
 use crate::shard::clients::dispatch::moved::{CROSS_SLOT, routing_error};
 use crate::shard::clients::dispatch::sweeps::{sweep_kind, swept_slots};
+use crate::shard::clients::dispatch::transactions;
 use crate::shard::clients::session::{ListenerKind, Pause};
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::task;
@@ -85,24 +89,55 @@ impl ServerCommandCall<'_> {
             self.send_error(CROSS_SLOT);
             return true;
         }
-        let only = swept_slots(self.slots, &self.env.context, listener_kind);
-        let local = self.replies_to_slotless_commands(&queue, resp3, listener_kind);
-        let mut exec = Exec::new(queue, watched.into_keys(), local, resp3, |queued| {
-            match queued.command.place {
-                Place::Sweep(sweep) => task::with_args(queued, |args| {
-                    let kind = sweep_kind(&self.env.context, sweep, args).ok()?;
-                    Some(Task::Sweep(task::Sweep::new(kind, queued.database, only.clone())))
-                }),
-                Place::Session(SessionCommand::Info) => task::with_args(queued, |args| {
-                    Some(Task::KeyspaceInfo(self.keyspace_info(args, listener_kind)))
-                }),
-                _ => task::multi_key_task(queued, self.clients.connections.budget.bytes_max()),
-            }
-        });
-        exec.database_to_select = transaction.selected_database;
-        let begun = self.begin_task(|| Task::Exec(exec));
+        let (client, selected) = ((resp3, listener_kind), transaction.selected_database);
+        let task = self.exec_task(queue, watched.into_keys(), client, selected);
+        let begun = self.begin_task(|| task);
         self.clients.connections.add_partial_result_bytes(self.connection_id, bytes);
         begun
+    }
+
+    /// The task that executes the queued commands, and then selects `database_to_select`.
+    fn exec_task(
+        &mut self,
+        queue: Vec<QueuedCommand>,
+        watched: Vec<WatchedKey>,
+        (resp3, listener_kind): (bool, ListenerKind),
+        database_to_select: Option<Database>,
+    ) -> Task {
+        let context = &self.env.context;
+        let is_atomic = transactions::are_available(context, listener_kind)
+            && transactions::exec_needs_coordinator(context, &queue, &watched);
+        let local = self.replies_to_slotless_commands(&queue, resp3, listener_kind, is_atomic);
+        let info_task = |queued: &QueuedCommand| {
+            matches!(queued.command.place, Place::Session(SessionCommand::Info))
+                .then(|| task::with_args(queued, |args| self.keyspace_info(args, listener_kind)))
+                .map(Task::KeyspaceInfo)
+        };
+        if is_atomic {
+            let mut info: BTreeMap<_, _> = queue
+                .iter()
+                .enumerate()
+                .filter_map(|(at, it)| Some((at, info_task(it)?)))
+                .collect();
+            local.iter().for_each(|(position, _)| _ = info.remove(position));
+            let mut coroutine =
+                transactions::coordinator(&self.clients.connections, self.slots, context, resp3)
+                    .run_exec(queue, watched, local, info);
+            coroutine.database_to_select = database_to_select;
+            return Task::Coroutine(coroutine);
+        }
+        let only = swept_slots(self.slots, context, listener_kind);
+        let mut exec =
+            Exec::new(queue, watched, local, resp3, |queued| match queued.command.place {
+                Place::Sweep(sweep) => task::with_args(queued, |args| {
+                    let kind = sweep_kind(context, sweep, args).ok()?;
+                    Some(Task::Sweep(task::Sweep::new(kind, queued.database, only.clone())))
+                }),
+                Place::Session(_) => info_task(queued),
+                _ => task::multi_key_task(queued, self.clients.connections.budget.bytes_max()),
+            });
+        exec.database_to_select = database_to_select;
+        Task::Exec(exec)
     }
 
     /// Discards the transaction and the watched keys, and replies with an error. Always returns
@@ -121,6 +156,7 @@ impl ServerCommandCall<'_> {
         queue: &[QueuedCommand],
         resp3: bool,
         listener_kind: ListenerKind,
+        is_atomic: bool,
     ) -> Vec<QueueIndexAndReply> {
         let mut local = Vec::new();
         for (position, queued) in queue.iter().enumerate() {
@@ -141,7 +177,17 @@ impl ServerCommandCall<'_> {
                     }
                 }
                 Place::Slot(_) | Place::Across(_)
-                    if queued.slot.is_none() && CrossSlotStrategy::of(queued.command).is_none() =>
+                    if !is_atomic
+                        && queued.slot.is_none()
+                        && CrossSlotStrategy::of(queued.command).is_none() =>
+                {
+                    reply.error(CROSS_SLOT_ERROR);
+                }
+                // The members have changed since the script was queued.
+                Place::Script(_)
+                    if !is_atomic
+                        && queued.slot.is_none()
+                        && queued.precomputed_reply.is_empty() =>
                 {
                     reply.error(CROSS_SLOT_ERROR);
                 }

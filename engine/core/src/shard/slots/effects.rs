@@ -130,6 +130,7 @@ impl Slots {
             Effect::DropAside => self.drop_staged_snapshot(slot_index),
             Effect::InstallAside => self.install_staged_snapshot(&mut env.context, slot_index),
             Effect::Leads => {
+                self.restore_locks(&env.context, slot_index);
                 if let Some(disk) = &mut self.feed.disk {
                     disk.wal.prioritize_checkpoint(slot);
                 }

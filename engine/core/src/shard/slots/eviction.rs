@@ -103,7 +103,10 @@ impl Slots {
         );
         for (number, found) in victims.by_table() {
             let (slot_index, database) = decode_slot_index_and_database(number);
-            if self.local_slots[slot_index].group.as_ref().is_some_and(|group| group.serves()) {
+            let local_slot = &self.local_slots[slot_index];
+            if local_slot.group.as_ref().is_some_and(|it| it.serves())
+                && local_slot.locks().is_none()
+            {
                 let mut evicted = 0;
                 let policy = env.context.memory.policy;
                 self.mutate_and_replicate(env, slot_index, |keyspace, _| {

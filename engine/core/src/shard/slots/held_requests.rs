@@ -10,6 +10,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_store::slot_set::SlotSet;
 
 use super::Slots;
+use super::participant::admission::Admission;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 
@@ -103,12 +104,14 @@ impl Slots {
     pub(crate) fn has_more_work(&self) -> bool {
         !self.held_requests.slots_to_resume.is_empty()
             && (self.held_requests.budget_exhausted_at_slot.is_some()
-                || self.held_requests.budget.is_exhausted())
+                || self.held_requests.budget.is_exhausted()
+                || self.participants.has_unlocked)
     }
 
     /// Resumes the marked slots until the budget runs out; the rest stay marked. Then renews the
     /// budget.
     fn resume_all_slots(&mut self, env: &mut ShardEnv) {
+        self.participants.has_unlocked = false;
         for slot in self.held_requests.take_slots_to_resume() {
             if self.held_requests.budget.is_exhausted() {
                 self.held_requests.schedule_resume(slot);
@@ -153,7 +156,7 @@ impl Slots {
     ) -> bool {
         if serves && self.must_oldest_wait(env, slot_index) {
             self.held_requests.schedule_resume(self.slot_at(slot_index));
-            return false;
+            return self.resume_overtaking_step(env, slot_index);
         }
         let Some(held) = self.local_slots[slot_index].take_held_request() else { return false };
         if held.is_overdue(env.context.now.moment) {
@@ -166,15 +169,16 @@ impl Slots {
         true
     }
 
-    /// Whether the oldest held request of a slot must keep waiting, for the disk or a second voter.
-    /// In the latter case it also requests that voter.
+    /// Whether the oldest held request of a slot must keep waiting, for a lock, the disk or a second
+    /// voter. In the last case it also requests that voter.
     fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
         let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
         let Some(work) = local_slot.oldest_held_request().filter(|work| work.head.deadline > now)
         else {
             return false;
         };
-        self.feed.must_wait_for_disk(&work)
+        local_slot.admission(&work) == Admission::Blocked
+            || self.feed.must_wait_for_disk(&work)
             || local_slot.needs_second_voter_for(&work)
                 && self.request_second_voter(env, slot_index)
     }

@@ -1,6 +1,7 @@
 //! A shard's state of one slot: its entries, its replica, and the requests and replies that wait.
 
 mod fences;
+pub(super) mod locks;
 mod request_queue;
 
 use piccolo_ring::group::Group;
@@ -14,6 +15,7 @@ use super::acknowledgement::SlotPendingReplyList;
 use crate::shard::context::members::Members;
 use crate::shard::mesh::work::{Requester, SlotWorkRequest};
 use fences::Fences;
+use locks::Locks;
 use request_queue::{HeldRequest, RequestQueue};
 
 /// A shard's state of one slot. It is small because a shard has thousands, and the fields that
@@ -29,21 +31,27 @@ pub(crate) struct LocalSlot {
     pub(crate) transition_state: Option<Box<TransitionState>>,
 }
 
-/// State that a slot needs only during a migration, an election or backpressure.
+/// State that a slot needs only during a migration, an election, backpressure or a
+/// transaction across slots.
 #[derive(Debug, Default)]
 pub(crate) struct TransitionState {
     /// The staged snapshot that is being received.
     pub(crate) staged_snapshot: Tables,
     held_requests: RequestQueue,
     fences: Fences,
+    pub(super) locks: Locks,
     /// Writes wait for [a second voter](super::second_voter).
     pub(super) lacks_second_voter: bool,
 }
 
 impl TransitionState {
-    /// Whether it has no held requests, fences or staged entries. Ignores `lacks_second_voter`.
+    /// Whether it has no held requests, fences, locks or staged entries. Ignores
+    /// `lacks_second_voter`.
     fn is_idle(&self) -> bool {
-        self.held_requests.is_empty() && self.fences.is_empty() && self.staged_snapshot.is_empty()
+        self.held_requests.is_empty()
+            && self.fences.is_empty()
+            && self.locks.is_empty()
+            && self.staged_snapshot.is_empty()
     }
 }
 
@@ -174,7 +182,24 @@ impl LocalSlot {
 
     /// Removes and returns the oldest held request.
     pub(super) fn take_held_request(&mut self) -> Option<HeldRequest> {
-        self.transition_state.as_mut()?.held_requests.pop()
+        self.take_held_request_at(0)
+    }
+
+    /// The held requests, the oldest first.
+    pub(super) fn held_requests(&self) -> impl Iterator<Item = SlotWorkRequest<'_>> {
+        let held = self.transition_state.iter().flat_map(|it| it.held_requests.iter());
+        held.map(HeldRequest::as_slot_work_request)
+    }
+
+    /// Removes and returns the held request at this position.
+    pub(super) fn take_held_request_at(&mut self, position: usize) -> Option<HeldRequest> {
+        self.transition_state.as_mut()?.held_requests.remove(position)
+    }
+
+    /// The slot's locks, if a transaction holds any.
+    #[inline]
+    pub(crate) fn locks(&self) -> Option<&Locks> {
+        Some(&self.transition_state.as_ref()?.locks).filter(|locks| !locks.holders.is_empty())
     }
 
     /// Removes fences so old that every request sent before them has timed out.

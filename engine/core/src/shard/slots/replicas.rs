@@ -134,6 +134,9 @@ impl Slots {
             return;
         }
         if leads != counted {
+            if !leads {
+                self.drop_locks(slot_index);
+            }
             if let Some(standing) = &mut self.feed.standing {
                 standing.drop_slot(slot);
             }

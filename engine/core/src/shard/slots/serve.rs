@@ -14,6 +14,7 @@ use piccolo_store::Tables;
 use piccolo_store::keyspace::Keyspace;
 
 use super::Slots;
+use super::participant::admission::Admission;
 use super::publications::ReplyTarget;
 use super::scratch::RETAINED_REPLY_BYTES_MAX;
 use super::standing::RequestKey;
@@ -26,6 +27,8 @@ use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::task::KeyCounts;
+use crate::shard::task::step::{NEEDS_OTHER_SLOTS, Step};
+use crate::stats::transactions::increment;
 
 impl Slots {
     /// Executes, holds or redirects a request. The outcome goes to `requester`. Refuses it if its
@@ -50,7 +53,16 @@ impl Slots {
         if local_slot.check_fence(work) {
             return self.redirect(env, slot_index, work, requester);
         }
-        let can_run_now = !local_slot.has_held_requests()
+        let admission = local_slot.admission(work);
+        let is_next = match admission {
+            Admission::InOrder => !local_slot.has_held_requests(),
+            Admission::Overtakes => true,
+            Admission::Blocked => {
+                increment(&env.context.own_shared_counters().transactions.lock_waits);
+                false
+            }
+        };
+        let can_run_now = is_next
             && !self.held_requests.budget.is_exhausted()
             && !self.feed.must_wait_for_disk(work);
         let needs_voter = local_slot.needs_second_voter_for(work);
@@ -65,7 +77,9 @@ impl Slots {
             }
             // The queue is full. Drain it rather than refuse a request only to keep the turn short.
             while serves && self.resume_oldest_held_request(env, slot_index, true) {}
-            if !serves || awaits_voter || self.local_slots[slot_index].has_held_requests() {
+            let local_slot = &self.local_slots[slot_index];
+            let is_blocked = local_slot.admission(work) == Admission::Blocked;
+            if !serves || awaits_voter || is_blocked || local_slot.has_held_requests() {
                 return env.refuse(requester, ClusterError::Busy);
             }
             self.execute(env, slot_index, work, requester);
@@ -111,6 +125,9 @@ impl Slots {
         requester: Requester,
     ) {
         let SlotRequestHeader { database, kind, resp3, source, .. } = work.head;
+        if Step::is_step(kind, work.body) {
+            return self.execute_step(env, slot_index, work, requester);
+        }
         if source != env.request_source() {
             env.context.slowlog.served(work.body);
         }
@@ -121,8 +138,10 @@ impl Slots {
         let request = (kind, source, work.body);
         let awaited = self.run_request_commands(env, slot_index, database, request, writer);
         self.set_writer(None);
-        // Only a reply of one value has a chunk: GET, GETDEL and similar commands.
-        if let (Some(chunk), None) = (chunks.first(), awaited) {
+        if self.scripts.must_restart() {
+            env.reply(requester, NEEDS_OTHER_SLOTS);
+        } else if let (Some(chunk), None) = (chunks.first(), awaited) {
+            // Only a reply of one value has a chunk: GET, GETDEL and similar commands.
             env.answer(requester, Answer::Value(&chunk.value));
         } else {
             if !chunks.is_empty() {

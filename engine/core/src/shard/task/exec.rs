@@ -1,4 +1,4 @@
-//! EXEC: runs the commands that MULTI queued.
+//! EXEC without a [coordinator](super::coordinator): in one slot, or slot by slot.
 //!
 //! The commands on one slot are sent as one request and executed atomically, as one change. A
 //! transaction on several slots is atomic per slot, and its observable order is that of the queue.
@@ -141,6 +141,11 @@ impl Exec {
         }
     }
 
+    /// For what is left of a transaction that has committed: no error may suggest repeating it.
+    pub(super) fn after_commit(self) -> Self {
+        Self { may_have_written: self.writes(), part_count: self.part_count + 1, ..self }
+    }
+
     /// The client's new database, if the transaction has executed a SELECT.
     pub(crate) fn selected_database(&self) -> Option<Database> {
         self.database_to_select.filter(|_| !self.aborted && self.error.is_none())
@@ -235,35 +240,8 @@ impl Exec {
         positions: &[usize],
     ) -> SlotRequest<'static> {
         let watched = if self.only_slot == Some(slot) { &self.watched[..] } else { &[] };
-        let queued = || positions.iter().map(|position| &self.queue[*position]);
-        // The highest database decides the memory check, and whether every member can read the
-        // request.
-        let all =
-            queued().map(|queued| queued.database).chain(watched.iter().map(|key| key.database));
-        let database = all.max().unwrap_or_default();
-        let (mut body, mut current) = (Vec::new(), database);
-        let mut add = |database: Database, bytes: &[u8]| {
-            if std::mem::replace(&mut current, database) != database {
-                body.extend(encode_command(&[b"IN", database.to_string().as_bytes()]));
-            }
-            body.extend_from_slice(bytes);
-        };
-        for WatchedKey { key, database, version } in watched {
-            add(
-                *database,
-                &encode_command(&[b"EXPECT", key, version.packed().to_string().as_bytes()]),
-            );
-        }
-        queued().for_each(|queued| add(queued.database, &queued.encoded_resp));
-        let is_write = queued().any(|queued| queued.command.is_write());
-        SlotRequest {
-            task_part_id,
-            slot,
-            database,
-            kind: RequestKind::Unit,
-            is_write,
-            body: body.into(),
-        }
+        let commands: Vec<_> = positions.iter().map(|position| &self.queue[*position]).collect();
+        SlotRequest { task_part_id, ..unit_request(slot, watched.iter(), &commands) }
     }
 
     /// Handles an answer for the running step. A changed watched key aborts the transaction and an
@@ -348,6 +326,30 @@ impl Exec {
         reply.array(self.replies.len());
         self.replies.iter().for_each(|one| reply.raw(one));
     }
+}
+
+/// One atomic request that checks the `watched` keys, and then runs the commands.
+pub(super) fn unit_request<'a>(
+    slot: Slot,
+    watched: impl Iterator<Item = &'a WatchedKey> + Clone,
+    commands: &[&QueuedCommand],
+) -> SlotRequest<'static> {
+    // The highest database decides the memory check, and whether every member can read the request.
+    let all = commands.iter().map(|it| it.database).chain(watched.clone().map(|it| it.database));
+    let database = all.max().unwrap_or_default();
+    let (mut body, mut current) = (Vec::new(), database);
+    let mut add = |database: Database, bytes: &[u8]| {
+        if std::mem::replace(&mut current, database) != database {
+            body.extend(encode_command(&[b"IN", database.to_string().as_bytes()]));
+        }
+        body.extend_from_slice(bytes);
+    };
+    for WatchedKey { key, database, version } in watched {
+        add(*database, &encode_command(&[b"EXPECT", key, version.packed().to_string().as_bytes()]));
+    }
+    commands.iter().for_each(|queued| add(queued.database, &queued.encoded_resp));
+    let (kind, is_write) = (RequestKind::Unit, commands.iter().any(|it| it.command.is_write()));
+    SlotRequest { task_part_id: 0, slot, database, kind, is_write, body: body.into() }
 }
 
 /// The task for a queued command with keys in several slots. If it is split per slot, its reply is

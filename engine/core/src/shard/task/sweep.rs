@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use piccolo_command::sweep::{ScanOptions, check_flush_mode};
+use piccolo_resp::Args;
 use piccolo_resp::number::parse_u64;
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
@@ -52,6 +54,55 @@ pub(crate) struct Scan {
     pub(crate) keys_per_slot: usize,
     /// Whether every node can decode short cursors.
     pub(crate) allows_short_cursor: bool,
+}
+
+/// What the sweeps of a shard depend on, apart from their arguments.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SweepSettings {
+    /// Whether every member has databases other than 0.
+    pub(crate) has_databases: bool,
+    pub(crate) allows_short_cursor: bool,
+    pub(crate) keys_per_slot: usize,
+    pub(crate) seed: u64,
+}
+
+impl SweepSettings {
+    /// The sweep for a command, or the error in its arguments.
+    pub(crate) fn kind(
+        self,
+        sweep: piccolo_command::Sweep,
+        args: &Args<'_>,
+    ) -> Result<SweepKind, &'static str> {
+        use piccolo_command::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
+        Ok(match sweep {
+            DbSize => SweepKind::DbSize,
+            FlushAll if self.has_databases => {
+                check_flush_mode(args, 1).map(|()| SweepKind::FlushAll)?
+            }
+            FlushAll | FlushDb => check_flush_mode(args, 1).map(|()| SweepKind::FlushDb)?,
+            Keys => SweepKind::Keys { pattern: args.get(1).to_vec() },
+            RandomKey => SweepKind::RandomKey { seed: self.seed },
+            Scan => {
+                let ScanOptions { cursor, count, match_and_type_args } = ScanOptions::parse(args)?;
+                let filter_args = match_and_type_args.into_iter().map(<[u8]>::to_vec).collect();
+                self.scan_page(cursor, count, filter_args)
+            }
+        })
+    }
+
+    /// The sweep for the next page of a scan, from cursor `from`.
+    pub(crate) fn scan_page(
+        self,
+        from: u64,
+        keys_wanted: usize,
+        filter_args: Vec<Vec<u8>>,
+    ) -> SweepKind {
+        let (Self { keys_per_slot, allows_short_cursor, .. }, start_cursor) =
+            (self, Cursor::decode(from));
+        let scan =
+            Scan { start_cursor, keys_wanted, filter_args, keys_per_slot, allows_short_cursor };
+        SweepKind::Scan(scan)
+    }
 }
 
 /// A running request to every slot.

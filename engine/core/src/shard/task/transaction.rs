@@ -65,7 +65,7 @@ pub(crate) struct WatchedKey {
 }
 
 impl WatchedKey {
-    pub(super) fn slot(&self) -> Slot {
+    pub(crate) fn slot(&self) -> Slot {
         self.database.home(&self.key)
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::script::cache::ScriptSha;
+use piccolo_command::script::stays_in_slot;
 use piccolo_command::script::{ScriptLimits, declared_keys};
 use piccolo_command::sweep::check_flush_mode;
 use piccolo_command::{ScriptCommand, ScriptGivenBy};
@@ -16,6 +17,7 @@ use piccolo_schema::database::Database;
 
 use super::moved::CROSS_SLOT;
 use super::multi::reply_or_queue;
+use super::transactions;
 use super::{DispatchResult, Invocation, refuse_and_fail_transaction};
 use crate::shard::clients::Clients;
 use crate::shard::clients::reply_order::ReplyState;
@@ -82,17 +84,25 @@ impl Clients {
         };
         let slot_index = slots.slot_index_if_fast_path(context, slot, database, true)?;
         session.has_looked_up_script = false;
+        if may_span_slots(context, session.listener_kind, database) {
+            slots.scripts.allow_restart();
+        }
         let terms = ScriptLimits {
             slot: Some(slot),
             only_reads: !call.command.is_write(),
             oom_error: None,
         };
-        let mut held_reply = None;
+        let (mut held_reply, mut must_restart) = (None, false);
         self.connections.send_reply(call.connection_id, |reply| {
             let start = reply.written();
             slots.run_fast_path_script(env, slot_index, &text, &call.args, terms, reply);
-            held_reply = (!slots.scripts.published.is_empty()).then(|| reply.split_off(start));
+            must_restart = slots.scripts.must_restart();
+            let is_held = must_restart || !slots.scripts.published.is_empty();
+            held_reply = is_held.then(|| reply.split_off(start));
         });
+        if must_restart {
+            return None;
+        }
         if let Some(reply) = held_reply {
             let (client, state) = (call.connection_id, ReplyState::Waiting);
             let reply_seq = self.connections.reserve_reply(&mut env.context, client, state, None);
@@ -148,16 +158,22 @@ impl Clients {
             (session.listener_kind, session.database_for_next_command());
         let keys = declared_keys(call.args.get(2), call.args.len())?;
         let (mut slot, mut answer) = (database.slot(), Vec::new());
+        let may_span_slots = may_span_slots(&env.context, listener_kind, database);
         if !keys.is_empty() {
-            let cross_slot_error =
-                if listener_kind == ListenerKind::Cluster { CROSS_SLOT } else { CROSS_SLOT_ERROR };
-            slot = Some(call.slot_of(keys, database).ok_or(cross_slot_error)?);
+            slot = call.slot_of(keys, database);
+            if slot.is_none() && !may_span_slots {
+                let is_cluster_port = listener_kind == ListenerKind::Cluster;
+                return Err(if is_cluster_port { CROSS_SLOT } else { CROSS_SLOT_ERROR }.to_owned());
+            }
         } else if slot.is_none() && slots.is_turn_budget_exhausted() {
             self.connections.mark_ready(call.connection_id);
             return Ok(DispatchResult::MustWait);
         } else if slot.is_none() {
             let (only_reads, reply) =
                 (!call.command.is_write(), &mut Reply::new(&mut answer, session.resp3));
+            if may_span_slots {
+                slots.scripts.allow_restart();
+            }
             slot = slots.run_script_until_first_key(
                 &mut env.context,
                 text,
@@ -165,16 +181,21 @@ impl Clients {
                 only_reads,
                 reply,
             );
-            answer.truncate(if slot.is_some() { 0 } else { answer.len() });
+            if slots.scripts.must_restart() || slot.is_some() {
+                answer.clear();
+            }
             // The client named no key, so it cannot follow a MOVED error: forward the script
             // instead.
             listener_kind = ListenerKind::Client;
         }
         let call = &Invocation { slot, ..*call };
-        Ok(if slot.is_none() || session.transaction.is_some() {
+        Ok(if !answer.is_empty() || session.transaction.is_some() {
             reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
                 reply.raw(&answer);
             })
+        } else if may_span_slots && (slot.is_none() || !stays_in_slot(text)) {
+            // Later commands wait, or they could overtake a script that has to start again.
+            transactions::begin(&mut self.connections, slots, &mut env.context, call)
         } else {
             self.route(slots, env, call, listener_kind, database)
         })
@@ -255,6 +276,12 @@ impl Clients {
             sweep,
         ))
     }
+}
+
+/// Whether a script that needs several slots becomes a transaction, rather than failing.
+#[inline]
+fn may_span_slots(context: &Context, listener_kind: ListenerKind, database: Database) -> bool {
+    database.slot().is_none() && transactions::are_available(context, listener_kind)
 }
 
 /// Caches a script on all shards of this node, if it compiles.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use piccolo_command::blocking::take::{RECEIPT_LIFETIME_MILLIS, Take, TakeAnswer};
 use piccolo_command::blocking::{Awaited, Blocking, Timeout, encode_with_keys};
+use piccolo_command::cross_slot::CrossSlotPlan;
 use piccolo_command::{Command, ReplyErrorKind};
 use piccolo_resp::{Args, OwnedArgs, Reply, value};
 use piccolo_schema::database::Database;
@@ -26,12 +27,13 @@ use super::receipts::{self, LongReceipts};
 use super::returns::{Popped, Returns};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::Invocation;
+use crate::shard::clients::dispatch::transactions;
 use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::mesh::direct::with_args;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{DEADLINE, LEADER_WAIT_MAX, Requester};
-use crate::shard::task::encode_command;
+use crate::shard::task::{QueuedCommand, encode_command};
 use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
 
@@ -117,6 +119,12 @@ impl Waiter {
     fn deadline(&self) -> Option<Moment> {
         let Timeout::After(timeout) = self.blocking.timeout else { return None };
         Some(self.started_at + timeout)
+    }
+
+    /// Whether it is a BLMOVE to another slot, whose take is a transaction.
+    fn moves_across_slots(&self) -> bool {
+        self.command.cross_slot() == Some(CrossSlotPlan::MoveElement)
+            && self.database.home(self.args.args().get(2)) != self.runs[0].slot
     }
 
     /// Calls `use_args` with the command's arguments, without the keys of other runs.
@@ -271,11 +279,14 @@ impl BlockedClients {
             WaitState::Woken(id) => id,
             _ => 0,
         };
-        // The take removes the WAIT at the leader.
-        io.forwarder.direct.forget(wait);
         self.last_take_number += 1;
         let (number, first_sent_at) = (self.last_take_number, io.now());
         waiter.take = Some(OpenTake { run, number, first_sent_at, is_repeat: false, wait });
+        if waiter.moves_across_slots() {
+            return spawn_move(io, index, waiter);
+        }
+        // The take removes the WAIT at the leader.
+        io.forwarder.direct.forget(wait);
         let answer = waiter.with_args_of(run, |args, blocking| {
             let take = (waiter.command, *args, blocking, waiter.resp3);
             take_on_fast_path(io, waiter.runs[run].slot, waiter.database, take, wait)
@@ -313,6 +324,17 @@ impl BlockedClients {
         } else {
             forward_take(io, index, waiter);
         }
+    }
+
+    /// Handles the reply of a BLMOVE's transaction. It has no receipt, so it is never repeated.
+    pub(super) fn on_move_reply(&mut self, io: &mut MessagingIo<'_>, index: usize, reply: &[u8]) {
+        if let Some(OpenTake { wait, .. }) = self.waiters[index].take.take() {
+            io.cancel(wait);
+        }
+        if value::bulk(reply).is_some() || ReplyErrorKind::of(reply).is_some() {
+            self.reply(io, index, reply, false);
+        }
+        self.advance(io, index);
     }
 
     /// Closes the open take, whose outcome is known, and replies if that ends the command.
@@ -515,6 +537,22 @@ fn take_on_fast_path(
     let take =
         Take { command, args, blocking, resp3, receipt: None, oom_error: None, yields: false };
     Some(io.slots.run_take(io.env, slot_index, database, &take, wait).0)
+}
+
+/// Starts one attempt of a BLMOVE as a transaction across slots.
+fn spawn_move(io: &mut MessagingIo<'_>, index: usize, waiter: &Waiter) {
+    let Waiter { command, database, resp3, .. } = *waiter;
+    let encoded_resp = encode_command(&waiter.args.args().iter().collect::<Vec<_>>());
+    let queued = QueuedCommand {
+        command,
+        slot: None,
+        encoded_resp,
+        database,
+        precomputed_reply: Vec::new(),
+    };
+    let coordinator = transactions::coordinator(io.connections, io.slots, &io.env.context, resp3);
+    let owner = Purpose::Move.of(index as u64);
+    io.connections.task_queue.spawn(coordinator.run_command(queued), Some(owner));
 }
 
 /// Sends the waiter's open take to the leader.

@@ -16,6 +16,7 @@ use super::io::MessagingIo;
 use super::publisher::Origin;
 use super::queries::Merged;
 use super::tracking::options::TrackingOptions;
+use crate::shard::clients::dispatch::transactions;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::slots::publications::ReplyTarget;
@@ -104,8 +105,13 @@ impl Messaging {
     ) -> Option<DispatchResult> {
         let (client, blocking) = (call.connection_id, Blocking::parse(call.command, &call.args)?);
         let (waits, is_supported) = (blocking.timeout != Timeout::NoWait, is_supported(io));
-        let may_span_slots =
-            blocking.reads_streams() || call.command.flags.contains(Flags::KEY_BY_KEY);
+        let listener_kind = io.connections.session(client)?.listener_kind;
+        let has_transactions = transactions::are_available(&io.env.context, listener_kind);
+        let may_span_slots = if has_transactions {
+            waits
+        } else {
+            blocking.reads_streams() || call.command.flags.contains(Flags::KEY_BY_KEY)
+        };
         if call.slot.map_or(!may_span_slots, |_| !waits) || !waits && !is_supported {
             return None;
         }

@@ -16,6 +16,7 @@ pub(crate) enum Purpose {
     Lookup,
     Forget,
     Wait,
+    Move,
     Delivery,
     Missed,
     MissedEvents,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::shard::clients::messaging::owner::{Answered, Answers, Owner};
 use crate::shard::clients::reply_order::{ReplyOrder, ReplyState, ReplyTo};
-use crate::shard::task::Task;
+use crate::shard::task::{Coroutine, Task};
 use crate::shard::transport::ConnectionId;
 
 /// An event for the task with this connection and reply sequence number: a part number with its
@@ -21,6 +21,15 @@ pub(crate) struct TaskQueue {
     pub(super) tasks_of_closed_clients: BTreeMap<(ConnectionId, u64), Box<Task>>,
     /// The answers to the requests of messaging, which belong to no client either.
     pub(crate) messaging_answers: Answers,
+    /// The number of tasks that were started without a client.
+    spawned_count: u64,
+    /// Who gets the replies of such tasks, by their number.
+    owners_of_spawned: BTreeMap<u64, Owner>,
+}
+
+/// Stands for the connection of the tasks that never had a client. No [`Owner`] has this id.
+fn spawned_tasks_id() -> ConnectionId {
+    ConnectionId::of_no_client(u32::MAX)
 }
 
 impl TaskQueue {
@@ -36,6 +45,26 @@ impl TaskQueue {
         }
     }
 
+    /// Starts a task that has no client. Its reply goes to `owner`, if there is one.
+    pub(crate) fn spawn(&mut self, coroutine: Coroutine, owner: Option<Owner>) {
+        self.spawned_count += 1;
+        let (id, number) = (spawned_tasks_id(), self.spawned_count);
+        self.tasks_of_closed_clients.insert((id, number), Box::new(Task::Coroutine(coroutine)));
+        self.owners_of_spawned.extend(owner.map(|owner| (number, owner)));
+        self.events.push_back((id, number, None));
+    }
+
+    /// Removes a finished task if it has no client, and passes its reply to its owner.
+    pub(super) fn finish_orphan(&mut self, connection_id: ConnectionId, reply_seq: u64) {
+        if let Some(mut task) = self.tasks_of_closed_clients.remove(&(connection_id, reply_seq))
+            && connection_id == spawned_tasks_id()
+            && let Some(owner) = self.owners_of_spawned.remove(&reply_seq)
+        {
+            let answer = Some(task.take_reply(false).into());
+            self.messaging_answers.push_back(Answered { owner, request: 0, answer });
+        }
+    }
+
     /// Whether an answer is for a task without a client, or for messaging.
     pub(crate) fn is_orphan(&self, to: ReplyTo) -> bool {
         to.connection_id.is_of_no_client()
@@ -44,7 +73,9 @@ impl TaskQueue {
 
     /// Queues an answer for its task.
     pub(crate) fn push_answer(&mut self, to: ReplyTo, answer: &[u8]) {
-        if let Some(owner) = Owner::of_reply(to) {
+        if to.connection_id != spawned_tasks_id()
+            && let Some(owner) = Owner::of_reply(to)
+        {
             let answer = Some(answer.into());
             return self.messaging_answers.push_back(Answered { owner, request: 0, answer });
         }

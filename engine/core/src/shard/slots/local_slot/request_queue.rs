@@ -1,4 +1,4 @@
-//! The requests that a slot holds until its leader is known, or for a later turn.
+//! The requests that a slot holds until its leader is known, a lock is free, or a later turn.
 
 use std::collections::VecDeque;
 
@@ -57,8 +57,12 @@ impl RequestQueue {
         self.requests.front()
     }
 
-    pub(super) fn pop(&mut self) -> Option<HeldRequest> {
-        let request = self.requests.pop_front()?;
+    pub(super) fn iter(&self) -> impl Iterator<Item = &HeldRequest> {
+        self.requests.iter()
+    }
+
+    pub(super) fn remove(&mut self, position: usize) -> Option<HeldRequest> {
+        let request = self.requests.remove(position)?;
         self.bytes -= request.body.len();
         Some(request)
     }

@@ -1,0 +1,103 @@
+//! Decides which commands run as transactions across slots, and starts their coordinators.
+
+use piccolo_command::script::stays_in_slot;
+use piccolo_command::spec::Flags;
+use piccolo_command::{Command, Place, cross_slot};
+use piccolo_resp::Args;
+use piccolo_schema::database::Database;
+
+use super::sweeps::sweep_settings;
+use super::{DispatchResult, Invocation};
+use crate::shard::clients::connection::Connections;
+use crate::shard::clients::session::ListenerKind;
+use crate::shard::clients::task_runner::begin_task;
+use crate::shard::context::Context;
+use crate::shard::context::settings::Atomicity;
+use crate::shard::slots::Slots;
+use crate::shard::task::{Coordinator, QueuedCommand, Task, WatchedKey, only_slot, with_args};
+
+/// Whether a client of this port can have transactions across slots. The cluster port keeps the rules
+/// of Redis Cluster.
+#[inline]
+pub(crate) fn are_available(context: &Context, listener_kind: ListenerKind) -> bool {
+    listener_kind == ListenerKind::Client && context.members.all_support_transactions()
+}
+
+/// Whether a command other than a script needs a coordinator. `is_in_one_slot` is about the keys that
+/// it names.
+#[inline]
+pub(super) fn command_needs_coordinator(
+    context: &Context,
+    (command, args): (&Command, &Args<'_>),
+    database: Database,
+    is_in_one_slot: bool,
+) -> bool {
+    if is_in_one_slot {
+        return command.flags.contains(Flags::MOVABLEKEYS)
+            && cross_slot::has_pattern_in_other_slot(command, args, database);
+    }
+    let has_keys = matches!(command.place, Place::Slot(_) | Place::Split(..) | Place::Across(_));
+    command.cross_slot().is_some() || has_keys && context.settings.atomicity == Atomicity::All
+}
+
+/// Whether an EXEC needs a coordinator.
+pub(crate) fn exec_needs_coordinator(
+    context: &Context,
+    queue: &[QueuedCommand],
+    watched: &[WatchedKey],
+) -> bool {
+    let mut slots: Vec<_> = watched.iter().map(|key| Some(key.slot())).collect();
+    for queued in queue.iter().filter(|queued| queued.precomputed_reply.is_empty()) {
+        let slot = only_slot(queued);
+        match queued.command.place {
+            Place::Session(_) | Place::Container(_) | Place::Texts(_) => continue,
+            Place::Script(_) if slot.is_none() || may_leave_slot(queued) => return true,
+            _ if slot.is_none() && queued.command.cross_slot().is_some() => return true,
+            _ => slots.push(slot),
+        }
+    }
+    let has_several_slots = slots.iter().any(|slot| slot.is_none() || *slot != slots[0]);
+    has_several_slots && (!watched.is_empty() || context.settings.atomicity != Atomicity::Watch)
+}
+
+fn may_leave_slot(script: &QueuedCommand) -> bool {
+    script.database.slot().is_none() && !with_args(script, |args| stays_in_slot(args.get(1)))
+}
+
+/// The coordinator for one transaction of this shard.
+pub(crate) fn coordinator(
+    connections: &Connections,
+    slots: &mut Slots,
+    context: &Context,
+    resp3: bool,
+) -> Coordinator {
+    Coordinator {
+        ids: context.attempt_ids.clone(),
+        gauges: context.own_shared_counters().transactions.clone(),
+        scripts: slots.scripts.for_transaction(context.hasher, context.memory.value_bytes_max),
+        sweeps: sweep_settings(context),
+        hasher: context.hasher,
+        reply_bytes_max: connections.budget.bytes_max(),
+        resp3,
+    }
+}
+
+/// Starts a transaction for one command, once the client's earlier commands are answered.
+#[inline(never)]
+pub(super) fn begin(
+    connections: &mut Connections,
+    slots: &mut Slots,
+    context: &mut Context,
+    call: &Invocation<'_>,
+) -> DispatchResult {
+    let Invocation { connection_id, command, slot, resp_bytes, .. } = *call;
+    let Some(session) = connections.session(connection_id) else { return DispatchResult::Accepted };
+    if !session.pause_until_answered() {
+        return DispatchResult::MustWait;
+    }
+    let (database, resp3, encoded_resp) = (session.database, session.resp3, resp_bytes.to_vec());
+    let queued =
+        QueuedCommand { command, slot, encoded_resp, database, precomputed_reply: Vec::new() };
+    let task = Task::Coroutine(coordinator(connections, slots, context, resp3).run_command(queued));
+    DispatchResult::accepted_if(begin_task(connections, context, connection_id, || task))
+}

@@ -1,0 +1,125 @@
+//! The locks that transactions hold in one slot, at its leader.
+
+use std::collections::BTreeSet;
+
+use piccolo_command::footprint::Footprint;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::{Moment, UnixMillis};
+use piccolo_store::keyspace::KeyEvent;
+use piccolo_store::record::{self, Record};
+
+use crate::shard::task::step::AttemptId;
+
+/// The attempts that are unfinished in a slot.
+#[derive(Debug, Default)]
+pub(crate) struct Locks {
+    pub(crate) holders: Vec<LockHolder>,
+    /// The decisions that the slot stores. They lock nothing.
+    pub(crate) decisions: Vec<Decision>,
+}
+
+/// One attempt's locks and writes in a slot.
+#[derive(Debug)]
+pub(crate) struct LockHolder {
+    pub(crate) id: AttemptId,
+    keys: BTreeSet<Vec<u8>>,
+    locks_whole_slot: bool,
+    /// The numbers of the steps that it has executed.
+    pub(crate) steps: BTreeSet<u32>,
+    /// Its writes so far. The tables never hold them before the commit.
+    pub(crate) records: Vec<u8>,
+    /// The events of those writes; `None` if an earlier leader had them.
+    pub(crate) events: Option<Vec<KeyEvent>>,
+    /// The time at which all its commands run, so that no key expires between them.
+    pub(crate) wall: UnixMillis,
+    /// When it last had a step, or last asked for its outcome.
+    pub(crate) active_at: Moment,
+    /// Set once its writes are stored as an intent. Only that slot can end it then.
+    pub(crate) decision_slot: Option<Slot>,
+}
+
+/// An attempt that has committed, while other slots may still have its intents.
+#[derive(Debug)]
+pub(crate) struct Decision {
+    pub(crate) id: AttemptId,
+    pub(crate) prepared: Vec<Slot>,
+    pub(crate) active_at: Moment,
+}
+
+impl Locks {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.holders.is_empty() && self.decisions.is_empty()
+    }
+
+    pub(crate) fn holder(&mut self, id: AttemptId) -> Option<&mut LockHolder> {
+        self.holders.iter_mut().find(|holder| holder.id == id)
+    }
+
+    pub(crate) fn remove_holder(&mut self, id: AttemptId) -> Option<LockHolder> {
+        self.holders.extract_if(.., |holder| holder.id == id).next()
+    }
+
+    /// Whether an attempt other than `own` has locked something in `footprint`.
+    pub(crate) fn conflicts(&self, footprint: &Footprint<'_>, own: Option<AttemptId>) -> bool {
+        self.holders.iter().filter(|holder| Some(holder.id) != own).any(|holder| match footprint {
+            Footprint::WholeSlot => true,
+            Footprint::Keys(keys) => {
+                keys.iter().any(|key| holder.locks_whole_slot || holder.keys.contains(*key))
+            }
+        })
+    }
+}
+
+impl LockHolder {
+    pub(crate) fn new(id: AttemptId, wall: UnixMillis, active_at: Moment) -> Self {
+        Self {
+            id,
+            keys: BTreeSet::new(),
+            locks_whole_slot: false,
+            steps: BTreeSet::new(),
+            records: Vec::new(),
+            events: Some(Vec::new()),
+            wall,
+            active_at,
+            decision_slot: None,
+        }
+    }
+
+    pub(crate) fn lock(&mut self, footprint: &Footprint<'_>) {
+        match footprint {
+            Footprint::WholeSlot => self.locks_whole_slot = true,
+            Footprint::Keys(keys) => self.keys.extend(keys.iter().map(|key| key.to_vec())),
+        }
+    }
+
+    /// Locks the keys that its records change.
+    pub(crate) fn lock_written_keys(&mut self) {
+        let mut rest = &self.records[..];
+        while let Ok(Some((_, record))) = record::take_next(&mut rest) {
+            self.locks_whole_slot |= record == Record::Clear;
+            self.keys.extend(record.key().map(<[u8]>::to_vec));
+            if let Record::Rename(rename) = record {
+                self.keys.insert(rename.target.to_vec());
+            }
+        }
+    }
+
+    /// Those of its records that commands with this footprint have to see.
+    pub(crate) fn records_for(&self, footprint: &Footprint<'_>) -> Vec<u8> {
+        let Footprint::Keys(keys) = footprint else { return self.records.clone() };
+        if self.records.is_empty() {
+            return Vec::new();
+        }
+        let keys: BTreeSet<&[u8]> = keys.iter().copied().collect();
+        let (mut rest, mut found) = (&self.records[..], Vec::new());
+        while let Ok(Some((database, record))) = record::take_next(&mut rest) {
+            match record.key().filter(|_| !matches!(record, Record::Rename(_))) {
+                Some(key) if keys.contains(key) => record.write_in(database, &mut found),
+                Some(_) => {}
+                None => return self.records.clone(),
+            }
+        }
+        found
+    }
+}

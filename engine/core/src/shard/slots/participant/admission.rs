@@ -1,0 +1,80 @@
+//! Which requests wait for locks.
+//!
+//! A plain request that touches a locked key waits in its slot's queue, and so do all plain requests
+//! behind it. Most steps overtake that queue, since they lead to the release of a lock.
+
+use piccolo_command::footprint::Footprint;
+use piccolo_schema::database::Database;
+
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::work::SlotWorkRequest;
+use crate::shard::slots::Slots;
+use crate::shard::slots::local_slot::LocalSlot;
+use crate::shard::slots::local_slot::locks::Locks;
+use crate::shard::task::step::{RunMode, Step};
+
+/// When the locks of its slot let a request run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Admission {
+    /// After the requests that the slot holds.
+    InOrder,
+    /// Now, even if the slot holds requests.
+    Overtakes,
+    /// After a lock is released.
+    Blocked,
+}
+
+impl LocalSlot {
+    #[inline]
+    pub(crate) fn admission(&self, work: &SlotWorkRequest<'_>) -> Admission {
+        self.locks().map_or(Admission::InOrder, |locks| admission(locks, work))
+    }
+}
+
+#[inline(never)]
+fn admission(locks: &Locks, work: &SlotWorkRequest<'_>) -> Admission {
+    let unless_locked = |footprint, own| {
+        if locks.conflicts(&footprint, own) { Admission::Blocked } else { Admission::InOrder }
+    };
+    if work.head.database == Database::SYSTEM {
+        return Admission::InOrder;
+    }
+    if !Step::is_step(work.head.kind, work.body) {
+        return unless_locked(Footprint::of(work.head.kind, work.body), None);
+    }
+    match Step::decode(work.body) {
+        Some(Step::Try(commands)) => {
+            unless_locked(Footprint::of(commands.kind, commands.body), None)
+        }
+        Some(Step::Lock(id)) => unless_locked(Footprint::WholeSlot, Some(id)),
+        // An intent may belong to a transaction whose client already has its reply. Waiting for it
+        // cannot deadlock: its attempt needs no further locks.
+        Some(Step::Run { mode: RunMode::Unlocked, .. })
+            if locks.holders.iter().any(|holder| holder.decision_slot.is_some()) =>
+        {
+            Admission::Blocked
+        }
+        _ => Admission::Overtakes,
+    }
+}
+
+impl Slots {
+    /// Executes the first held step that may overtake the others. Returns false if there is none.
+    pub(in crate::shard::slots) fn resume_overtaking_step(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+    ) -> bool {
+        let local_slot = &self.local_slots[slot_index];
+        let position = local_slot.held_requests().position(|work| {
+            Step::is_step(work.head.kind, work.body)
+                && work.head.deadline > env.context.now.moment
+                && local_slot.admission(&work) == Admission::Overtakes
+                && !self.feed.must_wait_for_disk(&work)
+                && !local_slot.needs_second_voter_for(&work)
+        });
+        let held = position.and_then(|at| self.local_slots[slot_index].take_held_request_at(at));
+        held.map(|it| self.execute(env, slot_index, &it.as_slot_work_request(), it.requester))
+            .is_some()
+    }
+}

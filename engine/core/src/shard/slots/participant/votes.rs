@@ -1,0 +1,120 @@
+//! Answers to steps that wait until the slot's state can no longer be lost.
+//!
+//! They wait for a majority whatever `--acks` says, and most of them for an fsync even with `--sync
+//! everysec`. Slots lose different tails in a power cut, which would otherwise tear a transaction.
+
+use piccolo_schema::ids::{Era, Slot, Term, Version};
+use piccolo_schema::link::Outcome;
+use piccolo_schema::time::Moment;
+use piccolo_wal::SyncPolicy;
+
+use crate::shard::env::ShardEnv;
+use crate::shard::mesh::answers::Answer;
+use crate::shard::mesh::work::{Requester, SlotRequestHeader};
+use crate::shard::slots::Slots;
+
+/// What must be true of the slot's last change before an answer is sent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Durability {
+    None,
+    /// A majority has it. With `--sync always`, this node's disk has it too.
+    Committed,
+    /// A majority has it, and so has this node's disk.
+    Synced,
+}
+
+#[derive(Debug)]
+pub(super) struct PendingVote {
+    slot: Slot,
+    leadership: (Era, Term),
+    version: Version,
+    sync: Sync,
+    deadline: Moment,
+    requester: Requester,
+    answer: &'static [u8],
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Sync {
+    NotNeeded,
+    /// The WAL does not have the slot's last change yet, or no fsync is requested.
+    ToRequest,
+    /// For the block with this sequence number.
+    Requested(u64),
+}
+
+impl Slots {
+    pub(super) fn answer_when_durable(
+        &mut self,
+        env: &mut ShardEnv,
+        &SlotRequestHeader { slot, deadline, .. }: &SlotRequestHeader,
+        requester: Requester,
+        answer: &'static [u8],
+        durability: Durability,
+    ) {
+        let Some(group) = self.group(slot).filter(|_| durability != Durability::None) else {
+            return env.reply(requester, answer);
+        };
+        // A power cut leaves a prefix of one shard's WAL, so one shard alone needs no fsync.
+        let has_one_wal = env.context.shards == 1 && env.context.members.nodes.len() <= 1;
+        let sync = match self.feed.disk.as_ref().map(|disk| disk.wal.policy) {
+            Some(SyncPolicy::Always) => Sync::ToRequest,
+            Some(SyncPolicy::EverySecond) if durability == Durability::Synced && !has_one_wal => {
+                Sync::ToRequest
+            }
+            _ => Sync::NotNeeded,
+        };
+        let (leadership, version) = ((group.era(), group.term()), group.last());
+        let mut vote = PendingVote { slot, leadership, version, sync, deadline, requester, answer };
+        if !self.try_to_send(env, &mut vote) {
+            self.participants.pending_votes.push(vote);
+        }
+    }
+
+    /// Sends the answers that have waited long enough.
+    #[inline]
+    pub(crate) fn send_durable_votes(&mut self, env: &mut ShardEnv) {
+        if !self.participants.pending_votes.is_empty() {
+            self.check_pending_votes(env);
+        }
+    }
+
+    #[inline(never)]
+    fn check_pending_votes(&mut self, env: &mut ShardEnv) {
+        let mut votes = std::mem::take(&mut self.participants.pending_votes);
+        votes.retain_mut(|vote| !self.try_to_send(env, vote));
+        self.participants.pending_votes = votes;
+    }
+
+    /// Answers if the outcome is known, or will never be. Returns whether it has answered.
+    fn try_to_send(&mut self, env: &mut ShardEnv, vote: &mut PendingVote) -> bool {
+        let PendingVote { slot, leadership, version, deadline, requester, answer, .. } = *vote;
+        let group = self.group(slot).filter(|it| (it.era(), it.term()) == leadership);
+        let is_committed = group.is_some_and(|it| it.is_alone() || it.committed() >= version);
+        let is_leader = group.is_some_and(|group| group.is_leader());
+        if let Some(wal) = self.feed.disk.as_mut().map(|disk| &mut disk.wal) {
+            match vote.sync {
+                Sync::ToRequest if wal.is_unlogged(slot) => wal.prioritize_checkpoint(slot),
+                Sync::ToRequest => vote.sync = Sync::Requested(wal.request_sync()),
+                Sync::Requested(_) | Sync::NotNeeded => {}
+            }
+            if matches!(vote.sync, Sync::Requested(block_seq) if wal.has_synced(block_seq)) {
+                vote.sync = Sync::NotNeeded;
+            }
+        }
+        let is_durable = matches!(vote.sync, Sync::NotNeeded);
+        // A leader transfer ends the term only after all changes are committed.
+        if is_committed {
+            vote.version = Version::ZERO;
+        }
+        if vote.version == Version::ZERO && is_durable {
+            env.reply(requester, answer);
+        } else if vote.version != Version::ZERO && !is_leader || deadline <= env.context.now.moment
+        {
+            env.answer(requester, Answer::Outcome(Outcome::Unknown));
+        } else {
+            return false;
+        }
+        true
+    }
+}

@@ -1,0 +1,180 @@
+//! One attempt of a transaction: the slots that it has locked, and its two-phase commit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use piccolo_command::ReplyErrorKind;
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::time::Moment;
+
+use super::resolution;
+use crate::shard::task::coroutine::{Coroutine, Io};
+use crate::shard::task::slot_request::SlotRequest;
+use crate::shard::task::step::{
+    AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, ReplyFormat, RunMode, Step,
+    WROTE_PREFIX,
+};
+
+/// The time between two renewals of the locks of a long attempt.
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why an attempt has ended without a known commit.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// Other attempts hold locks in these slots.
+    Conflict(Vec<Slot>),
+    /// A slot has lost the locks, or could not be reached.
+    Lost,
+    /// Another attempt would fail too. The client gets this reply.
+    Refused(Vec<u8>),
+    /// The attempt may have committed. The client gets this reply.
+    Unknown(Vec<u8>),
+}
+
+impl Failure {
+    /// The failure for an answer that is not the expected one, to a step that has changed nothing.
+    fn of(answer: Vec<u8>) -> Self {
+        let is_unreachable = ReplyErrorKind::of(&answer) == Some(ReplyErrorKind::ClusterDown);
+        if answer == LOST || is_unreachable { Self::Lost } else { Self::Refused(answer) }
+    }
+}
+
+/// What the coordinator knows of a slot in which it may hold locks.
+#[derive(Debug, Default)]
+struct Participant {
+    step_count: u32,
+    has_writes: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Attempt<'a> {
+    pub(super) io: &'a Io,
+    id: AttemptId,
+    participants: BTreeMap<Slot, Participant>,
+    renewed_at: Moment,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(io: &'a Io, id: AttemptId) -> Self {
+        Self { io, id, participants: BTreeMap::new(), renewed_at: io.now().moment }
+    }
+
+    /// Locks whole slots, before any other step. Attempts wait only here, and in ascending order of
+    /// slots, so they cannot deadlock.
+    pub(super) async fn wait_for_slots(&mut self, slots: &BTreeSet<Slot>) -> Result<(), Failure> {
+        for &slot in slots {
+            self.renew_locks_if_due().await?;
+            self.participants.entry(slot).or_default().step_count = 1;
+            self.require_all(vec![(slot, Step::Lock(self.id))]).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs requests in their slots, and returns their replies.
+    pub(super) async fn run(
+        &mut self,
+        requests: Vec<SlotRequest<'_>>,
+        mode: RunMode,
+        format: ReplyFormat,
+    ) -> Result<Vec<Vec<u8>>, Failure> {
+        self.renew_locks_if_due().await?;
+        let (slots, mut steps) = (Vec::from_iter(requests.iter().map(|it| it.slot)), Vec::new());
+        for SlotRequest { slot, database, kind, body, .. } in requests {
+            let mut number = 0;
+            if mode != RunMode::Unlocked {
+                let participant = self.participants.entry(slot).or_default();
+                (number, participant.step_count) =
+                    (participant.step_count, participant.step_count + 1);
+            }
+            let commands = Commands { kind, format, body: &body };
+            steps.push(Step::Run { id: self.id, number, mode, commands }.to(slot, database));
+        }
+        let (mut replies, mut conflicts, mut failure) = (Vec::new(), Vec::new(), None);
+        for (slot, mut answer) in slots.into_iter().zip(self.io.send_all(steps).await) {
+            if answer.starts_with(WROTE_PREFIX) {
+                self.participants.entry(slot).or_default().has_writes = true;
+                replies.push(answer.split_off(WROTE_PREFIX.len()));
+            } else if answer.starts_with(READ_PREFIX) {
+                replies.push(answer.split_off(READ_PREFIX.len()));
+            } else if answer == CONFLICT {
+                conflicts.push(slot);
+            } else {
+                failure.get_or_insert(Failure::of(answer));
+            }
+        }
+        let conflict = (!conflicts.is_empty()).then_some(Failure::Conflict(conflicts));
+        failure.or(conflict).map_or(Ok(replies), Err)
+    }
+
+    async fn renew_locks_if_due(&mut self) -> Result<(), Failure> {
+        if self.io.now().moment.since(self.renewed_at) < RENEW_INTERVAL {
+            return Ok(());
+        }
+        self.renewed_at = self.io.now().moment;
+        let steps = self.participants.keys().map(|slot| (*slot, Step::Renew(self.id))).collect();
+        self.require_all(steps).await
+    }
+
+    /// Commits the writes. The lowest slot with writes holds the decision; the other slots with
+    /// writes are prepared first, and those without are validated.
+    pub(super) async fn commit(&mut self) -> Result<(), Failure> {
+        let id = self.id;
+        let written = self.participants.iter().filter(|(_, participant)| participant.has_writes);
+        let mut prepared: Vec<Slot> = written.map(|(slot, _)| *slot).collect();
+        let decision_slot = (!prepared.is_empty()).then(|| prepared.remove(0));
+        let mut votes = Vec::new();
+        for (&slot, &Participant { step_count, has_writes }) in &self.participants {
+            match decision_slot.filter(|_| has_writes) {
+                Some(decision_slot) if decision_slot == slot => {}
+                Some(decision_slot) => {
+                    votes.push((slot, Step::Prepare { id, step_count, decision_slot }));
+                }
+                None => {
+                    let syncs = decision_slot.is_some();
+                    votes.push((slot, Step::Validate { id, step_count, syncs }));
+                }
+            }
+        }
+        self.require_all(votes).await?;
+        let Some(slot) = decision_slot else { return Ok(()) };
+        let step_count = self.participants[&slot].step_count;
+        let commit = Step::Commit { id, step_count, prepared: prepared.clone() };
+        let answer = self.io.send(commit.to(slot, Database::FIRST)).await;
+        if answer == DONE {
+            if !prepared.is_empty() {
+                self.io.spawn(resolution::complete(id, slot, prepared));
+            }
+            Ok(())
+        } else if answer == LOST || ReplyErrorKind::of(&answer).is_some_and(|it| it.is_refusal()) {
+            Err(Failure::of(answer))
+        } else {
+            Err(Failure::Unknown(answer))
+        }
+    }
+
+    async fn require_all(&self, steps: Vec<(Slot, Step<'static>)>) -> Result<(), Failure> {
+        let requests = steps.iter().map(|(slot, step)| step.to(*slot, Database::FIRST)).collect();
+        let answers = self.io.send_all(requests).await;
+        answers.into_iter().find(|it| it != DONE).map_or(Ok(()), |it| Err(Failure::of(it)))
+    }
+
+    /// Releases all locks. The attempt must be known not to have committed.
+    pub(super) async fn abort(self) {
+        self.io.send_all(self.abort_requests()).await;
+    }
+
+    /// As [`Self::abort`], without waiting for slots that may be unreachable.
+    pub(super) fn abort_in_background(self) {
+        let requests = self.abort_requests();
+        self.io.spawn(Coroutine::new(|io| async move {
+            io.send_all(requests).await;
+            Vec::new()
+        }));
+    }
+
+    fn abort_requests(&self) -> Vec<SlotRequest<'static>> {
+        let abort = |slot: &Slot| Step::Abort(self.id).to(*slot, Database::FIRST);
+        self.participants.keys().map(abort).collect()
+    }
+}

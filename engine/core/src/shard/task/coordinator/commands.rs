@@ -1,0 +1,399 @@
+//! Runs one command or script of a transaction, as commands on single slots.
+//!
+//! As in Redis, a command that replies with an error has changed nothing. So each plan makes all its
+//! checks before its first write.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use piccolo_command::blocking::{Blocking, encode_with_keys};
+use piccolo_command::combine::gathering::{self, CrossSlotStrategy};
+use piccolo_command::combine::packed::TransferSize;
+use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan};
+use piccolo_command::databases::CROSS_SLOT_ERROR;
+use piccolo_command::pubsub::Message;
+use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
+use piccolo_command::{Command, Merge, Place};
+use piccolo_resp::{Args, Reply, number, value};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
+use piccolo_schema::lender::Lender;
+use piccolo_schema::link::RequestKind;
+
+use super::attempt::{Attempt, Failure};
+use super::{Coordinator, error_reply, write_reply};
+use crate::shard::task::slot_request::{SlotRequest, encode_command, is_error};
+use crate::shard::task::step::{ReplyFormat, RunMode};
+use crate::shard::task::{CrossSlot, Split, Sweep, Task};
+
+/// How long a script may hold locks. Its CPU time has a limit of its own.
+const SCRIPT_DURATION_MAX: Duration = Duration::from_secs(60);
+const SCRIPT_DURATION_ERROR: &str = "LIMIT Script aborted: with keys in several slots it may take \
+    at most 60 s. Nothing was changed.";
+/// A script lets the shard serve other clients after this many calls.
+const SCRIPT_CALLS_PER_TURN: usize = 128;
+
+/// A reply, which may be an error; or the end of the attempt.
+type Outcome = Result<Vec<u8>, Failure>;
+
+/// One command of an attempt.
+pub(super) struct Call<'c, 'io> {
+    pub(super) coordinator: &'c Coordinator,
+    pub(super) attempt: &'c mut Attempt<'io>,
+    pub(super) command: &'static Command,
+    pub(super) args: Args<'c>,
+    pub(super) database: Database,
+    pub(super) format: ReplyFormat,
+}
+
+impl Call<'_, '_> {
+    /// Runs EVAL, and adds what it publishes to `messages`.
+    pub(super) async fn run_script(&mut self, messages: &mut Vec<Message>) -> Outcome {
+        let Self { coordinator, command, ref args, database, format, .. } = *self;
+        let mut script =
+            match CrossSlotScript::new(&coordinator.scripts, command, args, database, format.resp3)
+            {
+                Ok(script) => script,
+                Err(text) => return Ok(error_reply(&text)),
+            };
+        let io = self.attempt.io;
+        io.drop_answers();
+        let (started_at, mut reply) = (io.now().moment, None::<Vec<u8>>);
+        for count in 1.. {
+            let ScriptCall { command, args, database, resp3 } =
+                match script.resume(reply.as_deref(), io.now().wall) {
+                    ScriptProgress::Called(call) => call,
+                    ScriptProgress::Aborted(error) => return Err(Failure::Refused(error)),
+                    ScriptProgress::Finished(reply, published) => {
+                        script.recycle();
+                        messages.extend(published);
+                        return Ok(reply);
+                    }
+                };
+            if count % SCRIPT_CALLS_PER_TURN == 0 {
+                io.yield_turn().await;
+            }
+            if io.now().moment.since(started_at) > SCRIPT_DURATION_MAX {
+                break;
+            }
+            let (args, format) = (args.args(), ReplyFormat { resp3, is_for_script: true });
+            let attempt = &mut *self.attempt;
+            reply =
+                Some(Call { coordinator, attempt, command, args, database, format }.run().await?);
+        }
+        Err(Failure::Refused(error_reply(SCRIPT_DURATION_ERROR)))
+    }
+
+    /// Runs any other command.
+    pub(super) async fn run(&mut self) -> Outcome {
+        let Self { coordinator, command, args, database, .. } = *self;
+        let mut slots = command.keys(&args).map(|index| database.home(args.get(index)));
+        if let Some(slot) = slots.next()
+            && slots.all(|other| other == slot)
+            && !cross_slot::has_pattern_in_other_slot(command, &args, database)
+        {
+            let words: Vec<&[u8]> = args.iter().collect();
+            let request = self.request(slot, RequestKind::Command, encode_command(&words));
+            return Ok(self.run_all(vec![request]).await?.swap_remove(0));
+        }
+        match (command.place, command.cross_slot()) {
+            (Place::Sweep(sweep), _) => match coordinator.sweeps.kind(sweep, &args) {
+                Ok(kind) => self.run_task(Task::Sweep(Sweep::new(kind, database, None))).await,
+                Err(text) => Ok(error_reply(text)),
+            },
+            (Place::Split(_, merge), _) => self.run_split(command, merge).await,
+            (_, Some(CrossSlotPlan::Rename { replaces })) => self.rename(replaces).await,
+            (_, Some(CrossSlotPlan::Copy)) => self.copy().await,
+            (_, Some(CrossSlotPlan::MoveElement)) => self.move_element().await,
+            (_, Some(CrossSlotPlan::MoveMember)) => self.move_member().await,
+            (_, Some(CrossSlotPlan::SetIfNoneExist)) => self.set_if_none_exist().await,
+            (_, Some(CrossSlotPlan::ReadStreams)) => self.read_streams().await,
+            (_, Some(CrossSlotPlan::Bitop)) => self.bitop().await,
+            _ if cross_slot::has_pattern_in_other_slot(command, &args, database) => {
+                self.sort().await
+            }
+            _ => {
+                let Some(how) = CrossSlotStrategy::of(command) else {
+                    return Ok(error_reply(CROSS_SLOT_ERROR));
+                };
+                self.run_task(Task::CrossSlot(CrossSlot::new(command, how, database, &args))).await
+            }
+        }
+    }
+
+    async fn run_task(&mut self, task: Task) -> Outcome {
+        let is_scan = matches!(task, Task::Sweep(_)) && !task.writes();
+        let mode = if is_scan { RunMode::Unlocked } else { RunMode::Keep };
+        let (io, format, mut task) = (self.attempt.io, self.format, task);
+        while let Some(requests) = io.next_requests_of(&mut task).await {
+            let parts: Vec<u32> = requests.iter().map(|request| request.task_part_id).collect();
+            let answers = self.attempt.run(requests, mode, format).await?;
+            parts.into_iter().zip(answers).for_each(|(part, it)| task.on_answer(part, &it));
+        }
+        Ok(task.take_reply(format.resp3))
+    }
+
+    /// Runs `command` with the arguments of this call.
+    async fn run_split(&mut self, command: &'static Command, merge: Merge) -> Outcome {
+        let (lender, bytes_max) = (Lender::default(), self.coordinator.reply_bytes_max);
+        let split = Split::new(command, merge, self.database, &self.args, &lender, bytes_max);
+        self.run_task(Task::Split(split)).await
+    }
+
+    async fn rename(&mut self, replaces: bool) -> Outcome {
+        let (from, to) = (self.args.get(1), self.args.get(2));
+        let dump = self.fetch(&[from]).await?.swap_remove(0).1;
+        if dump.is_empty() {
+            return Ok(self.run_on(&mut self.no_copies()));
+        }
+        if !replaces && self.run_commands([&[b"EXISTS", to]]).await?[0] == b":1\r\n" {
+            return Ok(b":0\r\n".into());
+        }
+        self.run_all(vec![
+            self.internal(&[b"VALUE.MOVE", from, b"", b"rename_from"]),
+            self.internal(&[b"VALUE.MOVE", to, &dump, b"rename_to"]),
+        ])
+        .await?;
+        Ok(if replaces { b"+OK\r\n".into() } else { b":1\r\n".into() })
+    }
+
+    async fn copy(&mut self) -> Outcome {
+        let (from, to) = (self.args.get(1), self.args.get(2));
+        let (database, replaces) = match cross_slot::copy_options(&self.args, self.database) {
+            Ok(options) => options,
+            Err(text) => return Ok(error_reply(text)),
+        };
+        let dump = self.fetch(&[from]).await?.swap_remove(0).1;
+        self.database = database;
+        if dump.is_empty()
+            || !replaces && self.run_commands([&[b"EXISTS", to]]).await?[0] == b":1\r\n"
+        {
+            return Ok(b":0\r\n".into());
+        }
+        self.run_all(vec![self.internal(&[b"VALUE.PUT", to, &dump, b"copy_to"])]).await?;
+        Ok(b":1\r\n".into())
+    }
+
+    async fn move_element(&mut self) -> Outcome {
+        let (args, reply_if_empty) = (self.args, self.run_on(&mut self.no_copies()));
+        if is_error(&reply_if_empty) {
+            return Ok(reply_if_empty);
+        }
+        let is_left = |index| args.get(index).eq_ignore_ascii_case(b"left");
+        let (from_left, to_left) =
+            if args.len() < 5 { (false, true) } else { (is_left(3), is_left(4)) };
+        let (index, pop): (&[u8], &[u8]) =
+            if from_left { (b"0", b"LPOP") } else { (b"-1", b"RPOP") };
+        let (from, to, push) =
+            (args.get(1), args.get(2), if to_left { b"LPUSH" } else { b"RPUSH" });
+        let [found, length] =
+            self.run_commands([&[b"LINDEX", from, index], &[b"LLEN", to]]).await?;
+        let Some(element) = value::bulk(&found) else {
+            return Ok(if is_error(&found) { found } else { reply_if_empty });
+        };
+        if is_error(&length) {
+            return Ok(length);
+        }
+        self.run_commands([&[push, to, element], &[pop, from]]).await?;
+        Ok(found)
+    }
+
+    async fn move_member(&mut self) -> Outcome {
+        let [from, to, member] = [1, 2, 3].map(|index| self.args.get(index));
+        let [source_size, is_member, size] = self
+            .run_commands([&[b"SCARD", from], &[b"SISMEMBER", from, member], &[b"SCARD", to]])
+            .await?;
+        if value::integer(&source_size).is_some_and(|size| size > 0) && is_error(&size) {
+            return Ok(size);
+        }
+        if is_member == b":1\r\n" {
+            self.run_commands([&[b"SREM", from, member], &[b"SADD", to, member]]).await?;
+        }
+        Ok(is_member)
+    }
+
+    async fn set_if_none_exist(&mut self) -> Outcome {
+        let keys = self.command.keys(&self.args).map(|index| self.args.get(index));
+        let requests = self.request_per_slot(RequestKind::Command, b"EXISTS", keys);
+        let counts = self.run_all(requests.into_iter().map(|(_, it)| it).collect()).await?;
+        if counts.iter().any(|count| count != b":0\r\n") {
+            return Ok(b":0\r\n".into());
+        }
+        let mset = piccolo_command::find(b"mset").expect("MSET is a command");
+        self.run_split(mset, Merge::Ok).await?;
+        Ok(b":1\r\n".into())
+    }
+
+    async fn read_streams(&mut self) -> Outcome {
+        let Self { command, args, database, format, .. } = *self;
+        let Some(Blocking { keys, .. }) = Blocking::parse(command, &args) else {
+            return Ok(self.run_on(&mut self.no_copies()));
+        };
+        let mut by_slot = BTreeMap::<Slot, Vec<usize>>::new();
+        keys.clone()
+            .for_each(|at| by_slot.entry(database.home(args.get(at))).or_default().push(at));
+        let requests = |call: &Self| {
+            let request = |(slot, own): (&Slot, &Vec<usize>)| {
+                let body = encode_with_keys(command, &args, keys.clone(), own);
+                call.request(*slot, RequestKind::Command, body)
+            };
+            by_slot.iter().map(request).collect::<Vec<_>>()
+        };
+        let mode = if command.is_write() { RunMode::DryRun } else { RunMode::Keep };
+        let mut answers = self.attempt.run(requests(self), mode, format).await?;
+        if let Some(at) = answers.iter().position(|answer| is_error(answer)) {
+            return Ok(answers.swap_remove(at));
+        }
+        if mode == RunMode::DryRun {
+            answers = self.run_all(requests(self)).await?;
+        }
+        let names: Vec<&[u8]> = keys.map(|index| args.get(index)).collect();
+        Ok(merge_streams(&answers, &names, format.resp3))
+    }
+
+    async fn bitop(&mut self) -> Outcome {
+        let args = self.args;
+        let sources: Vec<&[u8]> = args.iter().skip(3).collect();
+        let mut copies = self.no_copies();
+        self.fetch_into(&mut copies, &sources).await?;
+        self.run_and_store(copies, Some((args.get(2), b"set"))).await
+    }
+
+    async fn sort(&mut self) -> Outcome {
+        let (args, mut copies) = (self.args, self.no_copies());
+        self.fetch_into(&mut copies, &[args.get(1)]).await?;
+        let keys = copies.sort_pattern_keys(&args);
+        if keys.len() > TransferSize::MAX.elements {
+            return Err(Failure::Refused(TransferSize::too_large_reply()));
+        }
+        self.fetch_into(&mut copies, &Vec::from_iter(keys.iter().map(Vec::as_slice))).await?;
+        let destination = gathering::destination(self.command, &args).map(|index| args.get(index));
+        self.run_and_store(copies, destination.map(|key| (key, &b"sortstore"[..]))).await
+    }
+
+    /// Runs the command on copies, and stores its `destination` with the event of that name.
+    async fn run_and_store(
+        &mut self,
+        mut copies: Copies,
+        destination: Option<(&[u8], &[u8])>,
+    ) -> Outcome {
+        let reply = self.run_on(&mut copies);
+        if let Some((key, event)) = destination.filter(|_| !is_error(&reply)) {
+            let dump = copies.dump(key).ok_or_else(too_large)?;
+            self.run_all(vec![self.internal(&[b"VALUE.PUT", key, &dump, event])]).await?;
+        }
+        Ok(reply)
+    }
+
+    fn no_copies(&self) -> Copies {
+        Copies::new(self.coordinator.hasher)
+    }
+
+    fn run_on(&self, copies: &mut Copies) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        copies.run(self.command, &self.args, &mut self.format.writer(&mut bytes));
+        bytes
+    }
+
+    async fn fetch_into(&mut self, copies: &mut Copies, keys: &[&[u8]]) -> Result<(), Failure> {
+        self.fetch(keys).await?.iter().for_each(|(key, dump)| copies.insert(key, dump));
+        Ok(())
+    }
+
+    /// Each key with its dump, which is empty if the key is absent.
+    async fn fetch<'k>(&mut self, keys: &[&'k [u8]]) -> Result<Vec<(&'k [u8], Vec<u8>)>, Failure> {
+        /// Each slot may answer with as much as all of them together may transfer.
+        const SLOTS_AT_ONCE: usize = 32;
+        let mut requests =
+            self.request_per_slot(RequestKind::Sweep, b"VALUE.GET", keys.iter().copied());
+        let (mut dumps, mut bytes) = (Vec::new(), 0);
+        while !requests.is_empty() {
+            let next = requests.split_off(requests.len().saturating_sub(SLOTS_AT_ONCE));
+            let (keys, next): (Vec<_>, Vec<_>) = next.into_iter().unzip();
+            for (keys, answer) in keys.into_iter().zip(self.run_all(next).await?) {
+                let items = value::array_items(&answer).ok_or_else(too_large)?;
+                for (key, dump) in keys.into_iter().zip(items.filter_map(value::bulk)) {
+                    bytes += dump.len();
+                    dumps.push((key, dump.to_vec()));
+                }
+            }
+            if bytes > TransferSize::MAX.bytes {
+                return Err(too_large());
+            }
+        }
+        Ok(dumps)
+    }
+
+    /// For each slot, its keys and the command `name` with those keys.
+    fn request_per_slot<'k>(
+        &self,
+        kind: RequestKind,
+        name: &[u8],
+        keys: impl Iterator<Item = &'k [u8]>,
+    ) -> Vec<(Vec<&'k [u8]>, SlotRequest<'static>)> {
+        let mut by_slot = BTreeMap::<Slot, Vec<&[u8]>>::new();
+        keys.for_each(|key| by_slot.entry(self.database.home(key)).or_default().push(key));
+        let request = |(slot, keys): (Slot, Vec<&'k [u8]>)| {
+            let body = encode_command(&[&[name][..], &keys].concat());
+            (keys, self.request(slot, kind, body))
+        };
+        by_slot.into_iter().map(request).collect()
+    }
+
+    /// Runs commands whose first argument is their only key, in one round.
+    async fn run_commands<const N: usize>(
+        &mut self,
+        commands: [&[&[u8]]; N],
+    ) -> Result<[Vec<u8>; N], Failure> {
+        let requests = commands
+            .map(|words| SlotRequest { kind: RequestKind::Command, ..self.internal(words) });
+        let mut replies = self.run_all(requests.into()).await?.into_iter();
+        Ok(std::array::from_fn(|_| replies.next().unwrap_or_default()))
+    }
+
+    async fn run_all(&mut self, requests: Vec<SlotRequest<'_>>) -> Result<Vec<Vec<u8>>, Failure> {
+        self.attempt.run(requests, RunMode::Keep, self.format).await
+    }
+
+    /// The request for an internal command whose first argument is its only key.
+    fn internal(&self, words: &[&[u8]]) -> SlotRequest<'static> {
+        self.request(self.database.home(words[1]), RequestKind::Sweep, encode_command(words))
+    }
+
+    fn request(&self, slot: Slot, kind: RequestKind, body: Vec<u8>) -> SlotRequest<'static> {
+        let (database, body) = (self.database, body.into());
+        SlotRequest { task_part_id: 0, slot, database, kind, is_write: false, body }
+    }
+}
+
+fn too_large() -> Failure {
+    Failure::Refused(TransferSize::too_large_reply())
+}
+
+/// Merges the replies of XREAD from several slots, with the streams in the order of `names`.
+fn merge_streams(answers: &[Vec<u8>], names: &[&[u8]], resp3: bool) -> Vec<u8> {
+    let mut streams = Vec::new();
+    for answer in answers {
+        let header = answer.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        let (count, mut rest) = (answer[1..header].trim_ascii_end(), &answer[header..]);
+        for _ in 0..number::parse_u64(count).unwrap_or(0) {
+            // A stream is its name and its entries, in RESP2 inside an array of their own.
+            let start = if resp3 { 0 } else { b"*2\r\n".len() };
+            let end_of = |at: usize| at + value::skip(&rest[at..]).ok().flatten().unwrap_or(0);
+            let name_end = end_of(start);
+            let name = value::bulk(&rest[start..name_end]);
+            let stream;
+            (stream, rest) = rest.split_at(end_of(name_end));
+            streams.push((names.iter().position(|it| Some(*it) == name), stream));
+        }
+    }
+    streams.sort_by_key(|(position, _)| *position);
+    write_reply(resp3, |reply: &mut Reply<'_>| {
+        match streams.len() {
+            0 => reply.null_array(),
+            count if resp3 => reply.map(count),
+            count => reply.array(count),
+        }
+        streams.iter().for_each(|(_, stream)| reply.raw(stream));
+    })
+}

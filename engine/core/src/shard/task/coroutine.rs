@@ -1,0 +1,178 @@
+//! A task that is written as an `async` function, for work with many dependent rounds of requests.
+//!
+//! There is no runtime and no waker. The future is polled when all its requests are answered.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use piccolo_schema::database::Database;
+use piccolo_schema::time::Now;
+
+use super::Task;
+use super::slot_request::SlotRequest;
+
+/// The most requests in flight at once, so that the slots' other clients are served in between.
+const REQUESTS_IN_FLIGHT_MAX: usize = 2048;
+
+/// What a coroutine and its shard pass to each other.
+#[derive(Debug, Default)]
+struct Mailbox {
+    now: Now,
+    unsent_requests: Vec<SlotRequest<'static>>,
+    answers: Vec<Vec<u8>>,
+    unanswered_count: usize,
+    awaits_next_turn: bool,
+    drops_answers: bool,
+    spawned: Vec<Coroutine>,
+}
+
+/// A coroutine's access to its shard. Only that shard's thread uses it: the mutex merely lets a shard
+/// move between threads.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Io(Arc<Mutex<Mailbox>>);
+
+impl Io {
+    fn mailbox(&self) -> MutexGuard<'_, Mailbox> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn now(&self) -> Now {
+        self.mailbox().now
+    }
+
+    /// Sends requests to the leaders of their slots, and returns the answers in the same order.
+    pub(super) async fn send_all(&self, requests: Vec<SlotRequest<'static>>) -> Vec<Vec<u8>> {
+        let (mut answers, mut requests) =
+            (Vec::with_capacity(requests.len()), requests.into_iter());
+        while requests.len() > 0 {
+            {
+                let mailbox = &mut *self.mailbox();
+                let numbered = (0..).zip(requests.by_ref().take(REQUESTS_IN_FLIGHT_MAX));
+                mailbox.unsent_requests = numbered
+                    .map(|(task_part_id, request)| SlotRequest { task_part_id, ..request })
+                    .collect();
+                mailbox.unanswered_count = mailbox.unsent_requests.len();
+                mailbox.answers.resize(mailbox.unanswered_count, Vec::new());
+            }
+            suspend().await;
+            answers.append(&mut self.mailbox().answers);
+        }
+        answers
+    }
+
+    pub(super) async fn send(&self, request: SlotRequest<'static>) -> Vec<u8> {
+        self.send_all(vec![request]).await.pop().unwrap_or_default()
+    }
+
+    /// Lets the shard serve other clients, and read its clock.
+    pub(super) async fn yield_turn(&self) {
+        self.mailbox().awaits_next_turn = true;
+        suspend().await;
+    }
+
+    /// Starts a coroutine whose result nobody waits for.
+    pub(super) fn spawn(&self, coroutine: Coroutine) {
+        self.mailbox().spawned.push(coroutine);
+    }
+
+    /// From now on the answers do not count as memory of the client: a script consumes them.
+    pub(super) fn drop_answers(&self) {
+        self.mailbox().drops_answers = true;
+    }
+
+    /// The next requests of a task that this coroutine runs; `None` once that task is done.
+    pub(super) async fn next_requests_of(
+        &self,
+        task: &mut Task,
+    ) -> Option<Vec<SlotRequest<'static>>> {
+        loop {
+            let requests = task.poll();
+            if task.is_done() || !requests.is_empty() {
+                return Some(requests).filter(|_| !task.is_done());
+            }
+            self.yield_turn().await;
+            task.begin_turn();
+        }
+    }
+}
+
+/// Returns to the shard once.
+async fn suspend() {
+    let mut was_suspended = false;
+    poll_fn(|_| {
+        if std::mem::replace(&mut was_suspended, true) { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+}
+
+/// A running `async` function that returns a reply.
+pub(crate) struct Coroutine {
+    future: Pin<Box<dyn Future<Output = Vec<u8>> + Send>>,
+    io: Io,
+    reply: Option<Vec<u8>>,
+    /// The database that a queued SELECT switches to if the transaction executes.
+    pub(crate) database_to_select: Option<Database>,
+}
+
+impl fmt::Debug for Coroutine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Coroutine").field("io", &self.io).finish_non_exhaustive()
+    }
+}
+
+impl Coroutine {
+    pub(super) fn new<F>(start: impl FnOnce(Io) -> F) -> Self
+    where
+        F: Future<Output = Vec<u8>> + Send + 'static,
+    {
+        let io = Io::default();
+        Self { future: Box::pin(start(io.clone())), io, reply: None, database_to_select: None }
+    }
+
+    /// Call before each poll.
+    pub(crate) fn set_now(&mut self, now: Now) {
+        self.io.mailbox().now = now;
+    }
+
+    pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
+        if self.reply.is_some() || self.io.mailbox().unanswered_count > 0 {
+            return Vec::new();
+        }
+        if let Poll::Ready(reply) =
+            self.future.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        {
+            self.reply = Some(reply);
+        }
+        std::mem::take(&mut self.io.mailbox().unsent_requests)
+    }
+
+    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
+        let mut mailbox = self.io.mailbox();
+        mailbox.answers[part as usize] = answer.to_vec();
+        mailbox.unanswered_count -= 1;
+    }
+
+    pub(super) fn needs_next_turn(&mut self) -> bool {
+        std::mem::take(&mut self.io.mailbox().awaits_next_turn)
+    }
+
+    pub(super) fn keeps_answers(&self) -> bool {
+        !self.io.mailbox().drops_answers
+    }
+
+    /// The coroutines that it has started since the last call.
+    pub(crate) fn take_spawned(&mut self) -> Vec<Self> {
+        std::mem::take(&mut self.io.mailbox().spawned)
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.reply.is_some()
+    }
+
+    pub(super) fn take_reply(&mut self) -> Vec<u8> {
+        self.reply.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+}

@@ -1,0 +1,236 @@
+//! The messages of a transaction across slots: the *steps* that its coordinator sends to slots, and
+//! their answers. `docs/transactions.md` explains the protocol.
+//!
+//! A step is one internal command, `TXN.STEP` or `TXN.WRITE`. The commands that it runs follow it in
+//! the same request.
+
+use piccolo_resp::{Args, Limits, Parsed, Parser, Reply};
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::link::RequestKind;
+
+use super::slot_request::{SlotRequest, encode_command};
+
+/// Identifies one attempt of a transaction in the whole cluster, for all time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct AttemptId(pub(crate) [u8; 26]);
+
+impl AttemptId {
+    pub(super) fn new(node: NodeId, shard: u16, number: u64) -> Self {
+        let mut id = [0; 26];
+        id[..16].copy_from_slice(&node.0.to_le_bytes());
+        id[16..18].copy_from_slice(&shard.to_le_bytes());
+        id[18..].copy_from_slice(&number.to_le_bytes());
+        Self(id)
+    }
+
+    /// The node of its coordinator.
+    pub(crate) fn node(self) -> NodeId {
+        NodeId(u128::from_le_bytes(*self.0.first_chunk().expect("the id starts with the node")))
+    }
+}
+
+/// Commands for one slot, and the form of their reply.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Commands<'a> {
+    pub(crate) kind: RequestKind,
+    pub(crate) format: ReplyFormat,
+    pub(crate) body: &'a [u8],
+}
+
+/// For whom a reply is written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct ReplyFormat {
+    pub(crate) resp3: bool,
+    pub(crate) is_for_script: bool,
+}
+
+impl ReplyFormat {
+    /// A writer of such a reply.
+    pub(crate) fn writer(self, bytes: &mut Vec<u8>) -> Reply<'_> {
+        let reply = Reply::new(bytes, self.resp3);
+        if self.is_for_script { reply.for_script() } else { reply }
+    }
+}
+
+/// What a slot does about the commands of a [`Step::Run`]. They always see the attempt's writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RunMode {
+    /// Locks their keys, and keeps their writes for the commit.
+    Keep,
+    /// Locks their keys, and discards their writes.
+    DryRun,
+    /// Locks nothing. For KEYS and SCAN, which would lock every slot.
+    Unlocked,
+}
+
+/// A request from a coordinator to a slot's leader.
+///
+/// An attempt numbers its `Run` and `Lock` steps in each slot. A step that ends the attempt says how
+/// many there were, so that the slot notices if it has lost any.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Step<'a> {
+    /// Executes commands as usual, but answers [`NEEDS_OTHER_SLOTS`] if a script leaves the slot.
+    Try(Commands<'a>),
+    /// Executes commands without changing the slot. Never waits for a lock.
+    Run { id: AttemptId, number: u32, mode: RunMode, commands: Commands<'a> },
+    /// Waits until the whole slot can be locked. Always has the number 0.
+    Lock(AttemptId),
+    /// Keeps the locks from timing out.
+    Renew(AttemptId),
+    /// Stores the writes as an intent.
+    Prepare { id: AttemptId, step_count: u32, decision_slot: Slot },
+    /// Unlocks a slot that was only read. With `syncs`, what was read must be durable.
+    Validate { id: AttemptId, step_count: u32, syncs: bool },
+    /// Applies the writes, and stores the decision for the `prepared` slots: the commit point.
+    Commit { id: AttemptId, step_count: u32, prepared: Vec<Slot> },
+    /// Applies an intent.
+    Apply(AttemptId),
+    /// Discards the writes or the intent, and unlocks.
+    Abort(AttemptId),
+    /// Asks the decision slot for the outcome: [`DONE`], [`RUNNING`] or [`LOST`].
+    Status(AttemptId),
+    /// Deletes a decision whose intents are all applied.
+    Forget(AttemptId),
+}
+
+/// The step has succeeded, or the attempt has committed.
+pub(crate) const DONE: &[u8] = b"+DONE\r\n";
+/// The slot no longer has the attempt's locks, so the attempt cannot commit.
+pub(crate) const LOST: &[u8] = b"+LOST\r\n";
+/// Another attempt holds a lock that the step needs.
+pub(crate) const CONFLICT: &[u8] = b"+CONFLICT\r\n";
+/// The attempt may still commit.
+pub(crate) const RUNNING: &[u8] = b"+RUNNING\r\n";
+/// Precedes the reply to commands that have changed nothing.
+pub(crate) const READ_PREFIX: &[u8] = b"+READ\r\n";
+/// Precedes the reply to commands whose writes the slot has kept.
+pub(crate) const WROTE_PREFIX: &[u8] = b"+WROTE\r\n";
+/// The answer to a [`Step::Try`] that has changed nothing. No script can return a reply of its type.
+pub(crate) const NEEDS_OTHER_SLOTS: &[u8] = b"!5\r\nSLOTS\r\n";
+
+const PREFIXES: [&[u8]; 2] = [b"*4\r\n$8\r\nTXN.STEP\r\n", b"*4\r\n$9\r\nTXN.WRITE\r\n"];
+const KINDS: [RequestKind; 3] = [RequestKind::Command, RequestKind::Unit, RequestKind::Sweep];
+const MODES: [RunMode; 3] = [RunMode::Keep, RunMode::DryRun, RunMode::Unlocked];
+
+impl<'a> Step<'a> {
+    /// Whether a request is a step.
+    #[inline]
+    pub(crate) fn is_step(kind: RequestKind, body: &[u8]) -> bool {
+        kind == RequestKind::Sweep && PREFIXES.iter().any(|prefix| body.starts_with(prefix))
+    }
+
+    /// The request `TXN.STEP name id numbers`, with 4 bytes for each number.
+    pub(super) fn to(&self, slot: Slot, database: Database) -> SlotRequest<'static> {
+        let of = |Commands { kind, format, .. }: &Commands<'_>| {
+            let kind = KINDS.iter().position(|it| it == kind).unwrap_or_default();
+            vec![kind as u32, format.resp3.into(), format.is_for_script.into()]
+        };
+        let (name, id, numbers): (&[u8], _, _) = match self {
+            Self::Try(commands) => (b"try", &AttemptId([0; 26]), of(commands)),
+            Self::Run { id, number, mode, commands } => {
+                (b"run", id, [of(commands), vec![*number, *mode as u32]].concat())
+            }
+            Self::Lock(id) => (b"lock", id, Vec::new()),
+            Self::Renew(id) => (b"renew", id, Vec::new()),
+            Self::Prepare { id, step_count, decision_slot } => {
+                (b"prepare", id, vec![*step_count, decision_slot.number().into()])
+            }
+            Self::Validate { id, step_count, syncs } => {
+                (b"validate", id, vec![*step_count, (*syncs).into()])
+            }
+            Self::Commit { id, step_count, prepared } => {
+                let prepared = prepared.iter().map(|slot| slot.number().into());
+                (b"commit", id, std::iter::once(*step_count).chain(prepared).collect())
+            }
+            Self::Apply(id) => (b"apply", id, Vec::new()),
+            Self::Abort(id) => (b"abort", id, Vec::new()),
+            Self::Status(id) => (b"status", id, Vec::new()),
+            Self::Forget(id) => (b"forget", id, Vec::new()),
+        };
+        let numbers: Vec<u8> = numbers.into_iter().flat_map(u32::to_le_bytes).collect();
+        let adds_data = matches!(self, Self::Try(_) | Self::Prepare { .. } | Self::Commit { .. });
+        let command: &[u8] = if adds_data { b"TXN.WRITE" } else { b"TXN.STEP" };
+        let mut body = encode_command(&[command, name, &id.0, &numbers]);
+        if let Self::Try(commands) | Self::Run { commands, .. } = self {
+            body.extend_from_slice(commands.body);
+        }
+        // The forwarder repeats any other step whose answer is lost, which does no harm.
+        let is_write = matches!(self, Self::Try(_) | Self::Commit { .. });
+        let (kind, body) = (RequestKind::Sweep, body.into());
+        SlotRequest { task_part_id: 0, slot, database, kind, is_write, body }
+    }
+
+    /// Decodes a request that [is a step](Self::is_step); `None` if it is malformed.
+    pub(crate) fn decode(body: &'a [u8]) -> Option<Self> {
+        let mut spans = Vec::with_capacity(4);
+        let Ok(Parsed::Command { end, .. }) =
+            Parser::new(Limits::default()).next(body, 0, &mut spans)
+        else {
+            return None;
+        };
+        let args = Some(Args::new(body, &spans)).filter(|args| args.len() == 4)?;
+        let id = AttemptId(args.get(2).try_into().ok()?);
+        let numbers: Vec<u32> =
+            args.get(3).as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
+        let slot = |number: &u32| Slot::new((*number).try_into().ok()?);
+        let commands = |kind: u32, resp3, is_for_script| {
+            let format = ReplyFormat { resp3: resp3 == 1, is_for_script: is_for_script == 1 };
+            Some(Commands { kind: *KINDS.get(kind as usize)?, format, body: &body[end..] })
+        };
+        Some(match (args.get(1), &numbers[..]) {
+            (b"try", &[kind, resp3, script]) => Self::Try(commands(kind, resp3, script)?),
+            (b"run", &[kind, resp3, script, number, mode]) => {
+                let (mode, commands) = (*MODES.get(mode as usize)?, commands(kind, resp3, script)?);
+                Self::Run { id, number, mode, commands }
+            }
+            (b"lock", []) => Self::Lock(id),
+            (b"renew", []) => Self::Renew(id),
+            (b"prepare", [count, decision_slot]) => {
+                Self::Prepare { id, step_count: *count, decision_slot: slot(decision_slot)? }
+            }
+            (b"validate", &[step_count, syncs]) => {
+                Self::Validate { id, step_count, syncs: syncs == 1 }
+            }
+            (b"commit", [count, prepared @ ..]) => {
+                let prepared = prepared.iter().map(slot).collect::<Option<_>>()?;
+                Self::Commit { id, step_count: *count, prepared }
+            }
+            (b"apply", []) => Self::Apply(id),
+            (b"abort", []) => Self::Abort(id),
+            (b"status", []) => Self::Status(id),
+            (b"forget", []) => Self::Forget(id),
+            _ => return None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_step_decodes_to_what_was_encoded() {
+        let (id, slot) = (AttemptId::new(NodeId(7), 2, 9), Slot::new(5).unwrap());
+        let format = ReplyFormat { resp3: false, is_for_script: true };
+        let commands = Commands { kind: RequestKind::Unit, format, body: b"*1\r\n$1\r\nx\r\n" };
+        assert_eq!(id.node(), NodeId(7));
+        for step in [
+            Step::Try(commands),
+            Step::Run { id, number: 3, mode: RunMode::DryRun, commands },
+            Step::Lock(id),
+            Step::Renew(id),
+            Step::Prepare { id, step_count: 4, decision_slot: slot },
+            Step::Validate { id, step_count: 4, syncs: true },
+            Step::Commit { id, step_count: 4, prepared: vec![slot, Slot::default()] },
+            Step::Apply(id),
+            Step::Abort(id),
+            Step::Status(id),
+            Step::Forget(id),
+        ] {
+            let request = step.to(slot, Database::FIRST);
+            assert!(Step::is_step(request.kind, &request.body));
+            assert_eq!(Step::decode(&request.body), Some(step));
+        }
+    }
+}

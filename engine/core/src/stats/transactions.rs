@@ -1,0 +1,28 @@
+//! The counters of transactions across slots.
+
+use super::gauge::Gauge;
+
+/// One per shard.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct TransactionGauges {
+    /// Transactions that this shard has coordinated, and that have committed.
+    pub committed: Gauge,
+    /// Those that have changed nothing, because of a watched key, a limit or a refusal.
+    pub aborted: Gauge,
+    /// Those whose outcome this shard has not learned.
+    pub unknown: Gauge,
+    /// Attempts that were repeated because another transaction had locked a key.
+    pub conflict_retries: Gauge,
+    /// Attempts that were repeated because a lock was lost.
+    pub lost_lock_retries: Gauge,
+    /// Commands and transactions that have waited for a lock in this shard's slots.
+    pub lock_waits: Gauge,
+    /// Slots of this shard in which a transaction holds locks now.
+    pub locked_slots: Gauge,
+}
+
+/// Adds one to a counter that only one thread changes.
+pub(crate) fn increment(counter: &Gauge) {
+    counter.set(counter.get() + 1);
+}
