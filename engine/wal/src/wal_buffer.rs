@@ -46,6 +46,8 @@ pub struct WalBuffer {
     open_block: Block,
     /// When the open block must be sealed. Set at the end of the first turn that adds to it.
     seal_deadline: Option<Moment>,
+    /// See [`Self::keep_in_one_block`].
+    keeps_block_open: bool,
     sealed_blocks: VecDeque<Block>,
     unsynced: UnsyncedBlocks,
     /// Since when writes have been waiting without any progress by the disk.
@@ -83,6 +85,7 @@ impl WalBuffer {
             hasher,
             open_block: Block::new(shard, 1, 0),
             seal_deadline: None,
+            keeps_block_open: false,
             sealed_blocks: VecDeque::new(),
             unsynced: UnsyncedBlocks::new(unsynced_bytes_max),
             stalled_since: None,
@@ -225,9 +228,15 @@ impl WalBuffer {
 
     #[inline]
     fn seal_if_full(&mut self) {
-        if self.open_block.bytes.len() >= BLOCK_BYTES_TARGET {
+        if self.open_block.bytes.len() >= BLOCK_BYTES_TARGET && !self.keeps_block_open {
             self.seal();
         }
+    }
+
+    /// While set, all changes go into one block, which a crash keeps or loses as a whole.
+    pub fn keep_in_one_block(&mut self, is_set: bool) {
+        self.keeps_block_open = is_set;
+        self.seal_if_full();
     }
 
     /// Seals the open block now, unless it is empty.

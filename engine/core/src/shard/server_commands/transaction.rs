@@ -69,7 +69,8 @@ impl ServerCommandCall<'_> {
             session.pause = Pause::UntilAnswered;
             return false;
         }
-        let watched = std::mem::take(&mut session.watched);
+        let (watched, has_pushes) =
+            (std::mem::take(&mut session.watched), session.pushes.is_some());
         let transaction = session.transaction.take().unwrap_or_default();
         let bytes = transaction.memory_bytes() + watched.memory_bytes();
         let queue = transaction.commands;
@@ -89,8 +90,23 @@ impl ServerCommandCall<'_> {
             self.send_error(CROSS_SLOT);
             return true;
         }
-        let (client, selected) = ((resp3, listener_kind), transaction.selected_database);
-        let task = self.exec_task(queue, watched.into_keys(), client, selected);
+        let (watched, selected) = (watched.into_keys(), transaction.selected_database);
+        let context = &self.env.context;
+        let is_atomic = transactions::are_available(context, listener_kind)
+            && transactions::exec_needs_coordinator(context, &queue, &watched);
+        let local = self.replies_to_slotless_commands(&queue, resp3, listener_kind, is_atomic);
+        // Only a task changes the database, and tells tracking which client has written.
+        if is_atomic && selected.is_none() && !has_pushes {
+            let shard = (&self.clients.connections, &mut *self.slots, &mut *self.env);
+            if let Some(reply) =
+                transactions::exec_on_fast_path(shard, (&queue, &watched), &local, resp3)
+            {
+                self.clients.connections.send_reply(self.connection_id, |out| out.raw(&reply));
+                return true;
+            }
+        }
+        let task =
+            self.exec_task((queue, watched, local), (resp3, listener_kind), is_atomic, selected);
         let begun = self.begin_task(|| task);
         self.clients.connections.add_partial_result_bytes(self.connection_id, bytes);
         begun
@@ -99,15 +115,12 @@ impl ServerCommandCall<'_> {
     /// The task that executes the queued commands, and then selects `database_to_select`.
     fn exec_task(
         &mut self,
-        queue: Vec<QueuedCommand>,
-        watched: Vec<WatchedKey>,
+        (queue, watched, local): (Vec<QueuedCommand>, Vec<WatchedKey>, Vec<QueueIndexAndReply>),
         (resp3, listener_kind): (bool, ListenerKind),
+        is_atomic: bool,
         database_to_select: Option<Database>,
     ) -> Task {
         let context = &self.env.context;
-        let is_atomic = transactions::are_available(context, listener_kind)
-            && transactions::exec_needs_coordinator(context, &queue, &watched);
-        let local = self.replies_to_slotless_commands(&queue, resp3, listener_kind, is_atomic);
         let info_task = |queued: &QueuedCommand| {
             matches!(queued.command.place, Place::Session(SessionCommand::Info))
                 .then(|| task::with_args(queued, |args| self.keyspace_info(args, listener_kind)))

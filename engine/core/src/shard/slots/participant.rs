@@ -5,11 +5,13 @@
 //! |---|---|
 //! | [`admission`] | decides whether a request waits for a lock |
 //! | [`execution`] | locks keys, and runs commands without changing the slot |
+//! | [`local`] | runs a transaction at once if no other shard takes part |
 //! | [`stored`] | intents and decisions in the system database, and what a new leader does with them |
 //! | [`votes`] | answers that wait for a commit and an fsync |
 
 pub(super) mod admission;
 mod execution;
+mod local;
 mod stored;
 mod votes;
 

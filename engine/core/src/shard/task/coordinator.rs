@@ -33,7 +33,7 @@ use super::exec::{Exec, QueueIndexAndReply, unit_request, with_args};
 use super::slot_request::{SlotRequest, encode_command, is_error};
 use super::step::{AttemptId, Commands, NEEDS_OTHER_SLOTS, ReplyFormat, RunMode, Step};
 use super::sweep::SweepSettings;
-use super::{QueuedCommand, Task, WatchedKey};
+use super::{PerSlot, QueuedCommand, Task, WatchedKey};
 use crate::stats::transactions::{TransactionGauges, increment};
 use attempt::{Attempt, Failure};
 use commands::Call;
@@ -151,7 +151,8 @@ impl Coordinator {
         if let Some(Some(slot)) = slots.next()
             && slots.all(|other| other == Some(slot))
         {
-            let request = unit_request(slot, program.watched.iter(), &program.commands);
+            let request =
+                unit_request(slot, program.watched.iter(), program.commands.iter().copied());
             let answer = self.try_in_slot(io, request).await;
             if answer != NEEDS_OTHER_SLOTS {
                 return split_array(&answer).ok_or(answer);
@@ -225,13 +226,12 @@ impl Coordinator {
         let (mut rest, mut watched) = (&program.commands[..], program.watched);
         let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
         loop {
-            let is_simple = |it: &&&QueuedCommand| {
-                only_slot(it).is_some() && !matches!(it.command.place, Place::Script(_))
-            };
             let simple;
-            (simple, rest) = rest.split_at(rest.iter().take_while(is_simple).count());
-            let watched = std::mem::take(&mut watched);
-            executed.replies.extend(run_per_slot(attempt, watched, simple, format).await?);
+            (simple, rest) = rest.split_at(rest.iter().take_while(|it| is_simple(it)).count());
+            let per_slot = PerSlot::new(std::mem::take(&mut watched), simple);
+            let answers = attempt.run(per_slot.requests(), RunMode::Keep, format).await?;
+            let replies = per_slot.replies(&answers).map_err(|it| Failure::Refused(it.to_vec()))?;
+            executed.replies.extend(replies.into_iter().map(<[u8]>::to_vec));
             let Some(queued) = rest.split_off_first() else { break };
             let (command, database) = (queued.command, queued.database);
             let args = with_args(queued, |args| args.owned(&Default::default()));
@@ -256,37 +256,15 @@ pub(crate) fn only_slot(queued: &QueuedCommand) -> Option<Slot> {
     })
 }
 
+/// Whether a command runs in one slot, and is no script.
+pub(crate) fn is_simple(queued: &QueuedCommand) -> bool {
+    only_slot(queued).is_some() && !matches!(queued.command.place, Place::Script(_))
+}
+
 fn command_request(queued: &QueuedCommand, slot: Slot) -> SlotRequest<'_> {
     let (kind, is_write) = (RequestKind::Command, queued.command.is_write());
     let (database, body) = (queued.database, queued.encoded_resp[..].into());
     SlotRequest { task_part_id: 0, slot, database, kind, is_write, body }
-}
-
-/// Checks watched keys and runs commands on single slots, in one round. Returns their replies.
-async fn run_per_slot(
-    attempt: &mut Attempt<'_>,
-    watched: &[WatchedKey],
-    commands: &[&QueuedCommand],
-    format: ReplyFormat,
-) -> Result<Vec<Vec<u8>>, Failure> {
-    let mut by_slot = BTreeMap::<Slot, (Vec<&WatchedKey>, Vec<usize>)>::new();
-    watched.iter().for_each(|key| by_slot.entry(key.slot()).or_default().0.push(key));
-    for (at, queued) in commands.iter().enumerate() {
-        by_slot.entry(queued.slot.unwrap_or_default()).or_default().1.push(at);
-    }
-    let mut requests = Vec::with_capacity(by_slot.len());
-    for (slot, (watched, positions)) in &by_slot {
-        let own: Vec<_> = positions.iter().map(|at| commands[*at]).collect();
-        requests.push(unit_request(*slot, watched.iter().copied(), &own));
-    }
-    let answers = attempt.run(requests, RunMode::Keep, format).await?;
-    let mut replies = vec![Vec::new(); commands.len()];
-    for ((_, positions), answer) in by_slot.values().zip(answers) {
-        // The answer is null if a watched key has changed.
-        let items = split_array(&answer).ok_or(Failure::Refused(answer))?;
-        positions.iter().zip(items).for_each(|(at, item)| replies[*at] = item);
-    }
-    Ok(replies)
 }
 
 /// Publishes the messages of scripts, in order.

@@ -240,8 +240,8 @@ impl Exec {
         positions: &[usize],
     ) -> SlotRequest<'static> {
         let watched = if self.only_slot == Some(slot) { &self.watched[..] } else { &[] };
-        let commands: Vec<_> = positions.iter().map(|position| &self.queue[*position]).collect();
-        SlotRequest { task_part_id, ..unit_request(slot, watched.iter(), &commands) }
+        let commands = positions.iter().map(|position| &self.queue[*position]);
+        SlotRequest { task_part_id, ..unit_request(slot, watched.iter(), commands) }
     }
 
     /// Handles an answer for the running step. A changed watched key aborts the transaction and an
@@ -332,10 +332,10 @@ impl Exec {
 pub(super) fn unit_request<'a>(
     slot: Slot,
     watched: impl Iterator<Item = &'a WatchedKey> + Clone,
-    commands: &[&QueuedCommand],
+    commands: impl Iterator<Item = &'a QueuedCommand> + Clone,
 ) -> SlotRequest<'static> {
     // The highest database decides the memory check, and whether every member can read the request.
-    let all = commands.iter().map(|it| it.database).chain(watched.clone().map(|it| it.database));
+    let all = commands.clone().map(|it| it.database).chain(watched.clone().map(|it| it.database));
     let database = all.max().unwrap_or_default();
     let (mut body, mut current) = (Vec::new(), database);
     let mut add = |database: Database, bytes: &[u8]| {
@@ -347,8 +347,8 @@ pub(super) fn unit_request<'a>(
     for WatchedKey { key, database, version } in watched {
         add(*database, &encode_command(&[b"EXPECT", key, version.packed().to_string().as_bytes()]));
     }
-    commands.iter().for_each(|queued| add(queued.database, &queued.encoded_resp));
-    let (kind, is_write) = (RequestKind::Unit, commands.iter().any(|it| it.command.is_write()));
+    commands.clone().for_each(|queued| add(queued.database, &queued.encoded_resp));
+    let (kind, is_write) = (RequestKind::Unit, commands.clone().any(|it| it.command.is_write()));
     SlotRequest { task_part_id: 0, slot, database, kind, is_write, body: body.into() }
 }
 

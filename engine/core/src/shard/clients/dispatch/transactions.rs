@@ -3,7 +3,7 @@
 use piccolo_command::script::stays_in_slot;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Command, Place, cross_slot};
-use piccolo_resp::Args;
+use piccolo_resp::{Args, Reply, value};
 use piccolo_schema::database::Database;
 
 use super::sweeps::sweep_settings;
@@ -13,8 +13,13 @@ use crate::shard::clients::session::ListenerKind;
 use crate::shard::clients::task_runner::begin_task;
 use crate::shard::context::Context;
 use crate::shard::context::settings::Atomicity;
+use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
-use crate::shard::task::{Coordinator, QueuedCommand, Task, WatchedKey, only_slot, with_args};
+use crate::shard::task::{
+    Coordinator, PerSlot, QueueIndexAndReply, QueuedCommand, Task, WatchedKey, is_simple,
+    only_slot, with_args,
+};
+use crate::stats::transactions::increment;
 
 /// Whether a client of this port can have transactions across slots. The cluster port keeps the rules
 /// of Redis Cluster.
@@ -62,6 +67,45 @@ pub(crate) fn exec_needs_coordinator(
 
 fn may_leave_slot(script: &QueuedCommand) -> bool {
     script.database.slot().is_none() && !with_args(script, |args| stays_in_slot(args.get(1)))
+}
+
+/// Executes a transaction at once if all its slots allow the fast path, and returns the reply to
+/// EXEC. `known` has the replies that need no slot.
+pub(crate) fn exec_on_fast_path(
+    (connections, slots, env): (&Connections, &mut Slots, &mut ShardEnv),
+    (queue, watched): (&[QueuedCommand], &[WatchedKey]),
+    known: &[QueueIndexAndReply],
+    resp3: bool,
+) -> Option<Vec<u8>> {
+    let mut replies = vec![None; queue.len()];
+    known.iter().for_each(|(position, reply)| replies[*position] = Some(&reply[..]));
+    let commands: Vec<_> =
+        queue.iter().zip(&replies).filter(|(_, it)| it.is_none()).map(|(it, _)| it).collect();
+    let is_local = |queued: &&QueuedCommand| {
+        is_simple(queued) && slots.shard_of(queued.slot.unwrap_or_default()) == env.context.index
+    };
+    if env.context.target.placement.replicas() > 1 && !env.context.members.peers.is_empty()
+        || !commands.iter().all(is_local)
+    {
+        return None;
+    }
+    let (per_slot, checks) = (PerSlot::new(&[], &commands), PerSlot::new(watched, &[]).requests());
+    let (requests, bytes_max) = (per_slot.requests(), connections.budget.bytes_max());
+    if !slots.can_run_at_once(env, &checks) || !slots.can_run_at_once(env, &requests) {
+        return None;
+    }
+    let mut checked = slots.run_at_once(env, &checks, resp3, bytes_max).into_iter();
+    if let Some(null) = checked.find(|answer| value::array_items(answer).is_none()) {
+        return Some(null);
+    }
+    let answers = slots.run_at_once(env, &requests, resp3, bytes_max);
+    let mut executed = per_slot.replies(&answers).unwrap_or_default().into_iter();
+    let mut bytes = Vec::new();
+    let mut reply = Reply::new(&mut bytes, resp3);
+    reply.array(replies.len());
+    replies.iter().for_each(|it| reply.raw(it.or_else(|| executed.next()).unwrap_or_default()));
+    increment(&env.context.own_shared_counters().transactions.committed);
+    Some(bytes)
 }
 
 /// The coordinator for one transaction of this shard.
