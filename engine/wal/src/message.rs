@@ -23,8 +23,8 @@ pub struct Block {
     pub(super) ends_rewrite: bool,
     /// A caller is waiting for the block to become durable.
     pub(super) is_urgent: bool,
-    /// This block or a later one may contain a rename record.
-    pub(super) has_rename: bool,
+    /// It has a rename record, an intent or a decision, which format 3 does not allow.
+    pub(super) needs_format_4: bool,
 }
 
 impl Block {
@@ -41,7 +41,7 @@ impl Block {
             block_seq,
             ends_rewrite: false,
             is_urgent: false,
-            has_rename: false,
+            needs_format_4: false,
         }
     }
 }

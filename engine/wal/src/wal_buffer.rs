@@ -233,6 +233,12 @@ impl WalBuffer {
         }
     }
 
+    /// Upgrades the directory to format 4 before anything more is written to it. Call this before an
+    /// intent or a decision is logged: release 0.2.0 would ignore it.
+    pub fn require_format_4(&mut self) {
+        self.open_block.needs_format_4 = true;
+    }
+
     /// While set, all changes go into one block, which a crash keeps or loses as a whole.
     pub fn keep_in_one_block(&mut self, is_set: bool) {
         self.keeps_block_open = is_set;

@@ -94,6 +94,8 @@ pub struct ScriptCall {
     pub database: Database,
     /// Whether the script wants the reply in RESP3.
     pub resp3: bool,
+    /// The command runs even if memory is full: the script allows that, or has already written.
+    pub ignores_memory: bool,
 }
 
 /// Why a script has stopped running.
@@ -113,6 +115,7 @@ pub struct CrossSlotScript {
     settings: CrossSlotScripts,
     run: ResumableRun,
     limits: ScriptLimits,
+    ignores_memory: bool,
     /// Has no entries. Commands without keys run on it, and it keeps the selected database.
     tables: Tables,
     timer: Timer,
@@ -151,6 +154,7 @@ impl CrossSlotScript {
         Ok(Self {
             settings: settings.clone(),
             limits: limits.with_header(run.header)?,
+            ignores_memory: run.header.ignores_memory,
             run,
             tables,
             timer,
@@ -162,7 +166,8 @@ impl CrossSlotScript {
 
     /// Starts the script, or continues it with the `reply` to its last call.
     pub fn resume(&mut self, reply: Option<&[u8]>, now: UnixMillis) -> ScriptProgress {
-        let Self { settings, run, limits, tables, timer, time, published, buffers } = self;
+        let Self { settings, run, limits, tables, timer, time, published, buffers, ignores_memory } =
+            self;
         // Scripts that run in one turn must not get the same TIME.
         let now = time.clock.map_or(now, |clock| UnixMillis(clock().as_millis() as u64));
         let keyspace = &mut Keyspace::new(tables, settings.hasher, now, Version::ZERO, None)
@@ -195,7 +200,11 @@ impl CrossSlotScript {
         let used = timer.restart();
         timer.time_limit.max = timer.time_limit.max.saturating_sub(used);
         match (is_aborted, call) {
-            (None, Some(call)) => ScriptProgress::Called(call),
+            (None, Some(mut call)) => {
+                call.ignores_memory = *ignores_memory;
+                *ignores_memory |= call.command.is_write();
+                ScriptProgress::Called(call)
+            }
             (Some(false), _) => ScriptProgress::Finished(out, published.take()),
             _ => ScriptProgress::Aborted(out),
         }
@@ -245,7 +254,7 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
             return true;
         }
         let (args, database) = (args.owned(&Lender::default()), run.keyspace.database());
-        self.call = Some(ScriptCall { command, args, database, resp3 });
+        self.call = Some(ScriptCall { command, args, database, resp3, ignores_memory: false });
         false
     }
 

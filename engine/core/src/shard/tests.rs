@@ -9,5 +9,6 @@ mod node;
 mod ordering;
 mod overdue;
 mod rename;
+mod transactions;
 mod wal;
 mod watch;

@@ -87,13 +87,13 @@ impl WalBuffer {
     pub fn log_change_with_rename(&mut self, state: &SlotState<'_>, records: &[u8]) {
         let SlotState { slot, position, table } = *state;
         let Some(cursor) = self.checkpoint_cursor(slot) else {
-            self.open_block.has_rename |= !self.is_unlogged(slot);
+            self.open_block.needs_format_4 |= !self.is_unlogged(slot);
             return self.log_change(slot, position.last, records);
         };
         let Some(behind) = table.records_behind_cursor(&self.hasher, records, cursor) else {
             return self.log_change_as_checkpoint(state);
         };
-        self.open_block.has_rename = true;
+        self.open_block.needs_format_4 = true;
         if self.is_unlogged(slot) {
             return self.append_to_checkpoint(slot, cursor.below, &behind);
         }

@@ -193,7 +193,7 @@ impl<D: Directory> SegmentChain<D> {
     /// Numbers and checksums a block, and writes it to the open segment without an fsync. The first
     /// block with a rename first raises the format in the `node` file.
     pub(super) fn append(&mut self, block: &mut Block) -> io::Result<()> {
-        if block.has_rename && self.node_file.format < FORMAT {
+        if block.needs_format_4 && self.node_file.format < FORMAT {
             // The format is raised first, so that an older release refuses the directory instead of
             // reporting damage. After a failure, starting the next segment writes the file again.
             self.node_file.format = FORMAT;

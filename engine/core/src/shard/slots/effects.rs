@@ -12,6 +12,7 @@ use piccolo_wal::position::SlotPosition;
 
 use super::Slots;
 use super::acknowledgement::acknowledgeable_version;
+use super::participant::stored;
 use super::pending_checks::ReplicaEvent;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -258,6 +259,9 @@ impl Slots {
                 .tables
                 .extend(disk.inactive_replicas.take(slot).map(|inactive| inactive.table));
             disk.on_follower_snapshot(slot, &staged);
+            if stored::is_stored_in(&staged, &context.hasher) {
+                disk.wal.require_format_4();
+            }
         }
         self.replace_table(context, slot_index, version, staged);
         self.local_slots[slot_index].update_group_size();

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use piccolo_command::script::ScriptingState;
 use piccolo_ring::group::{ANY_RING, Group};
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Era, NodeId, Version};
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Records, SlotMessage};
@@ -18,6 +19,7 @@ use super::Slots;
 use super::acknowledgement::version_required_for_reply;
 use super::change_feed::{Delta, SlotChange};
 use super::local_slot::LocalSlot;
+use super::participant::stored;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 
@@ -156,6 +158,10 @@ impl Slots {
         local_slot.update_group_size();
         if let Some(disk) = &mut self.feed.disk {
             disk.on_follower_change(slot, &local_slot.table, records);
+            // An intent or a decision is the last record of its change.
+            if local_slot.table.database() == Database::SYSTEM && stored::is_stored_by(records) {
+                disk.wal.require_format_4();
+            }
         }
         if has_rename {
             self.feed.publish_rename(

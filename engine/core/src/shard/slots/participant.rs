@@ -12,7 +12,7 @@
 pub(super) mod admission;
 mod execution;
 mod local;
-mod stored;
+pub(super) mod stored;
 mod votes;
 
 use std::time::Duration;
@@ -25,6 +25,7 @@ use piccolo_store::slot_set::SlotSet;
 use super::Slots;
 use super::local_slot::locks::{Decision, LockHolder, Locks};
 use crate::shard::env::ShardEnv;
+use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
 use crate::shard::task::Unresolved;
 use crate::shard::task::step::{AttemptId, DONE, LOST, RUNNING, Step};
@@ -45,6 +46,8 @@ pub(super) struct Participants {
     pending_votes: Vec<PendingVote>,
     /// A lock was released after held requests were last resumed.
     pub(super) has_unlocked: bool,
+    /// The bytes of all attempts' records at the last tick, and of those added since.
+    record_bytes: usize,
     hot_key_warning: HotKeyWarning,
 }
 
@@ -71,14 +74,18 @@ impl Slots {
                 self.scripts.allow_restart();
                 return self.execute(env, slot_index, &SlotWorkRequest { head, body }, requester);
             }
-            (Step::Run { id, number, mode, commands }, _) => {
-                let step = (id, number, mode, work.head.database);
-                let answer = self.run_step(env, slot_index, step, commands);
+            (Step::Run(run), _) => {
+                let answer = self.run_step(env, slot_index, work.head.database, &run, requester);
                 self.local_slots[slot_index].free_idle_transition();
                 return env.reply_long(requester, answer);
             }
             (Step::Prepare { .. } | Step::Commit { .. }, Some(fault)) => {
                 return env.reply(requester, format!("-{}\r\n", fault.text()).as_bytes());
+            }
+            (Step::Prepare { .. } | Step::Commit { .. }, _)
+                if !env.context.members.all_support_transactions() =>
+            {
+                return env.refuse(requester, ClusterError::MemberLacksFeature);
             }
             (step, _) => self.execute_protocol_step(env, slot_index, step),
         };
@@ -119,7 +126,9 @@ impl Slots {
                 _ => IS_LOST,
             },
             Step::Apply(id) => {
-                if let Some(holder) = self.unlock(slot_index, id) {
+                // Locks without an intent come from a late copy of a step.
+                let holder = self.unlock(slot_index, id).filter(|it| it.decision_slot.is_some());
+                if let Some(holder) = holder {
                     self.apply_writes(env, slot_index, holder, |it| stored::remove_intent(it, id));
                 }
                 (DONE, Durability::Synced)
@@ -148,7 +157,7 @@ impl Slots {
                 self.mutate_and_replicate(env, slot_index, |it, _| stored::remove_decision(it, id));
                 (DONE, Durability::None)
             }
-            Step::Try(_) | Step::Run { .. } => IS_LOST,
+            Step::Try(_) | Step::Run(_) => IS_LOST,
         }
     }
 
@@ -169,6 +178,7 @@ impl Slots {
         }
         (holder.decision_slot, holder.active_at) = (Some(decision_slot), env.context.now.moment);
         let intent = stored::encode_intent(decision_slot, &holder.records);
+        self.feed.disk.iter_mut().for_each(|disk| disk.wal.require_format_4());
         self.mutate_and_replicate(env, slot_index, |it, _| stored::put_intent(it, id, &intent));
         true
     }
@@ -186,6 +196,7 @@ impl Slots {
             self.apply_writes(env, slot_index, holder, |_| {});
             return Durability::Committed;
         }
+        self.feed.disk.iter_mut().for_each(|disk| disk.wal.require_format_4());
         self.apply_writes(env, slot_index, holder, |it| stored::put_decision(it, id, &prepared));
         self.locks_mut(slot_index).decisions.push(Decision { id, prepared, active_at });
         Durability::Synced
@@ -234,6 +245,7 @@ impl Slots {
     /// that have waited long enough for theirs.
     pub(crate) fn tick_transactions(&mut self, env: &mut ShardEnv) -> Vec<Unresolved> {
         let (now, mut unresolved, mut locked_count) = (env.context.now.moment, Vec::new(), 0);
+        self.participants.record_bytes = 0;
         for slot in self.participants.slots.take() {
             let slot_index = self.slot_index(slot);
             let transition = self.local_slots[slot_index].transition_state.as_mut();
@@ -242,7 +254,8 @@ impl Slots {
             };
             locked_count += u64::from(!locks.holders.is_empty());
             let mut abandoned = Vec::new();
-            for LockHolder { id, active_at, decision_slot, .. } in &mut locks.holders {
+            for LockHolder { id, active_at, decision_slot, records, .. } in &mut locks.holders {
+                self.participants.record_bytes += records.len();
                 let (id, idle_time) = (*id, now.since(*active_at));
                 match *decision_slot {
                     Some(decision_slot) if idle_time >= RESOLUTION_INTERVAL => {

@@ -64,6 +64,17 @@ pub(crate) enum RunMode {
     Unlocked,
 }
 
+/// The commands of one [`Step::Run`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Run<'a> {
+    pub(crate) id: AttemptId,
+    pub(crate) number: u32,
+    pub(crate) mode: RunMode,
+    /// They run even if memory is full, as those of a script do once it has written.
+    pub(crate) ignores_memory: bool,
+    pub(crate) commands: Commands<'a>,
+}
+
 /// A request from a coordinator to a slot's leader.
 ///
 /// An attempt numbers its `Run` and `Lock` steps in each slot. A step that ends the attempt says how
@@ -73,7 +84,7 @@ pub(crate) enum Step<'a> {
     /// Executes commands as usual, but answers [`NEEDS_OTHER_SLOTS`] if a script leaves the slot.
     Try(Commands<'a>),
     /// Executes commands without changing the slot. Never waits for a lock.
-    Run { id: AttemptId, number: u32, mode: RunMode, commands: Commands<'a> },
+    Run(Run<'a>),
     /// Waits until the whole slot can be locked. Always has the number 0.
     Lock(AttemptId),
     /// Keeps the locks from timing out.
@@ -128,8 +139,9 @@ impl<'a> Step<'a> {
         };
         let (name, id, numbers): (&[u8], _, _) = match self {
             Self::Try(commands) => (b"try", &AttemptId([0; 26]), of(commands)),
-            Self::Run { id, number, mode, commands } => {
-                (b"run", id, [of(commands), vec![*number, *mode as u32]].concat())
+            Self::Run(Run { id, number, mode, ignores_memory, commands }) => {
+                let own = vec![*number, *mode as u32, (*ignores_memory).into()];
+                (b"run", id, [of(commands), own].concat())
             }
             Self::Lock(id) => (b"lock", id, Vec::new()),
             Self::Renew(id) => (b"renew", id, Vec::new()),
@@ -152,7 +164,7 @@ impl<'a> Step<'a> {
         let adds_data = matches!(self, Self::Try(_) | Self::Prepare { .. } | Self::Commit { .. });
         let command: &[u8] = if adds_data { b"TXN.WRITE" } else { b"TXN.STEP" };
         let mut body = encode_command(&[command, name, &id.0, &numbers]);
-        if let Self::Try(commands) | Self::Run { commands, .. } = self {
+        if let Self::Try(commands) | Self::Run(Run { commands, .. }) = self {
             body.extend_from_slice(commands.body);
         }
         // The forwarder repeats any other step whose answer is lost, which does no harm.
@@ -180,9 +192,9 @@ impl<'a> Step<'a> {
         };
         Some(match (args.get(1), &numbers[..]) {
             (b"try", &[kind, resp3, script]) => Self::Try(commands(kind, resp3, script)?),
-            (b"run", &[kind, resp3, script, number, mode]) => {
+            (b"run", &[kind, resp3, script, number, mode, memory]) => {
                 let (mode, commands) = (*MODES.get(mode as usize)?, commands(kind, resp3, script)?);
-                Self::Run { id, number, mode, commands }
+                Self::Run(Run { id, number, mode, ignores_memory: memory == 1, commands })
             }
             (b"lock", []) => Self::Lock(id),
             (b"renew", []) => Self::Renew(id),
@@ -217,7 +229,7 @@ mod tests {
         assert_eq!(id.node(), NodeId(7));
         for step in [
             Step::Try(commands),
-            Step::Run { id, number: 3, mode: RunMode::DryRun, commands },
+            Step::Run(Run { id, number: 3, mode: RunMode::DryRun, ignores_memory: true, commands }),
             Step::Lock(id),
             Step::Renew(id),
             Step::Prepare { id, step_count: 4, decision_slot: slot },

@@ -291,6 +291,11 @@ impl Cluster {
         self.wait(RETRY);
     }
 
+    /// Takes effect with the next [`Self::wait`].
+    pub(super) fn advance_wall_clock(&mut self, time: Duration) {
+        self.now.wall.0 += time.as_millis() as u64;
+    }
+
     /// Advances the clock, and runs.
     pub(super) fn wait(&mut self, time: Duration) {
         self.now.moment = self.now.moment + time;

@@ -23,23 +23,23 @@ fn cluster() -> Cluster {
 }
 
 /// Passes a command to its node, which takes no turn yet.
-fn submit(cluster: &mut Cluster, client: Connection, line: &str) {
+pub(super) fn submit(cluster: &mut Cluster, client: Connection, line: &str) {
     cluster
         .receive(client, &encode_command(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>()));
 }
 
 /// What the client has received, with a space in place of each line break.
-fn read(cluster: &mut Cluster, client: Connection) -> String {
+pub(super) fn read(cluster: &mut Cluster, client: Connection) -> String {
     String::from_utf8(cluster.take_output(client)).unwrap().trim_end().replace("\r\n", " ")
 }
 
-fn call(cluster: &mut Cluster, client: Connection, line: &str) -> String {
+pub(super) fn call(cluster: &mut Cluster, client: Connection, line: &str) -> String {
     submit(cluster, client, line);
     cluster.run();
     read(cluster, client)
 }
 
-fn call_at(cluster: &mut Cluster, node: NodeId, line: &str) -> String {
+pub(super) fn call_at(cluster: &mut Cluster, node: NodeId, line: &str) -> String {
     let client = cluster.client(node);
     call(cluster, client, line)
 }

@@ -11,7 +11,7 @@ use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::slots::Slots;
 use crate::shard::slots::local_slot::LocalSlot;
 use crate::shard::slots::local_slot::locks::Locks;
-use crate::shard::task::step::{RunMode, Step};
+use crate::shard::task::step::{Run, RunMode, Step};
 
 /// When the locks of its slot let a request run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,7 +49,7 @@ fn admission(locks: &Locks, work: &SlotWorkRequest<'_>) -> Admission {
         Some(Step::Lock(id)) => unless_locked(Footprint::WholeSlot, Some(id)),
         // An intent may belong to a transaction whose client already has its reply. Waiting for it
         // cannot deadlock: its attempt needs no further locks.
-        Some(Step::Run { mode: RunMode::Unlocked, .. })
+        Some(Step::Run(Run { mode: RunMode::Unlocked, .. }))
             if locks.holders.iter().any(|holder| holder.decision_slot.is_some()) =>
         {
             Admission::Blocked

@@ -14,19 +14,23 @@ use piccolo_text::log_limiter::LogLimiter;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
+use crate::shard::mesh::too_long;
+use crate::shard::mesh::work::Requester;
 use crate::shard::slots::Slots;
 use crate::shard::slots::local_slot::LocalSlot;
 use crate::shard::slots::local_slot::locks::LockHolder;
 use crate::shard::task::step::{
-    AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, RunMode, WROTE_PREFIX,
+    AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, Run, RunMode, WROTE_PREFIX,
 };
 
 /// The most bytes of an attempt's records in one slot: an intent is one value.
 const RECORD_BYTES_MAX: usize = VALUE_BYTES_MAX - size_of::<u16>();
 const TOO_MANY_WRITES_ERROR: &[u8] = b"-LIMIT a transaction across slots may write at most 64 MiB \
     to each slot. Nothing was changed.\r\n";
-const REPLY_TOO_LONG_ERROR: &[u8] = b"-LIMIT a transaction across slots may read at most 64 MiB \
-    from a slot at once. Nothing was changed.\r\n";
+/// The most bytes of all attempts' records in one shard. No memory limit counts them.
+const SHARD_RECORD_BYTES_MAX: usize = 512 << 20;
+const SHARD_FULL_ERROR: &[u8] = b"-LIMIT transactions across slots may have at most 512 MiB of \
+    uncommitted writes in each shard. Nothing was changed.\r\n";
 
 /// This many conflicts over one key within a second are logged.
 const HOT_KEY_CONFLICTS: usize = 100;
@@ -108,11 +112,16 @@ impl Slots {
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
-        (id, number, mode, database): (AttemptId, u32, RunMode, Database),
-        commands: Commands<'_>,
+        database: Database,
+        &Run { id, number, mode, ignores_memory, commands }: &Run<'_>,
+        requester: Requester,
     ) -> Vec<u8> {
-        let Commands { kind, body, .. } = commands;
+        let Commands { kind, format, body } = commands;
+        if id.node() != env.context.me {
+            env.context.slowlog.served(body);
+        }
         if let Some(text) = self.oom_error_for_slot(env, slot_index, database, body.len())
+            && !ignores_memory
             && any_command(kind, body, Command::needs_memory)
         {
             return format!("-{text}\r\n").into_bytes();
@@ -134,12 +143,17 @@ impl Slots {
             return LOST.into();
         };
         self.held_requests.budget.spend(reply.len() + earlier.len());
-        if reply.len() + WROTE_PREFIX.len() > BODY_BYTES_MAX {
-            return REPLY_TOO_LONG_ERROR.into();
+        if reply.len() > BODY_BYTES_MAX && requester.is_remote() {
+            reply = too_long::fit_into_frame(kind, &reply, format.resp3);
         }
         if mode != RunMode::Keep {
             return [READ_PREFIX, &reply].concat();
         }
+        let added_bytes = change.records.as_ref().map_or(0, Vec::len);
+        if self.participants.record_bytes + added_bytes > SHARD_RECORD_BYTES_MAX {
+            return SHARD_FULL_ERROR.into();
+        }
+        self.participants.record_bytes += added_bytes;
         let Some(holder) = self.locks_mut(slot_index).holder(id) else { return LOST.into() };
         let fits = |records: &Vec<u8>| holder.records.len() + records.len() <= RECORD_BYTES_MAX;
         let Some(records) = change.records.filter(fits) else {

@@ -9,11 +9,12 @@
 //! A slot number has two bytes, and is little-endian.
 
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::Slot;
-use piccolo_store::Entry;
+use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_store::keyspace::Keyspace;
+use piccolo_store::{Entry, KeyHasher, Tables, record};
 
 use crate::shard::context::Context;
+use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::slots::local_slot::locks::{Decision, LockHolder, Locks};
 use crate::shard::task::step::AttemptId;
@@ -71,18 +72,53 @@ fn load(locks: &mut Locks, Entry { key, value, .. }: Entry<'_>, context: &Contex
     Some(())
 }
 
+fn is_intent_or_decision(key: &[u8]) -> bool {
+    key.starts_with(INTENT_PREFIX) || key.starts_with(DECISION_PREFIX)
+}
+
+/// Whether a change from the leader stores an intent or a decision.
+pub(in crate::shard::slots) fn is_stored_by(mut records: &[u8]) -> bool {
+    std::iter::from_fn(|| record::take_next(&mut records).ok()?).any(|(database, record)| {
+        database == Database::SYSTEM && record.key().is_some_and(is_intent_or_decision)
+    })
+}
+
+/// Whether a slot has an intent or a decision.
+pub(in crate::shard::slots) fn is_stored_in(tables: &Tables, hasher: &KeyHasher) -> bool {
+    let mut is_found = false;
+    for_each_system_entry(tables, hasher, |entry| is_found |= is_intent_or_decision(entry.key));
+    is_found
+}
+
+fn for_each_system_entry(tables: &Tables, hasher: &KeyHasher, mut visit: impl FnMut(Entry<'_>)) {
+    for (_, table) in tables.iter().filter(|(database, _)| *database == Database::SYSTEM) {
+        table.walk(hasher, 0, |_, entry| {
+            visit(entry);
+            true
+        });
+    }
+}
+
 impl Slots {
+    /// Whether a slot has unfinished transactions that `node` would ignore. The releases without
+    /// transactions are those without rename records.
+    pub(crate) fn has_transactions_unsupported_by(
+        &self,
+        env: &ShardEnv,
+        slot: Slot,
+        node: NodeId,
+    ) -> bool {
+        let transition = self.local_slots[self.slot_index(slot)].transition_state.as_ref();
+        transition.is_some_and(|transition| !transition.locks.is_empty())
+            && env.peers.without_rename_support.contains(&node)
+    }
+
     /// For a new leader: locks the keys of the slot's intents, and takes over its decisions. Locks
     /// from an earlier term are gone, since another leader may have changed their keys.
     pub(in crate::shard::slots) fn restore_locks(&mut self, context: &Context, slot_index: usize) {
         self.drop_locks(slot_index);
         let (mut locks, tables) = (Locks::default(), &self.local_slots[slot_index].table);
-        for (_, table) in tables.iter().filter(|(database, _)| *database == Database::SYSTEM) {
-            table.walk(&context.hasher, 0, |_, entry| {
-                load(&mut locks, entry, context);
-                true
-            });
-        }
+        for_each_system_entry(tables, &context.hasher, |it| _ = load(&mut locks, it, context));
         if !locks.is_empty() {
             *self.locks_mut(slot_index) = locks;
         }

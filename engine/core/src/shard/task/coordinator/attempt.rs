@@ -12,7 +12,7 @@ use super::resolution;
 use crate::shard::task::coroutine::{Coroutine, Io};
 use crate::shard::task::slot_request::SlotRequest;
 use crate::shard::task::step::{
-    AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, ReplyFormat, RunMode, Step,
+    AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, ReplyFormat, Run, RunMode, Step,
     WROTE_PREFIX,
 };
 
@@ -53,11 +53,14 @@ pub(super) struct Attempt<'a> {
     id: AttemptId,
     participants: BTreeMap<Slot, Participant>,
     renewed_at: Moment,
+    /// Its next commands run even if memory is full.
+    pub(super) ignores_memory: bool,
 }
 
 impl<'a> Attempt<'a> {
     pub(super) fn new(io: &'a Io, id: AttemptId) -> Self {
-        Self { io, id, participants: BTreeMap::new(), renewed_at: io.now().moment }
+        let (participants, renewed_at) = (BTreeMap::new(), io.now().moment);
+        Self { io, id, participants, renewed_at, ignores_memory: false }
     }
 
     /// Locks whole slots, before any other step. Attempts wait only here, and in ascending order of
@@ -88,7 +91,9 @@ impl<'a> Attempt<'a> {
                     (participant.step_count, participant.step_count + 1);
             }
             let commands = Commands { kind, format, body: &body };
-            steps.push(Step::Run { id: self.id, number, mode, commands }.to(slot, database));
+            let Self { id, ignores_memory, .. } = *self;
+            let run = Run { id, number, mode, ignores_memory, commands };
+            steps.push(Step::Run(run).to(slot, database));
         }
         let (mut replies, mut conflicts, mut failure) = (Vec::new(), Vec::new(), None);
         for (slot, mut answer) in slots.into_iter().zip(self.io.send_all(steps).await) {

@@ -60,12 +60,13 @@ impl Call<'_, '_> {
         io.drop_answers();
         let (started_at, mut reply) = (io.now().moment, None::<Vec<u8>>);
         for count in 1.. {
-            let ScriptCall { command, args, database, resp3 } =
+            let ScriptCall { command, args, database, resp3, ignores_memory } =
                 match script.resume(reply.as_deref(), io.now().wall) {
                     ScriptProgress::Called(call) => call,
                     ScriptProgress::Aborted(error) => return Err(Failure::Refused(error)),
                     ScriptProgress::Finished(reply, published) => {
                         script.recycle();
+                        self.attempt.ignores_memory = false;
                         messages.extend(published);
                         return Ok(reply);
                     }
@@ -78,6 +79,7 @@ impl Call<'_, '_> {
             }
             let (args, format) = (args.args(), ReplyFormat { resp3, is_for_script: true });
             let attempt = &mut *self.attempt;
+            attempt.ignores_memory = ignores_memory;
             reply =
                 Some(Call { coordinator, attempt, command, args, database, format }.run().await?);
         }

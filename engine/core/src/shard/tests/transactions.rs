@@ -1,0 +1,153 @@
+//! Transactions across slots and nodes, with a fault at every step.
+
+use std::time::Duration;
+
+use piccolo_schema::database::Database;
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::key_slot::slot_of;
+
+use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
+use super::messaging::{call, call_at, read, submit};
+
+/// More rounds than any transaction here takes.
+const ROUNDS: usize = 24;
+const TICK: Duration = Duration::from_millis(50);
+
+/// Keys whose slots are below and above that of `k`, so that `k` is once prepared and once decides.
+const OTHER_KEYS: [&str; 2] = ["b", "a"];
+
+/// `A` leads the slot of `k`, with the follower `B`. `C` alone has the slots of the other keys.
+fn cluster() -> Cluster {
+    let mut cluster = Cluster::new();
+    assert!(OTHER_KEYS.map(|key| slot_of(key.as_bytes()) < slot_of(b"k")) == [true, false]);
+    OTHER_KEYS.iter().for_each(|key| cluster.create_slot(C, slot_of(key.as_bytes())));
+    cluster.run();
+    cluster
+}
+
+/// Submits an increment of both keys, and runs for some rounds.
+fn begin_increments(cluster: &mut Cluster, node: NodeId, other: &str, rounds: usize) -> Connection {
+    let client = cluster.client(node);
+    for line in ["MULTI", "INCR k", &format!("INCR {other}")] {
+        call(cluster, client, line);
+    }
+    submit(cluster, client, "EXEC");
+    (0..rounds).for_each(|_| _ = cluster.run_round());
+    client
+}
+
+/// Calls `fault` after each number of rounds of a transaction at `node`. Both keys must then have been
+/// incremented once or not at all, as the reply says, and nothing may be left of the transaction.
+fn with_a_fault_at_every_step(node: NodeId, fault: impl Fn(&mut Cluster, Connection)) {
+    for (other, rounds) in OTHER_KEYS.into_iter().flat_map(|it| (0..ROUNDS).map(move |n| (it, n))) {
+        println!("{node:?}, {other}, fault after {rounds} rounds");
+        let mut cluster = cluster();
+        let client = begin_increments(&mut cluster, node, other, rounds);
+        fault(&mut cluster, client);
+        (0..80).for_each(|_| cluster.wait(TICK));
+        let reply = read(&mut cluster, client);
+        let values = [other, "k"].map(|key| call_at(&mut cluster, C, &format!("GET {key}")));
+        assert_eq!(values[0], values[1]);
+        match &reply[..reply.len().min(8)] {
+            "*2 :1 :1" => assert_eq!(values[0], "$1 1"),
+            "" | "-UNKNOWN" => assert!(["$1 1", "$-1"].contains(&&values[0][..]), "{values:?}"),
+            _ => panic!("{reply}"),
+        }
+        for node in [A, B, C] {
+            let slots = &cluster.shard(node).slots.local_slots;
+            assert!(slots.iter().all(|slot| slot.locks().is_none()));
+            let mut tables = slots.iter().flat_map(|slot| slot.table.iter());
+            assert!(tables.all(|(database, _)| database != Database::SYSTEM));
+        }
+    }
+}
+
+#[test]
+fn a_transaction_is_atomic_if_a_leader_changes_at_any_step() {
+    for node in [A, C] {
+        with_a_fault_at_every_step(node, |cluster, _| cluster.transfer(A, B));
+    }
+}
+
+#[test]
+fn a_transaction_is_atomic_if_a_link_breaks_at_any_step() {
+    for (from, to) in [(B, A), (B, C), (C, A), (A, C)] {
+        with_a_fault_at_every_step(from, |cluster, _| cluster.break_link(from, to));
+    }
+}
+
+#[test]
+fn a_transaction_is_atomic_if_an_answer_is_lost_and_another_node_leads() {
+    with_a_fault_at_every_step(C, |cluster, _| {
+        cluster.pause(replies(A, C));
+        cluster.run();
+        cluster.transfer(A, B);
+        cluster.break_link(C, A);
+    });
+}
+
+#[test]
+fn a_transaction_is_atomic_if_its_client_disconnects_at_any_step() {
+    with_a_fault_at_every_step(B, Cluster::disconnect);
+}
+
+#[test]
+fn the_slots_finish_a_transaction_whose_coordinator_stalls_at_any_step() {
+    with_a_fault_at_every_step(B, |cluster, _| {
+        let pipes = [requests(B, C), replies(C, B), replies(A, B)];
+        pipes.into_iter().for_each(|pipe| cluster.pause(pipe));
+        (0..80).for_each(|_| cluster.wait(TICK));
+        assert!(cluster.shard(C).slots.local_slots.iter().all(|slot| slot.locks().is_none()));
+        pipes.into_iter().for_each(|pipe| cluster.resume(pipe));
+    });
+}
+
+#[test]
+fn no_reader_sees_half_of_a_transaction() {
+    for (other, rounds) in OTHER_KEYS.into_iter().flat_map(|it| (0..ROUNDS).map(move |n| (it, n))) {
+        for (first, second) in [(other, "k"), ("k", other)] {
+            let mut cluster = cluster();
+            begin_increments(&mut cluster, B, other, rounds);
+            cluster.pause(replies(C, B));
+            cluster.pause(replies(A, B));
+            let reader = cluster.client(C);
+            let first = call(&mut cluster, reader, &format!("GET {first}"));
+            let second = call(&mut cluster, reader, &format!("GET {second}"));
+            assert!(first != "$1 1" || second != "$-1", "{other}, {rounds} rounds");
+        }
+    }
+}
+
+#[test]
+fn a_write_to_a_locked_key_is_not_lost() {
+    for (other, rounds) in OTHER_KEYS.into_iter().flat_map(|it| (0..ROUNDS).map(move |n| (it, n))) {
+        let mut cluster = cluster();
+        begin_increments(&mut cluster, B, other, rounds);
+        let [rival, writer] = [begin_increments(&mut cluster, A, other, 0), cluster.client(C)];
+        call(&mut cluster, writer, "INCR k");
+        (0..4).for_each(|_| cluster.wait(TICK));
+        assert!(read(&mut cluster, rival).starts_with("*2"));
+        assert_eq!(call_at(&mut cluster, C, &format!("MGET k {other}")), "*2 $1 3 $1 2");
+    }
+}
+
+#[test]
+fn a_locked_key_does_not_expire_under_its_transaction() {
+    for rounds in 0..ROUNDS {
+        let mut cluster = cluster();
+        call_at(&mut cluster, A, "RPUSH k x");
+        call_at(&mut cluster, A, "PEXPIRE k 100");
+        let client = cluster.client(C);
+        for line in ["MULTI", "RPUSH k y", "PERSIST k", "SET b 1"] {
+            call(&mut cluster, client, line);
+        }
+        submit(&mut cluster, client, "EXEC");
+        (0..rounds).for_each(|_| _ = cluster.run_round());
+        cluster.pause(replies(A, C));
+        cluster.advance_wall_clock(Duration::from_millis(200));
+        (0..4).for_each(|_| cluster.wait(TICK));
+        cluster.resume(replies(A, C));
+        let length = read(&mut cluster, client)[3..5].to_owned();
+        assert_eq!(call_at(&mut cluster, A, "LLEN k"), length, "{rounds} rounds");
+    }
+}
