@@ -131,6 +131,11 @@ impl Shard {
         self.env.context.settings.listeners = listener_settings;
     }
 
+    /// Sets which commands run as transactions across slots. The default is [`Atomicity::Multi`].
+    pub fn set_atomicity(&mut self, atomicity: Atomicity) {
+        self.env.context.settings.atomicity = atomicity;
+    }
+
     /// Sets the master names for Sentinel clients. The default is [`DEFAULT_SENTINEL_NAME`].
     pub fn set_sentinel_names(&mut self, names: &[String]) {
         self.env.context.settings.sentinel_names = names.iter().cloned().collect();

@@ -2,7 +2,7 @@
 //! users of the released libraries may build those with literals, which a new field would break.
 
 use clap::{Arg, ArgAction, ArgMatches};
-use piccolo_core::shard::DEFAULT_SENTINEL_NAME;
+use piccolo_core::shard::{Atomicity, DEFAULT_SENTINEL_NAME};
 use piccolo_program::logger::LogFormat;
 use piccolo_store::keyspace::EventClasses;
 use toml::Value;
@@ -11,6 +11,7 @@ use super::flags::env_unless_empty;
 
 const SENTINEL_NAME_FLAG: &str = "sentinel-name";
 const EVENTS_FLAG: &str = "notify-keyspace-events";
+const ATOMICITY_FLAG: &str = "atomicity";
 const SENTINEL_NAME_BYTES_MAX: usize = 64;
 
 /// The settings that were added after the first release. `None` means not given.
@@ -23,11 +24,13 @@ pub struct AddedSettings {
     pub sentinel_names: Option<Vec<String>>,
     /// `--notify-keyspace-events`.
     pub event_classes: Option<EventClasses>,
+    /// `--atomicity`.
+    pub atomicity: Option<Atomicity>,
 }
 
 impl AddedSettings {
-    /// The flags for Sentinel clients and notifications.
-    pub(super) fn client_flags() -> [Arg; 2] {
+    /// The flags for Sentinel clients, notifications and transactions.
+    pub(super) fn client_flags() -> [Arg; 3] {
         let sentinel_name = Arg::new(SENTINEL_NAME_FLAG)
             .env(env_unless_empty("PICCOLO_SENTINEL_NAME"))
             .value_name("NAME")
@@ -40,7 +43,16 @@ impl AddedSettings {
             .value_name("LETTERS")
             .value_parser(parse_event_classes)
             .help("Keyspace notifications to publish, as in Redis, such as Ex [default: none]");
-        [sentinel_name.long(SENTINEL_NAME_FLAG), events.long(EVENTS_FLAG)]
+        let atomicity = Arg::new(ATOMICITY_FLAG)
+            .long(ATOMICITY_FLAG)
+            .env(env_unless_empty("PICCOLO_ATOMICITY"))
+            .value_name("SCOPE")
+            .value_parser(str::parse::<Atomicity>)
+            .help(
+                "Atomic across slots: multi (any MULTI), all (also MGET, MSET, DEL and the like) \
+                 or watch (MULTI only with WATCH) [default: multi]",
+            );
+        [sentinel_name.long(SENTINEL_NAME_FLAG), events.long(EVENTS_FLAG), atomicity]
     }
 
     /// The settings in a parsed command, or in its subcommand.
@@ -51,6 +63,7 @@ impl AddedSettings {
             log_format: LogFormat::from_parsed_args(matches),
             sentinel_names: names.map(|names| names.cloned().collect()),
             event_classes: matches.try_get_one(EVENTS_FLAG).ok().flatten().copied(),
+            atomicity: matches.try_get_one(ATOMICITY_FLAG).ok().flatten().copied(),
         }
     }
 
@@ -60,6 +73,7 @@ impl AddedSettings {
             log_format: self.log_format.or(lower.log_format),
             sentinel_names: self.sentinel_names.or(lower.sentinel_names),
             event_classes: self.event_classes.or(lower.event_classes),
+            atomicity: self.atomicity.or(lower.atomicity),
         }
     }
 
@@ -72,9 +86,11 @@ impl AddedSettings {
         };
         let names = self.sentinel_names.clone().map(Value::from);
         let events = self.event_classes.map(|classes| classes.to_string().into());
+        let word = |atomicity: Atomicity| Value::from(atomicity.to_string());
         self.log_format.unwrap_or_default().to_toml()
             + &line(SENTINEL_NAME_FLAG, names, vec![DEFAULT_SENTINEL_NAME].into())
             + &line(EVENTS_FLAG, events, "".into())
+            + &line(ATOMICITY_FLAG, self.atomicity.map(word), word(Atomicity::default()))
     }
 }
 

@@ -344,12 +344,18 @@ fn added_settings_survive_printing_and_flags_override_the_file() {
         let given = AddedSettings::from_parsed_args(&matches(line));
         Config::load_with_added(flags(line), given, CORES).unwrap().1
     };
-    let given = added("--create --sentinel-name a,b --sentinel-name c --notify-keyspace-events Ex");
+    let given = added(
+        "--create --sentinel-name a,b --sentinel-name c --notify-keyspace-events Ex \
+         --atomicity all",
+    );
+    assert_eq!(given.atomicity.unwrap().to_string(), "all");
     assert_eq!(given.sentinel_names.as_deref().unwrap(), ["a", "b", "c"]);
     assert_eq!(given.event_classes.unwrap().to_string(), "xE");
     let file = TempFile::with_text("added", &given.to_toml());
     let with_file = format!("--create --config {}", file.0.display());
     assert_eq!(added(&with_file), given);
+    let atomicity = added(&format!("{with_file} --atomicity watch")).atomicity;
+    assert_eq!(atomicity.unwrap().to_string(), "watch");
     let overridden = added(&format!("{with_file} --sentinel-name d --notify-keyspace-events="));
     assert_eq!(overridden.sentinel_names.unwrap(), ["d"]);
     assert_eq!(overridden.event_classes.unwrap().to_string(), "");

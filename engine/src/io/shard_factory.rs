@@ -72,6 +72,7 @@ impl ShardFactory<'_> {
             max: config.script_time_max,
             clock: Some(clock::thread_cpu_time),
         });
+        shard.set_atomicity(added.atomicity.unwrap_or_default());
         if let Some(names) = &added.sentinel_names {
             shard.set_sentinel_names(names);
         }

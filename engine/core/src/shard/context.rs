@@ -129,6 +129,7 @@ impl Context {
             Setting::SlowlogSlowerThan(micros) => self.slowlog.slower_than_micros = *micros,
             // Spreads with its version, in a direct request.
             Setting::EventClasses(_) => {}
+            Setting::Atomicity(atomicity) => self.settings.atomicity = *atomicity,
             Setting::TrackingKeysMax(keys) => self.settings.tracking_keys_max = *keys,
             Setting::SlowlogEntriesMax(entries) => self.slowlog.set_entries_max(*entries),
         }

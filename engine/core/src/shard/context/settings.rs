@@ -58,6 +58,8 @@ pub(crate) enum Setting {
     EventClasses(EventClasses),
     /// The most keys that each shard tracks for its clients.
     TrackingKeysMax(usize),
+    /// Which commands of this node's clients run as transactions across slots.
+    Atomicity(Atomicity),
 }
 
 /// Settings of the client listeners, which CONFIG reports and checks.
@@ -117,4 +119,27 @@ pub enum Atomicity {
     Multi,
     /// No others: a MULTI without WATCH runs slot by slot, like a pipeline.
     Watch,
+}
+
+impl FromStr for Atomicity {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.to_ascii_lowercase().as_str() {
+            "all" => Ok(Self::All),
+            "multi" => Ok(Self::Multi),
+            "watch" => Ok(Self::Watch),
+            _ => Err("write all, multi or watch, such as multi"),
+        }
+    }
+}
+
+impl fmt::Display for Atomicity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::All => "all",
+            Self::Multi => "multi",
+            Self::Watch => "watch",
+        })
+    }
 }

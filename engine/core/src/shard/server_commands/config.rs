@@ -68,6 +68,7 @@ fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec
     let text = |value: &str| value.as_bytes().to_vec();
     let mut all = vec![
         ("appendonly", text(if settings.disk.is_some() { "yes" } else { "no" })),
+        ("atomicity", text(&settings.atomicity.to_string())),
         (
             "cluster-enabled",
             text(if listener_kind == ListenerKind::Cluster { "yes" } else { "no" }),
@@ -209,6 +210,10 @@ fn parse_setting(name: &[u8], value: &[u8]) -> Option<Result<Setting, String>> {
         None => Err(NOT_AN_INTEGER_ERROR.to_owned()),
     };
     Some(match name {
+        b"atomicity" => String::from_utf8_lossy(value)
+            .parse()
+            .map(Setting::Atomicity)
+            .map_err(|_| "argument(s) must be one of the following: all, multi, watch".to_owned()),
         b"maxmemory" => parse_memory_size(value)
             .map(Setting::MemoryMax)
             .ok_or_else(|| "argument must be a memory value".to_owned()),

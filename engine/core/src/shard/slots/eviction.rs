@@ -136,6 +136,7 @@ impl Eviction {
             | Setting::SlowlogSlowerThan(_)
             | Setting::SlowlogEntriesMax(_)
             | Setting::EventClasses(_)
+            | Setting::Atomicity(_)
             | Setting::TrackingKeysMax(_) => {}
         }
     }
