@@ -177,3 +177,13 @@ fn clients_are_chosen_by_type_user_and_both_addresses() {
     );
     assert!(!closes);
 }
+
+#[test]
+fn config_and_info_show_the_atomicity_and_its_transactions() {
+    let mut node = Node::new(None);
+    let (replies, _) = node.send("MSET a 1 b 2\nCONFIG SET atomicity all\nCONFIG GET atomicity\n");
+    assert_eq!(replies, "+OK\n+OK\n*2\n$9\natomicity\n$3\nall\n");
+    assert!(node.send("CONFIG SET atomicity x\n").0.ends_with("all, multi, watch\n"));
+    assert_eq!(node.send("MSET a 3 b 4\n").0, "+OK\n");
+    assert_eq!(field(&mut node, "piccolo_transactions_committed"), "1");
+}

@@ -47,6 +47,7 @@ impl NodeCollector {
         add_database_metrics(&status, &self.shard_counters, &mut out);
         add_script_metrics(&self.shard_counters, &mut out);
         add_messaging_metrics(&self.shard_counters, &mut out);
+        add_transaction_metrics(&self.shard_counters, &mut out);
         add_cluster_metrics(&status, &mut out);
         add_gossip_metrics(&status.counts.gossip, &mut out);
         out
@@ -463,4 +464,24 @@ fn add_messaging_metrics(shared: &[SharedCounters], out: &mut Families) {
         "Clients closed because they may have missed a message.",
     )
     .set(sum(|it| &it.messaging.closed_after_missed_message));
+}
+
+fn add_transaction_metrics(shared: &[SharedCounters], out: &mut Families) {
+    let sum = |field: fn(&SharedCounters) -> &Gauge| -> u64 {
+        shared.iter().map(|shared| field(shared).get()).sum()
+    };
+    out.counter("piccolo_transactions_total", "Transactions across slots that this node has run.")
+        .with_sample(&[("outcome", "committed")], sum(|it| &it.transactions.committed) as f64)
+        .with_sample(&[("outcome", "aborted")], sum(|it| &it.transactions.aborted) as f64)
+        .with_sample(&[("outcome", "unknown")], sum(|it| &it.transactions.unknown) as f64);
+    out.counter("piccolo_transaction_retries_total", "Attempts that were repeated.")
+        .with_sample(&[("cause", "conflict")], sum(|it| &it.transactions.conflict_retries) as f64)
+        .with_sample(
+            &[("cause", "lost_lock")],
+            sum(|it| &it.transactions.lost_lock_retries) as f64,
+        );
+    out.counter("piccolo_lock_waits_total", "Requests that have waited for a transaction's lock.")
+        .set(sum(|it| &it.transactions.lock_waits));
+    out.gauge("piccolo_locked_slots", "Slots in which a transaction holds locks.")
+        .set(sum(|it| &it.transactions.locked_slots));
 }

@@ -310,3 +310,22 @@ fn blocked_clients_subscribers_and_tracked_keys_are_counted() {
     ];
     assert_has(&text(&test_shard.shared), &expected);
 }
+
+#[test]
+fn atomicity_decides_which_commands_count_as_transactions() {
+    for (atomicity, count) in [("watch", 1), ("multi", 2), ("ALL", 3), ("invalid", 2)] {
+        let mut test_shard = TestShard::new();
+        test_shard.client_sends_text(&format!("CONFIG SET atomicity {atomicity}\r\n"));
+        for commands in [
+            "MSET a 1 b 2\r\n",
+            "MULTI\r\nINCR a\r\nINCR b\r\nEXEC\r\n",
+            "WATCH a\r\nMULTI\r\nINCR b\r\nEXEC\r\n",
+            "WATCH a\r\nINCR a\r\nMULTI\r\nINCR b\r\nEXEC\r\n",
+        ] {
+            test_shard.client_sends_text(commands);
+        }
+        let committed = format!("piccolo_transactions_total{{outcome=\"committed\"}} {count}");
+        let aborted = "piccolo_transactions_total{outcome=\"aborted\"} 1";
+        assert_has(&text(&test_shard.shared), &[&committed, aborted]);
+    }
+}

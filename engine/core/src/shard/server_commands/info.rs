@@ -60,7 +60,7 @@ const SECTIONS: [(&str, bool, SectionWriter); 10] = [
 type CounterReader = fn(&SharedCounters) -> u64;
 
 /// The counters that INFO reports since startup or since CONFIG RESETSTAT.
-const RESETTABLE_COUNTERS: [(&str, CounterReader); 11] = [
+const RESETTABLE_COUNTERS: [(&str, CounterReader); 17] = [
     ("total_connections_received", |shared| shared.accepted.get()),
     ("total_commands_processed", |shared| shared.commands.get()),
     ("total_net_input_bytes", |shared| shared.client_bytes_in_and_out()[0]),
@@ -72,6 +72,12 @@ const RESETTABLE_COUNTERS: [(&str, CounterReader); 11] = [
     ("keyspace_misses", |shared| shared.misses.get()),
     ("piccolo_forwarded_commands", |shared| shared.forwarded.get()),
     ("piccolo_bounced_commands", |shared| shared.bounced.get()),
+    ("piccolo_transactions_committed", |shared| shared.transactions.committed.get()),
+    ("piccolo_transactions_aborted", |shared| shared.transactions.aborted.get()),
+    ("piccolo_transactions_unknown", |shared| shared.transactions.unknown.get()),
+    ("piccolo_transaction_conflict_retries", |shared| shared.transactions.conflict_retries.get()),
+    ("piccolo_transaction_lost_lock_retries", |shared| shared.transactions.lost_lock_retries.get()),
+    ("piccolo_lock_waits", |shared| shared.transactions.lock_waits.get()),
 ];
 
 impl ServerCommandCall<'_> {
@@ -308,13 +314,14 @@ fn write_stats_section(&InfoInput { context, baseline, .. }: &InfoInput<'_>, tex
     let errors: u64 =
         (0..=OTHER).map(|number| call_and_error_counts(baseline, &now, number).1).sum();
     line(text, format_args!("total_error_replies:{errors}"));
-    let gauges: [(&str, CounterReader); 7] = [
+    let gauges: [(&str, CounterReader); 8] = [
         ("pubsub_channels", |shared| shared.messaging.channels.get()),
         ("pubsub_patterns", |shared| shared.messaging.patterns.get()),
         ("pubsubshard_channels", |shared| shared.messaging.shard_channels.get()),
         ("tracking_total_keys", |shared| shared.messaging.tracked_keys.get()),
         ("tracking_total_items", |shared| shared.messaging.tracked_items.get()),
         ("tracking_total_prefixes", |shared| shared.messaging.tracked_prefixes.get()),
+        ("piccolo_locked_slots", |shared| shared.transactions.locked_slots.get()),
         ("latest_fork_usec", |_| 0),
     ];
     for (name, gauge) in gauges {
