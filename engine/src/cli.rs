@@ -61,6 +61,9 @@ pub enum Command {
     /// repair of under-replicated slots, `piccolo leave` or elections.
     Moves(MovesFlags),
     /// Back up a data directory, even while its node is running
+    ///
+    /// A transaction across slots can be restored half done only if it ran while backups of several
+    /// nodes, or of a node with several shards, were taken; the restored cluster is still usable.
     Backup(backup::BackupFlags),
     /// Decommission a node: it migrates its slots to other nodes and exits
     Leave(LeaveFlags),
@@ -81,6 +84,8 @@ pub enum Command {
     /// Shows what would be lost, and asks for confirmation. A slot with a surviving replica resumes
     /// from it, and may lack the latest writes. A slot with none is recreated empty. If the dead
     /// members can be restarted under their names, do that instead.
+    ///
+    /// A transaction across slots is left half done only if one of its slots loses committed data.
     Recover(RecoverFlags),
     /// Copy the keys of Redis or Valkey, from an RDB file or a running server
     ///
