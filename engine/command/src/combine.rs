@@ -103,8 +103,7 @@ pub(super) const ROWS: &[Row] = commands! {
         "Sort a list, set or sorted set, and get or store the result",
         combiner: combiner!(sort::sort, true), key_flags: &["RO access", "RO access", "OW update"],
         categories: "@write @slow @dangerous @set @sortedset @list",
-        note: "Patterns of `BY` and `GET` must stay in the slot of the key. `ALPHA` compares \
-            bytes.",
+        note: "`ALPHA` compares bytes.",
         cross_slot: Some(CrossSlotPlan::Sort);
     "sort_ro" -2 [READONLY MOVABLEKEYS DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "7.0.0"
         Slot(run_in_slot),

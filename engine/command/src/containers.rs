@@ -167,8 +167,8 @@ pub(super) const COMMAND: &[Row] = commands! {
 pub(super) const CONFIG: &[Row] = commands! {
     "config|get" -3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.0.0" Session(Config),
         "Return settings of this node",
-        note: "Only settings that Redis also has; see [configuration](configuration.md) for the \
-            others.";
+        note: "Only `atomicity` and settings that Redis also has; see \
+            [configuration](configuration.md) for the others.";
     "config|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "5.0.0" Session(Help),
         "Show helpful text about the subcommands";
     "config|resetstat" 2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "2.0.0"
@@ -184,9 +184,10 @@ pub(super) const CONFIG: &[Row] = commands! {
         "Change settings of this node until it restarts",
         tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
         secrets: &[("requirepass", 1), ("masterauth", 1)],
-        note: "`maxmemory`, `maxmemory-policy`, `requirepass` (not empty if other machines can \
-            reach the node), `slowlog-log-slower-than` (-1 or more), `slowlog-max-len` (up to \
-            16384). `notify-keyspace-events` applies to the whole cluster. \
+        note: "`atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass` (not empty if other \
+            machines can reach the node), `slowlog-log-slower-than` (-1 or more), \
+            `slowlog-max-len` (up to 16384). \
+            `notify-keyspace-events` applies to the whole cluster. \
             `hash-max-listpack-entries` and similar settings are accepted and ignored.";
 };
 

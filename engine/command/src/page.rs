@@ -17,15 +17,16 @@ fails if this page is out of date.
 \"Since\" is the Redis version that introduced the command (the Valkey version, where noted).
 Commands behave as in Redis 7 unless noted. The notes use these terms:
 
-* **One slot**: all keys must be in one slot (give them the same `{hashtag}`), or the reply is
-  `-CROSSSLOT`. The command is atomic.
-* **Per slot**: the keys may be in any slots. The command is atomic within each slot, not across
-  slots.
-* **Gathered**: the keys may be in any slots. The command is atomic if they share a slot; otherwise
-  it [reads each slot at a different time](collections.md#keys-in-several-slots).
+* **Atomic**: the command is atomic, in whichever slots its keys are.
+* **Per slot**: the command is atomic within each slot, not across slots.
+* **Gathered**: the command is atomic if its keys share a slot; otherwise it
+  [reads each slot at a different time](collections.md#keys-in-several-slots).
 * **Every slot**: the command visits the whole cluster slot by slot, and is not atomic.
 * **This node**: the command applies only to the node that receives it.
 * **Cluster port**: the client port refuses the command, like a standalone Redis.
+
+Inside `MULTI` or a script, or with [`--atomicity all`](transactions.md#the-exception), \"per slot\"
+and \"gathered\" commands are atomic across slots too.
 
 On the cluster port, a key that another node leads gets `-MOVED`, keys in several slots always get
 `-CROSSSLOT`, and \"every slot\" means the slots that the node leads.
@@ -93,7 +94,8 @@ fn write_row(command: &Command, text: &mut String) {
 fn scope_note(command: &Command) -> Option<&'static str> {
     match command.place {
         _ if command.keys.is_single_key() => None,
-        _ if command.keys == KeySpec::STREAMS => Some("Per slot; one slot inside MULTI."),
+        _ if command.keys == KeySpec::STREAMS => Some("Atomic; per slot with `BLOCK`."),
+        _ if command.cross_slot().is_some() => Some("Atomic."),
         _ if CrossSlotStrategy::of(command) == Some(CrossSlotStrategy::KeyByKey) => {
             Some("Across slots, tries one key at a time.")
         }
@@ -101,7 +103,8 @@ fn scope_note(command: &Command) -> Option<&'static str> {
             Some("Gathered.")
         }
         Place::Split(..) => Some("Per slot."),
-        Place::Script(_) | Place::Slot(_) | Place::Across(_) => Some("One slot."),
+        Place::Script(_) => Some("Atomic."),
+        Place::Slot(_) | Place::Across(_) => Some("Keys must share a slot."),
         Place::Sweep(_) => Some("Every slot."),
         Place::Session(SessionCommand::Config | SessionCommand::Configure) => Some("This node."),
         Place::Session(_) if command.group == Group::Cluster => Some("Cluster port."),

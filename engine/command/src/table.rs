@@ -360,15 +360,14 @@ const BASIC: &[Row] = commands! {
         "Mark the start of a transaction block";
     "exec" 1 [NOSCRIPT LOADING STALE] (0 0 0) Transactions "1.2.0" Session(Exec),
         "Execute all commands issued after MULTI",
-        note: "Atomic within each slot, not across slots.";
+        note: "Atomic. See [transactions](transactions.md).";
     "discard" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "2.0.0" Session(Discard),
         "Discard all commands issued after MULTI";
     "watch" -2 [NOSCRIPT LOADING STALE FAST] (1 -1 1) Transactions "2.2.0" Session(Watch),
         "Watch the given keys to determine execution of the MULTI/EXEC block",
         key_flags: &["RO"],
-        note: "Protects a transaction within [one slot](databases.md). For an absent key or a \
-            stream, `EXEC` may also abort after a failover, a slot migration, or [very many other \
-            watched keys](limits.md).";
+        note: "For an absent key or a stream, `EXEC` may also abort after a failover, a slot \
+            migration, or [very many other watched keys](limits.md).";
     "unwatch" 1 [NOSCRIPT LOADING STALE FAST] (0 0 0) Transactions "2.2.0" Session(Unwatch),
         "Forget about all watched keys";
     "cluster" -2 [] (0 0 0) Cluster "3.0.0" CONTAINER,
