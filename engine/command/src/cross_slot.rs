@@ -13,6 +13,7 @@ use piccolo_store::{KeyHasher, Tables};
 use crate::bad_argument::BadArgument;
 use crate::combine::packed::TransferSize;
 use crate::combine::sort;
+use crate::spec::Flags;
 use crate::{Command, events, in_slot, key_at, rename};
 
 /// How a command is split into commands on single slots.
@@ -42,8 +43,10 @@ pub enum CrossSlotPlan {
 }
 
 /// Whether the command is a SORT that may read keys outside the slot of the sorted key.
+#[inline]
 pub fn has_pattern_in_other_slot(command: &Command, args: &Args<'_>, database: Database) -> bool {
-    command.cross_slot() == Some(CrossSlotPlan::Sort)
+    command.flags.contains(Flags::MOVABLEKEYS)
+        && command.cross_slot() == Some(CrossSlotPlan::Sort)
         && sort::has_pattern_in_other_slot(args, database)
 }
 

@@ -85,6 +85,13 @@ pub fn required_features(kind: RequestKind, body: &[u8]) -> u64 {
     parse_known_commands(kind, body).fold(0, |features, command| features | command.requires())
 }
 
+/// Whether a request may use other databases than the one in which it starts, or checks a watch.
+pub fn may_change_database(kind: RequestKind, body: &[u8]) -> bool {
+    let has = |prefix: &&[u8]| body.windows(prefix.len()).any(|window| window == *prefix);
+    kind == RequestKind::Unit && INTERNAL_COMMAND_PREFIXES.iter().any(has)
+        || any_command(kind, body, |command| matches!(command.place, Place::Across(_)))
+}
+
 /// Whether a transaction contains a script.
 fn has_script(body: &[u8], spans: &mut Vec<Span>) -> bool {
     let (mut parser, mut at) = (Parser::new(Limits::default()), 0);

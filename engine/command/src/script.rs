@@ -8,6 +8,7 @@ mod cross_slot;
 mod execution;
 pub mod gauges;
 pub(crate) mod info;
+mod locality;
 pub mod timer;
 
 use std::ops::Range;
@@ -31,9 +32,8 @@ use gauges::ScriptGauges;
 use timer::Timer;
 
 pub use calls::ScriptLimits;
-pub use cross_slot::{
-    CrossSlotScript, CrossSlotScripts, ScriptCall, ScriptProgress, stays_in_slot,
-};
+pub use cross_slot::{CrossSlotScript, CrossSlotScripts, ScriptCall, ScriptProgress};
+pub use locality::{Localities, Locality};
 
 const SCRIPTS_DISABLED: &str =
     "ERR scripts are turned off: a node was started with --script-time-max 0";
@@ -43,6 +43,8 @@ const SCRIPTS_DISABLED: &str =
 pub struct ScriptingState {
     /// The sources of scripts, by SHA-1.
     pub cache: ScriptCache,
+    /// Which scripts keep to one slot.
+    pub localities: Localities,
     /// The time limit.
     pub timer: Timer,
     /// The clock of TIME, both inside and outside scripts.
@@ -126,6 +128,13 @@ impl ScriptingState {
     #[inline]
     pub fn must_restart(&mut self) -> bool {
         std::mem::take(&mut self.execution.restart) == Restart::Needed
+    }
+
+    /// Ends an execution inside the undo log of a transaction across slots. Returns whether a
+    /// script was aborted, so that the caller must discard all its writes.
+    pub fn end_tentative_execution(&mut self) -> bool {
+        self.execution.slot_bytes_before_writes = None;
+        std::mem::take(&mut self.execution.is_aborted)
     }
 
     /// Returns a rate-limited warning if a script's writes were rolled back since the last warning.

@@ -9,16 +9,18 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Term;
 
 /// The keys that are unmodified since they were watched, by database and hash.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub struct Watches {
     /// Records of another term are invalid: another leader may have modified their keys.
     term: Term,
     records: BTreeMap<(Database, u64), WatchRecord>,
     /// Records that became recent since [`Self::take_renewed_count`].
     renewed_count: usize,
+    /// Writes invalidate nothing, because they are going to be rolled back.
+    pub(crate) ignores_writes: bool,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct WatchRecord {
     /// Identifies this record: a watcher that holds another token has missed a modification.
     token: u64,

@@ -233,8 +233,8 @@ impl WalBuffer {
         }
     }
 
-    /// Upgrades the directory to format 4 before anything more is written to it. Call this before an
-    /// intent or a decision is logged: release 0.2.0 would ignore it.
+    /// Upgrades the directory to format 4 before anything more is written to it. Call this before
+    /// an intent or a decision is logged: release 0.2.0 would ignore it.
     pub fn require_format_4(&mut self) {
         self.open_block.needs_format_4 = true;
     }

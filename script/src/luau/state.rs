@@ -192,7 +192,7 @@ impl State {
     }
 
     /// Starts the function on top of the stack, or continues it. Returns `None` if it is suspended,
-    /// and else whether it has returned. After an error the state can run nothing more.
+    /// and else whether it has returned. After an error the state must be [reset](Self::reset).
     pub(crate) fn resume(&mut self, mut embedder: &mut dyn Embedder) -> Option<bool> {
         let control = self.callback_context();
         control.is_out_of_memory.set(false);
@@ -203,6 +203,12 @@ impl State {
         let status = unsafe { ffi::lua_resume_(self.stack.thread(), ptr::null_mut(), 0) };
         control.embedder.set(None);
         (status != ffi::LUA_YIELD).then_some(status == ffi::LUA_OK)
+    }
+
+    /// Discards a function that is suspended or has failed, and empties the stack.
+    pub(crate) fn reset(&mut self) {
+        // SAFETY: the thread is not running.
+        unsafe { ffi::lua_resetthread(self.stack.thread()) }
     }
 
     /// Whether the last call exceeded the memory limit.

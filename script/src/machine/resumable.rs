@@ -17,7 +17,6 @@ pub struct ResumableRun {
     resp3: bool,
     cjson_settings: JsonSettings,
     lines_logged: usize,
-    has_returned: bool,
 }
 
 impl ResumableRun {
@@ -42,7 +41,6 @@ impl ResumableRun {
             resp3: false,
             cjson_settings: JsonSettings::default(),
             lines_logged: 0,
-            has_returned: false,
         })
     }
 
@@ -59,22 +57,20 @@ impl ResumableRun {
         if outcome.is_none() && run.awaits_reply == Some(true) {
             return None;
         }
-        self.has_returned = outcome == Some(true);
         let stack = state.stack();
         if outcome.is_none() {
             stack.push(Value::Text(b"attempt to yield from outside a coroutine"));
         }
         // The stack is not unwound after an error.
-        let error = (!self.has_returned).then(|| stack.top_index());
+        let error = (outcome != Some(true)).then(|| stack.top_index());
         run.error_line = (0..8).find_map(|level| stack.caller_line(level));
         Some(write_outcome(state, run, error, (&self.text, self.is_reply_resp3), out))
     }
 
-    /// The VM for further runs; `None` unless the script has returned.
-    pub fn into_machine(mut self) -> Option<Machine> {
-        self.has_returned.then(|| {
-            self.machine.clean_up_after_run();
-            self.machine
-        })
+    /// Ends the run, wherever it is, and returns the VM for further runs.
+    pub fn into_machine(mut self) -> Machine {
+        self.machine.state.reset();
+        self.machine.clean_up_after_run();
+        self.machine
     }
 }

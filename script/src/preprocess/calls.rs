@@ -18,7 +18,7 @@ pub struct DeclaredKeyCall<'a> {
 /// Every call of a command in a script; `None` if there may be others.
 ///
 /// A declared key is `KEYS[n]`, or a variable that is set to that and is otherwise only a first
-/// argument. A script that changes `KEYS`, or hides its calls, can defeat this check.
+/// argument. A script that hides its calls on purpose can defeat this check.
 pub fn declared_key_calls(mut text: &[u8]) -> Option<Vec<DeclaredKeyCall<'_>>> {
     let tokens: Vec<&[u8]> =
         std::iter::from_fn(|| next_token(&mut text, false)).map(|(_, text)| text).collect();
@@ -47,7 +47,9 @@ pub fn declared_key_calls(mut text: &[u8]) -> Option<Vec<DeclaredKeyCall<'_>>> {
             }
             [b"redis", b".", b"call" | b"pcall", ..] => return None,
             [b"redis", b".", after @ ..] => after,
-            [b"redis" | b"loadstring" | b"load" | b"_G", ..] => return None,
+            [b"KEYS", b"[", _, b"]", b"=", ..] => return None,
+            [b"#", b"KEYS", after @ ..] | [b"KEYS", b"[", after @ ..] => after,
+            [b"redis" | b"KEYS" | b"loadstring" | b"load" | b"_G", ..] => return None,
             [b"local", name, b"=", b"KEYS", b"[", _, b"]", after @ ..]
                 if after.first().is_none_or(|next| ends_statement(next)) =>
             {
@@ -102,6 +104,8 @@ mod tests {
             "local key = KEYS[1] local function f(key) redis.call('get', key) end",
             "local call = redis.call call('get', 'a')",
             "local r = redis r.call('get', 'a')",
+            "KEYS[2] = 'a' redis.call('get', KEYS[2])",
+            "table.insert(KEYS, 'a') redis.call('get', KEYS[2])",
             "redis.call(ARGV[1], KEYS[1])",
             "redis.call('get' .. 'del', KEYS[1])",
         ] {

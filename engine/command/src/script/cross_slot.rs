@@ -1,5 +1,5 @@
-//! Scripts whose keys are in several slots. Such a script runs at its transaction's coordinator, and
-//! is suspended while a slot executes one of its commands.
+//! Scripts whose keys are in several slots. Such a script runs at its transaction's coordinator,
+//! and is suspended while a slot executes one of its commands.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,13 +9,13 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::time::UnixMillis;
-use piccolo_script::{DeclaredKeyCall, Host, Input, Machine, ResumableRun, declared_key_calls};
+use piccolo_script::{Host, Input, Machine, ResumableRun};
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{KeyHasher, Tables};
 
-use super::calls::{CallBuffers, ScriptHost, ScriptRun};
+use super::calls::{CallBuffers, SCRIPT_KILLED_ERROR, ScriptHost, ScriptRun};
 use super::execution::Restart;
-use super::gauges::ScriptGauges;
+use super::gauges::{Killable, ScriptGauges};
 use super::timer::{ScriptTime, Timer};
 use super::{SCRIPTS_DISABLED, ScriptLimits, ScriptingState, declared_keys};
 use crate::pubsub::{Message, PendingMessages};
@@ -24,20 +24,6 @@ use crate::{Command, Place, registry};
 
 /// The most idle VMs that a shard keeps. Each takes about 400 KiB, and a millisecond to create.
 const SPARE_MACHINES_MAX: usize = 32;
-
-/// Whether the source of a script shows that it uses only its declared keys.
-pub fn stays_in_slot(text: &[u8]) -> bool {
-    let stays = |call: &DeclaredKeyCall<'_>| match registry::find(call.command) {
-        Some(Command { place: Place::Session(_), .. }) => true,
-        Some(command @ Command { place: Place::Slot(_) | Place::Split(..), keys, .. }) => {
-            call.has_declared_key
-                && command.cross_slot().is_none()
-                && (keys.is_single_key() && keys.first == 1 || !call.has_other_arguments)
-        }
-        _ => false,
-    };
-    declared_key_calls(text).is_some_and(|calls| calls.iter().all(stays))
-}
 
 /// Idle VMs, shared by the transactions of one shard.
 #[derive(Clone, Debug, Default)]
@@ -116,6 +102,7 @@ pub struct CrossSlotScript {
     run: ResumableRun,
     limits: ScriptLimits,
     ignores_memory: bool,
+    killable: Option<Killable>,
     /// Has no entries. Commands without keys run on it, and it keeps the selected database.
     tables: Tables,
     timer: Timer,
@@ -155,6 +142,7 @@ impl CrossSlotScript {
             settings: settings.clone(),
             limits: limits.with_header(run.header)?,
             ignores_memory: run.header.ignores_memory,
+            killable: None,
             run,
             tables,
             timer,
@@ -166,8 +154,21 @@ impl CrossSlotScript {
 
     /// Starts the script, or continues it with the `reply` to its last call.
     pub fn resume(&mut self, reply: Option<&[u8]>, now: UnixMillis) -> ScriptProgress {
-        let Self { settings, run, limits, tables, timer, time, published, buffers, ignores_memory } =
-            self;
+        if self.killable.as_ref().is_some_and(Killable::is_killed) {
+            return ScriptProgress::Aborted(format!("-{SCRIPT_KILLED_ERROR}\r\n").into_bytes());
+        }
+        let Self {
+            settings,
+            run,
+            limits,
+            tables,
+            timer,
+            time,
+            published,
+            buffers,
+            ignores_memory,
+            ..
+        } = self;
         // Scripts that run in one turn must not get the same TIME.
         let now = time.clock.map_or(now, |clock| UnixMillis(clock().as_millis() as u64));
         let keyspace = &mut Keyspace::new(tables, settings.hasher, now, Version::ZERO, None)
@@ -210,11 +211,16 @@ impl CrossSlotScript {
         }
     }
 
-    /// Keeps the VM of a script that has finished for the next script.
+    /// From now on SCRIPT KILL stops the script, also while it is suspended.
+    pub fn allow_kill(&mut self) {
+        self.killable.get_or_insert_with(|| Killable::new(self.settings.gauges.clone()));
+    }
+
+    /// Ends the run, and keeps its VM for the next script.
     pub fn recycle(self) {
         let mut spare_machines = self.settings.spare_machines.lock();
         if spare_machines.len() < SPARE_MACHINES_MAX {
-            spare_machines.extend(self.run.into_machine());
+            spare_machines.push(self.run.into_machine());
         }
     }
 }

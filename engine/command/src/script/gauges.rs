@@ -1,5 +1,6 @@
 //! The script metrics of a shard, and the flag by which other threads kill a running script.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 
 const IDLE: u8 = 0;
@@ -14,6 +15,10 @@ pub struct ScriptGauges {
     timeout_count: AtomicU64,
     /// `IDLE`, `RUNNING` or `KILLED`.
     state: AtomicU8,
+    /// Scripts across slots that have taken long enough to be killed while they are suspended.
+    slow_script_count: AtomicU64,
+    /// How often those were told to stop.
+    kill_count: AtomicU64,
 }
 
 impl ScriptGauges {
@@ -62,6 +67,33 @@ impl ScriptGauges {
     /// Flags the running script as killed; it aborts at its next check. Returns whether one is
     /// running.
     pub fn kill(&self) -> bool {
+        self.kill_count.fetch_add(1, Relaxed);
         self.state.compare_exchange(RUNNING, KILLED, Relaxed, Relaxed) != Err(IDLE)
+            || self.slow_script_count.load(Relaxed) > 0
+    }
+}
+
+/// Makes a suspended script a target of [`ScriptGauges::kill`], until it is dropped.
+#[derive(Debug)]
+pub(super) struct Killable {
+    gauges: Arc<ScriptGauges>,
+    earlier_kill_count: u64,
+}
+
+impl Killable {
+    pub(super) fn new(gauges: Arc<ScriptGauges>) -> Self {
+        let earlier_kill_count = gauges.kill_count.load(Relaxed);
+        gauges.slow_script_count.fetch_add(1, Relaxed);
+        Self { gauges, earlier_kill_count }
+    }
+
+    pub(super) fn is_killed(&self) -> bool {
+        self.gauges.kill_count.load(Relaxed) != self.earlier_kill_count
+    }
+}
+
+impl Drop for Killable {
+    fn drop(&mut self) {
+        self.gauges.slow_script_count.fetch_sub(1, Relaxed);
     }
 }

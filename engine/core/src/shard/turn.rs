@@ -302,7 +302,8 @@ impl Shard {
         let resp_bytes =
             &inbox.unread()[item.input_start_offset as usize..item.input_end_offset as usize];
         let slot = item.key_location.map(|keyed| keyed.slot);
-        let call = Invocation { connection_id, command, args, slot, resp_bytes };
+        let has_next_command = (item.input_end_offset as usize) < inbox.unread().len();
+        let call = Invocation { connection_id, command, args, slot, resp_bytes, has_next_command };
         let taken = match clients.dispatch(slots, env, &call) {
             DispatchResult::Accepted => true,
             DispatchResult::MustWait => false,

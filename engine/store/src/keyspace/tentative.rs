@@ -28,19 +28,27 @@ impl Keyspace<'_> {
         earlier: &[u8],
         run: impl FnOnce(&mut Self),
     ) -> Result<TentativeChange, NotARecord> {
-        let watches = self.tables.watches.clone();
+        self.tables.watches.iter_mut().for_each(|watches| watches.ignores_writes = true);
         self.begin_undo_log(None);
         let change = self.apply_records(earlier).map(|()| {
             self.changes.iter_mut().for_each(|changes| changes.clear());
             run(self);
-            let changes = self.changes.as_mut().expect("the keyspace collects changes");
-            let records = (!changes.too_long).then(|| changes.records.clone());
-            TentativeChange { records, events: changes.events.take().0 }
+            self.take_change()
         });
         self.undo();
         self.end_undo_log();
-        self.tables.watches = watches;
+        self.tables.watches.iter_mut().for_each(|watches| watches.ignores_writes = false);
         change
+    }
+
+    /// Removes the records and events of this execution, so that nothing else gets them.
+    pub fn take_change(&mut self) -> TentativeChange {
+        let Some(changes) = &mut self.changes else {
+            return TentativeChange { records: None, events: Vec::new() };
+        };
+        let records = (!changes.too_long).then(|| changes.records.clone());
+        changes.clear();
+        TentativeChange { records, events: changes.events.take().0 }
     }
 
     /// Repeats the writes of an earlier execution, with the version of this one. No key expires

@@ -28,7 +28,9 @@ impl Keyspace<'_> {
     /// Whether `key` is known to be unmodified since [`Self::watch`] returned `token`.
     pub fn is_unmodified(&mut self, key: Key<'_>, token: u64) -> bool {
         let (current, needs_record) = self.watch_token_and_needs_record(key);
-        let watches = self.tables.watches.as_ref().filter(|_| needs_record);
+        // A stream that expires in a tentative execution keeps its record.
+        let is_same_state = (current ^ token) & ABSENT_KEY_FLAG == 0;
+        let watches = self.tables.watches.as_ref().filter(|_| needs_record && is_same_state);
         let recorded = |key| watches?.token(self.version.term, key);
         current == token || recorded((self.database(), key.hash)) == Some(token)
     }
@@ -62,7 +64,7 @@ impl Keyspace<'_> {
     #[inline]
     pub(super) fn invalidate_watch(&mut self, hash: u64) {
         let database = self.database();
-        if let Some(watches) = &mut self.tables.watches {
+        if let Some(watches) = self.tables.watches.as_mut().filter(|it| !it.ignores_writes) {
             watches.invalidate((database, hash));
         }
     }
@@ -71,7 +73,9 @@ impl Keyspace<'_> {
     /// are deleted, which does not modify the absent ones.
     pub(super) fn invalidate_watches_of_existing_keys(&mut self) {
         let (database, table, hasher) = (self.database(), &self.tables.selected, &self.hasher);
-        let Some(watches) = &mut self.tables.watches else { return };
+        let Some(watches) = self.tables.watches.as_mut().filter(|it| !it.ignores_writes) else {
+            return;
+        };
         watches.invalidate_if(database, |hash| {
             let mut exists = false;
             table.walk(hasher, hash, |found, _| {

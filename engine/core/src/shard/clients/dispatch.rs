@@ -51,6 +51,8 @@ pub(crate) struct Invocation<'a> {
     pub(crate) slot: Option<Slot>,
     /// The whole command in RESP.
     pub(crate) resp_bytes: &'a [u8],
+    /// The client has sent more.
+    pub(crate) has_next_command: bool,
 }
 
 /// The result of dispatching a command.
@@ -257,7 +259,7 @@ impl Clients {
         listener_kind: ListenerKind,
         database: Database,
     ) -> DispatchResult {
-        let (Invocation { connection_id, command, ref args, slot, resp_bytes }, context) =
+        let (Invocation { connection_id, command, ref args, slot, resp_bytes, .. }, context) =
             (*call, &env.context);
         let Self { connections, forwarder, .. } = self;
         let is_sent = !matches!(command.place, Place::Session(_));

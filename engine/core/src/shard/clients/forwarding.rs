@@ -26,17 +26,23 @@ use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::{Answer, AnswerBuffer};
 use crate::shard::mesh::direct::DIRECT_REQUEST_BIT;
+use crate::shard::mesh::direct::with_args;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{
     DEADLINE, Requester, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
+use crate::shard::task::step::{NEEDS_OTHER_SLOTS, Step};
 use crate::shard::task::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, SlotRequest};
 use crate::shard::transport::ConnectionId;
 use direct::DirectRequests;
 use long_replies::LongReplyFetches;
 use requests::{InFlightPathsBySlot, PARKED_RETRY_DELAY, PendingRequest, RequestTimeout, Requests};
+
+const PIPELINED_SCRIPT_ERROR: &[u8] =
+    b"-TRYAGAIN a pipelined script whose keys have a {hashtag} has \
+    used a key in another slot. Nothing was changed; from now on it runs as a transaction.\r\n";
 
 /// Sends the commands of this shard's clients to slots, and delivers the answers.
 #[derive(Debug, Default)]
@@ -277,6 +283,9 @@ impl Forwarder {
             }
             Answer::Outcome(Outcome::Done(reply)) => {
                 let Some(request) = self.requests.remove(id) else { return };
+                if reply == NEEDS_OTHER_SLOTS {
+                    return on_script_left_slot(connections, slots, env, &request);
+                }
                 if let Some(error) = request.old_member_error(reply) {
                     return connections.deliver(&mut env.context, request.reply_to, &error.reply());
                 }
@@ -454,6 +463,28 @@ impl Forwarder {
             connections.deliver(&mut env.context, request.reply_to, &error.reply());
         }
     }
+}
+
+/// Remembers a script that needs other slots. A task starts it again as a transaction. Without a
+/// task it fails, since the client's later commands may have been executed.
+#[cold]
+fn on_script_left_slot(
+    connections: &mut Connections,
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    PendingRequest { body, reply_to, .. }: &PendingRequest,
+) {
+    if let Some(Step::Try(commands)) = Step::decode(body)
+        && commands.kind == RequestKind::Command
+    {
+        let (localities, hasher) = (&mut slots.scripts.localities, &env.context.hasher);
+        with_args(commands.body, |args| localities.on_left_slot(hasher, args.get(1)));
+    }
+    let session = connections.session(reply_to.connection_id);
+    let pending = session.and_then(|session| session.replies.pending(reply_to.reply_seq));
+    let has_task = pending.is_none_or(|it| matches!(it.state, ReplyState::Task(_)));
+    let answer = if has_task { NEEDS_OTHER_SLOTS } else { PIPELINED_SCRIPT_ERROR };
+    connections.deliver(&mut env.context, *reply_to, answer);
 }
 
 /// Passes a request to its destination. A local slot answers by request id like any other, so that

@@ -39,6 +39,12 @@ pub(crate) enum ClusterError {
     /// The slot has queued the maximum amount of work during a leader transfer.
     #[error("BUSY too much work is waiting for this slot. Nothing was changed; try again.")]
     Busy,
+    /// A transaction has held a lock for as long as the command could wait.
+    #[error(
+        "BUSY a transaction or script across slots has locked a key of slot {0} for too long. \
+         Nothing was changed; try again, or stop a slow script with SCRIPT KILL at its node."
+    )]
+    Locked(Slot),
     /// No leader accepted the command in time.
     #[error(
         "CLUSTERDOWN slot {0} has no leader that could be reached in time (--leader-wait). \

@@ -93,7 +93,12 @@ impl ServerCommandCall<'_> {
         let (watched, selected) = (watched.into_keys(), transaction.selected_database);
         let context = &self.env.context;
         let is_atomic = transactions::are_available(context, listener_kind)
-            && transactions::exec_needs_coordinator(context, &queue, &watched);
+            && transactions::exec_needs_coordinator(
+                context,
+                &mut self.slots.scripts.localities,
+                &queue,
+                &watched,
+            );
         let local = self.replies_to_slotless_commands(&queue, resp3, listener_kind, is_atomic);
         // Only a task changes the database, and tells tracking which client has written.
         if is_atomic && selected.is_none() && !has_pushes {
@@ -133,9 +138,13 @@ impl ServerCommandCall<'_> {
                 .filter_map(|(at, it)| Some((at, info_task(it)?)))
                 .collect();
             local.iter().for_each(|(position, _)| _ = info.remove(position));
-            let mut coroutine =
-                transactions::coordinator(&self.clients.connections, self.slots, context, resp3)
-                    .run_exec(queue, watched, local, info);
+            let mut coroutine = transactions::coordinator(
+                &self.clients.connections,
+                self.slots,
+                context,
+                self.connection_id,
+            )
+            .run_exec(queue, watched, local, info);
             coroutine.database_to_select = database_to_select;
             return Task::Coroutine(coroutine);
         }

@@ -154,6 +154,9 @@ impl Slots {
         slot_index: usize,
         serves: bool,
     ) -> bool {
+        if serves && self.refuse_oldest_if_locked_too_long(env, slot_index) {
+            return true;
+        }
         if serves && self.must_oldest_wait(env, slot_index) {
             self.held_requests.schedule_resume(self.slot_at(slot_index));
             return self.resume_overtaking_step(env, slot_index);
@@ -169,8 +172,8 @@ impl Slots {
         true
     }
 
-    /// Whether the oldest held request of a slot must keep waiting, for a lock, the disk or a second
-    /// voter. In the last case it also requests that voter.
+    /// Whether the oldest held request of a slot must keep waiting, for a lock, the disk or a
+    /// second voter. In the last case it also requests that voter.
     fn must_oldest_wait(&mut self, env: &ShardEnv, slot_index: usize) -> bool {
         let (local_slot, now) = (&self.local_slots[slot_index], env.context.now.moment);
         let Some(work) = local_slot.oldest_held_request().filter(|work| work.head.deadline > now)

@@ -2,6 +2,7 @@
 
 mod fences;
 pub(super) mod locks;
+mod pending_writes;
 mod request_queue;
 
 use piccolo_ring::group::Group;

@@ -6,7 +6,8 @@
 //! | [`admission`] | decides whether a request waits for a lock |
 //! | [`execution`] | locks keys, and runs commands without changing the slot |
 //! | [`local`] | runs a transaction at once if no other shard takes part |
-//! | [`stored`] | intents and decisions in the system database, and what a new leader does with them |
+//! | [`stored`] | intents and decisions in the system database, and what a new leader does with
+//! them |
 //! | [`votes`] | answers that wait for a commit and an fsync |
 
 pub(super) mod admission;
@@ -20,7 +21,9 @@ use std::time::Duration;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::keyspace::Keyspace;
+use piccolo_store::record::{self, Record};
 use piccolo_store::slot_set::SlotSet;
+use piccolo_wal::message::DiskFault;
 
 use super::Slots;
 use super::local_slot::locks::{Decision, LockHolder, Locks};
@@ -79,7 +82,9 @@ impl Slots {
                 self.local_slots[slot_index].free_idle_transition();
                 return env.reply_long(requester, answer);
             }
-            (Step::Prepare { .. } | Step::Commit { .. }, Some(fault)) => {
+            (Step::Prepare { id, .. } | Step::Commit { id, .. }, Some(fault))
+                if fault != DiskFault::Full || !self.only_deletes(slot_index, id) =>
+            {
                 return env.reply(requester, format!("-{}\r\n", fault.text()).as_bytes());
             }
             (Step::Prepare { .. } | Step::Commit { .. }, _)
@@ -161,7 +166,8 @@ impl Slots {
         }
     }
 
-    /// Stores an attempt's writes as an intent. Returns false if the slot has lost any of its steps.
+    /// Stores an attempt's writes as an intent. Returns false if the slot has lost any of its
+    /// steps.
     fn prepare(
         &mut self,
         env: &mut ShardEnv,
@@ -177,7 +183,7 @@ impl Slots {
             return false;
         }
         (holder.decision_slot, holder.active_at) = (Some(decision_slot), env.context.now.moment);
-        let intent = stored::encode_intent(decision_slot, &holder.records);
+        let intent = stored::encode_intent(decision_slot, &holder.writes.records);
         self.feed.disk.iter_mut().for_each(|disk| disk.wal.require_format_4());
         self.mutate_and_replicate(env, slot_index, |it, _| stored::put_intent(it, id, &intent));
         true
@@ -207,12 +213,12 @@ impl Slots {
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
-        LockHolder { records, events, .. }: LockHolder,
+        LockHolder { writes, events, .. }: LockHolder,
         and: impl FnOnce(&mut Keyspace<'_>),
     ) {
         let (mut applied, has_lost_events) = (Ok(()), events.is_none());
         self.mutate_and_replicate(env, slot_index, |keyspace, _| {
-            applied = keyspace.apply_records(&records);
+            applied = keyspace.apply_records(&writes.records);
             keyspace.report_again(events.unwrap_or_default());
             and(keyspace);
         });
@@ -224,6 +230,14 @@ impl Slots {
             let slot = self.slot_at(slot_index);
             env.context.warn(format!("DATA LOST: a transaction's writes do not fit slot {slot}"));
         }
+    }
+
+    /// Whether an attempt writes nothing but deletions, which a full disk still takes.
+    fn only_deletes(&mut self, slot_index: usize, id: AttemptId) -> bool {
+        let holder = self.locks_mut(slot_index).holder(id);
+        let mut records = holder.map_or(&[][..], |holder| &holder.writes.records);
+        std::iter::from_fn(|| record::take_next(&mut records).ok()?)
+            .all(|(_, record)| matches!(record, Record::Delete(_) | Record::Clear))
     }
 
     fn locks_mut(&mut self, slot_index: usize) -> &mut Locks {
@@ -254,8 +268,8 @@ impl Slots {
             };
             locked_count += u64::from(!locks.holders.is_empty());
             let mut abandoned = Vec::new();
-            for LockHolder { id, active_at, decision_slot, records, .. } in &mut locks.holders {
-                self.participants.record_bytes += records.len();
+            for LockHolder { id, active_at, decision_slot, writes, .. } in &mut locks.holders {
+                self.participants.record_bytes += writes.records.len();
                 let (id, idle_time) = (*id, now.since(*active_at));
                 match *decision_slot {
                     Some(decision_slot) if idle_time >= RESOLUTION_INTERVAL => {

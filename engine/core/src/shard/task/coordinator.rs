@@ -5,10 +5,12 @@
 //! |---|---|
 //! | [`attempt`] | the locks and the commit of one attempt |
 //! | [`commands`] | splits a command or a script into commands on single slots |
+//! | [`executed`] | the replies and the Pub/Sub messages of an attempt |
 //! | [`resolution`] | finishes an attempt after its commit point, also without its coordinator |
 
 mod attempt;
 mod commands;
+mod executed;
 pub(super) mod resolution;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,37 +18,38 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use piccolo_command::pubsub::{Message, TopicKind};
+use piccolo_command::cross_slot::CrossSlotPlan;
+use piccolo_command::pubsub::Message;
 use piccolo_command::run::execabort_error;
 use piccolo_command::script::CrossSlotScripts;
 use piccolo_command::spec::Flags;
 use piccolo_command::{Place, ReplyErrorKind, cross_slot};
 use piccolo_resp::{Reply, value};
-use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
-use piccolo_schema::key_slot::slot_of;
+use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::KeyHasher;
 
 use super::coroutine::{Coroutine, Io};
-use super::exec::{Exec, QueueIndexAndReply, unit_request, with_args};
-use super::slot_request::{SlotRequest, encode_command, is_error};
-use super::step::{AttemptId, Commands, NEEDS_OTHER_SLOTS, ReplyFormat, RunMode, Step};
+use super::exec::{QueueIndexAndReply, unit_request, with_args};
+use super::slot_request::SlotRequest;
+use super::step::{AttemptId, NEEDS_OTHER_SLOTS, ReplyFormat, RunMode, Step};
 use super::sweep::SweepSettings;
 use super::{PerSlot, QueuedCommand, Task, WatchedKey};
 use crate::stats::transactions::{TransactionGauges, increment};
 use attempt::{Attempt, Failure};
 use commands::Call;
+use executed::Executed;
 
-/// How long a transaction is repeated after a failure. A failover takes less.
-const FAILURE_RETRY_TIME_MAX: Duration = Duration::from_secs(5);
-/// How long a transaction is repeated after conflicts, each of which brings it closer to its end.
-const CONFLICT_RETRY_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long a transaction is repeated while a slot has no leader. A failover takes less.
+const UNREACHABLE_RETRY_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a transaction is repeated after conflicts and lost locks.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 
-const NOT_LOCKED_ERROR: &str = "CLUSTERDOWN the transaction could not lock its keys in time: a slot \
-    has no leader, or other transactions hold its keys. Nothing was changed; try again.";
-const UNPUBLISHED_ERROR: &str =
-    "UNKNOWN the script was executed, but its messages may not have been published";
+const REPLIES_TOO_LONG_ERROR: &str = "LIMIT the replies of the transaction exceed the memory for \
+    clients. Nothing was changed; read less at once.";
+const NOT_LOCKED_ERROR: &str = "CLUSTERDOWN the transaction could not lock its keys in time: a \
+    slot has no leader, or other transactions hold its keys. Nothing was changed; try again.";
 
 /// Gives the attempts of one shard their ids.
 #[derive(Clone, Debug)]
@@ -77,6 +80,9 @@ pub(crate) struct Coordinator {
     /// The limit for the reply to one command.
     pub(crate) reply_bytes_max: usize,
     pub(crate) resp3: bool,
+    /// The reply waits until every slot has applied the writes, for what does not meet their locks:
+    /// the client's own cache, and the key counts of INFO.
+    pub(crate) awaits_apply: bool,
 }
 
 /// The commands of a transaction that need keys.
@@ -85,12 +91,10 @@ struct Program<'a> {
     watched: &'a [WatchedKey],
 }
 
-/// The result of a transaction that has committed.
-struct Executed {
-    /// One for each command.
-    replies: Vec<Vec<u8>>,
-    /// What its scripts have published.
-    messages: Vec<Message>,
+impl Program<'_> {
+    fn has_several_parts(&self) -> bool {
+        self.commands.len() + self.watched.len() > 1
+    }
 }
 
 impl Coordinator {
@@ -98,7 +102,8 @@ impl Coordinator {
     pub(crate) fn run_command(self, queued: QueuedCommand) -> Coroutine {
         Coroutine::new(|io| async move {
             if let Some(slot) = only_slot(&queued) {
-                let answer = self.try_in_slot(&io, command_request(&queued, slot)).await;
+                let answer =
+                    io.send(Step::try_in_slot(&command_request(&queued, slot), self.resp3)).await;
                 if answer != NEEDS_OTHER_SLOTS {
                     return answer;
                 }
@@ -112,48 +117,50 @@ impl Coordinator {
     }
 
     /// Runs EXEC. `known` has the replies that need no slot, and `info` the tasks of INFO commands,
-    /// which run after the commit as PUBLISH does.
+    /// which run after the commit.
     pub(crate) fn run_exec(
-        self,
+        mut self,
         queue: Vec<QueuedCommand>,
         watched: Vec<WatchedKey>,
-        mut known: Vec<QueueIndexAndReply>,
-        mut info: BTreeMap<usize, Task>,
+        known: Vec<QueueIndexAndReply>,
+        info: BTreeMap<usize, Task>,
     ) -> Coroutine {
+        self.awaits_apply |= !info.is_empty();
         Coroutine::new(|io| async move {
-            let mut positions: BTreeSet<usize> = (0..queue.len())
-                .filter(|at| !queue[*at].command.flags.contains(Flags::PUBSUB))
-                .collect();
-            for position in known.iter().map(|(at, _)| at).chain(info.keys()) {
-                positions.remove(position);
-            }
+            let mut replies = BTreeMap::from_iter(known);
+            let is_open = |at: &usize| !replies.contains_key(at) && !info.contains_key(at);
+            let positions: Vec<usize> = (0..queue.len()).filter(is_open).collect();
             let commands = positions.iter().map(|at| &queue[*at]).collect();
             match self.execute_queue(&io, &Program { commands, watched: &watched }).await {
-                Ok(replies) => known.extend(positions.into_iter().zip(replies)),
+                Ok(executed) => replies.extend(positions.into_iter().zip(executed)),
                 Err(reply) => return reply,
             }
-            let next_info = |_: &QueuedCommand| Some(info.pop_first()?.1);
-            let rest = Exec::new(queue, Vec::new(), known, self.resp3, next_info).after_commit();
-            let mut rest = Task::Exec(rest);
-            while let Some(requests) = io.next_requests_of(&mut rest).await {
-                let parts: Vec<u32> = requests.iter().map(|it| it.task_part_id).collect();
-                let answers = io.send_all(requests).await;
-                parts.into_iter().zip(answers).for_each(|(part, it)| rest.on_answer(part, &it));
+            for (position, mut task) in info {
+                while let Some(requests) = io.next_requests_of(&mut task).await {
+                    let parts: Vec<u32> = requests.iter().map(|it| it.task_part_id).collect();
+                    let answers = io.send_all(requests).await;
+                    parts.into_iter().zip(answers).for_each(|(part, it)| task.on_answer(part, &it));
+                }
+                replies.insert(position, task.take_reply(self.resp3));
             }
-            rest.take_reply(self.resp3)
+            write_reply(self.resp3, |reply| {
+                reply.array(replies.len());
+                replies.into_values().for_each(|one| reply.raw(&one));
+            })
         })
     }
 
     /// The reply of each command, or the reply to an EXEC that has executed none.
     async fn execute_queue(&self, io: &Io, program: &Program<'_>) -> Result<Vec<Vec<u8>>, Vec<u8>> {
         let watched_slots = program.watched.iter().map(|key| Some(key.slot()));
-        let mut slots = program.commands.iter().map(|it| only_slot(it)).chain(watched_slots);
+        let with_keys = program.commands.iter().filter(|it| !is_publish(it));
+        let mut slots = with_keys.map(|it| only_slot(it)).chain(watched_slots);
         if let Some(Some(slot)) = slots.next()
             && slots.all(|other| other == Some(slot))
         {
             let request =
                 unit_request(slot, program.watched.iter(), program.commands.iter().copied());
-            let answer = self.try_in_slot(io, request).await;
+            let answer = io.send(Step::try_in_slot(&request, self.resp3)).await;
             if answer != NEEDS_OTHER_SLOTS {
                 return split_array(&answer).ok_or(answer);
             }
@@ -166,13 +173,6 @@ impl Coordinator {
         })
     }
 
-    async fn try_in_slot(&self, io: &Io, request: SlotRequest<'_>) -> Vec<u8> {
-        let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
-        let step = Step::Try(Commands { kind: request.kind, format, body: &request.body });
-        let is_write = request.is_write;
-        io.send(SlotRequest { is_write, ..step.to(request.slot, request.database) }).await
-    }
-
     /// Makes attempts until one commits, and returns the reply of each command. After a conflict,
     /// the next attempt first waits for the slots in which it has found locks.
     async fn execute(&self, io: &Io, program: &Program<'_>) -> Result<Vec<Vec<u8>>, Vec<u8>> {
@@ -180,9 +180,9 @@ impl Coordinator {
         loop {
             let mut attempt = Attempt::new(io, self.ids.next());
             let failure = match self.make_attempt(&mut attempt, &contended_slots, program).await {
-                Ok(Executed { replies, messages }) => {
+                Ok(executed) => {
                     increment(&self.gauges.committed);
-                    return publish(io, messages).await.map(|()| replies);
+                    return executed.publish(io).await;
                 }
                 Err(failure) => failure,
             };
@@ -192,20 +192,23 @@ impl Coordinator {
                     increment(&self.gauges.unknown);
                     return Err(reply);
                 }
-                Failure::Conflict(slots) if elapsed < CONFLICT_RETRY_TIME_MAX => {
+                Failure::Conflict(slots) if elapsed < RETRY_TIME_MAX => {
                     increment(&self.gauges.conflict_retries);
                     contended_slots.extend(slots);
                     attempt.abort().await;
                     continue;
                 }
-                Failure::Lost if elapsed < FAILURE_RETRY_TIME_MAX => {
+                Failure::Unreachable if elapsed >= UNREACHABLE_RETRY_TIME_MAX => {
+                    error_reply(NOT_LOCKED_ERROR)
+                }
+                Failure::Lost | Failure::Unreachable if elapsed < RETRY_TIME_MAX => {
                     increment(&self.gauges.lost_lock_retries);
                     attempt.abort().await;
                     io.yield_turn().await;
                     continue;
                 }
-                Failure::Conflict(_) | Failure::Lost => error_reply(NOT_LOCKED_ERROR),
                 Failure::Refused(reply) => reply,
+                _ => error_reply(NOT_LOCKED_ERROR),
             };
             increment(&self.gauges.aborted);
             attempt.abort_in_background();
@@ -222,36 +225,67 @@ impl Coordinator {
         program: &Program<'_>,
     ) -> Result<Executed, Failure> {
         attempt.wait_for_slots(contended_slots).await?;
-        let mut executed = Executed { replies: Vec::new(), messages: Vec::new() };
+        let mut executed = Executed::default();
         let (mut rest, mut watched) = (&program.commands[..], program.watched);
         let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
         loop {
-            let simple;
-            (simple, rest) = rest.split_at(rest.iter().take_while(|it| is_simple(it)).count());
-            let per_slot = PerSlot::new(std::mem::take(&mut watched), simple);
+            let round;
+            (round, rest) =
+                rest.split_at(rest.iter().take_while(|it| is_simple(it) || is_publish(it)).count());
+            let simple: Vec<_> = round.iter().copied().filter(|it| !is_publish(it)).collect();
+            let per_slot = PerSlot::new(std::mem::take(&mut watched), &simple);
             let answers = attempt.run(per_slot.requests(), RunMode::Keep, format).await?;
             let replies = per_slot.replies(&answers).map_err(|it| Failure::Refused(it.to_vec()))?;
-            executed.replies.extend(replies.into_iter().map(<[u8]>::to_vec));
+            executed.add_round(round, replies);
+            if executed.reply_bytes > self.reply_bytes_max {
+                return Err(Failure::Refused(error_reply(REPLIES_TOO_LONG_ERROR)));
+            }
             let Some(queued) = rest.split_off_first() else { break };
-            let (command, database) = (queued.command, queued.database);
-            let args = with_args(queued, |args| args.owned(&Default::default()));
-            let mut call =
-                Call { coordinator: self, attempt, command, args: args.args(), database, format };
-            executed.replies.push(match command.place {
-                Place::Script(_) => call.run_script(&mut executed.messages).await?,
-                _ => call.run().await?,
-            });
+            // A script that is alone has been tried in its slot already.
+            let slot = only_slot(queued).filter(|_| program.has_several_parts());
+            let reply = self.run_alone(attempt, queued, slot, &mut executed.messages).await?;
+            executed.add(reply);
         }
-        attempt.commit().await?;
+        attempt.commit(self.awaits_apply).await?;
         Ok(executed)
     }
+
+    /// Runs a script, or a command on several slots. A script is first tried as a whole in `slot`.
+    async fn run_alone(
+        &self,
+        attempt: &mut Attempt<'_>,
+        queued: &QueuedCommand,
+        slot: Option<Slot>,
+        messages: &mut Vec<Message>,
+    ) -> Result<Vec<u8>, Failure> {
+        let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
+        if let Some(slot) = slot {
+            let request = command_request(queued, slot);
+            let reply = attempt.run(vec![request], RunMode::Keep, format).await?.swap_remove(0);
+            if reply != NEEDS_OTHER_SLOTS {
+                return Ok(reply);
+            }
+        }
+        let (command, database) = (queued.command, queued.database);
+        let args = with_args(queued, |args| args.owned(&Lender::default()));
+        let mut call =
+            Call { coordinator: self, attempt, command, args: args.args(), database, format };
+        match command.place {
+            Place::Script(_) => call.run_script(messages).await,
+            _ => call.run().await,
+        }
+    }
+}
+
+fn is_publish(queued: &QueuedCommand) -> bool {
+    queued.command.flags.contains(Flags::PUBSUB)
 }
 
 /// The slot of a command's keys, unless it is known to need others too.
 pub(crate) fn only_slot(queued: &QueuedCommand) -> Option<Slot> {
     let QueuedCommand { command, database, slot, .. } = *queued;
     slot.filter(|_| {
-        command.cross_slot().is_none()
+        command.cross_slot() != Some(CrossSlotPlan::Sort)
             || !with_args(queued, |it| cross_slot::has_pattern_in_other_slot(command, it, database))
     })
 }
@@ -265,19 +299,6 @@ fn command_request(queued: &QueuedCommand, slot: Slot) -> SlotRequest<'_> {
     let (kind, is_write) = (RequestKind::Command, queued.command.is_write());
     let (database, body) = (queued.database, queued.encoded_resp[..].into());
     SlotRequest { task_part_id: 0, slot, database, kind, is_write, body }
-}
-
-/// Publishes the messages of scripts, in order.
-async fn publish(io: &Io, messages: Vec<Message>) -> Result<(), Vec<u8>> {
-    let Some(slot) = messages.first().map(|first| slot_of(&first.channel)) else { return Ok(()) };
-    let encode = |Message { kind, channel, payload, .. }| {
-        let name: &[u8] = if kind == TopicKind::ShardChannel { b"SPUBLISH" } else { b"PUBLISH" };
-        encode_command(&[name, &channel, &payload])
-    };
-    let body = messages.into_iter().flat_map(encode).collect::<Vec<u8>>().into();
-    let (database, kind) = (Database::FIRST, RequestKind::Unit);
-    let request = SlotRequest { task_part_id: 0, slot, database, kind, is_write: true, body };
-    if is_error(&io.send(request).await) { Err(error_reply(UNPUBLISHED_ERROR)) } else { Ok(()) }
 }
 
 fn split_array(array: &[u8]) -> Option<Vec<Vec<u8>>> {

@@ -29,8 +29,8 @@ struct Mailbox {
     spawned: Vec<Coroutine>,
 }
 
-/// A coroutine's access to its shard. Only that shard's thread uses it: the mutex merely lets a shard
-/// move between threads.
+/// A coroutine's access to its shard. Only that shard's thread uses it: the mutex merely lets a
+/// shard move between threads.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Io(Arc<Mutex<Mailbox>>);
 

@@ -141,11 +141,6 @@ impl Exec {
         }
     }
 
-    /// For what is left of a transaction that has committed: no error may suggest repeating it.
-    pub(super) fn after_commit(self) -> Self {
-        Self { may_have_written: self.writes(), part_count: self.part_count + 1, ..self }
-    }
-
     /// The client's new database, if the transaction has executed a SELECT.
     pub(crate) fn selected_database(&self) -> Option<Database> {
         self.database_to_select.filter(|_| !self.aborted && self.error.is_none())

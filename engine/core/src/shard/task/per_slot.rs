@@ -36,8 +36,8 @@ impl<'a> PerSlot<'a> {
         self.parts.iter().map(request).collect()
     }
 
-    /// The reply of each command, from the answers to the requests. Fails with an answer that has no
-    /// replies: it is null if a watched key has changed.
+    /// The reply of each command, from the answers to the requests. Fails with an answer that has
+    /// no replies: it is null if a watched key has changed.
     pub(crate) fn replies<'r>(&self, answers: &'r [Vec<u8>]) -> Result<Vec<&'r [u8]>, &'r [u8]> {
         let mut replies = vec![&[][..]; self.commands.len()];
         for ((_, positions), answer) in self.parts.values().zip(answers) {

@@ -1,8 +1,8 @@
 //! The messages of a transaction across slots: the *steps* that its coordinator sends to slots, and
 //! their answers. `docs/transactions.md` explains the protocol.
 //!
-//! A step is one internal command, `TXN.STEP` or `TXN.WRITE`. The commands that it runs follow it in
-//! the same request.
+//! A step is one internal command, `TXN.STEP` or `TXN.WRITE`. The commands that it runs follow it
+//! in the same request.
 
 use piccolo_resp::{Args, Limits, Parsed, Parser, Reply};
 use piccolo_schema::database::Database;
@@ -77,8 +77,8 @@ pub(crate) struct Run<'a> {
 
 /// A request from a coordinator to a slot's leader.
 ///
-/// An attempt numbers its `Run` and `Lock` steps in each slot. A step that ends the attempt says how
-/// many there were, so that the slot notices if it has lost any.
+/// An attempt numbers its `Run` and `Lock` steps in each slot. A step that ends the attempt says
+/// how many there were, so that the slot notices if it has lost any.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Step<'a> {
     /// Executes commands as usual, but answers [`NEEDS_OTHER_SLOTS`] if a script leaves the slot.
@@ -117,7 +117,8 @@ pub(crate) const RUNNING: &[u8] = b"+RUNNING\r\n";
 pub(crate) const READ_PREFIX: &[u8] = b"+READ\r\n";
 /// Precedes the reply to commands whose writes the slot has kept.
 pub(crate) const WROTE_PREFIX: &[u8] = b"+WROTE\r\n";
-/// The answer to a [`Step::Try`] that has changed nothing. No script can return a reply of its type.
+/// The answer to a [`Step::Try`] that has changed nothing. No script can return a reply of its
+/// type.
 pub(crate) const NEEDS_OTHER_SLOTS: &[u8] = b"!5\r\nSLOTS\r\n";
 
 const PREFIXES: [&[u8]; 2] = [b"*4\r\n$8\r\nTXN.STEP\r\n", b"*4\r\n$9\r\nTXN.WRITE\r\n"];
@@ -129,6 +130,13 @@ impl<'a> Step<'a> {
     #[inline]
     pub(crate) fn is_step(kind: RequestKind, body: &[u8]) -> bool {
         kind == RequestKind::Sweep && PREFIXES.iter().any(|prefix| body.starts_with(prefix))
+    }
+
+    /// The [`Self::Try`] for a request.
+    pub(crate) fn try_in_slot(request: &SlotRequest<'_>, resp3: bool) -> SlotRequest<'static> {
+        let format = ReplyFormat { resp3, is_for_script: false };
+        let step = Step::Try(Commands { kind: request.kind, format, body: &request.body });
+        SlotRequest { is_write: request.is_write, ..step.to(request.slot, request.database) }
     }
 
     /// The request `TXN.STEP name id numbers`, with 4 bytes for each number.

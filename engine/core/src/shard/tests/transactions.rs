@@ -36,8 +36,9 @@ fn begin_increments(cluster: &mut Cluster, node: NodeId, other: &str, rounds: us
     client
 }
 
-/// Calls `fault` after each number of rounds of a transaction at `node`. Both keys must then have been
-/// incremented once or not at all, as the reply says, and nothing may be left of the transaction.
+/// Calls `fault` after each number of rounds of a transaction at `node`. Both keys must then have
+/// been incremented once or not at all, as the reply says, and nothing may be left of the
+/// transaction.
 fn with_a_fault_at_every_step(node: NodeId, fault: impl Fn(&mut Cluster, Connection)) {
     for (other, rounds) in OTHER_KEYS.into_iter().flat_map(|it| (0..ROUNDS).map(move |n| (it, n))) {
         println!("{node:?}, {other}, fault after {rounds} rounds");

@@ -25,7 +25,7 @@ pub(super) fn queue(
     call: &Invocation<'_>,
     precomputed_reply: Vec<u8>,
 ) -> DispatchResult {
-    let Invocation { connection_id, command, ref args, slot, resp_bytes } = *call;
+    let Invocation { connection_id, command, ref args, slot, resp_bytes, .. } = *call;
     if let Some(text) = refusal_to_queue(connections, slots, context, call) {
         return refuse_and_fail_transaction(connections, connection_id, &text);
     }
@@ -81,7 +81,7 @@ fn refusal_to_queue(
     context: &Context,
     call: &Invocation<'_>,
 ) -> Option<String> {
-    let Invocation { connection_id, command, ref args, slot, resp_bytes } = *call;
+    let Invocation { connection_id, command, ref args, slot, resp_bytes, .. } = *call;
     let session = connections.session(connection_id)?;
     let (listener_kind, bytes) =
         (session.listener_kind, session.transaction.as_ref()?.queued_bytes);

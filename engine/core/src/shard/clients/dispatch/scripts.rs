@@ -7,13 +7,15 @@
 use std::sync::Arc;
 
 use piccolo_command::databases::CROSS_SLOT_ERROR;
+use piccolo_command::script::Locality;
 use piccolo_command::script::cache::ScriptSha;
-use piccolo_command::script::stays_in_slot;
 use piccolo_command::script::{ScriptLimits, declared_keys};
 use piccolo_command::sweep::check_flush_mode;
 use piccolo_command::{ScriptCommand, ScriptGivenBy};
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
+use piccolo_schema::key_slot::hashtag;
+use piccolo_schema::link::RequestKind;
 
 use super::moved::CROSS_SLOT;
 use super::multi::reply_or_queue;
@@ -29,6 +31,8 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
 use crate::shard::slots::publications::ReplyTarget;
+use crate::shard::task::SlotRequest;
+use crate::shard::task::step::Step;
 use crate::shard::task::{ScriptSourceOperation, ScriptSourceTask, Sweep, SweepKind, Task};
 
 const NO_SCRIPT_ERROR: &str = "NOSCRIPT No matching script. Please use EVAL.";
@@ -101,6 +105,7 @@ impl Clients {
             held_reply = is_held.then(|| reply.split_off(start));
         });
         if must_restart {
+            slots.scripts.localities.on_left_slot(&env.context.hasher, &text);
             return None;
         }
         if let Some(reply) = held_reply {
@@ -193,12 +198,51 @@ impl Clients {
             reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
                 reply.raw(&answer);
             })
-        } else if may_span_slots && (slot.is_none() || !stays_in_slot(text)) {
-            // Later commands wait, or they could overtake a script that has to start again.
-            transactions::begin(&mut self.connections, slots, &mut env.context, call)
+        } else if may_span_slots {
+            self.route_script_that_may_span_slots(slots, env, call, text, database)
         } else {
             self.route(slots, env, call, listener_kind, database)
         })
+    }
+
+    /// Later commands wait for a script that may have to start again as a transaction, or they
+    /// could overtake it. That would slow down the pipelines of applications that use hashtags, so
+    /// their scripts are trusted until one leaves its slot.
+    fn route_script_that_may_span_slots(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        text: &[u8],
+        database: Database,
+    ) -> DispatchResult {
+        let Invocation { connection_id, command, args, resp_bytes, .. } = *call;
+        let Self { connections, forwarder, .. } = self;
+        let session = connections.session(connection_id);
+        let (has_pending_replies, resp3) =
+            session.map(|it| (!it.replies.is_empty(), it.resp3)).unwrap_or_default();
+        let has_hashtags = || {
+            let keys = declared_keys(args.get(2), args.len()).unwrap_or_default();
+            !keys.is_empty()
+                && keys.map(|at| args.get(at)).all(|key| hashtag(key).len() < key.len())
+        };
+        match (call.slot, slots.scripts.localities.of(&env.context.hasher, text)) {
+            (Some(_), Locality::DeclaredKeysOnly) => {
+                self.route(slots, env, call, ListenerKind::Client, database)
+            }
+            (Some(slot), Locality::Unknown)
+                if (call.has_next_command || has_pending_replies) && has_hashtags() =>
+            {
+                let (kind, is_write, body) =
+                    (RequestKind::Command, command.is_write(), resp_bytes.into());
+                let script = SlotRequest { task_part_id: 0, slot, database, kind, is_write, body };
+                let request = Step::try_in_slot(&script, resp3);
+                let is_sent =
+                    forwarder.forward_in_order(connections, slots, env, connection_id, request);
+                DispatchResult::accepted_if(is_sent)
+            }
+            _ => transactions::begin(connections, slots, &mut env.context, call),
+        }
     }
 
     /// SCRIPT. Inside a transaction no slot is queried, because that would break its atomicity.

@@ -1,7 +1,6 @@
 //! Decides which commands run as transactions across slots, and starts their coordinators.
 
-use piccolo_command::script::stays_in_slot;
-use piccolo_command::spec::Flags;
+use piccolo_command::script::{Localities, Locality};
 use piccolo_command::{Command, Place, cross_slot};
 use piccolo_resp::{Args, Reply, value};
 use piccolo_schema::database::Database;
@@ -19,17 +18,18 @@ use crate::shard::task::{
     Coordinator, PerSlot, QueueIndexAndReply, QueuedCommand, Task, WatchedKey, is_simple,
     only_slot, with_args,
 };
+use crate::shard::transport::ConnectionId;
 use crate::stats::transactions::increment;
 
-/// Whether a client of this port can have transactions across slots. The cluster port keeps the rules
-/// of Redis Cluster.
+/// Whether a client of this port can have transactions across slots. The cluster port keeps the
+/// rules of Redis Cluster.
 #[inline]
 pub(crate) fn are_available(context: &Context, listener_kind: ListenerKind) -> bool {
     listener_kind == ListenerKind::Client && context.members.all_support_transactions()
 }
 
-/// Whether a command other than a script needs a coordinator. `is_in_one_slot` is about the keys that
-/// it names.
+/// Whether a command other than a script needs a coordinator. `is_in_one_slot` is about the keys
+/// that it names.
 #[inline]
 pub(super) fn command_needs_coordinator(
     context: &Context,
@@ -38,8 +38,7 @@ pub(super) fn command_needs_coordinator(
     is_in_one_slot: bool,
 ) -> bool {
     if is_in_one_slot {
-        return command.flags.contains(Flags::MOVABLEKEYS)
-            && cross_slot::has_pattern_in_other_slot(command, args, database);
+        return cross_slot::has_pattern_in_other_slot(command, args, database);
     }
     let has_keys = matches!(command.place, Place::Slot(_) | Place::Split(..) | Place::Across(_));
     command.cross_slot().is_some() || has_keys && context.settings.atomicity == Atomicity::All
@@ -48,9 +47,15 @@ pub(super) fn command_needs_coordinator(
 /// Whether an EXEC needs a coordinator.
 pub(crate) fn exec_needs_coordinator(
     context: &Context,
+    localities: &mut Localities,
     queue: &[QueuedCommand],
     watched: &[WatchedKey],
 ) -> bool {
+    let mut may_leave_slot = |script: &QueuedCommand| {
+        script.database.slot().is_none()
+            && with_args(script, |args| localities.of(&context.hasher, args.get(1)))
+                != Locality::DeclaredKeysOnly
+    };
     let mut slots: Vec<_> = watched.iter().map(|key| Some(key.slot())).collect();
     for queued in queue.iter().filter(|queued| queued.precomputed_reply.is_empty()) {
         let slot = only_slot(queued);
@@ -63,10 +68,6 @@ pub(crate) fn exec_needs_coordinator(
     }
     let has_several_slots = slots.iter().any(|slot| slot.is_none() || *slot != slots[0]);
     has_several_slots && (!watched.is_empty() || context.settings.atomicity != Atomicity::Watch)
-}
-
-fn may_leave_slot(script: &QueuedCommand) -> bool {
-    script.database.slot().is_none() && !with_args(script, |args| stays_in_slot(args.get(1)))
 }
 
 /// Executes a transaction at once if all its slots allow the fast path, and returns the reply to
@@ -108,13 +109,14 @@ pub(crate) fn exec_on_fast_path(
     Some(bytes)
 }
 
-/// The coordinator for one transaction of this shard.
+/// The coordinator for one transaction of `client`.
 pub(crate) fn coordinator(
     connections: &Connections,
     slots: &mut Slots,
     context: &Context,
-    resp3: bool,
+    client: ConnectionId,
 ) -> Coordinator {
+    let session = connections.get(client).map(|connection| &connection.session);
     Coordinator {
         ids: context.attempt_ids.clone(),
         gauges: context.own_shared_counters().transactions.clone(),
@@ -122,7 +124,8 @@ pub(crate) fn coordinator(
         sweeps: sweep_settings(context),
         hasher: context.hasher,
         reply_bytes_max: connections.budget.bytes_max(),
-        resp3,
+        resp3: session.is_some_and(|session| session.resp3),
+        awaits_apply: session.is_some_and(|session| session.pushes.is_some()),
     }
 }
 
@@ -139,9 +142,11 @@ pub(super) fn begin(
     if !session.pause_until_answered() {
         return DispatchResult::MustWait;
     }
-    let (database, resp3, encoded_resp) = (session.database, session.resp3, resp_bytes.to_vec());
+    let (database, encoded_resp) = (session.database, resp_bytes.to_vec());
     let queued =
         QueuedCommand { command, slot, encoded_resp, database, precomputed_reply: Vec::new() };
-    let task = Task::Coroutine(coordinator(connections, slots, context, resp3).run_command(queued));
+    let task = Task::Coroutine(
+        coordinator(connections, slots, context, connection_id).run_command(queued),
+    );
     DispatchResult::accepted_if(begin_task(connections, context, connection_id, || task))
 }

@@ -541,7 +541,7 @@ fn take_on_fast_path(
 
 /// Starts one attempt of a BLMOVE as a transaction across slots.
 fn spawn_move(io: &mut MessagingIo<'_>, index: usize, waiter: &Waiter) {
-    let Waiter { command, database, resp3, .. } = *waiter;
+    let Waiter { command, database, client: Some(client), .. } = *waiter else { return };
     let encoded_resp = encode_command(&waiter.args.args().iter().collect::<Vec<_>>());
     let queued = QueuedCommand {
         command,
@@ -550,7 +550,8 @@ fn spawn_move(io: &mut MessagingIo<'_>, index: usize, waiter: &Waiter) {
         database,
         precomputed_reply: Vec::new(),
     };
-    let coordinator = transactions::coordinator(io.connections, io.slots, &io.env.context, resp3);
+    let coordinator =
+        transactions::coordinator(io.connections, io.slots, &io.env.context, client.connection_id);
     let owner = Purpose::Move.of(index as u64);
     io.connections.task_queue.spawn(coordinator.run_command(queued), Some(owner));
 }

@@ -8,6 +8,7 @@ use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_store::keyspace::KeyEvent;
 use piccolo_store::record::{self, Record};
 
+use super::pending_writes::PendingWrites;
 use crate::shard::task::step::AttemptId;
 
 /// The attempts that are unfinished in a slot.
@@ -26,8 +27,7 @@ pub(crate) struct LockHolder {
     locks_whole_slot: bool,
     /// The numbers of the steps that it has executed.
     pub(crate) steps: BTreeSet<u32>,
-    /// Its writes so far. The tables never hold them before the commit.
-    pub(crate) records: Vec<u8>,
+    pub(crate) writes: PendingWrites,
     /// The events of those writes; `None` if an earlier leader had them.
     pub(crate) events: Option<Vec<KeyEvent>>,
     /// The time at which all its commands run, so that no key expires between them.
@@ -78,7 +78,7 @@ impl LockHolder {
             keys: BTreeSet::new(),
             locks_whole_slot: false,
             steps: BTreeSet::new(),
-            records: Vec::new(),
+            writes: PendingWrites::default(),
             events: Some(Vec::new()),
             wall,
             active_at,
@@ -95,7 +95,7 @@ impl LockHolder {
 
     /// Locks the keys that its records change.
     pub(crate) fn lock_written_keys(&mut self) {
-        let mut rest = &self.records[..];
+        let mut rest = &self.writes.records[..];
         while let Ok(Some((_, record))) = record::take_next(&mut rest) {
             self.locks_whole_slot |= record == Record::Clear;
             self.keys.extend(record.key().map(<[u8]>::to_vec));
@@ -103,23 +103,5 @@ impl LockHolder {
                 self.keys.insert(rename.target.to_vec());
             }
         }
-    }
-
-    /// Those of its records that commands with this footprint have to see.
-    pub(crate) fn records_for(&self, footprint: &Footprint<'_>) -> Vec<u8> {
-        let Footprint::Keys(keys) = footprint else { return self.records.clone() };
-        if self.records.is_empty() {
-            return Vec::new();
-        }
-        let keys: BTreeSet<&[u8]> = keys.iter().copied().collect();
-        let (mut rest, mut found) = (&self.records[..], Vec::new());
-        while let Ok(Some((database, record))) = record::take_next(&mut rest) {
-            match record.key().filter(|_| !matches!(record, Record::Rename(_))) {
-                Some(key) if keys.contains(key) => record.write_in(database, &mut found),
-                Some(_) => {}
-                None => return self.records.clone(),
-            }
-        }
-        found
     }
 }

@@ -1,17 +1,23 @@
 //! Which requests wait for locks.
 //!
-//! A plain request that touches a locked key waits in its slot's queue, and so do all plain requests
-//! behind it. Most steps overtake that queue, since they lead to the release of a lock.
+//! A plain request that touches a locked key waits in its slot's queue, and so do all plain
+//! requests behind it. Most steps overtake that queue, since they lead to the release of a lock.
+
+use std::time::Duration;
 
 use piccolo_command::footprint::Footprint;
 use piccolo_schema::database::Database;
 
 use crate::shard::env::ShardEnv;
+use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::slots::Slots;
 use crate::shard::slots::local_slot::LocalSlot;
 use crate::shard::slots::local_slot::locks::Locks;
 use crate::shard::task::step::{Run, RunMode, Step};
+
+/// How long before its deadline a request that waits for a lock is refused.
+const REFUSAL_MARGIN: Duration = Duration::from_millis(200);
 
 /// When the locks of its slot let a request run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,6 +65,23 @@ fn admission(locks: &Locks, work: &SlotWorkRequest<'_>) -> Admission {
 }
 
 impl Slots {
+    /// Refuses the oldest held request if it waits for a lock and is about to time out. Its
+    /// requester could only guess the cause, and would not know that nothing was changed.
+    #[inline]
+    pub(in crate::shard::slots) fn refuse_oldest_if_locked_too_long(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+    ) -> bool {
+        let (slot, local_slot) = (self.slot_at(slot_index), &mut self.local_slots[slot_index]);
+        let is_refused = local_slot.oldest_held_request().is_some_and(|work| {
+            work.head.deadline <= env.context.now.moment + REFUSAL_MARGIN
+                && local_slot.admission(&work) == Admission::Blocked
+        });
+        let refused = is_refused.then(|| local_slot.take_held_request()).flatten();
+        refused.map(|held| env.refuse(held.requester, ClusterError::Locked(slot))).is_some()
+    }
+
     /// Executes the first held step that may overtake the others. Returns false if there is none.
     pub(in crate::shard::slots) fn resume_overtaking_step(
         &mut self,

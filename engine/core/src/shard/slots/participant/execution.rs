@@ -1,18 +1,21 @@
-//! Locks keys for an attempt, and runs its commands. Their writes are kept as records, and rolled back
-//! in the tables, which snapshots, checkpoints and other commands go on reading.
+//! Locks keys for an attempt, and runs its commands. Their writes are kept as records, and rolled
+//! back in the tables, which snapshots, checkpoints and other commands go on reading.
 
 use std::time::Duration;
 
 use piccolo_command::Command;
 use piccolo_command::footprint::Footprint;
-use piccolo_command::run::{Execution, any_command};
+use piccolo_command::run::{Execution, any_command, may_change_database};
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::Version;
 use piccolo_schema::limits::{BODY_BYTES_MAX, VALUE_BYTES_MAX};
 use piccolo_schema::time::{Moment, UnixMillis};
-use piccolo_store::keyspace::{Keyspace, TentativeChange};
+use piccolo_store::keyspace::{Changes, Keyspace, Lookups, TentativeChange};
+use piccolo_store::{KeyHasher, Tables};
 use piccolo_text::log_limiter::LogLimiter;
 
 use crate::shard::context::Context;
+use crate::shard::context::memory::MemoryLimit;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::Requester;
@@ -20,17 +23,18 @@ use crate::shard::slots::Slots;
 use crate::shard::slots::local_slot::LocalSlot;
 use crate::shard::slots::local_slot::locks::LockHolder;
 use crate::shard::task::step::{
-    AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, Run, RunMode, WROTE_PREFIX,
+    AttemptId, CONFLICT, Commands, DONE, LOST, NEEDS_OTHER_SLOTS, READ_PREFIX, Run, RunMode,
+    WROTE_PREFIX,
 };
 
 /// The most bytes of an attempt's records in one slot: an intent is one value.
 const RECORD_BYTES_MAX: usize = VALUE_BYTES_MAX - size_of::<u16>();
 const TOO_MANY_WRITES_ERROR: &[u8] = b"-LIMIT a transaction across slots may write at most 64 MiB \
     to each slot. Nothing was changed.\r\n";
-/// The most bytes of all attempts' records in one shard. No memory limit counts them.
+/// The most bytes of all attempts' records in one shard. A lower memory limit lowers it.
 const SHARD_RECORD_BYTES_MAX: usize = 512 << 20;
 const SHARD_FULL_ERROR: &[u8] = b"-LIMIT transactions across slots may have at most 512 MiB of \
-    uncommitted writes in each shard. Nothing was changed.\r\n";
+    uncommitted writes in each shard, and fewer with a small maxmemory. Nothing was changed.\r\n";
 
 /// This many conflicts over one key within a second are logged.
 const HOT_KEY_CONFLICTS: usize = 100;
@@ -113,7 +117,7 @@ impl Slots {
         env: &mut ShardEnv,
         slot_index: usize,
         database: Database,
-        &Run { id, number, mode, ignores_memory, commands }: &Run<'_>,
+        run @ &Run { id, number, mode, ignores_memory, commands }: &Run<'_>,
         requester: Requester,
     ) -> Vec<u8> {
         let Commands { kind, format, body } = commands;
@@ -132,51 +136,72 @@ impl Slots {
         {
             return answer.into();
         }
-        let transition = self.local_slots[slot_index].transition_state.as_mut();
-        let holder = transition.and_then(|transition| transition.locks.holder(id));
-        let (earlier, wall) = holder
-            .map_or((Vec::new(), env.context.now.wall), |it| (it.records_for(&footprint), it.wall));
         let mut reply = Vec::new();
-        let Some(change) =
-            self.run_tentatively(env, slot_index, (database, wall, &earlier), commands, &mut reply)
-        else {
-            return LOST.into();
-        };
-        self.held_requests.budget.spend(reply.len() + earlier.len());
+        self.scripts.allow_restart();
+        let change = self.run_tentatively(env, slot_index, database, (run, &footprint), &mut reply);
+        self.held_requests.budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
+        self.held_requests.budget.spend(reply.len());
+        // Only the coordinator can publish after the commit, so it runs such a script too.
+        let must_restart = self.scripts.must_restart() | !self.scripts.published.take().is_empty();
+        let is_aborted = self.scripts.end_tentative_execution();
         if reply.len() > BODY_BYTES_MAX && requester.is_remote() {
             reply = too_long::fit_into_frame(kind, &reply, format.resp3);
         }
-        if mode != RunMode::Keep {
-            return [READ_PREFIX, &reply].concat();
-        }
-        let added_bytes = change.records.as_ref().map_or(0, Vec::len);
-        if self.participants.record_bytes + added_bytes > SHARD_RECORD_BYTES_MAX {
-            return SHARD_FULL_ERROR.into();
-        }
-        self.participants.record_bytes += added_bytes;
-        let Some(holder) = self.locks_mut(slot_index).holder(id) else { return LOST.into() };
-        let fits = |records: &Vec<u8>| holder.records.len() + records.len() <= RECORD_BYTES_MAX;
-        let Some(records) = change.records.filter(fits) else {
-            return TOO_MANY_WRITES_ERROR.into();
+        let prefix = match change {
+            None => Err(LOST),
+            Some(_) if must_restart => return [READ_PREFIX, NEEDS_OTHER_SLOTS].concat(),
+            Some(_) if is_aborted => return reply,
+            Some(change) if mode == RunMode::Keep => {
+                self.keep(&env.context, slot_index, id, change)
+            }
+            Some(_) => Ok(READ_PREFIX),
         };
-        holder.events.get_or_insert_default().extend(change.events);
-        holder.records.extend_from_slice(&records);
-        [if records.is_empty() { READ_PREFIX } else { WROTE_PREFIX }, &reply].concat()
+        prefix.map_or_else(<[u8]>::to_vec, |prefix| [prefix, &reply].concat())
     }
 
-    /// Runs commands at the time `wall`, after the records `earlier`, and rolls both back.
+    /// Adds a change to an attempt's writes. Returns the prefix of the answer, or a whole error.
+    fn keep(
+        &mut self,
+        context: &Context,
+        slot_index: usize,
+        id: AttemptId,
+        change: TentativeChange,
+    ) -> Result<&'static [u8], &'static [u8]> {
+        let records = change.records.ok_or(TOO_MANY_WRITES_ERROR)?;
+        let bytes_max = match context.memory.node_bytes_max {
+            0 => SHARD_RECORD_BYTES_MAX,
+            limit => limit.clamp(2 * RECORD_BYTES_MAX, SHARD_RECORD_BYTES_MAX),
+        };
+        if self.participants.record_bytes + records.len() > bytes_max {
+            return Err(SHARD_FULL_ERROR);
+        }
+        self.participants.record_bytes += records.len();
+        let holder = self.locks_mut(slot_index).holder(id).ok_or(LOST)?;
+        if holder.writes.records.len() + records.len() > RECORD_BYTES_MAX {
+            return Err(TOO_MANY_WRITES_ERROR);
+        }
+        holder.events.get_or_insert_default().extend(change.events);
+        holder.writes.records.extend_from_slice(&records);
+        Ok(if records.is_empty() { READ_PREFIX } else { WROTE_PREFIX })
+    }
+
+    /// Runs commands after the attempt's earlier writes, and leaves the slot's tables as they were.
     fn run_tentatively(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
-        (database, wall, earlier): (Database, UnixMillis, &[u8]),
-        Commands { kind, format, body }: Commands<'_>,
+        database: Database,
+        (run, footprint): (&Run<'_>, &Footprint<'_>),
         reply: &mut Vec<u8>,
     ) -> Option<TentativeChange> {
-        let slot = self.slot_at(slot_index);
-        let LocalSlot { table, group, .. } = &mut self.local_slots[slot_index];
-        let (version, changes) = (group.as_ref()?.next_version(), Some(&mut self.scratch.changes));
-        let Context { hasher, memory, counters, .. } = &mut env.context;
+        let (slot, Commands { kind, format, body }) = (self.slot_at(slot_index), run.commands);
+        let LocalSlot { table, group, transition_state, .. } = &mut self.local_slots[slot_index];
+        let Context { hasher, memory, counters, now, .. } = &mut env.context;
+        let mut no_locks = LockHolder::new(run.id, now.wall, now.moment);
+        let holder = transition_state.as_mut().and_then(|it| it.locks.holder(run.id));
+        let LockHolder { writes, wall, .. } = holder.unwrap_or(&mut no_locks);
+        let version = group.as_ref()?.next_version();
+        let view = View { hasher: *hasher, wall: *wall, version, database, memory };
         let mut execution = Execution {
             slot,
             body,
@@ -185,14 +210,72 @@ impl Slots {
             argument_spans: &mut Vec::new(),
             scripts: &mut self.scripts,
         };
-        table.modify_and_update_totals(&mut counters.entry_and_byte_totals, slot, |table| {
-            let mut keyspace = Keyspace::new(table, *hasher, wall, version, changes)
-                .with_value_bytes_max(memory.value_bytes_max)
-                .with_policy(memory.policy)
-                .with_lookups(Some(&mut counters.key_hits_and_misses));
-            keyspace.select(database);
-            let run = |it: &mut Keyspace<'_>| execution.run(kind, it, &mut format.writer(reply));
-            keyspace.run_tentatively(earlier, run).ok()
-        })
+        let mut execute =
+            |it: &mut Keyspace<'_>| execution.run(kind, it, &mut format.writer(reply));
+        let (changes, lookups) =
+            (Some(&mut self.scratch.changes), Some(&mut counters.key_hits_and_misses));
+        let keys = keys_of_one_database(run, footprint);
+        if keys.is_some_and(|keys| writes.has_copies_of(database, keys)) {
+            let mut copies = view.open(&mut writes.copies, changes, lookups);
+            execute(&mut copies);
+            return Some(copies.take_change());
+        }
+        writes.drop_copies_in(footprint);
+        let (earlier, mut dumps) = (writes.records_for(footprint), Vec::new());
+        self.held_requests.budget.spend(earlier.len());
+        let to_copy = keys.and_then(|keys| Some((keys, writes.count_reapplied(earlier.len())?)));
+        let run_and_dump = |keyspace: &mut Keyspace<'_>| {
+            execute(keyspace);
+            let (keys, bytes_max) = to_copy.unwrap_or_default();
+            let dump =
+                |key| Some((key, keyspace.dump(keyspace.key(key), bytes_max / keys.len())?.0));
+            dumps.extend(keys.iter().copied().map_while(dump));
+        };
+        let change =
+            table.modify_and_update_totals(&mut counters.entry_and_byte_totals, slot, |table| {
+                view.open(table, changes, lookups).run_tentatively(&earlier, run_and_dump)
+            });
+        for (key, dump) in dumps {
+            let mut copies = view.open(&mut writes.copies, None, None);
+            copies.restore(copies.key(key), &dump).ok()?;
+            writes.on_copied(database, key);
+        }
+        change.ok()
     }
+}
+
+/// How an attempt's commands see tables.
+struct View<'a> {
+    hasher: KeyHasher,
+    wall: UnixMillis,
+    version: Version,
+    database: Database,
+    memory: &'a MemoryLimit,
+}
+
+impl View<'_> {
+    fn open<'k>(
+        &self,
+        tables: &'k mut Tables,
+        changes: Option<&'k mut Changes>,
+        lookups: Option<&'k mut Lookups>,
+    ) -> Keyspace<'k> {
+        tables.select(self.database);
+        Keyspace::new(tables, self.hasher, self.wall, self.version, changes)
+            .with_value_bytes_max(self.memory.value_bytes_max)
+            .with_policy(self.memory.policy)
+            .with_lookups(lookups)
+    }
+}
+
+/// The keys of a step that can run on copies: it keeps its writes, and uses only one database.
+fn keys_of_one_database<'f, 'a>(
+    run: &Run<'_>,
+    footprint: &'f Footprint<'a>,
+) -> Option<&'f [&'a [u8]]> {
+    let (Commands { kind, body, .. }, Footprint::Keys(keys)) = (run.commands, footprint) else {
+        return None;
+    };
+    let is_plain = run.mode == RunMode::Keep && run.number > 0 && !may_change_database(kind, body);
+    is_plain.then_some(keys)
 }

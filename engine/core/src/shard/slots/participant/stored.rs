@@ -1,5 +1,5 @@
-//! Intents and decisions, as entries of the system database. They are replicated, logged and migrated
-//! like any entry, so each leader of the slot finds them.
+//! Intents and decisions, as entries of the system database. They are replicated, logged and
+//! migrated like any entry, so each leader of the slot finds them.
 //!
 //! | key | value |
 //! |---|---|
@@ -65,7 +65,7 @@ fn load(locks: &mut Locks, Entry { key, value, .. }: Entry<'_>, context: &Contex
     }
     let (id, (decision_slot, records)) = (id_after(INTENT_PREFIX)?, value.split_first_chunk()?);
     let mut holder = LockHolder::new(id, context.now.wall, Default::default());
-    (holder.decision_slot, holder.records, holder.events) =
+    (holder.decision_slot, holder.writes.records, holder.events) =
         (Some(slot(decision_slot)?), records.to_vec(), None);
     holder.lock_written_keys();
     locks.holders.push(holder);

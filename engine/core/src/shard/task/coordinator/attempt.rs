@@ -19,13 +19,19 @@ use crate::shard::task::step::{
 /// The time between two renewals of the locks of a long attempt.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
+/// An attempt lets the shard serve other clients after this many rounds. The shard answers steps
+/// for its own slots within the turn.
+const ROUNDS_PER_TURN: usize = 64;
+
 /// Why an attempt has ended without a known commit.
 #[derive(Debug)]
 pub(super) enum Failure {
     /// Other attempts hold locks in these slots.
     Conflict(Vec<Slot>),
-    /// A slot has lost the locks, or could not be reached.
+    /// A slot has lost the locks.
     Lost,
+    /// A slot's leader has not answered.
+    Unreachable,
     /// Another attempt would fail too. The client gets this reply.
     Refused(Vec<u8>),
     /// The attempt may have committed. The client gets this reply.
@@ -35,8 +41,11 @@ pub(super) enum Failure {
 impl Failure {
     /// The failure for an answer that is not the expected one, to a step that has changed nothing.
     fn of(answer: Vec<u8>) -> Self {
-        let is_unreachable = ReplyErrorKind::of(&answer) == Some(ReplyErrorKind::ClusterDown);
-        if answer == LOST || is_unreachable { Self::Lost } else { Self::Refused(answer) }
+        match ReplyErrorKind::of(&answer) {
+            Some(ReplyErrorKind::ClusterDown) => Self::Unreachable,
+            None if answer == LOST => Self::Lost,
+            _ => Self::Refused(answer),
+        }
     }
 }
 
@@ -53,6 +62,7 @@ pub(super) struct Attempt<'a> {
     id: AttemptId,
     participants: BTreeMap<Slot, Participant>,
     renewed_at: Moment,
+    round_count: usize,
     /// Its next commands run even if memory is full.
     pub(super) ignores_memory: bool,
 }
@@ -60,7 +70,7 @@ pub(super) struct Attempt<'a> {
 impl<'a> Attempt<'a> {
     pub(super) fn new(io: &'a Io, id: AttemptId) -> Self {
         let (participants, renewed_at) = (BTreeMap::new(), io.now().moment);
-        Self { io, id, participants, renewed_at, ignores_memory: false }
+        Self { io, id, participants, renewed_at, round_count: 0, ignores_memory: false }
     }
 
     /// Locks whole slots, before any other step. Attempts wait only here, and in ascending order of
@@ -81,6 +91,10 @@ impl<'a> Attempt<'a> {
         mode: RunMode,
         format: ReplyFormat,
     ) -> Result<Vec<Vec<u8>>, Failure> {
+        self.round_count += 1;
+        if self.round_count.is_multiple_of(ROUNDS_PER_TURN) {
+            self.io.yield_turn().await;
+        }
         self.renew_locks_if_due().await?;
         let (slots, mut steps) = (Vec::from_iter(requests.iter().map(|it| it.slot)), Vec::new());
         for SlotRequest { slot, database, kind, body, .. } in requests {
@@ -122,8 +136,9 @@ impl<'a> Attempt<'a> {
     }
 
     /// Commits the writes. The lowest slot with writes holds the decision; the other slots with
-    /// writes are prepared first, and those without are validated.
-    pub(super) async fn commit(&mut self) -> Result<(), Failure> {
+    /// writes are prepared first, and those without are validated. Unless it `awaits_apply`, the
+    /// prepared slots apply their writes after this has returned.
+    pub(super) async fn commit(&mut self, awaits_apply: bool) -> Result<(), Failure> {
         let id = self.id;
         let written = self.participants.iter().filter(|(_, participant)| participant.has_writes);
         let mut prepared: Vec<Slot> = written.map(|(slot, _)| *slot).collect();
@@ -147,7 +162,9 @@ impl<'a> Attempt<'a> {
         let commit = Step::Commit { id, step_count, prepared: prepared.clone() };
         let answer = self.io.send(commit.to(slot, Database::FIRST)).await;
         if answer == DONE {
-            if !prepared.is_empty() {
+            if !prepared.is_empty() && awaits_apply {
+                resolution::apply_and_forget(self.io, id, slot, &prepared).await;
+            } else if !prepared.is_empty() {
                 self.io.spawn(resolution::complete(id, slot, prepared));
             }
             Ok(())

@@ -1,7 +1,7 @@
 //! Runs one command or script of a transaction, as commands on single slots.
 //!
-//! As in Redis, a command that replies with an error has changed nothing. So each plan makes all its
-//! checks before its first write.
+//! As in Redis, a command that replies with an error has changed nothing. So each plan makes all
+//! its checks before its first write.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,8 +30,8 @@ use crate::shard::task::{CrossSlot, Split, Sweep, Task};
 const SCRIPT_DURATION_MAX: Duration = Duration::from_secs(60);
 const SCRIPT_DURATION_ERROR: &str = "LIMIT Script aborted: with keys in several slots it may take \
     at most 60 s. Nothing was changed.";
-/// A script lets the shard serve other clients after this many calls.
-const SCRIPT_CALLS_PER_TURN: usize = 128;
+/// SCRIPT KILL spares younger scripts, of which any number may be suspended.
+const KILLABLE_AFTER: Duration = Duration::from_secs(1);
 
 /// A reply, which may be an error; or the end of the attempt.
 type Outcome = Result<Vec<u8>, Failure>;
@@ -56,26 +56,35 @@ impl Call<'_, '_> {
                 Ok(script) => script,
                 Err(text) => return Ok(error_reply(&text)),
             };
+        let outcome = self.continue_script(&mut script, messages).await;
+        script.recycle();
+        self.attempt.ignores_memory = false;
+        outcome
+    }
+
+    async fn continue_script(
+        &mut self,
+        script: &mut CrossSlotScript,
+        messages: &mut Vec<Message>,
+    ) -> Outcome {
+        let coordinator = self.coordinator;
         let io = self.attempt.io;
         io.drop_answers();
         let (started_at, mut reply) = (io.now().moment, None::<Vec<u8>>);
-        for count in 1.. {
+        loop {
             let ScriptCall { command, args, database, resp3, ignores_memory } =
                 match script.resume(reply.as_deref(), io.now().wall) {
                     ScriptProgress::Called(call) => call,
                     ScriptProgress::Aborted(error) => return Err(Failure::Refused(error)),
                     ScriptProgress::Finished(reply, published) => {
-                        script.recycle();
-                        self.attempt.ignores_memory = false;
                         messages.extend(published);
                         return Ok(reply);
                     }
                 };
-            if count % SCRIPT_CALLS_PER_TURN == 0 {
-                io.yield_turn().await;
-            }
-            if io.now().moment.since(started_at) > SCRIPT_DURATION_MAX {
-                break;
+            match io.now().moment.since(started_at) {
+                duration if duration > SCRIPT_DURATION_MAX => break,
+                duration if duration > KILLABLE_AFTER => script.allow_kill(),
+                _ => {}
             }
             let (args, format) = (args.args(), ReplyFormat { resp3, is_for_script: true });
             let attempt = &mut *self.attempt;
@@ -151,7 +160,7 @@ impl Call<'_, '_> {
         if !replaces && self.run_commands([&[b"EXISTS", to]]).await?[0] == b":1\r\n" {
             return Ok(b":0\r\n".into());
         }
-        self.run_all(vec![
+        self.write_all(vec![
             self.internal(&[b"VALUE.MOVE", from, b"", b"rename_from"]),
             self.internal(&[b"VALUE.MOVE", to, &dump, b"rename_to"]),
         ])
@@ -172,7 +181,7 @@ impl Call<'_, '_> {
         {
             return Ok(b":0\r\n".into());
         }
-        self.run_all(vec![self.internal(&[b"VALUE.PUT", to, &dump, b"copy_to"])]).await?;
+        self.write_all(vec![self.internal(&[b"VALUE.PUT", to, &dump, b"copy_to"])]).await?;
         Ok(b":1\r\n".into())
     }
 
@@ -196,7 +205,8 @@ impl Call<'_, '_> {
         if is_error(&length) {
             return Ok(length);
         }
-        self.run_commands([&[push, to, element], &[pop, from]]).await?;
+        self.write_all(vec![self.command(&[push, to, element]), self.command(&[pop, from])])
+            .await?;
         Ok(found)
     }
 
@@ -209,7 +219,11 @@ impl Call<'_, '_> {
             return Ok(size);
         }
         if is_member == b":1\r\n" {
-            self.run_commands([&[b"SREM", from, member], &[b"SADD", to, member]]).await?;
+            self.write_all(vec![
+                self.command(&[b"SREM", from, member]),
+                self.command(&[b"SADD", to, member]),
+            ])
+            .await?;
         }
         Ok(is_member)
     }
@@ -243,8 +257,9 @@ impl Call<'_, '_> {
         };
         let mode = if command.is_write() { RunMode::DryRun } else { RunMode::Keep };
         let mut answers = self.attempt.run(requests(self), mode, format).await?;
-        if let Some(at) = answers.iter().position(|answer| is_error(answer)) {
-            return Ok(answers.swap_remove(at));
+        let errors = by_slot.values().zip(&answers).filter(|(_, answer)| is_error(answer));
+        if let Some((_, error)) = errors.min_by_key(|(keys, _)| keys[0]) {
+            return Ok(error.clone());
         }
         if mode == RunMode::DryRun {
             answers = self.run_all(requests(self)).await?;
@@ -282,7 +297,7 @@ impl Call<'_, '_> {
         let reply = self.run_on(&mut copies);
         if let Some((key, event)) = destination.filter(|_| !is_error(&reply)) {
             let dump = copies.dump(key).ok_or_else(too_large)?;
-            self.run_all(vec![self.internal(&[b"VALUE.PUT", key, &dump, event])]).await?;
+            self.write_all(vec![self.internal(&[b"VALUE.PUT", key, &dump, event])]).await?;
         }
         Ok(reply)
     }
@@ -347,14 +362,24 @@ impl Call<'_, '_> {
         &mut self,
         commands: [&[&[u8]]; N],
     ) -> Result<[Vec<u8>; N], Failure> {
-        let requests = commands
-            .map(|words| SlotRequest { kind: RequestKind::Command, ..self.internal(words) });
+        let requests = commands.map(|words| self.command(words));
         let mut replies = self.run_all(requests.into()).await?.into_iter();
         Ok(std::array::from_fn(|_| replies.next().unwrap_or_default()))
     }
 
     async fn run_all(&mut self, requests: Vec<SlotRequest<'_>>) -> Result<Vec<Vec<u8>>, Failure> {
         self.attempt.run(requests, RunMode::Keep, self.format).await
+    }
+
+    /// Runs writes that the earlier checks have allowed. Should one fail, the attempt fails.
+    async fn write_all(&mut self, requests: Vec<SlotRequest<'_>>) -> Result<(), Failure> {
+        let error = self.run_all(requests).await?.into_iter().find(|reply| is_error(reply));
+        error.map_or(Ok(()), |error| Err(Failure::Refused(error)))
+    }
+
+    /// The request for a command whose first argument is its only key.
+    fn command(&self, words: &[&[u8]]) -> SlotRequest<'static> {
+        SlotRequest { kind: RequestKind::Command, ..self.internal(words) }
     }
 
     /// The request for an internal command whose first argument is its only key.

@@ -46,7 +46,12 @@ pub(super) fn complete(id: AttemptId, decision_slot: Slot, prepared: Vec<Slot>) 
     })
 }
 
-async fn apply_and_forget(io: &Io, id: AttemptId, decision_slot: Slot, prepared: &[Slot]) {
+pub(super) async fn apply_and_forget(
+    io: &Io,
+    id: AttemptId,
+    decision_slot: Slot,
+    prepared: &[Slot],
+) {
     let requests = prepared.iter().map(|slot| Step::Apply(id).to(*slot, Database::FIRST)).collect();
     if io.send_all(requests).await.iter().all(|answer| answer == DONE) {
         send(io, Step::Forget(id), decision_slot).await;

@@ -1,0 +1,81 @@
+//! The writes of one attempt in one slot. The slot's tables never hold them before the commit.
+//!
+//! A command has to see the attempt's earlier writes to its keys, so their records are applied again
+//! for it. That costs quadratic time if a script writes one key many times. So once it has cost more
+//! than copying the key would, the attempt works on a copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use piccolo_command::footprint::Footprint;
+use piccolo_schema::database::Database;
+use piccolo_store::Tables;
+use piccolo_store::record::{self, Record};
+
+/// No key is copied before this many bytes of records were applied again.
+const REAPPLIED_BYTES_MIN: usize = 4 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct PendingWrites {
+    pub(crate) records: Vec<u8>,
+    /// Where the records of each key are, among the first `indexed_bytes`.
+    ranges_by_key: BTreeMap<Vec<u8>, Vec<Range<usize>>>,
+    indexed_bytes: usize,
+    /// A record renames or clears, and so concerns more than one key.
+    has_record_of_several_keys: bool,
+    /// The current values of `copied_keys`.
+    pub(crate) copies: Tables,
+    copied_keys: BTreeMap<Vec<u8>, Database>,
+    reapplied_bytes: usize,
+}
+
+impl PendingWrites {
+    /// The records that commands with this footprint have to see.
+    pub(crate) fn records_for(&mut self, footprint: &Footprint<'_>) -> Vec<u8> {
+        self.index_new_records();
+        let (Footprint::Keys(keys), false) = (footprint, self.has_record_of_several_keys) else {
+            return self.records.clone();
+        };
+        let keys: BTreeSet<&[u8]> = keys.iter().copied().collect();
+        let ranges = keys.into_iter().filter_map(|key| self.ranges_by_key.get(key)).flatten();
+        ranges.flat_map(|range| &self.records[range.clone()]).copied().collect()
+    }
+
+    fn index_new_records(&mut self) {
+        let mut rest = &self.records[self.indexed_bytes..];
+        while let Ok(Some((_, record))) = record::take_next(&mut rest) {
+            let range = self.indexed_bytes..self.records.len() - rest.len();
+            self.indexed_bytes = range.end;
+            match record.key().filter(|_| !matches!(record, Record::Rename(_))) {
+                Some(key) => self.ranges_by_key.entry(key.to_vec()).or_default().push(range),
+                None => self.has_record_of_several_keys = true,
+            }
+        }
+    }
+
+    /// Counts records that are applied again. Each time their total doubles, returns that total: the
+    /// size up to which a key is worth copying now.
+    pub(crate) fn count_reapplied(&mut self, bytes: usize) -> Option<usize> {
+        let before = self.reapplied_bytes.max(REAPPLIED_BYTES_MIN);
+        self.reapplied_bytes += bytes;
+        (self.reapplied_bytes.checked_ilog2() > before.checked_ilog2())
+            .then_some(self.reapplied_bytes)
+    }
+
+    pub(crate) fn has_copies_of(&self, database: Database, keys: &[&[u8]]) -> bool {
+        keys.iter().all(|key| self.copied_keys.get(*key) == Some(&database))
+    }
+
+    /// Call once `copies` has the current value of a key.
+    pub(crate) fn on_copied(&mut self, database: Database, key: &[u8]) {
+        self.copied_keys.insert(key.to_vec(), database);
+    }
+
+    /// Drops the copies that commands with this footprint may make stale.
+    pub(crate) fn drop_copies_in(&mut self, footprint: &Footprint<'_>) {
+        match footprint {
+            Footprint::Keys(keys) => keys.iter().for_each(|key| _ = self.copied_keys.remove(*key)),
+            Footprint::WholeSlot => self.copied_keys.clear(),
+        }
+    }
+}
