@@ -198,6 +198,9 @@ stage_upgrade() {
     export PICCOLO_RELEASED PICCOLO_RELEASED_VERSION=${release%:*}
     run_test system --ignored --nocapture --test-threads=1 upgrade::
     pytest tests/rest -k released
+    [ "$PICCOLO_RELEASED_VERSION" != 0.2.0 ] ||
+      python3 -m tests.load.transactions --released "$PICCOLO_RELEASED" \
+        --kills 0 --outages 0 --joins 0
   done
 }
 
@@ -247,6 +250,12 @@ stage_full_cache() { python3 -m tests.load.full_cache; }
 
 stage leader-kills full nodes "100 leaders of queues killed under BRPOP load"
 stage_leader_kills() { python3 -m tests.load.leader_kills; }
+
+stage transactions full nodes "transactions across slots through 100 kills, 50 outages and joins"
+stage_transactions() {
+  python3 -m tests.load.transactions --sync always
+  python3 -m tests.load.transactions --sync everysec
+}
 
 stage sentinel-jobs full nodes "job queues with Sentinel addresses while their node is killed"
 stage_sentinel_jobs() { python3 -m tests.load.sentinel_jobs; }

@@ -73,6 +73,9 @@ BENCHMARKS = {
     "blocked": Benchmark(
         "memory and CPU of 10,000 blocked clients", python("bench.blocked"), (NODE, REDIS_SERVER)
     ),
+    "transactions": Benchmark(
+        "CPU and latency of MULTI across slots", python("bench.transactions"), (NODE, REDIS_SERVER)
+    ),
     "crowds": Benchmark(
         "latency beside idle and greedy clients", python("load.crowds"), (NODE, "prlimit")
     ),
