@@ -117,7 +117,9 @@ pub(crate) fn get_values(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &m
         return reply.null();
     };
     reply.array(dumps.len());
-    dumps.iter().for_each(|dump| reply.bulk(dump));
+    for dump in &dumps {
+        reply.bulk(dump);
+    }
 }
 
 /// `VALUE.PUT key dump event`: replaces the key's value, and reports the event of that name.

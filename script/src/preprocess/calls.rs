@@ -45,10 +45,12 @@ pub fn declared_key_calls(mut text: &[u8]) -> Option<Vec<DeclaredKeyCall<'_>>> {
                 calls.push(DeclaredKeyCall { command, has_declared_key, has_other_arguments });
                 after
             }
-            [b"redis", b".", b"call" | b"pcall", ..] => return None,
-            [b"redis", b".", after @ ..] => after,
-            [b"KEYS", b"[", _, b"]", b"=", ..] => return None,
-            [b"#", b"KEYS", after @ ..] | [b"KEYS", b"[", after @ ..] => after,
+            [b"redis", b".", b"call" | b"pcall", ..] | [b"KEYS", b"[", _, b"]", b"=", ..] => {
+                return None;
+            }
+            [b"redis", b".", after @ ..]
+            | [b"#", b"KEYS", after @ ..]
+            | [b"KEYS", b"[", after @ ..] => after,
             [b"redis" | b"KEYS" | b"loadstring" | b"load" | b"_G", ..] => return None,
             [b"local", name, b"=", b"KEYS", b"[", _, b"]", after @ ..]
                 if after.first().is_none_or(|next| ends_statement(next)) =>

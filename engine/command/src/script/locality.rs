@@ -1,5 +1,5 @@
-//! Remembers which scripts keep to the slot of their declared keys. The commands after such a script
-//! need not wait for it, since it never has to start again as a transaction.
+//! Remembers which scripts keep to the slot of their declared keys. The commands after such a
+//! script need not wait for it, since it never has to start again as a transaction.
 
 use std::collections::BTreeMap;
 

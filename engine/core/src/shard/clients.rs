@@ -271,7 +271,9 @@ impl Clients {
 
     /// Starts a task for each intent or decision that has waited too long for its coordinator.
     pub(crate) fn resolve_transactions(&mut self, unresolved: Vec<Unresolved>) {
-        unresolved.into_iter().for_each(|it| self.connections.task_queue.spawn(it.resolve(), None));
+        for it in unresolved {
+            self.connections.task_queue.spawn(it.resolve(), None);
+        }
     }
 
     /// Starts the fetches of long replies that are due.

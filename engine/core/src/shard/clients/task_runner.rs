@@ -136,7 +136,9 @@ impl TaskRunner {
         {
             connection.partial_result_bytes = 0;
         }
-        spawned.into_iter().for_each(|coroutine| connections.task_queue.spawn(coroutine, None));
+        for coroutine in spawned {
+            connections.task_queue.spawn(coroutine, None);
+        }
         if needs_next_turn {
             self.tasks_for_next_turn.push((connection_id, reply_seq, None));
         }

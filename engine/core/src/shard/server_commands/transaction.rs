@@ -137,7 +137,9 @@ impl ServerCommandCall<'_> {
                 .enumerate()
                 .filter_map(|(at, it)| Some((at, info_task(it)?)))
                 .collect();
-            local.iter().for_each(|(position, _)| _ = info.remove(position));
+            for (position, _) in &local {
+                _ = info.remove(position);
+            }
             let mut coroutine = transactions::coordinator(
                 &self.clients.connections,
                 self.slots,

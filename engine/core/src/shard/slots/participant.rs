@@ -108,6 +108,8 @@ impl Slots {
         const IS_LOST: (&[u8], Durability) = (LOST, Durability::None);
         let now = env.context.now.moment;
         match step {
+            // Each of its queued steps would block the slot until the next tick.
+            Step::Lock(id) if is_coordinator_gone(env, id) => IS_LOST,
             Step::Lock(id) => (self.lock_whole_slot(env, slot_index, id), Durability::None),
             Step::Renew(id) => self.locks_mut(slot_index).holder(id).map_or(IS_LOST, |holder| {
                 holder.active_at = now;
@@ -139,9 +141,10 @@ impl Slots {
                 (DONE, Durability::Synced)
             }
             Step::Abort(id) => {
+                self.cancel_lock_wait(env, slot_index, id);
                 if self.unlock(slot_index, id).is_some_and(|it| it.decision_slot.is_some()) {
                     self.mutate_and_replicate(env, slot_index, |it, _| {
-                        stored::remove_intent(it, id)
+                        stored::remove_intent(it, id);
                     });
                 }
                 (DONE, Durability::None)
@@ -276,10 +279,9 @@ impl Slots {
                         *active_at = now;
                         unresolved.push(Unresolved::Intent { id, slot, decision_slot });
                     }
-                    Some(_) => {}
                     None if idle_time >= IDLE_LOCK_TIMEOUT => abandoned.push(id),
-                    None if env.peers.liveness.is_silent(id.node()) => abandoned.push(id),
-                    None => {}
+                    None if is_coordinator_gone(env, id) => abandoned.push(id),
+                    _ => {}
                 }
             }
             for Decision { id, prepared, active_at } in &mut locks.decisions {
@@ -298,4 +300,10 @@ impl Slots {
         env.context.own_shared_counters().transactions.locked_slots.set(locked_count);
         unresolved
     }
+}
+
+/// Whether the node that coordinates an attempt has left, has stopped, or is silent.
+fn is_coordinator_gone(env: &ShardEnv, id: AttemptId) -> bool {
+    let node = id.node();
+    node != env.context.me && (!env.peers.contains(node) || env.peers.liveness.is_silent(node))
 }

@@ -145,7 +145,9 @@ impl Coordinator {
             }
             write_reply(self.resp3, |reply| {
                 reply.array(replies.len());
-                replies.into_values().for_each(|one| reply.raw(&one));
+                for one in replies.into_values() {
+                    reply.raw(&one);
+                }
             })
         })
     }

@@ -342,8 +342,8 @@ pub(super) fn unit_request<'a>(
     for WatchedKey { key, database, version } in watched {
         add(*database, &encode_command(&[b"EXPECT", key, version.packed().to_string().as_bytes()]));
     }
-    commands.clone().for_each(|queued| add(queued.database, &queued.encoded_resp));
     let (kind, is_write) = (RequestKind::Unit, commands.clone().any(|it| it.command.is_write()));
+    commands.for_each(|queued| add(queued.database, &queued.encoded_resp));
     SlotRequest { task_part_id: 0, slot, database, kind, is_write, body: body.into() }
 }
 

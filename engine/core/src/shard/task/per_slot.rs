@@ -20,7 +20,9 @@ impl<'a> PerSlot<'a> {
     /// Each command must have a slot.
     pub(crate) fn new(watched: &'a [WatchedKey], commands: &'a [&'a QueuedCommand]) -> Self {
         let mut parts = BTreeMap::<Slot, (Vec<_>, Vec<_>)>::new();
-        watched.iter().for_each(|key| parts.entry(key.slot()).or_default().0.push(key));
+        for key in watched {
+            parts.entry(key.slot()).or_default().0.push(key);
+        }
         for (at, queued) in commands.iter().enumerate() {
             parts.entry(queued.slot.unwrap_or_default()).or_default().1.push(at);
         }

@@ -135,6 +135,13 @@ impl Cluster {
         self.shard(node).control(Control::Members(Arc::new(members)));
     }
 
+    /// Tells `node` that `peer` has left.
+    pub(super) fn remove_peer(&mut self, node: NodeId, peer: NodeId) {
+        let mut members = Members::clone(&self.shard(node).env.context.members);
+        members.peers.retain(|it| it.id != peer);
+        self.shard(node).control(Control::Members(Arc::new(members)));
+    }
+
     /// Creates a slot with `node` as its only voter.
     pub(super) fn create_slot(&mut self, node: NodeId, slot: Slot) {
         let shard = self.shard(node);

@@ -20,7 +20,9 @@ const OTHER_KEYS: [&str; 2] = ["b", "a"];
 fn cluster() -> Cluster {
     let mut cluster = Cluster::new();
     assert!(OTHER_KEYS.map(|key| slot_of(key.as_bytes()) < slot_of(b"k")) == [true, false]);
-    OTHER_KEYS.iter().for_each(|key| cluster.create_slot(C, slot_of(key.as_bytes())));
+    for key in &OTHER_KEYS {
+        cluster.create_slot(C, slot_of(key.as_bytes()));
+    }
     cluster.run();
     cluster
 }
@@ -96,10 +98,14 @@ fn a_transaction_is_atomic_if_its_client_disconnects_at_any_step() {
 fn the_slots_finish_a_transaction_whose_coordinator_stalls_at_any_step() {
     with_a_fault_at_every_step(B, |cluster, _| {
         let pipes = [requests(B, C), replies(C, B), replies(A, B)];
-        pipes.into_iter().for_each(|pipe| cluster.pause(pipe));
+        for pipe in pipes {
+            cluster.pause(pipe);
+        }
         (0..80).for_each(|_| cluster.wait(TICK));
         assert!(cluster.shard(C).slots.local_slots.iter().all(|slot| slot.locks().is_none()));
-        pipes.into_iter().for_each(|pipe| cluster.resume(pipe));
+        for pipe in pipes {
+            cluster.resume(pipe);
+        }
     });
 }
 
@@ -151,4 +157,19 @@ fn a_locked_key_does_not_expire_under_its_transaction() {
         let length = read(&mut cluster, client)[3..5].to_owned();
         assert_eq!(call_at(&mut cluster, A, "LLEN k"), length, "{rounds} rounds");
     }
+}
+
+#[test]
+fn the_waiting_transactions_of_a_node_that_has_left_lock_nothing() {
+    let mut cluster = cluster();
+    cluster.pause(replies(C, A));
+    begin_increments(&mut cluster, A, "a", ROUNDS);
+    for _ in 0..5 {
+        begin_increments(&mut cluster, B, "a", ROUNDS);
+    }
+    cluster.pause(replies(C, B));
+    cluster.remove_peer(C, B);
+    cluster.resume(replies(C, A));
+    let reader = cluster.client(C);
+    assert_eq!(call(&mut cluster, reader, "GET a"), "$1 1");
 }

@@ -60,7 +60,7 @@ pub(crate) fn exec_needs_coordinator(
     for queued in queue.iter().filter(|queued| queued.precomputed_reply.is_empty()) {
         let slot = only_slot(queued);
         match queued.command.place {
-            Place::Session(_) | Place::Container(_) | Place::Texts(_) => continue,
+            Place::Session(_) | Place::Container(_) | Place::Texts(_) => {}
             Place::Script(_) if slot.is_none() || may_leave_slot(queued) => return true,
             _ if slot.is_none() && queued.command.cross_slot().is_some() => return true,
             _ => slots.push(slot),
@@ -79,7 +79,9 @@ pub(crate) fn exec_on_fast_path(
     resp3: bool,
 ) -> Option<Vec<u8>> {
     let mut replies = vec![None; queue.len()];
-    known.iter().for_each(|(position, reply)| replies[*position] = Some(&reply[..]));
+    for (position, reply) in known {
+        replies[*position] = Some(&reply[..]);
+    }
     let commands: Vec<_> =
         queue.iter().zip(&replies).filter(|(_, it)| it.is_none()).map(|(it, _)| it).collect();
     let is_local = |queued: &&QueuedCommand| {
@@ -104,7 +106,9 @@ pub(crate) fn exec_on_fast_path(
     let mut bytes = Vec::new();
     let mut reply = Reply::new(&mut bytes, resp3);
     reply.array(replies.len());
-    replies.iter().for_each(|it| reply.raw(it.or_else(|| executed.next()).unwrap_or_default()));
+    for it in &replies {
+        reply.raw(it.or_else(|| executed.next()).unwrap_or_default());
+    }
     increment(&env.context.own_shared_counters().transactions.committed);
     Some(bytes)
 }

@@ -1,8 +1,8 @@
 //! The writes of one attempt in one slot. The slot's tables never hold them before the commit.
 //!
-//! A command has to see the attempt's earlier writes to its keys, so their records are applied again
-//! for it. That costs quadratic time if a script writes one key many times. So once it has cost more
-//! than copying the key would, the attempt works on a copy.
+//! A command has to see the attempt's earlier writes to its keys, so their records are applied
+//! again for it. That costs quadratic time if a script writes one key many times. So once it has
+//! cost more than copying the key would, the attempt works on a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -53,8 +53,8 @@ impl PendingWrites {
         }
     }
 
-    /// Counts records that are applied again. Each time their total doubles, returns that total: the
-    /// size up to which a key is worth copying now.
+    /// Counts records that are applied again. Each time their total doubles, returns that total:
+    /// the size up to which a key is worth copying now.
     pub(crate) fn count_reapplied(&mut self, bytes: usize) -> Option<usize> {
         let before = self.reapplied_bytes.max(REAPPLIED_BYTES_MIN);
         self.reapplied_bytes += bytes;

@@ -14,7 +14,7 @@ use crate::shard::mesh::work::SlotWorkRequest;
 use crate::shard::slots::Slots;
 use crate::shard::slots::local_slot::LocalSlot;
 use crate::shard::slots::local_slot::locks::Locks;
-use crate::shard::task::step::{Run, RunMode, Step};
+use crate::shard::task::step::{AttemptId, LOST, Run, RunMode, Step};
 
 /// How long before its deadline a request that waits for a lock is refused.
 const REFUSAL_MARGIN: Duration = Duration::from_millis(200);
@@ -80,6 +80,25 @@ impl Slots {
         });
         let refused = is_refused.then(|| local_slot.take_held_request()).flatten();
         refused.map(|held| env.refuse(held.requester, ClusterError::Locked(slot))).is_some()
+    }
+
+    /// Refuses the held `Lock` steps of an attempt that has ended. Nobody would release their
+    /// locks.
+    pub(super) fn cancel_lock_wait(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        id: AttemptId,
+    ) {
+        let local_slot = &mut self.local_slots[slot_index];
+        let is_own = |work: SlotWorkRequest<'_>| {
+            Step::is_step(work.head.kind, work.body)
+                && Step::decode(work.body) == Some(Step::Lock(id))
+        };
+        let find = |local_slot: &LocalSlot| local_slot.held_requests().position(is_own);
+        while let Some(held) = find(local_slot).and_then(|at| local_slot.take_held_request_at(at)) {
+            env.reply(held.requester, LOST);
+        }
     }
 
     /// Executes the first held step that may overtake the others. Returns false if there is none.

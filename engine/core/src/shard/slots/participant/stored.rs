@@ -10,6 +10,7 @@
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{Entry, KeyHasher, Tables, record};
 
@@ -60,11 +61,11 @@ fn load(locks: &mut Locks, Entry { key, value, .. }: Entry<'_>, context: &Contex
     let slot = |number: &[u8; 2]| Slot::new(u16::from_le_bytes(*number));
     if let Some(id) = id_after(DECISION_PREFIX) {
         let prepared = value.as_chunks().0.iter().filter_map(slot).collect();
-        locks.decisions.push(Decision { id, prepared, active_at: Default::default() });
+        locks.decisions.push(Decision { id, prepared, active_at: Moment::default() });
         return Some(());
     }
     let (id, (decision_slot, records)) = (id_after(INTENT_PREFIX)?, value.split_first_chunk()?);
-    let mut holder = LockHolder::new(id, context.now.wall, Default::default());
+    let mut holder = LockHolder::new(id, context.now.wall, Moment::default());
     (holder.decision_slot, holder.writes.records, holder.events) =
         (Some(slot(decision_slot)?), records.to_vec(), None);
     holder.lock_written_keys();

@@ -91,7 +91,7 @@ impl Slots {
         let PendingVote { slot, leadership, version, deadline, requester, answer, .. } = *vote;
         let group = self.group(slot).filter(|it| (it.era(), it.term()) == leadership);
         let is_committed = group.is_some_and(|it| it.is_alone() || it.committed() >= version);
-        let is_leader = group.is_some_and(|group| group.is_leader());
+        let is_leader = group.is_some_and(piccolo_ring::group::Group::is_leader);
         if let Some(wal) = self.feed.disk.as_mut().map(|disk| &mut disk.wal) {
             match vote.sync {
                 Sync::ToRequest if wal.is_unlogged(slot) => wal.prioritize_checkpoint(slot),

@@ -96,7 +96,8 @@ impl<'a> Attempt<'a> {
             self.io.yield_turn().await;
         }
         self.renew_locks_if_due().await?;
-        let (slots, mut steps) = (Vec::from_iter(requests.iter().map(|it| it.slot)), Vec::new());
+        let (slots, mut steps) =
+            (requests.iter().map(|it| it.slot).collect::<Vec<_>>(), Vec::new());
         for SlotRequest { slot, database, kind, body, .. } in requests {
             let mut number = 0;
             if mode != RunMode::Unlocked {
@@ -168,7 +169,9 @@ impl<'a> Attempt<'a> {
                 self.io.spawn(resolution::complete(id, slot, prepared));
             }
             Ok(())
-        } else if answer == LOST || ReplyErrorKind::of(&answer).is_some_and(|it| it.is_refusal()) {
+        } else if answer == LOST
+            || ReplyErrorKind::of(&answer).is_some_and(ReplyErrorKind::is_refusal)
+        {
             Err(Failure::of(answer))
         } else {
             Err(Failure::Unknown(answer))

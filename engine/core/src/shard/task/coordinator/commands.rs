@@ -27,7 +27,7 @@ use crate::shard::task::step::{ReplyFormat, RunMode};
 use crate::shard::task::{CrossSlot, Split, Sweep, Task};
 
 /// How long a script may hold locks. Its CPU time has a limit of its own.
-const SCRIPT_DURATION_MAX: Duration = Duration::from_secs(60);
+const SCRIPT_DURATION_MAX: Duration = Duration::from_mins(1);
 const SCRIPT_DURATION_ERROR: &str = "LIMIT Script aborted: with keys in several slots it may take \
     at most 60 s. Nothing was changed.";
 /// SCRIPT KILL spares younger scripts, of which any number may be suspended.
@@ -283,7 +283,7 @@ impl Call<'_, '_> {
         if keys.len() > TransferSize::MAX.elements {
             return Err(Failure::Refused(TransferSize::too_large_reply()));
         }
-        self.fetch_into(&mut copies, &Vec::from_iter(keys.iter().map(Vec::as_slice))).await?;
+        self.fetch_into(&mut copies, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>()).await?;
         let destination = gathering::destination(self.command, &args).map(|index| args.get(index));
         self.run_and_store(copies, destination.map(|key| (key, &b"sortstore"[..]))).await
     }
@@ -421,6 +421,8 @@ fn merge_streams(answers: &[Vec<u8>], names: &[&[u8]], resp3: bool) -> Vec<u8> {
             count if resp3 => reply.map(count),
             count => reply.array(count),
         }
-        streams.iter().for_each(|(_, stream)| reply.raw(stream));
+        for (_, stream) in &streams {
+            reply.raw(stream);
+        }
     })
 }
