@@ -174,7 +174,7 @@ stage_simulator() {
   "$target/debug/sim" messaging --seeds 32
   # A node that has stopped cannot deliver a message.
   "$target/debug/sim" messaging --seeds 1 --from 273
-  "$target/debug/sim" transactions --seeds 12 --database 16
+  "$target/debug/sim" transactions --seeds 24
 }
 
 # released_program COMMIT prints the path of that release's piccolo, which is built once.
@@ -298,6 +298,12 @@ stage messaging-seeds full cpu "3000 clusters with waiters, subscribers and cach
 stage_messaging_seeds() {
   cargo run --locked --profile "$profile" -p piccolo-sim --features few-slots --bin sim -- \
     messaging --seeds "${PICCOLO_SEEDS:-3000}"
+}
+
+stage transaction-seeds full cpu "1000 clusters with transactions across slots (PICCOLO_SEEDS)"
+stage_transaction_seeds() {
+  cargo run --locked --profile "$profile" -p piccolo-sim --features few-slots --bin sim -- \
+    transactions --seeds "${PICCOLO_SEEDS:-1000}"
 }
 
 stage mutants full cpu "each planted fault is caught by a test"

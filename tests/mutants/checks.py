@@ -38,7 +38,7 @@ def model(world: str = "") -> Check:
     )
 
 
-def simulator(seeds: int) -> Check:
+def simulator(seeds: int, scenario: str = "slots") -> Check:
     """Whole clusters in the simulator."""
     optimized = ("--config", "tests/sim/optimized.toml")
     target = (
@@ -51,10 +51,10 @@ def simulator(seeds: int) -> Check:
         "sim",
     )
     return Check(
-        name=f"simulator, {seeds} seeds",
+        name=f"sim {scenario}, {seeds} seeds",
         build=("build", *target),
-        run=("run", *target, "--", "slots", "--seeds", str(seeds)),
-        failure=r"(slots --seeds 1 --from \d+)",
+        run=("run", *target, "--", scenario, "--seeds", str(seeds)),
+        failure=rf"({scenario} --seeds 1 --from \d+)",
         success=r"wall time",
     )
 

@@ -197,16 +197,15 @@ ORDERING = [
            "fence.is_active_on_link = [false; 2];",
            ordering("a_request_on_the_other_link_does_not_lift_the_fence")),
     Mutant("serve a new request while older ones are held", SHARD + "slots/serve.rs",
-           "let can_run_now = !local_slot.has_held_requests()", "let can_run_now = true",
+           "Admission::InOrder => !local_slot.has_held_requests(),", "Admission::InOrder => true,",
            ordering("a_new_leader_executes_held_requests_before_a_later_one")),
     Mutant("serve held requests in reverse order", SHARD + "slots/local_slot/request_queue.rs",
            "self.requests.push_back(", "self.requests.push_front(",
            ordering("a_new_leader_executes_held_requests_before_a_later_one")),
     Mutant("a request overtakes a full queue of held requests", SHARD + "slots/serve.rs",
            "while serves && self.resume_oldest_held_request(env, slot_index, true) {}\n"
-           "            if !serves || awaits_voter || "
-           "self.local_slots[slot_index].has_held_requests() {",
-           "if !serves || awaits_voter {",
+           "            let local_slot = &self.local_slots[slot_index];",
+           "let local_slot = &super::local_slot::LocalSlot::default();",
            ordering("a_full_queue_is_executed_before_the_request_that_does_not_fit")),
     Mutant("retry in the order of the redirects", SHARD + "clients/forwarding/requests.rs",
            "partition_point(|(other, _)| *other < seq)", "len()",
@@ -276,4 +275,51 @@ COLLECTIONS = [
            unit("store", "collection::")),
 ]
 
-MUTANTS = CONSENSUS + DURABILITY + ORDERING + COLLECTIONS
+PARTICIPANT = SHARD + "slots/participant"
+ATTEMPT = SHARD + "task/coordinator/attempt.rs"
+COMMIT_TESTS = unit("core", "shard::tests::transactions::")
+TRANSACTION_SEEDS = simulator(300, "transactions")
+
+TRANSACTIONS = [
+    Mutant("a plain command ignores locks", PARTICIPANT + "/admission.rs",
+           "return unless_locked(Footprint::of(work.head.kind, work.body), None);",
+           "return Admission::InOrder;",
+           COMMIT_TESTS),
+    Mutant("a transaction ignores locks", PARTICIPANT + "/execution.rs",
+           "if jumps_queue || locks.conflicts(footprint, Some(id)) {", "if jumps_queue {",
+           COMMIT_TESTS),
+    Mutant("a locked key expires", SHARD + "maintenance/expiry.rs",
+           "\n        || local_slot.locks().is_some()", "",
+           COMMIT_TESTS),
+    Mutant("a new leader ignores intents", SHARD + "slots/effects.rs",
+           "self.restore_locks(&env.context, slot_index);", "",
+           COMMIT_TESTS),
+    Mutant("a commit ignores the votes", ATTEMPT,
+           "self.require_all(votes).await?;", "_ = self.require_all(votes).await;",
+           COMMIT_TESTS),
+    Mutant("a commit of unknown outcome is aborted", ATTEMPT,
+           "Err(Failure::Unknown(answer))", "Err(Failure::Refused(answer))",
+           COMMIT_TESTS),
+    Mutant("a running attempt is presumed aborted", PARTICIPANT + ".rs",
+           "(RUNNING, Durability::None)", "(LOST, Durability::None)",
+           COMMIT_TESTS),
+    Mutant("a decision is forgotten before it is applied", SHARD + "task/coordinator/resolution.rs",
+           ".all(|answer| answer == DONE)", ".all(|_| true)",
+           TRANSACTION_SEEDS),
+    Mutant("abandoned locks stay", PARTICIPANT + ".rs",
+           "None if idle_time >= IDLE_LOCK_TIMEOUT => abandoned.push(id),", "",
+           COMMIT_TESTS),
+    Mutant("a vote does not wait for a majority", PARTICIPANT + "/votes.rs",
+           "it.is_alone() || it.committed() >= version", "true",
+           TRANSACTION_SEEDS),
+    Mutant("a vote does not wait for an fsync", PARTICIPANT + ".rs",
+           "if is_prepared { (DONE, Durability::Synced) }",
+           "if is_prepared { (DONE, Durability::Committed) }",
+           TRANSACTION_SEEDS),
+    Mutant("a decision does not wait for an fsync", PARTICIPANT + ".rs",
+           "active_at });\n        Durability::Synced",
+           "active_at });\n        Durability::Committed",
+           TRANSACTION_SEEDS),
+]
+
+MUTANTS = CONSENSUS + DURABILITY + ORDERING + COLLECTIONS + TRANSACTIONS

@@ -50,7 +50,7 @@ struct Transactions {
     #[command(flatten)]
     seeds: Slots,
     /// The database of the keys: 0 to 15 spread them over slots, 16 to 31 have one slot each.
-    #[arg(long, default_value = "16", value_parser = database)]
+    #[arg(long, default_value = "0", value_parser = database)]
     database: Database,
     /// The kinds of operations.
     #[arg(long, value_delimiter = ',', default_value = "multi,watch,move,script")]
