@@ -1,7 +1,6 @@
 """Unmodified applications that need scripts, databases or collections, against three nodes.
 
 suites    their own test suites, on redis-server and here: what passes there must pass here.
-          limits, and the test of smove() of django-redis, run in database 16 (elsewhere.py)
 examples  the programs of tests/compat/clients/applications, which check their results
 changes   the examples in a loop, and 50 threads that count under a lock, while a node joins, one
           leaves and one is killed; then each suite in a loop through the same changes. A test that

@@ -2,7 +2,7 @@
 
 An example (tests/compat/clients/messaging) checks its own result. Its producer and its consumer use
 different nodes. A suite is a library's own: a test that passes on redis-server must pass here.
-Everything runs in database 16, and also in database 0 unless it needs atomicity across slots.
+Everything runs in database 16, whose keys share a slot, and in database 0.
 
 Needs `tests/setup --full`. Some tests of the suites measure time: run nothing beside them.
 
@@ -30,13 +30,12 @@ from tests.harness.waiting import PATIENCE
 
 PROGRAMS = Path(__file__).resolve().parent / "clients/messaging"
 INTERPRETERS = {".js": "node", ".rb": "ruby", ".php": "php"}
-SINGLE_SLOT, BOTH = (16,), (16, 0)
+DATABASES = (16, 0)
 
 
 @dataclasses.dataclass(frozen=True)
 class Example:
     program: str
-    databases: Sequence[int]
     environment: Environment = MESSAGING
     # The library refuses a server that is not Redis of at least this version.
     redis_version_min: tuple[int, ...] = ()
@@ -45,42 +44,39 @@ class Example:
 @dataclasses.dataclass(frozen=True)
 class Suite:
     package: str
-    databases: Sequence[int]
     pytest_arguments: Sequence[str]
 
 
 EXAMPLES = {
-    "sidekiq": Example("with_sidekiq.rb", BOTH),
-    "huey": Example("with_huey.py", BOTH),
-    "python-socketio": Example("with_socketio.py", BOTH),
-    "socket.io": Example("with_socket_io.js", BOTH),
-    "action-cable": Example("with_action_cable.rb", BOTH),
-    "flask-sse": Example("with_flask_sse.py", BOTH),
-    "graphql": Example("with_graphql.js", BOTH),
-    "faststream": Example("with_faststream.py", BOTH),
-    "taskiq": Example("with_taskiq.py", BOTH),
-    "messenger": Example("with_messenger.php", BOTH),
-    "client-cache": Example("with_client_cache.py", BOTH, redis_version_min=(7, 4)),
-    "rq": Example("with_rq.py", SINGLE_SLOT),
-    "celery": Example("with_celery.py", SINGLE_SLOT),
-    "bullmq": Example("with_bullmq.js", SINGLE_SLOT),
-    "bull": Example("with_bull.js", SINGLE_SLOT),
-    "bee-queue": Example("with_bee_queue.js", SINGLE_SLOT),
-    "channels": Example("with_channels.py", SINGLE_SLOT),
-    "python-redis-lock": Example("with_redis_lock.py", SINGLE_SLOT),
-    "saq": Example("with_saq.py", SINGLE_SLOT, SAQ),
-    "docket": Example("with_docket.py", SINGLE_SLOT),
-    "bottleneck": Example("with_bottleneck.js", SINGLE_SLOT),
+    "sidekiq": Example("with_sidekiq.rb"),
+    "huey": Example("with_huey.py"),
+    "python-socketio": Example("with_socketio.py"),
+    "socket.io": Example("with_socket_io.js"),
+    "action-cable": Example("with_action_cable.rb"),
+    "flask-sse": Example("with_flask_sse.py"),
+    "graphql": Example("with_graphql.js"),
+    "faststream": Example("with_faststream.py"),
+    "taskiq": Example("with_taskiq.py"),
+    "messenger": Example("with_messenger.php"),
+    "client-cache": Example("with_client_cache.py", redis_version_min=(7, 4)),
+    "rq": Example("with_rq.py"),
+    "celery": Example("with_celery.py"),
+    "bullmq": Example("with_bullmq.js"),
+    "bull": Example("with_bull.js"),
+    "bee-queue": Example("with_bee_queue.js"),
+    "channels": Example("with_channels.py"),
+    "python-redis-lock": Example("with_redis_lock.py"),
+    "saq": Example("with_saq.py", SAQ),
+    "docket": Example("with_docket.py"),
+    "bottleneck": Example("with_bottleneck.js"),
 }
 PUBSUB_TESTS = ("tests/test_pubsub.py", "tests/test_asyncio/test_pubsub.py")
 # These allow a worker 0.75 s to exit, which takes it up to 1 s with any server.
 RQ_RACES = ("test_check_workers", "test_reap_workers")
 SUITES = {
-    "huey-suite": Suite("huey", BOTH, ["huey/tests/test_storage.py", "-kRedis"]),
-    "pubsub-suite": Suite(
-        "redis", BOTH, [*PUBSUB_TESTS, "-mnot onlycluster", "--asyncio-mode=auto"]
-    ),
-    "rq-suite": Suite("rq", SINGLE_SLOT, ["tests", f"-knot ({' or '.join(RQ_RACES)})"]),
+    "huey-suite": Suite("huey", ["huey/tests/test_storage.py", "-kRedis"]),
+    "pubsub-suite": Suite("redis", [*PUBSUB_TESTS, "-mnot onlycluster", "--asyncio-mode=auto"]),
+    "rq-suite": Suite("rq", ["tests", f"-knot ({' or '.join(RQ_RACES)})"]),
 }
 
 
@@ -125,18 +121,18 @@ class Comparison:
 
     def check_example(self, name: str, example: Example) -> None:
         if not example.redis_version_min or is_redis_since(self.redis, example.redis_version_min):
-            is_right = self._run_example(example, self.redis, self.redis, example.databases[0])
+            is_right = self._run_example(example, self.redis, self.redis, DATABASES[0])
             self.checks.holds(f"{name} on redis-server", is_right)
         else:
             print(f"{'':6} {name} does not accept this version of redis-server")
-        for database in example.databases:
+        for database in DATABASES:
             is_right = self._run_example(example, self.nodes[0], self.nodes[1], database)
             self.checks.holds(f"{name} in database {database}", is_right)
 
     def check_suite(self, name: str, suite: Suite) -> None:
-        theirs = self._run_suite(suite, self.redis, suite.databases[0])
+        theirs = self._run_suite(suite, self.redis, DATABASES[0])
         due = passed(theirs)
-        for database in suite.databases:
+        for database in DATABASES:
             wrong = wrong_of(due, self._run_suite(suite, self.nodes[0], database))
             counts = (
                 f"{len(due)} of {len(theirs)} pass on redis-server, {len(due) - len(wrong)} here"

@@ -7,7 +7,7 @@ A test may fail only for a reason that the guide documents: a command under "Not
 difference whose wording is quoted below. Any other failure fails this tool, and so does a unit that
 does not run to completion.
 
-  python3 -m tests.compat.redis_suite [--shards 2] [--verbose] [UNIT ...]
+  python3 -m tests.compat.redis_suite [--shards 2] [--database 16] [--verbose] [UNIT ...]
 """
 
 import argparse
@@ -38,8 +38,6 @@ UNITS = (
     *("type/hash", "type/list", "type/list-2", "type/list-3", "type/set", "type/zset", "sort"),
     *("type/stream", "type/stream-cgroups", "pubsub", "pubsubshard", "tracking"),
 )
-# The patterns of SORT reach only keys in the same slot, and database 16 lives in a single slot.
-DATABASES = {"sort": "16"}
 OPTIONS = ("--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--timeout", "120")
 LEFT_OUT = "-needs:repl -needs:debug -needs:save"
 # For each of these units, a text and what replaces its first occurrence.
@@ -77,7 +75,6 @@ DIFFERENCES = {
     "its first 8 words, cut to 128 bytes": "SLOWLOG - .* arguments are trimmed",
     # It wants a set of 100000 integers to take more than a megabyte.
     "Elements are packed": "UNLINK can reclaim memory",
-    "`GET` must stay in the slot of the key": "SORT BY <constant> with GET gets ordered",
     "Scores are written in the fewest digits": "ZM?SCORE - (listpack|skiplist)",
     "`~` trims exactly": "XADD with LIMIT delete entries no more|XTRIM with MAXLEN option basic",
     # It reads rdb_changes_since_last_save.
@@ -113,7 +110,7 @@ def run(args, tree, unit):
         command = ["tclsh", "tests/test_helper.tcl", "--single", f"unit/{unit}", *OPTIONS]
         command += ["--tags", LEFT_OUT, "--host", "127.0.0.1", "--port", str(node.port)]
         environment = {**os.environ, "PICCOLO_SUITE_EVENTS": str(events)}
-        environment["PICCOLO_SUITE_DATABASE"] = DATABASES.get(unit, "0")
+        environment["PICCOLO_SUITE_DATABASE"] = str(args.database)
         environment["PICCOLO_SUITE_SHARDS"] = str(args.shards)
         with open(events.with_suffix(".log"), "w") as log:
             subprocess.run(command, cwd=tree, env=environment, stdout=log, stderr=log)
@@ -164,6 +161,7 @@ def main():
     parser.add_argument("units", nargs="*", default=UNITS)
     parser.add_argument("--piccolo", default=PICCOLO)
     parser.add_argument("--shards", type=int, default=1)
+    parser.add_argument("--database", type=int, default=0, help="16 puts all keys in one slot")
     parser.add_argument("--target", type=Path, default=TARGET, help="where tests/setup installs")
     parser.add_argument("--verbose", action="store_true", help="says why each failure is expected")
     args, checks, total = parser.parse_args(), Checks(), collections.Counter()

@@ -41,7 +41,7 @@ wrap r {args} {
     return $reply
 }
 
-# Each connection begins in the database of its unit.
+# Each connection begins in the database of this run.
 wrap redis {args} {
     set client [plain_redis {*}$args]
     if {$::env(PICCOLO_SUITE_DATABASE)} {

@@ -30,20 +30,8 @@ def pytest_unconfigure():
 
 
 @pytest.fixture
-def redis_basic(monkeypatch):
-    """Replaces the fixture of limits, which starts a container. Uses the guide's URL."""
-    from_url = redis.from_url
-    monkeypatch.setattr(redis, "from_url", lambda url, **more: from_url(f"{url}/16", **more))
+def redis_basic():
+    """Replaces the fixture of limits, which starts a container."""
     with redis.Redis() as client:
         client.flushall()
         yield client
-
-
-@pytest.fixture(autouse=True)
-def whole_database_for_smove(request):
-    """django-redis runs in database 1, but `smove()` takes the URL that the guide gives for it."""
-    if request.node.originalname == "test_smove":
-        pool = request.getfixturevalue("cache").client.get_client().connection_pool
-        request.addfinalizer(pool.reset)
-        request.getfixturevalue("monkeypatch").setitem(pool.connection_kwargs, "db", 16)
-        pool.reset()
