@@ -24,7 +24,7 @@ use super::call::{HandlerResult, run_or_write_error};
 use super::events::Event;
 use super::registry::find;
 use super::row::{Row, commands, tip};
-use super::spec::Place::Slot;
+use super::spec::Place::{Across, Slot};
 use crate::cross_slot::CrossSlotPlan;
 use algebra::Operator::{Difference, Intersection, Union};
 use operands::Operands;
@@ -99,14 +99,14 @@ pub(super) const ROWS: &[Row] = commands! {
         "Store a range of members",
         combiner: combiner!(sorted_sets::store_range), key_flags: &["OW update", "RO access"];
     "sort" -2 [WRITE DENYOOM MOVABLEKEYS DANGEROUS MAY_TAKE_LONG] (ONE_AND_STORE) Generic "1.0.0"
-        Slot(run_in_slot),
+        Across(run_in_slot),
         "Sort a list, set or sorted set, and get or store the result",
         combiner: combiner!(sort::sort, true), key_flags: &["RO access", "RO access", "OW update"],
         categories: "@write @slow @dangerous @set @sortedset @list",
         note: "`ALPHA` compares bytes.",
         cross_slot: Some(CrossSlotPlan::Sort);
     "sort_ro" -2 [READONLY MOVABLEKEYS DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "7.0.0"
-        Slot(run_in_slot),
+        Across(run_in_slot),
         "Sort a list, set or sorted set, and get the result",
         combiner: combiner!(sort::sort, false), key_flags: &["RO access", "RO access"],
         categories: "@read @slow @dangerous @set @sortedset @list",

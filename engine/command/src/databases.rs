@@ -4,6 +4,7 @@ use piccolo_resp::{Args, number};
 use piccolo_schema::database::Database;
 use piccolo_schema::features::{DATABASES, SCRIPT_TEXTS};
 
+use super::cross_slot::CrossSlotPlan;
 use super::spec::{Command, Place};
 
 /// The features of scripts and of databases other than 0. Every member needs them, not only the
@@ -43,7 +44,9 @@ pub fn needs_databases_feature(command: &Command, args: &Args<'_>) -> bool {
     let is_number = |word: &[u8]| matches!(word, [b'1'..=b'9', ..]);
     match command.place {
         _ if command.requires() & SCRIPT_FEATURES != 0 => true,
-        Place::Across(_) => args.iter().skip(1 + command.keys.last as usize).any(is_number),
+        Place::Across(_) if command.cross_slot() != Some(CrossSlotPlan::Sort) => {
+            args.iter().skip(1 + command.keys.last as usize).any(is_number)
+        }
         _ => false,
     }
 }

@@ -41,7 +41,8 @@ pub enum Place {
     /// The keys may be in several slots: the command is split into one command per slot, and the
     /// replies are merged.
     Split(Handler, Merge),
-    /// Like [`Self::Slot`], but the command may also access another database in that slot.
+    /// Like [`Self::Slot`], but never on the fast path: the command may also access another
+    /// database in that slot, or the keys that the patterns of SORT name.
     Across(Handler),
     /// A script: in the slot of its declared keys, or else of the first key that it uses.
     Script(ScriptGivenBy),
