@@ -50,7 +50,7 @@ EDITS = {
 
 # Quotes from the guide, and the error that each documents.
 REFUSALS = {
-    "This node. `maxmemory`, `maxmemory-policy`, `requirepass`": (
+    "This node. `atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass`": (
         r"CONFIG SET [^']*'(?!(maxmemory|maxmemory-policy|requirepass|slowlog-.*)')"
     ),
     "Not inside MULTI": "not allowed inside a transaction",
@@ -59,7 +59,7 @@ REFUSALS = {
 }
 # Quotes from the guide, and the names of the tests that expect different behavior.
 DIFFERENCES = {
-    "Only settings that Redis also has": "CONFIG GET (hidden configs|multiple args)",
+    "and settings that Redis also has": "CONFIG GET (hidden configs|multiple args)",
     "Empty: nothing is recorded": "LATENCY HISTOGRAM",
     "Always 0: nothing is recorded": "LATENCY RESET",
     "replicas and lazy freeing": (

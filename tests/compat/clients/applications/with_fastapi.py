@@ -27,7 +27,7 @@ async def main():
         codes = [(await web.get("/")).status_code for _ in range(5)]
     assert codes == [200, 200, 200, 429, 429], codes
 
-    async with redis.asyncio.from_url(f"{URL}/16") as client:
+    async with redis.asyncio.from_url(URL) as client:
         cache, keys = RedisBackend(client), [f"{USER}:a", f"{USER}:b", f"other:{USER}"]
         for key in keys:
             await cache.set(key, b"page", 600)
