@@ -135,7 +135,7 @@ fn keys_of_several_slots_are_refused_as_by_a_cluster() {
     }
     for line in ["MSETNX a 1 b 2\n", "RENAME a b\n", "RENAMENX a b\n", "COPY a b\n"] {
         assert_eq!(send_to_cluster_port(line), cross, "{line}");
-        assert!(send(ListenerKind::Client, line).starts_with(cross.trim_end()), "{line}");
+        assert!(!send(ListenerKind::Client, line).contains("CROSSSLOT"), "{line}");
     }
     assert_eq!(
         send_to_cluster_port("MSET {t}a 1 {t}b 2\nMGET {t}a {t}b\n"),

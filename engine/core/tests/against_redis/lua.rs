@@ -12,14 +12,21 @@ const SHOW: &str = "local function show(...)
     return {ok = table.concat(texts, ' | ')}
 end";
 
+/// Calls commands in two slots before a case, and between the case and `show`.
+const ACROSS_SLOTS: &str = "local plain = show \
+    local function show(...) redis.call('incr', 'a') return plain(...) end \
+    redis.call('incr', 'a') redis.call('incr', 'b')";
+
 /// Checks each script of `lua.txt` twice: as it is, and padded to be too long for Luau's optimizer.
-fn check_all(mut send: impl FnMut(&[Vec<u8>]) -> Vec<u8>) {
+/// `prelude` runs before it.
+fn check_all(prelude: &str, mut send: impl FnMut(&[Vec<u8>]) -> Vec<u8>) {
     let mut wrong = Vec::new();
     let text = include_str!("lua.txt");
     let cases = text.split("\n\n").skip(1).map(|case| case.split_once("\n=>").expect("a reply"));
     for (code, expected) in cases {
         for padding in [0, 9000] {
-            let script = format!("{SHOW} return show((function() {code} end)()){:padding$}", "");
+            let script =
+                format!("{SHOW} {prelude} return show((function() {code} end)()){:padding$}", "");
             let reply = String::from_utf8(send(&words(["EVAL", &script, "0"]))).expect("text");
             if reply.strip_prefix('+').unwrap_or("error").trim() != expected.trim() {
                 wrong.push(format!("{code}\n  {padding} spaces: {reply}  expected: {expected}"));
@@ -32,7 +39,13 @@ fn check_all(mut send: impl FnMut(&[Vec<u8>]) -> Vec<u8>) {
 #[test]
 fn scripts_get_the_results_of_lua_5_1() {
     let mut node = Node::start(UnixMillis(1));
-    check_all(|words| node.send(words));
+    check_all("", |words| node.send(words));
+}
+
+#[test]
+fn scripts_across_slots_get_the_results_of_lua_5_1() {
+    let mut node = Node::start(UnixMillis(1));
+    check_all(ACROSS_SLOTS, |words| node.send(words));
 }
 
 #[test]
@@ -40,5 +53,7 @@ fn scripts_get_the_results_of_lua_5_1() {
 fn the_expected_results_are_those_of_redis() {
     let redis = Redis::start("lua");
     let mut connection = redis.connect();
-    check_all(|words| connection.send(words));
+    for prelude in ["", ACROSS_SLOTS] {
+        check_all(prelude, |words| connection.send(words));
+    }
 }

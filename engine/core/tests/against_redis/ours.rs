@@ -12,6 +12,8 @@ use crate::redis::encoded;
 
 /// Enough turns for a shard to look up its own subscribers and deliver to them.
 const TURNS_PER_DELIVERY: usize = 8;
+/// Enough turns for a script that visits every slot several times.
+const TURNS_PER_REPLY_MAX: usize = 10_000;
 
 /// One Piccolo slot.
 pub(crate) struct Slot {
@@ -88,10 +90,11 @@ impl Node {
 
     pub(crate) fn send_from(&mut self, client: ConnectionId, words: &[Vec<u8>]) -> Vec<u8> {
         self.shard.received(client, &encoded(words));
-        for _ in 0..100 {
-            if self.shard.output(client).is_empty() {
-                self.shard.turn();
+        for _ in 0..TURNS_PER_REPLY_MAX {
+            if !self.shard.output(client).is_empty() {
+                break;
             }
+            self.shard.turn();
         }
         self.take_output(client)
     }

@@ -56,14 +56,14 @@ count: 1 | 2 | 3 | 5 | 200 | 200 | 0 | -1 | -2 | x
 idle: 0 | 0 | 0 | 5000000 | 5000000 | -1 | x";
 
 /// XINFO fields that hold times or Redis' internal layout. Redis 7.0 lacks the last two.
-const INCOMPARABLE: [&str; 6] =
+pub(crate) const INCOMPARABLE: [&str; 6] =
     ["radix-tree-keys", "radix-tree-nodes", "idle", "seen-time", "inactive", "active-time"];
 
 /// Fields that Redis 7.0 gets wrong if entries were removed before a group read them.
-const FIXED_AFTER_7_0: [&str; 2] = ["entries-read", "lag"];
+pub(crate) const FIXED_AFTER_7_0: [&str; 2] = ["entries-read", "lag"];
 
 /// Strips from a reply these `fields`, and the time that precedes a delivery count.
-fn comparable(reply: &[u8], fields: &[&str]) -> Vec<u8> {
+pub(crate) fn comparable(reply: &[u8], fields: &[&str]) -> Vec<u8> {
     let text = String::from_utf8_lossy(reply);
     let (lines, mut kept) = (text.split_inclusive('\n').collect::<Vec<_>>(), String::new());
     let mut rest = &lines[..];
@@ -133,7 +133,7 @@ fn ids_increase_and_limits_are_reported() {
         ("XTRIM s MINID ~ 8", ":1"),
         ("XGROUP CREATE s g 0", "+OK"),
         (&format!("XREADGROUP GROUP g {} STREAMS s >", "c".repeat(1025)), "limited to 1024"),
-        ("XREADGROUP GROUP g c STREAMS s t > >", "{hashtag}"),
+        ("XREADGROUP GROUP g c STREAMS s t > >", "NOGROUP No such key 't'"),
         ("XREAD STREAMS s t 0", "Unbalanced 'xread'"),
         ("XINFO CONSUMERS s g", "*0"),
         ("XAUTOCLAIM s g c 0 0", "0-0 *0 *0"),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use piccolo_core::shard::{Control, ListenerKind, Members, PeerView};
 use piccolo_schema::ids::NodeId;
 
-use crate::{Node, send};
+use crate::{Node, send, send_with_old_member};
 
 #[test]
 fn commands_pipelined_after_select_use_its_database() {
@@ -20,8 +20,9 @@ fn crossslot_errors_suggest_a_single_slot_database() {
     let scripts = ["'' 2 a b", "\"redis.call('get', 'b')\" 1 a", "\"redis.call('keys', '*')\" 0"];
     let lines = scripts.map(|script| format!("EVAL {script}\n"));
     for line in lines.iter().map(String::as_str).chain(["MSETNX a 1 b 2\n", "COPY a b\n"]) {
-        assert!(send(line).0.contains("single-slot database (16 to 31)"), "{line}");
-        assert!(!send(&format!("SELECT 16\n{line}")).0.contains("\n-"), "{line}");
+        assert!(send_with_old_member(line).0.contains("single-slot database (16 to 31)"), "{line}");
+        assert!(!send_with_old_member(&format!("SELECT 16\n{line}")).0.contains("\n-"), "{line}");
+        assert!(send(line).0.starts_with(['$', ':']), "{line}");
     }
     assert!(send("MOVE a 16\n").0.starts_with("-CROSSSLOT"));
 }

@@ -7,7 +7,7 @@ use piccolo_core::shard::{Control, ListenerKind, Members, PeerView};
 use piccolo_schema::features::SUPPORTED;
 use piccolo_schema::ids::NodeId;
 
-use crate::{Node, send};
+use crate::{Node, send, send_with_old_member};
 
 const TRANSFER_TOO_LARGE: &str = "-CROSSSLOT More than 250000 elements or 16 MiB would be";
 
@@ -78,13 +78,27 @@ fn an_expired_source_is_empty_and_the_destination_loses_its_ttl() {
     assert_eq!(node.send("SORT c GET {c}*\nSUNIONSTORE d a b c\nTTL d\n").0, "*1\n$-1\n:1\n:-1\n");
 }
 
+/// Commands that sort the list of 1 and 2 by weights that reverse it.
+fn sort_by(select: u8, pattern: &str) -> String {
+    let [one, two] = ["1", "2"].map(|element| pattern.replace('*', element));
+    format!("SELECT {select}\nRPUSH l 1 2\nMSET {one} 9 {two} 8\nSORT l BY {pattern}\n")
+}
+
 #[test]
-fn the_patterns_of_sort_stay_in_the_slot() {
-    let sorted = |select: u8, pattern: &str| {
-        let [one, two] = ["1", "2"].map(|element| pattern.replace('*', element));
-        send(&format!("SELECT {select}\nRPUSH l 1 2\nMSET {one} 9 {two} 8\nSORT l BY {pattern}\n"))
-            .0
-    };
+fn the_patterns_of_sort_reach_any_slot() {
+    for pattern in ["{l}w*", "w*{l}", "w*", "{m}w*", "{l*}"] {
+        let (replies, _) = send(&sort_by(0, pattern));
+        assert!(replies.ends_with("*2\n$1\n2\n$1\n1\n"), "{pattern}: {replies}");
+    }
+    assert_eq!(send("SORT none GET w*\n").0, "*0\n");
+    let (replies, _) = send("RPUSH l {m}\nSET {m}{l} v\nSORT l ALPHA GET *{l}\n");
+    assert_eq!(replies, ":1\n+OK\n*1\n$1\nv\n");
+}
+
+#[test]
+fn with_an_old_member_the_patterns_of_sort_stay_in_the_slot() {
+    let send = send_with_old_member;
+    let sorted = |select, pattern| send(&sort_by(select, pattern)).0;
     for (select, pattern) in [(16, "w*"), (0, "{l}w*"), (0, "w*{l}")] {
         assert!(sorted(select, pattern).ends_with("*2\n$1\n2\n$1\n1\n"), "{pattern}");
     }
@@ -103,8 +117,8 @@ fn sort_does_not_repeat_a_long_value_without_end() {
 }
 
 #[test]
-fn scripts_and_the_cluster_port_check_the_slots_of_movable_keys() {
-    let mut node = Node::new(None);
+fn the_cluster_port_and_scripts_beside_an_old_member_check_the_slots_of_movable_keys() {
+    let (mut node, mut with_old_member) = (Node::new(None), Node::with_old_member());
     let client = node.shard.accept_client(([127, 0, 0, 1], 2).into(), ListenerKind::Cluster);
     for cross_slot_line in
         ["ZUNION 2 a b", "ZDIFFSTORE b 1 a", "LMPOP 2 a b LEFT", "SORT a STORE b"]
@@ -114,9 +128,10 @@ fn scripts_and_the_cluster_port_check_the_slots_of_movable_keys() {
         {
             let (replies, _) = node.send_as(client, &format!("{line}\n"));
             assert_eq!(replies.starts_with("-CROSSSLOT"), is_refused, "{line}: {replies}");
-            let (replies, _) =
-                node.send(&format!("EVAL return(redis.call(unpack(ARGV))) 1 a {line}\n"));
+            let script = format!("EVAL return(redis.call(unpack(ARGV))) 1 a {line}\n");
+            let (replies, _) = with_old_member.send(&script);
             assert_eq!(replies.starts_with('-'), is_refused, "{line}: {replies}");
+            assert!(node.send(&script).0.starts_with(['*', ':', '$']), "{line}");
         }
     }
 }

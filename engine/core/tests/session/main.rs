@@ -8,12 +8,16 @@ mod scripts;
 mod streams;
 mod tools;
 mod tracking;
+mod transactions;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_core::shard::{
-    Action, ConnectionId, Control, ListenerKind, ListenerSettings, Shard, ShardConfig,
+    Action, ConnectionId, Control, ListenerKind, ListenerSettings, Members, PeerView, Shard,
+    ShardConfig,
 };
+use piccolo_schema::features::{SUPPORTED, TRANSACTIONS};
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 
@@ -33,6 +37,15 @@ impl Node {
         shard.control(Control::Enter { cluster: ClusterId(7), create: true });
         let client = shard.accept_client(([127, 0, 0, 1], 1).into(), ListenerKind::Client);
         Self { shard, client, now }
+    }
+
+    /// A node whose cluster has a member that does not know transactions across slots.
+    fn with_old_member() -> Self {
+        let mut node = Self::new(None);
+        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
+        let members = Members { peers, features: SUPPORTED & !TRANSACTIONS, ..Members::default() };
+        node.shard.control(Control::Members(Arc::new(members)));
+        node
     }
 
     /// Connects another client.
@@ -76,6 +89,11 @@ impl Node {
 
 fn send(lines: &str) -> (String, bool) {
     Node::new(None).send(lines)
+}
+
+/// Like [`send`], for [`Node::with_old_member`].
+fn send_with_old_member(lines: &str) -> (String, bool) {
+    Node::with_old_member().send(lines)
 }
 
 /// Like [`send`], for a node that requires a password.
@@ -193,16 +211,31 @@ fn an_unauthenticated_client_cannot_send_large_commands() {
     assert!(text.contains("invalid multibulk length (before AUTH)") && closes, "{text}");
 }
 
+#[test]
+fn atomic_two_key_commands_work_across_slots() {
+    for (line, replies) in [
+        ("MSETNX a 1 b 2", ":0 $1 v $-1"),
+        ("MSETNX c 1 b 2", ":1 $1 v $1 2"),
+        ("RENAME a b", "+OK $-1 $1 v"),
+        ("RENAMENX a b", ":1 $-1 $1 v"),
+        ("COPY a b", ":1 $1 v $1 v"),
+    ] {
+        let mut node = Node::new(None);
+        node.send("SET a v\n");
+        assert_eq!(node.call(node.client, &format!("{line}\nGET a\nGET b")), replies, "{line}");
+    }
+}
+
 /// With keys in two slots, neither key is touched. A transaction still runs its other commands.
 #[test]
-fn atomic_two_key_commands_need_one_slot() {
+fn with_an_old_member_atomic_two_key_commands_need_one_slot() {
     let crossed = "-CROSSSLOT Keys in request don't hash to the same slot: give them the same \
         {hashtag}, or use a single-slot database (16 to 31)\n";
     for line in ["MSETNX a 1 b 2", "RENAME a b", "RENAMENX a b", "COPY a b"] {
-        let (replies, _) = send(&format!("SET a v\n{line}\nGET a\nGET b\n"));
+        let (replies, _) = send_with_old_member(&format!("SET a v\n{line}\nGET a\nGET b\n"));
         assert_eq!(replies, format!("+OK\n{crossed}$1\nv\n$-1\n"), "{line}");
     }
-    let (replies, _) = send(
+    let (replies, _) = send_with_old_member(
         "MSETNX {s}a 1 {s}b 2\nRENAME {s}a {s}c\nCOPY {s}b {s}a\nMGET {s}a {s}b {s}c\n\
          MULTI\nRENAME a b\nDELIFEQ {s}a 2\nMSETNX x 1\nEXEC\n",
     );

@@ -45,8 +45,8 @@ fn a_transaction_reports_the_receivers_and_an_aborted_one_publishes_nothing() {
     }
     let aborted = node.call(node.client, "WATCH a\nSET a 2\nMULTI\nPUBLISH c m\nEXEC");
     assert!(aborted.ends_with("*-1"));
-    let script = "redis.call('publish', 'c', 'm') redis.call('get', 'b')";
-    assert!(node.call(node.client, &format!("EVAL \"{script}\" 1 a")).starts_with("-CROSSSLOT"));
+    let script = "redis.call('publish', 'c', 'm') redis.call('get', 'b') return ('x'):rep(2^29)";
+    assert!(node.call(node.client, &format!("EVAL \"{script}\" 1 a")).starts_with("-LIMIT"));
     assert_eq!(node.call(subscriber, ""), "");
 }
 

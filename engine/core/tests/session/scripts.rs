@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use piccolo_core::shard::ScriptTime;
 
-use crate::{Node, send};
+use crate::{Node, send, send_with_old_member};
 
 /// The SHA-1 of `return 1`.
 const SHA: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
+/// Three writes to the key `a`, the second by a script that then exceeds its memory limit.
+const ABORTED_IN_A: &str =
+    "INCR a\nEVAL \"redis.call('incr', 'a') return ('x'):rep(2^29)\" 1 a\nINCR a\n";
 
 #[test]
 fn a_sha_is_cached_from_load_or_eval_until_script_flush() {
@@ -144,7 +147,7 @@ fn limits_that_redis_lacks_have_another_code_than_err() {
         ("while true do end", "-LIMIT "),
         (&format!("{fill} redis.call('lrange', 'l', 0, -1)"), "-LIMIT the reply is longer"),
     ] {
-        let replies = send(&format!("EVAL \"{script}\" 0\n")).0;
+        let replies = send_with_old_member(&format!("EVAL \"{script}\" 0\n")).0;
         assert!(replies.starts_with(code), "{script}: {replies}");
     }
 }
@@ -176,8 +179,21 @@ fn the_shebang_flag_of_upstash_is_accepted() {
 }
 
 #[test]
-fn a_random_first_key_gets_an_error_with_advice() {
-    let set = |tag| send(&format!("EVAL \"redis.call('set', '{tag}' .. math.random(), 1)\" 0\n")).0;
+fn a_script_with_a_random_first_key_writes_one_key() {
+    let script = "local key = 'r' .. math.random() redis.call('set', key, 1) return key";
+    let mut node = Node::new(None);
+    let (key, _) = node.send(&format!("EVAL \"{script}\" 0\n"));
+    assert_eq!(node.send("KEYS *\n").0, format!("*1\n{key}"));
+}
+
+#[test]
+fn with_an_old_member_a_random_first_key_gets_an_error_with_advice() {
+    let set = |tag| {
+        send_with_old_member(&format!(
+            "EVAL \"redis.call('set', '{tag}' .. math.random(), 1)\" 0\n"
+        ))
+        .0
+    };
     assert!(set("r").contains("depends on randomness"));
     assert_eq!(set("{r}"), "$-1\n");
 }
@@ -210,8 +226,7 @@ fn a_stream_id_is_not_older_than_the_time_that_its_script_has_read() {
 }
 
 /// The value of `a`, initially 5, after a script that decrements it and then runs `rest`.
-fn left_after(rest: &str) -> String {
-    let mut node = Node::new(None);
+fn left_after(mut node: Node, rest: &str) -> String {
     node.shard.set_script_time(ScriptTime { max: Duration::from_millis(5), clock: None });
     let replies =
         node.send(&format!("SET a 5\nEVAL \"redis.call('decr', 'a') {rest}\" 1 a\nGET a\n")).0;
@@ -223,12 +238,22 @@ fn a_script_that_fails_at_a_limit_has_changed_nothing() {
     for rest in [
         "while 1 do pcall(function() while 1 do end end) end",
         "return ('x'):rep(2^29)",
-        "redis.call('incr', 'b')",
-        "return redis.pcall('incr', 'b')",
-        "error('failed: ' .. redis.pcall('keys', '*').err)",
         "for n = 1, 4 do redis.pcall('setrange', '{a}' .. n, 5e7, 'x') end",
     ] {
-        assert_eq!(left_after(rest), "5", "{rest}");
+        assert_eq!(left_after(Node::new(None), rest), "5", "{rest}");
+    }
+}
+
+#[test]
+fn with_an_old_member_a_script_is_rolled_back_only_if_it_fails_with_crossslot() {
+    for (rest, left) in [
+        ("redis.call('incr', 'b')", "5"),
+        ("return redis.pcall('incr', 'b')", "5"),
+        ("error('failed: ' .. redis.pcall('keys', '*').err)", "5"),
+        ("redis.pcall('incr', 'b')", "4"),
+        ("redis.pcall('incr', 'b') error('bad')", "4"),
+    ] {
+        assert_eq!(left_after(Node::with_old_member(), rest), left, "{rest}");
     }
 }
 
@@ -241,17 +266,25 @@ fn a_script_that_fails_otherwise_keeps_its_writes_as_in_redis() {
         "redis.pcall('incr', 'b')",
         "redis.pcall('incr', 'b') error('bad')",
     ] {
-        assert_eq!(left_after(rest), "4", "{rest}");
+        assert_eq!(left_after(Node::new(None), rest), "4", "{rest}");
     }
 }
 
 #[test]
-fn an_aborted_script_discards_its_transaction_in_its_slot() {
-    let aborted = "INCR a\nEVAL \"redis.call('incr', 'a') return ('x'):rep(2^29)\" 1 a\nINCR a\n";
-    let replies = send(&format!("MULTI\n{aborted}EXEC\nEXISTS a\n")).0;
-    assert!(replies.contains("\n-EXECABORT Transaction discarded because of: LIMIT"), "{replies}");
-    assert!(replies.ends_with("\n:0\n"), "{replies}");
-    let replies = send(&format!("MULTI\n{aborted}INCR b\nEXEC\nEXISTS a\n")).0;
+fn an_aborted_script_discards_its_transaction() {
+    for other in ["", "INCR b\n"] {
+        let replies = send(&format!("MULTI\n{ABORTED_IN_A}{other}EXEC\nEXISTS a b\n")).0;
+        assert!(
+            replies.contains("\n-EXECABORT Transaction discarded because of: LIMIT"),
+            "{replies}"
+        );
+        assert!(replies.ends_with("\n:0\n"), "{replies}");
+    }
+}
+
+#[test]
+fn with_an_old_member_an_aborted_script_discards_its_transaction_in_its_slot() {
+    let replies = send_with_old_member(&format!("MULTI\n{ABORTED_IN_A}INCR b\nEXEC\nEXISTS a\n")).0;
     assert_eq!(replies.matches("\n-LIMIT Script aborted").count(), 3, "{replies}");
     assert!(replies.ends_with("\n:1\n:0\n"), "{replies}");
 }

@@ -278,7 +278,7 @@ mod tests {
     use piccolo_schema::link::RequestKind;
     use piccolo_schema::time::Now;
 
-    use crate::shard::context::settings::Setting;
+    use crate::shard::context::settings::{Atomicity, Setting};
     use crate::shard::mesh::work::ReturnAddress;
     use crate::shard::testing::{
         LinkResponse, configure, connect, exchange, leader, link_responses, pair, send_line, serve,
@@ -345,10 +345,23 @@ mod tests {
         assert_eq!(shard.env.context.counters.entry_and_byte_totals.led(), 1);
     }
 
-    /// `k1` is in a slot of the first shard, `k` in a slot of the second.
     #[test]
-    fn each_slot_of_a_transaction_applies_all_or_nothing_and_reports_it() {
+    fn a_transaction_has_no_effect_if_one_of_its_slots_finds_no_memory() {
+        let aborted = format!("-EXECABORT Transaction discarded because of: {}", &REFUSED[1..]);
+        assert_exec_with_full_second_shard(Atomicity::Multi, &aborted, [0, 1]);
+    }
+
+    #[test]
+    fn with_atomicity_watch_each_slot_applies_all_or_nothing_and_reports_it() {
+        let replies = format!("*3\r\n+OK\r\n{REFUSED}{REFUSED}");
+        assert_exec_with_full_second_shard(Atomicity::Watch, &replies, [1, 1]);
+    }
+
+    /// `k1` is in a slot of the first shard, `k` in a slot of the second.
+    #[track_caller]
+    fn assert_exec_with_full_second_shard(atomicity: Atomicity, reply: &str, entries: [usize; 2]) {
         let mut shards = pair(Now::default());
+        shards[0].env.context.settings.atomicity = atomicity;
         let client = connect(&mut shards[0]);
         shards[0].received(client, b"SET k 1\r\nMULTI\r\nSET k1 2\r\nDEL k\r\nSET k 3\r\nEXEC\r\n");
         shards[0].turn();
@@ -358,10 +371,10 @@ mod tests {
         (0..6).for_each(|_| exchange(&mut shards));
         let output = String::from_utf8_lossy(shards[0].output(client)).into_owned();
         let queued = "+QUEUED\r\n".repeat(3);
-        assert_eq!(output, format!("+OK\r\n+OK\r\n{queued}*3\r\n+OK\r\n{REFUSED}{REFUSED}"));
+        assert_eq!(output, format!("+OK\r\n+OK\r\n{queued}{reply}"));
         assert_eq!(
             shards.map(|shard| shard.env.context.counters.entry_and_byte_totals.led()),
-            [1, 1]
+            entries
         );
     }
 }
