@@ -22,11 +22,11 @@ impl ConnectionId {
     const NO_CLIENT_INDEX: u32 = u32::MAX - 1;
 
     /// An id that stands for the sender of a request that no client has sent.
-    pub(crate) fn of_no_client(tag: u32) -> Self {
+    pub(crate) fn internal(tag: u32) -> Self {
         Self { index: Self::NO_CLIENT_INDEX, generation: tag }
     }
 
-    pub(crate) fn is_of_no_client(self) -> bool {
+    pub(crate) fn is_internal(self) -> bool {
         self.index == Self::NO_CLIENT_INDEX
     }
 

@@ -234,7 +234,7 @@ impl WalBuffer {
             let from = rewrite.current_checkpoint.take().map(|(_, cursor)| cursor);
             let bytes = if let Some(state) = state.filter(|_| self.unlogged_slots.contains(slot)) {
                 // The rewrite stays at this slot until the slot has a checkpoint in this rewrite.
-                self.checkpoint_for_rewrite(&state)
+                self.continue_unlogged_slot_checkpoint(&state)
             } else {
                 let (next, bytes) =
                     state.map_or((None, 0), |state| self.write_rewrite_chunk(&state, from));

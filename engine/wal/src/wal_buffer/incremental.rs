@@ -228,7 +228,7 @@ impl WalBuffer {
     /// Continues the checkpoint of an unlogged slot that a rewrite has reached. Returns the bytes
     /// written. A rewrite must also finish on a full or slow disk, where the slot's changes would
     /// abort every incremental checkpoint, so there the checkpoint is written in one turn.
-    pub(super) fn checkpoint_for_rewrite(&mut self, state: &SlotState<'_>) -> usize {
+    pub(super) fn continue_unlogged_slot_checkpoint(&mut self, state: &SlotState<'_>) -> usize {
         let checkpoint = self.incremental_checkpoints.get(&state.slot);
         if self.fault().is_none()
             && checkpoint.is_some_and(|it| it.next_chunk_at() <= self.now.moment)

@@ -51,14 +51,14 @@ impl Owner {
     /// The owner as the forwarder stores it. Each has a connection id of its own, because the
     /// forwarder does not retry a read that a write of the same connection follows.
     pub(super) fn reply_to(self) -> ReplyTo {
-        let connection_id = ConnectionId::of_no_client((self.id as u32) << 4 | self.purpose as u32);
+        let connection_id = ConnectionId::internal((self.id as u32) << 4 | self.purpose as u32);
         ReplyTo { connection_id, reply_seq: self.id, task_part_index: self.purpose as u32 }
     }
 
     /// The inverse of [`Self::reply_to`]; `None` for the reply to a client.
     pub(crate) fn of_reply(to: ReplyTo) -> Option<Self> {
         let owner = || Purpose::FORWARDED[to.task_part_index as usize].of(to.reply_seq);
-        to.connection_id.is_of_no_client().then(owner)
+        to.connection_id.is_internal().then(owner)
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct TaskQueue {
 
 /// Stands for the connection of the tasks that never had a client. No [`Owner`] has this id.
 fn spawned_tasks_id() -> ConnectionId {
-    ConnectionId::of_no_client(u32::MAX)
+    ConnectionId::internal(u32::MAX)
 }
 
 impl TaskQueue {
@@ -67,7 +67,7 @@ impl TaskQueue {
 
     /// Whether an answer is for a task without a client, or for messaging.
     pub(crate) fn is_orphan(&self, to: ReplyTo) -> bool {
-        to.connection_id.is_of_no_client()
+        to.connection_id.is_internal()
             || self.tasks_of_closed_clients.contains_key(&(to.connection_id, to.reply_seq))
     }
 
