@@ -83,6 +83,8 @@ DIFFERENCES = {
     "For a script, the keys in `KEYS` are tracked": "Tracking only occurs for scripts",
     "A flush need not invalidate a tracked key that did not exist": "Test ASYNC flushall",
     "and `errorstats`": "XGROUP DESTROY should unblock XREADGROUP with -NOGROUP",
+    # The suite is that of Redis 7.0, which refuses blocking commands in scripts.
+    "return at once inside `MULTI` or a script": "EVAL - Scripts can't run (b[lrz]|XREAD and)",
     "`qbuf` is what waits": "query buffer resized correctly",
 }
 
