@@ -84,7 +84,7 @@ fn classes(seed: u64) -> String {
 }
 
 /// Each message as its channel and payload, without those that may differ.
-fn comparable(command: &Words, mut output: &[u8]) -> Vec<String> {
+pub(crate) fn comparable(command: &Words, mut output: &[u8]) -> Vec<String> {
     let mut messages = Vec::new();
     while let Ok(Some(end)) = value::skip(output) {
         let fields = value::array_items(&output[..end]).expect("a message").skip(2);

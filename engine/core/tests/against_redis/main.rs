@@ -14,6 +14,7 @@ mod piccolo_only;
 mod redis;
 mod scripts;
 mod streams;
+mod transactions;
 
 use generate::{Random, VALUES, random_command};
 use ours::{Node, Slot};

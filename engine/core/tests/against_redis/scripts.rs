@@ -10,7 +10,7 @@ use crate::{Words, compare_all, seeds};
 const COMMANDS_PER_SEED: usize = 150;
 
 /// Only the `exact` numbers are formatted alike by Redis 7.0, which writes 17 digits, and by 7.2.
-const GRAMMAR: &str = r#"
+pub(crate) const GRAMMAR: &str = r#"
 whole: 0 | 1 | (-1) | 7 | 31 | (-32) | (-33) | 127 | 128 | (-129) | 255 | 256 | 65535 | 65536
     | (-32769) | 2^31 | (-2^31-1) | 2^32 | 1e13
 small: 1 | 2 | 3 | 0 | (-1) | 5 | 33
