@@ -98,7 +98,7 @@ fn compare_commands(name: &str, generate: fn(u64) -> Vec<Words>) {
     for seed in seeds() {
         let (mut servers, random) = (Servers::start(&redis, seed), &mut Random(seed));
         let mut commands: Vec<_> =
-            generate(seed).into_iter().filter(has_one_right_reply).map(across_slots).collect();
+            generate(seed).iter().filter(|it| has_one_right_reply(it)).map(across_slots).collect();
         if !seed.is_multiple_of(3) {
             commands.retain(|command| !is_one_of(command, "MULTI EXEC WATCH"));
         }
@@ -131,8 +131,8 @@ fn has_one_right_reply(command: &Words) -> bool {
 }
 
 /// Removes the hashtags from a command, and selects database 0 in place of a single-slot database.
-fn across_slots(command: Words) -> Words {
-    if command == words(["SELECT", "16"]) {
+fn across_slots(command: &Words) -> Words {
+    if *command == words(["SELECT", "16"]) {
         return words(["SELECT", "0"]);
     }
     command.iter().map(|word| word.strip_prefix(b"{t}").unwrap_or(word).to_vec()).collect()
@@ -196,7 +196,9 @@ impl Servers {
         let across_slots = words(["RENAME", "absent", "other"]);
         batch.extend((random.below(3) > 0).then_some(&across_slots));
         self.run(&words(["MULTI"]));
-        batch.iter().for_each(|command| _ = self.run(command));
+        for command in &batch {
+            self.run(command);
+        }
         self.run_batch(&words(["EXEC"]), &batch);
     }
 
@@ -215,7 +217,9 @@ impl Servers {
             eval.extend_from_slice(command);
         }
         self.run_batch(&eval, &inside);
-        outside.iter().for_each(|command| _ = self.run(command));
+        for command in outside {
+            self.run(command);
+        }
     }
 
     /// Sends `command`, whose reply has an item for each command of `batch` unless it fails.

@@ -59,7 +59,9 @@ fn moves_across_slots_are_served_in_order() {
             assert_eq!(node.call(mover, &format!("BLMOVE a {to} LEFT LEFT 0")), "");
             mover
         });
-        pushes.iter().for_each(|push| _ = node.run(push));
+        for push in pushes {
+            node.run(push);
+        }
         assert_eq!(movers.map(|it| node.call(it, "")), ["$1 x", "$1 y", ""]);
         assert_eq!(node.run("LLEN a\nLRANGE b 0 -1\nLRANGE c 0 -1"), ":0 *1 $1 x *1 $1 y");
     }
@@ -85,7 +87,7 @@ fn a_client_that_goes_during_its_move_loses_no_element() {
         let mover = node.connect();
         node.call(mover, "BLMOVE a b LEFT LEFT 0");
         node.shard.received(node.client, b"RPUSH a x\r\n");
-        (0..turns).for_each(|_| _ = node.shard.turn());
+        (0..turns).for_each(|_| node.shard.turn());
         node.shard.closed(mover);
         assert_eq!(node.call(node.client, ""), ":1");
         let lengths = node.run("RPUSH a y\nRPUSH b y");
@@ -214,7 +216,7 @@ fn a_script_that_exceeds_a_limit_names_it_and_changes_nothing() {
 #[test]
 fn a_script_that_holds_locks_for_a_minute_is_aborted_and_changes_nothing() {
     let mut node = Node::new(None);
-    node.shard.set_script_time(ScriptTime { max: Duration::from_secs(3600), clock: None });
+    node.shard.set_script_time(ScriptTime { max: Duration::from_hours(1), clock: None });
     let eval =
         "EVAL \"redis.call('incr', 'a') while true do redis.call('get', 'b') end\" 2 a b\r\n";
     node.shard.received(node.client, eval.as_bytes());
