@@ -163,6 +163,7 @@ fn a_script_that_leaves_its_slot_publishes_once_and_in_order() {
     for lines in [
         format!("PUBLISH c 1\n{eval}\nPUBLISH c 4"),
         format!("PUBLISH c 1\nMULTI\n{eval}\nINCR c\nPUBLISH c 4\nEXEC"),
+        format!("MULTI\nPUBLISH c 1\n{eval}\nPUBLISH c 4\nEXEC"),
     ] {
         node.run(&lines);
         let payloads = node.call(subscriber, "").replace("*3 $7 message $1 c $1 ", "");

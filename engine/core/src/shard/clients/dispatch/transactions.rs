@@ -99,6 +99,7 @@ pub(crate) fn exec_on_fast_path(
     }
     let mut checked = slots.run_at_once(env, &checks, resp3, bytes_max).into_iter();
     if let Some(null) = checked.find(|answer| value::array_items(answer).is_none()) {
+        increment(&env.context.own_shared_counters().transactions.aborted);
         return Some(null);
     }
     let answers = slots.run_at_once(env, &requests, resp3, bytes_max);
