@@ -44,7 +44,9 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
         assert_eq!(replies, served);
     }
     for reply in try_messaging(&cluster.nodes[0]) {
-        assert!(reply.text().contains("upgrade every node first"), "{reply:?}");
+        // A released node that leads the script's slot runs the script, and has its own error.
+        let refusals = ["upgrade every node first", "There are no channels here"];
+        assert!(refusals.iter().any(|words| reply.text().contains(words)), "{reply:?}");
     }
     // Node b crashes, and restarts with the new version.
     cluster.nodes[1].kill();
