@@ -57,7 +57,7 @@ def use(run, install):
     soon("systemd has booted", "systemctl is-active basic.target | grep -x active", "active")
     does("it is installed", f"{install}\nsystemctl daemon-reload")
     soon("nothing starts by itself", "systemctl is-active piccolo", "inactive")
-    does("the guide's lines start it", example("Nothing starts by itself").replace("sudo ", ""))
+    does("the guide's lines start it", example("start no service").replace("sudo ", ""))
     soon("status says so", "piccolo status", "OK: ")
     soon("the journal has its log", "journalctl -u piccolo", "is ready for clients")
     soon("it takes a key", "redis-cli -p 7379 SET greeting hello", "OK")
