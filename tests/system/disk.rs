@@ -338,3 +338,19 @@ fn format_4_loads_completely() {
         assert_eq!(client.call(&["DBSIZE"]), Reply::Integer(1));
     }
 }
+
+/// The fixture's node was killed while 20 transactions each incremented `aN` and `bN`. Five of them
+/// were decided, and applied to only one key. It never changes.
+#[test]
+#[ignore = "needs tar"]
+fn format_4_finishes_the_transactions_in_its_intents_and_decisions() {
+    let mut node = node_on(&unpack_fixture("format-4-intents").join("data"), "everysec");
+    let mut client = start(&mut node);
+    let counts =
+        [68, 68, 67, 68, 67, 66, 68, 69, 67, 65, 58, 110, 117, 58, 58, 108, 118, 57, 57, 110];
+    for (pair, count) in counts.into_iter().enumerate() {
+        for key in [format!("a{pair}"), format!("b{pair}")] {
+            assert_eq!(client.call_retrying(&["INCR", &key]), Reply::Integer(count + 1), "{key}");
+        }
+    }
+}
