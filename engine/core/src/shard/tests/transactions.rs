@@ -139,6 +139,26 @@ fn a_write_to_a_locked_key_is_not_lost() {
 }
 
 #[test]
+fn a_transaction_waits_for_a_stalled_one_with_the_same_keys() {
+    for (other, rounds) in OTHER_KEYS.into_iter().flat_map(|it| (0..ROUNDS).map(move |n| (it, n))) {
+        let mut cluster = cluster();
+        let stalled = begin_increments(&mut cluster, B, other, rounds);
+        let pipes = [replies(A, B), replies(C, B)];
+        for pipe in pipes {
+            cluster.pause(pipe);
+        }
+        let rival = begin_increments(&mut cluster, C, other, ROUNDS);
+        for pipe in pipes {
+            cluster.resume(pipe);
+        }
+        (0..4).for_each(|_| cluster.wait(TICK));
+        let mut counts = [stalled, rival].map(|client| read(&mut cluster, client));
+        counts.sort();
+        assert_eq!(counts, ["*2 :1 :1", "*2 :2 :2"], "{other}, {rounds} rounds");
+    }
+}
+
+#[test]
 fn a_locked_key_does_not_expire_under_its_transaction() {
     for rounds in 0..ROUNDS {
         let mut cluster = cluster();
