@@ -109,6 +109,22 @@ fn the_slots_finish_a_transaction_whose_coordinator_stalls_at_any_step() {
     });
 }
 
+/// The pause is long enough for a prepared slot to ask for the decision, and too short for locks to
+/// time out.
+#[test]
+fn a_transaction_is_atomic_if_its_coordinator_pauses_briefly_at_any_step() {
+    with_a_fault_at_every_step(B, |cluster, _| {
+        let pipes = [replies(C, B), replies(A, B)];
+        for pipe in pipes {
+            cluster.pause(pipe);
+        }
+        (0..20).for_each(|_| cluster.wait(TICK));
+        for pipe in pipes {
+            cluster.resume(pipe);
+        }
+    });
+}
+
 #[test]
 fn no_reader_sees_half_of_a_transaction() {
     for (other, rounds) in OTHER_KEYS.into_iter().flat_map(|it| (0..ROUNDS).map(move |n| (it, n))) {
