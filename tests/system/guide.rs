@@ -97,7 +97,7 @@ fn the_getting_started_examples_work() {
         nodes.push(Process::start(&name, shell(command, &folder), &folder));
         until(HANG_TIMEOUT, &format!("{name} is ready"), || admin(command).ready());
     }
-    assert_eq!(nodes.len(), 2, "{examples:?}");
+    assert_eq!(nodes.len(), 3, "{examples:?}");
     let subcommands =
         ["status", "members", "ring", "locate", "moves"].map(|word| format!("piccolo {word}"));
     let queries = subcommands.iter().flat_map(|start| with(start));
