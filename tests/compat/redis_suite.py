@@ -80,7 +80,8 @@ DIFFERENCES = {
     # It reads rdb_changes_since_last_save.
     "Omits the fields for forks, files": "SETBIT/BITFIELD only increase dirty",
     "the error is that of Redis 7.2": "Blocking XREADGROUP: (key deleted|key type changed|flushed)",
-    "For a script, the keys in `KEYS` are tracked": "Tracking only occurs for scripts",
+    # Redis 7.0 tracks the declared keys instead.
+    "The keys that a script reads are tracked": "Tracking only occurs for scripts",
     "A flush need not invalidate a tracked key that did not exist": "Test ASYNC flushall",
     "and `errorstats`": "XGROUP DESTROY should unblock XREADGROUP with -NOGROUP",
     # The suite is that of Redis 7.0, which refuses blocking commands in scripts.

@@ -33,7 +33,7 @@ use timer::Timer;
 
 pub use calls::ScriptLimits;
 pub use cross_slot::{CrossSlotScript, CrossSlotScripts, ScriptCall, ScriptProgress};
-pub use locality::{Localities, Locality};
+pub use locality::{Localities, Locality, ScriptReads};
 
 const SCRIPTS_DISABLED: &str =
     "ERR scripts are turned off: a node was started with --script-time-max 0";

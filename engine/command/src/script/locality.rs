@@ -1,12 +1,14 @@
 //! Remembers which scripts keep to the slot of their declared keys. The commands after such a
-//! script need not wait for it, since it never has to start again as a transaction.
+//! script need not wait for it, since it never has to start again as a transaction. The same check
+//! of the source tells client tracking which keys a script can read.
 
 use std::collections::BTreeMap;
 
 use piccolo_script::{DeclaredKeyCall, declared_key_calls};
 use piccolo_store::KeyHasher;
 
-use crate::{Command, Place, registry};
+use crate::spec::Flags;
+use crate::{Command, Place, SessionCommand, registry};
 
 /// Beyond this many scripts, all are forgotten.
 const SCRIPTS_MAX: usize = 10_000;
@@ -22,45 +24,71 @@ pub enum Locality {
     HasLeftSlot,
 }
 
-/// The [`Locality`] of a shard's scripts, by the hash of their source.
+/// The keys that a script can pass to read-only commands, as far as its source shows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ScriptReads {
+    /// It calls no read-only command.
+    Nothing,
+    /// Its declared keys, in the database in which it starts.
+    DeclaredKeys,
+    /// Only running it shows which keys it reads.
+    AnyKeys,
+}
+
+/// The [`Locality`] and the [`ScriptReads`] of a shard's scripts, by the hash of their source.
 #[derive(Debug, Default)]
-pub struct Localities(BTreeMap<u64, Locality>);
+pub struct Localities(BTreeMap<u64, (Locality, ScriptReads)>);
 
 impl Localities {
-    /// What is known about a script. Its source is checked the first time.
+    /// What is known about a script's slots.
     pub fn of(&mut self, hasher: &KeyHasher, text: &[u8]) -> Locality {
-        let check = || {
-            if uses_only_declared_keys(text) {
-                Locality::DeclaredKeysOnly
-            } else {
-                Locality::Unknown
-            }
-        };
-        *self.with_room().entry(hasher.hash(text)).or_insert_with(check)
+        self.entry(hasher, text).0
+    }
+
+    /// Which keys a script can read.
+    pub fn reads_of(&mut self, hasher: &KeyHasher, text: &[u8]) -> ScriptReads {
+        self.entry(hasher, text).1
     }
 
     /// Records that a script has needed another slot.
     pub fn on_left_slot(&mut self, hasher: &KeyHasher, text: &[u8]) {
-        self.with_room().insert(hasher.hash(text), Locality::HasLeftSlot);
+        *self.entry(hasher, text) = (Locality::HasLeftSlot, ScriptReads::AnyKeys);
     }
 
-    fn with_room(&mut self) -> &mut BTreeMap<u64, Locality> {
+    /// A script's source is checked the first time.
+    fn entry(&mut self, hasher: &KeyHasher, text: &[u8]) -> &mut (Locality, ScriptReads) {
         if self.0.len() >= SCRIPTS_MAX {
             self.0.clear();
         }
-        &mut self.0
+        self.0.entry(hasher.hash(text)).or_insert_with(|| check_source(text))
     }
 }
 
-fn uses_only_declared_keys(text: &[u8]) -> bool {
-    let stays = |call: &DeclaredKeyCall<'_>| match registry::find(call.command) {
-        Some(Command { place: Place::Session(_), .. }) => true,
-        Some(command @ Command { place: Place::Slot(_) | Place::Split(..), keys, .. }) => {
+fn check_source(text: &[u8]) -> (Locality, ScriptReads) {
+    let commands: Option<Vec<_>> = declared_key_calls(text)
+        .and_then(|calls| calls.iter().map(command_if_keys_are_declared).collect());
+    let Some(commands) = commands else { return (Locality::Unknown, ScriptReads::AnyKeys) };
+    let is_select = |it: &&Command| matches!(it.place, Place::Session(SessionCommand::Select));
+    let reads = if !commands.iter().any(|it| it.flags.contains(Flags::READONLY)) {
+        ScriptReads::Nothing
+    } else if commands.iter().any(is_select) {
+        ScriptReads::AnyKeys
+    } else {
+        ScriptReads::DeclaredKeys
+    };
+    (Locality::DeclaredKeysOnly, reads)
+}
+
+/// The command of a call that uses no key but a declared one.
+fn command_if_keys_are_declared(call: &DeclaredKeyCall<'_>) -> Option<&'static Command> {
+    registry::find(call.command).filter(|command| match command.place {
+        Place::Session(_) => true,
+        Place::Slot(_) | Place::Split(..) => {
+            let keys = command.keys;
             call.has_declared_key
                 && command.cross_slot().is_none()
                 && (keys.is_single_key() && keys.first == 1 || !call.has_other_arguments)
         }
         _ => false,
-    };
-    declared_key_calls(text).is_some_and(|calls| calls.iter().all(stays))
+    })
 }

@@ -94,6 +94,9 @@ fn noloop_keeps_a_key_tracked_after_the_clients_own_write() {
     for lines in [
         "GET a\nSET a 1\nGET a",
         "MULTI\nSET a 1\nGET a\nEXEC",
+        "MULTI\nSET a 1\nSET b 1\nGET b\nGET a\nEXEC",
+        "EVAL \"redis.call('mset','a',1,'b',1) redis.call('get','b') \
+         return redis.call('get','a')\" 0",
         "EVAL \"redis.call('set','a',1) return redis.call('get','a')\" 1 a",
     ] {
         let (mut node, client) = tracking("NOLOOP");
@@ -108,4 +111,43 @@ fn the_oldest_key_is_invalidated_when_too_many_are_tracked() {
     let (mut node, client) = tracking("");
     node.call(client, "CONFIG SET tracking-table-max-keys 2\nGET a\nGET b");
     assert_eq!(node.call(client, "GET c"), format!("_ {}", invalidation("a")));
+}
+
+#[test]
+fn the_keys_that_a_script_reads_are_tracked_although_it_does_not_declare_them() {
+    for select in ["SELECT 0", "SELECT 16"] {
+        for read in [
+            "EVAL \"return redis.call('get', 'a')\" 0",
+            "EVAL_RO \"return redis.call('get', redis.call('get', KEYS[1]))\" 1 name",
+            "EVAL \"return redis.call('mget', 'b', ARGV[1])\" 1 c a",
+            "MULTI\nEVAL \"return redis.call('get', ARGV[1])\" 1 c a\nEXEC",
+        ] {
+            let (mut node, client) = tracking("");
+            node.call(node.client, &format!("{select}\nSET name a\nSET a old"));
+            assert!(node.call(client, &format!("{select}\n{read}")).ends_with("old"), "{read}");
+            node.call(node.client, "SET c 1\nSET a 1\nSET a 2");
+            assert_eq!(node.call(client, ""), invalidation("a"), "{select}, {read}");
+        }
+    }
+}
+
+#[test]
+fn a_key_that_a_script_reads_in_another_database_is_tracked_there() {
+    let (mut node, client) = tracking("");
+    node.call(client, "EVAL \"redis.call('select', 1) return redis.call('get', KEYS[1])\" 1 a");
+    node.call(node.client, "SELECT 1\nSET a 1");
+    assert_eq!(node.call(client, ""), invalidation("a"));
+}
+
+#[test]
+fn a_script_that_only_writes_tracks_no_key() {
+    for key in ["KEYS[1]", "'a'"] {
+        let (mut node, client) = tracking("");
+        assert_eq!(
+            node.call(client, &format!("EVAL \"return redis.call('incr', {key})\" 1 a")),
+            ":1"
+        );
+        node.call(node.client, "SET a 1");
+        assert_eq!(node.call(client, ""), "", "{key}");
+    }
 }

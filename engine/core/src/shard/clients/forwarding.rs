@@ -163,7 +163,8 @@ impl Forwarder {
             deadline,
         };
         let id = self.requests.insert(PendingRequest::new(head, is_write, body, reply_to));
-        if is_write && connections.noloop.has_clients() {
+        // A transaction applies its writes by internal commands.
+        if connections.noloop.has_clients() && (is_write || kind == RequestKind::Sweep) {
             connections.noloop.record_write(id, reply_to.connection_id);
         }
         self.send(connections, slots, env, id, None);

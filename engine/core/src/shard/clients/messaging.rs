@@ -132,6 +132,7 @@ impl Messaging {
             }
             self.run_publisher(io);
             self.subscriptions.send_removals(io);
+            self.tracking.track_reads_of_tasks(io);
             self.tracking.evict(io);
             self.tracking.invalidations.send(io, &mut self.fan_out);
             let has_work = self.has_work(io.connections, io.slots) || io.env.mesh.has_own_answers();
@@ -144,6 +145,7 @@ impl Messaging {
 
     fn has_work(&self, connections: &Connections, slots: &Slots) -> bool {
         !connections.task_queue.messaging_answers.is_empty()
+            || !connections.task_queue.keys_to_track.is_empty()
             || !slots.clients_requests.is_empty()
             || !slots.publications.committed.is_empty()
             || slots.has_standing_work()

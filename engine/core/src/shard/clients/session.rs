@@ -223,6 +223,11 @@ impl Session {
         self.watched = WatchList::default();
     }
 
+    /// Whether the keys that the client's current command reads are tracked.
+    pub(crate) fn tracks_reads(&self) -> bool {
+        self.tracking().is_some_and(TrackingOptions::tracks_reads)
+    }
+
     /// Whether the fast path is allowed: the client is authenticated, has no pending reply or open
     /// transaction, gets no pushes, and wants replies.
     #[inline]

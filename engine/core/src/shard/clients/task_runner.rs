@@ -129,7 +129,10 @@ impl TaskRunner {
             coroutine.set_now(env.context.now);
         }
         let requests = task.poll();
-        let spawned = if let Task::Coroutine(it) = task { it.take_spawned() } else { Vec::new() };
+        let (spawned, keys_to_track) = match task {
+            Task::Coroutine(it) => (it.take_spawned(), it.take_keys_to_track()),
+            _ => Default::default(),
+        };
         let (needs_next_turn, done) = (task.needs_next_turn(), task.is_done());
         if !task.keeps_answers()
             && let Some(connection) = connections.get_mut(connection_id)
@@ -138,6 +141,10 @@ impl TaskRunner {
         }
         for coroutine in spawned {
             connections.task_queue.spawn(coroutine, None);
+        }
+        if !keys_to_track.is_empty() {
+            let task = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
+            connections.task_queue.keys_to_track.push((task, keys_to_track));
         }
         if needs_next_turn {
             self.tasks_for_next_turn.push((connection_id, reply_seq, None));

@@ -125,8 +125,10 @@ impl Slots {
         requester: Requester,
     ) {
         let SlotRequestHeader { database, kind, resp3, source, .. } = work.head;
+        self.set_writer(Some((source.node, source.shard, requester.address.request_id())));
         if Step::is_step(kind, work.body) {
-            return self.execute_step(env, slot_index, work, requester);
+            self.execute_step(env, slot_index, work, requester);
+            return self.set_writer(None);
         }
         if source != env.request_source() {
             env.context.slowlog.served(work.body);
@@ -134,7 +136,6 @@ impl Slots {
         let mut reply = std::mem::take(&mut self.scratch.reply);
         let mut chunks = std::mem::take(&mut self.scratch.long_reply_value_chunks);
         let writer = &mut Reply::new(&mut reply, resp3).with_chunks(&mut chunks);
-        self.set_writer(Some((source.node, source.shard, requester.address.request_id())));
         let request = (kind, source, work.body);
         let awaited = self.run_request_commands(env, slot_index, database, request, writer);
         self.set_writer(None);

@@ -19,7 +19,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use piccolo_command::cross_slot::CrossSlotPlan;
-use piccolo_command::pubsub::Message;
 use piccolo_command::run::execabort_error;
 use piccolo_command::script::CrossSlotScripts;
 use piccolo_command::spec::Flags;
@@ -80,6 +79,8 @@ pub(crate) struct Coordinator {
     /// The limit for the reply to one command.
     pub(crate) reply_bytes_max: usize,
     pub(crate) resp3: bool,
+    /// The keys that scripts read are tracked for the client.
+    pub(crate) tracks_reads: bool,
     /// The reply waits until every slot has applied the writes, for what does not meet their locks:
     /// the client's own cache, and the key counts of INFO.
     pub(crate) awaits_apply: bool,
@@ -245,9 +246,11 @@ impl Coordinator {
             let Some(queued) = rest.split_off_first() else { break };
             // A script that is alone has been tried in its slot already.
             let slot = only_slot(queued).filter(|_| program.has_several_parts());
-            let reply = self.run_alone(attempt, queued, slot, &mut executed.messages).await?;
+            let reply = self.run_alone(attempt, queued, slot, &mut executed).await?;
             executed.add(reply);
         }
+        // The keys are still locked, so none can change before its TRACK arrives.
+        attempt.io.track(std::mem::take(&mut executed.read_keys)).await;
         attempt.commit(self.awaits_apply).await?;
         Ok(executed)
     }
@@ -258,7 +261,7 @@ impl Coordinator {
         attempt: &mut Attempt<'_>,
         queued: &QueuedCommand,
         slot: Option<Slot>,
-        messages: &mut Vec<Message>,
+        executed: &mut Executed,
     ) -> Result<Vec<u8>, Failure> {
         let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
         if let Some(slot) = slot {
@@ -273,7 +276,7 @@ impl Coordinator {
         let mut call =
             Call { coordinator: self, attempt, command, args: args.args(), database, format };
         match command.place {
-            Place::Script(_) => call.run_script(messages).await,
+            Place::Script(_) => call.run_script(executed).await,
             _ => call.run().await,
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! There is no runtime and no waker. The future is polled when all its requests are answered.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -17,6 +18,9 @@ use super::slot_request::SlotRequest;
 /// The most requests in flight at once, so that the slots' other clients are served in between.
 const REQUESTS_IN_FLIGHT_MAX: usize = 2048;
 
+/// The keys that scripts have passed to read-only commands, each with its database.
+pub(crate) type ReadKeys = BTreeSet<(Database, Vec<u8>)>;
+
 /// What a coroutine and its shard pass to each other.
 #[derive(Debug, Default)]
 struct Mailbox {
@@ -27,6 +31,7 @@ struct Mailbox {
     awaits_next_turn: bool,
     drops_answers: bool,
     spawned: Vec<Coroutine>,
+    keys_to_track: ReadKeys,
 }
 
 /// A coroutine's access to its shard. Only that shard's thread uses it: the mutex merely lets a
@@ -65,6 +70,21 @@ impl Io {
 
     pub(super) async fn send(&self, request: SlotRequest<'static>) -> Vec<u8> {
         self.send_all(vec![request]).await.pop().unwrap_or_default()
+    }
+
+    /// Has the shard track these keys for the client. Its TRACK requests precede all later
+    /// requests of this coroutine.
+    pub(super) async fn track(&self, keys: ReadKeys) {
+        if keys.is_empty() {
+            return;
+        }
+        {
+            let mailbox = &mut *self.mailbox();
+            (mailbox.keys_to_track, mailbox.unanswered_count) = (keys, 1);
+            mailbox.answers.push(Vec::new());
+        }
+        suspend().await;
+        self.mailbox().answers.clear();
     }
 
     /// Lets the shard serve other clients, and read its clock.
@@ -166,6 +186,11 @@ impl Coroutine {
     /// The coroutines that it has started since the last call.
     pub(crate) fn take_spawned(&mut self) -> Vec<Self> {
         std::mem::take(&mut self.io.mailbox().spawned)
+    }
+
+    /// The keys that it wants tracked. It continues after an answer to its part 0.
+    pub(crate) fn take_keys_to_track(&mut self) -> ReadKeys {
+        std::mem::take(&mut self.io.mailbox().keys_to_track)
     }
 
     pub(super) fn is_done(&self) -> bool {

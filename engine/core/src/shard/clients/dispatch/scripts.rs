@@ -7,9 +7,8 @@
 use std::sync::Arc;
 
 use piccolo_command::databases::CROSS_SLOT_ERROR;
-use piccolo_command::script::Locality;
 use piccolo_command::script::cache::ScriptSha;
-use piccolo_command::script::{ScriptLimits, declared_keys};
+use piccolo_command::script::{Locality, ScriptLimits, ScriptReads, declared_keys};
 use piccolo_command::sweep::check_flush_mode;
 use piccolo_command::{ScriptCommand, ScriptGivenBy};
 use piccolo_resp::Reply;
@@ -193,11 +192,18 @@ impl Clients {
             // instead.
             listener_kind = ListenerKind::Client;
         }
+        let has_unknown_reads = session.tracks_reads()
+            && slots.scripts.localities.reads_of(&env.context.hasher, text) == ScriptReads::AnyKeys
+            && transactions::are_available(&env.context, session.listener_kind);
         let call = &Invocation { slot, ..*call };
         Ok(if !answer.is_empty() || session.transaction.is_some() {
             reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
                 reply.raw(&answer);
             })
+        } else if has_unknown_reads {
+            // Only a coordinator sees which keys to track.
+            let call = &Invocation { slot: None, ..*call };
+            transactions::begin(&mut self.connections, slots, &mut env.context, call)
         } else if may_span_slots {
             self.route_script_that_may_span_slots(slots, env, call, text, database)
         } else {

@@ -130,6 +130,7 @@ pub(crate) fn coordinator(
         hasher: context.hasher,
         reply_bytes_max: connections.budget.bytes_max(),
         resp3: session.is_some_and(|session| session.resp3),
+        tracks_reads: session.is_some_and(|session| session.tracks_reads()),
         awaits_apply: session.is_some_and(|session| session.pushes.is_some()),
     }
 }

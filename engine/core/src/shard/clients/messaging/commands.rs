@@ -3,12 +3,10 @@
 
 use piccolo_command::blocking::{Blocking, Timeout};
 use piccolo_command::pubsub::{self, Message, MessagingCommand, TopicKind, directory};
-use piccolo_command::script::cache::ScriptSha;
 use piccolo_command::spec::Flags;
 use piccolo_command::{MEMBER_TOO_OLD_ERROR, Place, SessionCommand};
 use piccolo_resp::{Args, number};
 use piccolo_schema::database::Database;
-use piccolo_schema::limits::ORDINARY_BYTES_MAX;
 use piccolo_store::keyspace::{EventClasses, Key};
 
 use super::Messaging;
@@ -20,7 +18,6 @@ use crate::shard::clients::dispatch::transactions;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::slots::publications::ReplyTarget;
-use crate::shard::task::with_args;
 use crate::shard::transport::ConnectionId;
 
 impl Messaging {
@@ -42,7 +39,7 @@ impl Messaging {
                 let pushes = session.pushes.take()?;
                 self.release(io, connection_id, *pushes);
             }
-            _ if session.resp3 || !session.is_subscribed() => self.track_reads(io, call),
+            _ if session.resp3 || !session.is_subscribed() => self.tracking.track_reads(io, call),
             (_, Place::Session(SessionCommand::Ping)) if args.len() <= 2 => {
                 io.connections.send_reply(connection_id, |reply| {
                     reply.array(2);
@@ -62,37 +59,6 @@ impl Messaging {
             }
         }
         None
-    }
-
-    /// Tracks the keys that a command reads, or that EXEC will read.
-    fn track_reads(&mut self, io: &mut MessagingIo<'_>, call: &Invocation<'_>) {
-        let Invocation { connection_id: client, command, args, resp_bytes, .. } = *call;
-        let Some(session) = io.connections.session(client) else { return };
-        if !session.tracking().is_some_and(TrackingOptions::tracks_reads) {
-            return;
-        }
-        let database = session.database;
-        let Some(transaction) = session.transaction.take() else {
-            // The text of an EVALSHA is added before it is sent.
-            let is_script = matches!(command.place, Place::Script(_));
-            let text = || io.slots.scripts.cache.get(&ScriptSha::parse(args.get(1))?);
-            let text_bytes = is_script.then(text).flatten().map_or(0, |text| text.len());
-            let is_long = resp_bytes.len() + text_bytes > ORDINARY_BYTES_MAX / 2;
-            return self.tracking.track_reads(io, (client, database), (command, &args), is_long);
-        };
-        if matches!(command.place, Place::Session(SessionCommand::Exec)) {
-            let bytes = transaction.memory_bytes() + session.watched.memory_bytes();
-            for queued in &transaction.commands {
-                with_args(queued, |args| {
-                    let (reader, is_long) =
-                        ((client, queued.database), bytes > ORDINARY_BYTES_MAX / 2);
-                    self.tracking.track_reads(io, reader, (queued.command, args), is_long);
-                });
-            }
-        }
-        if let Some(session) = io.connections.session(client) {
-            session.transaction = Some(transaction);
-        }
     }
 
     /// Runs a blocking command. `None` if it is an ordinary command for its slot: XREAD without

@@ -7,15 +7,12 @@
 mod invalidations;
 pub(crate) mod options;
 mod prefixes;
+mod reads;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use piccolo_command::Command;
-use piccolo_command::Place;
-use piccolo_command::script::declared_keys;
-use piccolo_command::spec::Flags;
-use piccolo_resp::{Args, value};
+use piccolo_resp::value;
 use piccolo_schema::database::Database;
 
 use super::io::MessagingIo;
@@ -95,32 +92,6 @@ impl Tracking {
         io.connections.noloop.set(id, false);
         self.prefixes.remove(io, id, &it.prefixes);
         while self.clients.is_empty() && self.remove_oldest(io).is_some() {}
-    }
-
-    /// Tracks the keys that a command reads. Call it before the command is sent. A command that
-    /// `may_overtake` its TRACK, on the bulk link, has its keys invalidated at once instead.
-    pub(super) fn track_reads(
-        &mut self,
-        io: &mut MessagingIo<'_>,
-        (client, database): (ConnectionId, Database),
-        (command, args): (&Command, &Args<'_>),
-        may_overtake: bool,
-    ) {
-        let keys: Vec<usize> = match command.place {
-            Place::Script(_) => {
-                declared_keys(args.get(2), args.len()).unwrap_or_default().collect()
-            }
-            _ if command.flags.contains(Flags::READONLY) => command.keys(args).collect(),
-            _ => return,
-        };
-        for key in keys.into_iter().map(|index| args.get(index)) {
-            if may_overtake {
-                self.invalidations.add_key(client, Bytes::copy_from_slice(key));
-            } else {
-                self.track(io, client, database, key);
-            }
-        }
-        self.evict(io);
     }
 
     /// Invalidates the oldest keys while there are too many.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::shard::clients::messaging::owner::{Answered, Answers, Owner};
 use crate::shard::clients::reply_order::{ReplyOrder, ReplyState, ReplyTo};
-use crate::shard::task::{Coroutine, Task};
+use crate::shard::task::{Coroutine, ReadKeys, Task};
 use crate::shard::transport::ConnectionId;
 
 /// An event for the task with this connection and reply sequence number: a part number with its
@@ -21,6 +21,8 @@ pub(crate) struct TaskQueue {
     pub(super) tasks_of_closed_clients: BTreeMap<(ConnectionId, u64), Box<Task>>,
     /// The answers to the requests of messaging, which belong to no client either.
     pub(crate) messaging_answers: Answers,
+    /// Tasks that wait until messaging tracks the keys that their scripts have read.
+    pub(crate) keys_to_track: Vec<(ReplyTo, ReadKeys)>,
     /// The number of tasks that were started without a client.
     spawned_count: u64,
     /// Who gets the replies of such tasks, by their number.

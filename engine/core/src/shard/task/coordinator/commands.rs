@@ -11,8 +11,8 @@ use piccolo_command::combine::gathering::{self, CrossSlotStrategy};
 use piccolo_command::combine::packed::TransferSize;
 use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan};
 use piccolo_command::databases::CROSS_SLOT_ERROR;
-use piccolo_command::pubsub::Message;
 use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
+use piccolo_command::spec::Flags;
 use piccolo_command::{Command, Merge, Place};
 use piccolo_resp::{Args, Reply, number, value};
 use piccolo_schema::database::Database;
@@ -21,6 +21,7 @@ use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 
 use super::attempt::{Attempt, Failure};
+use super::executed::Executed;
 use super::{Coordinator, error_reply, write_reply};
 use crate::shard::task::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::task::step::{ReplyFormat, RunMode};
@@ -47,8 +48,8 @@ pub(super) struct Call<'c, 'io> {
 }
 
 impl Call<'_, '_> {
-    /// Runs EVAL, and adds what it publishes to `messages`.
-    pub(super) async fn run_script(&mut self, messages: &mut Vec<Message>) -> Outcome {
+    /// Runs EVAL, and adds what it publishes and reads to `executed`.
+    pub(super) async fn run_script(&mut self, executed: &mut Executed) -> Outcome {
         let Self { coordinator, command, ref args, database, format, .. } = *self;
         let mut script =
             match CrossSlotScript::new(&coordinator.scripts, command, args, database, format.resp3)
@@ -56,7 +57,7 @@ impl Call<'_, '_> {
                 Ok(script) => script,
                 Err(text) => return Ok(error_reply(&text)),
             };
-        let outcome = self.continue_script(&mut script, messages).await;
+        let outcome = self.continue_script(&mut script, executed).await;
         script.recycle();
         self.attempt.ignores_memory = false;
         outcome
@@ -65,7 +66,7 @@ impl Call<'_, '_> {
     async fn continue_script(
         &mut self,
         script: &mut CrossSlotScript,
-        messages: &mut Vec<Message>,
+        executed: &mut Executed,
     ) -> Outcome {
         let coordinator = self.coordinator;
         let io = self.attempt.io;
@@ -77,7 +78,7 @@ impl Call<'_, '_> {
                     ScriptProgress::Called(call) => call,
                     ScriptProgress::Aborted(error) => return Err(Failure::Refused(error)),
                     ScriptProgress::Finished(reply, published) => {
-                        messages.extend(published);
+                        executed.messages.extend(published);
                         return Ok(reply);
                     }
                 };
@@ -87,6 +88,10 @@ impl Call<'_, '_> {
                 _ => {}
             }
             let (args, format) = (args.args(), ReplyFormat { resp3, is_for_script: true });
+            if coordinator.tracks_reads && command.flags.contains(Flags::READONLY) {
+                let keys = command.keys(&args).map(|index| (database, args.get(index).to_vec()));
+                executed.read_keys.extend(keys);
+            }
             let attempt = &mut *self.attempt;
             attempt.ignores_memory = ignores_memory;
             reply =

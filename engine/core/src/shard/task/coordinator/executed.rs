@@ -1,5 +1,5 @@
-//! What the commands of an attempt have produced: their replies, and the Pub/Sub messages that are
-//! published after the commit.
+//! What the commands of an attempt have produced: their replies, the Pub/Sub messages that are
+//! published after the commit, and the keys to track.
 
 use piccolo_command::pubsub::{Message, MessagingCommand, TopicKind};
 use piccolo_resp::value;
@@ -8,7 +8,7 @@ use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::link::RequestKind;
 
 use super::error_reply;
-use crate::shard::task::coroutine::Io;
+use crate::shard::task::coroutine::{Io, ReadKeys};
 use crate::shard::task::{QueuedCommand, SlotRequest, encode_command, with_args};
 
 const UNPUBLISHED_ERROR: &str =
@@ -20,6 +20,8 @@ pub(super) struct Executed {
     replies: Vec<Vec<u8>>,
     pub(super) reply_bytes: usize,
     pub(super) messages: Vec<Message>,
+    /// Empty unless the client tracks its reads.
+    pub(super) read_keys: ReadKeys,
 }
 
 impl Executed {
