@@ -34,7 +34,9 @@ pub(crate) use slot_query::{SlotQuery, SlotQueryKind};
 pub(crate) use slot_request::SlotRequest;
 pub(crate) use slot_request::encode_command;
 pub(crate) use split::Split;
-pub(crate) use sweep::{Sweep, SweepKind, SweepSettings};
+pub(crate) use sweep::{
+    FLUSH_ALL_REQUEST, FLUSH_DATABASE_REQUEST, Sweep, SweepKind, SweepSettings,
+};
 pub(crate) use transaction::{
     QueuedCommand, TRANSACTION_BYTES_MAX, Transaction, WATCHED_KEY_OVERHEAD_BYTES, WatchList,
     WatchTask, WatchedKey,

@@ -151,3 +151,13 @@ fn a_script_that_only_writes_tracks_no_key() {
         assert_eq!(node.call(client, ""), "", "{key}");
     }
 }
+
+#[test]
+fn a_flush_invalidates_a_key_that_did_not_exist() {
+    for flush in ["FLUSHDB", "FLUSHALL"] {
+        let (mut node, client) = tracking("");
+        node.call(client, "GET absent");
+        node.call(node.client, flush);
+        assert_eq!(node.call(client, ""), ">2 $10 invalidate _", "{flush}");
+    }
+}

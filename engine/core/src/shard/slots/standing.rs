@@ -28,6 +28,7 @@ use crate::shard::mesh::direct::{self, FLUSHED, READY, number_at};
 use crate::shard::mesh::work::{
     Requester, RequestingShard, ReturnAddress, SlotRequestHeader, SlotWorkRequest,
 };
+use crate::shard::task::{FLUSH_ALL_REQUEST, FLUSH_DATABASE_REQUEST};
 use crate::shard::transport::ConnectionId;
 use waiters::AwaitedKey;
 pub(super) use waiters::Waiters;
@@ -119,17 +120,28 @@ impl StandingRequests {
     pub(super) fn on_change(&mut self, change: &SlotChange<'_>) {
         let slot = change.slot;
         let Delta::Records(mut records) = change.delta else {
-            return Database::all().for_each(|database| self.on_flush(slot, database));
+            return self.on_flush(keys_of_slot(slot));
         };
         while let Ok(Some((database, record))) = record::take_next(&mut records) {
             match record.key() {
                 _ if database == Database::SYSTEM => {}
                 Some(key) => self.on_key_change(slot, database, key),
-                None => self.on_flush(slot, database),
+                None => self.on_flush(keys_of_database(slot, database)),
             }
             if let Record::Rename(rename) = record {
                 self.on_key_change(slot, rename.database, rename.target);
             }
+        }
+    }
+
+    /// Reports a flush, which is missing from the change feed if the slot is empty.
+    pub(super) fn on_internal_command(&mut self, slot: Slot, database: Database, body: &[u8]) {
+        match body {
+            FLUSH_DATABASE_REQUEST if database != Database::SYSTEM => {
+                self.on_flush(keys_of_database(slot, database));
+            }
+            FLUSH_ALL_REQUEST => self.on_flush(keys_of_slot(slot)),
+            _ => {}
         }
     }
 
@@ -158,9 +170,9 @@ impl StandingRequests {
         }
     }
 
-    fn on_flush(&mut self, slot: Slot, database: Database) {
-        self.waiters.mark_changed(keys_of_database(slot, database));
-        for tracker in self.trackers_in(keys_of_database(slot, database)).collect::<Vec<_>>() {
+    fn on_flush(&mut self, keys: RangeInclusive<KeyId>) {
+        self.waiters.mark_changed(keys.clone());
+        for tracker in self.trackers_in(keys).collect::<Vec<_>>() {
             self.remove_and_answer(tracker, Some(FLUSHED.into()));
         }
         self.is_flush_due = true;

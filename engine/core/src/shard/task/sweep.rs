@@ -19,6 +19,10 @@ use piccolo_store::slot_set::SlotSet;
 use super::cursor::Cursor;
 use super::slot_request::{SlotRequest, encode_command, is_error, to_partial_write_error};
 
+/// What FLUSHDB and FLUSHALL send to each slot.
+pub(crate) const FLUSH_DATABASE_REQUEST: &[u8] = b"*1\r\n$10\r\nSLOT.CLEAR\r\n";
+pub(crate) const FLUSH_ALL_REQUEST: &[u8] = b"*1\r\n$13\r\nSLOT.CLEARALL\r\n";
+
 /// Maximum slots queried at once.
 const SLOTS_QUERIED_AT_ONCE_MAX: u16 = 256;
 
@@ -231,8 +235,8 @@ impl Sweep {
     fn encode_command_for_slot(&self, number: u16) -> Vec<u8> {
         match &self.kind {
             SweepKind::DbSize => encode_command(&[b"SLOT.COUNT"]),
-            SweepKind::FlushDb => encode_command(&[b"SLOT.CLEAR"]),
-            SweepKind::FlushAll => encode_command(&[b"SLOT.CLEARALL"]),
+            SweepKind::FlushDb => FLUSH_DATABASE_REQUEST.to_vec(),
+            SweepKind::FlushAll => FLUSH_ALL_REQUEST.to_vec(),
             SweepKind::Keys { pattern } => encode_command(&[b"SLOT.KEYS", pattern]),
             SweepKind::RandomKey { seed } => {
                 encode_command(&[b"SLOT.RANDOM", seed.to_string().as_bytes()])
