@@ -16,7 +16,7 @@ use crate::{events, key_at};
 
 /// How often empty reads update a consumer's seen time. Each update is replicated and written to
 /// the WAL, and some consumers poll.
-const SEEN_TIME_UPDATE_INTERVAL_MS: u64 = 1000;
+const SEEN_TIME_UPDATE_INTERVAL_MS: u64 = 10;
 
 /// The consumer on whose behalf a command runs.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,7 @@ impl<'a> CallingConsumer<'a> {
     }
 
     /// Updates the consumer's seen time, and its active time if `got_entries`; creates the consumer
-    /// if necessary. Without entries, writes nothing if it was seen within the last second.
+    /// if necessary. Without entries, writes nothing if it was seen a moment ago.
     pub(super) fn record_seen(self, stream: &mut StreamEditor<'_, '_>, got_entries: bool) {
         let Self { group, consumer: name, now_ms } = self;
         let active_at_ms = match stream.as_stream().consumer(group, name) {

@@ -187,3 +187,13 @@ fn config_and_info_show_the_atomicity_and_its_transactions() {
     assert_eq!(node.send("MSET a 3 b 4\n").0, "+OK\n");
     assert_eq!(field(&mut node, "piccolo_transactions_committed"), "1");
 }
+
+#[test]
+fn an_empty_read_resets_the_idle_time_of_its_consumer() {
+    let mut node = Node::new(None);
+    let read = "XREADGROUP GROUP g c STREAMS s >";
+    node.call(node.client, &format!("XGROUP CREATE s g $ MKSTREAM\n{read}"));
+    node.now.wall.0 += 100;
+    let replies = node.call(node.client, &format!("{read}\nXINFO CONSUMERS s g"));
+    assert!(replies.contains("idle :0 "), "{replies}");
+}
