@@ -82,7 +82,6 @@ DIFFERENCES = {
     "the error is that of Redis 7.2": "Blocking XREADGROUP: (key deleted|key type changed|flushed)",
     # Redis 7.0 tracks the declared keys instead.
     "The keys that a script reads are tracked": "Tracking only occurs for scripts",
-    "and `errorstats`": "XGROUP DESTROY should unblock XREADGROUP with -NOGROUP",
     # The suite is that of Redis 7.0, which refuses blocking commands in scripts.
     "return at once inside `MULTI` or a script": "EVAL - Scripts can't run (b[lrz]|XREAD and)",
     "`qbuf` is what waits": "query buffer resized correctly",

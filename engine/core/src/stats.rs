@@ -4,6 +4,7 @@ pub(crate) mod calls;
 pub(crate) mod counters;
 pub(crate) mod disk;
 pub mod durations;
+pub(crate) mod errors;
 pub(crate) mod gauge;
 pub(crate) mod info;
 pub mod load;

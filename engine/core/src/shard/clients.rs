@@ -68,10 +68,10 @@ pub(crate) struct Clients {
 impl Clients {
     pub(crate) fn new(context: &Context) -> Self {
         Self {
-            connections: Connections::new(ClientMemoryBudget::new(
-                context.shared.clone(),
-                context.index,
-            )),
+            connections: Connections::new(
+                ClientMemoryBudget::new(context.shared.clone(), context.index),
+                context.own_shared_counters().info().errors.clone(),
+            ),
             backpressure: Backpressure::new(context.shards),
             forwarder: Forwarder::default(),
             tasks: TaskRunner::default(),

@@ -64,12 +64,6 @@ impl CommandCallCounts {
         self.ok_by_command[usize::from(number)] += 1;
     }
 
-    /// Counts an error reply: as `Unserved` for CLUSTERDOWN and UNKNOWN, else as `Error`.
-    #[cold]
-    pub(crate) fn count_error(&mut self, number: CommandNumber, reply: &[u8]) {
-        self.count(number, CallResult::from_error_reply(reply));
-    }
-
     pub(crate) fn count(&mut self, number: CommandNumber, result: CallResult) {
         match result {
             CallResult::Ok => self.ok_by_command[usize::from(number)] += 1,

@@ -1,11 +1,13 @@
 //! Values for INFO other than the counters: client ids, ports, per-second rates and process usage.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use piccolo_schema::time::Moment;
 
+use super::errors::ErrorCounts;
 use super::gauge::Gauge;
 
 /// One per shard. Client ids and rejected connections are counted in the first shard's only.
@@ -20,6 +22,7 @@ pub(crate) struct InfoGauges {
     pub(crate) client_and_cluster_ports: [Gauge; 2],
     /// Clients whose commands wait for the end of CLIENT PAUSE.
     pub(crate) paused_clients: Gauge,
+    pub(crate) errors: Arc<ErrorCounts>,
     /// The peak size of the whole node's entries, as seen by this shard.
     pub(crate) peak_entry_memory_bytes: Gauge,
     /// The recent per-second rates from the [`RateMeter`].

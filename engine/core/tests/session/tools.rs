@@ -197,3 +197,15 @@ fn an_empty_read_resets_the_idle_time_of_its_consumer() {
     let replies = node.call(node.client, &format!("{read}\nXINFO CONSUMERS s g"));
     assert!(replies.contains("idle :0 "), "{replies}");
 }
+
+#[test]
+fn info_counts_error_replies_by_code_until_they_are_reset() {
+    let mut node = Node::new(None);
+    let made_up = |code| format!("EVAL \"return redis.error_reply('{code} text')\" 0\n");
+    node.send("SET a 1\nLPOP a\nBLPOP a 0\nSUNION a b\nNOSUCH\n");
+    node.send(&[made_up("MINE"), made_up("a:b")].concat());
+    let counts = "errorstat_ERR:count=2 errorstat_MINE:count=1 errorstat_WRONGTYPE:count=3";
+    let info = node.call(node.client, "INFO errorstats");
+    assert!(info.contains(counts), "{info}");
+    assert!(!node.call(node.client, "CONFIG RESETSTAT\nINFO").contains("errorstat_"));
+}

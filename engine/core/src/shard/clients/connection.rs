@@ -1,6 +1,7 @@
 //! Client connections: their buffers, flags and memory accounting.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use piccolo_schema::time::Moment;
 
@@ -15,6 +16,7 @@ use crate::shard::transport::inbox::Inbox;
 use crate::shard::transport::outbox::Outbox;
 use crate::shard::transport::{ClientOrPeer, ConnectionId, ConnectionTable};
 use crate::stats::counters::Proto;
+use crate::stats::errors::ErrorCounts;
 
 /// Capacity that a client's empty buffer keeps: two pages, enough for a typical pipeline.
 const CLIENT_BUFFER_BYTES_KEPT: usize = 8 << 10;
@@ -147,10 +149,11 @@ pub(crate) struct Connections {
     /// The answers for the tasks in the connections' reply orders.
     pub(super) task_queue: TaskQueue,
     pub(super) noloop: Noloop,
+    pub(super) error_counts: Arc<ErrorCounts>,
 }
 
 impl Connections {
-    pub(super) fn new(budget: ClientMemoryBudget) -> Self {
+    pub(super) fn new(budget: ClientMemoryBudget, error_counts: Arc<ErrorCounts>) -> Self {
         Self {
             table: ConnectionTable::new(ClientOrPeer::Client),
             budget,
@@ -159,6 +162,7 @@ impl Connections {
             with_unwritten_native_replies: Vec::new(),
             task_queue: TaskQueue::default(),
             noloop: Noloop::default(),
+            error_counts,
         }
     }
 

@@ -50,11 +50,11 @@ impl Connections {
         if session.replies.is_empty() && session.reply_mode == ReplyMode::On {
             let start = outbox.bytes.len();
             write(&mut Reply::new(&mut outbox.bytes, session.resp3));
-            session.last_result = CallResult::from_reply(&outbox.bytes[start..]);
+            session.last_result = self.error_counts.record_reply(&outbox.bytes[start..]);
         } else {
             let mut bytes = Vec::new();
             write(&mut Reply::new(&mut bytes, session.resp3));
-            session.last_result = CallResult::from_reply(&bytes);
+            session.last_result = self.error_counts.record_reply(&bytes);
             if session.reply_mode != ReplyMode::On {
                 return;
             }
@@ -114,7 +114,7 @@ impl Connections {
         let Some(pending) = session.replies.pending(to.reply_seq) else { return };
         match pending.state {
             ReplyState::Waiting | ReplyState::Offered { .. } => {
-                pending.record_call(context, CallResult::from_reply(answer));
+                pending.record_call(context, self.error_counts.record_reply(answer));
                 if !session.can_send_reply_directly(to.reply_seq) {
                     session.replies.make_ready(to.reply_seq, answer.to_vec());
                 } else if session.replies.pop_next_reply_is_wanted(answer.len()) {

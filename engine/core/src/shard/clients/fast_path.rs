@@ -5,10 +5,12 @@
 //! slot allows it. Any other command is [dispatched](super::dispatch).
 
 use piccolo_command::Place;
+use piccolo_command::number::CommandNumber;
 use piccolo_resp::{Args, Span};
 
 use super::batch::ParsedCommand;
 use super::connection::{Connection, Connections};
+use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::slots::fast_path::{FastPathCommand, Siblings, run_at_sibling};
@@ -64,7 +66,7 @@ pub(crate) fn run_fast_path(
         }
         match outbox.bytes.get(start) {
             Some(b'-') => {
-                context.counters.calls.count_error(command.number, &outbox.bytes[start..]);
+                count_error(context, command.number, &outbox.bytes[start..]);
             }
             _ => context.counters.calls.count_ok(command.number),
         }
@@ -77,4 +79,10 @@ pub(crate) fn run_fast_path(
         session.grow_read_ahead();
     }
     done
+}
+
+#[cold]
+fn count_error(context: &mut Context, command: CommandNumber, reply: &[u8]) {
+    let result = context.own_shared_counters().info().errors.record_reply(reply);
+    context.counters.calls.count(command, result);
 }

@@ -17,7 +17,6 @@ use crate::shard::task::{
     AnswerMergeFormat, Broadcast, ScriptSourceOperation, ScriptSourceTask, Task,
 };
 use crate::shard::transport::ConnectionId;
-use crate::stats::calls::CallResult;
 use queue::{TaskEvent, TaskQueue};
 
 /// Drives the tasks of a shard's clients. A task is stored in its client's reply order.
@@ -188,7 +187,7 @@ fn finish_task(
     reply_seq: u64,
 ) {
     connections.task_queue.finish_orphan(connection_id, reply_seq);
-    let Some(connection) = connections.get_mut(connection_id) else { return };
+    let Some(connection) = connections.table.get_mut(connection_id) else { return };
     connection.partial_result_bytes = 0;
     let session = &mut connection.session;
     let resp3 = session.resp3;
@@ -207,7 +206,7 @@ fn finish_task(
         Task::Watch(watch) if watch.error_reply.is_none() => std::mem::take(&mut watch.keys),
         _ => Vec::new(),
     };
-    pending.record_call(context, CallResult::from_reply(&bytes));
+    pending.record_call(context, connections.error_counts.record_reply(&bytes));
     session.replies.make_ready(reply_seq, bytes);
     if !watched.is_empty() {
         session.watched.add(watched);

@@ -114,6 +114,9 @@ impl ServerCommandCall<'_> {
                 settings(&self.env.context, args, listener_kind).map(ShardRequest::ChangeSettings)
             }
             b"resetstat" => {
+                for shared in self.env.context.shared.iter() {
+                    shared.info().errors.by_code().clear();
+                }
                 Ok(ShardRequest::SetBaseline(info::snapshot_resettable_stats(&self.env.context)))
             }
             _ => Err(REWRITE_UNSUPPORTED_ERROR.to_owned()),

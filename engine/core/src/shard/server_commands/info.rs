@@ -42,7 +42,7 @@ struct InfoInput<'a> {
 type SectionWriter = fn(&InfoInput<'_>, &mut String);
 
 /// Title, whether the section is included by default, and its writer.
-const SECTIONS: [(&str, bool, SectionWriter); 10] = [
+const SECTIONS: [(&str, bool, SectionWriter); 11] = [
     ("Server", true, write_server_section),
     ("Clients", true, write_clients_section),
     ("Memory", true, write_memory_section),
@@ -51,6 +51,7 @@ const SECTIONS: [(&str, bool, SectionWriter); 10] = [
     ("Replication", true, write_replication_section),
     ("CPU", true, write_cpu_section),
     ("Commandstats", false, write_commandstats_section),
+    ("Errorstats", true, write_errorstats_section),
     ("Cluster", true, write_cluster_section),
     // Last, since a `KeyspaceInfo` appends its lines.
     ("Keyspace", true, |_, _| {}),
@@ -326,6 +327,18 @@ fn write_stats_section(&InfoInput { context, baseline, .. }: &InfoInput<'_>, tex
     ];
     for (name, gauge) in gauges {
         line(text, format_args!("{name}:{}", sum_over_shards(context, gauge)));
+    }
+}
+
+fn write_errorstats_section(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
+    let mut totals = BTreeMap::<String, u64>::new();
+    for shared in context.shared.iter() {
+        for (code, count) in shared.info().errors.by_code().iter() {
+            *totals.entry(code.clone()).or_default() += count;
+        }
+    }
+    for (code, count) in totals {
+        line(text, format_args!("errorstat_{code}:count={count}"));
     }
 }
 

@@ -1,0 +1,44 @@
+//! Counts error replies by their code, for the `errorstats` section of INFO.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::calls::CallResult;
+
+/// Scripts can make up codes. Beyond these limits a code counts as `ERR`.
+const CODES_MAX: usize = 128;
+const CODE_BYTES_MAX: usize = 32;
+
+/// One per shard. Only an error reply, INFO and CONFIG RESETSTAT take its lock.
+#[derive(Debug, Default)]
+pub(crate) struct ErrorCounts(Mutex<BTreeMap<String, u64>>);
+
+impl ErrorCounts {
+    /// Classifies a reply to a client, and counts it if it is an error.
+    #[inline]
+    pub(crate) fn record_reply(&self, reply: &[u8]) -> CallResult {
+        if let Some(error) = reply.strip_prefix(b"-") {
+            self.count(error);
+        }
+        CallResult::from_reply(reply)
+    }
+
+    #[cold]
+    fn count(&self, error: &[u8]) {
+        let word = error.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+        let is_code = (1..=CODE_BYTES_MAX).contains(&word.len())
+            && word.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
+        let code = str::from_utf8(word).ok().filter(|_| is_code).unwrap_or("ERR");
+        let mut counts = self.by_code();
+        if let Some(count) = counts.get_mut(code) {
+            *count += 1;
+        } else {
+            let code = if counts.len() < CODES_MAX { code } else { "ERR" };
+            *counts.entry(code.to_owned()).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn by_code(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
