@@ -8,6 +8,10 @@ use super::gauge::Gauge;
 pub struct MessagingGauges {
     /// Clients that wait in a blocking command.
     pub blocked_clients: Gauge,
+    /// Keys that this shard leads and for which clients wait.
+    pub(crate) awaited_keys: Gauge,
+    /// Those of `awaited_keys` for which a client waits in XREADGROUP.
+    pub(crate) keys_awaited_by_groups: Gauge,
     /// Clients with at least one subscription.
     pub subscribers: Gauge,
     /// Channels with subscribers.

@@ -209,3 +209,19 @@ fn info_counts_error_replies_by_code_until_they_are_reset() {
     assert!(info.contains(counts), "{info}");
     assert!(!node.call(node.client, "CONFIG RESETSTAT\nINFO").contains("errorstat_"));
 }
+
+#[test]
+fn info_counts_the_keys_for_which_clients_wait() {
+    let mut node = Node::new(None);
+    node.send("XGROUP CREATE s g $ MKSTREAM\nXGROUP CREATE s h $ MKSTREAM\n");
+    let groups = ["g", "h"].map(|it| format!("XREADGROUP GROUP {it} c BLOCK 0 STREAMS s >"));
+    for command in ["BLPOP a 0", "BLPOP a 0", &groups[0], &groups[1]] {
+        let client = node.connect();
+        node.call(client, command);
+    }
+    let info = node.call(node.client, "INFO clients");
+    assert!(info.contains("total_blocking_keys:2 total_blocking_keys_on_nokey:1"), "{info}");
+    node.send("XADD s * f v\n");
+    let info = node.call(node.client, "INFO clients");
+    assert!(info.contains("total_blocking_keys:1 total_blocking_keys_on_nokey:0"), "{info}");
+}

@@ -398,6 +398,9 @@ impl Messaging {
         let gauges = &context.own_shared_counters().messaging;
         let [channels, patterns, shard_channels] = &self.subscriptions.topics;
         gauges.blocked_clients.set(self.blocked.waiting_count as u64);
+        let (awaited_keys, keys_awaited_by_groups) = io.slots.awaited_key_counts();
+        gauges.awaited_keys.set(awaited_keys as u64);
+        gauges.keys_awaited_by_groups.set(keys_awaited_by_groups as u64);
         gauges.subscribers.set(self.subscriptions.subscribers.len() as u64);
         gauges.channels.set(channels.len() as u64);
         gauges.patterns.set(patterns.len() as u64);

@@ -238,12 +238,14 @@ fn write_clients_section(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut 
         format_args!("connected_clients:{}", sum_over_shards(context, |s| s.connections.get())),
     );
     line(text, format_args!("maxclients:{}", context.settings.listeners.clients_max));
-    let gauges: [(&str, CounterReader); 3] = [
+    let gauges: [(&str, CounterReader); 5] = [
         ("blocked_clients", |it| {
             it.info().paused_clients.get() + it.messaging.blocked_clients.get()
         }),
         ("tracking_clients", |shared| shared.messaging.tracking_clients.get()),
         ("pubsub_clients", |shared| shared.messaging.subscribers.get()),
+        ("total_blocking_keys", |shared| shared.messaging.awaited_keys.get()),
+        ("total_blocking_keys_on_nokey", |shared| shared.messaging.keys_awaited_by_groups.get()),
     ];
     for (name, gauge) in gauges {
         line(text, format_args!("{name}:{}", sum_over_shards(context, gauge)));

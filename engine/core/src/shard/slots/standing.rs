@@ -298,6 +298,11 @@ impl Slots {
         }
     }
 
+    /// The number of keys for which clients wait at this shard: in any command, and in XREADGROUP.
+    pub(crate) fn awaited_key_counts(&self) -> (usize, usize) {
+        self.feed.standing.as_ref().map_or((0, 0), |standing| standing.waiters.key_counts())
+    }
+
     /// Whether [`Self::answer_standing_requests`] has something to do.
     pub(crate) fn has_standing_work(&self) -> bool {
         let standing = self.feed.standing.as_ref();

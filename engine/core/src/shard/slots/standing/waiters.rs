@@ -64,6 +64,8 @@ pub(crate) struct Waiters {
     all: Slab<Waiter>,
     queues: Slab<Queue>,
     queues_by_key: BTreeMap<KeyId, SmallVec<[usize; 2]>>,
+    /// How many of those keys have a queue of XREADGROUP.
+    group_key_count: usize,
     /// The queues whose key may have elements for them.
     changed: Vec<usize>,
     /// When each reservation ends, in order.
@@ -80,6 +82,17 @@ impl Waiters {
 
     pub(super) fn has_key_in(&self, keys: RangeInclusive<KeyId>) -> bool {
         self.queues_by_key.range(keys).next().is_some()
+    }
+
+    /// The number of keys with waiters, and of those among them with waiters in XREADGROUP.
+    pub(super) fn key_counts(&self) -> (usize, usize) {
+        (self.queues_by_key.len(), self.group_key_count)
+    }
+
+    /// Whether a queue that is not among its key's queues is the key's only one of XREADGROUP.
+    fn is_only_group_queue(&self, id: KeyId, awaited: Awaited) -> bool {
+        let others = || self.queues_by_key.get(&id).into_iter().flatten();
+        awaited == Awaited::GroupEntries && others().all(|it| self.queues[*it].awaited != awaited)
     }
 
     pub(super) fn has_changed_keys(&self) -> bool {
@@ -117,6 +130,7 @@ impl Waiters {
     }
 
     fn add_queue(&mut self, AwaitedKey { id, key, awaited, operand }: AwaitedKey<'_>) -> usize {
+        self.group_key_count += usize::from(self.is_only_group_queue(id, awaited));
         let index = self.queues.insert(Queue {
             id,
             key: key.into(),
@@ -129,6 +143,16 @@ impl Waiters {
         });
         self.queues_by_key.entry(id).or_default().push(index);
         index
+    }
+
+    fn remove_queue(&mut self, index: usize) {
+        let Queue { id, awaited, .. } = self.queues.remove(index);
+        let others = self.queues_by_key.entry(id).or_default();
+        others.retain(|other| *other != index);
+        if others.is_empty() {
+            self.queues_by_key.remove(&id);
+        }
+        self.group_key_count -= usize::from(self.is_only_group_queue(id, awaited));
     }
 
     /// Removes a waiter. Elements that were reserved for it go to the next waiter.
@@ -200,7 +224,7 @@ impl Waiters {
         // Waking a waiter may add its other queues.
         while let Some(&index) = self.changed.get(next) {
             next += 1;
-            let Queue { id: id @ (slot, database, hash), ref key, awaited, ref operand, .. } =
+            let Queue { id: (slot, database, hash), ref key, awaited, ref operand, .. } =
                 self.queues[index];
             let value =
                 || tables_of(slot).live_collection(database, Key { bytes: key, hash }, wall);
@@ -214,12 +238,7 @@ impl Waiters {
             let queue = &mut self.queues[index];
             queue.is_changed = false;
             if queue.waiting.is_empty() && queue.woken_count == 0 {
-                self.queues.remove(index);
-                let others = self.queues_by_key.entry(id).or_default();
-                others.retain(|other| *other != index);
-                if others.is_empty() {
-                    self.queues_by_key.remove(&id);
-                }
+                self.remove_queue(index);
             }
         }
         self.changed.clear();
