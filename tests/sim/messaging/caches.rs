@@ -8,6 +8,9 @@ use crate::world::World;
 
 pub(super) const COUNTERS: [&str; 3] = ["counter0", "counter1", "counter2"];
 
+/// Reads a key that it does not declare.
+const READ_BY_SCRIPT: &str = "EVAL_RO return(redis.call('get',ARGV[1])) 0";
+
 /// How a cache gets its invalidations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CacheMode {
@@ -42,7 +45,10 @@ impl World {
         if self.connection(index).is_tracking {
             for key in COUNTERS {
                 if !self.connection(index).cache.contains_key(key) {
-                    self.send(index, &format!("GET {key}"), Request::Cache(CacheRequest::Get(key)));
+                    let by_script = self.messaging.uses_scripts && key == COUNTERS[0];
+                    let read = if by_script { READ_BY_SCRIPT } else { "GET" };
+                    let request = Request::Cache(CacheRequest::Get(key));
+                    self.send(index, &format!("{read} {key}"), request);
                 }
             }
             return;
