@@ -70,13 +70,18 @@ stage_system() {
   run_test system --include-ignored --skip upgrade:: --test-threads=4 --show-output
 }
 
-stage crates wide nodes "the tests of the crates with all seeds, ignored tests included"
+stage crates wide nodes "the crates' ignored tests, and their randomized tests with all seeds"
 stage_crates() {
   need redis-server
-  local name folder program failed=0
+  local name folder program which failed=0
   while IFS=$'\t' read -r -u 3 name folder program; do
     case $name in system | simulated | replicated | operating) continue ;; esac
-    (cd "$folder" && "$program" --include-ignored --skip canary --quiet) || failed=1
+    # `cargo test` has run the others, and only these two crates have more seeds here.
+    case $full:$folder in
+      yes:* | */ring | */tests/sim) which=--include-ignored ;;
+      *) which=--ignored ;;
+    esac
+    (cd "$folder" && "$program" "$which" --skip canary --quiet) || failed=1
   done 3<"$scratch/tests"
   return "$failed"
 }
