@@ -274,68 +274,74 @@ impl Clients {
         {
             return transactions::begin(connections, slots, &mut env.context, call);
         }
-        let taken = match (command.place, slot) {
-            (Place::Session(which), _) => return DispatchResult::ServerCommand(which),
+        match (command.place, slot) {
+            (Place::Session(which), _) => DispatchResult::ServerCommand(which),
             // COMMAND is the only container that gets here without a subcommand.
-            (Place::Container(_), _) => {
-                return DispatchResult::ServerCommand(SessionCommand::Command);
-            }
+            (Place::Container(_), _) => DispatchResult::ServerCommand(SessionCommand::Command),
             // Fetch the keys in pages: the slot may be large.
             (Place::Sweep(Sweep::Keys), Some(slot)) => {
                 let all_keys = SlotQueryKind::Keys(usize::MAX);
                 let query = SlotQuery::new(slot, database, all_keys, args.get(1), true);
-                begin_task(connections, &mut env.context, connection_id, || Task::SlotQuery(query))
+                let task = || Task::SlotQuery(query);
+                DispatchResult::accepted_if(begin_task(
+                    connections,
+                    &mut env.context,
+                    connection_id,
+                    task,
+                ))
             }
-            (Place::Sweep(sweep), None) => match sweep_kind(context, sweep, args) {
-                Ok(kind) => {
-                    let swept = swept_slots(slots, context, listener_kind);
-                    let sweep = task::Sweep::new(kind, database, swept);
-                    begin_task(connections, &mut env.context, connection_id, || Task::Sweep(sweep))
-                }
-                Err(text) => return refuse_and_fail_transaction(connections, connection_id, text),
-            },
             (_, Some(slot)) => {
                 let (kind, is_write) = (RequestKind::Command, command.is_write());
-                let request = SlotRequest {
-                    task_part_id: 0,
-                    slot,
-                    database,
-                    kind,
-                    is_write,
-                    body: Cow::Borrowed(resp_bytes),
-                };
-                forwarder.forward_in_order(connections, slots, env, connection_id, request)
+                let body = Cow::Borrowed(resp_bytes);
+                let request = SlotRequest { task_part_id: 0, slot, database, kind, is_write, body };
+                DispatchResult::accepted_if(forwarder.forward_in_order(
+                    connections,
+                    slots,
+                    env,
+                    connection_id,
+                    request,
+                ))
             }
-            (Place::Split(_, merge), None) => {
-                if let Some(text) = slots.predicted_leader_refusal(context, command, None, args) {
-                    return refuse_and_fail_transaction(connections, connection_id, text);
+            (_, None) => self.begin_multi_slot_task(slots, env, call, listener_kind, database),
+        }
+    }
+
+    /// Starts the task for a command that covers several slots and needs no coordinator.
+    fn begin_multi_slot_task(
+        &mut self,
+        slots: &Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        listener_kind: ListenerKind,
+        database: Database,
+    ) -> DispatchResult {
+        let Invocation { connection_id, command, ref args, .. } = *call;
+        let (connections, context) = (&mut self.connections, &mut env.context);
+        let is_begun = match command.place {
+            Place::Sweep(sweep) => sweep_kind(context, sweep, args).map(|kind| {
+                let swept = swept_slots(slots, context, listener_kind);
+                let sweep = || Task::Sweep(task::Sweep::new(kind, database, swept));
+                begin_task(connections, context, connection_id, sweep)
+            }),
+            Place::Split(_, merge) => {
+                let (buffers, bytes_max) =
+                    (&env.shared_command_buffers, connections.budget.bytes_max());
+                let split =
+                    || Task::Split(Split::new(command, merge, database, args, buffers, bytes_max));
+                match slots.predicted_leader_refusal(context, command, None, args) {
+                    Some(text) => Err(text),
+                    None => Ok(begin_task(connections, context, connection_id, split)),
                 }
-                let bytes_max = connections.budget.bytes_max();
-                let split = || {
-                    Split::new(
-                        command,
-                        merge,
-                        database,
-                        args,
-                        &env.shared_command_buffers,
-                        bytes_max,
-                    )
-                };
-                begin_task(connections, &mut env.context, connection_id, || Task::Split(split()))
             }
-            (_, None) => {
-                let Some(how) = CrossSlotStrategy::of(command) else {
-                    return refuse_and_fail_transaction(
-                        connections,
-                        connection_id,
-                        CROSS_SLOT_ERROR,
-                    );
-                };
+            _ => CrossSlotStrategy::of(command).ok_or(CROSS_SLOT_ERROR).map(|how| {
                 let cross_slot = || Task::CrossSlot(CrossSlot::new(command, how, database, args));
-                begin_task(connections, &mut env.context, connection_id, cross_slot)
-            }
+                begin_task(connections, context, connection_id, cross_slot)
+            }),
         };
-        DispatchResult::accepted_if(taken)
+        match is_begun {
+            Ok(is_begun) => DispatchResult::accepted_if(is_begun),
+            Err(text) => refuse_and_fail_transaction(connections, connection_id, text),
+        }
     }
 }
 
