@@ -78,9 +78,9 @@ pub(super) const CLIENT: &[Row] = commands! {
 /// CLUSTER
 pub(super) const CLUSTER: &[Row] = commands! {
     "cluster|addslots" -3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
-        "Refused: the ring assigns slots";
+        "Refused: slots are assigned automatically";
     "cluster|addslotsrange" -4 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "7.0.0" Session(Cluster),
-        "Refused: the ring assigns slots";
+        "Refused: slots are assigned automatically";
     "cluster|count-failure-reports" 3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0"
         Session(Cluster),
         "Return 0: failure reports are not kept",
@@ -88,13 +88,13 @@ pub(super) const CLUSTER: &[Row] = commands! {
     "cluster|countkeysinslot" 3 [STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Return the number of keys in a slot";
     "cluster|delslots" -3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
-        "Refused: the ring assigns slots";
+        "Refused: slots are assigned automatically";
     "cluster|delslotsrange" -4 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "7.0.0" Session(Cluster),
-        "Refused: the ring assigns slots";
+        "Refused: slots are assigned automatically";
     "cluster|failover" -2 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: failover is automatic";
     "cluster|flushslots" 2 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
-        "Refused: the ring assigns slots";
+        "Refused: slots are assigned automatically";
     "cluster|forget" 3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: use piccolo leave or piccolo remove";
     "cluster|getkeysinslot" 4 [STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
@@ -126,9 +126,9 @@ pub(super) const CLUSTER: &[Row] = commands! {
     "cluster|replicate" 3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: replication is per slot, not per node";
     "cluster|reset" -2 [ADMIN NOSCRIPT STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
-        "Refused: the ring assigns slots";
+        "Refused: slots are assigned automatically";
     "cluster|setslot" -4 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
-        "Refused: the ring assigns slots";
+        "Refused: slots are assigned automatically";
     "cluster|shards" 2 [STALE NOQUEUE] (0 0 0) Cluster "7.0.0" Session(Cluster),
         "Return ranges of slots and the nodes that hold them",
         tips: &[tip::NONDETERMINISTIC];
@@ -240,7 +240,8 @@ pub(super) const OBJECT: &[Row] = commands! {
         "Return the access frequency of a key",
         key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
         keymiss: false,
-        note: "0 to 3: accesses since eviction last visited the key. Requires an `lfu` policy.";
+        note: "The accesses, at most 3, since the eviction scan last examined the key. Requires \
+            an `lfu` policy.";
     "object|help" 2 [LOADING STALE UNLISTED] (0 0 0) Generic "6.2.0" Session(Help),
         "Show helpful text about the subcommands";
     "object|idletime" 3 [READONLY] (2 2 1) Generic "2.2.3" Slot(object::idletime),
