@@ -84,7 +84,9 @@ pub struct Client {
     options: Options,
     database: Database,
     seeds: Vec<String>,
+    /// The open connections, by node address.
     links: BTreeMap<String, Link>,
+    /// The separate connection for `PUBLISH`.
     publisher: Publisher,
     ring: Ring,
     /// The node that gets this attempt's calls without a reachable leader. It is a single node, so

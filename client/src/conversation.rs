@@ -127,8 +127,10 @@ pub enum Broken {
 /// ```
 pub struct Conversation {
     delivers_values_in_chunks: bool,
+    /// What the node has reported about itself; `None` until the handshake is complete.
     host: Option<Host>,
     node_supports_databases: bool,
+    /// The queued requests that are not yet encoded into `outbox`.
     batch: RequestBatch,
     outbox: Vec<u8>,
     /// Bytes of the outbox that are sent.

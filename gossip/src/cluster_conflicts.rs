@@ -33,10 +33,11 @@ const NAMESAKE_CONFIRMATION_TIME: Duration = Duration::from_mins(1);
 /// Maximum number of namesakes remembered per member; the newest are kept.
 const SAME_NAME_NODES_PER_MEMBER_MAX: usize = 8;
 
-/// The minimum time between two claims that both count, and how many claims stop this node. Less
-/// than a second proves nothing: our own members may not have replied yet after a join or a pause,
-/// and the other cluster may not have noticed its own pause.
+/// The minimum time between two counted claims of another cluster that this node is its member.
+/// Less than a second proves nothing: our own members may not have replied yet after a join or a
+/// pause, and the other cluster may not have noticed its own pause.
 const MEMBERSHIP_CLAIM_INTERVAL_MIN: Duration = Duration::from_millis(300);
+/// This node exits once another cluster has claimed this many times that it is its member.
 const FOREIGN_CLAIMS_BEFORE_EXIT: u32 = 6;
 
 /// For how many consecutive probe intervals our cluster must look defunct. After a pause, a node
@@ -61,7 +62,7 @@ pub(crate) struct ClusterConflicts {
     /// By the name of a live member: the addresses of other clusters' nodes that have the same
     /// name, and when each was first seen.
     same_name_foreign_nodes: BTreeMap<String, Vec<(SocketAddr, Moment)>>,
-    /// The current claim on this node that outranks our own cluster, if any.
+    /// The current claim that this node is a member of another cluster, which outranks our own.
     outranking_claim: Option<OutrankingClaim>,
     /// While this node has no quorum: the cluster in which most of our members now run, a member of
     /// it, and for how many consecutive probes that has been so.
@@ -73,6 +74,7 @@ pub(crate) struct ClusterConflicts {
     strict_majority_until: Moment,
 }
 
+/// A node with the name of one of our dead members was seen in another cluster.
 #[derive(Clone, Debug)]
 struct OtherClusterSighting {
     cluster: ClusterId,

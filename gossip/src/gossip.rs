@@ -128,8 +128,10 @@ pub struct Gossip {
     /// Whether the caller has seed names to resolve.
     has_seed_names: bool,
 
+    /// The membership table, including this node.
     table: Table,
     detector: FailureDetector,
+    /// The membership updates that are still to be gossiped.
     retransmits: RetransmitQueue,
     /// The table's digest at the last anti-entropy round. `None` once the table has stayed
     /// unchanged between two rounds after the join.
@@ -139,14 +141,16 @@ pub struct Gossip {
     bootstrap: Bootstrap,
     /// Whether this node has resumed a cluster of which it was the only member.
     resumed_as_only_member: bool,
+    /// The checks in progress of whether a name that a newcomer wants is still in use.
     name_checks: NameChecks,
+    /// What this node knows about other clusters that share nodes or names with its own.
     conflicts: ClusterConflicts,
 
     rng: Xoshiro256PlusPlus,
     timers: Timers,
     authenticator: Authenticator,
     outbox: Outbox,
-    /// Without the figures that the outbox and the failure detector keep.
+    /// The counters, except those that the outbox and the failure detector keep.
     stats: Stats,
     /// This node's status, sent with heartbeats.
     own_status_report: Report,
@@ -348,8 +352,8 @@ impl Gossip {
         }
     }
 
-    /// Oldest and newest protocol version that every live member supports. The cluster as a whole
-    /// may use the newest.
+    /// The range (oldest, newest) of peer protocol versions that all live members support. The
+    /// cluster as a whole may use the newest.
     pub fn versions(&self) -> (u16, u16) {
         let live = self.table.iter().filter(|member| member.state.is_live());
         live.fold((0, u16::MAX), |(oldest, newest), member| {

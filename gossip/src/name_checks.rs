@@ -25,10 +25,12 @@ pub(crate) struct NameChecks {
     by_newcomer: BTreeMap<NodeId, NameCheck>,
 }
 
+/// A check of whether a member still runs, because a newcomer wants its name.
 #[derive(Clone, Debug)]
 struct NameCheck {
     newcomer: Member,
     newcomer_address: SocketAddr,
+    /// The member that has the name now.
     name_holder: NodeId,
     started_at: Moment,
     /// When the newcomer last sent a join. It keeps retrying as long as it runs.

@@ -42,9 +42,10 @@ pub(crate) struct Rejoin {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClusterChoice {
     pub(crate) cluster: ClusterId,
-    /// The member that last advertised it, and when.
+    /// The address of the member that last advertised the cluster.
     pub(crate) advertised_by: SocketAddr,
     pub(crate) advertiser_id: NodeId,
+    /// When the cluster was last advertised.
     seen_at: Moment,
     /// When it was chosen.
     chosen_at: Moment,
@@ -57,6 +58,7 @@ pub(crate) struct ClusterChoice {
 /// quorum. Next to a cluster with a quorum, one without is the remnant of a former cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ClusterRank {
+    /// Whether one of this node's seeds is in the cluster.
     pub(crate) is_seed: bool,
     pub(crate) has_quorum: bool,
 }

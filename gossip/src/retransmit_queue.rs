@@ -15,7 +15,7 @@ const RECIPIENTS_MAX: usize = 64;
 /// of sending.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RetransmitQueue {
-    /// Keyed by send count and name, so the least sent goes first.
+    /// The updates, keyed by send count and member name, so that the least sent goes first.
     queue: BTreeMap<(u32, String), QueuedUpdate>,
     /// The send count, by name.
     send_counts_by_name: BTreeMap<String, u32>,

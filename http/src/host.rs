@@ -36,7 +36,7 @@ pub fn without_port(host: &str) -> &str {
     }
 }
 
-/// Whether `host`, with or without a port, is an IP address or `localhost`.
+/// Whether `host` needs no DNS lookup: it is an IP address or `localhost`, with or without a port.
 pub fn is_literal(host: &str) -> bool {
     let name = without_port(host);
     match name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {

@@ -58,6 +58,7 @@ pub(super) struct Measurements {
 
 /// A message from a worker to the coordinating thread.
 enum WorkerMessage {
+    /// The worker has connected, and waits for the common start.
     Ready,
     Done(Result<Box<WorkerResult>, String>),
 }

@@ -315,6 +315,7 @@ fn number(text: &str) -> Result<u64, String> {
 
 const COUNT_FLAG_MAX: u64 = 1 << 40;
 
+/// A flag parser that accepts the integers from 1 to `most`.
 fn one_to(most: u32) -> clap::builder::RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(1..=i64::from(most))
 }

@@ -59,6 +59,7 @@ fn target_order_of_runs(targets: usize, repeat: usize, interleave: bool) -> Vec<
 /// All runs and their summary.
 #[derive(Debug, Serialize)]
 struct Comparison {
+    /// Whether the targets alternated after each run.
     interleaved: bool,
     targets: Vec<TargetResults>,
 }

@@ -9,6 +9,7 @@ use crate::clock::{self, SECOND};
 pub(crate) struct Progress {
     is_stderr_terminal: bool,
     started_at_nanos: u64,
+    /// The time in nanoseconds and the total at the last update, for the current rate.
     last_time_and_count: (u64, u64),
 }
 

@@ -2,8 +2,8 @@
 
 use clap::{Args, Command};
 
-/// Logs a warning about such variables. They are not an error, because container runtimes add
-/// variables of their own.
+/// Logs a warning about environment variables that begin with `prefix` and match no flag. They are
+/// not an error, because container runtimes add variables of their own.
 pub fn warn_of_misspelt<Flags: Args>(prefix: &str) {
     let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let misspelt = misspelt::<Flags>(prefix, names);

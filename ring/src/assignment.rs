@@ -60,7 +60,7 @@ struct Assignment<'a> {
     zone_count: usize,
     replicas_per_slot: usize,
     replica_load: NodeSlotLoads,
-    /// `replicas` entries per slot, in slot order.
+    /// The nodes assigned so far: `replicas_per_slot` entries per slot, in slot order.
     owners: Vec<u16>,
     /// The search for a swap resumes below this index into `owners`.
     swap_search_end: usize,

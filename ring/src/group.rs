@@ -70,7 +70,9 @@ const SEQ_RESET_THRESHOLD: u64 = 1 << 38;
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[repr(C, align(64))]
 pub struct Group {
+    /// The version of the last change that this replica has, like Raft's last log index and term.
     last: Version,
+    /// The version of the last change known to be committed, like Raft's commit index.
     committed: Version,
     term: Term,
     slot: Slot,
@@ -100,7 +102,9 @@ pub struct Group {
     follower_backlog: Option<Box<Backlog>>,
     /// No replica on this node has ever held the slot: this one may vote while it is empty.
     is_new_to_slot: bool,
+    /// Whether a placeholder's change of the voters is known to other replicas.
     vote_reservation: VoteReservation,
+    /// Settings that keep a shrinking group from losing acknowledged writes.
     safeguards: Safeguards,
 }
 

@@ -13,6 +13,8 @@ use bytes::{Buf, Bytes};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LongValue {
     bytes: Bytes,
+    /// Its strong count is the number of clones. It has a weak reference while an entry stores the
+    /// value.
     holder_count: Arc<()>,
 }
 
@@ -59,6 +61,7 @@ pub struct StoredValue {
     value: LongValue,
     /// The allocated size: up to this length the value grows in place.
     capacity: usize,
+    /// A weak reference to `holder_count`, by which clones see that an entry stores the value.
     _stored_marker: Weak<()>,
 }
 

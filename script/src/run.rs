@@ -56,7 +56,7 @@ pub(crate) struct JsonSettings {
     pub(crate) encode_depth_max: usize,
     pub(crate) decode_depth_max: usize,
     pub(crate) encode_number_precision: usize,
-    /// Off, on, or as `null`.
+    /// How NaN and infinity are encoded: 0 for an error, 1 written out, 2 as `null`.
     pub(crate) encode_invalid_numbers: usize,
     pub(crate) decode_invalid_numbers: usize,
     /// Has no effect.
@@ -93,6 +93,7 @@ pub(crate) struct ScriptRun<'a> {
     pub(crate) abort_reason: Option<String>,
     /// Set in a resumable run: whether it waits for the reply to a command.
     pub(crate) awaits_reply: Option<bool>,
+    /// Counts the iterations of loops in native functions, for the periodic abort check.
     native_step_count: u32,
 }
 

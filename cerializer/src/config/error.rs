@@ -57,7 +57,7 @@ pub enum ConfigError {
     /// A read token whose holder could write anyway: `--token` is missing or equal to it.
     #[error("--read-token: set --token too, with a different value")]
     ReadTokenAlone,
-    /// An origin that no browser would send.
+    /// A value of `--cors-origins` is not an origin.
     #[error(
         "--cors-origins {given:?}: write an origin without a path or a wildcard, such as \
          https://app.example"

@@ -24,8 +24,10 @@ use crate::upstream::batch::Answers;
 #[derive(Default, Serialize)]
 struct WriteResultJson {
     status: u16,
+    /// The sum after `incr`.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<i64>,
+    /// The value's length after `append`.
     #[serde(skip_serializing_if = "Option::is_none")]
     length: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]

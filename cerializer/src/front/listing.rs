@@ -19,16 +19,16 @@ use crate::http::route;
 use crate::key::Key;
 use crate::upstream::answer::Answer;
 
-/// The default and the maximum number of keys per page.
+/// The number of keys per page if the request gives no limit.
 const PAGE_KEYS_DEFAULT: u64 = 100;
 const PAGE_KEYS_MAX: u64 = 1000;
 
 /// A page is cut short once its keys total this many bytes.
 const PAGE_BYTES_TARGET: usize = 256 << 10;
 
-/// The key length assumed before any key has arrived, which keeps the first answer within 1 MiB;
-/// and the minimum length assumed afterwards.
+/// The key length assumed before any key has arrived, which keeps the first answer within 1 MiB.
 const INITIAL_KEY_BYTES_ESTIMATE: usize = 16 << 10;
+/// The minimum key length assumed once keys have arrived.
 const KEY_BYTES_ESTIMATE_MIN: usize = 64;
 
 /// The time limit for filling one page.
@@ -48,11 +48,13 @@ struct MemberListJson {
 #[derive(Serialize)]
 struct MemberJson {
     name: String,
+    /// The address of the member's client port.
     client: String,
     state: String,
     zone: String,
     weight: u16,
     shards: u16,
+    /// The number of slots that the member leads.
     slots: usize,
 }
 

@@ -33,7 +33,9 @@ pub struct Service {
     pub(super) body_timeout: Duration,
     pub(super) node_timeout: Duration,
     pub(super) admission: AdmissionControl,
+    /// The change feeds behind `/v1/watch`.
     pub(super) watch_feeds: Rc<Feeds>,
+    /// The Pub/Sub connection behind `/v1/channels`.
     pub(super) channels: Rc<SharedConnection>,
     /// Half of all connections: the rest is for requests.
     pub(super) event_streams_max: usize,

@@ -33,6 +33,7 @@ pub(super) struct SubBatch<'a> {
 
 enum SubBatchResults {
     PerOperation(Answers),
+    /// One result that applies to every operation of the sub-batch.
     SameForAll(Result<Answer, Problem>),
 }
 

@@ -284,5 +284,6 @@ impl Service {
 pub(super) enum BodySource<'a> {
     Client(Inbound),
     Memory(Bytes),
+    /// A long string in an import line or batch, which is decoded chunk by chunk.
     Json(Box<LongValue<'a>>),
 }

@@ -98,10 +98,13 @@ struct MessageJson<'a> {
     content: Content<'a>,
 }
 
+/// The payload in a `message` event.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Content<'a> {
+    /// The payload as text, whose encoding is `utf-8` or `base64`.
     Inline { message: &'a str, encoding: &'static str },
+    /// Only the length of a payload above `MESSAGE_BYTES_MAX`.
     Omitted { length: usize },
 }
 

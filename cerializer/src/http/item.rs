@@ -136,6 +136,7 @@ struct UnvalidatedOperation<'a> {
     content_encoding: Option<Binary<'a>>,
     ttl_ms: Option<u64>,
     expires_at_ms: Option<i64>,
+    /// The amount that `incr` adds.
     by: Option<i64>,
     version: Option<Str<'a>>,
     if_version: Option<Str<'a>>,

@@ -132,14 +132,14 @@ impl Problem {
 
     /// Appends the problem as a JSON object.
     pub fn append(&self, to: &mut Vec<u8>) {
-        append(&self.details(), to);
+        append(&self.to_problem_json(), to);
     }
 
     fn body(&self) -> Vec<u8> {
-        json(&self.details())
+        json(&self.to_problem_json())
     }
 
-    fn details(&self) -> ProblemJson<'_> {
+    fn to_problem_json(&self) -> ProblemJson<'_> {
         let (name, status) = self.kind.parts();
         ProblemJson {
             kind: format!("urn:piccolo:problem:{name}"),
@@ -309,12 +309,15 @@ struct ProblemJson<'a> {
     title: &'static str,
     status: u16,
     detail: &'a str,
+    /// `unknown` if a write may have been executed.
     #[serde(skip_serializing_if = "Option::is_none")]
     outcome: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     current_version: Option<String>,
+    /// The line at which an import has stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<u64>,
+    /// Repeats `detail` for Upstash's clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<&'a str>,
 }

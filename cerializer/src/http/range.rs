@@ -14,7 +14,7 @@ pub use crate::deprecated::http_range::*;
 pub struct RequestedRange {
     span: ByteRangeSpec,
     /// `If-Range`: the tag of the version of which the client has the other parts.
-    of: Option<HeaderValue>,
+    if_range: Option<HeaderValue>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -37,8 +37,8 @@ impl RequestedRange {
                 ByteRangeSpec::Between(parse_saturating_u64(first)?, parse_saturating_u64(last)?)
             }
         };
-        let of = headers.get(IF_RANGE).cloned();
-        unit.eq_ignore_ascii_case("bytes").then_some(Self { span, of })
+        let if_range = headers.get(IF_RANGE).cloned();
+        unit.eq_ignore_ascii_case("bytes").then_some(Self { span, if_range })
     }
 
     /// Resolves the range for a value of length `bytes`. `None` to send the whole value: `If-Range`
@@ -48,7 +48,7 @@ impl RequestedRange {
     ///
     /// The range is outside the value.
     pub fn part(&self, version: u64, bytes: u64) -> Result<Option<Range<u64>>, Problem> {
-        if self.of.as_ref().is_some_and(|of| *of != tag::value(version)) {
+        if self.if_range.as_ref().is_some_and(|etag| *etag != tag::value(version)) {
             return Ok(None);
         }
         let part = match self.span {

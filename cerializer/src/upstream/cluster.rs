@@ -47,6 +47,7 @@ pub struct Cluster {
     topology_refresh_needed: Notify,
     /// When the topology was last received; `None` if the last refresh failed.
     topology_refreshed_at_ms: Cell<Option<u64>>,
+    /// The number of failed requests to nodes, by [`Failure::kind`].
     failures: RefCell<BTreeMap<&'static str, u64>>,
 }
 

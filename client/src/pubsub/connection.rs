@@ -113,7 +113,7 @@ impl Connection {
         }
         let filled = self.input.len();
         self.input.resize(filled + READ_BUFFER_BYTES, 0);
-        let read = read_within(&self.stream, &mut self.input[filled..], limit);
+        let read = read_with_timeout(&self.stream, &mut self.input[filled..], limit);
         self.input.truncate(filled + read.as_ref().unwrap_or(&0));
         match read {
             Ok(0) => Err(self.unreachable(&io::Error::other("the node closed the connection"))),
@@ -125,6 +125,7 @@ impl Connection {
         }
     }
 
+    /// Converts an I/O error of this connection to [`Error::Unreachable`].
     pub(super) fn unreachable(&self, error: &io::Error) -> Error {
         Error::Unreachable { detail: format!("{}: {error}", self.address) }
     }
@@ -153,7 +154,11 @@ pub(super) fn try_each_address<T>(
     Err(last_error)
 }
 
-fn read_within(mut stream: &TcpStream, buffer: &mut [u8], limit: Duration) -> io::Result<usize> {
+fn read_with_timeout(
+    mut stream: &TcpStream,
+    buffer: &mut [u8],
+    limit: Duration,
+) -> io::Result<usize> {
     // A socket does not accept a timeout of zero.
     if limit.is_zero() {
         stream.set_nonblocking(true)?;

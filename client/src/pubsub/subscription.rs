@@ -63,10 +63,13 @@ pub struct Message {
 pub struct Subscription {
     topics: Vec<Topic>,
     options: Options,
+    /// The nodes to try when connecting.
     addresses: Vec<String>,
+    /// The node of the current or last connection.
     last_address: String,
     /// `None` after a failure, until the topics are subscribed again.
     connection: Option<Connection>,
+    /// When the node last sent anything.
     received_at: Instant,
     /// When the node was pinged, if nothing has arrived since.
     pinged_at: Option<Instant>,

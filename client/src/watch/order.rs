@@ -33,6 +33,7 @@ pub(super) struct ReorderBuffer {
     /// The waiting steps, keyed by slot, `from` and `to`, each with its arrival tick.
     out_of_order_steps: BTreeMap<(Slot, Version, Version), (Step, u64)>,
     out_of_order_bytes: usize,
+    /// The logical time for timeouts, which advances with each round of polls.
     elapsed_ticks: u64,
     resync: Option<Resync>,
     pub(super) notices: VecDeque<Notice>,
@@ -122,6 +123,7 @@ impl ReorderBuffer {
         }
     }
 
+    /// Removes the slot's oldest buffered step, if no earlier step is missing.
     fn take_next_in_order(&mut self, slot: Slot) -> Option<Step> {
         let (&key, (first, _)) =
             self.out_of_order_steps.range((slot, Version::ZERO, Version::ZERO)..).next()?;

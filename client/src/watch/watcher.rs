@@ -33,6 +33,7 @@ const UNREACHABLE_ROUNDS_UNTIL_FAILURE: u32 = 1000;
 #[derive(Debug)]
 pub struct Watcher {
     greeting: Greeting,
+    /// The template of each node's first poll: the watched database and key prefix.
     poll: Poll,
     seeds: Vec<String>,
     polled_nodes_by_address: BTreeMap<String, PolledNode>,

@@ -89,7 +89,7 @@ pub enum CliError {
     #[error(
         "{name} was stopped before it had left, and stays a member{}: keep its data, start it \
          again, and repeat `piccolo leave`",
-        unconfirmed(*slots)
+        slots_not_handed_over_suffix(*slots)
     )]
     StaysMember {
         /// Name of the node.
@@ -113,7 +113,7 @@ pub enum CliError {
     #[error(
         "{name} no longer answers, and is not known to have left{}: keep its data, and see \
          `piccolo members` at another node",
-        unconfirmed(*slots)
+        slots_not_handed_over_suffix(*slots)
     )]
     LeaveUnconfirmed {
         /// Name of the node.
@@ -224,7 +224,7 @@ pub enum CliError {
         spoke: bool,
     },
     /// All nodes of `dev` have exited, and at least one of them crashed.
-    #[error("no node is left: {}", fate_of_keys(data_dir.as_deref()))]
+    #[error("no node is left: {}", describe_key_persistence(data_dir.as_deref()))]
     NoNodeLeft {
         /// Where the nodes kept their keys, if on disk.
         data_dir: Option<PathBuf>,
@@ -261,7 +261,7 @@ fn likely_port_user(flag: &str) -> &'static str {
 }
 
 /// The message suffix " (N slots were not handed over)"; empty for 0.
-fn unconfirmed(slots: u32) -> String {
+fn slots_not_handed_over_suffix(slots: u32) -> String {
     match slots {
         0 => String::new(),
         _ => {
@@ -270,11 +270,12 @@ fn unconfirmed(slots: u32) -> String {
     }
 }
 
+/// The message suffix that points to a process's output, if it wrote any.
 fn output_hint(spoke: bool) -> &'static str {
     if spoke { ": see its output above" } else { "" }
 }
 
-fn fate_of_keys(data_dir: Option<&Path>) -> String {
+fn describe_key_persistence(data_dir: Option<&Path>) -> String {
     match data_dir {
         Some(path) => format!("run the same command again to load the keys in {}", path.display()),
         None => "the keys are lost (--data-dir keeps them on disk)".to_owned(),

@@ -72,11 +72,11 @@ const TIMEOUT_MILLIS_MAX: i64 = i64::MAX - (1 << 42);
 /// How the arguments of a blocking command are laid out.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Syntax {
-    /// `key [key ...] timeout`
+    /// BLPOP, BZPOPMIN and their variants: `key [key ...] timeout`
     Pop(Kind, End),
-    /// `timeout numkeys key [key ...] end [COUNT count]`
+    /// BLMPOP and BZMPOP: `timeout numkeys key [key ...] end [COUNT count]`
     MultiPop(Kind),
-    /// `source destination [end end] timeout`
+    /// BLMOVE and BRPOPLPUSH: `source destination [end end] timeout`
     Move,
     /// XREAD and XREADGROUP.
     StreamRead,
@@ -178,7 +178,8 @@ pub struct Blocking {
 }
 
 impl Blocking {
-    /// `None` for any other command, and for invalid arguments, which the handler reports.
+    /// Parses a blocking command. `None` for any other command, and for invalid arguments, which
+    /// the handler reports.
     pub fn parse(command: &Command, args: &Args<'_>) -> Option<Self> {
         let last = args.len() - 1;
         let (kind, keys, timeout, count, pops_from) = match command.row().blocks? {
@@ -207,7 +208,8 @@ impl Blocking {
         matches!(self.awaited, Awaited::Entries | Awaited::GroupEntries)
     }
 
-    /// The id or the group that belongs to the key at argument index `key`; empty for a pop.
+    /// The stream id (XREAD) or consumer group (XREADGROUP) for the key at argument index `key`;
+    /// empty for a pop.
     pub fn operand<'a>(&self, args: &Args<'a>, key: usize) -> &'a [u8] {
         match self.awaited {
             Awaited::List | Awaited::SortedSet => b"",
@@ -217,8 +219,8 @@ impl Blocking {
     }
 }
 
-/// Encodes a command that has its keys at the argument indices `keys`, with only the keys at
-/// `kept`.
+/// Encodes a command with only some of its keys. `keys` are the argument indices of all its keys,
+/// and `kept` those of the keys to keep.
 pub fn encode_with_keys(
     command: &Command,
     args: &Args<'_>,

@@ -16,11 +16,11 @@ use crate::combine::pops::PopRequest;
 use crate::options::{Expiry, Options};
 use crate::spec::{Command, Flags, Group, Handler};
 
-/// The events of a command that has changed something. Unless a variant names a class, it is that
-/// of the command's group.
+/// Which keyspace notifications a command causes if it has changed something. Unless a variant
+/// names a class, the class is that of the command's group.
 #[derive(Clone, Copy)]
 pub(crate) enum Event {
-    /// None, or only those that the handler reports.
+    /// No events, or only those that the command's handler reports itself.
     ByHandler,
     /// `new` for a created key. The handler reports the rest.
     NewKey,
@@ -50,7 +50,7 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    /// In Redis, most events have the name of their command.
+    /// The events of a command whose row names none. In Redis, most have the name of their command.
     pub(crate) const fn default_for(command: &Command) -> Self {
         if command.flags.contains(Flags::ONLY_DELETES) {
             Self::Delete
@@ -102,8 +102,8 @@ pub(crate) fn run_and_notify(
         }
     }
     match row.event {
-        Event::SetWithOptions => executed.set_with_options(observed.has_changed),
-        event if observed.has_changed && !keys.is_empty() => executed.changed(event),
+        Event::SetWithOptions => executed.notify_set_with_options(observed.has_changed),
+        event if observed.has_changed && !keys.is_empty() => executed.notify_change(event),
         _ => {}
     }
     keyspace.notify_all(observed.events);
@@ -116,10 +116,11 @@ struct KeyBefore<'a> {
     existed: bool,
 }
 
-/// A command that has just been executed.
+/// A command that has just been executed, and whose keyspace notifications are to be reported.
 struct Executed<'a, 'k> {
     args: &'a Args<'a>,
     keys: &'a [KeyBefore<'a>],
+    /// The letter of the command's class in `notify-keyspace-events`.
     class: u8,
     keyspace: &'a mut Keyspace<'k>,
 }
@@ -130,30 +131,30 @@ impl Executed<'_, '_> {
     }
 
     /// Reports the events of a command that has changed something, so its arguments are valid.
-    fn changed(&mut self, event: Event) {
+    fn notify_change(&mut self, event: Event) {
         let (args, keys) = (self.args, self.keys);
         let edited = *keys.iter().find(|it| it.existed).unwrap_or(&keys[0]);
         match event {
             Event::ByHandler | Event::SetWithOptions => {}
-            Event::NewKey => self.new_if_created(edited),
-            Event::Edit(name) => self.edit(name, edited),
-            Event::EditNamedBy(name) => self.edit(name(args), edited),
+            Event::NewKey => self.notify_new_if_created(edited),
+            Event::Edit(name) => self.notify_edit(name, edited),
+            Event::EditNamedBy(name) => self.notify_edit(name(args), edited),
             Event::MultiPop(kind, at) => {
                 let end = PopRequest::parse(kind, args, at).map_or(Head, |request| request.end);
-                self.edit(pop_name(kind, end), edited);
+                self.notify_edit(pop_event_name(kind, end), edited);
             }
             Event::MoveElement => {
                 let end = |index| End::parse_left_or_right(args.get(index)).unwrap_or(Head);
                 let (from, to) = if args.len() < 5 { (Tail, Head) } else { (end(3), end(4)) };
-                self.edit(if to == Head { "lpush" } else { "rpush" }, keys[1]);
-                self.edit(pop_name(Kind::List, from), keys[0]);
+                self.notify_edit(if to == Head { "lpush" } else { "rpush" }, keys[1]);
+                self.notify_edit(pop_event_name(Kind::List, from), keys[0]);
             }
             Event::MoveMember => {
-                self.edit("srem", keys[0]);
-                self.new_if_created(keys[1]);
+                self.notify_edit("srem", keys[0]);
+                self.notify_new_if_created(keys[1]);
             }
-            Event::Set => self.set(false),
-            Event::NativeSet => self.set(args.get(4) == b"keep"),
+            Event::Set => self.notify_set(false),
+            Event::NativeSet => self.notify_set(args.get(4) == b"keep"),
             Event::Delete => {
                 let mut seen = BTreeSet::new();
                 for it in keys.iter().filter(|it| it.existed && seen.insert(it.key.bytes)) {
@@ -177,25 +178,31 @@ impl Executed<'_, '_> {
         }
     }
 
-    fn new_if_created(&mut self, it: KeyBefore<'_>) {
+    fn notify_new_if_created(&mut self, it: KeyBefore<'_>) {
         if !it.existed {
             self.notify(b'n', "new", it.key);
         }
     }
 
-    fn edit(&mut self, name: &'static str, it: KeyBefore<'_>) {
-        self.new_if_created(it);
+    /// Reports the event `name`, with `new` before it if the key was created, and `del` after it if
+    /// the key is gone.
+    fn notify_edit(&mut self, name: &'static str, it: KeyBefore<'_>) {
+        self.notify_new_if_created(it);
         self.notify(self.class, name, it.key);
         if self.keyspace.inspect(it.key).is_none() {
             self.notify(b'g', "del", it.key);
         }
     }
 
-    /// With an expiry in the past the key is absent now. Redis writes it and lets it expire.
-    fn set(&mut self, keeps_expiry: bool) {
+    /// Reports `set` for each key, and `expire` for a new TTL. With an expiry in the past the key
+    /// is absent now: Redis writes it and lets it expire.
+    fn notify_set(&mut self, keeps_expiry: bool) {
         let mut seen = BTreeSet::new();
         for &KeyBefore { key, existed } in self.keys {
-            self.new_if_created(KeyBefore { key, existed: existed || !seen.insert(key.bytes) });
+            self.notify_new_if_created(KeyBefore {
+                key,
+                existed: existed || !seen.insert(key.bytes),
+            });
             self.notify(b'$', "set", key);
             let has_expiry = self.keyspace.inspect(key).map(|entry| entry.expires.is_some());
             if has_expiry != Some(false) && !keeps_expiry {
@@ -207,7 +214,7 @@ impl Executed<'_, '_> {
         }
     }
 
-    fn set_with_options(&mut self, has_changed: bool) {
+    fn notify_set_with_options(&mut self, has_changed: bool) {
         let Ok(options) = Options::parse_set(self.args, self.keyspace.now()) else { return };
         let KeyBefore { key, existed } = self.keys[0];
         if options.returns_old_value && !existed {
@@ -215,12 +222,12 @@ impl Executed<'_, '_> {
         }
         // Setting an absent key with an expiry in the past changes nothing.
         if has_changed || !existed && options.condition.holds(None) {
-            self.set(matches!(options.expiry, Expiry::Keep));
+            self.notify_set(matches!(options.expiry, Expiry::Keep));
         }
     }
 }
 
-fn pop_name(kind: Kind, end: End) -> &'static str {
+fn pop_event_name(kind: Kind, end: End) -> &'static str {
     match (kind, end) {
         (Kind::List, Head) => "lpop",
         (Kind::List, Tail) => "rpop",

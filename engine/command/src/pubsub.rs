@@ -25,7 +25,8 @@ pub const NAME_TOO_LONG_ERROR: &str =
 const MESSAGE_TOO_LONG_ERROR: &str = "ERR a message is limited to 32 MiB, as are all messages of \
     one script or transaction. This message was not published.";
 
-/// The place of a command that has the column `messaging` or `sentinel`, which says what to do.
+/// The [`Place`] of a command that its client's shard executes itself. The row's column `messaging`
+/// or `sentinel` says how.
 pub(crate) const CLIENT_SHARD: Place = Place::Session(SessionCommand::Client);
 
 pub(crate) const ROWS: &[Row] = commands! {
@@ -160,7 +161,8 @@ pub fn check_publish(args: &Args<'_>, earlier_bytes: usize) -> Result<(), &'stat
 pub struct PendingMessages {
     pub(crate) messages: Vec<Message>,
     bytes: usize,
-    /// A member is too old for Pub/Sub. A setting: it outlasts [`Self::take`].
+    /// PUBLISH is refused because a member is too old for Pub/Sub. [`Self::take`] does not reset
+    /// it.
     pub is_refused: bool,
 }
 

@@ -12,8 +12,8 @@ use super::spec::{Command, Flags, Place};
 /// The place of a container in its row. [`numbered_commands`] fills in the row's `subcommands`.
 pub(super) const CONTAINER: Place = Place::Container(&[]);
 
-/// Everything about a command. The named columns are not fields of [`Command`], because programs
-/// can build that with a literal.
+/// Everything about a command: its row in the command table. The named columns are not fields of
+/// [`Command`], because programs can build that with a literal.
 #[derive(Clone, Copy)]
 pub(super) struct Row {
     /// The positional columns, without the number and the subcommands.
@@ -26,7 +26,7 @@ pub(super) struct Row {
     pub(super) help: &'static [&'static str],
     /// Executes the command on sources that may have been gathered from several slots.
     pub(super) combiner: Option<Combiner>,
-    /// See [`Command::cross_slot`].
+    /// How the command runs in a transaction if its keys are in several slots.
     pub(super) cross_slot: Option<CrossSlotPlan>,
     /// The syntax of a command that may block.
     pub(super) blocks: Option<Syntax>,
@@ -35,9 +35,9 @@ pub(super) struct Row {
     /// Whether an absent key causes a `keymiss` event; by default, for a read-only command. A
     /// combiner reports all its events itself, whatever these two columns say.
     pub(super) keymiss: bool,
-    /// See [`Command::messaging`].
+    /// What the client's shard does for a command of Pub/Sub or client tracking.
     pub(super) messaging: Option<MessagingCommand>,
-    /// See [`Command::sentinel`].
+    /// What the client's shard answers for ROLE or a subcommand of SENTINEL.
     pub(super) sentinel: Option<SentinelCommand>,
     /// The flags of each of Redis' key specifications, separated by spaces. The default is
     /// `RW access update` for a write, and otherwise `RO access`.
@@ -46,11 +46,11 @@ pub(super) struct Row {
     pub(super) tips: &'static [&'static str],
     /// Redis' ACL categories, separated by spaces. The default follows from the group and flags.
     pub(super) categories: &'static str,
-    /// See [`Command::password_arguments`].
+    /// The arguments that are passwords: each keyword, and how many of them follow it.
     pub(super) secrets: &'static [(&'static str, usize)],
-    /// See [`Command::whole_keyspace_command`].
+    /// The name of the whole-keyspace command that this internal command runs on one slot.
     pub(super) part_of: &'static str,
-    /// See [`Command::native_op`].
+    /// The name of the native operation that this internal command implements.
     pub(super) native_op: &'static str,
     /// The note in `docs/guide/commands.md`, in Markdown.
     pub(super) note: &'static str,

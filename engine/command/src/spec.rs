@@ -101,7 +101,9 @@ pub enum SessionCommand {
     Reset,
     Client,
     Command,
+    /// CONFIG GET.
     Config,
+    /// CONFIG SET, RESETSTAT and REWRITE.
     Configure,
     Help,
     Info,

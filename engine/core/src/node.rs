@@ -107,6 +107,7 @@ pub struct Node {
     config: NodeConfig,
     gossip: Gossip,
     actions: VecDeque<NodeAction>,
+    /// The current and the superseded node ids of each member.
     member_instances: Instances,
     heartbeats: Heartbeats,
     majority_tracker: Majority,
@@ -121,14 +122,18 @@ pub struct Node {
     no_serving_member_since: Option<Moment>,
     members: Arc<Members>,
     target: Arc<TargetPlacement>,
+    /// The members on the hash ring, and how long they have been changing.
     ring: RingTracker,
     last_tick: Moment,
     needs_view_refresh: bool,
+    /// The state of this node's leave or shutdown.
     leave: DepartureState,
     shard_totals: Observed,
+    /// The latest health report of this node and of each peer.
     reports: Reports,
     roster_state: RosterState,
     disk_health: DiskHealth,
+    /// The TCP and UDP connectivity to each peer.
     links: Links,
     wal_replay_announcements: WalReplayAnnouncements,
     failovers_to_log: Failovers,

@@ -17,6 +17,7 @@ const STREAM_PENDING_ENTRIES: FieldLayout = Repeated(&[Bytes(16), TIMESTAMP_LAYO
 const CONSUMERS_V1: FieldLayout = Repeated(&[Text, TIMESTAMP_LAYOUT, STREAM_IDS_LAYOUT]);
 const CONSUMERS_V3: FieldLayout =
     Repeated(&[Text, TIMESTAMP_LAYOUT, TIMESTAMP_LAYOUT, STREAM_IDS_LAYOUT]);
+/// The consumer groups of a stream, in the first version of its RDB type. Later versions follow.
 const GROUPS_V1: FieldLayout = Repeated(&[Text, Numbers(2), STREAM_PENDING_ENTRIES, CONSUMERS_V1]);
 const GROUPS_V2: FieldLayout = Repeated(&[Text, Numbers(3), STREAM_PENDING_ENTRIES, CONSUMERS_V1]);
 const GROUPS_V3: FieldLayout = Repeated(&[Text, Numbers(3), STREAM_PENDING_ENTRIES, CONSUMERS_V3]);

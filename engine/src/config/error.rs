@@ -15,7 +15,7 @@ use super::host::Address;
 #[non_exhaustive]
 pub enum ConfigError {
     /// Several errors, reported together.
-    #[error("{} configuration errors: {}", .0.len(), numbered(.0))]
+    #[error("{} configuration errors: {}", .0.len(), format_numbered_list(.0))]
     Several(Vec<Self>),
     /// A host name that cannot be resolved.
     #[error("--{flag}: cannot resolve {name}: add it to DNS or /etc/hosts, or give the IP address")]
@@ -257,7 +257,7 @@ impl ConfigError {
     }
 }
 
-fn numbered(errors: &[ConfigError]) -> String {
+fn format_numbered_list(errors: &[ConfigError]) -> String {
     let each = (1..).zip(errors).map(|(number, error)| format!("({number}) {error}"));
     each.collect::<Vec<_>>().join("; ")
 }

@@ -17,7 +17,7 @@ use rustix::io::Errno;
 use super::signals::ignore_sigxfsz;
 use super::wal_fsync::{FsyncThread, sync, sync_directory};
 
-/// Lock attempts, and the pause between them: the previous process may still be exiting.
+/// Attempts to lock the directory: the previous process may still be exiting.
 const LOCK_TRIES: u32 = 200;
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Risky file systems by magic number (source: statfs(2)), and the warning for each.

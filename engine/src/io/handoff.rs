@@ -26,7 +26,9 @@ const ROUTE_UPDATE_QUEUE_CAPACITY: usize = 256;
 /// A message from the reactor to a shard.
 #[derive(Debug)]
 pub(super) enum ReactorToShardMessage {
+    /// A newly accepted client connection, with its address and port.
     Client(TcpStream, SocketAddr, ListenerKind),
+    /// A newly accepted connection from another node.
     Link(TcpStream),
     Control(Control),
     Stop,

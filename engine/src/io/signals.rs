@@ -11,6 +11,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGXFSZ};
 /// The signals that a node handles.
 #[derive(Debug)]
 pub(super) struct Signals {
+    /// Receives one byte for each SIGTERM or SIGINT.
     stops: UnixStream,
     sighup_pipe: UnixStream,
 }

@@ -45,8 +45,9 @@ struct WalWorker {
     channels: Vec<Arc<WalChannel>>,
     shard_counters: Arc<[SharedCounters]>,
     clock: Clock,
-    /// The latest roster to write, with its number; and the number of the last one on disk.
+    /// The latest roster to write, with its number.
     pending_roster: ArrayQueue<(u64, Roster)>,
+    /// The number of the last roster that is on disk.
     written_roster_number: AtomicU64,
     is_replayed: AtomicBool,
     should_stop: AtomicBool,
@@ -132,10 +133,11 @@ impl WalThread {
 #[derive(Debug)]
 struct WalChannel {
     shard_waker: Arc<ThreadWaker>,
-    /// For replay at startup: batches of WAL items, the number of batches applied, and whether the
-    /// shard rejected any.
+    /// The batches of WAL items that the shard has to replay at startup.
     replay_batches: ArrayQueue<ReplayBatch>,
+    /// The number of batches that the shard has replayed.
     batches_applied: AtomicUsize,
+    /// Whether the shard has rejected a batch.
     has_replay_failed: AtomicBool,
     /// Holds only the latest disk status.
     disk_status: ArrayQueue<DiskStatus>,

@@ -7,8 +7,9 @@ use super::part::{DEPTH_MAX, ENTRIES_MAX, LAZY_FREE_STEP_BYTES_TARGET, Part};
 /// A part with a smaller local depth owns several cells. It is stored in the first of them. The
 /// others hold an empty part of the same depth, from which the first cell is computed.
 pub(super) struct Directory {
+    /// The directory of extendible hashing, indexed by the top `global_depth` bits of a hash.
     cells: Vec<Part>,
-    /// At least 1.
+    /// The number of top hash bits that select a cell; at least 1.
     global_depth: u8,
     entry_count: usize,
     bucket_bytes: usize,

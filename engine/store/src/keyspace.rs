@@ -43,6 +43,7 @@ pub struct Keyspace<'a> {
     hasher: KeyHasher,
     now: UnixMillis,
     version: Version,
+    /// Collects the records of the writes, if anything needs them.
     changes: Option<&'a mut Changes>,
     dirty: bool,
     expired_key_count: u32,
@@ -58,7 +59,7 @@ pub struct Keyspace<'a> {
     policy: Policy,
     allows_collections: bool,
     lender: Option<&'a Lender>,
-    /// Nearly always `None`, which costs nothing to drop.
+    /// The undo log. Nearly always `None`, which costs nothing to drop.
     undo: Option<Box<UndoLog>>,
 }
 

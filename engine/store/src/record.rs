@@ -28,6 +28,7 @@ const PUT_TAG: u8 = 1;
 const DELETE_TAG: u8 = 2;
 const CLEAR_TAG: u8 = 3;
 const PATCH_TAG: u8 = 4;
+/// Precedes a database number, and then a record for that database.
 const DATABASE_PREFIX: u8 = 5;
 const ALTER_COLLECTION_TAG: u8 = 6;
 const RENAME_TAG: u8 = 7;

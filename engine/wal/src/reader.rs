@@ -38,13 +38,15 @@ pub struct Reader {
     rewrite_first_segment: Option<u64>,
     /// From the `node` file: a WAL that ends before this block is damaged, not merely torn.
     last_durable_block: u64,
-    /// The index of the current segment, and the offset of the next block in it.
+    /// The index of the current segment in `segments`.
     pub(super) segment_index: usize,
+    /// The offset of the next block in the current segment.
     pub(super) offset_in_segment: u64,
     pub(super) next_block_number: u64,
     checksum_seed: u64,
-    /// Buffered bytes of the current segment, and their offset.
+    /// Buffered bytes of the current segment.
     read_buffer: Vec<u8>,
+    /// The offset in the segment at which `read_buffer` starts.
     read_buffer_offset: u64,
     /// Read-ahead is off below this offset, because a read-ahead has hit an unreadable sector.
     no_read_ahead_until: u64,

@@ -16,6 +16,7 @@ const SECTOR_BYTES: usize = 64;
 pub(super) struct Rng(pub(super) u64);
 
 impl Rng {
+    /// A pseudo-random number in `0..bound`.
     pub(super) fn below(&mut self, bound: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (self.0 >> 33) as usize % bound
@@ -35,8 +36,9 @@ pub(super) struct DiskState {
     syncing_file_and_write_count: Option<(usize, usize)>,
     /// The number of mutating calls so far.
     pub(super) mutating_call_count: usize,
-    /// The index of a call that fails, and of the call from which on the process is dead.
+    /// The index of the one mutating call that fails.
     pub(super) failing_call_index: Option<usize>,
+    /// The index of the mutating call from which on the process is dead.
     pub(super) crash_call_index: Option<usize>,
     /// The size of the disk in bytes; `None` means practically unlimited.
     pub(super) capacity: Option<usize>,

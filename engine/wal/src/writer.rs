@@ -30,9 +30,11 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Writes the WAL of a node.
 #[derive(Debug)]
 pub struct Writer<D> {
+    /// The segment files of the WAL.
     chain: SegmentChain<D>,
-    /// The roster waiting to be written, with its number; and the number of the last durable one.
+    /// The roster waiting to be written, with its number.
     queued_roster: Option<(u64, Roster)>,
+    /// The number of the last durable roster.
     roster_written: u64,
     policy: SyncPolicy,
     segment_bytes: u64,
@@ -40,8 +42,9 @@ pub struct Writer<D> {
     largest_block_bytes: u64,
     /// Blocks not known to be durable. After a failure they are written again, to a new segment.
     unsynced_blocks: VecDeque<Block>,
-    /// How many of these blocks are written, and how many the running fsync covers.
+    /// How many of `unsynced_blocks` are written.
     written_block_count: usize,
+    /// How many of `unsynced_blocks` the running fsync covers.
     syncing_block_count: Option<usize>,
     next_sync_at: Moment,
     /// When an empty block is due, which records that the previous block was durable.

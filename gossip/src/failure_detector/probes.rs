@@ -37,8 +37,9 @@ pub(crate) struct Probe {
     pub(crate) target_address: SocketAddr,
     pub(super) started_at: Moment,
     pub(crate) is_acked: bool,
-    /// Number of ping-reqs sent, and of nacks received for them.
+    /// Number of ping-reqs sent to other members for this probe.
     pub(crate) ping_requests_sent: u32,
+    /// Number of those members that have reported no ack from the target (Lifeguard's nack).
     pub(super) nack_count: u32,
 }
 

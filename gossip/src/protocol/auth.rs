@@ -269,6 +269,7 @@ impl ReplayWindow {
         true
     }
 
+    /// The index of the word in `seen_bitmap`, and the mask in it, for a sequence number.
     const fn bit_position(number: u64) -> (usize, u64) {
         let bit = number % REPLAY_WINDOW_BITS;
         ((bit / 64) as usize, 1 << (bit % 64))

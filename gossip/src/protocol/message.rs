@@ -132,7 +132,7 @@ pub struct HeartbeatMessage {
 pub struct HeartbeatQuery {
     /// The sender's time, echoed in the reply. In whole milliseconds, and not zero.
     pub sent: Moment,
-    /// Whether a lease is requested too. It is not while the receiver fails to reply.
+    /// Whether a lease is requested too. None is requested from a receiver that fails to reply.
     pub asks: bool,
     /// The sender's status; `None` if the receiver already has it.
     pub report: Option<Report>,

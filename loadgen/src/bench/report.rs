@@ -17,14 +17,18 @@ use crate::mix::Op;
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Report {
     pub(crate) target: String,
+    /// The mix of operations, as in `--ratio`.
     pub(crate) ratio: String,
     /// `closed`: a client sends after each answer. `open`: requests are sent on a fixed schedule.
     pub(crate) model: &'static str,
+    /// The scheduled requests per second of an open loop.
     pub(crate) rate: Option<u64>,
     pub(crate) connections: usize,
+    /// Maximum requests in flight per client.
     pub(crate) pipeline: u32,
     pub(crate) threads: usize,
     pub(crate) keys: u64,
+    /// The key distribution, as in `--dist`.
     pub(crate) dist: String,
     pub(crate) value_size: String,
     pub(crate) seed: u64,
@@ -44,6 +48,7 @@ pub(crate) struct Report {
     pub(crate) generator: GeneratorSaturation,
     /// Whether the figures are a valid measurement of the target. If not, `reasons` says why.
     pub(crate) valid: bool,
+    /// Why the figures are not valid; empty if they are.
     pub(crate) reasons: Vec<String>,
 }
 

@@ -12,6 +12,7 @@ pub(super) struct InFlight {
     pub(super) scheduled_at: u64,
     /// When it was sent: service time counts from here.
     pub(super) sent_at: u64,
+    /// The key's number.
     pub(super) key: u64,
     pub(super) op: Op,
 }
@@ -29,7 +30,9 @@ pub(super) struct MeasurementWindow {
 pub(super) struct Tally {
     window: MeasurementWindow,
     open_loop: bool,
+    /// By operation: the time from when a request was due until its answer.
     pub(super) latency: [Histogram<u64>; OP_KIND_COUNT],
+    /// By operation: the time from when a request was sent until its answer.
     pub(super) service_time: [Histogram<u64>; OP_KIND_COUNT],
     /// How late requests were sent although a connection was free.
     pub(super) send_lag: Histogram<u64>,
@@ -60,6 +63,7 @@ pub(super) struct Tally {
     unrecorded_answers: SimultaneousAnswers,
 }
 
+/// Answers with the same latency, counted so that they enter a histogram together.
 #[derive(Clone, Copy, Debug, Default)]
 struct SimultaneousAnswers {
     scheduled_at: u64,

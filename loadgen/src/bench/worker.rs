@@ -46,6 +46,7 @@ pub(super) struct Worker<'a, P> {
 #[derive(Clone, Copy, Debug)]
 enum PipelineSaturation {
     Full,
+    /// Some pipeline has had room since this time, in nanoseconds.
     FreeSince(u64),
 }
 

@@ -33,6 +33,7 @@ pub(super) struct Checker {
     run_id: u64,
     /// The global number of this worker's first key.
     first_key_number: u64,
+    /// For each key, the model of the values that a read may return.
     registers: Vec<KeyRegisterModel>,
     key_names: Vec<Vec<u8>>,
     /// For each client and key, the newest write number that the client has seen.

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 
-/// The counts of one worker, or merged over all workers.
+/// What `loadgen verify` has counted, in one worker or merged over all workers.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Findings {
     /// Reads older than the last acknowledged write.
@@ -16,8 +16,9 @@ pub(crate) struct Findings {
     pub(crate) corrupt: u64,
     /// Error replies.
     pub(crate) errors: u64,
-    /// Writes that were begun, whatever their outcome.
+    /// The number of writes that were sent, whether acknowledged, refused or of unknown outcome.
     pub(crate) attempted: u64,
+    /// Writes that the target has acknowledged.
     pub(crate) acknowledged: u64,
     /// Writes that were refused, and so must never be read.
     pub(crate) refused: u64,
@@ -28,8 +29,9 @@ pub(crate) struct Findings {
     pub(crate) read_back: u64,
     /// Reads of the final read-back that never succeeded.
     pub(crate) unread: u64,
-    /// Connections that closed with requests in flight (`cut`), and between requests (`closed`).
+    /// Connections that closed with requests in flight.
     pub(crate) cut: u64,
+    /// Connections that closed while no request was in flight.
     pub(crate) closed: u64,
     /// MOVED redirects received.
     pub(crate) moved: u64,

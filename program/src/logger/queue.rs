@@ -27,8 +27,9 @@ struct State {
     queued_bytes: usize,
     /// Lines dropped and not reported yet.
     unreported_drops: u64,
-    /// Lines queued and written since the start.
+    /// Lines queued since the start.
     lines_queued: u64,
+    /// Lines written since the start.
     lines_written: u64,
     /// `lines_written` when a flush last timed out.
     written_at_flush_timeout: Option<u64>,

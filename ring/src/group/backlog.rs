@@ -113,6 +113,7 @@ impl Backlog {
         self.changes.push_back((prev, change));
     }
 
+    /// Drops the oldest changes until at most `bytes_max` bytes remain.
     #[inline]
     fn limit_to(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max {

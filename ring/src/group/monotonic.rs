@@ -73,6 +73,7 @@ impl Group {
         }
     }
 
+    /// The slow path of [`Self::advance_last_and_commit`], with the checks of both setters.
     #[cold]
     #[inline(never)]
     fn advance_last_then_commit(&mut self, version: Version) {

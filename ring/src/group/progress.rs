@@ -76,6 +76,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
+    /// A follower whose position is unknown, and which gets no changes until it has reported it.
     pub(super) fn probing(node: NodeId) -> Self {
         Self {
             node,

@@ -18,7 +18,7 @@ use crate::limits::{FRAME_BYTES_TARGET, FRAME_ITEMS_MAX, INLINE_BYTES_MAX};
 pub struct RequestBatch {
     payloads: Payloads,
     non_flat_requests: Vec<BufferedRequest>,
-    /// The flat run that follows `non_flat_requests`.
+    /// The consecutive gets after `non_flat_requests`, which get a compact (flat) frame.
     flat_run: FlatFrameBuffer<GetRow>,
     database: Database,
 }
@@ -28,7 +28,7 @@ pub struct RequestBatch {
 pub struct ReplyBatch {
     payloads: Payloads,
     non_flat_replies: Vec<BufferedReply>,
-    /// The flat run that follows `non_flat_replies`.
+    /// The consecutive replies to gets after `non_flat_replies`, which get a compact (flat) frame.
     flat_run: FlatFrameBuffer<EntryRow>,
 }
 
@@ -318,6 +318,7 @@ enum BufferedAnswer {
     Absent,
     Written(u64, bool),
     Number(i64, u64),
+    /// The precondition failed. Holds the current version.
     Unmet(u64),
 }
 

@@ -8,8 +8,9 @@ use crate::framing;
 use crate::kv_capnp as wire;
 use crate::limits::INLINE_BYTES_MAX;
 
-/// After this many consecutive reads, further reads are flat. Each switch between the two encodings
-/// takes another frame, which costs as much as several flat reads save.
+/// After this many consecutive reads, further reads use flat frames, with a compact row for each.
+/// Each switch between the two encodings takes another frame, which costs as much as several flat
+/// reads save.
 pub(super) const READS_BEFORE_FLAT_ENCODING: usize = 16;
 
 /// The size at which a flat frame is full. It stays in the CPU cache from one copy to the next.

@@ -13,9 +13,11 @@ use crate::run::{NativeError, ScriptRun};
 
 type Lua51ArgumentAdapter = fn(&mut Stack, &mut ScriptRun<'_>) -> Result<(), NativeError>;
 
-/// Limit of the string length times the pattern length beyond [`COST_FREE_PATTERN_BYTES`]. A search
-/// cannot be interrupted while it matches one item of the pattern.
+/// Limit of a string search's cost: the string length times the pattern length, of which
+/// [`COST_FREE_PATTERN_BYTES`] do not count. A search cannot be interrupted while it matches one
+/// item of the pattern.
 const SEARCH_COST_MAX: usize = 1 << 28;
+/// A pattern up to this length may be searched in a string of any length.
 const COST_FREE_PATTERN_BYTES: usize = 32;
 
 /// From this length on, `%s` does not pass a string through C's `sprintf` (source: Lua 5.1,

@@ -11,6 +11,7 @@ pub(super) fn apply_unary_op(stack: &mut Stack, change: fn(u32) -> u32) -> Resul
     return_signed(change(argument_as_u32(stack, 1)?), stack)
 }
 
+/// Combines all arguments with `join`, as `bit.band`, `bit.bor` and `bit.bxor` do.
 pub(super) fn fold_arguments(stack: &mut Stack, join: fn(u32, u32) -> u32) -> ResultCount {
     let mut all = argument_as_u32(stack, 1)?;
     for index in (2..=stack.top_index()).rev() {
@@ -19,6 +20,7 @@ pub(super) fn fold_arguments(stack: &mut Stack, join: fn(u32, u32) -> u32) -> Re
     return_signed(all, stack)
 }
 
+/// Shifts or rotates argument 1 by argument 2, with the operation `by`.
 pub(super) fn shift(stack: &mut Stack, by: fn(u32, u32) -> u32) -> ResultCount {
     return_signed(by(argument_as_u32(stack, 1)?, argument_as_u32(stack, 2)?), stack)
 }

@@ -12,6 +12,7 @@ use crate::run::{JsonSettings, NativeError, ScriptRun, TABLE_NESTING_DEPTH_MAX};
 /// Bytes of a string that are encoded per step.
 const STRING_BYTES_PER_LIMIT_CHECK: usize = 4096;
 
+/// JSON's keywords and their Lua values.
 const LITERALS: [(&[u8], Value<'static>); 3] =
     [(b"true", Value::Boolean(true)), (b"false", Value::Boolean(false)), (b"null", Value::Null)];
 
@@ -351,6 +352,7 @@ pub(super) fn swap_settings(stack: &mut Stack, run: &mut ScriptRun<'_>) -> Resul
     )
 }
 
+/// All settings in a fixed order, so that they can be saved and restored as a string.
 fn settings_fields(settings: &mut JsonSettings) -> [&mut usize; 9] {
     let [converts, ratio, safe] = &mut settings.sparse_array_options;
     [

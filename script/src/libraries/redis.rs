@@ -9,7 +9,7 @@ use crate::luau::{Stack, Value};
 use crate::reply::{push_reply, push_single_field_table};
 use crate::run::{NativeError, OUT_OF_MEMORY, ScriptRun};
 
-/// Maximum number of log lines per run, and of bytes per line.
+/// Maximum number of lines that one run of a script writes with `redis.log`.
 const LOG_LINES_PER_RUN_MAX: usize = 100;
 const LOG_LINE_BYTES_MAX: usize = 1024;
 

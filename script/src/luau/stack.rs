@@ -74,6 +74,8 @@ impl Value<'_> {
 }
 
 impl Stack {
+    /// Wraps the stack of `thread`.
+    ///
     /// # Safety
     ///
     /// The type's invariants must hold whenever the result is used.

@@ -33,10 +33,15 @@ const SUSPEND: c_int = -2;
 const ALIGNMENT: usize = 16;
 
 unsafe extern "C-unwind" {
+    /// In `raise.c`: calls a native function, then raises its error or suspends the thread.
     fn piccolo_call(thread: *mut ffi::lua_State) -> c_int;
+    /// In `raise.c`: calls a native function again after it has suspended its thread.
     fn piccolo_continue(thread: *mut ffi::lua_State, status: c_int) -> c_int;
+    /// In `raise.c`: lets Rust rewrite the arguments, then calls a Luau library function.
     fn piccolo_adapt(thread: *mut ffi::lua_State) -> c_int;
+    /// In `raise.c`: Luau's interrupt callback, which runs the abort check.
     fn piccolo_interrupt(thread: *mut ffi::lua_State, collector: c_int);
+    /// In `raise.c`: Luau's single-step callback, which runs the abort check.
     fn piccolo_step(thread: *mut ffi::lua_State, about: *mut ffi::lua_Debug);
     safe fn piccolo_link_numbers();
 }
@@ -66,8 +71,11 @@ pub(crate) struct State {
 /// The data shared with Luau's callbacks. `raise.c` reads the first four fields.
 #[repr(C)]
 struct CallbackContext {
+    /// Runs a native function.
     call: unsafe extern "C" fn(*mut ffi::lua_State) -> c_int,
+    /// The abort check: nonzero if the script must stop.
     must_end: unsafe extern "C" fn(*mut ffi::lua_State, c_int) -> c_int,
+    /// Returns the Luau library function that the running adapter wraps.
     adapted: unsafe extern "C" fn(*mut ffi::lua_State) -> Option<ffi::lua_CFunction>,
     /// Steps until the next abort check. `raise.c` counts it down to 1.
     steps_until_abort_check: Cell<c_int>,

@@ -12,8 +12,9 @@ pub struct ResumableRun {
     pub header: Header,
     machine: Machine,
     text: Box<[u8]>,
+    /// Whether the client wants the script's result in RESP3.
     is_reply_resp3: bool,
-    /// What the script has set so far.
+    /// Whether the script has chosen RESP3 for the replies of its commands (`redis.setresp`).
     resp3: bool,
     cjson_settings: JsonSettings,
     lines_logged: usize,

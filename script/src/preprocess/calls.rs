@@ -67,6 +67,7 @@ pub fn declared_key_calls(mut text: &[u8]) -> Option<Vec<DeclaredKeyCall<'_>>> {
     (passed.is_subset(&key_variables) && passed.is_disjoint(&other_uses)).then_some(calls)
 }
 
+/// Whether the next token is `,` or `)`.
 fn ends_argument(tokens: &[&[u8]]) -> bool {
     matches!(tokens, [b"," | b")", ..])
 }
@@ -75,6 +76,7 @@ fn is_name(token: &[u8]) -> bool {
     token[0].is_ascii_alphabetic() || token[0] == b'_'
 }
 
+/// Whether the token `next`, after an expression, cannot continue that expression.
 fn ends_statement(next: &[u8]) -> bool {
     next == b";" || is_name(next) && !matches!(next, b"and" | b"or")
 }

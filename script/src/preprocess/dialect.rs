@@ -37,9 +37,11 @@ struct OpenLuaFunction {
     body_offset: Option<usize>,
     is_vararg: bool,
     uses_ellipsis: bool,
+    /// Whether it uses the name `arg`, Lua 5.1's table of variable arguments.
     mentions_arg: bool,
 }
 
+/// Collects the edits that translate Lua 5.1 code to Luau, token by token.
 #[derive(Default)]
 struct Rewriter {
     edits: Vec<Edit>,

@@ -2,6 +2,7 @@
 //!
 //! The tokens need to match Luau's only in valid code: after a syntax error no tree is walked.
 
+/// The kinds of Luau token that the preprocessor tells apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Token {
     /// A name, a number, or a keyword that is not listed here.
@@ -9,16 +10,21 @@ pub(super) enum Token {
     String,
     /// An operator, `.` or `:`.
     Operator,
+    /// `<`, which may also start type parameters.
     Less,
     /// `::`
     Cast,
     /// `,` or `;`
     Separator,
+    /// The keyword `end`.
     End,
+    /// `(`, `[` or `{`
     Open,
     /// A part of an interpolated string that ends in `{`.
     Interpolation,
+    /// `)`, `]` or `}`, or the last part of an interpolated string.
     Close,
+    /// `@`, which starts a Luau attribute.
     Attribute,
 }
 

@@ -30,7 +30,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before connecting again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
-/// The state that all subscribers share.
+/// The one Pub/Sub connection to a node that all HTTP subscribers share, and its state.
 #[derive(Debug)]
 pub(in crate::front) struct SharedConnection {
     pub(super) subscriptions: RefCell<Subscriptions>,
@@ -39,6 +39,7 @@ pub(in crate::front) struct SharedConnection {
     cluster: Rc<Cluster>,
     node_timeout: Duration,
     last_client_id: Cell<ClientId>,
+    /// Whether the task that drives the connection runs.
     is_task_running: Cell<bool>,
     topics_changed: Notify,
 }
@@ -61,6 +62,7 @@ impl SharedConnection {
         })
     }
 
+    /// The number of HTTP subscribers.
     pub(in crate::front) fn clients(&self) -> usize {
         self.metrics.connected_clients.get() as usize
     }

@@ -27,9 +27,11 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A client and its position in the backlog. Dropping it unsubscribes.
 pub(super) struct Subscriber {
+    /// The one connection to a node that all subscribers share.
     shared: Rc<SharedConnection>,
     id: ClientId,
     topics: Vec<(Topic, TopicId)>,
+    /// Notified when one of the client's topics has a message or changes its status.
     wakeup: Rc<Notify>,
     /// The number of the last event that was sent to the client, begun or skipped.
     last_consumed_event_number: u64,

@@ -31,13 +31,16 @@ pub(super) struct Subscriptions {
     last_topic_id: TopicId,
 }
 
+/// One channel or pattern that HTTP clients are subscribed to.
 #[derive(Debug)]
 struct TopicState {
     id: TopicId,
     status: Status,
+    /// The subscribed clients, each with the handle that wakes its task.
     clients: BTreeMap<ClientId, Rc<Notify>>,
 }
 
+/// The state of the SUBSCRIBE or PSUBSCRIBE command for one topic.
 #[derive(PartialEq, Debug)]
 enum Status {
     Unsent,
@@ -182,7 +185,7 @@ impl Subscriptions {
 }
 
 impl Status {
-    /// A subscription that has found no leader is repeated.
+    /// The status after an error reply. A subscription that has found no leader is sent again.
     fn after_error(problem: Problem) -> Self {
         match problem.kind {
             Kind::NotServed | Kind::OutcomeUnknown => Self::Unsent,

@@ -18,6 +18,7 @@ pub(super) struct Backlog {
     dropped_event_count: u64,
     /// The approximate memory of `events`.
     bytes: usize,
+    /// The clients that wait for an event, by key prefix.
     pub(super) waiters: RefCell<Waiters>,
     pub(super) is_feed_ready: bool,
     /// Why the feed has closed.

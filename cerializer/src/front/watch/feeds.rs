@@ -55,6 +55,7 @@ impl Feeds {
         })
     }
 
+    /// The number of HTTP clients that watch any database.
     pub(in crate::front) fn clients(&self) -> usize {
         self.backlogs.borrow().values().map(watch::Sender::receiver_count).sum()
     }

@@ -24,6 +24,7 @@ pub struct Answers {
 
 #[derive(Debug)]
 enum StoredAnswer {
+    /// No answer has arrived, or it was taken.
     Missing,
     /// Offsets into the shared buffer: start of the metadata, start of the value, end.
     Short {

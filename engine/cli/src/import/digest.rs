@@ -9,6 +9,7 @@ const EXPIRY_BUCKET_RANGE_SECONDS: i64 = 7 * 86_400;
 /// Checksums by the second in which keys expire, so expiry between two passes is not a change.
 pub(super) struct KeyspaceChecksum {
     hash_sums_by_expiry_second: BTreeMap<i64, u64>,
+    /// Keys that expire in this Unix second or later share one sum.
     last_expiry_bucket_second: i64,
 }
 

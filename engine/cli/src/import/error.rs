@@ -53,7 +53,7 @@ pub enum ImportError {
     )]
     StaleReplica(String),
     /// Another error, after this many keys were imported.
-    #[error("{}; {}", .0, how_far(*.1))]
+    #[error("{}; {}", .0, describe_imported_keys(*.1))]
     Stopped(Box<ImportError>, usize),
     /// This many keys of the source were skipped.
     #[error("{} skipped (--partial accepts that)", count_phrase(*.0, "key was", "keys were"))]
@@ -79,7 +79,7 @@ pub(super) fn writes(count: Option<u64>) -> String {
     )
 }
 
-fn how_far(keys: usize) -> String {
+fn describe_imported_keys(keys: usize) -> String {
     match keys {
         0 => "no key was imported".to_owned(),
         _ => count_phrase(keys, "key was", "keys were") + " imported, and importing again is safe",

@@ -29,11 +29,15 @@ pub(super) struct Summary {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SkipReason {
     Expired,
+    /// Its type, of this name, is not imported.
     Type(String),
     /// Too long for the target, which accepts strings of up to this many bytes.
     TooLong(usize),
+    /// The target no longer had the earlier chunks of a collection when a later one was written.
     LostByTarget,
+    /// Its source database, of this number, is not imported.
     Database(u64),
+    /// Any reason beyond the first `SKIP_REASONS_MAX`.
     Other,
 }
 

@@ -25,11 +25,12 @@ pub const RECEIPT_LIFETIME_MILLIS: u64 = 60_000;
 /// The longest answer that a receipt holds. The change also holds the element of a BLMOVE.
 const STORED_ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// Stored in place of a longer answer. Not `UNKNOWN`, after which a take is repeated.
+/// The error that a receipt holds in place of an answer that is too long. It is not `UNKNOWN`,
+/// after which a take is repeated.
 const ANSWER_NOT_STORED: &[u8] = b"-ERR the command was executed, but its reply of more than 16 \
     MiB was lost when the slot's leader changed\r\n";
 
-/// The answer to a take.
+/// A leader's answer to a take: one attempt of a blocking command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TakeAnswer<'a> {
     /// The command has a reply.
@@ -58,10 +59,10 @@ impl<'a> TakeAnswer<'a> {
     }
 }
 
-/// Makes a take repeatable.
+/// Names the replicated record of a take's answer, so that a repeated take pops nothing twice.
 #[derive(Clone, Copy, Debug)]
 pub struct Receipt<'a> {
-    /// The key in the system database. It has at most one unresolved take at a time.
+    /// The receipt's key in the system database. It has at most one unresolved take at a time.
     pub key: &'a [u8],
     /// Rises with each take under the key.
     pub number: u64,
@@ -89,6 +90,7 @@ impl Receipt<'_> {
     }
 }
 
+/// Calls `run` with the system database selected, without counting its lookups.
 fn in_system_database<R>(
     keyspace: &mut Keyspace<'_>,
     run: impl FnOnce(&mut Keyspace<'_>) -> R,
@@ -108,15 +110,17 @@ pub struct Take<'a> {
     pub command: &'static Command,
     /// Its arguments.
     pub args: Args<'a>,
-    /// What they say.
+    /// The parsed keys, timeout and count.
     pub blocking: &'a Blocking,
     /// Whether the client speaks RESP3.
     pub resp3: bool,
-    /// `None` if the answer cannot be lost.
+    /// Where the answer is stored in case the take is repeated; `None` if the answer cannot be
+    /// lost.
     pub receipt: Option<Receipt<'a>>,
     /// Set if memory is full: the error for commands that need memory.
     pub oom_error: Option<&'static str>,
-    /// All elements of its keys are reserved for clients that have waited longer.
+    /// The take must find nothing: all elements of its keys are reserved for clients that have
+    /// waited longer.
     pub yields: bool,
 }
 
@@ -178,8 +182,8 @@ impl Take<'_> {
 }
 
 impl Blocking {
-    /// The `place` argument of `return_elements`; `None` if the command removes no elements from
-    /// the database.
+    /// Where popped elements go back if the client has gone: `head`, `tail` or `sorted`. `None` if
+    /// the command removes no elements from the database.
     pub fn return_place(&self) -> Option<&'static [u8]> {
         Some(match (self.awaited, self.pops_from?) {
             (Awaited::List, End::Head) => b"head",
@@ -227,7 +231,7 @@ fn put_back(
     expiry: Option<UnixMillis>,
     popped: &[u8],
 ) -> HandlerResult {
-    let words = scalars(popped, 3);
+    let words = flatten_reply(popped, 3);
     let (key, elements) = words.split_first().ok_or(BadArgument::Malformed)?;
     let key = keyspace.key(key);
     let was_deleted = keyspace.get_no_touch(key).is_none();
@@ -259,9 +263,11 @@ fn put_back(
 }
 
 /// The strings and doubles of a reply, in order, from at most `depth` levels of arrays.
-fn scalars(reply: &[u8], depth: usize) -> Vec<&[u8]> {
+fn flatten_reply(reply: &[u8], depth: usize) -> Vec<&[u8]> {
     match (value::array_items(reply), reply) {
-        (Some(items), _) if depth > 0 => items.flat_map(|item| scalars(item, depth - 1)).collect(),
+        (Some(items), _) if depth > 0 => {
+            items.flat_map(|item| flatten_reply(item, depth - 1)).collect()
+        }
         (_, [b',', double @ ..]) => vec![double.trim_ascii_end()],
         _ => value::bulk(reply).into_iter().collect(),
     }

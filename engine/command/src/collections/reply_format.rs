@@ -45,12 +45,15 @@ enum ElementParts {
     Value,
     NameAndValue,
     NameAndScore,
+    /// The score is a bulk string even in RESP3.
     NameAndScoreText,
 }
 
 impl ReplyFormat {
+    /// An array of the members, fields or list elements.
     pub(crate) const NAMES: Self = Self::new(Aggregate::Array, ElementParts::Name);
     pub(crate) const SET: Self = Self::new(Aggregate::Set, ElementParts::Name);
+    /// Members with their scores: pairs in RESP3, a flat array in RESP2.
     pub(crate) const SCORED: Self = Self::new(Aggregate::PairsInResp3, ElementParts::NameAndScore);
     pub(crate) const SCORED_PAIRS: Self = Self::new(Aggregate::Pairs, ElementParts::NameAndScore);
     pub(super) const SCORED_FLAT: Self = Self::new(Aggregate::Flat, ElementParts::NameAndScore);
@@ -58,6 +61,7 @@ impl ReplyFormat {
         Self::new(Aggregate::Flat, ElementParts::NameAndScoreText);
     pub(super) const VALUES: Self = Self::new(Aggregate::Array, ElementParts::Value);
     pub(super) const MAP: Self = Self::new(Aggregate::Map, ElementParts::NameAndValue);
+    /// Hash fields with their values: pairs in RESP3, a flat array in RESP2.
     pub(super) const FIELDS: Self = Self::new(Aggregate::PairsInResp3, ElementParts::NameAndValue);
     pub(super) const FIELDS_FLAT: Self = Self::new(Aggregate::Flat, ElementParts::NameAndValue);
 

@@ -76,7 +76,9 @@ impl<'a> RangeQuery<'a> {
 /// The options as the client gave them, before defaults are applied.
 #[derive(Default)]
 struct Options {
+    /// BYSCORE or BYLEX.
     by: Option<RangeBy>,
+    /// The end at which the range starts: `Tail` with REV.
     from: Option<End>,
     /// The offset and the count of LIMIT.
     limit: Option<(i64, i64)>,

@@ -120,9 +120,11 @@ pub(super) struct ScriptRun<'a, 'k> {
     pub(super) lastsave_reply: u64,
     pub(super) next_random_seed: &'a mut u64,
     pub(super) gauges: &'a ScriptGauges,
+    /// The Pub/Sub messages that the script has published so far.
     pub(super) published: &'a mut PendingMessages,
     /// The slot's size before the first write of this script, or of any script in its transaction.
     pub(super) slot_bytes_before_writes: &'a mut Option<usize>,
+    /// Whether the request starts again as a transaction if the script needs another slot.
     pub(super) restart: &'a mut Restart,
     pub(super) has_written: bool,
     /// Whether a call failed with one of [`LIMIT_ERROR_CODES`]; the script may have caught the

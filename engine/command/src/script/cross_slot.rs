@@ -42,7 +42,9 @@ pub struct CrossSlotScripts {
     gauges: Arc<ScriptGauges>,
     time_limit: ScriptTime,
     wall_clock: Option<fn() -> Duration>,
+    /// What LASTSAVE returns inside a script.
     lastsave_reply: u64,
+    /// Seeds `math.random` and commands such as SRANDMEMBER.
     seed: u64,
     hasher: KeyHasher,
     value_bytes_max: usize,
@@ -101,12 +103,15 @@ pub struct CrossSlotScript {
     settings: CrossSlotScripts,
     run: ResumableRun,
     limits: ScriptLimits,
+    /// Its commands run even if memory is full: the script allows that, or has already written.
     ignores_memory: bool,
+    /// Set once SCRIPT KILL may stop the script.
     killable: Option<Killable>,
-    /// Has no entries. Commands without keys run on it, and it keeps the selected database.
+    /// An empty keyspace, on which commands without keys run. It keeps the selected database.
     tables: Tables,
     timer: Timer,
     time: TimeSource,
+    /// The Pub/Sub messages that the script has published so far.
     published: PendingMessages,
     buffers: CallBuffers,
 }
@@ -227,11 +232,13 @@ impl CrossSlotScript {
 
 /// Answers the commands that need no keys, and suspends the script for the others.
 struct SuspendingHost<'h, 'r, 'a, 'k> {
+    /// Executes the commands that need no keys.
     local: ScriptHost<'r, 'a, 'k>,
     /// The reply to the call at which the script was suspended.
     reply: Option<&'h [u8]>,
     /// The error for a command that the script may not call; otherwise empty.
     refusal: Vec<u8>,
+    /// The command for which the script is being suspended.
     call: Option<ScriptCall>,
 }
 

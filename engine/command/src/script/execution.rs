@@ -2,6 +2,7 @@
 
 use piccolo_store::keyspace::{Keyspace, UndoLog};
 
+/// The state that the scripts of one request share: one script, or all of a transaction.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptExecution {
     /// Whether a script has run.
@@ -10,6 +11,7 @@ pub(crate) struct ScriptExecution {
     pub(crate) is_aborted: bool,
     /// The slot's size before the first write of a script.
     pub(super) slot_bytes_before_writes: Option<usize>,
+    /// Whether the request starts again as a transaction if a script needs another slot.
     pub(super) restart: Restart,
     /// Kept between executions to reuse its allocation.
     spare_undo_log: Option<Box<UndoLog>>,
@@ -18,9 +20,12 @@ pub(crate) struct ScriptExecution {
 /// Whether an execution can start again as a transaction across slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Restart {
+    /// A script that needs another slot gets an error.
     #[default]
     Impossible,
+    /// A script that needs another slot is aborted, so that the request can start again.
     Allowed,
+    /// A script has needed another slot, and was aborted.
     Needed,
 }
 

@@ -17,7 +17,7 @@ pub struct ScriptGauges {
     state: AtomicU8,
     /// Scripts across slots that have taken long enough to be killed while they are suspended.
     slow_script_count: AtomicU64,
-    /// How often those were told to stop.
+    /// The number of SCRIPT KILL commands so far. A suspended script stops if it changes.
     kill_count: AtomicU64,
 }
 
@@ -77,6 +77,7 @@ impl ScriptGauges {
 #[derive(Debug)]
 pub(super) struct Killable {
     gauges: Arc<ScriptGauges>,
+    /// The number of SCRIPT KILL commands before the script became killable.
     earlier_kill_count: u64,
 }
 

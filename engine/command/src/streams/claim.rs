@@ -13,8 +13,9 @@ use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult};
 use crate::events;
 
-/// The default and the maximum COUNT of XAUTOCLAIM (source: redis).
+/// The default COUNT of XAUTOCLAIM (source: redis).
 const COUNT_DEFAULT: usize = 100;
+/// The maximum COUNT of XAUTOCLAIM (source: redis).
 const COUNT_MAX: usize = i64::MAX as usize / 16;
 
 /// XAUTOCLAIM scans at most COUNT times this many pending entries (source: redis).

@@ -37,7 +37,9 @@ const METADATA_TAG: u8 = 0;
 const ENTRY_TAG: u8 = 1;
 const GROUP_TAG: u8 = 2;
 const CONSUMER_TAG: u8 = 3;
+/// Starts the name of an element of a group's pending entries list.
 const PENDING_TAG: u8 = 4;
+/// Starts the name of an element of one consumer's pending entries list.
 const CONSUMER_PENDING_TAG: u8 = 5;
 
 /// A stream's metadata, which outlives its entries. It also keeps an empty stream's key alive.
@@ -133,6 +135,7 @@ impl<'a> Stream<'a> {
             .map(decode_entry)
     }
 
+    /// The entries in `ids`, newest first.
     pub(super) fn entries_back(self, ids: IdRange) -> impl Iterator<Item = Entry<'a>> + Clone {
         self.0
             .range_back(self.id_range(ElementEncoder::name_prefix(ENTRY_TAG, &[]), ids))

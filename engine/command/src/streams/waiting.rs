@@ -42,7 +42,7 @@ pub(crate) fn undelivered_count(stream: Collection<'_>, group: &[u8]) -> Option<
     Some(if ids.is_empty() { 0 } else { stream.len() - stream.count_entries_before(*ids.start()) })
 }
 
-/// Writes the id that `$` stands for.
+/// Writes the stream's last id, which `$` stands for in XREAD.
 pub(crate) fn write_last_id(keyspace: &mut Keyspace<'_>, key: Key<'_>, reply: &mut Reply<'_>) {
     keyspace.set_reading(false);
     Stream::look_up(keyspace, key)

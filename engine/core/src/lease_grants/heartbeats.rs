@@ -22,8 +22,9 @@ pub(crate) struct Heartbeats {
     peers: BTreeMap<NodeId, Peer>,
     /// No heartbeat is due before this time.
     next_due: Moment,
-    /// The number of this node's current status report, and of the latest urgent one.
+    /// The number of this node's current status report.
     status_report_seq: u64,
+    /// The number of the latest status report that peers must get at once.
     last_urgent_report_seq: u64,
 }
 

@@ -18,6 +18,8 @@ const LINK_DOWN_REPORT_DELAY: Duration = Duration::from_secs(3);
 /// How long a route digest proves that a peer is running. A shard sends digests to its peers in
 /// turn, so half a second is added per peer.
 const DIGEST_LIVENESS_TTL: Duration = Duration::from_secs(3);
+/// Added to `DIGEST_LIVENESS_TTL` for each peer, since a shard sends its digests to one peer at a
+/// time.
 const DIGEST_LIVENESS_TTL_PER_PEER: Duration = Duration::from_millis(500);
 
 /// Time within which gossip suspects a member that no node can reach. A member that is silent for

@@ -31,6 +31,7 @@ pub(super) struct LeaderChanges {
     slots_now_led_here: usize,
     /// At some check since the first change, the previous leader granted this node no lease.
     has_leader_failed: bool,
+    /// When the failover is logged, unless another leader change comes first.
     log_at: Moment,
 }
 
@@ -82,10 +83,14 @@ impl Node {
 /// What has been logged since all slots last had their replicas.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) enum LoggedReplicationState {
+    /// No replica is missing.
     #[default]
     Complete,
+    /// Replicas have been missing since this time, which is not logged yet.
     MissingSince(Moment),
+    /// Missing replicas were logged.
     Missing,
+    /// The creation of new replicas was logged.
     Replicating,
 }
 

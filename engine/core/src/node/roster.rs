@@ -24,8 +24,9 @@ pub enum Persistence {
 /// The latest roster, and how much of it is durable.
 #[derive(Debug, Default)]
 pub(super) struct RosterState {
-    /// The last roster submitted for writing, and how many have been submitted.
+    /// The last roster submitted for writing.
     roster: Roster,
+    /// How many rosters have been submitted for writing.
     submitted_write_count: u64,
     /// Names that are on disk, whichever of the submitted rosters is there.
     member_names_on_disk: BTreeSet<String>,

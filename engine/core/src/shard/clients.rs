@@ -57,8 +57,11 @@ pub(crate) struct Clients {
     pub(crate) connections: Connections,
     pub(crate) backpressure: Backpressure,
     pub(crate) forwarder: Forwarder,
+    /// Drives the commands whose reply is built from several answers.
     pub(crate) tasks: TaskRunner,
+    /// Pub/Sub, blocking commands and client tracking.
     messaging: Box<Messaging>,
+    /// The connections whose output waits briefly, so that the next reply shares its write.
     corked_connections: Corks,
     /// When unused capacity was last freed.
     buffers_shrunk_at: Moment,
@@ -189,7 +192,7 @@ impl Clients {
         let clients: Vec<ConnectionId> =
             self.connections.iter().map(|connection| connection.id).collect();
         for connection_id in clients {
-            if !self.native_call_context(slots, env, connection_id).notify_client_node_is_leaving()
+            if !self.native_input_handler(slots, env, connection_id).notify_client_node_is_leaving()
             {
                 self.on_eof(connection_id);
             }
@@ -235,11 +238,11 @@ impl Clients {
         env: &mut ShardEnv,
         connection_id: ConnectionId,
     ) {
-        self.native_call_context(slots, env, connection_id).run();
+        self.native_input_handler(slots, env, connection_id).run();
     }
 
     #[inline]
-    fn native_call_context<'a>(
+    fn native_input_handler<'a>(
         &'a mut self,
         slots: &'a mut Slots,
         env: &'a mut ShardEnv,

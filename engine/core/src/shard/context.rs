@@ -27,8 +27,9 @@ use slowlog::Slowlog;
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) me: NodeId,
-    /// The index of this shard, and the number of shards in the node.
+    /// The index of this shard in its node.
     pub(crate) index: u16,
+    /// The number of shards in the node.
     pub(crate) shards: u16,
     pub(crate) cluster: ClusterId,
     pub(crate) hasher: KeyHasher,
@@ -48,6 +49,7 @@ pub(crate) struct Context {
     pub(crate) actions: VecDeque<Action>,
     /// Set for good when messaging is first used. Until then a turn skips it.
     pub(crate) uses_messaging: bool,
+    /// Generates the ids for the attempts of transactions across slots.
     pub(crate) attempt_ids: AttemptIds,
 }
 

@@ -41,9 +41,11 @@ pub(crate) struct Maintenance {
     retransmits: Retransmits,
     recovery: Recovery,
     route_digest_sender: RouteDigestSender,
+    /// Counts the slots by the health of their replicas, for status and metrics.
     census: Census,
     pub(crate) slot_counter: SlotCounter,
     expiry: Expiry,
+    /// Removes former nodes from the subscription directory.
     directory_sweep: DirectorySweep,
     defrag: Defrag,
 }

@@ -66,16 +66,20 @@ pub(crate) struct Slots {
     pub(crate) routes: Routes,
     /// Newly learned routes of this shard's slots, for the node's own routing table.
     pub(crate) new_routes: Vec<Route>,
+    /// Passes each change to the WAL, to watchers and to other consumers.
     pub(crate) feed: ChangeFeed,
     pub(crate) eviction: Eviction,
     pub(crate) pending_checks: PendingChecks,
     /// The Lua VM and the script cache, and the sources of TIME and LASTSAVE.
     pub(crate) scripts: Box<ScriptingState>,
+    /// The Pub/Sub messages of scripts, transactions and keyspace events, until they are delivered.
     pub(crate) publications: Publications,
-    /// Direct requests for the `clients` part.
+    /// Requests from other shards that concern this shard's clients, for the `clients` part to
+    /// handle.
     pub(crate) clients_requests: VecDeque<ClientsRequest>,
     pending_replies: PendingReplies,
     held_requests: HeldRequests,
+    /// This shard's state as a participant in transactions across slots.
     participants: Participants,
     dropped_replicas: DroppedReplicas,
     /// The safeguards that apply to every replica in this shard.

@@ -14,6 +14,7 @@ pub struct ConnectionId {
     /// A small number that is unique among the shard's open connections. It is reused after a
     /// close.
     pub index: u32,
+    /// Tells the connection from earlier ones with the same index.
     generation: u32,
 }
 

@@ -53,8 +53,9 @@ pub(crate) struct Counters {
     pub(crate) evicted_keys: u64,
     pub(crate) connections_accepted: u64,
     pub(crate) open_client_connections: u64,
-    /// How many of the accepted and of the open connections use the native protocol.
+    /// How many of the accepted connections use the native protocol.
     pub(crate) native_connections_accepted: u64,
+    /// How many of the open connections use the native protocol.
     pub(crate) native_connections: u64,
     pub(crate) slow_clients_closed: u64,
     pub(crate) forwarded_commands: u64,

@@ -7,8 +7,9 @@ use super::gauge::Gauge;
 #[derive(Debug, Default)]
 pub struct WalWriterGauges {
     pub size_on_disk_bytes: Gauge,
-    /// The size of the WAL at startup, and how much of it has been read.
+    /// The size of the WAL at startup.
     pub replay_total_bytes: Gauge,
+    /// How much of the WAL has been read at startup.
     pub replayed_bytes: Gauge,
     pub free_bytes: Gauge,
     pub change_bytes_written: Gauge,
@@ -40,8 +41,9 @@ pub struct WalBufferGauges {
     pub(crate) recent_peak_unsynced_bytes: Gauge,
     /// The Unix time in milliseconds up to which all changes are durable.
     pub(crate) durable_until_unix_millis: Gauge,
-    /// 1 while writes wait for the disk (backpressure), and the number of times that began.
+    /// 1 while writes wait for the disk (backpressure).
     pub(crate) is_delaying_writes: Gauge,
+    /// How many times writes began to wait for the disk.
     pub(crate) backpressure_count: Gauge,
     /// The number of inactive replicas.
     pub(crate) inactive_replica_count: Gauge,

@@ -48,9 +48,9 @@ pub(crate) struct ProcessGauges {
 /// The number of per-second rates in INFO: commands, bytes received and bytes sent.
 pub(crate) const PER_SECOND_METRIC_COUNT: usize = 3;
 
-/// The time between samples, and the number kept: INFO reports the mean of the last 1.6 s (source:
-/// redis, `STATS_METRIC_SAMPLES`).
+/// The time between two samples for the per-second rates of INFO.
 const RATE_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// Enough samples for the mean of the last 1.6 s (source: redis, `STATS_METRIC_SAMPLES`).
 const RATE_SAMPLES_KEPT: usize = 17;
 
 /// Computes per-second rates from a shard's recent counter samples.

@@ -50,6 +50,7 @@ struct Outage {
     wait: OverdueTimer,
 }
 
+/// Measures how long a failover or a start takes, to tell the user once if it is slow.
 struct OverdueTimer {
     since: Instant,
     was_reported_overdue: bool,

@@ -17,9 +17,10 @@ const UNCONTENDED_TIME_TO_PIN_MAX: Duration = Duration::from_hours(1);
 /// Waiting time that is normal on an exclusive core, from interrupts and kernel threads.
 const NORMAL_RUN_QUEUE_WAIT: Duration = Duration::from_millis(2);
 
-/// Shards count as uncontended while they wait less than 1/200 of their run time, and are unpinned
-/// above 1/50. Waits of a few percent already raise the tail latency.
+/// Shards count as uncontended while they run this many times as long as they wait for a core.
 const PIN_ABOVE_RUN_TO_WAIT_RATIO: u32 = 200;
+/// Shards are unpinned if they run less than this many times as long as they wait for a core. Waits
+/// of a few percent already raise the tail latency.
 const UNPIN_BELOW_RUN_TO_WAIT_RATIO: u32 = 50;
 
 /// Scheduler times, summed over all shard threads.

@@ -3,7 +3,7 @@
 //! Without it, a sequence of long values would spend a quarter of the CPU time in the kernel,
 //! zeroing new mappings. Nothing here allocates, because the allocator calls it.
 
-/// The limit on the total size of the spares, and the resulting limit on their number.
+/// The limit on the total size of the freed mappings that are kept for reuse.
 const SPARE_MAPPINGS_TOTAL_BYTES_MAX: usize = 64 << 20;
 const SPARE_MAPPINGS_MAX: usize = SPARE_MAPPINGS_TOTAL_BYTES_MAX / super::MMAP_THRESHOLD_BYTES;
 /// The number of [`SpareMappings::age`] calls that a spare survives.

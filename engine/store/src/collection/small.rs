@@ -20,6 +20,7 @@ const FIELD_BYTES_MAX: usize = 64;
 
 /// The header is a little-endian `u16`: the kind in the low bits, and the length above it.
 const HEADER_BYTES: usize = 2;
+/// The low bits of the header that hold the collection's type.
 const KIND_BITS: u32 = 4;
 
 const _: () = assert!(PACKED_FIELDS_MAX < 1 << (u16::BITS - KIND_BITS));

@@ -17,6 +17,7 @@ const LETTERS_IN_ALL: usize = 10;
 pub struct EventClasses(u16);
 
 impl EventClasses {
+    /// The bits of the classes that the letter `A` stands for.
     const ALL: u16 = (1 << LETTERS_IN_ALL) - 1;
 
     /// Parses letters; `None` if one is unknown.
@@ -62,7 +63,7 @@ pub struct KeyEvent {
     pub key: Vec<u8>,
 }
 
-/// The events of one execution.
+/// The keyspace notifications of one command, script or transaction.
 #[derive(Debug, Default)]
 pub struct Events {
     /// The classes to collect; `None` while notifications are off.
@@ -90,7 +91,7 @@ impl Events {
     }
 }
 
-/// What one command has done, as far as its events depend on it.
+/// What one command has done, as far as its keyspace notifications depend on it.
 #[derive(Debug)]
 pub struct Observed {
     /// Whether it has changed anything.
@@ -142,8 +143,9 @@ impl Keyspace<'_> {
         self.tables.selected.get(key.hash, key.bytes)
     }
 
-    /// Runs one command. It reads the `dirty` flag and the lookup counters, which are maintained
-    /// anyway, so that lookups and writes need no branch for notifications.
+    /// Runs one command, and returns what it has changed, missed and reported. It reads the `dirty`
+    /// flag and the lookup counters, which are maintained anyway, so that lookups and writes need
+    /// no branch for notifications.
     pub fn observe(&mut self, run: impl FnOnce(&mut Self)) -> Observed {
         let (was_dirty, is_reading) = (std::mem::take(&mut self.dirty), self.lookups.is_some());
         let start = self.changes.as_ref().map_or(0, |changes| changes.events.collected.len());

@@ -56,6 +56,7 @@ struct UndoStep {
     old_value: OldValue,
 }
 
+/// What a key held before a write, in the form needed to undo the write.
 #[derive(Debug)]
 enum OldValue {
     Absent,
@@ -75,9 +76,11 @@ enum OldValue {
         len: usize,
         parts: Vec<(usize, Box<[u8]>)>,
     },
+    /// A large collection that was edited in place, with the operations that undo the edits.
     Edited(Box<InverseOperations>),
     /// The large collection that was moved to the key of the next [`Self::MovedHere`].
     MovedAway,
+    /// The key has received the large collection of the last [`Self::MovedAway`].
     MovedHere,
     /// All keys of the database: the last of the cleared tables.
     Cleared,

@@ -9,7 +9,7 @@ use piccolo_text::log_limiter::LogLimiter;
 
 use super::advice;
 
-/// Time without a cluster until the first warning, and between further warnings.
+/// Time without a cluster until the first warning.
 const NO_CLUSTER_WARNING_AFTER: Duration = Duration::from_secs(10);
 const NO_CLUSTER_WARNING_EVERY: Duration = Duration::from_mins(1);
 

@@ -22,8 +22,9 @@ const SETTLE_TIME_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct RingTracker {
     pub(super) members: RingMembers,
-    /// When the layout last changed, and when it first changed after it was last settled.
+    /// When the ring's layout last changed.
     layout_changed_at: Moment,
+    /// When the layout first changed after it was last settled.
     unsettled_since: Moment,
 }
 

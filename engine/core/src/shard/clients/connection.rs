@@ -148,6 +148,7 @@ pub(crate) struct Connections {
     pub(super) with_unwritten_native_replies: Vec<ConnectionId>,
     /// The answers for the tasks in the connections' reply orders.
     pub(super) task_queue: TaskQueue,
+    /// The clients that use CLIENT TRACKING NOLOOP, and their latest writes.
     pub(super) noloop: Noloop,
     pub(super) error_counts: Arc<ErrorCounts>,
 }
@@ -281,6 +282,7 @@ impl Connections {
         }
     }
 
+    /// The next connection that has output or must be closed.
     #[inline]
     pub(super) fn pop_dirty(&mut self) -> Option<(ConnectionId, Option<&mut Connection>)> {
         self.table.pop_dirty()

@@ -49,6 +49,7 @@ const PIPELINED_SCRIPT_ERROR: &[u8] =
 pub(crate) struct Forwarder {
     requests: Requests,
     long_reply_fetches: LongReplyFetches,
+    /// The requests that go to one particular shard, not to whichever node leads a slot.
     pub(super) direct: DirectRequests,
 }
 

@@ -63,7 +63,7 @@ pub(crate) struct ReplyTo {
 #[derive(Debug)]
 pub(crate) struct QueuedReply {
     pub(crate) state: ReplyState,
-    /// Where the command was sent, if it was sent whole.
+    /// Where the command was sent, unless it was split over several slots.
     pub(crate) sent: Option<SentCommand>,
     /// The command was parked, and then sent to another destination than `sent` names.
     is_rerouted: bool,
@@ -108,6 +108,7 @@ pub(crate) struct SentCommand {
     pub(crate) bytes: usize,
     /// A sibling answers it without waiting for other nodes.
     pub(crate) is_answered_within_node: bool,
+    /// Whether the command may change keys.
     pub(crate) write: bool,
 }
 

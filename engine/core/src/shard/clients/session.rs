@@ -108,10 +108,11 @@ pub(crate) struct Session {
     pub(crate) reply_mode: ReplyMode,
     pub(crate) transaction: Option<Transaction>,
     pub(crate) watched: WatchList,
-    /// Set while the client subscribes or tracks.
+    /// The client's subscriptions and tracking options; `None` while it has neither.
     pub(crate) pushes: Option<Box<PushState>>,
     /// While the client is in a blocking command: the index of its waiter.
     pub(crate) blocked: Option<usize>,
+    /// The blocking pops whose replies are not sent yet, to be undone if the client disconnects.
     pub(super) unsent_pops: Option<Box<UnsentPops>>,
     pub(crate) pause: Pause,
     /// Size of the server command that is running; zero if none is.

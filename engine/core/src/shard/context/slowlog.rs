@@ -14,14 +14,14 @@ use crate::shard::transport::ConnectionId;
 use crate::stats::counters::Counters;
 use crate::stats::slowlog::{SharedSlowlog, SlowEntry};
 
-/// Redis' defaults (source: redis.conf).
+/// The default of `slowlog-log-slower-than` (source: redis.conf).
 const SLOWER_THAN_MICROS: i64 = 10_000;
 const SLOWLOG_ENTRIES_DEFAULT: usize = 128;
 
 /// The largest configurable length of one shard's slow log.
 pub(crate) const SLOWLOG_ENTRIES_MAX: usize = 16_384;
 
-/// Limits on the bytes and words that are kept of a command.
+/// The most bytes that are kept of a command.
 const COMMAND_BYTES_MAX: usize = 256;
 const LOGGED_WORDS_MAX: usize = 8;
 
@@ -86,7 +86,7 @@ pub(crate) struct Slowlog {
     /// The connection that sent this turn's last command, which is still in its input buffer.
     /// `None` if the last command came from another shard or node.
     client: Option<ConnectionId>,
-    /// The last command of a connection that closed in this turn, preferably of the one above.
+    /// The last command of a connection that closed in this turn, preferably that of `client`.
     closed_client: Option<Box<(ConnectionId, LoggedCommand)>>,
     /// Requests served for other shards and nodes in this turn.
     served: u64,

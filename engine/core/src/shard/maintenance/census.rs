@@ -27,7 +27,7 @@ const SCAN_PART_INTERVAL: Duration = Duration::from_millis(5);
 /// they may take 7 % of the shard's time.
 const CENSUS_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
-/// The results of one census.
+/// The results of one census: a scan that counts a shard's slots by the health of their replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct CensusCounts {
     led_slots_with_quorum: u64,
@@ -40,7 +40,7 @@ struct CensusCounts {
     keys_in_slots_without_quorum: u64,
 }
 
-/// The progress of the census.
+/// The progress of the scan that counts a shard's slots by the health of their replicas.
 #[derive(Debug, Default)]
 pub(crate) struct Census {
     /// The index of the next slot to scan.

@@ -51,8 +51,9 @@ const SHORT_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Defrag {
     defragmenter: Defragmenter,
-    /// The current slot, and the lowest database in it that is not finished.
+    /// The index of the slot that is being defragmented.
     slot_index: usize,
+    /// The lowest database in that slot that is not finished.
     database: u8,
     /// When the next step is due; never if no round is in progress.
     pub(crate) next_step_at: Moment,

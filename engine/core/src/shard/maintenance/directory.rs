@@ -20,11 +20,12 @@ const PASS_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a node must be no member before its entries are removed. It may have just joined.
 const UNKNOWN_NODE_TIME: Duration = Duration::from_mins(1);
 
-/// The position of a shard's sweep over its directory slots.
+/// The position of a shard's sweep that removes former nodes from the subscription directory.
 #[derive(Debug, Default)]
 pub(super) struct DirectorySweep {
     /// The number of slots that this pass has finished.
-    slot_count: usize,
+    finished_slot_count: usize,
+    /// The key hash at which the sweep of the current slot continues.
     next_hash: u64,
     paused_until: Moment,
     /// When each node that is no member was first found.
@@ -37,9 +38,10 @@ impl DirectorySweep {
         if env.context.now.moment < self.paused_until {
             return;
         }
-        let slot = directory::slots().nth(self.slot_count);
+        let slot = directory::slots().nth(self.finished_slot_count);
         if slot.is_none() {
-            (self.slot_count, self.paused_until) = (0, env.context.now.moment + PASS_INTERVAL);
+            (self.finished_slot_count, self.paused_until) =
+                (0, env.context.now.moment + PASS_INTERVAL);
             return;
         }
         let slot = slot.filter(|slot| slots.shard_of(*slot) == env.context.index);
@@ -69,7 +71,7 @@ impl DirectorySweep {
                 );
             });
         }
-        self.slot_count += usize::from(next.is_none());
+        self.finished_slot_count += usize::from(next.is_none());
         self.next_hash = next.unwrap_or(0);
     }
 }

@@ -24,6 +24,7 @@ use quorum_loss::QuorumLossRecovery;
 pub(super) struct Recovery {
     quorum_loss: QuorumLossRecovery,
     polls: RecoveryPolls,
+    /// The possible data losses that have not been logged yet.
     losses: PendingLossWarnings,
 }
 

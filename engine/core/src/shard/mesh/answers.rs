@@ -26,6 +26,7 @@ pub(crate) enum Answer<'a> {
 
 #[derive(Debug)]
 enum StoredAnswer {
+    /// A reply, at this range of the shared buffer.
     Done(Range<usize>),
     LongReply(Vec<u8>),
     Value(LongValue),

@@ -18,7 +18,9 @@ pub(super) const SPARE_ITEMS_MAX: usize = 16 << 10;
 /// in one buffer, which moves with the batch.
 #[derive(Debug, Default)]
 pub struct MeshBatch {
+    /// The short request bodies, back to back.
     arena: Vec<u8>,
+    /// The requests for the receiving shard's slots.
     work: Vec<(ReturnAddress, SlotRequestHeader, RequestBodyStorage)>,
     pub(crate) answers: AnswerBuffer,
     pub(crate) slot_messages: Vec<(NodeId, SlotMessage)>,

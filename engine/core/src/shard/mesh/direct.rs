@@ -30,9 +30,9 @@ use piccolo_resp::{Args, number};
 /// Set in the id of a direct request.
 pub(crate) const DIRECT_REQUEST_BIT: u64 = 1 << 31;
 
-/// The answer that has no content.
+/// The answer without content: a confirmation, or the notice that an awaited key has elements.
 pub(crate) const READY: &[u8] = b"+READY\r\n";
-/// The answer after a flush of a slot's database.
+/// Tells a tracking client's shard that a slot's database was flushed.
 pub(crate) const FLUSHED: &[u8] = b"+FLUSHED\r\n";
 
 /// Parses the command in `body` and passes on its arguments; `None` if there is none.

@@ -63,8 +63,9 @@ pub(crate) enum ClientType {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct KillFilter {
     pub(crate) id: Option<u64>,
-    /// The client's address; the next field is this node's address.
+    /// ADDR: the client's address.
     pub(crate) address: Option<String>,
+    /// LADDR: the address of this node that the client connected to.
     pub(crate) local_address: Option<String>,
     pub(crate) client_type: Option<ClientType>,
     /// The client id to skip (SKIPME).

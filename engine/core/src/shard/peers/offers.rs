@@ -30,9 +30,9 @@ pub(crate) struct PendingLongReplies {
     replies_being_sent: VecDeque<(u64, LongReply)>,
     /// Total bytes of the replies that are copies, not shared values.
     bytes: usize,
-    /// Total bytes sent on the link, and the total at which more chunks are due: when everything
-    /// queued up to the previous chunks is sent.
+    /// Total bytes sent on the link.
     sent_bytes: u64,
+    /// The value of `sent_bytes` at which the previous chunks are sent, so that more are due.
     chunks_due_at_sent_bytes: u64,
 }
 

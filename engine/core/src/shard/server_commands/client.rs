@@ -29,11 +29,14 @@ enum ClientCommand {
 /// A subcommand about the calling connection.
 enum ThisConnection {
     Id,
+    /// CLIENT GETNAME.
     Name,
     SetName(Vec<u8>),
+    /// CLIENT SETINFO, with the library's name or its version.
     SetLibrary(Option<Vec<u8>>, Option<Vec<u8>>),
     Info,
     Reply(ReplyMode),
+    /// A subcommand that is accepted and has no effect.
     FixedOk,
 }
 

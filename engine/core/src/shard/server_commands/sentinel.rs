@@ -40,6 +40,7 @@ impl ServerCommandCall<'_> {
     }
 }
 
+/// Writes the reply to ROLE or to a subcommand of SENTINEL.
 fn write_reply(
     env: &ShardEnv,
     listener_kind: ListenerKind,

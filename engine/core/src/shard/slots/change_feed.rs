@@ -45,8 +45,11 @@ pub trait ChangeListener: Debug + Send {
 /// The consumers of a shard's changes.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeFeed {
+    /// The WAL, if the node persists its keys.
     pub(crate) disk: Option<Box<WalState>>,
+    /// The recent changes that watchers poll for.
     pub(super) history: Option<Box<WatcherHistory>>,
+    /// The requests of blocked and tracking clients that wait for keys to change.
     pub(super) standing: Option<Box<StandingRequests>>,
     /// Set while keyspace notifications are on.
     event_classes: Option<EventClasses>,

@@ -30,7 +30,7 @@ const NODE_BYTES_MAX: usize = 32 << 20;
 /// Each shard may keep at least this much, because a whole database may be in one shard.
 const SHARD_BYTES_MIN: usize = 4 << 20;
 
-/// The steps of one shard.
+/// The recent changes of one shard's slots, as the steps that watchers poll for.
 #[derive(Debug)]
 pub(crate) struct WatcherHistory {
     partition: SlotPartition,

@@ -39,7 +39,9 @@ pub(crate) struct TransitionState {
     /// The staged snapshot that is being received.
     pub(crate) staged_snapshot: Tables,
     held_requests: RequestQueue,
+    /// Redirect the requests that were sent behind an already redirected one, to keep their order.
     fences: Fences,
+    /// The locks of transactions across slots.
     pub(super) locks: Locks,
     /// Writes wait for [a second voter](super::second_voter).
     pub(super) lacks_second_voter: bool,

@@ -23,21 +23,23 @@ use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::work::{Requester, ReturnAddress};
 use crate::shard::transport::ConnectionId;
 
-/// The longest that a leader transfer waits for messages. The slot serves no commands meanwhile.
+/// The longest that a leader transfer waits for the slot's Pub/Sub messages to be delivered. The
+/// slot serves no commands meanwhile.
 const TRANSFER_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// Where a reply goes once the messages of its command are delivered.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReplyTarget {
-    /// Keyspace notifications delay no reply.
+    /// There is no reply, as for keyspace notifications.
     Nobody,
+    /// The shard that sent the script or transaction to its slot.
     Requester(Requester),
     /// A client of this shard, and the position in its reply order.
     Client(ConnectionId, u64),
 }
 
-/// One term of one slot. A leader sends its own messages in order, so a receiver needs only this to
-/// notice a message that a later leader's has overtaken.
+/// The slot and term in which a leader published a message. A leader sends its own messages in
+/// order, so a receiver needs only this to notice that a later leader's message came first.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leadership {
     pub(crate) slot: Slot,
@@ -58,7 +60,7 @@ impl Leadership {
     }
 }
 
-/// The messages of one execution, and its reply.
+/// The Pub/Sub messages of one command, script or transaction on a slot, and its reply.
 #[derive(Debug)]
 pub(crate) struct Publication {
     pub(crate) leadership: Leadership,
@@ -67,17 +69,19 @@ pub(crate) struct Publication {
     pub(crate) reply: Vec<u8>,
 }
 
-/// The publications of a shard's slots.
+/// The Pub/Sub messages that a shard's slots have produced, until they are delivered.
 #[derive(Debug, Default)]
 pub(crate) struct Publications {
+    /// The publications that wait for their change to commit.
     uncommitted: Slab<Publication>,
-    /// Those to publish now, in commit order within each slot.
+    /// The publications to deliver now, in commit order within each slot.
     pub(crate) committed: VecDeque<Publication>,
-    /// Events may be lost: an execution had too many, or this shard replaced a failed leader.
+    /// Keyspace notifications may be lost: an execution had too many, or this shard replaced a
+    /// failed leader.
     pub(crate) may_lack_events: bool,
     /// The number of each slot's publications that are not delivered yet.
     unfinished: BTreeMap<Slot, usize>,
-    /// The messages that complete leader transfers, with their receivers and deadlines.
+    /// Each `TimeoutNow` that waits for the slot's publications, with its receiver and deadline.
     delayed_transfers: BTreeMap<Slot, (NodeId, Lane, SlotMessage, Moment)>,
 }
 

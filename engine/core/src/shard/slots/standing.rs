@@ -47,7 +47,8 @@ fn keys_of_slot(slot: Slot) -> RangeInclusive<KeyId> {
     (slot, Database::FIRST, 0)..=(slot, Database::SYSTEM, u64::MAX)
 }
 
-/// A direct request for the clients of this shard, which a higher part handles.
+/// A request from another shard that concerns this shard's clients, such as a Pub/Sub message for
+/// them. The `clients` part handles it.
 #[derive(Debug)]
 pub(crate) struct ClientsRequest {
     pub(crate) source: RequestingShard,
@@ -55,34 +56,41 @@ pub(crate) struct ClientsRequest {
     pub(crate) body: Vec<u8>,
 }
 
+/// A request that waits at this shard for a key to change.
 #[derive(Debug)]
-struct Standing {
+struct StandingRequest {
     requester: Requester,
     subject: Subject,
 }
 
+/// What a standing request waits for.
 #[derive(Debug)]
 enum Subject {
-    /// WAIT, with its index among the [`Waiters`].
+    /// Elements for a blocked client (WAIT), which has this index among the [`Waiters`].
     Elements(usize),
-    /// TRACK.
+    /// The next change of a key that a client has cached (TRACK).
     Key(KeyId),
-    /// PREFIX.
+    /// Any change of a key with a prefix, for the BCAST mode of tracking (PREFIX).
     Prefix,
 }
 
-/// The standing requests at one shard.
+/// The requests that wait at one shard for keys to change: those of blocked clients and of client
+/// tracking.
 #[derive(Debug)]
 pub(super) struct StandingRequests {
-    /// Changes when the node enters its cluster, which a PREFIX can precede.
+    /// Hashes keys. It changes when the node enters its cluster, which a PREFIX request can
+    /// precede.
     pub(super) hasher: KeyHasher,
-    requests: BTreeMap<RequestKey, Standing>,
+    requests: BTreeMap<RequestKey, StandingRequest>,
+    /// The requests of blocked clients (WAIT).
     pub(super) waiters: Waiters,
+    /// The requests for single cached keys (TRACK), ordered by key.
     trackers: BTreeSet<(KeyId, RequestKey)>,
+    /// The requests of the BCAST mode of tracking (PREFIX), each with its key prefix.
     prefixes: BTreeMap<RequestKey, Box<[u8]>>,
-    /// A slot was flushed in this turn, which each PREFIX is told once.
+    /// A slot was flushed in this turn, which is reported once to each request in `prefixes`.
     is_flush_due: bool,
-    /// The request that is being executed.
+    /// The request that is being executed. Answers name it, so that NOLOOP can skip its client.
     pub(super) writer: Option<RequestKey>,
     /// Answers to send in this turn. `None` says that the request was dropped.
     answers: Vec<(Requester, Option<Cow<'static, [u8]>>)>,
@@ -102,7 +110,7 @@ impl StandingRequests {
         }
     }
 
-    /// The TRACK requests for the keys in this range.
+    /// The requests that track a key in this range.
     fn trackers_in(&self, keys: RangeInclusive<KeyId>) -> impl Iterator<Item = RequestKey> {
         let (first, last) = ((NodeId(0), 0, 0), (NodeId(u128::MAX), u16::MAX, u64::MAX));
         self.trackers.range((*keys.start(), first)..=(*keys.end(), last)).map(|(_, it)| *it)
@@ -180,7 +188,7 @@ impl StandingRequests {
 
     /// Removes a request without answering it.
     pub(super) fn remove(&mut self, request: RequestKey) -> Option<Requester> {
-        let Standing { requester, subject } = self.requests.remove(&request)?;
+        let StandingRequest { requester, subject } = self.requests.remove(&request)?;
         match subject {
             Subject::Elements(index) => self.waiters.remove(index),
             Subject::Key(id) => _ = self.trackers.remove(&(id, request)),
@@ -211,7 +219,7 @@ impl StandingRequests {
         }
     }
 
-    /// Adds a WAIT, TRACK or PREFIX, unless it is there already.
+    /// Adds a WAIT, TRACK or PREFIX request, unless it is there already.
     fn insert(
         &mut self,
         work: &SlotWorkRequest<'_>,
@@ -244,12 +252,13 @@ impl StandingRequests {
                 Subject::Prefix
             }
         };
-        entry.insert(Standing { requester, subject });
+        entry.insert(StandingRequest { requester, subject });
     }
 }
 
 impl Slots {
-    /// Handles a direct request, or queues it for the clients' part of the shard.
+    /// Handles a request that is addressed to this shard itself, or queues it for the `clients`
+    /// part.
     #[inline(never)]
     pub(crate) fn serve_direct(
         &mut self,

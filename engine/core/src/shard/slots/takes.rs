@@ -18,7 +18,8 @@ use crate::shard::task::encode_command;
 /// The arguments before the command in `BLOCKED.TAKE receipt number repeat wait command...`.
 const HEADER_ARGUMENTS: usize = 5;
 
-/// Whether an internal command is `BLOCKED.TAKE` or `BLOCKED.READ`.
+/// Whether an internal command is one attempt of a blocking command: `BLOCKED.TAKE` or
+/// `BLOCKED.READ`.
 pub(super) fn is_take(body: &[u8]) -> bool {
     let name = body.splitn(3, |byte| *byte == b'\n').nth(2).unwrap_or_default();
     name.starts_with(b"BLOCKED.TAKE\r") || name.starts_with(b"BLOCKED.READ\r")
@@ -116,12 +117,13 @@ impl Slots {
     }
 }
 
-/// The first key of a take with elements that are not reserved, and how many the take may pop.
+/// The first key of a blocking pop that has elements not reserved for other blocked clients, and
+/// how many of them may be popped.
 #[derive(Clone, Copy, Debug, Default)]
 struct Unreserved {
-    /// The argument index.
+    /// The argument index of the key.
     key: usize,
-    /// 0 if there is no such key.
+    /// The number of elements that may be popped; 0 if there is no such key.
     count: usize,
 }
 

@@ -17,9 +17,11 @@ pub(crate) struct Broadcast {
 /// How the shards' answers become one reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AnswerMergeFormat {
+    /// The shards' texts, concatenated.
     Text,
     /// The answers unchanged, concatenated.
     Frames,
+    /// The sum of the shards' numbers.
     Count,
     /// At most this many of the latest entries of all slow logs.
     LatestSlowlogEntries(usize),

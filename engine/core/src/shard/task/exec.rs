@@ -175,6 +175,7 @@ impl Exec {
         self.running_split().is_some_and(Split::needs_next_turn)
     }
 
+    /// The command that is running now, if it is split into one command per slot.
     fn running_split(&mut self) -> Option<&mut Split> {
         let Some(TransactionStep::MultiSlot(_, task)) = &mut self.running_step else { return None };
         if let Task::Split(split) = &mut **task { Some(split) } else { None }

@@ -36,14 +36,15 @@ pub(crate) struct CrossSlotSourceGather {
     executing_part: usize,
     /// The parts whose sources are not small, as (size, part number).
     large_part_sizes_and_indices: BTreeSet<(i64, usize)>,
+    /// The part numbers of the slots whose sources are still to be requested.
     unsent_parts: Vec<usize>,
     /// Number of outstanding answers.
     outstanding_answer_count: usize,
     /// How much more may be fetched before the command fails as too large.
     transfer_budget: TransferSize,
-    /// The fetched keys and their serialized collections in RESP; the next field counts these
-    /// arguments.
+    /// The fetched keys and their serialized collections, as arguments in RESP.
     sources_resp: Vec<u8>,
+    /// The number of arguments in `sources_resp`.
     source_arg_count: usize,
     stage: Stage,
 }

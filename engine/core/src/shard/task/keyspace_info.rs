@@ -104,7 +104,7 @@ pub(crate) struct DatabaseCounts {
     pub(crate) keys: u64,
     /// Keys with a time to live.
     pub(crate) keys_with_ttl: u64,
-    /// How many of those were sampled, and the sum of their times to live.
+    /// How many keys with a time to live were sampled for the average TTL.
     pub(crate) ttl_samples: u64,
     pub(crate) sampled_ttl_sum_millis: u64,
 }

@@ -11,14 +11,15 @@ use piccolo_schema::link::RequestKind;
 
 use super::slot_request::{SlotRequest, is_error};
 
-/// A running pop.
+/// A running LMPOP or ZMPOP whose keys are in several slots.
 #[derive(Debug)]
 pub(crate) struct MultiPop {
     command: &'static Command,
     args: OwnedArgs,
     database: Database,
-    /// Argument indices of all keys, and of those not tried yet.
+    /// The argument indices of all keys.
     keys: Range<usize>,
+    /// The argument indices of the keys that were not tried yet.
     untried_keys: Range<usize>,
     is_in_flight: bool,
 }

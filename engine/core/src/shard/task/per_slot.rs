@@ -8,7 +8,7 @@ use piccolo_schema::ids::Slot;
 use super::exec::unit_request;
 use super::{QueuedCommand, SlotRequest, WatchedKey};
 
-/// Commands that need no order between slots.
+/// A transaction's single-slot commands and watched keys, grouped into one request per slot.
 #[derive(Debug)]
 pub(crate) struct PerSlot<'a> {
     commands: &'a [&'a QueuedCommand],

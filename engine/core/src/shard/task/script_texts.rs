@@ -60,6 +60,7 @@ pub(crate) struct ScriptSourceTask {
     pub(crate) operation: ScriptSourceOperation,
     /// Number of outstanding answers; `None` before the requests are sent.
     outstanding_answer_count: Option<usize>,
+    /// The requests were already repeated once after an unknown outcome.
     is_retried: bool,
     error: Option<Vec<u8>>,
 }

@@ -34,7 +34,7 @@ pub(crate) struct Split {
     part_index_by_key: Vec<u16>,
     part_index_by_slot: BTreeMap<Slot, u16>,
     parts: Vec<SlotPart>,
-    /// Number of parts sent; the next field counts those not answered yet.
+    /// The number of parts that were sent to their slots.
     parts_sent: usize,
     unanswered_part_count: usize,
     /// Keys in unanswered parts. Limited to one turn's worth, so that the leaders' other clients do

@@ -65,8 +65,11 @@ pub(crate) struct Scan {
 pub(crate) struct SweepSettings {
     /// Whether every member has databases other than 0.
     pub(crate) has_databases: bool,
+    /// Whether every node can decode SCAN cursors that fit in a double.
     pub(crate) allows_short_cursor: bool,
+    /// The approximate number of keys per slot.
     pub(crate) keys_per_slot: usize,
+    /// Seeds RANDOMKEY.
     pub(crate) seed: u64,
 }
 

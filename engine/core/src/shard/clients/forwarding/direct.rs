@@ -34,7 +34,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The id of a request whose answers are ignored.
 const UNANSWERED_ID: u64 = u32::MAX as u64;
 
-/// Where a direct request goes, and how long it lasts.
+/// Where a direct request goes, and whether it is a standing request: one that stays there until a
+/// key changes, and may be answered several times.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Target {
     /// To a shard, for one answer.
@@ -45,19 +46,24 @@ pub(crate) enum Target {
     Leader(Slot, Database),
 }
 
+/// An unfinished request to one particular shard, which is never redirected or retried.
 #[derive(Debug)]
 struct DirectRequest {
+    /// The upper half of the request's id, which tells it from earlier requests at its slab index.
     generation: u32,
+    /// The part of messaging that gets the answers.
     owner: Owner,
     node: NodeId,
     target: Target,
 }
 
-/// A peer at which requests stand.
+/// A peer that holds standing requests of this shard, and is pinged to check the link.
 #[derive(Debug, Default)]
 struct PingedPeer {
+    /// The number of this shard's requests that wait at the peer for a key to change.
     standing_count: usize,
     last_ping_at: Moment,
+    /// The request id of the ping in flight.
     unanswered_ping: Option<u64>,
 }
 
@@ -65,10 +71,11 @@ struct PingedPeer {
 #[derive(Debug, Default)]
 pub(crate) struct DirectRequests {
     open: Slab<DirectRequest>,
+    /// The [`DirectRequest::generation`] of the last request.
     generation: u32,
     peers: BTreeMap<NodeId, PingedPeer>,
-    /// The count of destination changes when the requests at leaders were last checked.
-    checked_destinations: u64,
+    /// The routes' count of destination changes when the requests at leaders were last checked.
+    checked_destination_change_count: u64,
 }
 
 impl DirectRequests {
@@ -126,7 +133,7 @@ impl DirectRequests {
         }
     }
 
-    /// The link to `node` has closed, or the node has become silent.
+    /// Reports all requests to `node` as lost: the link has closed, or the node has become silent.
     pub(crate) fn lose_all_at(&mut self, answers: &mut Answers, node: NodeId) {
         for id in self.ids(|request| request.node == node) {
             self.lose(answers, id);
@@ -139,7 +146,7 @@ impl DirectRequests {
     pub(crate) fn tick(&mut self, slots: &mut Slots, env: &mut ShardEnv, answers: &mut Answers) {
         let (now, mut lost) = (env.context.now.moment, Vec::new());
         let changes = slots.routes.destination_change_count();
-        if std::mem::replace(&mut self.checked_destinations, changes) != changes {
+        if std::mem::replace(&mut self.checked_destination_change_count, changes) != changes {
             lost = self.ids(|request| match request.target {
                 Target::Leader(slot, _) => leader_of(slots, &env.context, slot) != request.node,
                 _ => false,
@@ -189,6 +196,7 @@ impl DirectRequests {
         Some(request)
     }
 
+    /// Removes a request, and tells its owner that no answer will come.
     fn lose(&mut self, answers: &mut Answers, id: u64) {
         let owner = self.remove(id).map(|request| request.owner);
         answers.extend(owner.map(|owner| Answered { owner, request: id, answer: None }));

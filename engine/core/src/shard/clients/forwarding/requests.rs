@@ -40,8 +40,9 @@ pub(super) struct PendingRequest {
     slab_generation: u32,
     /// Sequence number among this shard's requests.
     pub(super) seq: u64,
-    /// Includes the redirect round in which the request was last sent.
+    /// The request's metadata, with the redirect round in which it was last sent.
     pub(super) head: SlotRequestHeader,
+    /// Whether the request may change keys.
     pub(super) write: bool,
     pub(super) body: Bytes,
     pub(super) reply_to: ReplyTo,

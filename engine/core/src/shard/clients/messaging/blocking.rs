@@ -37,11 +37,12 @@ use crate::shard::task::{QueuedCommand, encode_command};
 use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
 
-/// How long a take is repeated. The last repeat must arrive before the receipt expires.
+/// How long a take (one attempt to pop) with an unknown outcome is repeated. The last repeat must
+/// arrive before the take's receipt expires.
 pub(super) const REPEAT_TIME_MAX: Duration =
     Duration::from_millis(RECEIPT_LIFETIME_MILLIS).saturating_sub(LEADER_WAIT_MAX);
 
-/// The most runs of keys in one command. Each costs a round trip.
+/// The most [`KeyRun`]s in one blocking command. Each costs a round trip.
 const RUNS_MAX: usize = 4096;
 const TOO_MANY_SLOTS_ERROR: &str = "ERR the keys are spread over more than 4096 slots: name fewer \
     keys, or give them the same {hashtag}";
@@ -51,11 +52,11 @@ const UNBLOCKED_ERROR: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\
 /// Why a client stops waiting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum EndOfWait {
-    /// The reply is null.
+    /// The command's timeout has passed, or CLIENT UNBLOCK has the same effect: the reply is null.
     Timeout,
     /// CLIENT UNBLOCK with ERROR.
     Unblocked,
-    /// A member that is too old has joined.
+    /// A member whose version has no blocking commands has joined.
     OldMember,
     /// The node stops, and closes the connection.
     Shutdown,
@@ -65,53 +66,65 @@ pub(super) enum EndOfWait {
 #[derive(Debug)]
 struct KeyRun {
     slot: Slot,
-    /// Their argument indices.
+    /// The argument indices of the keys.
     keys: Range<usize>,
     wait: WaitState,
 }
 
+/// The state of the WAIT request by which a slot's leader reports that a key has elements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum WaitState {
     NotSent,
-    /// With the id of the request.
+    /// The WAIT with this request id waits at the leader.
     Sent(u64),
+    /// The leader has answered the WAIT with this request id, so a take is due.
     Woken(u64),
-    /// To be sent again at the next tick.
+    /// The WAIT was dropped, and is sent again at the next tick.
     Lost,
 }
 
-/// A take whose outcome is not known yet.
+/// A take (one attempt of a blocking command to pop or read) whose outcome is not known yet.
 #[derive(Clone, Copy, Debug)]
 struct OpenTake {
+    /// The index of the [`KeyRun`] whose keys the take tries.
     run: usize,
+    /// Identifies the take in its receipt, so that a repeated take pops nothing twice.
     number: u64,
     first_sent_at: Moment,
+    /// The take was sent before, with an unknown outcome.
     is_repeat: bool,
-    /// The WAIT that woke the client; 0 for none.
+    /// The id of the WAIT request that woke the client; 0 for none.
     wait: u64,
 }
 
-/// One blocking command.
+/// One blocking command in progress, such as a BLPOP, at its client's shard.
 #[derive(Debug)]
 struct Waiter {
-    /// `None` once the client has gone, while a take is still open.
+    /// Where the reply goes. `None` once the client has gone, while a take is still open.
     client: Option<ReplyTo>,
     command: &'static Command,
     args: OwnedArgs,
+    /// The command's parsed keys, timeout and count.
     blocking: Blocking,
     database: Database,
     resp3: bool,
     started_at: Moment,
+    /// The command's keys, grouped into consecutive keys that share a slot.
     runs: SmallVec<[KeyRun; 1]>,
-    /// How many runs have had their first take.
+    /// How many of `runs` were tried once. The command blocks only after all were empty.
     runs_tried: usize,
+    /// The attempt to pop or read that is in flight.
     take: Option<OpenTake>,
-    /// The number of streams with entries so far, and their part of the reply.
+    /// For XREAD and XREADGROUP: the number of streams with entries so far, and their encoded part
+    /// of the reply.
     streams: (usize, Vec<u8>),
-    last_ids: Vec<Vec<u8>>,
+    /// For XREAD: the last id of each stream tried so far, which replaces `$`.
+    last_stream_ids: Vec<Vec<u8>>,
+    /// The command has found nothing, and counts as a blocked client.
     has_waited: bool,
+    /// Set once the client is to stop waiting without elements.
     end: Option<EndOfWait>,
-    /// The CLIENT UNBLOCK requests that wait for the open take.
+    /// The senders of CLIENT UNBLOCK requests, which are answered once the take in flight is.
     unblockers: Vec<Requester>,
 }
 
@@ -127,8 +140,12 @@ impl Waiter {
             && self.database.home(self.args.args().get(2)) != self.runs[0].slot
     }
 
-    /// Calls `use_args` with the command's arguments, without the keys of other runs.
-    fn with_args_of<R>(&self, run: usize, use_args: impl FnOnce(&Args<'_>, &Blocking) -> R) -> R {
+    /// Calls `use_args` with the command's arguments, reduced to the keys of one [`KeyRun`].
+    fn with_args_of_run<R>(
+        &self,
+        run: usize,
+        use_args: impl FnOnce(&Args<'_>, &Blocking) -> R,
+    ) -> R {
         if self.runs.len() == 1 {
             return use_args(&self.args.args(), &self.blocking);
         }
@@ -146,9 +163,9 @@ impl Waiter {
             return;
         }
         let ids = value::array_items(ids).into_iter().flatten().filter_map(value::bulk);
-        self.last_ids.extend(ids.map(<[u8]>::to_vec));
-        if self.last_ids.len() == self.blocking.keys.len() {
-            let (args, ids) = (self.args.args(), std::mem::take(&mut self.last_ids));
+        self.last_stream_ids.extend(ids.map(<[u8]>::to_vec));
+        if self.last_stream_ids.len() == self.blocking.keys.len() {
+            let (args, ids) = (self.args.args(), std::mem::take(&mut self.last_stream_ids));
             let mut words: Vec<&[u8]> = args.iter().collect();
             for (word, id) in words[self.blocking.keys.end..].iter_mut().zip(&ids) {
                 *word = if *word == b"$" { id } else { word };
@@ -185,16 +202,21 @@ impl Waiter {
 #[derive(Debug, Default)]
 pub(super) struct BlockedClients {
     waiters: Slab<Waiter>,
+    /// The timeouts in order, each with its index in `waiters`.
     deadlines: BTreeSet<(Moment, usize)>,
-    /// Waiters with a lost WAIT, and those whose open take was refused.
-    lost_waits: BTreeSet<usize>,
-    refused_takes: Vec<usize>,
+    /// The waiters whose WAIT request was dropped, and is sent again at the next tick.
+    waiters_with_lost_wait: BTreeSet<usize>,
+    /// The waiters whose repeated take was refused, and is sent again at the next tick.
+    waiters_with_refused_take: Vec<usize>,
     /// Waiters whose client has gone since the last turn.
     abandoned: Vec<usize>,
+    /// Counts the attempts to pop or read, which gives each its [`OpenTake::number`].
     last_take_number: u64,
+    /// The long replies that leaders still store for a repeated take, and that can be freed.
     long_receipts: LongReceipts,
     /// Clients that have found nothing and wait.
     pub(super) waiting_count: usize,
+    /// Puts back the elements that were popped for clients that have disconnected.
     pub(super) returns: Returns,
     pub(super) is_shutting_down: bool,
 }
@@ -240,7 +262,7 @@ impl BlockedClients {
             runs_tried: usize::from(answer.is_some()),
             take: None,
             streams: (0, Vec::new()),
-            last_ids: Vec::new(),
+            last_stream_ids: Vec::new(),
             has_waited: false,
             end: self.is_shutting_down.then_some(EndOfWait::Shutdown),
             unblockers: Vec::new(),
@@ -251,7 +273,8 @@ impl BlockedClients {
         self.advance(io, index);
     }
 
-    /// Sends the next take, replies, or waits. Does nothing while a take is open.
+    /// Advances the blocking command at `index`: sends its next take (an attempt to pop or read),
+    /// replies, or waits. Does nothing while a take is in flight.
     fn advance(&mut self, io: &mut MessagingIo<'_>, index: usize) {
         while let Some(waiter) = self.waiters.get_mut(index).filter(|it| it.take.is_none()) {
             let is_woken = |run: &KeyRun| matches!(run.wait, WaitState::Woken(_));
@@ -273,6 +296,7 @@ impl BlockedClients {
         }
     }
 
+    /// Starts an attempt to pop or read the keys of one [`KeyRun`], at their slot's leader.
     fn begin_take(&mut self, io: &mut MessagingIo<'_>, index: usize, run: usize) {
         let waiter = &mut self.waiters[index];
         let wait = match std::mem::replace(&mut waiter.runs[run].wait, WaitState::NotSent) {
@@ -287,7 +311,7 @@ impl BlockedClients {
         }
         // The take removes the WAIT at the leader.
         io.forwarder.direct.forget(wait);
-        let answer = waiter.with_args_of(run, |args, blocking| {
+        let answer = waiter.with_args_of_run(run, |args, blocking| {
             let take = (waiter.command, *args, blocking, waiter.resp3);
             take_on_fast_path(io, waiter.runs[run].slot, waiter.database, take, wait)
         });
@@ -320,7 +344,7 @@ impl BlockedClients {
         if waiter.client.is_none() && !may_return {
             self.remove(io, index);
         } else if is_refused_repeat {
-            self.refused_takes.push(index);
+            self.waiters_with_refused_take.push(index);
         } else {
             forward_take(io, index, waiter);
         }
@@ -393,7 +417,7 @@ impl BlockedClients {
 
     fn remove(&mut self, io: &mut MessagingIo<'_>, index: usize) {
         let waiter = self.waiters.remove(index);
-        self.lost_waits.remove(&index);
+        self.waiters_with_lost_wait.remove(&index);
         waiter.deadline().map(|deadline| self.deadlines.remove(&(deadline, index)));
         for unblocker in waiter.unblockers {
             io.env.reply(unblocker, b":0\r\n");
@@ -405,7 +429,8 @@ impl BlockedClients {
         }
     }
 
-    /// Handles the answer to a WAIT, or its loss.
+    /// Handles a leader's notice that an awaited key has elements, or the loss of that WAIT
+    /// request.
     pub(super) fn on_wait_answer(
         &mut self,
         io: &mut MessagingIo<'_>,
@@ -421,7 +446,7 @@ impl BlockedClients {
             self.advance(io, index);
         } else {
             run.wait = WaitState::Lost;
-            self.lost_waits.insert(index);
+            self.waiters_with_lost_wait.insert(index);
         }
     }
 
@@ -452,12 +477,14 @@ impl BlockedClients {
         }
     }
 
+    /// Makes a blocked client stop waiting, once any take in flight is answered.
     fn end_wait(&mut self, io: &mut MessagingIo<'_>, index: usize, end: EndOfWait) {
         self.waiters[index].end.get_or_insert(end);
         self.advance(io, index);
     }
 
-    /// Ends the waits whose time is up or whose client has gone, and returns elements.
+    /// Ends the waits that have timed out or whose client has gone, and puts back the elements that
+    /// were popped for such clients.
     pub(super) fn run(&mut self, io: &mut MessagingIo<'_>) {
         while let Some(index) = self.abandoned.pop() {
             self.advance(io, index);
@@ -479,14 +506,15 @@ impl BlockedClients {
         self.deadlines.first().map_or(Moment::NEVER, |(deadline, _)| *deadline)
     }
 
-    /// Sends lost WAITs, refused takes and refused returns again.
+    /// Sends the requests that were dropped or refused again: WAITs, takes, and those that put
+    /// elements back.
     pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
-        for index in std::mem::take(&mut self.lost_waits) {
+        for index in std::mem::take(&mut self.waiters_with_lost_wait) {
             let lost = self.waiters[index].runs.iter_mut().filter(|it| it.wait == WaitState::Lost);
             lost.for_each(|run| run.wait = WaitState::NotSent);
             self.advance(io, index);
         }
-        for index in std::mem::take(&mut self.refused_takes) {
+        for index in std::mem::take(&mut self.waiters_with_refused_take) {
             forward_take(io, index, &self.waiters[index]);
         }
         self.returns.send_refused(io);
@@ -506,6 +534,7 @@ impl BlockedClients {
     }
 }
 
+/// Splits the keys at these argument indices wherever the slot changes.
 fn key_runs(args: &Args<'_>, keys: Range<usize>, database: Database) -> SmallVec<[KeyRun; 1]> {
     let mut runs = SmallVec::<[KeyRun; 1]>::new();
     for key in keys {
@@ -563,7 +592,7 @@ fn forward_take(io: &mut MessagingIo<'_>, index: usize, waiter: &Waiter) {
     let name: &[u8] = if is_write { b"BLOCKED.TAKE" } else { b"BLOCKED.READ" };
     let receipt = receipts::key_of(io, index);
     let numbers = [number, is_repeat.into(), wait].map(|number| number.to_string());
-    let body = waiter.with_args_of(run, |args, _| {
+    let body = waiter.with_args_of_run(run, |args, _| {
         let header = [name, &receipt].into_iter().chain(numbers.iter().map(String::as_bytes));
         encode_command(&header.chain(args.iter()).collect::<Vec<_>>())
     });

@@ -23,52 +23,60 @@ use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::slots::publications::Leadership;
 use crate::shard::task::encode_command;
 
-/// Unanswered bytes above which a shard is skipped.
+/// A shard that has not acknowledged this many bytes of Pub/Sub messages is sent no more.
 const UNANSWERED_BYTES_MAX: usize = 256 << 20;
-/// Time without any answer after which a shard is skipped, although its node is not silent.
+/// How long a shard may leave messages unacknowledged before they are dropped, although its node
+/// answers heartbeats.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The same for a node that this one has not heard of. It has just joined, or more likely the
-/// directory still names it from before a restart of the cluster.
+/// [`ANSWER_TIMEOUT`] for a node that this one has not heard of. It has just joined, or more likely
+/// the directory still names it from before a restart of the cluster.
 const UNKNOWN_NODE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long such a node is remembered. By then the directory has dropped it too.
-const UNKNOWN_NODE_MEMORY: Duration = Duration::from_mins(5);
-/// How many nodes are asked to pass MISSED on.
+/// How long the delivery state of an unknown node is kept. By then the subscription directory has
+/// dropped the node too.
+const UNKNOWN_NODE_RETENTION: Duration = Duration::from_mins(5);
+/// How many other nodes are asked to tell an unreachable shard that it has missed messages.
 const RELAYS_MAX: usize = 3;
 
+/// One Pub/Sub message on its way to another shard.
 #[derive(Debug)]
 struct Delivery {
     message: MessageId,
+    /// The encoded DELIVER request.
     body: Bytes,
     /// The id of its request; 0 before it is sent.
     request: u64,
 }
 
-/// The deliveries to one shard.
+/// The Pub/Sub messages on their way to one other shard.
 #[derive(Debug)]
 struct Receiver {
     address: ShardAddress,
+    /// The messages that the shard has not acknowledged, oldest first.
     unanswered: VecDeque<Delivery>,
-    /// How many of them are in flight. The others wait for the link.
+    /// How many of `unanswered` are in flight. The others wait for the link.
     sent_count: usize,
+    /// The size of `unanswered`.
     bytes: usize,
     /// When the shard last answered, or had nothing to answer.
     progress_at: Moment,
-    /// A message was skipped, and the shard has not been told.
+    /// A message for the shard was dropped, and the shard has not been told.
     has_missed: bool,
-    /// A message was skipped since other nodes were last asked to tell the shard.
+    /// A message was dropped since other nodes were last asked to tell the shard.
     needs_relay: bool,
-    /// The id of the MISSED that is in flight.
+    /// The id of the request in flight that tells the shard of dropped messages (MISSED).
     missed_request: Option<u64>,
-    /// The number of MISSED-EVENTS in flight.
-    open_event_notices: usize,
+    /// The number of requests in flight that tell the shard of lost keyspace notifications.
+    missed_events_request_count: usize,
 }
 
-/// The deliveries of one shard.
+/// The Pub/Sub messages that one shard sends to other shards.
 #[derive(Debug, Default)]
 pub(super) struct Deliveries {
+    /// The state for each destination shard.
     receivers: Slab<Receiver>,
     index_by_address: BTreeMap<ShardAddress, usize>,
+    /// The sequence number of the last message, by which receivers drop duplicates.
     last_seq: u64,
     /// The deliveries that have ended, each with its number of subscribers. `None` if subscribers
     /// may have missed the message without being told.
@@ -88,12 +96,12 @@ impl Deliveries {
         let (own, mut body, mut count) = (io.own_address(), None, 0);
         self.last_seq += 1;
         for shard in shards.iter().filter(|shard| **shard != own) {
-            let (index, seq) = (self.index_of(*shard, io.now()), self.last_seq);
+            let (index, seq) = (self.find_or_add_receiver(*shard, io.now()), self.last_seq);
             let receiver = &mut self.receivers[index];
             receiver.flush(io, index);
             if receiver.has_missed || receiver.bytes > UNANSWERED_BYTES_MAX || is_down(io, *shard) {
                 (receiver.has_missed, receiver.needs_relay) = (true, true);
-                self.ended.push_back((id, count_of_skipped(io, *shard)));
+                self.ended.push_back((id, subscriber_count_of_skipped(io, *shard)));
                 count += 1;
                 continue;
             }
@@ -125,27 +133,28 @@ impl Deliveries {
     pub(super) fn report_missed_events(&mut self, io: &mut MessagingIo<'_>) {
         let body = encode_command(&[b"MISSED-EVENTS"]);
         for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
-            let index = self.index_of(shard, io.now());
-            self.receivers[index].open_event_notices += 1;
+            let index = self.find_or_add_receiver(shard, io.now());
+            self.receivers[index].missed_events_request_count += 1;
             io.send(Purpose::MissedEvents.of(index as u64), Target::Once(shard), &body);
         }
     }
 
-    /// A shard that may not have got MISSED-EVENTS gets MISSED, which is repeated and relayed.
+    /// Handles the answer to a notice of lost keyspace notifications (MISSED-EVENTS). If that
+    /// notice was lost, the shard gets MISSED, which is repeated and relayed.
     pub(super) fn on_missed_events_answer(&mut self, index: usize, is_lost: bool) {
         let receiver = &mut self.receivers[index];
-        receiver.open_event_notices -= 1;
+        receiver.missed_events_request_count -= 1;
         receiver.has_missed |= is_lost;
         receiver.needs_relay |= is_lost;
     }
 
-    /// Sends MISSED to a shard as soon as that is possible.
+    /// Tells a shard that it has missed messages (MISSED), as soon as that is possible.
     pub(super) fn report_missed(&mut self, now: Moment, shard: ShardAddress) {
-        let index = self.index_of(shard, now);
+        let index = self.find_or_add_receiver(shard, now);
         self.receivers[index].has_missed = true;
     }
 
-    fn index_of(&mut self, address: ShardAddress, now: Moment) -> usize {
+    fn find_or_add_receiver(&mut self, address: ShardAddress, now: Moment) -> usize {
         *self.index_by_address.entry(address).or_insert_with(|| {
             self.receivers.insert(Receiver {
                 address,
@@ -156,7 +165,7 @@ impl Deliveries {
                 has_missed: false,
                 needs_relay: false,
                 missed_request: None,
-                open_event_notices: 0,
+                missed_events_request_count: 0,
             })
         })
     }
@@ -175,6 +184,8 @@ impl Deliveries {
         }
     }
 
+    /// Handles the answer to a notice of missed messages (MISSED), which is repeated if it was
+    /// lost.
     pub(super) fn on_missed_answer(
         &mut self,
         io: &MessagingIo<'_>,
@@ -188,7 +199,7 @@ impl Deliveries {
             receiver.has_missed |= is_lost;
             if is_lost {
                 // These follow the gap, and would be sent again before the next MISSED.
-                let count = count_of_skipped(io, receiver.address);
+                let count = subscriber_count_of_skipped(io, receiver.address);
                 self.ended.extend(receiver.unanswered.drain(..).map(|it| (it.message, count)));
                 (receiver.sent_count, receiver.bytes) = (0, 0);
             }
@@ -206,7 +217,8 @@ impl Deliveries {
             if !receiver.unanswered.is_empty() && (is_late || is_down(io, receiver.address)) {
                 for Delivery { message, request, .. } in receiver.unanswered.drain(..) {
                     io.forwarder.direct.forget(request);
-                    self.ended.push_back((message, count_of_skipped(io, receiver.address)));
+                    self.ended
+                        .push_back((message, subscriber_count_of_skipped(io, receiver.address)));
                 }
                 (receiver.sent_count, receiver.bytes) = (0, 0);
                 (receiver.has_missed, receiver.needs_relay) = (true, true);
@@ -219,9 +231,10 @@ impl Deliveries {
             let members = &io.env.context.members;
             let is_forgotten = !is_known
                 && members.node(receiver.address.node).is_none()
-                && waited > UNKNOWN_NODE_MEMORY;
+                && waited > UNKNOWN_NODE_RETENTION;
             let is_over = is_forgotten || members.over.contains(&receiver.address.node);
-            let is_busy = !receiver.unanswered.is_empty() || receiver.open_event_notices > 0;
+            let is_busy =
+                !receiver.unanswered.is_empty() || receiver.missed_events_request_count > 0;
             let is_needed = is_busy || has_notice && !is_over;
             if !is_needed {
                 self.index_by_address.remove(&receiver.address);
@@ -232,7 +245,8 @@ impl Deliveries {
 }
 
 impl Receiver {
-    /// Sends the deliveries that are not in flight, or once all are answered, a due MISSED.
+    /// Sends the messages that are not in flight. Once all are acknowledged, tells the shard of any
+    /// that it has missed.
     fn flush(&mut self, io: &mut MessagingIo<'_>, index: usize) {
         let is_missed_due = self.has_missed && self.unanswered.is_empty();
         let has_unsent = self.sent_count < self.unanswered.len();
@@ -251,9 +265,9 @@ impl Receiver {
     }
 }
 
-/// The number of subscribers to report for a skipped shard. `None` if MISSED may never reach it,
-/// because this node has stopped or is cut off.
-fn count_of_skipped(io: &MessagingIo<'_>, shard: ShardAddress) -> Option<usize> {
+/// The number of subscribers to report for a shard whose message was dropped. `None` if the shard
+/// may never learn of that, because this node has stopped or is cut off.
+fn subscriber_count_of_skipped(io: &MessagingIo<'_>, shard: ShardAddress) -> Option<usize> {
     // The directory can name a node of an earlier run of the cluster.
     let is_member = io.env.context.members.node(shard.node).is_some();
     let is_running = is_member && !has_exited(io, shard.node);
@@ -269,12 +283,12 @@ fn has_exited(io: &MessagingIo<'_>, node: NodeId) -> bool {
         || members.over.contains(&node)
 }
 
-/// The nodes that can be asked to pass MISSED on to a shard.
+/// The nodes that can be asked to tell `shard` that it has missed messages.
 fn relays_to(io: &MessagingIo<'_>, shard: ShardAddress) -> impl Iterator<Item = NodeId> {
     io.env.peers.ids().filter(move |node| *node != shard.node && io.can_reach(*node))
 }
 
-/// Asks a few other nodes to send MISSED to a shard, unless its node has exited.
+/// Asks a few other nodes to tell `shard` that it has missed messages, unless its node has exited.
 fn relay_missed(io: &mut MessagingIo<'_>, shard: ShardAddress) {
     if has_exited(io, shard.node) {
         return;

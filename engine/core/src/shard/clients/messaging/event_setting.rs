@@ -18,24 +18,29 @@ use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::mesh::direct::number_at;
 use crate::shard::task::encode_command;
 
-/// The version of this shard's setting, and who has it.
+/// The version of this shard's `notify-keyspace-events`, and the nodes that it was sent to.
 #[derive(Debug, Default)]
 pub(crate) struct EventSetting {
-    /// The wall time of the CONFIG SET, and a number from its node's id. Zero if it was never set.
-    /// A value from a flag has the time zero.
+    /// Orders the values of the setting. The wall time of the CONFIG SET, and a number from its
+    /// node's id. Zero if it was never set. A value from a flag has the time zero.
     version: (u64, u64),
-    told: BTreeSet<NodeId>,
+    /// The nodes to which the current value was sent.
+    notified_nodes: BTreeSet<NodeId>,
+    /// The destination of each unanswered request, by request id.
     in_flight: BTreeMap<u64, NodeId>,
 }
 
 impl EventSetting {
-    /// The arguments of the request that sets a new value.
+    /// The arguments of the request that sets `notify-keyspace-events` on another shard.
     pub(super) fn request_for(&self, io: &MessagingIo<'_>, classes: EventClasses) -> [String; 4] {
         let context = &io.env.context;
-        arguments((context.now.wall.0.max(self.version.0 + 1), context.me.0 as u64), classes)
+        events_request_arguments(
+            (context.now.wall.0.max(self.version.0 + 1), context.me.0 as u64),
+            classes,
+        )
     }
 
-    /// Handles `EVENTS time node classes`.
+    /// Adopts the value in another shard's `EVENTS time node classes`, if its version is newer.
     pub(super) fn receive(&mut self, io: &mut MessagingIo<'_>, args: &Args<'_>) {
         let version = (number_at(args, 1), number_at(args, 2));
         if let Some(classes) = EventClasses::parse(args.get(3)).filter(|_| version > self.version) {
@@ -43,8 +48,8 @@ impl EventSetting {
         }
     }
 
-    /// Sets the value of the flag. Any CONFIG SET wins over it, and so does the flag of a node that
-    /// starts later: a rolling restart can change the value.
+    /// Sets the value of `--notify-keyspace-events`. Any CONFIG SET wins over it, and so does the
+    /// flag of a node that starts later: a rolling restart can change the value.
     pub(crate) fn set_initial(
         &mut self,
         io: &mut MessagingIo<'_>,
@@ -57,32 +62,36 @@ impl EventSetting {
     }
 
     fn set(&mut self, io: &mut MessagingIo<'_>, version: (u64, u64), classes: EventClasses) {
-        (self.version, self.told) = (version, BTreeSet::new());
+        (self.version, self.notified_nodes) = (version, BTreeSet::new());
         io.env.context.settings.event_classes = classes;
         io.slots.set_event_classes(classes);
     }
 
+    /// In the node's first shard: sends the value to the reachable nodes that lack it.
     pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
         if self.version == (0, 0) || io.env.context.index > 0 {
             return;
         }
-        self.told.retain(|node| io.env.peers.contains(*node));
-        for shard in io.peer_shards(|node| !self.told.contains(&node) && io.can_reach(node)) {
-            let words = arguments(self.version, io.env.context.settings.event_classes);
+        self.notified_nodes.retain(|node| io.env.peers.contains(*node));
+        for shard in
+            io.peer_shards(|node| !self.notified_nodes.contains(&node) && io.can_reach(node))
+        {
+            let words =
+                events_request_arguments(self.version, io.env.context.settings.event_classes);
             let body = encode_command(&words.each_ref().map(String::as_bytes));
             let request = io.send(Purpose::EventClasses.of(0), Target::Once(shard), &body);
             self.in_flight.insert(request, shard.node);
-            self.told.insert(shard.node);
+            self.notified_nodes.insert(shard.node);
         }
     }
 
     pub(super) fn on_answer(&mut self, request: u64, is_lost: bool) {
         if let Some(node) = self.in_flight.remove(&request).filter(|_| is_lost) {
-            self.told.remove(&node);
+            self.notified_nodes.remove(&node);
         }
     }
 }
 
-fn arguments((time, node): (u64, u64), classes: EventClasses) -> [String; 4] {
+fn events_request_arguments((time, node): (u64, u64), classes: EventClasses) -> [String; 4] {
     ["EVENTS".to_owned(), time.to_string(), node.to_string(), classes.to_string()]
 }

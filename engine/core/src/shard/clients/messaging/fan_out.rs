@@ -19,8 +19,9 @@ use crate::shard::transport::ConnectionId;
 
 /// A client with more unread bytes gets no further push, and is closed. These are Redis' limits.
 const UNREAD_BYTES_MAX: usize = 32 << 20;
-/// A client is also closed after it has had this many bytes unread for this long.
+/// A client is also closed after it has had this many bytes unread for [`SOFT_LIMIT_TIME`].
 const UNREAD_BYTES_SOFT_MAX: usize = 8 << 20;
+/// How long a client may stay above [`UNREAD_BYTES_SOFT_MAX`].
 const SOFT_LIMIT_TIME: Duration = Duration::from_mins(1);
 
 /// A payload of this length is shared by its subscribers, although that costs a write of its own.
@@ -33,7 +34,7 @@ pub(crate) struct FanOut {
     last_seq_by_sender: BTreeMap<(NodeId, u16), u64>,
     /// The latest term in which each slot has sent a message to this shard.
     last_term_by_slot: BTreeMap<Slot, (Era, Term)>,
-    /// Since when each client has been above the soft limit.
+    /// Since when each client has had more than [`UNREAD_BYTES_SOFT_MAX`] unread.
     above_soft_limit: BTreeMap<ConnectionId, Moment>,
     /// Clients to disconnect because they do not read.
     pub(super) slow_clients: Vec<ConnectionId>,
@@ -50,7 +51,8 @@ impl FanOut {
         is_new
     }
 
-    /// Records the term of a slot's message. Returns true if a later leader's has arrived before.
+    /// Records the term in which a slot's leader sent a message. Returns true if a message of a
+    /// later term has arrived before.
     pub(super) fn is_overtaken(&mut self, Leadership { slot, term }: Leadership) -> bool {
         let last = self.last_term_by_slot.entry(slot).or_insert(term);
         *last = term.max(*last);
@@ -121,7 +123,8 @@ impl FanOut {
         connections.send_push(client, item_count, items, last_item);
     }
 
-    /// Checks the soft limit, and forgets the senders that `is_over` names.
+    /// Finds the clients that have left too much unread for too long, and forgets the sending nodes
+    /// for which `is_over` is true.
     pub(super) fn tick(
         &mut self,
         all: &Connections,

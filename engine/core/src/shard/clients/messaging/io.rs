@@ -17,7 +17,7 @@ use crate::shard::slots::Slots;
 use crate::shard::task::{SlotRequest, encode_command};
 use crate::shard::transport::ConnectionId;
 
-/// The other parts of the shard, borrowed for one call.
+/// The parts of a shard that Pub/Sub, blocking and tracking use to send, borrowed for one call.
 pub(crate) struct MessagingIo<'a> {
     pub(crate) connections: &'a mut Connections,
     pub(crate) forwarder: &'a mut Forwarder,
@@ -64,12 +64,13 @@ impl MessagingIo<'_> {
         forwarder.forward(connections, slots, env, request, resp3, owner.reply_to());
     }
 
-    /// Sends a direct request, and returns its id.
+    /// Sends a request directly to one shard, and returns its id. `owner` gets the answers.
     pub(super) fn send(&mut self, owner: Owner, target: Target, body: &[u8]) -> u64 {
         let answers = &mut self.connections.task_queue.messaging_answers;
         self.forwarder.direct.send((self.slots, self.env, answers), owner, target, body)
     }
 
+    /// Cancels a standing request: one that waits at another shard for a key to change.
     pub(super) fn cancel(&mut self, request: u64) {
         self.forwarder.direct.cancel(self.slots, self.env, request);
     }

@@ -11,7 +11,8 @@ const WRITES_MAX: usize = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct Noloop {
     clients: BTreeSet<ConnectionId>,
-    /// By request id, which rises until it wraps around.
+    /// The request id and client of each recent write, ordered by id, which rises until it wraps
+    /// around.
     writes: VecDeque<(u64, ConnectionId)>,
 }
 

@@ -22,7 +22,7 @@ use crate::shard::mesh::error::ClusterError;
 use crate::shard::slots::publications::{Leadership, ReplyTarget};
 use crate::shard::transport::ConnectionId;
 
-/// The most channels in one lookup.
+/// The most channels in one request to the subscription directory.
 const CHANNELS_PER_LOOKUP: usize = 64;
 /// Bytes of unfinished messages above which a client's pipeline waits (backpressure).
 const PIPELINED_BYTES_MAX: usize = 64 << 20;
@@ -31,14 +31,18 @@ const NOTIFICATION_BYTES_MAX: usize = 256 << 20;
 /// How long a slot's messages wait for a directory slot that has no leader.
 const LOOKUP_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Whose messages stay in order.
+/// The source of published messages. The messages of one origin are delivered in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Origin {
+    /// A client's PUBLISH.
     Client(ConnectionId),
+    /// A script, a transaction or a keyspace event in this slot.
     Slot(Slot),
 }
 
 impl Origin {
+    /// Tells the slot, if any, that a batch is delivered or dropped: a leader transfer may wait for
+    /// that.
     fn on_finished(self, io: &mut MessagingIo<'_>) {
         if let Self::Slot(slot) = self {
             io.slots.on_publication_finished(io.env, slot);
@@ -50,30 +54,36 @@ impl Origin {
 pub(super) type MessageId = (usize, usize);
 
 #[derive(Debug)]
-struct Outgoing {
+struct OutgoingMessage {
     message: Message,
+    /// The shards that have subscribers for the message.
     receivers: Receivers,
+    /// The number of subscribers that have got the message so far.
     received_count: usize,
 }
 
-/// The messages of one command.
+/// The messages that one command publishes.
 #[derive(Debug)]
 struct Batch {
     origin: Origin,
-    /// `None` for PUBLISH.
+    /// The slot and term in which the messages were produced; `None` for PUBLISH.
     leadership: Option<Leadership>,
-    messages: Vec<Outgoing>,
+    messages: Vec<OutgoingMessage>,
     bytes: usize,
+    /// The number of messages whose receiving shards are still being looked up.
     unresolved_count: usize,
     /// The number of messages whose delivery has started.
     started_count: usize,
+    /// The number of deliveries to other shards that have started and not ended.
     undelivered_count: usize,
     started_at: Moment,
+    /// Where the command's reply goes.
     target: ReplyTarget,
-    /// Empty for PUBLISH, whose reply is the number of receivers.
+    /// The command's reply. Empty for PUBLISH, whose reply is the number of receivers.
     reply: Vec<u8>,
 }
 
+/// The unfinished batches of one [`Origin`].
 #[derive(Debug, Default)]
 struct OriginState {
     /// The batches with a message whose delivery has not started, in order.
@@ -86,12 +96,17 @@ struct OriginState {
 #[derive(Debug, Default)]
 pub(super) struct Publisher {
     batches: Slab<Batch>,
+    /// The memory of `batches`, for backpressure.
     bytes: usize,
     origins: BTreeMap<Origin, OriginState>,
-    /// Origins whose first waiting batch may have all its receivers.
+    /// The origins whose next batch may be ready for delivery, because its lookups are answered.
     resolved_origins: Vec<Origin>,
-    to_look_up: BTreeMap<Slot, Vec<MessageId>>,
+    /// The messages whose receivers are still to be looked up, by slot of the subscription
+    /// directory.
+    queued_lookups: BTreeMap<Slot, Vec<MessageId>>,
+    /// The messages of each request in flight to the subscription directory.
     lookups: Slab<Vec<MessageId>>,
+    /// The messages whose receivers are looked up again at the next tick.
     failed_lookups: Vec<MessageId>,
     pub(super) deliveries: Deliveries,
 }
@@ -107,7 +122,7 @@ impl Publisher {
     }
 
     pub(super) fn has_work(&self) -> bool {
-        !self.to_look_up.is_empty() || !self.resolved_origins.is_empty()
+        !self.queued_lookups.is_empty() || !self.resolved_origins.is_empty()
     }
 
     /// Queues the messages of one command. `receivers` are those of its only message, if known.
@@ -126,18 +141,19 @@ impl Publisher {
         let (index, is_resolved) = (self.batches.vacant_key(), receivers.is_some());
         let mut bytes = size_of::<Batch>() + reply.len();
         let outgoing = |(position, message): (usize, Message)| {
-            bytes += size_of::<Outgoing>() + message.channel.len() + message.payload.len();
+            bytes += size_of::<OutgoingMessage>() + message.channel.len() + message.payload.len();
             if !is_resolved {
                 let slot = directory::slot_of_channel(&message.channel);
-                self.to_look_up.entry(slot).or_default().push((index, position));
+                self.queued_lookups.entry(slot).or_default().push((index, position));
             }
-            Outgoing {
+            OutgoingMessage {
                 message,
                 receivers: receivers.clone().unwrap_or_default(),
                 received_count: 0,
             }
         };
-        let messages: Vec<Outgoing> = messages.into_iter().enumerate().map(outgoing).collect();
+        let messages: Vec<OutgoingMessage> =
+            messages.into_iter().enumerate().map(outgoing).collect();
         self.batches.insert(Batch {
             origin,
             leadership,
@@ -164,7 +180,7 @@ impl Publisher {
         io: &mut MessagingIo<'_>,
         mut deliver_here: impl FnMut(&mut MessagingIo<'_>, &Message, Option<Leadership>) -> usize,
     ) {
-        while let Some((slot, ids)) = self.to_look_up.pop_first() {
+        while let Some((slot, ids)) = self.queued_lookups.pop_first() {
             for ids in ids.chunks(CHANNELS_PER_LOOKUP) {
                 let messages =
                     ids.iter().map(|(batch, at)| &self.batches[*batch].messages[*at].message);
@@ -196,7 +212,7 @@ impl Publisher {
         {
             let mut has_copied = false;
             if let Some(outgoing) = batch.messages.get_mut(batch.started_count) {
-                let Outgoing { message, receivers, received_count } = outgoing;
+                let OutgoingMessage { message, receivers, received_count } = outgoing;
                 has_copied = receivers.contains(&io.own_address());
                 if has_copied {
                     *received_count += deliver_here(io, message, batch.leadership);
@@ -243,7 +259,8 @@ impl Publisher {
         }
     }
 
-    /// Counts the deliveries that have ended, and replies to the commands that have no others.
+    /// Counts the deliveries that have ended, and replies to the commands whose messages are all
+    /// delivered.
     pub(super) fn collect_deliveries(&mut self, io: &mut MessagingIo<'_>) {
         while let Some(((index, position), count)) = self.deliveries.ended.pop_front() {
             let batch = &mut self.batches[index];
@@ -273,10 +290,10 @@ impl Publisher {
         }
         match target {
             ReplyTarget::Nobody => {}
-            ReplyTarget::Requester(to) => io.env.reply(to, &with_counts(reply, &messages)),
+            ReplyTarget::Requester(to) => io.env.reply(to, &with_receiver_counts(reply, &messages)),
             ReplyTarget::Client(connection_id, reply_seq) => {
                 let to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
-                io.reply(to, &with_counts(reply, &messages));
+                io.reply(to, &with_receiver_counts(reply, &messages));
             }
         }
     }
@@ -286,7 +303,7 @@ impl Publisher {
         for (index, position) in self.failed_lookups.drain(..) {
             let channel = &self.batches[index].messages[position].message.channel;
             let slot = directory::slot_of_channel(channel);
-            self.to_look_up.entry(slot).or_default().push((index, position));
+            self.queued_lookups.entry(slot).or_default().push((index, position));
         }
         self.deliveries.tick(io);
         if self.batches.capacity() > 4 * self.batches.len().max(1024) {
@@ -295,8 +312,8 @@ impl Publisher {
     }
 }
 
-/// A command's reply, with the numbers of receivers in their places.
-fn with_counts(reply: Vec<u8>, messages: &[Outgoing]) -> Vec<u8> {
+/// A command's reply, with the number of receivers filled in for each PUBLISH in it.
+fn with_receiver_counts(reply: Vec<u8>, messages: &[OutgoingMessage]) -> Vec<u8> {
     let counts =
         messages.iter().filter_map(|it| Some((it.message.reply_index?, it.received_count)));
     let (mut counts, mut patched) = (counts.peekable(), Vec::new());

@@ -15,18 +15,21 @@ use crate::shard::clients::reply_order::ReplyTo;
 use crate::shard::task::encode_command;
 use crate::shard::transport::ConnectionId;
 
-/// The answers so far.
+/// The answers that the shards have given to one query so far, merged into its reply.
 #[derive(Debug)]
 pub(super) enum Merged {
     /// The reply is an array of the distinct names.
     Names(BTreeSet<Vec<u8>>),
     /// The reply is the number of distinct names.
     NameCount(BTreeSet<Vec<u8>>),
-    /// The sum for each channel.
+    /// PUBSUB NUMSUB: each channel, with the sum of its subscribers.
     Counts(Vec<(Vec<u8>, i64)>),
+    /// The reply is the sum of the answers.
     Sum(i64),
+    /// The reply is OK, whatever the answers.
     Ok,
-    /// CLIENT TRACKING looks for the client of REDIRECT: the sum of the answers to LOCATE.
+    /// CLIENT TRACKING searches the shards for the client that REDIRECT names. Holds 1 plus the
+    /// index of that client's shard once it is found, and the options to apply.
     Redirect(i64, Box<TrackingOptions>),
 }
 
@@ -72,10 +75,12 @@ impl Merged {
     }
 }
 
+/// A command that waits for the answers of several shards, such as PUBSUB CHANNELS.
 #[derive(Debug)]
 struct Query {
     client: ReplyTo,
     unanswered_count: usize,
+    /// The answers so far.
     merged: Merged,
 }
 

@@ -10,9 +10,10 @@ use piccolo_schema::time::Moment;
 use super::io::{LeaderRequest, MessagingIo};
 use super::owner::Purpose;
 
-/// A shorter answer is not worth a write.
+/// A shorter answer stays in its receipt until that expires: freeing it is not worth a write.
 const LONG_ANSWER_BYTES_MIN: usize = 256;
-/// Time between two passes. The next take of a busy worker replaces its receipt sooner than that.
+/// Time between two passes that free stored answers. The next take of a busy worker replaces its
+/// receipt sooner than that.
 const PASS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The key of a waiter's receipt. It depends on the waiter's index, so that short-lived connections
@@ -21,15 +22,19 @@ pub(super) fn key_of(io: &MessagingIo<'_>, waiter: usize) -> Vec<u8> {
     [b"t:", &io.own_address().encode()[..], &(waiter as u32).to_le_bytes()].concat()
 }
 
-/// The receipts with a long answer that this shard has received.
+/// The long answers to blocking pops that this shard has received, and that leaders still store in
+/// receipts in case a pop is repeated.
 #[derive(Debug, Default)]
 pub(super) struct LongReceipts {
     /// The take's number and the time of its answer, by slot and waiter.
     answered: BTreeMap<(Slot, usize), (u64, Moment)>,
+    /// When stored answers were last freed.
     last_pass: Moment,
 }
 
 impl LongReceipts {
+    /// Notes a receipt whose answer of `bytes` has arrived, if it is long enough to be worth
+    /// freeing.
     pub(super) fn on_answer(
         &mut self,
         receipt: (Slot, usize),
@@ -42,7 +47,8 @@ impl LongReceipts {
         }
     }
 
-    /// A request that fails is not repeated: its receipt expires.
+    /// Asks the leaders to free the answers that arrived before the last pass. A request that fails
+    /// is not repeated: its receipt expires.
     pub(super) fn tick(&mut self, io: &mut MessagingIo<'_>) {
         if io.now().since(self.last_pass) < PASS_INTERVAL {
             return;

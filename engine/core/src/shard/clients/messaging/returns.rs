@@ -21,8 +21,11 @@ use crate::shard::transport::ConnectionId;
 pub(super) struct Popped {
     slot: Slot,
     database: Database,
+    /// Where the elements go back: `head` or `tail` of a list, or `sorted` for a sorted set.
     place: &'static [u8],
+    /// The key's expiry in Unix milliseconds, in case the pop has deleted the key; 0 for none.
     expiry: u64,
+    /// The pop's reply, which has the key and the elements.
     reply: Vec<u8>,
 }
 
@@ -43,9 +46,9 @@ impl Popped {
 /// The pops whose replies are in a client's outbox.
 #[derive(Debug, Default)]
 pub(crate) struct UnsentPops {
-    /// Bytes written to the socket since the first of them.
+    /// Bytes written to the socket since the first pop was recorded.
     sent_bytes: usize,
-    /// Each with the value of `sent_bytes` at which its reply is completely written.
+    /// The pops, each with the value of `sent_bytes` at which its reply is completely written.
     pops: SmallVec<[(usize, Popped); 1]>,
 }
 
@@ -59,13 +62,16 @@ impl UnsentPops {
     }
 }
 
-/// The returns of one shard.
+/// The pops that one shard undoes because their clients have disconnected.
 #[derive(Debug, Default)]
 pub(super) struct Returns {
+    /// The pops whose undo request is not sent yet.
     queued: Vec<Popped>,
-    /// By number, with the time of the first attempt.
+    /// The pops whose undo has not succeeded yet, by number, with the time of the first attempt.
     open: BTreeMap<u64, (Popped, Moment)>,
+    /// The numbers in `open` whose request has failed, and is sent again at the next tick.
     refused: Vec<u64>,
+    /// The last key that was assigned in `open`.
     last_number: u64,
 }
 
@@ -107,6 +113,7 @@ impl Returns {
         }
     }
 
+    /// Asks the slot's leader to put back the elements of the pop with this number.
     fn send(&self, io: &mut MessagingIo<'_>, number: u64) {
         let Popped { slot, database, place, expiry, ref reply } = self.open[&number].0;
         let receipt = [b"r:", &io.own_address().encode()[..], &number.to_le_bytes()].concat();
@@ -116,7 +123,8 @@ impl Returns {
         io.forward(Purpose::Return.of(number), request);
     }
 
-    /// Repeats a return that may not have been executed, and logs one that has failed.
+    /// Handles the answer to an undo request: repeats the request if it may not have been executed,
+    /// and logs a failure.
     pub(super) fn on_answer(&mut self, io: &mut MessagingIo<'_>, number: u64, answer: &[u8]) {
         let error = ReplyErrorKind::of(answer);
         let may_pass = |it: ReplyErrorKind| it.is_refusal() || it == ReplyErrorKind::OutcomeUnknown;

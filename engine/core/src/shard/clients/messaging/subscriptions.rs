@@ -44,7 +44,7 @@ pub(crate) type ClientTopics = [BTreeSet<Bytes>; 3];
 #[derive(Debug, Default)]
 pub(super) struct Topic {
     pub(super) subscribers: BTreeSet<ConnectionId>,
-    /// SUBSCRIBE commands that name it and are not confirmed yet.
+    /// The number of SUBSCRIBE commands that name the topic and are not confirmed yet.
     pending_count: usize,
     /// The directory has committed this shard's entry.
     is_registered: bool,
@@ -57,6 +57,7 @@ struct PendingSubscribe {
     kind: TopicKind,
     names: Vec<Bytes>,
     started_at: Moment,
+    /// The number of requests in flight to the subscription directory.
     unanswered_count: usize,
     error: Option<Vec<u8>>,
     /// The directory may have lost entries since the requests were sent.
@@ -66,12 +67,15 @@ struct PendingSubscribe {
 /// The subscriptions of one shard.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    /// By [`TopicKind`].
+    /// The subscribed channels and patterns by name, indexed by [`TopicKind`].
     pub(super) topics: [BTreeMap<Bytes, Topic>; 3],
+    /// The bytes that count towards [`NAME_BYTES_TOTAL_MAX`].
     name_bytes: usize,
     pending: Slab<PendingSubscribe>,
-    /// Rises with each request to the directory.
+    /// Rises with each request to the subscription directory, which ignores a delayed older
+    /// request.
     serial: u64,
+    /// The names without subscribers that are still to be removed from the subscription directory.
     to_remove: BTreeMap<(Slot, TopicKind), BTreeSet<Bytes>>,
     removals_in_flight: Slab<(Slot, TopicKind, Vec<Bytes>)>,
     /// The slots with a removal in flight, or one that has failed since the last tick. One at a
@@ -94,7 +98,8 @@ impl Subscriptions {
         if let Err(text) = self.check_limits(kind, &names) {
             return io.connections.send_error(client, text);
         }
-        let names: Vec<Bytes> = names.into_iter().map(|name| self.hold(kind, name)).collect();
+        let names: Vec<Bytes> =
+            names.into_iter().map(|name| self.retain_topic(kind, name)).collect();
         let (client, started_at) = (io.reserve_reply_and_pause(client), io.now());
         let pending = PendingSubscribe {
             client,
@@ -125,8 +130,8 @@ impl Subscriptions {
         Ok(())
     }
 
-    /// Keeps a topic for a pending SUBSCRIBE, and returns its name.
-    fn hold(&mut self, kind: TopicKind, name: &[u8]) -> Bytes {
+    /// Creates the topic if it is new, and keeps it while a SUBSCRIBE is pending. Returns its name.
+    fn retain_topic(&mut self, kind: TopicKind, name: &[u8]) -> Bytes {
         let topics = &mut self.topics[kind as usize];
         let known = topics.get_key_value(name).map(|(name, _)| name.clone());
         self.name_bytes += if known.is_none() { charged_bytes(kind, name) } else { 0 };
@@ -141,7 +146,8 @@ impl Subscriptions {
         let (kind, mut by_slot) = (pending.kind, BTreeMap::<Slot, Vec<Bytes>>::new());
         let topics = &self.topics[kind as usize];
         for name in pending.names.iter().filter(|name| !topics[*name].is_registered) {
-            slots_of(kind, name).for_each(|it| by_slot.entry(it).or_default().push(name.clone()));
+            directory_slots_of(kind, name)
+                .for_each(|it| by_slot.entry(it).or_default().push(name.clone()));
         }
         for (slot, names) in by_slot {
             for names in names.chunks(NAMES_PER_REQUEST) {
@@ -193,7 +199,7 @@ impl Subscriptions {
                 topic.subscribers.insert(client);
                 self.subscribers.insert(client);
                 session.pushes.get_or_insert_default().topics[kind as usize].insert(name.clone());
-                confirm(io, client, kind, true, Some(&name));
+                push_confirmation(io, client, kind, true, Some(&name));
             }
             self.drop_if_unused(kind, &name);
         }
@@ -214,14 +220,14 @@ impl Subscriptions {
                 .extend(pushes.into_iter().flat_map(|it| it.topics[kind as usize].iter().cloned()));
         }
         if names.is_empty() {
-            confirm(io, client, kind, false, None);
+            push_confirmation(io, client, kind, false, None);
         }
         for name in names {
             let pushes = io.connections.session(client).and_then(|it| it.pushes.as_mut());
             if pushes.is_some_and(|pushes| pushes.topics[kind as usize].remove(&name)) {
                 self.remove_subscriber(client, kind, &name);
             }
-            confirm(io, client, kind, false, Some(&name));
+            push_confirmation(io, client, kind, false, Some(&name));
         }
         if let Some(session) = io.connections.session(client).filter(|it| !it.is_subscribed()) {
             self.subscribers.remove(&client);
@@ -251,7 +257,7 @@ impl Subscriptions {
         if topics.get(name).is_some_and(|it| it.subscribers.is_empty() && it.pending_count == 0) {
             topics.remove(name);
             self.name_bytes -= charged_bytes(kind, name);
-            for slot in slots_of(kind, name) {
+            for slot in directory_slots_of(kind, name) {
                 self.to_remove.entry((slot, kind)).or_default().insert(name.clone());
             }
         }
@@ -313,16 +319,18 @@ impl Subscriptions {
     }
 }
 
+/// The bytes that a name counts towards [`NAME_BYTES_TOTAL_MAX`].
 fn charged_bytes(kind: TopicKind, name: &[u8]) -> usize {
     name.len() * if kind == TopicKind::Pattern { directory::SLOT_COUNT.into() } else { 1 }
 }
 
-/// The directory slots that hold a name.
-fn slots_of(kind: TopicKind, name: &[u8]) -> impl Iterator<Item = Slot> + use<> {
+/// The slots of the subscription directory that hold a name: one for a channel, all for a pattern.
+fn directory_slots_of(kind: TopicKind, name: &[u8]) -> impl Iterator<Item = Slot> + use<> {
     let own = (kind != TopicKind::Pattern).then(|| directory::slot_of_channel(name));
     directory::slots().filter(move |slot| own.is_none_or(|own| own == *slot))
 }
 
+/// Sends `DIRECTORY.ADD` or `DIRECTORY.REMOVE` for this shard and these names.
 fn edit_directory(
     io: &mut MessagingIo<'_>,
     owner: Owner,
@@ -337,7 +345,7 @@ fn edit_directory(
 }
 
 /// Pushes the confirmation of one name, with the client's number of subscriptions.
-fn confirm(
+fn push_confirmation(
     io: &mut MessagingIo<'_>,
     client: ConnectionId,
     kind: TopicKind,

@@ -207,7 +207,7 @@ mod tests {
     }
 
     fn call(shard: &mut Shard, client: ConnectionId) -> NativeInputHandler<'_> {
-        shard.clients.native_call_context(&mut shard.slots, &mut shard.env, client)
+        shard.clients.native_input_handler(&mut shard.slots, &mut shard.env, client)
     }
 
     /// The internal command that a forwarded GET becomes is the oracle.

@@ -18,10 +18,11 @@ const ROUNDS_WITHOUT_VICTIM_MAX: usize = 4;
 #[derive(Debug, Default)]
 pub(super) struct ClockScan {
     hand: ClockHand,
-    /// The slot that the hand is at, and the lowest database in it that the hand has not passed.
+    /// The index of the slot that the hand is at.
     slot_index: usize,
+    /// The lowest database in that slot that the hand has not passed.
     database: u8,
-    /// The number of slots passed since the last victim, and what they contained.
+    /// The number of slots that the hand has passed since it last found an entry to evict.
     slots_since_victim: usize,
     passed_since_victim: ScannedSinceLastVictim,
 }

@@ -68,6 +68,7 @@ fn keys_changed_by_record<'a>(
     std::iter::once((database, record.key())).chain(target)
 }
 
+/// One edit for each database, which says that any of its keys may have changed.
 fn database_edits(databases: BTreeSet<Database>) -> Vec<Edit> {
     let edit = |database| Edit { database, key: Vec::new(), kind: EditKind::Untold };
     databases.into_iter().map(edit).collect()

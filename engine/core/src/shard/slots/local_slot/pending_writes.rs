@@ -15,17 +15,22 @@ use piccolo_store::record::{self, Record};
 /// No key is copied before this many bytes of records were applied again.
 const REAPPLIED_BYTES_MIN: usize = 4 << 10;
 
+/// The uncommitted writes of one attempt of a transaction in one slot.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
+    /// The writes, encoded as the records of a change.
     pub(crate) records: Vec<u8>,
     /// Where the records of each key are, among the first `indexed_bytes`.
     ranges_by_key: BTreeMap<Vec<u8>, Vec<Range<usize>>>,
+    /// The length of the part of `records` that `ranges_by_key` covers.
     indexed_bytes: usize,
     /// A record renames or clears, and so concerns more than one key.
     has_record_of_several_keys: bool,
     /// The current values of `copied_keys`.
     pub(crate) copies: Tables,
+    /// The keys that are written so often that commands run on a copy, each with its database.
     copied_keys: BTreeMap<Vec<u8>, Database>,
+    /// Bytes of records that were applied again so that later commands see them.
     reapplied_bytes: usize,
 }
 
@@ -66,7 +71,7 @@ impl PendingWrites {
         keys.iter().all(|key| self.copied_keys.get(*key) == Some(&database))
     }
 
-    /// Call once `copies` has the current value of a key.
+    /// Records that `copies` has the current value of a key.
     pub(crate) fn on_copied(&mut self, database: Database, key: &[u8]) {
         self.copied_keys.insert(key.to_vec(), database);
     }

@@ -21,18 +21,20 @@ use super::{KeyId, RequestKey};
 /// How long elements stay reserved for a woken waiter. Then the next waiter is woken too.
 const RESERVATION_TIME: Duration = Duration::from_millis(100);
 
-/// What a waiter awaits in one key.
+/// One key on which a blocked client waits, and what it waits for.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AwaitedKey<'a> {
     pub(super) id: KeyId,
     pub(super) key: &'a [u8],
     pub(super) awaited: Awaited,
-    /// The stream id or the group.
+    /// The stream id of XREAD, or the consumer group of XREADGROUP; empty for a pop.
     pub(super) operand: &'a [u8],
 }
 
+/// A blocked client, as the leader of its keys sees it.
 #[derive(Debug)]
 struct Waiter {
+    /// The WAIT request by which the client's shard is woken.
     request: RequestKey,
     /// When the client blocked, in microseconds of this node's clock. That may be before this node
     /// started, if the client has waited at an earlier leader.
@@ -41,6 +43,7 @@ struct Waiter {
     count: usize,
     /// The queues in which it waits; once it is woken, only the one that holds its reservation.
     queues: SmallVec<[usize; 2]>,
+    /// Set once the waiter is woken: until when elements are reserved for it.
     reserved_until: Option<Moment>,
 }
 
@@ -50,23 +53,27 @@ struct Queue {
     id: KeyId,
     key: SmallVec<[u8; 32]>,
     awaited: Awaited,
+    /// The stream id of XREAD, or the consumer group of XREADGROUP; empty for a pop.
     operand: Box<[u8]>,
-    /// Those that are not woken yet, by `since`.
+    /// The [`Waiter::since`] and index of each waiter that is not woken yet, oldest first.
     waiting: VecDeque<(i64, usize)>,
+    /// The number of the key's elements that are reserved for woken waiters.
     reserved: usize,
+    /// The number of woken waiters that have not popped yet.
     woken_count: usize,
+    /// The queue is listed in [`Waiters::changed`].
     is_changed: bool,
 }
 
-/// All waiters at one shard.
+/// The blocked clients that wait for keys of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     all: Slab<Waiter>,
     queues: Slab<Queue>,
     queues_by_key: BTreeMap<KeyId, SmallVec<[usize; 2]>>,
-    /// How many of those keys have a queue of XREADGROUP.
+    /// How many keys in `queues_by_key` have a queue of XREADGROUP.
     group_key_count: usize,
-    /// The queues whose key may have elements for them.
+    /// The indices of the queues to examine, because their key may have elements for them.
     changed: Vec<usize>,
     /// When each reservation ends, in order.
     reservations: VecDeque<(Moment, usize)>,
@@ -169,7 +176,7 @@ impl Waiters {
         }
     }
 
-    /// An unused queue is removed when it is next examined.
+    /// Takes a waiter out of a queue. An unused queue is removed when it is next examined.
     fn leave_queue(&mut self, queue: usize, since: i64, waiter: usize) {
         let waiting = &mut self.queues[queue].waiting;
         let first = waiting.partition_point(|(other, _)| *other < since);
@@ -181,6 +188,7 @@ impl Waiters {
         }
     }
 
+    /// Schedules the queues of these keys to be examined by [`Self::wake`].
     pub(super) fn mark_changed(&mut self, keys: RangeInclusive<KeyId>) {
         for queue in self.queues_by_key.range(keys).flat_map(|(_, queues)| queues) {
             if !std::mem::replace(&mut self.queues[*queue].is_changed, true) {

@@ -20,26 +20,27 @@ use crate::shard::transport::ConnectionId;
 
 const INVALIDATE_ALL_PUSH: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
-/// The reply sequence numbers that a client must reach to get its queued invalidations.
+/// The pending replies that one client's invalidations wait for, since they must not overtake them.
 #[derive(Debug, Default)]
-struct Delayed {
+struct InvalidationDelay {
+    /// The reply sequence number from which on all queued invalidations can be sent.
     all: u64,
-    /// For those that were queued before the last tick.
+    /// The value of `all` at the last tick. Invalidations that still wait for it are overdue.
     overdue: u64,
 }
 
-/// What one client is told in one turn.
+/// The invalidations to send to one tracking client in this turn.
 #[derive(Debug, Default)]
-struct Due {
+struct DueInvalidations {
     /// All keys are invalid.
     is_flush: bool,
-    /// Each is a message of its own.
+    /// The invalidated keys of the default mode. Each is a message of its own.
     keys: Vec<Bytes>,
-    /// Each prefix has one message.
+    /// The invalidated keys of the BCAST mode. Each prefix has one message.
     keys_by_prefix: BTreeMap<Bytes, BTreeSet<Bytes>>,
 }
 
-impl Due {
+impl DueInvalidations {
     /// The encoded list of keys of each message; empty for all keys.
     fn messages(self) -> Vec<Vec<u8>> {
         let encode =
@@ -52,14 +53,17 @@ impl Due {
     }
 }
 
-/// The invalidations of one shard.
+/// The invalidation messages that one shard owes its tracking clients.
 #[derive(Debug, Default)]
 pub(crate) struct Invalidations {
-    due: BTreeMap<ConnectionId, Due>,
-    /// Messages for a REDIRECT, each with the reply sequence number that its client must reach.
+    /// What each client is told in this turn.
+    due: BTreeMap<ConnectionId, DueInvalidations>,
+    /// By tracking client: the messages for the client that its REDIRECT names, each with the reply
+    /// sequence number that the tracking client must reach first.
     deferred: BTreeMap<ConnectionId, VecDeque<(u64, Vec<u8>)>>,
-    delayed: BTreeMap<ConnectionId, Delayed>,
-    /// The tracking client of each INVALIDATE in flight.
+    /// The clients whose invalidations wait behind pending replies.
+    delayed: BTreeMap<ConnectionId, InvalidationDelay>,
+    /// The tracking client of each request in flight to a REDIRECT target, by request id.
     redirected: BTreeMap<u64, ConnectionId>,
     /// This shard's clients that others redirect to, by client id.
     redirect_targets: BTreeMap<u64, ConnectionId>,
@@ -75,6 +79,7 @@ impl Invalidations {
         by_prefix.entry(prefix.clone()).or_default().insert(key);
     }
 
+    /// Queues the invalidation of all the client's keys.
     pub(crate) fn add_flush(&mut self, client: ConnectionId) {
         self.due.entry(client).or_default().is_flush = true;
     }
@@ -85,7 +90,11 @@ impl Invalidations {
             let Some(session) = io.connections.session(client) else { continue };
             let Some(options) = session.tracking() else { continue };
             // In BCAST mode a client gets nothing for the keys that it read in the default mode.
-            let due = if options.is_broadcast() { Due { keys: Vec::new(), ..due } } else { due };
+            let due = if options.is_broadcast() {
+                DueInvalidations { keys: Vec::new(), ..due }
+            } else {
+                due
+            };
             let after = if session.blocked.is_some() { 0 } else { session.replies.next_seq() };
             if after > session.replies.first_seq() {
                 self.delayed.entry(client).or_default().all = after;
@@ -131,14 +140,15 @@ impl Invalidations {
         });
     }
 
-    /// LOCATE: whether this shard has the client with this id.
+    /// Whether this shard has the client with this id. If so, remembers it as a REDIRECT target.
     pub(crate) fn locate(&mut self, connections: &Connections, client_id: u64) -> bool {
         self.redirect_targets.retain(|_, target| connections.get(*target).is_some());
         let found = connections.iter().find(|client| client.session.info.id == client_id);
         found.map(|client| self.redirect_targets.insert(client_id, client.id)).is_some()
     }
 
-    /// INVALIDATE: returns whether this shard still has the client with this id.
+    /// Pushes another client's invalidation to its REDIRECT target. Returns whether this shard
+    /// still has that target.
     pub(crate) fn receive(
         &self,
         io: &mut MessagingIo<'_>,

@@ -19,7 +19,8 @@ pub(crate) struct Redirect {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TrackingOptions {
     pub(crate) redirect: Option<Redirect>,
-    /// BCAST. Empty in the default mode, which tracks the keys that the client has read.
+    /// The key prefixes of the BCAST mode. Empty in the default mode, which tracks the keys that
+    /// the client has read.
     pub(crate) prefixes: BTreeSet<Bytes>,
     pub(crate) is_opt_in: bool,
     pub(crate) is_opt_out: bool,
@@ -70,6 +71,7 @@ impl TrackingOptions {
         Ok(Some(new))
     }
 
+    /// Checks that the options fit each other, and do not switch the client's `current` mode.
     fn check_mode(
         &self,
         is_broadcast: bool,
@@ -108,7 +110,7 @@ impl TrackingOptions {
         !self.is_broadcast() && self.is_opt_in == self.is_caching_set
     }
 
-    /// CLIENT CACHING.
+    /// Runs `CLIENT CACHING YES|NO`.
     pub(crate) fn set_caching(options: Option<&mut Self>, word: &[u8]) -> Result<(), &'static str> {
         let options = options.ok_or(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN \
@@ -134,7 +136,7 @@ impl TrackingOptions {
         options.map_or(-1, |it| it.redirect.map_or(0, |to| to.client_id.cast_signed()))
     }
 
-    /// CLIENT TRACKINGINFO.
+    /// Writes the reply to CLIENT TRACKINGINFO.
     pub(crate) fn write_info(options: Option<&Self>, reply: &mut Reply<'_>) {
         let off = Self::default();
         let it = options.unwrap_or(&off);
@@ -163,6 +165,7 @@ impl TrackingOptions {
     }
 }
 
+/// Fails if one of a client's prefixes starts with another.
 fn check_overlaps(given: &[Bytes], existing: &BTreeSet<Bytes>) -> Result<(), String> {
     for (index, prefix) in given.iter().enumerate() {
         let existing = existing.iter().map(|other| ("an existing", other));

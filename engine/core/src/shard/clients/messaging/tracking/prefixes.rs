@@ -24,29 +24,33 @@ use crate::shard::transport::ConnectionId;
 /// The time between two invalidations of all keys while an unreachable node may become a leader.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A key prefix that clients of this shard track in BCAST mode.
 #[derive(Debug, Default)]
 struct Prefix {
     clients: BTreeSet<ConnectionId>,
-    /// The id of the request at each shard.
+    /// For each shard of the cluster, the id of the request by which it reports changes.
     requests: BTreeMap<ShardAddress, u64>,
 }
 
+/// A request that makes one shard report the changes of all keys with a prefix.
 #[derive(Debug)]
 struct PrefixRequest {
     prefix: Bytes,
     shard: ShardAddress,
-    /// Sent after the prefix's first client was confirmed.
+    /// Sent after the prefix's first client was confirmed, so clients may have missed changes.
     is_late: bool,
 }
 
-/// The prefixes of one shard's clients.
+/// The key prefixes that one shard's clients track in BCAST mode.
 #[derive(Debug, Default)]
 pub(crate) struct Prefixes {
     by_name: BTreeMap<Bytes, Prefix>,
     requests: BTreeMap<u64, PrefixRequest>,
+    /// The ids of the requests that their shard has not confirmed yet.
     unconfirmed: BTreeSet<u64>,
     /// The CLIENT TRACKING commands that wait until no request is unconfirmed.
     waiting_replies: Vec<ReplyTo>,
+    /// The earliest time at which an unreachable node causes another invalidation of all keys.
     next_flush_at: Moment,
 }
 
@@ -70,7 +74,7 @@ impl Prefixes {
             let clients = &mut self.by_name.entry(prefix.clone()).or_default().clients;
             let is_late = !clients.is_empty();
             clients.insert(to.connection_id);
-            self.send_missing(io, &prefix, &shards, is_late);
+            self.send_missing_requests(io, &prefix, &shards, is_late);
         }
         self.waiting_replies.push(to);
         self.reply_if_confirmed(io);
@@ -110,7 +114,7 @@ impl Prefixes {
         }
         let shards = io.reachable_shards();
         for prefix in self.by_name.keys().cloned().collect::<Vec<_>>() {
-            self.send_missing(io, &prefix, &shards, true);
+            self.send_missing_requests(io, &prefix, &shards, true);
         }
         let members = &io.env.context.members;
         let may_lead =
@@ -124,7 +128,8 @@ impl Prefixes {
         }
     }
 
-    fn send_missing(
+    /// Sends a request for `prefix` to each of `shards` that has none.
+    fn send_missing_requests(
         &mut self,
         io: &mut MessagingIo<'_>,
         prefix: &Bytes,
@@ -143,7 +148,8 @@ impl Prefixes {
         }
     }
 
-    /// Handles a confirmation, a changed key, a flush or a loss.
+    /// Handles a shard's answer for a prefix: its confirmation, a changed key, a flushed database,
+    /// or the loss of the request.
     pub(crate) fn on_answer(
         &mut self,
         io: &mut MessagingIo<'_>,

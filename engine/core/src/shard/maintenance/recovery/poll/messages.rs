@@ -31,9 +31,11 @@ pub(super) fn query_number_at(moment: Moment) -> u32 {
 pub(super) enum PollMessage {
     /// Requests the receiver's replica status. Answered only if its member list has this digest.
     StatusQuery(u32),
+    /// The answer to a `StatusQuery`.
     Status(ReplicaStatus),
     /// To the leader: confirm once the sender's inactive replica is no longer needed.
     DurableQuery,
+    /// The answer to a `DurableQuery`: the leader has the slot on disk.
     Durable,
 }
 

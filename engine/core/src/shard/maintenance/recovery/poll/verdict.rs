@@ -12,11 +12,13 @@ pub(super) struct ReplicaStatus {
     pub(super) role: Role,
 }
 
-/// The role of that replica, in ascending order of preference.
+/// The role of a node's replica in a recovery poll, in ascending order of preference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) enum Role {
+    /// The node holds nothing of the slot.
     #[default]
     Absent,
+    /// The node keeps the slot's data, but is not in its group.
     Inactive,
     Follower,
     Leader,
