@@ -247,6 +247,9 @@ stage_applications() { python3 -m tests.compat.applications; }
 stage messaging full nodes "suites and examples of job queues, Pub/Sub and client-side caching"
 stage_messaging() { python3 -m tests.compat.messaging; }
 
+stage database-zero full nodes "applications that are written for a single Redis, in database 0"
+stage_database_zero() { python3 -m tests.compat.database_zero; }
+
 stage crowds full nodes "thousands of idle and slow clients"
 stage_crowds() { python3 -m tests.load.crowds; }
 

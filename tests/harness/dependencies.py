@@ -47,6 +47,34 @@ MESSAGING = Environment(
 )
 # SAQ does not accept redis-py 8, and does not declare typing-extensions.
 SAQ = Environment("saq", python=("saq[redis]==0.26.4", "typing-extensions"), node=())
+_DATABASE_ZERO_SUITES = ("dramatiq==2.2.1", "walrus==0.9.8")
+DATABASE_ZERO = Environment(
+    "database-zero",
+    python=(
+        *_DATABASE_ZERO_SUITES,
+        *("apscheduler==3.11.4", "celery==5.7.0", "celery-redbeat==2.4.2", "django==5.2.20"),
+        *("django-cacheops==7.2", "flask-limiter==4.1.1", "langchain-community==0.4.2"),
+        *("limits==5.8.0", "litellm==1.114.2", "litestar==2.25.0", "openai-agents==0.28.0"),
+        *("pottery==3.0.1", "redis==8.1.0", "requests-cache==1.4.0", "valkey-glide==2.6.2"),
+        *("pytest==9.2.0", "pytest-timeout"),
+    ),
+    node=(
+        *("@fastify/rate-limit@11.3.0", "fastify@5.12.10", "ioredis@6.2.0", "redis@4.7.1"),
+        *("connect-redis@7.1.1", "express@5.3.0", "express-session@1.19.0"),
+    ),
+    sources=_DATABASE_ZERO_SUITES,
+)
+# arq does not accept redis-py 6, and its suite needs the `event_loop` fixture of pytest-asyncio 0.
+ARQ = Environment(
+    "arq",
+    python=(
+        *("arq[watch]==0.28.0", "redis==5.3.1", "pytest==8.4.2", "pytest-asyncio==0.23.6"),
+        *("dirty-equals", "msgpack", "pydantic", "pytest-mock", "pytest-timeout", "pytz"),
+        "tzdata",
+    ),
+    node=(),
+    sources=("arq==0.28.0",),
+)
 CONTAINERS = Environment(
     "containers",
     python=("check-jsonschema==0.39.0", "kubernetes-validate==1.37.0", "pyyaml==6.0.5"),
@@ -56,6 +84,6 @@ REDIS = DebianSource("redis", "7.0.15")
 CARGO_DEB = CargoTool("cargo-deb", "3.8.0")
 
 ALL: tuple[Dependency, ...] = (
-    *(APPLICATIONS, CACHE_LIBRARIES, MESSAGING, SAQ, CONTAINERS),
+    *(APPLICATIONS, CACHE_LIBRARIES, MESSAGING, SAQ, DATABASE_ZERO, ARQ, CONTAINERS),
     *(REDIS, CARGO_DEB),
 )

@@ -8,7 +8,7 @@ const Redis = require("ioredis");
 const { RateLimiterRedis, RateLimiterRedisNonAtomic } = require("rate-limiter-flexible");
 const { createClient } = require("redis");
 
-const url = `redis://127.0.0.1:${process.argv[2]}/1`;
+const url = `redis://127.0.0.1:${process.argv[2]}`;
 const WINDOW_MS = 600_000;
 
 async function admitted(limiter, key, tries) {

@@ -12,11 +12,12 @@ use Illuminate\Cache;
 
 $redis = new Redis();
 $redis->connect('127.0.0.1', $port);
-$server = ['host' => '127.0.0.1', 'port' => $port, 'database' => 1];
+$redis->select(1);
+$server = ['host' => '127.0.0.1', 'port' => $port, 'database' => 0];
 $manager = new Illuminate\Redis\RedisManager(null, 'phpredis', ['default' => $server]);
 $cache = new Cache\Repository(new Cache\RedisStore($manager, $name));
 expect('add', [true, false, 'a'], [$cache->add('k', 'a', 600), $cache->add('k', 'b', 600), $cache->get('k')]);
-expect('database 0', [0], [$redis->exists("$name:k")]);
+expect('database 1', [0], [$redis->exists("$name:k")]);
 
 $tagged = fn (string $tag) => (new Cache\Repository(new Cache\RedisStore($manager, $name)))->tags([$tag]);
 expect('tags', [true, true], [$tagged('a')->put('t', 'a', 600), $tagged('b')->forever('t', 'b')]);

@@ -9,7 +9,7 @@ const { RedisStore } = require("rate-limit-redis");
 
 const Redlock = require("redlock");
 
-const url = `redis://127.0.0.1:${process.argv[2]}/1`;
+const url = `redis://127.0.0.1:${process.argv[2]}`;
 const name = require("node:crypto").randomUUID();
 
 async function redlock(client) {

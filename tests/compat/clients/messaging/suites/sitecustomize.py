@@ -13,6 +13,7 @@ import redis.asyncio.connection
 import redis.connection
 
 DATABASE = int(os.environ["APPLICATIONS_DATABASE"])
+WALRUS_DATABASE = 15
 
 plain_getaddrinfo = socket.getaddrinfo
 
@@ -24,8 +25,8 @@ def getaddrinfo(host: str, *arguments: Any, **options: Any) -> Any:
 
 
 def direct_database(connection: Any, database: int) -> None:
-    # RQ's suite starts at database 4, and one of its tests also needs the next. The others use 0.
-    connection.directed_db = DATABASE + database % 4
+    # RQ's suite starts at database 4, and one of its tests also needs the next. Most others use 0.
+    connection.directed_db = DATABASE + (0 if database == WALRUS_DATABASE else database % 4)
 
 
 socket.getaddrinfo = getaddrinfo
