@@ -136,13 +136,9 @@ impl Coordinator {
                 Ok(executed) => replies.extend(positions.into_iter().zip(executed)),
                 Err(reply) => return reply,
             }
-            for (position, mut task) in info {
-                while let Some(requests) = io.next_requests_of(&mut task).await {
-                    let parts: Vec<u32> = requests.iter().map(|it| it.task_part_id).collect();
-                    let answers = io.send_all(requests).await;
-                    parts.into_iter().zip(answers).for_each(|(part, it)| task.on_answer(part, &it));
-                }
-                replies.insert(position, task.take_reply(self.resp3));
+            for (position, task) in info {
+                let reply = run_task(&io, task, self.resp3, None).await;
+                replies.insert(position, reply.unwrap_or_default());
             }
             write_reply(self.resp3, |reply| {
                 reply.array(replies.len());
@@ -155,12 +151,8 @@ impl Coordinator {
 
     /// The reply of each command, or the reply to an EXEC that has executed none.
     async fn execute_queue(&self, io: &Io, program: &Program<'_>) -> Result<Vec<Vec<u8>>, Vec<u8>> {
-        let watched_slots = program.watched.iter().map(|key| Some(key.slot()));
-        let with_keys = program.commands.iter().filter(|it| !is_publish(it));
-        let mut slots = with_keys.map(|it| only_slot(it)).chain(watched_slots);
-        if let Some(Some(slot)) = slots.next()
-            && slots.all(|other| other == Some(slot))
-        {
+        let with_keys = program.commands.iter().copied().filter(|it| !is_publish(it));
+        if let Some(slot) = shared_slot(with_keys, program.watched) {
             let request =
                 unit_request(slot, program.watched.iter(), program.commands.iter().copied());
             let answer = io.send(Step::try_in_slot(&request, self.resp3)).await;
@@ -282,6 +274,25 @@ impl Coordinator {
     }
 }
 
+/// Runs a task to its reply. Its requests are steps of an attempt if one is given, and only then
+/// can it fail.
+async fn run_task(
+    io: &Io,
+    mut task: Task,
+    resp3: bool,
+    mut steps: Option<(&mut Attempt<'_>, RunMode, ReplyFormat)>,
+) -> Result<Vec<u8>, Failure> {
+    while let Some(requests) = io.next_requests_of(&mut task).await {
+        let parts: Vec<u32> = requests.iter().map(|request| request.task_part_id).collect();
+        let answers = match &mut steps {
+            Some((attempt, mode, format)) => attempt.run(requests, *mode, *format).await?,
+            None => io.send_all(requests).await,
+        };
+        parts.into_iter().zip(answers).for_each(|(part, it)| task.on_answer(part, &it));
+    }
+    Ok(task.take_reply(resp3))
+}
+
 fn is_publish(queued: &QueuedCommand) -> bool {
     queued.command.flags.contains(Flags::PUBSUB)
 }
@@ -293,6 +304,15 @@ pub(crate) fn only_slot(queued: &QueuedCommand) -> Option<Slot> {
         command.cross_slot() != Some(CrossSlotPlan::Sort)
             || !with_args(queued, |it| cross_slot::has_pattern_in_other_slot(command, it, database))
     })
+}
+
+/// The one slot of all these commands and watched keys; `None` if they have none, or several.
+pub(crate) fn shared_slot<'a>(
+    commands: impl Iterator<Item = &'a QueuedCommand>,
+    watched: &[WatchedKey],
+) -> Option<Slot> {
+    let mut slots = commands.map(only_slot).chain(watched.iter().map(|key| Some(key.slot())));
+    slots.next()?.filter(|slot| slots.all(|other| other == Some(*slot)))
 }
 
 /// Whether a command runs in one slot, and is no script.

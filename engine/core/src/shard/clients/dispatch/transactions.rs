@@ -16,7 +16,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::task::{
     Coordinator, PerSlot, QueueIndexAndReply, QueuedCommand, Task, WatchedKey, is_simple,
-    only_slot, with_args,
+    only_slot, shared_slot, with_args,
 };
 use crate::shard::transport::ConnectionId;
 use crate::stats::transactions::increment;
@@ -56,17 +56,22 @@ pub(crate) fn exec_needs_coordinator(
             && with_args(script, |args| localities.of(&context.hasher, args.get(1)))
                 != Locality::DeclaredKeysOnly
     };
-    let mut slots: Vec<_> = watched.iter().map(|key| Some(key.slot())).collect();
-    for queued in queue.iter().filter(|queued| queued.precomputed_reply.is_empty()) {
-        let slot = only_slot(queued);
-        match queued.command.place {
-            Place::Session(_) | Place::Container(_) | Place::Texts(_) => {}
-            Place::Script(_) if slot.is_none() || may_leave_slot(queued) => return true,
-            _ if slot.is_none() && queued.command.cross_slot().is_some() => return true,
-            _ => slots.push(slot),
-        }
+    let mut with_keys = queue.iter().filter(|queued| {
+        queued.precomputed_reply.is_empty()
+            && !matches!(
+                queued.command.place,
+                Place::Session(_) | Place::Container(_) | Place::Texts(_)
+            )
+    });
+    let always_needs_coordinator = |queued: &QueuedCommand| match queued.command.place {
+        Place::Script(_) => only_slot(queued).is_none() || may_leave_slot(queued),
+        _ => queued.command.cross_slot().is_some() && only_slot(queued).is_none(),
+    };
+    if with_keys.clone().any(always_needs_coordinator) {
+        return true;
     }
-    let has_several_slots = slots.iter().any(|slot| slot.is_none() || *slot != slots[0]);
+    let has_several_slots = shared_slot(with_keys.clone(), watched).is_none()
+        && (with_keys.next().is_some() || !watched.is_empty());
     has_several_slots && (!watched.is_empty() || context.settings.atomicity != Atomicity::Watch)
 }
 

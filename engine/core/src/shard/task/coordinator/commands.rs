@@ -22,7 +22,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::attempt::{Attempt, Failure};
 use super::executed::Executed;
-use super::{Coordinator, error_reply, write_reply};
+use super::{Coordinator, error_reply, run_task, write_reply};
 use crate::shard::task::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::task::step::{ReplyFormat, RunMode};
 use crate::shard::task::{CrossSlot, Split, Sweep, Task};
@@ -104,9 +104,11 @@ impl Call<'_, '_> {
     pub(super) async fn run(&mut self) -> Outcome {
         let Self { coordinator, command, args, database, .. } = *self;
         let mut slots = command.keys(&args).map(|index| database.home(args.get(index)));
+        let has_pattern_in_other_slot =
+            cross_slot::has_pattern_in_other_slot(command, &args, database);
         if let Some(slot) = slots.next()
             && slots.all(|other| other == slot)
-            && !cross_slot::has_pattern_in_other_slot(command, &args, database)
+            && !has_pattern_in_other_slot
         {
             let words: Vec<&[u8]> = args.iter().collect();
             let request = self.request(slot, RequestKind::Command, encode_command(&words));
@@ -125,9 +127,7 @@ impl Call<'_, '_> {
             (_, Some(CrossSlotPlan::SetIfNoneExist)) => self.set_if_none_exist().await,
             (_, Some(CrossSlotPlan::ReadStreams)) => self.read_streams().await,
             (_, Some(CrossSlotPlan::Bitop)) => self.bitop().await,
-            _ if cross_slot::has_pattern_in_other_slot(command, &args, database) => {
-                self.sort().await
-            }
+            _ if has_pattern_in_other_slot => self.sort().await,
             _ => {
                 let Some(how) = CrossSlotStrategy::of(command) else {
                     return Ok(error_reply(CROSS_SLOT_ERROR));
@@ -140,13 +140,8 @@ impl Call<'_, '_> {
     async fn run_task(&mut self, task: Task) -> Outcome {
         let is_scan = matches!(task, Task::Sweep(_)) && !task.writes();
         let mode = if is_scan { RunMode::Unlocked } else { RunMode::Keep };
-        let (io, format, mut task) = (self.attempt.io, self.format, task);
-        while let Some(requests) = io.next_requests_of(&mut task).await {
-            let parts: Vec<u32> = requests.iter().map(|request| request.task_part_id).collect();
-            let answers = self.attempt.run(requests, mode, format).await?;
-            parts.into_iter().zip(answers).for_each(|(part, it)| task.on_answer(part, &it));
-        }
-        Ok(task.take_reply(format.resp3))
+        let Self { format, .. } = *self;
+        run_task(self.attempt.io, task, format.resp3, Some((self.attempt, mode, format))).await
     }
 
     /// Runs `command` with the arguments of this call.
