@@ -196,7 +196,7 @@ fn a_script_that_exceeds_a_limit_names_it_and_changes_nothing() {
         ("return ('x'):rep(2^29)", "-LIMIT Script aborted: it needs more than 64 MiB"),
         (
             "local v = ('x'):rep(2^23) for i = 1, 9 do redis.pcall('set', '{a}' .. i, v) end",
-            "-LIMIT a transaction across slots may write at most 64 MiB",
+            "-LIMIT a script across slots may write at most 64 MiB",
         ),
         (
             "redis.call('setrange', 'c', 17 * 2^20, 'x') redis.pcall('rename', 'c', 'd')",
@@ -234,7 +234,6 @@ fn a_script_that_holds_locks_for_a_minute_is_aborted_and_changes_nothing() {
 #[test]
 fn a_multi_that_exceeds_a_limit_names_it_and_changes_nothing() {
     for (lines, limit) in [
-        ("COPY c {c}1\nCOPY c {c}2\nCOPY c {c}3\nCOPY c {c}4", "may write at most 64 MiB"),
         ("RENAME c d", "More than 250000 elements or 16 MiB"),
         ("BITOP NOT d c", "More than 250000 elements or 16 MiB"),
     ] {
@@ -247,4 +246,39 @@ fn a_multi_that_exceeds_a_limit_names_it_and_changes_nothing() {
         );
         assert_eq!(node.run("KEYS *\nINCR a\nINCR b"), "*1 $1 c :1 :1", "{lines}");
     }
+}
+
+/// The slot of `c` is prepared beside that of `b`, and decides beside that of `a`.
+#[test]
+fn a_multi_may_write_more_to_a_slot_than_fits_in_a_value() {
+    for other in ["a", "b"] {
+        let mut node = Node::new(None);
+        node.run("SETRANGE c 34000000 x");
+        let lines = format!("MULTI\nCOPY c {{c}}1\nCOPY c {{c}}2\nMSETNX {other} 1 e 1\nEXEC");
+        let replies = node.run(&lines);
+        assert!(replies.ends_with("*3 :1 :1 :1"), "{replies}");
+        assert_eq!(node.run("GETRANGE {c}2 34000000 -1\nDBSIZE"), "$1 x :5");
+    }
+}
+
+#[test]
+fn a_multi_may_copy_a_collection_that_is_longer_than_a_change() {
+    let mut node = Node::new(None);
+    let push = "EVAL \"return redis.call('rpush', KEYS[1], ('x'):rep(2^24))\" 1 c";
+    (1..=6).for_each(|length| assert_eq!(node.run(push), format!(":{length}")));
+    let replies = node.run("MULTI\nCOPY c {c}1\nMSETNX a 1 b 1\nEXEC\nLLEN {c}1");
+    assert!(replies.ends_with("*2 :1 :1 :6"), "{replies}");
+}
+
+#[test]
+fn only_a_script_is_limited_to_128_mib_of_uncommitted_writes_by_a_small_memory_limit() {
+    let mut node = Node::new(None);
+    assert_eq!(node.run("CONFIG SET maxmemory 100000000"), "+OK");
+    let script = "for _, key in ipairs(KEYS) do redis.call('setrange', key, 45e6, 'x') end";
+    let replies = node.run(&format!("EVAL \"{script}\" 3 a b c\nDBSIZE"));
+    assert!(replies.contains("uncommitted writes") && replies.ends_with(" :0"), "{replies}");
+    node.wait(100);
+    let writes = ["a", "b", "c"].map(|key| format!("SETRANGE {key} 45000000 x")).join("\n");
+    let replies = node.run(&format!("MULTI\nMSETNX d 1 e 1\n{writes}\nEXEC\nDBSIZE"));
+    assert!(replies.ends_with(":45000001 :5"), "{replies}");
 }

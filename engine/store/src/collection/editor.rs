@@ -17,9 +17,10 @@ use crate::hash::KeyHasher;
 pub struct Editor<'a> {
     collection: &'a mut OwnedCollection,
     hasher: &'a KeyHasher,
-    /// Receives the operations, if they are needed. Recording stops once they exceed a change's
-    /// limit.
+    /// Receives the operations, if they are needed. Recording stops once they exceed
+    /// `recorded_bytes_max`.
     recorded_operations: Option<&'a mut Vec<u8>>,
+    recorded_bytes_max: usize,
     /// Receives the inverse operations, if the edits may have to be undone.
     undo_log: Option<&'a mut InverseOperations>,
     has_changed: bool,
@@ -32,7 +33,19 @@ impl<'a> Editor<'a> {
         hasher: &'a KeyHasher,
         recorded_operations: Option<&'a mut Vec<u8>>,
     ) -> Self {
-        Self { collection, hasher, recorded_operations, undo_log: None, has_changed: false }
+        Self {
+            collection,
+            hasher,
+            recorded_operations,
+            recorded_bytes_max: CHANGE_BYTES_MAX,
+            undo_log: None,
+            has_changed: false,
+        }
+    }
+
+    /// Records up to another limit than that of a replicated change.
+    pub(crate) fn with_recorded_bytes_max(self, recorded_bytes_max: usize) -> Self {
+        Self { recorded_bytes_max, ..self }
     }
 
     /// Also records the inverse of each operation.
@@ -151,7 +164,7 @@ impl<'a> Editor<'a> {
         }
         if let Some(to) = &mut self.recorded_operations {
             for removed in stream.range(indices.clone()) {
-                if to.len() > CHANGE_BYTES_MAX {
+                if to.len() > self.recorded_bytes_max {
                     break;
                 }
                 Operation::Remove(removed.name).write(to);
@@ -237,11 +250,11 @@ impl<'a> Editor<'a> {
     }
 
     /// Marks the collection as changed, and appends the operation for replication, unless the
-    /// buffer already exceeds `CHANGE_BYTES_MAX`. Does not apply it.
+    /// buffer already exceeds its limit. Does not apply it.
     fn record(&mut self, operation: Operation<'_>) {
         self.has_changed = true;
         if let Some(to) =
-            self.recorded_operations.as_mut().filter(|to| to.len() <= CHANGE_BYTES_MAX)
+            self.recorded_operations.as_mut().filter(|to| to.len() <= self.recorded_bytes_max)
         {
             operation.write(to);
         }

@@ -14,6 +14,9 @@ use crate::{Entry, Tables};
 /// For values of at least this size, only the modified bytes are replicated.
 const PATCHABLE_VALUE_BYTES_MIN: usize = 256;
 
+/// The limit for a tentative change, which is never sent as a whole. A record's lengths have 32 bits.
+const TENTATIVE_CHANGE_BYTES_MAX: usize = u32::MAX as usize - CHANGE_BYTES_MAX;
+
 /// The capacity that the operations buffer keeps between commands.
 const OPERATIONS_CAPACITY_KEPT_BYTES: usize = 64 << 10;
 
@@ -25,13 +28,15 @@ pub struct Changes {
     pub records: Vec<u8>,
     /// The key hash and byte range of each record. A [`Record::Clear`] has the hash 0.
     pub spans: Vec<(u64, Range<usize>)>,
-    /// The records exceeded [`CHANGE_BYTES_MAX`] and were discarded.
+    /// The records exceeded their limit, usually [`CHANGE_BYTES_MAX`], and were discarded.
     pub too_long: bool,
     /// One of the records is a [`Record::Rename`], for which the spans do not suffice.
     pub has_rename: bool,
     /// Some member cannot read a [`Record::Rename`], so none is written. A setting: it outlasts
     /// [`Self::clear`].
     pub avoids_renames: bool,
+    /// The records are only kept for later, so they may have nearly 4 GiB. A setting too.
+    pub is_tentative: bool,
     /// The keyspace events, which outlast [`Self::clear`]: an execution has them without a change
     /// too.
     pub events: super::Events,
@@ -40,7 +45,13 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Appends a record and its span. If the records then exceed `CHANGE_BYTES_MAX`, discards them
+    /// The limit for the records.
+    #[inline]
+    pub(super) fn bytes_max(&self) -> usize {
+        if self.is_tentative { TENTATIVE_CHANGE_BYTES_MAX } else { CHANGE_BYTES_MAX }
+    }
+
+    /// Appends a record and its span. If the records then exceed their limit, discards them
     /// all and sets `too_long`, after which it does nothing.
     pub(super) fn push(&mut self, database: Database, hash: u64, record: &Record<'_>) {
         if self.too_long {
@@ -49,9 +60,10 @@ impl Changes {
         let start = self.records.len();
         record.write_in(database, &mut self.records);
         self.spans.push((hash, start..self.records.len()));
-        if self.records.len() > CHANGE_BYTES_MAX {
-            let (avoids_renames, events) = (self.avoids_renames, std::mem::take(&mut self.events));
-            *self = Self { too_long: true, avoids_renames, events, ..Self::default() };
+        if self.records.len() > CHANGE_BYTES_MAX && self.records.len() > self.bytes_max() {
+            (self.records, self.spans) = Default::default();
+            (self.too_long, self.has_rename) = (true, false);
+            self.collection_operations = Vec::new();
         }
     }
 

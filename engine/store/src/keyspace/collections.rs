@@ -73,12 +73,14 @@ impl Keyspace<'_> {
             .selected
             .take_collection(key.hash, key.bytes)
             .ok_or(CollectionError::WrongType)?;
+        let bytes_max = self.changes.as_ref().map_or(CHANGE_BYTES_MAX, |it| it.bytes_max());
         let operations = self.changes.as_mut().map(|changes| &mut changes.collection_operations);
         let was_small = !collection.read().is_large();
         let inverse = step.and_then(|step| self.undo.as_mut()?.inverse_operations_mut(step));
         let inverse_bytes = inverse.as_ref().map_or(0, |inverse| inverse.bytes());
-        let mut editor =
-            Editor::new(&mut collection, &self.hasher, operations).with_undo_log(inverse);
+        let mut editor = Editor::new(&mut collection, &self.hasher, operations)
+            .with_recorded_bytes_max(bytes_max)
+            .with_undo_log(inverse);
         let result = edit(&mut editor);
         let has_changed = editor.has_changed();
         if let Some(step) = step {
@@ -164,7 +166,7 @@ impl Keyspace<'_> {
         if let Some(changes) = self.changes.as_mut().filter(|changes| !changes.too_long) {
             collection.read().encode_as_operations(
                 0,
-                CHANGE_BYTES_MAX + 1,
+                changes.bytes_max() + 1,
                 &mut changes.collection_operations,
             );
         }

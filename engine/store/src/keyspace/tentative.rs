@@ -4,6 +4,7 @@
 use piccolo_schema::time::UnixMillis;
 
 use super::{Key, KeyEvent, Keyspace};
+use crate::LONG_VALUE_BYTES_MIN;
 use crate::entry::Entry;
 use crate::record::{self, Alter, NotARecord, Patch, Record, Rename};
 
@@ -46,7 +47,12 @@ impl Keyspace<'_> {
         let Some(changes) = &mut self.changes else {
             return TentativeChange { records: None, events: Vec::new() };
         };
-        let records = (!changes.too_long).then(|| changes.records.clone());
+        // A short change leaves its buffer for the next one.
+        let is_long = changes.records.capacity() >= LONG_VALUE_BYTES_MIN;
+        let mut records =
+            if is_long { std::mem::take(&mut changes.records) } else { changes.records.clone() };
+        records.shrink_to_fit();
+        let records = Some(records).filter(|_| !changes.too_long);
         changes.clear();
         TentativeChange { records, events: changes.events.take().0 }
     }

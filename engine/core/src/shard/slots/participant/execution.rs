@@ -8,7 +8,7 @@ use piccolo_command::footprint::Footprint;
 use piccolo_command::run::{Execution, any_command, may_change_database};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
-use piccolo_schema::limits::{BODY_BYTES_MAX, VALUE_BYTES_MAX};
+use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_store::keyspace::{Changes, Keyspace, Lookups, TentativeChange};
 use piccolo_store::{KeyHasher, Tables};
@@ -27,14 +27,19 @@ use crate::shard::task::step::{
     WROTE_PREFIX,
 };
 
-/// The most bytes of an attempt's records in one slot: an intent is one value.
-const RECORD_BYTES_MAX: usize = VALUE_BYTES_MAX - size_of::<u16>();
-const TOO_MANY_WRITES_ERROR: &[u8] = b"-LIMIT a transaction across slots may write at most 64 MiB \
-    to each slot. Nothing was changed.\r\n";
-/// The most bytes of all attempts' records in one shard. A lower memory limit lowers it.
+/// The most bytes of an attempt's records in one slot, after a call of a script.
+const SCRIPT_RECORD_BYTES_MAX: usize = 64 << 20;
+const SCRIPT_WRITES_ERROR: &[u8] = b"-LIMIT a script across slots may write at most 64 MiB to \
+    each slot. Nothing was changed.\r\n";
+const STEP_WRITES_ERROR: &[u8] = b"-LIMIT a transaction across slots may write at most 3.9 GiB \
+    to a slot at once. Nothing was changed.\r\n";
+/// The most bytes of all attempts' records in one shard, after a call of a script. A lower memory
+/// limit lowers it. For other commands, a higher memory limit raises it.
 const SHARD_RECORD_BYTES_MAX: usize = 512 << 20;
-const SHARD_FULL_ERROR: &[u8] = b"-LIMIT transactions across slots may have at most 512 MiB of \
-    uncommitted writes in each shard, and fewer with a small maxmemory. Nothing was changed.\r\n";
+const SHARD_FULL_FOR_SCRIPT_ERROR: &[u8] = b"-LIMIT scripts across slots may have at most 512 MiB \
+    of uncommitted writes in each shard, and fewer with a small maxmemory. Nothing was changed.\r\n";
+const SHARD_FULL_ERROR: &[u8] = b"-LIMIT the uncommitted writes of transactions across slots \
+    exceed both maxmemory and 512 MiB. Nothing was changed.\r\n";
 
 /// This many conflicts over one key within a second are logged.
 const HOT_KEY_CONFLICTS: usize = 100;
@@ -138,7 +143,9 @@ impl Slots {
         }
         let mut reply = Vec::new();
         self.scripts.allow_restart();
+        self.scratch.changes.is_tentative = true;
         let change = self.run_tentatively(env, slot_index, database, (run, &footprint), &mut reply);
+        self.scratch.changes.is_tentative = false;
         self.held_requests.budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
         self.held_requests.budget.spend(reply.len());
         // Only the coordinator can publish after the commit, so it runs such a script too.
@@ -152,7 +159,7 @@ impl Slots {
             Some(_) if must_restart => return [READ_PREFIX, NEEDS_OTHER_SLOTS].concat(),
             Some(_) if is_aborted => return reply,
             Some(change) if mode == RunMode::Keep => {
-                self.keep(&env.context, slot_index, id, change)
+                self.keep(&env.context.memory, slot_index, run, change)
             }
             Some(_) => Ok(READ_PREFIX),
         };
@@ -162,27 +169,28 @@ impl Slots {
     /// Adds a change to an attempt's writes. Returns the prefix of the answer, or a whole error.
     fn keep(
         &mut self,
-        context: &Context,
+        memory: &MemoryLimit,
         slot_index: usize,
-        id: AttemptId,
+        &Run { id, commands, .. }: &Run<'_>,
         change: TentativeChange,
     ) -> Result<&'static [u8], &'static [u8]> {
-        let records = change.records.ok_or(TOO_MANY_WRITES_ERROR)?;
-        let bytes_max = match context.memory.node_bytes_max {
-            0 => SHARD_RECORD_BYTES_MAX,
-            limit => limit.clamp(2 * RECORD_BYTES_MAX, SHARD_RECORD_BYTES_MAX),
-        };
-        if self.participants.record_bytes + records.len() > bytes_max {
-            return Err(SHARD_FULL_ERROR);
+        let records = change.records.ok_or(STEP_WRITES_ERROR)?;
+        let (bytes, is_script) = (records.len(), commands.format.is_for_script);
+        if bytes > 0 {
+            check_shard_limit(memory, self.participants.record_bytes, bytes, is_script)?;
         }
-        self.participants.record_bytes += records.len();
+        self.participants.record_bytes += bytes;
         let holder = self.locks_mut(slot_index).holder(id).ok_or(LOST)?;
-        if holder.writes.records.len() + records.len() > RECORD_BYTES_MAX {
-            return Err(TOO_MANY_WRITES_ERROR);
+        if is_script && bytes > 0 && holder.writes.records.len() + bytes > SCRIPT_RECORD_BYTES_MAX {
+            return Err(SCRIPT_WRITES_ERROR);
         }
         holder.events.get_or_insert_default().extend(change.events);
-        holder.writes.records.extend_from_slice(&records);
-        Ok(if records.is_empty() { READ_PREFIX } else { WROTE_PREFIX })
+        if holder.writes.records.is_empty() {
+            holder.writes.records = records;
+        } else {
+            holder.writes.records.extend(records);
+        }
+        Ok(if bytes == 0 { READ_PREFIX } else { WROTE_PREFIX })
     }
 
     /// Runs commands after the attempt's earlier writes, and leaves the slot's tables as they were.
@@ -241,6 +249,24 @@ impl Slots {
             writes.on_copied(database, key);
         }
         change.ok()
+    }
+}
+
+/// Checks that a shard with `kept_bytes` of records may keep `bytes` more. As for a MULTI in one
+/// slot, only the memory before a command counts, unless a script has called it.
+fn check_shard_limit(
+    memory: &MemoryLimit,
+    kept_bytes: usize,
+    bytes: usize,
+    is_script: bool,
+) -> Result<(), &'static [u8]> {
+    let script_limit = memory.limit().clamp(2 * SCRIPT_RECORD_BYTES_MAX, SHARD_RECORD_BYTES_MAX);
+    if is_script && kept_bytes + bytes > script_limit {
+        Err(SHARD_FULL_FOR_SCRIPT_ERROR)
+    } else if kept_bytes > memory.limit().max(SHARD_RECORD_BYTES_MAX) {
+        Err(SHARD_FULL_ERROR)
+    } else {
+        Ok(())
     }
 }
 

@@ -4,15 +4,20 @@
 //! | key | value |
 //! |---|---|
 //! | `intent:` and the attempt's id | the decision slot, then the records |
+//! | the same, and a big-endian `u32` from 1 | the next chunk, if an intent is too long for a value |
 //! | `decision:` and the attempt's id | the prepared slots |
 //!
 //! A slot number has two bytes, and is little-endian.
 
+use std::collections::BTreeMap;
+
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
+use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::Moment;
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{Entry, KeyHasher, Tables, record};
+use smallvec::SmallVec;
 
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
@@ -23,52 +28,91 @@ use crate::shard::task::step::AttemptId;
 const INTENT_PREFIX: &[u8] = b"intent:";
 const DECISION_PREFIX: &[u8] = b"decision:";
 
+/// Small in unit tests, so that all their intents have several chunks.
+const INTENT_CHUNK_BYTES_MAX: usize = if cfg!(test) { 16 } else { VALUE_BYTES_MAX };
+
 pub(super) fn encode_intent(decision_slot: Slot, records: &[u8]) -> Vec<u8> {
     [&decision_slot.number().to_le_bytes(), records].concat()
 }
 
 pub(super) fn put_intent(keyspace: &mut Keyspace<'_>, id: AttemptId, intent: &[u8]) {
-    set(keyspace, INTENT_PREFIX, id, Some(intent));
+    in_system_database(keyspace, |keyspace| {
+        for (number, chunk) in (0..).zip(intent.chunks(INTENT_CHUNK_BYTES_MAX)) {
+            keyspace.put(keyspace.key(&key_of(INTENT_PREFIX, id, number)), chunk, None);
+        }
+    });
 }
 
 pub(super) fn remove_intent(keyspace: &mut Keyspace<'_>, id: AttemptId) {
-    set(keyspace, INTENT_PREFIX, id, None);
+    in_system_database(keyspace, |keyspace| {
+        let mut number = 0;
+        while keyspace.remove(keyspace.key(&key_of(INTENT_PREFIX, id, number))) {
+            number += 1;
+        }
+    });
 }
 
 pub(super) fn put_decision(keyspace: &mut Keyspace<'_>, id: AttemptId, prepared: &[Slot]) {
     let value: Vec<u8> = prepared.iter().flat_map(|slot| slot.number().to_le_bytes()).collect();
-    set(keyspace, DECISION_PREFIX, id, Some(&value));
+    let key = key_of(DECISION_PREFIX, id, 0);
+    in_system_database(keyspace, |keyspace| keyspace.put(keyspace.key(&key), &value, None));
 }
 
 pub(super) fn remove_decision(keyspace: &mut Keyspace<'_>, id: AttemptId) {
-    set(keyspace, DECISION_PREFIX, id, None);
+    let key = key_of(DECISION_PREFIX, id, 0);
+    in_system_database(keyspace, |keyspace| _ = keyspace.remove(keyspace.key(&key)));
 }
 
-fn set(keyspace: &mut Keyspace<'_>, prefix: &[u8], id: AttemptId, value: Option<&[u8]>) {
-    let (name, selected) = ([prefix, &id.0].concat(), keyspace.database());
+fn key_of(prefix: &[u8], id: AttemptId, chunk_number: u32) -> SmallVec<[u8; 64]> {
+    let mut key = SmallVec::from_slice(prefix);
+    key.extend_from_slice(&id.0);
+    if chunk_number > 0 {
+        key.extend_from_slice(&chunk_number.to_be_bytes());
+    }
+    key
+}
+
+fn in_system_database(keyspace: &mut Keyspace<'_>, change: impl FnOnce(&mut Keyspace<'_>)) {
+    let selected = keyspace.database();
     keyspace.set_reading(false);
     keyspace.select(Database::SYSTEM);
-    match value {
-        Some(value) => keyspace.put(keyspace.key(&name), value, None),
-        None => _ = keyspace.remove(keyspace.key(&name)),
-    }
+    change(keyspace);
     keyspace.select(selected);
 }
 
-/// Adds an entry to `locks` if it is an intent or a decision.
-fn load(locks: &mut Locks, Entry { key, value, .. }: Entry<'_>, context: &Context) -> Option<()> {
-    let id_after = |prefix| Some(AttemptId(key.strip_prefix(prefix)?.try_into().ok()?));
+/// The locks of a slot's intents, and its decisions.
+fn load(tables: &Tables, context: &Context) -> Locks {
+    let (mut locks, mut entries) = (Locks::default(), BTreeMap::new());
+    for_each_system_entry(tables, &context.hasher, |Entry { key, value, .. }| {
+        if is_intent_or_decision(key) {
+            entries.insert(key.to_vec(), value.to_vec());
+        }
+    });
+    for (key, value) in entries {
+        load_entry(&mut locks, &key, &value, context);
+    }
+    locks.holders.iter_mut().for_each(LockHolder::lock_written_keys);
+    locks
+}
+
+/// Adds a decision, or the next chunk of an intent.
+fn load_entry(locks: &mut Locks, key: &[u8], value: &[u8], context: &Context) -> Option<()> {
+    let id_after = |prefix| Some(AttemptId(*key.strip_prefix(prefix)?.first_chunk()?));
     let slot = |number: &[u8; 2]| Slot::new(u16::from_le_bytes(*number));
     if let Some(id) = id_after(DECISION_PREFIX) {
         let prepared = value.as_chunks().0.iter().filter_map(slot).collect();
         locks.decisions.push(Decision { id, prepared, active_at: Moment::default() });
         return Some(());
     }
-    let (id, (decision_slot, records)) = (id_after(INTENT_PREFIX)?, value.split_first_chunk()?);
+    let id = id_after(INTENT_PREFIX)?;
+    if let Some(holder) = locks.holder(id) {
+        holder.writes.records.extend_from_slice(value);
+        return Some(());
+    }
+    let (decision_slot, records) = value.split_first_chunk()?;
     let mut holder = LockHolder::new(id, context.now.wall, Moment::default());
     (holder.decision_slot, holder.writes.records, holder.events) =
         (Some(slot(decision_slot)?), records.to_vec(), None);
-    holder.lock_written_keys();
     locks.holders.push(holder);
     Some(())
 }
@@ -118,8 +162,7 @@ impl Slots {
     /// from an earlier term are gone, since another leader may have changed their keys.
     pub(in crate::shard::slots) fn restore_locks(&mut self, context: &Context, slot_index: usize) {
         self.drop_locks(slot_index);
-        let (mut locks, tables) = (Locks::default(), &self.local_slots[slot_index].table);
-        for_each_system_entry(tables, &context.hasher, |it| _ = load(&mut locks, it, context));
+        let locks = load(&self.local_slots[slot_index].table, context);
         if !locks.is_empty() {
             *self.locks_mut(slot_index) = locks;
         }
