@@ -184,6 +184,13 @@ impl ServerCommandCall<'_> {
     ) -> Vec<QueueIndexAndReply> {
         let mut local = Vec::new();
         for (position, queued) in queue.iter().enumerate() {
+            // Spares most commands from being parsed.
+            if matches!(queued.command.place, Place::Slot(_) | Place::Split(..))
+                && queued.slot.is_some()
+                && queued.precomputed_reply.is_empty()
+            {
+                continue;
+            }
             let mut bytes = Vec::new();
             let reply = &mut Reply::new(&mut bytes, resp3);
             task::with_args(queued, |args| match queued.command.place {

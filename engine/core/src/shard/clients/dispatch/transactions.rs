@@ -2,7 +2,7 @@
 
 use piccolo_command::script::{Localities, Locality};
 use piccolo_command::{Command, Place, cross_slot};
-use piccolo_resp::{Args, Reply, value};
+use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 
 use super::sweeps::sweep_settings;
@@ -15,8 +15,8 @@ use crate::shard::context::settings::Atomicity;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::task::{
-    Coordinator, PerSlot, QueueIndexAndReply, QueuedCommand, Task, WatchedKey, is_simple,
-    only_slot, shared_slot, with_args,
+    Coordinator, QueueIndexAndReply, QueuedCommand, Task, WatchedKey, is_simple, only_slot,
+    shared_slot, with_args,
 };
 use crate::shard::transport::ConnectionId;
 use crate::stats::transactions::increment;
@@ -76,44 +76,38 @@ pub(crate) fn exec_needs_coordinator(
 }
 
 /// Executes a transaction at once if all its slots allow the fast path, and returns the reply to
-/// EXEC. `known` has the replies that need no slot.
+/// EXEC. `known` has the replies that need no slot, in the order of the queue.
 pub(crate) fn exec_on_fast_path(
     (connections, slots, env): (&Connections, &mut Slots, &mut ShardEnv),
     (queue, watched): (&[QueuedCommand], &[WatchedKey]),
     known: &[QueueIndexAndReply],
     resp3: bool,
 ) -> Option<Vec<u8>> {
-    let mut replies = vec![None; queue.len()];
-    for (position, reply) in known {
-        replies[*position] = Some(&reply[..]);
-    }
-    let commands: Vec<_> =
-        queue.iter().zip(&replies).filter(|(_, it)| it.is_none()).map(|(it, _)| it).collect();
-    let is_local = |queued: &&QueuedCommand| {
-        is_simple(queued) && slots.shard_of(queued.slot.unwrap_or_default()) == env.context.index
-    };
-    if env.context.target.placement.replicas() > 1 && !env.context.members.peers.is_empty()
-        || !commands.iter().all(is_local)
-    {
+    if env.context.target.placement.replicas() > 1 && !env.context.members.peers.is_empty() {
         return None;
     }
-    let (per_slot, checks) = (PerSlot::new(&[], &commands), PerSlot::new(watched, &[]).requests());
-    let (requests, bytes_max) = (per_slot.requests(), connections.budget.bytes_max());
-    if !slots.can_run_at_once(env, &checks) || !slots.can_run_at_once(env, &requests) {
+    let known_reply = |at| Some(&known[known.binary_search_by_key(&at, |it| it.0).ok()?].1);
+    let mut commands = Vec::with_capacity(queue.len());
+    commands.extend((0..queue.len()).filter(|at| known_reply(*at).is_none()).map(|at| &queue[at]));
+    let used = commands.iter().map(|queued| (queued.slot.unwrap_or_default(), queued.database));
+    let used = used.chain(watched.iter().map(|key| (key.slot(), key.database)));
+    if !commands.iter().all(|queued| is_simple(queued)) || !slots.can_run_at_once(env, used) {
         return None;
     }
-    let mut checked = slots.run_at_once(env, &checks, resp3, bytes_max).into_iter();
-    if let Some(null) = checked.find(|answer| value::array_items(answer).is_none()) {
-        increment(&env.context.own_shared_counters().transactions.aborted);
-        return Some(null);
-    }
-    let answers = slots.run_at_once(env, &requests, resp3, bytes_max);
-    let mut executed = per_slot.replies(&answers).unwrap_or_default().into_iter();
     let mut bytes = Vec::new();
+    if !watched.is_empty() && slots.has_watched_key_changed(env, watched) {
+        increment(&env.context.own_shared_counters().transactions.aborted);
+        Reply::new(&mut bytes, resp3).null_array();
+        return Some(bytes);
+    }
+    let (replies, ranges) =
+        slots.run_at_once(env, &commands, resp3, connections.budget.bytes_max());
+    let mut executed = ranges.into_iter().map(|range| &replies[range]);
     let mut reply = Reply::new(&mut bytes, resp3);
-    reply.array(replies.len());
-    for it in &replies {
-        reply.raw(it.or_else(|| executed.next()).unwrap_or_default());
+    reply.array(queue.len());
+    for position in 0..queue.len() {
+        let known = known_reply(position).map(Vec::as_slice);
+        reply.raw(known.or_else(|| executed.next()).unwrap_or_default());
     }
     increment(&env.context.own_shared_counters().transactions.committed);
     Some(bytes)

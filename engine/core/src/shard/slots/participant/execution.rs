@@ -6,8 +6,10 @@ use std::time::Duration;
 use piccolo_command::Command;
 use piccolo_command::footprint::Footprint;
 use piccolo_command::run::{Execution, any_command, may_change_database};
+use piccolo_command::script::ScriptingState;
+use piccolo_resp::Span;
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::Version;
+use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::time::{Moment, UnixMillis};
 use piccolo_store::keyspace::{Changes, Keyspace, Lookups, TentativeChange};
@@ -146,6 +148,8 @@ impl Slots {
         self.scratch.changes.is_tentative = true;
         let change = self.run_tentatively(env, slot_index, database, (run, &footprint), &mut reply);
         self.scratch.changes.is_tentative = false;
+        let spans = std::mem::take(&mut self.scratch.argument_spans);
+        self.scratch.recycle_spans(spans);
         self.held_requests.budget.spend_time(self.scripts.end_execution(&mut env.context.now.wall));
         self.held_requests.budget.spend(reply.len());
         // Only the coordinator can publish after the commit, so it runs such a script too.
@@ -210,14 +214,8 @@ impl Slots {
         let LockHolder { writes, wall, .. } = holder.unwrap_or(&mut no_locks);
         let version = group.as_ref()?.next_version();
         let view = View { hasher: *hasher, wall: *wall, version, database, memory };
-        let mut execution = Execution {
-            slot,
-            body,
-            oom_error: None,
-            cluster_supports_databases: true,
-            argument_spans: &mut Vec::new(),
-            scripts: &mut self.scripts,
-        };
+        let spans = &mut self.scratch.argument_spans;
+        let mut execution = execution(slot, body, spans, &mut self.scripts);
         let mut execute =
             |it: &mut Keyspace<'_>| execution.run(kind, it, &mut format.writer(reply));
         let (changes, lookups) =
@@ -249,6 +247,23 @@ impl Slots {
             writes.on_copied(database, key);
         }
         change.ok()
+    }
+}
+
+/// The execution of a transaction's commands, whose memory check has been made.
+pub(super) fn execution<'a>(
+    slot: Slot,
+    body: &'a [u8],
+    argument_spans: &'a mut Vec<Span>,
+    scripts: &'a mut ScriptingState,
+) -> Execution<'a> {
+    Execution {
+        slot,
+        body,
+        oom_error: None,
+        cluster_supports_databases: true,
+        argument_spans,
+        scripts,
     }
 }
 
