@@ -143,7 +143,7 @@ impl Task {
             Self::Broadcast(broadcast) => broadcast.on_answer(answer),
             Self::SlotQuery(query) => query.on_answer(answer),
             Self::ScriptTexts(texts) => texts.on_answer(part, answer),
-            Self::Coroutine(coroutine) => coroutine.on_answer(part, answer),
+            Self::Coroutine(coroutine) => coroutine.on_answer(part, answer.to_vec()),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use piccolo_schema::time::UnixMillis;
 
-use super::{Key, KeyEvent, Keyspace};
+use super::{Key, KeyEvent, Keyspace, UndoLog};
 use crate::LONG_VALUE_BYTES_MIN;
 use crate::entry::Entry;
 use crate::record::{self, Alter, NotARecord, Patch, Record, Rename};
@@ -19,7 +19,8 @@ pub struct TentativeChange {
 
 impl Keyspace<'_> {
     /// Calls `run` as if the records `earlier` had been applied, and then rolls everything back.
-    /// The keyspace must collect changes, and have none yet.
+    /// The keyspace must collect changes, and have none yet. `spare` keeps the undo log's buffers
+    /// between calls.
     ///
     /// # Errors
     ///
@@ -27,17 +28,18 @@ impl Keyspace<'_> {
     pub fn run_tentatively(
         &mut self,
         earlier: &[u8],
+        spare: &mut Option<Box<UndoLog>>,
         run: impl FnOnce(&mut Self),
     ) -> Result<TentativeChange, NotARecord> {
         self.tables.watches.iter_mut().for_each(|watches| watches.ignores_writes = true);
-        self.begin_undo_log(None);
+        self.begin_undo_log(spare.take());
         let change = self.apply_records(earlier).map(|()| {
             self.changes.iter_mut().for_each(|changes| changes.clear());
             run(self);
             self.take_change()
         });
         self.undo();
-        self.end_undo_log();
+        *spare = self.end_undo_log();
         self.tables.watches.iter_mut().for_each(|watches| watches.ignores_writes = false);
         change
     }

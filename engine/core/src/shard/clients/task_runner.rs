@@ -113,9 +113,10 @@ impl TaskRunner {
         let Some((task, resp3)) = running_task(connections, connection_id, reply_seq) else {
             return;
         };
-        match input {
-            Some((part, answer)) => task.on_answer(part, &answer),
-            None => task.begin_turn(),
+        match (input, &mut *task) {
+            (Some((part, answer)), Task::Coroutine(coroutine)) => coroutine.on_answer(part, answer),
+            (Some((part, answer)), task) => task.on_answer(part, &answer),
+            (None, task) => task.begin_turn(),
         }
         if let Task::ScriptTexts(ScriptSourceTask {
             operation: ScriptSourceOperation::Fetch(name, Some(text)),

@@ -163,6 +163,11 @@ impl Slots {
                 disk.wal.require_format_4();
             }
         }
+        if local_slot.table.database() == Database::SYSTEM && local_slot.table.selected.is_empty() {
+            // Each expiry sweep would otherwise follow two pointers to the slot's only table.
+            let database = local_slot.table.first_database_from(0).unwrap_or_default();
+            local_slot.table.select(database);
+        }
         if has_rename {
             self.feed.publish_rename(
                 slot,

@@ -20,13 +20,14 @@ use std::time::Duration;
 
 use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
-use piccolo_store::keyspace::Keyspace;
+use piccolo_store::keyspace::{Keyspace, UndoLog};
 use piccolo_store::record::{self, Record};
 use piccolo_store::slot_set::SlotSet;
 use piccolo_wal::message::DiskFault;
 
 use super::Slots;
 use super::local_slot::locks::{Decision, LockHolder, Locks};
+use super::scratch::RETAINED_REPLY_BYTES_MAX;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader, SlotWorkRequest};
@@ -52,6 +53,8 @@ pub(super) struct Participants {
     /// The bytes of all attempts' records at the last tick, and of those added since.
     record_bytes: usize,
     hot_key_warning: HotKeyWarning,
+    /// Kept between steps, to avoid allocations.
+    spare_undo_log: Option<Box<UndoLog>>,
 }
 
 impl Slots {
@@ -80,7 +83,11 @@ impl Slots {
             (Step::Run(run), _) => {
                 let answer = self.run_step(env, slot_index, work.head.database, &run, requester);
                 self.local_slots[slot_index].free_idle_transition();
-                return env.reply_long(requester, answer);
+                if answer.len() > RETAINED_REPLY_BYTES_MAX {
+                    return env.reply_long(requester, answer);
+                }
+                env.reply(requester, &answer);
+                return self.scratch.recycle_reply(answer);
             }
             (Step::Prepare { id, .. } | Step::Commit { id, .. }, Some(fault))
                 if fault != DiskFault::Full || !self.only_deletes(slot_index, id) =>
@@ -95,6 +102,10 @@ impl Slots {
             (step, _) => self.execute_protocol_step(env, slot_index, step),
         };
         self.local_slots[slot_index].free_idle_transition();
+        if self.local_slots[slot_index].transition_state.is_none() {
+            // Spares the next tick a cache miss.
+            self.participants.slots.remove(work.head.slot);
+        }
         self.answer_when_durable(env, &work.head, requester, answer, durability);
     }
 

@@ -169,9 +169,9 @@ impl Coroutine {
         std::mem::take(&mut self.io.mailbox().unsent_requests)
     }
 
-    pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
+    pub(crate) fn on_answer(&mut self, part: u32, answer: Vec<u8>) {
         let mut mailbox = self.io.mailbox();
-        mailbox.answers[part as usize] = answer.to_vec();
+        mailbox.answers[part as usize] = answer;
         mailbox.unanswered_count -= 1;
     }
 

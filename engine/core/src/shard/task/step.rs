@@ -4,12 +4,14 @@
 //! A step is one internal command, `TXN.STEP` or `TXN.WRITE`. The commands that it runs follow it
 //! in the same request.
 
-use piccolo_resp::{Args, Limits, Parsed, Parser, Reply};
+use piccolo_resp::reply::bulk_bytes;
+use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::link::RequestKind;
+use smallvec::{SmallVec, smallvec};
 
-use super::slot_request::{SlotRequest, encode_command};
+use super::slot_request::SlotRequest;
 
 /// Identifies one attempt of a transaction in the whole cluster, for all time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -122,8 +124,13 @@ pub(crate) const WROTE_PREFIX: &[u8] = b"+WROTE\r\n";
 pub(crate) const NEEDS_OTHER_SLOTS: &[u8] = b"!5\r\nSLOTS\r\n";
 
 const PREFIXES: [&[u8]; 2] = [b"*4\r\n$8\r\nTXN.STEP\r\n", b"*4\r\n$9\r\nTXN.WRITE\r\n"];
+/// [`Reply::bulk`] reserves more than it writes.
+const SPARE_BYTES: usize = 32;
 const KINDS: [RequestKind; 3] = [RequestKind::Command, RequestKind::Unit, RequestKind::Sweep];
 const MODES: [RunMode; 3] = [RunMode::Keep, RunMode::DryRun, RunMode::Unlocked];
+
+/// The numbers of a step. Only those of a `Commit` may need an allocation.
+type Numbers = SmallVec<[u32; 6]>;
 
 impl<'a> Step<'a> {
     /// Whether a request is a step.
@@ -143,38 +150,48 @@ impl<'a> Step<'a> {
     pub(super) fn to(&self, slot: Slot, database: Database) -> SlotRequest<'static> {
         let of = |Commands { kind, format, .. }: &Commands<'_>| {
             let kind = KINDS.iter().position(|it| it == kind).unwrap_or_default();
-            vec![kind as u32, format.resp3.into(), format.is_for_script.into()]
+            [kind as u32, format.resp3.into(), format.is_for_script.into()]
         };
-        let (name, id, numbers): (&[u8], _, _) = match self {
-            Self::Try(commands) => (b"try", &AttemptId([0; 26]), of(commands)),
-            Self::Run(Run { id, number, mode, ignores_memory, commands }) => {
-                let own = vec![*number, *mode as u32, (*ignores_memory).into()];
-                (b"run", id, [of(commands), own].concat())
+        let (name, id, numbers): (&[u8], _, Numbers) = match self {
+            Self::Try(commands) => {
+                (b"try", &AttemptId([0; 26]), of(commands).into_iter().collect())
             }
-            Self::Lock(id) => (b"lock", id, Vec::new()),
-            Self::Renew(id) => (b"renew", id, Vec::new()),
+            Self::Run(Run { id, number, mode, ignores_memory, commands }) => {
+                let own = [*number, *mode as u32, (*ignores_memory).into()];
+                (b"run", id, of(commands).into_iter().chain(own).collect())
+            }
+            Self::Lock(id) => (b"lock", id, Numbers::new()),
+            Self::Renew(id) => (b"renew", id, Numbers::new()),
             Self::Prepare { id, step_count, decision_slot } => {
-                (b"prepare", id, vec![*step_count, decision_slot.number().into()])
+                (b"prepare", id, smallvec![*step_count, decision_slot.number().into()])
             }
             Self::Validate { id, step_count, syncs } => {
-                (b"validate", id, vec![*step_count, (*syncs).into()])
+                (b"validate", id, smallvec![*step_count, (*syncs).into()])
             }
             Self::Commit { id, step_count, prepared } => {
                 let prepared = prepared.iter().map(|slot| slot.number().into());
                 (b"commit", id, std::iter::once(*step_count).chain(prepared).collect())
             }
-            Self::Apply(id) => (b"apply", id, Vec::new()),
-            Self::Abort(id) => (b"abort", id, Vec::new()),
-            Self::Status(id) => (b"status", id, Vec::new()),
-            Self::Forget(id) => (b"forget", id, Vec::new()),
+            Self::Apply(id) => (b"apply", id, Numbers::new()),
+            Self::Abort(id) => (b"abort", id, Numbers::new()),
+            Self::Status(id) => (b"status", id, Numbers::new()),
+            Self::Forget(id) => (b"forget", id, Numbers::new()),
         };
-        let numbers: Vec<u8> = numbers.into_iter().flat_map(u32::to_le_bytes).collect();
+        let numbers: SmallVec<[u8; 24]> = numbers.into_iter().flat_map(u32::to_le_bytes).collect();
         let adds_data = matches!(self, Self::Try(_) | Self::Prepare { .. } | Self::Commit { .. });
-        let command: &[u8] = if adds_data { b"TXN.WRITE" } else { b"TXN.STEP" };
-        let mut body = encode_command(&[command, name, &id.0, &numbers]);
-        if let Self::Try(commands) | Self::Run(Run { commands, .. }) = self {
-            body.extend_from_slice(commands.body);
+        let commands = match self {
+            Self::Try(commands) | Self::Run(Run { commands, .. }) => commands.body,
+            _ => &[],
+        };
+        let (prefix, words) = (PREFIXES[usize::from(adds_data)], [name, &id.0, &numbers]);
+        let word_bytes: usize = words.iter().map(|word| bulk_bytes(word.len())).sum();
+        let mut body =
+            Vec::with_capacity(prefix.len() + word_bytes + commands.len().max(SPARE_BYTES));
+        body.extend_from_slice(prefix);
+        for word in words {
+            Reply::new(&mut body, false).bulk(word);
         }
+        body.extend_from_slice(commands);
         // The forwarder repeats any other step whose answer is lost, which does no harm.
         let is_write = matches!(self, Self::Try(_) | Self::Commit { .. });
         let (kind, body) = (RequestKind::Sweep, body.into());
@@ -183,22 +200,18 @@ impl<'a> Step<'a> {
 
     /// Decodes a request that [is a step](Self::is_step); `None` if it is malformed.
     pub(crate) fn decode(body: &'a [u8]) -> Option<Self> {
-        let mut spans = Vec::with_capacity(4);
-        let Ok(Parsed::Command { end, .. }) =
-            Parser::new(Limits::default()).next(body, 0, &mut spans)
-        else {
-            return None;
-        };
-        let args = Some(Args::new(body, &spans)).filter(|args| args.len() == 4)?;
-        let id = AttemptId(args.get(2).try_into().ok()?);
-        let numbers: Vec<u32> =
-            args.get(3).as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
+        let mut rest = PREFIXES.iter().find_map(|prefix| body.strip_prefix(*prefix))?;
+        let mut next_word = || value::bulk(rest.split_off(..value::skip(rest).ok()??)?);
+        let (name, id, numbers) = (next_word()?, next_word()?, next_word()?);
+        let id = AttemptId(id.try_into().ok()?);
+        let numbers: Numbers =
+            numbers.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
         let slot = |number: &u32| Slot::new((*number).try_into().ok()?);
         let commands = |kind: u32, resp3, is_for_script| {
             let format = ReplyFormat { resp3: resp3 == 1, is_for_script: is_for_script == 1 };
-            Some(Commands { kind: *KINDS.get(kind as usize)?, format, body: &body[end..] })
+            Some(Commands { kind: *KINDS.get(kind as usize)?, format, body: rest })
         };
-        Some(match (args.get(1), &numbers[..]) {
+        Some(match (name, &numbers[..]) {
             (b"try", &[kind, resp3, script]) => Self::Try(commands(kind, resp3, script)?),
             (b"run", &[kind, resp3, script, number, mode, memory]) => {
                 let (mode, commands) = (*MODES.get(mode as usize)?, commands(kind, resp3, script)?);

@@ -107,6 +107,8 @@ impl Slots {
         }
         let now = env.context.now;
         if locks.holder(id).is_none() {
+            // A holder is large, and a slot rarely has a second.
+            locks.holders.reserve_exact(1);
             locks.holders.push(LockHolder::new(id, now.wall, now.moment));
         }
         let holder =
@@ -143,7 +145,7 @@ impl Slots {
         {
             return answer.into();
         }
-        let mut reply = Vec::new();
+        let mut reply = std::mem::take(&mut self.scratch.reply);
         self.scripts.allow_restart();
         self.scratch.changes.is_tentative = true;
         let change = self.run_tentatively(env, slot_index, database, (run, &footprint), &mut reply);
@@ -167,7 +169,11 @@ impl Slots {
             }
             Some(_) => Ok(READ_PREFIX),
         };
-        prefix.map_or_else(<[u8]>::to_vec, |prefix| [prefix, &reply].concat())
+        match prefix {
+            Ok(prefix) => _ = reply.splice(..0, prefix.iter().copied()),
+            Err(error) => reply = error.to_vec(),
+        }
+        reply
     }
 
     /// Adds a change to an attempt's writes. Returns the prefix of the answer, or a whole error.
@@ -237,9 +243,10 @@ impl Slots {
                 |key| Some((key, keyspace.dump(keyspace.key(key), bytes_max / keys.len())?.0));
             dumps.extend(keys.iter().copied().map_while(dump));
         };
+        let spare = &mut self.participants.spare_undo_log;
         let change =
             table.modify_and_update_totals(&mut counters.entry_and_byte_totals, slot, |table| {
-                view.open(table, changes, lookups).run_tentatively(&earlier, run_and_dump)
+                view.open(table, changes, lookups).run_tentatively(&earlier, spare, run_and_dump)
             });
         for (key, dump) in dumps {
             let mut copies = view.open(&mut writes.copies, None, None);

@@ -114,9 +114,11 @@ impl<'a> Attempt<'a> {
         for (slot, mut answer) in slots.into_iter().zip(self.io.send_all(steps).await) {
             if answer.starts_with(WROTE_PREFIX) {
                 self.participants.entry(slot).or_default().has_writes = true;
-                replies.push(answer.split_off(WROTE_PREFIX.len()));
+                answer.drain(..WROTE_PREFIX.len());
+                replies.push(answer);
             } else if answer.starts_with(READ_PREFIX) {
-                replies.push(answer.split_off(READ_PREFIX.len()));
+                answer.drain(..READ_PREFIX.len());
+                replies.push(answer);
             } else if answer == CONFLICT {
                 conflicts.push(slot);
             } else {
