@@ -282,3 +282,13 @@ fn only_a_script_is_limited_to_128_mib_of_uncommitted_writes_by_a_small_memory_l
     let replies = node.run(&format!("MULTI\nMSETNX d 1 e 1\n{writes}\nEXEC\nDBSIZE"));
     assert!(replies.ends_with(":45000001 :5"), "{replies}");
 }
+
+#[test]
+fn a_script_across_slots_on_a_full_node_gets_oom_unless_it_has_already_written() {
+    let mut node = Node::new(None);
+    node.run("SETRANGE c 2000000 x\nCONFIG SET maxmemory 1000000");
+    let eval = |first| format!("EVAL \"redis.call('{first}', 'd') redis.call('incr', 'b')\" 2 d b");
+    let replies = node.run(&format!("{}\nEXISTS b", eval("get")));
+    assert!(replies.contains("OOM") && replies.ends_with(" :0"), "{replies}");
+    assert_eq!(node.run(&format!("{}\nEXISTS b", eval("del"))), "$-1 :1");
+}

@@ -209,3 +209,51 @@ fn the_waiting_transactions_of_a_node_that_has_left_lock_nothing() {
     let reader = cluster.client(C);
     assert_eq!(call(&mut cluster, reader, "GET a"), "$1 1");
 }
+
+#[test]
+fn a_command_on_a_key_that_stays_locked_gets_busy_and_changes_nothing() {
+    let mut cluster = cluster();
+    begin_increments(&mut cluster, B, "b", 0);
+    let has_intent = |cluster: &mut Cluster| {
+        let locks = cluster.shard(A).slots.local_slots.iter().filter_map(|slot| slot.locks());
+        locks.flat_map(|locks| &locks.holders).any(|holder| holder.decision_slot.is_some())
+    };
+    assert!((0..ROUNDS).any(|_| cluster.run_round() && has_intent(&mut cluster)));
+    let pipes = [requests(C, A), replies(C, A), replies(C, B)];
+    for pipe in pipes {
+        cluster.pause(pipe);
+    }
+    let writer = cluster.client(A);
+    submit(&mut cluster, writer, "INCRBY k 10");
+    (0..105).for_each(|_| cluster.wait(TICK));
+    let reply = read(&mut cluster, writer);
+    assert!(reply.starts_with("-BUSY"), "{reply}");
+    for pipe in pipes {
+        cluster.resume(pipe);
+    }
+    (0..20).for_each(|_| cluster.wait(TICK));
+    assert_eq!(call_at(&mut cluster, C, "MGET k b"), "*2 $1 1 $1 1");
+}
+
+#[test]
+fn a_transaction_with_an_unreachable_slot_gets_clusterdown_and_changes_nothing() {
+    let mut cluster = cluster();
+    cluster.pause(requests(A, C));
+    let client = begin_increments(&mut cluster, A, "a", 0);
+    (0..110).for_each(|_| cluster.wait(TICK));
+    let reply = read(&mut cluster, client);
+    assert!(reply.starts_with("-CLUSTERDOWN"), "{reply}");
+    assert_eq!(call_at(&mut cluster, B, "MGET k a"), "*2 $-1 $-1");
+}
+
+#[test]
+fn a_pipelined_script_with_a_hashtag_gets_tryagain_only_when_it_first_leaves_its_slot() {
+    let mut cluster = cluster();
+    let client = cluster.client(B);
+    let eval = "EVAL return{redis.call('incr',KEYS[1]),redis.call('incr','a')} 1 {k}x";
+    for expected in ["-TRYAGAIN", "*2 :1 :1"] {
+        submit(&mut cluster, client, eval);
+        let reply = call(&mut cluster, client, "PING");
+        assert!(reply.starts_with(expected), "{reply}");
+    }
+}
