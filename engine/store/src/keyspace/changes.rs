@@ -14,7 +14,7 @@ use crate::{Entry, Tables};
 /// For values of at least this size, only the modified bytes are replicated.
 const PATCHABLE_VALUE_BYTES_MIN: usize = 256;
 
-/// The limit for a tentative change, which is never sent as a whole. A record's lengths have 32 bits.
+/// The limit for a tentative change, which is never sent as a whole. Record lengths have 32 bits.
 const TENTATIVE_CHANGE_BYTES_MAX: usize = u32::MAX as usize - CHANGE_BYTES_MAX;
 
 /// The capacity that the operations buffer keeps between commands.

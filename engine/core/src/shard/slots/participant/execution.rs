@@ -39,7 +39,8 @@ const STEP_WRITES_ERROR: &[u8] = b"-LIMIT a transaction across slots may write a
 /// limit lowers it. For other commands, a higher memory limit raises it.
 const SHARD_RECORD_BYTES_MAX: usize = 512 << 20;
 const SHARD_FULL_FOR_SCRIPT_ERROR: &[u8] = b"-LIMIT scripts across slots may have at most 512 MiB \
-    of uncommitted writes in each shard, and fewer with a small maxmemory. Nothing was changed.\r\n";
+    of uncommitted writes in each shard, and fewer with a small maxmemory. Nothing was \
+    changed.\r\n";
 const SHARD_FULL_ERROR: &[u8] = b"-LIMIT the uncommitted writes of transactions across slots \
     exceed both maxmemory and 512 MiB. Nothing was changed.\r\n";
 

@@ -4,7 +4,7 @@
 //! | key | value |
 //! |---|---|
 //! | `intent:` and the attempt's id | the decision slot, then the records |
-//! | the same, and a big-endian `u32` from 1 | the next chunk, if an intent is too long for a value |
+//! | the same, and a big-endian `u32` from 1 | the next chunk, if an intent exceeds a value |
 //! | `decision:` and the attempt's id | the prepared slots |
 //!
 //! A slot number has two bytes, and is little-endian.
