@@ -295,7 +295,7 @@ TRANSACTIONS = [
            "self.restore_locks(&env.context, slot_index);", "",
            COMMIT_TESTS),
     Mutant("a commit ignores the votes", ATTEMPT,
-           "self.require_all(votes).await?;", "_ = self.require_all(votes).await;",
+           "self.send_steps_or_fail(votes).await?;", "_ = self.send_steps_or_fail(votes).await;",
            COMMIT_TESTS),
     Mutant("a commit of unknown outcome is aborted", ATTEMPT,
            "Err(Failure::Unknown(answer))", "Err(Failure::Refused(answer))",

@@ -23,7 +23,9 @@ mod transaction;
 
 pub(crate) use broadcast::{AnswerMergeFormat, Broadcast};
 pub(crate) use coordinator::resolution::Unresolved;
-pub(crate) use coordinator::{AttemptIds, Coordinator, is_simple, only_slot, shared_slot};
+pub(crate) use coordinator::{
+    AttemptIds, Coordinator, is_single_slot_command, only_slot, shared_slot,
+};
 pub(crate) use coroutine::{Coroutine, ReadKeys};
 pub(crate) use cross_slot::CrossSlot;
 pub(crate) use exec::{Exec, QueueIndexAndReply, multi_key_task, with_args};

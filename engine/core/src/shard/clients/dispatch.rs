@@ -67,6 +67,7 @@ pub(crate) enum DispatchResult {
 }
 
 impl DispatchResult {
+    /// `Accepted` if the command was taken, or else `MustWait`.
     fn accepted_if(is_taken: bool) -> Self {
         if is_taken { Self::Accepted } else { Self::MustWait }
     }
@@ -198,7 +199,7 @@ impl Clients {
         }
         let (listener_kind, database) =
             (session.listener_kind, session.database_for_next_command());
-        let is_queued = session.transaction.is_some() && !ends_transaction(command);
+        let is_queued = session.transaction.is_some() && !is_never_queued(command);
         if !env.context.members.all_support_databases()
             && databases::needs_databases_feature(command, &call.args)
         {
@@ -359,7 +360,7 @@ fn refuse_and_fail_transaction(
 }
 
 /// Commands that MULTI does not queue.
-fn ends_transaction(command: &Command) -> bool {
+fn is_never_queued(command: &Command) -> bool {
     use SessionCommand as C;
     matches!(
         command.place,

@@ -55,10 +55,12 @@ use subscriptions::{ClientTopics, Subscriptions};
 use tracking::Tracking;
 use tracking::options::TrackingOptions;
 
-/// After a pause of the process this long, other nodes may have forgotten that they skipped it.
+/// Subscribers are closed after a longer pause of the process: other nodes may have forgotten that
+/// they skipped this node.
 const PAUSE_MAX: Duration = Duration::from_secs(20);
 
-/// After this time without a quorum, publishers elsewhere skip this node and cannot tell it.
+/// Subscribers are closed after this time without a quorum: publishers on other nodes then skip
+/// this node, and cannot tell it.
 const NO_QUORUM_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// What a round of [`Messaging::run`] costs of the turn's budget, so that every turn ends.
@@ -92,10 +94,13 @@ pub(super) enum Disconnect {
 pub(crate) struct Messaging {
     blocked: BlockedClients,
     subscriptions: Subscriptions,
+    /// Pushes messages to this shard's subscribers.
     fan_out: FanOut,
     publisher: Publisher,
     tracking: Tracking,
+    /// The commands that wait for the answers of several shards, such as PUBSUB.
     queries: Queries,
+    /// Spreads `notify-keyspace-events` to all shards.
     pub(crate) event_setting: EventSetting,
     /// Clients that have closed since the last turn.
     closed: Vec<(ConnectionId, PushState)>,
@@ -388,6 +393,7 @@ impl Messaging {
         self.blocked.end_all_waits(io, EndOfWait::Shutdown);
     }
 
+    /// Ends a client's subscriptions and tracking.
     fn release(&mut self, io: &mut MessagingIo<'_>, client: ConnectionId, pushes: PushState) {
         self.subscriptions.unsubscribe_all(client, pushes.topics);
         pushes.tracking.inspect(|options| self.tracking.disable(io, client, options));

@@ -259,7 +259,7 @@ impl Slots {
                 .tables
                 .extend(disk.inactive_replicas.take(slot).map(|inactive| inactive.table));
             disk.on_follower_snapshot(slot, &staged);
-            if stored::is_stored_in(&staged, &context.hasher) {
+            if stored::has_intent_or_decision(&staged, &context.hasher) {
                 disk.wal.require_format_4();
             }
         }

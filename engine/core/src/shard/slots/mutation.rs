@@ -159,7 +159,9 @@ impl Slots {
         if let Some(disk) = &mut self.feed.disk {
             disk.on_follower_change(slot, &local_slot.table, records);
             // An intent or a decision is the last record of its change.
-            if local_slot.table.database() == Database::SYSTEM && stored::is_stored_by(records) {
+            if local_slot.table.database() == Database::SYSTEM
+                && stored::stores_intent_or_decision(records)
+            {
                 disk.wal.require_format_4();
             }
         }

@@ -47,6 +47,7 @@ const RESOLUTION_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) struct Participants {
     /// The slots that may have locks or decisions.
     slots: SlotSet,
+    /// Answers to steps that wait for a commit or an fsync.
     pending_votes: Vec<PendingVote>,
     /// A lock was released after held requests were last resumed.
     pub(super) has_unlocked: bool,
@@ -116,32 +117,34 @@ impl Slots {
         slot_index: usize,
         step: Step<'_>,
     ) -> (&'static [u8], Durability) {
-        const IS_LOST: (&[u8], Durability) = (LOST, Durability::None);
+        const LOST_ANSWER: (&[u8], Durability) = (LOST, Durability::None);
         let now = env.context.now.moment;
         match step {
             // Each of its queued steps would block the slot until the next tick.
-            Step::Lock(id) if is_coordinator_gone(env, id) => IS_LOST,
+            Step::Lock(id) if is_coordinator_gone(env, id) => LOST_ANSWER,
             Step::Lock(id) => (self.lock_whole_slot(env, slot_index, id), Durability::None),
-            Step::Renew(id) => self.locks_mut(slot_index).holder(id).map_or(IS_LOST, |holder| {
-                holder.active_at = now;
-                (DONE, Durability::None)
-            }),
+            Step::Renew(id) => {
+                self.locks_mut(slot_index).holder(id).map_or(LOST_ANSWER, |holder| {
+                    holder.active_at = now;
+                    (DONE, Durability::None)
+                })
+            }
             Step::Prepare { id, step_count, decision_slot } => {
                 let is_prepared = self.prepare(env, slot_index, (id, step_count), decision_slot);
-                if is_prepared { (DONE, Durability::Synced) } else { IS_LOST }
+                if is_prepared { (DONE, Durability::Synced) } else { LOST_ANSWER }
             }
             Step::Validate { id, step_count, syncs } => match self.unlock(slot_index, id) {
                 Some(holder) if holder.steps.len() == step_count as usize => {
                     self.apply_writes(env, slot_index, holder, |_| {});
                     (DONE, if syncs { Durability::Synced } else { Durability::Committed })
                 }
-                _ => IS_LOST,
+                _ => LOST_ANSWER,
             },
             Step::Commit { id, step_count, prepared } => match self.unlock(slot_index, id) {
                 Some(holder) if holder.steps.len() == step_count as usize => {
                     (DONE, self.commit(env, slot_index, holder, prepared))
                 }
-                _ => IS_LOST,
+                _ => LOST_ANSWER,
             },
             Step::Apply(id) => {
                 // Locks without an intent come from a late copy of a step.
@@ -176,7 +179,7 @@ impl Slots {
                 self.mutate_and_replicate(env, slot_index, |it, _| stored::remove_decision(it, id));
                 (DONE, Durability::None)
             }
-            Step::Try(_) | Step::Run(_) => IS_LOST,
+            Step::Try(_) | Step::Run(_) => LOST_ANSWER,
         }
     }
 

@@ -74,6 +74,7 @@ pub(crate) struct Coordinator {
     pub(crate) ids: AttemptIds,
     pub(crate) gauges: Arc<TransactionGauges>,
     pub(crate) scripts: CrossSlotScripts,
+    /// The settings for commands on all slots, such as KEYS and FLUSHDB.
     pub(crate) sweeps: SweepSettings,
     pub(crate) hasher: KeyHasher,
     /// The limit for the reply to one command.
@@ -81,8 +82,8 @@ pub(crate) struct Coordinator {
     pub(crate) resp3: bool,
     /// The keys that scripts read are tracked for the client.
     pub(crate) tracks_reads: bool,
-    /// The reply waits until every slot has applied the writes, for what does not meet their locks:
-    /// the client's own cache, and the key counts of INFO.
+    /// The client's reply waits until every slot has applied the writes. Locks hide the old values
+    /// from commands, but not from the client's own cache or from the key counts of INFO.
     pub(crate) awaits_apply: bool,
 }
 
@@ -93,6 +94,7 @@ struct Program<'a> {
 }
 
 impl Program<'_> {
+    /// Whether it has more than one command or watched key.
     fn has_several_parts(&self) -> bool {
         self.commands.len() + self.watched.len() > 1
     }
@@ -225,8 +227,9 @@ impl Coordinator {
         let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
         loop {
             let round;
-            (round, rest) =
-                rest.split_at(rest.iter().take_while(|it| is_simple(it) || is_publish(it)).count());
+            (round, rest) = rest.split_at(
+                rest.iter().take_while(|it| is_single_slot_command(it) || is_publish(it)).count(),
+            );
             let simple: Vec<_> = round.iter().copied().filter(|it| !is_publish(it)).collect();
             let per_slot = PerSlot::new(std::mem::take(&mut watched), &simple);
             let answers = attempt.run(per_slot.requests(), RunMode::Keep, format).await?;
@@ -238,7 +241,7 @@ impl Coordinator {
             let Some(queued) = rest.split_off_first() else { break };
             // A script that is alone has been tried in its slot already.
             let slot = only_slot(queued).filter(|_| program.has_several_parts());
-            let reply = self.run_alone(attempt, queued, slot, &mut executed).await?;
+            let reply = self.run_script_or_multi_slot(attempt, queued, slot, &mut executed).await?;
             executed.add(reply);
         }
         // The keys are still locked, so none can change before its TRACK arrives.
@@ -248,7 +251,7 @@ impl Coordinator {
     }
 
     /// Runs a script, or a command on several slots. A script is first tried as a whole in `slot`.
-    async fn run_alone(
+    async fn run_script_or_multi_slot(
         &self,
         attempt: &mut Attempt<'_>,
         queued: &QueuedCommand,
@@ -316,7 +319,7 @@ pub(crate) fn shared_slot<'a>(
 }
 
 /// Whether a command runs in one slot, and is no script.
-pub(crate) fn is_simple(queued: &QueuedCommand) -> bool {
+pub(crate) fn is_single_slot_command(queued: &QueuedCommand) -> bool {
     only_slot(queued).is_some() && !matches!(queued.command.place, Place::Script(_))
 }
 

@@ -29,8 +29,11 @@ struct Mailbox {
     answers: Vec<Vec<u8>>,
     unanswered_count: usize,
     awaits_next_turn: bool,
+    /// Answers do not count as the client's memory.
     drops_answers: bool,
+    /// New coroutines that the shard is to start.
     spawned: Vec<Coroutine>,
+    /// Keys that the shard is to track for the client.
     keys_to_track: ReadKeys,
 }
 

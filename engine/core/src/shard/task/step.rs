@@ -123,11 +123,12 @@ pub(crate) const WROTE_PREFIX: &[u8] = b"+WROTE\r\n";
 /// type.
 pub(crate) const NEEDS_OTHER_SLOTS: &[u8] = b"!5\r\nSLOTS\r\n";
 
-const PREFIXES: [&[u8]; 2] = [b"*4\r\n$8\r\nTXN.STEP\r\n", b"*4\r\n$9\r\nTXN.WRITE\r\n"];
+const REQUEST_PREFIXES: [&[u8]; 2] = [b"*4\r\n$8\r\nTXN.STEP\r\n", b"*4\r\n$9\r\nTXN.WRITE\r\n"];
 /// [`Reply::bulk`] reserves more than it writes.
 const SPARE_BYTES: usize = 32;
-const KINDS: [RequestKind; 3] = [RequestKind::Command, RequestKind::Unit, RequestKind::Sweep];
-const MODES: [RunMode; 3] = [RunMode::Keep, RunMode::DryRun, RunMode::Unlocked];
+const KINDS_BY_WIRE_INDEX: [RequestKind; 3] =
+    [RequestKind::Command, RequestKind::Unit, RequestKind::Sweep];
+const MODES_BY_WIRE_INDEX: [RunMode; 3] = [RunMode::Keep, RunMode::DryRun, RunMode::Unlocked];
 
 /// The numbers of a step. Only those of a `Commit` may need an allocation.
 type Numbers = SmallVec<[u32; 6]>;
@@ -136,7 +137,7 @@ impl<'a> Step<'a> {
     /// Whether a request is a step.
     #[inline]
     pub(crate) fn is_step(kind: RequestKind, body: &[u8]) -> bool {
-        kind == RequestKind::Sweep && PREFIXES.iter().any(|prefix| body.starts_with(prefix))
+        kind == RequestKind::Sweep && REQUEST_PREFIXES.iter().any(|prefix| body.starts_with(prefix))
     }
 
     /// The [`Self::Try`] for a request.
@@ -149,7 +150,7 @@ impl<'a> Step<'a> {
     /// The request `TXN.STEP name id numbers`, with 4 bytes for each number.
     pub(super) fn to(&self, slot: Slot, database: Database) -> SlotRequest<'static> {
         let of = |Commands { kind, format, .. }: &Commands<'_>| {
-            let kind = KINDS.iter().position(|it| it == kind).unwrap_or_default();
+            let kind = KINDS_BY_WIRE_INDEX.iter().position(|it| it == kind).unwrap_or_default();
             [kind as u32, format.resp3.into(), format.is_for_script.into()]
         };
         let (name, id, numbers): (&[u8], _, Numbers) = match self {
@@ -183,7 +184,7 @@ impl<'a> Step<'a> {
             Self::Try(commands) | Self::Run(Run { commands, .. }) => commands.body,
             _ => &[],
         };
-        let (prefix, words) = (PREFIXES[usize::from(adds_data)], [name, &id.0, &numbers]);
+        let (prefix, words) = (REQUEST_PREFIXES[usize::from(adds_data)], [name, &id.0, &numbers]);
         let word_bytes: usize = words.iter().map(|word| bulk_bytes(word.len())).sum();
         let mut body =
             Vec::with_capacity(prefix.len() + word_bytes + commands.len().max(SPARE_BYTES));
@@ -200,7 +201,7 @@ impl<'a> Step<'a> {
 
     /// Decodes a request that [is a step](Self::is_step); `None` if it is malformed.
     pub(crate) fn decode(body: &'a [u8]) -> Option<Self> {
-        let mut rest = PREFIXES.iter().find_map(|prefix| body.strip_prefix(*prefix))?;
+        let mut rest = REQUEST_PREFIXES.iter().find_map(|prefix| body.strip_prefix(*prefix))?;
         let mut next_word = || value::bulk(rest.split_off(..value::skip(rest).ok()??)?);
         let (name, id, numbers) = (next_word()?, next_word()?, next_word()?);
         let id = AttemptId(id.try_into().ok()?);
@@ -209,12 +210,13 @@ impl<'a> Step<'a> {
         let slot = |number: &u32| Slot::new((*number).try_into().ok()?);
         let commands = |kind: u32, resp3, is_for_script| {
             let format = ReplyFormat { resp3: resp3 == 1, is_for_script: is_for_script == 1 };
-            Some(Commands { kind: *KINDS.get(kind as usize)?, format, body: rest })
+            Some(Commands { kind: *KINDS_BY_WIRE_INDEX.get(kind as usize)?, format, body: rest })
         };
         Some(match (name, &numbers[..]) {
             (b"try", &[kind, resp3, script]) => Self::Try(commands(kind, resp3, script)?),
             (b"run", &[kind, resp3, script, number, mode, memory]) => {
-                let (mode, commands) = (*MODES.get(mode as usize)?, commands(kind, resp3, script)?);
+                let (mode, commands) =
+                    (*MODES_BY_WIRE_INDEX.get(mode as usize)?, commands(kind, resp3, script)?);
                 Self::Run(Run { id, number, mode, ignores_memory: memory == 1, commands })
             }
             (b"lock", []) => Self::Lock(id),

@@ -15,8 +15,8 @@ use crate::shard::context::settings::Atomicity;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
 use crate::shard::task::{
-    Coordinator, QueueIndexAndReply, QueuedCommand, Task, WatchedKey, is_simple, only_slot,
-    shared_slot, with_args,
+    Coordinator, QueueIndexAndReply, QueuedCommand, Task, WatchedKey, is_single_slot_command,
+    only_slot, shared_slot, with_args,
 };
 use crate::shard::transport::ConnectionId;
 use crate::stats::transactions::increment;
@@ -91,7 +91,9 @@ pub(crate) fn exec_on_fast_path(
     commands.extend((0..queue.len()).filter(|at| known_reply(*at).is_none()).map(|at| &queue[at]));
     let used = commands.iter().map(|queued| (queued.slot.unwrap_or_default(), queued.database));
     let used = used.chain(watched.iter().map(|key| (key.slot(), key.database)));
-    if !commands.iter().all(|queued| is_simple(queued)) || !slots.can_run_at_once(env, used) {
+    if !commands.iter().all(|queued| is_single_slot_command(queued))
+        || !slots.can_run_at_once(env, used)
+    {
         return None;
     }
     let mut bytes = Vec::new();

@@ -70,7 +70,8 @@ impl Messaging {
         call: &Invocation<'_>,
     ) -> Option<DispatchResult> {
         let (client, blocking) = (call.connection_id, Blocking::parse(call.command, &call.args)?);
-        let (waits, is_supported) = (blocking.timeout != Timeout::NoWait, is_supported(io));
+        let (waits, all_support_messaging) =
+            (blocking.timeout != Timeout::NoWait, all_support_messaging(io));
         let listener_kind = io.connections.session(client)?.listener_kind;
         let has_transactions = transactions::are_available(&io.env.context, listener_kind);
         let may_span_slots = if has_transactions {
@@ -78,11 +79,11 @@ impl Messaging {
         } else {
             blocking.reads_streams() || call.command.flags.contains(Flags::KEY_BY_KEY)
         };
-        if call.slot.map_or(!may_span_slots, |_| !waits) || !waits && !is_supported {
+        if call.slot.map_or(!may_span_slots, |_| !waits) || !waits && !all_support_messaging {
             return None;
         }
         io.env.context.uses_messaging = true;
-        if !is_supported {
+        if !all_support_messaging {
             io.connections.send_error(client, MEMBER_TOO_OLD_ERROR);
         } else if !io.is_answered_or_pause(client) {
             return Some(DispatchResult::MustWait);
@@ -110,7 +111,7 @@ impl Messaging {
         let Invocation { connection_id: client, command, ref args, .. } = *call;
         io.env.context.uses_messaging = true;
         let result = match which {
-            _ if command.flags.contains(Flags::PUBSUB) && !is_supported(io) => {
+            _ if command.flags.contains(Flags::PUBSUB) && !all_support_messaging(io) => {
                 Err(MEMBER_TOO_OLD_ERROR.into())
             }
             C::Publish(kind) => return self.publish(io, client, kind, args),
@@ -123,7 +124,7 @@ impl Messaging {
                 self.subscriptions.unsubscribe(io, client, kind, args.iter().skip(1));
                 Ok(())
             }
-            C::Channels(_) | C::NumSub(_) | C::NumPat => self.introspect(io, client, which, args),
+            C::Channels(_) | C::NumSub(_) | C::NumPat => self.run_pubsub(io, client, which, args),
             C::ClientUnblock => self.unblock(io, client, args),
             C::ClientTracking => self.set_tracking(io, client, args),
             C::ClientCaching | C::ClientGetRedir | C::ClientTrackingInfo => {
@@ -192,7 +193,7 @@ impl Messaging {
     }
 
     /// PUBSUB. Cluster clients add up the nodes themselves.
-    fn introspect(
+    fn run_pubsub(
         &mut self,
         io: &mut MessagingIo<'_>,
         client: ConnectionId,
@@ -238,7 +239,8 @@ impl Messaging {
         number::parse_i64(args.get(2)).ok_or("ERR value is not an integer or out of range")?;
         let mut words = vec![&b"UNBLOCK"[..], args.get(2)];
         words.extend((reason.as_deref() == Some(b"error")).then_some(&b"ERROR"[..]));
-        let shards = if is_supported(io) { io.reachable_shards() } else { io.own_shards() };
+        let shards =
+            if all_support_messaging(io) { io.reachable_shards() } else { io.own_shards() };
         self.queries.begin(io, client, &shards, &words, Merged::Sum(0));
         Ok(())
     }
@@ -250,7 +252,7 @@ impl Messaging {
         client: ConnectionId,
         args: &Args<'_>,
     ) -> Result<(), String> {
-        let is_supported = is_supported(io);
+        let all_support_messaging = all_support_messaging(io);
         let Some(session) = io.connections.session(client) else { return Ok(()) };
         let Some(options) = TrackingOptions::parse(args, session.tracking())? else {
             let old = session.pushes.as_mut().and_then(|pushes| pushes.tracking.take());
@@ -259,7 +261,7 @@ impl Messaging {
             io.connections.send_reply(client, |reply| reply.status("OK"));
             return Ok(());
         };
-        if !is_supported {
+        if !all_support_messaging {
             return Err(MEMBER_TOO_OLD_ERROR.into());
         }
         if let Some(to) = options.redirect {
@@ -286,7 +288,7 @@ impl Messaging {
     }
 }
 
-fn is_supported(io: &MessagingIo<'_>) -> bool {
+fn all_support_messaging(io: &MessagingIo<'_>) -> bool {
     io.env.context.members.all_support_messaging()
 }
 

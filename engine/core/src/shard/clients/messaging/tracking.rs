@@ -32,11 +32,12 @@ const KEY_BYTES_TOTAL_MAX: usize = 64 << 20;
 const PREFIXES_MAX: usize = 1000;
 const PREFIX_LIMIT_ERROR: &str = "ERR too many prefixes: a shard of a node tracks at most 1000";
 
+/// A key that clients of this shard may have cached.
 #[derive(Debug)]
 struct TrackedKey {
     database: Database,
     key: Bytes,
-    /// The id of its TRACK.
+    /// The id of the TRACK request that waits at the leader for the key's next change.
     request: u64,
     readers: BTreeSet<ConnectionId>,
 }
@@ -45,10 +46,10 @@ struct TrackedKey {
 #[derive(Debug, Default)]
 pub(super) struct Tracking {
     pub(super) clients: BTreeSet<ConnectionId>,
-    /// By a number that rises, so the first is the oldest.
+    /// The tracked keys by sequence number, oldest first.
     keys: BTreeMap<u64, TrackedKey>,
     number_by_key: BTreeMap<Database, BTreeMap<Bytes, u64>>,
-    last_number: u64,
+    last_key_number: u64,
     key_bytes: usize,
     /// The sum of the keys' readers.
     pub(super) reader_count: usize,
@@ -118,14 +119,15 @@ impl Tracking {
             }
             return self.reader_count += readers.len();
         }
-        (self.last_number, self.key_bytes) = (self.last_number + 1, self.key_bytes + key.len());
+        (self.last_key_number, self.key_bytes) =
+            (self.last_key_number + 1, self.key_bytes + key.len());
         let (owner, to) =
-            (Purpose::TrackKey.of(self.last_number), Target::Leader(at.home(key), at));
+            (Purpose::TrackKey.of(self.last_key_number), Target::Leader(at.home(key), at));
         let request = io.send(owner, to, &encode_command(&[b"TRACK", key]));
         let (key, readers) = (Bytes::copy_from_slice(key), [client].into());
         self.reader_count += 1;
-        numbers.insert(key.clone(), self.last_number);
-        self.keys.insert(self.last_number, TrackedKey { database: at, key, request, readers });
+        numbers.insert(key.clone(), self.last_key_number);
+        self.keys.insert(self.last_key_number, TrackedKey { database: at, key, request, readers });
     }
 
     fn remove(&mut self, number: u64) -> Option<TrackedKey> {

@@ -26,11 +26,11 @@ pub(crate) struct TaskQueue {
     /// The number of tasks that were started without a client.
     spawned_count: u64,
     /// Who gets the replies of such tasks, by their number.
-    owners_of_spawned: BTreeMap<u64, Owner>,
+    owner_by_spawned_task: BTreeMap<u64, Owner>,
 }
 
 /// Stands for the connection of the tasks that never had a client. No [`Owner`] has this id.
-fn spawned_tasks_id() -> ConnectionId {
+fn spawned_tasks_connection_id() -> ConnectionId {
     ConnectionId::internal(u32::MAX)
 }
 
@@ -50,17 +50,17 @@ impl TaskQueue {
     /// Starts a task that has no client. Its reply goes to `owner`, if there is one.
     pub(crate) fn spawn(&mut self, coroutine: Coroutine, owner: Option<Owner>) {
         self.spawned_count += 1;
-        let (id, number) = (spawned_tasks_id(), self.spawned_count);
+        let (id, number) = (spawned_tasks_connection_id(), self.spawned_count);
         self.tasks_of_closed_clients.insert((id, number), Box::new(Task::Coroutine(coroutine)));
-        self.owners_of_spawned.extend(owner.map(|owner| (number, owner)));
+        self.owner_by_spawned_task.extend(owner.map(|owner| (number, owner)));
         self.events.push_back((id, number, None));
     }
 
     /// Removes a finished task if it has no client, and passes its reply to its owner.
     pub(super) fn finish_orphan(&mut self, connection_id: ConnectionId, reply_seq: u64) {
         if let Some(mut task) = self.tasks_of_closed_clients.remove(&(connection_id, reply_seq))
-            && connection_id == spawned_tasks_id()
-            && let Some(owner) = self.owners_of_spawned.remove(&reply_seq)
+            && connection_id == spawned_tasks_connection_id()
+            && let Some(owner) = self.owner_by_spawned_task.remove(&reply_seq)
         {
             let answer = Some(task.take_reply(false).into());
             self.messaging_answers.push_back(Answered { owner, request: 0, answer });
@@ -75,7 +75,7 @@ impl TaskQueue {
 
     /// Queues an answer for its task.
     pub(crate) fn push_answer(&mut self, to: ReplyTo, answer: &[u8]) {
-        if to.connection_id != spawned_tasks_id()
+        if to.connection_id != spawned_tasks_connection_id()
             && let Some(owner) = Owner::of_reply(to)
         {
             let answer = Some(answer.into());

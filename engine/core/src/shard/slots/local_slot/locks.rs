@@ -42,7 +42,9 @@ pub(crate) struct LockHolder {
 #[derive(Debug)]
 pub(crate) struct Decision {
     pub(crate) id: AttemptId,
+    /// The other slots that the attempt has written, each of which stored an intent.
     pub(crate) prepared: Vec<Slot>,
+    /// When this leader last tried to have those intents applied.
     pub(crate) active_at: Moment,
 }
 

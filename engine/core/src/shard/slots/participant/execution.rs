@@ -52,6 +52,7 @@ const LOGGED_KEY_BYTES_MAX: usize = 128;
 #[derive(Debug, Default)]
 pub(super) struct HotKeyWarning {
     key: Vec<u8>,
+    /// The lead of `key` over all other keys in the majority vote.
     count: usize,
     counted_since: Moment,
     limiter: LogLimiter,
@@ -220,7 +221,7 @@ impl Slots {
         let holder = transition_state.as_mut().and_then(|it| it.locks.holder(run.id));
         let LockHolder { writes, wall, .. } = holder.unwrap_or(&mut no_locks);
         let version = group.as_ref()?.next_version();
-        let view = View { hasher: *hasher, wall: *wall, version, database, memory };
+        let view = KeyspaceSettings { hasher: *hasher, wall: *wall, version, database, memory };
         let spans = &mut self.scratch.argument_spans;
         let mut execution = execution(slot, body, spans, &mut self.scripts);
         let mut execute =
@@ -293,8 +294,8 @@ fn check_shard_limit(
     }
 }
 
-/// How an attempt's commands see tables.
-struct View<'a> {
+/// What a step's commands need to open a keyspace on some tables.
+struct KeyspaceSettings<'a> {
     hasher: KeyHasher,
     wall: UnixMillis,
     version: Version,
@@ -302,7 +303,7 @@ struct View<'a> {
     memory: &'a MemoryLimit,
 }
 
-impl View<'_> {
+impl KeyspaceSettings<'_> {
     fn open<'k>(
         &self,
         tables: &'k mut Tables,

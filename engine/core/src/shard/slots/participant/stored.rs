@@ -122,14 +122,14 @@ fn is_intent_or_decision(key: &[u8]) -> bool {
 }
 
 /// Whether a change from the leader stores an intent or a decision.
-pub(in crate::shard::slots) fn is_stored_by(mut records: &[u8]) -> bool {
+pub(in crate::shard::slots) fn stores_intent_or_decision(mut records: &[u8]) -> bool {
     std::iter::from_fn(|| record::take_next(&mut records).ok()?).any(|(database, record)| {
         database == Database::SYSTEM && record.key().is_some_and(is_intent_or_decision)
     })
 }
 
 /// Whether a slot has an intent or a decision.
-pub(in crate::shard::slots) fn is_stored_in(tables: &Tables, hasher: &KeyHasher) -> bool {
+pub(in crate::shard::slots) fn has_intent_or_decision(tables: &Tables, hasher: &KeyHasher) -> bool {
     let mut is_found = false;
     for_each_system_entry(tables, hasher, |entry| is_found |= is_intent_or_decision(entry.key));
     is_found

@@ -16,6 +16,7 @@ use crate::shard::slots::Slots;
 /// What must be true of the slot's last change before an answer is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Durability {
+    /// The answer is sent at once.
     None,
     /// A majority has it. With `--sync always`, this node's disk has it too.
     Committed,
@@ -23,19 +24,21 @@ pub(super) enum Durability {
     Synced,
 }
 
+/// An answer to a step of two-phase commit, held until the slot's last change is durable.
 #[derive(Debug)]
 pub(super) struct PendingVote {
     slot: Slot,
     leadership: (Era, Term),
     version: Version,
-    sync: Sync,
+    sync: FsyncState,
     deadline: Moment,
     requester: Requester,
     answer: &'static [u8],
 }
 
+/// The progress of the fsync that a held answer waits for.
 #[derive(Clone, Copy, Debug)]
-enum Sync {
+enum FsyncState {
     NotNeeded,
     /// The WAL does not have the slot's last change yet, or no fsync is requested.
     ToRequest,
@@ -58,11 +61,11 @@ impl Slots {
         // A power cut leaves a prefix of one shard's WAL, so one shard alone needs no fsync.
         let has_one_wal = env.context.shards == 1 && env.context.members.nodes.len() <= 1;
         let sync = match self.feed.disk.as_ref().map(|disk| disk.wal.policy) {
-            Some(SyncPolicy::Always) => Sync::ToRequest,
+            Some(SyncPolicy::Always) => FsyncState::ToRequest,
             Some(SyncPolicy::EverySecond) if durability == Durability::Synced && !has_one_wal => {
-                Sync::ToRequest
+                FsyncState::ToRequest
             }
-            _ => Sync::NotNeeded,
+            _ => FsyncState::NotNeeded,
         };
         let (leadership, version) = ((group.era(), group.term()), group.last());
         let mut vote = PendingVote { slot, leadership, version, sync, deadline, requester, answer };
@@ -94,15 +97,15 @@ impl Slots {
         let is_leader = group.is_some_and(piccolo_ring::group::Group::is_leader);
         if let Some(wal) = self.feed.disk.as_mut().map(|disk| &mut disk.wal) {
             match vote.sync {
-                Sync::ToRequest if wal.is_unlogged(slot) => wal.prioritize_checkpoint(slot),
-                Sync::ToRequest => vote.sync = Sync::Requested(wal.request_sync()),
-                Sync::Requested(_) | Sync::NotNeeded => {}
+                FsyncState::ToRequest if wal.is_unlogged(slot) => wal.prioritize_checkpoint(slot),
+                FsyncState::ToRequest => vote.sync = FsyncState::Requested(wal.request_sync()),
+                FsyncState::Requested(_) | FsyncState::NotNeeded => {}
             }
-            if matches!(vote.sync, Sync::Requested(block_seq) if wal.has_synced(block_seq)) {
-                vote.sync = Sync::NotNeeded;
+            if matches!(vote.sync, FsyncState::Requested(block_seq) if wal.has_synced(block_seq)) {
+                vote.sync = FsyncState::NotNeeded;
             }
         }
-        let is_durable = matches!(vote.sync, Sync::NotNeeded);
+        let is_durable = matches!(vote.sync, FsyncState::NotNeeded);
         // A leader transfer ends the term only after all changes are committed.
         if is_committed {
             vote.version = Version::ZERO;

@@ -56,12 +56,14 @@ struct Participant {
     has_writes: bool,
 }
 
+/// One try of a transaction, from its first lock to its commit or abort.
 #[derive(Debug)]
 pub(super) struct Attempt<'a> {
     pub(super) io: &'a Io,
     id: AttemptId,
     participants: BTreeMap<Slot, Participant>,
     renewed_at: Moment,
+    /// How many batches of requests it has sent.
     round_count: usize,
     /// Its next commands run even if memory is full.
     pub(super) ignores_memory: bool,
@@ -79,7 +81,7 @@ impl<'a> Attempt<'a> {
         for &slot in slots {
             self.renew_locks_if_due().await?;
             self.participants.entry(slot).or_default().step_count = 1;
-            self.require_all(vec![(slot, Step::Lock(self.id))]).await?;
+            self.send_steps_or_fail(vec![(slot, Step::Lock(self.id))]).await?;
         }
         Ok(())
     }
@@ -135,7 +137,7 @@ impl<'a> Attempt<'a> {
         }
         self.renewed_at = self.io.now().moment;
         let steps = self.participants.keys().map(|slot| (*slot, Step::Renew(self.id))).collect();
-        self.require_all(steps).await
+        self.send_steps_or_fail(steps).await
     }
 
     /// Commits the writes. The lowest slot with writes holds the decision; the other slots with
@@ -159,14 +161,14 @@ impl<'a> Attempt<'a> {
                 }
             }
         }
-        self.require_all(votes).await?;
+        self.send_steps_or_fail(votes).await?;
         let Some(slot) = decision_slot else { return Ok(()) };
         let step_count = self.participants[&slot].step_count;
         let commit = Step::Commit { id, step_count, prepared: prepared.clone() };
         let answer = self.io.send(commit.to(slot, Database::FIRST)).await;
         if answer == DONE {
             if !prepared.is_empty() && awaits_apply {
-                resolution::apply_and_forget(self.io, id, slot, &prepared).await;
+                resolution::apply_intents_and_forget(self.io, id, slot, &prepared).await;
             } else if !prepared.is_empty() {
                 self.io.spawn(resolution::complete(id, slot, prepared));
             }
@@ -180,7 +182,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    async fn require_all(&self, steps: Vec<(Slot, Step<'static>)>) -> Result<(), Failure> {
+    async fn send_steps_or_fail(&self, steps: Vec<(Slot, Step<'static>)>) -> Result<(), Failure> {
         let requests = steps.iter().map(|(slot, step)| step.to(*slot, Database::FIRST)).collect();
         let answers = self.io.send_all(requests).await;
         answers.into_iter().find(|it| it != DONE).map_or(Ok(()), |it| Err(Failure::of(it)))

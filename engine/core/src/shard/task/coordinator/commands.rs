@@ -155,7 +155,7 @@ impl Call<'_, '_> {
         let (from, to) = (self.args.get(1), self.args.get(2));
         let dump = self.fetch(&[from]).await?.swap_remove(0).1;
         if dump.is_empty() {
-            return Ok(self.run_on(&mut self.no_copies()));
+            return Ok(self.run_on_copies(&mut self.empty_copies()));
         }
         if !replaces && self.run_commands([&[b"EXISTS", to]]).await?[0] == b":1\r\n" {
             return Ok(b":0\r\n".into());
@@ -186,7 +186,7 @@ impl Call<'_, '_> {
     }
 
     async fn move_element(&mut self) -> Outcome {
-        let (args, reply_if_empty) = (self.args, self.run_on(&mut self.no_copies()));
+        let (args, reply_if_empty) = (self.args, self.run_on_copies(&mut self.empty_copies()));
         if is_error(&reply_if_empty) {
             return Ok(reply_if_empty);
         }
@@ -243,7 +243,7 @@ impl Call<'_, '_> {
     async fn read_streams(&mut self) -> Outcome {
         let Self { command, args, database, format, .. } = *self;
         let Some(Blocking { keys, .. }) = Blocking::parse(command, &args) else {
-            return Ok(self.run_on(&mut self.no_copies()));
+            return Ok(self.run_on_copies(&mut self.empty_copies()));
         };
         let mut by_slot = BTreeMap::<Slot, Vec<usize>>::new();
         keys.clone()
@@ -271,19 +271,20 @@ impl Call<'_, '_> {
     async fn bitop(&mut self) -> Outcome {
         let args = self.args;
         let sources: Vec<&[u8]> = args.iter().skip(3).collect();
-        let mut copies = self.no_copies();
-        self.fetch_into(&mut copies, &sources).await?;
+        let mut copies = self.empty_copies();
+        self.fetch_into_copies(&mut copies, &sources).await?;
         self.run_and_store(copies, Some((args.get(2), b"set"))).await
     }
 
     async fn sort(&mut self) -> Outcome {
-        let (args, mut copies) = (self.args, self.no_copies());
-        self.fetch_into(&mut copies, &[args.get(1)]).await?;
+        let (args, mut copies) = (self.args, self.empty_copies());
+        self.fetch_into_copies(&mut copies, &[args.get(1)]).await?;
         let keys = copies.sort_pattern_keys(&args);
         if keys.len() > TransferSize::MAX.elements {
             return Err(Failure::Refused(TransferSize::too_large_reply()));
         }
-        self.fetch_into(&mut copies, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>()).await?;
+        self.fetch_into_copies(&mut copies, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>())
+            .await?;
         let destination = gathering::destination(self.command, &args).map(|index| args.get(index));
         self.run_and_store(copies, destination.map(|key| (key, &b"sortstore"[..]))).await
     }
@@ -294,7 +295,7 @@ impl Call<'_, '_> {
         mut copies: Copies,
         destination: Option<(&[u8], &[u8])>,
     ) -> Outcome {
-        let reply = self.run_on(&mut copies);
+        let reply = self.run_on_copies(&mut copies);
         if let Some((key, event)) = destination.filter(|_| !is_error(&reply)) {
             let dump = copies.dump(key).ok_or_else(too_large)?;
             self.write_all(vec![self.internal(&[b"VALUE.PUT", key, &dump, event])]).await?;
@@ -302,17 +303,21 @@ impl Call<'_, '_> {
         Ok(reply)
     }
 
-    fn no_copies(&self) -> Copies {
+    fn empty_copies(&self) -> Copies {
         Copies::new(self.coordinator.hasher)
     }
 
-    fn run_on(&self, copies: &mut Copies) -> Vec<u8> {
+    fn run_on_copies(&self, copies: &mut Copies) -> Vec<u8> {
         let mut bytes = Vec::new();
         copies.run(self.command, &self.args, &mut self.format.writer(&mut bytes));
         bytes
     }
 
-    async fn fetch_into(&mut self, copies: &mut Copies, keys: &[&[u8]]) -> Result<(), Failure> {
+    async fn fetch_into_copies(
+        &mut self,
+        copies: &mut Copies,
+        keys: &[&[u8]],
+    ) -> Result<(), Failure> {
         self.fetch(keys).await?.iter().for_each(|(key, dump)| copies.insert(key, dump));
         Ok(())
     }

@@ -14,6 +14,7 @@ use crate::shard::task::{QueuedCommand, SlotRequest, encode_command, with_args};
 const UNPUBLISHED_ERROR: &str =
     "UNKNOWN the transaction or script was executed, but its messages may not have been published";
 
+/// The replies, messages and read keys of an attempt's commands so far.
 #[derive(Debug, Default)]
 pub(super) struct Executed {
     /// One for each command so far. That of a PUBLISH is empty until it is published.

@@ -29,7 +29,7 @@ impl Unresolved {
                 Self::Decision { id, slot, prepared } => {
                     // The answer waits until the decision is committed and durable.
                     if send(&io, Step::Status(id), slot).await == DONE {
-                        apply_and_forget(&io, id, slot, &prepared).await;
+                        apply_intents_and_forget(&io, id, slot, &prepared).await;
                     }
                 }
             }
@@ -41,12 +41,12 @@ impl Unresolved {
 /// Applies the intents of an attempt that has committed, and then deletes its decision.
 pub(super) fn complete(id: AttemptId, decision_slot: Slot, prepared: Vec<Slot>) -> Coroutine {
     Coroutine::new(|io| async move {
-        apply_and_forget(&io, id, decision_slot, &prepared).await;
+        apply_intents_and_forget(&io, id, decision_slot, &prepared).await;
         Vec::new()
     })
 }
 
-pub(super) async fn apply_and_forget(
+pub(super) async fn apply_intents_and_forget(
     io: &Io,
     id: AttemptId,
     decision_slot: Slot,
