@@ -104,15 +104,15 @@ pub(crate) mod root {
         #[doc(hidden)]
         pub use piccolo_command::ResolveError as Refuse;
 
-        #[deprecated = "moved to `piccolo_command::registry`"]
+        #[deprecated = "moved to `piccolo_command::lookup`"]
         #[doc(hidden)]
         pub mod registry {
-            pub use piccolo_command::registry::*;
+            pub use piccolo_command::lookup::*;
 
             #[deprecated = "renamed to `is_resolved_by_name`"]
             #[doc(hidden)]
             pub fn is_told_by_name(command: &piccolo_command::Command) -> bool {
-                piccolo_command::registry::is_resolved_by_name(command)
+                piccolo_command::lookup::is_resolved_by_name(command)
             }
 
             #[deprecated = "renamed to `check_key_length`"]
@@ -122,7 +122,7 @@ pub(crate) mod root {
                 args: &piccolo_resp::Args<'_>,
             ) -> Result<&'static piccolo_command::Command, piccolo_command::ResolveError>
             {
-                piccolo_command::registry::check_key_length(command, args)
+                piccolo_command::lookup::check_key_length(command, args)
             }
         }
 

@@ -22,7 +22,7 @@ use piccolo_store::keyspace::Keyspace;
 use super::bad_argument::BadArgument;
 use super::call::{HandlerResult, run_or_write_error};
 use super::events::Event;
-use super::registry::find;
+use super::lookup::find;
 use super::row::{Row, commands, tip};
 use super::spec::Place::{Across, Slot};
 use crate::cross_slot::CrossSlotPlan;

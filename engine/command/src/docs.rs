@@ -3,7 +3,7 @@
 use piccolo_resp::{Args, Reply};
 
 use super::key_spec::{KeySpec, Movable};
-use super::registry::{all, find, find_full};
+use super::lookup::{all, find, find_full};
 use super::row::tip;
 use super::script::declared_keys;
 use super::spec::{Command, Flags, Group, Merge, Place};

@@ -2,7 +2,7 @@
 
 use piccolo_resp::{Args, Reply};
 
-use super::registry::find;
+use super::lookup::find;
 
 pub(super) const CLIENT: &[&str] = &[
     "CACHING (YES|NO)",

@@ -8,11 +8,11 @@ pub mod footprint;
 pub mod glob;
 pub mod help;
 pub mod key_spec;
+pub mod lookup;
 pub mod native;
 pub mod number;
 pub mod page;
 pub mod pubsub;
-pub mod registry;
 pub mod sentinel;
 pub mod spec;
 
@@ -48,10 +48,10 @@ mod time;
 mod transaction;
 
 pub use error_kind::{MEMBER_TOO_OLD_ERROR, REQUEST_TOO_LONG_PREFIX, ReplyErrorKind};
-pub use missing::missing;
-pub use registry::{
+pub use lookup::{
     all, check_key_length, find, find_full, find_internal, is_resolved_by_name, resolve,
 };
+pub use missing::missing;
 pub use spec::{
     Command, Handler, Merge, Place, ResolveError, ScriptCommand, ScriptGivenBy, SessionCommand,
     Sweep,

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use super::combine::gathering::CrossSlotStrategy;
 use super::key_spec::KeySpec;
+use super::lookup::all;
 use super::missing::UNSUPPORTED_COMMANDS;
-use super::registry::all;
 use super::spec::{Command, Flags, Group, Place, SessionCommand};
 
 const PAGE_INTRO: &str = "\

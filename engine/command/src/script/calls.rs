@@ -20,7 +20,7 @@ use crate::pubsub::{MessagingCommand, PendingMessages};
 use crate::script::gauges::ScriptGauges;
 use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
 use crate::time::TimeSource;
-use crate::{MEMBER_TOO_OLD_ERROR, databases, docs, help, missing, registry};
+use crate::{MEMBER_TOO_OLD_ERROR, databases, docs, help, lookup, missing};
 
 /// Bytes of each buffer that stay allocated between scripts.
 pub(super) const BUFFER_BYTES_KEPT: usize = 64 << 10;
@@ -173,7 +173,7 @@ impl Host for ScriptHost<'_, '_, '_> {
     }
 
     fn knows(&self, name: &[u8]) -> bool {
-        registry::find(name).is_some()
+        lookup::find(name).is_some()
     }
 
     /// The error with which the script must stop now, if any.
@@ -213,7 +213,7 @@ impl ScriptRun<'_, '_> {
     fn execute(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) -> Result<(), Cow<'static, str>> {
         use SessionCommand as C;
         let command =
-            registry::resolve(args).map_err(|error| resolve_error_text(&error, args.get(0)))?;
+            lookup::resolve(args).map_err(|error| resolve_error_text(&error, args.get(0)))?;
         match (command.place, args.len()) {
             // Check the time limit first: after a slow command, the next check would come too late.
             _ if may_take_long(command) && self.timer.has_expired() => {

@@ -20,7 +20,7 @@ use super::timer::{ScriptTime, Timer};
 use super::{SCRIPTS_DISABLED, ScriptLimits, ScriptingState, declared_keys};
 use crate::pubsub::{Message, PendingMessages};
 use crate::time::TimeSource;
-use crate::{Command, Place, registry};
+use crate::{Command, Place, lookup};
 
 /// The most idle VMs that a shard keeps. Each takes about 400 KiB, and a millisecond to create.
 const SPARE_MACHINES_MAX: usize = 32;
@@ -256,7 +256,7 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
         }
         let (args, run) = (Args::new(&bytes, &spans), &mut *self.local.script_run);
         let Ok(command @ Command { place: Slot(_) | Split(..) | Across(_) | Sweep(_), .. }) =
-            registry::resolve(&args)
+            lookup::resolve(&args)
         else {
             return true;
         };

@@ -8,7 +8,7 @@ use piccolo_script::{DeclaredKeyCall, declared_key_calls};
 use piccolo_store::KeyHasher;
 
 use crate::spec::Flags;
-use crate::{Command, Place, SessionCommand, registry};
+use crate::{Command, Place, SessionCommand, lookup};
 
 /// Beyond this many scripts, all are forgotten.
 const SCRIPTS_MAX: usize = 10_000;
@@ -81,7 +81,7 @@ fn check_source(text: &[u8]) -> (Locality, ScriptReads) {
 
 /// The command of a call that uses no key but a declared one.
 fn command_if_keys_are_declared(call: &DeclaredKeyCall<'_>) -> Option<&'static Command> {
-    registry::find(call.command).filter(|command| match command.place {
+    lookup::find(call.command).filter(|command| match command.place {
         Place::Session(_) => true,
         Place::Slot(_) | Place::Split(..) => {
             let keys = command.keys;
