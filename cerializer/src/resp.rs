@@ -50,6 +50,7 @@ pub struct Malformed;
 /// Finds the end of a pipeline's replies incrementally, as they arrive.
 #[derive(Debug)]
 pub struct Progress {
+    /// The RESP values that are still missing, nested ones included, in all replies together.
     reply_tokens_awaited: u64,
     bytes_parsed: usize,
 }

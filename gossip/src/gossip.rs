@@ -100,7 +100,7 @@ pub enum Start {
     },
 }
 
-/// This node's stage in its life cycle.
+/// Whether this node still looks for a cluster, is in one, or has stopped. It is not gossiped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum LifecyclePhase {
     /// `--create` checks until this deadline that no seed is in a cluster; `None`: not started.

@@ -17,7 +17,7 @@ impl Topic {
         name
     }
 
-    /// The Redis command that subscribes. It has exactly one reply.
+    /// `SUBSCRIBE name` or `PSUBSCRIBE pattern`. It has exactly one reply.
     pub fn subscribe_command(&self) -> [&[u8]; 2] {
         match self {
             Self::Channel(name) => [b"SUBSCRIBE", name],

@@ -158,15 +158,16 @@ pub fn check_publish(args: &Args<'_>, earlier_bytes: usize) -> Result<(), &'stat
 
 /// The messages of one execution on a slot. They are published once its change is committed.
 #[derive(Debug, Default)]
-pub struct PendingMessages {
+pub struct UncommittedMessages {
     pub(crate) messages: Vec<Message>,
+    /// The memory that `messages` take, which has a limit.
     bytes: usize,
     /// PUBLISH is refused because a member is too old for Pub/Sub. [`Self::take`] does not reset
     /// it.
     pub is_refused: bool,
 }
 
-impl PendingMessages {
+impl UncommittedMessages {
     /// Whether the execution has published nothing.
     #[inline]
     pub fn is_empty(&self) -> bool {

@@ -23,7 +23,7 @@ use piccolo_script::{Input, Machine};
 use piccolo_store::keyspace::Keyspace;
 use piccolo_text::log_limiter::LogLimiter;
 
-use super::pubsub::PendingMessages;
+use super::pubsub::UncommittedMessages;
 use super::time::TimeSource;
 use cache::{ScriptCache, ScriptSha};
 use calls::{BUFFER_BYTES_KEPT, CallBuffers, SCRIPT_KILLED_ERROR, ScriptHost, ScriptRun};
@@ -52,7 +52,7 @@ pub struct ScriptingState {
     /// The reply to LASTSAVE. The shard updates it 20 times a second.
     pub lastsave_reply: u64,
     /// What the scripts or the transaction of the current execution have published.
-    pub published: PendingMessages,
+    pub published: UncommittedMessages,
     pub(super) execution: ScriptExecution,
     /// Seeds random choices, and is incremented for each. Its start value differs between shards.
     pub(super) next_random_seed: u64,

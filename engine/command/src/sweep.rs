@@ -98,7 +98,8 @@ pub(super) fn write_key_after(seed: u64, keyspace: &Keyspace<'_>, reply: &mut Re
     }
 }
 
-/// `SLOT.CLEAR`: removes the slot's keys in the selected database.
+/// `SLOT.CLEAR`: removes the slot's keys in the selected database. In the system database it
+/// removes only the scripts.
 pub(super) fn clear(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     if keyspace.database() == Database::SYSTEM {
         remove_script_texts(keyspace);

@@ -346,8 +346,10 @@ const BASIC: &[Row] = commands! {
         "Get information and statistics about the server",
         tips: &[tip::NONDETERMINISTIC, tip::ALL_SHARDS, tip::SPECIAL_RESPONSE],
         note: "Describes this node, but `keyspace` counts the same keys as `DBSIZE`. Commands are \
-            not timed individually, so their `usec` is 0. `loading` is 1 until the node has joined \
-            a cluster. Omits the fields for forks, files, replicas and lazy freeing.";
+            not timed individually, so their `usec` is 0. An error inside the reply to `EXEC` is \
+            not counted, and one for a malformed command counts under no command. `loading` is 1 \
+            until the node has joined a cluster. Omits the fields for forks, files, replicas and \
+            lazy freeing.";
     "lastsave" 1 [LOADING STALE FAST DANGEROUS] (0 0 0) Server "1.0.0" Session(LastSave),
         "Return the Unix time up to which all writes are durable",
         tips: &[tip::NONDETERMINISTIC], categories: "@fast @admin @dangerous";

@@ -16,7 +16,7 @@ use super::info;
 use super::timer::Timer;
 use crate::bad_argument::BadArgument;
 use crate::in_slot;
-use crate::pubsub::{MessagingCommand, PendingMessages};
+use crate::pubsub::{MessagingCommand, UncommittedMessages};
 use crate::script::gauges::ScriptGauges;
 use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
 use crate::time::TimeSource;
@@ -121,7 +121,7 @@ pub(super) struct ScriptRun<'a, 'k> {
     pub(super) next_random_seed: &'a mut u64,
     pub(super) gauges: &'a ScriptGauges,
     /// The Pub/Sub messages that the script has published so far.
-    pub(super) published: &'a mut PendingMessages,
+    pub(super) published: &'a mut UncommittedMessages,
     /// The slot's size before the first write of this script, or of any script in its transaction.
     pub(super) slot_bytes_before_writes: &'a mut Option<usize>,
     /// Whether the request starts again as a transaction if the script needs another slot.

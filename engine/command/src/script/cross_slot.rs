@@ -18,7 +18,7 @@ use super::execution::Restart;
 use super::gauges::{Killable, ScriptGauges};
 use super::timer::{ScriptTime, Timer};
 use super::{SCRIPTS_DISABLED, ScriptLimits, ScriptingState, declared_keys};
-use crate::pubsub::{Message, PendingMessages};
+use crate::pubsub::{Message, UncommittedMessages};
 use crate::time::TimeSource;
 use crate::{Command, Place, lookup};
 
@@ -112,7 +112,7 @@ pub struct CrossSlotScript {
     timer: Timer,
     time: TimeSource,
     /// The Pub/Sub messages that the script has published so far.
-    published: PendingMessages,
+    published: UncommittedMessages,
     buffers: CallBuffers,
 }
 
@@ -152,7 +152,7 @@ impl CrossSlotScript {
             tables,
             timer,
             time,
-            published: PendingMessages::default(),
+            published: UncommittedMessages::default(),
             buffers: CallBuffers::default(),
         })
     }
