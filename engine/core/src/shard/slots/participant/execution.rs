@@ -276,8 +276,8 @@ pub(super) fn execution<'a>(
     }
 }
 
-/// Checks that a shard with `kept_bytes` of records may keep `bytes` more. As for a MULTI in one
-/// slot, only the memory before a command counts, unless a script has called it.
+/// Checks that a shard with `kept_bytes` of records may keep `bytes` more. A commit copies
+/// the records several times, so records beyond the memory limit could end the process.
 fn check_shard_limit(
     memory: &MemoryLimit,
     kept_bytes: usize,
@@ -287,7 +287,7 @@ fn check_shard_limit(
     let script_limit = memory.limit().clamp(2 * SCRIPT_RECORD_BYTES_MAX, SHARD_RECORD_BYTES_MAX);
     if is_script && kept_bytes + bytes > script_limit {
         Err(SHARD_FULL_FOR_SCRIPT_ERROR)
-    } else if kept_bytes > memory.limit().max(SHARD_RECORD_BYTES_MAX) {
+    } else if kept_bytes + bytes > memory.limit().max(SHARD_RECORD_BYTES_MAX) {
         Err(SHARD_FULL_ERROR)
     } else {
         Ok(())
@@ -328,4 +328,18 @@ fn keys_of_one_database<'f, 'a>(
     };
     let is_plain = run.mode == RunMode::Keep && run.number > 0 && !may_change_database(kind, body);
     is_plain.then_some(keys)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_step_cannot_keep_more_records_than_the_memory_limit() {
+        let mut memory = MemoryLimit::default();
+        assert_eq!(check_shard_limit(&memory, 0, 2 << 30, false), Ok(()));
+        memory.node_bytes_max = 1 << 30;
+        assert_eq!(check_shard_limit(&memory, 0, 1 << 30, false), Ok(()));
+        assert_eq!(check_shard_limit(&memory, 0, (1 << 30) + 1, false), Err(SHARD_FULL_ERROR));
+    }
 }
