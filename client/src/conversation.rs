@@ -160,9 +160,11 @@ impl std::fmt::Debug for Conversation {
     }
 }
 
+/// A request that is queued or sent, and has no reply yet.
 #[derive(Clone, Copy, Debug)]
 struct InFlightRequest {
     id: u64,
+    /// What the request counts toward the limit on bytes in flight.
     bytes: usize,
     /// A lower bound of the request's offset in the connection's output.
     output_offset_min: u64,

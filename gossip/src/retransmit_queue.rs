@@ -21,6 +21,7 @@ pub(crate) struct RetransmitQueue {
     send_counts_by_name: BTreeMap<String, u32>,
 }
 
+/// News about one member that is still being gossiped.
 #[derive(Clone, Debug, Default)]
 struct QueuedUpdate {
     /// Members that already have the update: they sent it to us, or we sent it to them. Every

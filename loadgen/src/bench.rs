@@ -63,6 +63,7 @@ enum WorkerMessage {
     Done(Result<Box<WorkerResult>, String>),
 }
 
+/// What one worker thread measured, and the CPU and wall time that it took.
 struct WorkerResult {
     tally: Tally,
     cpu_nanos: u64,
@@ -177,6 +178,7 @@ fn start_and_collect_workers(
     })
 }
 
+/// Gathers the results of the worker threads until all have reported.
 struct ResultCollector {
     results: Vec<WorkerResult>,
     worker_count: usize,

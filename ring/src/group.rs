@@ -108,6 +108,7 @@ pub struct Group {
     safeguards: Safeguards,
 }
 
+/// The replica's Raft role, with the state that only this role needs.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Role {
     /// `leader` is [`NodeId::NONE`] while unknown. `staged_snapshot` is the id of the snapshot

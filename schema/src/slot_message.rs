@@ -161,10 +161,11 @@ impl Config {
 pub struct Route {
     /// The slot.
     pub slot: Slot,
-    /// Compared first.
+    /// The slot's recovery epoch, which rises when it recovers from a lost majority. Of two routes,
+    /// the one with the higher era wins.
     pub era: Era,
-    /// Compared second.
+    /// The Raft term within that era. It decides between routes of the same era.
     pub term: Term,
-    /// [`NodeId::NONE`] while the leader is unknown.
+    /// The node that leads the slot in that term; `NodeId::NONE` while it is unknown.
     pub leader: NodeId,
 }

@@ -17,6 +17,7 @@ use crate::run::{NativeError, ScriptRun};
 use adapters::ADAPTERS;
 use arguments::ResultCount;
 
+/// A Rust function that scripts can call. Its arguments and results are on the Lua stack.
 type NativeFunction = fn(&mut Stack, &mut ScriptRun<'_>) -> ResultCount;
 
 /// Every native function, by its path in Lua. The first is the error handler.

@@ -9,6 +9,7 @@ use toml::Value;
 use super::error::ConfigError;
 use super::flags::Settings;
 
+/// What a configuration file yields: the settings, and its `log-format` if it has one.
 type FileSettings = (Settings, Option<LogFormat>);
 
 /// Reads the settings in `file`.

@@ -37,6 +37,7 @@ struct Import<'a> {
     current_collection: Option<collections::CurrentCollection>,
 }
 
+/// What an import did with its keys, as reported in the response.
 #[derive(Default, Serialize)]
 struct ImportedKeyCounts {
     imported: u64,

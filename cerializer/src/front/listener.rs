@@ -128,6 +128,7 @@ async fn run_timeout_check_loop(clock: Clock, cluster: Rc<Cluster>, connections:
     }
 }
 
+/// What the accept loop needs to serve a new connection, or to refuse it at the limit.
 struct Server {
     connections: Rc<Connections>,
     service: Rc<Service>,

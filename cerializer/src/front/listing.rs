@@ -34,17 +34,21 @@ const KEY_BYTES_ESTIMATE_MIN: usize = 64;
 /// The time limit for filling one page.
 const PAGE_FILL_TIME_MAX: Duration = Duration::from_millis(250);
 
+/// The response to `GET /v1/keys`: one page of keys.
 #[derive(Serialize)]
 struct KeyPageJson<'a> {
     keys: Vec<Text<'a>>,
+    /// Where the next page starts; `None` after the last page.
     cursor: Option<String>,
 }
 
+/// The response to `GET /v1/cluster/members`.
 #[derive(Serialize)]
 struct MemberListJson {
     members: Vec<MemberJson>,
 }
 
+/// One node in the response to `GET /v1/cluster/members`.
 #[derive(Serialize)]
 struct MemberJson {
     name: String,

@@ -31,6 +31,7 @@ pub(super) struct SubBatch<'a> {
     outcome: SubBatchResults,
 }
 
+/// The results of a sub-batch: one for each operation, or one for all.
 enum SubBatchResults {
     PerOperation(Answers),
     /// One result that applies to every operation of the sub-batch.

@@ -89,6 +89,7 @@ pub(crate) fn reset_event(reset: Reset) -> Vec<u8> {
     format!("event: reset\ndata: {{\"reason\":\"{}\"}}\n\n", reset.label()).into_bytes()
 }
 
+/// A Pub/Sub message, as the data of the event that a subscriber receives.
 #[derive(Serialize)]
 struct MessageJson<'a> {
     channel: Text<'a>,

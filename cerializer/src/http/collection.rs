@@ -36,6 +36,7 @@ pub struct Line<'a> {
     expires_at_ms: Option<u64>,
 }
 
+/// One line of an import that holds a chunk of a collection, before validation.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CollectionLineJson<'a> {
@@ -43,6 +44,7 @@ struct CollectionLineJson<'a> {
     key: Binary<'a>,
     r#type: String,
     elements: AtMost<&'a RawValue, ELEMENTS_PER_LINE_MAX>,
+    /// The index in the collection of the chunk's first element; 0 if absent.
     offset: Option<u32>,
     ttl_ms: Option<u64>,
     expires_at_ms: Option<i64>,

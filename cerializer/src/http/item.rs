@@ -98,6 +98,7 @@ pub(super) fn expiry(at_ms: Option<i64>, ttl_ms: Option<u64>) -> Result<Option<E
     }
 }
 
+/// The body of a batch request, before its operations are validated.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, expecting = "an object")]
 struct BatchRequestJson<'a> {
@@ -143,6 +144,7 @@ struct UnvalidatedOperation<'a> {
     if_exists: Option<bool>,
 }
 
+/// The `op` field of an item.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum OperationName {
@@ -156,6 +158,7 @@ enum OperationName {
     Getdel,
 }
 
+/// The `encoding` field of an item: whether a value is written as text or as Base64.
 #[derive(Clone, Copy, Deserialize)]
 enum ValueEncoding {
     #[serde(rename = "utf-8")]

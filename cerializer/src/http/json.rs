@@ -100,6 +100,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for LossyString<'a> {
     }
 }
 
+/// The serde visitor that reads a `LossyString`.
 struct LossyStringVisitor;
 
 impl<'de> Visitor<'de> for LossyStringVisitor {
@@ -135,6 +136,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Binary<'a> {
     }
 }
 
+/// The serde visitor that reads a `Binary` in either of its two forms.
 struct BinaryVisitor;
 
 impl<'de> Visitor<'de> for BinaryVisitor {
@@ -175,6 +177,7 @@ impl<'de, T: Deserialize<'de>, const N: usize> Deserialize<'de> for AtMost<T, N>
     }
 }
 
+/// The serde visitor that reads an `AtMost`, and fails once there are more than `N` items.
 struct AtMostVisitor<T, const N: usize>(PhantomData<T>);
 
 impl<'de, T: Deserialize<'de>, const N: usize> Visitor<'de> for AtMostVisitor<T, N> {

@@ -302,6 +302,7 @@ impl Kind {
     }
 }
 
+/// The body of an error response: the fields of RFC 9457, and cerializer's extensions.
 #[derive(Serialize)]
 struct ProblemJson<'a> {
     #[serde(rename = "type")]

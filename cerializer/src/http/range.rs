@@ -17,6 +17,7 @@ pub struct RequestedRange {
     if_range: Option<HeaderValue>,
 }
 
+/// The bytes that a `Range` header asks for, before the value's length is known.
 #[derive(Clone, Copy, Debug)]
 enum ByteRangeSpec {
     /// First and last byte.

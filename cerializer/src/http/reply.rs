@@ -21,6 +21,7 @@ pub struct Body {
     _guard: Option<Box<dyn std::fmt::Debug>>,
 }
 
+/// The bytes of a response: all in memory, or produced chunk by chunk.
 #[derive(Debug)]
 enum BodyContent {
     Whole(Bytes),

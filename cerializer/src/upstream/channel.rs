@@ -51,6 +51,7 @@ pub struct Channel(Rc<RefCell<ChannelState>>);
 /// Resolves to the answer. Dropping it discards the answer but does not cancel the request.
 pub type Pending = oneshot::Receiver<Result<Answer, Failure>>;
 
+/// The state that the users of a channel share with its `SocketDriver`.
 #[derive(Debug)]
 struct ChannelState {
     endpoint: Endpoint,
@@ -58,16 +59,20 @@ struct ChannelState {
     conversation: Option<Conversation>,
     in_flight: VecDeque<InFlightRequest>,
     failure: Option<Failure>,
+    /// Whether the channel is retired: it closes once no request is in flight.
     closes_when_drained: bool,
+    /// Wakes the task of the `SocketDriver`.
     waker: Option<Waker>,
 }
 
+/// A request, or a batch of requests, that still awaits answers from the node.
 #[derive(Debug)]
 struct InFlightRequest {
     queued_at_ms: u64,
     requester: Requester,
 }
 
+/// Who gets the answer to a request in flight.
 #[derive(Debug)]
 enum Requester {
     /// Waits for one answer. Holds the slot of the request's key, if it has a key.
@@ -298,8 +303,10 @@ impl ChannelState {
     }
 }
 
+/// Does a channel's I/O: writes the queued requests to the socket, and delivers the answers.
 struct SocketDriver {
     stream: tokio::net::TcpStream,
+    /// The buffer that the socket is read into.
     buffer: bytes::BytesMut,
     state: Rc<RefCell<ChannelState>>,
 }

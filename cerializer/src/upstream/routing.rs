@@ -14,8 +14,10 @@ use super::node::Node;
 /// The topology's state of a member that does not answer the other members.
 const DEAD_STATE: &str = "dead";
 
+/// Chooses the node for a request, from the last topology that the cluster reported.
 #[derive(Debug)]
 pub(super) struct RoutingTable {
+    /// The configured addresses through which the cluster is first reached.
     seeds: Vec<String>,
     /// The settings for a new node, except for the address.
     endpoint_template: Endpoint,

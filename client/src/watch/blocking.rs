@@ -44,6 +44,7 @@ pub struct Watch {
     sockets: BTreeMap<String, Socket>,
 }
 
+/// The watch's connection to one node.
 #[derive(Debug)]
 enum Socket {
     /// Connects in a thread, so that an unreachable node does not delay the others.

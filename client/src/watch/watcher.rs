@@ -48,9 +48,11 @@ pub struct Watcher {
     fatal_error: Option<Error>,
 }
 
+/// A node of the cluster that the watch must reach, so that it misses no change.
 #[derive(Debug)]
 struct Member {
     address: String,
+    /// The number of consecutive rounds in which the node did not respond.
     unreachable_rounds: u32,
 }
 

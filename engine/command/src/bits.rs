@@ -55,6 +55,7 @@ fn setbit(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     store_field_value(call, field, bit)
 }
 
+/// The bitwise operation of `BITOP`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Operator {
     And,

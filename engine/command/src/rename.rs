@@ -55,6 +55,7 @@ pub(super) fn move_key(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
     move_or_copy_if_allowed(key, (database, key), MoveOrCopy::Move, keyspace, reply);
 }
 
+/// Whether the source key is removed or kept. `replace` is the `REPLACE` option of `COPY`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum MoveOrCopy {
     Move,

@@ -127,6 +127,7 @@ pub(super) fn clear_all(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
     reply.ok();
 }
 
+/// The arguments of the internal command that continues a scan in one slot.
 struct ScanStep<'a> {
     start_cursor: u64,
     entries_max: usize,

@@ -5,6 +5,7 @@ use std::io::BufRead;
 use super::error::RdbError;
 use super::{crc64, lzf};
 
+/// A reader of RDB data that counts and checksums the bytes that it reads.
 #[derive(Debug)]
 pub(super) struct Input<R> {
     source: R,

@@ -4,6 +4,7 @@ const END_MARKER: u8 = 0xff;
 /// In a zipmap or ziplist: marks that a four-byte length follows.
 const LONG_LENGTH_MARKER: u8 = 0xfe;
 
+/// The format in which Redis packed a small collection into one string.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum CompactEncoding {
     /// Hashes before Redis 2.6.

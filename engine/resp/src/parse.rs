@@ -301,6 +301,7 @@ impl Parser {
     }
 }
 
+/// How far a command's arguments are parsed: to its `end`, or to `at` with `missing` ones left.
 enum ArgumentsProgress {
     Complete { end: usize },
     Incomplete { at: usize, missing: usize, bytes_wanted: usize },

@@ -127,6 +127,7 @@ pub fn tokens(mut bytes: &[u8]) -> impl Iterator<Item = Token<'_>> {
     })
 }
 
+/// What the first line of a RESP value says about the bytes after it.
 enum Header {
     /// The line is the value.
     Scalar,

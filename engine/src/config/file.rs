@@ -10,6 +10,7 @@ use super::added::AddedSettings;
 use super::error::ConfigError;
 use super::flags::Settings;
 
+/// Everything that a node's configuration file sets.
 type FileSettings = (Settings, AddedSettings);
 
 /// Reads the settings in `file`.

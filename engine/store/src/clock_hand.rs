@@ -24,6 +24,7 @@ pub struct ClockHand {
     bucket_scratch: Vec<usize>,
 }
 
+/// A sampled entry with a TTL, which is evicted unless another of the sample expires sooner.
 #[derive(Debug)]
 struct TtlCandidate {
     table_number: usize,

@@ -10,7 +10,7 @@ use piccolo_schema::database::Database;
 pub struct Size {
     /// Includes expired entries that are not deleted yet.
     pub entries: usize,
-    /// The bytes requested from the allocator.
+    /// The total bytes of all these entries and their tables, as requested from the allocator.
     pub bytes: usize,
 }
 
@@ -18,10 +18,12 @@ pub struct Size {
 #[derive(Clone, Debug, Default)]
 pub struct DatabaseSizes(Arc<AtomicSizeCounters>);
 
+/// The counters that all clones of a `DatabaseSizes` share.
 #[derive(Debug, Default)]
 struct AtomicSizeCounters {
     /// Entries and bytes in slots that are led here.
     led_entries_and_bytes: [[AtomicUsize; 2]; Database::COUNT],
+    /// The bytes of the databases that are never evicted, in led and followed slots.
     unevictable_bytes: AtomicUsize,
 }
 

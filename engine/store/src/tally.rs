@@ -108,6 +108,7 @@ impl ShardTotals {
     }
 }
 
+/// The size of a slot's table in each database, measured before a change.
 type TableSizes = SmallVec<[(Database, Size); 4]>;
 
 #[expect(clippy::inline_always, reason = "a call costs every command 13 instructions")]

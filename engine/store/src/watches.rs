@@ -20,6 +20,7 @@ pub struct Watches {
     pub(crate) ignores_writes: bool,
 }
 
+/// Exists for a watched key as long as the key is known to be unmodified.
 #[derive(Debug)]
 struct WatchRecord {
     /// Identifies this record: a watcher that holds another token has missed a modification.

@@ -27,10 +27,12 @@ impl Rng {
 #[derive(Clone, Debug, Default)]
 pub struct Disk(pub(super) Rc<RefCell<DiskState>>);
 
+/// The files of a simulated disk, and the faults that it is to inject.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DiskState {
     files: Vec<File>,
     file_index_by_name: BTreeMap<String, usize>,
+    /// The directory as of its last fsync. A crash may undo any later change of a name.
     durable_file_index_by_name: BTreeMap<String, usize>,
     /// The file with an fsync in progress, and the number of writes that the fsync covers.
     syncing_file_and_write_count: Option<(usize, usize)>,
@@ -49,10 +51,12 @@ pub(super) struct DiskState {
     pub(super) rng: Rng,
 }
 
+/// A simulated file: what reads see, and what is sure to survive a crash.
 #[derive(Clone, Debug, Default)]
 struct File {
     /// The contents as seen through the page cache.
     cached: Vec<u8>,
+    /// The contents as of the last fsync.
     synced: Vec<u8>,
     /// The writes since the last fsync, as offset and bytes, oldest first.
     unsynced: Vec<(usize, Vec<u8>)>,

@@ -16,6 +16,7 @@ pub(crate) struct UnsyncedBlocks {
     largest_block_bytes: usize,
 }
 
+/// A sealed block of the WAL that still waits for its fsync.
 #[derive(Debug)]
 struct UnsyncedBlock {
     block_seq: u64,

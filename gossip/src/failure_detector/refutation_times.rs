@@ -27,6 +27,7 @@ pub(super) struct RefutationTimes {
     learned_timeouts_by_name: BTreeMap<String, LearnedTimeout>,
 }
 
+/// The suspicion timeout that one member needs, judging by its earlier refutations.
 #[derive(Clone, Copy, Debug)]
 struct LearnedTimeout {
     timeout: Duration,

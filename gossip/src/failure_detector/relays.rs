@@ -19,6 +19,7 @@ pub(crate) struct Relays {
     awaiting_ack: VecDeque<Relay>,
 }
 
+/// A ping that this node sent on behalf of another member, and that awaits its ack.
 #[derive(Clone, Debug)]
 struct Relay {
     sequence: u32,

@@ -18,6 +18,7 @@ pub(crate) struct Suspicions {
     refutation_times: RefutationTimes,
 }
 
+/// The countdown for one suspected member, which is declared dead unless it refutes in time.
 #[derive(Clone, Debug)]
 struct Suspicion {
     /// The suspected instance and incarnation. A refutation has a higher incarnation.

@@ -55,6 +55,7 @@ pub(super) struct Worker<P> {
     is_reading_back: bool,
 }
 
+/// One simulated client of a worker, with its requests in flight and its keys to check.
 #[derive(Debug, Default)]
 struct Client {
     /// The client's current target, unless requests are routed by slot.

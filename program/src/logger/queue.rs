@@ -21,6 +21,7 @@ pub(super) struct Queue {
     line_written: Condvar,
 }
 
+/// The lines that wait to be written and their counters, under the queue's mutex.
 #[derive(Debug, Default)]
 struct State {
     lines: VecDeque<String>,

@@ -260,6 +260,7 @@ impl Payloads {
     }
 }
 
+/// A request that waits for the next frame. Its bytes are ranges of the batch's payloads.
 #[derive(Debug)]
 struct BufferedRequest {
     id: u64,
@@ -268,6 +269,7 @@ struct BufferedRequest {
     op: BufferedOp,
 }
 
+/// An `Op` whose byte strings are replaced by ranges of the batch's payloads.
 #[derive(Debug)]
 enum BufferedOp {
     Get(GetKind),
@@ -301,12 +303,14 @@ impl BufferedRequest {
     }
 }
 
+/// A reply that waits for the next frame, with the id of its request.
 #[derive(Debug)]
 struct BufferedReply {
     id: u64,
     answer: BufferedAnswer,
 }
 
+/// An `Answer` whose byte strings are replaced by ranges of the batch's payloads.
 #[derive(Debug)]
 enum BufferedAnswer {
     /// The entry without its metadata and value, which are given as ranges.

@@ -27,6 +27,7 @@ pub(super) struct FlatFrameBuffer<R> {
     payloads: Vec<u8>,
 }
 
+/// The fixed-size part of one get in a flat frame.
 #[derive(Debug)]
 pub(super) struct GetRow {
     id: u64,
@@ -36,6 +37,7 @@ pub(super) struct GetRow {
     kind: GetKind,
 }
 
+/// The fixed-size part of the reply to one get in a flat frame.
 #[derive(Debug, Default)]
 pub(super) struct EntryRow {
     id: u64,
@@ -43,6 +45,7 @@ pub(super) struct EntryRow {
     expires_at_ms: u64,
     /// The offset in the payloads at which this row's metadata and value end.
     payloads_end: u32,
+    /// The length of the metadata; the rest of the row's payload is the value.
     meta_bytes: u8,
     is_absent: bool,
 }

@@ -32,6 +32,7 @@ pub struct Batch {
 /// The most scratch memory that a link retains: enough for a busy turn.
 const RETAINED_SCRATCH_BYTES: usize = 256 << 10;
 
+/// A request to a peer that waits for the next frame. `body` is a range of a shared buffer.
 #[derive(Debug)]
 struct BufferedRequest {
     id: u64,
@@ -39,11 +40,14 @@ struct BufferedRequest {
     database: Database,
     kind: RequestKind,
     resp3: bool,
+    /// The requester's redirect round for this slot.
     fence: u32,
+    /// The requester's remaining timeout.
     patience_ms: u16,
     body: Range<usize>,
 }
 
+/// An `Outcome` that waits for the next frame, with its reply as a range of a shared buffer.
 #[derive(Debug)]
 enum BufferedOutcome {
     Done(Range<usize>),

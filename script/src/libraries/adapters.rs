@@ -11,6 +11,7 @@ use crate::luau::{Stack, Value};
 use crate::number::truncated;
 use crate::run::{NativeError, ScriptRun};
 
+/// Rewrites the arguments on the Lua stack before the Luau function that it wraps runs.
 type Lua51ArgumentAdapter = fn(&mut Stack, &mut ScriptRun<'_>) -> Result<(), NativeError>;
 
 /// Limit of a string search's cost: the string length times the pattern length, of which

@@ -26,6 +26,7 @@ pub(super) fn encode(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount 
     return_one_value(stack, Value::Text(&encoder.out))
 }
 
+/// One call of `cjson.encode`: writes a Lua value as JSON.
 struct Encoder<'a, 'r> {
     run: &'a mut ScriptRun<'r>,
     out: Vec<u8>,
@@ -155,6 +156,7 @@ pub(super) fn decode(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount 
     decoder.expect(0, "the end").map(|()| 1)
 }
 
+/// One call of `cjson.decode`: builds a Lua value from JSON.
 struct Decoder<'a, 'r> {
     run: &'a mut ScriptRun<'r>,
     json: &'a [u8],

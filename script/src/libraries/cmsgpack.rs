@@ -19,6 +19,7 @@ pub(super) fn pack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     return_one_value(stack, Value::Text(&packer.out))
 }
 
+/// Writes Lua values in the `MessagePack` format, for `cmsgpack.pack`.
 struct Packer<'a, 'r> {
     run: &'a mut ScriptRun<'r>,
     out: Vec<u8>,
@@ -150,6 +151,7 @@ fn unpack_values(
     Ok(stack.top_index() - usize::from(wants_all))
 }
 
+/// Builds Lua values from `MessagePack` bytes, for `cmsgpack.unpack` and its variants.
 struct Unpacker<'a, 'r> {
     run: &'a mut ScriptRun<'r>,
     rest: &'a [u8],

@@ -129,6 +129,7 @@ struct FormatStringParser {
     skips_unknown_letters: bool,
 }
 
+/// One item of a format string, and where its value is in the packed data.
 struct Field {
     format_char: u8,
     /// The field's byte offset in the packed data, after alignment.

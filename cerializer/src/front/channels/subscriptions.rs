@@ -12,6 +12,7 @@ use crate::http::channel;
 use crate::http::problem::{Kind, Problem};
 use crate::resp::Commands;
 
+/// Identifies one of the HTTP clients that share the Pub/Sub connection.
 pub(super) type ClientId = u64;
 
 /// The subscriptions that clients need, and the commands that establish them.

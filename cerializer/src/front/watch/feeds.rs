@@ -35,6 +35,7 @@ const FEED_IN_USE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// unresponsive member, and its error names the member.
 const FEED_START_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// What a feed's thread passes on: the notices of one wait, or the error of the watch.
 type NoticeBatch = Result<Vec<Notice>, Error>;
 
 /// The databases that are watched.

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 /// Fires once, with the number of the last event that did not match its prefix.
 pub(super) type Waiter = watch::Receiver<Option<u64>>;
 
+/// For each key prefix, the channel that wakes its clients with the event number to read after.
 type SendersByPrefix = BTreeMap<Vec<u8>, watch::Sender<Option<u64>>>;
 
 /// The waiters that have not fired, by the length of their prefix.

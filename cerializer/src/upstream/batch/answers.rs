@@ -22,6 +22,7 @@ pub struct Answers {
     short_values_buffer: Vec<u8>,
 }
 
+/// The answer to one request of a batch, kept until the waiting task takes it.
 #[derive(Debug)]
 enum StoredAnswer {
     /// No answer has arrived, or it was taken.
@@ -117,9 +118,11 @@ impl Answers {
 #[derive(Debug)]
 pub(crate) struct AnswerCollector(Rc<RefCell<CollectorState>>);
 
+/// The answers of a batch so far, and the task that waits for the rest.
 #[derive(Debug)]
 struct CollectorState {
     answers: Answers,
+    /// The number of requests that have no answer yet.
     pending_count: usize,
     waker: Option<Waker>,
 }

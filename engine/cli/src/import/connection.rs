@@ -17,6 +17,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const TRANSIENT_ERRORS: [&str; 8] =
     ["BUSY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MISCONF", "OOM", "TRYAGAIN", "UNKNOWN"];
 
+/// A RESP connection to a source or the target of an import, reopened after transient errors.
 pub(super) struct RetryingConnection {
     pub(super) address: Address,
     /// `None` until connected, and after an I/O error, when replies may still be in flight.

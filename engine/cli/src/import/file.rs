@@ -15,6 +15,7 @@ use super::target::Target;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
+/// An open Redis snapshot (RDB) that is the source of an import.
 pub(super) struct RdbFile {
     name: String,
     file: File,

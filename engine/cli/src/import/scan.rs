@@ -24,6 +24,7 @@ const COLLECTION_BYTES_GUESS: usize = 64 << 10;
 /// The reply to a read of a key, and the key's expiry time; `None` if the key is gone.
 type ReplyWithExpiry = Option<(Vec<u8>, Option<i64>)>;
 
+/// One pass that reads the keys of a source server with `SCAN`, and hands them to the target.
 pub(super) struct SourceScan<'a> {
     source: &'a mut RetryingConnection,
     target: &'a mut Target,

@@ -20,6 +20,7 @@ use super::target::Target;
 /// Fields of a line of `CLUSTER NODES` in front of its slots.
 const CLUSTER_NODES_SLOTS_COLUMN: usize = 8;
 
+/// The running source of an import: one Redis server, or the masters of a Redis Cluster.
 pub(super) struct SourceDeployment {
     /// Each server that has keys, and its `INFO` at the start.
     nodes: Vec<(RetryingConnection, Info)>,
@@ -29,6 +30,7 @@ pub(super) struct SourceDeployment {
     database: u64,
 }
 
+/// A node of the source Redis Cluster that owns slots.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct Master {
     /// Its slot ranges, as the text of `CLUSTER NODES`.

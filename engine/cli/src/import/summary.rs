@@ -11,6 +11,7 @@ use crate::output;
 /// Maximum number of skip reasons with their own line; a file may name any number of databases.
 const SKIP_REASONS_MAX: usize = 256;
 
+/// The counts and notes that an import reports at its end.
 #[derive(Default)]
 pub(super) struct Summary {
     /// Keys that the target has acknowledged.

@@ -19,6 +19,7 @@ const BATCH_COMMANDS_TARGET: usize = 2048;
 /// A batch ends with the key that brings it to this size.
 pub(super) const BATCH_BYTES_TARGET: usize = 1 << 20;
 
+/// The node that an import writes to, and the batch of commands that is not sent yet.
 pub(super) struct Target {
     pub(super) summary: Summary,
     /// Queried in advance, since sending a longer string would just close the connection.

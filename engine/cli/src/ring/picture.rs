@@ -31,6 +31,7 @@ pub struct Picture {
     slots: Vec<SlotCell>,
 }
 
+/// What the picture shows of one slot: who should lead it, and whether that node does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 struct SlotCell {
     /// Index of the node that should lead; `None` if the ring assigns none.
@@ -38,6 +39,7 @@ struct SlotCell {
     leadership: Leadership,
 }
 
+/// How a slot's actual leader compares with the one that the ring assigns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 enum Leadership {
     /// The slot has no leader.

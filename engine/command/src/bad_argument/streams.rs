@@ -1,5 +1,6 @@
 //! Error replies of the stream commands, with the error texts of Redis where it has the error too.
 
+/// Why a stream command is refused. Displays as the text of the error reply.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum BadStreamArgument {
     #[error("ERR Invalid stream ID specified as stream command argument")]

@@ -14,6 +14,7 @@ const BIT_OFFSET_LIMIT: usize = 1 << 32;
 const OVERFLOW_KEYWORDS: [(&str, Overflow); 3] =
     [("wrap", Overflow::Wrap), ("sat", Overflow::Saturate), ("fail", Overflow::Fail)];
 
+/// A subcommand of `BITFIELD`: `GET`, `SET` or `INCRBY`.
 #[derive(Clone, Copy)]
 enum Operation {
     Get,

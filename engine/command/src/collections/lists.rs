@@ -228,6 +228,7 @@ fn lrem(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     Ok(())
 }
 
+/// A search of a list for the positions of an element, with the options of `LPOS`.
 struct ElementSearch<'a> {
     wanted: &'a [u8],
     from: End,

@@ -86,6 +86,7 @@ fn pop_several(
     Ok(())
 }
 
+/// The random number generator that picks the elements for one command.
 struct Sampler(Xoshiro256PlusPlus);
 
 impl Sampler {

@@ -10,6 +10,7 @@ use crate::bad_argument::BadArgument;
 /// A member and its score.
 pub(super) type Member<'a> = (&'a [u8], f64);
 
+/// How a command such as `SINTER` or `ZUNION` combines its sources.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Operator {
     Intersection,

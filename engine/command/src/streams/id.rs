@@ -12,6 +12,7 @@ use crate::bad_argument::streams::BadStreamArgument;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Id(pub(super) u128);
 
+/// The stream entry ids between two bounds, both included.
 pub(super) type IdRange = RangeInclusive<Id>;
 
 impl Id {

@@ -51,12 +51,15 @@ pub(super) struct StreamMetadata {
     pub(super) entries_added: i64,
 }
 
+/// One entry of a stream, as `XADD` added it.
 #[derive(Clone, Debug)]
 pub(super) struct Entry<'a> {
     pub(super) id: Id,
+    /// Field names and values, alternating.
     pub(super) fields: PackedElements<'a>,
 }
 
+/// A consumer group of a stream, and how far it has read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Group<'a> {
     pub(super) name: &'a [u8],
@@ -67,6 +70,7 @@ pub(super) struct Group<'a> {
     pub(super) entries_read: i64,
 }
 
+/// A member of a consumer group, and when it was last active.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Consumer<'a> {
     pub(super) name: &'a [u8],

@@ -12,6 +12,7 @@ use crate::call::{Call, HandlerResult};
 /// The default LIMIT of approximate (`~`) trimming, in entries (source: redis).
 const APPROXIMATE_LIMIT: usize = 10_000;
 
+/// Which entries a trim keeps: the newest `MAXLEN`, or those from `MINID` on.
 #[derive(Clone, Copy, Debug)]
 enum Threshold {
     MaxLen(usize),

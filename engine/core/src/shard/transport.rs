@@ -65,6 +65,7 @@ pub(crate) struct ConnectionTable<T> {
     ids_to_flush_or_close: VecDeque<ConnectionId>,
 }
 
+/// An open connection as the slab stores it, with its id.
 #[derive(Debug)]
 struct SlabEntry<T> {
     connection_id: ConnectionId,

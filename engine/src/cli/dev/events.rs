@@ -12,6 +12,7 @@ use piccolo_cli::CliError;
 /// Capacity of the event queue; senders block when it is full.
 const EVENT_QUEUE_CAPACITY: usize = 64;
 
+/// Something that `piccolo dev` must react to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Event {
     /// SIGINT, SIGTERM or SIGHUP.
@@ -26,6 +27,7 @@ pub(super) enum Event {
     Line(String),
 }
 
+/// The queue that brings the events of all threads to the main loop of `piccolo dev`.
 #[derive(Debug)]
 pub(super) struct Events {
     sender: SyncSender<Event>,

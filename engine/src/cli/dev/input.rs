@@ -17,6 +17,7 @@ const LINE_BYTES_MAX: u64 = 4096;
 /// How often a terminal is checked for a line.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A line typed into `piccolo dev`, such as `kill 2`, after parsing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Command {
     Kill(TargetProcess),
@@ -27,6 +28,7 @@ pub(super) enum Command {
     Quit,
 }
 
+/// The process that a typed command applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TargetProcess {
     /// By index, from 0.

@@ -3,6 +3,7 @@
 use super::ports::Ports;
 use super::process::Child;
 
+/// One node of the local cluster, whether it runs or not.
 #[derive(Debug)]
 pub(super) struct Node {
     /// From 0; names count from 1.
@@ -11,6 +12,7 @@ pub(super) struct Node {
     pub(super) state: State,
 }
 
+/// Whether a node runs, and who started it.
 #[derive(Debug)]
 pub(super) enum State {
     /// It runs as a child of `dev`.

@@ -22,6 +22,7 @@ pub(super) struct ProcessPlan {
     pub(super) arguments: Vec<OsString>,
 }
 
+/// Derives the command lines of the processes from the flags of `piccolo dev`.
 #[derive(Debug)]
 pub(super) struct CommandLineBuilder {
     pub(super) flags: DevFlags,

@@ -44,6 +44,7 @@ pub(super) fn run(cluster: &mut Cluster, out: &mut dyn Write) -> Result<(), Inte
     Startup { cluster, out, next_progress_line_at: Deadline::after(PROGRESS_LINE_INTERVAL) }.run()
 }
 
+/// Brings up the local cluster, and reports what it is still waiting for.
 struct Startup<'a> {
     cluster: &'a mut Cluster,
     out: &'a mut dyn Write,

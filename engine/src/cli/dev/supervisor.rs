@@ -29,6 +29,7 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After how long the user is told that a failover or a join is still not complete.
 const SLOW_FAILOVER_OR_JOIN_AFTER: Duration = Duration::from_secs(10);
 
+/// The main loop of `piccolo dev` once the cluster is up.
 pub(super) struct Supervisor<'a> {
     cluster: &'a mut Cluster,
     out: &'a mut dyn Write,

@@ -31,6 +31,7 @@ pub(super) struct Sequence {
     stored_bytes: usize,
 }
 
+/// An inner node of the tree: consecutive pages, and their total number of elements.
 #[derive(Clone, Debug, Default)]
 struct Block {
     element_count: usize,

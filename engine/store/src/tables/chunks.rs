@@ -97,6 +97,7 @@ impl Tables {
     }
 }
 
+/// A database, and the table that holds its keys in one slot.
 type DatabaseAndTable<'a> = (Database, &'a SlotTable);
 
 /// A chunk that is being written.

@@ -38,6 +38,7 @@ pub(super) struct IncrementalCheckpoint {
     progress: Option<CheckpointProgress>,
 }
 
+/// How far the incremental checkpoint of a slot has come.
 #[derive(Clone, Copy, Debug)]
 struct CheckpointProgress {
     cursor: Cursor,

@@ -112,6 +112,7 @@ pub(crate) struct SentCommand {
     pub(crate) write: bool,
 }
 
+/// How far the reply at a reserved position is from being ready to send.
 #[derive(Debug)]
 pub(crate) enum ReplyState {
     Waiting,

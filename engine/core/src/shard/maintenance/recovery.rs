@@ -83,8 +83,9 @@ impl Recovery {
         self.losses.record_undecodable(slot, now);
     }
 
-    /// Handles a vote that the replica of `slot` has passed to `node`, an unverified successor:
-    /// starts the vote's timeout, and counts and records a possible data loss.
+    /// Called when `node`, which restarted without its data, takes its former place as a voter of
+    /// `slot`. It is "unverified" because it may have lost writes that it had acknowledged. Starts
+    /// the timeout of that place, and counts and records a possible data loss.
     pub(super) fn on_unverified_successor(
         &mut self,
         slots: &Slots,

@@ -24,6 +24,7 @@ pub(crate) enum Answer<'a> {
     Value(&'a LongValue),
 }
 
+/// An answer that the list owns until the requesting shard reads it.
 #[derive(Debug)]
 enum StoredAnswer {
     /// A reply, at this range of the shared buffer.

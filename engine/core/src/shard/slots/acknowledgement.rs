@@ -53,8 +53,10 @@ type ShortReply = SmallVec<[u8; 24]>;
 #[derive(Debug, Default)]
 pub(crate) struct PendingReplies(Slab<PendingReply>);
 
+/// A reply that is held back until the change that it depends on is committed.
 #[derive(Debug)]
 struct PendingReply {
+    /// The version of the change that the reply waits for.
     version: Version,
     requester: Requester,
     reply: ShortReply,

@@ -51,8 +51,11 @@ fn keys_of_slot(slot: Slot) -> RangeInclusive<KeyId> {
 /// them. The `clients` part handles it.
 #[derive(Debug)]
 pub(crate) struct ClientsRequest {
+    /// The node and shard where the request originated.
     pub(crate) source: RequestingShard,
+    /// The shard of this node that gets the answer, and where that shard delivers it.
     pub(crate) requester: Requester,
+    /// The internal command and its arguments, still encoded.
     pub(crate) body: Vec<u8>,
 }
 

@@ -30,6 +30,7 @@ const PARTLY_EXECUTED: &str = "UNKNOWN the transaction may have been executed in
 /// A reply that the connection's own shard has made already, with its place in the queue.
 pub(crate) type QueueIndexAndReply = (usize, Vec<u8>);
 
+/// One step of an `EXEC`. The steps run one after the other.
 #[derive(Debug)]
 enum TransactionStep {
     /// Check that the watched keys still have their versions.

@@ -49,6 +49,7 @@ pub(crate) struct CrossSlotSourceGather {
     stage: Stage,
 }
 
+/// How far a command that combines several slots has come.
 #[derive(Debug)]
 enum Stage {
     /// Small sources are fetched; other slots return only the size of theirs.

@@ -39,6 +39,7 @@ pub(crate) struct InputLimiter {
     exclusive_upload: Option<ExclusiveUpload>,
 }
 
+/// A long command of which a connection has received only a part.
 #[derive(Debug)]
 struct LongCommandUpload {
     received_bytes: usize,

@@ -53,6 +53,7 @@ impl Origin {
 /// One message of a batch: the batch's index, and the position in it.
 pub(super) type MessageId = (usize, usize);
 
+/// A published message on its way to the shards of its subscribers.
 #[derive(Debug)]
 struct OutgoingMessage {
     message: Message,
