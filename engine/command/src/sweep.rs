@@ -129,7 +129,9 @@ pub(super) fn clear_all(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut R
 
 /// The arguments of the internal command that continues a scan in one slot.
 struct ScanStep<'a> {
+    /// The key hash at which the step starts.
     start_cursor: u64,
+    /// The most entries to visit, whether or not they match.
     entries_max: usize,
     pattern: Option<&'a [u8]>,
     type_name: Option<&'a [u8]>,

@@ -45,6 +45,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     INTERNAL_ROWS,
 ];
 
+/// The number of client and internal commands, without subcommands.
 const TOP_LEVEL_COUNT: usize = row::count_rows_and_subcommands(COMMAND_TABLES).0;
 const SUBCOMMAND_COUNT: usize = row::count_rows_and_subcommands(COMMAND_TABLES).1;
 pub(super) const CLIENT_COMMAND_COUNT: usize = TOP_LEVEL_COUNT - INTERNAL_ROWS.len();

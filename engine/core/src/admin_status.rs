@@ -21,6 +21,7 @@ use crate::shard::{Gauge, SharedCounters};
 /// The leader of every slot, as reported by the shards.
 #[derive(Debug)]
 pub struct RouteTable {
+    /// The leader of each slot, indexed by slot; `NodeId::NONE` if unknown.
     leaders: Vec<NodeId>,
     /// The first and last slot of each run with one leader; cached, since it rarely changes.
     leader_ranges: OnceCell<Vec<(u16, u16)>>,

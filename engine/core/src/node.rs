@@ -51,7 +51,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(100);
 pub struct NodeConfig {
     /// The grace period: how long a dead member keeps its position on the ring.
     pub down_grace: Duration,
-    /// What the node persists.
+    /// What the node keeps on disk: nothing, the roster, or also its keys.
     pub keeps: Persistence,
 }
 
@@ -110,6 +110,7 @@ pub struct Node {
     /// The current and the superseded node ids of each member.
     member_instances: Instances,
     heartbeats: Heartbeats,
+    /// Decides whether this node sees a majority of the members.
     majority_tracker: Majority,
     warning_state: Warnings,
     /// When this node entered its cluster.
@@ -120,6 +121,7 @@ pub struct Node {
     was_ready: bool,
     /// Since when no member has been serving, though this node is in a cluster.
     no_serving_member_since: Option<Moment>,
+    /// The view of the membership that was last sent to the shards.
     members: Arc<Members>,
     target: Arc<TargetPlacement>,
     /// The members on the hash ring, and how long they have been changing.
@@ -128,6 +130,7 @@ pub struct Node {
     needs_view_refresh: bool,
     /// The state of this node's leave or shutdown.
     leave: DepartureState,
+    /// The slot and replica counts that the shards last published, summed.
     shard_totals: Observed,
     /// The latest health report of this node and of each peer.
     reports: Reports,
@@ -136,6 +139,7 @@ pub struct Node {
     /// The TCP and UDP connectivity to each peer.
     links: Links,
     wal_replay_announcements: WalReplayAnnouncements,
+    /// Recent leader changes, collected to log one line per failed leader.
     failovers_to_log: Failovers,
     logged_replication_state: LoggedReplicationState,
     /// Since when the leader of some slot that this node follows has been unreachable.
@@ -187,7 +191,7 @@ impl Node {
         }
     }
 
-    /// Reports that the roster with this number is durable.
+    /// The driver calls this once the roster with this number is durable.
     pub fn roster_written(&mut self, now: Moment, number: u64) {
         self.needs_view_refresh |= self.roster_state.on_durable(number);
         self.drain_gossip_actions(now);

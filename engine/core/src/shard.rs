@@ -97,8 +97,11 @@ pub struct ProcessStats {
 #[derive(Debug)]
 pub struct Shard {
     server_commands: ServerCommands,
+    /// The client connections, with the forwarding of their commands and the order of replies.
     clients: Clients,
+    /// The background work: elections, slot migration, expiry and statistics.
     maintenance: Maintenance,
+    /// This shard's replicas of slots, and the routes to the leaders of all slots.
     slots: Slots,
     /// Peers, mesh and context, which are borrowed together.
     env: ShardEnv,
@@ -186,7 +189,7 @@ impl Shard {
         self.env.context.now = now;
     }
 
-    /// Publishes the statistics of the process.
+    /// Stores the process's id, memory and CPU time in the shared counters, for INFO.
     pub fn set_process_stats(&mut self, stats: ProcessStats) {
         let process = &self.env.context.own_shared_counters().info().process;
         process.pid.set(stats.id);

@@ -73,7 +73,8 @@ pub(super) fn xlen(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     Ok(())
 }
 
-/// `key start end [COUNT count]`; XREVRANGE has `end` before `start`.
+/// XRANGE, or XREVRANGE if `from` is the tail: `key start end [COUNT count]`.
+/// XREVRANGE has `end` before `start`.
 pub(super) fn xrange(call: &mut Call<'_, '_, '_>, from: End) -> HandlerResult {
     let ids = match from {
         End::Head => Id::parse_range(call.args.get(2), call.args.get(3))?,

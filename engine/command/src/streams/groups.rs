@@ -72,7 +72,7 @@ impl<'a> CallingConsumer<'a> {
     }
 }
 
-/// The group of `COMMAND key group`.
+/// Looks up the consumer group named in `COMMAND key group`; NOGROUP if it is missing.
 pub(super) fn group_of_command<'a>(
     stream: Stream<'_>,
     args: &Args<'a>,
@@ -95,7 +95,7 @@ pub(super) fn find_group<'a>(
     stream.group(name).ok_or_else(missing)
 }
 
-/// The group of `CONTAINER SUBCOMMAND key group`.
+/// Looks up the consumer group named in `CONTAINER SUBCOMMAND key group`; NOGROUP if it is missing.
 pub(super) fn group_of_subcommand<'a>(
     stream: Stream<'_>,
     args: &Args<'a>,

@@ -8,7 +8,7 @@ use piccolo_schema::time::UnixMillis;
 
 use crate::bad_argument::streams::BadStreamArgument;
 
-/// Milliseconds in the upper half, a sequence number in the lower.
+/// A stream entry's id: milliseconds in the upper half, a sequence number in the lower.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Id(pub(super) u128);
 
@@ -58,7 +58,7 @@ impl Id {
         ))
     }
 
-    /// `- | + | millis[-sequence]`; `sequence` is the default sequence number.
+    /// Parses one end of a range, `-`, `+` or `millis[-sequence]`. `sequence` is the default.
     pub(super) fn parse_bound(word: &[u8], sequence: u64) -> Result<Self, BadStreamArgument> {
         match word {
             b"-" => Ok(Self::ZERO),
@@ -84,6 +84,7 @@ impl Id {
         Ok(first..=last.ok_or(BadStreamArgument::InvalidInterval("end"))?)
     }
 
+    /// Writes the id to the reply as the bulk string `millis-sequence`.
     pub(super) fn write(self, reply: &mut Reply<'_>) {
         reply.bulk(format!("{}-{}", self.millis(), self.0 as u64).as_bytes());
     }
@@ -94,7 +95,7 @@ impl Id {
 pub(super) enum IdSpec {
     /// `*`
     Auto,
-    /// `millis-*`
+    /// `millis-*`: the milliseconds are given, and the sequence number is generated.
     Millis(u64),
     Exactly(Id),
 }

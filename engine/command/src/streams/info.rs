@@ -108,6 +108,7 @@ fn parse_full_count(args: &Args<'_>) -> Result<Option<usize>, BadArgument> {
 /// Writes an XINFO reply for an existing stream.
 struct InfoWriter<'a, 'r> {
     stream: Stream<'a>,
+    /// The stream's metadata, first id and length, from which the groups' lag is computed.
     stats: StreamStats,
     budget: ReplyBudget,
     reply: &'a mut Reply<'r>,
@@ -173,6 +174,7 @@ impl<'a, 'r> InfoWriter<'a, 'r> {
         self.stream.groups().try_for_each(|group| self.write_group_full(group, count))
     }
 
+    /// Writes one group of XINFO STREAM FULL, with its consumers and up to `count` pending entries.
     fn write_group_full(&mut self, group: Group<'_>, count: usize) -> HandlerResult {
         self.reply.map(7);
         self.write_field_name("name").bulk(group.name);

@@ -45,9 +45,11 @@ const CONSUMER_PENDING_TAG: u8 = 5;
 /// A stream's metadata, which outlives its entries. It also keeps an empty stream's key alive.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct StreamMetadata {
+    /// The last id that XADD generated or XSETID set; its entry may have been deleted.
     pub(super) last_id: Id,
     /// The greatest id deleted by XDEL; trimming does not count.
     pub(super) max_deleted_id: Id,
+    /// The number of entries ever added, including those deleted or trimmed since.
     pub(super) entries_added: i64,
 }
 
@@ -195,6 +197,7 @@ impl<'a> Stream<'a> {
         counts
     }
 
+    /// The group's pending entry with this id, whichever consumer owns it.
     pub(super) fn pending(self, group: &[u8], id: Id) -> Option<PendingEntry<'a>> {
         Some(decode_pending_entry(
             id,
@@ -292,11 +295,13 @@ impl StreamEditor<'_, '_> {
         self.0.remove(&ElementEncoder::name_prefix(ENTRY_TAG, &[]).append_id(id).0)
     }
 
+    /// Removes the stream's `count` oldest entries. Pending entries lists and metadata stay.
     pub(super) fn remove_oldest(&mut self, count: usize) {
         let all = self.as_stream().prefix_range(&[ENTRY_TAG]);
         self.0.cut(all.start..all.start + count.min(all.len()));
     }
 
+    /// Creates the group, or overwrites its read position. Its consumers are untouched.
     pub(super) fn set_group(&mut self, group: Group<'_>) {
         let value = ElementEncoder::default()
             .append_id(group.last_delivered)
@@ -412,6 +417,7 @@ impl ElementEncoder {
         owners.iter().fold(Self(smallvec![tag]), add)
     }
 
+    /// The name prefix of one consumer's pending entries, or with `None` of the whole group's.
     fn pending_list_prefix(group: &[u8], consumer: Option<&[u8]>) -> Self {
         match consumer {
             Some(consumer) => Self::name_prefix(CONSUMER_PENDING_TAG, &[group, consumer]),

@@ -20,11 +20,14 @@ const NEW_ENTRIES_SENTINEL_ID: Id = Id::MAX;
 
 const XREADGROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
 
+/// The parsed arguments of XREAD or XREADGROUP:
 /// `[GROUP group consumer] [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]`
 struct XreadRequest<'a> {
     /// The group and consumer of XREADGROUP; `None` for XREAD.
     caller: Option<CallingConsumer<'a>>,
+    /// The most entries to return per stream; `usize::MAX` without COUNT.
     count: usize,
+    /// Delivered entries become pending until XACK; false with NOACK.
     needs_ack: bool,
     /// Each stream's key, and the id after which to read.
     keys_and_after_ids: Vec<(Key<'a>, Id)>,
@@ -100,6 +103,7 @@ impl<'a> XreadRequest<'a> {
     }
 }
 
+/// One attempt of XREAD. It never waits: the shard implements BLOCK.
 pub(super) fn xread(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let request = XreadRequest::parse(call, false)?;
     let (mut replies, mut budget) = (StreamReplies::default(), ReplyBudget::for_read(call.reply));
@@ -226,6 +230,7 @@ fn deliver_again(stream: &mut StreamEditor<'_, '_>, caller: CallingConsumer<'_>,
 #[derive(Default)]
 struct StreamReplies {
     bytes: Vec<u8>,
+    /// The number of streams in `bytes`.
     key_count: usize,
 }
 

@@ -23,6 +23,7 @@ pub(super) struct ReplyBudget {
 }
 
 impl ReplyBudget {
+    /// The budget of a read-only command, which has no extra charge per delivered entry.
     pub(super) fn for_read(reply: &Reply<'_>) -> Self {
         let total_bytes = reply.budget(REPLY_BYTES_MAX);
         Self { total_bytes, bytes_left: total_bytes, overhead_bytes_per_delivery: 0 }

@@ -19,11 +19,13 @@ enum Threshold {
     MinId(Id),
 }
 
-/// `[MAXLEN | MINID [= | ~] threshold] [LIMIT count]`
+/// The trimming options of XADD and XTRIM: `[MAXLEN | MINID [= | ~] threshold] [LIMIT count]`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Trim {
     threshold: Option<Threshold>,
+    /// `~` was given. It only allows LIMIT and gives it a default; the threshold stays exact.
     is_approximate: bool,
+    /// LIMIT: the most entries that one command removes; 0 means no limit.
     limit: Option<usize>,
 }
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::AcqRel, Ordering::Acquire};
 
 /// The bits that hold the expiry, in milliseconds: enough for 34 years of uptime.
 const EXPIRY_BITS: u32 = 40;
+/// The latest expiry that fits, and the mask of the expiry's bits.
 const EXPIRY_MILLIS_MAX: u64 = (1 << EXPIRY_BITS) - 1;
 
 /// The highest epoch. An epoch ends only after a grant has expired, which takes a second, so

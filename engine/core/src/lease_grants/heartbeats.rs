@@ -31,6 +31,7 @@ pub(crate) struct Heartbeats {
 /// A heartbeat to be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Heartbeat {
+    /// The peer that gets the heartbeat.
     pub(crate) to: NodeId,
     pub(crate) address: SocketAddr,
     pub(crate) request: HeartbeatContent,

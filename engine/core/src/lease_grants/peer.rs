@@ -34,7 +34,7 @@ pub(super) struct Peer {
     pub(super) address: SocketAddr,
     /// No TCP link to the peer can be opened, so no lease is requested or granted.
     pub(super) is_link_down: bool,
-    /// The peer sends its heartbeat first, and this node piggybacks on the reply.
+    /// The peer, not this node, starts each exchange; this node piggybacks on the reply.
     is_initiator: bool,
     /// When the latest heartbeat was sent, and whether it requested a grant.
     last_send_and_lease_request: Option<(Moment, bool)>,

@@ -68,7 +68,7 @@ impl Node {
         }
     }
 
-    /// The progress, once the node was asked to leave or stop.
+    /// How far this node's leave or shutdown has got; `None` unless one was requested.
     pub fn departure(&self) -> Option<LeaveProgress> {
         let Observed { replicas, shelved, sole, .. } = self.shard_totals;
         self.leave.is_requested.then(|| LeaveProgress {

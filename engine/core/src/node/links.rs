@@ -57,12 +57,14 @@ pub(super) struct Links {
     peers: BTreeMap<NodeId, Link>,
     /// Peers whose link has been down for long enough to report it, as many as a report holds.
     pub(super) tcp_down_peers: ShortIds,
+    /// Like `tcp_down_peers`, for running peers that answer no heartbeats over UDP.
     pub(super) udp_down_peers: ShortIds,
     /// A shard does not run, so it neither serves nor updates its links and counts.
     pub(super) has_stalled_shard: bool,
 }
 
 impl Links {
+    /// Whether the link to a running peer has had a fault for long enough to report it.
     fn is_down(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|link| link.is_down)
     }

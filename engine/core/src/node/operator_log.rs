@@ -26,6 +26,7 @@ pub(super) type Failovers = BTreeMap<NodeId, LeaderChanges>;
 /// Slots that one node has stopped leading.
 #[derive(Debug, Default)]
 pub(super) struct LeaderChanges {
+    /// How many slots of the previous leader have got a new one.
     slot_count: usize,
     /// How many of those slots this node leads now.
     slots_now_led_here: usize,

@@ -67,6 +67,7 @@ impl RosterState {
         has_new_names
     }
 
+    /// Whether the roster on disk is sure to list the member with this name.
     pub(super) fn is_durable(&self, name: &str) -> bool {
         self.member_names_on_disk.contains(name)
     }
@@ -113,6 +114,7 @@ pub(super) fn has_kept_wal(member: &Member) -> bool {
     member.has_disk() && member.features & marks != 0
 }
 
+/// The names of the roster's members that may come back.
 fn expected_member_names(roster: &Roster) -> BTreeSet<String> {
     roster.expected().map(|listed| listed.name.clone()).collect()
 }

@@ -67,7 +67,7 @@ impl Observed {
 #[derive(Debug, Default)]
 pub(super) struct DiskHealth {
     pub(super) is_unhealthy: bool,
-    /// Since when the observations have contradicted that state.
+    /// Since when the observations have contradicted `is_unhealthy`.
     health_change_pending_since: Option<Moment>,
 }
 
@@ -112,9 +112,9 @@ fn is_urgent_report_change(before: &Report, after: &Report) -> bool {
 }
 
 impl Node {
-    /// Sets this node's status. The node itself fills in readiness, the pause counter, and the
-    /// health of its disk, links and shards. Also logs when slots become under-replicated or
-    /// recover.
+    /// Takes this node's new health report, which heartbeats carry to the peers. The node itself
+    /// fills in readiness, the pause counter, and the health of its disk, links and shards. Also
+    /// logs when slots become under-replicated or recover.
     pub fn report(&mut self, report: Report) {
         let (pauses, ready) = (self.reports.own_report.pauses, self.not_ready_because().is_none());
         let Links { tcp_down_peers, udp_down_peers, has_stalled_shard: stalled, .. } = self.links;

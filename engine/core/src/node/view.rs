@@ -76,7 +76,7 @@ impl Node {
         }
     }
 
-    /// For each other member that counts, until when it is known to be reachable.
+    /// For each other member that counts toward the majority, until when it is known reachable.
     fn peer_reachability_deadlines(&self) -> Vec<Moment> {
         let me = self.gossip.me().id;
         let others = self.gossip.members().filter(|member| {

@@ -333,6 +333,7 @@ impl Clients {
 
 /// [Messaging](messaging).
 impl Clients {
+    /// Splits the borrow: the messaging state, and the parts of the shard through which it sends.
     pub(crate) fn messaging_with_io<'a>(
         &'a mut self,
         slots: &'a mut Slots,

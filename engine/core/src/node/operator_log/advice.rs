@@ -17,7 +17,7 @@ const NAMES_PER_LINE_MAX: usize = 8;
 const NO_EXPECT_FLAG_ADVICE: &str = "with --expect, list this node's --host in --join; if there is \
     no cluster and no node has --expect, give each node --expect N, or one node --create";
 
-/// No cluster was found for a while.
+/// The warning that no cluster was found for a while, with what to check.
 pub(crate) fn no_cluster_warning(gossip: &Gossip) -> String {
     let found: Vec<&str> = gossip.bootstrap_nodes().collect();
     no_cluster_text(gossip.seeds(), usize::from(gossip.expect()), &found)
@@ -56,8 +56,8 @@ fn format_names<T: AsRef<str>>(names: &[T]) -> String {
     named.join(", ")
 }
 
-/// This node exits, and no other member remains. It holds `held` slots, and the only replica of
-/// `sole` of them. `None` if it holds no slot.
+/// The warning that this node exits as the last member. It holds `held` slots, and the only replica
+/// of `sole` of them. `None` if it holds no slot.
 pub(crate) fn last_member_warning(sole: usize, held: usize) -> Option<String> {
     let slots = count_phrase(held, "slot", "slots");
     let with = if sole < held { "once all nodes with replicas are gone" } else { "with it" };
@@ -66,7 +66,7 @@ pub(crate) fn last_member_warning(sole: usize, held: usize) -> Option<String> {
     })
 }
 
-/// So many members are gone that the rest are not a majority.
+/// The warning that so many members are gone that the rest are not a majority.
 pub(crate) fn minority_warning(absent: usize) -> String {
     let gone = count_phrase(absent, "member is gone", "members are gone");
     let what_to_do = if absent == 1 {
@@ -82,7 +82,7 @@ pub(crate) fn minority_warning(absent: usize) -> String {
     )
 }
 
-/// Leaderless slots cannot recover without these members.
+/// The warning that leaderless slots cannot recover without these members.
 pub(crate) fn awaited_members_warning(names: &[String]) -> String {
     format!(
         "{} missing, and may hold later writes or still be serving elsewhere: start each missing \
@@ -91,7 +91,7 @@ pub(crate) fn awaited_members_warning(names: &[String]) -> String {
     )
 }
 
-/// This node was to leave permanently, but still holds `held` slots.
+/// The warning that this node was to leave permanently, but still holds `held` slots.
 pub(crate) fn unfinished_leave_warning(held: usize) -> String {
     format!(
         "{} not known to be on another disk, so this node stays a member: start it again, and \
@@ -100,7 +100,7 @@ pub(crate) fn unfinished_leave_warning(held: usize) -> String {
     )
 }
 
-/// The cluster has reached its member limit.
+/// The warning that this node cannot join, because the cluster has reached its member limit.
 pub(crate) fn cluster_full_warning(by: SocketAddr, members_max: u32) -> String {
     format!(
         "the cluster at {by} is at its limit of {members_max} members: remove dead members with \
@@ -108,7 +108,8 @@ pub(crate) fn cluster_full_warning(by: SocketAddr, members_max: u32) -> String {
     )
 }
 
-/// Two clusters list the same node. `name` is set if the node at `by` is one of our members.
+/// The warning that two clusters list the same node. `name` is set if the node at `by` is one of
+/// our members.
 pub(crate) fn cluster_conflict_warning(
     cluster: ClusterId,
     by: SocketAddr,
@@ -128,7 +129,7 @@ pub(crate) fn cluster_conflict_warning(
     }
 }
 
-/// This node was paused for `late`.
+/// The warning that this node's process did not run for `late`.
 pub(crate) fn process_paused_warning(late: Duration) -> String {
     format!(
         "this node was paused for {:.1} s: the process was stopped, or the machine is overloaded; \
@@ -137,7 +138,7 @@ pub(crate) fn process_paused_warning(late: Duration) -> String {
     )
 }
 
-/// No member has replied since this node joined the cluster.
+/// The warning that no member has replied since this node joined the cluster.
 pub(crate) fn no_replies_warning(peer: SocketAddr) -> String {
     format!(
         "no member answers this node, which advertises {peer} (--advertise-peer): check that the \
@@ -145,7 +146,7 @@ pub(crate) fn no_replies_warning(peer: SocketAddr) -> String {
     )
 }
 
-/// A seed is in another cluster.
+/// The warning that the seed at `by` is in another cluster.
 pub(crate) fn foreign_seed_warning(
     cluster: ClusterId,
     by: SocketAddr,

@@ -28,6 +28,7 @@ pub(crate) struct Warnings {
     /// The seed last seen in another cluster, and when.
     foreign_seed: Option<(SocketAddr, Moment)>,
     cluster_conflict_limiter: LogLimiter,
+    /// Limits two warnings: that no member replies, and that slots wait for absent members.
     no_replies_limiter: LogLimiter,
     blocked_leave_limiter: LogLimiter,
 }

@@ -14,7 +14,7 @@ use piccolo_schema::time::Moment;
 /// membership --partition`).
 const REGAINED_MAJORITY_HOLD_DOWN: Duration = Duration::from_secs(10);
 
-/// Whether a majority is seen, and from when it counts.
+/// Tracks whether this node sees a majority of the members, and from when it may act on that.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_field_names, reason = "`sees_majority` is the state, not the type")]
 pub(crate) struct Majority {

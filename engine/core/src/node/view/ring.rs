@@ -15,7 +15,7 @@ use crate::node::Node;
 /// How long the target placement must be unchanged before slots migrate toward it.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
-/// The longest wait for that while the placement keeps changing.
+/// The longest that migrations wait for the placement to settle while it keeps changing.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The current ring, and how long it has been changing.

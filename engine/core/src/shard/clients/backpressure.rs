@@ -29,7 +29,9 @@ const WAITING_CLIENT_INPUT_BYTES_MAX: usize = 1 << 20;
 /// Decides which clients are read, and which commands are paused.
 #[derive(Debug)]
 pub(crate) struct Backpressure {
+    /// Limits the memory of long commands that are still being received.
     pub(super) input_limiter: InputLimiter,
+    /// The active pause of commands: by CLIENT PAUSE, or while the disk is behind.
     pub(super) pause: Option<ClientPause>,
 }
 

@@ -26,23 +26,26 @@ const SPANS_CAPACITY_KEPT: usize = 64 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     pub(crate) commands: Vec<ParsedCommand>,
+    /// Where the arguments of all `commands` lie in their connections' input.
     pub(crate) argument_spans: Vec<Span>,
     /// The connections in order, each with the end index of its commands in `commands`.
     pub(crate) connection_end_indices: Vec<(ConnectionId, usize)>,
-    /// The prefix of the last command that was identified by its name alone.
+    /// The leading bytes of the last command that its name alone identified, cached so that a
+    /// command that starts the same needs no lookup.
     pub(super) last_command_prefix: Option<CommandPrefix<&'static Command>>,
 }
 
 /// A command that is parsed but not executed yet.
 #[derive(Debug)]
 pub(crate) struct ParsedCommand {
+    /// The entry of the command table, or why the input is rejected.
     pub(crate) command: Result<&'static Command, Box<Rejection>>,
     /// The range of its arguments in the batch's spans.
     pub(super) argument_span_range: (u32, u32),
     /// Its offset in the connection's unread bytes as of the start of the batch.
     pub(crate) input_start_offset: u32,
     pub(crate) input_end_offset: u32,
-    /// `None` if it has no keys or keys in several slots.
+    /// The slot and hash of its keys; `None` if it has no keys or keys in several slots.
     pub(crate) key_location: Option<KeyLocation>,
 }
 
@@ -63,9 +66,10 @@ pub(crate) enum Rejection {
     /// An empty line, which is not answered.
     #[error("no command")]
     Blank,
+    /// The command or subcommand is unknown, or has the wrong number of arguments.
     #[error(transparent)]
     Command(ResolveError),
-    /// The rest of the input cannot be parsed either, so the connection is closed.
+    /// Malformed RESP. The rest of the input cannot be parsed either, so the connection is closed.
     #[error("ERR {error}{}", if *authenticated { "" } else { " (before AUTH)" })]
     Protocol { error: ProtocolError, authenticated: bool },
 }

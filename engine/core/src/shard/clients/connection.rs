@@ -30,6 +30,7 @@ pub(crate) struct Connection {
     pub(crate) id: ConnectionId,
     pub(crate) inbox: Inbox,
     pub(crate) outbox: Outbox,
+    /// The client's protocol state: database, transaction, pending replies and more.
     pub(crate) session: Box<Session>,
     /// The client's share of the memory budget, if it is large enough to be counted.
     pub(crate) memory_budget_charge: Option<BudgetCharge>,
@@ -46,8 +47,8 @@ pub(crate) struct Connection {
     pub(super) is_blocked: bool,
     /// To be closed once everything is sent.
     pub(crate) is_closing: bool,
-    /// When the client was cut off for not reading, or last read after that. Its input is
-    /// discarded.
+    /// When the client was cut off for not reading or for a missed push, or last read after that.
+    /// Its input is discarded.
     pub(crate) cut_off_at: Option<Moment>,
     /// The client sends nothing more: close the connection once everything is answered.
     pub(crate) eof_received: bool,
@@ -150,6 +151,7 @@ pub(crate) struct Connections {
     pub(super) task_queue: TaskQueue,
     /// The clients that use CLIENT TRACKING NOLOOP, and their latest writes.
     pub(super) noloop: Noloop,
+    /// Counts the error replies sent to clients, for INFO.
     pub(super) error_counts: Arc<ErrorCounts>,
 }
 
@@ -167,6 +169,7 @@ impl Connections {
         }
     }
 
+    /// Adds a connection for a new client's session, and returns its id.
     pub(super) fn open(&mut self, session: Session) -> ConnectionId {
         self.table.open(|connection_id| Connection {
             id: connection_id,
@@ -211,7 +214,7 @@ impl Connections {
         self.table.iter()
     }
 
-    /// The connections that the periodic checks must examine.
+    /// All connections but idle blocked ones: those that the periodic checks must examine.
     pub(super) fn iter_active(&mut self) -> impl Iterator<Item = &mut Connection> {
         self.table.iter_mut().filter(|connection| !connection.is_idle_waiter())
     }
@@ -299,6 +302,7 @@ impl Connections {
         }
     }
 
+    /// Whether any connection is queued with input to process.
     pub(super) fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }

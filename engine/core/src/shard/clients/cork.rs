@@ -72,6 +72,7 @@ impl Corks {
         }
     }
 
+    /// When the oldest corked output must be written.
     pub(super) fn deadline(&self) -> Moment {
         self.0.front().map_or(Moment::NEVER, |(until, _)| *until)
     }

@@ -51,7 +51,7 @@ pub(crate) struct Invocation<'a> {
     pub(crate) slot: Option<Slot>,
     /// The whole command in RESP.
     pub(crate) resp_bytes: &'a [u8],
-    /// The client has sent more.
+    /// More input of the same client is buffered behind this command.
     pub(crate) has_next_command: bool,
 }
 

@@ -47,13 +47,16 @@ const PIPELINED_SCRIPT_ERROR: &[u8] =
 /// Sends the commands of this shard's clients to slots, and delivers the answers.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarder {
+    /// The unanswered requests to slot leaders, in flight or parked for a retry.
     requests: Requests,
+    /// The long replies that peers have offered, and that are being fetched or wait to be.
     long_reply_fetches: LongReplyFetches,
     /// The requests that go to one particular shard, not to whichever node leads a slot.
     pub(super) direct: DirectRequests,
 }
 
 impl Forwarder {
+    /// Sets the timeout of forwarded requests, which includes the wait for a leader.
     pub(crate) fn set_leader_wait(&mut self, wait: Duration) {
         self.requests.request_timeout = RequestTimeout(wait);
     }

@@ -55,8 +55,8 @@ use subscriptions::{ClientTopics, Subscriptions};
 use tracking::Tracking;
 use tracking::options::TrackingOptions;
 
-/// Subscribers are closed after a longer pause of the process: other nodes may have forgotten that
-/// they skipped this node.
+/// The longest stall of the process that subscribers survive. After a longer one they are closed:
+/// other nodes may have forgotten that they skipped this node.
 const PAUSE_MAX: Duration = Duration::from_secs(20);
 
 /// Subscribers are closed after this time without a quorum: publishers on other nodes then skip
@@ -76,7 +76,9 @@ const NO_REDIRECT_TARGET_ERROR: &[u8] = b"-ERR The client ID you want redirect t
 /// The state of a client that gets pushes.
 #[derive(Debug, Default)]
 pub(crate) struct PushState {
+    /// The channels, patterns and shard channels to which the client is subscribed.
     pub(crate) topics: ClientTopics,
+    /// The client's CLIENT TRACKING options; `None` while tracking is off.
     pub(crate) tracking: Option<TrackingOptions>,
 }
 
@@ -89,29 +91,32 @@ pub(super) enum Disconnect {
     Missed,
 }
 
-/// The messaging of one shard.
+/// One shard's state for blocking commands, Pub/Sub and client tracking.
 #[derive(Debug, Default)]
 pub(crate) struct Messaging {
     blocked: BlockedClients,
     subscriptions: Subscriptions,
     /// Pushes messages to this shard's subscribers.
     fan_out: FanOut,
+    /// Sends published messages to the shards that have subscribers.
     publisher: Publisher,
     tracking: Tracking,
     /// The commands that wait for the answers of several shards, such as PUBSUB.
     queries: Queries,
     /// Spreads `notify-keyspace-events` to all shards.
     pub(crate) event_setting: EventSetting,
-    /// Clients that have closed since the last turn.
+    /// Clients that have closed since the last turn, with the subscriptions and tracking to end.
     closed: Vec<(ConnectionId, PushState)>,
-    /// Clients that may have missed a push.
+    /// Clients to disconnect, because they may have missed a push.
     missed: Vec<ConnectionId>,
     /// The era of each directory slot at the last tick. A new era may have lost entries.
     directory_eras: Vec<Option<Era>>,
     last_tick: Option<Moment>,
+    /// The last tick at which this shard heard from a majority of the nodes, counting its own.
     had_quorum_at: Moment,
     /// A MISSED-EVENTS has arrived since the subscribers of notifications were last closed.
     has_missed_events: bool,
+    /// When the subscribers of keyspace notifications were last closed for missed events.
     event_subscribers_closed_at: Option<Moment>,
 }
 
@@ -166,6 +171,7 @@ impl Messaging {
         self.blocked.deadline().max(now)
     }
 
+    /// Publishes the messages of committed changes, and advances all lookups and deliveries.
     fn run_publisher(&mut self, io: &mut MessagingIo<'_>) {
         let Self { publisher, subscriptions, fan_out, missed, .. } = self;
         while let Some(publication) = io.slots.publications.committed.pop_front() {
@@ -222,6 +228,7 @@ impl Messaging {
         }
     }
 
+    /// Replies with a query's merged answers, or enables tracking once its REDIRECT is located.
     fn finish_query(&mut self, io: &mut MessagingIo<'_>, client: ReplyTo, merged: Merged) {
         match merged {
             Merged::Redirect(0, _) => io.reply(client, NO_REDIRECT_TARGET_ERROR),
@@ -354,10 +361,12 @@ impl Messaging {
         self.fan_out.deliver(io, &self.subscriptions, topic, Some(text.as_bytes()));
     }
 
+    /// Cuts off all subscribers of this shard, and queues them to be disconnected.
     fn close_subscribers(&mut self, io: &mut MessagingIo<'_>) {
         cut_off(io, self.subscriptions.subscribers.iter().copied(), &mut self.missed);
     }
 
+    /// Cuts off the subscribers of keyspace notifications if some were lost, at most every 5 s.
     fn close_event_subscribers_if_due(&mut self, io: &mut MessagingIo<'_>) {
         let is_long_ago = |at| io.now().since(at) >= MISSED_EVENTS_INTERVAL;
         if self.has_missed_events && self.event_subscribers_closed_at.is_none_or(is_long_ago) {

@@ -34,6 +34,7 @@ pub(crate) struct ClientMemoryBudget {
     pub(crate) bytes_max_override: Option<usize>,
     /// A client's memory grew while the budget was exhausted.
     pub(crate) is_overdrawn: bool,
+    /// Decides when memory that clients and entries have freed is returned to the OS.
     pub(crate) release: MemoryRelease,
 }
 

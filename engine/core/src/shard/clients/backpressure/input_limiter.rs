@@ -24,17 +24,19 @@ const SHARD_UPLOAD_LIMIT_BYTES_MIN: usize = 8 << 20;
 /// 0.2 MiB per second.
 const UPLOAD_PROGRESS_BYTES_MIN: usize = 1 << 20;
 
+/// The time in which the only connection being read must send `UPLOAD_PROGRESS_BYTES_MIN`.
 /// Longer than a connection needs to recover from a few lost packets.
 const UPLOAD_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Tracks the connections that are sending a long command.
 #[derive(Debug)]
 pub(crate) struct InputLimiter {
+    /// The total of `partial_command_bytes` from which only one connection is read.
     bytes_max: usize,
-    /// Total bytes received of those commands.
+    /// Total bytes received so far of all incomplete long commands.
     partial_command_bytes: usize,
     uploads: BTreeMap<ConnectionId, LongCommandUpload>,
-    /// Number of long commands so far.
+    /// The number of long commands ever begun, which gives each its `arrival_seq`.
     uploads_started: u64,
     exclusive_upload: Option<ExclusiveUpload>,
 }
@@ -51,8 +53,9 @@ struct LongCommandUpload {
 #[derive(Clone, Copy, Debug)]
 struct ExclusiveUpload {
     connection_id: ConnectionId,
-    /// Bytes that must have arrived by `deadline`.
+    /// The total bytes of the command that must have arrived by `deadline`.
     bytes_due_by_deadline: usize,
+    /// When the connection counts as stalled if it has sent too little while others wait.
     deadline: Moment,
 }
 

@@ -26,7 +26,7 @@ const STALLED_READER_ERROR: &str = "ERR closing the connection: more than 64 MiB
 /// The clients that have left too many replies unread for too long.
 #[derive(Debug, Default)]
 pub(crate) struct StalledReaders {
-    /// To be [cut off](begin_cut_off).
+    /// Clients that have just exceeded the stall timeout, to be [cut off](begin_cut_off).
     pub(crate) stalled: Vec<ConnectionId>,
     /// Cut off earlier and still not reading: to be disconnected.
     pub(crate) to_disconnect: Vec<ConnectionId>,

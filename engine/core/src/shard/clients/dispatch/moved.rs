@@ -13,6 +13,7 @@ use crate::shard::context::Context;
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 
+/// The error for a command with keys in several slots, on the cluster port.
 pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
 /// The [`routing_error`] for a command. `slot` is the slot of all its keys, if known.

@@ -115,7 +115,7 @@ pub(crate) fn exec_on_fast_path(
     Some(bytes)
 }
 
-/// The coordinator for one transaction of `client`.
+/// Builds the coordinator for one transaction of `client`, without starting it.
 pub(crate) fn coordinator(
     connections: &Connections,
     slots: &mut Slots,

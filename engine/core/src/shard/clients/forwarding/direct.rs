@@ -53,6 +53,7 @@ struct DirectRequest {
     generation: u32,
     /// The part of messaging that gets the answers.
     owner: Owner,
+    /// The node to which the request was sent.
     node: NodeId,
     target: Target,
 }
@@ -73,6 +74,7 @@ pub(crate) struct DirectRequests {
     open: Slab<DirectRequest>,
     /// The [`DirectRequest::generation`] of the last request.
     generation: u32,
+    /// The peers that hold standing requests of this shard, with the state of their pings.
     peers: BTreeMap<NodeId, PingedPeer>,
     /// The routes' count of destination changes when the requests at leaders were last checked.
     checked_destination_change_count: u64,
@@ -211,6 +213,7 @@ impl DirectRequests {
     }
 }
 
+/// The id of a direct request: its generation, the bit that marks it as direct, and its slab index.
 fn request_id(generation: u32, index: usize) -> u64 {
     u64::from(generation) << 32 | DIRECT_REQUEST_BIT | index as u64
 }

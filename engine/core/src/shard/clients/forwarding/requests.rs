@@ -37,6 +37,7 @@ pub(crate) const RETAINED_CAPACITY_ITEMS: usize = 16 << 10;
 /// another destination.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
+    /// The upper half of the request's id, which tells it from earlier requests at its slab index.
     slab_generation: u32,
     /// Sequence number among this shard's requests.
     pub(super) seq: u64,
@@ -44,7 +45,9 @@ pub(super) struct PendingRequest {
     pub(super) head: SlotRequestHeader,
     /// Whether the request may change keys.
     pub(super) write: bool,
+    /// The encoded command or commands, kept for a retry.
     pub(super) body: Bytes,
+    /// The client or task that gets the answer, and the position in its reply order.
     pub(super) reply_to: ReplyTo,
     /// The current destination; `None` while the request is parked.
     pub(super) destination: Option<Destination>,
@@ -133,7 +136,7 @@ pub(super) struct Requests {
     slab: Slab<PendingRequest>,
     /// Total bytes of the stored bodies.
     bytes: usize,
-    /// Number of requests so far.
+    /// The sequence number of the latest request; it also rises when a request gets a new id.
     last_seq: u64,
     /// Requests that cannot be sent now. Every later request on the same slot is parked behind
     /// them, so that none overtakes them.
@@ -142,7 +145,7 @@ pub(super) struct Requests {
     overdue_scanned_at: Moment,
     pub(super) request_timeout: RequestTimeout,
     pub(super) redirect_rounds: RedirectRounds,
-    /// Shared memory for short bodies.
+    /// An arena into which short request bodies are copied, to save an allocation for each.
     pub(super) short_body_arena: Arena,
 }
 
@@ -185,7 +188,8 @@ fn pack_request_id(generation: u32, index: usize) -> u64 {
     (u64::from(generation) << 32) | index as u64
 }
 
-/// The current redirect round of each slot.
+/// The current redirect round of each slot: a number that requests carry, and that rises when one
+/// is redirected, so that later requests cannot overtake it.
 #[derive(Debug)]
 pub(super) struct RedirectRounds {
     current_round_by_slot: Vec<u32>,

@@ -68,6 +68,7 @@ struct KeyRun {
     slot: Slot,
     /// The argument indices of the keys.
     keys: Range<usize>,
+    /// The state of the request that waits at the slot's leader for these keys.
     wait: WaitState,
 }
 
@@ -122,13 +123,14 @@ struct Waiter {
     last_stream_ids: Vec<Vec<u8>>,
     /// The command has found nothing, and counts as a blocked client.
     has_waited: bool,
-    /// Set once the client is to stop waiting without elements.
+    /// Why the client is to stop waiting without elements; `None` until then.
     end: Option<EndOfWait>,
     /// The senders of CLIENT UNBLOCK requests, which are answered once the take in flight is.
     unblockers: Vec<Requester>,
 }
 
 impl Waiter {
+    /// When the command times out; `None` if it has no timeout to wait for.
     fn deadline(&self) -> Option<Moment> {
         let Timeout::After(timeout) = self.blocking.timeout else { return None };
         Some(self.started_at + timeout)
@@ -214,7 +216,7 @@ pub(super) struct BlockedClients {
     last_take_number: u64,
     /// The long replies that leaders still store for a repeated take, and that can be freed.
     long_receipts: LongReceipts,
-    /// Clients that have found nothing and wait.
+    /// The number of clients whose command has found nothing and waits.
     pub(super) waiting_count: usize,
     /// Puts back the elements that were popped for clients that have disconnected.
     pub(super) returns: Returns,
@@ -415,6 +417,7 @@ impl BlockedClients {
         io.reply(client, reply);
     }
 
+    /// Drops the waiter at `index` without a reply, and cancels its WAIT requests.
     fn remove(&mut self, io: &mut MessagingIo<'_>, index: usize) {
         let waiter = self.waiters.remove(index);
         self.waiters_with_lost_wait.remove(&index);
@@ -471,6 +474,7 @@ impl BlockedClients {
         self.end_wait(io, index, end);
     }
 
+    /// Makes every blocked client stop waiting, once its take in flight is answered.
     pub(super) fn end_all_waits(&mut self, io: &mut MessagingIo<'_>, end: EndOfWait) {
         for index in self.waiters.iter().map(|(index, _)| index).collect::<Vec<_>>() {
             self.end_wait(io, index, end);
@@ -524,7 +528,7 @@ impl BlockedClients {
         }
     }
 
-    /// The waiter of the client with this id.
+    /// The index of the waiter of the client with this CLIENT ID, if that client is blocked.
     pub(super) fn find(&self, io: &MessagingIo<'_>, client_id: u64) -> Option<usize> {
         let has_id = |id: ConnectionId| {
             io.connections.get(id).is_some_and(|client| client.session.info.id == client_id)

@@ -99,7 +99,7 @@ impl Messaging {
         Some(DispatchResult::Accepted)
     }
 
-    /// Runs a command that has the `messaging` column.
+    /// Runs a command of Pub/Sub or client tracking, or CLIENT UNBLOCK.
     #[inline(never)]
     pub(crate) fn run_command(
         &mut self,
@@ -192,7 +192,8 @@ impl Messaging {
         DispatchResult::Accepted
     }
 
-    /// PUBSUB. Cluster clients add up the nodes themselves.
+    /// Runs a PUBSUB subcommand by asking all reachable shards, or on the cluster port only this
+    /// node's: cluster clients add up the nodes themselves.
     fn run_pubsub(
         &mut self,
         io: &mut MessagingIo<'_>,

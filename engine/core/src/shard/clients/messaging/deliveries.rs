@@ -41,6 +41,7 @@ const RELAYS_MAX: usize = 3;
 /// One Pub/Sub message on its way to another shard.
 #[derive(Debug)]
 struct Delivery {
+    /// The publisher's id of the message: its batch, and its position there.
     message: MessageId,
     /// The encoded DELIVER request.
     body: Bytes,
@@ -56,7 +57,7 @@ struct Receiver {
     unanswered: VecDeque<Delivery>,
     /// How many of `unanswered` are in flight. The others wait for the link.
     sent_count: usize,
-    /// The size of `unanswered`.
+    /// The total bytes of the requests in `unanswered`.
     bytes: usize,
     /// When the shard last answered, or had nothing to answer.
     progress_at: Moment,
@@ -122,7 +123,8 @@ impl Deliveries {
         count
     }
 
-    /// A message is dropped whose receivers are unknown, so every shard may have missed it.
+    /// Marks every shard to be told that it has missed messages: one was dropped whose receivers
+    /// are unknown.
     pub(super) fn report_missed_everywhere(&mut self, io: &mut MessagingIo<'_>) {
         for shard in [io.own_shards(), io.peer_shards(|_| true)].concat() {
             self.report_missed(io.now(), shard);

@@ -61,6 +61,7 @@ impl EventSetting {
         self.set(io, (0, started_at.0 << 16 | tie_breaker), classes);
     }
 
+    /// Applies `classes` on this shard under `version`, and marks all peers as not told yet.
     fn set(&mut self, io: &mut MessagingIo<'_>, version: (u64, u64), classes: EventClasses) {
         (self.version, self.notified_nodes) = (version, BTreeSet::new());
         io.env.context.settings.event_classes = classes;
@@ -85,6 +86,7 @@ impl EventSetting {
         }
     }
 
+    /// Ends a request that spread the value. If it was lost, the next tick tells its node again.
     pub(super) fn on_answer(&mut self, request: u64, is_lost: bool) {
         if let Some(node) = self.in_flight.remove(&request).filter(|_| is_lost) {
             self.notified_nodes.remove(&node);

@@ -122,6 +122,7 @@ impl MessagingIo<'_> {
         self.reserve_reply(client)
     }
 
+    /// Delivers a client's reply at the position that was reserved for it.
     pub(super) fn reply(&mut self, to: ReplyTo, reply: &[u8]) {
         self.connections.deliver(&mut self.env.context, to, reply);
     }

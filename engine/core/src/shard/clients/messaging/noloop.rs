@@ -22,6 +22,7 @@ impl Noloop {
         !self.clients.is_empty()
     }
 
+    /// Turns NOLOOP on or off for a client.
     pub(super) fn set(&mut self, client: ConnectionId, is_noloop: bool) {
         if is_noloop {
             self.clients.insert(client)
@@ -30,6 +31,7 @@ impl Noloop {
         };
     }
 
+    /// Remembers which client sent a write request, if that client uses NOLOOP.
     #[cold]
     pub(crate) fn record_write(&mut self, request: u64, client: ConnectionId) {
         if self.clients.contains(&client) {

@@ -69,7 +69,9 @@ struct Batch {
     origin: Origin,
     /// The slot and term in which the messages were produced; `None` for PUBLISH.
     leadership: Option<Leadership>,
+    /// The messages in the order of publishing, each with its receivers.
     messages: Vec<OutgoingMessage>,
+    /// The memory that the batch and its reply are charged, for backpressure.
     bytes: usize,
     /// The number of messages whose receiving shards are still being looked up.
     unresolved_count: usize,
@@ -96,6 +98,7 @@ struct OriginState {
 /// The sending side of Pub/Sub on one shard.
 #[derive(Debug, Default)]
 pub(super) struct Publisher {
+    /// The unfinished batches: the messages of one command each.
     batches: Slab<Batch>,
     /// The memory of `batches`, for backpressure.
     bytes: usize,
@@ -109,6 +112,7 @@ pub(super) struct Publisher {
     lookups: Slab<Vec<MessageId>>,
     /// The messages whose receivers are looked up again at the next tick.
     failed_lookups: Vec<MessageId>,
+    /// The messages on their way to other shards.
     pub(super) deliveries: Deliveries,
 }
 
@@ -118,6 +122,7 @@ impl Publisher {
         self.origins.get(&Origin::Client(client)).map_or(0, |state| state.unfinished_count)
     }
 
+    /// Whether unfinished messages use so much memory that pipelined PUBLISH commands must wait.
     pub(super) fn is_full(&self) -> bool {
         self.bytes > PIPELINED_BYTES_MAX
     }
@@ -274,6 +279,7 @@ impl Publisher {
         }
     }
 
+    /// If all messages of the batch at `index` are delivered, removes it and sends its reply.
     fn finish_if_delivered(&mut self, io: &mut MessagingIo<'_>, index: usize) {
         let batch = &self.batches[index];
         if batch.undelivered_count > 0 || batch.started_count < batch.messages.len() {

@@ -34,6 +34,7 @@ pub(super) enum Merged {
 }
 
 impl Merged {
+    /// Merges one shard's RESP answer into the result.
     fn add(&mut self, answer: &[u8]) {
         let items = value::array_items(answer).into_iter().flatten();
         match self {
@@ -79,6 +80,7 @@ impl Merged {
 #[derive(Debug)]
 struct Query {
     client: ReplyTo,
+    /// The number of shards that have not answered yet.
     unanswered_count: usize,
     /// The answers so far.
     merged: Merged,

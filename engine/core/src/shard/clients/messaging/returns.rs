@@ -86,6 +86,7 @@ impl Returns {
         }
     }
 
+    /// Queues a pop to be undone, because its client has gone.
     pub(super) fn queue(&mut self, popped: Option<Popped>) {
         self.queued.extend(popped);
     }
@@ -99,6 +100,7 @@ impl Returns {
         !self.queued.is_empty()
     }
 
+    /// Sends the request that puts the elements back, for each queued pop.
     pub(super) fn send_queued(&mut self, io: &mut MessagingIo<'_>) {
         for popped in std::mem::take(&mut self.queued) {
             self.last_number += 1;
@@ -107,6 +109,7 @@ impl Returns {
         }
     }
 
+    /// Sends the undo requests again that were refused or had an unknown outcome.
     pub(super) fn send_refused(&mut self, io: &mut MessagingIo<'_>) {
         for number in std::mem::take(&mut self.refused) {
             self.send(io, number);

@@ -59,6 +59,7 @@ struct PendingSubscribe {
     started_at: Moment,
     /// The number of requests in flight to the subscription directory.
     unanswered_count: usize,
+    /// The error reply from the directory, if a request has failed.
     error: Option<Vec<u8>>,
     /// The directory may have lost entries since the requests were sent.
     must_repeat: bool,
@@ -71,12 +72,14 @@ pub(super) struct Subscriptions {
     pub(super) topics: [BTreeMap<Bytes, Topic>; 3],
     /// The bytes that count towards [`NAME_BYTES_TOTAL_MAX`].
     name_bytes: usize,
+    /// The SUBSCRIBE commands that wait for the directory to commit their entries.
     pending: Slab<PendingSubscribe>,
     /// Rises with each request to the subscription directory, which ignores a delayed older
     /// request.
     serial: u64,
     /// The names without subscribers that are still to be removed from the subscription directory.
     to_remove: BTreeMap<(Slot, TopicKind), BTreeSet<Bytes>>,
+    /// The slot, kind and names of each unanswered `DIRECTORY.REMOVE`, kept for a retry.
     removals_in_flight: Slab<(Slot, TopicKind, Vec<Bytes>)>,
     /// The slots with a removal in flight, or one that has failed since the last tick. One at a
     /// time keeps a client with many channels from delaying others when it closes.
@@ -114,6 +117,7 @@ impl Subscriptions {
         self.register(io, index);
     }
 
+    /// Fails if a name is too long, or the new names would exceed this shard's count or byte limit.
     fn check_limits(&self, kind: TopicKind, names: &[&[u8]]) -> Result<(), &'static str> {
         let bytes_max = if kind == TopicKind::Pattern { PATTERN_BYTES_MAX } else { NAME_BYTES_MAX };
         if names.iter().any(|name| name.len() > bytes_max) {
@@ -162,6 +166,7 @@ impl Subscriptions {
         }
     }
 
+    /// Handles an answer to `DIRECTORY.ADD`. After the last, finishes or repeats the SUBSCRIBE.
     pub(super) fn on_register_answer(&mut self, io: &mut MessagingIo<'_>, index: usize, it: &[u8]) {
         let pending = &mut self.pending[index];
         pending.unanswered_count -= 1;
@@ -187,6 +192,7 @@ impl Subscriptions {
         self.finish_subscribe(io, index);
     }
 
+    /// Ends a pending SUBSCRIBE: subscribes the client and confirms each name, or sends the error.
     fn finish_subscribe(&mut self, io: &mut MessagingIo<'_>, index: usize) {
         let PendingSubscribe { client, kind, names, error, .. } = self.pending.remove(index);
         io.reply(client, error.as_deref().unwrap_or_default());
@@ -252,6 +258,7 @@ impl Subscriptions {
         }
     }
 
+    /// Drops a topic with no subscriber or pending SUBSCRIBE, and queues its directory removal.
     fn drop_if_unused(&mut self, kind: TopicKind, name: &Bytes) {
         let topics = &mut self.topics[kind as usize];
         if topics.get(name).is_some_and(|it| it.subscribers.is_empty() && it.pending_count == 0) {
@@ -304,6 +311,7 @@ impl Subscriptions {
         });
     }
 
+    /// Handles the answer to `DIRECTORY.REMOVE`. After an error the names are queued again.
     pub(super) fn on_removal_answer(&mut self, index: usize, answer: &[u8]) {
         let (slot, kind, names) = self.removals_in_flight.remove(index);
         if ReplyErrorKind::of(answer).is_some() {
