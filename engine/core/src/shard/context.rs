@@ -26,21 +26,27 @@ use slowlog::Slowlog;
 /// State that all parts of a shard share.
 #[derive(Debug)]
 pub(crate) struct Context {
+    /// The id of the node that this shard belongs to.
     pub(crate) me: NodeId,
     /// The index of this shard in its node.
     pub(crate) index: u16,
     /// The number of shards in the node.
     pub(crate) shards: u16,
     pub(crate) cluster: ClusterId,
+    /// Hashes keys for the tables. Seeded by the cluster id, so all members get the same hashes.
     pub(crate) hasher: KeyHasher,
+    /// The monotonic and wall-clock time that the shard was last given.
     pub(crate) now: Now,
     pub(crate) started_at: Moment,
     pub(crate) started_at_wall: UnixMillis,
     pub(crate) members: Arc<Members>,
+    /// The target placement: which nodes should hold each slot.
     pub(crate) target: Arc<TargetPlacement>,
     pub(crate) settings: Settings,
+    /// The node's memory limit and eviction policy.
     pub(crate) memory: MemoryLimit,
 
+    /// This shard's own statistics and entry totals. Other threads read them from `shared`.
     pub(crate) counters: Counters,
     pub(crate) slowlog: Slowlog,
     /// The published counters of every shard of the node, by shard index.

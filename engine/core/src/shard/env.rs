@@ -16,7 +16,9 @@ use crate::shard::peers::Peers;
 #[derive(Debug)]
 pub(crate) struct ShardEnv {
     pub(crate) context: Context,
+    /// The outgoing messages to the other shards of this node.
     pub(crate) mesh: SiblingShardMesh,
+    /// This shard's links to the other nodes.
     pub(crate) peers: Peers,
     /// The buffers of the long commands being executed, so that values can share them without a
     /// copy.

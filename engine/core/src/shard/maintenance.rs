@@ -36,13 +36,16 @@ use route_digests::RouteDigestSender;
 /// The background jobs of one shard.
 #[derive(Debug)]
 pub(crate) struct Maintenance {
+    /// Plans when the replicas of leaderless slots campaign.
     elections: Elections,
     pub(crate) migrations: Migrations,
     retransmits: Retransmits,
+    /// Recovers the slots that no election can give a leader.
     recovery: Recovery,
     route_digest_sender: RouteDigestSender,
     /// Counts the slots by the health of their replicas, for status and metrics.
     census: Census,
+    /// Counts the slots that are held here, held only here, missing here, or have no known leader.
     pub(crate) slot_counter: SlotCounter,
     expiry: Expiry,
     /// Removes former nodes from the subscription directory.
@@ -181,6 +184,7 @@ impl Maintenance {
         }
     }
 
+    /// Scans the next part of the slots for the replica health counts, if a scan is due or running.
     fn continue_census(&mut self, slots: &Slots, env: &ShardEnv) {
         self.census.scan_next_part(
             slots,

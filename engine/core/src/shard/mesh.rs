@@ -16,6 +16,7 @@ use batch::{MeshBatch, SPARE_BYTES_MAX, SPARE_ITEMS_MAX};
 /// A shard's outgoing messages to its siblings, and the answers for its own clients.
 #[derive(Debug)]
 pub(crate) struct SiblingShardMesh {
+    /// This shard's own index in the node.
     index: u16,
     /// Indexed by the sibling's shard index.
     outbound_batch_by_sibling: Vec<MeshBatch>,

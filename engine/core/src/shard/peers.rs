@@ -37,12 +37,16 @@ const CONGESTED_BYTES: usize = 32 << 10;
 /// One shard's links to the other nodes.
 #[derive(Debug)]
 pub(crate) struct Peers {
+    /// The other nodes, each with the state of this shard's two outbound links to it.
     nodes: Vec<Peer>,
     /// Peers whose welcome lacked the feature bit for renames.
     pub(crate) without_rename_support: BTreeSet<NodeId>,
+    /// All of this shard's connections with other nodes, inbound and outbound.
     links: ConnectionTable<Link>,
+    /// The cluster keys and protocol versions that the handshakes of all links use.
     pub(crate) handshake: Handshake,
     unauthenticated: UnauthenticatedLinks,
+    /// Which peers are silent, and which grant this node a lease.
     pub(crate) liveness: PeerLiveness,
     /// Inbound links with batched replies that are not written yet.
     links_with_replies: Vec<ConnectionId>,
@@ -57,8 +61,9 @@ pub(crate) struct Peers {
 /// A change in the state of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LinkEvent {
+    /// An outbound link to this node has completed its handshake.
     Opened(NodeId, Lane),
-    /// The link is closed, and everything in flight on it is lost.
+    /// An outbound link to this node has closed or failed to open. All in flight on it is lost.
     Lost(NodeId, Lane),
     /// A link that a peer opened is closed.
     InboundClosed(ConnectionId),
@@ -85,6 +90,7 @@ impl Peers {
         self.nodes.iter().map(|peer| peer.id)
     }
 
+    /// Whether a node is a peer, whether or not a link to it is open.
     pub(crate) fn contains(&self, id: NodeId) -> bool {
         self.nodes.iter().any(|peer| peer.id == id)
     }
@@ -97,6 +103,7 @@ impl Peers {
             .map(|link_state| &mut link_state.batch)
     }
 
+    /// The state of this shard's outbound link to a peer on `lane`; `None` if it is no peer.
     #[inline]
     fn link_state(&mut self, id: NodeId, lane: Lane) -> Option<&mut OutboundLinkState> {
         self.nodes.iter_mut().find(|peer| peer.id == id).map(|peer| peer.link_state(lane))

@@ -24,7 +24,9 @@ use sentinel::SentinelEvents;
 /// A shard's state for these commands.
 #[derive(Debug, Default)]
 pub(crate) struct ServerCommands {
+    /// The cached replies to CLUSTER SLOTS, SHARDS and NODES.
     topology: TopologyCache,
+    /// Detects lost nodes, for the `+sdown` and `+switch-master` messages to Sentinel clients.
     pub(crate) sentinel_events: SentinelEvents,
     /// The values that INFO subtracts from the node's counters.
     stats_baseline: ResettableStatsSnapshot,

@@ -59,16 +59,19 @@ use standing::ClientsRequest;
 /// The slots of one shard.
 #[derive(Debug)]
 pub(crate) struct Slots {
+    /// Which shard of the node owns each slot, and the slot's index in that shard.
     pub(crate) partition: SlotPartition,
-    /// Indexed by each slot's index in the partition.
+    /// The entries and replica of each slot of this shard, by the slot's index in the partition.
     #[expect(clippy::struct_field_names, reason = "named after its type")]
     pub(crate) local_slots: Vec<LocalSlot>,
+    /// The known leader of every slot of the cluster, not only of this shard's.
     pub(crate) routes: Routes,
     /// Newly learned routes of this shard's slots, for the node's own routing table.
     pub(crate) new_routes: Vec<Route>,
     /// Passes each change to the WAL, to watchers and to other consumers.
     pub(crate) feed: ChangeFeed,
     pub(crate) eviction: Eviction,
+    /// The slots and replica events that maintenance has yet to look at.
     pub(crate) pending_checks: PendingChecks,
     /// The Lua VM and the script cache, and the sources of TIME and LASTSAVE.
     pub(crate) scripts: Box<ScriptingState>,
@@ -77,16 +80,21 @@ pub(crate) struct Slots {
     /// Requests from other shards that concern this shard's clients, for the `clients` part to
     /// handle.
     pub(crate) clients_requests: VecDeque<ClientsRequest>,
+    /// The replies that are held back until their change is committed, and durable if required.
     pending_replies: PendingReplies,
+    /// Which slots resume their waiting requests next. The requests are queued in the slots.
     held_requests: HeldRequests,
     /// This shard's state as a participant in transactions across slots.
     participants: Participants,
+    /// The era and term of the replicas that this shard has dropped.
     dropped_replicas: DroppedReplicas,
     /// The safeguards that apply to every replica in this shard.
     replication_safeguards: Safeguards,
     /// Slots that refuse snapshots until the given time, because the last one could not be decoded.
     refuses_snapshots_until: BTreeMap<Slot, Moment>,
+    /// Dropped tables, which are freed a little in each turn.
     pub(crate) lazy_free: LazyFree,
+    /// Buffers that are reused between calls, to avoid allocations.
     scratch: Scratch,
     /// Keys watched since the records of watched keys were last counted.
     keys_watched_since_last_count: usize,

@@ -74,11 +74,12 @@ pub(crate) struct QueuedReply {
 }
 
 impl QueuedReply {
-    /// A peer's offer of this reply, if any.
+    /// The offer of a peer that holds this long reply until it is fetched, if any.
     pub(crate) fn long_reply_offer(&self) -> Option<Offer> {
         if let ReplyState::Offered { offer, .. } = self.state { Some(offer) } else { None }
     }
 
+    /// Whether the reply is awaited or still held by a peer. False for one that a task builds.
     pub(super) fn is_unanswered(&self) -> bool {
         matches!(self.state, ReplyState::Waiting | ReplyState::Offered { .. })
     }
@@ -103,6 +104,7 @@ impl QueuedReply {
 pub(crate) struct SentCommand {
     pub(crate) slot: Slot,
     pub(crate) to: Destination,
+    /// The slot's redirect round at this shard when the command was sent.
     pub(crate) redirect_round: u32,
     /// The size of the command, which is kept until it is answered.
     pub(crate) bytes: usize,
@@ -200,6 +202,7 @@ impl ReplyOrder {
         (self.first_seq..).zip(pending.into_iter().map(|pending| pending.state))
     }
 
+    /// The queued reply with this sequence number; `None` if it is not in the queue.
     pub(super) fn pending(&mut self, reply_seq: u64) -> Option<&mut QueuedReply> {
         let index = reply_seq.checked_sub(self.first_seq)?;
         self.pending.get_mut(usize::try_from(index).ok()?)
@@ -303,6 +306,7 @@ impl ReplyOrder {
         offers.map(|offer| offer.bytes as usize).sum()
     }
 
+    /// Updates the size estimate for pending replies with a reply of `bytes` bytes.
     /// A long reply raises the estimate at once, which then decays over a few hundred short ones.
     fn update_estimate(&mut self, bytes: usize) {
         let decayed = self.reply_bytes_estimate - self.reply_bytes_estimate / 64;

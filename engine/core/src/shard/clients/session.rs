@@ -84,6 +84,7 @@ pub(crate) struct ClientInfo {
     pub(crate) opened_at: Moment,
     /// When the client last sent a command.
     pub(crate) last_active_at: Moment,
+    /// The name of the client's latest command; empty before the first.
     pub(crate) last_command: &'static str,
 }
 
@@ -94,7 +95,7 @@ pub(crate) struct Session {
     pub(crate) listener_kind: ListenerKind,
     pub(crate) resp3: bool,
     pub(crate) database: Database,
-    /// The text for the next EVALSHA has already been looked up in the cluster.
+    /// The cluster was already asked for the source of the script that the next EVALSHA names.
     pub(super) has_looked_up_script: bool,
     pub(crate) authenticated: bool,
     pub(crate) parser: Parser,
@@ -106,6 +107,7 @@ pub(crate) struct Session {
     /// Set if the client speaks the native protocol.
     pub(crate) native: Option<Box<NativeSession>>,
     pub(crate) reply_mode: ReplyMode,
+    /// The commands queued since MULTI; `None` outside MULTI.
     pub(crate) transaction: Option<Transaction>,
     pub(crate) watched: WatchList,
     /// The client's subscriptions and tracking options; `None` while it has neither.
@@ -123,6 +125,7 @@ pub(crate) struct Session {
     pub(crate) last_result: CallResult,
     /// Since when the client has read nothing although its output is over the limit.
     pub(crate) not_reading_since: Option<Moment>,
+    /// The replies that cannot go to the outbox yet, in the order of their commands.
     pub(crate) replies: ReplyOrder,
 }
 
@@ -274,13 +277,14 @@ impl Session {
         self.pushes.as_mut()?.tracking.as_mut()
     }
 
-    /// Allows the fast path again if the client neither subscribes nor tracks.
+    /// Frees `pushes` if the client neither subscribes nor tracks. That allows the fast path again.
     pub(super) fn drop_unused_push_state(&mut self) {
         if !self.is_subscribed() && self.tracking().is_none() {
             self.pushes = None;
         }
     }
 
+    /// Clears the CLIENT CACHING flag after a command, unless it still applies.
     /// CLIENT CACHING covers the next command or transaction, apart from CLIENT itself.
     pub(super) fn end_client_caching(&mut self) {
         let goes_on =
@@ -293,6 +297,7 @@ impl Session {
         }
     }
 
+    /// Moves the reply mode on after a command: from `SkipNext` to `SkipCurrent`, then to `On`.
     /// CLIENT REPLY SKIP covers exactly the next command, whatever its result.
     pub(super) fn advance_reply_skip(&mut self) {
         self.reply_mode = match self.reply_mode {

@@ -29,6 +29,7 @@ pub(crate) struct TaskRunner {
 }
 
 impl TaskRunner {
+    /// Whether no task is ready to run. Tasks may still be waiting for answers.
     #[inline]
     pub(super) fn is_idle(&self, queue: &TaskQueue) -> bool {
         queue.events.is_empty() && self.tasks_for_next_turn.is_empty()

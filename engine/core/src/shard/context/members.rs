@@ -142,7 +142,7 @@ impl Members {
         self.features & RENAMES != 0 || self.peers.is_empty()
     }
 
-    /// Whether another node is above its memory limit.
+    /// Whether another node is above its memory limit now, and not just still listed in `full`.
     pub fn is_full(&self, node: NodeId) -> bool {
         self.full.get(&node).is_some_and(|percent| *percent > 100)
     }

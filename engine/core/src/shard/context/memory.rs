@@ -17,6 +17,7 @@ const UNMEASURED_GROWTH_DIVISOR: usize = 256;
 pub(crate) struct MemoryLimit {
     /// The node's limit for entries, in bytes; 0 for no limit.
     pub(crate) node_bytes_max: usize,
+    /// The eviction policy at the limit (`maxmemory-policy`).
     pub(crate) policy: Policy,
     /// The smallest limit of any node in the cluster, since any node may have to take a replica.
     pub(crate) smallest_node_limit_bytes: usize,
@@ -57,6 +58,7 @@ impl Context {
         self.may_be_full() && self.measure_memory() > self.memory.limit()
     }
 
+    /// Whether this shard has reached the size at which the node's memory must be measured again.
     /// The cheap part of [`Self::is_full`], which reads no counters of other shards.
     #[inline]
     pub(crate) fn may_be_full(&self) -> bool {

@@ -21,10 +21,13 @@ pub(crate) struct Settings {
     /// The password that clients must give, if any.
     pub(crate) password: Option<Vec<u8>>,
     pub(crate) listeners: ListenerSettings,
+    /// When a write is acknowledged: once a majority holds it, or once the leader does.
     pub(crate) acks: Acks,
+    /// Which commands with keys in several slots run as one transaction.
     pub(crate) atomicity: Atomicity,
+    /// The data directory and fsync policy; `None` if the node keeps its keys only in memory.
     pub(crate) disk: Option<DiskSettings>,
-    /// `notify-keyspace-events`.
+    /// Which keyspace notifications are published (`notify-keyspace-events`).
     pub(crate) event_classes: EventClasses,
     /// The names by which Sentinel clients ask for the master.
     pub(crate) sentinel_names: BTreeSet<String>,

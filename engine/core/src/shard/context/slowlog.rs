@@ -23,11 +23,13 @@ pub(crate) const SLOWLOG_ENTRIES_MAX: usize = 16_384;
 
 /// The most bytes that are kept of a command.
 const COMMAND_BYTES_MAX: usize = 256;
+/// The most words of a command, its name included, that an entry keeps.
 const LOGGED_WORDS_MAX: usize = 8;
 
 /// Shown in place of a password, as in Redis.
 const REDACTED: &[u8] = b"(redacted)";
 
+/// The name that the slow log shows for INFO, and the internal command that it stands for:
 /// INFO's query to other shards, which is not in the command table.
 const INFO_PUBLIC_AND_INTERNAL_NAMES: (&str, &str) = ("info", "SHARD.KEYSPACE");
 
@@ -35,12 +37,15 @@ const INFO_PUBLIC_AND_INTERNAL_NAMES: (&str, &str) = ("info", "SHARD.KEYSPACE");
 #[derive(Debug)]
 struct SlowEventLoopTurn {
     id: u64,
+    /// The wall-clock time of the turn.
     at: UnixMillis,
+    /// The duration of the whole turn, not of its last command alone.
     micros: u64,
     last_command: LoggedCommand,
 }
 
 impl SlowEventLoopTurn {
+    /// The entry as the admin API shows it: with the command's name, but not its arguments.
     fn to_entry(&self) -> SlowEntry {
         let name =
             self.last_command.words.first().map(Vec::as_slice).map(client_facing_command_name);
@@ -58,8 +63,10 @@ impl SlowEventLoopTurn {
 /// came from another shard or node.
 #[derive(Debug, Default)]
 pub(crate) struct LoggedCommand {
+    /// The command's name and first arguments.
     words: Vec<Vec<u8>>,
     address: String,
+    /// The client's name (CLIENT SETNAME), not the command's.
     name: Vec<u8>,
 }
 

@@ -31,11 +31,15 @@ const CENSUS_INTERVAL_MIN: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct CensusCounts {
     led_slots_with_quorum: u64,
+    /// Slots led here with fewer up-to-date voters than the replication factor.
     slots_lacking_up_to_date_voters: u64,
+    /// Slots led here with too few voters that are not behind. An unconfirmed voter still counts.
     under_replicated_slots: u64,
+    /// Slots that this node should hold, with a reachable quorum but no reachable, current leader.
     leaderless_slots: u64,
     /// Slots whose count can change without a mark: a follower is catching up.
     slots_with_follower_catching_up: u64,
+    /// Slots without a reachable majority, counted only by the node that would recover them.
     slots_without_quorum: u64,
     keys_in_slots_without_quorum: u64,
 }
@@ -45,6 +49,7 @@ struct CensusCounts {
 pub(crate) struct Census {
     /// The index of the next slot to scan.
     next_slot_index: usize,
+    /// The counts so far of the scan in progress.
     counts: CensusCounts,
     followers: LaggingFollowers,
     /// The nodes that were reachable at the last check, including this node, sorted.

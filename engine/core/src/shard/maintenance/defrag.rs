@@ -138,8 +138,8 @@ impl Defrag {
     }
 }
 
-/// The work of each step for `held` bytes of data in a process of `resident` bytes. It is zero
-/// unless much of the memory is unused.
+/// The bytes that each step moves, for `held` bytes of data in a process of `resident` bytes. It
+/// is zero unless much of the memory is unused.
 fn step_bytes(held: u64, resident: u64) -> usize {
     let unused = resident.saturating_sub(PROCESS_OVERHEAD_BYTES + held);
     let shares = (unused * FRAGMENTATION_DIVISOR).checked_div(held).unwrap_or(0) as usize;

@@ -27,6 +27,7 @@ pub(super) struct DirectorySweep {
     finished_slot_count: usize,
     /// The key hash at which the sweep of the current slot continues.
     next_hash: u64,
+    /// When the next pass over the directory slots may start.
     paused_until: Moment,
     /// When each node that is no member was first found.
     unknown_since: BTreeMap<NodeId, Moment>,

@@ -23,7 +23,7 @@ const CAMPAIGN_DELAY_PER_RANK: Duration = Duration::from_millis(150);
 /// or messages were lost.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The backoff doubles after each failed campaign, up to more than a second.
+/// How often the backoff doubles at most, once after each failed campaign: to more than a second.
 const BACKOFF_DOUBLINGS_MAX: u32 = 2;
 
 /// Limit on the campaigns that one turn starts: about a millisecond. The next turn continues.

@@ -19,14 +19,14 @@ pub(crate) struct Expiry {
     slot_index: usize,
     /// The next sweep is due at once, for example because the last found many expired entries.
     pub(crate) has_more_work: bool,
-    /// Set if the last sweep found nothing to do.
+    /// Until when sweeps are skipped, because the last one found nothing to do.
     sweep_skip_period: Option<SweepSkipPeriod>,
 }
 
 /// While no table changes, no entry expires before `no_expiry_before`, and sweeps are skipped.
 #[derive(Clone, Copy, Debug)]
 struct SweepSkipPeriod {
-    /// The tally's change counter at that sweep.
+    /// The shard's count of table changes at the sweep that found nothing. A change ends the skip.
     table_change_count: u64,
     no_expiry_before: UnixMillis,
 }

@@ -70,7 +70,8 @@ impl Migrations {
         }
     }
 
-    /// Does the work that is due. Returns whether a migration has ended.
+    /// Queues the slots marked for migration, and takes the steps that are due. Returns whether a
+    /// migration has ended.
     #[inline]
     pub(super) fn run(&mut self, slots: &mut Slots, env: &mut ShardEnv) -> bool {
         if !slots.pending_checks.slots_to_check_for_migration.is_empty()

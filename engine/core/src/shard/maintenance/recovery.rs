@@ -22,7 +22,9 @@ use quorum_loss::QuorumLossRecovery;
 /// The recovery state of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
+    /// Recovers slots that have lost their quorum for good, where replicas are only in memory.
     quorum_loss: QuorumLossRecovery,
+    /// Recovers leaderless slots whose replicas may be on disk, by asking every member.
     polls: RecoveryPolls,
     /// The possible data losses that have not been logged yet.
     losses: PendingLossWarnings,

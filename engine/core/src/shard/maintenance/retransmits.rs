@@ -22,7 +22,7 @@ pub(crate) struct Retransmits {
     /// When the last round ended. Timing from the end keeps a full interval between
     /// retransmissions.
     last_round_ended_at: Moment,
-    /// The slot number at which the current round continues.
+    /// The slot number at which the current round continues; `None` between rounds.
     next_slot_number: Option<usize>,
     /// Nodes whose links were congested when the round began, which get no retransmissions in it.
     /// This is determined once, or the round's own messages would hold back the same slots every

@@ -11,7 +11,9 @@ use super::work::ReturnAddress;
 /// Answers in the order given. Replies are stored back to back in one buffer.
 #[derive(Debug, Default)]
 pub(crate) struct AnswerBuffer {
+    /// Each answer, with the address that it is delivered to.
     items: Vec<(ReturnAddress, StoredAnswer)>,
+    /// The bytes of all `Done` replies, back to back.
     replies: Vec<u8>,
 }
 
@@ -29,9 +31,13 @@ pub(crate) enum Answer<'a> {
 enum StoredAnswer {
     /// A reply, at this range of the shared buffer.
     Done(Range<usize>),
+    /// A reply that keeps its own buffer, because it is too long to be copied.
     LongReply(Vec<u8>),
+    /// A long value that is the whole reply, shared instead of copied.
     Value(LongValue),
+    /// The request was not executed here; this is the route to the slot's leader.
     Redirected(Route),
+    /// The request may or may not have been executed.
     Unknown,
 }
 

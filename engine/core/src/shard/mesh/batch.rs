@@ -22,11 +22,15 @@ pub struct MeshBatch {
     arena: Vec<u8>,
     /// The requests for the receiving shard's slots.
     work: Vec<(ReturnAddress, SlotRequestHeader, RequestBodyStorage)>,
+    /// The answers to slot requests that the receiving shard sent or passed on.
     pub(crate) answers: AnswerBuffer,
+    /// Replication messages for the receiving shard's slots, each with the node that sent it.
     pub(crate) slot_messages: Vec<(NodeId, SlotMessage)>,
+    /// Slot leaders that the sender has learned, for the receiving shard's routing table.
     pub(crate) routes: Vec<Route>,
     /// Shard requests, each with an id that the sender chose and the reply repeats.
     pub(crate) shard_requests: Vec<(usize, ShardRequest)>,
+    /// The answers to the receiving shard's shard requests, each with the request's id.
     pub(crate) shard_replies: Vec<(usize, Vec<u8>)>,
 }
 
@@ -65,6 +69,7 @@ impl MeshBatch {
         (items <= SPARE_ITEMS_MAX / batches && bytes <= SPARE_BYTES_MAX / batches).then_some(self)
     }
 
+    /// Adds a request for one of the receiving shard's slots, and copies its body into the batch.
     pub(crate) fn push_slot_request(&mut self, address: ReturnAddress, work: &SlotWorkRequest<'_>) {
         let start = self.arena.len();
         self.arena.extend_from_slice(work.body);

@@ -30,7 +30,8 @@ use piccolo_resp::{Args, number};
 /// Set in the id of a direct request.
 pub(crate) const DIRECT_REQUEST_BIT: u64 = 1 << 31;
 
-/// The answer without content: a confirmation, or the notice that an awaited key has elements.
+/// The answer to a direct request that has no content: a confirmation, or the notice that an
+/// awaited key has elements.
 pub(crate) const READY: &[u8] = b"+READY\r\n";
 /// Tells a tracking client's shard that a slot's database was flushed.
 pub(crate) const FLUSHED: &[u8] = b"+FLUSHED\r\n";

@@ -51,7 +51,7 @@ pub(crate) enum ClusterError {
          Nothing was changed; try again."
     )]
     NotServed(Slot),
-    /// A member with an older version would misread the command.
+    /// A member with an older version lacks databases and scripts, and would misread the command.
     #[error("{}", piccolo_command::databases::UPGRADE_NEEDED_ERROR)]
     OldMember,
     /// A member with an older version does not support collections.

@@ -124,7 +124,7 @@ pub(crate) enum ReturnAddress {
     Own(u64),
     /// Over one of its links, to the peer's request with this id.
     Link(ConnectionId, u64),
-    /// To the messages that wait for a commit, under this key.
+    /// To the Pub/Sub messages that wait for a commit before they are delivered, under this key.
     Publication(usize),
 }
 

@@ -47,6 +47,7 @@ pub(super) const BULK_QUEUED_BYTES_TARGET: usize = 1 << 20;
 pub(super) struct Link {
     pub(super) inbox: Inbox,
     pub(super) outbox: Outbox,
+    /// Which side opened the link, with the state that only such a link has.
     pub(super) direction: Direction,
     pub(super) created_at: Moment,
     /// When the other side last read something, or the outbox was last empty.
@@ -68,6 +69,7 @@ pub(super) enum Direction {
 #[derive(Debug)]
 pub(crate) struct OutboundLink {
     pub(crate) node: NodeId,
+    /// Which of the two links to the peer this is: the ordinary or the bulk link.
     pub(crate) lane: Lane,
     /// The hello that was sent.
     pub(crate) hello: Hello,
@@ -87,6 +89,7 @@ pub(crate) struct InboundLink {
     pub(crate) pending_challenge: Option<Box<(Hello, u128)>>,
     /// The replies of this turn, not yet encoded into the outbox.
     pub(crate) batch: Batch,
+    /// The long replies that were offered to the peer, until they are sent in chunks or declined.
     pub(crate) long_replies: Box<PendingLongReplies>,
 }
 
@@ -116,6 +119,7 @@ impl Link {
         }
     }
 
+    /// Who is at the other end, and whether it sends or answers requests, after the handshake.
     #[inline]
     pub(super) fn remote(&self) -> LinkRemoteEnd {
         match &self.direction {

@@ -21,7 +21,7 @@ pub(crate) const LONG_REPLY_QUEUED_BYTES_MAX: usize = 1 << 20;
 /// between.
 const CHUNK_BYTES: usize = FRAME_BYTES_TARGET;
 
-/// The long replies of a link.
+/// The long replies that were offered on an inbound link, and await their fetch or are being sent.
 #[derive(Debug, Default)]
 pub(crate) struct PendingLongReplies {
     /// Replies that are not fetched yet, by request id.
@@ -90,6 +90,7 @@ impl PendingLongReplies {
         self.sent_bytes += bytes as u64;
     }
 
+    /// Total bytes of the kept replies that are copies. Shared values do not count.
     pub(super) fn copied_bytes(&self) -> usize {
         self.bytes
     }

@@ -10,6 +10,7 @@ use piccolo_schema::time::Moment;
 
 use crate::shard::transport::ConnectionId;
 
+/// The two links to every peer: one for ordinary traffic, and one for snapshots and long requests.
 pub(super) const LANES: [Lane; 2] = [Lane::Ordinary, Lane::Bulk];
 
 /// Another node and this shard's outbound links to it.
@@ -45,6 +46,7 @@ impl Peer {
 /// One of the two links to a peer.
 #[derive(Debug, Default)]
 pub(crate) struct OutboundLinkState {
+    /// The link's connection, from the start of an attempt to connect until it closes.
     pub(crate) connection_id: Option<ConnectionId>,
     /// The peer has sent its welcome, which completes the handshake.
     pub(crate) is_open: bool,
@@ -54,6 +56,6 @@ pub(crate) struct OutboundLinkState {
     pub(super) retry_at: Moment,
     /// The TCP handshake is complete; the link is `is_open` once the peer has answered the hello.
     pub(super) is_tcp_connected: bool,
-    /// Time without a connection since the link was last open.
+    /// Time spent in failed TCP connection attempts since the link was last open.
     pub(super) failing_for: Duration,
 }

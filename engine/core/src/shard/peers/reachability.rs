@@ -23,6 +23,7 @@ const LINK_DOWN_AFTER: Duration = Duration::from_millis(1500);
 const FAILING_TIME_PER_CHECK_MAX: Duration = Duration::from_millis(100);
 
 impl OutboundLinkState {
+    /// Whether connection attempts have failed for `LINK_DOWN_AFTER`. Merely closed is not down.
     fn is_down(&self) -> bool {
         self.failing_for >= LINK_DOWN_AFTER
     }
@@ -56,7 +57,7 @@ impl Peers {
         self.link_state(link.node, link.lane)
     }
 
-    /// Route digests of a peer have arrived, so it runs and its TCP gets through.
+    /// Records when a peer's route digests arrived: proof that it runs and its TCP gets through.
     pub(crate) fn on_route_digests(&mut self, node: NodeId, now: Moment) {
         if let Some(peer) = self.nodes.iter_mut().find(|peer| peer.id == node) {
             peer.route_digests_received_at = now;

@@ -14,6 +14,7 @@ use crate::lease_grants::PeerLeases;
 /// The liveness of the peers at the shard's last check.
 #[derive(Debug, Default)]
 pub(crate) struct PeerLiveness {
+    /// The peers whose lease from this node has expired.
     silent: BTreeSet<NodeId>,
     /// Nodes that currently grant a lease to this node.
     pub(crate) lease_grantors: BTreeSet<NodeId>,
@@ -33,6 +34,7 @@ pub(crate) struct LivenessChanges {
 }
 
 impl PeerLiveness {
+    /// Whether the lease that this node granted to a peer had expired at the last check.
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         self.silent.contains(&node)
     }

@@ -43,6 +43,7 @@ impl Peers {
         })
     }
 
+    /// Puts back the inbox that `on_received` took from a link.
     pub(crate) fn restore_inbox(&mut self, connection_id: ConnectionId, inbox: Inbox) {
         if let Some(link) = self.links.get_mut(connection_id) {
             link.inbox = inbox;

@@ -34,7 +34,9 @@ enum ThisConnection {
     SetName(Vec<u8>),
     /// CLIENT SETINFO, with the library's name or its version.
     SetLibrary(Option<Vec<u8>>, Option<Vec<u8>>),
+    /// CLIENT INFO: the connection's own line of CLIENT LIST.
     Info,
+    /// CLIENT REPLY ON, OFF or SKIP.
     Reply(ReplyMode),
     /// A subcommand that is accepted and has no effect.
     FixedOk,

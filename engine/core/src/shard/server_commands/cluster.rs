@@ -20,10 +20,10 @@ use crate::shard::task::{SlotQuery, SlotQueryKind, Task};
 pub(super) const CLUSTER_DISABLED_ERROR: &str = "ERR This instance has cluster support disabled";
 const NOT_A_NUMBER: &str = "ERR value is not an integer or out of range";
 
-/// Kinds of cached replies, times the versions of RESP.
+/// The number of cached replies: CLUSTER SLOTS, SHARDS and NODES, each in RESP2 and RESP3.
 const CACHED_TOPOLOGY_REPLY_COUNT: usize = 6;
 
-/// The kind of a cached reply.
+/// Which CLUSTER subcommand a cached reply answers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum TopologyReplyKind {
     Slots,
@@ -37,7 +37,7 @@ enum TopologyReplyKind {
 /// kept until a route or a member changes.
 #[derive(Debug, Default)]
 pub(super) struct TopologyCache {
-    /// The number of route changes when `cached` was encoded.
+    /// The number of route changes when `encoded_replies` were encoded.
     route_changes_at_encoding: u64,
     encoded_replies: [Option<Arc<[u8]>>; CACHED_TOPOLOGY_REPLY_COUNT],
 }
@@ -104,6 +104,7 @@ impl ServerCommandCall<'_> {
         true
     }
 
+    /// Writes the reply to any CLUSTER subcommand but COUNTKEYSINSLOT and GETKEYSINSLOT.
     fn write_cluster_subcommand_reply(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) {
         let sub = args.get(1).to_ascii_lowercase();
         let (me, resp3) = (self.env.context.me, reply.resp3());

@@ -45,7 +45,7 @@ const COMPACT_ENCODING_SETTINGS: [(&str, usize); 14] = [
     ("zset-max-ziplist-value", PACKED_BYTES_MAX),
 ];
 
-/// CONFIG GET pattern ..
+/// Writes the reply to CONFIG GET: the name and value of each setting that matches a pattern.
 pub(crate) fn write_config_get_reply(
     context: &Context,
     args: &Args<'_>,

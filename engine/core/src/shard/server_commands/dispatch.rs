@@ -102,6 +102,7 @@ impl ServerCommandCall<'_> {
         true
     }
 
+    /// SELECT: switches the connection to the database that `word` names, or replies with an error.
     fn select(&mut self, word: &[u8]) {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         match selectable_database(&self.env.context, session.listener_kind, word) {

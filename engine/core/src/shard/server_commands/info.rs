@@ -93,7 +93,8 @@ impl ServerCommandCall<'_> {
         )
     }
 
-    /// Begins the reply to INFO. Returns false if it has to wait for earlier commands.
+    /// Starts the task for an INFO with the keyspace section, which asks the leaders for their key
+    /// counts. Returns false if it has to wait for earlier commands.
     pub(super) fn info_with_keyspace(&mut self, args: &Args<'_>) -> bool {
         let Some(session) = self.clients.connections.session(self.connection_id) else {
             return true;
@@ -179,6 +180,7 @@ pub(super) fn requests_keyspace_section(args: &Args<'_>) -> bool {
     is_section_requested(args, "Keyspace", true)
 }
 
+/// Whether INFO's arguments select a section: by its title, by `all`, or as a default section.
 fn is_section_requested(args: &Args<'_>, title: &str, is_default: bool) -> bool {
     let has_arg =
         |name: &str| args.iter().skip(1).any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
@@ -228,6 +230,7 @@ fn write_server_section(
     line(text, format_args!("uptime_in_days:{}", uptime / SECONDS_PER_DAY));
 }
 
+/// The process id, resident size and CPU times of the whole process.
 fn process_gauges(context: &Context) -> &ProcessGauges {
     &context.own_shared_counters().info().process
 }
@@ -344,6 +347,7 @@ fn write_errorstats_section(&InfoInput { context, .. }: &InfoInput<'_>, text: &m
     }
 }
 
+/// Writes fixed lines, those of a Redis master without replicas, whatever the cluster's state.
 fn write_replication_section(_: &InfoInput<'_>, text: &mut String) {
     line(text, format_args!("role:master"));
     line(text, format_args!("connected_slaves:0"));
@@ -373,6 +377,7 @@ fn call_and_error_counts(
     (ok + errors + unserved, errors + unserved)
 }
 
+/// Writes the calls and failures of each command that was called since CONFIG RESETSTAT.
 /// Commands are not timed individually, so their time is reported as 0 us.
 fn write_commandstats_section(
     &InfoInput { context, baseline, .. }: &InfoInput<'_>,

@@ -21,6 +21,7 @@ use view::SentinelView;
 
 const CLUSTER_PORT_ERROR: &str = "ERR SENTINEL is not available at the cluster port: use the \
     client port";
+/// The error for a master name that this node was not given.
 /// An unknown name is refused, because its clients would ignore `+switch-master`: they would work
 /// until their node fails, and then never fail over.
 const UNKNOWN_NAME_ERROR: &str = "ERR No such master with that name. SENTINEL MASTERS lists the \
@@ -29,7 +30,7 @@ const NO_MASTER_ERROR: &str = "NOQUORUM this node reaches no quorum, or no node 
     cluster: ask another node";
 
 impl ServerCommandCall<'_> {
-    /// Answers a command that has the `sentinel` column.
+    /// Answers ROLE or a subcommand of SENTINEL.
     #[cold]
     pub(crate) fn sentinel(&mut self, which: SentinelCommand, args: &Args<'_>) {
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
@@ -90,6 +91,7 @@ fn write_reply(
     }
 }
 
+/// Writes the fields of SENTINEL MASTER for the node that this one recommends to clients.
 fn write_master(view: &SentinelView<'_>, name: &str, master: &NodeView, reply: &mut Reply<'_>) {
     let fields = [
         ("role-reported", "master"),

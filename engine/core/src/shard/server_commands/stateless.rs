@@ -13,6 +13,7 @@ use crate::shard::clients::session::ListenerKind;
 const LATENCY_DOCTOR_REPLY: &str = "No latency events are recorded: Piccolo has no latency \
      monitor. SLOWLOG GET lists slow event-loop turns.\n";
 
+/// The reply to PING before the node has joined a cluster.
 /// Clients and health checks recognize the error code and retry.
 const LOADING: &str = "LOADING this node has not joined a cluster yet";
 

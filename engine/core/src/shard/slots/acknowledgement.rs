@@ -58,6 +58,7 @@ pub(crate) struct PendingReplies(Slab<PendingReply>);
 struct PendingReply {
     /// The version of the change that the reply waits for.
     version: Version,
+    /// The shard that waits for the reply, and where it delivers it.
     requester: Requester,
     reply: ShortReply,
     /// The slab key of the slot's next pending reply.

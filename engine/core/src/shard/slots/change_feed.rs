@@ -82,11 +82,13 @@ impl ChangeFeed {
         standing
     }
 
+    /// Frees all state for standing requests, which then no longer consume the feed.
     pub(super) fn drop_standing_requests(&mut self) {
         self.standing = None;
         self.update_has_consumers();
     }
 
+    /// Records which keyspace notifications are on; `None` for none.
     pub(super) fn set_event_classes(&mut self, classes: Option<EventClasses>) {
         self.event_classes = classes;
         self.update_has_consumers();
@@ -177,6 +179,7 @@ impl ChangeFeed {
         );
     }
 
+    /// Passes a change to the watchers' history, the listeners and, on a leader, standing requests.
     #[expect(clippy::inline_always, reason = "a call would cost every logged write")]
     #[inline(always)]
     fn notify_history_and_listeners(&mut self, change: &SlotChange<'_>, local_slot: &LocalSlot) {

@@ -70,6 +70,7 @@ impl Slots {
         }
     }
 
+    /// Logs a slot's position after its era or term has changed. Does nothing without a WAL.
     fn write_position_to_wal(&mut self, slot_index: usize, position: SlotPosition) {
         if let Some(disk) = &mut self.feed.disk {
             disk.wal.log_new_position(self.partition.slot_at(slot_index), position);

@@ -30,7 +30,7 @@ use clock::{ClockScan, decode_slot_index_and_database};
 /// Entries that one eviction step visits: about a millisecond, if all are evicted.
 const STEP_VISITS_MAX: usize = 2048;
 
-/// Eviction starts below the limit, by the limit divided by this.
+/// Eviction starts below the memory limit, by the limit divided by this.
 const LIMIT_MARGIN_DIVISOR: usize = 64;
 
 /// Above the limit by more than the limit divided by this, any shard that is written to evicts at
@@ -43,12 +43,13 @@ pub(crate) const STAYS_FULL_ABOVE_PERCENT: u64 = 98;
 /// Time for the other leaders to learn that this node is full, and to evict their share.
 const EVICT_SHARE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Delay before the next search after one that found nothing.
+/// Delay before the next search for entries to evict, after one that found nothing.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// A shard's eviction state.
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
+    /// The clock hand (not a time source): where the search for entries to evict stands.
     clock: ClockScan,
     /// Completed rounds of the clock hand, for [`balance`].
     clock_hand_round_count: u64,
@@ -59,6 +60,7 @@ pub(crate) struct Eviction {
     grown_bytes_at_failed_search: Option<usize>,
     /// The size of this shard when it last asked its siblings to evict.
     woke_siblings_at_bytes: usize,
+    /// A reused buffer for the entries that one search selects; empty between searches.
     victims: Victims,
     /// When to search again, after a search that found nothing.
     retry_at: Option<Moment>,

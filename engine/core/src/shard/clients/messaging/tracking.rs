@@ -39,17 +39,22 @@ struct TrackedKey {
     key: Bytes,
     /// The id of the TRACK request that waits at the leader for the key's next change.
     request: u64,
+    /// The clients that have read the key, and get its invalidation.
     readers: BTreeSet<ConnectionId>,
 }
 
 /// The tracking clients of one shard.
 #[derive(Debug, Default)]
 pub(super) struct Tracking {
+    /// The clients that have CLIENT TRACKING on.
     pub(super) clients: BTreeSet<ConnectionId>,
     /// The tracked keys by sequence number, oldest first.
     keys: BTreeMap<u64, TrackedKey>,
+    /// Each tracked key's sequence number in `keys`, by database.
     number_by_key: BTreeMap<Database, BTreeMap<Bytes, u64>>,
+    /// The sequence number of the most recently tracked key.
     last_key_number: u64,
+    /// The total length of all tracked keys.
     key_bytes: usize,
     /// The sum of the keys' readers.
     pub(super) reader_count: usize,
@@ -107,6 +112,7 @@ impl Tracking {
         }
     }
 
+    /// Adds a client to a key's readers. For a new key, also sends a TRACK to its leader.
     fn track(&mut self, io: &mut MessagingIo<'_>, client: ConnectionId, at: Database, key: &[u8]) {
         let numbers = self.number_by_key.entry(at).or_default();
         if let Some(TrackedKey { readers, .. }) =
@@ -130,6 +136,7 @@ impl Tracking {
         self.keys.insert(self.last_key_number, TrackedKey { database: at, key, request, readers });
     }
 
+    /// Forgets the key with this sequence number. Neither cancels its TRACK nor tells its readers.
     fn remove(&mut self, number: u64) -> Option<TrackedKey> {
         let tracked = self.keys.remove(&number)?;
         self.number_by_key.get_mut(&tracked.database)?.remove(&tracked.key);
@@ -138,6 +145,7 @@ impl Tracking {
         Some(tracked)
     }
 
+    /// Forgets the oldest tracked key and cancels its TRACK. Does not tell its readers.
     fn remove_oldest(&mut self, io: &mut MessagingIo<'_>) -> Option<TrackedKey> {
         self.remove(*self.keys.first_key_value()?.0).inspect(|tracked| io.cancel(tracked.request))
     }

@@ -13,9 +13,13 @@ const KEY_IS_COLLECTION_REFUSAL: Answer<'static> = Answer::Refused(Refusal {
 /// The type of answer that a reply is decoded as.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AnswerKind {
+    /// A key's value and metadata: the answer to a get.
     Entry,
+    /// The key's version and whether it was created: the answer to a set, delete or expire.
     Written,
+    /// An integer and the key's version: the answer to an increment or append.
     Number,
+    /// Keys and the next cursor: the answer to a scan.
     Page,
 }
 

@@ -20,6 +20,7 @@ const GET_COMMAND_NAME: &str = "n.get";
 
 static GET_COMMAND_NUMBER: LazyLock<u16> = LazyLock::new(|| command_number_of(GET_COMMAND_NAME));
 
+/// The smallest frame whose GETs have their table entries prefetched into the CPU cache.
 /// A frame of this size has several requests or a long value. For a single request, prefetching
 /// costs more than it gains.
 pub(super) const PREFETCH_FRAME_BYTES_MIN: usize = 256;

@@ -13,7 +13,9 @@ use super::answer::AnswerKind;
 pub(crate) struct NativeSession {
     /// The connection has been reclassified from RESP to native in the shard's counters.
     pub(super) is_counted_in_metrics: bool,
+    /// The fixed bytes that open a native connection have been read.
     pub(super) has_preface: bool,
+    /// The client's hello was accepted, so it is authenticated and may send requests.
     pub(super) has_hello: bool,
     /// The client sends polls instead of requests.
     pub(super) is_watcher: bool,
@@ -23,6 +25,7 @@ pub(crate) struct NativeSession {
     pub(super) frame_items_dispatched: u32,
     /// Request id and format of every pending reply.
     pub(super) pending_reply_formats: VecDeque<(u64, PendingReplyFormat)>,
+    /// The replies of this turn, which are written to the outbox as one frame.
     pub(super) batch: ReplyBatch,
     /// The final message, sent after all earlier replies.
     pub(super) message_before_close: Vec<u8>,

@@ -15,6 +15,7 @@ pub(super) type TaskEvent = (ConnectionId, u64, Option<(u32, Vec<u8>)>);
 /// The input of the [`TaskRunner`](super::TaskRunner), which delivery fills.
 #[derive(Debug, Default)]
 pub(crate) struct TaskQueue {
+    /// The answers and new turns that tasks have yet to be given, oldest first.
     pub(super) events: VecDeque<TaskEvent>,
     /// Tasks without a client, by the original connection and reply sequence number, which their
     /// answers carry.

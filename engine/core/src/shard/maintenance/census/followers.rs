@@ -10,7 +10,7 @@ use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_store::slot_set::SlotSet;
 
-/// What the previous census found.
+/// Which followers are behind or unconfirmed in the slots led here, as of the previous census.
 #[derive(Debug, Default)]
 pub(super) struct LaggingFollowers {
     /// For each follower, the slots in which it was unreachable or needed a snapshot, and has not

@@ -11,21 +11,24 @@ use crate::shard::slots::Slots;
 /// Limit on the slots that one turn checks: a few tenths of a millisecond.
 const CHECKS_PER_TURN_MAX: usize = Slot::COUNT as usize / 8;
 
-/// The set of slots for each published count.
+/// Counts a shard's slots that are held, held only here, missing or unrouted, with a set for each.
 #[derive(Debug, Default)]
 pub(crate) struct SlotCounter {
+    /// Slots of which this node holds an active replica.
     with_replica: SlotSet,
+    /// Slots whose replica here is the only member of its group.
     with_sole_replica: SlotSet,
     /// Slots that this node should hold or lead, but does not.
     pub(crate) slots_missing_here: SlotSet,
     slots_without_known_leader: SlotSet,
 }
 
-/// The counts that one slot belongs to.
+/// Whether one slot is held here, held only here, missing here, or without a known leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct SlotStatus {
     has_replica: bool,
     has_sole_replica: bool,
+    /// This node should hold or lead the slot, but does not.
     is_replica_missing: bool,
     has_no_known_leader: bool,
 }

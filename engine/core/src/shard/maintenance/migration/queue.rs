@@ -20,7 +20,7 @@ const NEW_REPLICA_COST_STEPS: u64 = 1;
 /// The slots of a shard that wait to migrate.
 #[derive(Debug)]
 pub(crate) struct MigrationQueue {
-    /// Slots whose next step needs an unreachable node. They are retried periodically.
+    /// Slots whose next step is blocked, usually by an unreachable node. Retried periodically.
     pub(super) slots_awaiting_unreachable_node: Vec<Slot>,
     /// For each slot whose leadership was recently transferred here, the previous leader and the
     /// time.
@@ -106,7 +106,7 @@ impl MigrationQueue {
         self.step_throttle.spend(NEW_REPLICA_COST_STEPS, now);
     }
 
-    /// The number of slots that wait to migrate.
+    /// The number of queued slots, urgent or not. Blocked slots do not count.
     pub(crate) fn waiting_count(&self) -> usize {
         self.urgent.len() + self.non_urgent.len()
     }

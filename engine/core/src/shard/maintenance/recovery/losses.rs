@@ -20,7 +20,9 @@ const WARNING_DELAY_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 struct AffectedSlots {
     count: usize,
+    /// The lowest and the highest affected slot. Those in between need not be affected.
     slot_range: Option<(Slot, Slot)>,
+    /// The total of the keys that this node had in these slots.
     keys: usize,
 }
 
@@ -46,8 +48,11 @@ impl AffectedSlots {
 #[derive(Debug, Default)]
 pub(super) struct PendingLossWarnings {
     recreated_empty: AffectedSlots,
+    /// Slots recovered from the replica here, which has every acknowledged write.
     recovered_after_quorum_loss: AffectedSlots,
+    /// Slots recovered from the replica here, which may lack acknowledged writes.
     recovered_possibly_stale: AffectedSlots,
+    /// Slots in which a node that restarted without its data took over its former vote.
     with_unverified_successor: AffectedSlots,
     taken_over_by_other_nodes: AffectedSlots,
     with_undecodable_records: AffectedSlots,
@@ -102,6 +107,7 @@ impl PendingLossWarnings {
         self.record_loss_time(now);
     }
 
+    /// Notes the time of a loss, which postpones the warnings so that further losses join them.
     fn record_loss_time(&mut self, now: Moment) {
         let (first, _) = self.first_and_last_loss_at.unwrap_or((now, now));
         self.first_and_last_loss_at = Some((first, now));

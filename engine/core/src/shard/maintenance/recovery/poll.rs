@@ -63,9 +63,11 @@ pub(super) struct RecoveryPolls {
 struct RecoveryPoll {
     /// When it starts, or started.
     start_at: Moment,
+    /// The delay is over and the members are being queried; before that the poll is only planned.
     has_begun: bool,
-    /// Answers are valid only while this is unchanged.
+    /// The local replica's state when the poll was planned. A change invalidates the answers.
     replica_state: ReplicaStateAtPoll,
+    /// What each member that has answered holds of the slot.
     answers: Vec<(NodeId, ReplicaStatus)>,
 }
 
@@ -324,6 +326,7 @@ impl RecoveryPoll {
     }
 }
 
+/// The local replica's role and config version (if inactive, last version), to detect a change.
 fn replica_state(slots: &Slots, slot: Slot) -> ReplicaStateAtPoll {
     let held = replica_status(slots, slot);
     (

@@ -44,6 +44,7 @@ pub(super) struct QuorumLossRecovery {
     /// Nodes of a config that gossip has not reported, and when they count as gone. That time runs
     /// only while this node sees a majority of the members.
     unknown_node_deadlines: BTreeMap<NodeId, Moment>,
+    /// This node has a majority, and no unreachable member may return with replicas.
     /// Voters time out only while this holds: unreachable members may be a later majority.
     reaches_all_members: bool,
 }
@@ -55,6 +56,7 @@ struct UnverifiedSuccessor {
     node: NodeId,
     /// The local replica's last change when the vote was passed. Any new leader adds a change.
     version_at_vote_transfer: Version,
+    /// When the successor stops counting as a voter, unless a leader was elected by then.
     vote_expires_at: Moment,
 }
 
@@ -309,6 +311,7 @@ fn is_permanently_gone(context: &Context, node: NodeId) -> bool {
     }
 }
 
+/// Whether recovery polls decide about leaderless slots, so that this module recovers none.
 fn uses_recovery_polls(context: &Context) -> bool {
     context.members.roll.calls != PollMode::Never
 }

@@ -46,10 +46,12 @@ fn shares_eviction_work(shard: &SharedCounters, rounds: u64) -> bool {
         && shard.eviction_clock_revolutions.get() < rounds + ROUNDS_AHEAD_OF_SIBLINGS_MAX
 }
 
+/// Whether a shard may have entries to evict: it has not published that it found none.
 fn can_evict(shard: &SharedCounters) -> bool {
     shard.has_nothing_to_evict.get() == 0
 }
 
+/// The published counters of the node's other shards.
 fn siblings(context: &Context) -> impl Iterator<Item = &SharedCounters> {
     let own = usize::from(context.index);
     context.shared[..own].iter().chain(&context.shared[own + 1..])

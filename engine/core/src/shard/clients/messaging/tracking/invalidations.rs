@@ -70,10 +70,12 @@ pub(crate) struct Invalidations {
 }
 
 impl Invalidations {
+    /// Queues the invalidation of one key for a client in the default (not BCAST) mode.
     pub(super) fn add_key(&mut self, client: ConnectionId, key: Bytes) {
         self.due.entry(client).or_default().keys.push(key);
     }
 
+    /// Queues the invalidation of a key for a client that tracks `prefix` in BCAST mode.
     pub(super) fn add_key_of_prefix(&mut self, client: ConnectionId, prefix: &Bytes, key: Bytes) {
         let by_prefix = &mut self.due.entry(client).or_default().keys_by_prefix;
         by_prefix.entry(prefix.clone()).or_default().insert(key);
@@ -84,7 +86,7 @@ impl Invalidations {
         self.due.entry(client).or_default().is_flush = true;
     }
 
-    /// Sends what is due.
+    /// Sends the queued invalidations; those for a REDIRECT target wait for earlier replies.
     pub(crate) fn send(&mut self, io: &mut MessagingIo<'_>, fan_out: &mut FanOut) {
         while let Some((client, due)) = self.due.pop_first() {
             let Some(session) = io.connections.session(client) else { continue };

@@ -44,7 +44,9 @@ struct PrefixRequest {
 /// The key prefixes that one shard's clients track in BCAST mode.
 #[derive(Debug, Default)]
 pub(crate) struct Prefixes {
+    /// The clients and requests of each tracked prefix, by the prefix's bytes.
     by_name: BTreeMap<Bytes, Prefix>,
+    /// The standing PREFIX requests, one for each prefix and shard, by request id.
     requests: BTreeMap<u64, PrefixRequest>,
     /// The ids of the requests that their shard has not confirmed yet.
     unconfirmed: BTreeSet<u64>,
@@ -59,6 +61,7 @@ impl Prefixes {
         self.by_name.len()
     }
 
+    /// Whether the shard stays within `PREFIXES_MAX` if it tracks these prefixes too.
     pub(super) fn has_room_for(&self, prefixes: &BTreeSet<Bytes>) -> bool {
         let new = prefixes.iter().filter(|prefix| !self.by_name.contains_key(*prefix));
         self.by_name.len() + new.count() <= PREFIXES_MAX
@@ -80,6 +83,7 @@ impl Prefixes {
         self.reply_if_confirmed(io);
     }
 
+    /// Removes a client from its prefixes, and cancels the requests of those left without a client.
     pub(super) fn remove(
         &mut self,
         io: &mut MessagingIo<'_>,
@@ -182,6 +186,7 @@ impl Prefixes {
         self.reply_if_confirmed(io);
     }
 
+    /// Replies OK to all waiting CLIENT TRACKING commands, unless a request is still unconfirmed.
     fn reply_if_confirmed(&mut self, io: &mut MessagingIo<'_>) {
         if self.unconfirmed.is_empty() {
             for client in self.waiting_replies.drain(..) {

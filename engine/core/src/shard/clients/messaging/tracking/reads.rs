@@ -17,6 +17,7 @@ use crate::shard::clients::messaging::io::MessagingIo;
 use crate::shard::task::with_args;
 use crate::shard::transport::ConnectionId;
 
+/// The longest request whose keys are tracked; those of a longer one are invalidated at once.
 /// A longer request may use the bulk link, where it can overtake its TRACK.
 const TRACKED_REQUEST_BYTES_MAX: usize = ORDINARY_BYTES_MAX / 2;
 
@@ -62,6 +63,7 @@ impl Tracking {
         self.track_command(io, &Read { client, database, command, args, script, request_bytes });
     }
 
+    /// Tracks the keys that the client's queued commands will read at EXEC.
     fn track_transaction(&mut self, io: &mut MessagingIo<'_>, client: ConnectionId) {
         let Some(session) = io.connections.session(client) else { return };
         let Some(mut transaction) = session.transaction.take() else { return };
@@ -82,6 +84,7 @@ impl Tracking {
         }
     }
 
+    /// Tracks the keys that one command reads, or invalidates them if they cannot be tracked.
     /// Returns true for a script whose keys only a coordinator can find.
     fn track_command(&mut self, io: &mut MessagingIo<'_>, read: &Read<'_>) -> bool {
         let Read { client, database, command, args, script, request_bytes } = *read;

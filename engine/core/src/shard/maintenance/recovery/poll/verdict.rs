@@ -8,6 +8,7 @@ use piccolo_wal::position::SlotPosition;
 /// A node's replica of a slot, as reported in a poll. The greatest one recovers the slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct ReplicaStatus {
+    /// The era and last version of the replica.
     pub(super) position: SlotPosition,
     pub(super) role: Role,
 }

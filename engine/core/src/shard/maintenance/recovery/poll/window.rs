@@ -16,6 +16,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct QueryWindow {
     /// For each node, the queried slots, the oldest first.
     unanswered: BTreeMap<NodeId, VecDeque<Slot>>,
+    /// When a query was last sent or answered.
     last_activity: Moment,
 }
 
