@@ -14,10 +14,10 @@ pub struct Key<'a> {
 }
 
 impl Key<'_> {
-    /// For a request without a key.
+    /// The empty key of database 0, a placeholder for a request that has no key.
     pub const NONE: Self = Self::none_of(Database::FIRST);
 
-    /// For a request on a whole database, such as a scan.
+    /// The empty key of `database`, for a request on the whole database, such as a scan.
     pub const fn none_of(database: Database) -> Self {
         Self { database, name: b"" }
     }

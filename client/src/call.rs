@@ -110,7 +110,7 @@ pub enum Outcome {
     },
     /// The increment or append succeeded.
     Number {
-        /// The number, or the length.
+        /// The sum after an increment, or the value's length after an append.
         value: i64,
         /// The new version.
         version: u64,

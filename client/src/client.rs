@@ -88,6 +88,7 @@ pub struct Client {
     links: BTreeMap<String, Link>,
     /// The separate connection for `PUBLISH`.
     publisher: Publisher,
+    /// The members and the leader of each slot, as last fetched.
     ring: Ring,
     /// The node that gets this attempt's calls without a reachable leader. It is a single node, so
     /// that calls on one key stay in order.
@@ -558,6 +559,7 @@ fn fail_calls_after_unknown_write(
     }
 }
 
+/// The `Misbehaved` error for a reply of another kind than the request calls for.
 fn unexpected_outcome_error(outcome: &Outcome) -> Error {
     let detail = format!("a reply that does not match the request: {outcome:?}");
     Error::Misbehaved { address: "the node".to_owned(), detail }

@@ -104,7 +104,7 @@ pub enum Broken {
     /// The node sent bytes that are not a valid frame.
     #[error("the node sent {0}")]
     Malformed(#[from] Malformed),
-    /// The node sent a frame that is not allowed at this point.
+    /// The node sent a valid frame that is not allowed at this point. Holds a description of it.
     #[error("the node sent {0}")]
     OutOfPlace(&'static str),
 }
@@ -132,6 +132,7 @@ pub struct Conversation {
     node_supports_databases: bool,
     /// The queued requests that are not yet encoded into `outbox`.
     batch: RequestBatch,
+    /// The encoded handshake and requests, of which the first `outbox_sent_bytes` are sent.
     outbox: Vec<u8>,
     /// Bytes of the outbox that are sent.
     outbox_sent_bytes: usize,
@@ -139,6 +140,7 @@ pub struct Conversation {
     total_sent_bytes: u64,
     /// The unsent bytes of a value that the caller sends itself.
     value_bytes_unsent: u64,
+    /// Received bytes that do not yet make a whole frame, with the long value that may follow it.
     inbox: Vec<u8>,
     in_flight: VecDeque<InFlightRequest>,
     in_flight_bytes: usize,
@@ -329,6 +331,7 @@ impl Conversation {
             .try_for_each(|part| self.decode_or_buffer_bytes(part, &mut take))
     }
 
+    /// Passes the events that `bytes` complete to `take`, and keeps the rest in the inbox.
     fn decode_or_buffer_bytes(
         &mut self,
         mut bytes: &[u8],

@@ -26,6 +26,7 @@ const IN_FLIGHT_REQUESTS_MAX: usize = 1024;
 #[derive(Debug)]
 pub(crate) enum LinkError {
     Socket(io::Error),
+    /// The node refused the connection, or sent something invalid.
     Protocol(Broken),
 }
 
@@ -47,6 +48,7 @@ pub(crate) struct Link {
     address: String,
     stream: TcpStream,
     conversation: Conversation,
+    /// Scratch space that the socket is read into.
     buffer: Vec<u8>,
     /// Bytes of the requests queued since the link last had none in flight.
     in_flight_bytes: usize,

@@ -115,6 +115,7 @@ fn validate_token(
     }
 }
 
+/// Checks only that the password has 1 to `PASSWORD_BYTES_MAX` bytes.
 /// Any characters are allowed, since the password is never put in an HTTP header.
 fn validate_node_password(given: Option<String>) -> Result<Option<String>, ConfigError> {
     if given.as_ref().is_none_or(|text| (1..=PASSWORD_BYTES_MAX).contains(&text.len())) {

@@ -11,7 +11,9 @@ use crate::http::{bearer, host};
 /// The tokens and the allowed origins.
 #[derive(Debug)]
 pub(super) struct AccessPolicy {
+    /// The bearer token that allows every request; `None` if no token is required.
     token: Option<String>,
+    /// A second bearer token, which allows only safe methods such as GET.
     read_token: Option<String>,
     pub(super) origins: Origins,
 }

@@ -25,8 +25,10 @@ const LINGERING_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 #[expect(clippy::struct_field_names, reason = "each field says that it is a timeout")]
 pub struct Limits {
     first_byte_timeout: Duration,
+    /// How long a request's line and headers may take to arrive, from their first byte.
     head_timeout: Duration,
     idle_timeout: Duration,
+    /// How long a blocked or streamed response may make no progress.
     body_timeout: Duration,
 }
 
@@ -42,7 +44,7 @@ impl Limits {
     }
 }
 
-/// The state of a connection.
+/// Where an HTTP connection is in its request cycle, which decides the timeout that applies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ConnectionPhase {
     /// No byte has arrived yet.
@@ -77,6 +79,7 @@ pub struct Activity {
     pub stopping: Cell<bool>,
     /// The connection must close now.
     pub killed: Cell<bool>,
+    /// Wakes the connection's task when `stopping` or `killed` is set.
     waker: RefCell<Option<Waker>>,
 }
 

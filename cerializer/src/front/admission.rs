@@ -20,17 +20,19 @@ const JSON_BUDGET_BYTES: usize = 128 << 20;
 /// Maximum concurrent imports and exports; each may hold a sub-batch in memory.
 const BULK_TRANSFERS_MAX: usize = 16;
 
-/// Maximum weight of a sub-batch. With the longest values that share a frame, its answers are 8
-/// MiB.
+/// Maximum weight of a sub-batch, in which a small operation weighs 1. With the longest values that
+/// share a frame, its answers are 8 MiB.
 const SUB_BATCH_WEIGHT_MAX: usize = 128;
 
 /// The permits that a request needs before it may hold much memory or many node requests.
 #[derive(Debug)]
 pub(super) struct AdmissionControl {
+    /// Maximum weight of one sub-batch: 1 per operation, plus 1 per 4 KiB of its key and value.
     pub(super) sub_batch_weight_max: usize,
     /// Limits the total weight of sub-batches in flight to half of a connection's capacity, which
     /// leaves the other half for single requests.
     sub_batch_permits: Semaphore,
+    /// One permit per large body or RESP request in flight (`--bodies-max`).
     large_body_permits: Arc<Semaphore>,
     import_export_permits: Arc<Semaphore>,
     json_memory_budget: MemoryBudget,
@@ -56,7 +58,7 @@ impl AdmissionControl {
         self.json_memory_budget.empty_reservation()
     }
 
-    /// A permit for one more import or export.
+    /// A permit for one more import or export. Fails with `Busy` at once if none is free.
     pub(super) fn try_import_export_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
         let busy = |_| {
             Problem::new(

@@ -23,6 +23,7 @@ use crate::upstream::batch::Answers;
 /// The JSON result of a write.
 #[derive(Default, Serialize)]
 struct WriteResultJson {
+    /// The HTTP status of this one operation, not of the whole batch.
     status: u16,
     /// The sum after `incr`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -37,6 +38,7 @@ struct WriteResultJson {
 /// A response body that is being built.
 struct BatchResponseBuilder<'a> {
     json_body: Vec<u8>,
+    /// The part of the shared memory budget that covers `json_body`.
     reservation: MemoryReservation<'a>,
 }
 

@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::activity::Activity;
 use crate::http::problem::{Kind, Problem};
 
-/// Maximum length of a body that uses a connection shared with other small requests.
+/// Maximum length of a body that may use a shared connection to a node, and needs no permit.
 pub(super) const SMALL_BODY_BYTES_MAX: u64 = 64 << 10;
 
 /// Maximum length of a body or value that is buffered completely in memory.

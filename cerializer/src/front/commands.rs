@@ -108,6 +108,7 @@ impl Service {
     }
 }
 
+/// The `OutcomeUnknown` problem for commands that were sent, but whose replies do not fit.
 fn replies_too_large_problem() -> Problem {
     let detail = "the commands may have been executed, but their replies exceed 16 MiB or the \
                   available memory: request less at once";

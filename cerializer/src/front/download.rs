@@ -25,10 +25,11 @@ use crate::upstream::node::Node;
 pub(super) struct ValueDownload {
     /// The inline value, if the key was overwritten with a short value in the meantime.
     inline_value: Option<Bytes>,
-    /// `None` once the whole value is received.
+    /// The node, and the dedicated connection to it; `None` once the whole value is received.
     node_connection: Option<(Rc<Node>, BodyConnection)>,
     /// The byte range still to return, relative to the next byte that arrives.
     pub(super) remaining_range: Range<u64>,
+    /// The download's place among the large bodies in flight (`--bodies-max`).
     pub(super) permit: OwnedSemaphorePermit,
 }
 

@@ -66,6 +66,7 @@ pub(super) fn problem_from_pubsub_error(why: &[u8]) -> Problem {
     problem_from_error_reply(why, Kind::BadGateway)
 }
 
+/// Maps a RESP error to a problem by its code, such as `OOM`. Any other code gets `default`.
 fn problem_from_error_reply(why: &[u8], default: Kind) -> Problem {
     let why = String::from_utf8_lossy(why);
     let why = why.trim_start_matches("EXECABORT Transaction discarded because of: ");

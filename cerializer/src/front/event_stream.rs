@@ -22,7 +22,7 @@ const SSE_CONTENT_TYPE: &str = "text/event-stream";
 pub(super) type ChunkSender = mpsc::Sender<io::Result<Bytes>>;
 
 impl Service {
-    /// The number of open event streams is limited, so that connections remain for requests.
+    /// Fails with `Busy` at the limit of event streams, so that connections remain for requests.
     pub(super) fn check_event_stream_limit(&self) -> Result<(), Problem> {
         let max = self.event_streams_max;
         if self.watch_feeds.clients() + self.channels.clients() < max {
@@ -32,19 +32,20 @@ impl Service {
         Err(Problem::new(Kind::Busy, detail))
     }
 
+    /// How long an event stream may be silent: 5 s, or half of `--body-timeout` if that is less.
     pub(super) fn keepalive_interval(&self) -> Duration {
         KEEPALIVE_INTERVAL.min(self.body_timeout / 2)
     }
 }
 
-/// The value of the parameter `for`; unlimited without it.
+/// How long an event stream stays open, from the parameter `for`; unlimited without it.
 pub(super) fn parse_duration(text: Option<&[u8]>) -> Result<Duration, Problem> {
     let Some(text) = text else { return Ok(Duration::MAX) };
     let millis = ttl::parse(text).map_err(|error| Problem::bad_request(format!("for: {error}")))?;
     Ok(Duration::from_millis(millis))
 }
 
-/// A response whose body is the chunks that the sender gets.
+/// A 200 response of server-sent events, and the sender that supplies the chunks of its body.
 pub(super) fn open() -> (ChunkSender, Reply) {
     let (sender, chunks) = mpsc::channel(1);
     let mut reply = whole(StatusCode::OK, SSE_CONTENT_TYPE, "").map(|_| Body::streamed(chunks));

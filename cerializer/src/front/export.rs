@@ -37,6 +37,7 @@ struct Export {
     /// Output that is not yet sent to the client.
     text: Vec<u8>,
     chunk_sender: mpsc::Sender<io::Result<Bytes>>,
+    /// The client connection's timeout state, to which a scan without output reports progress.
     activity: Rc<Activity>,
     _permit: OwnedSemaphorePermit,
 }
@@ -78,6 +79,7 @@ impl Export {
         }
     }
 
+    /// Sends the keys of the given scan page with their values, then scans and sends all the rest.
     async fn write_pages(
         &mut self,
         (mut keys, mut cursor): KeysAndNextCursor,
@@ -130,6 +132,7 @@ impl Export {
         Ok(())
     }
 
+    /// Adds the JSON line of a key whose whole value is in memory to the output.
     async fn write_short_value(
         &mut self,
         key: &[u8],

@@ -30,10 +30,12 @@ const _: () = assert!(LINE_BYTES_MAX > VALUE_BYTES_MAX / 3 * 4 + (512 << 10));
 struct Import<'a> {
     service: &'a Service,
     database: Database,
+    /// Whether a key that already exists is left as it is (`existing=keep`).
     keep_existing: bool,
     /// The number of the next line, from 1.
     line: u64,
     counts: ImportedKeyCounts,
+    /// The collection whose first chunk came last, and which later chunks may continue.
     current_collection: Option<collections::CurrentCollection>,
 }
 
@@ -46,7 +48,7 @@ struct ImportedKeyCounts {
     /// Imported keys that had already expired.
     #[serde(skip_serializing_if = "Option::is_none")]
     expired: Option<u64>,
-    /// Streams, of which an export has only the keys.
+    /// The number of streams that were skipped, since an export has only their keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     left_out: Option<u64>,
 }
@@ -89,6 +91,7 @@ impl Service {
 }
 
 impl Import<'_> {
+    /// Reads the request body to its end, and stores its lines as they become complete.
     async fn import_body(&mut self, mut body: Inbound) -> Result<(), Problem> {
         let (mut text, mut reservation) =
             (Vec::new(), self.service.admission.empty_memory_reservation());

@@ -136,7 +136,7 @@ struct Server {
     clock: Clock,
     /// Connections refused since the last log line.
     refusals_since_last_warning: Cell<u32>,
-    /// When that line was logged, in milliseconds.
+    /// When the last warning about refused connections was logged, by the coarse clock.
     refusal_logged_at_ms: Cell<Option<u64>>,
 }
 

@@ -54,8 +54,10 @@ struct MemberJson {
     name: String,
     /// The address of the member's client port.
     client: String,
+    /// The member's lifecycle state, such as `alive` or `dead`.
     state: String,
     zone: String,
+    /// The member's share of the ring, relative to the others.
     weight: u16,
     shards: u16,
     /// The number of slots that the member leads.

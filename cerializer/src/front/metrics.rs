@@ -26,26 +26,31 @@ const DURATION_BUCKETS_SECONDS: [f64; 16] = [
 /// Methods that have a label of their own; the rest is `other`.
 const HTTP_METHOD_LABELS: [&str; 7] = ["GET", "HEAD", "PUT", "DELETE", "POST", "OPTIONS", "other"];
 
-/// The counters.
+/// All Prometheus metrics of cerializer, and the registry that `/metrics` is rendered from.
 #[derive(Debug)]
 pub struct Metrics {
     pub(super) watch: WatchMetrics,
     pub(super) channels: ChannelMetrics,
     registry: Registry,
+    /// HTTP requests answered, by method, route and status code.
     requests: IntCounterVec,
     request_durations: HistogramVec,
+    /// The exported copy of `in_flight_count`, which is updated only when metrics are scraped.
     in_flight_gauge: IntGauge,
+    /// Open HTTP connections of clients.
     connections: IntGauge,
     upstream_connections: IntGauge,
+    /// Requests to nodes that got no reply, by the kind of failure.
     upstream_errors: IntCounterVec,
     /// Cached counters: looking one up by its labels costs more than incrementing it.
     cached_request_counters: RefCell<BTreeMap<(usize, Resource, u16), IntCounter>>,
+    /// The histograms of `request_durations`, by method index and route, to save the label lookup.
     cached_duration_histograms: RefCell<BTreeMap<(usize, Resource), Histogram>>,
     in_flight_count: Cell<i64>,
 }
 
 impl Metrics {
-    /// Everything at zero.
+    /// Creates and registers all metrics, at zero.
     ///
     /// # Errors
     ///

@@ -24,6 +24,7 @@ use crate::upstream::answer::{Answer, Entry};
 /// A parsed GET or HEAD request.
 struct ReadRequest {
     key: OwnedKey,
+    /// The `If-Match` and `If-None-Match` headers.
     conditions: Conditions,
     is_json_wanted: bool,
     /// The `Range` header; ignored for HEAD and for the JSON envelope.

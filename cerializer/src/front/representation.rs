@@ -28,12 +28,13 @@ pub(super) fn entry_meta(entry: &Entry) -> EntryMeta<'_> {
     EntryMeta::new(entry.version, entry.expires_at_ms, &entry.meta, wall_ms)
 }
 
-/// One representation of one version of a value, at one moment.
+/// How one version of a value is served, raw or as JSON. Builds the `ETag` and the responses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct ValueRepresentation {
     version: u64,
-    /// Milliseconds.
+    /// The time to live that was left when the entry was read; `None` if it does not expire.
     ttl_ms: Option<u64>,
+    /// Whether the value is served in its JSON envelope instead of raw.
     json: bool,
 }
 
@@ -49,7 +50,7 @@ impl ValueRepresentation {
         Tag { version: self.version, form }
     }
 
-    /// The value in JSON.
+    /// The JSON envelope of `value`: the value with its key, version, expiry and content type.
     pub(super) fn json(&self, key: &[u8], entry: &Entry, value: &[u8]) -> Vec<u8> {
         envelope::write(key, value, &EntryMeta { ttl_ms: self.ttl_ms, ..entry_meta(entry) })
     }

@@ -30,6 +30,7 @@ use crate::upstream::cluster::Cluster;
 pub struct Service {
     pub(super) cluster: Rc<Cluster>,
     pub(super) body_bytes_max: u64,
+    /// How long a body in transfer may make no progress.
     pub(super) body_timeout: Duration,
     pub(super) node_timeout: Duration,
     pub(super) admission: AdmissionControl,
@@ -37,7 +38,7 @@ pub struct Service {
     pub(super) watch_feeds: Rc<Feeds>,
     /// The Pub/Sub connection behind `/v1/channels`.
     pub(super) channels: Rc<SharedConnection>,
-    /// Half of all connections: the rest is for requests.
+    /// Maximum open watches and subscriptions: half of all connections, the rest is for requests.
     pub(super) event_streams_max: usize,
     connections: Rc<Connections>,
     access: AccessPolicy,
@@ -147,6 +148,7 @@ impl Service {
         }
     }
 
+    /// Handles the Pub/Sub paths: POST to a channel publishes, and GET or HEAD subscribes.
     async fn dispatch_channels(
         &self,
         resource: Resource,

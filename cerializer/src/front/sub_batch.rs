@@ -75,7 +75,7 @@ impl<'a> SubBatch<'a> {
 }
 
 impl Service {
-    /// Like [`Self::send_sub_batch`], but returns owned answers.
+    /// Runs only the leading `operations` that fit one sub-batch, and returns their owned answers.
     pub(super) async fn sub_batch(
         &self,
         operations: &[Operation<'_>],
@@ -225,6 +225,7 @@ pub(super) fn check_value_bytes(bytes: u64, max: u64) -> Result<(), Problem> {
     Err(Problem::new(Kind::BodyTooLarge, detail))
 }
 
+/// Fails with `NotAcceptable` if the entry's value is above 1 MiB.
 fn check_value_fits_json_reply(entry: &Entry) -> Result<(), Problem> {
     if u64::from(entry.value_bytes) <= BUFFERED_BODY_BYTES_MAX {
         return Ok(());

@@ -34,6 +34,7 @@ impl ActivityTrackingSocket {
         Self { stream, activity, unsent_error_response: Bytes::new() }
     }
 
+    /// Records in the activity whether a write finished or would block, and returns it unchanged.
     fn record_write<T>(&self, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         match written {
             Poll::Ready(_) => self.activity.on_write(),

@@ -282,6 +282,7 @@ impl Service {
 
 /// Where a long body comes from.
 pub(super) enum BodySource<'a> {
+    /// The body of the HTTP request, which is passed on as it arrives.
     Client(Inbound),
     Memory(Bytes),
     /// A long string in an import line or batch, which is decoded chunk by chunk.

@@ -21,19 +21,19 @@ const TOPICS_MAX: usize = 64;
 /// The first event: every later message follows.
 pub(crate) const READY_EVENT: &[u8] = b"event: ready\ndata: {}\n\n";
 
-/// A comment, which keeps the connection alive.
+/// An empty server-sent event comment, which keeps a silent connection alive.
 pub(crate) const KEEPALIVE: &[u8] = b":\n\n";
 
 /// The query of `GET /v1/channels`.
 #[derive(Debug, Default)]
 pub(crate) struct SubscribeQuery {
     pub(crate) topics: BTreeSet<Topic>,
-    /// The value of `for`.
+    /// How long the stream stays open: the unparsed value of `for`, such as `60s`.
     pub(crate) duration: Option<Vec<u8>>,
 }
 
 impl SubscribeQuery {
-    /// Unlike other parameters, `name` and `pattern` may be repeated.
+    /// Parses 1 to 64 topics, and `for`. Unlike others, `name` and `pattern` may be repeated.
     pub(crate) fn parse(query: Option<&str>) -> Result<Self, Problem> {
         let mut parsed = Self::default();
         for part in query.unwrap_or_default().split('&') {
@@ -109,6 +109,7 @@ enum Content<'a> {
     Omitted { length: usize },
 }
 
+/// A copy of a channel name or pattern; a 400 problem unless it has 1 to `bytes_max` bytes.
 fn checked_name(what: &str, name: &[u8], bytes_max: usize) -> Result<Vec<u8>, Problem> {
     if (1..=bytes_max).contains(&name.len()) {
         return Ok(name.to_vec());

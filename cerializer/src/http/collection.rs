@@ -32,6 +32,7 @@ pub struct Line<'a> {
     pub strings: Vec<Cow<'a, [u8]>>,
     key: Cow<'a, [u8]>,
     kind: Kind,
+    /// The number of the collection's elements that precede this chunk.
     first_element_index: u64,
     expires_at_ms: Option<u64>,
 }
@@ -62,7 +63,7 @@ impl<'a> Line<'a> {
                 .is_ok_and(|probe: ElementsFieldDetector| probe.elements.is_some())
     }
 
-    /// Parses a line. `now_ms` is the Unix time that `ttl_ms` counts from.
+    /// Parses one chunk of a collection. `now_ms` is the Unix time that `ttl_ms` counts from.
     ///
     /// # Errors
     ///

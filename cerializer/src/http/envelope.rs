@@ -52,7 +52,7 @@ impl<'a> Text<'a> {
     }
 }
 
-/// The envelope of one value, as a line.
+/// Returns a line of JSON with the key, the value and its metadata.
 pub fn write(key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>) -> Vec<u8> {
     let mut text = vec![b'{'];
     append_fields(key, value, entry_meta, &mut text);
@@ -105,12 +105,14 @@ fn append_entry_meta(entry_meta: &EntryMeta<'_>, to: &mut Vec<u8>) {
     }
 }
 
+/// Appends `prefix`, the field's name with its punctuation, and then `value` in JSON.
 #[inline]
 fn append_field(prefix: &str, value: &impl Serialize, to: &mut Vec<u8>) {
     to.extend_from_slice(prefix.as_bytes());
     append(value, to);
 }
 
+/// Appends `prefix`, then `bytes` as a JSON string, or as a base64 object if they are not UTF-8.
 #[inline]
 fn append_text_field(prefix: &str, bytes: &[u8], to: &mut Vec<u8>) {
     append_field(prefix, &Text::of(bytes), to);

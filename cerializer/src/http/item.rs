@@ -139,8 +139,10 @@ struct UnvalidatedOperation<'a> {
     expires_at_ms: Option<i64>,
     /// The amount that `incr` adds.
     by: Option<i64>,
+    /// Never valid: parsed only so that the error can say that the operation takes no `version`.
     version: Option<Str<'a>>,
     if_version: Option<Str<'a>>,
+    /// The precondition that the key exists (true), or does not exist (false).
     if_exists: Option<bool>,
 }
 
@@ -219,6 +221,7 @@ impl<'a> UnvalidatedOperation<'a> {
         matches!(self.encoding.take(), Some(ValueEncoding::Base64))
     }
 
+    /// Takes the fields for expiry, content type and content encoding, and validates them.
     fn take_put_options(&mut self) -> Result<Box<Put>, String> {
         let kind = self.content_type.take().map(|kind| kind.0).unwrap_or_default();
         let encoding = self.content_encoding.take().map(|encoding| encoding.0);

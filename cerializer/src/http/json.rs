@@ -61,6 +61,7 @@ fn explain_parse_error(text: &str, error: serde_json::Error, example: &str) -> S
     format!("{why:.PARSE_ERROR_CHARS_MAX$}; write JSON such as {example}")
 }
 
+/// Whether the parser stopped at a closing brace or bracket that follows a comma.
 fn is_at_trailing_comma(text: &str, error: &serde_json::Error) -> bool {
     let lines_before = text.split_inclusive('\n').take(error.line().saturating_sub(1));
     let end = lines_before.map(str::len).sum::<usize>() + error.column();

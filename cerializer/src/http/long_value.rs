@@ -12,7 +12,7 @@ const ESCAPED_CHARACTER_BYTES_MAX: usize = 12;
 /// The undecoded rest of a long value. Iterating yields the decoded chunks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LongValue<'a> {
-    /// Without the quotes.
+    /// The part of the JSON string that is still to be decoded, without the quotes.
     escaped_rest: &'a str,
     /// For base64: the digits that do not yet fill a group of four.
     leftover_base64_digits: Option<String>,

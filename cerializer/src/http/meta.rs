@@ -59,6 +59,7 @@ pub fn split(meta: &[u8]) -> (&[u8], Option<&[u8]>) {
     (parts.next().unwrap_or_default(), parts.next())
 }
 
+/// Whether this is the form type that curl sends by default, which is not stored.
 fn is_ignored_type(content_type: &[u8]) -> bool {
     let media_type = content_type.split(|&byte| byte == b';').next().unwrap_or_default();
     media_type.trim_ascii().eq_ignore_ascii_case(IGNORED_FORM_TYPE)

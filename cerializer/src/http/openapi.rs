@@ -29,13 +29,13 @@ const COMMON_PROBLEM_STATUSES: [u16; 5] = [400, 414, 431, 501, 503];
 /// Error statuses of operations that need a token.
 const AUTH_PROBLEM_STATUSES: [u16; 2] = [401, 403];
 
-/// `/openapi.json`
+/// The response to `/openapi.json`: the OpenAPI description, which is built once.
 pub fn document() -> Reply {
     static SPEC_JSON: LazyLock<Vec<u8>> = LazyLock::new(|| envelope::json(&build_spec()));
     whole(StatusCode::OK, "application/json", SPEC_JSON.as_slice())
 }
 
-/// `/docs`
+/// The response to `/docs`: the HTML page that shows the API.
 pub fn page() -> Reply {
     let mut reply = whole(StatusCode::OK, "text/html; charset=utf-8", DOCS_PAGE_HTML);
     reply

@@ -32,7 +32,7 @@ pub enum Action<'a> {
     GetDelete(Condition),
     /// Stores a value.
     Put(Cow<'a, [u8]>, Box<Put>, Condition),
-    /// Stores a value that is too long to be copied.
+    /// Stores a value that is too long to be copied, and is decoded from its JSON chunk by chunk.
     PutLong(Box<LongValue<'a>>, Box<Put>, Condition),
     /// Deletes.
     Delete(Condition),

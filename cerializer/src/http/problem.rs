@@ -73,7 +73,7 @@ impl Problem {
         Self::new(Kind::NoSuchKey, "there is no such key, or it has expired")
     }
 
-    /// The condition is not met by `current`.
+    /// The 412 for a failed precondition. `current` is the key's version; `None` if it is absent.
     pub fn version_mismatch(current: Option<u64>) -> Self {
         let detail = match current {
             Some(_) => {
@@ -159,7 +159,7 @@ impl Problem {
 pub enum Kind {
     /// An invalid parameter or header.
     BadRequest,
-    /// An empty or broken key.
+    /// The key in the path is empty, too long or badly escaped, or its database does not exist.
     BadKey,
     /// The token is missing or wrong.
     Unauthorised,
@@ -171,7 +171,7 @@ pub enum Kind {
     NoSuchKey,
     /// The path does not take this method.
     MethodNotAllowed,
-    /// The value does not fit the JSON envelope.
+    /// The value, or the results of a batch, are too large for a JSON response.
     NotAcceptable,
     /// The request body timed out.
     BodyTimeout,
@@ -179,7 +179,7 @@ pub enum Kind {
     WrongType,
     /// A long body without `Content-Length`.
     LengthRequired,
-    /// The condition is not met.
+    /// A precondition on the key's version or existence, such as `If-Match`, is not met.
     VersionMismatch,
     /// The body is too long.
     BodyTooLarge,

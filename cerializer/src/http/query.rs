@@ -12,7 +12,7 @@ pub enum BadQuery {
     Unknown {
         /// As given.
         name: String,
-        /// What the path takes.
+        /// The names of the parameters that the path takes, separated by commas, or "none".
         known: String,
     },
     /// A repeated parameter.

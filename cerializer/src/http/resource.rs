@@ -10,11 +10,11 @@ pub(super) const CHANNEL_PREFIX: &str = "/v1/channels/";
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum Resource {
-    /// Any other path.
+    /// Any path other than those of Pub/Sub, including an unknown one.
     Route(Route),
-    /// `/v1/channels`
+    /// `/v1/channels`: subscribes, and streams the messages as server-sent events.
     Channels,
-    /// `/v1/channels/{name}`
+    /// `/v1/channels/{name}`: publishes a message to one channel.
     Channel,
 }
 

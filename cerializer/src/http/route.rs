@@ -14,11 +14,11 @@ use crate::key::OwnedKey;
 pub enum Route {
     /// `/v1/kv/{key}`
     Kv,
-    /// `/v1/keys`
+    /// `/v1/keys`: lists the keys, page by page.
     Keys,
     /// `/v1/cluster/members`
     Members,
-    /// `/v1/cluster/prometheus-sd`
+    /// `/v1/cluster/prometheus-sd`: Prometheus service discovery, which lists only this process.
     Discovery,
     /// `/metrics`
     Metrics,
@@ -26,17 +26,17 @@ pub enum Route {
     Live,
     /// `/readyz`
     Ready,
-    /// `/v1/batch`
+    /// `/v1/batch`: runs many operations on keys, not atomically.
     Batch,
-    /// `/v1/bulk`
+    /// `/v1/bulk`: exports (GET) or imports (POST) keys as lines of JSON.
     Bulk,
-    /// `/v1/watch`
+    /// `/v1/watch`: streams the changes of keys as server-sent events.
     Watch,
-    /// `/`
+    /// `/`: runs one Redis command (POST), or shows the API documentation (GET).
     Root,
-    /// `/v1/db/N`: a command, as at the root.
+    /// `/v1/db/N`: runs one Redis command in database N.
     Command,
-    /// `/pipeline`
+    /// `/pipeline`: runs several Redis commands, not atomically.
     Pipeline,
     /// `/multi-exec`
     Transaction,
@@ -165,7 +165,7 @@ pub enum BadKey {
     /// Longer than `limits::KEY_BYTES_MAX`.
     #[error("the key has {bytes} bytes: the limit is {KEY_BYTES_MAX}")]
     TooLong {
-        /// Bytes, decoded.
+        /// The key's length after percent-decoding.
         bytes: usize,
     },
     /// No valid database number follows `/v1/db/`.

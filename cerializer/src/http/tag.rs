@@ -24,7 +24,7 @@ static HEX_DIGITS_BY_BYTE: [[u8; 2]; 256] = {
     all
 };
 
-/// One representation of one version.
+/// An HTTP entity tag: a version of a value, and whether it is served raw or as JSON.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tag {
     /// Changes with every write; never 0.

@@ -47,7 +47,7 @@ pub enum Shape {
     Transaction,
 }
 
-/// The commands of one request.
+/// One Upstash request: the Redis commands to send, and how to turn their replies into JSON.
 #[derive(Debug)]
 pub struct Call {
     /// The commands to send to a node.
@@ -145,6 +145,7 @@ impl Call {
         to.push(b']');
     }
 
+    /// Consumes one RESP reply, and appends it as a JSON object with `result` or `error`.
     fn write_result_or_error(&self, tokens: &mut dyn Iterator<Item = Token<'_>>, to: &mut Vec<u8>) {
         match tokens.next().unwrap_or(Token::Null) {
             Token::Error(why) => write_error(why, to),
@@ -188,6 +189,7 @@ impl Call {
         }
     }
 
+    /// A string of a reply as text: base64 if the client asked for it, else lossy UTF-8.
     fn encode_string<'a>(&self, bytes: &'a [u8]) -> Cow<'a, str> {
         if self.base64 { base64::encode(bytes).into() } else { String::from_utf8_lossy(bytes) }
     }
@@ -214,6 +216,7 @@ fn arg(raw: &RawValue) -> Result<Cow<'_, [u8]>, Problem> {
     }
 }
 
+/// The error for a blocking, connection or admin command, which REST forbids; else `None`.
 fn command_rejection_message(name: &[u8], args: &[Cow<'_, [u8]>]) -> Option<String> {
     let find_in = |names: &'static str| {
         names.split(' ').find(|listed| listed.as_bytes().eq_ignore_ascii_case(name))

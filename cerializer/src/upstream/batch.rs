@@ -27,6 +27,7 @@ pub trait Call {
 struct CallsForConnection {
     node: Rc<Node>,
     lane: Lane,
+    /// Which calls of the batch go on this connection: the index and slot of each.
     requests: Vec<RequestIndexAndSlot>,
 }
 

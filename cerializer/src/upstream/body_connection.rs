@@ -169,10 +169,12 @@ impl BodyConnection {
     }
 }
 
+/// A broken connection on which the request was not sent in full, so it was not executed.
 fn failure_before_send(error: &std::io::Error) -> Failure {
     Failure::Lost { sent: false, why: error.to_string() }
 }
 
+/// A broken connection on which the request may have been executed.
 fn failure_after_send(error: &std::io::Error) -> Failure {
     Failure::Lost { sent: true, why: error.to_string() }
 }

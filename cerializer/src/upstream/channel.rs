@@ -44,7 +44,8 @@ pub struct Endpoint {
     pub clock: Clock,
 }
 
-/// A shared connection. A failed channel never recovers.
+/// A pipelined connection to one node that many small requests share. It never recovers from a
+/// failure.
 #[derive(Clone, Debug)]
 pub struct Channel(Rc<RefCell<ChannelState>>);
 
@@ -58,6 +59,7 @@ struct ChannelState {
     /// The sans-IO protocol state; `None` once the connection has failed.
     conversation: Option<Conversation>,
     in_flight: VecDeque<InFlightRequest>,
+    /// Why the connection has failed; `None` while it is open.
     failure: Option<Failure>,
     /// Whether the channel is retired: it closes once no request is in flight.
     closes_when_drained: bool,
@@ -77,6 +79,7 @@ struct InFlightRequest {
 enum Requester {
     /// Waits for one answer. Holds the slot of the request's key, if it has a key.
     Single(oneshot::Sender<Result<Answer, Failure>>, Option<Slot>),
+    /// Waits for one answer to each of these requests of a batch.
     Batch(PendingRequests),
 }
 

@@ -350,6 +350,7 @@ impl Cluster {
     }
 }
 
+/// Whether `op` changes nothing, and so is safe to retry: a get, a scan or a topology request.
 pub(super) fn is_read(op: &Op<'_>) -> bool {
     matches!(op, Op::Get(_) | Op::Scan(_) | Op::Topology)
 }

@@ -275,6 +275,7 @@ impl Node {
         self.log_error(&self.with_likely_cause(what));
     }
 
+    /// Adds a hint to a timeout message: a busy node, or a wrong port if no handshake ever worked.
     fn with_likely_cause(&self, timeout: &str) -> String {
         if self.has_completed_handshake.get() {
             format!("{timeout}: the node is busy, paused or unreachable")

@@ -21,8 +21,9 @@ pub(super) struct RoutingTable {
     seeds: Vec<String>,
     /// The settings for a new node, except for the address.
     endpoint_template: Endpoint,
+    /// The members and the leader of each slot, from the last topology.
     ring: Ring,
-    /// In the order of the ring's nodes; `None` for a node that the cluster reports as dead.
+    /// The connections to each of the ring's nodes, in its order; `None` for a dead node.
     live_nodes_by_ring_index: Vec<Option<Rc<Node>>>,
     /// Members and seeds, by address.
     nodes_by_address: BTreeMap<String, Rc<Node>>,

@@ -16,7 +16,7 @@ use crate::link::{connect, is_idle_and_open};
 /// Bytes read at once.
 const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// An authenticated connection to one node.
+/// An authenticated, blocking RESP connection to one node, for publishing or subscribing.
 #[derive(Debug)]
 pub(super) struct Connection {
     address: String,
@@ -174,6 +174,7 @@ fn read_with_timeout(
     }
 }
 
+/// Maps a RESP error by its code: `UNKNOWN` to an unknown outcome, any other to a refusal.
 fn error_from_reply(why: &[u8]) -> Error {
     let detail = String::from_utf8_lossy(why).into_owned();
     let reason = match detail.split(' ').next() {

@@ -29,20 +29,23 @@ const UNKNOWN_POSITION: (Era, Version) = (Era(0), Version::ZERO);
 #[derive(Debug)]
 pub(super) struct ReorderBuffer {
     database: Database,
+    /// For each slot, the era and version up to which its changes were delivered or skipped.
     applied_position_by_slot: Vec<(Era, Version)>,
     /// The waiting steps, keyed by slot, `from` and `to`, each with its arrival tick.
     out_of_order_steps: BTreeMap<(Slot, Version, Version), (Step, u64)>,
     out_of_order_bytes: usize,
     /// The logical time for timeouts, which advances with each round of polls.
     elapsed_ticks: u64,
+    /// The running resync, during which changes are skipped; `None` while they are delivered.
     resync: Option<Resync>,
+    /// The notices that are ready for the caller, oldest first.
     pub(super) notices: VecDeque<Notice>,
 }
 
 /// A period in which no change is delivered, and slots skip to their latest reported position.
 #[derive(Debug)]
 struct Resync {
-    /// `None` for the initial resync.
+    /// The reason that the `Reset` at its end gives; `None` for the first, which ends in `Ready`.
     cause: Option<Cause>,
     started_at_tick: u64,
     last_missed_change_at_tick: u64,
@@ -153,6 +156,7 @@ impl ReorderBuffer {
         }
     }
 
+    /// Whether nodes have reported a position for every slot that the watched database uses.
     fn has_position_for_every_slot(&self) -> bool {
         match self.database.slot() {
             Some(only) => self.applied_position_by_slot[only.index()] != UNKNOWN_POSITION,

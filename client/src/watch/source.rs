@@ -12,7 +12,7 @@ use crate::greeting::Greeting;
 /// The number of rounds within which a healthy node replies.
 const SILENT_ROUNDS_UNTIL_LAGGING: u32 = 5;
 
-/// A node that is polled.
+/// A watch's connection to one node, without I/O: its buffers, and how far its changes are read.
 #[derive(Debug, Default)]
 pub(super) struct PolledNode {
     pub(super) outbox: Vec<u8>,
@@ -23,10 +23,13 @@ pub(super) struct PolledNode {
     pub(super) members: Vec<(NodeId, String)>,
     /// The number of rounds since it last sent anything.
     pub(super) poll_rounds_without_input: u32,
+    /// The request for more changes: the database, the prefix, and the cursor of each shard.
     next_poll_request: Poll,
+    /// Whether the handshake or the last poll is fully answered, so that the next round polls.
     is_poll_due: bool,
     /// Shards that have answered the last poll.
     replied_shard_count: u16,
+    /// Whether a shard's reply to the last poll left changes unsent.
     has_more_changes: bool,
 }
 

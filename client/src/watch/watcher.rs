@@ -41,10 +41,12 @@ pub struct Watcher {
     retry_rounds_left_by_address: BTreeMap<String, u32>,
     /// The members that any source has reported.
     members: BTreeMap<NodeId, Member>,
+    /// Whether `members` must be rebuilt: a node has sent a new list, or a connection was lost.
     are_members_stale: bool,
     reorder_buffer: ReorderBuffer,
     /// The last connection error.
     last_error: String,
+    /// Why the whole watch has failed. It is returned once the queued notices are taken.
     fatal_error: Option<Error>,
 }
 
@@ -163,6 +165,7 @@ impl Watcher {
         }
     }
 
+    /// The ids of the nodes that have answered a poll on their current connection.
     fn responding_nodes(&self) -> BTreeSet<NodeId> {
         self.polled_nodes_by_address.values().filter_map(|source| source.node).collect()
     }

@@ -17,7 +17,7 @@ pub struct MovesReply {
     /// The sum over all nodes.
     #[serde(flatten)]
     pub total: MovesHealth,
-    /// Per node that has slots to migrate, or has migrated some.
+    /// The progress of each node that has slots to migrate, or has migrated some, by name.
     pub nodes: BTreeMap<String, MovesHealth>,
 }
 
@@ -40,7 +40,7 @@ pub struct ClusterReply {
     pub founding: Option<BootstrapStatus>,
     /// How many members there are in each state.
     pub members: BTreeMap<String, u32>,
-    /// Equal for nodes that agree on the ring.
+    /// A hash of the target placement, which is equal for nodes that agree on the ring.
     pub ring_digest: String,
     /// The configured number of replicas per slot.
     pub copies: u32,

@@ -4,16 +4,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::RangeStatus;
 
-/// The reply of `GET /v1/cluster/ring`.
+/// The reply of `GET /v1/cluster/ring`: which nodes should own which slots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RingReply {
-    /// Equal for nodes that agree on the ring.
+    /// A hash of the target placement, which is equal for nodes that agree on the ring.
     pub digest: String,
     /// The target placement: which nodes should own which slots.
     pub ranges: Vec<RangeStatus>,
 }
 
-/// The reply of `GET /v1/cluster/ring/locate`.
+/// The reply of `GET /v1/cluster/ring/locate`: a key's slot, and its intended and current leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocateReply {
     /// The key; invalid UTF-8 is shown as U+FFFD.

@@ -38,7 +38,7 @@ pub struct Status {
     pub members: Vec<MemberStatus>,
     /// The target placement: which nodes should own which slots, in slot order, without gaps.
     pub ring: Vec<RangeStatus>,
-    /// Equal for nodes that agree on `ring`.
+    /// A hash of `ring`, which is equal for nodes that agree on it.
     pub ring_digest: String,
     /// The current leader of each slot, as far as this node knows; in slot order, without gaps.
     pub slots: Vec<SlotRangeStatus>,
@@ -282,7 +282,7 @@ pub struct NodeHealth {
 /// A database whose keys are all in one slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WholeDatabase {
-    /// From 16 to 31.
+    /// The database's number, from 16 to 31.
     pub number: u8,
     /// Keys in it.
     pub keys: u64,
@@ -338,7 +338,7 @@ impl MovesHealth {
     }
 }
 
-/// One member.
+/// One member of the cluster as the reporting node sees it: its identity, state and addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
     /// Stable name.
@@ -366,7 +366,7 @@ pub struct MemberStatus {
     pub shards: u16,
 }
 
-/// Slots that should have the same owners.
+/// A range of consecutive slots in the target placement, and the nodes that should hold them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeStatus {
     /// First slot.
@@ -377,7 +377,7 @@ pub struct RangeStatus {
     pub owners: Vec<String>,
 }
 
-/// Slots that have the same leader.
+/// A range of consecutive slots, and the node that leads them now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotRangeStatus {
     /// First slot.
@@ -388,7 +388,7 @@ pub struct SlotRangeStatus {
     pub leader: Option<String>,
 }
 
-/// One shard of this node.
+/// The slot, key and client counts of one shard of this node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardStatus {
     /// Its number, from 0.

@@ -7,6 +7,7 @@ use std::path::Path;
 
 /// Minimum length: a shorter token could be guessed.
 const TOKEN_BYTES_MIN: usize = 16;
+/// Maximum length of a token file.
 const FILE_BYTES_MAX: usize = 1 << 10;
 
 const GENERATE_TOKEN_ADVICE: &str = "`(umask 077; openssl rand -hex 16 >FILE)` makes one";
@@ -14,7 +15,7 @@ const GENERATE_TOKEN_ADVICE: &str = "`(umask 077; openssl rand -hex 16 >FILE)` m
 const NOT_A_FILE_MESSAGE: &str = "--admin-token and PICCOLO_ADMIN_TOKEN take the name of a file, \
                        not the token itself, and there is no such file";
 
-/// One word of printable ASCII, which any header can carry.
+/// The bearer token of the admin port: one word of printable ASCII, which any header can carry.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token(String);
 

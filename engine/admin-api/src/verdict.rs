@@ -48,7 +48,7 @@ pub struct Finding {
     pub text: String,
 }
 
-/// The reply of `GET /v1/cluster/health`.
+/// The reply of `GET /v1/cluster/health`: the cluster's grade, and the findings behind it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Verdict {
     /// The severity of the worst finding.
@@ -236,6 +236,7 @@ fn describe_link(link: &LinkDown) -> String {
     format!("{} to {} ({protocols})", link.from, link.to)
 }
 
+/// A `Degraded` finding if an address in the node's `--join` belongs to another cluster.
 fn seed_in_other_cluster_finding(cluster: &ClusterReply) -> Option<Finding> {
     let (name, seed) = (&cluster.seen_by, cluster.foreign_seed.as_ref()?);
     Some(Grade::Degraded.finding(format!(
@@ -285,6 +286,7 @@ fn format_piccolo_remove_commands(names: &[String]) -> String {
     join_names(&commands)
 }
 
+/// An `Ok` finding that advises removing the members stopped for longer than `--down-grace`.
 fn long_stopped_members_finding(past_grace: &[MemberStatus]) -> Option<Finding> {
     (!past_grace.is_empty()).then(|| {
         let names = MemberState::Stopped.names_of_members_in_state(past_grace);
@@ -426,7 +428,8 @@ fn migrations_explain_replica_gap(cluster: &ClusterReply) -> bool {
         && cluster.nodes.iter().all(|node| node.slots_under_replicated == 0)
 }
 
-/// Nodes that are not ready. That is OK: a node that waits for its slots still serves every key.
+/// An `Ok` finding each for this node and for the others, if they are not ready. That is OK: a node
+/// that waits for its slots still serves every key.
 fn readiness_findings(cluster: &ClusterReply) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !cluster.ready {

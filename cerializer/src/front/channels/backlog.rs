@@ -19,21 +19,24 @@ pub(super) type EventText = Rc<Box<[u8]>>;
 /// A bounded queue of events, numbered from 1 and indexed by topic. The oldest are dropped first.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
+    /// The text of each event, by its topic and its number among the events of all topics.
     events: BTreeMap<(TopicId, u64), EventText>,
     /// The topic of each event, oldest first.
     topics_in_order: VecDeque<TopicId>,
     dropped_event_count: u64,
     /// For each current topic, the number of its latest dropped event, or 0.
     last_dropped_by_topic: BTreeMap<TopicId, u64>,
+    /// The approximate memory of all queued events.
     bytes: usize,
 }
 
 impl Backlog {
+    /// Starts to track which of the topic's events are dropped.
     pub(super) fn add_topic(&mut self, topic: TopicId) {
         self.last_dropped_by_topic.insert(topic, 0);
     }
 
-    /// The topic's events remain until they are the oldest.
+    /// Stops tracking the topic's dropped events. Its events remain until they are the oldest.
     pub(super) fn remove_topic(&mut self, topic: TopicId) {
         self.last_dropped_by_topic.remove(&topic);
     }

@@ -38,9 +38,11 @@ pub(in crate::front) struct SharedConnection {
     pub(super) is_stopping: Cell<bool>,
     cluster: Rc<Cluster>,
     node_timeout: Duration,
+    /// The id that the next HTTP subscriber gets.
     last_client_id: Cell<ClientId>,
     /// Whether the task that drives the connection runs.
     is_task_running: Cell<bool>,
+    /// Wakes the connection's task when a client comes or goes, so that it sends their commands.
     topics_changed: Notify,
 }
 
@@ -73,7 +75,8 @@ impl SharedConnection {
         self.subscriptions.borrow().wake_all();
     }
 
-    /// Counts a client, which must join its topics before it yields.
+    /// Counts a client, starts the connection's task if needed, and returns the client's new id.
+    /// The client must join its topics before it yields.
     pub(super) fn add_client(self: &Rc<Self>) -> ClientId {
         if !self.is_task_running.replace(true) {
             tokio::task::spawn_local(Rc::clone(self).run());
@@ -83,6 +86,7 @@ impl SharedConnection {
         self.last_client_id.replace(self.last_client_id.get() + 1)
     }
 
+    /// Counts one client less and wakes the connection's task. The client leaves its topics itself.
     pub(super) fn remove_client(&self) {
         self.metrics.connected_clients.dec();
         self.topics_changed.notify_one();

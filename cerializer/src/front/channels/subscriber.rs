@@ -45,6 +45,7 @@ pub(super) struct Subscriber {
 
 /// Why an event stream ends early.
 enum Closing {
+    /// An error that the client gets as a final `problem` event.
     Problem(Problem),
     /// The rest of a begun event was dropped from the backlog, so no other event can follow.
     TruncatedEvent,
@@ -207,6 +208,7 @@ impl Drop for Subscriber {
     }
 }
 
+/// The `Busy` problem that ends a subscription when cerializer shuts down.
 fn stopping_problem() -> Problem {
     Problem::new(Kind::Busy, "stopping")
 }

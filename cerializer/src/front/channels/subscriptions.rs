@@ -44,6 +44,7 @@ struct TopicState {
 /// The state of the SUBSCRIBE or PSUBSCRIBE command for one topic.
 #[derive(PartialEq, Debug)]
 enum Status {
+    /// Still to be sent: the topic is new, the connection is down, or an attempt must be repeated.
     Unsent,
     Unconfirmed,
     Confirmed,
@@ -51,6 +52,7 @@ enum Status {
 }
 
 impl Subscriptions {
+    /// Whether no client is subscribed to any topic.
     pub(super) fn is_empty(&self) -> bool {
         self.topics.is_empty()
     }
@@ -95,16 +97,19 @@ impl Subscriptions {
         }
     }
 
+    /// Starts on a new connection to a node: clears the last error, and subscribes to every topic.
     pub(super) fn on_connected(&mut self) {
         (self.unanswered, self.connect_problem) = (Some(VecDeque::new()), None);
         self.subscribe_unsent_topics();
     }
 
+    /// Records why no node could be reached, and wakes all clients so that they see it.
     pub(super) fn on_connect_failed(&mut self, problem: Problem) {
         self.connect_problem = Some(problem);
         self.wake_all();
     }
 
+    /// Counts a lost connection, drops its commands, marks all topics unsent, and wakes clients.
     pub(super) fn on_disconnected(&mut self) {
         self.lost_connection_count += 1;
         (self.unanswered, self.unsent) = (None, Commands::default());
@@ -166,6 +171,7 @@ impl Subscriptions {
         }
     }
 
+    /// Queues the topic's subscribe command and marks it unconfirmed, if there is a connection.
     fn subscribe(&mut self, topic: &Topic) {
         if let Some(state) = self.topics.get_mut(topic)
             && self.unanswered.is_some()

@@ -12,6 +12,7 @@ use crate::http::problem::Problem;
 /// A bounded queue of events; the oldest are dropped first.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
+    /// A random id of this run of the feed. Event ids include it, so that stale ones are detected.
     feed_id: u64,
     events: VecDeque<BacklogEvent>,
     /// The number of events dropped from the front.
@@ -20,15 +21,18 @@ pub(super) struct Backlog {
     bytes: usize,
     /// The clients that wait for an event, by key prefix.
     pub(super) waiters: RefCell<Waiters>,
+    /// Whether the upstream watch has started, so that every later change reaches the backlog.
     pub(super) is_feed_ready: bool,
     /// Why the feed has closed.
     pub(super) close_reason: Option<Problem>,
 }
 
-/// One event.
+/// An event that is kept for the clients of a watch.
 #[derive(Debug)]
 pub(super) enum BacklogEvent {
+    /// A put or delete: the key, to match prefixes, and the encoded server-sent event.
     Change { key: Box<[u8]>, text: Box<[u8]> },
+    /// Changes were missed, so every client must read its keys again.
     Reset(Reset),
 }
 
@@ -41,6 +45,7 @@ impl BacklogEvent {
         }
     }
 
+    /// The approximate memory that the event takes.
     fn bytes(&self) -> usize {
         match self {
             Self::Change { key, text } => size_of::<Self>() + key.len() + text.len(),

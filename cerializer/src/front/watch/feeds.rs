@@ -38,10 +38,11 @@ const FEED_START_TIMEOUT: Duration = Duration::from_secs(15);
 /// What a feed's thread passes on: the notices of one wait, or the error of the watch.
 type NoticeBatch = Result<Vec<Notice>, Error>;
 
-/// The databases that are watched.
+/// The change feeds: for each watched database, one upstream watch and its backlog of events.
 #[derive(Debug)]
 pub(in crate::front) struct Feeds {
     backlogs: RefCell<BTreeMap<Database, watch::Sender<Backlog>>>,
+    /// The password and client name with which a feed connects to the nodes.
     greeting: Greeting,
     pub(super) metrics: WatchMetrics,
 }

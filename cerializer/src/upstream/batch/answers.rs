@@ -19,6 +19,7 @@ const SHORT_VALUE_BYTES_MAX: usize = 1 << 10;
 #[derive(Debug, Default)]
 pub struct Answers {
     by_request: Vec<StoredAnswer>,
+    /// The metadata and values of all short entries, back to back.
     short_values_buffer: Vec<u8>,
 }
 
@@ -27,12 +28,14 @@ pub struct Answers {
 enum StoredAnswer {
     /// No answer has arrived, or it was taken.
     Missing,
-    /// Offsets into the shared buffer: start of the metadata, start of the value, end.
+    /// An entry whose metadata and short value are in the shared buffer.
     Short {
         version: u64,
         expires_at_ms: u64,
+        /// Offsets into the shared buffer: start of the metadata, start of the value, end.
         bounds: [u32; 3],
     },
+    /// A failure, or any answer other than an entry with a short value.
     Other(Box<Result<Answer, Failure>>),
 }
 
@@ -128,7 +131,7 @@ struct CollectorState {
 }
 
 impl AnswerCollector {
-    /// Each answer that arrives overwrites the one at its index in `answers`.
+    /// A collector in which each answer that arrives overwrites the one at its index in `answers`.
     pub(crate) fn new(answers: Answers) -> Self {
         Self(Rc::new(RefCell::new(CollectorState { answers, pending_count: 0, waker: None })))
     }
