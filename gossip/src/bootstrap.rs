@@ -25,7 +25,7 @@ pub(crate) const BOOTSTRAP_NODES_MAX: usize = 256;
 pub(crate) struct Bootstrap {
     /// Number of nodes needed to bootstrap a cluster; zero if this node never takes part.
     pub(crate) expected_nodes: u16,
-    /// No lower ballot is accepted.
+    /// The highest Paxos ballot that this node has promised or opened. No lower one is accepted.
     promised_ballot: Ballot,
     /// The cluster id last accepted, and in which ballot.
     accepted: Option<(Ballot, ClusterId)>,
@@ -33,6 +33,7 @@ pub(crate) struct Bootstrap {
     proposed_cluster: Option<ClusterId>,
     /// Backoff: do not open a ballot before this time, since another node's is in progress.
     backoff_until: Moment,
+    /// The other nodes without a cluster that have recently sent a join, by name.
     nodes: BTreeMap<String, BootstrapNode>,
     /// Addresses learned from other nodes' joins and contacted since the last join attempt.
     contacted_addresses: BTreeSet<SocketAddr>,
@@ -41,6 +42,7 @@ pub(crate) struct Bootstrap {
 /// Another node without a cluster.
 #[derive(Clone, Debug)]
 struct BootstrapNode {
+    /// The node's own update about itself: its name, id and addresses.
     member: Member,
     latest_join_message: Join,
     last_seen: Moment,
@@ -126,6 +128,7 @@ impl Bootstrap {
         );
     }
 
+    /// Forgets the bootstrap nodes that have sent no join for `silence` or longer.
     pub(crate) fn drop_silent_nodes(&mut self, now: Moment, silence: Duration) {
         self.nodes.retain(|_, node| now.since(node.last_seen) < silence);
     }

@@ -87,7 +87,9 @@ struct OtherClusterSighting {
 /// node does.
 #[derive(Clone, Copy, Debug)]
 struct OutrankingClaim {
+    /// The other cluster, which claims this node as its member.
     cluster: ClusterId,
+    /// The address and id of the other cluster's member that last made the claim.
     sender: (SocketAddr, NodeId),
     /// How many times the claim was made, counting only those at least
     /// [`MEMBERSHIP_CLAIM_INTERVAL_MIN`] apart.

@@ -244,6 +244,7 @@ impl Config {
     }
 }
 
+/// Fails unless `high`, the setting named `upper`, is longer than `low`, the one named `lower`.
 fn check_exceeds(
     upper: &'static str,
     high: Duration,

@@ -23,8 +23,10 @@ use suspicions::Suspicions;
 #[derive(Clone, Debug)]
 pub(crate) struct FailureDetector {
     pub(crate) probes: Probes,
+    /// The pings that this node has sent for other members' ping-reqs, and that await an ack.
     pub(crate) relays: Relays,
     pub(crate) suspicions: Suspicions,
+    /// Lifeguard's score of how slow this node itself seems, which stretches its probe timing.
     pub(crate) health: LocalHealth,
 }
 

@@ -79,7 +79,7 @@ pub struct Me {
     /// Oldest and newest supported version of the peer protocol;
     /// [`PROTOCOL`](piccolo_schema::limits::PROTOCOL) for this build.
     pub protocol: (u16, u16),
-    /// Feature bits.
+    /// The bits for what this node supports and how it runs, such as with a data directory.
     pub features: u64,
 }
 
@@ -117,6 +117,7 @@ enum LifecyclePhase {
 #[derive(Clone, Debug)]
 pub struct Gossip {
     config: Config,
+    /// This node's own name.
     name: String,
     id: NodeId,
     own_peer_address: SocketAddr,
@@ -137,7 +138,9 @@ pub struct Gossip {
     /// unchanged between two rounds after the join.
     last_round_table_digest: Option<u64>,
 
+    /// Until this node is in a cluster: the cluster chosen, a partial welcome, a restart's roster.
     pending_join: PendingJoin,
+    /// The Paxos state by which nodes without a cluster agree on the id of a new one.
     bootstrap: Bootstrap,
     /// Whether this node has resumed a cluster of which it was the only member.
     resumed_as_only_member: bool,
@@ -149,6 +152,7 @@ pub struct Gossip {
     rng: Xoshiro256PlusPlus,
     timers: Timers,
     authenticator: Authenticator,
+    /// The actions that await the caller: datagrams, events, and requests to resolve the seeds.
     outbox: Outbox,
     /// The counters, except those that the outbox and the failure detector keep.
     stats: Stats,
@@ -462,6 +466,7 @@ impl Gossip {
     }
 }
 
+/// Checks that this node's name and zone are valid, its id is set, and its peer address unicast.
 fn validate_own_identity(me: &Me) -> Result<(), ConfigError> {
     let text = |what| move |fault| ConfigError::Text { what, fault };
     check_name(&me.name).map_err(text("name"))?;

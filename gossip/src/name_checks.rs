@@ -29,6 +29,7 @@ pub(crate) struct NameChecks {
 #[derive(Clone, Debug)]
 struct NameCheck {
     newcomer: Member,
+    /// The address that the newcomer's join came from, to which the answer goes.
     newcomer_address: SocketAddr,
     /// The member that has the name now.
     name_holder: NodeId,
@@ -87,6 +88,7 @@ impl NameChecks {
         true
     }
 
+    /// Drops the check for this newcomer, if any, without admitting or refusing it.
     pub(crate) fn end(&mut self, newcomer: NodeId) {
         self.by_newcomer.remove(&newcomer);
     }

@@ -49,6 +49,7 @@ pub(crate) struct ClusterChoice {
     seen_at: Moment,
     /// When it was chosen.
     chosen_at: Moment,
+    /// How much the cluster is preferred: whether a seed is in it, and whether it has a quorum.
     rank: ClusterRank,
     /// Another cluster of the same rank that is also among the seeds.
     rival: Option<RivalCluster>,
@@ -60,6 +61,7 @@ pub(crate) struct ClusterChoice {
 pub(crate) struct ClusterRank {
     /// Whether one of this node's seeds is in the cluster.
     pub(crate) is_seed: bool,
+    /// Whether the member that advertised the cluster reaches a quorum of its members.
     pub(crate) has_quorum: bool,
 }
 

@@ -11,8 +11,8 @@ const UPDATES_PER_DATAGRAM_MAX: usize = 24;
 /// Maximum number of recipients remembered per update. Beyond that, some may get it twice.
 const RECIPIENTS_MAX: usize = 64;
 
-/// The members with a recent update. The entry is read from the table at the time
-/// of sending.
+/// The names of the members whose latest update is still to be gossiped, with its send count and
+/// recipients. The update itself is read from the table at the time of sending.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RetransmitQueue {
     /// The updates, keyed by send count and member name, so that the least sent goes first.

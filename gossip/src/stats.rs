@@ -10,11 +10,11 @@ use crate::protocol::reject::Reject;
 pub struct Stats {
     /// Datagrams received, including rejected ones.
     pub datagrams_in: u64,
-    /// Their bytes.
+    /// The total bytes of the datagrams received.
     pub bytes_in: u64,
     /// Datagrams queued for sending.
     pub datagrams_out: u64,
-    /// Their bytes.
+    /// The total bytes of the datagrams queued for sending.
     pub bytes_out: u64,
     /// Datagrams dropped because the action queue was full.
     pub datagrams_dropped: u64,

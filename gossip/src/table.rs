@@ -18,7 +18,9 @@ pub(crate) struct Table {
     /// The name of each member, by id.
     names_by_id: BTreeMap<NodeId, String>,
     live_count: usize,
+    /// The number of members in the state `Left`: they left gracefully or were removed.
     left_count: usize,
+    /// For each hash range of names: the XOR of its members' digests, for anti-entropy.
     range_digests: [u64; DIGEST_RANGES],
 }
 
@@ -78,7 +80,7 @@ impl Table {
         });
     }
 
-    /// By name.
+    /// All members, including dead ones and those that left, in order of name.
     pub(crate) fn iter(&self) -> Values<'_, String, Member> {
         self.members.values()
     }
@@ -99,8 +101,8 @@ impl Table {
         self.live_count
     }
 
-    /// Equal for equal tables. Omits members that left gracefully and hold no data, which nodes
-    /// forget at different times.
+    /// One hash of the whole table, equal for equal tables. Omits members that left gracefully and
+    /// hold no data, which nodes forget at different times.
     pub(crate) fn digest(&self) -> u64 {
         self.range_digests.iter().fold(0, |all, range| all ^ range)
     }

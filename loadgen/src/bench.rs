@@ -47,10 +47,12 @@ pub(crate) fn run(plan: &Plan, progress: &mut dyn FnMut(u64)) -> Result<Report, 
 /// The raw results of a run.
 #[derive(Debug)]
 pub(super) struct Measurements {
+    /// The counts and latency histograms, merged over all workers.
     tally: Tally,
     window: MeasurementWindow,
-    /// CPU nanoseconds within the measurement window.
+    /// CPU nanoseconds that loadgen itself used within the measurement window.
     own_cpu_nanos: u64,
+    /// CPU nanoseconds that the processes of `--pid` used within the window; 0 without any.
     server_cpu_nanos: u64,
     /// CPU nanoseconds of the busiest thread, and the wall nanoseconds that they were counted over.
     busiest_cpu_and_wall_nanos: (u64, u64),
@@ -60,6 +62,7 @@ pub(super) struct Measurements {
 enum WorkerMessage {
     /// The worker has connected, and waits for the common start.
     Ready,
+    /// The worker has ended: its measurements, or why it failed.
     Done(Result<Box<WorkerResult>, String>),
 }
 
@@ -78,6 +81,7 @@ struct CpuUsage {
 }
 
 impl CpuUsage {
+    /// Reads the CPU time used so far by this process and by the plan's server processes.
     fn sample(plan: &Plan) -> Result<Self, String> {
         Ok(Self {
             own_nanos: clock::process_cpu_nanos(),

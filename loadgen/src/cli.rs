@@ -246,6 +246,7 @@ impl CompareFlags {
 }
 
 impl PreloadFlags {
+    /// The plan of `loadgen load`, which writes every key once, in order.
     pub(crate) fn plan(&self) -> Plan {
         preload_plan(&self.aim.target(), &self.clients, &self.data)
     }
@@ -313,6 +314,7 @@ fn number(text: &str) -> Result<u64, String> {
     number.ok_or_else(|| format!("{text:?} is not a number from 1 to {COUNT_FLAG_MAX}, e.g. 50k"))
 }
 
+/// The largest value of a flag that takes a count, such as `--keys`, `--requests` or `--rate`.
 const COUNT_FLAG_MAX: u64 = 1 << 40;
 
 /// A flag parser that accepts the integers from 1 to `most`.

@@ -64,10 +64,11 @@ struct Comparison {
     targets: Vec<TargetResults>,
 }
 
-/// One target.
+/// One target's part of a comparison: the report of each run, and the figures summarized over them.
 #[derive(Debug, Serialize)]
 struct TargetResults {
     name: String,
+    /// Throughput, latency percentiles and CPU per operation, each summarized over the runs.
     figures: Vec<Metric>,
     runs: Vec<Report>,
 }
@@ -76,6 +77,7 @@ struct TargetResults {
 #[derive(Debug, Serialize)]
 struct Metric {
     name: String,
+    /// The figure's median, minimum and maximum over the runs.
     value: MedianAndRange,
     /// Relative to the first target's run of the same round.
     ratio: MedianAndRange,
@@ -90,6 +92,7 @@ struct MedianAndRange {
 }
 
 impl MedianAndRange {
+    /// The median, minimum and maximum of `values`.
     /// All three are NaN if `values` is empty.
     fn of(mut values: Vec<f64>) -> Self {
         values.sort_by(f64::total_cmp);
@@ -105,6 +108,7 @@ impl MedianAndRange {
 }
 
 impl Comparison {
+    /// Summarizes each named target's runs, with ratios to the first target's.
     fn of(runs: Vec<(String, Vec<Report>)>, interleaved: bool) -> Self {
         let first: Vec<Vec<(String, f64)>> =
             runs.first().map(|(_, runs)| runs.iter().map(figures).collect()).unwrap_or_default();
@@ -147,6 +151,7 @@ impl Comparison {
 }
 
 impl TargetResults {
+    /// The target's column of the table: its name, its figures, its errors and its invalid runs.
     fn format_results_column(&self, names: &[&str]) -> Vec<String> {
         let errors: u64 = self.runs.iter().map(|run| run.errors.total).sum();
         let invalid = self.runs.iter().filter(|run| !run.valid).count();
@@ -155,6 +160,7 @@ impl TargetResults {
         column
     }
 
+    /// A column: `head`, then for each named figure the median and range that `of` selects.
     fn format_metric_column(
         &self,
         head: String,

@@ -53,7 +53,9 @@ const ZIPF_EXPONENT_MAX: f64 = 10.0;
 #[derive(Debug)]
 pub(crate) enum KeyPicker {
     Uniform { keys: u64 },
+    /// Draws a popularity rank, and maps it to a key by multiplying by `scatter_factor`.
     Zipf { ranks: Zipf<f64>, keys: u64, scatter_factor: u64 },
+    /// Takes every `step`-th key in order, wrapping around; `step` is the number of workers.
     Sequence { next: u64, step: u64, keys: u64 },
 }
 
@@ -115,6 +117,7 @@ fn gcd(mut one: u64, mut other: u64) -> u64 {
 #[derive(Clone, Debug)]
 pub(crate) struct KeyFormatter {
     key_buffer: Vec<u8>,
+    /// How many trailing bytes of the key are rewritten: the digits of the largest key number.
     digit_count: usize,
 }
 

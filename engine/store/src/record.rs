@@ -33,6 +33,7 @@ const DATABASE_PREFIX: u8 = 5;
 const ALTER_COLLECTION_TAG: u8 = 6;
 const RENAME_TAG: u8 = 7;
 const EXPIRES_FLAG: u8 = 1;
+/// The bit in a put's flags that says that the entry's metadata follows its value.
 const META_FLAG: u8 = 2;
 
 /// One replicated write.
@@ -181,6 +182,7 @@ fn write_rename(rename: &Rename<'_>, to: &mut Vec<u8>) {
     to.extend_from_slice(rename.target);
 }
 
+/// Appends the start of a record: its tag, flags, version and, if there is one, expiry.
 #[inline]
 fn write_header(
     [tag, flags]: [u8; 2],
@@ -287,6 +289,7 @@ fn read_header(bytes: &[u8]) -> Result<RecordHeader<'_>, NotARecord> {
     Ok((*flags, Version::unpacked(version), expires, rest))
 }
 
+/// Decodes a patch whose tag is already consumed. Returns it with the remaining bytes.
 fn read_patch(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     let (_, version, expires, rest) = read_header(bytes)?;
     let (key_length, rest) = take_u32(rest)?;
@@ -302,6 +305,7 @@ fn read_patch(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     Ok((Record::Patch(Patch { key, offset, bytes, expires, version }), rest))
 }
 
+/// Decodes a collection edit, after its tag. Returns it with the remaining bytes.
 fn read_alter(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     let (flags, version, expires, rest) = read_header(bytes)?;
     let (kind, rest) = rest.split_first().ok_or(NotARecord)?;
@@ -316,6 +320,7 @@ fn read_alter(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     Ok((Record::Alter(Alter { key, kind, operations, expires, version }), rest))
 }
 
+/// Decodes a rename whose tag is already consumed. Returns it with the remaining bytes.
 #[cold]
 fn read_rename(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     let (flags, version, expires, rest) = read_header(bytes)?;
@@ -331,6 +336,7 @@ fn read_rename(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     Ok((Record::Rename(Rename { key, database, target, expires, version }), rest))
 }
 
+/// Decodes a put whose tag is already consumed. Returns it with the remaining bytes.
 fn read_put(bytes: &[u8]) -> Result<(Record<'_>, &[u8]), NotARecord> {
     let (flags, version, expires, rest) = read_header(bytes)?;
     let (key_length, rest) = take_u32(rest)?;

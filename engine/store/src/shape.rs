@@ -30,6 +30,7 @@ use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
 
 const VERSION_BYTES: usize = 8;
 const EXPIRES_BYTES: usize = 8;
+/// The size of the field in an entry that holds some bits of its key's hash, and its use count.
 const STORED_HASH_BYTES: usize = 2;
 
 const _: () = assert!(KEY_BYTES_MAX < 1 << 17 && VALUE_BYTES_MAX + 1 < 1 << 27);
@@ -80,7 +81,7 @@ impl Shape {
         }
     }
 
-    /// The same lengths for a collection.
+    /// This shape, marked as a collection's, which always takes the 6-byte lengths word.
     pub(super) fn for_collection(self) -> Self {
         Self { lengths_word_bytes: 6, is_collection: true, ..self }
     }
@@ -115,6 +116,7 @@ impl Shape {
         Self::unpack_with_widths(word, if word & 3 == 1 { (4, 11, 18) } else { (6, 17, 27) })
     }
 
+    /// Unpacks a lengths word, given its size in bytes and the bit widths of its two lengths.
     #[inline]
     fn unpack_with_widths(
         word: u64,

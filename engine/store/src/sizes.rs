@@ -8,12 +8,13 @@ use piccolo_schema::database::Database;
 /// A number of entries, and the size of those entries and their tables.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Size {
-    /// Includes expired entries that are not deleted yet.
+    /// The number of entries, including expired ones that are not deleted yet.
     pub entries: usize,
     /// The total bytes of all these entries and their tables, as requested from the allocator.
     pub bytes: usize,
 }
 
+/// A shared handle to a shard's entry and byte counts by database, and its unevictable bytes.
 /// Written by the thread that runs the shard, and read by any thread.
 #[derive(Clone, Debug, Default)]
 pub struct DatabaseSizes(Arc<AtomicSizeCounters>);
@@ -21,7 +22,7 @@ pub struct DatabaseSizes(Arc<AtomicSizeCounters>);
 /// The counters that all clones of a `DatabaseSizes` share.
 #[derive(Debug, Default)]
 struct AtomicSizeCounters {
-    /// Entries and bytes in slots that are led here.
+    /// By database number: its entries and bytes in the slots that are led here.
     led_entries_and_bytes: [[AtomicUsize; 2]; Database::COUNT],
     /// The bytes of the databases that are never evicted, in led and followed slots.
     unevictable_bytes: AtomicUsize,

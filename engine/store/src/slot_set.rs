@@ -9,6 +9,7 @@ const WORD_BITS: usize = 64;
 #[derive(Clone, Debug)]
 pub struct SlotSet {
     words: Box<[u64]>,
+    /// The number of slots in the set.
     len: usize,
     /// All words before this index are zero.
     zero_word_prefix_len: usize,
@@ -129,6 +130,7 @@ impl Extend<Slot> for SlotSet {
     }
 }
 
+/// The mask of the slot's bit within its word.
 #[inline]
 fn bit(slot: Slot) -> u64 {
     1 << (slot.index() % WORD_BITS)

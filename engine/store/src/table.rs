@@ -43,12 +43,13 @@ fn spare_capacity_for_appends(length: usize) -> usize {
 /// [`KeyHasher`]: super::KeyHasher
 #[derive(Default)]
 pub struct SlotTable {
+    /// The hash buckets, which point to the entries.
     parts: Parts,
     /// Bytes allocated for the entries, including out-of-line values and excluding buckets.
     entry_bytes: usize,
     /// The state of an expiry sweep in progress.
     expiry_sweep: Option<Box<Sweep>>,
-    /// Entries with a time to live.
+    /// The number of entries with a time to live.
     entries_with_ttl: usize,
 }
 
@@ -331,6 +332,7 @@ impl Parts {
         }
     }
 
+    /// The part that holds `hash`, without updating the directory's totals.
     /// For changes that leave buckets and number of entries as they are.
     #[inline]
     fn part_mut(&mut self, hash: u64) -> &mut Part {
@@ -348,6 +350,7 @@ impl Parts {
         }
     }
 
+    /// Makes room for an entry with this hash: enlarges its part, or splits it if at its largest.
     #[cold]
     fn grow_or_split_part(&mut self, hash: u64) {
         match self {

@@ -20,11 +20,13 @@ pub struct Tables {
     /// The other tables. None of them is empty, and neither is the list.
     #[expect(clippy::box_collection, reason = "one word instead of three in every slot")]
     unselected_databases: Option<Box<Vec<(Database, SlotTable)>>>,
+    /// The selected database, whose table is `selected`.
     database: Database,
     /// Set when a collection is stored, and not cleared when it is deleted.
     had_collections: bool,
     /// The table of the selected database.
     pub selected: SlotTable,
+    /// The WATCH records of this slot's absent keys and streams.
     /// Not replicated, and not counted as memory of entries.
     pub watches: Option<Box<Watches>>,
 }
@@ -114,7 +116,7 @@ impl Tables {
             .sum()
     }
 
-    /// Whether there are neither keys nor scripts.
+    /// Whether no database has an entry, not even the system database, which holds the scripts.
     pub fn is_empty(&self) -> bool {
         self.selected.is_empty() && self.unselected_databases.is_none()
     }

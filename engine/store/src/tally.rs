@@ -17,9 +17,9 @@ use crate::{SlotTable, Tables};
 /// Entries and bytes of all tables of a shard.
 #[derive(Debug, Default)]
 pub struct ShardTotals {
-    /// The size of the slots that are led here.
+    /// The total entries and bytes of the slots that are led here.
     led: Size,
-    /// The size of the slots that other nodes lead.
+    /// The total entries and bytes of the slots that other nodes lead.
     followed: Size,
     /// The size of slots when this shard gained their leadership, minus their size when it lost it.
     net_leadership_gained_bytes: usize,
@@ -38,7 +38,7 @@ impl ShardTotals {
         self.led.entries
     }
 
-    /// Entries in slots that other nodes lead.
+    /// The number of entries in slots that other nodes lead.
     pub fn followed(&self) -> usize {
         self.followed.entries
     }
@@ -185,7 +185,7 @@ impl CountedTable {
         changed
     }
 
-    /// Selects a database.
+    /// Selects a database in this slot's tables, so that `selected` is its table.
     #[inline]
     pub fn select(&mut self, database: Database) {
         self.0.select(database);

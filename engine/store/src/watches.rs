@@ -11,12 +11,13 @@ use piccolo_schema::ids::Term;
 /// The keys that are unmodified since they were watched, by database and hash.
 #[derive(Debug, Default)]
 pub struct Watches {
+    /// The slot's leader term in which the records were made.
     /// Records of another term are invalid: another leader may have modified their keys.
     term: Term,
     records: BTreeMap<(Database, u64), WatchRecord>,
-    /// Records that became recent since [`Self::take_renewed_count`].
+    /// The number of records added or watched again since [`Self::take_renewed_count`].
     renewed_count: usize,
-    /// Writes invalidate nothing, because they are going to be rolled back.
+    /// While set, writes drop no watch records, because they are going to be rolled back.
     pub(crate) ignores_writes: bool,
 }
 

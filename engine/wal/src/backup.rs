@@ -19,6 +19,7 @@ const COPY_BUFFER_BYTES: u64 = 1 << 20;
 pub struct Backup {
     /// The source's `node` file.
     pub node: NodeFile,
+    /// The reader that verified the source's segments, and knows their headers and last good block.
     reader: Reader,
     /// For each segment that will be copied: the offset at which its verified blocks end.
     verified_segment_end_offsets: Vec<u64>,

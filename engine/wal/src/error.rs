@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::directory::is_unreadable;
 
-/// The newest on-disk format. It adds the rename record.
+/// The newest format version of a data directory that this build reads. It adds the rename record.
 pub(super) const FORMAT: u16 = 4;
 
 const RECOVERY_ADVICE: &str = "start the node on a backup, or on the output of `piccolo backup \

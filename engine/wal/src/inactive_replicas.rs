@@ -13,6 +13,7 @@ use super::position::SlotPosition;
 #[derive(Debug, Default)]
 pub struct InactiveReplicas {
     replicas: BTreeMap<Slot, InactiveReplica>,
+    /// The total bytes allocated for the entries and tables of all these replicas.
     bytes: usize,
 }
 

@@ -9,6 +9,7 @@ const CHANGE_TAG: u8 = 1;
 const CHECKPOINT_BEGIN_TAG: u8 = 2;
 const CHECKPOINT_CHUNK_TAG: u8 = 3;
 const CHECKPOINT_END_TAG: u8 = 4;
+/// The tag of the item that records a slot's new era or term, with unchanged entries.
 const SLOT_POSITION_TAG: u8 = 5;
 const SLOT_DROPPED_TAG: u8 = 6;
 /// The database byte of an item is always 0: records name their own database.
@@ -34,6 +35,7 @@ pub(super) enum WalItem<'a> {
 }
 
 impl<'a> WalItem<'a> {
+    /// Appends the encoded item to `to`, starting with its tag and the number of its slot.
     #[inline]
     pub(super) fn write(&self, slot: Slot, to: &mut Vec<u8>) {
         let [low, high] = slot.number().to_le_bytes();

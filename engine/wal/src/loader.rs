@@ -51,7 +51,7 @@ impl<D: Directory> WalLoader<D> {
         last.map_or(random, |last| random.following(last))
     }
 
-    /// Whether anything was ever written to its log.
+    /// Whether any WAL segment holds more than its header. No key need have survived.
     pub fn has_entries(&self) -> bool {
         self.reader.segments.iter().any(|segment| segment.file_bytes > SEGMENT_HEADER_BYTES as u64)
     }

@@ -10,11 +10,13 @@ use super::segment::BLOCK_HEADER_BYTES;
 pub struct Block {
     /// Space for the block header, followed by the items.
     pub(super) bytes: Vec<u8>,
+    /// The total size of the items, without the header. Zero until the block is sealed.
     pub(super) item_bytes: usize,
     /// How many of the item bytes belong to checkpoints.
     pub(super) checkpoint_bytes: usize,
     /// When the block was sealed.
     pub(super) wall_time: UnixMillis,
+    /// The number of the shard that produced the block.
     pub(super) shard: u16,
     /// The block sequence number within the shard, starting at 1.
     #[expect(clippy::struct_field_names, reason = "a bare `seq` is the number of a change")]

@@ -16,6 +16,7 @@ use super::error::{DiskError, FORMAT};
 use super::segment;
 
 const MAGIC: &[u8] = b"PICONODE";
+/// The names of the two copies of the `node` file.
 pub(super) const FILE_NAMES: [&str; 2] = ["node", "node.copy"];
 /// The format written until the WAL needs a newer one, so that a downgrade to release 0.2.0 can
 /// still open the directory.
@@ -28,7 +29,9 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 pub struct NodeFile {
     /// The directory's format. Releases that know only older formats refuse it. It never decreases.
     pub(super) format: u16,
+    /// The cluster's id and the other members, as last persisted.
     pub roster: Roster,
+    /// The name of the node that owns the directory.
     pub name: String,
     /// The numbers of the live segments. Other segments await deletion or have no block yet.
     pub(super) live_segment_numbers: Range<u64>,
@@ -92,6 +95,7 @@ impl NodeFile {
         if is_used || has_unreadable { Err(DiskError::NodeFile) } else { Ok(None) }
     }
 
+    /// Decodes the fields inside the frame, which lack `last_instance`; `None` if malformed.
     fn parse(format: u16, mut fields: FieldReader<'_>, first_copy_to_write: usize) -> Option<Self> {
         let (cluster, live_segment_numbers) =
             (ClusterId(fields.u128()?), fields.u64()?..fields.u64()?);
@@ -156,6 +160,7 @@ impl NodeFile {
     }
 }
 
+/// Reads the raw bytes of one of the two copies of the `node` file, without checking them.
 fn read_copy(directory: &mut impl Directory, name: &str) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; directory.open(name)?.min(FILE_BYTES_MAX) as usize];
     directory.read(name, 0, &mut bytes)?;
@@ -171,7 +176,7 @@ pub(super) fn frame_with_checksum(format: u16, content: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Format and content of a file, if it is whole, and the id behind its frame, if that has one.
+/// Checks and unwraps a `node` file: its format, its fields, and the last instance's id, if any.
 fn content(bytes: &[u8]) -> Option<(u16, FieldReader<'_>, Option<NodeId>)> {
     let is_checked = |fields: &mut FieldReader<'_>| {
         let checked = &bytes[..bytes.len() - fields.0.len()];

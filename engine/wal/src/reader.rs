@@ -35,6 +35,7 @@ pub struct Reader {
     pub(super) segments: Vec<SegmentInfo>,
     /// The error for that first bad segment.
     segment_error: Option<DiskError>,
+    /// The number of the first segment of an unfinished WAL rewrite, if there is one.
     rewrite_first_segment: Option<u64>,
     /// From the `node` file: a WAL that ends before this block is damaged, not merely torn.
     last_durable_block: u64,
@@ -43,6 +44,7 @@ pub struct Reader {
     /// The offset of the next block in the current segment.
     pub(super) offset_in_segment: u64,
     pub(super) next_block_number: u64,
+    /// The seed of the block checksums in the current segment, derived from its header.
     checksum_seed: u64,
     /// Buffered bytes of the current segment.
     read_buffer: Vec<u8>,
@@ -236,6 +238,7 @@ impl Reader {
         Ok(Some(&self.read_buffer[(at - self.read_buffer_offset) as usize..][..bytes]))
     }
 
+    /// Replaces the buffer's contents with `bytes` bytes at offset `at`; empties it on an error.
     fn fill_read_buffer(
         &mut self,
         directory: &mut impl Directory,

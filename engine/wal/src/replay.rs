@@ -32,16 +32,18 @@ pub struct ReplayedSlot {
     partial_checkpoint: Option<Box<PartialCheckpoint>>,
     /// Whether a checkpoint has started in a rewrite that must be resumed.
     checkpoint_began_in_rewrite: bool,
-    /// Whether a checkpoint has completed in that rewrite.
+    /// Whether the unfinished WAL rewrite already has a complete checkpoint of this slot.
     pub is_rewritten: bool,
 }
 
 /// A checkpoint that has not completed, and may never complete.
 #[derive(Debug, Default)]
 struct PartialCheckpoint {
+    /// The entries that the checkpoint's chunks have delivered so far.
     table: Tables,
     /// The chunks so far cover the keys whose hash is below this; only their changes are applied.
     hash_cursor: u64,
+    /// Whether the checkpoint holds a new state of the slot, or only repeats the logged one.
     replaces_state: bool,
     /// A change with a rename was skipped: the next chunk carries its effect on the checkpoint.
     awaits_chunk: bool,
@@ -80,6 +82,7 @@ impl Replay {
         Ok(())
     }
 
+    /// Prefetches into the CPU cache the bucket and entry of each change's first key.
     fn prefetch(&self, items: &[(Slot, WalItem<'_>)]) {
         let keys = items.iter().filter_map(|(slot, item)| {
             let WalItem::Change { records, .. } = item else { return None };

@@ -32,13 +32,16 @@ pub(super) struct SegmentHeader {
     pub(super) cluster: ClusterId,
     /// The node id of the instance that wrote the segment.
     pub(super) instance: NodeId,
+    /// The segment's number, which is also in its file name.
     pub(super) number: u64,
+    /// The number of the segment's first block.
     /// All earlier blocks were durable when the segment was started. Blocks in the previous segment
     /// with this or a higher number are ignored.
     pub(super) first_block: u64,
 }
 
 impl SegmentHeader {
+    /// The encoded header without its checksum.
     fn checksummed_bytes(&self) -> Vec<u8> {
         let ids = [self.cluster.0, self.instance.0].map(u128::to_le_bytes);
         let numbers = [self.number, self.first_block].map(u64::to_le_bytes);
@@ -67,12 +70,14 @@ impl SegmentHeader {
 /// The header of a block, which follows its checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct BlockHeader {
+    /// The total size of the block's items, without header and padding.
     pub(super) item_bytes: usize,
     pub(super) shard: u16,
-    /// Counts from 1, across all segments.
+    /// The block's number in the WAL. Counts from 1, across all segments and shards.
     pub(super) number: u64,
     /// The number of the last block that was durable when this one was written.
     pub(super) last_durable_block: u64,
+    /// When the block was sealed.
     pub(super) wall_time: UnixMillis,
 }
 

@@ -30,6 +30,7 @@ pub struct Disk(pub(super) Rc<RefCell<DiskState>>);
 /// The files of a simulated disk, and the faults that it is to inject.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DiskState {
+    /// Every file ever created, even if since removed. The maps of names index into it.
     files: Vec<File>,
     file_index_by_name: BTreeMap<String, usize>,
     /// The directory as of its last fsync. A crash may undo any later change of a name.
@@ -65,6 +66,7 @@ struct File {
 }
 
 impl File {
+    /// Fails if the `bytes` bytes at offset `at` include the byte in a bad sector.
     fn check_readable(&self, at: u64, bytes: usize) -> io::Result<()> {
         let is_bad = self.bad_byte.is_some_and(|bad| (at..at + bytes as u64).contains(&bad));
         if is_bad { Err(ErrorKind::InvalidData.into()) } else { Ok(()) }

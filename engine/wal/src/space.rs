@@ -20,6 +20,7 @@ pub(crate) fn segment_bytes_for_disk(disk_bytes: u64) -> u64 {
 /// The sizes that the policy depends on, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Space {
+    /// The target size of one segment.
     pub(super) segment_bytes: u64,
     /// The most that a single change may add.
     pub(super) change_bytes_max: u64,
@@ -43,8 +44,8 @@ impl Space {
         (is_long || is_space_low) && free_bytes > data_bytes + SEGMENT_BYTES_MIN / 2
     }
 
-    /// Whether the free space is needed for changes in flight and for the rest of a rewrite, of
-    /// which this many checkpoint bytes are already written.
+    /// Whether the disk counts as full, so that writes are refused: its free space is needed for
+    /// changes in flight and for the rest of a rewrite, which has written `checkpointed` bytes.
     pub(super) fn is_full(&self, checkpointed: u64) -> bool {
         self.free_bytes
             < self.data_bytes.saturating_sub(checkpointed)

@@ -10,7 +10,9 @@ use piccolo_schema::time::Now;
 pub(crate) struct UnsyncedBlocks {
     /// Oldest first.
     blocks: VecDeque<UnsyncedBlock>,
+    /// The total size of all these blocks.
     bytes: usize,
+    /// The limit on `bytes`, above which writes wait.
     bytes_max: usize,
     /// Size of the largest block.
     largest_block_bytes: usize,
@@ -45,11 +47,13 @@ impl UnsyncedBlocks {
         self.blocks.len() < before
     }
 
+    /// The total size of all these blocks.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
+    /// The limit on the total size, above which writes wait.
     #[inline]
     pub(crate) fn bytes_max(&self) -> usize {
         self.bytes_max
@@ -77,6 +81,7 @@ pub struct UnsyncedChanges {
 }
 
 impl UnsyncedChanges {
+    /// Records that the change of `slot` to `version` waits for the fsync of block `block_seq`.
     pub(super) fn push(&mut self, block_seq: u64, slot: Slot, version: Version) {
         self.changes.push_back((block_seq, slot, version));
         self.count_and_durable_by_slot.entry(slot).or_default().0 += 1;

@@ -46,12 +46,15 @@ pub struct WalBuffer {
     open_block: Block,
     /// When the open block must be sealed. Set at the end of the first turn that adds to it.
     seal_deadline: Option<Moment>,
-    /// See [`Self::keep_in_one_block`].
+    /// While set, a full open block is not sealed. See [`Self::keep_in_one_block`].
     keeps_block_open: bool,
+    /// Finished blocks that have not been taken for the writer yet, oldest first.
     sealed_blocks: VecDeque<Block>,
+    /// The sizes and ages of the sealed blocks that are not durable yet.
     unsynced: UnsyncedBlocks,
     /// Since when writes have been waiting without any progress by the disk.
     stalled_since: Option<Moment>,
+    /// The writer's latest status for this shard: last durable block, rewrite count and fault.
     status: DiskStatus,
     rewrite: Option<ShardRewriteProgress>,
     /// The changes whose replies wait for an fsync.
@@ -64,11 +67,13 @@ pub struct WalBuffer {
     unlogged_since: UnixMillis,
     /// The unlogged slots that are too large to checkpoint in one turn.
     incremental_checkpoints: BTreeMap<Slot, IncrementalCheckpoint>,
+    /// The growing pause before a large slot that the disk fell behind is checkpointed again.
     checkpoint_backoff: Backoff,
     /// Slots that already have a checkpoint in the current rewrite.
     pub rewritten_slots: SlotSet,
     /// Scratch buffer for the records of one chunk.
     chunk_scratch: Vec<u8>,
+    /// The time at which the shard's latest turn began or ended.
     now: Now,
 }
 

@@ -16,8 +16,9 @@ use super::policy::SyncPolicy;
 use super::space::Space;
 pub(crate) use chain::SegmentChain;
 
-/// Time between the starts of two fsyncs under `everysec`, and under `never`.
+/// Time between the starts of two fsyncs under `everysec`.
 const SYNC_INTERVAL_EVERYSEC: Duration = Duration::from_millis(200);
+/// Time between the starts of two fsyncs under `never`, which still fsyncs now and then.
 const SYNC_INTERVAL_NEVER: Duration = Duration::from_secs(30);
 /// An fsync starts early once the unsynced bytes reach a shard's limit divided by this, since
 /// blocks stay in memory until they are durable.
@@ -37,6 +38,7 @@ pub struct Writer<D> {
     /// The number of the last durable roster.
     roster_written: u64,
     policy: SyncPolicy,
+    /// The target size of a segment: once the open one has reached it, the next is started.
     segment_bytes: u64,
     /// Size of the largest block so far: as much may arrive again before writes can be refused.
     largest_block_bytes: u64,
@@ -64,22 +66,27 @@ pub struct Writer<D> {
 /// A WAL rewrite in progress: all slots are checkpointed so that older segments can be deleted.
 #[derive(Clone, Copy, Debug)]
 struct Rewrite {
+    /// The number of the segment that the rewrite began with. Older ones are deleted at its end.
     first_segment: u64,
     /// The number of shards whose checkpoints are not all durable yet.
     shards_left: usize,
+    /// Bytes of checkpoints queued for this rewrite so far; an estimate after a restart.
     checkpoint_bytes: u64,
 }
 
 /// Statistics and health of the WAL.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WalStats {
+    /// The total size of all segments, as of the last space check.
     pub wal_bytes: u64,
     pub free_bytes: u64,
     /// Bytes of items other than checkpoints that were queued for writing since the start.
     pub change_bytes: u64,
     /// Bytes of checkpoints that were queued for writing since the start.
     pub checkpoint_bytes: u64,
+    /// The number of rewrites that this process has started or resumed.
     pub(crate) rewrite_count: u64,
+    /// How many times the writer's work has ended with a disk error.
     pub failure_count: u64,
     /// The free space is reserved for a rewrite and for changes in flight, so writes are refused.
     pub(crate) is_full: bool,

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// A count of recent signs that this node, not its peers, is slow (source: Lifeguard, LHA-Probe).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct LocalHealth {
-    /// 0 is healthy.
+    /// The count of signs that this node is slow: 0 is healthy. Probe times scale by 1 + this.
     score: u32,
     score_max: u32,
 }

@@ -25,6 +25,7 @@ pub(crate) struct Probes {
     urgent_targets: BTreeSet<String>,
     pub(crate) current: Option<Probe>,
     out_of_round_pings: VecDeque<OutOfRoundPing>,
+    /// The sequence number of the latest ping of any kind: probe, relayed or out of round.
     last_sequence: u32,
 }
 

@@ -11,7 +11,7 @@ use super::refutation_times::RefutationTimes;
 use crate::config::Config;
 use crate::member::{Member, State};
 
-/// The suspects by name.
+/// The running suspicion timeouts by member name, and how long members took to refute before.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Suspicions {
     by_member_name: BTreeMap<String, Suspicion>,
@@ -21,8 +21,9 @@ pub(crate) struct Suspicions {
 /// The countdown for one suspected member, which is declared dead unless it refutes in time.
 #[derive(Clone, Debug)]
 struct Suspicion {
-    /// The suspected instance and incarnation. A refutation has a higher incarnation.
+    /// The id of the suspected instance.
     id: NodeId,
+    /// The incarnation that is suspected. A refutation has a higher one.
     incarnation: u32,
     started_at: Moment,
     /// The timeout, given the confirmations so far.

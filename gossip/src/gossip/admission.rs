@@ -72,6 +72,7 @@ impl Gossip {
         self.send(to, id, Body::MembershipClaim(self.conflicts.quorum_size(now)), me);
     }
 
+    /// Sends a newcomer the refusal of its join, with the reason.
     pub(super) fn refuse(&mut self, to: SocketAddr, id: NodeId, why: Refusal) {
         self.send(to, id, Body::Refuse(why), Vec::new());
     }

@@ -76,6 +76,7 @@ impl Gossip {
         }
     }
 
+    /// The other live members that are not yet known to have every queued update.
     fn peers_with_pending_updates(&self) -> Vec<(SocketAddr, NodeId)> {
         let peers = self.table.iter().filter(|member| {
             member.state.is_live()

@@ -16,8 +16,9 @@ use crate::protocol::message::Body;
 pub(crate) enum UpdateSource {
     /// By gossip: piggybacked, or in a gossip round.
     Gossip,
-    /// As part of a table, which may be stale. After a partition each side lists the other as dead,
-    /// and that must not kill members that the receiver knows to be alive.
+    /// As part of another member's table, in anti-entropy or a welcome. It may be stale: after a
+    /// partition each side lists the other as dead, and that must not kill members that the
+    /// receiver knows to be alive.
     Table,
 }
 

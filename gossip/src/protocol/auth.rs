@@ -47,7 +47,7 @@ pub enum KeyFault {
     #[error("line {line}: a key is {} hexadecimal digits, as `openssl rand -hex {KEY_BYTES}` \
              prints them", KEY_BYTES * 2)]
     Line {
-        /// Counted from 1.
+        /// The number of the invalid line, counted from 1.
         line: usize,
     },
     /// No keys, or too many.
@@ -56,13 +56,13 @@ pub enum KeyFault {
          prints them"
     )]
     Count {
-        /// As read.
+        /// The number of keys in the file.
         count: usize,
     },
     /// The same key twice, probably a mistake during a rotation.
     #[error("line {line}: the second key is the same as the first: give another, or leave it out")]
     Same {
-        /// Counted from 1.
+        /// The number of the line with the repeated key, counted from 1.
         line: usize,
     },
 }

@@ -86,7 +86,7 @@ pub(crate) struct Join {
     pub(crate) expected_nodes: u16,
     /// This is a reply to a join.
     pub(crate) is_reply: bool,
-    /// The sender accepts no lower ballot.
+    /// The highest Paxos ballot that the sender has promised. It accepts no lower one.
     pub(crate) promised: Ballot,
     /// The cluster id that the sender last accepted, and in which ballot.
     pub(crate) accepted: Option<(Ballot, ClusterId)>,
@@ -100,6 +100,7 @@ pub(crate) struct Join {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct Ballot {
     pub(crate) round: u32,
+    /// The proposer that opened the ballot. Its id breaks ties between equal rounds.
     pub(crate) node: NodeId,
 }
 

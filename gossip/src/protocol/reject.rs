@@ -15,9 +15,9 @@ pub enum Reject {
     /// Longer than [`Config::datagram_bytes_max`](crate::Config::datagram_bytes_max).
     #[error("a datagram of {bytes} bytes; the limit is {bytes_max}")]
     TooLong {
-        /// As received.
+        /// The size of the received datagram.
         bytes: usize,
-        /// As configured.
+        /// The configured limit on a datagram's size.
         bytes_max: usize,
     },
     /// Not a message of this protocol.
@@ -53,7 +53,7 @@ pub enum Reject {
     /// A newcomer cannot join because the table is full.
     #[error("the cluster is at its limit of {members_max} members")]
     Full {
-        /// As configured.
+        /// The configured limit on the number of members.
         members_max: usize,
     },
     /// From a node without a cluster that shares no protocol version with this node, so the two
@@ -95,19 +95,19 @@ pub enum Malformed {
     /// An address that is neither IPv4 nor IPv6.
     #[error("an address of {bytes} bytes")]
     Address {
-        /// As received.
+        /// The length of the received IP address, which is neither 4 nor 16.
         bytes: usize,
     },
-    /// More updates than one datagram can carry.
+    /// More updates than one datagram can carry, or more accusers than one update can.
     #[error("too many updates: {count}")]
     TooMany {
-        /// As announced.
+        /// The number of updates or accusers in the message.
         count: u32,
     },
     /// Not as many digests as a table has ranges.
     #[error("wrong number of range digests: {count}")]
     Ranges {
-        /// As announced.
+        /// The number of range digests in the message.
         count: u32,
     },
     /// A required id is zero.

@@ -49,7 +49,7 @@ pub struct Report {
     pub ails: bool,
     /// Client load; `None` from a version that does not report it.
     pub load: Option<Load>,
-    /// Keys and bytes of each whole database; zeros unless the node leads it.
+    /// Keys and bytes of each single-slot database; zeros unless the node leads it.
     pub databases: [(u64, u64); Database::OF_EACH_KIND],
     /// Bytes of `memory` that are never evicted.
     pub lasting: u64,
@@ -92,6 +92,7 @@ impl Report {
         (self.memory_max > 0).then(|| self.memory_max.saturating_sub(taken))
     }
 
+    /// Encodes the report into its Cap'n Proto struct.
     pub(crate) fn write(self, mut to: report::Builder<'_>) {
         to.set_pauses(self.pauses);
         to.set_ready(self.ready);
@@ -212,6 +213,7 @@ impl FromIterator<NodeId> for ShortIds {
     }
 }
 
+/// The top 32 bits of an id, with the lowest of them set.
 /// Never zero, which marks an unused element.
 const fn short_node_id(id: NodeId) -> u32 {
     (id.0 >> 96) as u32 | 1

@@ -64,6 +64,7 @@ fn encode(message: &Message, count: usize) -> Vec<u8> {
     bytes
 }
 
+/// Fills in a datagram: its ids, the sender's name, the body, and the first `count` updates.
 fn write_message(mut datagram: wire::datagram::Builder<'_>, message: &Message, count: usize) {
     write_id(datagram.reborrow().init_cluster(), message.cluster.0);
     write_id(datagram.reborrow().init_from(), message.from.0);
@@ -331,6 +332,7 @@ fn read_body(message: wire::datagram::Reader<'_>) -> Result<Body, Malformed> {
     })
 }
 
+/// Reads an anti-entropy message with one digest per range of the member table.
 fn read_ranges(ranges: wire::ranges::Reader<'_>) -> Result<Body, Malformed> {
     let list = ranges.get_digests()?;
     let mut digests = Box::new([0; DIGEST_RANGES]);

@@ -14,6 +14,7 @@ use crate::values::ValuePool;
 pub(super) struct RequestGenerator {
     mix: OperationMix,
     key_picker: KeyPicker,
+    /// The source of the values that sets write.
     values: ValuePool,
     random: Xoshiro256PlusPlus,
     /// The key formats for values and for counters.
@@ -46,7 +47,7 @@ impl RequestGenerator {
         (op, self.key_picker.pick_key_number(&mut self.random))
     }
 
-    /// The bytes of a key.
+    /// The text of the key with this number. An increment gets a key with the counters' prefix.
     #[inline]
     pub(super) fn format_key(&mut self, op: Op, key: u64) -> &[u8] {
         self.key_formatters[usize::from(op == Op::Increment)].render(key)

@@ -12,16 +12,18 @@ use crate::slot_map::SlotMap;
 use crate::target::{ProtocolKind, Target};
 use crate::values::ValueSizeRange;
 
-/// One run.
+/// The parameters of one benchmark run: its target, clients, operations, keys, length and rate.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) target: Target,
+    /// The password and the HTTP authority that each connection presents to the target.
     pub(crate) handshake: HandshakeSettings,
     /// The number of clients; in a cluster, each has a connection to every node.
     pub(crate) client_count: usize,
     /// Maximum requests in flight per client.
     pub(crate) pipeline_depth: u32,
     pub(crate) thread_count: usize,
+    /// The weights of get, set, incr and del among the requests.
     pub(crate) mix: OperationMix,
     pub(crate) key_count: u64,
     pub(crate) key_size: usize,
@@ -45,8 +47,9 @@ pub(crate) struct Plan {
 /// The length of the measurement window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RunLength {
-    /// Nanoseconds.
+    /// The measurement lasts this many nanoseconds.
     Time(u64),
+    /// The measurement lasts for this many requests, over all workers.
     Requests(u64),
 }
 

@@ -23,13 +23,16 @@ pub(crate) struct Report {
     pub(crate) model: &'static str,
     /// The scheduled requests per second of an open loop.
     pub(crate) rate: Option<u64>,
+    /// The number of clients (`-c`); in a cluster, each has a connection to every node.
     pub(crate) connections: usize,
     /// Maximum requests in flight per client.
     pub(crate) pipeline: u32,
     pub(crate) threads: usize,
+    /// The size of the key space that requests were drawn from.
     pub(crate) keys: u64,
     /// The key distribution, as in `--dist`.
     pub(crate) dist: String,
+    /// The size of written values in bytes, or its range, as in `--value-size`.
     pub(crate) value_size: String,
     pub(crate) seed: u64,
     /// Length of the measurement window.
@@ -45,6 +48,7 @@ pub(crate) struct Report {
     pub(crate) by_operation: Vec<OperationLatencies>,
     pub(crate) own_cpu_us_per_operation: f64,
     pub(crate) server_cpu_us_per_operation: Option<f64>,
+    /// Signs that loadgen itself was the bottleneck: its CPU use, and how late it sent.
     pub(crate) generator: GeneratorSaturation,
     /// Whether the figures are a valid measurement of the target. If not, `reasons` says why.
     pub(crate) valid: bool,
@@ -55,6 +59,7 @@ pub(crate) struct Report {
 /// Requests that failed.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ErrorCounts {
+    /// All failed requests: refused, unknown, lost, unanswered and unsent. Excludes `disconnects`.
     pub(crate) total: u64,
     /// Error replies.
     pub(crate) refused: u64,
@@ -68,6 +73,7 @@ pub(crate) struct ErrorCounts {
     /// Scheduled in an open loop, but every pipeline was full until well after the end; or the rest
     /// of a `--requests` run that got no answer for 10 s.
     pub(crate) unsent: u64,
+    /// How many times a connection broke or a reconnect failed; not a number of requests.
     pub(crate) disconnects: u64,
     /// At the end, no connection was open or answers had stopped.
     pub(crate) target_gone: bool,
@@ -79,6 +85,7 @@ pub(crate) struct ErrorCounts {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct OperationLatencies {
     pub(crate) operation: &'static str,
+    /// The number of requests of this kind that succeeded.
     pub(crate) count: u64,
     /// From the scheduled send in open loop, else from the send.
     pub(crate) latency_us: LatencyPercentiles,
@@ -253,6 +260,7 @@ impl Report {
         Ok(())
     }
 
+    /// The report's phrase for the loop: closed, or open with its rate and send lag.
     fn describe_load(&self) -> String {
         match self.rate {
             None => "closed loop: a slow answer delays the next request".to_owned(),

@@ -29,6 +29,7 @@ pub(super) struct MeasurementWindow {
 #[derive(Debug)]
 pub(super) struct Tally {
     window: MeasurementWindow,
+    /// Whether requests follow a fixed schedule, so that service time is recorded besides latency.
     open_loop: bool,
     /// By operation: the time from when a request was due until its answer.
     pub(super) latency: [Histogram<u64>; OP_KIND_COUNT],
@@ -38,9 +39,11 @@ pub(super) struct Tally {
     pub(super) send_lag: Histogram<u64>,
     /// Requests that waited because every pipeline was full.
     pub(super) sends_delayed_by_full_pipelines: u64,
+    /// Gets and deletes that found no key. They count as successful.
     pub(super) misses: u64,
     pub(super) moved_redirects: u64,
     pub(super) error_replies: u64,
+    /// Writes for which the target replied that it does not know whether they took effect.
     pub(super) unknown_outcomes: u64,
     pub(super) lost_to_disconnect: u64,
     /// Requests without an answer; their age at the end is among the latencies.
@@ -50,6 +53,7 @@ pub(super) struct Tally {
     /// In an open loop, requests never sent because every pipeline was full until long after the
     /// end. In a `--requests` run, the requests left after a stall.
     pub(super) unsent_requests: u64,
+    /// How many times a connection broke or a reconnect failed, even outside the window.
     pub(super) disconnects: u64,
     /// Connections that were open at the end; 0 unless all requests were answered by then.
     pub(super) open_connections: u64,
@@ -228,6 +232,7 @@ fn elapsed_micros(now: u64, then: u64) -> u64 {
     (now.saturating_sub(then) / 1000).max(1)
 }
 
+/// An empty latency histogram, in microseconds.
 /// Three significant digits from 1 us to 60 s; anything longer counts as 60 s.
 fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 60_000_000, 3).expect("the bounds are valid")

@@ -16,6 +16,7 @@ use crate::clock::SECOND;
 #[derive(Debug)]
 pub(super) struct Timer {
     timerfd: OwnedFd,
+    /// The monotonic time, in nanoseconds, that the timer was last set for; 0 at first.
     armed_deadline: u64,
 }
 

@@ -20,13 +20,16 @@ use crate::target::ProtocolKind;
 pub(super) struct Worker<'a, P> {
     plan: &'a Plan,
     thread_index: usize,
+    /// This thread's connections, one per client and node, with their poll and the slot map.
     pool: LinkPool<P, InFlight>,
+    /// Wakes the poll when an open loop's next request is due.
     timer: Timer,
     /// Requests without an answer, for each client. A client has its own pipeline.
     client_in_flight: Vec<u32>,
     generator: RequestGenerator,
     tally: Tally,
     window: MeasurementWindow,
+    /// When this thread's requests are due in an open loop; `None` in a closed loop.
     schedule: Option<OpenLoopSchedule>,
     /// Requests that may still be sent in the measurement window.
     requests_left: u64,
@@ -324,12 +327,14 @@ impl<'a, P: Protocol> Worker<'a, P> {
         Some(found)
     }
 
+    /// Writes the queued requests of all of a client's links. An error is only recorded.
     fn flush_client(&mut self, client: usize) {
         if let Err(error) = self.pool.flush_client(client) {
             self.tally.keep_first_error(&error.to_string());
         }
     }
 
+    /// Writes a link's queued requests to its socket.
     /// A write error is only recorded here; the next read finds the link broken.
     #[inline]
     fn flush_link(&mut self, link: usize) {

@@ -15,7 +15,7 @@ use crate::out_of_line::OutOfLine;
 /// Extra capacity for a small collection that is taken out, enough for most edits.
 const EDIT_HEADROOM_BYTES: usize = 128;
 
-/// The value and the metadata of an entry.
+/// A string's value and metadata, held while it moves to another key. A long value is not copied.
 pub(crate) struct SharedString {
     value: StoredValue,
     meta: Vec<u8>,

@@ -8,7 +8,7 @@ use crate::{Entry, KeyHasher};
 /// entries share each value.
 pub const WALK_BITS: u32 = 20;
 
-/// The mask of those bits.
+/// The mask of the top `WALK_BITS` bits of a key's hash, which a SCAN cursor holds.
 const WALK_HASH_PREFIX_MASK: u64 = !(u64::MAX >> WALK_BITS);
 
 /// How many buckets ahead a walk prefetches entries.

@@ -52,7 +52,7 @@ impl Tables {
         chunk.resume_cursor.or(end.map(Cursor::from))
     }
 
-    /// Writes the entries of several tables up to a common hash, and returns that hash.
+    /// Writes every table's entries up to one common hash, and returns it; `None` at the end.
     fn write_all_tables(&self, chunk: &mut ChunkWriter<'_>, from: u64) -> Option<u64> {
         let (hasher, share) = (chunk.hasher, chunk.bytes_target / self.iter().count());
         let end = self
@@ -104,6 +104,7 @@ type DatabaseAndTable<'a> = (Database, &'a SlotTable);
 struct ChunkWriter<'a> {
     hasher: &'a KeyHasher,
     bytes_target: usize,
+    /// The buffer to which the chunk's encoded records are appended.
     output: &'a mut Vec<u8>,
     /// Scratch buffer for the encoded elements of one collection.
     operations: Vec<u8>,

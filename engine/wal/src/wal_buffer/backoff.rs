@@ -16,6 +16,7 @@ const RESET_AFTER: Duration = Duration::from_mins(1);
 pub(super) struct Backoff {
     /// When the last checkpoint completed or was abandoned.
     last_checkpoint_ended_at: Option<Moment>,
+    /// The length of the latest pause, which the next one may double.
     pause: Duration,
     paused_until: Moment,
 }

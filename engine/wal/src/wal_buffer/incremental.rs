@@ -35,12 +35,14 @@ pub(super) struct IncrementalCheckpoint {
     is_due_to_disk_lag: bool,
     /// Clients or another node are waiting for the checkpoint.
     is_urgent: bool,
+    /// How far the checkpoint has been written; `None` while it is only planned.
     progress: Option<CheckpointProgress>,
 }
 
 /// How far the incremental checkpoint of a slot has come.
 #[derive(Clone, Copy, Debug)]
 struct CheckpointProgress {
+    /// Where in the slot's keys, in hash order, the next chunk starts.
     cursor: Cursor,
     /// The number of rewrites that had started before this checkpoint.
     rewrites_at_start: u64,
@@ -60,6 +62,7 @@ impl IncrementalCheckpoint {
             .is_some_and(|progress| progress.pending_checkpoint_bytes >= CHUNK_BYTES_TARGET)
     }
 
+    /// Where the next chunk starts; `None` if the checkpoint has not begun.
     pub(super) fn cursor(&self) -> Option<Cursor> {
         self.progress.map(|progress| progress.cursor)
     }
@@ -72,6 +75,7 @@ impl IncrementalCheckpoint {
 }
 
 impl WalBuffer {
+    /// Whether a slot of this size is too large to checkpoint in one turn.
     pub(super) fn is_large_slot(&self, slot_bytes: usize) -> bool {
         slot_bytes > self.unsynced.bytes_max() / LARGE_SLOT_DIVISOR
     }

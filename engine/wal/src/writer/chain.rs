@@ -28,6 +28,7 @@ const START_NOT_RECORDED_MESSAGE: &str =
 pub(crate) struct SegmentChain<D> {
     pub(super) directory: D,
     node_file: NodeFile,
+    /// The node id of this process, which goes into the header of each new segment.
     instance: NodeId,
     /// The size of each closed, non-empty segment, by number.
     closed_segment_sizes: BTreeMap<u64, u64>,
@@ -43,6 +44,7 @@ struct OpenSegment {
     name: String,
     checksum_seed: u64,
     next_block_number: u64,
+    /// The bytes written to the file so far, including its header and blocks not yet fsynced.
     bytes: u64,
     synced_bytes: u64,
 }
@@ -215,10 +217,12 @@ impl<D: Directory> SegmentChain<D> {
         Ok(())
     }
 
+    /// Fsyncs the open segment and waits for the result. Fails if none is open.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         self.directory.sync(&self.open_segment.as_ref().ok_or(io::ErrorKind::NotFound)?.name)
     }
 
+    /// Starts a background fsync of the open segment. Fails if none is open.
     pub(super) fn begin_sync(&mut self) -> io::Result<()> {
         self.directory.begin_sync(&self.open_segment.as_ref().ok_or(io::ErrorKind::NotFound)?.name)
     }
