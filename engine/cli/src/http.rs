@@ -18,7 +18,7 @@ use super::nodes::Nodes;
 /// Maximum size of a reply's body. The ring of 256 nodes takes some 2 MiB.
 const REPLY_BYTES_MAX: u64 = 16 << 20;
 
-/// All but the unreserved characters of RFC 3986.
+/// The characters that are escaped in a URL: all but the unreserved ones of RFC 3986.
 const PERCENT_ENCODED_CHARS: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 

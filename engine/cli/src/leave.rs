@@ -110,6 +110,7 @@ fn slots_left_to_hand_over(status: &Status) -> u32 {
     status.departure.as_ref().map_or_else(|| status.slots_led(), |departure| departure.slots_left)
 }
 
+/// The state that the queried node has in its own list of members.
 fn own_state(status: &Status) -> Option<MemberState> {
     status.members.iter().find(|member| member.name == status.name).map(|member| member.state)
 }

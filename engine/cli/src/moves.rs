@@ -79,6 +79,7 @@ pub fn run(flags: &MovesFlags, out: &mut dyn Write) -> Result<(), CliError> {
     }
 }
 
+/// Prints the overall progress in one line, then a row for each node that sends slots.
 fn print_rebalancing_table(moves: &MovesReply, out: &mut dyn Write) -> std::io::Result<()> {
     writeln!(out, "{}", describe_progress(moves))?;
     if moves.nodes.is_empty() {

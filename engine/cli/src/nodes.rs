@@ -32,13 +32,15 @@ pub struct Nodes {
     answered: Cell<usize>,
 }
 
+/// The admin token, and the path of the file from which it was read.
 #[derive(Debug, Clone)]
 struct TokenFile {
     path: PathBuf,
     token: Token,
 }
 
-/// A custom parser, since clap's usual error repeats the value, which may be the token itself.
+/// Reads the token from the file that `--admin-token` names. A custom parser, since clap's usual
+/// error repeats the value, which may be the token itself.
 #[derive(Clone, Copy)]
 struct TokenFileParser;
 

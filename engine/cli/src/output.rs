@@ -29,6 +29,7 @@ pub(crate) fn write_json(
 /// Rows of text below a header. Each column is as wide as its widest cell.
 #[derive(Debug)]
 pub(super) struct Table {
+    /// The cells of each row; the first row is the header.
     rows: Vec<Vec<String>>,
 }
 

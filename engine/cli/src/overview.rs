@@ -11,8 +11,10 @@ use super::{QueryFlags, http};
 /// The cluster's state, and the verdict on it.
 #[derive(Debug, Serialize)]
 pub(super) struct ClusterOverview {
+    /// The health grade (OK, degraded or down), and the findings behind it.
     #[serde(flatten)]
     pub(super) verdict: Verdict,
+    /// The queried node's reply to `GET /v1/cluster`.
     #[serde(flatten)]
     pub(super) cluster: ClusterReply,
     #[serde(skip)]

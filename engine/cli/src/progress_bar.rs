@@ -7,11 +7,11 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::terminal::is_ansi_term;
 
-/// The default of indicatif.
+/// The limit on a bar's redraw rate: the default of indicatif.
 const REDRAWS_PER_SECOND: u8 = 20;
 
-/// Draws on `stream` if it is a terminal that is not dumb. The targets of indicatif itself are also
-/// hidden if `TERM` is unset.
+/// Where a bar is drawn: on `stream` if it is a terminal that is not dumb, else nowhere. The
+/// targets of indicatif itself are also hidden if `TERM` is unset.
 pub(crate) fn draw_target(stream: Term) -> ProgressDrawTarget {
     let is_terminal = stream.is_term();
     draw_target_for_terminal(stream, is_terminal, std::env::var_os("TERM").as_deref())

@@ -28,8 +28,10 @@ const KEY_COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 /// What `piccolo ring -o json` shows.
 #[derive(Debug, Serialize)]
 struct RingView {
+    /// The desired placement: which nodes the ring assigns to each range of slots.
     #[serde(flatten)]
     ring: RingReply,
+    /// The actual leader of each range of slots.
     slots: Vec<SlotRangeStatus>,
     nodes: Vec<NodeShare>,
 }
@@ -81,6 +83,7 @@ fn fetch_led_key_count(member: &MemberStatus) -> Option<u64> {
     (status.id == member.id).then(|| status.keys())
 }
 
+/// For each member: how many slots it should lead, how many it does, and its key count.
 fn compute_node_shares(
     ring: &RingReply,
     slots: &[SlotRangeStatus],
@@ -113,6 +116,7 @@ fn slot_count(first: u16, last: u16) -> u32 {
     u32::from(last.saturating_sub(first)) + 1
 }
 
+/// Prints the picture of the ring, then a table with each node's share, slots and keys.
 fn draw(
     view: &RingView,
     columns: usize,

@@ -45,6 +45,7 @@ pub fn run(flags: &StatusFlags, colored: bool, out: &mut dyn Write) -> Result<u8
     }
 }
 
+/// Prints the whole status: the grade, a summary, and the tables of members and databases.
 fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::io::Result<()> {
     let cluster = &overview.cluster;
     writeln!(out, "{}\n", overview.format_grade_and_findings(colored))?;
@@ -108,6 +109,7 @@ fn member_table_row(member: &MemberStatus, node: Option<&NodeHealth>) -> [String
     ]
 }
 
+/// How many members are in each state, such as "2 alive, 1 dead".
 fn describe_state_counts(cluster: &ClusterReply) -> String {
     let count = |state: &MemberState| cluster.members.get(state.as_str()).copied().unwrap_or(0);
     let present = MemberState::ALL.iter().filter(|state| count(state) > 0);

@@ -20,6 +20,7 @@ use super::{Output, QueryFlags, terminal};
 // ANSI escape sequences. None changes a mode of the terminal, so none has to be undone.
 const CLEAR_SCREEN: &str = "\x1b[2J";
 const CURSOR_HOME: &str = "\x1b[H";
+/// Erases the rest of the line, then starts a new one.
 const END_LINE: &str = "\x1b[K\n";
 const CLEAR_BELOW: &str = "\x1b[J";
 
@@ -92,6 +93,7 @@ fn redraw(
     write!(out, "{clear}{CURSOR_HOME}{lines}Press {keys} to quit.{END_LINE}{CLEAR_BELOW}")
 }
 
+/// Prints one screen: the grade, the totals and each member's load, or else the error.
 fn draw(
     overview: &Result<ClusterOverview, CliError>,
     colored: bool,

@@ -79,7 +79,7 @@ pub(super) fn parse_negatable(word: &[u8]) -> Result<i64, BadArgument> {
     Some(parse_integer(word)?).filter(|number| *number != i64::MIN).ok_or(BadArgument::NotNegatable)
 }
 
-/// `key [count]`
+/// Parses the non-negative count of `key [count]`; `None` if there is none.
 pub(super) fn parse_optional_count(args: &Args<'_>) -> Result<Option<usize>, BadArgument> {
     match args.len() {
         2 => Ok(None),

@@ -9,6 +9,7 @@ use streams::BadStreamArgument;
 /// A client error. The command has changed nothing.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum BadArgument {
+    /// The store refused an operation on a collection, as for a key of the wrong type.
     #[error(transparent)]
     Collection(#[from] CollectionError),
     #[error(transparent)]
@@ -23,15 +24,17 @@ pub(super) enum BadArgument {
     Overflow,
     #[error("ERR decrement would overflow")]
     DecrementOverflow,
+    /// The result of a floating-point increment would be NaN or infinite.
     #[error("ERR increment would produce NaN or Infinity")]
     NotFinite,
+    /// The offset of SETRANGE is negative.
     #[error("ERR offset is out of range")]
     OffsetOutOfRange,
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     StringTooLong,
     #[error("ERR bit offset is not an integer or out of range")]
     InvalidBitOffset,
-    /// Holds the maximum length of a value, in bytes.
+    /// A bit would be written beyond the maximum length of a value; holds that length, in bytes.
     #[error(
         "ERR bit offset is not an integer or out of range: strings are limited to {0} bytes, so \
          offsets must be below {bits} (2^29 at most; see --value-bytes-max). Split the bitmap over \
@@ -39,8 +42,10 @@ pub(super) enum BadArgument {
         bits = 8 * .0
     )]
     BitOffsetTooLarge(usize),
+    /// The value for SETBIT is not 0 or 1.
     #[error("ERR bit is not an integer or out of range")]
     InvalidBit,
+    /// The bit that BITPOS is to find is not 0 or 1.
     #[error("ERR The bit argument must be 1 or 0.")]
     BitNotZeroOrOne,
     #[error(
@@ -69,7 +74,7 @@ pub(super) enum BadArgument {
     FrequencyNotTracked,
     #[error("ERR idle time not tracked: key accesses are counted, not timed.")]
     IdleTimeNotTracked,
-    /// Holds the command's name.
+    /// An expire time is out of range; holds the command's name.
     #[error("ERR invalid expire time in '{0}' command")]
     InvalidExpireTime(&'static str),
     #[error("ERR Unsupported option {0}")]
@@ -81,7 +86,7 @@ pub(super) enum BadArgument {
     #[error("ERR wrong number of arguments for '{0}' command")]
     Arity(&'static str),
 
-    /// Holds what is wrong with it.
+    /// The timeout argument of a blocking command is invalid; holds what is wrong with it.
     #[error("ERR timeout is {0}")]
     Timeout(&'static str),
     #[error("ERR invalid cursor")]
@@ -90,11 +95,13 @@ pub(super) enum BadArgument {
     IndexOutOfRange,
     #[error("ERR value is out of range")]
     OutOfRange,
+    /// The count of a pop is negative or not an integer.
     #[error("ERR value is out of range, must be positive")]
     CountOutOfRange,
+    /// A count or rank whose sign is a flag is `i64::MIN`.
     #[error("ERR value is out of range, value must between {} and {}", -i64::MAX, i64::MAX)]
     NotNegatable,
-    /// Holds the option's name.
+    /// An option's value is negative or not an integer; holds the option's name.
     #[error("ERR {0} can't be negative")]
     Negative(&'static str),
     #[error(
@@ -106,8 +113,10 @@ pub(super) enum BadArgument {
     HashValueNotAnInteger,
     #[error("ERR hash value is not a float")]
     HashValueNotAFloat,
+    /// The increment of HINCRBYFLOAT is itself infinite.
     #[error("ERR value is NaN or Infinity")]
     Infinite,
+    /// Incrementing a score would give NaN: the sum of opposite infinities.
     #[error("ERR resulting score is not a number (NaN)")]
     ScoreNotANumber,
     #[error("ERR min or max is not a float")]
@@ -120,6 +129,7 @@ pub(super) enum BadArgument {
     GtLtNx,
     #[error("ERR INCR option supports a single increment-element pair")]
     SeveralIncrements,
+    /// A range of a sorted set has LIMIT, but neither BYSCORE nor BYLEX.
     #[error(
         "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
     )]
@@ -127,6 +137,7 @@ pub(super) enum BadArgument {
     #[error("ERR syntax error, WITHSCORES not supported in combination with BYLEX")]
     WithScoresByLex,
 
+    /// A negative count, as in SRANDMEMBER, asks for more random elements than this limit.
     #[error("ERR value is out of range: a negative count can return at most {0} elements")]
     TooManyRepeats(usize),
     #[error(
@@ -137,16 +148,18 @@ pub(super) enum BadArgument {
     #[error("ERR the reply is longer than {0} bytes, so nothing was popped: use a smaller count")]
     PopTooLong(usize),
 
-    /// Holds the argument's name.
+    /// An argument is not a positive integer; holds its name.
     #[error("ERR {0} should be greater than 0")]
     NotPositive(&'static str),
-    /// Holds the command's name.
+    /// `numkeys` is below 1; holds the command's name.
     #[error("ERR at least 1 input key is needed for '{0}' command")]
     NoKeys(String),
+    /// `numkeys` is greater than the number of arguments that follow it.
     #[error("ERR Number of keys can't be greater than number of args")]
     TooFewKeys,
     #[error("ERR weight value is not a float")]
     WeightNotAFloat,
+    /// SORT without ALPHA has met a value that is not a number.
     #[error("ERR One or more scores can't be converted into double")]
     ScoreNotADouble,
     #[error(

@@ -99,6 +99,7 @@ impl Awaited {
     /// Every variant, at the index of its number in a request.
     pub const ALL: [Self; 4] = [Self::List, Self::SortedSet, Self::Entries, Self::GroupEntries];
 
+    /// What a pop from this type waits for: `List` for a list, otherwise `SortedSet`.
     fn elements_of(kind: Kind) -> Self {
         if kind == Kind::List { Self::List } else { Self::SortedSet }
     }
@@ -150,6 +151,7 @@ impl Timeout {
         Self::of_millis(millis.ok_or(BadArgument::Timeout("not an integer or out of range"))?)
     }
 
+    /// The timeout for a client's number of milliseconds: 0 is forever, and a negative one fails.
     fn of_millis(millis: i64) -> Result<Self, BadArgument> {
         match millis {
             ..0 => Err(BadArgument::Timeout("negative")),

@@ -13,7 +13,7 @@ use super::spec::SessionCommand::{
     Client, Cluster, Command as CommandDetails, Config, Configure, Help, Latency, Slowlog,
 };
 
-/// CLIENT
+/// The table rows of the subcommands of CLIENT.
 pub(super) const CLIENT: &[Row] = commands! {
     "client|getname" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.6.9" Session(Client),
         "Get the name of the connection";
@@ -75,7 +75,7 @@ pub(super) const CLIENT: &[Row] = commands! {
         "Resume clients suspended by CLIENT PAUSE";
 };
 
-/// CLUSTER
+/// The table rows of the subcommands of CLUSTER.
 pub(super) const CLUSTER: &[Row] = commands! {
     "cluster|addslots" -3 [ADMIN STALE NOQUEUE] (0 0 0) Cluster "3.0.0" Session(Cluster),
         "Refused: slots are assigned automatically";
@@ -140,7 +140,7 @@ pub(super) const CLUSTER: &[Row] = commands! {
         tips: &[tip::NONDETERMINISTIC];
 };
 
-/// COMMAND
+/// The table rows of the subcommands of COMMAND.
 pub(super) const COMMAND: &[Row] = commands! {
     "command|count" 2 [LOADING STALE] (0 0 0) Server "2.8.13" Session(CommandDetails),
         "Return the number of commands",
@@ -163,7 +163,7 @@ pub(super) const COMMAND: &[Row] = commands! {
         tips: &[tip::UNORDERED], categories: "@connection @slow";
 };
 
-/// CONFIG
+/// The table rows of the subcommands of CONFIG.
 pub(super) const CONFIG: &[Row] = commands! {
     "config|get" -3 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.0.0" Session(Config),
         "Return settings of this node",
@@ -191,7 +191,7 @@ pub(super) const CONFIG: &[Row] = commands! {
             `hash-max-listpack-entries` and similar settings are accepted and ignored.";
 };
 
-/// LATENCY
+/// The table rows of the subcommands of LATENCY.
 pub(super) const LATENCY: &[Row] = commands! {
     "latency|doctor" 2 [ADMIN NOSCRIPT LOADING STALE] (0 0 0) Server "2.8.13" Session(Latency),
         "Return a report about latency events",
@@ -217,7 +217,7 @@ pub(super) const LATENCY: &[Row] = commands! {
         note: "Always 0: nothing is recorded.";
 };
 
-/// MEMORY
+/// The table rows of the subcommands of MEMORY.
 pub(super) const MEMORY: &[Row] = commands! {
     "memory|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "4.0.0" Session(Help),
         "Show helpful text about the subcommands";
@@ -228,7 +228,7 @@ pub(super) const MEMORY: &[Row] = commands! {
         note: "The entry's size in bytes, as counted in `used_memory`.";
 };
 
-/// OBJECT
+/// The table rows of the subcommands of OBJECT.
 pub(super) const OBJECT: &[Row] = commands! {
     "object|encoding" 3 [READONLY] (2 2 1) Generic "2.2.3" Slot(object::encoding),
         "Return how Redis would store the value of a key",
@@ -256,7 +256,7 @@ pub(super) const OBJECT: &[Row] = commands! {
         note: "Always 1; Redis shares small integers.";
 };
 
-/// SLOWLOG
+/// The table rows of the subcommands of SLOWLOG.
 pub(super) const SLOWLOG: &[Row] = commands! {
     "slowlog|get" -2 [ADMIN LOADING STALE NOQUEUE] (0 0 0) Server "2.2.12" Session(Slowlog),
         "Return the latest entries of this node's slow log",
@@ -274,7 +274,7 @@ pub(super) const SLOWLOG: &[Row] = commands! {
         tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED];
 };
 
-/// SCRIPT
+/// The table rows of the subcommands of SCRIPT.
 pub(super) const SCRIPT: &[Row] = commands! {
     "script|exists" -3 [NOSCRIPT] (0 0 0) Scripting "2.6.0" Texts(Exists),
         "Determine which scripts are in the script cache",

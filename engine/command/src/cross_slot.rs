@@ -62,6 +62,7 @@ pub fn copy_options(args: &Args<'_>, database: Database) -> Result<(Database, bo
 /// Copies of keys from any slots, on which a command runs as if they shared one. None expires.
 #[derive(Debug)]
 pub struct Copies {
+    /// A private scratch store that holds the copied keys.
     tables: Tables,
     hasher: KeyHasher,
 }

@@ -19,6 +19,7 @@ pub const UPGRADE_NEEDED_ERROR: &str = "ERR a member of the cluster runs a versi
 pub const CROSS_SLOT_ERROR: &str = "CROSSSLOT Keys in request don't hash to the same slot: \
      give them the same {hashtag}, or use a single-slot database (16 to 31)";
 
+/// The error for a MOVE, COPY or script's SELECT into or out of a single-slot database.
 const CROSS_SLOT_DATABASE_ERROR: &str = "CROSSSLOT Each single-slot database (16 to 31) has its \
      own slot: MOVE, COPY and a script's SELECT work only among databases 0 to 15";
 

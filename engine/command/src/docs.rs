@@ -24,6 +24,7 @@ pub fn command(args: &Args<'_>, reply: &mut Reply<'_>) {
     }
 }
 
+/// `COMMAND INFO [name ...]`: replies with the details of the named commands, or of all.
 fn info(args: &Args<'_>, reply: &mut Reply<'_>) {
     if args.len() == 2 {
         write_details_list(all().iter().map(Some), all().len(), reply);
@@ -200,6 +201,7 @@ fn tips(command: &Command) -> &'static [&'static str] {
     }
 }
 
+/// `COMMAND DOCS [name ...]`: replies with the documentation of the named commands, or of all.
 fn docs(args: &Args<'_>, reply: &mut Reply<'_>) {
     let named: Vec<&Command> = if args.len() == 2 {
         all().iter().collect()

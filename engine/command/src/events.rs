@@ -35,7 +35,7 @@ pub(crate) enum Event {
     MoveElement,
     /// SMOVE: the removal. The handler reports the addition.
     MoveMember,
-    /// `set` for each key, and `expire` if the key has a TTL.
+    /// The event `set` for each key, and `expire` if the key has a TTL.
     Set,
     /// As [`Self::Set`], for the options of SET.
     SetWithOptions,
@@ -43,7 +43,7 @@ pub(crate) enum Event {
     NativeSet,
     /// `del` for each key that existed.
     Delete,
-    /// `expire`, `persist` or `del`.
+    /// A command that changes a TTL: `expire`, `persist` or `del`, by the key's state after it.
     Expiry,
     /// `rename_from` and `rename_to`.
     Rename,
@@ -119,6 +119,7 @@ struct KeyBefore<'a> {
 /// A command that has just been executed, and whose keyspace notifications are to be reported.
 struct Executed<'a, 'k> {
     args: &'a Args<'a>,
+    /// The command's keys, each with whether it existed before the command.
     keys: &'a [KeyBefore<'a>],
     /// The letter of the command's class in `notify-keyspace-events`.
     class: u8,
@@ -214,6 +215,7 @@ impl Executed<'_, '_> {
         }
     }
 
+    /// Reports the events of SET: `keymiss` for GET on an absent key, and those of a write.
     fn notify_set_with_options(&mut self, has_changed: bool) {
         let Ok(options) = Options::parse_set(self.args, self.keyspace.now()) else { return };
         let KeyBefore { key, existed } = self.keys[0];

@@ -8,10 +8,10 @@ use super::bad_argument::{BadArgument, parse_integer, write_integer};
 use super::key_at;
 use super::options::ExpiryUnit;
 
-/// The reply for a key without an expiry.
+/// The reply of TTL and its variants for a key without an expiry.
 const NO_EXPIRY_REPLY: i64 = -1;
 
-/// The reply for a missing key.
+/// The reply of TTL and its variants for a missing key.
 const MISSING_KEY_REPLY: i64 = -2;
 
 pub(super) fn expire(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {

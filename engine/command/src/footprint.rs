@@ -40,6 +40,7 @@ impl<'a> Footprint<'a> {
     }
 }
 
+/// Whether the command may touch keys that are not among its arguments, as a script may.
 fn has_unnamed_keys(command: &Command, args: &Args<'_>) -> bool {
     match command.place {
         Place::Script(_) | Place::Sweep(_) => true,

@@ -8,6 +8,7 @@ use super::events;
 use super::spec::{Command, Place, Sweep};
 use super::sweep::{self, ScanOptions, check_flush_mode};
 
+/// The error for a script's whole-keyspace command in a database that spans all slots.
 const MULTI_SLOT_DATABASE_ERROR: &str = "CROSSSLOT A script can access only one slot, but this \
      database is spread over all slots: use a single-slot database (16 to 31)";
 

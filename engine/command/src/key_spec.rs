@@ -30,13 +30,13 @@ pub enum Movable {
 }
 
 impl KeySpec {
-    /// As in `ZUNION 2 a b`.
+    /// `numkeys`, then the keys, as in `ZUNION 2 a b`.
     pub const COUNTED: Self = Self::with_movable(2, Movable::Count(1));
-    /// As in `BLMPOP 0 2 a b LEFT`.
+    /// A timeout, `numkeys`, then the keys, as in `BLMPOP 0 2 a b LEFT`.
     pub const TIMEOUT_AND_COUNTED: Self = Self::with_movable(3, Movable::Count(2));
-    /// As in `ZUNIONSTORE destination 2 a b`.
+    /// One key, `numkeys`, then more keys, as in `ZUNIONSTORE destination 2 a b`.
     pub const ONE_AND_COUNTED: Self = Self::with_movable(1, Movable::Count(2));
-    /// As in `SORT a STORE destination`.
+    /// One key, and possibly another after STORE, as in `SORT a STORE destination`.
     pub const ONE_AND_STORE: Self = Self::with_movable(1, Movable::Store);
     /// As in `XREAD COUNT 1 STREAMS a b 0 0`.
     pub const STREAMS: Self = Self::with_movable(2, Movable::Streams);

@@ -12,7 +12,8 @@ const TEXT_BYTES_MAX: usize = 5 * 1024;
 /// The exponent of the highest bit of the largest number.
 const EXPONENT_MAX: i32 = 16_383;
 
-/// The exponent of the smallest subnormal, minus one: such numbers still round up to it.
+/// The lowest exponent that parsing accepts for a number's highest bit: that of the smallest
+/// subnormal, minus one, since such numbers still round up to it.
 const EXPONENT_MIN: i32 = -16_446;
 
 /// The number of digits written after the decimal point.
@@ -177,7 +178,7 @@ fn to_integer_and_fraction(mantissa: u64, shift: u32) -> (u128, u128) {
 
 /// The text of a number, split into digits and exponent.
 struct NumberText {
-    /// Without the radix point.
+    /// The ASCII digits before and after the radix point, without the point.
     digits: Vec<u8>,
     fraction_digit_count: i64,
     /// The exponent, which follows `e` or `p`.
@@ -223,6 +224,7 @@ fn parse_exponent(text: &[u8]) -> Option<i64> {
 mod natural {
     use std::cmp::Ordering;
 
+    /// Ten to the power of `CHUNK_DIGITS`: decimal text is converted nine digits at a time.
     const DECIMAL_CHUNK_BASE: u32 = 1_000_000_000;
     const CHUNK_DIGITS: usize = 9;
 
@@ -235,7 +237,7 @@ mod natural {
             Self(vec![value as u32, (value >> 32) as u32]).without_leading_zero_limbs()
         }
 
-        /// `digits` must contain only ASCII decimal digits.
+        /// Parses `digits`, which must contain only ASCII decimal digits.
         pub(super) fn from_decimal(digits: &[u8]) -> Self {
             let mut number = Self(Vec::new());
             for chunk in digits.chunks(CHUNK_DIGITS) {

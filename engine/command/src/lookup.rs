@@ -192,8 +192,11 @@ impl CommandHashTable {
 /// longer than eight.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct LowercaseName {
+    /// The first eight bytes of the name, zero-padded.
     head: u64,
+    /// The last eight bytes of the name; 0 unless it is longer than eight.
     tail: u64,
+    /// The length of the whole name.
     name_bytes: usize,
 }
 

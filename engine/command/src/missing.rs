@@ -4,6 +4,7 @@
 const UNSUPPORTED_TYPE_HINT: &str =
     "The supported types are strings, hashes, lists, sets, sorted sets and streams";
 
+/// The hint for an unsupported command that has no alternative to suggest.
 const COMMAND_LIST_HINT: &str = "COMMAND LIST shows the supported commands";
 
 /// The unsupported commands of Redis 8.8 and Valkey 9.1, as (command group, space-separated names,

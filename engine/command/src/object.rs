@@ -10,7 +10,7 @@ use super::key_at;
 /// The longest value, in bytes, that Redis encodes as `embstr` (source: redis, object.c).
 const EMBSTR_BYTES_MAX: usize = 44;
 
-/// TYPE
+/// TYPE: replies with the name of the key's type, or `none`.
 pub(super) fn kind(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let entry = keyspace.get_no_touch(key_at(args, keyspace, 1));
     reply.status(entry.map_or("none", |entry| entry.type_name()));
@@ -45,7 +45,7 @@ fn encoding_of(collection: Collection<'_>) -> &'static str {
     }
 }
 
-/// OBJECT REFCOUNT: no value is shared.
+/// OBJECT REFCOUNT: replies 1, since no value is shared; null for a missing key.
 pub(super) fn refcount(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     match keyspace.get_no_touch(key_at(args, keyspace, 2)) {
         Some(_) => reply.integer(1),

@@ -13,9 +13,9 @@ pub(super) enum Condition<'a> {
     Missing,
     /// XX
     Present,
-    /// IFEQ
+    /// IFEQ: only if the current value equals this one.
     Equals(&'a [u8]),
-    /// IFNE
+    /// IFNE: only if the key is missing or its value differs from this one.
     Differs(&'a [u8]),
 }
 
@@ -41,7 +41,7 @@ pub(super) enum Expiry {
     Keep,
     /// PERSIST
     Never,
-    /// EX, PX, EXAT, PXAT
+    /// EX, PX, EXAT or PXAT, converted to the Unix time at which the key expires.
     At(UnixMillis),
 }
 
@@ -141,6 +141,7 @@ pub(super) fn parse_getex<'a>(
 }
 
 impl RawExpiry<'_> {
+    /// Converts to an `Expiry`, parsing any number into a Unix time. Fails if it is invalid.
     fn validate(self, command: &'static str, now: UnixMillis) -> Result<Expiry, BadArgument> {
         Ok(match self {
             Self::Unspecified => Expiry::Unspecified,

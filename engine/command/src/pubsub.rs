@@ -118,6 +118,7 @@ pub enum MessagingCommand {
     Publish(TopicKind),
     Subscribe(TopicKind),
     Unsubscribe(TopicKind),
+    /// PUBSUB CHANNELS or SHARDCHANNELS.
     Channels(TopicKind),
     NumSub(TopicKind),
     NumPat,
@@ -180,7 +181,8 @@ impl UncommittedMessages {
         std::mem::take(&mut self.messages)
     }
 
-    /// Runs `PUBLISH channel message`. Replies 0, since the receivers are not known yet.
+    /// Queues the message of `PUBLISH channel message` until the commit. Replies 0, since the
+    /// receivers are not known yet.
     pub(crate) fn publish(
         &mut self,
         kind: TopicKind,

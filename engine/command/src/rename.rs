@@ -46,6 +46,7 @@ pub(super) fn copy(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
     }
 }
 
+/// MOVE: moves a key to another database in the same slot.
 pub(super) fn move_key(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let key = key_at(args, keyspace, 1);
     let database = match databases::parse_in_same_slot(keyspace.database(), args.get(2)) {

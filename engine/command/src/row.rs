@@ -57,6 +57,7 @@ pub(super) struct Row {
 }
 
 impl Row {
+    /// A row whose other named columns have their defaults.
     pub(super) const fn new(command: Command, requires: u64) -> Self {
         Self {
             command,

@@ -237,7 +237,8 @@ impl Execution<'_> {
     }
 }
 
-/// Runs a fast-path command on its slot.
+/// Calls the handler of a parsed command directly, without memory checks or derived keyspace
+/// events.
 #[inline]
 pub fn run_fast_path(
     command: &Command,

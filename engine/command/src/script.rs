@@ -45,7 +45,7 @@ pub struct ScriptingState {
     pub cache: ScriptCache,
     /// Which scripts keep to one slot.
     pub localities: Localities,
-    /// The time limit.
+    /// Measures how long the current execution's scripts have run, against the time limit.
     pub timer: Timer,
     /// The clock of TIME, both inside and outside scripts.
     pub time: TimeSource,
@@ -53,6 +53,7 @@ pub struct ScriptingState {
     pub lastsave_reply: u64,
     /// What the scripts or the transaction of the current execution have published.
     pub published: UncommittedMessages,
+    /// What the scripts of the current request share, such as whether one was aborted.
     pub(super) execution: ScriptExecution,
     /// Seeds random choices, and is incremented for each. Its start value differs between shards.
     pub(super) next_random_seed: u64,
@@ -61,8 +62,11 @@ pub struct ScriptingState {
     gauges: Arc<ScriptGauges>,
     /// The warning to log for the last script that was aborted after it had written.
     abort_warning: Option<String>,
+    /// Limits how often `abort_warning` is logged.
     warning_limiter: LogLimiter,
+    /// Reused for the arguments and the reply of each `redis.call`.
     buffers: CallBuffers,
+    /// Reused for the script's own reply, in RESP.
     reply_buffer: Vec<u8>,
     /// The VMs that scripts across slots have finished with.
     spare_machines: cross_slot::SpareMachines,
@@ -94,7 +98,7 @@ impl ScriptingState {
         }
     }
 
-    /// Compiles a script's source.
+    /// Checks that a script's source compiles, without running it.
     ///
     /// # Errors
     ///

@@ -99,12 +99,14 @@ pub enum SessionCommand {
     SwapDb,
     Quit,
     Reset,
+    /// The subcommands of CLIENT; also the place of Pub/Sub commands, ROLE and SENTINEL.
     Client,
     Command,
     /// CONFIG GET.
     Config,
     /// CONFIG SET, RESETSTAT and REWRITE.
     Configure,
+    /// The HELP subcommand of a container, such as CONFIG HELP.
     Help,
     Info,
     Latency,
@@ -128,7 +130,7 @@ pub enum SessionCommand {
 /// The whole-keyspace commands. Each is sent to every slot as the internal command named here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Sweep {
-    /// `SLOT.COUNT`, summed.
+    /// DBSIZE: `SLOT.COUNT`, summed.
     DbSize,
     /// `SLOT.SCAN`, slot after slot.
     Scan,
@@ -136,9 +138,9 @@ pub enum Sweep {
     Keys,
     /// `SLOT.RANDOM` of a random slot that is not empty.
     RandomKey,
-    /// `SLOT.CLEAR`.
+    /// FLUSHDB: `SLOT.CLEAR`, which empties the selected database.
     FlushDb,
-    /// `SLOT.CLEARALL`.
+    /// FLUSHALL: `SLOT.CLEARALL`.
     FlushAll,
 }
 

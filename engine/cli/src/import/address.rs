@@ -14,9 +14,11 @@ const DEFAULT_TARGET_PORT: u16 = 7379;
 const MALFORMED_ADDRESS_MESSAGE: &str =
     "is not a valid address: write redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]";
 
+/// The server that an import reads or writes: its host and port, credentials and database.
 /// Not `Debug`, so that the password is never printed.
 #[derive(Clone)]
 pub(super) struct Address {
+    /// "the source" or "the target": what messages call this server.
     source_or_target_label: &'static str,
     pub(super) host_and_port: String,
     /// The arguments of `AUTH`: none, a password, or a user and a password.
@@ -48,6 +50,7 @@ impl Address {
         }
     }
 
+    /// Builds the `Unfit` error that says `why` this server cannot be used for the import.
     pub(super) fn unusable_error(&self, why: &'static str) -> ImportError {
         ImportError::Unfit(self.to_string(), why)
     }

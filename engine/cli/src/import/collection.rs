@@ -12,10 +12,12 @@ use super::target::Target;
 /// Maximum size of an element (a field with its value): a transaction's 64 MiB, less overhead.
 const ELEMENT_BYTES_MAX: usize = 63 << 20;
 
+/// Buffers the elements of one collection, and writes them to the target in chunks.
 /// A collection that fits one chunk is batched with other keys. For a larger one each chunk waits
 /// for the reply to the previous chunk, since retries could reorder them.
 pub(super) struct CollectionWriter<'a> {
     target: &'a mut Target,
+    /// The key, type, expiry and element offset of the next chunk; not its elements.
     chunk: Chunk<'a>,
     buffered_element_strings: Vec<Vec<u8>>,
     /// The total length of the buffered strings.

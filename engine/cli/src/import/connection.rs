@@ -24,12 +24,14 @@ pub(super) struct RetryingConnection {
     socket: Option<RespSocket>,
     /// Until the server has replied once, a failed connection is taken for a wrong address.
     has_server_ever_replied: bool,
+    /// How long to keep retrying while no request gets through (`--wait`).
     timeout: Duration,
 }
 
 /// Why an attempt did not get all its replies.
 enum AttemptError {
     Socket(io::Error),
+    /// An error reply that is worth a retry, such as `LOADING`; holds the text to show.
     Transient(String),
     Permanent(ImportError),
 }
@@ -63,7 +65,8 @@ impl RetryingConnection {
         Ok(self.call_all(&[encode_command(words)])?.concat())
     }
 
-    /// Returns the replies in order, including permanent errors.
+    /// Pipelines the requests, with retries. Returns the replies in order, including permanent
+    /// errors.
     pub(super) fn call_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, ImportError> {
         let mut replies = vec![Vec::new(); requests.len()];
         self.pipeline(requests, |at, reply| replies[at] = reply.to_vec())?;
@@ -182,6 +185,7 @@ impl RetryingConnection {
     }
 }
 
+/// `Transient`, with a text for the user, if `reply` is an error that is worth a retry.
 fn transient_error(reply: &[u8]) -> Option<AttemptError> {
     let code = error_code(reply).filter(|code| TRANSIENT_ERRORS.contains(code))?;
     Some(AttemptError::Transient(match code {

@@ -14,7 +14,8 @@ pub(super) struct KeyspaceChecksum {
 }
 
 impl KeyspaceChecksum {
-    /// Times are Unix milliseconds. Digests that are compared must have the same `start`.
+    /// An empty checksum for an import that began at `start`, in Unix milliseconds. Checksums that
+    /// are compared must have the same `start`.
     pub(super) fn new(start: i64) -> Self {
         Self {
             hash_sums_by_expiry_second: BTreeMap::new(),
@@ -30,7 +31,7 @@ impl KeyspaceChecksum {
         *sum = sum.wrapping_add(hash(key_and_value));
     }
 
-    /// Whether both have the same keys, ignoring keys that have expired by `now`.
+    /// Whether both cover the same keys and values, ignoring keys that have expired by `now`.
     pub(super) fn matches(&self, other: &Self, now: i64) -> bool {
         // The clock of the source may be a little ahead.
         let live = |digest: &Self| {

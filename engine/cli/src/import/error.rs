@@ -79,6 +79,7 @@ pub(super) fn writes(count: Option<u64>) -> String {
     )
 }
 
+/// The end of a failed import's message: how many keys it wrote, and that a rerun is safe.
 fn describe_imported_keys(keys: usize) -> String {
     match keys {
         0 => "no key was imported".to_owned(),

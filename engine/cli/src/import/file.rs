@@ -17,6 +17,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// An open Redis snapshot (RDB) that is the source of an import.
 pub(super) struct RdbFile {
+    /// What messages call the file: its path, or "standard input".
     name: String,
     file: File,
     /// The file's size; `None` for a pipe, which can be read only once.

@@ -22,7 +22,7 @@ impl Info {
         self.field("cluster_enabled") == Some("1")
     }
 
-    /// Differs between servers, and after each start.
+    /// The server's `run_id`, which differs between servers, and after each start.
     pub(super) fn run_id(&self) -> Option<&str> {
         self.field("run_id")
     }

@@ -12,9 +12,10 @@ use crate::deadline::Deadline;
 use crate::{output, progress_bar};
 
 const BAR_REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+/// The delay before the first progress line, if stderr is not a terminal.
 const FIRST_LINE_AFTER: Duration = Duration::from_secs(1);
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
-/// With the text around it, the bar fits 80 columns.
+/// The width of the bar alone. With the text around it, it fits 80 columns.
 const BAR_COLUMNS: usize = 24;
 
 /// The bars on stderr. Global, so that [`print_line`] can print above the current bar.
@@ -25,13 +26,14 @@ static BARS: LazyLock<MultiProgress> = LazyLock::new(|| {
 /// The progress of one pass over a source.
 pub(super) struct Progress {
     phase_label: &'static str,
-    /// In bytes of a file or keys of a server; zero if it is not known.
+    /// The size of the whole pass, in bytes of a file or keys of a server; zero if it is not known.
     total_bytes_or_keys: u64,
     done_bytes_or_keys: u64,
+    /// The number of keys that this pass has read so far.
     keys: usize,
     start_millis: i64,
     next_output_at: Deadline,
-    /// Hidden unless stderr is a terminal.
+    /// The progress bar; hidden unless stderr is a terminal.
     bar: ProgressBar,
 }
 

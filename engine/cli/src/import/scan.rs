@@ -15,8 +15,9 @@ use super::target::{BATCH_BYTES_TARGET, Target};
 
 /// The `COUNT` of `SCAN`: low enough that the source's other clients hardly wait.
 const SCAN_COUNT_ARGUMENT: &[u8] = b"1000";
-/// The replies of `PTTL` and `PEXPIRETIME` for a key without a TTL, and for a missing key.
+/// The reply of `PTTL` and `PEXPIRETIME` for a key without a TTL.
 const TTL_NONE: i64 = -1;
+/// The reply of `PTTL` and `PEXPIRETIME` for a missing key.
 const TTL_KEY_MISSING: i64 = -2;
 /// The assumed size of a collection if the server does not support `MEMORY USAGE`.
 const COLLECTION_BYTES_GUESS: usize = 64 << 10;

@@ -199,8 +199,9 @@ fn check_source_not_stale_replica(
     Ok(())
 }
 
-/// Counts keys with `DBSIZE`: Piccolo's INFO omits the keys of other nodes up to release 0.2.0, and
-/// in later releases the keys of nodes that do not respond.
+/// Counts the keys of each non-empty database of a Piccolo source with `DBSIZE`: its INFO omits the
+/// keys of other nodes up to release 0.2.0, and in later releases the keys of nodes that do not
+/// respond.
 fn piccolo_key_counts(
     connection: &mut RetryingConnection,
 ) -> Result<Vec<(u64, usize)>, ImportError> {
@@ -220,6 +221,7 @@ fn piccolo_key_counts(
     Ok(sizes)
 }
 
+/// Asks the node for `CLUSTER NODES`, and returns the masters that own slots.
 fn masters(connection: &mut RetryingConnection) -> Result<Vec<Master>, ImportError> {
     let reply = connection.call(&[b"CLUSTER", b"NODES"])?;
     let text = value::bulk(&reply).ok_or_else(|| connection.unexpected_reply_error(&reply))?;

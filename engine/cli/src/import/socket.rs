@@ -10,13 +10,16 @@ use piccolo_resp::value::{self, NotAReply, Token};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Twice the longest time that a command waits in a node for a leader.
+/// The socket's read and write timeout: twice the longest time that a command waits in a node for a
+/// leader.
 const IO_TIMEOUT: Duration = Duration::from_secs(30);
 const IO_BUFFER_BYTES: usize = 64 << 10;
-/// Room for the longest value, or for a page of the longest keys.
+/// The longest reply that is accepted: room for the longest value, or for a page of the longest
+/// keys.
 const REPLY_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
-/// One socket. An error of the kind `InvalidData` means that the other side does not speak RESP.
+/// A blocking TCP connection that sends commands and returns whole replies. An error of the kind
+/// `InvalidData` means that the other side does not speak RESP.
 pub(super) struct RespSocket {
     stream: TcpStream,
     received: Vec<u8>,

@@ -22,6 +22,7 @@ pub(super) struct Summary {
     /// The size of the keys and values written.
     pub(super) bytes: u64,
     pub(super) duration_seconds: u32,
+    /// Warnings for the user, each printed once as a `note:` line after the counts.
     pub(super) notes: BTreeSet<String>,
     skipped_keys_by_reason: BTreeMap<SkipReason, usize>,
 }
@@ -29,6 +30,7 @@ pub(super) struct Summary {
 /// Why a key is skipped.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SkipReason {
+    /// It had expired, or it was deleted or replaced at the source while it was read.
     Expired,
     /// Its type, of this name, is not imported.
     Type(String),

@@ -14,7 +14,8 @@ use super::progress::unix_millis;
 use super::socket::{Request, encode_command, error_code};
 use super::summary::{SkipReason, Summary};
 
-/// A batch is sent whole before any reply is read, so this is half of a node's pipeline limit.
+/// The number of commands at which a batch is sent. It is sent whole before any reply is read, so
+/// this is half of a node's pipeline limit.
 const BATCH_COMMANDS_TARGET: usize = 2048;
 /// A batch ends with the key that brings it to this size.
 pub(super) const BATCH_BYTES_TARGET: usize = 1 << 20;
@@ -22,13 +23,15 @@ pub(super) const BATCH_BYTES_TARGET: usize = 1 << 20;
 /// The node that an import writes to, and the batch of commands that is not sent yet.
 pub(super) struct Target {
     pub(super) summary: Summary,
-    /// Queried in advance, since sending a longer string would just close the connection.
+    /// The longest string that the target accepts. Queried in advance, since sending a longer one
+    /// would just close the connection.
     pub(super) string_bytes_max: usize,
     /// Nothing is written while this is set.
     pub(super) is_dry_run: bool,
     /// The number of databases; a Redis has 16 unless configured otherwise.
     databases: usize,
     connection: RetryingConnection,
+    /// The target's `INFO` before the import, to detect a restart or evictions afterwards.
     info_at_start: Info,
     /// The only source database to import. If `None`, each database keeps its number.
     only_source_database: Option<u64>,

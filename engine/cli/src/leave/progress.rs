@@ -17,7 +17,7 @@ const SECONDS_BEFORE_FIRST_ETA: u64 = 5;
 
 /// What has been shown of one leave. Times are the node's uptime in seconds.
 pub(super) struct Progress {
-    /// Hidden unless the output is a terminal.
+    /// The bar of the slots handed over; hidden unless the output is a terminal.
     bar: ProgressBar,
     /// The highest number of remaining slots, and when it was first seen.
     peak_slots_left_and_uptime: (u32, u64),
@@ -73,6 +73,7 @@ impl Progress {
         out.flush()
     }
 
+    /// The progress as text: percentage, slots left and, once known, bytes sent and time left.
     fn format_progress(&self, status: &Status) -> String {
         let ((total, since), left) =
             (self.peak_slots_left_and_uptime, slots_left_to_hand_over(status));

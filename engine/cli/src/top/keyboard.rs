@@ -14,7 +14,8 @@ use crate::terminal::may_read_terminal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Turns line editing and echo off, until this is dropped or a signal terminates the program.
+/// Watches the terminal for the key `q`. Line editing and echo are off until this is dropped or a
+/// signal terminates the program.
 pub(super) struct Keyboard {
     /// The terminal's original settings.
     original_settings: Termios,
@@ -74,7 +75,8 @@ fn has_typed_quit() -> bool {
             .is_ok_and(|read| keys[..read].iter().any(|key| key.eq_ignore_ascii_case(&b'q')))
 }
 
-/// A background job that reads or configures its terminal is stopped.
+/// Whether this process is in its terminal's foreground, or has no terminal. A background job that
+/// reads or configures its terminal is stopped.
 fn is_foreground() -> bool {
     std::fs::read_to_string("/proc/self/stat").is_ok_and(|stat| may_read_terminal(&stat))
 }

@@ -5,6 +5,7 @@
 pub(crate) enum BadStreamArgument {
     #[error("ERR Invalid stream ID specified as stream command argument")]
     InvalidId,
+    /// An exclusive bound of a range has no id beyond it; holds which bound it is.
     #[error("ERR invalid {0} ID for the interval")]
     InvalidInterval(&'static str),
     #[error("ERR The ID specified in XADD must be greater than 0-0")]
@@ -15,6 +16,7 @@ pub(crate) enum BadStreamArgument {
     IdsExhausted,
     #[error("ERR The {0} argument must be >= 0.")]
     Negative(&'static str),
+    /// Trimming was given more than one MAXLEN or MINID.
     #[error("ERR syntax error, MAXLEN and MINID options at the same time are not compatible")]
     TwoThresholds,
     #[error("ERR syntax error, XTRIM must be called with a trimming strategy")]
@@ -37,12 +39,14 @@ pub(crate) enum BadStreamArgument {
     OnlyInXreadgroup(&'static str),
     #[error("ERR Missing GROUP option for XREADGROUP")]
     MissingGroupOption,
+    /// XREADGROUP was given the id `$`, which only XREAD accepts.
     #[error(
         "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history \
          of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ \
          ID would just return an empty result set."
     )]
     LastIdInXreadgroup,
+    /// XREAD was given the id `>`, which only XREADGROUP accepts.
     #[error(
         "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
          <consumer> option."

@@ -139,7 +139,7 @@ enum Overflow {
 }
 
 impl Field {
-    /// A single bit.
+    /// Parses the offset of GETBIT or SETBIT into an unsigned field of one bit.
     pub(super) fn parse_single_bit(offset: &[u8]) -> Result<Self, BadArgument> {
         Self::new(parse_non_negative(offset), 1, false)
     }

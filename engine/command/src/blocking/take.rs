@@ -64,7 +64,7 @@ impl<'a> TakeAnswer<'a> {
 pub struct Receipt<'a> {
     /// The receipt's key in the system database. It has at most one unresolved take at a time.
     pub key: &'a [u8],
-    /// Rises with each take under the key.
+    /// The take's sequence number, which rises with each take under the receipt's key.
     pub number: u64,
     /// The take was sent before. The original may still arrive, and must then pop nothing.
     pub is_repeat: bool,
@@ -81,6 +81,7 @@ impl Receipt<'_> {
         })
     }
 
+    /// Writes the take's number and answer to the system database, with an expiry.
     fn store(&self, keyspace: &mut Keyspace<'_>, answer: &[u8]) {
         let answer =
             if answer.len() > STORED_ANSWER_BYTES_MAX { ANSWER_NOT_STORED } else { answer };

@@ -9,7 +9,7 @@ use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult};
 use crate::{glob, sweep};
 
-/// `key`
+/// HLEN, LLEN, SCARD and ZCARD: replies with the number of elements at the key.
 pub(super) fn len(call: &mut Call<'_, '_, '_>, kind: Kind) -> HandlerResult {
     call.reply.count(call.keyspace.collection(call.key, kind)?.len());
     Ok(())
@@ -24,7 +24,7 @@ pub(super) fn get_all(
     format.write(call.keyspace.collection(call.key, kind)?.iter(), call.reply)
 }
 
-/// `key name`
+/// HEXISTS and SISMEMBER: `key name`. Replies 1 if the element exists, else 0.
 pub(super) fn contains(call: &mut Call<'_, '_, '_>, kind: Kind) -> HandlerResult {
     let found = call.keyspace.collection(call.key, kind)?.get(call.args.get(2));
     call.reply.integer(found.is_some().into());
@@ -66,7 +66,7 @@ pub(super) fn pop_one(editor: &mut Editor<'_>, end: End, reply: &mut Reply<'_>) 
     Ok(())
 }
 
-/// `key cursor [MATCH pattern] [COUNT count]`
+/// HSCAN, SSCAN and ZSCAN: `key cursor [MATCH pattern] [COUNT count]`.
 pub(super) fn scan(call: &mut Call<'_, '_, '_>, kind: Kind, format: ReplyFormat) -> HandlerResult {
     let cursor = sweep::parse_cursor(call.args.get(2)).ok_or(BadArgument::InvalidCursor)?;
     let collection = call.keyspace.collection(call.key, kind)?;

@@ -230,7 +230,9 @@ fn lrem(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 
 /// A search of a list for the positions of an element, with the options of `LPOS`.
 struct ElementSearch<'a> {
+    /// The element to search for.
     wanted: &'a [u8],
+    /// The end of the list at which the search starts.
     from: End,
     /// The number of matches to skip (RANK).
     matches_to_skip: usize,

@@ -35,6 +35,7 @@ pub(super) fn random_elements(call: &mut Call<'_, '_, '_>, kind: Kind) -> Handle
     format.write(picked.iter().copied(), call.reply)
 }
 
+/// Parses `count [WITHVALUES | WITHSCORES]` into the signed count and the reply's format.
 fn parse_count_and_format(args: &Args<'_>, kind: Kind) -> Result<(i64, ReplyFormat), BadArgument> {
     let count = parse_negatable(args.get(2));
     let (option, format) = match kind {
@@ -90,6 +91,7 @@ fn pop_several(
 struct Sampler(Xoshiro256PlusPlus);
 
 impl Sampler {
+    /// A generator for this call, seeded by the keyspace and the hash of the key.
     fn of(call: &mut Call<'_, '_, '_>) -> Self {
         Self(Xoshiro256PlusPlus::seed_from_u64(call.keyspace.seed(call.key.hash)))
     }

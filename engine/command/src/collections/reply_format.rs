@@ -41,6 +41,7 @@ enum Aggregate {
 /// Which parts of an element are written.
 #[derive(Clone, Copy, Debug)]
 enum ElementParts {
+    /// Only the hash field, the member or the list element.
     Name,
     Value,
     NameAndValue,
@@ -52,11 +53,14 @@ enum ElementParts {
 impl ReplyFormat {
     /// An array of the members, fields or list elements.
     pub(crate) const NAMES: Self = Self::new(Aggregate::Array, ElementParts::Name);
+    /// The members as a RESP set, which is an array in RESP2.
     pub(crate) const SET: Self = Self::new(Aggregate::Set, ElementParts::Name);
     /// Members with their scores: pairs in RESP3, a flat array in RESP2.
     pub(crate) const SCORED: Self = Self::new(Aggregate::PairsInResp3, ElementParts::NameAndScore);
+    /// An array of member-score pairs, even in RESP2, as ZMPOP replies.
     pub(crate) const SCORED_PAIRS: Self = Self::new(Aggregate::Pairs, ElementParts::NameAndScore);
     pub(super) const SCORED_FLAT: Self = Self::new(Aggregate::Flat, ElementParts::NameAndScore);
+    /// A flat array of members and scores, with the scores as bulk strings, as ZSCAN replies.
     pub(super) const SCORED_AS_TEXT: Self =
         Self::new(Aggregate::Flat, ElementParts::NameAndScoreText);
     pub(super) const VALUES: Self = Self::new(Aggregate::Array, ElementParts::Value);

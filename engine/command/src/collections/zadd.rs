@@ -54,6 +54,7 @@ struct ZaddOptions {
     only_present: bool,
     only_greater: bool,
     only_less: bool,
+    /// CH: the reply counts members whose score changed as well as new ones.
     reports_changed_count: bool,
     is_increment: bool,
 }

@@ -11,11 +11,13 @@ use super::score;
 use crate::arguments::{End, InclusiveIndexRange, is_keyword};
 use crate::bad_argument::{BadArgument, parse_integer};
 
+/// A parsed query of the ZRANGE family:
 /// `start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RangeQuery<'a> {
     interval: Interval<'a>,
     members_to_skip: usize,
+    /// The count of LIMIT: the most members to return; `usize::MAX` for all.
     count: usize,
     /// The end at which the reply starts, and from which ranks and LIMIT count: `Tail` with REV.
     pub(super) start_from_end: End,
@@ -125,6 +127,7 @@ pub(super) enum RangeBy {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Interval<'a> {
     Ranks(InclusiveIndexRange),
+    /// A range by score or by name, from its lower to its upper boundary.
     Between(Boundary<'a>, Boundary<'a>),
 }
 
@@ -133,6 +136,7 @@ pub(super) enum Interval<'a> {
 pub(super) enum Boundary<'a> {
     BelowAll,
     Score(f64, BoundarySide),
+    /// A bound of BYLEX: just below or above the member with this name.
     Name(&'a [u8], BoundarySide),
     AboveAll,
 }
@@ -157,6 +161,7 @@ impl<'a> Interval<'a> {
         ))
     }
 
+    /// The ranks of the members of `set` that lie in the interval.
     pub(super) fn ranks(self, set: Collection<'_>) -> Range<usize> {
         match self {
             Self::Ranks(indices) => indices.to_range(set.len()),
@@ -169,7 +174,7 @@ impl<'a> Interval<'a> {
 }
 
 impl<'a> Boundary<'a> {
-    /// `score | (score`
+    /// Parses `score | (score`. An exclusive bound lies on the side opposite to `inclusive_side`.
     fn parse_score(word: &'a [u8], inclusive_side: BoundarySide) -> Result<Self, BadArgument> {
         let (text, side) = match word {
             [b'(', text @ ..] => (text, inclusive_side.opposite()),
@@ -178,7 +183,7 @@ impl<'a> Boundary<'a> {
         Ok(Self::Score(score::parse_lenient(text).ok_or(BadArgument::InvalidScoreRange)?, side))
     }
 
-    /// `- | + | [name | (name`
+    /// Parses a bound of BYLEX: `- | + | [name | (name`.
     fn parse_lex(word: &'a [u8], inclusive_side: BoundarySide) -> Result<Self, BadArgument> {
         match word {
             b"-" => Ok(Self::BelowAll),

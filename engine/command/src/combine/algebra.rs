@@ -122,6 +122,7 @@ impl<'a> SetOperation<'a> {
 }
 
 impl<'a> WeightedSource<'a> {
+    /// The source's members, each with its score times the weight; NaN becomes 0.
     fn weighted_members(self) -> impl Iterator<Item = Member<'a>> {
         self.source
             .iter()

@@ -155,7 +155,7 @@ impl<'a> Source<'a> {
         local.iter().chain(fetched.iter().copied())
     }
 
-    /// The value of a member.
+    /// The member's encoded score, which is empty in a plain set; `None` if it is not a member.
     pub(super) fn get(self, name: &[u8]) -> Option<&'a [u8]> {
         match self {
             Self::Local(collection) => collection.get(name),

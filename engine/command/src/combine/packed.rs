@@ -74,7 +74,7 @@ impl<'a> PackedCollection<'a> {
         Ok(Self { kind, elements, indices_by_name: OnceCell::new() })
     }
 
-    /// The value of a member.
+    /// The member's encoded score, which is empty in a plain set; `None` if it is not a member.
     pub(super) fn get(&self, name: &[u8]) -> Option<&'a [u8]> {
         let name_at = |index: &usize| self.elements[*index].name;
         let indices_by_name = self.indices_by_name.get_or_init(|| {
@@ -86,6 +86,7 @@ impl<'a> PackedCollection<'a> {
         Some(self.elements[indices_by_name[found]].value)
     }
 
+    /// Builds a real collection of the elements, without storing it under any key.
     pub(super) fn to_collection(&self, keyspace: &Keyspace<'_>) -> OwnedCollection {
         let (collection, ()) = keyspace.build(self.kind, |editor| {
             for (index, element) in self.elements.iter().enumerate() {

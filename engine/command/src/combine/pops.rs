@@ -22,13 +22,14 @@ pub(super) fn zmpop(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     pop(Kind::SortedSet, args, keyspace, reply);
 }
 
+/// Parses and runs LMPOP or ZMPOP: pops from the first key that has elements.
 fn pop(kind: Kind, args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     run_or_write_error(reply, |reply| {
         PopRequest::parse(kind, args, 1)?.run(kind, args, keyspace, reply)
     });
 }
 
-/// The arguments from `numkeys` on.
+/// The parsed arguments of LMPOP, ZMPOP or their blocking forms, from `numkeys` on.
 pub(crate) struct PopRequest {
     /// The argument indices of the keys.
     pub(crate) keys: Range<usize>,
@@ -37,7 +38,7 @@ pub(crate) struct PopRequest {
 }
 
 impl PopRequest {
-    /// `at` is the argument index of `numkeys`.
+    /// Parses `numkeys key [key ...] end [COUNT count]`; `at` is the argument index of `numkeys`.
     pub(crate) fn parse(kind: Kind, args: &Args<'_>, at: usize) -> Result<Self, BadArgument> {
         parse_positive(args.get(at), "numkeys")?;
         let keys = keys_after_count(args, at).ok_or(BadArgument::Syntax)?;

@@ -24,9 +24,11 @@ use crate::events;
 /// many times.
 const GET_RESULT_BYTES_MAX: usize = VALUE_BYTES_MAX;
 
+/// The options of SORT:
 /// `[BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`
 struct Options<'a> {
-    /// `None` if the elements are not sorted (BY with a pattern that has no `*`).
+    /// What the elements are sorted by; `None` if they are not sorted (BY with a pattern that has
+    /// no `*`).
     by_pattern: Option<Pattern<'a>>,
     offset: usize,
     count: usize,
@@ -39,8 +41,9 @@ struct Options<'a> {
 /// The sort key of an element.
 #[derive(PartialEq, PartialOrd)]
 enum SortKey<'a> {
-    /// Ties between numbers are broken by comparing the elements.
+    /// The number to sort by, and the element itself, which breaks ties.
     Number(f64, &'a [u8]),
+    /// With ALPHA: the bytes to sort by; `None` if the BY pattern finds no value.
     Text(Option<&'a [u8]>),
 }
 
@@ -234,9 +237,9 @@ impl<'a> Options<'a> {
 /// A BY or GET pattern, which maps an element to a string key or a hash field.
 #[derive(Clone, Copy, Debug)]
 enum Pattern<'a> {
-    /// `#`
+    /// `#`: the element itself, without any lookup.
     Itself,
-    /// Any other pattern without `*`.
+    /// A pattern without `*`, other than `#`: it names no key, and yields null.
     NoWildcard,
     /// `prefix*suffix` or `prefix*suffix->field`
     Key { prefix: &'a [u8], suffix: &'a [u8], field: Option<&'a [u8]> },

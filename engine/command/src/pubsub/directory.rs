@@ -34,6 +34,7 @@ pub fn slot_of_channel(channel: &[u8]) -> Slot {
     slot_with_index(slot_of(channel).number() % SLOT_COUNT)
 }
 
+/// The slot that holds part `index` of the directory, which has `SLOT_COUNT` parts.
 fn slot_with_index(index: u16) -> Slot {
     Slot::of_hash(100 + 1021 * index)
 }
@@ -109,12 +110,14 @@ pub(crate) fn find(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Rep
     });
 }
 
-/// `DIRECTORY.ADD shard serial tag name [name ...]`
+/// `DIRECTORY.ADD shard serial tag name [name ...]`: records the shard as a subscriber of each
+/// name, unless its entry is as new.
 pub(crate) fn add(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     edit_older_fields(args, keyspace, reply, |hash, field, serial| _ = hash.set(field, serial));
 }
 
-/// `DIRECTORY.REMOVE shard serial tag name [name ...]`
+/// `DIRECTORY.REMOVE shard serial tag name [name ...]`: removes the shard as a subscriber of each
+/// name, if its entry is older.
 pub(crate) fn remove(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     edit_older_fields(args, keyspace, reply, |hash, field, _| _ = hash.remove(field));
 }

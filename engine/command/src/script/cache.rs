@@ -32,9 +32,10 @@ impl ScriptSha {
 #[derive(Debug, Default)]
 pub struct ScriptCache {
     by_sha: BTreeMap<ScriptSha, Arc<[u8]>>,
-    /// Looking up a source is cheaper than computing its SHA-1.
+    /// The same sources, for lookup by text, which is cheaper than computing a SHA-1.
     sources: BTreeSet<Arc<[u8]>>,
     oldest_first: VecDeque<ScriptSha>,
+    /// The total size of the cached sources, plus `OVERHEAD_BYTES` for each.
     bytes: usize,
 }
 

@@ -76,7 +76,7 @@ impl ScriptLimits {
     }
 }
 
-/// Reusable buffers for one command and its reply.
+/// Reusable buffers for the arguments and the reply of one command that a script calls.
 #[derive(Debug, Default)]
 pub(super) struct CallBuffers {
     argument_bytes: Vec<u8>,
@@ -116,6 +116,7 @@ pub(super) struct ScriptRun<'a, 'k> {
     pub(super) keyspace: &'a mut Keyspace<'k>,
     pub(super) limits: ScriptLimits,
     pub(super) timer: &'a mut Timer,
+    /// The clock that TIME reads.
     pub(super) time: &'a TimeSource,
     pub(super) lastsave_reply: u64,
     pub(super) next_random_seed: &'a mut u64,
@@ -172,6 +173,7 @@ impl Host for ScriptHost<'_, '_, '_> {
         &buffers.reply
     }
 
+    /// Whether a client command of this name exists.
     fn knows(&self, name: &[u8]) -> bool {
         lookup::find(name).is_some()
     }
@@ -326,6 +328,7 @@ impl ScriptRun<'_, '_> {
     }
 }
 
+/// The error that a script gets for an unknown command, a wrong arity or too long a key.
 #[cold]
 fn resolve_error_text(error: &ResolveError, name: &[u8]) -> String {
     const UNKNOWN_COMMAND_ERROR: &str = "ERR Unknown Redis command called from script";
@@ -339,6 +342,7 @@ fn resolve_error_text(error: &ResolveError, name: &[u8]) -> String {
     }
 }
 
+/// Whether the command may be slow, so that a script checks its time limit before it.
 fn may_take_long(command: &Command) -> bool {
     use Group::{Bitmap, Hash, List, Set, SortedSet, Stream};
     command.flags.contains(Flags::MAY_TAKE_LONG)

@@ -41,6 +41,7 @@ pub struct CrossSlotScripts {
     spare_machines: SpareMachines,
     gauges: Arc<ScriptGauges>,
     time_limit: ScriptTime,
+    /// Reads the Unix time for TIME; without it, the caller's `now` is used.
     wall_clock: Option<fn() -> Duration>,
     /// What LASTSAVE returns inside a script.
     lastsave_reply: u64,
@@ -100,7 +101,9 @@ pub enum ScriptProgress {
 /// One run of a script across slots.
 #[derive(Debug)]
 pub struct CrossSlotScript {
+    /// What the script needs of its shard: limits, clock, gauges and the pool of VMs.
     settings: CrossSlotScripts,
+    /// The Lua VM with the running script, which can be suspended at a call.
     run: ResumableRun,
     limits: ScriptLimits,
     /// Its commands run even if memory is full: the script allows that, or has already written.
@@ -110,6 +113,7 @@ pub struct CrossSlotScript {
     /// An empty keyspace, on which commands without keys run. It keeps the selected database.
     tables: Tables,
     timer: Timer,
+    /// The clock that TIME reads.
     time: TimeSource,
     /// The Pub/Sub messages that the script has published so far.
     published: UncommittedMessages,
@@ -243,6 +247,7 @@ struct SuspendingHost<'h, 'r, 'a, 'k> {
 }
 
 impl Host for SuspendingHost<'_, '_, '_, '_> {
+    /// Whether `call` can answer now. If not, records the command, and the script is suspended.
     fn is_ready(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> bool {
         use Place::{Across, Slot, Split, Sweep};
         self.refusal.clear();
@@ -271,6 +276,7 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
         false
     }
 
+    /// Returns the awaited reply or the refusal, or else runs a command that needs no keys.
     fn call(&mut self, words: &mut dyn Iterator<Item = &[u8]>, resp3: bool) -> &[u8] {
         match self.reply.take() {
             Some(reply) => reply,
@@ -283,6 +289,7 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
         self.local.knows(name)
     }
 
+    /// The error with which the script must stop now, if any.
     fn end(&mut self) -> Option<String> {
         self.local.end()
     }

@@ -7,13 +7,15 @@ const IDLE: u8 = 0;
 const RUNNING: u8 = 1;
 const KILLED: u8 = 2;
 
-/// Written by the shard that runs the scripts, and read by any thread.
+/// A shard's script metrics, and the flag by which SCRIPT KILL stops its script. The shard that
+/// runs the scripts writes the metrics; any thread may read them, or kill.
 #[derive(Debug, Default)]
 pub struct ScriptGauges {
+    /// Memory used by the Lua VM.
     bytes: AtomicU64,
     cached_scripts: AtomicU64,
     timeout_count: AtomicU64,
-    /// `IDLE`, `RUNNING` or `KILLED`.
+    /// Whether the shard runs a script, and whether that was killed: `IDLE`, `RUNNING` or `KILLED`.
     state: AtomicU8,
     /// Scripts across slots that have taken long enough to be killed while they are suspended.
     slow_script_count: AtomicU64,
@@ -37,6 +39,7 @@ impl ScriptGauges {
         self.timeout_count.load(Relaxed)
     }
 
+    /// Records how much memory the Lua VM uses.
     pub(crate) fn set_bytes(&self, bytes: usize) {
         self.bytes.store(bytes as u64, Relaxed);
     }

@@ -7,7 +7,8 @@ use piccolo_resp::{Args, Reply};
 
 use crate::REDIS_VERSION;
 
-/// An error, since an empty section would read as `nil` or 0 in a script that looks for a number.
+/// The reply if a script asks INFO for a section other than `server` or `replication`. It is an
+/// error, since an empty section would read as `nil` or 0 in a script that looks for a number.
 const UNSUPPORTED_SECTION_ERROR: &str = "LIMIT Script requested an INFO section other than server \
      and replication: send that INFO from the client.";
 

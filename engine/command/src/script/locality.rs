@@ -18,7 +18,7 @@ const SCRIPTS_MAX: usize = 10_000;
 pub enum Locality {
     /// Its source shows that it uses only its declared keys.
     DeclaredKeysOnly,
-    /// It has not left its slot so far.
+    /// Its source does not show which keys it uses, but it has not left its slot so far.
     Unknown,
     /// It has needed another slot.
     HasLeftSlot,
@@ -55,7 +55,8 @@ impl Localities {
         *self.entry(hasher, text) = (Locality::HasLeftSlot, ScriptReads::AnyKeys);
     }
 
-    /// A script's source is checked the first time.
+    /// What is known about a script; its source is checked the first time. Forgets all scripts once
+    /// there are `SCRIPTS_MAX`.
     fn entry(&mut self, hasher: &KeyHasher, text: &[u8]) -> &mut (Locality, ScriptReads) {
         if self.0.len() >= SCRIPTS_MAX {
             self.0.clear();
@@ -64,6 +65,7 @@ impl Localities {
     }
 }
 
+/// Derives from a script's source whether it keeps to its declared keys, and what it reads.
 fn check_source(text: &[u8]) -> (Locality, ScriptReads) {
     let commands: Option<Vec<_>> = declared_key_calls(text)
         .and_then(|calls| calls.iter().map(command_if_keys_are_declared).collect());

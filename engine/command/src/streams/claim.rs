@@ -24,17 +24,20 @@ const ATTEMPTS_PER_CLAIM: usize = 10;
 /// The claiming consumer and the command's options.
 struct ClaimRequest<'a> {
     caller: CallingConsumer<'a>,
+    /// `min-idle-time`: how long ago an entry must have been delivered to be claimed.
     idle_ms_min: i64,
+    /// The delivery time that claimed entries get: now, unless IDLE or TIME sets it.
     delivered_at_ms: i64,
     /// RETRYCOUNT: sets the delivery count instead of incrementing it.
     delivery_count: Option<i64>,
     /// FORCE: also claims entries that are not pending.
     is_forced: bool,
+    /// JUSTID: replies with ids only, and does not increment the delivery count.
     just_id: bool,
 }
 
 impl<'a> ClaimRequest<'a> {
-    /// `key group consumer min-idle-time`
+    /// Parses the arguments that XCLAIM and XAUTOCLAIM share: `key group consumer min-idle-time`.
     fn parse(call: &Call<'a, '_, '_>, command: &'static str) -> Result<Self, BadStreamArgument> {
         let (caller, bad) = (
             CallingConsumer::parse_at_argument(call, 2)?,
