@@ -4,7 +4,7 @@ use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 
 use super::reply::{Reply, text};
 
-/// Each part uses only those before it.
+/// The web page's script, joined from four files. Each part uses only those before it.
 const PAGE_JAVASCRIPT: &str = concat!(
     include_str!("page/elements.js"),
     include_str!("page/pictures.js"),

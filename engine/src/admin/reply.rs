@@ -54,6 +54,7 @@ pub fn text(kind: &'static str, body: String) -> Reply {
     build_reply(StatusCode::OK, kind, body.into())
 }
 
+/// `body` as JSON, followed by a newline.
 fn json_line(body: &impl Serialize) -> Vec<u8> {
     // Cannot fail: our own types hold only strings and numbers.
     let mut text = serde_json::to_vec(body).unwrap_or_default();

@@ -185,17 +185,21 @@ fn handle_pause_rebalancing(paused: bool, status: &Status, requests: &Requests) 
     json(StatusCode::ACCEPTED, &json!({ "paused": paused }))
 }
 
+/// Why a leave is refused on a node that has not joined a cluster.
 const NO_CLUSTER_MESSAGE: &str = "this node is in no cluster yet, and holds no data: to stop it, \
                           send SIGTERM";
 
+/// Why a leave is refused if no other live member can take the keys.
 const NO_LIVE_PEER_MESSAGE: &str = "no other live member can take over the keys: retry once one is \
                             alive (see `piccolo members`); to stop this node anyway, send SIGTERM, \
                             which loses its keys unless it has a --data-dir";
 
+/// Why a dead member is not removed by a node that sees no majority of the members.
 const NO_MAJORITY_MESSAGE: &str = "may only be partitioned from this node, which sees no majority \
                            of the members: retry on a node that does, or, if the member is \
                            permanently down, use --force (HTTP: ?force=true)";
 
+/// Why a dead member is not removed while slots wait for the writes on its disk.
 const DEAD_NODE_DISK_NEEDED_MESSAGE: &str = "may have writes on its disk that no other node has, \
                        and slots wait for it: start it, or see what `piccolo recover` would keep";
 

@@ -30,8 +30,8 @@ pub struct Limits {
     pub first_byte: Duration,
     /// How long a request's head may take from its first byte. Default 10 s.
     pub head: Duration,
-    /// How long a connection may be idle after that. Default 60 s: longer than the interval of
-    /// typical health checks, which then keep their connection.
+    /// How long a connection may be idle between requests. Default 60 s: longer than the interval
+    /// of typical health checks, which then keep their connection.
     pub idle: Duration,
     /// How long shutdown waits for replies in progress. Default 1 s: replies are ready at once.
     pub stop: Duration,
@@ -78,6 +78,7 @@ pub(super) struct IdleTimeoutStream {
     request_state: Arc<RequestState>,
     /// The unwritten rest of the reply that replaces hyper's own error reply.
     unwritten_error_reply: Bytes,
+    /// The timer that wakes the task when the connection times out.
     deadline: Pin<Box<Sleep>>,
 }
 

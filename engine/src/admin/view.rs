@@ -18,7 +18,8 @@ pub struct View {
     is_departure_watched: AtomicBool,
 }
 
-/// Always consistent, even if a holder of the lock panicked.
+/// The latest status, and the history of cluster events derived from successive ones. Always
+/// consistent, even if a holder of the lock panicked.
 #[derive(Debug)]
 struct StatusAndEvents {
     status: Arc<Status>,

@@ -78,7 +78,9 @@ pub struct DevFlags {
 /// [`Cluster::run`]: stopping takes time.
 #[derive(Debug)]
 pub struct Cluster {
+    /// Holds the flags of `dev`, and builds the command lines of the nodes and the gateway.
     planner: CommandLineBuilder,
+    /// The queue of signals, exits of children and typed lines.
     events: Events,
     process_group: ProcessGroup,
     /// The nodes, in the order of their ports.

@@ -77,8 +77,8 @@ impl AddedSettings {
         }
     }
 
-    /// Their lines in a configuration file. A default is a comment, because release 0.2.0 refuses
-    /// the keys.
+    /// These settings as lines of a configuration file. A default is a comment, because release
+    /// 0.2.0 refuses the keys.
     pub fn to_toml(&self) -> String {
         let line = |key: &str, given: Option<Value>, default: Value| match given {
             Some(value) => format!("{key} = {value}\n"),
@@ -94,7 +94,7 @@ impl AddedSettings {
     }
 }
 
-/// Clients split `+switch-master` at spaces.
+/// Accepts 1 to 64 printable ASCII characters, but no space: clients split `+switch-master` there.
 fn parse_sentinel_name(text: &str) -> Result<String, &'static str> {
     let is_valid = (1..=SENTINEL_NAME_BYTES_MAX).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_graphic());

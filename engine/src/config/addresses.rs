@@ -15,8 +15,11 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// All addresses of a node, resolved and with defaults filled in.
 pub(super) struct Addresses {
+    /// Listen address for ordinary clients.
     pub(super) client: SocketAddr,
+    /// Listen address for Redis Cluster clients.
     pub(super) cluster_client: SocketAddr,
+    /// Listen address for other nodes, TCP and UDP.
     pub(super) peer: SocketAddr,
     pub(super) admin: SocketAddr,
     pub(super) advertise_client: SocketAddr,

@@ -137,7 +137,7 @@ pub enum ConfigError {
     /// The name is empty, too long, or holds something else than printable ASCII.
     #[error("--{flag} {given:?}: use 1 to 64 printable ASCII characters without spaces")]
     BadName {
-        /// The flag: `name` or `zone`.
+        /// The flag with the invalid value: `name` or `zone`.
         flag: &'static str,
         /// As given.
         given: String,
@@ -183,7 +183,7 @@ pub enum ConfigError {
          127.0.0.1"
     )]
     OpenClient {
-        /// Which listener.
+        /// The flag of the exposed listener: `client` or `cluster-client`.
         flag: &'static str,
         /// As given.
         address: Address,
@@ -222,7 +222,7 @@ pub enum ConfigError {
     CoresForShards {
         /// Cores in `--pin`.
         cores: usize,
-        /// Shards.
+        /// The number of shards.
         shards: u16,
     },
     /// A core named twice in `--pin`.

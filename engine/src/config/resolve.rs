@@ -14,6 +14,7 @@ const DEBIAN_HOSTNAME_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
 /// How long to wait for a name to resolve: twice the time that Kubernetes' DNS caches an answer.
 const DNS_TIMEOUT: Duration = Duration::from_mins(1);
+/// The pause between two attempts to resolve the configured host names at startup.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The OS's name resolution and routing table, as a trait so that tests can fake them.
@@ -60,6 +61,7 @@ impl Network for SystemNetwork {
 /// Resolves names for a node that will join `seeds`.
 pub(super) struct HostResolver<'a> {
     pub(super) network: &'a dyn Network,
+    /// The addresses of `--join`; a route to one reveals this machine's external address.
     pub(super) seeds: &'a [String],
 }
 

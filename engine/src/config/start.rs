@@ -7,7 +7,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use piccolo_program::value::whole;
 
-/// Their heading in `--help`.
+/// The heading of the cluster flags in `--help`.
 pub(super) const CLUSTER: &str = "Cluster";
 
 /// The flags as clap parses them, from the command line or the environment.

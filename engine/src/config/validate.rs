@@ -108,7 +108,7 @@ fn check_required(settings: &Settings) -> Result<(Start, Option<DiskSettings>), 
     }
 }
 
-/// `given` is in milliseconds, from 100 to `LEADER_WAIT_MAX`; the default is `DEADLINE`.
+/// Checks `--leader-wait`: from 100 milliseconds to `LEADER_WAIT_MAX`, by default `DEADLINE`.
 fn validate_leader_wait(given: Option<u64>) -> Result<Duration, ConfigError> {
     let Some(millis) = given else { return Ok(DEADLINE) };
     within("leader-wait", millis, 100, LEADER_WAIT_MAX.as_millis() as u64, "milliseconds")?;
@@ -224,6 +224,7 @@ fn validate_shard_count(
     Ok(NonZeroU16::new(count).unwrap_or(NonZeroU16::MIN))
 }
 
+/// Checks the three `--move-*` limits on slot migration, and fills in their defaults.
 fn validate_migration_budget(
     settings: &Settings,
     shards: NonZeroU16,

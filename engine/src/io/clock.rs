@@ -8,12 +8,14 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 use rustix::time::{ClockId, clock_gettime};
 
+/// How long a reading of the thread's CPU time is extrapolated before that clock is read again.
 const CACHED_CPU_TIME_AGE_MAX: Duration = Duration::from_micros(250);
 
 /// Reads monotonic and wall-clock time. The monotonic time keeps running while the machine is
 /// suspended (`CLOCK_BOOTTIME`): a lease must expire even if its holder was suspended.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
+    /// The `CLOCK_BOOTTIME` reading that counts as moment 0: one second before the clock's start.
     start: Duration,
 }
 

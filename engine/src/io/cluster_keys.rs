@@ -25,6 +25,7 @@ const GENERATE_KEY_ADVICE: &str = "make one with `(umask 077; openssl rand -hex 
 #[derive(Debug)]
 pub(super) struct ClusterKeys {
     file: Option<PathBuf>,
+    /// One fingerprint for each key in effect, the signing key first.
     fingerprints: Vec<String>,
     warnings: AuthWarnings,
 }

@@ -12,8 +12,11 @@ use crate::config::Config;
 /// A locked directory that belongs to this node. Its WAL is not replayed yet.
 #[derive(Debug)]
 pub(super) struct DataDirectory {
+    /// The directory's absolute path, and the fsync policy.
     pub(super) settings: DiskSettings,
+    /// What is stored here: the keys too (`--data-dir`), or only the members (`--members-dir`).
     pub(super) persistence: Persistence,
+    /// Has the stored identity and roster, and reads the WAL for replay.
     pub(super) wal_loader: WalLoader<FsDirectory>,
 }
 

@@ -16,6 +16,7 @@ const LIMIT_TO_RESERVED_FDS_RATIO: u64 = 8;
 /// Descriptors of the node itself: listeners, signals, standard streams, and each thread's event
 /// queue and waker.
 const BASE_FDS: u64 = 24;
+/// Descriptors that each shard's thread keeps open: its event queue and its waker.
 const FDS_PER_SHARD: u64 = 2;
 
 /// How many descriptors this process may have open, and how many of them clients may use.

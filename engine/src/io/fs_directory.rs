@@ -44,10 +44,13 @@ pub(crate) struct FsDirectory {
     path: PathBuf,
     /// The lock file; `None` if the directory is opened read-only.
     lock: Option<File>,
+    /// The handles of the files that are open, by name.
     files: BTreeMap<String, Arc<File>>,
     /// An open file whose name now refers to a different inode, for as long as that is so.
     replaced_file: Option<(String, Arc<File>)>,
+    /// The thread for background fsyncs, started by the first one.
     fsync_thread: Option<FsyncThread>,
+    /// A histogram of how long the fsyncs of files took.
     pub(super) fsync_durations: Durations,
 }
 

@@ -30,7 +30,9 @@ pub(super) enum ReactorToShardMessage {
     Client(TcpStream, SocketAddr, ListenerKind),
     /// A newly accepted connection from another node.
     Link(TcpStream),
+    /// News or an order from the node's state machine, which every shard gets.
     Control(Control),
+    /// Tells the shard's thread to finish its turn and exit.
     Stop,
 }
 
@@ -41,6 +43,7 @@ pub(super) struct ReactorQueues {
     /// The messages that are not in their queue yet, for example because it was full.
     unsent_by_shard: Vec<VecDeque<ReactorToShardMessage>>,
     shard_wakers: Vec<Arc<ThreadWaker>>,
+    /// One queue per shard, with the changes of slot leaders that it reports.
     route_updates_from_shards: Vec<Arc<ArrayQueue<Vec<Route>>>>,
     /// The shard that got the last connection.
     last_assigned_shard: usize,
@@ -108,6 +111,7 @@ impl ReactorQueues {
 /// A shard's ends of the queues.
 #[derive(Debug)]
 pub(super) struct ShardQueues {
+    /// This shard's waker, through which it announces that it goes to sleep.
     pub(super) own_waker: Arc<ThreadWaker>,
     pub(super) from_reactor: Arc<ArrayQueue<ReactorToShardMessage>>,
     pub(super) route_updates_to_reactor: Arc<ArrayQueue<Vec<Route>>>,
@@ -118,6 +122,7 @@ pub(super) struct ShardQueues {
     pub(super) from_siblings: Vec<Arc<ArrayQueue<MeshBatch>>>,
     pub(super) to_siblings: Vec<Arc<ArrayQueue<MeshBatch>>>,
     pub(super) sibling_wakers: Vec<Arc<ThreadWaker>>,
+    /// The channel to the WAL thread; `None` if the node keeps no keys on disk.
     pub(super) wal: Option<ShardWalChannelEnd>,
 }
 

@@ -20,6 +20,7 @@ const LISTEN_BACKLOG: i32 = 65_535;
 /// The kind of connection that a listener accepts.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ConnectionKind {
+    /// A client, of the ordinary port or of the Redis Cluster port.
     Client(ListenerKind),
     Peer,
 }
@@ -34,6 +35,7 @@ pub(super) struct Listener {
 /// The sockets that the reactor listens on.
 #[derive(Debug)]
 pub(super) struct Sockets {
+    /// The listeners of the client, cluster and peer ports; not that of the admin port.
     pub(super) listeners: [Listener; LISTENER_COUNT],
     pub(super) gossip: UdpSocket,
 }

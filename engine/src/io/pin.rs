@@ -50,6 +50,7 @@ pub(super) struct AutoPinning {
     threads: Vec<Pid>,
     /// The cores that the process may use.
     allowed_cores: CpuSet,
+    /// Decides from the shards' waiting time when to pin and unpin them.
     policy: PinPolicy,
     /// The shards' total scheduler times at the last check.
     sched_times: SchedTimes,
@@ -106,6 +107,7 @@ impl AutoPinning {
         }
     }
 
+    /// Lets every shard's thread run on any allowed core again.
     fn unpin_all(&self) {
         tracing::debug!("unpinning the shards, whose cores are contended");
         for thread in &self.threads {

@@ -34,8 +34,9 @@ use resolver::Resolver;
 use shutdown::Shutdown;
 use status_publisher::StatusPublisher;
 
-/// A listener's poll token is its index; these tokens follow.
+/// The poll token of the gossip socket. A listener's token is its index; the others follow.
 const GOSSIP_TOKEN: Token = Token(LISTENER_COUNT);
+/// The poll token of the socket that reports SIGTERM and SIGINT.
 const STOP_SIGNAL_TOKEN: Token = Token(LISTENER_COUNT + 1);
 const SIGHUP_TOKEN: Token = Token(LISTENER_COUNT + 2);
 
@@ -49,16 +50,22 @@ pub(super) struct Reactor {
     waker: Arc<ThreadWaker>,
     clock: Clock,
     last_tick: Moment,
+    /// The node's state machine, without I/O: gossip, membership and leases.
     node: Node,
     acceptor: Acceptor,
     gossip: GossipSocket,
+    /// The file of `--cluster-key`, to reload on SIGHUP; the keys themselves are in `node`.
     keys: ClusterKeys,
+    /// Resolves the host names of the seeds in the background.
     resolver: Resolver,
     signals: Signals,
     admin_requests: Arc<Requests>,
+    /// The queues to and from the shards' threads.
     shards: ReactorQueues,
     shard_counters: Arc<[SharedCounters]>,
+    /// Pins the shards' threads to cores and unpins them, under `--pin auto`.
     pinning: AutoPinning,
+    /// The thread that writes the WAL and the roster; `None` if the node has no directory.
     wal: Option<WalThread>,
     /// Publishes the admin status, and updates the health report that peers get.
     status_publisher: StatusPublisher,
@@ -73,9 +80,11 @@ pub(super) struct ReactorResources {
     pub(super) waker: Arc<ThreadWaker>,
     pub(super) sockets: Sockets,
     pub(super) fd_budget: FdBudget,
+    /// The file of `--cluster-key` and the fingerprints of its keys, to reload on SIGHUP.
     pub(super) keys: ClusterKeys,
     pub(super) admin_requests: Arc<Requests>,
     pub(super) admin_status_view: Arc<View>,
+    /// The queues to and from the shards' threads.
     pub(super) shards: ReactorQueues,
     pub(super) shard_counters: Arc<[SharedCounters]>,
     pub(super) pinning: AutoPinning,
@@ -287,6 +296,7 @@ impl Reactor {
         }
     }
 
+    /// Permanently removes a member from the cluster for an operator. A refusal is only logged.
     fn remove_dead_member(&mut self, now: Moment, name: &str) {
         match self.node.remove(now, name) {
             Ok(()) => tracing::info!("{name} was removed permanently by an operator"),

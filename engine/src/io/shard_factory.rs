@@ -29,8 +29,10 @@ use crate::config::{AddedSettings, Config};
 #[derive(Clone, Copy)]
 pub(super) struct ShardFactory<'a> {
     pub(super) config: &'a Config,
+    /// The settings that are no fields of `Config`, such as `--atomicity`.
     pub(super) added: &'a AddedSettings,
     pub(super) started_at: UnixMillis,
+    /// The id of this run of the node.
     pub(super) me: NodeId,
     pub(super) cluster_keys: Option<&'a Keys>,
     pub(super) shard_counters: &'a Arc<[SharedCounters]>,
@@ -39,7 +41,9 @@ pub(super) struct ShardFactory<'a> {
 
 /// The threads that [`ShardFactory::start`] has started, and the reactor's means to control them.
 pub(super) struct Threads {
+    /// The join handle of each shard's thread.
     pub(super) shards: Vec<JoinHandle<()>>,
+    /// The reactor's ends of the queues to and from the shards.
     pub(super) queues: ReactorQueues,
     pub(super) pinning: AutoPinning,
     pub(super) wal: Option<WalThread>,

@@ -12,7 +12,7 @@ use piccolo_core::shard::{Shard, Sibling, Siblings};
 #[derive(Debug)]
 pub(super) struct Shards(Box<[CachePaddedShard]>);
 
-/// Aligned so that adjacent shards do not share a cache line (false sharing).
+/// One shard behind its mutex, aligned so that neighbors share no cache line (false sharing).
 #[derive(Debug)]
 #[repr(align(128))]
 struct CachePaddedShard(Mutex<Shard>);
@@ -41,6 +41,7 @@ impl Shards {
 pub(super) struct ThreadShardHandle {
     shards: &'static Shards,
     index: u16,
+    /// The lock on the thread's own shard; `None` while it is released for the siblings.
     guard: Option<MutexGuard<'static, Shard>>,
 }
 

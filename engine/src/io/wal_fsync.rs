@@ -21,6 +21,7 @@ const CACHED_FILE_TAIL_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug)]
 pub(super) struct FsyncThread {
     pub(super) files_to_fsync: Sender<Arc<File>>,
+    /// The outcome of each fsync, in order: the microseconds that it took, or its error.
     pub(super) fsync_micros_results: Receiver<io::Result<u64>>,
 }
 

@@ -33,8 +33,11 @@ pub(super) struct WalThread {
     /// The roster that was on disk at startup.
     pub(super) roster: Roster,
     pub(super) wal_was_nonempty_at_start: bool,
+    /// What the thread stores: the keys too (`--data-dir`), or only the roster (`--members-dir`).
     pub(super) persistence: Persistence,
+    /// The directory that the thread writes to.
     pub(super) path: PathBuf,
+    /// The queues and flags that are shared with the thread.
     worker: Arc<WalWorker>,
     thread: JoinHandle<Result<(), DiskError>>,
 }
@@ -42,6 +45,7 @@ pub(super) struct WalThread {
 /// The state of the WAL thread, shared with its handle.
 #[derive(Debug)]
 struct WalWorker {
+    /// One channel per shard; none if the node keeps no keys on disk.
     channels: Vec<Arc<WalChannel>>,
     shard_counters: Arc<[SharedCounters]>,
     clock: Clock,
@@ -139,9 +143,10 @@ struct WalChannel {
     batches_applied: AtomicUsize,
     /// Whether the shard has rejected a batch.
     has_replay_failed: AtomicBool,
-    /// Holds only the latest disk status.
+    /// The latest disk status from the WAL thread, until the shard takes it.
     disk_status: ArrayQueue<DiskStatus>,
-    /// Bounded by backpressure in the shard, whose writes wait while too much is not on disk.
+    /// The shard's WAL blocks that wait for the WAL thread. Bounded by backpressure in the shard,
+    /// whose writes wait while too much is not on disk.
     blocks_to_write: SegQueue<Block>,
 }
 
@@ -162,6 +167,7 @@ impl WalChannel {
 #[derive(Debug)]
 pub(super) struct ShardWalChannelEnd {
     channel: Arc<WalChannel>,
+    /// A handle to unpark the WAL thread.
     wal_thread: Thread,
 }
 

@@ -27,11 +27,12 @@ const EVENTS_PER_POLL_MAX: usize = 1024;
 /// Delay before retrying a push to a full queue.
 const QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_millis(1);
 
-/// Drives one shard.
+/// The event loop of one shard's thread: moves data between the shard, its sockets and its queues.
 #[derive(Debug)]
 pub(super) struct Worker {
     shard: ThreadShardHandle,
     connections: Connections,
+    /// The queues to and from the reactor, the sibling shards and the WAL thread.
     queues: ShardQueues,
     clock: Clock,
     /// Per sibling, the batch that did not fit into its queue.
@@ -40,7 +41,9 @@ pub(super) struct Worker {
     unsent_route_updates: Vec<Route>,
     /// Start of the turn whose duration is not yet recorded.
     busy_since: Option<Moment>,
+    /// Reads the process's memory and CPU time once a second, for INFO.
     process_sampler: ProcessSampler,
+    /// The reactor has sent `Stop`, so the current turn is the last.
     is_stopped: bool,
 }
 
@@ -167,6 +170,7 @@ impl Worker {
         }
     }
 
+    /// Adds a new connection's socket to this thread's poll.
     fn register(&mut self, socket: Socket) {
         self.connections.register(self.shard.lock(), socket);
     }

@@ -68,6 +68,7 @@ pub fn age_spares() {
     }
 }
 
+/// Locks the process-wide cache of freed mappings that are kept for reuse.
 fn lock_spare_mappings() -> MutexGuard<'static, SpareMappings> {
     static SPARES: Mutex<SpareMappings> = Mutex::new(SpareMappings::NONE);
     SPARES.lock().unwrap_or_else(PoisonError::into_inner)
@@ -187,6 +188,8 @@ unsafe impl GlobalAlloc for Allocator {
 }
 
 impl Allocator {
+    /// Reallocates by copying, between mimalloc and a mapping of its own, in either direction.
+    ///
     /// # Safety
     ///
     /// As for [`GlobalAlloc::realloc`].

@@ -17,19 +17,24 @@ const TTL_SAMPLE_SIZE: u32 = 16;
 /// The position of the clock hand in a table, and its current `volatile-ttl` sample.
 #[derive(Debug, Default)]
 pub struct ClockHand {
+    /// The key hash at which the scan of the current table resumes; 0 at its start.
     cursor: u64,
     /// The entry of the current sample that expires first.
     earliest_expiring: Option<TtlCandidate>,
+    /// The number of entries in the current `volatile-ttl` sample.
     sampled_entries: u32,
+    /// A reused buffer for the bucket indices of one step of the scan.
     bucket_scratch: Vec<usize>,
 }
 
 /// A sampled entry with a TTL, which is evicted unless another of the sample expires sooner.
 #[derive(Debug)]
 struct TtlCandidate {
+    /// The caller's number for the table that holds the entry.
     table_number: usize,
     hash: u64,
     expiry: UnixMillis,
+    /// The memory that evicting the entry frees.
     bytes: usize,
     key: Vec<u8>,
 }

@@ -78,7 +78,9 @@ pub(super) enum Meta<'a> {
 /// Everything to write into an entry except its key.
 pub(super) struct Content<'a> {
     pub(super) expires: Option<UnixMillis>,
+    /// The version of the change that writes the entry.
     pub(super) version: Version,
+    /// Whether to keep or set the entry's metadata, which only the native protocol sees.
     pub(super) meta: Meta<'a>,
     pub(super) value: Value<'a>,
 }

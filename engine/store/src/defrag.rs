@@ -8,10 +8,12 @@ use super::SlotTable;
 /// The cost of examining an entry, as the number of bytes that could be moved in that time.
 const VISIT_COST_BYTES: usize = 256;
 
-/// The position and progress of defragmentation in a table.
+/// Walks a table in steps, and moves its entries out of sparse allocator pages.
 #[derive(Debug, Default)]
 pub struct Defragmenter {
+    /// The key hash at which the scan of the current table resumes; 0 at its start.
     hash_cursor: u64,
+    /// A reused buffer for the bucket indices of one step of the scan.
     bucket_scratch: Vec<usize>,
     /// Bytes moved since the caller last reset this field.
     pub moved: usize,

@@ -12,12 +12,14 @@ pub(super) struct Directory {
     /// The number of top hash bits that select a cell; at least 1.
     global_depth: u8,
     entry_count: usize,
+    /// The total size of the bucket arrays of all parts, without the entries.
     bucket_bytes: usize,
+    /// A lower bound on the earliest expiry, in Unix milliseconds; `u64::MAX` if no entry expires.
     first_expiry: u64,
 }
 
 impl Directory {
-    /// Splits the only part.
+    /// Makes a directory of two parts by splitting a table's only part.
     pub(super) fn new(part: Part) -> Self {
         let (entry_count, first_expiry) = (part.len(), part.first_expiry());
         let (lower, upper) = part.split();
@@ -148,6 +150,7 @@ impl Directory {
         (cells[0], cells[half]) = (lower, upper);
     }
 
+    /// Doubles the directory for one more hash bit, without splitting any part.
     fn double_cells(&mut self) {
         let mut cells = Vec::with_capacity(2 * self.cells.len());
         for part in self.cells.drain(..) {

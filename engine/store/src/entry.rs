@@ -8,7 +8,7 @@ use super::collection::{Kind, kind_from_first_byte};
 /// A key with its value, metadata, expiry and version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Entry<'a> {
-    /// Up to 64 KiB.
+    /// The key's bytes, up to 64 KiB.
     pub key: &'a [u8],
     /// A string of up to 64 MiB. For a collection these bytes are internal to the store.
     pub value: &'a [u8],

@@ -39,13 +39,17 @@ pub struct Lookups {
 /// get the same version.
 #[derive(Debug)]
 pub struct Keyspace<'a> {
+    /// The slot's hash tables, one per database, of which one is selected.
     tables: &'a mut Tables,
     hasher: KeyHasher,
     now: UnixMillis,
+    /// The version that every write of this execution gets.
     version: Version,
     /// Collects the records of the writes, if anything needs them.
     changes: Option<&'a mut Changes>,
+    /// Whether this execution has changed anything.
     dirty: bool,
+    /// The number of expired entries that this execution has deleted.
     expired_key_count: u32,
     /// The number of random seeds drawn so far.
     seeds_drawn: u32,
@@ -54,10 +58,12 @@ pub struct Keyspace<'a> {
     /// Holds `lookups` while a command runs that is not read-only.
     paused_lookups: Option<&'a mut Lookups>,
     value_bytes_max: usize,
-    /// While the undo log records, this is a use-counting policy; [`Self::policy`] has the real
-    /// one.
+    /// The eviction policy. While the undo log records, this is a use-counting policy;
+    /// [`Self::policy`] has the real one.
     policy: Policy,
+    /// Whether collections may be created: not while a member is too old to replicate them.
     allows_collections: bool,
+    /// Has the command's input buffer, so that long values are shared with it and not copied.
     lender: Option<&'a Lender>,
     /// The undo log. Nearly always `None`, which costs nothing to drop.
     undo: Option<Box<UndoLog>>,

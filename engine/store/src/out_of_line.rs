@@ -6,6 +6,7 @@ use super::collection::{Collection, LargeCollection};
 
 /// A value in its own allocation, to which its entry points.
 pub(super) enum OutOfLine {
+    /// A string that is long, or that may grow in place.
     String(StoredValue),
     /// The kind as a byte, and the collection, which is `None` while it is taken out for editing.
     Collection([u8; 1], Option<Box<LargeCollection>>),

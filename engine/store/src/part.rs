@@ -12,7 +12,7 @@ use super::content::Content;
 use super::raw::EntryHandle;
 use super::use_count::USES_MAX;
 
-/// Bits of a tag.
+/// Bits of a tag: the piece of a key's hash that its bucket stores beside the pointer.
 const TAG_BITS: u32 = 16;
 /// The bucket count of the smallest non-empty part: 32 bytes.
 const BUCKETS_MIN: u32 = 4;
@@ -28,10 +28,11 @@ pub(super) const DEPTH_MAX: u8 = 14;
 /// of many allocations.
 pub(super) const LAZY_FREE_STEP_BYTES_TARGET: usize = 8 << 20;
 
-/// Entries whose hashes share their top bits.
+/// One piece of a slot's hash table: the buckets of the entries whose hashes share their top bits.
 pub(super) struct Part {
     buckets: Buckets,
     entry_count: u16,
+    /// The number of top hash bits that all its entries share.
     local_depth: u8,
     /// A lower bound on the earliest expiry; `u64::MAX` if no entry expires.
     first_expiry: u64,
@@ -356,6 +357,7 @@ impl Part {
         }
     }
 
+    /// The index of the bucket that holds `key`, or else the empty bucket at which probing ended.
     #[inline]
     fn probe_key(&self, hash: u64, key: &[u8]) -> Result<usize, VacantBucket> {
         self.probe(self.tag_of_hash(hash), |handle| handle.key() == key)
@@ -395,12 +397,14 @@ impl Part {
         self.buckets[at] = Some(handle);
     }
 
+    /// The index of the first empty bucket from the home of `tag` on.
     fn first_empty_bucket(&self, tag: u16) -> usize {
         match self.probe(tag, |_| false) {
             Ok(at) | Err(VacantBucket(at)) => at,
         }
     }
 
+    /// The owning pointers of all entries, in bucket order.
     pub(super) fn handles(&self) -> impl Iterator<Item = &EntryHandle> {
         self.buckets.iter().flatten()
     }

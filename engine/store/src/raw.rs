@@ -167,6 +167,8 @@ impl EntryHandle {
         shape.is_out_of_line().then(|| unsafe { self.out_of_line_at(shape) })
     }
 
+    /// Follows the pointer that the entry stores in place of its value.
+    ///
     /// # Safety
     ///
     /// `shape` is that of this entry, and says that the value is out of line.
@@ -275,6 +277,8 @@ impl EntryHandle {
         }
     }
 
+    /// The bytes of a value that is stored inside the entry, for writing in place.
+    ///
     /// # Safety
     ///
     /// `shape` is that of this entry, and says that the value is not out of line.
@@ -334,6 +338,7 @@ impl EntryHandle {
         })
     }
 
+    /// The metadata that clients of the native protocol attach to the entry; empty if none.
     #[inline]
     fn meta(&self) -> &[u8] {
         let shape = self.shape();
@@ -348,6 +353,7 @@ impl EntryHandle {
         }
     }
 
+    /// The bytes of the entry's client metadata, for overwriting in place; empty if none.
     #[inline]
     fn meta_mut(&mut self) -> &mut [u8] {
         let (shape, bytes) = (self.shape(), self.meta().len());
@@ -373,11 +379,13 @@ impl EntryHandle {
         Some(UnixMillis(expiry))
     }
 
+    /// Decodes the entry's header: its lengths and flags, which give the offsets of its fields.
     #[inline]
     fn shape(&self) -> Shape {
         Shape::from_lengths_word(self.read_lengths_word())
     }
 
+    /// The entry's first 8 bytes, which begin with its lengths and flags, then its hash bits.
     #[inline]
     fn read_lengths_word(&self) -> u64 {
         // SAFETY: an entry has at least 12 bytes, all initialized.
@@ -410,6 +418,7 @@ impl Drop for EntryHandle {
     }
 }
 
+/// The allocation layout of an entry of this size, with an alignment of 1.
 fn layout_of(entry_bytes: usize) -> Layout {
     // SAFETY: 1 is a power of two, and `Shape::new` bounds the size far below `isize::MAX`: to a
     // header, a key below 2^17, a value below 2^27 and 256 bytes.

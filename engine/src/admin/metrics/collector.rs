@@ -18,11 +18,12 @@ use crate::admin::view::View;
 /// Microseconds per second.
 const MICROS_PER_SECOND: f64 = 1e6;
 
-/// Reads the published counters on every scrape.
+/// Builds the node's Prometheus metrics on each scrape, from its status and shard counters.
 #[derive(Debug)]
 pub(super) struct NodeCollector {
     view: Arc<View>,
     shard_counters: Arc<[SharedCounters]>,
+    /// One descriptor per metric family, which the Prometheus registry asks for.
     descriptions: Vec<Desc>,
 }
 
@@ -34,6 +35,7 @@ impl NodeCollector {
         collector
     }
 
+    /// Runs one scrape: reads the current value of every `piccolo_*` metric.
     fn collect_families(&self) -> Families {
         let status = self.view.status();
         let mut out = Families::default();
@@ -156,6 +158,7 @@ impl NodeCollector {
             .set(self.sum_over_shards(|shared| &shared.link_faults));
     }
 
+    /// Adds, for each shard: busy time, slow turns, commands, keys, memory and connections.
     fn add_shard_metrics(&self, out: &mut Families) {
         let busy = |shared: &SharedCounters| shared.busy.get() as f64 / MICROS_PER_SECOND;
         let help = "Time spent working; its rate is the share of a core that the shard uses.";
@@ -212,6 +215,7 @@ impl NodeCollector {
         );
     }
 
+    /// Adds a metric with one series for each shard, labelled with the shard's number.
     fn add_per_shard_family(
         &self,
         out: &mut Families,
@@ -429,6 +433,7 @@ fn add_database_metrics(status: &Status, shared: &[SharedCounters], out: &mut Fa
     }
 }
 
+/// Adds the memory used by Lua, and the number of scripts aborted at the time limit.
 fn add_script_metrics(shared: &[SharedCounters], out: &mut Families) {
     let gauges = || shared.iter().map(|shared| &shared.scripts);
     out.gauge("piccolo_script_bytes", "Memory used by Lua.")
@@ -437,6 +442,7 @@ fn add_script_metrics(shared: &[SharedCounters], out: &mut Families) {
         .set(gauges().map(|gauges| gauges.timeout_count()).sum());
 }
 
+/// Adds the metrics of blocked clients, pub/sub and client-side caching (tracking).
 fn add_messaging_metrics(shared: &[SharedCounters], out: &mut Families) {
     let sum = |field: fn(&SharedCounters) -> &Gauge| -> u64 {
         shared.iter().map(|shared| field(shared).get()).sum()
@@ -466,6 +472,7 @@ fn add_messaging_metrics(shared: &[SharedCounters], out: &mut Families) {
     .set(sum(|it| &it.messaging.closed_after_missed_message));
 }
 
+/// Adds the outcomes, retries and locks of transactions across slots.
 fn add_transaction_metrics(shared: &[SharedCounters], out: &mut Families) {
     let sum = |field: fn(&SharedCounters) -> &Gauge| -> u64 {
         shared.iter().map(|shared| field(shared).get()).sum()

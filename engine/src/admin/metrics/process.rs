@@ -45,6 +45,7 @@ struct Sample {
     virtual_bytes: u64,
     resident_bytes: u64,
     open_fd_count: u64,
+    /// The soft limit on open file descriptors; `u64::MAX` if there is none.
     descriptors_max: u64,
 }
 

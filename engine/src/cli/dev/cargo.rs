@@ -11,6 +11,7 @@ use super::plan::REST_GATEWAY_PROGRAM;
 /// A `cargo build` that puts cerializer beside this program.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct GatewayBuildCommand {
+    /// The path of the cargo program.
     cargo: OsString,
     arguments: Vec<OsString>,
 }
@@ -52,8 +53,9 @@ impl GatewayBuildCommand {
     }
 }
 
-/// `folder` is `TARGET_DIR/[TRIPLE/]PROFILE`. No package is selected: cargo then unifies features
-/// as it did for `cargo run`, and reuses the dependencies that it built for that.
+/// Cargo's arguments to build cerializer into `folder`, which is `TARGET_DIR/[TRIPLE/]PROFILE`. No
+/// package is selected: cargo then unifies features as it did for `cargo run`, and reuses the
+/// dependencies that it built for that.
 fn gateway_build_arguments(manifest: &Path, folder: &Path) -> Option<Vec<OsString>> {
     let profile = folder.file_name()?;
     let profile = if profile == "debug" { OsStr::new("dev") } else { profile };

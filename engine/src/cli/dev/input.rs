@@ -20,24 +20,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A line typed into `piccolo dev`, such as `kill 2`, after parsing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Command {
+    /// Crash the process with SIGKILL.
     Kill(TargetProcess),
+    /// Stop the process gracefully with SIGTERM.
     Stop(TargetProcess),
+    /// Start the process, after stopping it if it runs.
     Restart(TargetProcess),
+    /// Start one more node, which joins the cluster.
     Add,
     Help,
+    /// Stop all processes and exit, as Ctrl-C does.
     Quit,
 }
 
 /// The process that a typed command applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TargetProcess {
-    /// By index, from 0.
+    /// A node, by its index from 0.
     Node(usize),
+    /// The REST gateway.
     Cerializer,
 }
 
 impl Command {
-    /// `None` for a blank line. The error is a line for the user.
+    /// Parses a typed line; `None` if it is blank. The error is a line for the user.
     pub(super) fn parse(line: &str) -> Result<Option<Self>, String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let Some((&verb, arguments)) = words.split_first() else { return Ok(None) };

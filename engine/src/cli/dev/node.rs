@@ -6,7 +6,7 @@ use super::process::Child;
 /// One node of the local cluster, whether it runs or not.
 #[derive(Debug)]
 pub(super) struct Node {
-    /// From 0; names count from 1.
+    /// Its position among the nodes, from 0; names count from 1.
     pub(super) index: usize,
     pub(super) ports: Ports,
     pub(super) state: State,
@@ -19,6 +19,7 @@ pub(super) enum State {
     Child(Child),
     /// It runs, started by a `piccolo serve` command that the user pasted elsewhere.
     External,
+    /// Its process has exited.
     Down {
         /// Whether it is known to have exited with code 0.
         is_clean: bool,

@@ -16,7 +16,7 @@ pub(super) const REST_GATEWAY_PROGRAM: &str = "cerializer";
 /// A process to start.
 #[derive(Debug)]
 pub(super) struct ProcessPlan {
-    /// The prefix of its output.
+    /// The name of the process, such as `node-2`, which prefixes each line of its output.
     pub(super) name: String,
     pub(super) program: PathBuf,
     pub(super) arguments: Vec<OsString>,
@@ -26,7 +26,8 @@ pub(super) struct ProcessPlan {
 #[derive(Debug)]
 pub(super) struct CommandLineBuilder {
     pub(super) flags: DevFlags,
-    /// This program. Looked up once: the kernel no longer names a file that a build has replaced.
+    /// The path of the running `piccolo` executable. Looked up once: the kernel no longer names a
+    /// file that a build has replaced.
     pub(super) program: PathBuf,
     /// This program as a word for a shell in any directory.
     pub(super) program_as_typed_in_shell: String,

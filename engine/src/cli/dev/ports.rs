@@ -11,6 +11,7 @@ const PORTS_PER_NODE: u16 = 10;
 /// Four ports in a row on loopback: for clients, peers, admin and cluster clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ports {
+    /// The client port; the peer, admin and cluster client ports follow it.
     first: u16,
 }
 

@@ -11,7 +11,8 @@ use piccolo_cli::nodes::Nodes;
 use piccolo_schema::ids::Slot;
 use serde::de::DeserializeOwned;
 
-/// Short, since Ctrl-C is not handled meanwhile. Every query is retried.
+/// The timeout of one HTTP query. Short, since Ctrl-C is not handled meanwhile. Every query is
+/// retried.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// GETs `path` and parses the JSON; `None` on any failure.

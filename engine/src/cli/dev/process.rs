@@ -16,11 +16,12 @@ use super::plan::ProcessPlan;
 /// Maximum length of a line of a child's output; longer lines are split.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
-/// `read` returns when `dev` exits and thereby closes the pipe. SIGTERM comes first so that nodes
-/// flush their WAL. A parent-death signal would need `pre_exec`, and would miss cargo's children.
+/// The shell script that kills all children of `dev` if `dev` dies. `read` returns when `dev` exits
+/// and thereby closes the pipe. SIGTERM comes first so that nodes flush their WAL. A parent-death
+/// signal would need `pre_exec`, and would miss cargo's children.
 const WATCHDOG_SCRIPT: &str = "trap '' HUP TERM; read -r line; kill -TERM 0; sleep 3; kill -KILL 0";
 
-/// A node, or cerializer.
+/// A process that `dev` has started: a node, or the REST gateway cerializer.
 #[derive(Debug)]
 pub(super) struct Child {
     process: std::process::Child,
@@ -103,7 +104,8 @@ impl Child {
 /// Its leader is a watchdog that stops the group if `dev` dies without doing so, as by SIGKILL.
 #[derive(Debug)]
 pub(super) struct ProcessGroup {
-    /// `None` on a system without a shell: then each child has a group of its own.
+    /// The shell that leads the group, and kills it if `dev` dies. `None` on a system without a
+    /// shell: then each child has a group of its own.
     watchdog: Option<std::process::Child>,
 }
 

@@ -29,6 +29,7 @@ const PROGRESS_LINE_INTERVAL: Duration = Duration::from_secs(1);
 /// Why startup did not finish.
 #[derive(Debug)]
 pub(super) enum Interruption {
+    /// SIGINT, SIGTERM or SIGHUP arrived, which ends `dev` without an error.
     Signal,
     Failed(CliError),
 }

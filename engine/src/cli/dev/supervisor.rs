@@ -41,6 +41,7 @@ pub(super) struct Supervisor<'a> {
     restarting: BTreeSet<TargetProcess>,
     /// Processes that are not ready yet.
     starting: BTreeMap<TargetProcess, OverdueTimer>,
+    /// Set from the exit of a node until all slots are served again.
     outage: Option<Outage>,
 }
 
@@ -48,6 +49,7 @@ pub(super) struct Supervisor<'a> {
 struct Outage {
     /// The node that exited last, unless it handed its slots over.
     crashed_node_index: Option<usize>,
+    /// Times the outage, from the node's exit.
     wait: OverdueTimer,
 }
 

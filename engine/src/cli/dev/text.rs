@@ -51,6 +51,7 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
     text + &failover_demo_instructions(cluster) + "\nCtrl-C ends it."
 }
 
+/// The part of the greeting that says how to crash, restart and add a node.
 fn failover_demo_instructions(cluster: &Cluster) -> String {
     let mut text = String::new();
     // Not the first node, whose web page the user is watching.

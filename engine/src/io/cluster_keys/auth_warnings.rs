@@ -15,8 +15,9 @@ const LOGGED_SENDERS_MAX: usize = 16;
 /// The unauthenticated senders that were logged in the last minute.
 #[derive(Debug, Default)]
 pub(super) struct AuthWarnings {
-    /// The oldest first.
+    /// Each sender that was warned of in the last minute, and when; the oldest first.
     logged_senders: VecDeque<(SocketAddr, Moment)>,
+    /// Limits the one warning that all senders beyond `LOGGED_SENDERS_MAX` share.
     excess_senders_log_limiter: LogLimiter,
 }
 

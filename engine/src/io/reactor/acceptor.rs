@@ -22,11 +22,14 @@ const ACCEPTS_PER_PASS_MAX: usize = 256;
 #[derive(Debug)]
 pub(super) struct Acceptor {
     listeners: [Listener; LISTENER_COUNT],
+    /// For each listener: whether connections may be waiting, or `accept` must be retried.
     readiness: [Readiness; LISTENER_COUNT],
     fd_budget: FdBudget,
     clients_max: u64,
     shard_counters: Arc<[SharedCounters]>,
+    /// Clients admitted since the start, including those that have disconnected.
     clients_accepted: u64,
+    /// Whether a client was ever admitted on the Redis Cluster port.
     has_had_cluster_clients: bool,
     accept_error_log_limiter: LogLimiter,
     pub(super) refusals: RefusedClientCounts,
@@ -35,7 +38,9 @@ pub(super) struct Acceptor {
 /// The number of refused clients, by cause.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RefusedClientCounts {
+    /// Clients refused at `--clients-max`, or for lack of file descriptors.
     pub(super) refused_at_connection_limit: u64,
+    /// Clients refused because the node was stopping or about to exit.
     pub(super) refused_while_leaving: u64,
 }
 

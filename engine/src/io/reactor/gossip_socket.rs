@@ -48,7 +48,7 @@ impl GossipSocket {
         }
     }
 
-    /// Best effort: a failure is only logged.
+    /// Sends one datagram, as a best effort: a failure is only logged.
     pub(super) fn send(&self, datagram: &[u8], to: SocketAddr) {
         if let Err(error) = self.socket.send_to(datagram, to) {
             tracing::debug!("cannot send a datagram to {to}: {error}");

@@ -23,12 +23,14 @@ type LookupResult = io::Result<Vec<SocketAddr>>;
 /// Resolves a fixed list of names on demand.
 #[derive(Debug)]
 pub(super) struct Resolver {
+    /// The seeds of `--join` as `HOST:PORT`, with host names or IP addresses.
     seed_names: Arc<[String]>,
-    /// One answer for each name, in order.
+    /// The latest finished lookup, until it is taken: one answer for each name, in order.
     answers: Arc<ArrayQueue<Vec<LookupResult>>>,
     is_resolving: Arc<AtomicBool>,
     reactor_waker: Arc<ThreadWaker>,
     unresolved: UnresolvedNames,
+    /// The earliest time at which `retry_if_due` starts another lookup.
     retry_at: Moment,
 }
 

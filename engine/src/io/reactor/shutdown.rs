@@ -28,8 +28,10 @@ pub(super) struct Shutdown {
     drain_timeout: Duration,
     /// How far the shards' connection gauges may lag.
     connection_gauge_staleness_max: Duration,
+    /// When the last stop signal that counted arrived, to ignore duplicates.
     last_signal: Option<Moment>,
-    /// The node departs then, even if slots are still to be migrated.
+    /// The deadline of the drain, once a stop is requested. The node departs then, even if slots
+    /// are still to be migrated.
     drain_until: Option<Moment>,
     /// Once the node has departed: the reason, and the deadline for the final replies.
     exit_reason_and_deadline: Option<(Stop, Moment)>,

@@ -15,13 +15,16 @@ use crate::admin::{Status, View};
 use crate::io::clock::Clock;
 use crate::io::wal_thread::WalThread;
 
-/// The state from which the status and the report are built, besides the node's own.
+/// Builds the status for the admin port and the health report for the peers, on each tick.
 #[derive(Debug)]
 pub(super) struct StatusPublisher {
+    /// Where the admin server reads the published status.
     pub(super) view: Arc<View>,
+    /// The leader of each slot, as the shards have reported it.
     pub(super) routes: RouteTable,
     shard_counters: Arc<[SharedCounters]>,
     migration_progress: Progress,
+    /// Turns the shards' counters into the load figures of the health report.
     load: LoadMeter,
 }
 

@@ -33,13 +33,14 @@ const CONNECTION_WRITE_BYTES_MIN: usize = 16 << 10;
 pub(super) struct Connections {
     poll: Poll,
     clock: Clock,
-    /// Indexed by the index of the connection id.
+    /// The open sockets of clients and peer links, each at the index of its connection id.
     sockets: Vec<Option<Socket>>,
     /// Connections that may have more to read.
     read_queue: Vec<ConnectionId>,
     /// Connections to write to at the end of the turn: they used up their write budget, or became
     /// writable again.
     write_queue: Vec<ConnectionId>,
+    /// The scratch buffer for reads, shared by all connections.
     buffer: Box<[u8]>,
 }
 

@@ -13,6 +13,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Samples the process statistics periodically.
 #[derive(Debug, Default)]
 pub(super) struct ProcessSampler {
+    /// When the last sample was taken.
     last_sample: Option<Moment>,
 }
 
@@ -30,7 +31,7 @@ impl ProcessSampler {
     }
 }
 
-/// `None` without /proc.
+/// Reads the process's id, resident memory and CPU time; `None` without /proc.
 #[cold]
 fn read() -> Option<ProcessStats> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;

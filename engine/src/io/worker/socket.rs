@@ -53,7 +53,7 @@ pub(super) enum ReadResult {
 }
 
 impl Socket {
-    /// Also sets `TCP_NODELAY` and keepalive, and `TCP_USER_TIMEOUT` on a peer link.
+    /// Wraps `stream`, and sets `TCP_NODELAY`, keepalive and, on a peer link, `TCP_USER_TIMEOUT`.
     pub(super) fn new(
         id: ConnectionId,
         stream: TcpStream,

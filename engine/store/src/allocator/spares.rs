@@ -16,7 +16,7 @@ pub(super) struct Mapping {
     pub(super) bytes: usize,
 }
 
-/// Mappings, each with its age.
+/// The freed memory mappings that are kept for reuse, each with its age in ticks.
 #[derive(Debug)]
 pub(super) struct SpareMappings([Option<(Mapping, u8)>; SPARE_MAPPINGS_MAX]);
 

@@ -58,6 +58,7 @@ impl<'a> Editor<'a> {
         self.collection.read()
     }
 
+    /// Whether the collection was edited or touched through this editor.
     pub(crate) fn has_changed(&self) -> bool {
         self.has_changed
     }

@@ -13,9 +13,11 @@ use crate::hash::KeyHasher;
 #[derive(Debug)]
 pub(crate) struct InverseOperations {
     kind: Kind,
-    /// A snapshot's cursor depends on these, and the snapshot never learns of undone edits.
+    /// The scan cursor counters from before the edits, which an undo restores: a snapshot's cursor
+    /// depends on them, and the snapshot never learns of undone edits.
     saved_cursor_counters: ScanCursorCounters,
-    /// Each operation is followed by its 4-byte length, since they are applied in reverse order.
+    /// The encoded undo operations, each followed by its 4-byte length, since they are applied in
+    /// reverse order.
     operations: Vec<u8>,
     /// The collection as it was when all its elements were dropped at once.
     pub(super) collection_before_clear: Option<OwnedCollection>,

@@ -7,8 +7,8 @@ use super::page::Order;
 use super::sequence::Sequence;
 use crate::hash::KeyHasher;
 
-/// The top bits of a name's hash that form its place. A cursor of this size survives clients that
-/// parse it as a double or as a signed integer.
+/// How many top bits of a name's hash form its place, or scan cursor. A cursor of this size
+/// survives clients that parse it as a double or as a signed integer.
 const SCAN_CURSOR_BITS: u32 = 48;
 
 /// The place of the first element of a new list. No list grows or shrinks enough to overflow it.
@@ -23,11 +23,11 @@ const CURSORS_PER_STREAM_SECTION: u64 = 1 << 55;
 #[derive(Clone, Debug)]
 pub(crate) struct LargeCollection {
     pub(super) kind: Kind,
-    /// A list in list order, a stream by name, and all other kinds by the hash of the name.
+    /// All elements: a list in list order, a stream by name, and the rest by the name's hash.
     pub(super) elements: Sequence,
     /// For a sorted set: all elements again, by score.
     pub(super) by_score: Option<Sequence>,
-    /// Place of the first element of a list.
+    /// The scan cursor (place) of a list's first element, adjusted so that scans miss nothing.
     list_head_cursor: u64,
     /// For each section of a stream: the number of elements removed so far.
     removals_by_stream_section: Vec<u64>,
@@ -36,6 +36,7 @@ pub(crate) struct LargeCollection {
 /// The counters on which the places in a list or stream depend, besides its elements.
 #[derive(Debug)]
 pub(super) struct ScanCursorCounters {
+    /// The scan cursor (place) of a list's first element.
     list_head_cursor: u64,
     removals_by_stream_section: Vec<u64>,
 }
@@ -65,6 +66,7 @@ impl LargeCollection {
             + self.by_score.as_ref().map_or(0, Sequence::stored_bytes)
     }
 
+    /// A copy of the counters on which scan cursors depend, to restore after an undo.
     pub(super) fn cursor_counters(&self) -> ScanCursorCounters {
         ScanCursorCounters {
             list_head_cursor: self.list_head_cursor,
@@ -202,6 +204,7 @@ impl LargeCollection {
         }
     }
 
+    /// Counts elements removed from a stream's section, so that no scan cursor decreases.
     fn record_stream_removals(&mut self, section: usize, count: usize) {
         self.removals_by_stream_section
             .resize(self.removals_by_stream_section.len().max(section + 1), 0);
@@ -233,6 +236,7 @@ impl LargeCollection {
     }
 }
 
+/// The section of a stream's element: the first byte of its name.
 fn stream_section_of(name: &[u8]) -> usize {
     name.first().map_or(0, |byte| usize::from(*byte))
 }

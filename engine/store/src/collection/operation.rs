@@ -3,10 +3,12 @@
 use super::element::{Element, PackedElements, write_varint};
 use super::kind::Kind;
 
+/// The first byte of an encoded `Operation::Set`, which puts one element; not the set type.
 const TAG_SET: u8 = 1;
 const TAG_REMOVE: u8 = 2;
 const TAG_LIST_INSERT: u8 = 3;
 const TAG_LIST_REPLACE: u8 = 4;
+/// The first byte of an encoded `Operation::Cut`, which removes an index range of a list.
 const TAG_REMOVE_RANGE: u8 = 5;
 
 /// One operation. It is encoded as a tag, its numbers, and its packed element.
@@ -35,6 +37,7 @@ impl<'a> Operation<'a> {
         if kind == Kind::List { Self::Replace(index, element.name) } else { Self::Set(element) }
     }
 
+    /// Appends the encoded operation to `to`.
     pub(super) fn write(self, to: &mut Vec<u8>) {
         let (tag, numbers, element) = match self {
             Self::Set(element) => (TAG_SET, &[][..], Some(element)),

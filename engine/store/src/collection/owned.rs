@@ -14,6 +14,7 @@ pub struct OwnedCollection(pub(crate) SmallOrLarge);
 /// The representation of a collection. A large collection never becomes small again.
 #[derive(Clone, Debug)]
 pub(crate) enum SmallOrLarge {
+    /// A header and all elements, packed into one buffer.
     Small(Vec<u8>),
     Large(Box<LargeCollection>),
 }
@@ -47,6 +48,7 @@ impl OwnedCollection {
         }
     }
 
+    /// Moves the elements of a small collection into pages.
     #[cold]
     fn convert_to_large(&mut self, hasher: &KeyHasher) {
         let mut large = Box::new(LargeCollection::new(self.read().kind(), *hasher));

@@ -54,11 +54,12 @@ impl Order {
     }
 }
 
-/// Packed elements.
+/// A few adjacent elements of a large collection, packed into one allocation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Page {
     /// The sort key of the first element. A search across pages reads a page only on a tie.
     pub(super) sort_key: u64,
+    /// The number of elements.
     pub(super) len: usize,
     pub(super) packed: Box<[u8]>,
 }
@@ -116,6 +117,7 @@ impl Page {
         next
     }
 
+    /// Copies all elements of the following page to the end of this one.
     pub(super) fn append(&mut self, next: &Self) {
         self.len += next.len;
         self.packed = [&self.packed[..], &next.packed].concat().into();

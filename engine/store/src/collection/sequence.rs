@@ -26,6 +26,7 @@ const MERGE_FILL_DIVISOR: usize = 2;
 pub(super) struct Sequence {
     pub(super) order: Order,
     blocks: Vec<Block>,
+    /// The number of elements in all blocks.
     len: usize,
     /// The size of the elements and of the page headers.
     stored_bytes: usize,
@@ -42,7 +43,9 @@ struct Block {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Location {
     block_index: usize,
+    /// The index of the page within its block, not within the sequence.
     page_index: usize,
+    /// A byte offset into the page's packed elements.
     offset_in_page: usize,
 }
 

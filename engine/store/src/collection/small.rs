@@ -16,6 +16,7 @@ pub const PACKED_BYTES_MAX: usize = 4 << 10;
 /// A hash stays small beyond both limits, up to this many fields, as long as no new field or value
 /// exceeds `FIELD_BYTES_MAX` (source: redis).
 pub const PACKED_FIELDS_MAX: usize = 4 * PACKED_ELEMENTS_MAX;
+/// The longest field name or value that a hash beyond the usual limits takes and stays small.
 const FIELD_BYTES_MAX: usize = 64;
 
 /// The header is a little-endian `u16`: the kind in the low bits, and the length above it.
@@ -31,6 +32,7 @@ pub(crate) fn kind_from_first_byte(first: u8) -> Option<Kind> {
     Kind::of_number(first & ((1 << KIND_BITS) - 1))
 }
 
+/// The encoding of an empty small collection: only its header.
 pub(super) fn empty_packed(kind: Kind) -> Vec<u8> {
     vec![kind as u8, 0]
 }

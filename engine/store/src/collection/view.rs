@@ -18,6 +18,7 @@ pub struct Collection<'a> {
     len: usize,
     /// The packed elements; empty if the collection is large.
     packed: &'a [u8],
+    /// The paged representation; `None` if the collection is small.
     pub(super) large: Option<&'a LargeCollection>,
 }
 
@@ -27,12 +28,14 @@ impl<'a> Collection<'a> {
         Self { kind, len: 0, packed: b"", large: None }
     }
 
+    /// A view of a small collection, given its header and packed elements.
     #[inline]
     pub(crate) fn small(packed: &'a [u8]) -> Self {
         let (kind, len, PackedElements(packed)) = small::decode_packed(packed);
         Self { kind, len, packed, large: None }
     }
 
+    /// A view of a collection that is stored in pages.
     pub(crate) fn large(large: &'a LargeCollection) -> Self {
         Self { len: large.elements.len(), large: Some(large), ..Self::empty(large.kind) }
     }

@@ -67,6 +67,7 @@ impl Changes {
         }
     }
 
+    /// Empties the buffer of collection operations, and shrinks it if it has grown large.
     pub(super) fn clear_operations(&mut self) {
         self.collection_operations.clear();
         self.collection_operations.shrink_to(OPERATIONS_CAPACITY_KEPT_BYTES);

@@ -182,6 +182,7 @@ impl Keyspace<'_> {
         self.hasher.hash(words.map(u64::to_le_bytes).as_flattened())
     }
 
+    /// Fails if no collection may be created, because a member is too old to replicate it.
     fn check_collections_allowed(&self) -> Result<(), CollectionError> {
         if self.allows_collections { Ok(()) } else { Err(CollectionError::OldMember) }
     }

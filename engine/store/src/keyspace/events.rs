@@ -39,6 +39,7 @@ impl EventClasses {
     }
 }
 
+/// The mask of a `notify-keyspace-events` letter in `EventClasses`; `None` if it is unknown.
 fn bit_of(letter: u8) -> Option<u16> {
     LETTERS.iter().position(|known| *known == letter).map(|at| 1 << at)
 }
@@ -75,7 +76,8 @@ pub struct Events {
 }
 
 impl Events {
-    /// Later events of an execution are dropped. A script can report any number of them.
+    /// The limit on the total size of one execution's events; later ones are dropped. A script can
+    /// report any number of them.
     const BYTES_MAX: usize = 32 << 20;
 
     /// Whether an event was reported since the last [`Self::take`].

@@ -114,6 +114,7 @@ impl Keyspace<'_> {
         }
     }
 
+    /// Calls `run` while no key expires and no lookup is counted, then reselects the database.
     fn without_expiry<R>(&mut self, run: impl FnOnce(&mut Self) -> R) -> R {
         let (now, database) = (std::mem::replace(&mut self.now, UnixMillis(0)), self.database());
         let lookups = self.lookups.take();

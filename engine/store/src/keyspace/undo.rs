@@ -34,6 +34,7 @@ pub struct UndoLog {
     pub(super) cleared_tables: Vec<Tables>,
     /// The real eviction policy while writes are recorded; otherwise `None`.
     real_policy: Option<Policy>,
+    /// What each write has replaced, oldest first; a rollback applies them in reverse.
     steps: Vec<UndoStep>,
     /// Keys, metadata and short strings of the steps.
     arena: Vec<u8>,
@@ -50,6 +51,7 @@ pub struct UndoLog {
 struct UndoStep {
     database: Database,
     hash: u64,
+    /// Where the key's bytes are in the arena of the undo log.
     key: Range<usize>,
     expires: Option<UnixMillis>,
     version: Version,
@@ -59,17 +61,19 @@ struct UndoStep {
 /// What a key held before a write, in the form needed to undo the write.
 #[derive(Debug)]
 enum OldValue {
+    /// The key did not exist.
     Absent,
-    /// Its metadata and its value follow the key in the arena.
+    /// A short string, copied whole: its metadata and its value follow the key in the arena.
     String {
         meta_bytes: usize,
         value_bytes: usize,
     },
-    /// Its metadata follows the key in the arena.
+    /// A long string, shared instead of copied. Its metadata follows the key in the arena.
     Long {
         meta_bytes: usize,
         value: Box<LongValue>,
     },
+    /// The whole old collection: a copy if it is small, else moved out of its entry.
     Collection(OwnedCollection),
     /// A string of this length, with the bytes that were overwritten at each offset.
     Patched {
