@@ -64,10 +64,12 @@ pub(super) struct CollectionReader {
     field_expiry_base_millis: Option<i64>,
     /// The number of elements, or of packed strings, that are still to be read from the file.
     items_left: u64,
+    /// The reader of the ziplist, listpack or other packed string that was opened last.
     packed: Option<PackedCollectionReader>,
 }
 
 impl CollectionReader {
+    /// A reader for the elements of a collection of one RDB type.
     /// `None` unless the RDB type `code` is a supported collection.
     pub(super) fn for_rdb_type(code: u8, format: RdbDialect) -> Option<Self> {
         let (kind, encoding) = match code {

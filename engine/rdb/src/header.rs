@@ -14,10 +14,11 @@ const COMPRESSION_MAGICS: [(&[u8], &str); 6] = [
     (b"PK\x03\x04", "zip"),
 ];
 
+/// Whose variant of the RDB format a file has, and in which version.
 /// Redis and Valkey diverged after RDB version 11, and give later type codes different meanings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RdbDialect {
-    /// Redis 8.8 writes version 14.
+    /// The format of Redis, with its RDB version. Redis 8.8 writes version 14.
     Redis(u16),
     /// Version 80, which Valkey 9 writes.
     Valkey,
@@ -49,6 +50,7 @@ pub(super) fn starts_like_aof(bytes: &[u8]) -> bool {
         || bytes.starts_with(b"file ")
 }
 
+/// The error for a file without an RDB header: empty, truncated, an AOF, compressed or foreign.
 fn identify_other_format(header: &[u8]) -> RdbError {
     if header.is_empty() {
         RdbError::Empty

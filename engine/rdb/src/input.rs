@@ -10,6 +10,7 @@ use super::{crc64, lzf};
 pub(super) struct Input<R> {
     source: R,
     position: u64,
+    /// The CRC-64 of all bytes read so far.
     checksum: u64,
 }
 
@@ -22,6 +23,7 @@ impl<R: BufRead> Input<R> {
         self.position
     }
 
+    /// The CRC-64 of all bytes read so far, not the one stored in the file.
     pub(super) fn checksum(&self) -> u64 {
         self.checksum
     }
@@ -39,6 +41,7 @@ impl<R: BufRead> Input<R> {
         }
     }
 
+    /// Reads exactly `BYTES` raw bytes.
     pub(super) fn read_array<const BYTES: usize>(&mut self) -> Result<[u8; BYTES], RdbError> {
         let (mut array, mut filled) = ([0; BYTES], 0);
         self.consume_chunks(BYTES as u64, |chunk| {

@@ -14,13 +14,18 @@ const STRING_PAIRS_LAYOUT: FieldLayout = Repeated(&[Text, Text]);
 // A stream consists of its nodes, some counters, and its groups. Each RDB version added fields.
 const STREAM_IDS_LAYOUT: FieldLayout = Repeated(&[Bytes(16)]);
 const STREAM_PENDING_ENTRIES: FieldLayout = Repeated(&[Bytes(16), TIMESTAMP_LAYOUT, Numbers(1)]);
+/// The consumers of a stream's group: each has a name, a time and the ids of its pending entries.
 const CONSUMERS_V1: FieldLayout = Repeated(&[Text, TIMESTAMP_LAYOUT, STREAM_IDS_LAYOUT]);
+/// The consumers of a stream's group from version 3 on, which adds a second time to each.
 const CONSUMERS_V3: FieldLayout =
     Repeated(&[Text, TIMESTAMP_LAYOUT, TIMESTAMP_LAYOUT, STREAM_IDS_LAYOUT]);
 /// The consumer groups of a stream, in the first version of its RDB type. Later versions follow.
 const GROUPS_V1: FieldLayout = Repeated(&[Text, Numbers(2), STREAM_PENDING_ENTRIES, CONSUMERS_V1]);
+/// The consumer groups of a stream in version 2, which adds a count of the entries read.
 const GROUPS_V2: FieldLayout = Repeated(&[Text, Numbers(3), STREAM_PENDING_ENTRIES, CONSUMERS_V1]);
+/// The consumer groups of a stream in version 3, whose consumers have a second time.
 const GROUPS_V3: FieldLayout = Repeated(&[Text, Numbers(3), STREAM_PENDING_ENTRIES, CONSUMERS_V3]);
+/// The consumer groups of a stream in version 5, which adds a list of ids to each.
 const GROUPS_V5: FieldLayout =
     Repeated(&[Text, Numbers(3), STREAM_PENDING_ENTRIES, CONSUMERS_V3, STREAM_IDS_LAYOUT]);
 const STREAM_PRODUCERS_LAYOUT: FieldLayout = Repeated(&[Text, Repeated(&[Text, Numbers(2)])]);
@@ -28,6 +33,7 @@ const STREAM_PRODUCERS_LAYOUT: FieldLayout = Repeated(&[Text, Repeated(&[Text, N
 /// A part of a record. Each takes at least one byte, so the end of the file bounds a corrupt count.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum FieldLayout {
+    /// This many raw bytes.
     Bytes(u64),
     /// This many length-encoded numbers.
     Numbers(u8),

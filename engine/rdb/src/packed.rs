@@ -9,7 +9,7 @@ const LONG_LENGTH_MARKER: u8 = 0xfe;
 pub(super) enum CompactEncoding {
     /// Hashes before Redis 2.6.
     Zipmap,
-    /// Before Redis 7.0.
+    /// A sequence of strings and integers, for lists, hashes and sorted sets before Redis 7.0.
     Ziplist,
     Listpack,
     Intset,
@@ -19,6 +19,7 @@ pub(super) enum CompactEncoding {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Corrupt;
 
+/// Reads the strings of one zipmap, ziplist, listpack or intset.
 /// Yields the strings one by one, since all at once could take many times the packed size.
 #[derive(Debug)]
 pub(super) struct PackedCollectionReader {
@@ -113,6 +114,7 @@ impl PackedCollectionReader {
         }
     }
 
+    /// Reads the next listpack entry as a string, and checks the length after it.
     /// Each listpack entry is followed by its length (`backlen`), at seven bits per byte.
     fn read_listpack_string(&mut self) -> Result<Vec<u8>, Corrupt> {
         let start = self.read_offset;
@@ -124,6 +126,7 @@ impl PackedCollectionReader {
         ensure(backlen == length).map(|()| string)
     }
 
+    /// Reads the encoding byte and the contents of a listpack entry, without the length after it.
     fn read_listpack_entry(&mut self) -> Result<Vec<u8>, Corrupt> {
         let code = self.read_byte()?;
         let length = match code {

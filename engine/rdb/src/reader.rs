@@ -38,7 +38,9 @@ const EOF_MARK_BYTES: usize = 40;
 pub struct Reader<R> {
     input: Input<R>,
     format: RdbDialect,
+    /// The number of the database that the file selected last, to which the next keys belong.
     database: u64,
+    /// The longest key or string value that is returned. Longer ones are skipped as too long.
     string_bytes_max: usize,
     /// The elements of the most recent record, if that is a collection.
     elements: Option<CollectionReader>,
@@ -47,9 +49,9 @@ pub struct Reader<R> {
 /// A record of an RDB file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
-    /// A key.
+    /// A key with its database, expiry and value.
     Entry(Entry),
-    /// A library of Redis functions.
+    /// A library of Redis functions, whose code is skipped.
     Functions,
     /// The file comes from one node of a Redis Cluster. Files before Redis 7.4 do not show that.
     OfCluster,

@@ -7,7 +7,7 @@ use std::ops::Deref;
 /// Integers up to this value are written with all their digits.
 const INTEGER_WITHOUT_EXPONENT_MAX: u64 = 1 << 62;
 
-/// The text of a double.
+/// The shortest decimal text of a double that round-trips, in an inline buffer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Shortest {
     bytes: [u8; Self::BYTES_MAX],
@@ -15,7 +15,7 @@ pub struct Shortest {
 }
 
 impl Shortest {
-    /// A sign, 17 digits and 7 zeros.
+    /// The length of the longest text of a double: a sign, 17 digits and 7 zeros.
     pub const BYTES_MAX: usize = 25;
 
     /// Formats `number`.

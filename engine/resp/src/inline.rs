@@ -60,6 +60,7 @@ pub(super) fn encode_as_array(words: &[Vec<u8>]) -> Vec<u8> {
     command
 }
 
+/// The positions of the words in a line without quotes.
 fn split_in_place(line: &[u8]) -> Vec<Span> {
     let mut words = Vec::new();
     let mut at = 0;
@@ -120,6 +121,7 @@ fn take_quoted<'a>(
     }
 }
 
+/// The byte that a backslash followed by `byte` stands for, within double quotes.
 fn unescape(byte: u8) -> u8 {
     match byte {
         b'n' => b'\n',

@@ -15,7 +15,7 @@ const PARTIAL_SPANS_KEPT_CAPACITY: usize = 1024;
 /// Limits on the size of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Bytes of one command, including its framing. Below 4 GiB, since spans are 32 bits wide.
+    /// The most bytes of one command, with its framing. Below 4 GiB, since spans are 32 bits wide.
     pub command_bytes_max: usize,
     /// Arguments of one command.
     pub arguments_max: usize,
@@ -220,6 +220,7 @@ impl Parser {
         None
     }
 
+    /// Continues parsing a command in array form that an earlier call left incomplete.
     fn resume_array(
         &mut self,
         buffer: &[u8],
@@ -303,7 +304,9 @@ impl Parser {
 
 /// How far a command's arguments are parsed: to its `end`, or to `at` with `missing` ones left.
 enum ArgumentsProgress {
+    /// All arguments are read, and the command ends before offset `end`.
     Complete { end: usize },
+    /// The next of `missing` arguments starts at `at`, and lacks at least `bytes_wanted` bytes.
     Incomplete { at: usize, missing: usize, bytes_wanted: usize },
 }
 

@@ -10,6 +10,7 @@ const CACHED_PREFIX_BYTES_MAX: usize = size_of::<u128>();
 /// next command usually starts with the same bytes, and then skips that parsing and lookup.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandPrefix<T> {
+    /// The encoded argument count and name, as a little-endian integer padded with zeros.
     bytes: u128,
     /// The bits of `bytes` that belong to the prefix.
     mask: u128,
@@ -17,7 +18,7 @@ pub struct CommandPrefix<T> {
     argument_count: u32,
     /// The position of the name, relative to the start of the command.
     name: Span,
-    /// The cached result for commands with this prefix.
+    /// The cached result of looking up the command's name.
     pub meaning: T,
 }
 

@@ -26,6 +26,7 @@ pub struct Reply<'a> {
     is_for_script: bool,
     /// The size of earlier replies that are sent together with this one.
     earlier_reply_bytes: u32,
+    /// Collects the long values that are sent by reference; with `None` they are copied to `out`.
     chunks: Option<&'a mut Vec<ValueChunk>>,
 }
 
@@ -258,6 +259,7 @@ impl<'a> Reply<'a> {
         self.out.extend_from_slice(reply);
     }
 
+    /// Writes one RESP line: the type byte `kind`, a decimal number and CRLF.
     #[inline]
     fn write_header(&mut self, kind: u8, value: i64) {
         if let 0..1000 = value {
@@ -269,6 +271,7 @@ impl<'a> Reply<'a> {
         self.write_crlf();
     }
 
+    /// Writes a type byte, a number below 1000 and CRLF.
     /// Writes eight bytes and truncates the excess, which is faster than a variable-length copy.
     #[inline]
     fn write_short_header(&mut self, kind: u8, value: u16) {

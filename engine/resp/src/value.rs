@@ -45,7 +45,7 @@ pub fn array_items(array: &[u8]) -> Option<Items<'_>> {
     Some(Items { rest: &array[end..] })
 }
 
-/// See [`array_items`].
+/// An iterator over the still encoded items of a RESP array or set, from [`array_items`].
 #[derive(Clone, Debug)]
 pub struct Items<'a> {
     rest: &'a [u8],
@@ -79,13 +79,13 @@ pub fn bulk(reply: &[u8]) -> Option<&[u8]> {
 /// reply, and a stack as deep as a script chooses to nest it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Token<'a> {
-    /// Such as `OK`.
+    /// A simple string, such as `OK`.
     Status(&'a [u8]),
     /// An error message.
     Error(&'a [u8]),
     /// An integer.
     Integer(i64),
-    /// Any bytes.
+    /// The contents of a bulk string.
     Bulk(&'a [u8]),
     /// A null bulk string, a null array, or the null of RESP3.
     Null,

@@ -9,6 +9,7 @@ use piccolo_admin_api::status::MemberStatus;
 /// One entry of the list that Prometheus reads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct TargetGroup {
+    /// The address of one member's admin port, which Prometheus scrapes.
     targets: [String; 1],
     /// Labels that begin with `__meta_` are for relabeling rules, and are dropped afterwards.
     labels: BTreeMap<&'static str, String>,
@@ -20,6 +21,7 @@ pub(super) fn target_groups(members: &[MemberStatus]) -> Vec<TargetGroup> {
     members.iter().filter(|member| !member.state.is_dead_or_gone()).map(target_group).collect()
 }
 
+/// The scrape target of one member: its admin address and its labels.
 fn target_group(member: &MemberStatus) -> TargetGroup {
     // Every node reports the same labels, so that a target that is listed twice is scraped once.
     let mut labels = BTreeMap::from([("node", member.name.clone())]);

@@ -69,6 +69,7 @@ fn describe_member_changes(before: &[MemberStatus], after: &[MemberStatus]) -> V
     after.iter().filter_map(change).collect()
 }
 
+/// The event text that says whether any node has slots left to migrate.
 fn migration_text(status: &Status) -> &'static str {
     let any = status.nodes.iter().any(|node| node.moves.slots_left > 0);
     if any { "slots are pending migration" } else { "no slots are left to migrate" }

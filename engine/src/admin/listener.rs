@@ -54,6 +54,7 @@ impl From<TcpListener> for AdminSocket {
 /// A running admin listener. Dropping it stops it too, without waiting.
 #[derive(Debug)]
 pub struct AdminHandle {
+    /// Dropping it tells the admin thread to stop. Nothing is ever sent.
     stop: watch::Sender<()>,
     thread: JoinHandle<()>,
 }
@@ -115,7 +116,9 @@ pub fn start_with(
 #[derive(Clone)]
 struct AdminServerState {
     access: Access,
+    /// The node's latest status, as the reactor publishes it.
     view: Arc<View>,
+    /// The queue that passes operators' requests for changes to the reactor.
     requests: Arc<Requests>,
     metrics: Arc<Metrics>,
     limits: Limits,
@@ -168,6 +171,7 @@ impl AdminServerState {
             .unwrap_or_else(|| routes::answer(request, &self.view, &self.requests, &self.metrics))
     }
 
+    /// Answers the HTTP requests of one connection until it closes, times out or the server stops.
     async fn serve(self, stream: TcpStream, from: IpAddr) {
         let request_state = Arc::new(RequestState::default());
         let stream = IdleTimeoutStream::new(stream, self.limits, Arc::clone(&request_state));

@@ -49,14 +49,23 @@ use piccolo_resp::Reply;
 /// A command whose reply is being built from several answers.
 #[derive(Debug)]
 pub(crate) enum Task {
+    /// A multi-key command such as MGET, split into one command per slot.
     Split(Split),
+    /// A command on collections in several slots, such as SUNIONSTORE or LMPOP.
     CrossSlot(CrossSlot),
+    /// A command on every slot, such as DBSIZE, SCAN or FLUSHALL.
     Sweep(Sweep),
+    /// INFO, while it collects the key counts of the cluster's shards.
     KeyspaceInfo(KeyspaceInfo),
+    /// EXEC without a coordinator: in one slot, or slot by slot.
     Exec(Exec),
+    /// WATCH, while it fetches the version of each key from its leader.
     Watch(WatchTask),
+    /// A command for all shards of this node, such as CLIENT LIST.
     Broadcast(Broadcast),
+    /// A count or a list of the keys of one slot.
     SlotQuery(SlotQuery),
+    /// Stores or looks up script texts in the cluster, for SCRIPT LOAD, SCRIPT EXISTS or EVALSHA.
     ScriptTexts(ScriptSourceTask),
     /// A transaction across slots, or the rest of one.
     Coroutine(Coroutine),

@@ -27,6 +27,7 @@ impl ConnectionId {
         Self { index: Self::NO_CLIENT_INDEX, generation: tag }
     }
 
+    /// Whether this id stands for a request that no client has sent, not for a real connection.
     pub(crate) fn is_internal(self) -> bool {
         self.index == Self::NO_CLIENT_INDEX
     }
@@ -59,6 +60,7 @@ pub(crate) enum ClientOrPeer {
 pub(crate) struct ConnectionTable<T> {
     remote_kind: ClientOrPeer,
     slab: Slab<SlabEntry<T>>,
+    /// The generation of the connection opened last. Each new connection increments it.
     generation: u32,
     /// Connections that have output or must be closed, in FIFO order: a program with several
     /// connections may rely on the reply "lock acquired" arriving before the reply "lock taken".

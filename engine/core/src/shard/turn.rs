@@ -131,6 +131,7 @@ impl Shard {
         }
     }
 
+    /// Handles each peer link that has opened or closed, in the slots and in the forwarder.
     #[cold]
     fn dispatch_link_events(&mut self) {
         let Self { clients, slots, env, .. } = self;

@@ -48,7 +48,7 @@ impl CallResult {
 /// Call counts by command number and result.
 #[derive(Debug)]
 pub(crate) struct CommandCallCounts {
-    /// A separate inline array, so that the fast path finds its counter without a pointer.
+    /// Successful calls by command number. Inline, so that the fast path needs no pointer.
     ok_by_command: [u64; COMMAND_NUMBER_COUNT],
     failures_by_command: Box<[[u64; CallResult::ALL.len()]; COMMAND_NUMBER_COUNT]>,
     /// The total of all results other than `Ok`.
@@ -90,7 +90,9 @@ impl Default for CommandCallCounts {
 /// The call counts as published to other threads.
 #[derive(Debug)]
 pub struct SharedCalls {
+    /// The number of calls, by command number and then by result.
     counts: Box<[[Gauge; CallResult::ALL.len()]]>,
+    /// The number of failed calls of all commands, as last published.
     /// While this total is unchanged, only the `Ok` counts need to be published.
     failure_total: Gauge,
 }

@@ -47,7 +47,9 @@ impl Proto {
 /// The private, non-atomic counters of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
+    /// Client commands so far, executed here or forwarded.
     pub(crate) commands: u64,
+    /// The entries and bytes of all the shard's slots, and the set of slots that it leads.
     pub(crate) entry_and_byte_totals: ShardTotals,
     pub(crate) expired_keys: u64,
     pub(crate) evicted_keys: u64,
@@ -57,13 +59,18 @@ pub(crate) struct Counters {
     pub(crate) native_connections_accepted: u64,
     /// How many of the open connections use the native protocol.
     pub(crate) native_connections: u64,
+    /// Clients disconnected because they did not read their replies.
     pub(crate) slow_clients_closed: u64,
     pub(crate) forwarded_commands: u64,
+    /// Forwarded commands that came back because their slot's leader had changed.
     pub(crate) redirected_commands: u64,
+    /// Pub/Sub messages published so far, keyspace notifications included.
     pub(crate) published_messages: u64,
+    /// Links to other nodes that were closed because of a fault of the peer.
     /// Also counts undecodable changes and snapshot chunks, which close no link.
     pub(crate) links_closed_for_peer_fault: u64,
     pub(crate) slots_led: u64,
+    /// How many times a slot has lost acknowledged writes, or may have.
     pub(crate) slots_with_data_loss: u64,
     /// Completed slot migrations.
     pub(crate) migrations_completed: u64,
@@ -75,15 +82,16 @@ pub(crate) struct Counters {
     pub(crate) commands_timed_by_turn: u64,
     /// Key lookups by read-only commands.
     pub(crate) key_hits_and_misses: Lookups,
-    /// Bytes by [`Proto`].
+    /// Bytes received from the network, by [`Proto`].
     pub(crate) received_bytes: [u64; Proto::ALL.len()],
     pub(crate) sent_bytes: [u64; Proto::ALL.len()],
     /// Microseconds spent in turns.
     pub(crate) busy_micros: u64,
     /// Turns that reached the threshold of the slow log.
     pub(crate) slow_turns: u64,
+    /// Call counts by command and result.
     pub(crate) calls: CommandCallCounts,
-    /// By [`Path`].
+    /// A histogram of command latency for each [`Path`], that is, for where commands ran.
     pub(crate) command_latency_by_path: [Durations; Path::ALL.len()],
 }
 
@@ -181,7 +189,9 @@ pub struct SharedCounters {
     pub slow_turns: Gauge,
     /// Commands by name and result.
     pub calls: SharedCalls,
+    /// Values for INFO other than counters: client ids, ports, rates, errors and process usage.
     info: InfoGauges,
+    /// The entries and bytes of each database in this shard.
     pub(crate) databases: DatabaseSizes,
     /// Full rounds of the eviction clock hand over the shard's entries.
     pub(crate) eviction_clock_revolutions: Gauge,
@@ -189,15 +199,15 @@ pub struct SharedCounters {
     pub(crate) has_nothing_to_evict: Gauge,
     /// Blocked clients, subscribers and tracking clients.
     pub messaging: MessagingGauges,
-    /// Transactions across slots.
+    /// The counters of transactions across slots: outcomes, retries and lock waits.
     pub transactions: Arc<TransactionGauges>,
-    /// The shard's Lua VM.
+    /// The gauges of the shard's Lua VM.
     pub scripts: Arc<ScriptGauges>,
     /// The latest slow turns.
     pub slowlog: SharedSlowlog,
-    /// The node's WAL writer.
+    /// The metrics of the node's WAL writer. Only the first shard's are used.
     pub wal_writer: WalWriterGauges,
-    /// The shard's WAL buffer.
+    /// The metrics of the shard's WAL buffer: disk fault, backlog and backpressure.
     pub wal: WalBufferGauges,
     /// Slots of `slots_short` that are known to lack a complete replica.
     pub slots_under_replicated: Gauge,
@@ -205,6 +215,7 @@ pub struct SharedCounters {
     pub(crate) slots_leaderless: Gauge,
     /// Nodes whose replica of a slot led here is incomplete or out of reach.
     pub followers_behind: PeerList<NodeId>,
+    /// For each peer, whether this shard's link is down, and when route digests last arrived.
     pub(crate) peer_link_states: PeerList<LinkState>,
     /// When the shard last checked its links, in microseconds; it does so every 50 ms.
     pub(crate) links_checked_at_micros: Gauge,

@@ -11,6 +11,7 @@ pub struct WalWriterGauges {
     pub replay_total_bytes: Gauge,
     /// How much of the WAL has been read at startup.
     pub replayed_bytes: Gauge,
+    /// The free space on the file system that holds the WAL.
     pub free_bytes: Gauge,
     pub change_bytes_written: Gauge,
     pub checkpoint_bytes_written: Gauge,
@@ -52,6 +53,7 @@ pub struct WalBufferGauges {
 }
 
 impl WalBufferGauges {
+    /// Publishes the size of all the shard's replicas, and the number of inactive ones.
     #[inline]
     pub(crate) fn publish_replica_bytes(&self, bytes: usize, inactive_replicas: usize) {
         self.replica_bytes_plus_one.set(bytes as u64 + 1);

@@ -63,7 +63,9 @@ impl Durations {
 /// A latency histogram as published to other threads.
 #[derive(Debug, Default)]
 pub struct SharedDurations {
+    /// The number of durations in each bucket, not cumulative.
     counts: [Gauge; HISTOGRAM_BUCKET_COUNT],
+    /// The sum of all recorded durations.
     microseconds: Gauge,
 }
 

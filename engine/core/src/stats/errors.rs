@@ -5,10 +5,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::calls::CallResult;
 
-/// Scripts can make up codes. Beyond these limits a code counts as `ERR`.
+/// The most distinct error codes counted. Scripts can make up codes; further ones count as `ERR`.
 const CODES_MAX: usize = 128;
+/// The longest error code that is counted by its name. A longer one counts as `ERR`.
 const CODE_BYTES_MAX: usize = 32;
 
+/// The number of error replies for each error code, such as `WRONGTYPE`.
 /// One per shard. Only an error reply, INFO and CONFIG RESETSTAT take its lock.
 #[derive(Debug, Default)]
 pub(crate) struct ErrorCounts(Mutex<BTreeMap<String, u64>>);
@@ -23,6 +25,7 @@ impl ErrorCounts {
         CallResult::from_reply(reply)
     }
 
+    /// Adds one to the count of the error's code, which is its first word.
     #[cold]
     fn count(&self, error: &[u8]) {
         let word = error.split(u8::is_ascii_whitespace).next().unwrap_or_default();
@@ -38,6 +41,7 @@ impl ErrorCounts {
         }
     }
 
+    /// Locks and returns the map from error code to count.
     pub(crate) fn by_code(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

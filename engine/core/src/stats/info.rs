@@ -10,6 +10,7 @@ use piccolo_schema::time::Moment;
 use super::errors::ErrorCounts;
 use super::gauge::Gauge;
 
+/// Values that a shard publishes for INFO, apart from its counters.
 /// One per shard. Client ids and rejected connections are counted in the first shard's only.
 #[derive(Debug, Default)]
 pub(crate) struct InfoGauges {
@@ -22,6 +23,7 @@ pub(crate) struct InfoGauges {
     pub(crate) client_and_cluster_ports: [Gauge; 2],
     /// Clients whose commands wait for the end of CLIENT PAUSE.
     pub(crate) paused_clients: Gauge,
+    /// The shard's counts of error replies, by error code.
     pub(crate) errors: Arc<ErrorCounts>,
     /// The peak size of the whole node's entries, as seen by this shard.
     pub(crate) peak_entry_memory_bytes: Gauge,
@@ -41,7 +43,9 @@ impl InfoGauges {
 pub(crate) struct ProcessGauges {
     pub(crate) pid: Gauge,
     pub(crate) resident_bytes: Gauge,
+    /// The CPU time of the process in user mode.
     pub(crate) user_micros: Gauge,
+    /// The CPU time of the process in the kernel.
     pub(crate) system_micros: Gauge,
 }
 

@@ -19,6 +19,7 @@ pub struct LoadMeter {
     window_start: Moment,
     commands_at_window_start: u64,
     histogram_at_window_start: [u64; HISTOGRAM_BUCKET_COUNT],
+    /// The commands per second, latency and connections of the last complete window.
     load: Load,
 }
 
@@ -56,6 +57,7 @@ impl LoadMeter {
     }
 }
 
+/// The latency at a quantile of a histogram, interpolated within its bucket.
 /// Estimated as `histogram_quantile` of Prometheus does, so that both agree; 0 without commands.
 fn quantile_micros(counts: &[u64; HISTOGRAM_BUCKET_COUNT], quantile: f64) -> u32 {
     let mut rank = counts.iter().sum::<u64>() as f64 * quantile;

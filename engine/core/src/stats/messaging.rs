@@ -2,6 +2,7 @@
 
 use super::gauge::Gauge;
 
+/// The gauges of blocked clients, Pub/Sub and client tracking.
 /// One per shard. A name to which clients of several shards subscribe counts in each.
 #[derive(Debug, Default)]
 #[non_exhaustive]

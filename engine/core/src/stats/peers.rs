@@ -34,6 +34,7 @@ impl<T: Copy> PeerList<T> {
         true
     }
 
+    /// A copy of the items that were last published.
     pub fn items(&self) -> Vec<T> {
         self.0.lock().map(|list| list.clone()).unwrap_or_default()
     }

@@ -14,6 +14,7 @@ pub struct SlowEntry {
     pub(crate) id: u64,
     /// The wall-clock time of the turn.
     pub unix_millis: u64,
+    /// The duration of the whole turn of the event loop, not of one command.
     pub(crate) micros: u64,
     /// Name of the turn's last command.
     pub(crate) command: String,

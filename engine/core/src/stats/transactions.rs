@@ -2,15 +2,15 @@
 
 use super::gauge::Gauge;
 
-/// One per shard.
+/// One shard's counters of transactions across slots: outcomes, retries and locks.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct TransactionGauges {
     /// Transactions that this shard has coordinated, and that have committed.
     pub committed: Gauge,
-    /// Those that have changed nothing, because of a watched key, a limit or a refusal.
+    /// Transactions that have changed nothing, because of a watched key, a limit or a refusal.
     pub aborted: Gauge,
-    /// Those whose outcome this shard has not learned.
+    /// Transactions whose outcome this shard, their coordinator, has not learned.
     pub unknown: Gauge,
     /// Attempts that were repeated because another transaction had locked a key.
     pub conflict_retries: Gauge,

@@ -58,6 +58,7 @@ pub(crate) struct FastPathCommand<'a> {
     pub(crate) args: Args<'a>,
     pub(crate) slot: Slot,
     pub(crate) database: Database,
+    /// Lends the client's input buffer, so that a long value is stored without a copy.
     pub(crate) shared_command_buffers: &'a Lender,
 }
 

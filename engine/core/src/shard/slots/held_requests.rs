@@ -24,6 +24,7 @@ const BYTES_PER_SCRIPT_MICROSECOND: usize = 1 << 10;
 pub(super) struct HeldRequests {
     /// Slots that may have held requests to resume.
     slots_to_resume: SlotSet,
+    /// The reply bytes and script time spent so far; past the limit, requests are held.
     pub(super) budget: TurnBudget,
     /// The slot at which the budget last ran out. The slots after it go first next time.
     budget_exhausted_at_slot: Option<Slot>,
@@ -49,10 +50,12 @@ impl HeldRequests {
 /// The budget spent since held requests were last resumed.
 #[derive(Debug, Default)]
 pub(super) struct TurnBudget {
+    /// Bytes of replies and other output, plus script time converted to bytes.
     spent_bytes: usize,
 }
 
 impl TurnBudget {
+    /// Charges the time that a script ran, converted to bytes.
     #[inline]
     pub(super) fn spend_time(&mut self, time: Duration) {
         self.spend(time.as_micros() as usize * BYTES_PER_SCRIPT_MICROSECOND);

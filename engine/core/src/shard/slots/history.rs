@@ -37,7 +37,9 @@ pub(crate) struct WatcherHistory {
     hasher: KeyHasher,
     /// By slot index; `None` for a slot that holds nothing.
     change_chain_by_slot_index: Vec<Option<ReplicaChangeChain>>,
+    /// The size of the uncommitted steps of all slots together.
     uncommitted_bytes: usize,
+    /// The limit on this shard's committed steps, and separately on its uncommitted ones.
     bytes_max: usize,
     recent_committed_changes: RecentCommittedChanges,
     pub(super) last_polled_at: Moment,
@@ -141,6 +143,7 @@ impl WatcherHistory {
         }
     }
 
+    /// The most bytes of edits in one step. A larger step names only its databases.
     fn step_bytes_max(&self) -> usize {
         self.bytes_max / 4
     }

@@ -9,6 +9,7 @@ const TURN_ENTRIES_MAX: usize = 2048;
 /// The dropped tables of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct LazyFree {
+    /// The dropped tables whose entries are not all freed yet.
     pub(super) tables: Vec<Tables>,
 }
 

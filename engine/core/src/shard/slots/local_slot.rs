@@ -24,7 +24,9 @@ use request_queue::{HeldRequest, RequestQueue};
 #[derive(Debug, Default)]
 #[repr(C)]
 pub(crate) struct LocalSlot {
+    /// The slot's entries, in one table for each database.
     pub(crate) table: CountedTable,
+    /// This node's replica in the slot's consensus group; `None` if it has none.
     pub(crate) group: Option<Box<Group>>,
     /// Replies that wait for a commit.
     pub(crate) pending_replies: SlotPendingReplyList,

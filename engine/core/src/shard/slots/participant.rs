@@ -53,6 +53,7 @@ pub(super) struct Participants {
     pub(super) has_unlocked: bool,
     /// The bytes of all attempts' records at the last tick, and of those added since.
     record_bytes: usize,
+    /// Finds the key that causes most lock conflicts, and logs a warning about it.
     hot_key_warning: HotKeyWarning,
     /// Kept between steps, to avoid allocations.
     spare_undo_log: Option<Box<UndoLog>>,
@@ -257,6 +258,7 @@ impl Slots {
             .all(|(_, record)| matches!(record, Record::Delete(_) | Record::Clear))
     }
 
+    /// The slot's locks, allocated if it has none. Also lists the slot for the periodic tick.
     fn locks_mut(&mut self, slot_index: usize) -> &mut Locks {
         self.participants.slots.insert(self.slot_at(slot_index));
         &mut self.local_slots[slot_index].transition_state().locks

@@ -65,7 +65,9 @@ impl Leadership {
 pub(crate) struct Publication {
     pub(crate) leadership: Leadership,
     pub(crate) messages: Vec<Message>,
+    /// Who gets `reply` once the messages are delivered.
     pub(crate) target: ReplyTarget,
+    /// The encoded reply to the command, held back until its messages are delivered.
     pub(crate) reply: Vec<u8>,
 }
 
@@ -156,6 +158,7 @@ impl Slots {
         );
     }
 
+    /// Queues Pub/Sub messages and their reply until the slot has committed version `awaited`.
     fn publish_when_committed(
         &mut self,
         env: &mut ShardEnv,
@@ -197,7 +200,7 @@ impl Slots {
         self.on_publication_finished(env, publication.leadership.slot);
     }
 
-    /// One of the slot's publications is delivered, or dropped.
+    /// Counts a publication as delivered or dropped. The slot's last one resumes a leader transfer.
     pub(crate) fn on_publication_finished(&mut self, env: &mut ShardEnv, slot: Slot) {
         let Some(count) = self.publications.unfinished.get_mut(&slot) else { return };
         *count -= 1;

@@ -19,7 +19,9 @@ const SLOTS_PER_DIGEST_RANGE: usize = Slot::COUNT as usize / ROUTE_RANGES;
 /// A route for every slot. The greater (era, term) wins, so the order of updates does not matter.
 #[derive(Debug)]
 pub(crate) struct Routes {
+    /// The last known leader of every slot in the cluster, by slot number.
     table: Vec<Route>,
+    /// For each range of slots, the XOR of the hashes of its routes. Nodes compare them.
     digests: [u64; ROUTE_RANGES],
     change_count: u64,
     /// Slots whose requests this shard executes or holds, regardless of their routes.
@@ -83,6 +85,7 @@ impl Routes {
         }
     }
 
+    /// The number of changes so far to the routes and to the set of slots handled here.
     /// Equal counts mean equal destinations. An election changes a destination before it changes a
     /// route, because a candidate holds requests itself.
     #[inline]
@@ -90,6 +93,7 @@ impl Routes {
         self.change_count + self.handled_here_change_count
     }
 
+    /// One hash of the routes for each range of slots, by which nodes find differences.
     pub(crate) fn digests(&self) -> &[u64; ROUTE_RANGES] {
         &self.digests
     }
@@ -162,6 +166,7 @@ impl Slots {
         }
     }
 
+    /// The destination on `node`: over the bulk lane if the request is long, else the ordinary one.
     fn peer_destination(node: NodeId, bytes: usize) -> Destination {
         let lane = if bytes > ORDINARY_BYTES_MAX { Lane::Bulk } else { Lane::Ordinary };
         Destination::Peer(node, lane)

@@ -39,10 +39,12 @@ pub(super) type RequestKey = (NodeId, u16, u64);
 /// A key by its slot, database and hash. Keys with the same hash cause a needless answer at most.
 pub(super) type KeyId = (Slot, Database, u64);
 
+/// The range of all possible key ids in one database of a slot.
 fn keys_of_database(slot: Slot, database: Database) -> RangeInclusive<KeyId> {
     (slot, database, 0)..=(slot, database, u64::MAX)
 }
 
+/// The range of all possible key ids in a slot, across its databases.
 fn keys_of_slot(slot: Slot) -> RangeInclusive<KeyId> {
     (slot, Database::FIRST, 0)..=(slot, Database::SYSTEM, u64::MAX)
 }
@@ -63,6 +65,7 @@ pub(crate) struct ClientsRequest {
 #[derive(Debug)]
 struct StandingRequest {
     requester: Requester,
+    /// What the request waits for: elements, a change of one key, or a change under a prefix.
     subject: Subject,
 }
 
@@ -156,6 +159,7 @@ impl StandingRequests {
         }
     }
 
+    /// Queues an invalidation for each request that tracks the key, and marks its waiters.
     fn on_key_change(&mut self, slot: Slot, database: Database, key: &[u8]) {
         let (id, writer) = ((slot, database, self.hasher.hash(key)), self.writer);
         self.waiters.mark_changed(id..=id);
@@ -181,6 +185,7 @@ impl StandingRequests {
         }
     }
 
+    /// Queues a flush notice for the requests that track these keys, and marks their waiters.
     fn on_flush(&mut self, keys: RangeInclusive<KeyId>) {
         self.waiters.mark_changed(keys.clone());
         for tracker in self.trackers_in(keys).collect::<Vec<_>>() {

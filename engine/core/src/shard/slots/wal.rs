@@ -35,9 +35,11 @@ const PEAK_BACKLOG_DECAY_DIVISOR: u64 = 128;
 /// A shard's WAL state.
 #[derive(Debug)]
 pub(crate) struct WalState {
+    /// The shard's buffer of changes on their way to the WAL writer.
     pub(crate) wal: WalBuffer,
     /// The state replayed from the WAL, until the node enters its cluster.
     pub(crate) replay: Option<Replay>,
+    /// The entries of slots that this node keeps on disk without being an active replica.
     pub(crate) inactive_replicas: InactiveReplicas,
     /// Whether commands must check the disk's state, rather than only append their changes.
     commands_must_check_disk: bool,
@@ -123,6 +125,7 @@ impl WalState {
         }
     }
 
+    /// Sends the held messages to other nodes whose WAL block has now been synced.
     pub(super) fn send_durable_messages(&mut self, peers: &mut Peers) {
         while let Some((_, to, message)) = self
             .messages_awaiting_fsync

@@ -8,6 +8,7 @@ pub(crate) struct Broadcast {
     outstanding_answer_count: usize,
     /// How the answers are merged.
     pub(crate) format: AnswerMergeFormat,
+    /// The sum of the shards' integer answers so far.
     answer_sum: i64,
     concatenated_text: Vec<u8>,
     /// Slow log entries as (time, id, encoded entry).
@@ -25,6 +26,7 @@ pub(crate) enum AnswerMergeFormat {
     Count,
     /// At most this many of the latest entries of all slow logs.
     LatestSlowlogEntries(usize),
+    /// OK once all shards have answered, whatever their answers are.
     Ok,
     /// OK if the sum is at least one, else the error "No such client".
     OkIfAnyClient,
@@ -63,6 +65,7 @@ impl Broadcast {
         self.outstanding_answer_count == 0
     }
 
+    /// Writes the client's reply, merged from the shards' answers as `format` says.
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
         match self.format {
             AnswerMergeFormat::Text => match std::str::from_utf8(&self.concatenated_text) {

@@ -55,6 +55,7 @@ const NOT_LOCKED_ERROR: &str = "CLUSTERDOWN the transaction could not lock its k
 pub(crate) struct AttemptIds {
     node: NodeId,
     shard: u16,
+    /// The number that the next attempt gets. All clones share it.
     last_number: Arc<AtomicU64>,
 }
 
@@ -68,11 +69,12 @@ impl AttemptIds {
     }
 }
 
-/// What one transaction needs of its shard.
+/// Runs one transaction across slots, with locks, two-phase commit and retries.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     pub(crate) ids: AttemptIds,
     pub(crate) gauges: Arc<TransactionGauges>,
+    /// The shard's handle for running Lua scripts whose keys are in several slots.
     pub(crate) scripts: CrossSlotScripts,
     /// The settings for commands on all slots, such as KEYS and FLUSHDB.
     pub(crate) sweeps: SweepSettings,
@@ -296,6 +298,7 @@ async fn run_task(
     Ok(task.take_reply(resp3))
 }
 
+/// Whether a queued command has the Pub/Sub flag, as PUBLISH and SPUBLISH do.
 fn is_publish(queued: &QueuedCommand) -> bool {
     queued.command.flags.contains(Flags::PUBSUB)
 }
@@ -323,16 +326,19 @@ pub(crate) fn is_single_slot_command(queued: &QueuedCommand) -> bool {
     only_slot(queued).is_some() && !matches!(queued.command.place, Place::Script(_))
 }
 
+/// The request that runs one queued command in `slot`.
 fn command_request(queued: &QueuedCommand, slot: Slot) -> SlotRequest<'_> {
     let (kind, is_write) = (RequestKind::Command, queued.command.is_write());
     let (database, body) = (queued.database, queued.encoded_resp[..].into());
     SlotRequest { task_part_id: 0, slot, database, kind, is_write, body }
 }
 
+/// The encoded items of a RESP array; `None` for any other reply.
 fn split_array(array: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(value::array_items(array)?.map(<[u8]>::to_vec).collect())
 }
 
+/// Returns the bytes that `write` encodes as a reply.
 fn write_reply(resp3: bool, write: impl FnOnce(&mut Reply<'_>)) -> Vec<u8> {
     let mut bytes = Vec::new();
     write(&mut Reply::new(&mut bytes, resp3));

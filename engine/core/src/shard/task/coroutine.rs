@@ -26,8 +26,10 @@ pub(crate) type ReadKeys = BTreeSet<(Database, Vec<u8>)>;
 struct Mailbox {
     now: Now,
     unsent_requests: Vec<SlotRequest<'static>>,
+    /// The answers to the current batch of requests, in their order; empty until they arrive.
     answers: Vec<Vec<u8>>,
     unanswered_count: usize,
+    /// The coroutine has yielded, and must be polled in the next turn without any answer.
     awaits_next_turn: bool,
     /// Answers do not count as the client's memory.
     drops_answers: bool,
@@ -135,6 +137,7 @@ async fn suspend() {
 pub(crate) struct Coroutine {
     future: Pin<Box<dyn Future<Output = Vec<u8>> + Send>>,
     io: Io,
+    /// The encoded reply that the function has returned; `None` while it runs.
     reply: Option<Vec<u8>>,
     /// The database that a queued SELECT switches to if the transaction executes.
     pub(crate) database_to_select: Option<Database>,
@@ -155,11 +158,12 @@ impl Coroutine {
         Self { future: Box::pin(start(io.clone())), io, reply: None, database_to_select: None }
     }
 
-    /// Call before each poll.
+    /// Sets the time that the coroutine sees. Call before each poll.
     pub(crate) fn set_now(&mut self, now: Now) {
         self.io.mailbox().now = now;
     }
 
+    /// Resumes the function if all its requests are answered, and returns its new requests.
     pub(super) fn poll(&mut self) -> Vec<SlotRequest<'static>> {
         if self.reply.is_some() || self.io.mailbox().unanswered_count > 0 {
             return Vec::new();
@@ -178,10 +182,12 @@ impl Coroutine {
         mailbox.unanswered_count -= 1;
     }
 
+    /// Whether it has yielded until the next turn. Clears that flag.
     pub(super) fn needs_next_turn(&mut self) -> bool {
         std::mem::take(&mut self.io.mailbox().awaits_next_turn)
     }
 
+    /// Whether its answers count as the client's memory: false once a script consumes them.
     pub(super) fn keeps_answers(&self) -> bool {
         !self.io.mailbox().drops_answers
     }

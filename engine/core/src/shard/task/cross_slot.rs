@@ -14,8 +14,11 @@ use super::slot_request::SlotRequest;
 /// The state of a cross-slot collection command.
 #[derive(Debug)]
 pub(crate) enum CrossSlot {
+    /// Fetches the source collections into one slot and runs the command there, as for SUNIONSTORE.
     Gather(Box<CrossSlotSourceGather>),
+    /// Tries to pop from one key after another, as for LMPOP.
     MultiPop(MultiPop),
+    /// Finished, with this encoded reply, which is yet to be taken.
     Replied(Vec<u8>),
 }
 

@@ -49,9 +49,11 @@ pub(crate) struct Exec {
     /// The slot of all commands and watched keys, if they share one. The watched keys are then
     /// checked there, atomically with the commands.
     only_slot: Option<Slot>,
+    /// The steps that have not started yet.
     steps: VecDeque<TransactionStep>,
     running_step: Option<TransactionStep>,
     outstanding_answer_count: usize,
+    /// The encoded reply of each command, by queue position; empty until it is known.
     replies: Vec<Vec<u8>>,
     /// Number of per-slot transactions and multi-slot commands. Each succeeds or fails separately.
     part_count: usize,
@@ -147,6 +149,7 @@ impl Exec {
         self.database_to_select.filter(|_| !self.aborted && self.error.is_none())
     }
 
+    /// Whether any queued command is a write.
     pub(super) fn writes(&self) -> bool {
         self.queue.iter().any(|queued| queued.command.is_write())
     }
@@ -218,6 +221,7 @@ impl Exec {
         }
     }
 
+    /// One atomic request for each slot, with that slot's queued commands.
     fn transaction_requests(
         &self,
         per_slot: &BTreeMap<Slot, Vec<usize>>,

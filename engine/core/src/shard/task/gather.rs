@@ -54,11 +54,13 @@ pub(crate) struct CrossSlotSourceGather {
 enum Stage {
     /// Small sources are fetched; other slots return only the size of theirs.
     Sizing,
+    /// The remaining sources are fetched from the slots other than the executing one.
     Fetching,
     /// The home executes the command.
     Executing,
     /// The result is stored at the destination. Holds that request until it is sent.
     Storing(Option<SlotRequest<'static>>),
+    /// Finished, with this encoded reply or error, which is yet to be taken.
     Replied(Vec<u8>),
 }
 
@@ -97,6 +99,7 @@ impl CrossSlotSourceGather {
         }
     }
 
+    /// Whether the command stores its result in a destination key.
     pub(super) fn writes(&self) -> bool {
         self.destination.is_some()
     }
@@ -238,6 +241,7 @@ impl CrossSlotSourceGather {
         SlotRequest { is_write, ..self.request(home, body) }
     }
 
+    /// A read-only request to `slot` with the internal command `body`.
     fn request(&self, slot: Slot, body: Vec<u8>) -> SlotRequest<'static> {
         let (database, kind) = (self.database, RequestKind::Sweep);
         SlotRequest { task_part_id: 0, slot, database, kind, is_write: false, body: body.into() }

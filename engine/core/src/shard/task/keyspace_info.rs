@@ -31,7 +31,9 @@ pub(crate) struct KeyspaceInfo {
     uncounted_slot_sets: Vec<SlotSet>,
     /// Indices of the groups whose next request is due.
     slot_set_indices_to_request: Vec<usize>,
+    /// The key counts of each database, summed over the answers so far.
     counts: KeyCounts,
+    /// The number of slots that were given up on, because no leader answered for them.
     uncounted_slot_count: usize,
 }
 
@@ -87,6 +89,7 @@ impl KeyspaceInfo {
         self.uncounted_slot_sets.iter().all(SlotSet::is_empty)
     }
 
+    /// Writes the whole reply to INFO, ending with the key counts and any uncounted slots.
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
         let Self { preceding_text, counts, .. } = self;
         let text = match self.uncounted_slot_count {

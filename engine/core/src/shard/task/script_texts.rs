@@ -14,7 +14,7 @@ use super::slot_request::{SlotRequest, encode_command};
 /// An operation on script texts.
 #[derive(Debug)]
 pub(crate) enum ScriptSourceOperation {
-    /// SCRIPT LOAD
+    /// SCRIPT LOAD: stores this text in the cluster under its SHA-1.
     Load(ScriptSha, Arc<[u8]>),
     /// SCRIPT EXISTS: whether each script is known, and the name to look up if that is undecided.
     Exists(Vec<(bool, Option<ScriptSha>)>),
@@ -23,7 +23,7 @@ pub(crate) enum ScriptSourceOperation {
 }
 
 impl ScriptSourceOperation {
-    /// Writes the reply from the results so far.
+    /// Writes the client's reply: the SHA-1 for `Load`, 1 or 0 per script for `Exists`, else none.
     pub(crate) fn write(&self, reply: &mut Reply<'_>) {
         match self {
             Self::Load(name, _) => reply.bulk(&name.0),
@@ -37,6 +37,7 @@ impl ScriptSourceOperation {
         }
     }
 
+    /// The SETNX, GET or EXISTS requests to the slots that store the script texts.
     fn requests(&self) -> Vec<SlotRequest<'static>> {
         let request = |task_part_id, words: &[&[u8]]| {
             let (database, is_write) = (Database::SCRIPTS, matches!(self, Self::Load(..)));
@@ -62,6 +63,7 @@ pub(crate) struct ScriptSourceTask {
     outstanding_answer_count: Option<usize>,
     /// The requests were already repeated once after an unknown outcome.
     is_retried: bool,
+    /// The error reply with which a slot has failed a SCRIPT LOAD.
     error: Option<Vec<u8>>,
 }
 
@@ -105,6 +107,7 @@ impl ScriptSourceTask {
         self.outstanding_answer_count == Some(0)
     }
 
+    /// Writes the client's reply: the error if there was one, else the operation's result.
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
         match &self.error {
             Some(error) => reply.raw(error),

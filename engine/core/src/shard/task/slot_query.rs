@@ -29,7 +29,9 @@ pub(crate) struct SlotQuery {
     is_done: bool,
     /// The answer if it is a count or an error.
     count_or_error_reply: Vec<u8>,
+    /// The key names collected so far, as concatenated RESP bulk strings.
     encoded_keys: Vec<u8>,
+    /// The number of names in `encoded_keys`.
     keys_count: usize,
 }
 
@@ -123,6 +125,7 @@ impl SlotQuery {
         self.is_done
     }
 
+    /// Writes the client's reply: the error, the number of keys, or their names.
     pub(super) fn write(&self, reply: &mut Reply<'_>) {
         if is_error(&self.count_or_error_reply) {
             return reply.raw(&self.count_or_error_reply);

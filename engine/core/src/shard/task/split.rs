@@ -25,6 +25,7 @@ const ARRAY_HEADER_BYTES_MAX: usize = 24;
 #[derive(Debug)]
 pub(crate) struct Split {
     command: &'static Command,
+    /// How the slots' answers become one reply: OK, their sum, or their values in key order.
     merge: Merge,
     database: Database,
     /// Kept until every key is assigned to a part.
@@ -53,6 +54,7 @@ pub(crate) struct Split {
 #[derive(Debug)]
 struct SlotPart {
     slot: Slot,
+    /// The number of the command's keys that are in this slot.
     key_count: usize,
     /// The arguments in RESP; after the answer, their values.
     args_or_values_resp: Vec<u8>,
@@ -67,7 +69,9 @@ struct MergedValues {
     total_answer_bytes: usize,
     /// The limit for `total_answer_bytes`.
     answer_bytes_max: usize,
+    /// The RESP array for the client, as far as it is assembled.
     reply: Vec<u8>,
+    /// The number of keys whose values are in `reply` already.
     merged_count: usize,
 }
 

@@ -35,15 +35,18 @@ impl AttemptId {
 /// Commands for one slot, and the form of their reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Commands<'a> {
+    /// Whether `body` is one client command, an atomic group of them, or an internal command.
     pub(crate) kind: RequestKind,
     pub(crate) format: ReplyFormat,
+    /// The commands, encoded in RESP.
     pub(crate) body: &'a [u8],
 }
 
-/// For whom a reply is written.
+/// How a reply is encoded: in which RESP version, and whether for a script or a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct ReplyFormat {
     pub(crate) resp3: bool,
+    /// The reply goes to a Lua script that called the command, not to a client.
     pub(crate) is_for_script: bool,
 }
 
@@ -70,6 +73,7 @@ pub(crate) enum RunMode {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Run<'a> {
     pub(crate) id: AttemptId,
+    /// The position of this step among the attempt's steps in the slot, from 0.
     pub(crate) number: u32,
     pub(crate) mode: RunMode,
     /// They run even if memory is full, as those of a script do once it has written.
@@ -123,7 +127,9 @@ pub(crate) const WROTE_PREFIX: &[u8] = b"+WROTE\r\n";
 /// type.
 pub(crate) const NEEDS_OTHER_SLOTS: &[u8] = b"!5\r\nSLOTS\r\n";
 
+/// The encoded starts of `TXN.STEP` and of `TXN.WRITE`, which marks a step that may add data.
 const REQUEST_PREFIXES: [&[u8]; 2] = [b"*4\r\n$8\r\nTXN.STEP\r\n", b"*4\r\n$9\r\nTXN.WRITE\r\n"];
+/// Extra capacity for an encoded step, so that writing its last word does not reallocate.
 /// [`Reply::bulk`] reserves more than it writes.
 const SPARE_BYTES: usize = 32;
 const KINDS_BY_WIRE_INDEX: [RequestKind; 3] =

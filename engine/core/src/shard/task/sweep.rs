@@ -19,8 +19,9 @@ use piccolo_store::slot_set::SlotSet;
 use super::cursor::Cursor;
 use super::slot_request::{SlotRequest, encode_command, is_error, to_partial_write_error};
 
-/// What FLUSHDB and FLUSHALL send to each slot.
+/// What FLUSHDB sends to each slot: the internal command that clears one database.
 pub(crate) const FLUSH_DATABASE_REQUEST: &[u8] = b"*1\r\n$10\r\nSLOT.CLEAR\r\n";
+/// What FLUSHALL sends to each slot: the internal command that clears its databases.
 pub(crate) const FLUSH_ALL_REQUEST: &[u8] = b"*1\r\n$13\r\nSLOT.CLEARALL\r\n";
 
 /// Maximum slots queried at once.
@@ -125,11 +126,15 @@ pub(crate) struct Sweep {
     unanswered_slot_count: usize,
     /// The current window's answers by slot, for SCAN, where their order matters.
     scan_answers_by_slot: BTreeMap<u16, Vec<u8>>,
+    /// For DBSIZE: the sum of the slots' key counts so far.
     db_size: i64,
+    /// The key names collected for KEYS, SCAN or RANDOMKEY, as concatenated RESP bulk strings.
     keys_resp: Vec<u8>,
+    /// The number of names that KEYS or SCAN has collected in `keys_resp`.
     keys_count: usize,
     /// Where the next SCAN call resumes; `None` if the scan is complete.
     next_cursor: Option<Cursor>,
+    /// No further slot needs a request. Answers may still be outstanding.
     finished: bool,
     error_reply: Option<Vec<u8>>,
 }
@@ -158,6 +163,7 @@ impl Sweep {
         }
     }
 
+    /// Whether the sweep changes entries, as only a flush does.
     pub(super) fn writes(&self) -> bool {
         matches!(self.kind, SweepKind::FlushAll | SweepKind::FlushDb)
     }

@@ -37,6 +37,7 @@ pub(crate) struct QueuedCommand {
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
     pub(crate) commands: Vec<QueuedCommand>,
+    /// The total length of the queued commands and of their precomputed replies.
     pub(crate) queued_bytes: usize,
     /// A command could not be queued, so EXEC will fail.
     pub(crate) has_queueing_error: bool,
@@ -61,6 +62,7 @@ impl Transaction {
 pub(crate) struct WatchedKey {
     pub(crate) key: Vec<u8>,
     pub(crate) database: Database,
+    /// The token for the key's state at the time of WATCH. EXEC aborts if it has changed.
     pub(crate) version: Version,
 }
 
@@ -74,6 +76,7 @@ impl WatchedKey {
 #[derive(Debug, Default)]
 pub(crate) struct WatchList {
     keys: BTreeMap<(Database, Vec<u8>), Version>,
+    /// The total length of the names of all watched keys.
     key_bytes: usize,
 }
 

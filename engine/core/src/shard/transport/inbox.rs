@@ -14,11 +14,13 @@ const TRAILING_OPTIONS_RESERVE_BYTES: usize = 256;
 /// the buffer grows to [`GROWTH_FACTOR`] times the bytes received: a client can announce any length
 /// without sending it.
 const UPFRONT_RESERVE_BYTES_MAX: usize = 1 << 20;
+/// The capacity reserved for a long command is at most this multiple of the bytes received.
 const GROWTH_FACTOR: usize = 8;
 
 /// Bytes that were received and are not consumed yet.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
+    /// The received bytes. Those before `unread_offset` are consumed already.
     bytes: Vec<u8>,
     /// Replaces `bytes` while the buffer is lent, so that others can keep references into it.
     shared_buffer: Bytes,
@@ -168,6 +170,7 @@ impl Inbox {
         self.bytes.splice(self.unread_offset..self.unread_offset + bytes, with.iter().copied());
     }
 
+    /// All buffered bytes, consumed ones included, whether the buffer is lent or not.
     #[inline]
     fn buffer(&self) -> &[u8] {
         if self.shared_buffer.is_empty() { &self.bytes } else { &self.shared_buffer }

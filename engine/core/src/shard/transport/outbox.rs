@@ -11,6 +11,7 @@ pub(crate) const OUTPUT_BYTES_MAX: usize = 64 << 20;
 /// Bytes to send: an owned buffer, interleaved with long values that are shared with the store.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
+    /// The output without its shared values. Bytes before `unsent_offset` are sent already.
     pub(crate) bytes: Vec<u8>,
     unsent_offset: usize,
     /// Shared values to send between the owned bytes, in order.

@@ -17,6 +17,7 @@ const ROUNDS_WITHOUT_VICTIM_MAX: usize = 4;
 /// The position of a shard's clock hand, and what the hand has passed since its last victim.
 #[derive(Debug, Default)]
 pub(super) struct ClockScan {
+    /// The position within the table that is being scanned, and its current sample.
     hand: ClockHand,
     /// The index of the slot that the hand is at.
     slot_index: usize,

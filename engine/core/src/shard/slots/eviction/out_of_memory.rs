@@ -35,6 +35,7 @@ const OOM_NO_KEY_WITH_TTL: &str = "OOM command not allowed when used memory > 'm
      maxmemory-policy evicts only keys with a time to live, and none is left: raise 'maxmemory', \
      or CONFIG SET maxmemory-policy allkeys-lru, on every node";
 
+/// The OOM error when this node has nothing to evict: other nodes lead the keys that it holds.
 const OOM_KEYS_LED_ELSEWHERE: &str = "OOM command not allowed when used memory > 'maxmemory'. This \
      node has nothing left to evict, and other nodes lead the keys that fill the memory: raise \
      'maxmemory', or check that every node has this maxmemory-policy";
@@ -198,6 +199,7 @@ impl Slots {
         )
     }
 
+    /// Whether any queued command of a transaction would be refused for lack of memory.
     fn lacks_memory_for_any(&self, context: &Context, queue: &[QueuedCommand]) -> bool {
         !self.can_free_memory(context)
             && is_any_node_full(context)
@@ -218,6 +220,7 @@ impl Slots {
                 || will_leaders_evict(context))
     }
 
+    /// Whether the node that leads `slot` is known to be full; for a slot led here, any voter.
     fn lacks_memory_at_leader(&self, context: &Context, slot: Slot) -> bool {
         match self.destination(context, slot, 0) {
             Destination::Here => self.lacks_memory(context, self.slot_index(slot)),

@@ -17,6 +17,7 @@ pub(super) struct RecentCommittedChanges {
     steps: VecDeque<Step>,
     /// The sequence number of the oldest step.
     oldest_seq: u64,
+    /// The total size of the queued steps.
     bytes: usize,
     bytes_max: usize,
 }

@@ -10,10 +10,12 @@ use crate::shard::mesh::work::{DEADLINE, RequestingShard, SlotWorkRequest};
 #[derive(Debug, Default)]
 pub(super) struct Fences(Vec<Fence>);
 
-/// Requests from `source` with a round below `accepted_redirect_round_min` are redirected.
+/// Keeps one shard's requests in order after a redirect: those sent behind it are redirected too.
 #[derive(Debug)]
 struct Fence {
+    /// The node and shard whose requests are redirected.
     source: RequestingShard,
+    /// The lowest redirect round that passes the fence. Requests of lower rounds are redirected.
     accepted_redirect_round_min: u32,
     raised_at: Moment,
     /// Indexed by [`link_index_of`]: whether the link may still deliver requests that were sent

@@ -14,6 +14,7 @@ use crate::shard::task::step::AttemptId;
 /// The attempts that are unfinished in a slot.
 #[derive(Debug, Default)]
 pub(crate) struct Locks {
+    /// The transaction attempts that hold locks here, each with its uncommitted writes.
     pub(crate) holders: Vec<LockHolder>,
     /// The decisions that the slot stores. They lock nothing.
     pub(crate) decisions: Vec<Decision>,
@@ -23,6 +24,7 @@ pub(crate) struct Locks {
 #[derive(Debug)]
 pub(crate) struct LockHolder {
     pub(crate) id: AttemptId,
+    /// The keys that the attempt has locked, in any database.
     keys: BTreeSet<Vec<u8>>,
     locks_whole_slot: bool,
     /// The numbers of the steps that it has executed.
@@ -49,11 +51,13 @@ pub(crate) struct Decision {
 }
 
 impl Locks {
+    /// Whether the slot has neither lock holders nor stored decisions.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.holders.is_empty() && self.decisions.is_empty()
     }
 
+    /// The locks and writes of the attempt `id`, if it holds locks in this slot.
     pub(crate) fn holder(&mut self, id: AttemptId) -> Option<&mut LockHolder> {
         self.holders.iter_mut().find(|holder| holder.id == id)
     }

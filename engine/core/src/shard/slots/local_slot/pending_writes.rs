@@ -67,6 +67,7 @@ impl PendingWrites {
             .then_some(self.reapplied_bytes)
     }
 
+    /// Whether `copies` has the current value of every one of these keys.
     pub(crate) fn has_copies_of(&self, database: Database, keys: &[&[u8]]) -> bool {
         keys.iter().all(|key| self.copied_keys.get(*key) == Some(&database))
     }

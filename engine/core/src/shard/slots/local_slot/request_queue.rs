@@ -33,6 +33,7 @@ impl HeldRequest {
 #[derive(Debug, Default)]
 pub(super) struct RequestQueue {
     requests: VecDeque<HeldRequest>,
+    /// The total length of the bodies of the queued requests.
     bytes: usize,
 }
 

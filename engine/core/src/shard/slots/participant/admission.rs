@@ -31,12 +31,14 @@ pub(crate) enum Admission {
 }
 
 impl LocalSlot {
+    /// Whether the slot's locks let a request run in order, ahead of the queue, or not yet.
     #[inline]
     pub(crate) fn admission(&self, work: &SlotWorkRequest<'_>) -> Admission {
         self.locks().map_or(Admission::InOrder, |locks| admission(locks, work))
     }
 }
 
+/// Whether these locks let a request run in order, ahead of the queue, or not yet.
 #[inline(never)]
 fn admission(locks: &Locks, work: &SlotWorkRequest<'_>) -> Admission {
     let unless_locked = |footprint, own| {

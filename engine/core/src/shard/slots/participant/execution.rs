@@ -51,6 +51,7 @@ const LOGGED_KEY_BYTES_MAX: usize = 128;
 /// Finds a key over which many attempts conflict, by the majority vote of Boyer and Moore.
 #[derive(Debug, Default)]
 pub(super) struct HotKeyWarning {
+    /// The start of the current candidate for the key with the most conflicts.
     key: Vec<u8>,
     /// The lead of `key` over all other keys in the majority vote.
     count: usize,
@@ -59,6 +60,7 @@ pub(super) struct HotKeyWarning {
 }
 
 impl HotKeyWarning {
+    /// Counts a lock conflict over `key`, and logs a warning if that key has become hot.
     fn count_conflict(&mut self, context: &mut Context, key: &[u8]) {
         let (now, key) = (context.now.moment, &key[..key.len().min(LOGGED_KEY_BYTES_MAX)]);
         if self.count == 0 || now.since(self.counted_since) > Duration::from_secs(1) {
@@ -304,6 +306,7 @@ struct KeyspaceSettings<'a> {
 }
 
 impl KeyspaceSettings<'_> {
+    /// A keyspace on `tables` with these settings, with the step's database selected.
     fn open<'k>(
         &self,
         tables: &'k mut Tables,

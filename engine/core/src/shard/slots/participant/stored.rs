@@ -31,6 +31,7 @@ const DECISION_PREFIX: &[u8] = b"decision:";
 /// Small in unit tests, so that all their intents have several chunks.
 const INTENT_CHUNK_BYTES_MAX: usize = if cfg!(test) { 16 } else { VALUE_BYTES_MAX };
 
+/// The stored form of prepared writes: the slot that decides the commit, then the records.
 pub(super) fn encode_intent(decision_slot: Slot, records: &[u8]) -> Vec<u8> {
     [&decision_slot.number().to_le_bytes(), records].concat()
 }
@@ -52,6 +53,7 @@ pub(super) fn remove_intent(keyspace: &mut Keyspace<'_>, id: AttemptId) {
     });
 }
 
+/// Stores that an attempt has committed, with the slots that still hold its intents.
 pub(super) fn put_decision(keyspace: &mut Keyspace<'_>, id: AttemptId, prepared: &[Slot]) {
     let value: Vec<u8> = prepared.iter().flat_map(|slot| slot.number().to_le_bytes()).collect();
     let key = key_of(DECISION_PREFIX, id, 0);
@@ -63,6 +65,7 @@ pub(super) fn remove_decision(keyspace: &mut Keyspace<'_>, id: AttemptId) {
     in_system_database(keyspace, |keyspace| _ = keyspace.remove(keyspace.key(&key)));
 }
 
+/// The system database's key for an attempt's decision, or for one chunk of its intent.
 fn key_of(prefix: &[u8], id: AttemptId, chunk_number: u32) -> SmallVec<[u8; 64]> {
     let mut key = SmallVec::from_slice(prefix);
     key.extend_from_slice(&id.0);
@@ -72,6 +75,7 @@ fn key_of(prefix: &[u8], id: AttemptId, chunk_number: u32) -> SmallVec<[u8; 64]>
     key
 }
 
+/// Runs `change` with the system database selected, then selects the previous one again.
 fn in_system_database(keyspace: &mut Keyspace<'_>, change: impl FnOnce(&mut Keyspace<'_>)) {
     let selected = keyspace.database();
     keyspace.set_reading(false);
@@ -80,7 +84,7 @@ fn in_system_database(keyspace: &mut Keyspace<'_>, change: impl FnOnce(&mut Keys
     keyspace.select(selected);
 }
 
-/// The locks of a slot's intents, and its decisions.
+/// Rebuilds a slot's locks and decisions from the entries of its system database.
 fn load(tables: &Tables, context: &Context) -> Locks {
     let (mut locks, mut entries) = (Locks::default(), BTreeMap::new());
     for_each_system_entry(tables, &context.hasher, |Entry { key, value, .. }| {

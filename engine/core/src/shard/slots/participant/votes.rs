@@ -28,9 +28,12 @@ pub(super) enum Durability {
 #[derive(Debug)]
 pub(super) struct PendingVote {
     slot: Slot,
+    /// The era and term in which this node led the slot when it executed the step.
     leadership: (Era, Term),
+    /// The change that must be committed before the answer is sent; zero once it is.
     version: Version,
     sync: FsyncState,
+    /// The request's deadline. If the answer still waits then, the outcome is sent as unknown.
     deadline: Moment,
     requester: Requester,
     answer: &'static [u8],
@@ -47,6 +50,7 @@ enum FsyncState {
 }
 
 impl Slots {
+    /// Sends a step's answer once the slot's last change has the given `durability`.
     pub(super) fn answer_when_durable(
         &mut self,
         env: &mut ShardEnv,
@@ -74,7 +78,7 @@ impl Slots {
         }
     }
 
-    /// Sends the answers that have waited long enough.
+    /// Sends the held answers to transaction steps whose changes are now committed and durable.
     #[inline]
     pub(crate) fn send_durable_votes(&mut self, env: &mut ShardEnv) {
         if !self.participants.pending_votes.is_empty() {
@@ -82,6 +86,7 @@ impl Slots {
         }
     }
 
+    /// Sends each held answer whose outcome is now known, and keeps the others.
     #[inline(never)]
     fn check_pending_votes(&mut self, env: &mut ShardEnv) {
         let mut votes = std::mem::take(&mut self.participants.pending_votes);

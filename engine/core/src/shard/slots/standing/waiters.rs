@@ -50,8 +50,10 @@ struct Waiter {
 /// The waiters that await the same thing in one key.
 #[derive(Debug)]
 struct Queue {
+    /// The slot, database and hash of the key.
     id: KeyId,
     key: SmallVec<[u8; 32]>,
+    /// What its waiters need from the key, such as list elements or stream entries.
     awaited: Awaited,
     /// The stream id of XREAD, or the consumer group of XREADGROUP; empty for a pop.
     operand: Box<[u8]>,
@@ -68,6 +70,7 @@ struct Queue {
 /// The blocked clients that wait for keys of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
+    /// Every waiter, woken or not, by its index.
     all: Slab<Waiter>,
     queues: Slab<Queue>,
     queues_by_key: BTreeMap<KeyId, SmallVec<[usize; 2]>>,
@@ -102,6 +105,7 @@ impl Waiters {
         awaited == Awaited::GroupEntries && others().all(|it| self.queues[*it].awaited != awaited)
     }
 
+    /// Whether some queue is marked for the next `wake` to examine.
     pub(super) fn has_changed_keys(&self) -> bool {
         !self.changed.is_empty()
     }

@@ -52,6 +52,7 @@ impl Failure {
 /// What the coordinator knows of a slot in which it may hold locks.
 #[derive(Debug, Default)]
 struct Participant {
+    /// The number of `Lock` and `Run` steps sent to the slot, which checks that it has lost none.
     step_count: u32,
     has_writes: bool,
 }
@@ -61,7 +62,9 @@ struct Participant {
 pub(super) struct Attempt<'a> {
     pub(super) io: &'a Io,
     id: AttemptId,
+    /// The slots in which it may hold locks.
     participants: BTreeMap<Slot, Participant>,
+    /// When it last renewed its locks, or else when it started.
     renewed_at: Moment,
     /// How many batches of requests it has sent.
     round_count: usize,
@@ -182,6 +185,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// Sends each step to its slot, and fails unless all answer `DONE`.
     async fn send_steps_or_fail(&self, steps: Vec<(Slot, Step<'static>)>) -> Result<(), Failure> {
         let requests = steps.iter().map(|(slot, step)| step.to(*slot, Database::FIRST)).collect();
         let answers = self.io.send_all(requests).await;

@@ -63,6 +63,7 @@ impl Call<'_, '_> {
         outcome
     }
 
+    /// Runs a script to its end, executing each command that it calls as part of the attempt.
     async fn continue_script(
         &mut self,
         script: &mut CrossSlotScript,
@@ -151,6 +152,7 @@ impl Call<'_, '_> {
         self.run_task(Task::Split(split)).await
     }
 
+    /// Runs RENAME across slots; without `replaces`, RENAMENX.
     async fn rename(&mut self, replaces: bool) -> Outcome {
         let (from, to) = (self.args.get(1), self.args.get(2));
         let dump = self.fetch(&[from]).await?.swap_remove(0).1;
@@ -168,6 +170,7 @@ impl Call<'_, '_> {
         Ok(if replaces { b"+OK\r\n".into() } else { b":1\r\n".into() })
     }
 
+    /// Runs COPY across slots: fetches the source's value and stores it at the destination.
     async fn copy(&mut self) -> Outcome {
         let (from, to) = (self.args.get(1), self.args.get(2));
         let (database, replaces) = match cross_slot::copy_options(&self.args, self.database) {
@@ -185,6 +188,7 @@ impl Call<'_, '_> {
         Ok(b":1\r\n".into())
     }
 
+    /// Runs LMOVE or RPOPLPUSH between lists in different slots.
     async fn move_element(&mut self) -> Outcome {
         let (args, reply_if_empty) = (self.args, self.run_on_copies(&mut self.empty_copies()));
         if is_error(&reply_if_empty) {
@@ -210,6 +214,7 @@ impl Call<'_, '_> {
         Ok(found)
     }
 
+    /// Runs SMOVE between sets in different slots.
     async fn move_member(&mut self) -> Outcome {
         let [from, to, member] = [1, 2, 3].map(|index| self.args.get(index));
         let [source_size, is_member, size] = self
@@ -228,6 +233,7 @@ impl Call<'_, '_> {
         Ok(is_member)
     }
 
+    /// Runs MSETNX across slots: sets all keys, unless one of them exists.
     async fn set_if_none_exist(&mut self) -> Outcome {
         let keys = self.command.keys(&self.args).map(|index| self.args.get(index));
         let requests = self.request_per_slot(RequestKind::Command, b"EXISTS", keys);
@@ -240,6 +246,7 @@ impl Call<'_, '_> {
         Ok(b":1\r\n".into())
     }
 
+    /// Runs XREAD or XREADGROUP in each slot without blocking, and merges the replies.
     async fn read_streams(&mut self) -> Outcome {
         let Self { command, args, database, format, .. } = *self;
         let Some(Blocking { keys, .. }) = Blocking::parse(command, &args) else {
@@ -268,6 +275,7 @@ impl Call<'_, '_> {
         Ok(merge_streams(&answers, &names, format.resp3))
     }
 
+    /// Runs BITOP on local copies of its source keys, and stores the result.
     async fn bitop(&mut self) -> Outcome {
         let args = self.args;
         let sources: Vec<&[u8]> = args.iter().skip(3).collect();
@@ -276,6 +284,7 @@ impl Call<'_, '_> {
         self.run_and_store(copies, Some((args.get(2), b"set"))).await
     }
 
+    /// Runs SORT on local copies of its key and of the keys that BY and GET name in other slots.
     async fn sort(&mut self) -> Outcome {
         let (args, mut copies) = (self.args, self.empty_copies());
         self.fetch_into_copies(&mut copies, &[args.get(1)]).await?;
@@ -303,10 +312,12 @@ impl Call<'_, '_> {
         Ok(reply)
     }
 
+    /// An empty scratch keyspace, for local copies of keys from several slots.
     fn empty_copies(&self) -> Copies {
         Copies::new(self.coordinator.hasher)
     }
 
+    /// Runs this command locally on copied keys, and returns its reply. No slot is changed.
     fn run_on_copies(&self, copies: &mut Copies) -> Vec<u8> {
         let mut bytes = Vec::new();
         copies.run(self.command, &self.args, &mut self.format.writer(&mut bytes));
@@ -372,6 +383,7 @@ impl Call<'_, '_> {
         Ok(std::array::from_fn(|_| replies.next().unwrap_or_default()))
     }
 
+    /// Runs requests under the attempt's locks, keeps their writes, and returns their replies.
     async fn run_all(&mut self, requests: Vec<SlotRequest<'_>>) -> Result<Vec<Vec<u8>>, Failure> {
         self.attempt.run(requests, RunMode::Keep, self.format).await
     }
@@ -398,6 +410,7 @@ impl Call<'_, '_> {
     }
 }
 
+/// The failure of a command that would move too much data between slots.
 fn too_large() -> Failure {
     Failure::Refused(TransferSize::too_large_reply())
 }

@@ -19,13 +19,17 @@ const UNPUBLISHED_ERROR: &str =
 pub(super) struct Executed {
     /// One for each command so far. That of a PUBLISH is empty until it is published.
     replies: Vec<Vec<u8>>,
+    /// The total length of the replies so far.
     pub(super) reply_bytes: usize,
+    /// The Pub/Sub messages to publish after the commit.
     pub(super) messages: Vec<Message>,
+    /// The keys that scripts have read, for client tracking.
     /// Empty unless the client tracks its reads.
     pub(super) read_keys: ReadKeys,
 }
 
 impl Executed {
+    /// Appends the reply of the next command.
     pub(super) fn add(&mut self, reply: Vec<u8>) {
         self.reply_bytes += reply.len();
         self.replies.push(reply);

@@ -10,7 +10,9 @@ use crate::shard::task::step::{AttemptId, DONE, LOST, Step};
 /// What a slot has stored for an attempt, and cannot finish by itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Unresolved {
+    /// Prepared writes in `slot`, whose outcome only `decision_slot` knows.
     Intent { id: AttemptId, slot: Slot, decision_slot: Slot },
+    /// A commit recorded in `slot`, which the `prepared` slots may not have applied yet.
     Decision { id: AttemptId, slot: Slot, prepared: Vec<Slot> },
 }
 
@@ -46,6 +48,7 @@ pub(super) fn complete(id: AttemptId, decision_slot: Slot, prepared: Vec<Slot>) 
     })
 }
 
+/// Has the prepared slots apply their writes; if all do, deletes the stored decision.
 pub(super) async fn apply_intents_and_forget(
     io: &Io,
     id: AttemptId,
