@@ -13,14 +13,17 @@ use crate::protocol::{Answer, Protocol, ProtocolError, REPLY_BYTES_MAX, Request}
 #[derive(Debug)]
 pub(crate) struct Link<P, F> {
     pub(crate) address: SocketAddr,
+    /// This connection's encoder and decoder, with their state.
     protocol: P,
     stream: Option<TcpStream>,
     is_connected: bool,
+    /// The encoded requests. It is cleared once all of it is sent.
     out: Vec<u8>,
     /// Bytes of `out` that are sent.
     out_sent_bytes: usize,
     /// The start of an incomplete reply.
     partial_reply: Vec<u8>,
+    /// The context of each request without an answer, sent or still queued, oldest first.
     in_flight: VecDeque<F>,
 }
 
@@ -213,5 +216,6 @@ impl LinkError {
 
 /// Minimum free buffer space for a read.
 const READ_SPACE_BYTES_MIN: usize = 32 << 10;
-/// The initial size of the scratch buffer, enough for the replies to many pipelined requests.
+/// The initial size of the read buffer that a thread's links share: enough for the replies to many
+/// pipelined requests.
 const READ_BUFFER_BYTES_MIN: usize = 128 << 10;

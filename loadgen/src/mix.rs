@@ -22,12 +22,13 @@ impl Op {
     }
 }
 
-/// Number of kinds.
+/// The number of variants of `Op`.
 pub(crate) const OP_KIND_COUNT: usize = 4;
 
 /// A ratio such as `get=9,set=1`, as a table to sample from, with one entry per part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OperationMix {
+    /// Each operation, repeated as often as its weight.
     sample_table: Vec<Op>,
 }
 

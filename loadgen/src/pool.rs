@@ -30,6 +30,7 @@ pub(crate) struct LinkPool<P, F> {
     links_by_client: Vec<Vec<Option<usize>>>,
     poll: Poll,
     handshake: HandshakeSettings,
+    /// The scratch buffer into which all links read.
     read_buffer: Vec<u8>,
     /// The earliest time of the next slot map refresh.
     next_slot_map_refresh_at: u64,
@@ -54,11 +55,12 @@ impl<P: Protocol, F> LinkPool<P, F> {
         })
     }
 
+    /// The Mio registry of this pool's poll.
     pub(crate) fn registry(&self) -> &Registry {
         self.poll.registry()
     }
 
-    /// The client's link to a node, if it has one.
+    /// The index in `links` of the client's link to a node, if it has one.
     #[inline]
     pub(crate) fn find_link(&self, client: usize, node: usize) -> Option<usize> {
         *self.links_by_client[client].get(node)?
@@ -79,6 +81,7 @@ impl<P: Protocol, F> LinkPool<P, F> {
         self.client_by_link[link]
     }
 
+    /// Starts connecting the link with this index, without waiting for the connection.
     pub(crate) fn connect(&mut self, link: usize) -> io::Result<()> {
         self.links[link].connect(self.poll.registry(), Token(link))
     }
@@ -102,7 +105,7 @@ impl<P: Protocol, F> LinkPool<P, F> {
         })
     }
 
-    /// As [`Link::close`].
+    /// Closes the link with this index. Each of its requests in flight goes to `sink` as lost.
     pub(crate) fn close(&mut self, link: usize, mut sink: impl FnMut(F, Answer<'_>)) {
         self.links[link].close(self.poll.registry(), &mut sink);
     }
@@ -131,7 +134,7 @@ impl<P: Protocol, F> LinkPool<P, F> {
     }
 }
 
-/// A worker that owns links. A link's token is its index.
+/// The callbacks of a worker for the socket events of its links. A link's token is its index.
 pub(crate) trait LinkEventHandler {
     /// The link is writable, possibly because it has just connected.
     fn on_writable(&mut self, link: usize) -> Result<(), LinkError>;

@@ -31,7 +31,7 @@ pub(crate) enum Action<'a> {
 /// The result of one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer<'a> {
-    /// Success, without a value that matters here.
+    /// Success without a value to check: the reply to a set, an increment or a delete.
     Done,
     /// There is no such key.
     Absent,
@@ -86,7 +86,7 @@ pub(crate) const REPLY_BYTES_MAX: usize = crate::values::VALUE_BYTES_MAX + (64 <
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HandshakeSettings {
     pub(crate) password: Option<String>,
-    /// For the Host line of HTTP.
+    /// The target's `host:port`, for the `Host` header of HTTP.
     pub(crate) authority: String,
 }
 
@@ -103,7 +103,7 @@ pub(crate) trait Protocol {
     /// Appends the buffered requests to `out`, which is about to be sent.
     fn flush_requests(&mut self, _out: &mut Vec<u8>) {}
 
-    /// Drops all buffered state after the connection has closed.
+    /// Drops the protocol's buffered state after the connection has closed, ready for a reconnect.
     fn reset(&mut self) {}
 
     /// Decodes the complete replies at the start of `input`, in order. Returns the bytes consumed.

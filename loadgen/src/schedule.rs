@@ -2,11 +2,14 @@
 
 use crate::clock::SECOND;
 
-/// One worker's share of a constant rate: every `workers`-th request.
+/// When one worker sends its share of a constant request rate: every `worker_count`-th request.
 #[derive(Clone, Debug)]
 pub(crate) struct OpenLoopSchedule {
+    /// When request 0 of the run is due, in monotonic nanoseconds.
     start: u64,
+    /// The rate of all workers together.
     requests_per_second: u64,
+    /// The number of this worker's next request, among the requests of all workers.
     next_request_index: u64,
     worker_count: u64,
 }

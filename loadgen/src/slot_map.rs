@@ -51,7 +51,7 @@ impl SlotMap {
         &self.nodes
     }
 
-    /// The index of the leader of `key`.
+    /// The index in `nodes` of the leader of the slot of `key`.
     #[inline]
     pub(crate) fn leader_of(&self, key: &[u8]) -> usize {
         usize::from(self.leader_index_by_slot[usize::from(slot_of(key).number())])
@@ -177,7 +177,7 @@ fn fetch_cluster_slots(
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum length of a reply to CLUSTER SLOTS.
 const REPLY_BYTES_MAX: usize = 16 << 20;
-/// Maximum nesting depth of arrays.
+/// Maximum nesting depth of arrays in a reply to CLUSTER SLOTS.
 const ARRAY_DEPTH_MAX: u32 = 8;
 
 /// Consumes one value from the start of `rest`; `None` if it is incomplete.

@@ -102,6 +102,7 @@ impl fmt::Display for Target {
     }
 }
 
+/// The URL scheme of each protocol.
 const SCHEMES: [(&str, ProtocolKind); 4] = [
     ("resp", ProtocolKind::Resp),
     ("resp+cluster", ProtocolKind::RespCluster),

@@ -68,7 +68,8 @@ impl ValuePool {
     }
 }
 
-/// The number of start offsets: enough for varied values, and few enough to stay in the cache.
+/// The number of offsets in the pool at which a value may start: enough for varied values, and few
+/// enough to stay in the cache.
 const START_OFFSET_COUNT: u64 = 4096;
 
 #[cfg(test)]

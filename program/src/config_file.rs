@@ -17,7 +17,7 @@ pub use crate::deprecated::config_file::*;
 /// be harmless if `--config` names the wrong file.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Settings of `redis.conf` that have another name here.
+/// Settings of `redis.conf` and their names here, for the hint in an unknown-key error.
 const RENAMED_REDIS_SETTINGS: [(&str, &str); 7] = [
     ("appendfsync", "sync"),
     ("appendonly", "data-dir"),
@@ -186,7 +186,8 @@ pub fn scalar(value: &Value) -> Option<String> {
     }
 }
 
-/// The error suggests a known key if one is spelled alike or replaces this `redis.conf` setting.
+/// Builds the error for a key that matches no flag. The error suggests a known key if one is
+/// spelled alike or replaces this `redis.conf` setting.
 fn unknown_key_error(file: &Path, key: &str, known: &[String], program: &str) -> FileError {
     let normalized = key.replace('_', "-").to_lowercase();
     let renamed = RENAMED_REDIS_SETTINGS

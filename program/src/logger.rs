@@ -95,6 +95,7 @@ fn install_global_subscriber(
         && tracing::subscriber::set_global_default(subscriber).is_ok()
 }
 
+/// Writes a log line straight to standard error, without the queue.
 #[expect(clippy::needless_pass_by_value, reason = "the output of a `LineLayer`")]
 fn write_blocking(line: String) {
     // If standard error fails, there is nowhere to report it.

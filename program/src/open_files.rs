@@ -8,7 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 #[derive(Debug, thiserror::Error)]
 #[error("the limit of open files cannot be raised to {wanted_soft_limit}: {error}")]
 pub struct NotRaised {
-    /// The limit that remains in effect.
+    /// The soft limit of open files that remains in effect.
     pub allowed: u64,
     wanted_soft_limit: u64,
     error: Errno,

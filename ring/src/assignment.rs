@@ -14,7 +14,7 @@ use crate::token::Ring;
 pub(crate) struct Member<'a> {
     pub(crate) name: &'a str,
     pub(crate) zone: &'a str,
-    /// Not zero.
+    /// Its relative share of the slots; not zero.
     pub(crate) weight: u16,
 }
 
@@ -59,12 +59,13 @@ struct Assignment<'a> {
     nodes: &'a [WeightedNode],
     zone_count: usize,
     replicas_per_slot: usize,
+    /// How many replicas each node holds so far, primaries included, and its cap.
     replica_load: NodeSlotLoads,
     /// The nodes assigned so far: `replicas_per_slot` entries per slot, in slot order.
     owners: Vec<u16>,
     /// The search for a swap resumes below this index into `owners`.
     swap_search_end: usize,
-    /// How many more times that search may restart from the end.
+    /// How many more passes over `owners` the search for a swap may make.
     swap_passes_left: u32,
 }
 
@@ -121,10 +122,12 @@ impl<'a> Assignment<'a> {
         self.nodes[usize::from(node)].zone
     }
 
+    /// Whether `node` is in the same zone as any of `owners`.
     fn shares_zone(&self, owners: &[u16], node: u16) -> bool {
         owners.iter().any(|&owner| self.zone(owner) == self.zone(node))
     }
 
+    /// The number of distinct zones among `owners`.
     fn count_zones(&self, owners: &[u16]) -> usize {
         let is_new = |&i: &usize| !self.shares_zone(&owners[..i], owners[i]);
         (0..owners.len()).filter(is_new).count()

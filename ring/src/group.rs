@@ -83,6 +83,7 @@ pub struct Group {
     role: Role,
     /// The version of the change that carried the latest config.
     config_at: Version,
+    /// The slot's recovery epoch, which rises when it recovers from a lost majority.
     era: Era,
     /// The latest config known, committed or not.
     config: Config,
@@ -152,6 +153,7 @@ impl Group {
         Self { voted_for: leader, ..Self::new_empty(me, slot, era, term) }
     }
 
+    /// Creates a follower without data, config, vote or known leader.
     fn new_empty(me: NodeId, slot: Slot, era: Era, term: Term) -> Self {
         Self {
             me,
@@ -176,17 +178,18 @@ impl Group {
         }
     }
 
-    /// The slot.
+    /// The slot that this is a replica of.
     pub fn slot(&self) -> Slot {
         self.slot
     }
 
-    /// The era, compared before the term.
+    /// The slot's recovery epoch, which rises after a lost majority. It is compared before the
+    /// term.
     pub fn era(&self) -> Era {
         self.era
     }
 
-    /// The term.
+    /// This replica's current Raft term.
     pub fn term(&self) -> Term {
         self.term
     }
@@ -201,7 +204,7 @@ impl Group {
         self.committed
     }
 
-    /// The latest config known.
+    /// The voters and learners in the latest config known, committed or not.
     pub fn config(&self) -> &Config {
         &self.config
     }
@@ -276,7 +279,7 @@ impl Group {
         }
     }
 
-    /// The slot's route, as this replica knows it.
+    /// The slot's leader with its era and term, as this replica knows them.
     pub fn route(&self) -> Route {
         Route { slot: self.slot, era: self.era, term: self.term, leader: self.leader() }
     }
@@ -287,8 +290,9 @@ impl Group {
         Version { term: self.term, seq: self.last_seq() + 1 }
     }
 
-    /// The sequence number continues across terms, so that no version repeats after a leader change
-    /// or after the slot is recreated empty. It restarts only if it could run out.
+    /// The sequence number after which the next change is numbered. The sequence number continues
+    /// across terms, so that no version repeats after a leader change or after the slot is
+    /// recreated empty. It restarts only if it could run out.
     #[inline]
     fn last_seq(&self) -> u64 {
         let runs_out = self.last.seq >= SEQ_RESET_THRESHOLD && self.last.term != self.term;
@@ -358,10 +362,12 @@ impl Group {
         }
     }
 
+    /// Emits a `Send` effect for a message with this replica's slot, era and term.
     fn send(&self, to: NodeId, lane: Lane, body: Body, out: &mut Vec<Effect>) {
         self.send_in_term(self.term, to, lane, body, out);
     }
 
+    /// Emits a `Send` effect for a message that carries `term` instead of the current term.
     fn send_in_term(&self, term: Term, to: NodeId, lane: Lane, body: Body, out: &mut Vec<Effect>) {
         let message = SlotMessage { slot: self.slot, era: self.era, term, body };
         out.push(Effect::Send { to, lane, message });

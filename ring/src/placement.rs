@@ -19,7 +19,7 @@ pub const ALGORITHM: u16 = 1;
 /// which every node has to store and sort.
 pub const WEIGHT_MAX: u16 = 100;
 
-/// What placement needs to know of a member.
+/// A cluster member on which slots may be placed: what placement needs to know of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Candidate {
     /// Its stable name, which determines its tokens. Names should be unique.
@@ -37,7 +37,9 @@ pub struct Candidate {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Placement {
     candidates: Vec<Candidate>,
+    /// The requested replication factor, even if there are fewer nodes.
     replicas: usize,
+    /// The hash of the placement's inputs, by which nodes check that their rings agree.
     digest: u64,
     /// Which range each slot lies in.
     range_by_slot: Vec<u16>,
@@ -212,6 +214,7 @@ impl<'a> Member<'a> {
     }
 }
 
+/// Hashes the inputs of a placement: the algorithm, the replication factor and the candidates.
 fn digest(candidates: &[Candidate], replicas: usize) -> u64 {
     let begun = StableHash::new()
         .number(u64::from(ALGORITHM))

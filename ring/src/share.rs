@@ -2,8 +2,9 @@
 
 use piccolo_schema::ids::Slot;
 
-/// A node's cap as a ratio to its share: 1.10. A lower cap balances better but migrates more when
-/// members change (1.05 migrates up to 1.70 x the ideal share).
+/// A node's cap as a ratio to its fair share of the slots, as numerator and denominator: 1.10. A
+/// lower cap balances better but migrates more when members change (1.05 migrates up to 1.70 x the
+/// ideal share).
 pub(crate) const CAP_TO_FAIR_SHARE_RATIO: (u128, u128) = (11, 10);
 
 /// The parts of a node that determine its share.
@@ -73,7 +74,8 @@ impl FractionalSlotShare {
         Self { slots_numerator: u128::from(slots), denominator: 1 }
     }
 
-    /// ceil(1.10 x the share), and never more than there are slots.
+    /// The most slots that a node with this share may hold: ceil(1.10 x the share), and never more
+    /// than there are slots.
     fn slot_cap(self) -> u64 {
         (self.slots_numerator * CAP_TO_FAIR_SHARE_RATIO.0)
             .div_ceil(self.denominator * CAP_TO_FAIR_SHARE_RATIO.1)

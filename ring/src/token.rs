@@ -68,6 +68,7 @@ impl Ring {
 #[derive(Clone, Copy, Debug)]
 struct LookupEntry {
     position: u64,
+    /// The token's index in the ring's sorted tokens, not its number among its node's tokens.
     token_index: usize,
 }
 

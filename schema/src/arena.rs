@@ -16,6 +16,7 @@ const SLICE_BYTES_MAX: usize = 1 << 10;
 /// Memory for short byte strings. A chunk is reused once all of its slices are dropped.
 #[derive(Debug, Default)]
 pub struct Arena {
+    /// The unused rest of the current chunk, into which the next short slices are copied.
     chunk: BytesMut,
     /// The buffer that the next slices come from, if it may be retained. A long slice that covers
     /// nearly all of it shares the buffer instead of being copied.

@@ -59,7 +59,7 @@ pub const MESSAGING: u64 = 1 << 15;
 /// The node takes part in transactions across slots.
 pub const TRANSACTIONS: u64 = 1 << 16;
 
-/// The features of this build.
+/// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
     | KEY_COUNTS

@@ -17,7 +17,8 @@ impl NodeId {
     /// No node.
     pub const NONE: Self = Self(0);
 
-    /// The bits that tell which process used the data directory before. The rest stay random.
+    /// The 32 bits of an id that are copied from the id of the process that used the data directory
+    /// before. The rest stay random.
     const PREDECESSOR_NODE_ID_MASK: u128 = (u32::MAX as u128) << 64;
 
     /// Whether this names a node at all.
@@ -166,13 +167,14 @@ pub struct Version {
     pub seq: u64,
 }
 
-/// The start of time for version origins. A clock that was never set counts from 1970 instead.
+/// The time from which `Version::origin` counts. A clock that was never set counts from 1970
+/// instead.
 const YEAR_2026: UnixMillis = UnixMillis(1_767_225_600_000);
 
-/// Origins wrap around after this many milliseconds: 69 years.
+/// The first version of new slots wraps around after this many milliseconds: 69 years.
 const VERSION_ORIGIN_WRAP_MILLIS: u64 = 1 << 41;
 
-/// Milliseconds after which the origin is in the next term.
+/// Milliseconds of wall time that raise the first term of a newly created slot by one.
 const ORIGIN_MILLIS_PER_TERM: u64 = 1 << 19;
 
 impl Version {

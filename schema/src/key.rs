@@ -3,7 +3,7 @@
 /// A key with its hash, computed once per command.
 #[derive(Clone, Copy, Debug)]
 pub struct Key<'a> {
-    /// Up to 64 KiB.
+    /// The key itself, up to 64 KiB.
     pub bytes: &'a [u8],
     /// The hash from the cluster's key hasher.
     pub hash: u64,

@@ -74,6 +74,7 @@ const CRC_BYTES_PER_STEP: usize = 8;
 /// The results of [`crc_with_zeros`], computed at compile time.
 static CRC_TABLES: [[u16; 256]; CRC_BYTES_PER_STEP] = tables();
 
+/// Computes the CRC16 lookup tables for slicing-by-8.
 const fn tables() -> [[u16; 256]; CRC_BYTES_PER_STEP] {
     let mut tables = [[0; 256]; CRC_BYTES_PER_STEP];
     let mut byte = 0;

@@ -44,7 +44,7 @@ pub struct Hello<'a> {
     pub name: &'a str,
 }
 
-/// First frame of the node.
+/// The node's first frame, which accepts a native client's hello.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Welcome<'a> {
     /// The version of the protocol to speak.
@@ -99,15 +99,15 @@ pub enum Op<'a> {
 /// How much of an entry is wanted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GetKind {
-    /// All of it.
+    /// The entry with its value.
     Whole,
-    /// Everything but the value.
+    /// The entry's version, expiry, metadata and length, without its value.
     Head,
     /// All of it if the value has at most so many bytes, else everything but the value.
     UpTo(u32),
 }
 
-/// A value to be stored.
+/// The arguments of a set request: the value, its precondition, its expiry and its metadata.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Set<'a> {
     /// The value.
@@ -132,7 +132,7 @@ pub enum Value<'a> {
 }
 
 impl Value<'_> {
-    /// Bytes of the value.
+    /// The length of the value in bytes, whether it is in memory or follows its frame.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Here(bytes) => bytes.len(),
@@ -229,7 +229,7 @@ pub enum Answer<'a> {
     Unknown(&'a str),
 }
 
-/// An entry as it is stored.
+/// A stored entry as the reply to a get reports it, with or without its value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Entry<'a> {
     /// Changes with every write to the key.
@@ -238,7 +238,7 @@ pub struct Entry<'a> {
     pub expires_at_ms: u64,
     /// The metadata stored with the value.
     pub meta: &'a [u8],
-    /// Bytes of the value, whether it is sent or not.
+    /// The length of the value in bytes, whether it is sent or not.
     pub value_bytes: u32,
     /// The value, if it is sent.
     pub value: Option<Value<'a>>,

@@ -61,7 +61,8 @@ pub const HELLO_BYTES_MAX: usize = 4 << 10;
 /// The maximum number of nodes in a topology that is sent to clients.
 pub const NODES_MAX: usize = 4096;
 
-/// A larger request takes the bulk link, so that it does not delay small ones.
+/// The maximum size of a request on the ordinary link between nodes. A larger one takes the bulk
+/// link, so that it does not delay small ones.
 pub const ORDINARY_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum size of a gossip datagram. It fits one Ethernet frame with IPv6 and tunnel headers.

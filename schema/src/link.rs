@@ -14,7 +14,8 @@ use crate::database::Database;
 use crate::ids::{ClusterId, NodeId, Slot};
 use crate::slot_message::{Route, SlotMessage};
 
-/// The number of slot ranges whose route digests are compared.
+/// The number of ranges into which the slots are divided when two nodes compare their routes, with
+/// one digest per range.
 pub const ROUTE_RANGES: usize = 64;
 
 /// The first frame from the connecting node.
@@ -109,7 +110,7 @@ pub enum Outcome<'a> {
 pub struct Offer {
     /// The id of the request.
     pub id: u64,
-    /// Bytes of the reply.
+    /// The length of the offered reply in bytes.
     pub bytes: u32,
 }
 
@@ -149,7 +150,7 @@ pub enum Item<'a> {
     Part(u64, &'a [u8]),
     /// A consensus message for the replica of a slot.
     Slot(SlotMessage),
-    /// The leader of a slot.
+    /// Who leads a slot, and in which era and term, as far as the sender knows.
     Route(Route),
     /// Digests of the sender's routes, one per range.
     RouteDigests(Box<[u64; ROUTE_RANGES]>),

@@ -17,7 +17,7 @@ pub type Changes = SmallVec<[Change; 1]>;
 pub struct SlotMessage {
     /// The slot.
     pub slot: Slot,
-    /// The sender's era.
+    /// The slot's recovery epoch as the sender knows it, compared before the term.
     pub era: Era,
     /// The sender's term: every message, refusals too, carries it.
     pub term: Term,
@@ -53,14 +53,15 @@ pub enum Body {
     Open {
         /// The id of this snapshot attempt, unique for its sender.
         snapshot: u64,
-        /// Digest of the sender's ring.
+        /// The digest of the sender's hash ring. An empty replica refuses the snapshot if its own
+        /// differs, unless this is zero.
         ring: u64,
     },
     /// A snapshot chunk: entries, or a later change to entries behind the snapshot's cursor.
     Piece {
         /// The id of the snapshot attempt.
         snapshot: u64,
-        /// In the store's encoding.
+        /// The chunk's entries or changes, in the store's encoding.
         records: Records,
     },
     /// The end marker of a snapshot.

@@ -23,7 +23,8 @@ pub struct Poll {
     pub cursors: Vec<u64>,
     /// In a poll without cursors: skip the steps that the shards have already buffered.
     pub from_now: bool,
-    /// The digest from the first shard's last reply.
+    /// The digest of the member list that the watcher has, from the first shard's last reply. If it
+    /// is out of date, the reply lists the members.
     pub members_digest: u64,
 }
 
@@ -40,7 +41,7 @@ pub struct PollReply {
     pub cursor: u64,
     /// More steps are waiting after these.
     pub has_more: bool,
-    /// Steps of the slots that the shard has replicas of.
+    /// The new committed transitions of the slots that the shard has replicas of.
     pub steps: Vec<Step>,
     /// The digest of the members, for the next poll.
     pub members_digest: u64,
@@ -89,7 +90,7 @@ pub enum EditKind {
     Untold,
 }
 
-/// What a key holds.
+/// What a watcher is told of a key's new content: its type, value, metadata and expiry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stored {
     /// The type of a collection, or `None` for a string. A collection has no `value`, and its

@@ -1,6 +1,7 @@
 //! The shebang line of a script (`#!lua flags=...`).
 
-/// Allows scripts on other keys to run concurrently, which scripts on other shards do anyway.
+/// A shebang flag of Upstash that is accepted and has no effect. Allows scripts on other keys to
+/// run concurrently, which scripts on other shards do anyway.
 const IGNORED_UPSTASH_FLAG: &str = "allow-key-locking";
 
 /// The flags that a script declares in its shebang.
@@ -8,9 +9,9 @@ const IGNORED_UPSTASH_FLAG: &str = "allow-key-locking";
 pub struct Header {
     /// The script has a shebang, so it is refused up front where it would not be allowed to write.
     pub is_stated: bool,
-    /// `no-writes`
+    /// The flag `no-writes`: the script declares that it calls no write command.
     pub only_reads: bool,
-    /// `allow-oom`
+    /// The flag `allow-oom`: the script may run and write while the store is out of memory.
     pub ignores_memory: bool,
 }
 

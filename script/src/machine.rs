@@ -31,22 +31,26 @@ const LEFTOVER_HEAP_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
 /// The stack index of a run's result, above the error handler.
 const RESULT_STACK_INDEX: usize = 2;
 
-/// Runs the scripts of one thread, one at a time.
+/// A Luau VM with its cache of compiled scripts. It runs the scripts of one thread, one at a time.
 #[derive(Debug)]
 pub struct Machine {
     state: State,
+    /// The Lua function that records the line of an uncaught error.
     error_handler: RegistryRef,
+    /// The script cache: the compiled function and the shebang flags, by source text.
     compiled: BTreeMap<Box<[u8]>, (RegistryRef, Header)>,
+    /// The source length of all cached scripts together, with a fixed overhead for each.
     cached_script_bytes: usize,
     /// The state of `math.random`, which carries over from one run to the next.
     random_state: u64,
 }
 
-/// A script that is ready to run.
+/// A compiled script that is ready to run once. It borrows its VM until then.
 #[derive(Debug)]
 pub struct Script<'a> {
     /// The flags from its shebang.
     pub header: Header,
+    /// The source, whose SHA-1 names the script in error replies.
     text: &'a [u8],
     function: RegistryRef,
     machine: &'a mut Machine,
@@ -55,9 +59,9 @@ pub struct Script<'a> {
 /// A client's input to a script.
 #[derive(Debug)]
 pub struct Input<Words> {
-    /// `KEYS`
+    /// The key names, which the script sees as `KEYS`.
     pub keys: Words,
-    /// `ARGV`
+    /// The other arguments, which the script sees as `ARGV`.
     pub arguments: Words,
     /// Whether the client wants the reply in RESP3.
     pub resp3: bool,

@@ -252,12 +252,14 @@ impl ReplyWriter<'_, '_> {
         }
     }
 
+    /// Writes a length-prefixed RESP string with the type byte `kind`: bulk or verbatim.
     fn write_bulk(&mut self, kind: u8, bytes: &[u8]) {
         self.write_header(kind, bytes.len() as i64);
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
     }
 
+    /// Writes a RESP line of the type byte `kind` and a number: a length, a count or an integer.
     fn write_header(&mut self, kind: u8, number: i64) {
         write_line(kind, itoa::Buffer::new().format(number).as_bytes(), self.out);
     }

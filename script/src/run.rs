@@ -2,6 +2,7 @@
 
 use crate::luau::{HEAP_BYTES_MAX, MEMORY_BYTES_MAX, STEPS_PER_ABORT_CHECK, Stack};
 
+/// The error reply of a script that is aborted for exceeding the VM's memory limit.
 pub(crate) const OUT_OF_MEMORY: &str = "LIMIT Script aborted: it needs more than 64 MiB of memory.";
 
 /// The environment of a script: executes its commands and enforces its time limit.
@@ -28,11 +29,12 @@ pub trait Host {
 pub(crate) enum NativeError {
     /// A message, which gets the caller's line as a prefix.
     Text(String),
-    /// The same, about the argument at this index.
+    /// A "bad argument" message about the argument at this index, with the caller's line as a
+    /// prefix.
     Argument(usize, String),
     /// An error reply, without its code `ERR`.
     Reply(&'static str),
-    /// The value on top of the stack.
+    /// The error value to raise is already on top of the Lua stack.
     TopOfStack,
     /// The run is aborted.
     Abort,
@@ -55,11 +57,13 @@ pub(crate) struct JsonSettings {
     pub(crate) sparse_array_options: [usize; 3],
     pub(crate) encode_depth_max: usize,
     pub(crate) decode_depth_max: usize,
+    /// The significant digits with which numbers are encoded.
     pub(crate) encode_number_precision: usize,
     /// How NaN and infinity are encoded: 0 for an error, 1 written out, 2 as `null`.
     pub(crate) encode_invalid_numbers: usize,
+    /// Nonzero if decoding accepts numbers that JSON forbids, such as hexadecimal, `inf` and `nan`.
     pub(crate) decode_invalid_numbers: usize,
-    /// Has no effect.
+    /// The setting `cjson.encode_keep_buffer`, which scripts can set and read, without any effect.
     pub(crate) ignored_encode_keep_buffer: usize,
 }
 
@@ -80,16 +84,19 @@ impl Default for JsonSettings {
 /// Maximum nesting of tables that are read or written: each level takes a native stack frame.
 pub(crate) const TABLE_NESTING_DEPTH_MAX: usize = 1000;
 
-/// One run of a script.
+/// The state that native functions share during one run of a script: its host, its settings, and
+/// why it is aborted.
 pub(crate) struct ScriptRun<'a> {
     pub(crate) host: &'a mut dyn Host,
     /// Whether commands reply to the script in RESP3.
     pub(crate) resp3: bool,
     pub(crate) cjson_settings: JsonSettings,
+    /// The VM's state of `math.random`, which outlives the run.
     pub(crate) random_state: &'a mut u64,
     pub(crate) lines_logged: usize,
     /// The line at which an uncaught error was raised.
     pub(crate) error_line: Option<u32>,
+    /// The error reply that ends the run, once the host or a limit has aborted it.
     pub(crate) abort_reason: Option<String>,
     /// Set in a resumable run: whether it waits for the reply to a command.
     pub(crate) awaits_reply: Option<bool>,

@@ -6,7 +6,7 @@ use httparse::{EMPTY_HEADER, Response, Status};
 
 use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request};
 
-/// One connection that speaks HTTP.
+/// The HTTP encoder and decoder of one connection. It holds no socket.
 #[derive(Debug)]
 pub(crate) struct Http {
     /// The headers of every request: `Host` and `Authorization`.
@@ -86,8 +86,8 @@ fn parse_reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolErro
     Ok(Some((head + length, answer_from_status(status, body))))
 }
 
-/// Zero for 204 and 304; otherwise `Content-Length`, which must be present and within the reply
-/// limit. `input` is only quoted in the error.
+/// The length of a response's body. Zero for 204 and 304; otherwise `Content-Length`, which must be
+/// present and within the reply limit. `input` is only quoted in the error.
 fn body_length(
     status: u16,
     headers: &[httparse::Header<'_>],
@@ -103,8 +103,8 @@ fn body_length(
     })
 }
 
-/// 404 is a miss, unless the admin port sent it. 500, 502 and 504 are unknown outcomes. Any other
-/// status but 200, 201 and 204 is a refusal.
+/// Converts an HTTP response to an answer. 404 is a miss, unless the admin port sent it. 500, 502
+/// and 504 are unknown outcomes. Any other status but 200, 201 and 204 is a refusal.
 fn answer_from_status(status: u16, body: &[u8]) -> Answer<'_> {
     match status {
         200 => Answer::Value(body),
@@ -119,7 +119,8 @@ fn answer_from_status(status: u16, body: &[u8]) -> Answer<'_> {
     }
 }
 
-/// The 404 body of a node's admin port. Any other 404 is a miss, whatever its body.
+/// The text by which the 404 body of a node's admin port is recognized. Any other 404 is a miss,
+/// whatever its body.
 const NO_SUCH_PATH_BODY: &[u8] = br#""detail":"no such path: /v1/kv/"#;
 /// Maximum header lines of a reply.
 const HEADERS_MAX: usize = 32;

@@ -5,10 +5,13 @@ use piccolo_client::{Broken, Conversation, Event, Greeting};
 
 use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request};
 
-/// One Cap'n Proto connection. The requests of one event-loop turn share a frame.
+/// The encoder and decoder of one Cap'n Proto connection. The requests of one event-loop turn share
+/// a frame.
 #[derive(Debug)]
 pub(crate) struct NativeProtocol {
+    /// The password and client name for the handshake, kept for reconnects.
     greeting: Greeting,
+    /// The client's protocol state machine, which buffers requests and decodes replies.
     conversation: Conversation,
     /// Why the last request could not be encoded, which makes the connection unusable.
     encode_error: Option<String>,
@@ -82,7 +85,8 @@ impl Protocol for NativeProtocol {
     }
 }
 
-/// An entry without its value, or an answer that no request of loadgen can get, becomes a refusal.
+/// Converts an answer of the native protocol to loadgen's own. An entry without its value, or an
+/// answer that no request of loadgen can get, becomes a refusal.
 fn convert_native_answer<'a>(answer: &kv::Answer<'a>) -> Answer<'a> {
     match answer {
         kv::Answer::Entry(entry) => match entry.value {

@@ -5,7 +5,7 @@ use piccolo_resp::value::{Token, first_token};
 
 use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request};
 
-/// One connection that speaks RESP.
+/// The RESP encoder and decoder of one connection. It holds no socket.
 #[derive(Debug)]
 pub(crate) struct Resp {
     password: Option<String>,

@@ -21,7 +21,7 @@ pub(super) struct InFlight {
 /// The kind of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum RequestKind {
-    /// Writes this number.
+    /// A write of the value that carries this write number, which counts up per key.
     Write(u64),
     /// A read, with the lower bounds on its result at the time it was sent.
     Read(ReadLowerBounds),
@@ -61,6 +61,7 @@ impl Checker {
         &self.key_names[key]
     }
 
+    /// The header to put into the value of this write to the key with index `key`.
     pub(super) fn value_header(&self, key: usize, write_number: u64) -> ValueHeader {
         ValueHeader {
             run_id: self.run_id,

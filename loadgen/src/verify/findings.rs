@@ -24,6 +24,7 @@ pub(crate) struct Findings {
     pub(crate) refused: u64,
     /// Writes without an answer, or whose outcome the target reported as unknown.
     pub(crate) unknown: u64,
+    /// Reads that returned a value or a miss, and so were checked.
     pub(crate) reads: u64,
     /// Reads at the end, after all writes; part of `reads`.
     pub(crate) read_back: u64,
@@ -76,7 +77,7 @@ impl Findings {
         other.notes.into_iter().for_each(|text| self.add_error_message(text));
     }
 
-    /// The verdict in one line.
+    /// The counts of lost, stale and corrupt values, as one line of text.
     pub(crate) fn violation_summary(&self) -> String {
         format!("{} lost, {} stale, {} corrupt", self.lost, self.stale, self.corrupt)
     }

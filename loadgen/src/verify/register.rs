@@ -10,8 +10,9 @@
 /// The combined knowledge of one key's writer and readers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyRegisterModel {
-    /// The newest number known to be executed.
+    /// The newest write number known to be executed: acknowledged, or seen by a read.
     newest_executed: u64,
+    /// The number of the latest write begun, whatever its outcome; 0 before the first.
     last_attempted_write: u64,
     /// Writes with an unknown outcome, in order.
     unknown_outcome_writes: Vec<UnknownOutcomeWrite>,
@@ -32,9 +33,9 @@ struct UnknownOutcomeWrite {
 /// The lower bounds on a read's result, taken when the read was sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReadLowerBounds {
-    /// The newest number known to be executed.
+    /// The key's newest write number known to be executed. A read of an older one is a lost write.
     pub(crate) newest_executed: u64,
-    /// The newest number that this reader had seen.
+    /// The key's newest write number that this reader had seen. A read of an older one is stale.
     pub(crate) newest_seen_by_reader: u64,
 }
 
@@ -94,7 +95,7 @@ impl KeyRegisterModel {
         self.newest_executed >= number
     }
 
-    /// The newest number known to be executed.
+    /// The newest write number known to be executed: acknowledged, or seen by a read.
     pub(crate) fn newest_executed(&self) -> u64 {
         self.newest_executed
     }

@@ -1,11 +1,12 @@
 //! Self-describing test values: each holds its run, key and write number, and a checksum.
 
-/// The header of a value.
+/// The start of a test value, which identifies the run, the key and the write that it came from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ValueHeader {
     /// Unique to this run, so that values of another run are never accepted.
     pub(crate) run_id: u64,
     pub(crate) key_number: u64,
+    /// Which write to this key it is, counted from 1.
     pub(crate) write_number: u64,
 }
 
@@ -46,8 +47,11 @@ impl ValueHeader {
     }
 }
 
+/// The text with which every test value begins.
 const VALUE_PREFIX: &str = "v:";
+/// The length of a value's header: the prefix, and three hexadecimal numbers with their colons.
 const HEAD_BYTES: usize = VALUE_PREFIX.len() + 3 * 17;
+/// The length of the checksum that ends a value, in hexadecimal digits.
 const CHECKSUM_BYTES: usize = 16;
 
 fn parse_hex(text: &[u8]) -> Option<u64> {

@@ -16,13 +16,13 @@ use crate::pool::{EVENTS_PER_POLL_MAX, LinkEventHandler, LinkPool, RECONNECT_DEL
 use crate::protocol::{Action, Answer, HandshakeSettings, Protocol, Request};
 use crate::slot_map::SlotMap;
 
-/// The parameters of a verify run.
+/// The parameters of a verify run. A worker's copy has only its share of the clients and keys.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) handshake: HandshakeSettings,
     /// Whether requests are routed by slot. Otherwise each client stays with one target.
     pub(super) routes_by_slot: bool,
-    /// The targets, or in a cluster the nodes.
+    /// The addresses of the targets, or in a cluster the nodes and the leader of each slot.
     pub(super) slots: SlotMap,
     pub(super) client_count: usize,
     pub(super) key_count: u64,
@@ -40,7 +40,7 @@ pub(super) struct Plan {
     pub(super) read_back_timeout_nanos: u64,
 }
 
-/// Everything that one thread owns.
+/// One thread of a verify run: its clients, their links, and the checker of its keys.
 #[derive(Debug)]
 pub(super) struct Worker<P> {
     plan: Plan,
@@ -50,6 +50,7 @@ pub(super) struct Worker<P> {
     clients: Vec<Client>,
     checker: Checker,
     random: Xoshiro256PlusPlus,
+    /// The reused buffer in which the value of each write is built.
     value_buffer: Vec<u8>,
     answer_count: u64,
     is_reading_back: bool,
@@ -60,6 +61,7 @@ pub(super) struct Worker<P> {
 struct Client {
     /// The client's current target, unless requests are routed by slot.
     target_node_index: usize,
+    /// The number of its requests without an answer, over all its links.
     in_flight: usize,
     /// Keys that the client still has to read back.
     keys_to_read_back: Vec<usize>,
@@ -358,7 +360,7 @@ impl<P: Protocol> LinkEventHandler for Worker<P> {
 
 /// The interval between timeout checks, in nanoseconds.
 const TIMEOUT_CHECK_INTERVAL_NANOS: u64 = 20 * MILLISECOND;
-/// How long the first answer may take, in nanoseconds.
+/// How long a worker waits for its first answer before it fails the run, in nanoseconds.
 const FIRST_ANSWER_TIMEOUT_NANOS: u64 = 10 * SECOND;
 /// How long reading everything back may take, in nanoseconds.
 pub(super) const READ_BACK_TIMEOUT_NANOS: u64 = 60 * SECOND;

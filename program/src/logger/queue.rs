@@ -9,15 +9,18 @@ use tracing::Level;
 
 use super::format::LogFormat;
 
-/// The queue is full at this size: about 10,000 lines.
+/// Bytes of queued log lines from which further lines are dropped: about 10,000 lines.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 
 /// Lines that wait to be written. The lock is never held during a write.
 #[derive(Debug)]
 pub(super) struct Queue {
+    /// The format of the log, for drop reports and fatal errors.
     pub(super) format: LogFormat,
     state: Mutex<State>,
+    /// Wakes the writer thread when a line is queued.
     line_queued: Condvar,
+    /// Wakes the threads that wait in `flush` when a line is written.
     line_written: Condvar,
 }
 
@@ -79,7 +82,8 @@ impl Queue {
         state.lines_written >= target
     }
 
-    /// The writer thread. One write per line keeps lines whole on a pipe that processes share.
+    /// The loop of the writer thread: writes each queued line to `output`. One write per line keeps
+    /// lines whole on a pipe that processes share.
     pub(super) fn write_forever(&self, mut output: impl Write) {
         loop {
             // If the output fails, there is nowhere to report it.

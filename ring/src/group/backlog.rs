@@ -15,16 +15,19 @@ mod tests;
 /// snapshot, which is no larger than this at 61 keys of a few hundred bytes per slot. All slots of
 /// a node together keep 256 MiB, if each is written while a follower is unreachable.
 const BACKLOG_BYTES_MIN: usize = 16 << 10;
-/// A large slot keeps its size divided by this, up to the size of one frame.
+/// A leader's backlog may hold the slot's size divided by this, up to the size of one frame.
 const LEADER_BACKLOG_DIVISOR: usize = 8;
+/// The upper limit of a leader's backlog for one slot, however large the slot is.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
 /// A follower keeps a backlog from this slot size on. A smaller snapshot takes milliseconds.
 const FOLLOWER_BACKLOG_SLOT_BYTES_MIN: usize = 1 << 20;
-/// A follower cannot see what the other followers have, so its backlog is always full. It keeps a
-/// smaller fraction of the slot's size: enough for the changes in flight when a leader fails.
+/// A follower's backlog may hold the slot's size divided by this. A follower cannot see what the
+/// other followers have, so its backlog is always full. It keeps a smaller fraction of the slot's
+/// size: enough for the changes in flight when a leader fails.
 const FOLLOWER_BACKLOG_DIVISOR: usize = 64;
 const FOLLOWER_BACKLOG_BYTES_MAX: usize = 8 << 20;
+/// From this length on, a follower's backlog shares a change's records instead of copying them.
 /// Shorter records may be a part of an arena's chunk, and would keep the whole chunk allocated.
 const UNCOPIED_RECORDS_BYTES_MIN: usize = 8 << 10;
 
@@ -101,10 +104,12 @@ impl Backlog {
         self.limit_to(self.follower_bytes_max().max(newest));
     }
 
+    /// The size limit of this backlog on a follower, derived from the slot's size.
     fn follower_bytes_max(&self) -> usize {
         (self.slot_bytes / FOLLOWER_BACKLOG_DIVISOR).min(FOLLOWER_BACKLOG_BYTES_MAX)
     }
 
+    /// Adds the change that follows `prev` and counts its bytes, without applying any size limit.
     #[inline]
     fn append(&mut self, prev: Version, change: Change) {
         // An `Append` names only its first predecessor, so its receiver would not notice a gap.
@@ -128,7 +133,7 @@ impl Backlog {
         }
     }
 
-    /// See [`super::Group::prefetch`].
+    /// Touches the oldest change to warm the CPU cache. The returned number is meaningless.
     pub(super) fn prefetch(&self) -> u64 {
         self.changes.front().map_or(0, |(prev, _)| prev.seq)
     }

@@ -9,7 +9,7 @@ use super::{Effect, Group, Lane, LeaseGrants, Role, is_placeholder};
 #[cfg(test)]
 mod tests;
 
-/// No leader resigned for this candidate. Real terms start at one.
+/// The resigned term of a candidate for which no leader resigned. Real terms start at one.
 const NO_RESIGNED_TERM: Term = Term(0);
 
 /// The state of a candidate or pre-candidate.
@@ -23,7 +23,8 @@ pub(super) struct Candidacy {
     resignation: ResignedLeaderAndTerm,
 }
 
-/// [`NodeId::NONE`] and [`NO_RESIGNED_TERM`], except in a leader transfer.
+/// The leader that resigned in favor of a candidate, and the term that it led. [`NodeId::NONE`] and
+/// [`NO_RESIGNED_TERM`], except in a leader transfer.
 type ResignedLeaderAndTerm = (NodeId, Term);
 
 impl Group {

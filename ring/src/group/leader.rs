@@ -20,9 +20,13 @@ pub(super) type SnapshotCursorFilter<'a> = Option<&'a mut dyn FnMut(u64) -> Opti
 /// The state that only a leader has.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct LeaderState {
-    /// Usually two, stored inline because every acknowledgement reads them.
+    /// The replication progress of each follower, learners included. Usually two, stored inline
+    /// because every acknowledgement reads them.
     pub(super) followers: SmallVec<[Progress; 2]>,
+    /// The latest changes, from which a lagging follower catches up without a snapshot.
     pub(super) backlog: Backlog,
+    /// The leader transfer that waits for its target to catch up. The leader does not serve
+    /// meanwhile.
     pub(super) transfer: Option<Transfer>,
     /// The last committed config before this leader's latest config change, for reverting it.
     pub(super) previous_config: Option<Config>,

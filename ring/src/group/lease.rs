@@ -34,10 +34,11 @@ pub trait LeaseGrants {
     fn withdraw(&self, node: NodeId, epoch: u64) -> bool;
 }
 
-/// The leader that a replica last acknowledged.
+/// The leader that a replica last acknowledged, whose lease may keep it from voting for another.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct AcknowledgedLeader {
     pub(super) leader: NodeId,
+    /// The term in which this replica last accepted it as leader.
     pub(super) term: Term,
     /// The highest lease epoch that this replica has sent to that leader.
     pub(super) epoch: u64,

@@ -22,9 +22,10 @@ pub enum Step {
     Remove(NodeId),
     /// Replace a third voter by its [placeholder](super::placeholder_for).
     Reserve {
-        /// The voter.
+        /// The voter that the placeholder replaces.
         node: NodeId,
-        /// The remaining follower is unreachable, so `node` must acknowledge its own replacement.
+        /// Whether `node` is sent its own replacement to acknowledge, because the remaining
+        /// follower is unreachable.
         informs: bool,
     },
     /// Transfer leadership to this voter.
@@ -199,6 +200,7 @@ impl Group {
         self.config.learners.contains(&node) || self.progress(node).is_some_and(needs_snapshot)
     }
 
+    /// This leader's record of the follower `node`; `None` if there is none, or it does not lead.
     fn progress(&self, node: NodeId) -> Option<&Progress> {
         let Role::Leader(leader_state) = &self.role else { return None };
         leader_state.followers.iter().find(|progress| progress.node == node)

@@ -20,7 +20,8 @@ use super::{Effect, Group, Lane, Role};
 /// The upper half of every placeholder. Node ids are random, so no node has it.
 const PLACEHOLDER_PREFIX: u128 = u128::MAX << 64;
 
-/// How many terms [`Group::skip_terms`] skips. Millions are left for elections.
+/// The range from which [`Group::skip_terms`] picks how many terms to skip. Millions are left for
+/// elections.
 const SKIPPED_TERMS: Range<u32> = 256..4096;
 
 /// The id that represents the successor of `node` in a config.
@@ -33,7 +34,8 @@ pub const fn is_placeholder(node: NodeId) -> bool {
     node.0 & PLACEHOLDER_PREFIX == PLACEHOLDER_PREFIX
 }
 
-/// Whether other replicas know the voters of this replica's latest config.
+/// Whether this replica has put a placeholder into its latest config, or a successor in the place
+/// of one, which other replicas may not know yet.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum VoteReservation {
     /// The voters are those of the change that carried the config.
@@ -199,7 +201,8 @@ impl Group {
     }
 }
 
-/// Also removes `new` from the learners. Does nothing if `old` is not a voter.
+/// Puts `new` in the place of the voter `old`. Also removes `new` from the learners. Does nothing
+/// if `old` is not a voter.
 fn replace_voter(config: &mut Config, old: NodeId, new: NodeId) {
     if let Some(voter) = config.voters.iter_mut().find(|voter| **voter == old) {
         *voter = new;

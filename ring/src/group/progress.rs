@@ -15,7 +15,7 @@ pub enum Stage {
     Snapshot {
         /// The id of this snapshot attempt.
         snapshot: u64,
-        /// What has been sent.
+        /// How much of the slot this snapshot has sent so far.
         cursor: Cursor,
     },
     /// Replicating: the follower gets every change as it is made.
@@ -58,6 +58,7 @@ pub(super) struct FollowerPosition {
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Progress {
     pub(super) node: NodeId,
+    /// Whether it is being probed, needs a snapshot, is receiving one, or is replicating.
     pub(super) stage: Stage,
     /// The last version that it acknowledged.
     pub(super) acked: Version,
@@ -66,8 +67,9 @@ pub(super) struct Progress {
     /// The version of the config that added this follower. Acknowledgements with an older config
     /// come from a replica that may have been dropped since.
     pub(super) added_in_config: u32,
-    /// After a snapshot, changes stay on the bulk link until everything sent is acknowledged. On
-    /// the ordinary link they could overtake the snapshot.
+    /// The link on which changes and probes are sent to it. After a snapshot, changes stay on the
+    /// bulk link until everything sent is acknowledged. On the ordinary link they could overtake
+    /// the snapshot.
     pub(super) lane: Lane,
     /// The epoch of its node's lease grant when it acknowledged a change of this term.
     pub(super) acked_lease_epoch: Option<u64>,

@@ -2,7 +2,8 @@
 
 use super::{Effect, Group};
 
-/// Set by the caller, which knows the cluster's members and settings. All are off by default.
+/// Switches that keep a shrinking group from losing acknowledged writes. Set by the caller, which
+/// knows the cluster's members and settings. All are off by default.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Safeguards {
     /// A leader that is the only voter acknowledges no write.

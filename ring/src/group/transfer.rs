@@ -13,14 +13,17 @@ use super::{Effect, Group, Lane, LeaseGrants, Role};
 /// A leader transfer for which `TimeoutNow` has not been sent yet.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Transfer {
+    /// The voter that is to lead next.
     pub(super) to: NodeId,
     /// The transfer was already waiting at the last [`Group::tick`].
     pub(super) was_pending_last_tick: bool,
 }
 
-/// The term from which this replica resigned, kept until it knows the next leader.
+/// The record of a leader transfer for which this replica has sent `TimeoutNow`, kept until it
+/// knows the next leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct ResignedTerm {
+    /// The voter to which this replica sent `TimeoutNow`.
     transfer_target: NodeId,
     term: Term,
     /// `TimeoutNow` has been retransmitted once.

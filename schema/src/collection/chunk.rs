@@ -2,7 +2,8 @@
 
 use super::Kind;
 
-/// The destination of one chunk of elements. Writing a chunk is idempotent, even for a list.
+/// Where one chunk of a collection's elements is written, without the elements themselves. Writing
+/// a chunk is idempotent, even for a list.
 #[derive(Clone, Copy, Debug)]
 pub struct Chunk<'a> {
     /// The collection's key.
@@ -11,8 +12,8 @@ pub struct Chunk<'a> {
     pub kind: Kind,
     /// The number of elements in earlier chunks. The first chunk replaces the key's value.
     pub offset: u64,
-    /// Every chunk sets the expiry, so that a key that expires between two chunks is not recreated
-    /// without a TTL.
+    /// The key's expiry as Unix time in milliseconds, if it has one. Every chunk sets the expiry,
+    /// so that a key that expires between two chunks is not recreated without a TTL.
     pub expires_at_ms: Option<u64>,
 }
 

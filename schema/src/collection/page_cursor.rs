@@ -12,6 +12,7 @@ pub struct PageCursor {
     kind: Kind,
     /// The cursor of a scan, or the index in a list.
     position: u64,
+    /// How many elements to request for the next page.
     page_elements: usize,
 }
 

@@ -20,6 +20,7 @@ pub struct RequestBatch {
     non_flat_requests: Vec<BufferedRequest>,
     /// The consecutive gets after `non_flat_requests`, which get a compact (flat) frame.
     flat_run: FlatFrameBuffer<GetRow>,
+    /// The selected database, which each request gets when it is added.
     database: Database,
 }
 
@@ -239,6 +240,7 @@ struct Payloads {
 }
 
 impl Payloads {
+    /// Appends the bytes, and returns their range in the concatenation.
     fn push(&mut self, payload: &[u8]) -> Range<usize> {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(payload);
@@ -320,7 +322,9 @@ enum BufferedAnswer {
         value: Option<Range<usize>>,
     },
     Absent,
+    /// The write succeeded. Holds the version, and whether it created the key.
     Written(u64, bool),
+    /// The number after an increment or the length after an append, and the new version.
     Number(i64, u64),
     /// The precondition failed. Holds the current version.
     Unmet(u64),

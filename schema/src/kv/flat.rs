@@ -24,6 +24,8 @@ pub(super) struct FlatFrameBuffer<R> {
     /// The number of consecutive reads, saturating at [`READS_BEFORE_FLAT_ENCODING`].
     consecutive_reads: usize,
     rows: Vec<R>,
+    /// The bytes of all rows, concatenated: the keys of gets, or the metadata and values of
+    /// replies.
     payloads: Vec<u8>,
 }
 
@@ -47,6 +49,7 @@ pub(super) struct EntryRow {
     payloads_end: u32,
     /// The length of the metadata; the rest of the row's payload is the value.
     meta_bytes: u8,
+    /// The key does not exist: the row stands for `Answer::Absent`.
     is_absent: bool,
 }
 
@@ -83,6 +86,7 @@ impl<R> FlatFrameBuffer<R> {
         self.bytes() >= FLAT_FRAME_BYTES_TARGET
     }
 
+    /// The size of the buffered rows and their payloads together.
     fn bytes(&self) -> usize {
         self.payloads.len() + size_of_val(&*self.rows)
     }

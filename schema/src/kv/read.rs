@@ -85,14 +85,15 @@ impl From<capnp::NotInSchema> for Malformed {
 /// The lengths of the first frame in a buffer and of its trailing value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Extent {
-    /// Bytes of the frame.
+    /// The length of the frame in bytes, with its header and without a trailing value.
     pub frame: usize,
     /// Bytes of the value that follows the frame. They may not have arrived yet.
     pub behind: usize,
 }
 
-/// The extent of the frame at the start of `buffer`; `None` while the frame is incomplete. A frame
-/// longer than `frame_bytes_max` is rejected without waiting for it.
+/// The lengths of the frame at the start of `buffer` and of the value that follows it; `None` while
+/// the frame is incomplete. A frame longer than `frame_bytes_max` is rejected without waiting for
+/// it.
 ///
 /// # Errors
 ///
@@ -249,7 +250,7 @@ fn read_welcome(welcome: wire::welcome::Reader<'_>) -> Result<Welcome<'_>, Malfo
     })
 }
 
-/// A reason that this version does not know reads as `Malformed`.
+/// Decodes a refusal. A reason that this version does not know reads as `Malformed`.
 fn read_refusal(refusal: wire::refusal::Reader<'_>) -> Result<Refusal<'_>, Malformed> {
     let reason = match refusal.get_reason() {
         // For a reason that this version does not know, the detail has to explain it.
@@ -271,7 +272,8 @@ fn read_database(number: u8) -> capnp::Result<Database> {
     Database::new(number).ok_or_else(unknown)
 }
 
-/// `alone` says that the request is the only one in its frame, which a trailing value requires.
+/// Decodes one request, and checks its size limits. `alone` says that the request is the only one
+/// in its frame, which a trailing value requires.
 fn read_request(request: wire::request::Reader<'_>, alone: bool) -> Result<Request<'_>, Malformed> {
     use wire::request as w;
     let key = request.get_key()?;
@@ -334,6 +336,7 @@ fn read_value(inline: &[u8], trailing_bytes: u32, alone: bool) -> Result<Value<'
     }
 }
 
+/// Returns a value's metadata unchanged, or fails if it is too long.
 fn read_meta(meta: &[u8]) -> Result<&[u8], Malformed> {
     check_length("metadata", meta.len(), META_BYTES_MAX)?;
     Ok(meta)
@@ -357,8 +360,8 @@ fn read_expiry(expiry: wire::expiry::Reader<'_>) -> Result<Expiry, Malformed> {
     })
 }
 
-/// A reply of a kind that this version does not know reads as `Unknown`. `alone` says that it is
-/// the only one in its frame, which a trailing value requires.
+/// Decodes one reply. A reply of a kind that this version does not know reads as `Unknown`. `alone`
+/// says that it is the only one in its frame, which a trailing value requires.
 fn read_reply(reply: wire::reply::Reader<'_>, alone: bool) -> Result<Reply<'_>, Malformed> {
     use wire::reply as w;
     let Ok(variant) = reply.which() else {
@@ -405,8 +408,8 @@ fn read_entry(entry: wire::entry::Reader<'_>, alone: bool) -> Result<Entry<'_>, 
     })
 }
 
-/// Fails on too many nodes or ranges, and on a range that is out of order, overlaps, or names a
-/// slot or node that does not exist.
+/// Decodes the nodes and the slot leaders. Fails on too many nodes or ranges, and on a range that
+/// is out of order, overlaps, or names a slot or node that does not exist.
 fn read_topology(topology: wire::topology::Reader<'_>) -> Result<Topology, Malformed> {
     let (nodes, leaders) = (topology.get_nodes()?, topology.get_leaders()?);
     count("nodes", nodes.len(), NODES_MAX)?;

@@ -124,7 +124,8 @@ pub(super) fn reply_bytes(reply: &Reply<'_>) -> usize {
         }
 }
 
-/// `trailing_bytes` is the value's length if it follows the frame, and otherwise 0.
+/// Fills the Cap'n Proto builder `to` with a request. `trailing_bytes` is the value's length if it
+/// follows the frame, and otherwise 0.
 pub(super) fn put_request(
     mut to: wire::request::Builder<'_>,
     database: Database,
@@ -165,7 +166,8 @@ pub(super) fn put_request(
     }
 }
 
-/// A nonzero `trailing_bytes` is written instead of the value. Default fields are left out.
+/// Fills the Cap'n Proto builder `to` with the arguments of a set request. A nonzero
+/// `trailing_bytes` is written instead of the value. Default fields are left out.
 fn put_set(mut to: wire::set::Builder<'_>, set: &Set<'_>, trailing_bytes: u32) {
     match set.value {
         Value::Here(value) if trailing_bytes == 0 => to.set_value(value),
@@ -201,7 +203,8 @@ fn put_expiry(mut to: wire::expiry::Builder<'_>, expiry: Expiry) {
     }
 }
 
-/// `trailing_bytes` is the value's length if it follows the frame, and otherwise 0.
+/// Fills the Cap'n Proto builder `to` with a reply. `trailing_bytes` is the value's length if it
+/// follows the frame, and otherwise 0.
 pub(super) fn put_reply(mut to: wire::reply::Builder<'_>, reply: &Reply<'_>, trailing_bytes: u32) {
     to.set_id(reply.id);
     match &reply.answer {
@@ -232,7 +235,8 @@ pub(super) fn put_reply(mut to: wire::reply::Builder<'_>, reply: &Reply<'_>, tra
     }
 }
 
-/// A nonzero `trailing_bytes` is written instead of the value. No value is marked as head only.
+/// Fills the Cap'n Proto builder `to` with the entry that answers a get. A nonzero `trailing_bytes`
+/// is written instead of the value. No value is marked as head only.
 fn put_entry(mut to: wire::entry::Builder<'_>, entry: &Entry<'_>, trailing_bytes: u32) {
     to.set_version(entry.version);
     to.set_expires_at_ms(entry.expires_at_ms);

@@ -45,8 +45,9 @@ impl From<capnp::NotInSchema> for Malformed {
     }
 }
 
-/// Replaces a change of a kind that this version does not know. No record begins with this byte. A
-/// change must not be skipped, and a follower that cannot decode records gets a snapshot.
+/// Records that no follower can decode. Replaces a change of a kind that this version does not
+/// know. No record begins with this byte. A change must not be skipped, and a follower that cannot
+/// decode records gets a snapshot.
 const UNKNOWN_CHANGE_RECORDS: &[u8] = &[0];
 
 /// Decodes one whole frame and passes each item to `take`, in order. Records are copied into
@@ -247,7 +248,8 @@ fn read_short_append(
     })
 }
 
-/// A change of an unknown kind becomes undecodable records, so that the follower gets a snapshot.
+/// Decodes one replicated change. A change of an unknown kind becomes undecodable records, so that
+/// the follower gets a snapshot.
 fn read_change(change: wire::change::Reader<'_>, arena: &mut Arena) -> Result<Change, Malformed> {
     let kind = match change.which() {
         Ok(wire::change::Empty(())) => ChangeKind::Empty,
@@ -258,7 +260,8 @@ fn read_change(change: wire::change::Reader<'_>, arena: &mut Arena) -> Result<Ch
     Ok(Change { version: read_version(change.get_version()?)?, kind })
 }
 
-/// Fails if there are more than `VOTERS_MAX + 1` voters, or learners.
+/// Decodes the voters and learners of a slot. Fails if there are more than `VOTERS_MAX + 1` voters,
+/// or learners.
 fn read_config(config: wire::config::Reader<'_>) -> Result<Config, Malformed> {
     let ids = |list: capnp::struct_list::Reader<'_, wire::id::Owned>| {
         // One more than a stable group has, since members change one at a time.
@@ -291,17 +294,19 @@ fn read_term(term: u32) -> Result<Term, Malformed> {
     if term > term_max { Err(Malformed::Number(u64::from(term))) } else { Ok(Term(term)) }
 }
 
-/// Refuses an era in the upper half of the range, so that later eras cannot overflow.
+/// Converts a number from the wire to an era. Refuses an era in the upper half of the range, so
+/// that later eras cannot overflow.
 fn read_era(era: u64) -> Result<Era, Malformed> {
     if era > u64::MAX / 2 { Err(Malformed::Number(era)) } else { Ok(Era(era)) }
 }
 
-/// Refuses a term or sequence number in the upper half of its range.
+/// Decodes a version. Refuses a term or sequence number in the upper half of its range.
 fn read_version(from: wire::version::Reader<'_>) -> Result<Version, Malformed> {
     validated_version(from.get_term(), from.get_seq())
 }
 
-/// Refuses a term or sequence number in the upper half of its range.
+/// Builds a version from a term and a sequence number on the wire. Refuses a term or sequence
+/// number in the upper half of its range.
 fn validated_version(term: u32, seq: u64) -> Result<Version, Malformed> {
     if seq >= 1 << 39 {
         return Err(Malformed::Number(seq));
@@ -309,6 +314,7 @@ fn validated_version(term: u32, seq: u64) -> Result<Version, Malformed> {
     Ok(Version { term: read_term(term)?, seq })
 }
 
+/// Joins the two halves of a 128-bit number: a node or cluster id, a nonce or a MAC.
 fn read_id(id: wire::id::Reader<'_>) -> u128 {
     (u128::from(id.get_high()) << 64) | u128::from(id.get_low())
 }

@@ -15,15 +15,24 @@ use crate::slot_message::{Body, Change, ChangeKind, Config, Route, SlotMessage};
 /// The messages of one turn of a shard for one link, buffered until they are written as a frame.
 #[derive(Debug, Default)]
 pub struct Batch {
+    /// The bodies of all buffered requests, replies and reply chunks, concatenated.
     body_buffer: Vec<u8>,
     requests: Vec<BufferedRequest>,
+    /// The outcomes to send, each with the id of its request.
     replies: Vec<(u64, BufferedOutcome)>,
+    /// The consensus messages for replicas on the peer.
     slot_messages: Vec<SlotMessage>,
+    /// The estimated encoded size of all `slot_messages` together.
     slot_message_bytes: usize,
+    /// The slot leaders to announce to the peer.
     routes: Vec<Route>,
+    /// The digests of this node's routes, one per slot range, if they are to be sent.
     route_digests: Option<Box<[u64; ROUTE_RANGES]>>,
+    /// The announcements of long replies that wait here until the peer fetches them.
     reply_offers: Vec<Offer>,
+    /// The decisions to fetch or decline long replies that the peer has offered.
     reply_fetches: Vec<Fetch>,
+    /// Chunks of fetched long replies: the id of the request, and a range of `body_buffer`.
     reply_chunks: Vec<(u64, Range<usize>)>,
     /// The memory in which frames are built. Reusing it saves allocating and zeroing it each time.
     scratch: Vec<u8>,
@@ -72,6 +81,7 @@ struct FrameBoundary {
     slot_messages_written: usize,
     requests_written: usize,
     replies_written: usize,
+    /// 1 once the route digests are written, all as one item; otherwise 0.
     route_digests_written: usize,
     reply_offers_written: usize,
     reply_fetches_written: usize,
@@ -126,7 +136,7 @@ impl Batch {
         self.replies.push((id, head));
     }
 
-    /// Offers a reply.
+    /// Adds the announcement of a long reply, which stays on this node until it is fetched.
     pub fn push_offer(&mut self, offer: Offer) {
         self.reply_offers.push(offer);
     }
@@ -142,13 +152,13 @@ impl Batch {
         self.reply_chunks.push((id, bytes));
     }
 
-    /// Adds a message to a replica.
+    /// Adds a consensus message for the peer's replica of a slot.
     pub fn push_slot(&mut self, message: SlotMessage) {
         self.slot_message_bytes += slot_message_bytes(&message);
         self.slot_messages.push(message);
     }
 
-    /// Adds a route.
+    /// Adds the announcement of a slot's leader.
     pub fn push_route(&mut self, route: Route) {
         self.routes.push(route);
     }
@@ -534,6 +544,7 @@ fn write_version(mut to: wire::version::Builder<'_>, version: Version) {
     to.set_seq(version.seq);
 }
 
+/// Writes a 128-bit number as two halves: a node or cluster id, a nonce or a MAC.
 fn write_id(mut to: wire::id::Builder<'_>, id: u128) {
     to.set_high((id >> 64) as u64);
     to.set_low(id as u64);

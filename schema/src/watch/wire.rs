@@ -143,6 +143,7 @@ fn read_id(id: wire::id::Reader<'_>) -> NodeId {
     NodeId(u128::from(id.get_high()) << 64 | u128::from(id.get_low()))
 }
 
+/// Decodes a node to poll: its id, and its address for clients.
 fn read_member(member: wire::member::Reader<'_>) -> Result<(NodeId, String), Malformed> {
     Ok((read_id(member.get_id()?), member.get_client()?.to_str()?.to_owned()))
 }
@@ -157,7 +158,8 @@ fn read_step(step: wire::step::Reader<'_>) -> Result<Step, Malformed> {
     })
 }
 
-/// An edit or collection type that this version does not know reads as `Untold`.
+/// Decodes the effect of a change on one key. An edit or collection type that this version does not
+/// know reads as `Untold`.
 fn read_edit(edit: wire::edit::Reader<'_>) -> Result<Edit, Malformed> {
     let kind = match edit.which() {
         // An edit kind of a later version must not be skipped: the watcher has to reread the keys.

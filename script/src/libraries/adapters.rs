@@ -186,6 +186,7 @@ fn pattern(stack: &mut Stack) -> Result<(), NativeError> {
     Ok(())
 }
 
+/// Rewrites `%g` and `%G` in a Lua pattern so that they match the letter, as in Lua 5.1.
 fn replace_percent_g_by_literal(mut rest: &[u8]) -> Vec<u8> {
     let (mut new, mut is_in_set) = (Vec::new(), false);
     while !rest.is_empty() {

@@ -6,7 +6,7 @@ use crate::luau::{Stack, Value};
 use crate::number::{exact_integer, format_like_printf_g, truncated};
 use crate::run::{NativeError, ScriptRun};
 
-/// How many of the top stack values a function returns.
+/// What a native function returns: how many of the top stack values are its results, or its error.
 pub(super) type ResultCount = Result<usize, NativeError>;
 
 /// Maximum number of results of one call (source: Lua 5.1, `LUAI_MAXCSTACK`).

@@ -50,7 +50,8 @@ pub(super) fn loadstring(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCo
     Ok(2)
 }
 
-/// Supports counting and collecting. A script cannot tune the collector, which all scripts share.
+/// Lua's `collectgarbage`. Supports counting and collecting. A script cannot tune the collector,
+/// which all scripts share.
 pub(super) fn collectgarbage(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     let mut kibibytes = 0.0;
     match stack.at(1) {

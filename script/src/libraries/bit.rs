@@ -7,6 +7,7 @@ use crate::run::NativeError;
 /// Adding this to a double leaves the rounded integer in the lowest bits of the mantissa.
 const ROUNDING_BIAS: f64 = (3_u64 << 51) as f64;
 
+/// Returns `change` of argument 1 to Lua, as `bit.tobit`, `bit.bnot` and `bit.bswap` do.
 pub(super) fn apply_unary_op(stack: &mut Stack, change: fn(u32) -> u32) -> ResultCount {
     return_signed(change(argument_as_u32(stack, 1)?), stack)
 }

@@ -9,7 +9,7 @@ use crate::luau::{Stack, Value};
 use crate::number::{format_like_printf_g, parse_leading_number};
 use crate::run::{JsonSettings, NativeError, ScriptRun, TABLE_NESTING_DEPTH_MAX};
 
-/// Bytes of a string that are encoded per step.
+/// Bytes of a string that are encoded between two checks of the run's time and memory limits.
 const STRING_BYTES_PER_LIMIT_CHECK: usize = 4096;
 
 /// JSON's keywords and their Lua values.
@@ -19,6 +19,7 @@ const LITERALS: [(&[u8], Value<'static>); 3] =
 /// The highest value of a numeric setting.
 const SETTING_MAX: i64 = i32::MAX as i64;
 
+/// `cjson.encode`: returns its one argument as a JSON string.
 pub(super) fn encode(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     check_argument(stack.top_index() == 1, 1, "expected 1 argument")?;
     let mut encoder = Encoder { run, out: Vec::new() };
@@ -48,8 +49,8 @@ impl Encoder<'_, '_> {
         Ok(())
     }
 
-    /// Uses the configured precision. NaN and infinity are an error, `null` or written out, as
-    /// `encode_invalid_numbers` says.
+    /// Formats a number for JSON. Uses the configured precision. NaN and infinity are an error,
+    /// `null` or written out, as `encode_invalid_numbers` says.
     fn format_number(&self, number: f64) -> Result<String, NativeError> {
         match (number.is_finite(), self.run.cjson_settings.encode_invalid_numbers) {
             (false, 0) => Err(cannot_serialize("number", "must not be NaN or Inf")),
@@ -139,6 +140,7 @@ impl Encoder<'_, '_> {
     }
 }
 
+/// Builds cjson's error for a value that JSON cannot represent.
 fn cannot_serialize(what: &str, why: &str) -> NativeError {
     NativeError::Text(format!("Cannot serialise {what}: {why}"))
 }
@@ -370,6 +372,7 @@ fn settings_fields(settings: &mut JsonSettings) -> [&mut usize; 9] {
     ]
 }
 
+/// `cjson.encode_sparse_array`: sets the three options that are given, and returns all three.
 pub(super) fn configure_sparse_arrays(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     let [converts, ratio, safe] = &mut run.cjson_settings.sparse_array_options;
     // Pad with nils, so that a pushed result is not mistaken for an argument.
@@ -379,10 +382,12 @@ pub(super) fn configure_sparse_arrays(stack: &mut Stack, run: &mut ScriptRun<'_>
         + configure_integer_setting(stack, 3, 0..=SETTING_MAX, safe)?)
 }
 
+/// Sets the nesting limit `setting` from argument 1, unless that is nil, and returns it to Lua.
 pub(super) fn configure_max_depth(stack: &mut Stack, setting: &mut usize) -> ResultCount {
     configure_integer_setting(stack, 1, 1..=SETTING_MAX, setting)
 }
 
+/// Sets the significant digits of encoded numbers, 1 to 14, if given, and returns them to Lua.
 pub(super) fn configure_number_precision(
     stack: &mut Stack,
     run: &mut ScriptRun<'_>,

@@ -11,7 +11,7 @@ use crate::run::{NativeError, ScriptRun, TABLE_NESTING_DEPTH_MAX};
 /// A table nested more deeply is packed as nil (source: lua-cmsgpack).
 const PACK_DEPTH_MAX: usize = 16;
 
-/// Writes each value in the shortest form that MessagePack has for it.
+/// `cmsgpack.pack`: returns all arguments packed into one string, each in its shortest form.
 pub(super) fn pack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     check_argument(stack.top_index() > 0, 0, "MessagePack pack needs input.")?;
     let mut packer = Packer { run, out: Vec::new() };
@@ -26,7 +26,8 @@ struct Packer<'a, 'r> {
 }
 
 impl Packer<'_, '_> {
-    /// A type that MessagePack lacks, or a table nested too deeply, is packed as nil.
+    /// Appends the Lua value at the stack index `index` to the output. A type that MessagePack
+    /// lacks, or a table nested too deeply, is packed as nil.
     fn pack_value(
         &mut self,
         stack: &mut Stack,
@@ -108,6 +109,7 @@ impl Packer<'_, '_> {
     }
 }
 
+/// `cmsgpack.unpack`: returns every value that is packed in the string argument.
 pub(super) fn unpack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     unpack_values(0, 0, stack, run)
 }
@@ -194,6 +196,8 @@ impl<'a> Unpacker<'a, '_> {
         Ok(())
     }
 
+    /// Decodes the value that begins with the type byte `tag`, which is not that of an array or
+    /// map.
     fn unpack_scalar(&mut self, tag: u8) -> Result<Value<'a>, NativeError> {
         Ok(match tag {
             ..0x80 | 0xe0.. => Value::Number((tag as i8).into()),

@@ -11,12 +11,15 @@ use crate::run::{NativeError, OUT_OF_MEMORY, ScriptRun};
 
 /// Maximum number of lines that one run of a script writes with `redis.log`.
 const LOG_LINES_PER_RUN_MAX: usize = 100;
+/// The length at which the message of one `redis.log` call is cut off.
 const LOG_LINE_BYTES_MAX: usize = 1024;
 
+/// Aborts a cross-slot script that must wait for a reply where Luau cannot suspend it.
 const CANNOT_SUSPEND_ERROR: &str = "CROSSSLOT Script aborted: with keys in several slots it cannot \
     call a command from a coroutine, a metamethod, or a callback such as that of table.sort. Give \
     the keys the same {hashtag}, or use a single-slot database (16 to 31).";
 
+/// What `redis.error_reply` and `redis.status_reply` return unless they get exactly one string.
 const WRONG_ARGUMENTS_ERROR: &[u8] = b"ERR wrong number or type of arguments";
 
 /// `redis.call`: has the host execute the arguments as a command, and returns its reply as a Lua
@@ -91,6 +94,7 @@ pub(super) fn error_reply(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCou
     })
 }
 
+/// `redis.status_reply`: returns the table `{ok = message}`.
 pub(super) fn status_reply(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     return_tagged_table(stack, "ok", <[u8]>::to_vec)
 }
@@ -107,7 +111,8 @@ fn return_tagged_table(stack: &mut Stack, tag: &str, make: fn(&[u8]) -> Vec<u8>)
     Ok(1)
 }
 
-/// An argument that is neither a string nor a number is hashed as the empty string.
+/// `redis.sha1hex`: returns the SHA-1 of its argument in hexadecimal. An argument that is neither a
+/// string nor a number is hashed as the empty string.
 pub(super) fn sha1hex(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     if stack.top_index() != 1 {
         return Err(NativeError::Reply("wrong number of arguments"));
@@ -161,7 +166,7 @@ pub(super) fn setresp(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount
     Ok(0)
 }
 
-/// Has no effect: every write goes to every replica.
+/// `redis.set_repl`: checks its argument, and has no effect. Every write goes to every replica.
 pub(super) fn set_repl(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     match (stack.top_index(), integer_argument(stack, 1).unwrap_or(0)) {
         (1, 0..4) => Ok(0),

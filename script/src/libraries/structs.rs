@@ -11,6 +11,7 @@ use crate::run::{NativeError, ScriptRun};
 /// Maximum size of an integer field.
 const INTEGER_BYTES_MAX: usize = 32;
 
+/// `struct.pack`: returns the other arguments as one binary string, in the format of the first.
 pub(super) fn pack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     let (mut format, mut out, mut index) =
         (FormatStringParser::from_first_argument(stack)?, Vec::new(), 1);
@@ -40,7 +41,8 @@ pub(super) fn pack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     return_one_value(stack, Value::Text(&out))
 }
 
-/// Returns the values, and the position after them.
+/// `struct.unpack`: decodes a binary string by a format. Returns the values, and the position after
+/// them.
 pub(super) fn unpack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     let (mut format, data) =
         (FormatStringParser::from_first_argument(stack)?, text(stack, 2)?.into_owned());
@@ -80,6 +82,7 @@ pub(super) fn unpack(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount 
     Ok(stack.top_index())
 }
 
+/// `struct.size`: returns the packed length of a format in bytes. Fails on a variable-length field.
 pub(super) fn size(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount {
     let (mut format, mut end) = (
         FormatStringParser {
@@ -106,7 +109,8 @@ fn number_to_field_bits(letter: u8, number: f64) -> u64 {
     }
 }
 
-/// `f` and `d` are floats; other lowercase letters are signed integers, uppercase ones unsigned.
+/// Decodes the bytes of a numeric field with the format character `letter`. `f` and `d` are floats;
+/// other lowercase letters are signed integers, uppercase ones unsigned.
 fn decode_number_field(letter: u8, field: &[u8], is_big_endian: bool) -> f64 {
     let append = |bits: u64, byte: &u8| bits << 8 | u64::from(*byte);
     let bits =
@@ -124,6 +128,7 @@ fn decode_number_field(letter: u8, field: &[u8], is_big_endian: bool) -> f64 {
 struct FormatStringParser {
     remaining_format_chars: std::iter::Peekable<std::vec::IntoIter<u8>>,
     is_big_endian: bool,
+    /// The maximum alignment of a field in bytes, which the option `!` sets; 1 for no padding.
     alignment: usize,
     /// Whether unknown letters are skipped.
     skips_unknown_letters: bool,
@@ -134,7 +139,7 @@ struct Field {
     format_char: u8,
     /// The field's byte offset in the packed data, after alignment.
     start: usize,
-    /// Zero for a string of any length.
+    /// The field's size in bytes; zero for a string of any length.
     bytes: usize,
 }
 
@@ -184,6 +189,7 @@ impl FormatStringParser {
         Ok(None)
     }
 
+    /// Applies a format character that is no field: a byte order, an alignment or a space.
     fn apply_option(&mut self, letter: u8) -> Result<(), NativeError> {
         match letter {
             b' ' => {}

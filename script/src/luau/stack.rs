@@ -44,12 +44,12 @@ pub(crate) struct Stack(*mut ffi::lua_State);
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Value<'a> {
     Nil,
-    /// `cjson.null`
+    /// `cjson.null`, a light userdata that stands for JSON's null and differs from nil.
     Null,
     Boolean(bool),
     Number(f64),
     Text(&'a [u8]),
-    /// Pushing this creates a new table.
+    /// Any table, without its contents. Pushing this creates a new, empty table.
     Table,
     /// Any other type, by name. Pushing this pushes nil.
     Other(&'static str),
@@ -335,6 +335,7 @@ impl Stack {
         unsafe { ffi::lua_gc(self.0, ffi::LUA_GCCOLLECT, 0) };
     }
 
+    /// The index for the C API, or `None` if it is outside the stack.
     fn checked_index(&self, stack_index: usize) -> Option<c_int> {
         (1..=self.top_index()).contains(&stack_index).then_some(stack_index as c_int)
     }

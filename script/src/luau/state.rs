@@ -26,10 +26,10 @@ pub(crate) const STEPS_PER_ABORT_CHECK: c_int = 16;
 /// Maximum number of arguments of a native function. Luau raises an error at a million values in
 /// one call.
 const ARGUMENTS_MAX: usize = 500_000;
-/// Makes `raise.c` suspend the thread.
+/// The result of a native call that makes `raise.c` suspend the Lua thread.
 const SUSPEND: c_int = -2;
 
-/// The alignment that `malloc` would give.
+/// The alignment of every allocation for Luau: what `malloc` would give.
 const ALIGNMENT: usize = 16;
 
 unsafe extern "C-unwind" {
@@ -61,7 +61,7 @@ pub(crate) trait Embedder {
     fn is_suspended(&self) -> bool;
 }
 
-/// A Luau state.
+/// One Luau VM: the stack of its main thread, and the context of its allocator and callbacks.
 #[derive(Debug)]
 pub(crate) struct State {
     stack: Stack,
@@ -84,6 +84,7 @@ struct CallbackContext {
     allocated_bytes: Cell<usize>,
     /// Set when the heap exceeds a memory limit; cleared when the next call starts.
     is_out_of_memory: Cell<bool>,
+    /// The number of live allocations above `SMALL_ALLOCATION_BYTES_MAX`.
     large_allocation_count: Cell<usize>,
     /// Luau's callback table, while the state is alive.
     callbacks: Cell<Option<NonNull<ffi::lua_Callbacks>>>,

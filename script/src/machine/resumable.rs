@@ -5,18 +5,21 @@ use crate::header::Header;
 use crate::luau::Value;
 use crate::run::{Host, JsonSettings, OUT_OF_MEMORY, ScriptRun};
 
-/// A script that has been started. It owns its VM, which can run nothing else meanwhile.
+/// A script run that can be suspended while its host fetches the reply to a command. It owns its
+/// VM, which can run nothing else meanwhile.
 #[derive(Debug)]
 pub struct ResumableRun {
     /// The flags from the script's shebang.
     pub header: Header,
     machine: Machine,
+    /// The source, whose SHA-1 names the script in error replies.
     text: Box<[u8]>,
     /// Whether the client wants the script's result in RESP3.
     is_reply_resp3: bool,
     /// Whether the script has chosen RESP3 for the replies of its commands (`redis.setresp`).
     resp3: bool,
     cjson_settings: JsonSettings,
+    /// The lines written with `redis.log` so far, kept across suspensions for the limit per run.
     lines_logged: usize,
 }
 

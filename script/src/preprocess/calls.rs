@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use super::lexer::next_token;
 
-/// A `redis.call` or `redis.pcall` of a command that the source names.
+/// A `redis.call` or `redis.pcall` in a script's source, with a literal command name, and with a
+/// declared key as its first argument or no argument at all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DeclaredKeyCall<'a> {
     /// The command's name.
     pub command: &'a [u8],
-    /// Whether the first argument is an element of `KEYS`.
+    /// Whether the argument after the command's name is an element of `KEYS`.
     pub has_declared_key: bool,
     /// Whether any other argument follows.
     pub has_other_arguments: bool,
@@ -72,6 +73,7 @@ fn ends_argument(tokens: &[&[u8]]) -> bool {
     matches!(tokens, [b"," | b")", ..])
 }
 
+/// Whether the token is an identifier or a keyword.
 fn is_name(token: &[u8]) -> bool {
     token[0].is_ascii_alphabetic() || token[0] == b'_'
 }

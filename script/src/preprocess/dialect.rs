@@ -14,7 +14,7 @@ const OPTIMIZED_SOURCE_BYTES_MAX: usize = 8 << 10;
 /// each function can double the number of paths.
 const OPTIMIZED_FUNCTIONS_MAX: usize = 18;
 
-/// Code for Luau's compiler.
+/// A script's code after translation from Lua 5.1 to Luau, and whether it may be optimized.
 pub(crate) struct TranslatedSource<'a> {
     pub(crate) code: Cow<'a, [u8]>,
     /// False if the optimizer could take too long on this code, or change how `x^3` rounds.
@@ -31,11 +31,13 @@ struct Edit {
 /// A function whose `end` has not been read yet.
 #[derive(Default)]
 struct OpenLuaFunction {
-    /// Open blocks outside it.
+    /// The number of blocks that were open where the function began.
     enclosing_block_count: usize,
     /// The offset after its parameters, once they are read.
     body_offset: Option<usize>,
+    /// Whether its parameters end in `...`.
     is_vararg: bool,
+    /// Whether its body uses `...`.
     uses_ellipsis: bool,
     /// Whether it uses the name `arg`, Lua 5.1's table of variable arguments.
     mentions_arg: bool,
@@ -47,6 +49,7 @@ struct Rewriter {
     edits: Vec<Edit>,
     open_functions: Vec<OpenLuaFunction>,
     open_block_count: usize,
+    /// The number of function definitions seen so far, open or closed.
     function_count: usize,
 }
 
@@ -80,6 +83,7 @@ pub(crate) fn translate_lua51_to_luau(code: &[u8]) -> TranslatedSource<'_> {
 }
 
 impl Rewriter {
+    /// Records a replacement, which `apply` makes later.
     fn edit(&mut self, at: usize, replaced_bytes: usize, replacement: &'static str) {
         self.edits.push(Edit { at, replaced_bytes, replacement });
     }

@@ -11,14 +11,15 @@ use super::lexer::{Token, next_token};
 /// Maximum depth of an operand in the syntax tree. Luau itself allows 1000 in one chain.
 pub(crate) const EXPRESSION_DEPTH_MAX: usize = 3000;
 
-/// The code between a pair of brackets, or outside all brackets.
+/// The expression depths measured between one pair of brackets, or outside all brackets.
 #[derive(Default)]
 struct BracketLevel {
     /// The depth so far of the syntax tree of the expression that is being read.
     expression_depth: usize,
     /// The maximum of `expression_depth` so far.
     deepest_expression_depth: usize,
-    /// Types may hold commas and names in mid-expression, so all that follows counts as one chain.
+    /// Whether a type cast or type arguments have appeared at this level. Types may hold commas and
+    /// names in mid-expression, so all that follows counts as one chain.
     has_type_annotations: bool,
     /// The brackets are the `{}` of an interpolated string.
     is_interpolation: bool,

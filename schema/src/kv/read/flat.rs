@@ -67,6 +67,7 @@ pub(super) fn read_entries(
     Ok(None)
 }
 
+/// A cursor over the concatenated bytes of a flat frame, which yields each row's slice in turn.
 /// Each slice begins where the previous one ends, so that a short frame cannot expand to much data.
 struct Payloads<'a> {
     concatenated: &'a [u8],
