@@ -52,11 +52,21 @@ const ZIPF_EXPONENT_MAX: f64 = 10.0;
 /// Picks key numbers, from 0 to the number of keys minus 1.
 #[derive(Debug)]
 pub(crate) enum KeyPicker {
-    Uniform { keys: u64 },
+    Uniform {
+        keys: u64,
+    },
     /// Draws a popularity rank, and maps it to a key by multiplying by `scatter_factor`.
-    Zipf { ranks: Zipf<f64>, keys: u64, scatter_factor: u64 },
+    Zipf {
+        ranks: Zipf<f64>,
+        keys: u64,
+        scatter_factor: u64,
+    },
     /// Takes every `step`-th key in order, wrapping around; `step` is the number of workers.
-    Sequence { next: u64, step: u64, keys: u64 },
+    Sequence {
+        next: u64,
+        step: u64,
+        keys: u64,
+    },
 }
 
 impl KeyPicker {

@@ -64,22 +64,13 @@ enum OldValue {
     /// The key did not exist.
     Absent,
     /// A short string, copied whole: its metadata and its value follow the key in the arena.
-    String {
-        meta_bytes: usize,
-        value_bytes: usize,
-    },
+    String { meta_bytes: usize, value_bytes: usize },
     /// A long string, shared instead of copied. Its metadata follows the key in the arena.
-    Long {
-        meta_bytes: usize,
-        value: Box<LongValue>,
-    },
+    Long { meta_bytes: usize, value: Box<LongValue> },
     /// The whole old collection: a copy if it is small, else moved out of its entry.
     Collection(OwnedCollection),
     /// A string of this length, with the bytes that were overwritten at each offset.
-    Patched {
-        len: usize,
-        parts: Vec<(usize, Box<[u8]>)>,
-    },
+    Patched { len: usize, parts: Vec<(usize, Box<[u8]>)> },
     /// A large collection that was edited in place, with the operations that undo the edits.
     Edited(Box<InverseOperations>),
     /// The large collection that was moved to the key of the next [`Self::MovedHere`].
