@@ -179,6 +179,8 @@ stage_simulator() {
   "$target/debug/sim" messaging --seeds 32
   # A node that has stopped cannot deliver a message.
   "$target/debug/sim" messaging --seeds 1 --from 273
+  # A pop waits at its leader until the client's node has exited.
+  "$target/debug/sim" messaging --seeds 1 --from 2707
   "$target/debug/sim" transactions --seeds 24
 }
 

@@ -298,9 +298,9 @@ impl Instance {
         self.shared.iter().map(|shared| shared.snapshots.get()).sum()
     }
 
-    /// The number of client connections to this process.
-    pub fn clients(&self) -> u64 {
-        self.shared.iter().map(|shared| shared.connections.get()).sum()
+    /// The clients and unfinished pops, for which a stopping process waits.
+    pub fn unfinished_work(&self) -> u64 {
+        self.shared.iter().map(SharedCounters::unfinished_work).sum()
     }
 }
 

@@ -379,7 +379,7 @@ impl World {
         let Some(instance) = self.running_instance(id) else { return };
         let since = instance.stopping_since.unwrap_or(now);
         let is_overdue = now.since(since) > Duration::from_secs(2);
-        let idle = instance.clients() == 0 && now.since(since) > Duration::from_millis(500);
+        let idle = instance.unfinished_work() == 0 && now.since(since) > Duration::from_millis(500);
         if is_overdue || idle {
             instance.close_wal(now);
             return self.kill(id.host);

@@ -346,7 +346,8 @@ impl Reactor {
             return None;
         }
         let is_watched = self.status_publisher.view.is_departure_watched();
-        self.shutdown.poll_exit(now, is_watched, self.acceptor.published_client_count())
+        let work = self.shard_counters.iter().map(SharedCounters::unfinished_work).sum();
+        self.shutdown.poll_exit(now, is_watched, work)
     }
 }
 

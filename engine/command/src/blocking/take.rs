@@ -72,7 +72,7 @@ pub struct Receipt<'a> {
 
 impl Receipt<'_> {
     /// The stored answer if this take or a later one was executed.
-    fn stored_answer(&self, keyspace: &mut Keyspace<'_>) -> Option<Vec<u8>> {
+    pub fn stored_answer(&self, keyspace: &mut Keyspace<'_>) -> Option<Vec<u8>> {
         in_system_database(keyspace, |keyspace| {
             let (number, answer) =
                 keyspace.get(keyspace.key(self.key))?.value.split_first_chunk()?;

@@ -211,6 +211,8 @@ impl Clients {
         let Some(mut connection) = self.connections.close(connection_id) else { return };
         self.backpressure.input_limiter.remove(connection_id);
         self.messaging.on_closed(connection_id, &mut connection.session);
+        // Before the number of clients falls, or the process could exit in between.
+        self.messaging.publish_unfinished_pops(&env.context);
         self.forwarder.decline_long_reply_offers(env, &connection.session.replies);
         self.connections.task_queue.adopt_orphans(connection_id, &mut connection.session.replies);
         let Context { slowlog, counters, .. } = &mut env.context;
@@ -379,6 +381,12 @@ impl Clients {
             self.forwarder
                 .direct
                 .lose_all_at(&mut self.connections.task_queue.messaging_answers, *node);
+        }
+        if self.messaging.must_return_unsent_pops(env.context.now.moment) {
+            let slow = self.connections.iter().filter(|it| it.session.unsent_pops.is_some());
+            for connection_id in slow.map(|it| it.id).collect::<Vec<_>>() {
+                self.disconnect(env, connection_id);
+            }
         }
         let (messaging, mut io) = self.messaging_with_io(slots, env);
         messaging.tick(&mut io);

@@ -269,6 +269,11 @@ impl SharedCounters {
         [of(&self.received), of(&self.sent)]
     }
 
+    /// The clients and the unfinished pops, for which a stopping node waits before it exits.
+    pub fn unfinished_work(&self) -> u64 {
+        self.connections.get() + self.messaging.unfinished_pops.get()
+    }
+
     pub(crate) fn info(&self) -> &InfoGauges {
         &self.info
     }

@@ -94,10 +94,11 @@ impl Shutdown {
         self.exit_reason_and_deadline.get_or_insert((stop, now + FINAL_REPLIES_TIMEOUT));
     }
 
-    /// The reason to exit, once the node has departed and either no client is left or the time for
-    /// final replies is over. While `piccolo leave` has yet to read the outcome (`is_watched`), it
-    /// waits out that time, plus `LEAVE_OUTCOME_READ_TIMEOUT` unless a stop was requested.
-    pub(super) fn poll_exit(&self, now: Moment, is_watched: bool, clients: u64) -> Option<Stop> {
+    /// The reason to exit, once the node has departed and either the shards have no unfinished
+    /// `work` or the time for final replies is over. While `piccolo leave` has yet to read the
+    /// outcome (`is_watched`), it waits out that time, plus `LEAVE_OUTCOME_READ_TIMEOUT` unless a
+    /// stop was requested.
+    pub(super) fn poll_exit(&self, now: Moment, is_watched: bool, work: u64) -> Option<Stop> {
         let &(ref stop, until) = self.exit_reason_and_deadline.as_ref()?;
         let extra = if self.is_requested() { Duration::ZERO } else { LEAVE_OUTCOME_READ_TIMEOUT };
         if is_watched && now < until + extra {
@@ -105,7 +106,7 @@ impl Shutdown {
         }
         let is_gauge_current =
             until + self.connection_gauge_staleness_max <= now + FINAL_REPLIES_TIMEOUT;
-        (until <= now || (clients == 0 && is_gauge_current)).then(|| stop.clone())
+        (until <= now || (work == 0 && is_gauge_current)).then(|| stop.clone())
     }
 
     /// The log line for the start of the drain. `others` has the states of the other members.

@@ -39,6 +39,7 @@ use piccolo_schema::time::Moment;
 use super::connection::Connections;
 use super::reply_order::ReplyTo;
 use super::session::Session;
+use crate::shard::context::Context;
 use crate::shard::mesh::direct::{READY, number_at, with_args};
 use crate::shard::slots::Slots;
 use crate::shard::slots::publications::{Leadership, Publication};
@@ -69,6 +70,10 @@ const BUDGET_BYTES_PER_ROUND: usize = 256;
 /// The least time between two disconnects for missed notifications. One failure causes thousands of
 /// elections, and a client that is disconnected for each would give up.
 const MISSED_EVENTS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a client of a stopping node may take to read its popped elements. The process exits
+/// after twice this time, which leaves time to put the elements back.
+const UNSENT_POP_SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 const NO_REDIRECT_TARGET_ERROR: &[u8] = b"-ERR The client ID you want redirect to does not exist. \
     It must be a client of the same node.\r\n";
@@ -398,8 +403,19 @@ impl Messaging {
 
     /// Closes the blocked clients once their open takes are answered.
     pub(super) fn begin_shutdown(&mut self, io: &mut MessagingIo<'_>) {
-        self.blocked.is_shutting_down = true;
+        self.blocked.shutdown_began_at.get_or_insert(io.now());
         self.blocked.end_all_waits(io, EndOfWait::Shutdown);
+    }
+
+    /// Whether the node exits so soon that the popped elements in outboxes must be put back.
+    pub(super) fn must_return_unsent_pops(&self, now: Moment) -> bool {
+        self.blocked.shutdown_began_at.is_some_and(|at| now.since(at) >= UNSENT_POP_SHUTDOWN_GRACE)
+    }
+
+    /// Tells the reactor how many pops the exit of the process must wait for.
+    pub(super) fn publish_unfinished_pops(&self, context: &Context) {
+        let gauges = &context.own_shared_counters().messaging;
+        gauges.unfinished_pops.set(self.blocked.unfinished_count() as u64);
     }
 
     /// Ends a client's subscriptions and tracking.
@@ -412,6 +428,7 @@ impl Messaging {
         let context = &io.env.context;
         let gauges = &context.own_shared_counters().messaging;
         let [channels, patterns, shard_channels] = &self.subscriptions.topics;
+        self.publish_unfinished_pops(context);
         gauges.blocked_clients.set(self.blocked.waiting_count as u64);
         let (awaited_keys, keys_awaited_by_groups) = io.slots.awaited_key_counts();
         gauges.awaited_keys.set(awaited_keys as u64);

@@ -51,6 +51,9 @@ pub(crate) enum ClusterError {
          Nothing was changed; try again."
     )]
     NotServed(Slot),
+    /// The node that has sent a blocking pop has stopped, and might never deliver the elements.
+    #[error("CLUSTERDOWN this node is stopping. Nothing was changed; connect to another node.")]
+    NodeStopped,
     /// A member with an older version lacks databases and scripts, and would misread the command.
     #[error("{}", piccolo_command::databases::UPGRADE_NEEDED_ERROR)]
     OldMember,

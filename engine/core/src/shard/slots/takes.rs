@@ -12,6 +12,7 @@ use super::Slots;
 use super::standing::RequestKey;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::direct::{number_at, with_args};
+use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::RequestingShard;
 use crate::shard::task::encode_command;
 
@@ -44,6 +45,11 @@ impl Slots {
             let (key, number) = (header.get(1), number_at(header, 2));
             let is_repeat = number_at(header, 3) > 0;
             let receipt = command.is_write().then_some(Receipt { key, number, is_repeat });
+            if let Some(receipt) = receipt
+                && env.context.members.over.contains(&source.node)
+            {
+                return Some(self.answer_stopped_node(env, slot_index, receipt));
+            }
             let wait = Some(number_at(header, 4)).filter(|id| *id != 0);
             let resp3 = reply.resp3();
             let take = Take { command, args, blocking, resp3, receipt, oom_error, yields: false };
@@ -56,6 +62,21 @@ impl Slots {
         };
         reply.raw(&answer);
         awaited
+    }
+
+    /// Answers a take from a node that has stopped, without popping: the take may have waited here
+    /// until that node's process has exited. A repeated take still gets its stored answer.
+    fn answer_stopped_node(
+        &mut self,
+        env: &mut ShardEnv,
+        slot_index: usize,
+        receipt: Receipt<'_>,
+    ) -> (Vec<u8>, Option<Version>) {
+        let mut stored = None;
+        let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, _| {
+            stored = receipt.stored_answer(keyspace);
+        });
+        (stored.unwrap_or_else(|| ClusterError::NodeStopped.reply()), awaited)
     }
 
     /// Executes a take, and returns its answer and the version that the answer must wait for.

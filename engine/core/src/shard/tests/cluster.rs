@@ -142,6 +142,21 @@ impl Cluster {
         self.shard(node).control(Control::Members(Arc::new(members)));
     }
 
+    /// Stops `node` as far as shards notice: it closes its clients, and the others hear of it.
+    pub(super) fn begin_shutdown(&mut self, node: NodeId) {
+        self.shard(node).control(Control::EndClients);
+        for other in NODES.into_iter().filter(|id| *id != node) {
+            let mut members = Members::clone(&self.shard(other).env.context.members);
+            members.over.insert(node);
+            self.shard(other).control(Control::Members(Arc::new(members)));
+        }
+    }
+
+    /// Whether a stopping node would exit now.
+    pub(super) fn may_exit(&mut self, node: NodeId) -> bool {
+        self.shard(node).env.context.own_shared_counters().unfinished_work() == 0
+    }
+
     /// Creates a slot with `node` as its only voter.
     pub(super) fn create_slot(&mut self, node: NodeId, slot: Slot) {
         let shard = self.shard(node);

@@ -113,6 +113,59 @@ fn an_element_is_returned_once_if_its_client_has_gone_and_the_link_breaks_at_any
 }
 
 #[test]
+fn a_pop_that_reaches_its_leader_after_its_node_has_stopped_takes_nothing() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    call_at(&mut cluster, A, "RPUSH k a");
+    cluster.pause(requests(C, A));
+    call(&mut cluster, client, "BLPOP k 0.01");
+    cluster.wait(TICK);
+    cluster.begin_shutdown(C);
+    cluster.resume(requests(C, A));
+    assert_eq!(read(&mut cluster, client), "");
+    assert_eq!(call_at(&mut cluster, A, "LRANGE k 0 -1"), "*1 $1 a");
+}
+
+#[test]
+fn a_stopping_node_gets_the_answer_to_a_pop_that_was_executed_before() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    call_at(&mut cluster, A, "RPUSH k a b");
+    cluster.pause(replies(A, C));
+    call(&mut cluster, client, "BLPOP k 0");
+    cluster.begin_shutdown(C);
+    cluster.break_link(C, A);
+    let left = call_at(&mut cluster, A, "LRANGE k 0 -1");
+    assert_popped_once(&mut cluster, client, &left);
+}
+
+#[test]
+fn a_stopping_node_exits_only_after_it_has_put_back_the_element_of_a_client_that_has_gone() {
+    let exit = |cluster: &mut Cluster, client| {
+        cluster.disconnect(client);
+        cluster.begin_shutdown(C);
+        assert!((0..ROUNDS).any(|_| {
+            cluster.run_round();
+            cluster.may_exit(C)
+        }));
+        cluster.pause(requests(C, A));
+    };
+    with_a_fault_at_every_step(C, exit, |_, _, left| assert_eq!(left, "*2 $1 a $1 b"));
+}
+
+#[test]
+fn a_stopping_node_puts_back_the_element_of_a_client_that_does_not_read() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    call_at(&mut cluster, A, "RPUSH k a");
+    cluster.send(client, &["BLPOP", KEY, "0"]);
+    cluster.begin_shutdown(C);
+    (0..25).for_each(|_| cluster.wait(TICK));
+    assert_eq!(call_at(&mut cluster, A, "LRANGE k 0 -1"), "*1 $1 a");
+    assert!(cluster.may_exit(C));
+}
+
+#[test]
 fn waiters_keep_their_order_at_a_new_leader() {
     let mut cluster = cluster();
     let waiters = [C, A, B].map(|node| {

@@ -220,10 +220,17 @@ pub(super) struct BlockedClients {
     pub(super) waiting_count: usize,
     /// Puts back the elements that were popped for clients that have disconnected.
     pub(super) returns: Returns,
-    pub(super) is_shutting_down: bool,
+    /// When the node began to close its clients; `None` until then.
+    pub(super) shutdown_began_at: Option<Moment>,
 }
 
 impl BlockedClients {
+    /// The blocking commands in progress, also of clients that have gone, plus the pops that are
+    /// still to be undone.
+    pub(super) fn unfinished_count(&self) -> usize {
+        self.waiters.len() + self.returns.count()
+    }
+
     /// Runs a blocking command of a client that has no pending reply.
     pub(super) fn begin(&mut self, io: &mut MessagingIo<'_>, call: &Invocation<'_>, it: Blocking) {
         let Invocation { connection_id, command, args, .. } = *call;
@@ -266,7 +273,7 @@ impl BlockedClients {
             streams: (0, Vec::new()),
             last_stream_ids: Vec::new(),
             has_waited: false,
-            end: self.is_shutting_down.then_some(EndOfWait::Shutdown),
+            end: self.shutdown_began_at.map(|_| EndOfWait::Shutdown),
             unblockers: Vec::new(),
         };
         answer.inspect(|ids| waiter.resolve_last_ids(ids));
@@ -389,6 +396,13 @@ impl BlockedClients {
             TakeAnswer::Empty(ids) => waiter.resolve_last_ids(ids),
             // Entries that a group was given must reach the client. Its next read finds the error.
             TakeAnswer::Error(_) if waiter.streams.0 > 0 && waiter.command.is_write() => {}
+            // The client reconnects after a close, but would pass an error on to its user.
+            TakeAnswer::Error(error)
+                if self.shutdown_began_at.is_some()
+                    && ReplyErrorKind::of(error) == Some(ReplyErrorKind::ClusterDown) =>
+            {
+                waiter.end = Some(EndOfWait::Shutdown);
+            }
             // A slot without a leader does not stop the client's other queues.
             TakeAnswer::Error(error)
                 if has_others

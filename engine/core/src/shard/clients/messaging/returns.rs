@@ -96,6 +96,11 @@ impl Returns {
         self.queued.extend(unsent.pops.into_iter().rev().map(|(_, popped)| popped));
     }
 
+    /// The number of pops that are still to be undone.
+    pub(super) fn count(&self) -> usize {
+        self.queued.len() + self.open.len()
+    }
+
     pub(super) fn has_queued(&self) -> bool {
         !self.queued.is_empty()
     }
