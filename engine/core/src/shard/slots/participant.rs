@@ -41,6 +41,8 @@ use votes::{Durability, PendingVote};
 const IDLE_LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two tries to resolve an intent or a decision without its coordinator.
 const RESOLUTION_INTERVAL: Duration = Duration::from_millis(500);
+/// An intent of this size may take longer to replicate than idle locks last.
+const LARGE_INTENT_BYTES_MIN: usize = 1 << 20;
 
 /// The state of a shard's transactions that belongs to no single slot.
 #[derive(Debug, Default)]
@@ -131,9 +133,16 @@ impl Slots {
                 })
             }
             Step::Prepare { id, step_count, decision_slot } => {
-                let is_prepared = self.prepare(env, slot_index, (id, step_count), decision_slot);
-                if is_prepared { (DONE, Durability::Synced) } else { LOST_ANSWER }
+                match self.prepare(env, slot_index, (id, step_count), decision_slot) {
+                    Some(LARGE_INTENT_BYTES_MIN..) => (DONE, Durability::SyncedOrRunning),
+                    Some(_) => (DONE, Durability::Synced),
+                    None => LOST_ANSWER,
+                }
             }
+            Step::AwaitIntent(id) => match self.locks_mut(slot_index).holder(id) {
+                Some(it) if it.decision_slot.is_some() => (DONE, Durability::SyncedOrRunning),
+                _ => LOST_ANSWER,
+            },
             Step::Validate { id, step_count, syncs } => match self.unlock(slot_index, id) {
                 Some(holder) if holder.steps.len() == step_count as usize => {
                     self.apply_writes(env, slot_index, holder, |_| {});
@@ -184,27 +193,28 @@ impl Slots {
         }
     }
 
-    /// Stores an attempt's writes as an intent. Returns false if the slot has lost any of its
-    /// steps.
+    /// Stores an attempt's writes as an intent, and returns their size. `None` if the slot has lost
+    /// any of its steps.
     fn prepare(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
         (id, step_count): (AttemptId, u32),
         decision_slot: Slot,
-    ) -> bool {
-        let Some(holder) = self.locks_mut(slot_index).holder(id) else { return false };
+    ) -> Option<usize> {
+        let holder = self.locks_mut(slot_index).holder(id)?;
+        let bytes = holder.writes.records.len();
         if holder.decision_slot.is_some() {
-            return true;
+            return Some(bytes);
         }
         if holder.steps.len() != step_count as usize {
-            return false;
+            return None;
         }
         (holder.decision_slot, holder.active_at) = (Some(decision_slot), env.context.now.moment);
         let intent = stored::encode_intent(decision_slot, &holder.writes.records);
         self.feed.disk.iter_mut().for_each(|disk| disk.wal.require_format_4());
         self.mutate_and_replicate(env, slot_index, |it, _| stored::put_intent(it, id, &intent));
-        true
+        Some(bytes)
     }
 
     /// Applies an attempt's writes, in one change with the decision for the `prepared` slots.

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::NodeId;
+use piccolo_schema::ids::{ClusterId, NodeId};
 use piccolo_schema::key_slot::slot_of;
+use piccolo_wal::message::DiskStatus;
+use piccolo_wal::{DiskSettings, SyncPolicy};
 
 use super::cluster::{A, B, C, Cluster, Connection, replies, requests};
 use super::messaging::{call, call_at, read, submit};
@@ -123,6 +125,29 @@ fn a_transaction_is_atomic_if_its_coordinator_pauses_briefly_at_any_step() {
             cluster.resume(pipe);
         }
     });
+}
+
+#[test]
+fn a_transaction_commits_if_a_large_intent_takes_longer_than_locks_and_requests_last() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    for line in ["MULTI", "INCR b", "SETRANGE k 2000000 x"] {
+        call(&mut cluster, client, line);
+    }
+    let disk = DiskSettings { path: "d".into(), sync: SyncPolicy::Always };
+    cluster.shard(A).enable_wal(&disk, ClusterId(7), 64 << 20);
+    cluster.shard(A).slots.feed.disk.as_mut().unwrap().replay = None;
+    // Each write is a block, and the disk takes two blocks a second.
+    (0..16).for_each(|_| _ = call_at(&mut cluster, A, "INCR {k}earlier"));
+    submit(&mut cluster, client, "EXEC");
+    for half_seconds in 0..20 {
+        assert!(half_seconds > 16 || read(&mut cluster, client).is_empty());
+        (0..10).for_each(|_| cluster.wait(TICK));
+        if let Some(block) = cluster.shard(A).take_block(false) {
+            cluster.shard(A).on_disk_status(DiskStatus::synced_through(&block));
+        }
+    }
+    assert_eq!(read(&mut cluster, client), "*2 :1 :2000001");
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! They wait for a majority whatever `--acks` says, and most of them for an fsync even with `--sync
 //! everysec`. Slots lose different tails in a power cut, which would otherwise tear a transaction.
 
+use std::time::Duration;
+
 use piccolo_schema::ids::{Era, Slot, Term, Version};
 use piccolo_schema::link::Outcome;
 use piccolo_schema::time::Moment;
@@ -12,6 +14,11 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::slots::Slots;
+use crate::shard::task::step::RUNNING;
+
+/// How long the answer to a large `Prepare` waits before it is `RUNNING`. The coordinator then
+/// renews its other locks, long before they time out.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What must be true of the slot's last change before an answer is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,6 +29,8 @@ pub(super) enum Durability {
     Committed,
     /// A majority has it, and so has this node's disk.
     Synced,
+    /// As `Synced`, but the answer is `RUNNING` if that takes [`PROGRESS_INTERVAL`].
+    SyncedOrRunning,
 }
 
 /// An answer to a step of two-phase commit, held until the slot's last change is durable.
@@ -35,6 +44,8 @@ pub(super) struct PendingVote {
     sync: FsyncState,
     /// The request's deadline. If the answer still waits then, the outcome is sent as unknown.
     deadline: Moment,
+    /// When `RUNNING` is sent in place of the answer.
+    reports_progress_at: Moment,
     requester: Requester,
     answer: &'static [u8],
 }
@@ -66,13 +77,28 @@ impl Slots {
         let has_one_wal = env.context.shards == 1 && env.context.members.nodes.len() <= 1;
         let sync = match self.feed.disk.as_ref().map(|disk| disk.wal.policy) {
             Some(SyncPolicy::Always) => FsyncState::ToRequest,
-            Some(SyncPolicy::EverySecond) if durability == Durability::Synced && !has_one_wal => {
+            Some(SyncPolicy::EverySecond)
+                if durability != Durability::Committed && !has_one_wal =>
+            {
                 FsyncState::ToRequest
             }
             _ => FsyncState::NotNeeded,
         };
         let (leadership, version) = ((group.era(), group.term()), group.last());
-        let mut vote = PendingVote { slot, leadership, version, sync, deadline, requester, answer };
+        let reports_progress_at = match durability {
+            Durability::SyncedOrRunning => env.context.now.moment + PROGRESS_INTERVAL,
+            _ => Moment::NEVER,
+        };
+        let mut vote = PendingVote {
+            slot,
+            leadership,
+            version,
+            sync,
+            deadline,
+            reports_progress_at,
+            requester,
+            answer,
+        };
         if !self.try_to_send(env, &mut vote) {
             self.participants.pending_votes.push(vote);
         }
@@ -120,6 +146,8 @@ impl Slots {
         } else if vote.version != Version::ZERO && !is_leader || deadline <= env.context.now.moment
         {
             env.answer(requester, Answer::Outcome(Outcome::Unknown));
+        } else if vote.reports_progress_at <= env.context.now.moment {
+            env.reply(requester, RUNNING);
         } else {
             return false;
         }

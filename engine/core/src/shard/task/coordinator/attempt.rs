@@ -12,12 +12,15 @@ use super::resolution;
 use crate::shard::task::coroutine::{Coroutine, Io};
 use crate::shard::task::slot_request::SlotRequest;
 use crate::shard::task::step::{
-    AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, ReplyFormat, Run, RunMode, Step,
-    WROTE_PREFIX,
+    AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run, RunMode,
+    Step, WROTE_PREFIX,
 };
 
 /// The time between two renewals of the locks of a long attempt.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long an attempt waits for slots that are still replicating a large intent.
+const PREPARE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// An attempt lets the shard serve other clients after this many rounds. The shard answers steps
 /// for its own slots within the turn.
@@ -164,7 +167,7 @@ impl<'a> Attempt<'a> {
                 }
             }
         }
-        self.send_steps_or_fail(votes).await?;
+        self.collect_votes(votes, decision_slot).await?;
         let Some(slot) = decision_slot else { return Ok(()) };
         let step_count = self.participants[&slot].step_count;
         let commit = Step::Commit { id, step_count, prepared: prepared.clone() };
@@ -185,10 +188,42 @@ impl<'a> Attempt<'a> {
         }
     }
 
+    /// Sends the steps of the first phase, and fails unless all answer `DONE`. Asks a slot again if
+    /// it answers `RUNNING`, and meanwhile renews the locks of the decision slot.
+    async fn collect_votes(
+        &self,
+        mut votes: Vec<(Slot, Step<'static>)>,
+        decision_slot: Option<Slot>,
+    ) -> Result<(), Failure> {
+        let started_at = self.io.now().moment;
+        while !votes.is_empty() {
+            if self.io.now().moment.since(started_at) >= PREPARE_TIME_MAX {
+                return Err(Failure::Unreachable);
+            }
+            let answers = self.send_steps(&votes).await;
+            for ((slot, _), answer) in std::mem::take(&mut votes).into_iter().zip(answers) {
+                if answer == RUNNING {
+                    votes.push((slot, Step::AwaitIntent(self.id)));
+                } else if answer != DONE {
+                    return Err(Failure::of(answer));
+                }
+            }
+            if let Some(slot) = decision_slot.filter(|_| !votes.is_empty()) {
+                votes.push((slot, Step::Renew(self.id)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends each step to its slot, and returns the answers.
+    async fn send_steps(&self, steps: &[(Slot, Step<'static>)]) -> Vec<Vec<u8>> {
+        let requests = steps.iter().map(|(slot, step)| step.to(*slot, Database::FIRST)).collect();
+        self.io.send_all(requests).await
+    }
+
     /// Sends each step to its slot, and fails unless all answer `DONE`.
     async fn send_steps_or_fail(&self, steps: Vec<(Slot, Step<'static>)>) -> Result<(), Failure> {
-        let requests = steps.iter().map(|(slot, step)| step.to(*slot, Database::FIRST)).collect();
-        let answers = self.io.send_all(requests).await;
+        let answers = self.send_steps(&steps).await;
         answers.into_iter().find(|it| it != DONE).map_or(Ok(()), |it| Err(Failure::of(it)))
     }
 
