@@ -41,7 +41,25 @@ EXAMPLES = {
     "rspamd": Example("with_rspamd.py"),
     "docker-registry": Example("with_docker_registry.py"),
 }
+# The broker, the result backend and the rate limiters. The other files need RabbitMQ, or test the
+# worker and its command line.
+DRAMATIQ_TESTS = [
+    f"tests/test_{name}.py"
+    for name in (
+        *("redis", "results", "composition", "barrier"),
+        *("bucket_rate_limiter", "concurrent_rate_limiter", "window_rate_limiter"),
+    )
+]
+DRAMATIQ_OPTIONS = (
+    "-pdramatiq_fixtures",
+    # The tests use relative imports, but their folder has no __init__.py.
+    "--import-mode=importlib",
+    # One test would log 16,000 tracebacks.
+    "--log-level=CRITICAL",
+)
 SUITES = {
+    "arq-suite": Suite("arq", ["-parq_fixtures", "tests"], ARQ),
+    "dramatiq-suite": Suite("dramatiq", [*DRAMATIQ_OPTIONS, *DRAMATIQ_TESTS]),
     "walrus-suite": Suite("walrus", ["walrus/tests/__init__.py"]),
 }
 
