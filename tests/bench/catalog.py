@@ -76,6 +76,11 @@ BENCHMARKS = {
     "transactions": Benchmark(
         "CPU and latency of MULTI across slots", python("bench.transactions"), (NODE, REDIS_SERVER)
     ),
+    "jobs": Benchmark(
+        "jobs a second of Celery and Sidekiq in database 0 and 16",
+        python("bench.jobs"),
+        (NODE, "ruby", "sidekiq"),
+    ),
     "crowds": Benchmark(
         "latency beside idle and greedy clients", python("load.crowds"), (NODE, "prlimit")
     ),
