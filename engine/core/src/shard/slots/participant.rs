@@ -41,8 +41,6 @@ use votes::{Durability, PendingVote};
 const IDLE_LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two tries to resolve an intent or a decision without its coordinator.
 const RESOLUTION_INTERVAL: Duration = Duration::from_millis(500);
-/// An intent of this size may take longer to replicate than idle locks last.
-const LARGE_INTENT_BYTES_MIN: usize = 1 << 20;
 
 /// The state of a shard's transactions that belongs to no single slot.
 #[derive(Debug, Default)]
@@ -76,7 +74,11 @@ impl Slots {
         };
         self.checkpoint_if_unlogged(slot_index);
         let fault = self.feed.disk.as_ref().and_then(|disk| disk.wal.fault());
-        let (answer, durability) = match (step, fault) {
+        let voting = match step {
+            Step::Prepare { id, .. } | Step::Validate { id, .. } => Some(id),
+            _ => None,
+        };
+        let answer = match (step, fault) {
             (Step::Try(commands), _) => {
                 let head = SlotRequestHeader { kind: commands.kind, ..work.head };
                 // An internal command cannot be a script.
@@ -98,6 +100,10 @@ impl Slots {
             {
                 return env.reply(requester, format!("-{}\r\n", fault.text()).as_bytes());
             }
+            (Step::AwaitVote(_), Some(fault)) if fault != DiskFault::Full => {
+                return env.reply(requester, format!("-{}\r\n", fault.text()).as_bytes());
+            }
+            (Step::AwaitVote(id), _) => return self.await_vote(env, &work.head, requester, id),
             (Step::Prepare { .. } | Step::Commit { .. }, _)
                 if !env.context.members.all_support_transactions() =>
             {
@@ -110,7 +116,7 @@ impl Slots {
             // Spares the next tick a cache miss.
             self.participants.slots.remove(work.head.slot);
         }
-        self.answer_when_durable(env, &work.head, requester, answer, durability);
+        self.answer_when_durable(env, &work.head, requester, answer, voting);
     }
 
     /// Executes a step without commands. Returns its answer, and what the answer waits for.
@@ -133,16 +139,9 @@ impl Slots {
                 })
             }
             Step::Prepare { id, step_count, decision_slot } => {
-                match self.prepare(env, slot_index, (id, step_count), decision_slot) {
-                    Some(LARGE_INTENT_BYTES_MIN..) => (DONE, Durability::SyncedOrRunning),
-                    Some(_) => (DONE, Durability::Synced),
-                    None => LOST_ANSWER,
-                }
+                let is_prepared = self.prepare(env, slot_index, (id, step_count), decision_slot);
+                if is_prepared { (DONE, Durability::Synced) } else { LOST_ANSWER }
             }
-            Step::AwaitIntent(id) => match self.locks_mut(slot_index).holder(id) {
-                Some(it) if it.decision_slot.is_some() => (DONE, Durability::SyncedOrRunning),
-                _ => LOST_ANSWER,
-            },
             Step::Validate { id, step_count, syncs } => match self.unlock(slot_index, id) {
                 Some(holder) if holder.steps.len() == step_count as usize => {
                     self.apply_writes(env, slot_index, holder, |_| {});
@@ -189,32 +188,31 @@ impl Slots {
                 self.mutate_and_replicate(env, slot_index, |it, _| stored::remove_decision(it, id));
                 (DONE, Durability::None)
             }
-            Step::Try(_) | Step::Run(_) => LOST_ANSWER,
+            Step::Try(_) | Step::Run(_) | Step::AwaitVote(_) => LOST_ANSWER,
         }
     }
 
-    /// Stores an attempt's writes as an intent, and returns their size. `None` if the slot has lost
-    /// any of its steps.
+    /// Stores an attempt's writes as an intent. Returns false if the slot has lost any of its
+    /// steps.
     fn prepare(
         &mut self,
         env: &mut ShardEnv,
         slot_index: usize,
         (id, step_count): (AttemptId, u32),
         decision_slot: Slot,
-    ) -> Option<usize> {
-        let holder = self.locks_mut(slot_index).holder(id)?;
-        let bytes = holder.writes.records.len();
+    ) -> bool {
+        let Some(holder) = self.locks_mut(slot_index).holder(id) else { return false };
         if holder.decision_slot.is_some() {
-            return Some(bytes);
+            return true;
         }
         if holder.steps.len() != step_count as usize {
-            return None;
+            return false;
         }
         (holder.decision_slot, holder.active_at) = (Some(decision_slot), env.context.now.moment);
         let intent = stored::encode_intent(decision_slot, &holder.writes.records);
         self.feed.disk.iter_mut().for_each(|disk| disk.wal.require_format_4());
         self.mutate_and_replicate(env, slot_index, |it, _| stored::put_intent(it, id, &intent));
-        Some(bytes)
+        true
     }
 
     /// Applies an attempt's writes, in one change with the decision for the `prepared` slots.

@@ -97,9 +97,9 @@ pub(crate) enum Step<'a> {
     Renew(AttemptId),
     /// Stores the writes as an intent.
     Prepare { id: AttemptId, step_count: u32, decision_slot: Slot },
-    /// Follows a `Prepare` that answered [`RUNNING`], and answers like it. It writes nothing, so
-    /// WAL backpressure does not hold it.
-    AwaitIntent(AttemptId),
+    /// Gets the answer to a `Prepare` or `Validate` that was answered with [`RUNNING`]. It writes
+    /// nothing, so WAL backpressure does not hold it.
+    AwaitVote(AttemptId),
     /// Unlocks a slot that was only read. With `syncs`, what was read must be durable.
     Validate { id: AttemptId, step_count: u32, syncs: bool },
     /// Applies the writes, and stores the decision for the `prepared` slots: the commit point.
@@ -120,7 +120,7 @@ pub(crate) const DONE: &[u8] = b"+DONE\r\n";
 pub(crate) const LOST: &[u8] = b"+LOST\r\n";
 /// Another attempt holds a lock that the step needs.
 pub(crate) const CONFLICT: &[u8] = b"+CONFLICT\r\n";
-/// To `Status`: the attempt may still commit. To `Prepare`: the intent is not durable yet.
+/// To `Status`: the attempt may still commit. In the first phase: the vote is not durable yet.
 pub(crate) const RUNNING: &[u8] = b"+RUNNING\r\n";
 /// Precedes the reply to commands that have changed nothing.
 pub(crate) const READ_PREFIX: &[u8] = b"+READ\r\n";
@@ -182,7 +182,7 @@ impl<'a> Step<'a> {
                 let prepared = prepared.iter().map(|slot| slot.number().into());
                 (b"commit", id, std::iter::once(*step_count).chain(prepared).collect())
             }
-            Self::AwaitIntent(id) => (b"await", id, Numbers::new()),
+            Self::AwaitVote(id) => (b"await", id, Numbers::new()),
             Self::Apply(id) => (b"apply", id, Numbers::new()),
             Self::Abort(id) => (b"abort", id, Numbers::new()),
             Self::Status(id) => (b"status", id, Numbers::new()),
@@ -241,7 +241,7 @@ impl<'a> Step<'a> {
                 let prepared = prepared.iter().map(slot).collect::<Option<_>>()?;
                 Self::Commit { id, step_count: *count, prepared }
             }
-            (b"await", []) => Self::AwaitIntent(id),
+            (b"await", []) => Self::AwaitVote(id),
             (b"apply", []) => Self::Apply(id),
             (b"abort", []) => Self::Abort(id),
             (b"status", []) => Self::Status(id),
@@ -269,7 +269,7 @@ mod tests {
             Step::Prepare { id, step_count: 4, decision_slot: slot },
             Step::Validate { id, step_count: 4, syncs: true },
             Step::Commit { id, step_count: 4, prepared: vec![slot, Slot::default()] },
-            Step::AwaitIntent(id),
+            Step::AwaitVote(id),
             Step::Apply(id),
             Step::Abort(id),
             Step::Status(id),

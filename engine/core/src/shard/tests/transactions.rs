@@ -128,10 +128,10 @@ fn a_transaction_is_atomic_if_its_coordinator_pauses_briefly_at_any_step() {
 }
 
 #[test]
-fn a_transaction_commits_if_a_large_intent_takes_longer_than_locks_and_requests_last() {
+fn a_transaction_commits_if_its_intent_takes_longer_than_locks_and_requests_last() {
     let mut cluster = cluster();
     let client = cluster.client(C);
-    for line in ["MULTI", "INCR b", "SETRANGE k 2000000 x"] {
+    for line in ["MULTI", "INCR b", "INCR k"] {
         call(&mut cluster, client, line);
     }
     let disk = DiskSettings { path: "d".into(), sync: SyncPolicy::Always };
@@ -142,12 +142,13 @@ fn a_transaction_commits_if_a_large_intent_takes_longer_than_locks_and_requests_
     submit(&mut cluster, client, "EXEC");
     for half_seconds in 0..20 {
         assert!(half_seconds > 16 || read(&mut cluster, client).is_empty());
+        call_at(&mut cluster, A, "INCR {k}later");
         (0..10).for_each(|_| cluster.wait(TICK));
         if let Some(block) = cluster.shard(A).take_block(false) {
             cluster.shard(A).on_disk_status(DiskStatus::synced_through(&block));
         }
     }
-    assert_eq!(read(&mut cluster, client), "*2 :1 :2000001");
+    assert_eq!(read(&mut cluster, client), "*2 :1 :1");
 }
 
 #[test]

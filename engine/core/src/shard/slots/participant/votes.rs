@@ -14,10 +14,10 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::answers::Answer;
 use crate::shard::mesh::work::{Requester, SlotRequestHeader};
 use crate::shard::slots::Slots;
-use crate::shard::task::step::RUNNING;
+use crate::shard::task::step::{AttemptId, LOST, RUNNING};
 
-/// How long the answer to a large `Prepare` waits before it is `RUNNING`. The coordinator then
-/// renews its other locks, long before they time out.
+/// How long a step of the first phase waits before it is answered with `RUNNING`. The coordinator
+/// then renews its other locks, long before they time out, and sends `AwaitVote`.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What must be true of the slot's last change before an answer is sent.
@@ -29,8 +29,6 @@ pub(super) enum Durability {
     Committed,
     /// A majority has it, and so has this node's disk.
     Synced,
-    /// As `Synced`, but the answer is `RUNNING` if that takes [`PROGRESS_INTERVAL`].
-    SyncedOrRunning,
 }
 
 /// An answer to a step of two-phase commit, held until the slot's last change is durable.
@@ -44,10 +42,11 @@ pub(super) struct PendingVote {
     sync: FsyncState,
     /// The request's deadline. If the answer still waits then, the outcome is sent as unknown.
     deadline: Moment,
-    /// When `RUNNING` is sent in place of the answer.
-    reports_progress_at: Moment,
-    requester: Requester,
+    /// `None` between a `RUNNING` and the next `AwaitVote`.
+    requester: Option<Requester>,
     answer: &'static [u8],
+    /// For a step of the first phase: its attempt, and when it is answered with `RUNNING`.
+    progress: Option<(AttemptId, Moment)>,
 }
 
 /// The progress of the fsync that a held answer waits for.
@@ -61,14 +60,15 @@ enum FsyncState {
 }
 
 impl Slots {
-    /// Sends a step's answer once the slot's last change has the given `durability`.
+    /// Sends a step's answer once the slot's last change has the given `durability`. For a step
+    /// of the first phase, `voting` is its attempt.
     pub(super) fn answer_when_durable(
         &mut self,
         env: &mut ShardEnv,
         &SlotRequestHeader { slot, deadline, .. }: &SlotRequestHeader,
         requester: Requester,
-        answer: &'static [u8],
-        durability: Durability,
+        (answer, durability): (&'static [u8], Durability),
+        voting: Option<AttemptId>,
     ) {
         let Some(group) = self.group(slot).filter(|_| durability != Durability::None) else {
             return env.reply(requester, answer);
@@ -77,30 +77,41 @@ impl Slots {
         let has_one_wal = env.context.shards == 1 && env.context.members.nodes.len() <= 1;
         let sync = match self.feed.disk.as_ref().map(|disk| disk.wal.policy) {
             Some(SyncPolicy::Always) => FsyncState::ToRequest,
-            Some(SyncPolicy::EverySecond)
-                if durability != Durability::Committed && !has_one_wal =>
-            {
+            Some(SyncPolicy::EverySecond) if durability == Durability::Synced && !has_one_wal => {
                 FsyncState::ToRequest
             }
             _ => FsyncState::NotNeeded,
         };
         let (leadership, version) = ((group.era(), group.term()), group.last());
-        let reports_progress_at = match durability {
-            Durability::SyncedOrRunning => env.context.now.moment + PROGRESS_INTERVAL,
-            _ => Moment::NEVER,
-        };
-        let mut vote = PendingVote {
-            slot,
-            leadership,
-            version,
-            sync,
-            deadline,
-            reports_progress_at,
-            requester,
-            answer,
-        };
+        let progress = voting.map(|id| (id, env.context.now.moment + PROGRESS_INTERVAL));
+        let requester = Some(requester);
+        let mut vote =
+            PendingVote { slot, leadership, version, sync, deadline, requester, answer, progress };
         if !self.try_to_send(env, &mut vote) {
             self.participants.pending_votes.push(vote);
+        }
+    }
+
+    /// Executes `AwaitVote`: the request takes the place of the one that got `RUNNING`. It waits for
+    /// the same change and fsync, since on a busy slot the newest ones are never durable.
+    pub(super) fn await_vote(
+        &mut self,
+        env: &mut ShardEnv,
+        head: &SlotRequestHeader,
+        requester: Requester,
+        id: AttemptId,
+    ) {
+        let is_it = |vote: &&mut PendingVote| {
+            vote.slot == head.slot && vote.progress.is_some_and(|(voting, _)| voting == id)
+        };
+        let Some(vote) = self.participants.pending_votes.iter_mut().find(is_it) else {
+            return env.reply(requester, LOST);
+        };
+        vote.deadline = head.deadline;
+        vote.progress = Some((id, env.context.now.moment + PROGRESS_INTERVAL));
+        // The forwarder repeats a step whose link has closed.
+        if let Some(earlier) = vote.requester.replace(requester) {
+            env.reply(earlier, RUNNING);
         }
     }
 
@@ -120,9 +131,11 @@ impl Slots {
         self.participants.pending_votes = votes;
     }
 
-    /// Answers if the outcome is known, or will never be. Returns whether it has answered.
+    /// Answers if the outcome is known, or will never be. Returns whether the vote is finished.
     fn try_to_send(&mut self, env: &mut ShardEnv, vote: &mut PendingVote) -> bool {
         let PendingVote { slot, leadership, version, deadline, requester, answer, .. } = *vote;
+        let now = env.context.now.moment;
+        let Some(requester) = requester else { return deadline <= now };
         let group = self.group(slot).filter(|it| (it.era(), it.term()) == leadership);
         let is_committed = group.is_some_and(|it| it.is_alone() || it.committed() >= version);
         let is_leader = group.is_some_and(piccolo_ring::group::Group::is_leader);
@@ -143,12 +156,13 @@ impl Slots {
         }
         if vote.version == Version::ZERO && is_durable {
             env.reply(requester, answer);
-        } else if vote.version != Version::ZERO && !is_leader || deadline <= env.context.now.moment
-        {
+        } else if vote.version != Version::ZERO && !is_leader || deadline <= now {
             env.answer(requester, Answer::Outcome(Outcome::Unknown));
-        } else if vote.reports_progress_at <= env.context.now.moment {
-            env.reply(requester, RUNNING);
         } else {
+            if vote.progress.is_some_and(|(_, reported_at)| reported_at <= now) {
+                env.reply(requester, RUNNING);
+                vote.requester = None;
+            }
             return false;
         }
         true

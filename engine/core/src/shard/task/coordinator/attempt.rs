@@ -19,7 +19,7 @@ use crate::shard::task::step::{
 /// The time between two renewals of the locks of a long attempt.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long an attempt waits for slots that are still replicating a large intent.
+/// How long an attempt waits for votes that are not durable yet, such as a large intent.
 const PREPARE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// An attempt lets the shard serve other clients after this many rounds. The shard answers steps
@@ -203,7 +203,7 @@ impl<'a> Attempt<'a> {
             let answers = self.send_steps(&votes).await;
             for ((slot, _), answer) in std::mem::take(&mut votes).into_iter().zip(answers) {
                 if answer == RUNNING {
-                    votes.push((slot, Step::AwaitIntent(self.id)));
+                    votes.push((slot, Step::AwaitVote(self.id)));
                 } else if answer != DONE {
                     return Err(Failure::of(answer));
                 }
