@@ -77,3 +77,24 @@ fn a_client_that_closes_with_much_input_behind_its_blocking_command_gets_no_elem
     assert_eq!(producer.call(&["LPUSH", "jobs", "job"]), Reply::Integer(1));
     assert_eq!(producer.call(&["LLEN", "jobs"]), Reply::Integer(1));
 }
+
+#[test]
+fn a_stopping_node_puts_back_the_elements_that_its_client_has_not_read() {
+    const ELEMENTS: i64 = 200;
+    let mut cluster = Cluster::start("messaging-unread", 3, &[]);
+    let (mut worker, mut producer) = (cluster.nodes[0].connect(), cluster.nodes[1].connect());
+    let element = "x".repeat(100_000);
+    for length in 1..=ELEMENTS {
+        assert_eq!(producer.call(&["RPUSH", "jobs", &element]), Reply::Integer(length));
+    }
+    worker.send(&command(&["BLPOP", "jobs", "0"]).repeat(ELEMENTS as usize)).unwrap();
+    until(HANG_TIMEOUT, "more replies than a socket holds", || {
+        let clients = cluster.nodes[0].connect().call(&["CLIENT", "LIST"]).text();
+        let has_unsent = |field: &str| field.starts_with("obl=") && field.len() > "obl=99999".len();
+        clients.split(' ').any(has_unsent).then_some(()).ok_or(clients)
+    });
+    cluster.nodes[0].stop();
+    let received = std::iter::from_fn(|| worker.receive().ok()).count() as i64;
+    assert!(received < ELEMENTS, "the socket held all replies");
+    assert_eq!(producer.call_retrying(&["LLEN", "jobs"]), Reply::Integer(ELEMENTS - received));
+}

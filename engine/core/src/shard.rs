@@ -231,7 +231,10 @@ impl Shard {
                 maintenance.on_target_changed(slots, env);
             }
             Control::PauseMoves(paused) => maintenance.migrations.queue.is_paused = paused,
-            Control::EndClients => clients.close_all_gracefully(slots, env),
+            Control::EndClients => {
+                env.context.shutdown_began_at.get_or_insert(env.context.now.moment);
+                clients.close_all_gracefully(slots, env);
+            }
         }
         self.dispatch_events();
     }

@@ -382,11 +382,8 @@ impl Clients {
                 .direct
                 .lose_all_at(&mut self.connections.task_queue.messaging_answers, *node);
         }
-        if self.messaging.must_return_unsent_pops(env.context.now.moment) {
-            let slow = self.connections.iter().filter(|it| it.session.unsent_pops.is_some());
-            for connection_id in slow.map(|it| it.id).collect::<Vec<_>>() {
-                self.disconnect(env, connection_id);
-            }
+        for connection_id in messaging::returns::overdue_readers(&self.connections, &env.context) {
+            self.disconnect(env, connection_id);
         }
         let (messaging, mut io) = self.messaging_with_io(slots, env);
         messaging.tick(&mut io);

@@ -55,6 +55,8 @@ pub(crate) struct Context {
     pub(crate) actions: VecDeque<Action>,
     /// Set for good when messaging is first used. Until then a turn skips it.
     pub(crate) uses_messaging: bool,
+    /// When the node, having left the cluster, began to close its clients; `None` until then.
+    pub(crate) shutdown_began_at: Option<Moment>,
     /// Generates the ids for the attempts of transactions across slots.
     pub(crate) attempt_ids: AttemptIds,
 }
@@ -92,6 +94,7 @@ impl Context {
             shared,
             actions: VecDeque::new(),
             uses_messaging: false,
+            shutdown_began_at: None,
             attempt_ids: AttemptIds::new(me, index),
         };
         context.counters.entry_and_byte_totals.databases =

@@ -161,7 +161,8 @@ impl Peers {
     /// Finds the peers that have become silent or have recovered since the last check.
     pub(crate) fn check_liveness(&mut self, context: &Context) -> LivenessChanges {
         let peers = self.ids().collect();
-        self.liveness.check(peers, &context.members.bonds, context.now.moment)
+        let is_shutting_down = context.shutdown_began_at.is_some();
+        self.liveness.check(peers, &context.members.bonds, context.now.moment, is_shutting_down)
     }
 
     /// Nodes that are not silent and whose ordinary link is congested.

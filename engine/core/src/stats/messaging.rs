@@ -11,7 +11,7 @@ pub struct MessagingGauges {
     pub blocked_clients: Gauge,
     /// Blocking commands in progress, also of clients that have gone, plus pops that are still to
     /// be undone.
-    pub(crate) unfinished_pops: Gauge,
+    pub unfinished_pops: Gauge,
     /// Keys that this shard leads and for which clients wait.
     pub(crate) awaited_keys: Gauge,
     /// Those of `awaited_keys` for which a client waits in XREADGROUP.

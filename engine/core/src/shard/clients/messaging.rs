@@ -71,10 +71,6 @@ const BUDGET_BYTES_PER_ROUND: usize = 256;
 /// elections, and a client that is disconnected for each would give up.
 const MISSED_EVENTS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a client of a stopping node may take to read its popped elements. The process exits
-/// after twice this time, which leaves time to put the elements back.
-const UNSENT_POP_SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
-
 const NO_REDIRECT_TARGET_ERROR: &[u8] = b"-ERR The client ID you want redirect to does not exist. \
     It must be a client of the same node.\r\n";
 
@@ -403,13 +399,7 @@ impl Messaging {
 
     /// Closes the blocked clients once their open takes are answered.
     pub(super) fn begin_shutdown(&mut self, io: &mut MessagingIo<'_>) {
-        self.blocked.shutdown_began_at.get_or_insert(io.now());
         self.blocked.end_all_waits(io, EndOfWait::Shutdown);
-    }
-
-    /// Whether the node exits so soon that the popped elements in outboxes must be put back.
-    pub(super) fn must_return_unsent_pops(&self, now: Moment) -> bool {
-        self.blocked.shutdown_began_at.is_some_and(|at| now.since(at) >= UNSENT_POP_SHUTDOWN_GRACE)
     }
 
     /// Tells the reactor how many pops the exit of the process must wait for.

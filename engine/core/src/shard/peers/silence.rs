@@ -46,12 +46,14 @@ impl PeerLiveness {
     }
 
     /// Recomputes from the leases which of `peers` are silent and which grant this node a lease.
-    /// Returns the changes since the last check.
+    /// Returns the changes since the last check. A node that is shutting down grants no leases, so
+    /// it finds no further peer silent: it still has requests to finish.
     pub(super) fn check(
         &mut self,
         peers: BTreeSet<NodeId>,
         leases: &PeerLeases,
         now: Moment,
+        is_shutting_down: bool,
     ) -> LivenessChanges {
         let grants_lease =
             |node: &NodeId| leases.get(*node).is_some_and(|lease| lease.is_held(now));
@@ -60,7 +62,8 @@ impl PeerLiveness {
         // A peer that was never granted a lease is new, not silent.
         let is_silent =
             |node: &NodeId| leases.epoch(*node) > 0 && leases.has_lapsed(*node, u64::MAX);
-        let silent: BTreeSet<NodeId> = peers.iter().copied().filter(is_silent).collect();
+        let mut silent: BTreeSet<NodeId> = peers.iter().copied().filter(is_silent).collect();
+        silent.retain(|node| !is_shutting_down || self.silent.contains(node));
         let lost =
             silent.difference(&self.silent).chain(self.peers_at_last_check.difference(&peers));
         let recovered = self.silent.difference(&silent);

@@ -220,8 +220,6 @@ pub(super) struct BlockedClients {
     pub(super) waiting_count: usize,
     /// Puts back the elements that were popped for clients that have disconnected.
     pub(super) returns: Returns,
-    /// When the node began to close its clients; `None` until then.
-    pub(super) shutdown_began_at: Option<Moment>,
 }
 
 impl BlockedClients {
@@ -273,7 +271,7 @@ impl BlockedClients {
             streams: (0, Vec::new()),
             last_stream_ids: Vec::new(),
             has_waited: false,
-            end: self.shutdown_began_at.map(|_| EndOfWait::Shutdown),
+            end: io.env.context.shutdown_began_at.map(|_| EndOfWait::Shutdown),
             unblockers: Vec::new(),
         };
         answer.inspect(|ids| waiter.resolve_last_ids(ids));
@@ -398,7 +396,7 @@ impl BlockedClients {
             TakeAnswer::Error(_) if waiter.streams.0 > 0 && waiter.command.is_write() => {}
             // The client reconnects after a close, but would pass an error on to its user.
             TakeAnswer::Error(error)
-                if self.shutdown_began_at.is_some()
+                if io.env.context.shutdown_began_at.is_some()
                     && ReplyErrorKind::of(error) == Some(ReplyErrorKind::ClusterDown) =>
             {
                 waiter.end = Some(EndOfWait::Shutdown);

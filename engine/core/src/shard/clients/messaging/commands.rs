@@ -89,7 +89,7 @@ impl Messaging {
             return Some(DispatchResult::MustWait);
         } else if waits
             && io.connections.get(client)?.eof_received
-            && self.blocked.shutdown_began_at.is_none()
+            && io.env.context.shutdown_began_at.is_none()
         {
             // The client has probably gone, and an element that is popped for it would be lost.
             io.connections.close_after_replies(client);

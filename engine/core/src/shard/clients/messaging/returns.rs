@@ -1,6 +1,7 @@
 //! Returns popped elements whose client disconnected before their reply was written to its socket.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use piccolo_command::ReplyErrorKind;
 use piccolo_command::blocking::Blocking;
@@ -13,8 +14,22 @@ use super::blocking::REPEAT_TIME_MAX;
 use super::io::{LeaderRequest, MessagingIo};
 use super::owner::Purpose;
 use crate::shard::clients::connection::Connections;
+use crate::shard::context::Context;
 use crate::shard::task::encode_command;
 use crate::shard::transport::ConnectionId;
+
+/// How long a client of a stopping node may take to read its popped elements. The rest of the 2 s
+/// until the exit is for putting the elements back.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+
+/// The clients of a stopping node that must be disconnected now, so that the elements in their
+/// outboxes are put back before the exit.
+pub(crate) fn overdue_readers(connections: &Connections, context: &Context) -> Vec<ConnectionId> {
+    if context.shutdown_began_at.is_none_or(|at| context.now.moment.since(at) < SHUTDOWN_GRACE) {
+        return Vec::new();
+    }
+    connections.iter().filter(|it| it.session.unsent_pops.is_some()).map(|it| it.id).collect()
+}
 
 /// What is needed to undo a pop.
 #[derive(Debug)]
