@@ -92,8 +92,8 @@ impl Slots {
         }
     }
 
-    /// Executes `AwaitVote`: the request takes the place of the one that got `RUNNING`. It waits for
-    /// the same change and fsync, since on a busy slot the newest ones are never durable.
+    /// Executes `AwaitVote`: the request takes the place of the one that got `RUNNING`. It waits
+    /// for the same change and fsync, since on a busy slot the newest ones are never durable.
     pub(super) fn await_vote(
         &mut self,
         env: &mut ShardEnv,
