@@ -133,6 +133,7 @@ fn a_stopping_node_gets_the_answer_to_a_pop_that_was_executed_before() {
     call_at(&mut cluster, A, "RPUSH k a b");
     cluster.pause(replies(A, C));
     call(&mut cluster, client, "BLPOP k 0");
+    cluster.transfer(A, B);
     cluster.begin_shutdown(C);
     cluster.break_link(C, A);
     let left = call_at(&mut cluster, A, "LRANGE k 0 -1");
