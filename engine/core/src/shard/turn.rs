@@ -91,7 +91,7 @@ impl Shard {
         clients.tick(slots, env);
         let liveness_changes = env.peers.check_liveness(&env.context);
         for node in &liveness_changes.newly_silent_or_removed {
-            clients.forwarder.retry_reads_sent_to(&clients.connections, env, *node);
+            clients.forwarder.retry_reads_sent_to(&mut clients.connections, env, *node);
         }
         if env.context.uses_messaging {
             clients.tick_messaging(slots, env, &liveness_changes.newly_silent_or_removed);

@@ -33,7 +33,7 @@ use crate::shard::mesh::work::{
 };
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
-use crate::shard::task::step::{NEEDS_OTHER_SLOTS, Step};
+use crate::shard::task::step::{LOST, NEEDS_OTHER_SLOTS, Step};
 use crate::shard::task::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, SlotRequest};
 use crate::shard::transport::ConnectionId;
 use direct::DirectRequests;
@@ -363,7 +363,7 @@ impl Forwarder {
         let last_reads = BTreeSet::from_iter(self.requests.retryable_reads_sent_to(node));
         for id in self.requests.ids(|request| request.destination == lost_link) {
             if last_reads.contains(&id) && !self.is_read_retry_unsafe(connections, id) {
-                self.retry_read(env, id);
+                self.retry_read(connections, env, id);
             } else {
                 self.fail_lost_request(connections, &mut env.context, id);
             }
@@ -375,13 +375,13 @@ impl Forwarder {
     /// precede a write of the same client, or they could run after that write.
     pub(crate) fn retry_reads_sent_to(
         &mut self,
-        connections: &Connections,
+        connections: &mut Connections,
         env: &mut ShardEnv,
         node: NodeId,
     ) {
         for id in self.requests.retryable_reads_sent_to(node) {
             if !self.is_read_retry_unsafe(connections, id) {
-                self.retry_read(env, id);
+                self.retry_read(connections, env, id);
             }
         }
         // Replies that the node has offered now time out like other requests.
@@ -409,8 +409,14 @@ impl Forwarder {
     }
 
     /// Retries a read under a new id. The first destination may still answer, and that answer could
-    /// be stale compared with what the client has read since.
-    fn retry_read(&mut self, env: &mut ShardEnv, id: u64) {
+    /// be stale compared with what the client has read since. A step that takes locks is answered
+    /// with `LOST` instead.
+    fn retry_read(&mut self, connections: &mut Connections, env: &mut ShardEnv, id: u64) {
+        if self.requests.get(id).is_some_and(|it| Step::takes_locks(it.head.kind, &it.body))
+            && let Some(request) = self.cancel_request(env, id)
+        {
+            return connections.deliver(&mut env.context, request.reply_to, LOST);
+        }
         self.decline_offer(env, id);
         let Some(id) = self.requests.assign_new_request_id(id) else { return };
         let deadline = self.requests.request_timeout.deadline(env.context.now.moment, 0);

@@ -156,7 +156,7 @@ impl Slots {
                 _ => LOST_ANSWER,
             },
             Step::Apply(id) => {
-                // Locks without an intent come from a late copy of a step.
+                // Locks without an intent come from a late step.
                 let holder = self.unlock(slot_index, id).filter(|it| it.decision_slot.is_some());
                 if let Some(holder) = holder {
                     self.apply_writes(env, slot_index, holder, |it| stored::remove_intent(it, id));

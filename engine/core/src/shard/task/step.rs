@@ -97,8 +97,8 @@ pub(crate) enum Step<'a> {
     Renew(AttemptId),
     /// Stores the writes as an intent.
     Prepare { id: AttemptId, step_count: u32, decision_slot: Slot },
-    /// Gets the answer to a `Prepare` or `Validate` that was answered with [`RUNNING`]. It writes
-    /// nothing, so WAL backpressure does not hold it.
+    /// Gets the answer to a `Prepare` or `Validate` that was answered with [`RUNNING`]. Unlike a
+    /// repeated `Prepare`, it does not count as a write for WAL backpressure.
     AwaitVote(AttemptId),
     /// Unlocks a slot that was only read. With `syncs`, what was read must be durable.
     Validate { id: AttemptId, step_count: u32, syncs: bool },
@@ -147,6 +147,16 @@ impl<'a> Step<'a> {
     #[inline]
     pub(crate) fn is_step(kind: RequestKind, body: &[u8]) -> bool {
         kind == RequestKind::Sweep && REQUEST_PREFIXES.iter().any(|prefix| body.starts_with(prefix))
+    }
+
+    /// Whether a request is a step that takes locks. It must never be repeated: after the slot has
+    /// lost the locks, a late copy would take them again, and the loss would go unnoticed.
+    pub(crate) fn takes_locks(kind: RequestKind, body: &[u8]) -> bool {
+        Step::is_step(kind, body)
+            && match Step::decode(body) {
+                Some(Step::Run(run)) => run.mode != RunMode::Unlocked,
+                step => matches!(step, Some(Step::Lock(_))),
+            }
     }
 
     /// The [`Self::Try`] for a request.
@@ -203,7 +213,7 @@ impl<'a> Step<'a> {
             Reply::new(&mut body, false).bulk(word);
         }
         body.extend_from_slice(commands);
-        // The forwarder repeats any other step whose answer is lost, which does no harm.
+        // The forwarder repeats any other step whose answer is lost, unless it takes locks.
         let is_write = matches!(self, Self::Try(_) | Self::Commit { .. });
         let (kind, body) = (RequestKind::Sweep, body.into());
         SlotRequest { task_part_id: 0, slot, database, kind, is_write, body }

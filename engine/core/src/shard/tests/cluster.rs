@@ -299,6 +299,16 @@ impl Cluster {
         self.wait(Duration::from_millis(100));
     }
 
+    /// As [`Self::break_link`], but only `client` notices. Returns the server's end of the link,
+    /// and the bytes that are still on their way to it.
+    pub(super) fn abandon_link(&mut self, client: NodeId, server: NodeId) -> (Connection, Vec<u8>) {
+        self.wires.retain(|wire| wire.pipe != replies(server, client));
+        let wire = self.wires.iter_mut().find(|it| it.pipe == requests(client, server)).unwrap();
+        let in_flight = (wire.receiver, wire.packets.drain(..).flatten().collect());
+        self.break_link(client, server);
+        in_flight
+    }
+
     pub(super) fn disconnect(&mut self, connection: Connection) {
         self.shard(connection.node).closed(connection.connection_id);
     }

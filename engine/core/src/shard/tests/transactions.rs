@@ -152,6 +152,23 @@ fn a_transaction_commits_if_its_intent_takes_longer_than_locks_and_requests_last
 }
 
 #[test]
+fn a_late_copy_of_a_step_does_not_let_an_aborted_attempt_commit() {
+    let mut cluster = cluster();
+    cluster.pause(requests(B, C));
+    let client = begin_increments(&mut cluster, B, "b", ROUNDS);
+    cluster.pause(replies(A, B));
+    let (old_link, late_step) = cluster.abandon_link(B, C);
+    // The locks of `b` time out, and the slot of `k` deletes any intent.
+    (0..80).for_each(|_| cluster.wait(TICK));
+    cluster.receive(old_link, &late_step);
+    cluster.run();
+    cluster.resume(replies(A, B));
+    (0..80).for_each(|_| cluster.wait(TICK));
+    assert_eq!(read(&mut cluster, client), "*2 :1 :1");
+    assert_eq!(["b", "k"].map(|key| call_at(&mut cluster, C, &format!("GET {key}"))), ["$1 1"; 2]);
+}
+
+#[test]
 fn no_reader_sees_half_of_a_transaction() {
     for (other, rounds) in OTHER_KEYS.into_iter().flat_map(|it| (0..ROUNDS).map(move |n| (it, n))) {
         for (first, second) in [(other, "k"), ("k", other)] {

@@ -496,7 +496,7 @@ mod tests {
             send(connection_ids[1], false),
         ];
         shard.clients.forwarder.retry_reads_sent_to(
-            &shard.clients.connections,
+            &mut shard.clients.connections,
             &mut shard.env,
             NodeId(2),
         );

@@ -117,7 +117,6 @@ impl Slots {
         }
         let holder =
             locks.holder(id).filter(|holder| holder.decision_slot.is_none()).ok_or(LOST)?;
-        // The forwarder repeats a step whose answer was lost.
         holder.steps.insert(number).then_some(()).ok_or(LOST)?;
         holder.active_at = now.moment;
         holder.lock(footprint);
