@@ -40,6 +40,9 @@ UNITS = (
 )
 OPTIONS = ("--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--timeout", "120")
 LEFT_OUT = "-needs:repl -needs:debug -needs:save"
+# It waits forever for invalidations of keys that its script declares but does not read. Like Redis
+# 7.2, Piccolo tracks the keys that a script reads.
+HANGING_TEST = "Tracking only occurs for scripts when a command calls a read-only command"
 # For each of these units, a text and what replaces its first occurrence.
 EDITS = {
     # The suite also runs each script as a function, and one of those runs would hang.
@@ -80,8 +83,6 @@ DIFFERENCES = {
     # It reads rdb_changes_since_last_save.
     "Omits the fields for forks, files": "SETBIT/BITFIELD only increase dirty",
     "the error is that of Redis 7.2": "Blocking XREADGROUP: (key deleted|key type changed|flushed)",
-    # Redis 7.0 tracks the declared keys instead.
-    "The keys that a script reads are tracked": "Tracking only occurs for scripts",
     # The suite is that of Redis 7.0, which refuses blocking commands in scripts.
     "return at once inside `MULTI` or a script": "EVAL - Scripts can't run (b[lrz]|XREAD and)",
     "`qbuf` is what waits": "query buffer resized correctly",
@@ -110,6 +111,7 @@ def run(args, tree, unit):
     with cluster(args.piccolo, 1, [f"--shards={args.shards}"]) as [node]:
         command = ["tclsh", "tests/test_helper.tcl", "--single", f"unit/{unit}", *OPTIONS]
         command += ["--tags", LEFT_OUT, "--host", "127.0.0.1", "--port", str(node.port)]
+        command += ["--skiptest", HANGING_TEST]
         environment = {**os.environ, "PICCOLO_SUITE_EVENTS": str(events)}
         environment["PICCOLO_SUITE_DATABASE"] = str(args.database)
         environment["PICCOLO_SUITE_SHARDS"] = str(args.shards)
