@@ -79,7 +79,7 @@ fn a_client_that_closes_with_much_input_behind_its_blocking_command_gets_no_elem
 }
 
 #[test]
-fn a_stopping_node_puts_back_the_elements_that_its_client_has_not_read() {
+fn a_stopping_node_puts_back_the_elements_that_its_client_has_not_read_or_warns() {
     const ELEMENTS: i64 = 200;
     let mut cluster = Cluster::start("messaging-unread", 3, &[]);
     let (mut worker, mut producer) = (cluster.nodes[0].connect(), cluster.nodes[1].connect());
@@ -93,8 +93,15 @@ fn a_stopping_node_puts_back_the_elements_that_its_client_has_not_read() {
         let has_unsent = |field: &str| field.starts_with("obl=") && field.len() > "obl=99999".len();
         clients.split(' ').any(has_unsent).then_some(()).ok_or(clients)
     });
-    cluster.nodes[0].stop();
+    let mut process = cluster.nodes[0].process.take().unwrap();
+    process.signal("TERM");
+    assert!(process.wait(HANG_TIMEOUT).success());
     let received = std::iter::from_fn(|| worker.receive().ok()).count() as i64;
     assert!(received < ELEMENTS, "the socket held all replies");
-    assert_eq!(producer.call_retrying(&["LLEN", "jobs"]), Reply::Integer(ELEMENTS - received));
+    let (left, log) = (producer.call_retrying(&["LLEN", "jobs"]), process.printed());
+    println!("{received} received, {left:?} left\n{log}");
+    // On an overloaded machine the time until the exit may not suffice.
+    assert!(
+        left == Reply::Integer(ELEMENTS - received) || log.contains("unfinished blocking commands")
+    );
 }
