@@ -1,6 +1,8 @@
 """Dramatiq: jobs with results, and a window limiter that 16 threads compete for."""
 
+import time
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import dramatiq
 from common import (
@@ -21,7 +23,7 @@ from dramatiq.results.backends import RedisBackend as RedisResultBackend
 
 THREADS = 16
 LIMIT = 5
-# Each second of the window is a key. The window outlasts the runner's timeout.
+# Each second of the window is a key.
 WINDOW_SECONDS = 120
 
 broker = RedisBroker(url=PRODUCER_URL)
@@ -41,7 +43,10 @@ def check_window_limiter(key: str) -> None:
         rate_limits.WindowRateLimiter(backend, key, limit=LIMIT, window=WINDOW_SECONDS)
         for backend in backends
     ]
-    with ThreadPoolExecutor(THREADS) as pool:
+    # The limiter does not watch the key of the next second, so on any server it can admit too many
+    # calls when a second ends. Its clock therefore stands still.
+    clock = mock.Mock(time=mock.Mock(return_value=time.time()))
+    with mock.patch("dramatiq.rate_limits.window.time", clock), ThreadPoolExecutor(THREADS) as pool:
         expect(sum(pool.map(is_admitted, limiters * THREADS)), LIMIT)
 
 
