@@ -54,7 +54,7 @@ def simulator(seeds: int, scenario: str = "slots") -> Check:
         name=f"sim {scenario}, {seeds} seeds",
         build=("build", *target),
         run=("run", *target, "--", scenario, "--seeds", str(seeds)),
-        failure=rf"({scenario} --seeds 1 --from \d+)",
+        failure=rf"({scenario}) .*(--seeds 1 --from \d+)",
         success=r"wall time",
     )
 
