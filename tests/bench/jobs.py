@@ -22,7 +22,6 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from statistics import median
 
 from tests.bench import samples
 from tests.bench.subjects import ONE_SHARD
@@ -183,14 +182,7 @@ def compare(
             rounds[database].append(figures)
         rates = " beside ".join(f"{done[-1]['per_second']:.0f}" for done in rounds.values())
         print(f"{name} through {node.name}: {rates} jobs a second", flush=True)
-    medians = {}
-    for figure in figures:
-        ours, theirs = ([one[figure] for one in rounds[database]] for database in DATABASES)
-        ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
-        medians[figure] = median(ratios)
-        spread = f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-        print(f"{name}: {figure} {median(ours):.1f} beside {median(theirs):.1f}, ratio {spread}")
-    return medians
+    return samples.print_ratios(name, *rounds.values())
 
 
 def main() -> None:

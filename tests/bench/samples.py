@@ -2,7 +2,9 @@
 
 import json
 import os
+from collections.abc import Mapping, Sequence
 from pathlib import Path
+from statistics import median
 from typing import TypedDict
 
 # Names the file that samples are appended to, one JSON object per line.
@@ -26,3 +28,17 @@ def record(workload: str, server: str, **figures: float) -> None:
 
 def read(path: Path) -> list[Sample]:
     return [json.loads(line) for line in path.read_text().splitlines()]
+
+
+def print_ratios(
+    title: str, first: Sequence[Mapping[str, float]], second: Sequence[Mapping[str, float]]
+) -> dict[str, float]:
+    """Prints each figure of two subjects, and returns the median of its ratios in the rounds."""
+    medians = {}
+    for figure in first[0]:
+        ours, theirs = ([one[figure] for one in rounds] for rounds in (first, second))
+        ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
+        medians[figure] = median(ratios)
+        spread = f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
+        print(f"{title}: {figure} {median(ours):.1f} beside {median(theirs):.1f}, ratio {spread}")
+    return medians

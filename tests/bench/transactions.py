@@ -100,14 +100,7 @@ def compare(
                 figures = measure(subjects[name], crowds[name], singles[name], args.seconds)
                 samples.record(title, name, **figures)
                 rounds[name].append(figures)
-    medians = {}
-    for figure in figures:
-        ours, theirs = ([one[figure] for one in rounds[name]] for name in subjects)
-        ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
-        medians[figure] = median(ratios)
-        spread = f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-        print(f"{title}: {figure} {median(ours):.1f} beside {median(theirs):.1f}, ratio {spread}")
-    return medians
+    return samples.print_ratios(title, *rounds.values())
 
 
 def main() -> None:
