@@ -100,8 +100,8 @@ fn a_stopping_node_puts_back_the_elements_that_its_client_has_not_read_or_warns(
     assert!(received < ELEMENTS, "the socket held all replies");
     let (left, log) = (producer.call_retrying(&["LLEN", "jobs"]), process.printed());
     println!("{received} received, {left:?} left\n{log}");
+    let Reply::Integer(left) = left else { panic!("{left:?}") };
+    assert!(left + received <= ELEMENTS, "an element was doubled");
     // On an overloaded machine the time until the exit may not suffice.
-    assert!(
-        left == Reply::Integer(ELEMENTS - received) || log.contains("unfinished blocking commands")
-    );
+    assert!(left + received == ELEMENTS || log.contains("unfinished blocking commands"));
 }
