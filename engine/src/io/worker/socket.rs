@@ -18,6 +18,9 @@ const KEEPALIVE_IDLE_TIME: Duration = Duration::from_mins(1);
 /// links reconnect as soon as the peer is back.
 const PEER_TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// The most unread input that is discarded at a close: more than a receive buffer holds.
+const DISCARDED_BYTES_MAX: usize = 32 << 20;
+
 /// A connection with its readiness state, which must be tracked because events are edge-triggered.
 #[derive(Debug)]
 pub(super) struct Socket {
@@ -136,5 +139,21 @@ impl Socket {
             }
         }
         Some(written)
+    }
+}
+
+impl Drop for Socket {
+    /// Discards a client's unread input. A close with unread input resets the connection, and the
+    /// reset drops the replies that are still in the send buffer.
+    fn drop(&mut self) {
+        if self.is_peer_link || self.at_eof {
+            return;
+        }
+        let mut buffer = [0; 16 << 10];
+        for _ in 0..DISCARDED_BYTES_MAX / buffer.len() {
+            if !matches!(self.read(&mut buffer), ReadResult::Bytes(_)) {
+                break;
+            }
+        }
     }
 }
