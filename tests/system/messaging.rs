@@ -1,7 +1,7 @@
 //! Blocked clients and subscribers on real nodes.
 
 use crate::harness::resp::command;
-use crate::harness::{Cluster, HANG_TIMEOUT, Node, Reply, until};
+use crate::harness::{Client, Cluster, HANG_TIMEOUT, Node, Reply, until};
 
 /// Enough queues and channels that every node leads some.
 const NAMES: usize = 24;
@@ -78,30 +78,60 @@ fn a_client_that_closes_with_much_input_behind_its_blocking_command_gets_no_elem
     assert_eq!(producer.call(&["LLEN", "jobs"]), Reply::Integer(1));
 }
 
-#[test]
-fn a_stopping_node_puts_back_the_elements_that_its_client_has_not_read_or_warns() {
-    const ELEMENTS: i64 = 200;
-    let mut cluster = Cluster::start("messaging-unread", 3, &[]);
+const JOBS: i64 = 200;
+const POPS_LOST_WARNING: &str = "unfinished blocking commands";
+
+/// A client of the first node that has popped more jobs than its socket holds, and has read none.
+fn worker_with_unread_jobs(cluster: &Cluster) -> Client {
     let (mut worker, mut producer) = (cluster.nodes[0].connect(), cluster.nodes[1].connect());
-    let element = "x".repeat(100_000);
-    for length in 1..=ELEMENTS {
-        assert_eq!(producer.call(&["RPUSH", "jobs", &element]), Reply::Integer(length));
+    let job = "x".repeat(100_000);
+    for length in 1..=JOBS {
+        assert_eq!(producer.call(&["RPUSH", "jobs", &job]), Reply::Integer(length));
     }
-    worker.send(&command(&["BLPOP", "jobs", "0"]).repeat(ELEMENTS as usize)).unwrap();
+    worker.send(&command(&["BLPOP", "jobs", "0"]).repeat(JOBS as usize)).unwrap();
     until(HANG_TIMEOUT, "more replies than a socket holds", || {
         let clients = cluster.nodes[0].connect().call(&["CLIENT", "LIST"]).text();
         let has_unsent = |field: &str| field.starts_with("obl=") && field.len() > "obl=99999".len();
         clients.split(' ').any(has_unsent).then_some(()).ok_or(clients)
     });
+    worker
+}
+
+/// Stops the first node, and returns its log.
+fn stop_first_node(cluster: &mut Cluster) -> String {
     let mut process = cluster.nodes[0].process.take().unwrap();
     process.signal("TERM");
     assert!(process.wait(HANG_TIMEOUT).success());
+    process.printed()
+}
+
+#[test]
+fn a_stopping_node_puts_back_the_elements_that_its_client_has_not_read() {
+    let mut cluster = Cluster::start("messaging-unread", 3, &[]);
+    let mut worker = worker_with_unread_jobs(&cluster);
+    // More than the node reads, so that the socket has unread input when it is closed.
+    worker.send(&b"PING\r\n".repeat((1 << 20) / 6 + 1000)).unwrap();
+    let log = stop_first_node(&mut cluster);
     let received = std::iter::from_fn(|| worker.receive().ok()).count() as i64;
-    assert!(received < ELEMENTS, "the socket held all replies");
-    let (left, log) = (producer.call_retrying(&["LLEN", "jobs"]), process.printed());
-    println!("{received} received, {left:?} left\n{log}");
-    let Reply::Integer(left) = left else { panic!("{left:?}") };
-    assert!(left + received <= ELEMENTS, "an element was doubled");
-    // On an overloaded machine the time until the exit may not suffice.
-    assert!(left + received == ELEMENTS || log.contains("unfinished blocking commands"));
+    assert!(received < JOBS, "the socket held all replies");
+    let left = cluster.nodes[1].connect().call_retrying(&["LLEN", "jobs"]);
+    assert_eq!(left, Reply::Integer(JOBS - received), "{log}");
+    assert!(!log.contains(POPS_LOST_WARNING), "{log}");
+}
+
+#[test]
+fn a_node_that_stops_at_once_warns_of_unread_elements_but_not_of_waiting_clients() {
+    let mut cluster = Cluster::start("messaging-no-drain", 2, &["--drain", "0"]);
+    let _worker = worker_with_unread_jobs(&cluster);
+    let (mut waiting, mut observer) = (cluster.nodes[1].connect(), cluster.nodes[1].connect());
+    waiting.send(&command(&["BLPOP", "nothing", "0"])).unwrap();
+    until(HANG_TIMEOUT, "a blocked client", || {
+        let info = observer.call(&["INFO", "clients"]).text();
+        info.contains("blocked_clients:1").then_some(()).ok_or(info)
+    });
+    let log = stop_first_node(&mut cluster);
+    assert!(log.contains(POPS_LOST_WARNING), "{log}");
+    cluster.nodes.rotate_left(1);
+    let log = stop_first_node(&mut cluster);
+    assert!(!log.contains(POPS_LOST_WARNING), "{log}");
 }

@@ -231,12 +231,19 @@ impl Shard {
                 maintenance.on_target_changed(slots, env);
             }
             Control::PauseMoves(paused) => maintenance.migrations.queue.is_paused = paused,
+            Control::PausePops(paused) => clients.pause_pops(slots, env, paused),
             Control::EndClients => {
+                clients.pause_pops(slots, env, true);
                 env.context.shutdown_began_at.get_or_insert(env.context.now.moment);
                 clients.close_all_gracefully(slots, env);
             }
         }
         self.dispatch_events();
+    }
+
+    /// How many pops of blocking commands may lose their elements if the process exits now.
+    pub fn undelivered_pop_count(&self) -> usize {
+        self.clients.undelivered_pop_count()
     }
 
     /// Removes and returns the oldest pending action.

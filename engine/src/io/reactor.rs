@@ -347,16 +347,7 @@ impl Reactor {
         }
         let is_watched = self.status_publisher.view.is_departure_watched();
         let work = self.shard_counters.iter().map(SharedCounters::unfinished_work).sum();
-        let stop = self.shutdown.poll_exit(now, is_watched, work)?;
-        let pops: u64 =
-            self.shard_counters.iter().map(|it| it.messaging.unfinished_pops.get()).sum();
-        if pops > 0 {
-            tracing::warn!(
-                "exiting with unfinished blocking commands ({pops}): any elements that they have \
-                 popped are lost"
-            );
-        }
-        Some(stop)
+        self.shutdown.poll_exit(now, is_watched, work)
     }
 }
 

@@ -98,6 +98,12 @@ impl Worker {
             self.connections.flush(self.shard.lock());
             self.send_to_siblings();
         }
+        if let pops @ 1.. = self.shard.lock().undelivered_pop_count() {
+            tracing::warn!(
+                "exiting with unfinished blocking commands ({pops}): any elements that they have \
+                 popped are lost"
+            );
+        }
     }
 
     /// Unlocks the shard for its siblings, and polls until an event or the shard's deadline. Does

@@ -9,6 +9,7 @@ use piccolo_schema::time::Moment;
 use piccolo_text::plural::{count_phrase, join_names};
 
 use super::{Node, NodeAction, Observed, Persistence, Stop, advice};
+use crate::shard::Control;
 
 /// How long a node without slots keeps redirecting clients. Redis Cluster clients learn of a
 /// migration only from a `MOVED`, and most then reload the whole slot map. This leaves time for the
@@ -31,6 +32,8 @@ pub(super) struct DepartureState {
     must_exit: bool,
     /// Since when the node has held no slots.
     drained_since: Option<Moment>,
+    /// The shards were told to pause the blocking commands that pop.
+    are_pops_paused: bool,
     /// The node has sent its leave message, and the process is about to exit.
     pub(super) is_finished: bool,
 }
@@ -111,7 +114,10 @@ impl Node {
         if !self.leave.is_requested {
             return;
         }
-        if self.is_drained_and_lingered(now) {
+        let is_drained = self.is_drained_and_lingered(now);
+        self.pause_pops(is_drained);
+        // Only a member can open links, which it needs to put popped elements back.
+        if is_drained && self.shard_totals.popping_shards == 0 {
             self.depart(now);
         } else if self.leave.must_exit && self.no_other_member_can_take_slots() {
             self.depart_as_last_member(now);
@@ -120,6 +126,14 @@ impl Node {
         {
             let text = format!("this node cannot leave yet, and keeps serving: {reason}");
             self.actions.push_back(NodeAction::Warn(text));
+        }
+    }
+
+    /// Tells the shards to pause or resume the blocking commands that pop, if that is a change.
+    fn pause_pops(&mut self, paused: bool) {
+        if !self.leave.is_finished && self.leave.are_pops_paused != paused {
+            self.leave.are_pops_paused = paused;
+            self.actions.push_back(NodeAction::Control(Control::PausePops(paused)));
         }
     }
 

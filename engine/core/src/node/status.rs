@@ -42,6 +42,8 @@ pub struct Observed {
     /// Client connections that may need a `MOVED` redirect before this node exits. Zero if no
     /// client has used the cluster port.
     pub visitors: u64,
+    /// Shards that have not paused their pops, or that hold popped elements.
+    pub popping_shards: u64,
 }
 
 impl Observed {
@@ -59,6 +61,7 @@ impl Observed {
             shelved: sum(|shared| &shared.wal.inactive_replica_count),
             has_disk_trouble: SharedCounters::disk_fault(shared) > 0,
             visitors,
+            popping_shards: shared.len() as u64 - sum(|shared| &shared.messaging.have_pops_ended),
         }
     }
 }

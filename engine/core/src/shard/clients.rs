@@ -389,6 +389,20 @@ impl Clients {
         messaging.tick(&mut io);
     }
 
+    /// Pauses or resumes the blocking commands that pop. While they are paused, their clients are
+    /// disconnected, and so turn to another node.
+    pub(crate) fn pause_pops(&mut self, slots: &mut Slots, env: &mut ShardEnv, paused: bool) {
+        let Context { pops_paused_at, now, .. } = &mut env.context;
+        *pops_paused_at = paused.then(|| pops_paused_at.unwrap_or(now.moment));
+        let (messaging, mut io) = self.messaging_with_io(slots, env);
+        messaging.on_pops_paused_or_resumed(&mut io);
+    }
+
+    /// The pops whose elements are neither written to a client nor back in their key.
+    pub(crate) fn undelivered_pop_count(&self) -> usize {
+        self.messaging.undelivered_pop_count(&self.connections)
+    }
+
     /// When messaging needs a turn.
     pub(crate) fn messaging_deadline(&self, slots: &Slots, now: Moment) -> Moment {
         self.messaging.deadline(&self.connections, slots, now)

@@ -57,6 +57,8 @@ pub(crate) struct Context {
     pub(crate) uses_messaging: bool,
     /// When the node, having left the cluster, began to close its clients; `None` until then.
     pub(crate) shutdown_began_at: Option<Moment>,
+    /// Since when blocking commands pop nothing, because the node is about to stop.
+    pub(crate) pops_paused_at: Option<Moment>,
     /// Generates the ids for the attempts of transactions across slots.
     pub(crate) attempt_ids: AttemptIds,
 }
@@ -95,6 +97,7 @@ impl Context {
             actions: VecDeque::new(),
             uses_messaging: false,
             shutdown_began_at: None,
+            pops_paused_at: None,
             attempt_ids: AttemptIds::new(me, index),
         };
         context.counters.entry_and_byte_totals.databases =

@@ -402,6 +402,27 @@ impl Messaging {
         self.blocked.end_all_waits(io, EndOfWait::Shutdown);
     }
 
+    /// Closes the clients that wait to pop if pops are paused, once their open takes are answered.
+    pub(super) fn on_pops_paused_or_resumed(&mut self, io: &mut MessagingIo<'_>) {
+        if io.env.context.pops_paused_at.is_some() {
+            self.blocked.end_waits_to_pop(io);
+        }
+        self.publish_end_of_pops(io);
+    }
+
+    /// The pops whose elements are neither written to a client nor back in their key.
+    pub(super) fn undelivered_pop_count(&self, connections: &Connections) -> usize {
+        self.blocked.open_pop_count() + returns::unsent_pop_count(connections)
+    }
+
+    /// Tells the node whether it can leave the cluster without losing a popped element.
+    fn publish_end_of_pops(&self, io: &MessagingIo<'_>) {
+        let context = &io.env.context;
+        let have_ended =
+            context.pops_paused_at.is_some() && self.undelivered_pop_count(io.connections) == 0;
+        context.own_shared_counters().messaging.have_pops_ended.set(have_ended.into());
+    }
+
     /// Tells the reactor how many pops the exit of the process must wait for.
     pub(super) fn publish_unfinished_pops(&self, context: &Context) {
         let gauges = &context.own_shared_counters().messaging;
@@ -419,6 +440,7 @@ impl Messaging {
         let gauges = &context.own_shared_counters().messaging;
         let [channels, patterns, shard_channels] = &self.subscriptions.topics;
         self.publish_unfinished_pops(context);
+        self.publish_end_of_pops(io);
         gauges.blocked_clients.set(self.blocked.waiting_count as u64);
         let (awaited_keys, keys_awaited_by_groups) = io.slots.awaited_key_counts();
         gauges.awaited_keys.set(awaited_keys as u64);

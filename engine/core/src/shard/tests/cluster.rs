@@ -142,6 +142,14 @@ impl Cluster {
         self.shard(node).control(Control::Members(Arc::new(members)));
     }
 
+    pub(super) fn pause_pops(&mut self, node: NodeId, paused: bool) {
+        self.shard(node).control(Control::PausePops(paused));
+    }
+
+    pub(super) fn have_pops_ended(&mut self, node: NodeId) -> bool {
+        self.shard(node).env.context.own_shared_counters().messaging.have_pops_ended.get() == 1
+    }
+
     /// Stops `node` as far as shards notice: it closes its clients, and the others hear of it.
     pub(super) fn begin_shutdown(&mut self, node: NodeId) {
         self.shard(node).control(Control::EndClients);

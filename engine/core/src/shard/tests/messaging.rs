@@ -167,6 +167,33 @@ fn a_stopping_node_puts_back_the_element_of_a_client_that_does_not_read() {
 }
 
 #[test]
+fn pops_end_only_after_the_element_of_a_client_that_does_not_read_is_put_back() {
+    let pause = |cluster: &mut Cluster, _| {
+        cluster.pause_pops(C, true);
+        cluster.break_link(C, A);
+        assert!((0..25).any(|_| {
+            cluster.wait(TICK);
+            cluster.have_pops_ended(C)
+        }));
+        cluster.pause(requests(C, A));
+    };
+    with_a_fault_at_every_step(C, pause, |_, _, left| assert_eq!(left, "*2 $1 a $1 b"));
+}
+
+#[test]
+fn while_pops_are_paused_only_the_commands_that_could_lose_elements_are_refused() {
+    let mut cluster = cluster();
+    call_at(&mut cluster, A, "RPUSH k a b");
+    cluster.pause_pops(C, true);
+    assert_eq!(call_at(&mut cluster, C, "BLPOP k 0"), "");
+    assert_eq!(call_at(&mut cluster, C, "BLMOVE k k LEFT RIGHT 0"), "$1 a");
+    assert!(cluster.have_pops_ended(C));
+    cluster.pause_pops(C, false);
+    assert!(!cluster.have_pops_ended(C));
+    assert_eq!(call_at(&mut cluster, C, "BLPOP k 0"), "*2 $1 k $1 b");
+}
+
+#[test]
 fn waiters_keep_their_order_at_a_new_leader() {
     let mut cluster = cluster();
     let waiters = [C, A, B].map(|node| {

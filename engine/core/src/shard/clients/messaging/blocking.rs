@@ -136,6 +136,11 @@ impl Waiter {
         Some(self.started_at + timeout)
     }
 
+    /// Whether the command removes elements from the database, so that they can be lost.
+    fn pops(&self) -> bool {
+        self.blocking.return_place().is_some()
+    }
+
     /// Whether it is a BLMOVE to another slot, whose take is a transaction.
     fn moves_across_slots(&self) -> bool {
         self.command.cross_slot() == Some(CrossSlotPlan::MoveElement)
@@ -229,9 +234,18 @@ impl BlockedClients {
         self.waiters.len() + self.returns.count()
     }
 
+    /// The takes in flight that may pop, plus the pops that are still to be undone.
+    pub(super) fn open_pop_count(&self) -> usize {
+        let takes = self.waiters.iter().filter(|(_, it)| it.take.is_some() && it.pops());
+        takes.count() + self.returns.count()
+    }
+
     /// Runs a blocking command of a client that has no pending reply.
     pub(super) fn begin(&mut self, io: &mut MessagingIo<'_>, call: &Invocation<'_>, it: Blocking) {
         let Invocation { connection_id, command, args, .. } = *call;
+        if io.env.context.pops_paused_at.is_some() && it.return_place().is_some() {
+            return io.connections.close_after_replies(connection_id);
+        }
         let Some(session) = io.connections.session(connection_id) else { return };
         let (database, resp3) = (session.database, session.resp3);
         let take = (command, args, &it, resp3);
@@ -347,7 +361,7 @@ impl BlockedClients {
             self.reply(io, index, &ClusterError::OutcomeUnknown.reply(), false);
         }
         let waiter = &mut self.waiters[index];
-        let may_return = waiter.blocking.return_place().is_some() && open_for < REPEAT_TIME_MAX;
+        let may_return = waiter.pops() && open_for < REPEAT_TIME_MAX;
         if waiter.client.is_none() && !may_return {
             self.remove(io, index);
         } else if is_refused_repeat {
@@ -396,7 +410,7 @@ impl BlockedClients {
             TakeAnswer::Error(_) if waiter.streams.0 > 0 && waiter.command.is_write() => {}
             // The client reconnects after a close, but would pass an error on to its user.
             TakeAnswer::Error(error)
-                if io.env.context.shutdown_began_at.is_some()
+                if io.env.context.pops_paused_at.is_some()
                     && ReplyErrorKind::of(error) == Some(ReplyErrorKind::ClusterDown) =>
             {
                 waiter.end = Some(EndOfWait::Shutdown);
@@ -490,6 +504,14 @@ impl BlockedClients {
     pub(super) fn end_all_waits(&mut self, io: &mut MessagingIo<'_>, end: EndOfWait) {
         for index in self.waiters.iter().map(|(index, _)| index).collect::<Vec<_>>() {
             self.end_wait(io, index, end);
+        }
+    }
+
+    /// Closes the clients that wait to pop, each once its take in flight is answered.
+    pub(super) fn end_waits_to_pop(&mut self, io: &mut MessagingIo<'_>) {
+        let popping = self.waiters.iter().filter(|(_, waiter)| waiter.pops());
+        for index in popping.map(|(index, _)| index).collect::<Vec<_>>() {
+            self.end_wait(io, index, EndOfWait::Shutdown);
         }
     }
 

@@ -18,17 +18,22 @@ use crate::shard::context::Context;
 use crate::shard::task::encode_command;
 use crate::shard::transport::ConnectionId;
 
-/// How long a client of a stopping node may take to read its popped elements. The rest of the 2 s
-/// until the exit is for putting the elements back.
+/// How long a client of a stopping node may take to read its popped elements.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
 /// The clients of a stopping node that must be disconnected now, so that the elements in their
 /// outboxes are put back before the exit.
 pub(crate) fn overdue_readers(connections: &Connections, context: &Context) -> Vec<ConnectionId> {
-    if context.shutdown_began_at.is_none_or(|at| context.now.moment.since(at) < SHUTDOWN_GRACE) {
+    if context.pops_paused_at.is_none_or(|at| context.now.moment.since(at) < SHUTDOWN_GRACE) {
         return Vec::new();
     }
     connections.iter().filter(|it| it.session.unsent_pops.is_some()).map(|it| it.id).collect()
+}
+
+/// The number of pops whose replies are in the outboxes of clients.
+pub(super) fn unsent_pop_count(connections: &Connections) -> usize {
+    let unsent = connections.iter().filter_map(|it| it.session.unsent_pops.as_ref());
+    unsent.map(|it| it.pops.len()).sum()
 }
 
 /// What is needed to undo a pop.
