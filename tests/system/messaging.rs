@@ -109,14 +109,41 @@ fn stop_first_node(cluster: &mut Cluster) -> String {
 fn a_stopping_node_puts_back_the_elements_that_its_client_has_not_read() {
     let mut cluster = Cluster::start("messaging-unread", 3, &[]);
     let mut worker = worker_with_unread_jobs(&cluster);
-    // More than the node reads, so that the socket has unread input when it is closed.
-    worker.send(&b"PING\r\n".repeat((1 << 20) / 6 + 1000)).unwrap();
+    // The socket must not be closed with this input unread.
+    worker.send(&b"PING\r\n".repeat(1000)).unwrap();
     let log = stop_first_node(&mut cluster);
     let received = std::iter::from_fn(|| worker.receive().ok()).count() as i64;
     assert!(received < JOBS, "the socket held all replies");
     let left = cluster.nodes[1].connect().call_retrying(&["LLEN", "jobs"]);
     assert_eq!(left, Reply::Integer(JOBS - received), "{log}");
     assert!(!log.contains(POPS_LOST_WARNING), "{log}");
+}
+
+#[test]
+fn a_client_that_sends_after_its_node_has_closed_it_gets_its_elements_or_the_node_warns() {
+    let mut cluster = Cluster::start("messaging-lingering", 3, &[]);
+    let (mut worker, mut observer) =
+        (worker_with_unread_jobs(&cluster), cluster.nodes[1].connect());
+    let mut length = || observer.call_retrying(&["LLEN", "jobs"]);
+    let mut process = cluster.nodes[0].process.take().unwrap();
+    let mut shortest = JOBS;
+    process.signal("TERM");
+    until(HANG_TIMEOUT, "an element that is put back", || {
+        let Reply::Integer(length) = length() else { return Err("no length".to_owned()) };
+        shortest = shortest.min(length);
+        (length > shortest).then_some(()).ok_or(format!("{length} elements"))
+    });
+    let acknowledge_and_receive = || {
+        let _ = worker.send(&command(&["INCR", "done"]));
+        worker.receive().ok()
+    };
+    let received = std::iter::from_fn(acknowledge_and_receive).count() as i64;
+    assert!(process.wait(HANG_TIMEOUT).success());
+    let (Reply::Integer(left), log) = (length(), process.printed()) else { panic!("no length") };
+    println!("{received} received, {left} left\n{log}");
+    assert!(left + received <= JOBS, "an element was doubled");
+    // On an overloaded machine, this test may need more than the 2 s that a client has.
+    assert!(left + received == JOBS || log.contains("have read their last replies"));
 }
 
 #[test]

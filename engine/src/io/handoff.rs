@@ -8,6 +8,7 @@ use crossbeam_queue::ArrayQueue;
 use mio::net::TcpStream;
 use piccolo_core::shard::{Control, ListenerKind, MeshBatch};
 use piccolo_schema::slot_message::Route;
+use piccolo_schema::time::Moment;
 
 use super::thread_waker::ThreadWaker;
 use super::wal_thread::{ShardWalChannelEnd, WalThread};
@@ -32,8 +33,9 @@ pub(super) enum ReactorToShardMessage {
     Link(TcpStream),
     /// News or an order from the node's state machine, which every shard gets.
     Control(Control),
-    /// Tells the shard's thread to finish its turn and exit.
-    Stop,
+    /// Tells the shard's thread to finish its turn and exit. Until this deadline it may wait for
+    /// clients to read their last replies.
+    Stop(Moment),
 }
 
 /// The reactor's ends of the queues, each indexed by shard.
@@ -84,9 +86,9 @@ impl ReactorQueues {
 
     /// Sends [`ReactorToShardMessage::Stop`] to each shard, and waits for room if its queue is
     /// full.
-    pub(super) fn stop(&self) {
+    pub(super) fn stop(&self, deadline: Moment) {
         for (queue, waker) in self.to_shards.iter().zip(&self.shard_wakers) {
-            while queue.push(ReactorToShardMessage::Stop).is_err() {
+            while queue.push(ReactorToShardMessage::Stop(deadline)).is_err() {
                 waker.wake();
                 std::thread::yield_now();
             }

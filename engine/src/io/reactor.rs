@@ -162,7 +162,7 @@ impl Reactor {
 
     /// Tells the shard threads to exit. Returns the WAL thread, which must be stopped after them.
     pub(super) fn stop_shards(&mut self) -> Option<WalThread> {
-        self.shards.stop();
+        self.shards.stop(self.shutdown.final_replies_deadline());
         self.wal.take()
     }
 

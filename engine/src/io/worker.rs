@@ -1,6 +1,7 @@
 //! The event loop of one shard's thread: polls its sockets and queues, and drives the shard.
 
 mod connections;
+mod lingering;
 mod process_stats;
 mod socket;
 
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use mio::net::TcpStream;
 use mio::{Events, Poll};
-use piccolo_core::shard::{Action, MeshBatch, NewClient};
+use piccolo_core::shard::{Action, Control, MeshBatch, NewClient};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
@@ -43,8 +44,8 @@ pub(super) struct Worker {
     busy_since: Option<Moment>,
     /// Reads the process's memory and CPU time once a second, for INFO.
     process_sampler: ProcessSampler,
-    /// The reactor has sent `Stop`, so the current turn is the last.
-    is_stopped: bool,
+    /// The reactor has sent `Stop`, so the current turn is the last: its deadline for the replies.
+    exit_at: Option<Moment>,
 }
 
 impl Worker {
@@ -64,14 +65,14 @@ impl Worker {
             unsent_route_updates: Vec::new(),
             busy_since: None,
             process_sampler: ProcessSampler::default(),
-            is_stopped: false,
+            exit_at: None,
         }
     }
 
     /// Runs until the reactor sends [`ReactorToShardMessage::Stop`].
     pub(super) fn run(mut self) {
         let mut events = Events::with_capacity(EVENTS_PER_POLL_MAX);
-        while !self.is_stopped {
+        let deadline = loop {
             self.wait(&mut events);
             // Lock before reading the clock: waiting for a sibling does not count as busy time.
             self.shard.lock();
@@ -92,16 +93,33 @@ impl Worker {
             self.refresh_clock();
             self.shard.turn();
             if let Some(wal) = &self.queues.wal {
-                wal.send_blocks(self.shard.lock(), self.is_stopped);
+                wal.send_blocks(self.shard.lock(), self.exit_at.is_some());
             }
             self.run_shard_actions();
             self.connections.flush(self.shard.lock());
+            self.connections.close_finished();
             self.send_to_siblings();
-        }
+            if let Some(deadline) = self.exit_at {
+                break deadline;
+            }
+        };
+        self.exit(deadline);
+    }
+
+    /// Closes the connections by `deadline`, and warns of what clients may not receive.
+    #[cold]
+    fn exit(mut self, deadline: Moment) {
         if let pops @ 1.. = self.shard.lock().undelivered_pop_count() {
             tracing::warn!(
                 "exiting with unfinished blocking commands ({pops}): any elements that they have \
                  popped are lost"
+            );
+        }
+        self.shard.unlock();
+        if let clients @ 1.. = self.connections.close_all(deadline) {
+            tracing::warn!(
+                "exiting before some clients ({clients}) have read their last replies: a client \
+                 that sends more loses those replies, and any popped elements in them"
             );
         }
     }
@@ -154,8 +172,13 @@ impl Worker {
                     let connection_id = self.shard.lock().accept_link();
                     self.register(Socket::new(connection_id, stream, false, true));
                 }
-                ReactorToShardMessage::Control(control) => self.shard.lock().control(control),
-                ReactorToShardMessage::Stop => self.is_stopped = true,
+                ReactorToShardMessage::Control(control) => {
+                    if matches!(control, Control::PausePops(true) | Control::EndClients) {
+                        self.connections.linger_on_close();
+                    }
+                    self.shard.lock().control(control);
+                }
+                ReactorToShardMessage::Stop(deadline) => self.exit_at = Some(deadline),
             }
         }
     }

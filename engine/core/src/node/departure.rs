@@ -23,6 +23,13 @@ const LINGER_MIN: Duration = Duration::from_millis(500);
 /// Why a leave makes no progress.
 const NO_OTHER_MEMBER: &str = "no other member is alive to take the slots: start one";
 
+/// Why a node without slots has not left.
+const POPS_UNFINISHED: &str = "it must finish the pops of blocked clients, and their slots do not \
+    answer: see `piccolo status`";
+
+/// How long the pops of a node without slots may take before they count as blocking the leave.
+const POPS_OVERDUE_AFTER: Duration = Duration::from_secs(2);
+
 /// The state of this node's leave or shutdown.
 #[derive(Debug, Default)]
 pub(super) struct DepartureState {
@@ -32,8 +39,10 @@ pub(super) struct DepartureState {
     must_exit: bool,
     /// Since when the node has held no slots.
     drained_since: Option<Moment>,
-    /// The shards were told to pause the blocking commands that pop.
-    are_pops_paused: bool,
+    /// When the shards were told to pause the blocking commands that pop.
+    pops_paused_at: Option<Moment>,
+    /// The pops have been paused for [`POPS_OVERDUE_AFTER`].
+    are_pops_overdue: bool,
     /// The node has sent its leave message, and the process is about to exit.
     pub(super) is_finished: bool,
 }
@@ -83,9 +92,16 @@ impl Node {
         })
     }
 
-    /// Why the remaining slots cannot migrate away: a link is down, or no member can take them.
+    /// Why the node cannot leave: a link is down, no member can take its slots, or its pops do not
+    /// finish.
     fn leave_blocked_because(&self) -> Option<String> {
-        if self.leave.is_finished || self.shard_totals.replicas + self.shard_totals.shelved == 0 {
+        if self.leave.is_finished {
+            return None;
+        }
+        if self.leave.are_pops_overdue {
+            return Some(POPS_UNFINISHED.to_owned());
+        }
+        if self.shard_totals.replicas + self.shard_totals.shelved == 0 {
             return None;
         }
         let unlinked = self.peer_names_with_link_down();
@@ -115,7 +131,7 @@ impl Node {
             return;
         }
         let is_drained = self.is_drained_and_lingered(now);
-        self.pause_pops(is_drained);
+        self.pause_pops(now, is_drained);
         // Only a member can open links, which it needs to put popped elements back.
         if is_drained && self.shard_totals.popping_shards == 0 {
             self.depart(now);
@@ -130,11 +146,14 @@ impl Node {
     }
 
     /// Tells the shards to pause or resume the blocking commands that pop, if that is a change.
-    fn pause_pops(&mut self, paused: bool) {
-        if !self.leave.is_finished && self.leave.are_pops_paused != paused {
-            self.leave.are_pops_paused = paused;
+    fn pause_pops(&mut self, now: Moment, paused: bool) {
+        let leave = &mut self.leave;
+        if !leave.is_finished && leave.pops_paused_at.is_some() != paused {
+            leave.pops_paused_at = paused.then_some(now);
             self.actions.push_back(NodeAction::Control(Control::PausePops(paused)));
         }
+        leave.are_pops_overdue =
+            leave.pops_paused_at.is_some_and(|at| now.since(at) >= POPS_OVERDUE_AFTER);
     }
 
     /// Whether no other member can take slots, now or soon.

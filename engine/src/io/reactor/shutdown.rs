@@ -58,6 +58,11 @@ impl Shutdown {
         self.exit_reason_and_deadline.is_some()
     }
 
+    /// Until when the last replies may be sent. It is in the past unless the node has departed.
+    pub(super) fn final_replies_deadline(&self) -> Moment {
+        self.exit_reason_and_deadline.as_ref().map_or(Moment(0), |(_, until)| *until)
+    }
+
     /// Records a stop signal. Returns `false`, and ignores it, within `SIGNAL_DEBOUNCE` of the last
     /// one that counted.
     pub(super) fn on_signal(&mut self, now: Moment) -> bool {

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Token};
 use piccolo_core::shard::{ConnectionId, Shard};
+use piccolo_schema::time::Moment;
 
+use super::lingering::LingeringSockets;
 use super::socket::{ReadResult, Socket};
 use crate::io::clock::Clock;
 use crate::io::thread_waker::WAKER_TOKEN;
@@ -28,6 +30,9 @@ const TOTAL_WRITE_BYTES_PER_TURN_MAX: usize = 1 << 20;
 /// Bytes that each client is sent even after the budget is used up: enough for typical replies.
 const CONNECTION_WRITE_BYTES_MIN: usize = 16 << 10;
 
+/// How often an exiting thread checks whether the last replies are sent.
+const LINGER_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
 /// The sockets of a shard, and which of them have work.
 #[derive(Debug)]
 pub(super) struct Connections {
@@ -42,6 +47,8 @@ pub(super) struct Connections {
     write_queue: Vec<ConnectionId>,
     /// The scratch buffer for reads, shared by all connections.
     buffer: Box<[u8]>,
+    /// The closed clients whose last replies are not sent; `None` until the node begins to stop.
+    lingering: Option<LingeringSockets>,
 }
 
 impl Connections {
@@ -54,6 +61,7 @@ impl Connections {
             read_queue: Vec::new(),
             write_queue: Vec::new(),
             buffer,
+            lingering: None,
         }
     }
 
@@ -251,10 +259,39 @@ impl Connections {
     /// Closes a connection without notifying the shard.
     pub(super) fn close(&mut self, connection_id: ConnectionId) {
         let Some(entry) = self.sockets.get_mut(connection_id.index as usize) else { return };
-        if let Some(mut socket) = entry.take_if(|socket| socket.id == connection_id)
-            && let Err(error) = self.poll.registry().deregister(socket.stream())
-        {
+        let Some(mut socket) = entry.take_if(|socket| socket.id == connection_id) else { return };
+        if let Err(error) = self.poll.registry().deregister(socket.stream()) {
             tracing::debug!("cannot deregister a connection: {error}");
+        }
+        if let Some(lingering) = self.lingering.as_mut().filter(|_| !socket.is_peer_link) {
+            lingering.close(socket);
+        }
+    }
+
+    /// From now on, a client's socket stays open until its last replies are sent.
+    pub(super) fn linger_on_close(&mut self) {
+        self.lingering.get_or_insert_default();
+    }
+
+    /// Closes the lingering sockets whose replies are sent. Returns the number of the others.
+    #[inline]
+    pub(super) fn close_finished(&mut self) -> usize {
+        self.lingering.as_mut().map_or(0, LingeringSockets::close_finished)
+    }
+
+    /// Closes all connections, and waits until their last replies are sent, at most until
+    /// `deadline`. Returns the number of clients with replies that are still in a send buffer.
+    pub(super) fn close_all(&mut self, deadline: Moment) -> usize {
+        self.linger_on_close();
+        for connection_id in self.sockets.iter().flatten().map(|it| it.id).collect::<Vec<_>>() {
+            self.close(connection_id);
+        }
+        loop {
+            let lingering_count = self.close_finished();
+            if lingering_count == 0 || self.clock.now().moment >= deadline {
+                return lingering_count;
+            }
+            std::thread::sleep(LINGER_CHECK_INTERVAL);
         }
     }
 }

@@ -356,6 +356,7 @@ impl BlockedClients {
             return self.advance(io, index);
         }
         take.is_repeat = true;
+        let slot = waiter.runs[take.run].slot;
         let open_for = io.now().since(take.first_sent_at);
         if is_refused_repeat && open_for >= DEADLINE || open_for >= 2 * DEADLINE {
             self.reply(io, index, &ClusterError::OutcomeUnknown.reply(), false);
@@ -363,6 +364,12 @@ impl BlockedClients {
         let waiter = &mut self.waiters[index];
         let may_return = waiter.pops() && open_for < REPEAT_TIME_MAX;
         if waiter.client.is_none() && !may_return {
+            if waiter.pops() {
+                io.env.context.warn(format!(
+                    "slot {slot} has not answered a blocking pop: any elements that it has popped \
+                     are lost"
+                ));
+            }
             self.remove(io, index);
         } else if is_refused_repeat {
             self.waiters_with_refused_take.push(index);
