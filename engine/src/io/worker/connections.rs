@@ -30,9 +30,6 @@ const TOTAL_WRITE_BYTES_PER_TURN_MAX: usize = 1 << 20;
 /// Bytes that each client is sent even after the budget is used up: enough for typical replies.
 const CONNECTION_WRITE_BYTES_MIN: usize = 16 << 10;
 
-/// How often an exiting thread checks whether the last replies are sent.
-const LINGER_CHECK_INTERVAL: Duration = Duration::from_millis(10);
-
 /// The sockets of a shard, and which of them have work.
 #[derive(Debug)]
 pub(super) struct Connections {
@@ -273,10 +270,12 @@ impl Connections {
         self.lingering.get_or_insert_default();
     }
 
-    /// Closes the lingering sockets whose replies are sent. Returns the number of the others.
+    /// Closes the lingering sockets whose replies are sent.
     #[inline]
-    pub(super) fn close_finished(&mut self) -> usize {
-        self.lingering.as_mut().map_or(0, LingeringSockets::close_finished)
+    pub(super) fn close_finished(&mut self) {
+        if let Some(lingering) = &mut self.lingering {
+            lingering.close_finished();
+        }
     }
 
     /// Closes all connections, and waits until their last replies are sent, at most until
@@ -286,12 +285,14 @@ impl Connections {
         for connection_id in self.sockets.iter().flatten().map(|it| it.id).collect::<Vec<_>>() {
             self.close(connection_id);
         }
+        let lingering = self.lingering.get_or_insert_default();
         loop {
-            let lingering_count = self.close_finished();
-            if lingering_count == 0 || self.clock.now().moment >= deadline {
-                return lingering_count;
+            let (count, time_left) =
+                (lingering.close_finished(), deadline.since(self.clock.now().moment));
+            if count == 0 || time_left.is_zero() {
+                return count;
             }
-            std::thread::sleep(LINGER_CHECK_INTERVAL);
+            lingering.wait(time_left);
         }
     }
 }

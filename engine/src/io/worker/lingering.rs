@@ -3,6 +3,10 @@
 //! The kernel answers input on a closed socket with a reset, which drops the replies that are still
 //! in the send buffer. So a socket stays open, and discards its input, until that buffer is empty.
 
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
 use super::socket::Socket;
 
 /// The sockets that the shard has closed, and whose last replies have not left the send buffer.
@@ -23,6 +27,18 @@ impl LingeringSockets {
     pub(super) fn close_finished(&mut self) -> usize {
         self.sockets.retain_mut(must_stay_open);
         self.sockets.len()
+    }
+
+    /// Waits until a socket has input or has sent its replies, at most for `timeout`.
+    pub(super) fn wait(&mut self, timeout: Duration) {
+        let events = PollFlags::IN | PollFlags::OUT;
+        let mut polled: Vec<_> =
+            self.sockets.iter_mut().map(|socket| PollFd::new(&*socket.stream(), events)).collect();
+        if let Err(error) =
+            poll(&mut polled, Some(&Timespec::try_from(timeout).unwrap_or_default()))
+        {
+            tracing::debug!("cannot wait for the last replies: {error}");
+        }
     }
 }
 
