@@ -134,7 +134,7 @@ fn a_client_that_sends_after_its_node_has_closed_it_gets_its_elements_or_the_nod
         (length > shortest).then_some(()).ok_or(format!("{length} elements"))
     });
     let acknowledge_and_receive = || {
-        let _ = worker.send(&command(&["INCR", "done"]));
+        drop(worker.send(&command(&["INCR", "done"])));
         worker.receive().ok()
     };
     let received = std::iter::from_fn(acknowledge_and_receive).count() as i64;

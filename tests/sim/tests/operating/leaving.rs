@@ -38,6 +38,28 @@ fn a_leave_without_another_live_node_waits_and_serves() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_node_without_slots_stays_a_member_until_its_shards_have_finished_their_pops() {
+    let name = "a_node_without_slots_stays_a_member_until_its_shards_have_finished_their_pops";
+    for_seeds(name, SEEDS, |seed| {
+        let mut world = cluster(seed, 2, 1, false);
+        world.leave(0);
+        world.run(SECOND / 10);
+        world.run_until("the slots have migrated", 60 * SECOND, |world| {
+            world.instance(0).node.departure().is_some_and(|departure| departure.slots_left == 0)
+        });
+        world.stall_shards(0, 5 * SECOND);
+        world.run(4 * SECOND);
+        let reason = world.instance(0).node.departure().unwrap().blocked_because;
+        assert!(reason.as_ref().is_some_and(|it| it.contains("pops")), "{reason:?}");
+        assert_eq!(
+            outcome(&mut world, 0),
+            Some(LeaveProgress { finished: true, ..LeaveProgress::default() })
+        );
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_leave_outlasts_a_cut_and_loses_nothing() {
     let name = "a_leave_outlasts_a_cut_and_loses_nothing";
     for_seeds(name, SEEDS, |seed| {
