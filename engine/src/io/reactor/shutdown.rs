@@ -33,8 +33,10 @@ pub(super) struct Shutdown {
     /// The deadline of the drain, once a stop is requested. The node departs then, even if slots
     /// are still to be migrated.
     drain_until: Option<Moment>,
-    /// Once the node has departed: the reason, and the deadline for the final replies.
-    exit_reason_and_deadline: Option<(Stop, Moment)>,
+    /// When `--drain` ends; never if no stop is requested.
+    exit_by: Moment,
+    /// Once the node has departed: the reason, and the time of its departure.
+    departure: Option<(Stop, Moment)>,
 }
 
 impl Shutdown {
@@ -44,7 +46,8 @@ impl Shutdown {
             connection_gauge_staleness_max,
             last_signal: None,
             drain_until: None,
-            exit_reason_and_deadline: None,
+            exit_by: Moment::NEVER,
+            departure: None,
         }
     }
 
@@ -55,12 +58,13 @@ impl Shutdown {
 
     /// Whether only the final replies remain.
     pub(super) fn is_exiting(&self) -> bool {
-        self.exit_reason_and_deadline.is_some()
+        self.departure.is_some()
     }
 
     /// Until when the last replies may be sent. It is in the past unless the node has departed.
     pub(super) fn final_replies_deadline(&self) -> Moment {
-        self.exit_reason_and_deadline.as_ref().map_or(Moment(0), |(_, until)| *until)
+        let departed_at = self.departure.as_ref().map(|(_, at)| *at);
+        departed_at.map_or(Moment(0), |at| self.exit_by.min(at + FINAL_REPLIES_TIMEOUT))
     }
 
     /// Records a stop signal. Returns `false`, and ignores it, within `SIGNAL_DEBOUNCE` of the last
@@ -80,13 +84,15 @@ impl Shutdown {
         if may_drain {
             let final_replies = FINAL_REPLIES_TIMEOUT.min(self.drain_timeout / 2);
             self.drain_until = Some(now + self.drain_timeout.saturating_sub(final_replies));
+            self.exit_by = now + self.drain_timeout;
         }
         may_drain
     }
 
     /// Skips the drain and the final replies.
     pub(super) fn exit_at_once(&mut self, now: Moment) {
-        (self.exit_reason_and_deadline, self.drain_until) = (Some((Stop::Left, now)), Some(now));
+        (self.departure, self.drain_until) = (Some((Stop::Left, now)), Some(now));
+        self.exit_by = now;
     }
 
     /// Whether the node must now depart with the slots that it still has.
@@ -96,7 +102,7 @@ impl Shutdown {
 
     /// Starts the final replies. The first reason is kept.
     pub(super) fn on_departed(&mut self, now: Moment, stop: Stop) {
-        self.exit_reason_and_deadline.get_or_insert((stop, now + FINAL_REPLIES_TIMEOUT));
+        self.departure.get_or_insert((stop, now));
     }
 
     /// The reason to exit, once the node has departed and either the shards have no unfinished
@@ -104,13 +110,13 @@ impl Shutdown {
     /// outcome (`is_watched`), it waits out that time, plus `LEAVE_OUTCOME_READ_TIMEOUT` unless a
     /// stop was requested.
     pub(super) fn poll_exit(&self, now: Moment, is_watched: bool, work: u64) -> Option<Stop> {
-        let &(ref stop, until) = self.exit_reason_and_deadline.as_ref()?;
+        let &(ref stop, departed_at) = self.departure.as_ref()?;
+        let until = self.final_replies_deadline();
         let extra = if self.is_requested() { Duration::ZERO } else { LEAVE_OUTCOME_READ_TIMEOUT };
         if is_watched && now < until + extra {
             return None;
         }
-        let is_gauge_current =
-            until + self.connection_gauge_staleness_max <= now + FINAL_REPLIES_TIMEOUT;
+        let is_gauge_current = now.since(departed_at) >= self.connection_gauge_staleness_max;
         (until <= now || (work == 0 && is_gauge_current)).then(|| stop.clone())
     }
 
@@ -169,6 +175,7 @@ mod tests {
             assert_eq!(exit_time(&shutdown, false, 0), None, "the node has not departed");
             shutdown.on_departed(at(expiry), Stop::Left);
             assert!(!shutdown.has_drain_expired(at(expiry)));
+            assert_eq!(exit_time(&shutdown, true, 1), Some(1000 * seconds));
         }
     }
 
