@@ -223,6 +223,7 @@ impl Shard {
                 slots.scripts.published.is_refused = !env.context.members.all_support_messaging();
                 slots.update_safeguards(&env.context);
                 server_commands.on_members_changed();
+                clients.pause_or_resume_pops(slots, env);
             }
             Control::Supported { by, epoch } => slots.on_lease_epoch_changed(env, by, epoch),
             Control::Wish(target) => {
@@ -231,14 +232,18 @@ impl Shard {
                 maintenance.on_target_changed(slots, env);
             }
             Control::PauseMoves(paused) => maintenance.migrations.queue.is_paused = paused,
-            Control::PausePops(paused) => clients.pause_pops(slots, env, paused),
             Control::EndClients => {
-                clients.pause_pops(slots, env, true);
                 env.context.shutdown_began_at.get_or_insert(env.context.now.moment);
+                clients.pause_or_resume_pops(slots, env);
                 clients.close_all_gracefully(slots, env);
             }
         }
         self.dispatch_events();
+    }
+
+    /// Whether the node is about to stop, and the shard has begun to close clients.
+    pub fn is_stopping(&self) -> bool {
+        self.env.context.pops_paused_at.is_some()
     }
 
     /// How many pops of blocking commands may lose their elements if the process exits now.

@@ -65,6 +65,13 @@ impl ThreadShardHandle {
         }
     }
 
+    /// Locks the shard for good, so that no sibling writes to it after its last WAL block.
+    #[expect(clippy::mem_forget, reason = "the process is about to exit")]
+    pub(super) fn lock_forever(mut self) {
+        self.lock();
+        std::mem::forget(self.guard);
+    }
+
     /// Runs one turn of the shard.
     pub(super) fn turn(&mut self) {
         let mut siblings = UnlockedSiblings { shards: self.shards, locked_sibling: None };

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mio::net::TcpStream;
 use mio::{Events, Poll};
-use piccolo_core::shard::{Action, Control, MeshBatch, NewClient};
+use piccolo_core::shard::{Action, MeshBatch, NewClient};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
 
@@ -115,7 +115,7 @@ impl Worker {
                  popped are lost"
             );
         }
-        self.shard.unlock();
+        self.shard.lock_forever();
         if let clients @ 1.. = self.connections.close_all(deadline) {
             tracing::warn!(
                 "exiting before some clients ({clients}) have read their last replies: a client \
@@ -173,10 +173,10 @@ impl Worker {
                     self.register(Socket::new(connection_id, stream, false, true));
                 }
                 ReactorToShardMessage::Control(control) => {
-                    if matches!(control, Control::PausePops(true) | Control::EndClients) {
+                    self.shard.lock().control(control);
+                    if self.shard.lock().is_stopping() {
                         self.connections.linger_on_close();
                     }
-                    self.shard.lock().control(control);
                 }
                 ReactorToShardMessage::Stop(deadline) => self.exit_at = Some(deadline),
             }

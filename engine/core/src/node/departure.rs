@@ -9,7 +9,6 @@ use piccolo_schema::time::Moment;
 use piccolo_text::plural::{count_phrase, join_names};
 
 use super::{Node, NodeAction, Observed, Persistence, Stop, advice};
-use crate::shard::Control;
 
 /// How long a node without slots keeps redirecting clients. Redis Cluster clients learn of a
 /// migration only from a `MOVED`, and most then reload the whole slot map. This leaves time for the
@@ -40,7 +39,7 @@ pub(super) struct DepartureState {
     /// Since when the node has held no slots.
     drained_since: Option<Moment>,
     /// When the shards were told to pause the blocking commands that pop.
-    pops_paused_at: Option<Moment>,
+    pub(super) pops_paused_at: Option<Moment>,
     /// The pops have been paused for [`POPS_OVERDUE_AFTER`].
     are_pops_overdue: bool,
     /// The node has sent its leave message, and the process is about to exit.
@@ -147,13 +146,13 @@ impl Node {
 
     /// Tells the shards to pause or resume the blocking commands that pop, if that is a change.
     fn pause_pops(&mut self, now: Moment, paused: bool) {
-        let leave = &mut self.leave;
-        if !leave.is_finished && leave.pops_paused_at.is_some() != paused {
-            leave.pops_paused_at = paused.then_some(now);
-            self.actions.push_back(NodeAction::Control(Control::PausePops(paused)));
+        if !self.leave.is_finished && self.leave.pops_paused_at.is_some() != paused {
+            self.leave.pops_paused_at = paused.then_some(now);
+            self.needs_view_refresh = true;
+            self.drain_gossip_actions(now);
         }
-        leave.are_pops_overdue =
-            leave.pops_paused_at.is_some_and(|at| now.since(at) >= POPS_OVERDUE_AFTER);
+        self.leave.are_pops_overdue =
+            self.leave.pops_paused_at.is_some_and(|at| now.since(at) >= POPS_OVERDUE_AFTER);
     }
 
     /// Whether no other member can take slots, now or soon.

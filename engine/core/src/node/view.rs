@@ -163,6 +163,7 @@ impl Node {
             roll,
             has_three: self.has_three_or_more_slot_holders(now),
             successors: self.successors_by_placeholder(),
+            is_about_to_depart: self.leave.pops_paused_at.is_some(),
         }
     }
 

@@ -389,11 +389,15 @@ impl Clients {
         messaging.tick(&mut io);
     }
 
-    /// Pauses or resumes the blocking commands that pop. While they are paused, their clients are
-    /// disconnected, and so turn to another node.
-    pub(crate) fn pause_pops(&mut self, slots: &mut Slots, env: &mut ShardEnv, paused: bool) {
-        let Context { pops_paused_at, now, .. } = &mut env.context;
-        *pops_paused_at = paused.then(|| pops_paused_at.unwrap_or(now.moment));
+    /// Pauses the blocking commands that pop if the node is about to stop, and otherwise resumes
+    /// them. While they are paused, their clients are disconnected, and so turn to another node.
+    pub(crate) fn pause_or_resume_pops(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        let Context { pops_paused_at, shutdown_began_at, members, now, .. } = &mut env.context;
+        let must_pause = members.is_about_to_depart || shutdown_began_at.is_some();
+        if must_pause == pops_paused_at.is_some() {
+            return;
+        }
+        *pops_paused_at = must_pause.then_some(now.moment);
         let (messaging, mut io) = self.messaging_with_io(slots, env);
         messaging.on_pops_paused_or_resumed(&mut io);
     }

@@ -1,7 +1,7 @@
 //! The lingering close of a stopping node's clients.
 //!
 //! The kernel answers input on a closed socket with a reset, which drops the replies that are still
-//! in the send buffer. So a socket stays open, and discards its input, until that buffer is empty.
+//! in the send buffer. So a socket stays open, and discards its input, until they are transmitted.
 
 use std::time::Duration;
 

@@ -75,9 +75,6 @@ pub enum Control {
     Wish(Arc<TargetPlacement>),
     /// Pauses or resumes rebalancing. Urgent migrations, where keys are at risk, are never paused.
     PauseMoves(bool),
-    /// Pauses or resumes the blocking commands that pop. A node that is about to stop pauses them,
-    /// and stays a member until all popped elements are delivered or put back.
-    PausePops(bool),
     /// The node is stopping: answer the commands already received, then close client connections.
     EndClients,
 }

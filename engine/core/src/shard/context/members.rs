@@ -79,6 +79,9 @@ pub struct Members {
     pub unlinked: BTreeSet<NodeId>,
     /// Maps the placeholder of each superseded id to the instance that this node saw succeed it.
     pub successors: BTreeMap<NodeId, NodeId>,
+    /// This node has no slots left, and stays a member only until the elements that its blocking
+    /// commands have popped are delivered or put back. Its shards pause pops.
+    pub is_about_to_depart: bool,
 }
 
 /// The participants of a recovery poll: all members that may hold a replica, live or not.

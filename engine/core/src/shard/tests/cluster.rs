@@ -143,7 +143,9 @@ impl Cluster {
     }
 
     pub(super) fn pause_pops(&mut self, node: NodeId, paused: bool) {
-        self.shard(node).control(Control::PausePops(paused));
+        let mut members = Members::clone(&self.shard(node).env.context.members);
+        members.is_about_to_depart = paused;
+        self.shard(node).control(Control::Members(Arc::new(members)));
     }
 
     pub(super) fn have_pops_ended(&mut self, node: NodeId) -> bool {
