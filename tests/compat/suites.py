@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from xml.etree import ElementTree
 
+from tests.harness.packages import require_programs
 from tests.harness.waiting import PATIENCE
 
 # The folder of elsewhere.py.
@@ -26,7 +27,10 @@ def outcomes(
     """Runs a suite in `tree`, where its output stays in PORT.log."""
     report = tree / f"{port}.xml"
     report.unlink(missing_ok=True)
-    command = [str(python), "-m", "pytest", "-pelsewhere", "-oaddopts=", "-ofilterwarnings="]
+    # RQ's suite expects a killed orphan to be gone at once, and a host's init may reap it late.
+    require_programs("tini")
+    command = ["tini", "-s", "--"]
+    command += [str(python), "-m", "pytest", "-pelsewhere", "-oaddopts=", "-ofilterwarnings="]
     command += [f"--timeout={PATIENCE}", "--tb=short", f"--junitxml={report}", *arguments]
     environment = {**os.environ, "PYTHONPATH": str(PLUGINS), "APPLICATIONS_PORT": str(port)}
     environment |= variables or {}
