@@ -291,10 +291,11 @@ impl Clients {
     /// publishes the number of paused clients, and frees unused capacity.
     pub(crate) fn tick(&mut self, slots: &Slots, env: &mut ShardEnv) {
         let now = env.context.now.moment;
-        self.cut_off_stalled_readers(env);
-        let blocked =
-            self.connections.iter_active().filter(|connection| connection.awaits_unpause()).count();
-        env.context.own_shared_counters().info().paused_clients.set(blocked as u64);
+        let active = self.connections.active_ids();
+        self.cut_off_stalled_readers(&active, env);
+        let clients = active.iter().filter_map(|id| self.connections.get(*id));
+        let paused = clients.filter(|client| client.awaits_unpause()).count();
+        env.context.own_shared_counters().info().paused_clients.set(paused as u64);
         if let Some(connection_id) =
             self.backpressure.stalled_long_command_sender(&self.connections, now)
         {
@@ -306,7 +307,7 @@ impl Clients {
             self.forwarder.shrink();
             self.tasks.shrink(&mut self.connections.task_queue);
         }
-        self.enforce_budget(slots, env);
+        self.enforce_budget_among(&active, slots, env);
     }
 
     /// Writes the turn's batched replies, enforces the memory budget, and publishes the number of
@@ -417,8 +418,8 @@ impl Clients {
 impl Clients {
     /// Cuts off clients that have stopped reading, and disconnects those whose grace period is
     /// over. Native clients are disconnected at once.
-    fn cut_off_stalled_readers(&mut self, env: &mut ShardEnv) {
-        let readers = StalledReaders::find(&mut self.connections, env.context.now.moment);
+    fn cut_off_stalled_readers(&mut self, active: &[ConnectionId], env: &mut ShardEnv) {
+        let readers = StalledReaders::find(&mut self.connections, active, env.context.now.moment);
         for connection_id in readers.stalled {
             let (connections, limiter) =
                 (&mut self.connections, &mut self.backpressure.input_limiter);
@@ -439,14 +440,20 @@ impl Clients {
         }
     }
 
-    /// Disconnects the clients with the most unread bytes until all clients fit the memory budget.
-    /// Then returns freed memory to the OS, if that is due.
     #[cold]
     fn enforce_budget(&mut self, slots: &Slots, env: &mut ShardEnv) {
+        self.enforce_budget_among(&self.connections.active_ids(), slots, env);
+    }
+
+    /// Disconnects the `active` clients with the most unread bytes until all clients fit the memory
+    /// budget. Then returns freed memory to the OS, if that is due.
+    fn enforce_budget_among(&mut self, active: &[ConnectionId], slots: &Slots, env: &mut ShardEnv) {
         // Recount after each disconnect: shared values are then charged to the other clients.
-        while let Some((connection_id, why)) =
-            slow_clients::client_to_disconnect_for_budget(&mut self.connections, &env.context)
-        {
+        while let Some((connection_id, why)) = slow_clients::client_to_disconnect_for_budget(
+            &mut self.connections,
+            active,
+            &env.context,
+        ) {
             self.disconnect_slow_client(env, connection_id, &why);
         }
         // Flushed tables are freed lazily: wait for that before returning memory to the OS.

@@ -126,10 +126,6 @@ impl<T> ConnectionTable<T> {
         self.slab.iter().map(|(_, found)| &found.connection)
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.slab.iter_mut().map(|(_, found)| &mut found.connection)
-    }
-
     /// Marks a connection as having output or needing to be closed, and returns it.
     #[inline]
     pub(crate) fn mark_dirty(&mut self, connection_id: ConnectionId) -> Option<&mut T> {

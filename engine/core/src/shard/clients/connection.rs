@@ -214,9 +214,10 @@ impl Connections {
         self.table.iter()
     }
 
-    /// All connections but idle blocked ones: those that the periodic checks must examine.
-    pub(super) fn iter_active(&mut self) -> impl Iterator<Item = &mut Connection> {
-        self.table.iter_mut().filter(|connection| !connection.is_idle_waiter())
+    /// All connections but idle blocked ones. The periodic checks share this list, so that a tick
+    /// visits each idle worker only once.
+    pub(super) fn active_ids(&self) -> Vec<ConnectionId> {
+        self.iter().filter(|it| !it.is_idle_waiter()).map(|it| it.id).collect()
     }
 
     /// Stops executing a client's commands, and closes its connection after the last reply.
@@ -253,9 +254,11 @@ impl Connections {
         }
     }
 
-    /// Updates the charges of all clients. Only this counts replies that wait behind pending ones.
-    pub(super) fn update_all_charges(&mut self) {
-        for connection in self.table.iter_mut().filter(|it| !it.is_idle_waiter()) {
+    /// Updates the charges of these clients. Only this counts replies that wait behind pending
+    /// ones.
+    pub(super) fn update_charges(&mut self, connection_ids: &[ConnectionId]) {
+        for connection_id in connection_ids {
+            let Some(connection) = self.table.get_mut(*connection_id) else { continue };
             let bytes = connection.memory_bytes();
             if bytes > 0 || connection.memory_budget_charge.is_some() {
                 self.budget.charge(&mut connection.memory_budget_charge, bytes);

@@ -33,10 +33,15 @@ pub(crate) struct StalledReaders {
 }
 
 impl StalledReaders {
-    /// Checks every connection, and starts or resets its `not_reading_since` timer.
-    pub(crate) fn find(connections: &mut Connections, now: Moment) -> Self {
+    /// Checks each `active` connection, and starts or resets its `not_reading_since` timer.
+    pub(crate) fn find(
+        connections: &mut Connections,
+        active: &[ConnectionId],
+        now: Moment,
+    ) -> Self {
         let mut found = Self::default();
-        for connection in connections.iter_active() {
+        for connection_id in active {
+            let Some(connection) = connections.get_mut(*connection_id) else { continue };
             if let Some(since) = connection.cut_off_at {
                 found
                     .to_disconnect
@@ -70,17 +75,18 @@ pub(crate) fn begin_cut_off(
     false
 }
 
-/// Recounts the memory of all clients. If it exceeds the budget, returns the client with the most
-/// unread bytes and the reason to log, unless another shard has a client with more. Also clears
-/// `is_overdrawn` and publishes this shard's largest unread size.
+/// Recounts the memory of the `active` clients. If it exceeds the budget, returns the client with
+/// the most unread bytes and the reason to log, unless another shard has a client with more. Also
+/// clears `is_overdrawn` and publishes this shard's largest unread size.
 pub(crate) fn client_to_disconnect_for_budget(
     connections: &mut Connections,
+    active: &[ConnectionId],
     context: &Context,
 ) -> Option<(ConnectionId, String)> {
-    connections.update_all_charges();
+    connections.update_charges(active);
     connections.budget.is_overdrawn = false;
-    let largest =
-        connections.iter_active().map(|client| (client.unread_reply_bytes(), client.id)).max();
+    let clients = active.iter().filter_map(|id| connections.get(*id));
+    let largest = clients.map(|client| (client.unread_reply_bytes(), client.id)).max();
     context
         .own_shared_counters()
         .largest_client_output_bytes
