@@ -65,7 +65,7 @@ impl ThreadShardHandle {
         }
     }
 
-    /// Locks the shard for good, so that no sibling writes to it after its last WAL block.
+    /// Locks the shard permanently, so that no sibling writes to it after its last WAL block.
     #[expect(clippy::mem_forget, reason = "the process is about to exit")]
     pub(super) fn lock_forever(mut self) {
         self.lock();

@@ -261,7 +261,7 @@ impl Connections {
             tracing::debug!("cannot deregister a connection: {error}");
         }
         if let Some(lingering) = self.lingering.as_mut().filter(|_| !socket.is_peer_link) {
-            lingering.close(socket);
+            lingering.close(socket.into_stream());
         }
     }
 
@@ -285,14 +285,7 @@ impl Connections {
         for connection_id in self.sockets.iter().flatten().map(|it| it.id).collect::<Vec<_>>() {
             self.close(connection_id);
         }
-        let lingering = self.lingering.get_or_insert_default();
-        loop {
-            let (count, time_left) =
-                (lingering.close_finished(), deadline.since(self.clock.now().moment));
-            if count == 0 || time_left.is_zero() {
-                return count;
-            }
-            lingering.wait(time_left);
-        }
+        let time_left = || deadline.since(self.clock.now().moment);
+        self.lingering.get_or_insert_default().close_all(time_left)
     }
 }

@@ -5,7 +5,6 @@ use std::io;
 use std::time::Duration;
 
 use mio::net::TcpStream;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use socket2::SockRef;
@@ -18,9 +17,6 @@ const KEEPALIVE_IDLE_TIME: Duration = Duration::from_mins(1);
 /// `TCP_USER_TIMEOUT` of a link. It is shorter than gossip takes to declare a peer dead, so that
 /// links reconnect as soon as the peer is back.
 const PEER_TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The most unread input that is discarded at a time: more than a receive buffer holds.
-const DISCARDED_BYTES_MAX: usize = 32 << 20;
 
 /// A connection with its readiness state, which must be tracked because events are edge-triggered.
 #[derive(Debug)]
@@ -142,24 +138,7 @@ impl Socket {
         Some(written)
     }
 
-    /// Reads and drops the available input. Returns whether more can arrive.
-    pub(super) fn discard_input(&mut self) -> bool {
-        let mut buffer = [0; 16 << 10];
-        for _ in 0..DISCARDED_BYTES_MAX / buffer.len() {
-            match self.read(&mut buffer) {
-                ReadResult::Bytes(_) => {}
-                ReadResult::WouldBlock => break,
-                ReadResult::Eof | ReadResult::Failed => return false,
-            }
-        }
-        true
-    }
-
-    /// Whether the kernel has yet to transmit some written bytes. Only for a socket that is no
-    /// longer written to: it makes the socket count as writable only when all bytes are sent.
-    pub(super) fn has_unsent_bytes(&self) -> bool {
-        let mut polled = [PollFd::new(&self.stream, PollFlags::OUT)];
-        SockRef::from(&self.stream).set_tcp_notsent_lowat(1).is_ok()
-            && poll(&mut polled, Some(&Timespec::default())) == Ok(0)
+    pub(super) fn into_stream(self) -> TcpStream {
+        self.stream
     }
 }
