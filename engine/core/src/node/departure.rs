@@ -22,11 +22,11 @@ const LINGER_MIN: Duration = Duration::from_millis(500);
 /// Why a leave makes no progress.
 const NO_OTHER_MEMBER: &str = "no other member is alive to take the slots: start one";
 
-/// Why a node without slots has not left.
+/// Why a node that has paused its pops has not left.
 const POPS_UNFINISHED: &str = "it must finish the pops of blocked clients, and their slots do not \
     answer: see `piccolo status`";
 
-/// How long the pops of a node without slots may take before they count as blocking the leave.
+/// How long the paused pops may take before they count as blocking the leave.
 const POPS_OVERDUE_AFTER: Duration = Duration::from_secs(2);
 
 /// The state of this node's leave or shutdown.
@@ -72,7 +72,7 @@ impl Node {
             self.drain_gossip_actions(now);
             // A node in no cluster, or alone in one, has nowhere to migrate slots to.
             if !self.gossip.cluster().is_some()
-                || (self.leave.must_exit && self.no_other_member_can_take_slots())
+                || (self.must_exit_as_last_member() && !self.has_dead_member())
             {
                 self.depart_as_last_member(now);
             }
@@ -130,13 +130,16 @@ impl Node {
             return;
         }
         let is_drained = self.is_drained_and_lingered(now);
-        self.pause_pops(now, is_drained);
+        let is_last = self.must_exit_as_last_member();
+        self.pause_pops(now, is_drained || is_last);
         // Only a member can open links, which it needs to put popped elements back.
-        if is_drained && self.shard_totals.popping_shards == 0 {
+        let have_pops_ended = self.shard_totals.popping_shards == 0;
+        if is_drained && have_pops_ended {
             self.depart(now);
-        } else if self.leave.must_exit && self.no_other_member_can_take_slots() {
+        } else if is_last && (have_pops_ended || !self.has_dead_member()) {
             self.depart_as_last_member(now);
-        } else if let Some(reason) = self.leave_blocked_because()
+        } else if (!is_last || self.leave.are_pops_overdue)
+            && let Some(reason) = self.leave_blocked_because()
             && self.warning_state.should_warn_of_blocked_leave(now)
         {
             let text = format!("this node cannot leave yet, and keeps serving: {reason}");
@@ -153,6 +156,16 @@ impl Node {
         }
         self.leave.are_pops_overdue =
             self.leave.pops_paused_at.is_some_and(|at| now.since(at) >= POPS_OVERDUE_AFTER);
+    }
+
+    /// Whether the process must exit although no other member can take its slots.
+    fn must_exit_as_last_member(&self) -> bool {
+        self.leave.must_exit && self.no_other_member_can_take_slots()
+    }
+
+    /// Whether a member counts as dead. It may only be cut off, and accept popped elements later.
+    fn has_dead_member(&self) -> bool {
+        self.gossip.members().any(|member| member.state == State::Dead)
     }
 
     /// Whether no other member can take slots, now or soon.
