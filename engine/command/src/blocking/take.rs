@@ -232,7 +232,7 @@ fn put_back(
     expiry: Option<UnixMillis>,
     popped: &[u8],
 ) -> HandlerResult {
-    let words = flatten_reply(popped, 3);
+    let words = key_and_elements(popped);
     let (key, elements) = words.split_first().ok_or(BadArgument::Malformed)?;
     let key = keyspace.key(key);
     let was_deleted = keyspace.get_no_touch(key).is_none();
@@ -248,7 +248,7 @@ fn put_back(
             }
             return;
         }
-        for [member, score] in elements.as_chunks().0 {
+        for [member, score] in elements.as_chunks().0.iter().rev() {
             // A member that was added again since keeps its newer score.
             if let (None, Some(score)) = (editor.read().score(member), score::parse(score)) {
                 editor.set_score(member, score);
@@ -261,6 +261,12 @@ fn put_back(
         events::notify(keyspace, b'g', "expire", key);
     }
     Ok(())
+}
+
+/// The key in a pop's reply, and then the elements in the order in which they were popped. Each
+/// member of a sorted set is followed by its score.
+pub fn key_and_elements(reply: &[u8]) -> Vec<&[u8]> {
+    flatten_reply(reply, 3)
 }
 
 /// The strings and doubles of a reply, in order, from at most `depth` levels of arrays.

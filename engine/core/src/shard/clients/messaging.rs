@@ -385,10 +385,10 @@ impl Messaging {
     /// Takes over what a closed client leaves behind.
     #[inline(never)]
     pub(super) fn on_closed(&mut self, client: ConnectionId, session: &mut Session) {
-        self.abandon_blocking_command(session);
         if let Some(unsent) = session.unsent_pops.take() {
-            self.blocked.returns.queue_unsent(*unsent);
+            self.blocked.return_unsent(*unsent, session.blocked);
         }
+        self.abandon_blocking_command(session);
         self.closed.extend(session.pushes.take().map(|pushes| (client, *pushes)));
     }
 

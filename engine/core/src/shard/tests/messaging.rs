@@ -113,6 +113,63 @@ fn an_element_is_returned_once_if_its_client_has_gone_and_the_link_breaks_at_any
 }
 
 #[test]
+fn returned_elements_keep_their_order_if_the_client_disconnects_at_any_step_of_a_pipeline() {
+    for rounds in 0..3 * ROUNDS {
+        let mut cluster = cluster();
+        let client = cluster.client(C);
+        call_at(&mut cluster, A, "RPUSH k a b c d e f g h");
+        let before = call_at(&mut cluster, A, "LRANGE k 0 -1");
+        for line in ["BLPOP k 0", "BRPOP k 0", "BLMPOP 0 1 k LEFT COUNT 2"].repeat(2) {
+            submit(&mut cluster, client, line);
+        }
+        (0..rounds).for_each(|_| _ = cluster.run_round());
+        cluster.disconnect(client);
+        (0..4).for_each(|_| cluster.wait(TICK));
+        assert_eq!(call_at(&mut cluster, A, "LRANGE k 0 -1"), before, "{rounds} rounds");
+    }
+}
+
+#[test]
+fn a_small_returned_element_does_not_overtake_a_large_one() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    call_at(&mut cluster, A, &format!("RPUSH k a {} b", "x".repeat(100_000)));
+    (0..3).for_each(|_| cluster.send(client, &["BLPOP", KEY, "0"]));
+    assert_eq!(call_at(&mut cluster, A, "LLEN k"), ":0");
+    cluster.pause(requests(C, A).bulk());
+    cluster.disconnect(client);
+    cluster.wait(TICK);
+    cluster.resume(requests(C, A).bulk());
+    let positions = ["LPOS k a", "LPOS k b"].map(|line| call_at(&mut cluster, A, line));
+    assert_eq!(positions, [":0", ":2"]);
+}
+
+#[test]
+fn a_member_that_was_popped_twice_is_returned_with_its_newer_score() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    for line in ["ZADD k 1 a", "ZADD k 2 b", "ZADD k 3 a"] {
+        call_at(&mut cluster, A, line);
+        cluster.send(client, &["BZPOPMIN", KEY, "0"]);
+    }
+    cluster.disconnect(client);
+    cluster.wait(TICK);
+    assert_eq!(call_at(&mut cluster, A, "ZMSCORE k a b"), "*2 $1 3 $1 2");
+}
+
+#[test]
+fn a_paused_pop_does_not_try_its_remaining_slots() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    cluster.pause(replies(A, C));
+    call(&mut cluster, client, "BLPOP k key-without-a-leader 0");
+    cluster.pause_pops(C, true);
+    cluster.resume(replies(A, C));
+    cluster.wait(TICK);
+    assert!(cluster.have_pops_ended(C));
+}
+
+#[test]
 fn a_pop_that_reaches_its_leader_after_its_node_has_stopped_takes_nothing() {
     let mut cluster = cluster();
     let client = cluster.client(C);

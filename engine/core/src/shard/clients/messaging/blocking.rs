@@ -24,7 +24,7 @@ use smallvec::SmallVec;
 use super::io::{LeaderRequest, MessagingIo};
 use super::owner::Purpose;
 use super::receipts::{self, LongReceipts};
-use super::returns::{Popped, Returns};
+use super::returns::{Popped, Returns, UnsentPops};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::dispatch::transactions;
@@ -127,6 +127,8 @@ struct Waiter {
     end: Option<EndOfWait>,
     /// The senders of CLIENT UNBLOCK requests, which are answered once the take in flight is.
     unblockers: Vec<Requester>,
+    /// The unsent pops of a client that has gone, which are undone after the take in flight.
+    earlier_pops: Vec<Popped>,
 }
 
 impl Waiter {
@@ -287,6 +289,7 @@ impl BlockedClients {
             has_waited: false,
             end: io.env.context.shutdown_began_at.map(|_| EndOfWait::Shutdown),
             unblockers: Vec::new(),
+            earlier_pops: Vec::new(),
         };
         answer.inspect(|ids| waiter.resolve_last_ids(ids));
         self.deadlines.extend(waiter.deadline().map(|deadline| (deadline, index)));
@@ -299,9 +302,10 @@ impl BlockedClients {
     fn advance(&mut self, io: &mut MessagingIo<'_>, index: usize) {
         while let Some(waiter) = self.waiters.get_mut(index).filter(|it| it.take.is_none()) {
             let is_woken = |run: &KeyRun| matches!(run.wait, WaitState::Woken(_));
+            let is_paused = waiter.end == Some(EndOfWait::Shutdown) && waiter.pops();
             if waiter.client.is_none() {
                 self.remove(io, index);
-            } else if waiter.runs_tried < waiter.runs.len() {
+            } else if waiter.runs_tried < waiter.runs.len() && !is_paused {
                 waiter.runs_tried += 1;
                 let run = waiter.runs_tried - 1;
                 self.begin_take(io, index, run);
@@ -455,6 +459,7 @@ impl BlockedClients {
         let waiter = self.waiters.remove(index);
         self.waiters_with_lost_wait.remove(&index);
         waiter.deadline().map(|deadline| self.deadlines.remove(&(deadline, index)));
+        self.returns.queue(waiter.earlier_pops);
         for unblocker in waiter.unblockers {
             io.env.reply(unblocker, b":0\r\n");
         }
@@ -484,6 +489,19 @@ impl BlockedClients {
             run.wait = WaitState::Lost;
             self.waiters_with_lost_wait.insert(index);
         }
+    }
+
+    /// Undoes the pops of a client that has gone. If its `waiter` is popping from the same slot,
+    /// that later pop is undone first, so that a list regains its order.
+    pub(super) fn return_unsent(&mut self, unsent: UnsentPops, waiter: Option<usize>) {
+        let mut pops: Vec<Popped> = unsent.into_latest_first().collect();
+        if let Some(waiter) = waiter.map(|index| &mut self.waiters[index]).filter(|it| it.pops())
+            && let Some(take) = waiter.take
+        {
+            let slot = waiter.runs[take.run].slot;
+            waiter.earlier_pops.extend(pops.extract_if(.., |popped| popped.slot == slot));
+        }
+        self.returns.queue(pops);
     }
 
     /// The waiter's client has gone. Returns the position of the reply that it will not get.

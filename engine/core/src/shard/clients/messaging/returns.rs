@@ -1,10 +1,11 @@
 //! Returns popped elements whose client disconnected before their reply was written to its socket.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use piccolo_command::ReplyErrorKind;
 use piccolo_command::blocking::Blocking;
+use piccolo_command::blocking::take::key_and_elements;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
@@ -20,6 +21,12 @@ use crate::shard::transport::ConnectionId;
 
 /// How long a client of a stopping node may take to read its popped elements.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
+
+/// The most bytes of replies that are merged into one undo request.
+const MERGED_BYTES_MAX: usize = 1 << 20;
+
+/// Where popped elements go back: a database, a key, and a [`Popped::place`].
+type Destination = (Database, Vec<u8>, &'static [u8]);
 
 /// The clients of a stopping node that must be disconnected now, so that the elements in their
 /// outboxes are put back before the exit.
@@ -39,7 +46,7 @@ pub(super) fn unsent_pop_count(connections: &Connections) -> usize {
 /// What is needed to undo a pop.
 #[derive(Debug)]
 pub(super) struct Popped {
-    slot: Slot,
+    pub(super) slot: Slot,
     database: Database,
     /// Where the elements go back: `head` or `tail` of a list, or `sorted` for a sorted set.
     place: &'static [u8],
@@ -61,6 +68,30 @@ impl Popped {
         let place = blocking.return_place()?;
         Some(Self { slot, database, place, expiry, reply: reply.to_vec() })
     }
+
+    fn destination(&self) -> Destination {
+        let key = key_and_elements(&self.reply).first().copied().unwrap_or_default();
+        (self.database, key.to_vec(), self.place)
+    }
+
+    /// Removes the first pops of one destination's queue, which has the latest pop first, and
+    /// merges them into one. `None` if the queue is empty.
+    fn merge_first(queue: &mut VecDeque<Self>) -> Option<Self> {
+        let mut latest = queue.pop_front()?;
+        let mut bytes = latest.reply.len();
+        let fitting = queue.iter().take_while(|popped| {
+            bytes += popped.reply.len();
+            bytes <= MERGED_BYTES_MAX
+        });
+        if let count @ 1.. = fitting.count() {
+            let earlier: Vec<Self> = queue.drain(..count).rev().collect();
+            let mut words = key_and_elements(&latest.reply);
+            let elements = earlier.iter().flat_map(|it| key_and_elements(&it.reply).split_off(1));
+            words.splice(1..1, elements);
+            latest.reply = encode_command(&words);
+        }
+        Some(latest)
+    }
 }
 
 /// The pops whose replies are in a client's outbox.
@@ -80,13 +111,21 @@ impl UnsentPops {
         self.pops.drain(..self.pops.partition_point(|(end, _)| *end <= self.sent_bytes));
         self.pops.is_empty()
     }
+
+    /// The pops in the order in which they must be undone: the latest first.
+    pub(super) fn into_latest_first(self) -> impl Iterator<Item = Popped> {
+        self.pops.into_iter().rev().map(|(_, popped)| popped)
+    }
 }
 
 /// The pops that one shard undoes because their clients have disconnected.
 #[derive(Debug, Default)]
 pub(super) struct Returns {
-    /// The pops whose undo request is not sent yet.
+    /// The pops that were queued since the last turn.
     queued: Vec<Popped>,
+    /// For each destination with an open request, the pops that wait for its answer. A second
+    /// request could overtake the first, on another link or during a retry.
+    waiting: BTreeMap<Destination, VecDeque<Popped>>,
     /// The pops whose undo has not succeeded yet, by number, with the time of the first attempt.
     open: BTreeMap<u64, (Popped, Moment)>,
     /// The numbers in `open` whose request has failed, and is sent again at the next tick.
@@ -106,17 +145,12 @@ impl Returns {
         }
     }
 
-    /// Queues a pop to be undone, because its client has gone.
-    pub(super) fn queue(&mut self, popped: Option<Popped>) {
-        self.queued.extend(popped);
+    /// Queues pops to be undone in this order, because their client has gone.
+    pub(super) fn queue(&mut self, pops: impl IntoIterator<Item = Popped>) {
+        self.queued.extend(pops);
     }
 
-    /// Queues the pops of a closed client, the latest first, which restores their order.
-    pub(super) fn queue_unsent(&mut self, unsent: UnsentPops) {
-        self.queued.extend(unsent.pops.into_iter().rev().map(|(_, popped)| popped));
-    }
-
-    /// The number of pops that are still to be undone.
+    /// The number of pops that are still to be undone. Those of one destination may count as one.
     pub(super) fn count(&self) -> usize {
         self.queued.len() + self.open.len()
     }
@@ -125,12 +159,30 @@ impl Returns {
         !self.queued.is_empty()
     }
 
-    /// Sends the request that puts the elements back, for each queued pop.
+    /// Starts to undo the queued pops, except behind an open request for the same destination.
     pub(super) fn send_queued(&mut self, io: &mut MessagingIo<'_>) {
+        let mut idle = Vec::new();
         for popped in std::mem::take(&mut self.queued) {
+            let queue =
+                self.waiting.entry(popped.destination()).or_insert_with_key(|destination| {
+                    idle.push(destination.clone());
+                    VecDeque::new()
+                });
+            queue.push_back(popped);
+        }
+        for destination in idle {
+            self.send_next(io, &destination);
+        }
+    }
+
+    /// Sends the next undo request of a destination that has no open request.
+    fn send_next(&mut self, io: &mut MessagingIo<'_>, destination: &Destination) {
+        if let Some(popped) = self.waiting.get_mut(destination).and_then(Popped::merge_first) {
             self.last_number += 1;
             self.open.insert(self.last_number, (popped, io.now()));
             self.send(io, self.last_number);
+        } else {
+            self.waiting.remove(destination);
         }
     }
 
@@ -152,14 +204,16 @@ impl Returns {
     }
 
     /// Handles the answer to an undo request: repeats the request if it may not have been executed,
-    /// and logs a failure.
+    /// and otherwise logs any failure and sends the next request.
     pub(super) fn on_answer(&mut self, io: &mut MessagingIo<'_>, number: u64, answer: &[u8]) {
         let error = ReplyErrorKind::of(answer);
         let may_pass = |it: ReplyErrorKind| it.is_refusal() || it == ReplyErrorKind::OutcomeUnknown;
         if error.is_some_and(may_pass) && io.now().since(self.open[&number].1) < REPEAT_TIME_MAX {
             return self.refused.push(number);
         }
-        if let (Some((popped, _)), Some(_)) = (self.open.remove(&number), error) {
+        let Some((popped, _)) = self.open.remove(&number) else { return };
+        self.send_next(io, &popped.destination());
+        if error.is_some() {
             io.env.context.warn(format!(
                 "elements that were popped in slot {} for a client that has disconnected could not \
                  be put back: {}",
