@@ -364,7 +364,8 @@ impl Clients {
             let total = &env.context.own_shared_counters().messaging.closed_after_missed_message;
             total.set(total.get() + missed_count);
             env.context.warn(format!(
-                "closed {missed_count} subscribers or tracking clients: they missed a message"
+                "closed {missed_count} subscribers or tracking clients: they may have missed a \
+                 message"
             ));
         }
     }
