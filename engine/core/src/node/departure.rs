@@ -163,9 +163,12 @@ impl Node {
         self.leave.must_exit && self.no_other_member_can_take_slots()
     }
 
-    /// Whether a member counts as dead. It may only be cut off, and accept popped elements later.
+    /// Whether a member is dead but not excluded by a majority. It may only be cut off, and accept
+    /// popped elements later.
     fn has_dead_member(&self) -> bool {
-        self.gossip.members().any(|member| member.state == State::Dead)
+        self.gossip.members().any(|member| {
+            member.state == State::Dead && self.majority_tracker.counts_toward_majority(member)
+        })
     }
 
     /// Whether no other member can take slots, now or soon.

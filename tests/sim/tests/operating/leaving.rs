@@ -63,12 +63,13 @@ fn a_node_without_slots_stays_a_member_until_its_shards_have_finished_their_pops
 fn a_stopping_node_whose_peers_are_dead_waits_for_its_pops() {
     for_seeds("a_stopping_node_whose_peers_are_dead_waits_for_its_pops", SEEDS, |seed| {
         let mut world = cluster(seed, 2, 1, false);
-        world.kill(1);
+        // Of two members, the one with the higher name has no majority alone.
+        world.kill(0);
         world.run(45 * SECOND);
-        world.stall_shards(0, 5 * SECOND);
-        world.terminate(0);
+        world.stall_shards(1, 5 * SECOND);
+        world.terminate(1);
         world.run(SECOND);
-        assert!(!world.instance(0).node.departure().unwrap().finished);
+        assert!(!world.instance(1).node.departure().unwrap().finished);
         world.run_until("the node has exited", 8 * SECOND, |world| world.running().is_empty());
     });
 }

@@ -30,7 +30,7 @@ pub(crate) struct Majority {
 
 impl Majority {
     /// Whether a member counts toward the majority.
-    pub(super) fn counts_toward_majority(&self, member: &Member) -> bool {
+    pub(crate) fn counts_toward_majority(&self, member: &Member) -> bool {
         member.state != State::Left && !self.excluded_dead_nodes.contains(&member.id)
     }
 
