@@ -158,6 +158,23 @@ fn a_member_that_was_popped_twice_is_returned_with_its_newer_score() {
 }
 
 #[test]
+fn a_returned_element_does_not_expire_with_a_later_key_of_the_same_name() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    for lines in [&["RPUSH k a"][..], &["RPUSH k b", "EXPIRE k 1"]] {
+        for line in lines {
+            call_at(&mut cluster, A, line);
+        }
+        cluster.send(client, &["BLPOP", KEY, "0"]);
+    }
+    cluster.advance_wall_clock(Duration::from_secs(2));
+    cluster.wait(TICK);
+    cluster.disconnect(client);
+    (0..4).for_each(|_| cluster.wait(TICK));
+    assert_eq!(call_at(&mut cluster, A, "LRANGE k 0 -1"), "*1 $1 a");
+}
+
+#[test]
 fn a_paused_pop_does_not_try_its_remaining_slots() {
     let mut cluster = cluster();
     let client = cluster.client(C);

@@ -8,7 +8,7 @@ use piccolo_command::blocking::Blocking;
 use piccolo_command::blocking::take::key_and_elements;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
-use piccolo_schema::time::Moment;
+use piccolo_schema::time::{Moment, UnixMillis};
 use smallvec::SmallVec;
 
 use super::blocking::REPEAT_TIME_MAX;
@@ -23,7 +23,7 @@ use crate::shard::transport::ConnectionId;
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 
 /// The most bytes of replies that are merged into one undo request.
-const MERGED_BYTES_MAX: usize = 1 << 20;
+const MERGED_BYTES_MAX: usize = 4 << 20;
 
 /// Where popped elements go back: a database, a key, and a [`Popped::place`].
 type Destination = (Database, Vec<u8>, &'static [u8]);
@@ -76,12 +76,14 @@ impl Popped {
 
     /// Removes the first pops of one destination's queue, which has the latest pop first, and
     /// merges them into one. `None` if the queue is empty.
-    fn merge_first(queue: &mut VecDeque<Self>) -> Option<Self> {
+    fn merge_first(queue: &mut VecDeque<Self>, now: UnixMillis) -> Option<Self> {
         let mut latest = queue.pop_front()?;
         let mut bytes = latest.reply.len();
+        // Elements from an earlier key of the same name must not expire with this key.
+        let has_expired = (1..=now.0).contains(&latest.expiry);
         let fitting = queue.iter().take_while(|popped| {
             bytes += popped.reply.len();
-            bytes <= MERGED_BYTES_MAX
+            bytes <= MERGED_BYTES_MAX && (!has_expired || popped.expiry == latest.expiry)
         });
         if let count @ 1.. = fitting.count() {
             let earlier: Vec<Self> = queue.drain(..count).rev().collect();
@@ -177,7 +179,8 @@ impl Returns {
 
     /// Sends the next undo request of a destination that has no open request.
     fn send_next(&mut self, io: &mut MessagingIo<'_>, destination: &Destination) {
-        if let Some(popped) = self.waiting.get_mut(destination).and_then(Popped::merge_first) {
+        let (queue, now) = (self.waiting.get_mut(destination), io.env.context.now.wall);
+        if let Some(popped) = queue.and_then(|queue| Popped::merge_first(queue, now)) {
             self.last_number += 1;
             self.open.insert(self.last_number, (popped, io.now()));
             self.send(io, self.last_number);
