@@ -17,6 +17,8 @@ export PICCOLO_RUST_CLIENTS=$target/debug/piccolo-rust-clients
 export PICCOLO_TOUR=$target/debug/examples/tour
 export PICCOLO_WIDE=1
 export CARGO_TERM_COLOR=never
+# As in the test profile, so that clippy and rustdoc reuse its build of Luau and of the macros.
+export CARGO_PROFILE_DEV_DEBUG=false
 # The wide set repeats its random cases, so that a change does not fail by chance.
 [ "$full" = yes ] || export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-7380}
 
