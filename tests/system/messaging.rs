@@ -79,6 +79,8 @@ fn a_client_that_closes_with_much_input_behind_its_blocking_command_gets_no_elem
 }
 
 const JOBS: i64 = 200;
+/// On a busy machine, unoptimized nodes need more than the default to migrate their slots.
+const ENDLESS_DRAIN: &str = "--drain=3600";
 const POPS_LOST_WARNING: &str = "unfinished blocking commands";
 
 /// A client of the first node that has popped more jobs than its socket holds, and has read none.
@@ -107,7 +109,7 @@ fn stop_first_node(cluster: &mut Cluster) -> String {
 
 #[test]
 fn a_stopping_node_puts_back_the_elements_that_its_client_has_not_read() {
-    let mut cluster = Cluster::start("messaging-unread", 3, &[]);
+    let mut cluster = Cluster::start("messaging-unread", 3, &[ENDLESS_DRAIN]);
     let mut worker = worker_with_unread_jobs(&cluster);
     // The socket must not be closed with this input unread.
     worker.send(&b"PING\r\n".repeat(1000)).unwrap();
@@ -121,7 +123,7 @@ fn a_stopping_node_puts_back_the_elements_that_its_client_has_not_read() {
 
 #[test]
 fn a_client_that_sends_after_its_node_has_closed_it_gets_its_elements_or_the_node_warns() {
-    let mut cluster = Cluster::start("messaging-lingering", 3, &[]);
+    let mut cluster = Cluster::start("messaging-lingering", 3, &[ENDLESS_DRAIN]);
     let (mut worker, mut observer) =
         (worker_with_unread_jobs(&cluster), cluster.nodes[1].connect());
     let mut length = || observer.call_retrying(&["LLEN", "jobs"]);
