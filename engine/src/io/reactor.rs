@@ -337,6 +337,9 @@ impl Reactor {
 
     /// Ends an expired drain. Returns the reason to exit, once it is time.
     fn poll_exit(&mut self, now: Moment) -> Option<Stop> {
+        if self.shutdown.is_drain_slow(now) {
+            self.node.on_slow_drain();
+        }
         if self.shutdown.has_drain_expired(now) {
             tracing::info!("the shutdown timeout has expired (--drain)");
             self.node.leave_without_draining(now);

@@ -36,6 +36,8 @@ pub(super) struct DepartureState {
     pub(super) is_requested: bool,
     /// The process is to exit even if no other member can take its slots.
     must_exit: bool,
+    /// The drain may time out, so the pops must be finished without waiting for it.
+    is_drain_slow: bool,
     /// Since when the node has held no slots.
     drained_since: Option<Moment>,
     /// When the shards were told to pause the blocking commands that pop.
@@ -111,6 +113,12 @@ impl Node {
         }
     }
 
+    /// Finishes the pops of blocked clients while slots still migrate, because the shutdown may
+    /// time out. After that, the node could not put popped elements back reliably.
+    pub fn on_slow_drain(&mut self) {
+        self.leave.is_drain_slow = true;
+    }
+
     /// Stops migrating slots away because the shutdown has timed out. Still sends the leave
     /// message, so that the other members need not detect a failure.
     pub fn leave_without_draining(&mut self, now: Moment) {
@@ -131,7 +139,7 @@ impl Node {
         }
         let is_drained = self.is_drained_and_lingered(now);
         let is_last = self.must_exit_as_last_member();
-        self.pause_pops(now, is_drained || is_last);
+        self.pause_pops(now, is_drained || is_last || self.leave.is_drain_slow);
         // Only a member can open links, which it needs to put popped elements back.
         let have_pops_ended = self.shard_totals.popping_shards == 0;
         if is_drained && have_pops_ended {
@@ -154,8 +162,8 @@ impl Node {
             self.needs_view_refresh = true;
             self.drain_gossip_actions(now);
         }
-        self.leave.are_pops_overdue =
-            self.leave.pops_paused_at.is_some_and(|at| now.since(at) >= POPS_OVERDUE_AFTER);
+        self.leave.are_pops_overdue = self.shard_totals.popping_shards > 0
+            && self.leave.pops_paused_at.is_some_and(|at| now.since(at) >= POPS_OVERDUE_AFTER);
     }
 
     /// Whether the process must exit although no other member can take its slots.

@@ -95,6 +95,11 @@ impl Shutdown {
         self.exit_by = now;
     }
 
+    /// Whether half of `--drain` has passed.
+    pub(super) fn is_drain_slow(&self, now: Moment) -> bool {
+        self.is_requested() && self.exit_by.since(now) <= self.drain_timeout / 2
+    }
+
     /// Whether the node must now depart with the slots that it still has.
     pub(super) fn has_drain_expired(&self, now: Moment) -> bool {
         self.drain_until.is_some_and(|until| until <= now) && !self.is_exiting()
@@ -172,6 +177,8 @@ mod tests {
             assert!(shutdown.start_drain(at(0)));
             assert!(!shutdown.has_drain_expired(at(expiry - 1)));
             assert!(shutdown.has_drain_expired(at(expiry)));
+            assert!(!shutdown.is_drain_slow(at(500 * seconds - 1)));
+            assert!(shutdown.is_drain_slow(at(500 * seconds)));
             assert_eq!(exit_time(&shutdown, false, 0), None, "the node has not departed");
             shutdown.on_departed(at(expiry), Stop::Left);
             assert!(!shutdown.has_drain_expired(at(expiry)));

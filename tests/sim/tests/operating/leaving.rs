@@ -76,6 +76,23 @@ fn a_stopping_node_whose_peers_are_dead_waits_for_its_pops() {
 
 #[test]
 #[ignore = "needs minutes, or the few-slots feature"]
+fn a_slow_drain_pauses_pops_while_the_node_still_has_slots() {
+    for_seeds("a_slow_drain_pauses_pops_while_the_node_still_has_slots", SEEDS, |seed| {
+        let mut world = cluster(seed, 2, 1, false);
+        world.stall_shards(1, 5 * SECOND);
+        world.terminate(0);
+        world.run(SECOND);
+        assert!(!world.instance(0).shards[0].shard.is_stopping());
+        world.instance(0).node.on_slow_drain();
+        world.run(SECOND);
+        assert!(world.instance(0).shards[0].shard.is_stopping());
+        let departure = world.instance(0).node.departure().unwrap();
+        assert!(departure.slots_left > 0 && !departure.finished, "{departure:?}");
+    });
+}
+
+#[test]
+#[ignore = "needs minutes, or the few-slots feature"]
 fn a_leave_outlasts_a_cut_and_loses_nothing() {
     let name = "a_leave_outlasts_a_cut_and_loses_nothing";
     for_seeds(name, SEEDS, |seed| {
