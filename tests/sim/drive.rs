@@ -1,5 +1,7 @@
 //! The simulated disk of each host, and the WAL writer thread of each process.
 
+use std::time::Duration;
+
 use piccolo_core::node::Persistence;
 use piccolo_core::shard::SharedCounters;
 use piccolo_schema::ids::Slot;
@@ -21,6 +23,11 @@ const UNSYNCED_BYTES_MAX: usize = 64 << 10;
 
 /// The most microseconds that the WAL thread and its disk take for a batch of work.
 const WORK_MICROS_MAX: u64 = 4000;
+
+/// The longest time between two polls of a background fsync under `everysec`. The simulated fsync
+/// ends at each poll with probability 1/2, so at the writer's own pace a healthy disk would
+/// sometimes take seconds. A real fsync wakes the WAL thread when it ends.
+const FSYNC_POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
 /// The data directory of a host.
 #[derive(Debug)]
@@ -131,6 +138,8 @@ impl World {
     /// Runs one iteration of the WAL thread.
     pub(crate) fn run_wal_thread(&mut self, host: usize) {
         let (now, pause) = (self.time.now, self.time.random_micros(100..=WORK_MICROS_MAX));
+        let polls_fsync =
+            self.hosts[host].drive.as_ref().is_some_and(|it| it.sync == SyncPolicy::EverySecond);
         let instance = self.instance(host);
         let (id, clock, Some(mut wal)) = (instance.id, instance.clock(now), instance.wal.take())
         else {
@@ -139,6 +148,9 @@ impl World {
         // The writer retries after an error, and the shards learn of it from the disk status.
         drop(wal.writer.work(clock, SharedCounters::checkpoint_bytes(&instance.shared)));
         wal.at = instance.world_time(wal.writer.deadline()).max(now + pause);
+        if polls_fsync {
+            wal.at = wal.at.min(now + FSYNC_POLL_INTERVAL_MAX);
+        }
         instance.node.roster_written(clock.moment, wal.writer.roster_written());
         for (index, sent_status) in wal.sent_status.iter_mut().enumerate() {
             if std::mem::replace(sent_status, wal.writer.status(index)) != *sent_status {
