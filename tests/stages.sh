@@ -78,8 +78,10 @@ stage_crates() {
   local name folder program which failed=0
   while IFS=$'\t' read -r -u 3 name folder program; do
     case $name in system | simulated | replicated | operating) continue ;; esac
-    # `cargo test` has run the others, and only these two crates have more seeds here.
-    case $full:$folder in
+    # `cargo test` has run the others. Only these two crates have more seeds here, and the model
+    # checker has no seeds.
+    case $full:$name:$folder in
+      no:model:*) which=--ignored ;;
       yes:* | */ring | */tests/sim) which=--include-ignored ;;
       *) which=--ignored ;;
     esac
