@@ -43,7 +43,7 @@ TRANSFERS = ("multi", "declared", "undeclared", "watch")
 # Mean seconds between the operations of a client, and between the rounds of the watchers.
 PAUSE_SECONDS, ROUND_SECONDS = 0.01, 0.2
 RECONNECT_PROBABILITY = 0.02
-# With `everysec`, an outage may remove the transactions of this many seconds.
+# With `everysec`, an outage is delayed until all transactions older than this are durable.
 UNSYNCED_SECONDS = 2
 SHOWN_MAX = 5
 
@@ -125,7 +125,9 @@ class Load:
         self.winners: list[int] = []
         self.wrong_sums: list[int] = []
         self.wrong_lists: list[list[int]] = []
-        self.unsynced_outages: list[float] = []
+        # For each outage with `everysec`: the Unix time up to which all writes were durable, and
+        # an id above those of all earlier transfers.
+        self.unsynced_outages: list[tuple[float, int]] = []
         with contextlib.closing(nodes[0].connect()) as client:
             client.call("RPUSH", self.lists[0], *range(ELEMENTS))
 
@@ -146,7 +148,7 @@ class Load:
         return Transfer(kind, number, source, target, amount)
 
     def receive_transfer(self, connection: Connection, transfer: Transfer) -> str:
-        transfer.outcome, transfer.answered_at = connection.receive()[0], time.monotonic()
+        transfer.outcome, transfer.answered_at = connection.receive()[0], time.time()
         self.transfers.append(transfer)
         self.outcomes[transfer.kind].append(transfer.outcome)
         return transfer.outcome
@@ -217,9 +219,10 @@ class Load:
             task.result()
 
     def may_vanish(self, transfer: Transfer) -> bool:
-        # A reply that was sent before the outage may be read after it.
-        ages = (outage - transfer.answered_at for outage in self.unsynced_outages)
-        return any(abs(age) <= UNSYNCED_SECONDS for age in ages)
+        return any(
+            transfer.answered_at >= durable_until and transfer.id < next_id
+            for durable_until, next_id in self.unsynced_outages
+        )
 
 
 def miscounted(lists: Sequence[Sequence[bytes]]) -> list[int]:
@@ -279,6 +282,20 @@ def check(load: Load, checks: Checks) -> None:
         checks.holds(f"{load.name}: {what}: {len(found)}{shown}", not found)
 
 
+def wait_for_fsync(nodes: Sequence[Node]) -> float:
+    """Returns a recent Unix time, once all nodes report that their writes up to it are durable."""
+    durable_until = time.time() - UNSYNCED_SECONDS
+
+    def is_durable(node: Node) -> bool:
+        with contextlib.closing(Connection([node])) as connection:
+            outcome, last_save = connection.send(["LASTSAVE"]).receive()
+        return outcome == OK and last_save >= durable_until
+
+    if not until(PATIENCE, lambda: all(map(is_durable, nodes))):
+        raise TimeoutError(f"LASTSAVE does not advance for {PATIENCE} s")
+    return durable_until
+
+
 def restart(stopped: Sequence[Node], nodes: Sequence[Node]) -> None:
     for node in stopped:
         node.start(nodes[nodes.index(node) - 1])
@@ -329,12 +346,14 @@ def run(args: argparse.Namespace, nodes: list[Node], checks: Checks) -> None:
                 join_and_leave(nodes, proceed)
             else:
                 victims = nodes if fault == "outage" else [random.choice(nodes)]
-                if fault == "outage" and args.sync == "everysec":
-                    load.unsynced_outages.append(time.monotonic())
+                is_unsynced = fault == "outage" and args.sync == "everysec"
+                durable_until = wait_for_fsync(nodes) if is_unsynced else None
                 for node in victims:
                     node.process.kill()
                 for node in victims:
                     node.process.wait()
+                if durable_until is not None:
+                    load.unsynced_outages.append((durable_until, next(load.ids)))
                 # Half of the kills last until the other two nodes serve the accounts.
                 if fault == "kill" and random.getrandbits(1):
                     proceed()
