@@ -158,7 +158,7 @@ stage_schema() {
   diff -r schema/src/generated "$scratch/schema"
 }
 
-stage supply wide cpu "licences and sources of dependencies"
+stage supply wide cpu "licenses and sources of dependencies"
 stage_supply() {
   if [ "$full" = no ] && supply_inputs | cmp -s - tests/supply.txt; then return 0; fi
   need cargo-deny
