@@ -289,7 +289,7 @@ def wait_for_fsync(nodes: Sequence[Node]) -> float:
     def is_durable(node: Node) -> bool:
         with contextlib.closing(Connection([node])) as connection:
             outcome, last_save = connection.send(["LASTSAVE"]).receive()
-        return outcome == OK and last_save >= durable_until
+        return outcome == OK and int(last_save) >= durable_until
 
     if not until(PATIENCE, lambda: all(map(is_durable, nodes))):
         raise TimeoutError(f"LASTSAVE does not advance for {PATIENCE} s")
