@@ -147,7 +147,7 @@ DURABILITY = [
            SIMULATOR),
     Mutant("reply to a read of an uncommitted write", SHARD + "slots/mutation.rs",
            "group.as_ref()?;", "group.as_ref().filter(|_| dirty)?;",
-           SIMULATOR),
+           unit("core", "with_sync_always_no_client_sees")),
     Mutant("a deposed leader acknowledges its writes", SHARD + "slots/effects.rs",
            "while let Some(requester) = self.pending_replies.discard_oldest(queue) {\n"
            "            env.answer(requester, Answer::Outcome(Outcome::Unknown));",
