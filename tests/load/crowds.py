@@ -71,10 +71,9 @@ def greedy(args, checks, first, again):
     with cluster(args.piccolo, 1, flags, inside) as [node]:
         fill(node.connect())
         other, crowd = node.connect(), Crowd(node.port, first, again)
-        calls = [("SET", "small", VALUE), ("GET", "small")]
         longest, most, end = 0, 0, time.monotonic() + args.seconds
         while time.monotonic() < end:
-            longest = max(longest, timed(lambda: other.call_all(calls) == [b"OK", VALUE]))
+            longest = max(longest, timed(lambda: is_served(other)))
             most = max(most, resident_mib(node))
             crowd.speak()
         print(f"{most:.0f} MiB resident at most, {crowd.cut_off} clients cut off")
@@ -84,6 +83,12 @@ def greedy(args, checks, first, again):
         until(PATIENCE, lambda: resident_mib(node) <= LEFT_MIB_MAX)
         goals.at_most("seconds until the memory is returned", time.monotonic() - left, LEFT_SECONDS)
         checks.at_most("MiB resident afterwards", round(resident_mib(node)), LEFT_MIB_MAX)
+
+
+def is_served(client):
+    # On a slow host, a command for another shard can wait longer than --leader-wait.
+    is_written = client.call_patiently("SET", "small", VALUE) == b"OK"
+    return is_written and client.call_patiently("GET", "small") == VALUE
 
 
 def fill(client):
