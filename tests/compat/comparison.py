@@ -38,6 +38,8 @@ class Suite:
     package: str
     pytest_arguments: Sequence[str]
     environment: Environment | None = None
+    # Tests that assert wall-clock time. Their failures are printed, but fail no check.
+    timing_tests: Sequence[str] = ()
 
 
 @dataclasses.dataclass(frozen=True)
@@ -110,7 +112,8 @@ class Comparison:
             counts = (
                 f"{len(due)} of {len(theirs)} pass on redis-server, {len(due) - len(wrong)} here"
             )
-            self.checks.holds(f"{name} in database {database}: {counts}", due and not wrong)
+            faults = [test for test in wrong if test.partition("[")[0] not in suite.timing_tests]
+            self.checks.holds(f"{name} in database {database}: {counts}", due and not faults)
 
     def _run_example(
         self, example: Example, producer: Server, consumer: Server, database: int

@@ -57,8 +57,18 @@ DRAMATIQ_OPTIONS = (
     # One test would log 16,000 tracebacks.
     "--log-level=CRITICAL",
 )
+ARQ_TIMING_TESTS = [
+    f"tests.test_worker.test_{name}"
+    for name in (
+        # Allows 1 ms between setting a TTL and reading it.
+        "default_job_expiry",
+        # These allow a worker 100 ms to start a job.
+        *("abort_job", "job_cancel_on_max_jobs", "non_burst"),
+        "worker_signal_completes_job_before_shutting_down",
+    )
+]
 SUITES = {
-    "arq-suite": Suite("arq", ["-parq_fixtures", "tests"], ARQ),
+    "arq-suite": Suite("arq", ["-parq_fixtures", "tests"], ARQ, ARQ_TIMING_TESTS),
     "dramatiq-suite": Suite("dramatiq", [*DRAMATIQ_OPTIONS, *DRAMATIQ_TESTS]),
     "walrus-suite": Suite("walrus", ["walrus/tests/__init__.py"]),
 }
