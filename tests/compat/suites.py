@@ -12,6 +12,8 @@ from tests.harness.waiting import PATIENCE
 
 # The folder of elsewhere.py.
 PLUGINS = Path(__file__).resolve().parent / "clients/applications"
+# Guards against a hang. One test of Dramatiq runs 32,000 scripts, one after the other.
+TEST_SECONDS_MAX = 5 * PATIENCE
 
 # Maps each test to its failure text, or to None if it passed.
 Outcomes = dict[str, str | None]
@@ -31,7 +33,7 @@ def outcomes(
     require_programs("tini")
     command = ["tini", "-s", "--"]
     command += [str(python), "-m", "pytest", "-pelsewhere", "-oaddopts=", "-ofilterwarnings="]
-    command += [f"--timeout={PATIENCE}", "--tb=short", f"--junitxml={report}", *arguments]
+    command += [f"--timeout={TEST_SECONDS_MAX}", "--tb=short", f"--junitxml={report}", *arguments]
     environment = {**os.environ, "PYTHONPATH": str(PLUGINS), "APPLICATIONS_PORT": str(port)}
     environment |= variables or {}
     with open(report.with_suffix(".log"), "w") as log:
