@@ -59,6 +59,15 @@ pub const MESSAGING: u64 = 1 << 15;
 /// The node takes part in transactions across slots.
 pub const TRANSACTIONS: u64 = 1 << 16;
 
+/// The node has ACL users, and reads the user in the hello of a native client.
+pub const USERS: u64 = 1 << 17;
+
+/// The node has a user table, so other nodes must not serve clients without it.
+pub const HAS_USER_TABLE: u64 = 1 << 18;
+
+/// The node reads encrypted gossip.
+pub const ENCRYPTED_GOSSIP: u64 = 1 << 19;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS

@@ -27,9 +27,10 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("schema", ""),
     ("program", ""),
     ("http", ""),
+    ("tls", ""),
     ("ring", "schema"),
     ("gossip", "schema"),
-    ("client", "schema resp"),
+    ("client", "schema tls resp"),
     ("text", "schema"),
     ("resp", "schema"),
     ("rdb", "schema"),
@@ -39,14 +40,14 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("command", "schema ring text resp script store"),
     ("admin-api", "schema gossip text"),
     ("core", "schema ring gossip text resp store wal command admin-api"),
-    ("cli", "schema program text resp rdb wal admin-api"),
+    ("cli", "schema program tls text resp rdb wal admin-api"),
     (
         "engine",
-        "schema program http ring gossip text resp rdb script store wal command core \
+        "schema program http tls ring gossip text resp rdb script store wal command core \
          admin-api cli",
     ),
-    ("cerializer", "schema program http client resp"),
-    ("loadgen", "schema program client resp"),
+    ("cerializer", "schema program http tls client resp"),
+    ("loadgen", "schema program tls client resp"),
 ];
 
 /// The layers of `engine/core/src/shard`, top first. A module may only use modules of a lower

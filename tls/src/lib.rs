@@ -1,0 +1,3 @@
+//! Certificates and TLS settings shared by Piccolo's programs.
+
+pub use rustls;
