@@ -35,6 +35,7 @@ struct Hello {
   features @2 :UInt64;
   password @3 :Data;           # empty: none
   name @4 :Text;               # for CLIENT LIST
+  user @5 :Data;               # empty: default. Ignored unless the welcome has feature bit 17
 }
 
 struct Welcome {

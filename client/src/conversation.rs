@@ -14,7 +14,7 @@ use piccolo_schema::limits::{
     FRAME_BYTES_MAX, HELLO_BYTES_MAX, KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX,
 };
 
-use crate::greeting::Greeting;
+use crate::greeting::{Greeting, is_named_user, require_users};
 
 /// The maximum number of requests in flight. A node has the same limit per connection.
 pub const UNANSWERED_MAX: usize = 4096;
@@ -136,6 +136,8 @@ pub struct Conversation {
     outbox: Vec<u8>,
     /// Bytes of the outbox that are sent.
     outbox_sent_bytes: usize,
+    /// The length of a hello that names a user, until the node has accepted it.
+    unconfirmed_hello_bytes: Option<usize>,
     /// The total number of bytes sent on the connection.
     total_sent_bytes: u64,
     /// The unsent bytes of a value that the caller sends itself.
@@ -175,8 +177,18 @@ struct InFlightRequest {
 impl Conversation {
     /// Starts with the handshake in the output. Requests may be queued at once.
     pub fn new(greeting: Greeting) -> Self {
-        let (delivers_values_in_chunks, outbox) = (greeting.pieces, greeting.hello(FLAT_READS));
+        Self::for_user(b"", greeting)
+    }
+
+    /// As [`Self::new`], and logs in as an ACL user; empty for the default user.
+    ///
+    /// Queued requests enter the [output](Self::output) only after the welcome, because a node
+    /// without users would run them as the default user. Such a node breaks the conversation.
+    pub fn for_user(user: &[u8], greeting: Greeting) -> Self {
+        let delivers_values_in_chunks = greeting.pieces;
+        let outbox = greeting.hello(user, FLAT_READS);
         Self {
+            unconfirmed_hello_bytes: is_named_user(user).then_some(outbox.len()),
             delivers_values_in_chunks,
             host: None,
             node_supports_databases: false,
@@ -284,7 +296,11 @@ impl Conversation {
     /// all available requests first.
     pub fn output(&mut self) -> &[u8] {
         self.batch.write(&mut self.outbox);
-        &self.outbox[self.outbox_sent_bytes..]
+        let output = &self.outbox[self.outbox_sent_bytes..];
+        match self.unconfirmed_hello_bytes {
+            Some(bytes) => &output[..bytes.saturating_sub(self.total_sent_bytes as usize)],
+            None => output,
+        }
     }
 
     /// Reports that `bytes` bytes of the output were sent. Panics if that is more than was queued.
@@ -301,7 +317,7 @@ impl Conversation {
 
     /// Bytes of a value that the caller has to send itself, once the output is sent.
     pub fn value_owing(&self) -> u64 {
-        self.value_bytes_unsent
+        if self.unconfirmed_hello_bytes.is_some() { 0 } else { self.value_bytes_unsent }
     }
 
     /// Reports that `bytes` bytes of that value were sent. Panics if that is more than was left.
@@ -443,6 +459,10 @@ impl Conversation {
                 if !(PROTOCOL.0..=PROTOCOL.1).contains(&welcome.protocol) {
                     return Err(Broken::OutOfPlace("an unsupported protocol version"));
                 }
+                if self.unconfirmed_hello_bytes.is_some() {
+                    require_users(&welcome)?;
+                    self.unconfirmed_hello_bytes = None;
+                }
                 self.host = Some(Host {
                     node: welcome.node.to_owned(),
                     cluster: welcome.cluster,
@@ -527,10 +547,14 @@ mod tests {
     use proptest::prelude::*;
 
     fn welcome() -> Vec<u8> {
+        welcome_with(0)
+    }
+
+    fn welcome_with(features: u64) -> Vec<u8> {
         let mut buffer = Vec::new();
         let cluster = ClusterId(5);
         let welcome =
-            Welcome { protocol: 1, features: 0, cluster, node: "a", value_bytes_max: 1 << 20 };
+            Welcome { protocol: 1, features, cluster, node: "a", value_bytes_max: 1 << 20 };
         kv::write_welcome(&welcome, &mut buffer);
         buffer
     }
@@ -679,6 +703,20 @@ mod tests {
         conversation.sent(bytes);
         conversation.value_sent(100_000);
         assert_eq!(conversation.ask(b"k", Op::Topology), Ok(2));
+    }
+
+    #[test]
+    fn the_requests_of_a_user_are_sent_only_to_a_node_that_has_users() {
+        for (features, has_users) in [(0, false), (piccolo_schema::features::USERS, true)] {
+            let mut conversation = Conversation::for_user(b"alice", Greeting::default());
+            conversation.ask(b"k", Op::Increment(1)).unwrap();
+            let hello = conversation.output().to_vec();
+            assert_eq!(kv::read_hello_user(&hello[kv::PREFACE.len()..]).unwrap(), b"alice");
+            conversation.sent(hello.len());
+            assert_eq!(conversation.lost().collect::<Vec<_>>(), [(1, false)]);
+            assert_eq!(conversation.received(&welcome_with(features), |_| ()).is_ok(), has_users);
+            assert_eq!(conversation.output().is_empty(), !has_users);
+        }
     }
 
     #[test]

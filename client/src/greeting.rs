@@ -1,12 +1,15 @@
 //! The client's side of the handshake.
 
-use piccolo_schema::kv::{self, Hello, PREFACE, PROTOCOL};
+use piccolo_schema::features::USERS;
+use piccolo_schema::kv::{self, Hello, PREFACE, PROTOCOL, Reason, Welcome};
 use piccolo_schema::limits::HELLO_BYTES_MAX;
+
+use crate::conversation::Broken;
 
 /// The handshake options of a connection, and how it delivers long values.
 #[derive(Clone, Default)]
 pub struct Greeting {
-    /// The cluster's password; empty for none. At most 1 KiB.
+    /// The user's password; empty for none. At most 1 KiB.
     pub password: Vec<u8>,
     /// The name shown in a node's list of clients: visible ASCII, at most 64 bytes.
     pub name: String,
@@ -29,14 +32,28 @@ impl std::fmt::Debug for Greeting {
 impl Greeting {
     /// The first bytes of a connection: the preface and the hello. Silently cuts the password to 1
     /// KiB, and the name to its first 64 visible ASCII characters.
-    pub(crate) fn hello(self, features: u64) -> Vec<u8> {
+    pub(crate) fn hello(self, user: &[u8], features: u64) -> Vec<u8> {
         let Self { mut password, mut name, .. } = self;
         password.truncate(HELLO_BYTES_MAX / 4);
         name.retain(|c| c.is_ascii_graphic());
         name.truncate(64);
         let mut outbox = PREFACE.to_vec();
         let hello = Hello { protocol: PROTOCOL, features, password: &password, name: &name };
-        kv::write_hello(&hello, &mut outbox);
+        kv::write_hello_as(user, &hello, &mut outbox);
         outbox
     }
+}
+
+/// Whether `user` differs from the default user, which every node has.
+pub(crate) fn is_named_user(user: &[u8]) -> bool {
+    !matches!(user, b"" | b"default")
+}
+
+/// Fails if the node has ignored the user in the hello, and would serve the default user instead.
+pub(crate) fn require_users(welcome: &Welcome<'_>) -> Result<(), Broken> {
+    if welcome.features & USERS != 0 {
+        return Ok(());
+    }
+    let detail = format!("node {} runs a version without users: upgrade it", welcome.node);
+    Err(Broken::Refused { reason: Reason::Unauthorised, detail })
 }

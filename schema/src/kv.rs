@@ -20,8 +20,10 @@ mod tests;
 mod write;
 
 pub use batch::{ReplyBatch, RequestBatch};
-pub use read::{Extent, Malformed, extent, read, read_from, read_in, read_keys};
-pub use write::{write_hello, write_refusal, write_reply, write_request, write_welcome};
+pub use read::{Extent, Malformed, extent, read, read_from, read_hello_user, read_in, read_keys};
+pub use write::{
+    write_hello, write_hello_as, write_refusal, write_reply, write_request, write_welcome,
+};
 
 use crate::ids::ClusterId;
 
@@ -306,7 +308,8 @@ pub enum Reason {
     NotServed,
     /// Too much work is queued (backpressure); try again.
     Busy,
-    /// Wrong password. The client's fault.
+    /// Wrong credentials, or a request that the user may not make, for which the detail begins with
+    /// `NOPERM`. The client's fault.
     Unauthorised,
     /// The node accepts no new connections; connect to another.
     Leaving,

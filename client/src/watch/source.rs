@@ -7,13 +7,13 @@ use piccolo_schema::kv::{self, Item, Malformed, Reason};
 use piccolo_schema::watch::{Poll, PollReply};
 
 use crate::conversation::{Broken, parse_resp_refusal};
-use crate::greeting::Greeting;
+use crate::greeting::{Greeting, is_named_user, require_users};
 
 /// The number of rounds within which a healthy node replies.
 const SILENT_ROUNDS_UNTIL_LAGGING: u32 = 5;
 
 /// A watch's connection to one node, without I/O: its buffers, and how far its changes are read.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct PolledNode {
     pub(super) outbox: Vec<u8>,
     pub(super) inbox: Vec<u8>,
@@ -31,11 +31,24 @@ pub(super) struct PolledNode {
     replied_shard_count: u16,
     /// Whether a shard's reply to the last poll left changes unsent.
     has_more_changes: bool,
+    has_named_user: bool,
+}
+
+/// Omits the buffers, because the hello in the outbox holds the password.
+impl std::fmt::Debug for PolledNode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PolledNode").field("node", &self.node).finish_non_exhaustive()
+    }
 }
 
 impl PolledNode {
-    pub(super) fn new(greeting: Greeting, next_poll_request: Poll) -> Self {
-        Self { outbox: greeting.hello(WATCHING), next_poll_request, ..Self::default() }
+    pub(super) fn new(user: &[u8], greeting: Greeting, next_poll_request: Poll) -> Self {
+        Self {
+            outbox: greeting.hello(user, WATCHING),
+            has_named_user: is_named_user(user),
+            next_poll_request,
+            ..Self::default()
+        }
     }
 
     /// Whether the node may have many unsent steps.
@@ -68,7 +81,7 @@ impl PolledNode {
                 self.record_reply(&reply);
                 return Ok(Some(reply));
             }
-            check_handshake_reply(&frame)?;
+            check_handshake_reply(&frame, self.has_named_user)?;
             self.is_poll_due = true;
         }
         Ok(None)
@@ -91,7 +104,7 @@ impl PolledNode {
 }
 
 /// Accepts only a welcome from a node that can be watched and has joined a cluster.
-fn check_handshake_reply(frame: &[u8]) -> Result<(), Broken> {
+fn check_handshake_reply(frame: &[u8], has_named_user: bool) -> Result<(), Broken> {
     let refused = |reason, detail: &str| Err(Broken::Refused { reason, detail: detail.to_owned() });
     let mut outcome = Err(Broken::OutOfPlace("an unexpected handshake message"));
     kv::read(frame, |item| match item {
@@ -103,6 +116,7 @@ fn check_handshake_reply(frame: &[u8]) -> Result<(), Broken> {
         Item::Welcome(welcome) if !welcome.cluster.is_some() => {
             outcome = refused(Reason::NotServed, "the node has not joined a cluster yet");
         }
+        Item::Welcome(welcome) if has_named_user => outcome = require_users(&welcome),
         Item::Welcome(_) => outcome = Ok(()),
         Item::Refuse(refusal) => outcome = refused(refusal.reason, refusal.detail),
         _ => {}

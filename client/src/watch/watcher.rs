@@ -32,6 +32,7 @@ const UNREACHABLE_ROUNDS_UNTIL_FAILURE: u32 = 1000;
 /// [notices](Self::next_notice).
 #[derive(Debug)]
 pub struct Watcher {
+    user: Vec<u8>,
     greeting: Greeting,
     /// The template of each node's first poll: the watched database and key prefix.
     poll: Poll,
@@ -61,7 +62,20 @@ struct Member {
 impl Watcher {
     /// Watches the keys of `database` that begin with `prefix`, in the cluster of `seeds`.
     pub fn new(seeds: &[String], greeting: Greeting, database: Database, prefix: &[u8]) -> Self {
+        Self::for_user(b"", seeds, greeting, database, prefix)
+    }
+
+    /// As [`Self::new`], and logs in as an ACL user; empty for the default user. The user needs
+    /// `GET`, and read access to all keys that begin with `prefix`.
+    pub fn for_user(
+        user: &[u8],
+        seeds: &[String],
+        greeting: Greeting,
+        database: Database,
+        prefix: &[u8],
+    ) -> Self {
         let mut watcher = Self {
+            user: user.to_vec(),
             greeting,
             poll: Poll { database, prefix: prefix.to_vec(), ..Poll::default() },
             seeds: seeds.to_vec(),
@@ -160,7 +174,7 @@ impl Watcher {
                     from_now: self.reorder_buffer.is_in_initial_resync(),
                     ..self.poll.clone()
                 };
-                PolledNode::new(self.greeting.clone(), poll)
+                PolledNode::new(&self.user, self.greeting.clone(), poll)
             });
         }
     }

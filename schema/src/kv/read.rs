@@ -120,6 +120,19 @@ pub fn read(frame: &[u8], mut take: impl FnMut(Item<'_>)) -> Result<(), Malforme
     Ok(())
 }
 
+/// The ACL user that a hello frame names. Empty for the default user, and for any other frame.
+///
+/// # Errors
+///
+/// The frame is malformed.
+pub fn read_hello_user(frame: &[u8]) -> Result<Vec<u8>, Malformed> {
+    let message = open(frame)?;
+    match message.get_root::<wire::frame::Reader<'_>>()?.which()? {
+        wire::frame::Hello(hello) => Ok(hello?.get_user()?.to_vec()),
+        _ => Ok(Vec::new()),
+    }
+}
+
 /// As [`read()`], starting at the item with index `first`, until `take` declines an item by
 /// returning false. Returns the index of that item, or `None` if all were taken.
 ///

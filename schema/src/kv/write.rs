@@ -48,6 +48,12 @@ pub fn write_reply(reply: &Reply<'_>, buffer: &mut Vec<u8>) {
 
 /// Appends the first frame of a client, which follows [`PREFACE`](super::PREFACE).
 pub fn write_hello(hello: &Hello<'_>, buffer: &mut Vec<u8>) {
+    write_hello_as(b"", hello, buffer);
+}
+
+/// As [`write_hello`], and names the ACL user that the password belongs to; empty for the default
+/// user. A node without [`USERS`](crate::features::USERS) in its welcome ignores the name.
+pub fn write_hello_as(user: &[u8], hello: &Hello<'_>, buffer: &mut Vec<u8>) {
     let mut message = Builder::new_default();
     let mut to = message.init_root::<wire::frame::Builder<'_>>().init_hello();
     to.set_protocol_min(hello.protocol.0);
@@ -55,6 +61,9 @@ pub fn write_hello(hello: &Hello<'_>, buffer: &mut Vec<u8>) {
     to.set_features(hello.features);
     to.set_password(hello.password);
     to.set_name(hello.name);
+    if !user.is_empty() {
+        to.set_user(user);
+    }
     framing::append(&message, buffer);
 }
 
