@@ -6,12 +6,14 @@
 //! * [`variables`]: detection of misspelled environment variables.
 //! * [`exit`]: one-line errors and exit codes.
 //! * [`logger`]: logging to standard error.
+//! * [`audit`]: the audit log.
 //! * [`text`]: escaping of control characters.
 //! * [`manual`]: man pages and shell completions.
 //! * [`open_files`]: the open file limit.
 //! * [`proc_stat`]: the statistics of a process or thread.
 #![forbid(unsafe_code)]
 
+pub mod audit;
 pub mod byte_count;
 pub mod config_file;
 mod deprecated;

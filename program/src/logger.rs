@@ -4,8 +4,10 @@
 //! tracing::info!(..) --> one line of text or JSON --> bounded queue --> thread "logger" --> stderr
 //! ```
 
+mod audit_record;
 mod format;
 mod queue;
+mod refusal_limit;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::{self, Write as _};
@@ -21,6 +23,7 @@ use tracing::{Event, Level, Subscriber};
 use tracing_log::{AsTrace, LogTracer, NormalizeEvent};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
+pub(crate) use audit_record::AuditRecord;
 pub use format::LogFormat;
 use queue::Queue;
 
@@ -70,6 +73,10 @@ pub fn start(level: LevelFilter) {
         level,
         LineLayer { format: LogFormat::Text, write_line: write_blocking },
     );
+}
+
+pub(crate) fn global_queue() -> Option<&'static Queue> {
+    QUEUE.get().map(Arc::as_ref)
 }
 
 /// Queues a fatal error, `text` itself or a record of `message` in a JSON log, and waits up to
@@ -160,6 +167,7 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+    use crate::audit;
     use crate::exit::fail;
 
     /// Holds the log format in the child process of [`stderr_of`].
@@ -270,5 +278,24 @@ mod tests {
         });
         assert_eq!(only_record(&lines[..1])["target"], module_path!());
         assert_eq!(only_record(&lines[1..])["target"], module_path!());
+    }
+
+    #[test]
+    fn audit_records_are_written_with_the_log_turned_off() {
+        let child = |format| {
+            let _guard = start_nonblocking(LevelFilter::Off, format);
+            audit::record("flushdb", b"ops", "10.0.0.7:5", b"0");
+            audit::record_refusal("login-failed", b"\n", "10.0.0.8:6", b"AUTH");
+        };
+        assert_eq!(
+            without_times(&stderr_of(LogFormat::Text, child)),
+            [
+                r#"INFO  audit event=flushdb user="ops" client="10.0.0.7:5" detail="0""#,
+                r#"WARN  audit event=login-failed user="\x0a" client="10.0.0.8:6" detail="AUTH""#,
+            ]
+        );
+        let record = only_record(&stderr_of(LogFormat::Json, child)[1..]);
+        let fields = ["target", "event", "user", "client", "detail"].map(|name| &record[name]);
+        assert_eq!(fields, ["audit", "login-failed", r"\x0a", "10.0.0.8:6", "AUTH"]);
     }
 }

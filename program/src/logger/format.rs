@@ -8,6 +8,7 @@ use tracing::Level;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
+use super::AuditRecord;
 use crate::text::escaped;
 
 const LOG_FORMAT_FLAG: &str = "log-format";
@@ -62,13 +63,34 @@ impl LogFormat {
 
     /// Formats a record with the current time, and ends it with a newline.
     pub(super) fn format_line(self, level: Level, target: &str, message: &str) -> String {
+        self.format_with_fields(level, target, message, &[])
+    }
+
+    /// As [`Self::format_line`]. A JSON line also has each field of the record.
+    pub(crate) fn format_audit_line(self, level: Level, record: &AuditRecord) -> String {
+        let AuditRecord { event, user, client, detail } = record;
+        let fields = [("event", *event), ("user", user), ("client", client), ("detail", detail)];
+        self.format_with_fields(level, "audit", &record.to_string(), &fields)
+    }
+
+    fn format_with_fields(
+        self,
+        level: Level,
+        target: &str,
+        message: &str,
+        json_fields: &[(&str, &str)],
+    ) -> String {
         let time = timestamp();
         match self {
             Self::Text => format!("{time} {:5} {}\n", level.as_str(), escaped(message)),
             Self::Json => {
-                let (target, message) = (json_string(target), json_string(message));
-                let head = format!(r#""time":"{time}","level":"{level}""#);
-                format!("{{{head},\"target\":{target},\"message\":{message}}}\n")
+                let mut line = format!(r#"{{"time":"{time}","level":"{level}""#);
+                for (name, text) in
+                    [("target", target), ("message", message)].iter().chain(json_fields)
+                {
+                    write!(line, ",\"{name}\":{}", json_string(text)).unwrap_or_default();
+                }
+                line + "}\n"
             }
         }
     }

@@ -3,20 +3,24 @@
 use std::collections::VecDeque;
 use std::io::Write;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tracing::Level;
 
+use super::AuditRecord;
 use super::format::LogFormat;
+use super::refusal_limit::RefusalLimit;
 
 /// Bytes of queued log lines from which further lines are dropped: about 10,000 lines.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
+/// Further bytes that only the audit records of changes may use.
+const AUDIT_RESERVE_BYTES: usize = 4 << 20;
 
 /// Lines that wait to be written. The lock is never held during a write.
 #[derive(Debug)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     /// The format of the log, for drop reports and fatal errors.
-    pub(super) format: LogFormat,
+    pub(crate) format: LogFormat,
     state: Mutex<State>,
     /// Wakes the writer thread when a line is queued.
     line_queued: Condvar,
@@ -31,6 +35,9 @@ struct State {
     queued_bytes: usize,
     /// Lines dropped and not reported yet.
     unreported_drops: u64,
+    /// Audit records of changes dropped and not reported yet.
+    unreported_audit_drops: u64,
+    refusals: RefusalLimit,
     /// Lines queued since the start.
     lines_queued: u64,
     /// Lines written since the start.
@@ -47,7 +54,7 @@ impl Queue {
 
     /// Queues a line without waiting. Once the queue is full, lines are dropped until it is empty
     /// again, so that the log has one gap instead of many.
-    pub(super) fn push(&self, line: String) {
+    pub(crate) fn push(&self, line: String) {
         let mut state = self.lock();
         if state.unreported_drops > 0 || state.queued_bytes >= QUEUE_BYTES_MAX {
             state.unreported_drops += 1;
@@ -56,9 +63,26 @@ impl Queue {
         }
     }
 
+    /// Queues the audit record of a change, even while other lines are dropped.
+    pub(crate) fn push_audited_change(&self, line: String) {
+        let mut state = self.lock();
+        if state.queued_bytes >= QUEUE_BYTES_MAX + AUDIT_RESERVE_BYTES {
+            state.unreported_audit_drops += 1;
+        } else {
+            self.enqueue(&mut state, line);
+        }
+    }
+
+    /// Counts a refusal, and returns whether the rate limit allows a record of it. The caller then
+    /// pushes that record, which wakes the writer thread to time the window.
+    pub(crate) fn admit_refusal(&self, event: &'static str, now: Instant) -> bool {
+        self.lock().refusals.admit(event, now)
+    }
+
     /// Queues the reason for an exit, even if the queue is full, after a report of any drops.
     pub(super) fn push_fatal(&self, line: String) {
         let mut state = self.lock();
+        self.report_suppressed(&mut state);
         self.report_dropped(&mut state);
         self.enqueue(&mut state, line);
     }
@@ -68,6 +92,7 @@ impl Queue {
     /// lines.
     pub(super) fn flush(&self, timeout: Duration) -> bool {
         let mut state = self.lock();
+        self.report_suppressed(&mut state);
         self.report_dropped(&mut state);
         if state.written_at_flush_timeout == Some(state.lines_written) {
             return false;
@@ -97,6 +122,10 @@ impl Queue {
     fn pop(&self) -> String {
         let mut state = self.lock();
         loop {
+            let window_left = state.refusals.time_left(Instant::now());
+            if window_left == Some(Duration::ZERO) && state.queued_bytes < QUEUE_BYTES_MAX {
+                self.report_suppressed(&mut state);
+            }
             if state.lines.is_empty() {
                 self.report_dropped(&mut state);
             }
@@ -104,8 +133,21 @@ impl Queue {
                 state.queued_bytes -= line.len();
                 return line;
             }
-            state = self.line_queued.wait(state).unwrap_or_else(PoisonError::into_inner);
+            let wait = self.line_queued.wait_timeout(state, window_left.unwrap_or(Duration::MAX));
+            state = wait.unwrap_or_else(PoisonError::into_inner).0;
         }
+    }
+
+    /// Ends the window of the rate limit, and queues the counts of the refusals without a record.
+    fn report_suppressed(&self, state: &mut State) {
+        for (event, count) in state.refusals.close_window() {
+            self.report_audit_gap(state, "suppressed", &format!("{count} {event}"));
+        }
+    }
+
+    fn report_audit_gap(&self, state: &mut State, event: &'static str, detail: &str) {
+        let record = AuditRecord::new(event, b"", "", detail.as_bytes());
+        self.enqueue(state, self.format.format_audit_line(Level::WARN, &record));
     }
 
     /// If lines were dropped, queues a warning with their count and resets the count, after which
@@ -115,6 +157,10 @@ impl Queue {
         if dropped > 0 {
             let message = format!("log lines dropped while standard error was blocked: {dropped}");
             self.enqueue(state, self.format.format_line(Level::WARN, module_path!(), &message));
+        }
+        let dropped = std::mem::take(&mut state.unreported_audit_drops);
+        if dropped > 0 {
+            self.report_audit_gap(state, "dropped", &format!("{dropped} changes"));
         }
     }
 
@@ -138,6 +184,7 @@ mod tests {
     use std::thread;
 
     use super::*;
+    use crate::logger::refusal_limit::RECORDS_MAX;
 
     const LINE_BYTES: usize = 1024;
     /// More lines than the queue and a pipe hold together.
@@ -185,5 +232,29 @@ mod tests {
         assert!(!queue.flush(Duration::from_millis(10)));
         read_through_gap(&mut lines);
         assert!(queue.flush(Duration::from_mins(1)));
+    }
+
+    #[test]
+    fn changes_have_a_reserve_in_a_full_queue_and_its_overflow_is_reported() {
+        let queue = Queue::new(LogFormat::Text);
+        let (change, reserved) = ("c".repeat(LINE_BYTES), AUDIT_RESERVE_BYTES / LINE_BYTES);
+        (0..LINES).for_each(|_| queue.push("x".repeat(LINE_BYTES)));
+        (0..reserved + 3).for_each(|_| queue.push_audited_change(change.clone()));
+        queue.flush(Duration::ZERO);
+        let lines = &queue.lock().lines;
+        assert_eq!(lines.iter().filter(|line| **line == change).count(), reserved);
+        assert!(lines.back().unwrap().contains(r#"dropped user="" client="" detail="3 changes""#));
+    }
+
+    #[test]
+    fn refusals_above_the_limit_of_their_event_are_counted_when_the_window_ends() {
+        let queue = Queue::new(LogFormat::Text);
+        let start = Instant::now().checked_sub(Duration::from_millis(950)).unwrap();
+        (0..RECORDS_MAX).for_each(|_| assert!(queue.admit_refusal("flood", start)));
+        (0..7).for_each(|_| assert!(!queue.admit_refusal("flood", start)));
+        assert!(queue.admit_refusal("other", start));
+        assert!(queue.pop().contains(r#"event=suppressed user="" client="" detail="7 flood""#));
+        assert!(queue.lock().lines.is_empty());
+        assert!(queue.admit_refusal("flood", Instant::now()));
     }
 }
