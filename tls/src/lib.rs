@@ -1,3 +1,42 @@
 //! Certificates and TLS settings shared by Piccolo's programs.
+//!
+//! [`ServerTls`] and [`ClientTls`] turn PEM [`Files`] into rustls configurations, and can reload
+//! them when the files change. [`blocking`] and `asynchronous` (feature `tokio`) have streams that
+//! are either clear text or TLS. `authority` (feature `authority`) issues throwaway certificates.
+//!
+//! ```no_run
+//! use piccolo_tls::{ClientTls, Files, HANDSHAKE_TIMEOUT, blocking};
+//!
+//! let tls = ClientTls::load(&Files { ca: Some("ca.pem".into()), ..Files::default() })?;
+//! let socket = std::net::TcpStream::connect("localhost:6379")?;
+//! let stream = blocking::Stream::connect(socket, tls.current(), "localhost", HANDSHAKE_TIMEOUT)?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+#![forbid(unsafe_code)]
 
+#[cfg(feature = "tokio")]
+pub mod asynchronous;
+#[cfg(feature = "authority")]
+pub mod authority;
+pub mod blocking;
+mod certificate;
+mod credentials;
+mod error;
+mod files;
+mod handshake;
+mod identity;
+mod pem;
+mod reload;
+mod settings;
+mod trust;
+
+pub use certificate::{Certificate, peer_common_name};
+pub use credentials::Credentials;
+pub use error::{Error, FileProblem};
+pub use files::Files;
+pub use handshake::{HANDSHAKE_TIMEOUT, explain, explain_io, server_name, starts_tls};
+pub use reload::{ClientTls, Reloadable, ServerTls};
 pub use rustls;
+pub use settings::{AuthClients, CertificateUser, Mode, UnknownValue};
+#[cfg(feature = "tokio")]
+pub use tokio_rustls;
