@@ -3,7 +3,7 @@
 mod connections;
 mod lingering;
 mod process_stats;
-mod socket;
+mod tcp;
 
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::shards::ThreadShardHandle;
 use crate::admin::AdminRequest;
 use connections::Connections;
 use process_stats::ProcessSampler;
-use socket::Socket;
+use tcp::Socket;
 
 /// Maximum events returned by one poll.
 const EVENTS_PER_POLL_MAX: usize = 1024;

@@ -9,7 +9,7 @@ use piccolo_core::shard::{ConnectionId, Shard};
 use piccolo_schema::time::Moment;
 
 use super::lingering::LingeringSockets;
-use super::socket::{ReadResult, Socket};
+use super::tcp::{ReadResult, Socket};
 use crate::io::clock::Clock;
 use crate::io::thread_waker::WAKER_TOKEN;
 
