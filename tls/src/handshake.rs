@@ -76,6 +76,11 @@ pub(crate) fn explain_connect(error: io::Error) -> io::Error {
     io::Error::new(kind, format!("TLS: the handshake {what}; check that the port serves TLS"))
 }
 
+/// The names in a peer's certificate, escaped and shortened for a message.
+pub(crate) fn quote_names(names: &[String]) -> String {
+    names.join(", ").escape_default().take(NAMES_CHARACTERS_MAX).collect()
+}
+
 fn explain_certificate(error: &CertificateError) -> String {
     match error {
         CertificateError::ExpiredContext { not_after, .. } => {
@@ -93,8 +98,7 @@ fn explain_certificate(error: &CertificateError) -> String {
             if presented.is_empty() {
                 return format!("has no subjectAltName; issue it with one for {expected}");
             }
-            let names: String =
-                presented.join(", ").escape_default().take(NAMES_CHARACTERS_MAX).collect();
+            let names = quote_names(presented);
             format!("is for {names}, not for {expected}; use one of its names, or add this name")
         }
         CertificateError::InvalidPurposeContext { required, .. } => {

@@ -3,6 +3,7 @@
 //! [`ServerTls`] and [`ClientTls`] turn PEM [`Files`] into rustls configurations, and can reload
 //! them when the files change. [`blocking`] and `asynchronous` (feature `tokio`) have streams that
 //! are either clear text or TLS. `authority` (feature `authority`) issues throwaway certificates.
+//! A node uses [`session`] in its event loops, and [`LinkConfigs`] with other nodes.
 //!
 //! ```no_run
 //! use piccolo_tls::{ClientTls, Files, HANDSHAKE_TIMEOUT, blocking};
@@ -25,8 +26,10 @@ mod error;
 mod files;
 mod handshake;
 mod identity;
+mod link;
 mod pem;
 mod reload;
+pub mod session;
 mod settings;
 mod trust;
 
@@ -35,6 +38,7 @@ pub use credentials::Credentials;
 pub use error::{Error, FileProblem};
 pub use files::Files;
 pub use handshake::{HANDSHAKE_TIMEOUT, explain, explain_io, server_name, starts_tls};
+pub use link::LinkConfigs;
 pub use reload::{ClientTls, Reloadable, ServerTls};
 pub use rustls;
 pub use settings::{AuthClients, CertificateUser, Mode, UnknownValue};

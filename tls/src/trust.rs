@@ -54,6 +54,7 @@ macro_rules! signature_checks {
         }
     };
 }
+pub(crate) use signature_checks;
 
 /// A set of authorities. It verifies servers.
 #[derive(Debug)]
@@ -117,10 +118,7 @@ impl ServerCertVerifier for Trust {
 }
 
 /// Verifies that `leaf` is for `name`. The error lists its names as plain text.
-pub(crate) fn verify_name(
-    leaf: &CertificateDer<'_>,
-    name: &ServerName<'_>,
-) -> Result<(), rustls::Error> {
+fn verify_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), rustls::Error> {
     verify_server_name(&ParsedCertificate::try_from(leaf)?, name).map_err(|_| {
         let presented = Certificate::parse(leaf).map(|leaf| leaf.names).unwrap_or_default();
         CertificateError::NotValidForNameContext { expected: name.to_owned(), presented }.into()
