@@ -22,10 +22,12 @@ pub mod reply;
 pub mod requests;
 pub mod routes;
 mod timeouts;
+mod tls;
 mod view;
 
 pub use crate::deprecated::admin::*;
 pub use access::Access;
+pub(crate) use listener::start_with_tls;
 pub use listener::{AdminHandle, AdminSocket, start, start_with};
 pub use metrics::Metrics;
 pub use piccolo_admin_api::{Status, Token};

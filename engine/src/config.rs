@@ -19,6 +19,7 @@ mod host;
 mod print;
 mod resolve;
 mod start;
+mod tls;
 mod validate;
 
 use std::net::SocketAddr;
@@ -38,6 +39,7 @@ pub use error::ConfigError;
 pub use flags::{Pin, ServeFlags, Settings};
 pub use host::{Address, Host};
 pub use start::StartFlags;
+pub use tls::TlsSettings;
 
 /// Whether a node bootstraps a new cluster or joins one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -200,9 +202,11 @@ impl Config {
         let from_file = flags.config.as_deref().map(file::read_with_added).transpose()?;
         let (lower, lower_added) = from_file.unwrap_or_default();
         let settings = flags.settings.over(lower);
+        let added = added.over(lower_added);
+        added.tls.validate()?;
         let attempt = || Self::from_settings(settings.clone(), cores);
         let config = if flags.print_config { attempt() } else { resolve::retry_transient(attempt) };
-        Ok((config?, added.over(lower_added)))
+        Ok((config?, added))
     }
 }
 

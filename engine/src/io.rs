@@ -42,6 +42,7 @@ use piccolo_schema::time::Now;
 
 use crate::admin::{self, Metrics, Requests, Status, View};
 use crate::config::{AddedSettings, Config, Start};
+use crate::tls::NodeTls;
 use clock::Clock;
 use cluster_keys::ClusterKeys;
 use data_directory::DataDirectory;
@@ -71,6 +72,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let clock = Clock::start();
     let (cluster_keys, keys) = ClusterKeys::load(config.cluster_key.clone())?;
     let access = admin_access(config)?;
+    let tls = load_tls(added)?;
     let fd_budget = FdBudget::raise_limit(config.clients_max, config.shards.get());
     if let Some(warning) = fd_budget.low_limit_warning(config.clients_max) {
         tracing::warn!("{warning}");
@@ -100,12 +102,13 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     };
     let admin_status_view = Arc::new(View::new(starting_status(config, me)));
     let connections_max = fd_budget.admin_connections_max();
-    let admin = admin::start_with(
+    let admin = admin::start_with_tls(
         admin::AdminSocket { listener, access },
         admin_status_view.clone(),
         admin_requests.clone(),
-        Metrics::new(admin_status_view.clone(), shard_counters.clone()),
+        Metrics::with_tls(admin_status_view.clone(), shard_counters.clone(), tls.clone()),
         admin::Limits { connections_max, ..admin::Limits::default() },
+        tls.clone(),
     )
     .map_err(ServeError::System)?;
     let factory = ShardFactory {
@@ -115,6 +118,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
         me,
         cluster_keys: keys.as_ref(),
         shard_counters: &shard_counters,
+        tls: &tls,
         clock,
     };
     let Threads { shards: workers, queues, pinning, wal } =
@@ -126,6 +130,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
         waker: reactor_waker,
         sockets,
         fd_budget,
+        tls,
         keys: cluster_keys,
         admin_requests,
         admin_status_view,
@@ -175,6 +180,12 @@ fn admin_access(config: &Config) -> Result<admin::Access, ServeError> {
         .as_ref()
         .map(|path| admin::Token::read(path).map_err(ServeError::TokenFile));
     Ok(admin::Access { token: token.transpose()?, open_probes: config.admin_open_probes })
+}
+
+fn load_tls(added: &AddedSettings) -> Result<Arc<NodeTls>, ServeError> {
+    NodeTls::load(&added.tls)
+        .map(Arc::new)
+        .map_err(|error| ServeError::TokenFile(error.to_string()))
 }
 
 /// The startup line of the server log.

@@ -10,5 +10,6 @@ pub mod cli;
 pub mod config;
 mod deprecated;
 pub mod io;
+mod tls;
 
 pub use crate::deprecated::root::*;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::net::{IpAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -28,7 +28,9 @@ use super::reply::{Reply, encode_problem};
 use super::requests::Requests;
 use super::routes;
 use super::timeouts::{IdleTimeoutStream, Limits, RequestState};
+use super::tls::{AdminTls, OverTls, Protection};
 use super::view::View;
+use crate::tls::NodeTls;
 
 /// Maximum size of a request head. It fits a key of 10 KiB with every byte percent-encoded.
 const REQUEST_HEAD_BYTES_MAX: usize = 32 << 10;
@@ -96,7 +98,18 @@ pub fn start_with(
     metrics: Metrics,
     limits: Limits,
 ) -> io::Result<AdminHandle> {
-    let AdminSocket { listener, access } = socket.into();
+    start_with_tls(socket.into(), view, requests, metrics, limits, Arc::default())
+}
+
+/// As [`start_with`], for a node that may have a certificate.
+pub(crate) fn start_with_tls(
+    AdminSocket { listener, access }: AdminSocket,
+    view: Arc<View>,
+    requests: Arc<Requests>,
+    metrics: Metrics,
+    limits: Limits,
+    tls: Arc<NodeTls>,
+) -> io::Result<AdminHandle> {
     listener.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let listener = {
@@ -104,8 +117,8 @@ pub fn start_with(
         tokio::net::TcpListener::from_std(listener)?
     };
     let (stop, stopped) = watch::channel(());
-    let metrics = Arc::new(metrics);
-    let context = AdminServerState { access, view, requests, metrics, limits, stopped };
+    let (metrics, tls) = (Arc::new(metrics), AdminTls::new(tls));
+    let context = AdminServerState { access, tls, view, requests, metrics, limits, stopped };
     let thread = std::thread::Builder::new()
         .name("admin".into())
         .spawn(move || runtime.block_on(context.accept_until_stopped(listener)))?;
@@ -116,6 +129,7 @@ pub fn start_with(
 #[derive(Clone)]
 struct AdminServerState {
     access: Access,
+    tls: AdminTls,
     /// The node's latest status, as the reactor publishes it.
     view: Arc<View>,
     /// The queue that passes operators' requests for changes to the reactor.
@@ -145,11 +159,13 @@ impl AdminServerState {
             match accepted.await {
                 None => break,
                 Some(Ok((stream, _))) if connections.len() >= self.limits.connections_max => {
-                    refuse_excess_connection(&stream);
+                    if self.tls.accepts_clear_text() {
+                        refuse_excess_connection(&stream);
+                    }
                     warnings.warn(format_args!("too many connections, refused one"));
                 }
                 Some(Ok((stream, from))) => {
-                    connections.spawn(self.clone().serve(stream, from.ip()));
+                    connections.spawn(self.clone().serve(stream, from));
                 }
                 Some(Err(error)) => {
                     warnings.warn(format_args!("cannot accept: {error}"));
@@ -172,12 +188,18 @@ impl AdminServerState {
     }
 
     /// Answers the HTTP requests of one connection until it closes, times out or the server stops.
-    async fn serve(self, stream: TcpStream, from: IpAddr) {
+    async fn serve(self, stream: TcpStream, from: SocketAddr) {
+        let accepted = self.tls.accept(stream, from, self.limits.first_byte).await;
+        let Some((stream, protection)) = accepted else { return };
         let request_state = Arc::new(RequestState::default());
         let stream = IdleTimeoutStream::new(stream, self.limits, Arc::clone(&request_state));
-        let answer = service_fn(|request: Request<Incoming>| {
+        let answer = service_fn(|mut request: Request<Incoming>| {
             request_state.on_head_complete();
-            let reply = self.answer(&request, from);
+            if matches!(protection, Protection::Tls { .. }) {
+                request.extensions_mut().insert(OverTls);
+            }
+            let refusal = protection.refusal(request.uri().path(), self.access.open_probes);
+            let reply = refusal.unwrap_or_else(|| self.answer(&request, from.ip()));
             std::future::ready(Ok::<_, std::convert::Infallible>(reply))
         });
         // `IdleTimeoutStream` has the head timeout: hyper's own would also close idle keep-alive

@@ -10,6 +10,7 @@ mod families;
 mod process;
 #[cfg(test)]
 mod tests;
+mod tls;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -21,8 +22,10 @@ use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
 
 use super::reply::{self, Reply};
 use super::view::View;
+use crate::tls::NodeTls;
 use collector::NodeCollector;
 use process::ProcessCollector;
+use tls::TlsCollector;
 
 /// The metrics of a node.
 #[derive(Debug)]
@@ -34,10 +37,19 @@ pub struct Metrics {
 impl Metrics {
     /// The metrics of the node that publishes `view` and `shard_counters`.
     pub fn new(view: Arc<View>, shard_counters: Arc<[SharedCounters]>) -> Self {
+        Self::with_tls(view, shard_counters, Arc::default())
+    }
+
+    pub(crate) fn with_tls(
+        view: Arc<View>,
+        shard_counters: Arc<[SharedCounters]>,
+        tls: Arc<NodeTls>,
+    ) -> Self {
         let registry = Registry::new();
         let node = NodeCollector::new(view, Arc::clone(&shard_counters));
         let added = registry
             .register(Box::new(node))
+            .and_then(|()| registry.register(Box::new(TlsCollector::new(tls))))
             .and_then(|()| registry.register(Box::new(ProcessCollector::new())));
         if let Err(error) = added {
             unreachable!("metric family names must be valid and unique: {error}");

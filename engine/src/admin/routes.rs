@@ -14,6 +14,7 @@ use serde_json::json;
 use super::metrics::Metrics;
 use super::reply::{Reply, busy, json, method_not_allowed, problem};
 use super::requests::{AdminRequest, Requests};
+use super::tls::OverTls;
 use super::view::View;
 use super::{access, discovery, page, recovery};
 
@@ -36,8 +37,7 @@ pub fn answer(
     if let Some(reply) = handle_mutating_route(request, &view.status(), requests) {
         return reply;
     }
-    let Some(reply) = handle_read(request.uri().path(), request.uri().query(), view, metrics)
-    else {
+    let Some(reply) = handle_read(request, view, metrics) else {
         let detail = format!("no such path: {}", request.uri().path());
         return problem(StatusCode::NOT_FOUND, &detail);
     };
@@ -81,7 +81,8 @@ fn handle_mutating_route(
 
 /// Handles the read-only routes; `None` for an unknown path. A poll of `/v1/node` by
 /// `piccolo leave` is recorded, which delays the exit until it has the outcome.
-fn handle_read(path: &str, query: Option<&str>, view: &View, metrics: &Metrics) -> Option<Reply> {
+fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Option<Reply> {
+    let (path, query) = (request.uri().path(), request.uri().query());
     let (ok, status) = (StatusCode::OK, &view.status());
     Some(match path {
         "/" => page::reply(),
@@ -95,7 +96,10 @@ fn handle_read(path: &str, query: Option<&str>, view: &View, metrics: &Metrics) 
         "/v1/cluster/members" => json(ok, &status.members),
         "/v1/cluster/moves" => json(ok, &MovesReply::of(status)),
         "/v1/cluster/recovery" => json(ok, &RecoveryReply::of(status)),
-        "/v1/cluster/prometheus-sd" => json(ok, &discovery::target_groups(&status.members)),
+        "/v1/cluster/prometheus-sd" => {
+            let uses_tls = request.extensions().get::<OverTls>().is_some();
+            json(ok, &discovery::target_groups(&status.members, uses_tls))
+        }
         "/v1/cluster/ring" => {
             let (digest, ranges) = (status.ring_digest.clone(), status.ring.clone());
             json(ok, &ring::RingReply { digest, ranges })

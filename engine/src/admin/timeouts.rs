@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use hyper::body::{Buf, Bytes};
 use piccolo_http::problem;
+use piccolo_tls::asynchronous::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::reply::encode_problem;
@@ -26,7 +26,7 @@ pub struct Limits {
     /// Maximum connections; further ones get a 503 and are closed. Default 256: enough for health
     /// checks and a few people, and far below any limit on open files.
     pub connections_max: usize,
-    /// How long a connection may send nothing at first. Default 10 s.
+    /// How long a connection may send nothing at first, or take for its handshake. Default 10 s.
     pub first_byte: Duration,
     /// How long a request's head may take from its first byte. Default 10 s.
     pub head: Duration,
@@ -69,7 +69,7 @@ impl RequestState {
 /// A connection with idle timeouts.
 #[derive(Debug)]
 pub(super) struct IdleTimeoutStream {
-    stream: TcpStream,
+    stream: Stream,
     limits: Limits,
     /// When a read or write last made progress.
     activity: Instant,
@@ -84,7 +84,7 @@ pub(super) struct IdleTimeoutStream {
 
 impl IdleTimeoutStream {
     /// Wraps `stream`. The handler must call [`RequestState::on_head_complete`] for each request.
-    pub(super) fn new(stream: TcpStream, limits: Limits, request_state: Arc<RequestState>) -> Self {
+    pub(super) fn new(stream: Stream, limits: Limits, request_state: Arc<RequestState>) -> Self {
         let (activity, deadline) = (Instant::now(), Box::pin(sleep(limits.first_byte)));
         Self {
             stream,
@@ -179,13 +179,18 @@ impl AsyncWrite for IdleTimeoutStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // Hyper flushes once the whole reply is written. A socket has nothing to flush and is
-        // always ready, so this does not count as activity.
+        // Hyper flushes once the whole reply is written. A flush with nothing to send is always
+        // ready, so this does not count as activity.
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        if flushed.is_pending() {
+            return self.check_timeout(cx, flushed);
+        }
         self.request_state.is_reply_pending.store(false, Ordering::Relaxed);
-        Pin::new(&mut self.stream).poll_flush(cx)
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        let activity = Pin::new(&mut self.stream).poll_shutdown(cx);
+        self.check_timeout(cx, activity)
     }
 }

@@ -8,6 +8,7 @@ use piccolo_store::keyspace::EventClasses;
 use toml::Value;
 
 use super::flags::env_unless_empty;
+use super::tls::TlsSettings;
 
 const SENTINEL_NAME_FLAG: &str = "sentinel-name";
 const EVENTS_FLAG: &str = "notify-keyspace-events";
@@ -26,6 +27,8 @@ pub struct AddedSettings {
     pub event_classes: Option<EventClasses>,
     /// `--atomicity`.
     pub atomicity: Option<Atomicity>,
+    /// The `--tls-*` flags.
+    pub tls: TlsSettings,
 }
 
 impl AddedSettings {
@@ -64,6 +67,7 @@ impl AddedSettings {
             sentinel_names: names.map(|names| names.cloned().collect()),
             event_classes: matches.try_get_one(EVENTS_FLAG).ok().flatten().copied(),
             atomicity: matches.try_get_one(ATOMICITY_FLAG).ok().flatten().copied(),
+            tls: TlsSettings::from_parsed_args(matches),
         }
     }
 
@@ -74,16 +78,14 @@ impl AddedSettings {
             sentinel_names: self.sentinel_names.or(lower.sentinel_names),
             event_classes: self.event_classes.or(lower.event_classes),
             atomicity: self.atomicity.or(lower.atomicity),
+            tls: self.tls.over(lower.tls),
         }
     }
 
     /// These settings as lines of a configuration file. A default is a comment, because release
     /// 0.2.0 refuses the keys.
     pub fn to_toml(&self) -> String {
-        let line = |key: &str, given: Option<Value>, default: Value| match given {
-            Some(value) => format!("{key} = {value}\n"),
-            None => format!("# {key} = {default}\n"),
-        };
+        let line = |key, given, default: Value| toml_line(key, given, &default);
         let names = self.sentinel_names.clone().map(Value::from);
         let events = self.event_classes.map(|classes| classes.to_string().into());
         let word = |atomicity: Atomicity| Value::from(atomicity.to_string());
@@ -91,6 +93,15 @@ impl AddedSettings {
             + &line(SENTINEL_NAME_FLAG, names, vec![DEFAULT_SENTINEL_NAME].into())
             + &line(EVENTS_FLAG, events, "".into())
             + &line(ATOMICITY_FLAG, self.atomicity.map(word), word(Atomicity::default()))
+            + &self.tls.to_toml()
+    }
+}
+
+/// A line of a configuration file: the given value, or the default as a comment.
+pub(super) fn toml_line(key: &str, given: Option<Value>, default: &Value) -> String {
+    match given {
+        Some(value) => format!("{key} = {value}\n"),
+        None => format!("# {key} = {default}\n"),
     }
 }
 

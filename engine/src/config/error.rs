@@ -17,6 +17,14 @@ pub enum ConfigError {
     /// Several errors, reported together.
     #[error("{} configuration errors: {}", .0.len(), format_numbered_list(.0))]
     Several(Vec<Self>),
+    /// A flag that has no effect without another one.
+    #[error("--{flag} needs {needs}: add that, or remove --{flag}")]
+    NeedsFlag {
+        /// The flag that was given.
+        flag: &'static str,
+        /// What is missing.
+        needs: &'static str,
+    },
     /// A host name that cannot be resolved.
     #[error("--{flag}: cannot resolve {name}: add it to DNS or /etc/hosts, or give the IP address")]
     UnknownName {

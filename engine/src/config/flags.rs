@@ -17,6 +17,7 @@ use piccolo_wal::SyncPolicy;
 use super::added::AddedSettings;
 use super::host::{Address, Host};
 use super::start::{CLUSTER, StartFlags};
+use super::tls::TlsSettings;
 
 // The headings of `--help`.
 const ACCESS: &str = "Access";
@@ -46,6 +47,7 @@ pub struct ServeFlags {
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
 #[command(arg = LogFormat::flag("PICCOLO_LOG_FORMAT").help_heading(PROCESS))]
 #[command(args = AddedSettings::client_flags().map(|flag| flag.help_heading(CLIENTS)))]
+#[command(args = TlsSettings::flags())]
 pub struct Settings {
     /// Whether the node bootstraps a cluster or joins one.
     #[command(flatten)]

@@ -30,7 +30,7 @@ pub(super) enum ReactorToShardMessage {
     /// A newly accepted client connection, with its address and port.
     Client(TcpStream, SocketAddr, ListenerKind),
     /// A newly accepted connection from another node.
-    Link(TcpStream),
+    Link(TcpStream, SocketAddr),
     /// News or an order from the node's state machine, which every shard gets.
     Control(Control),
     /// Tells the shard's thread to finish its turn and exit. Until this deadline it may wait for

@@ -6,6 +6,7 @@ mod gossip_socket;
 mod resolver;
 mod shutdown;
 mod status_publisher;
+mod tls_refusals;
 
 use std::io;
 use std::sync::Arc;
@@ -28,11 +29,13 @@ use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
 use crate::admin::{AdminRequest, Requests, View};
 use crate::config::Config;
+use crate::tls::NodeTls;
 use acceptor::Acceptor;
 use gossip_socket::GossipSocket;
 use resolver::Resolver;
 use shutdown::Shutdown;
 use status_publisher::StatusPublisher;
+use tls_refusals::TlsRefusals;
 
 /// The poll token of the gossip socket. A listener's token is its index; the others follow.
 const GOSSIP_TOKEN: Token = Token(LISTENER_COUNT);
@@ -80,6 +83,7 @@ pub(super) struct ReactorResources {
     pub(super) waker: Arc<ThreadWaker>,
     pub(super) sockets: Sockets,
     pub(super) fd_budget: FdBudget,
+    pub(super) tls: Arc<NodeTls>,
     /// The file of `--cluster-key` and the fingerprints of its keys, to reload on SIGHUP.
     pub(super) keys: ClusterKeys,
     pub(super) admin_requests: Arc<Requests>,
@@ -101,6 +105,7 @@ impl Reactor {
             with.fd_budget,
             config.clients_max,
             with.shard_counters.clone(),
+            TlsRefusals::start(with.tls, with.fd_budget.admin_connections_max())?,
         );
         acceptor.register(registry)?;
         let resolver = Resolver::new(config.start.seeds().to_vec(), with.waker.clone());

@@ -24,6 +24,7 @@ use super::wal_thread::WalThread;
 use super::worker::Worker;
 use crate::admin::Requests;
 use crate::config::{AddedSettings, Config};
+use crate::tls::NodeTls;
 
 /// The inputs from which all shards of a node are built.
 #[derive(Clone, Copy)]
@@ -37,6 +38,7 @@ pub(super) struct ShardFactory<'a> {
     pub(super) cluster_keys: Option<&'a Keys>,
     pub(super) shard_counters: &'a Arc<[SharedCounters]>,
     pub(super) clock: Clock,
+    pub(super) tls: &'a Arc<NodeTls>,
 }
 
 /// The threads that [`ShardFactory::start`] has started, and the reactor's means to control them.
@@ -51,7 +53,7 @@ pub(super) struct Threads {
 
 impl ShardFactory<'_> {
     fn build_shard(self, index: u16, directory: Option<&DataDirectory>) -> Shard {
-        let Self { config, added, started_at, me, cluster_keys, shard_counters, clock } = self;
+        let Self { config, added, started_at, me, cluster_keys, shard_counters, clock, .. } = self;
         let mut shard = Shard::new(
             ShardConfig {
                 index,
@@ -128,11 +130,12 @@ impl ShardFactory<'_> {
         let (mut threads, (tid_sender, tid_receiver)) = (Vec::new(), mpsc::channel());
         for (index, (poll, own_queues)) in (0..shards).zip(polls.into_iter().zip(shard_queues)) {
             let (core, tid_sender) = (cores.get(usize::from(index)).copied(), tid_sender.clone());
+            let tls = Arc::clone(self.tls);
             let thread = std::thread::Builder::new().name(format!("shard-{index}"));
             let spawned = thread.stack_size(piccolo_script::STACK_BYTES).spawn(move || {
                 pin::pin(core);
                 tid_sender.send(gettid()).unwrap_or_default();
-                Worker::new(ThreadShardHandle::new(all, index), poll, own_queues, clock).run();
+                Worker::new(ThreadShardHandle::new(all, index), poll, own_queues, clock, tls).run();
             });
             threads.push(spawned.map_err(ServeError::System)?);
         }

@@ -1,11 +1,15 @@
 //! The event loop of one shard's thread: polls its sockets and queues, and drives the shard.
 
 mod connections;
+mod handshakes;
 mod lingering;
 mod process_stats;
+mod socket;
 mod tcp;
+mod tls_stream;
 
 use std::os::fd::AsRawFd as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mio::net::TcpStream;
@@ -18,9 +22,10 @@ use super::clock::Clock;
 use super::handoff::{ReactorToShardMessage, ShardQueues};
 use super::shards::ThreadShardHandle;
 use crate::admin::AdminRequest;
+use crate::tls::NodeTls;
 use connections::Connections;
 use process_stats::ProcessSampler;
-use tcp::Socket;
+use socket::Socket;
 
 /// Maximum events returned by one poll.
 const EVENTS_PER_POLL_MAX: usize = 1024;
@@ -54,11 +59,12 @@ impl Worker {
         poll: Poll,
         queues: ShardQueues,
         clock: Clock,
+        tls: Arc<NodeTls>,
     ) -> Self {
         let unsent_batch_by_sibling = queues.to_siblings.iter().map(|_| None).collect();
         Self {
             shard,
-            connections: Connections::new(poll, clock),
+            connections: Connections::new(poll, clock, tls),
             queues,
             clock,
             unsent_batch_by_sibling,
@@ -90,6 +96,7 @@ impl Worker {
                 self.shard.lock().set_process_stats(process);
             }
             self.connections.read_all(self.shard.lock());
+            self.connections.close_overdue_handshakes(self.shard.lock(), now.moment);
             self.refresh_clock();
             self.shard.turn();
             if let Some(wal) = &self.queues.wal {
@@ -166,11 +173,11 @@ impl Worker {
                     let descriptor = stream.as_raw_fd();
                     let client = NewClient { address, local, door: listener_kind, descriptor };
                     let connection_id = self.shard.lock().accept(client);
-                    self.register(Socket::new(connection_id, stream, false, false));
+                    self.register(Socket::new(connection_id, stream, address, false, false));
                 }
-                ReactorToShardMessage::Link(stream) => {
+                ReactorToShardMessage::Link(stream, address) => {
                     let connection_id = self.shard.lock().accept_link();
-                    self.register(Socket::new(connection_id, stream, false, true));
+                    self.register(Socket::new(connection_id, stream, address, false, true));
                 }
                 ReactorToShardMessage::Control(control) => {
                     self.shard.lock().control(control);
@@ -210,7 +217,9 @@ impl Worker {
             match action {
                 Action::Connect { stream: connection_id, address } => {
                     match TcpStream::connect(address) {
-                        Ok(stream) => self.register(Socket::new(connection_id, stream, true, true)),
+                        Ok(stream) => {
+                            self.register(Socket::new(connection_id, stream, address, true, true));
+                        }
                         Err(error) => {
                             tracing::debug!("cannot connect to {address}: {error}");
                             self.shard.lock().closed(connection_id);

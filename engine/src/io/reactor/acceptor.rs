@@ -11,6 +11,7 @@ use piccolo_schema::time::Moment;
 use piccolo_text::log_limiter::LogLimiter;
 
 use super::shutdown::Shutdown;
+use super::tls_refusals::TlsRefusals;
 use crate::io::fd_budget::FdBudget;
 use crate::io::handoff::{ReactorQueues, ReactorToShardMessage};
 use crate::io::listeners::{ConnectionKind, LISTENER_COUNT, Listener};
@@ -32,6 +33,8 @@ pub(super) struct Acceptor {
     /// Whether a client was ever admitted on the Redis Cluster port.
     has_had_cluster_clients: bool,
     accept_error_log_limiter: LogLimiter,
+    /// `None` if the node has no certificate.
+    tls_refusals: Option<TlsRefusals>,
     pub(super) refusals: RefusedClientCounts,
 }
 
@@ -58,6 +61,7 @@ impl Acceptor {
         fd_budget: FdBudget,
         clients_max: u32,
         shard_counters: Arc<[SharedCounters]>,
+        tls_refusals: Option<TlsRefusals>,
     ) -> Self {
         Self {
             listeners,
@@ -68,6 +72,7 @@ impl Acceptor {
             clients_accepted: 0,
             has_had_cluster_clients: false,
             accept_error_log_limiter: LogLimiter::default(),
+            tls_refusals,
             refusals: RefusedClientCounts::default(),
         }
     }
@@ -119,11 +124,11 @@ impl Acceptor {
                 }
                 let listener = &self.listeners[index];
                 match (listener.socket.accept(), listener.kind) {
-                    (Ok((stream, _)), ConnectionKind::Peer) => {
-                        shards.assign_to_next_shard(ReactorToShardMessage::Link(stream));
+                    (Ok((stream, address)), ConnectionKind::Peer) => {
+                        shards.assign_to_next_shard(ReactorToShardMessage::Link(stream, address));
                     }
                     (Ok((stream, address)), ConnectionKind::Client(kind)) => {
-                        if self.admit(&stream, kind, shutdown) {
+                        if let Some(stream) = self.admit(stream, kind, shutdown) {
                             shards.assign_to_next_shard(ReactorToShardMessage::Client(
                                 stream, address, kind,
                             ));
@@ -154,10 +159,15 @@ impl Acceptor {
         }
     }
 
-    /// Counts the client as admitted or refused, and returns whether it is admitted. It is refused
+    /// Counts the client as admitted or refused, and returns its stream if admitted. It is refused
     /// at the connection or descriptor limit, and during shutdown: on the cluster port only once
     /// the drain is over. A refusal is sent where one is due.
-    fn admit(&mut self, stream: &TcpStream, kind: ListenerKind, shutdown: &Shutdown) -> bool {
+    fn admit(
+        &mut self,
+        stream: TcpStream,
+        kind: ListenerKind,
+        shutdown: &Shutdown,
+    ) -> Option<TcpStream> {
         match kind {
             // Cluster clients connect lazily, possibly while this node still leads slots or can
             // redirect, so they are accepted during a drain. At the very end the connection is just
@@ -167,21 +177,28 @@ impl Acceptor {
             }
             ListenerKind::Client if shutdown.is_requested() || shutdown.is_exiting() => {
                 self.refusals.refused_while_leaving += 1;
-                refuse(stream, Reason::Leaving, "this node is leaving");
+                refuse(&stream, Reason::Leaving, "this node is leaving");
             }
             _ if self.current_client_count() >= self.clients_max
-                || !self.fd_budget.has_room_for(stream) =>
+                || !self.fd_budget.has_room_for(&stream) =>
             {
                 self.refusals.refused_at_connection_limit += 1;
-                refuse(stream, Reason::Busy, "max number of clients reached");
+                let detail = "max number of clients reached";
+                match &self.tls_refusals {
+                    Some(refusals) => {
+                        let reply = encode_refusal(&stream, Reason::Busy, detail);
+                        refusals.refuse(stream.into(), reply);
+                    }
+                    None => refuse(&stream, Reason::Busy, detail),
+                }
             }
             _ => {
                 self.has_had_cluster_clients |= kind == ListenerKind::Cluster;
                 self.clients_accepted += 1;
-                return true;
+                return Some(stream);
             }
         }
-        false
+        None
     }
 
     /// The number of client connections, including those that the shards have not counted yet.

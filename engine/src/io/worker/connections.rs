@@ -2,16 +2,20 @@
 //! shard with a fair budget per turn.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Token};
 use piccolo_core::shard::{ConnectionId, Shard};
 use piccolo_schema::time::Moment;
 
+use super::handshakes::{Handshakes, Progress};
 use super::lingering::LingeringSockets;
-use super::tcp::{ReadResult, Socket};
+use super::socket::Socket;
+use super::tcp::ReadResult;
 use crate::io::clock::Clock;
 use crate::io::thread_waker::WAKER_TOKEN;
+use crate::tls::NodeTls;
 
 /// Maximum bytes read from one connection per turn.
 const CONNECTION_READ_BYTES_MAX: usize = 64 << 10;
@@ -44,20 +48,25 @@ pub(super) struct Connections {
     write_queue: Vec<ConnectionId>,
     /// The scratch buffer for reads, shared by all connections.
     buffer: Box<[u8]>,
+    /// The scratch buffer for TLS records in both directions.
+    ciphertext: Box<[u8]>,
+    handshakes: Handshakes,
     /// The closed clients whose last replies are not sent; `None` until the node begins to stop.
     lingering: Option<LingeringSockets>,
 }
 
 impl Connections {
-    pub(super) fn new(poll: Poll, clock: Clock) -> Self {
-        let buffer = vec![0; CONNECTION_READ_BYTES_MAX].into_boxed_slice();
+    pub(super) fn new(poll: Poll, clock: Clock, tls: Arc<NodeTls>) -> Self {
+        let buffer = || vec![0; CONNECTION_READ_BYTES_MAX].into_boxed_slice();
         Self {
             poll,
             clock,
             sockets: Vec::new(),
             read_queue: Vec::new(),
             write_queue: Vec::new(),
-            buffer,
+            buffer: buffer(),
+            ciphertext: buffer(),
+            handshakes: Handshakes::new(tls, clock),
             lingering: None,
         }
     }
@@ -88,28 +97,25 @@ impl Connections {
             let Some(Some(socket)) = self.sockets.get_mut(index) else { continue };
             let connection_id = socket.id;
             if socket.connecting {
-                match socket.connect_result() {
-                    None => continue,
-                    Some(false) => {
-                        self.close_and_notify_shard(shard, connection_id);
-                        continue;
-                    }
-                    Some(true) => {
-                        socket.connecting = false;
-                        shard.connected(connection_id);
-                    }
+                let Some(is_connected) = socket.tcp.connect_result() else { continue };
+                if !is_connected || matches!(self.handshakes.on_connected(socket), Progress::Failed)
+                {
+                    self.close_and_notify_shard(shard, connection_id);
+                    continue;
                 }
+                socket.connecting = false;
+                shard.connected(connection_id);
             }
             // Writability is reported again with every read event, so act only on a change.
-            if event.is_writable() && !std::mem::replace(&mut socket.writable, true) {
+            if event.is_writable() && !std::mem::replace(&mut socket.tcp.writable, true) {
                 self.write_queue.push(connection_id);
                 socket.is_write_queued = true;
             }
-            socket.read_closed |= event.is_read_closed();
+            socket.tcp.read_closed |= event.is_read_closed();
             if (event.is_readable() || event.is_read_closed() || event.is_error())
-                && !socket.readable
+                && !socket.tcp.readable
             {
-                socket.readable = true;
+                socket.tcp.readable = true;
                 self.read_queue.push(connection_id);
             }
         }
@@ -121,7 +127,8 @@ impl Connections {
         let connection_id = socket.id;
         let index = connection_id.index as usize;
         let interest = Interest::READABLE | Interest::WRITABLE;
-        let registered = self.poll.registry().register(socket.stream(), Token(index), interest);
+        let registered =
+            self.poll.registry().register(&mut socket.tcp.stream, Token(index), interest);
         if let Err(error) = registered {
             tracing::warn!("cannot register a connection for polling: {error}");
             return shard.closed(connection_id);
@@ -129,12 +136,14 @@ impl Connections {
         if self.sockets.len() <= index {
             self.sockets.resize_with(index + 1, || None);
         }
+        self.handshakes.on_opened(&mut socket);
         self.sockets[index] = Some(socket);
     }
 
     /// Reads once from every readable connection that is not under backpressure. If the budget runs
     /// out, the next turn continues with the remaining connections.
     pub(super) fn read_all(&mut self, shard: &mut Shard) {
+        self.handshakes.start_turn();
         let mut read_queue = std::mem::take(&mut self.read_queue);
         let (mut budget, mut still_readable) = (TOTAL_READ_BYTES_PER_TURN_MAX, 0);
         read_queue.retain(|connection_id| {
@@ -156,27 +165,35 @@ impl Connections {
         let Some(Some(socket)) = self.sockets.get_mut(connection_id.index as usize) else {
             return false;
         };
-        if socket.id != connection_id || socket.at_eof {
+        if socket.id != connection_id || socket.tcp.at_eof {
             return false;
         }
         let wanted = shard.read_capacity(connection_id).min(CONNECTION_READ_BYTES_MAX);
         let result = match wanted {
-            0 if socket.read_closed && shard.wants_early_eof(connection_id) => ReadResult::Eof,
+            0 if socket.tcp.read_closed && shard.wants_early_eof(connection_id) => ReadResult::Eof,
             0 => return true,
-            _ => socket.read(&mut self.buffer[..wanted]),
+            _ => match socket.read(&mut self.buffer[..wanted], &mut self.ciphertext) {
+                Some(result) => result,
+                None => return self.advance_handshake(shard, connection_id, budget),
+            },
         };
         match result {
             ReadResult::Bytes(bytes) => {
-                let (more, is_link) = (socket.readable, socket.is_peer_link);
+                let (more, is_link) = (socket.tcp.readable, socket.is_peer_link);
                 *budget = budget.saturating_sub(bytes);
                 // Requests from peers are executed at once, so they need a time read after they
                 // arrived. Those of clients are executed later in the turn.
                 if is_link {
                     shard.set_now(self.clock.now());
                 }
-                let eof_follows = socket.read_closed && bytes < wanted;
+                let eof_follows = socket.is_eof_next(bytes < wanted);
                 shard.received(connection_id, &self.buffer[..bytes]);
                 // The shard must see EOF before it pops an element for this input.
+                if eof_follows { self.read(shard, connection_id, budget) } else { more }
+            }
+            ReadResult::NoPlaintext(bytes) => {
+                *budget = budget.saturating_sub(bytes);
+                let (more, eof_follows) = (socket.tcp.readable, socket.is_eof_next(true));
                 if eof_follows { self.read(shard, connection_id, budget) } else { more }
             }
             ReadResult::WouldBlock => false,
@@ -187,8 +204,48 @@ impl Connections {
                 false
             }
             ReadResult::Failed => {
+                self.handshakes.on_read_failed(socket);
                 self.close_and_notify_shard(shard, connection_id);
                 false
+            }
+        }
+    }
+
+    /// As [`Self::read`], for a connection that carries no data yet.
+    #[cold]
+    fn advance_handshake(
+        &mut self,
+        shard: &mut Shard,
+        connection_id: ConnectionId,
+        budget: &mut usize,
+    ) -> bool {
+        let Some(socket) = &mut self.sockets[connection_id.index as usize] else { return false };
+        match self.handshakes.advance(socket, &mut self.ciphertext) {
+            Progress::Pending => socket.tcp.readable,
+            Progress::Done { user } => {
+                if let Some(user) = user {
+                    tracing::debug!("the certificate of {} names {user:?}", socket.remote);
+                }
+                // The hello of a link has waited for the handshake.
+                if !shard.output(connection_id).is_empty() && !socket.is_write_queued {
+                    socket.is_write_queued = true;
+                    self.write_queue.push(connection_id);
+                }
+                socket.tcp.readable && self.read(shard, connection_id, budget)
+            }
+            Progress::Failed => {
+                self.close_and_notify_shard(shard, connection_id);
+                false
+            }
+        }
+    }
+
+    /// Closes the connections whose TLS handshake has timed out.
+    #[inline]
+    pub(super) fn close_overdue_handshakes(&mut self, shard: &mut Shard, now: Moment) {
+        if now >= self.handshakes.sweep_at {
+            for connection_id in self.handshakes.sweep(&self.sockets, now) {
+                self.close_and_notify_shard(shard, connection_id);
             }
         }
     }
@@ -230,7 +287,7 @@ impl Connections {
         loop {
             let output = shard.output(connection_id);
             let chunk_len = output.len().min(bytes_max - written);
-            let taken = socket.write(&output[..chunk_len]);
+            let taken = socket.write(&output[..chunk_len], &mut self.ciphertext);
             let Some(bytes) = taken.filter(|bytes| !shard.sent(connection_id, *bytes)) else {
                 self.close_and_notify_shard(shard, connection_id);
                 return written;
@@ -239,7 +296,7 @@ impl Connections {
             if bytes < chunk_len || shard.output(connection_id).is_empty() {
                 return written;
             }
-            if written == bytes_max {
+            if written >= bytes_max {
                 socket.is_write_queued = true;
                 self.write_queue.push(connection_id);
                 return written;
@@ -257,11 +314,13 @@ impl Connections {
     pub(super) fn close(&mut self, connection_id: ConnectionId) {
         let Some(entry) = self.sockets.get_mut(connection_id.index as usize) else { return };
         let Some(mut socket) = entry.take_if(|socket| socket.id == connection_id) else { return };
-        if let Err(error) = self.poll.registry().deregister(socket.stream()) {
+        if let Err(error) = self.poll.registry().deregister(&mut socket.tcp.stream) {
             tracing::debug!("cannot deregister a connection: {error}");
         }
-        if let Some(lingering) = self.lingering.as_mut().filter(|_| !socket.is_peer_link) {
-            lingering.close(socket.into_stream());
+        let lingering = self.lingering.as_mut().filter(|_| !socket.is_peer_link);
+        let stream = socket.finish(&mut self.ciphertext);
+        if let Some(lingering) = lingering {
+            lingering.close(stream);
         }
     }
 

@@ -9,8 +9,6 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use socket2::SockRef;
 
-use piccolo_core::shard::ConnectionId;
-
 /// Idle time before TCP keepalive probes start.
 const KEEPALIVE_IDLE_TIME: Duration = Duration::from_mins(1);
 
@@ -20,20 +18,13 @@ const PEER_TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A connection with its readiness state, which must be tracked because events are edge-triggered.
 #[derive(Debug)]
-pub(super) struct Socket {
-    pub(super) id: ConnectionId,
-    stream: TcpStream,
-    /// It is a link to another node.
-    pub(super) is_peer_link: bool,
+pub(super) struct Tcp {
+    pub(super) stream: TcpStream,
     /// There may be unread bytes.
     pub(super) readable: bool,
     /// The send buffer has room, as far as known.
     pub(super) writable: bool,
-    /// It is queued for a write at the end of this turn or the next.
-    pub(super) is_write_queued: bool,
-    /// The `connect` is still in progress.
-    pub(super) connecting: bool,
-    /// Got EPOLLRDHUP. No further event comes, so read until EOF.
+    /// Got EPOLLRDHUP or `close_notify`. No further event comes, so read until EOF.
     pub(super) read_closed: bool,
     /// EOF was read.
     pub(super) at_eof: bool,
@@ -44,6 +35,8 @@ pub(super) struct Socket {
 pub(super) enum ReadResult {
     /// This many bytes were read; more may be available.
     Bytes(usize),
+    /// This many bytes of TLS were read, but they complete no record with data.
+    NoPlaintext(usize),
     /// The read would block.
     WouldBlock,
     /// EOF: the other side will send nothing more.
@@ -52,14 +45,9 @@ pub(super) enum ReadResult {
     Failed,
 }
 
-impl Socket {
+impl Tcp {
     /// Wraps `stream`, and sets `TCP_NODELAY`, keepalive and, on a peer link, `TCP_USER_TIMEOUT`.
-    pub(super) fn new(
-        id: ConnectionId,
-        stream: TcpStream,
-        connecting: bool,
-        is_peer_link: bool,
-    ) -> Self {
+    pub(super) fn new(stream: TcpStream, connecting: bool, is_peer_link: bool) -> Self {
         // Replies are written once per turn: waiting for more to send would only delay them.
         let options = SockRef::from(&stream);
         let mut set = stream.set_nodelay(true);
@@ -70,21 +58,7 @@ impl Socket {
         if let Err(error) = set.and(options.set_tcp_keepalive(&keepalive)) {
             tracing::debug!("cannot set a socket option: {error}");
         }
-        Self {
-            id,
-            stream,
-            is_peer_link,
-            readable: false,
-            writable: !connecting,
-            is_write_queued: false,
-            connecting,
-            read_closed: false,
-            at_eof: false,
-        }
-    }
-
-    pub(super) fn stream(&mut self) -> &mut TcpStream {
-        &mut self.stream
+        Self { stream, readable: false, writable: !connecting, read_closed: false, at_eof: false }
     }
 
     /// Whether a pending `connect` has succeeded; `None` while it is in progress.
@@ -136,9 +110,5 @@ impl Socket {
             }
         }
         Some(written)
-    }
-
-    pub(super) fn into_stream(self) -> TcpStream {
-        self.stream
     }
 }

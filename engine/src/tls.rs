@@ -1,0 +1,71 @@
+//! The TLS state that all threads of a node share: its configurations and its counters.
+
+mod ports;
+
+use std::sync::Arc;
+
+use piccolo_tls::rustls::ServerConfig;
+use piccolo_tls::{AuthClients, CertificateUser, Error, LinkConfigs, Mode, Reloadable};
+
+use crate::config::TlsSettings;
+pub(crate) use ports::{ClearTextConnection, Failure, Port, PortCounters};
+
+/// The TLS state of a node. The default is that of a node without a certificate.
+#[derive(Debug, Default)]
+pub(crate) struct NodeTls {
+    /// `None` if the node has no certificate.
+    pub(crate) configs: Option<Reloadable<Configs>>,
+    pub(crate) mode: Mode,
+    pub(crate) auth_clients: AuthClients,
+    pub(crate) certificate_user: CertificateUser,
+    pub(crate) counters: PortCounters,
+}
+
+/// The configurations of all ports, made from one version of the files.
+#[derive(Debug)]
+pub(crate) struct Configs {
+    pub(crate) clients: Arc<ServerConfig>,
+    pub(crate) admin: Arc<ServerConfig>,
+    pub(crate) links: LinkConfigs,
+}
+
+impl NodeTls {
+    /// Loads the files, if there are any, and starts to watch them.
+    pub(crate) fn load(settings: &TlsSettings) -> Result<Self, Error> {
+        let Some(mode) = settings.mode() else { return Ok(Self::default()) };
+        let auth_clients = settings.tls_auth_clients.unwrap_or_default();
+        // Health probes have no certificate, so the admin port demands one for each request.
+        let auth_admin =
+            if auth_clients == AuthClients::Yes { AuthClients::Optional } else { auth_clients };
+        let peer_names = settings.tls_peer_name.clone().unwrap_or_default();
+        let configs = Reloadable::new(&settings.files(), move |credentials| {
+            let configs = Configs {
+                clients: Arc::new(credentials.server_config(auth_clients, &[])?),
+                admin: Arc::new(credentials.server_config(auth_admin, &[])?),
+                links: LinkConfigs::new(credentials, &peer_names)?,
+            };
+            credentials.warn_if_unnamed();
+            Ok(configs)
+        })?;
+        tracing::info!("TLS is on, with --tls-mode {mode} and --tls-auth-clients {auth_clients}");
+        if auth_clients == AuthClients::Yes && mode.accepts_clear_text() {
+            tracing::warn!("clients in clear text need no certificate until --tls-mode is require");
+        }
+        Ok(Self {
+            configs: Some(configs.watched()?),
+            mode,
+            auth_clients,
+            certificate_user: settings.tls_auth_clients_user.unwrap_or_default(),
+            counters: PortCounters::default(),
+        })
+    }
+
+    /// The configurations for a new connection.
+    pub(crate) fn current(&self) -> Option<Arc<Configs>> {
+        self.configs.as_ref().map(Reloadable::current)
+    }
+
+    pub(crate) fn accepts_clear_text(&self) -> bool {
+        self.configs.is_none() || self.mode.accepts_clear_text()
+    }
+}
