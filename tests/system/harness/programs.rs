@@ -65,6 +65,13 @@ fn build(selection: &[&str]) -> PathBuf {
     cargo.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."));
     cargo.args(["build", "--profile"]).arg(profile).args(selection);
     cargo.arg("--target-dir").arg(directory.parent().expect("the target directory"));
+    // ring's build script watches the variables that cargo sets for this test. With them, this
+    // build and the next one from a shell would each rebuild ring and all that depends on it.
+    for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            cargo.env_remove(name);
+        }
+    }
     run_ok(&mut cargo);
     directory.to_path_buf()
 }
