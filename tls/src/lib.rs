@@ -17,7 +17,7 @@
 
 #[cfg(feature = "tokio")]
 pub mod asynchronous;
-#[cfg(feature = "authority")]
+#[cfg(any(test, feature = "authority"))]
 pub mod authority;
 pub mod blocking;
 mod certificate;
@@ -31,6 +31,8 @@ mod pem;
 mod reload;
 pub mod session;
 mod settings;
+#[cfg(test)]
+mod tests;
 mod trust;
 
 pub use certificate::{Certificate, peer_common_name};
