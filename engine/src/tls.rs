@@ -5,6 +5,7 @@ mod ports;
 use std::sync::Arc;
 
 use piccolo_tls::rustls::ServerConfig;
+use piccolo_tls::rustls::server::NoServerSessionStorage;
 use piccolo_tls::{AuthClients, CertificateUser, Error, LinkConfigs, Mode, Reloadable};
 
 use crate::config::TlsSettings;
@@ -39,8 +40,13 @@ impl NodeTls {
             if auth_clients == AuthClients::Yes { AuthClients::Optional } else { auth_clients };
         let peer_names = settings.tls_peer_name.clone().unwrap_or_default();
         let configs = Reloadable::new(&settings.files(), move |credentials| {
+            let mut clients = credentials.server_config(auth_clients, &[])?;
+            // A client that closes with unread tickets resets the connection, which can drop its
+            // last commands.
+            clients.send_tls13_tickets = 0;
+            clients.session_storage = Arc::new(NoServerSessionStorage {});
             let configs = Configs {
-                clients: Arc::new(credentials.server_config(auth_clients, &[])?),
+                clients: Arc::new(clients),
                 admin: Arc::new(credentials.server_config(auth_admin, &[])?),
                 links: LinkConfigs::new(credentials, &peer_names)?,
             };

@@ -339,6 +339,11 @@ impl Shard {
         self.env.peers.accept(&mut self.env.context)
     }
 
+    /// Makes a new client keep less memory while it is idle, to make up for its TLS session.
+    pub fn keep_small_buffers(&mut self, connection_id: ConnectionId) {
+        self.clients.connections.keep_small_buffers(connection_id);
+    }
+
     /// Reports that the connection requested by an [`Action::Connect`] is established.
     pub fn connected(&mut self, connection_id: ConnectionId) {
         self.env.peers.on_connected(connection_id);

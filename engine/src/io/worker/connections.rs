@@ -11,7 +11,7 @@ use piccolo_schema::time::Moment;
 
 use super::handshakes::{Handshakes, Progress};
 use super::lingering::LingeringSockets;
-use super::socket::Socket;
+use super::socket::{Layer, Socket};
 use super::tcp::ReadResult;
 use crate::io::clock::Clock;
 use crate::io::thread_waker::WAKER_TOKEN;
@@ -223,6 +223,9 @@ impl Connections {
         match self.handshakes.advance(socket, &mut self.ciphertext) {
             Progress::Pending => socket.tcp.readable,
             Progress::Done { user } => {
+                if matches!(socket.layer, Layer::Tls(_)) && !socket.is_peer_link {
+                    shard.keep_small_buffers(connection_id);
+                }
                 if let Some(user) = user {
                     tracing::debug!("the certificate of {} names {user:?}", socket.remote);
                 }

@@ -139,3 +139,73 @@ impl std::fmt::Debug for TlsStream {
         self.session.fmt(formatter)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{TcpListener, TcpStream};
+    use std::time::Duration;
+
+    use piccolo_tls::authority::Authority;
+    use piccolo_tls::blocking::Stream;
+    use piccolo_tls::{AuthClients, Credentials};
+
+    use super::*;
+
+    /// A server's stream on a blocking socket, its scratch buffer, and its client.
+    fn connected() -> (Box<TlsStream>, Tcp, Vec<u8>, Stream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let directory = std::env::temp_dir().join(format!("piccolo-tls-{address}"));
+        std::fs::create_dir_all(&directory).unwrap();
+        let issued = Authority::new("ca").unwrap().issue("a", &["a"]).unwrap();
+        let both = Credentials::load(&issued.write(&directory, "a").unwrap()).unwrap();
+        std::fs::remove_dir_all(directory).unwrap();
+        let config = both.server_config(AuthClients::No, &[]).unwrap();
+        let client = std::thread::spawn(move || {
+            let socket = TcpStream::connect(address).unwrap();
+            Stream::connect(socket, both.client_config().into(), "a", Duration::from_mins(10))
+        });
+        let socket = mio::net::TcpStream::from_std(listener.accept().unwrap().0);
+        let (mut tcp, mut scratch) = (Tcp::new(socket, false, false), vec![0; 64 << 10]);
+        let mut server = TlsStream::new(|_| Session::server(config.into())).unwrap();
+        while server.session.state().is_handshaking() {
+            assert!(matches!(
+                server.read(&mut tcp, &mut [], &mut scratch),
+                ReadResult::NoPlaintext(_)
+            ));
+        }
+        (server, tcp, scratch, client.join().unwrap().unwrap())
+    }
+
+    #[test]
+    fn the_client_can_decrypt_exactly_the_bytes_that_count_as_written() {
+        let (mut server, mut tcp, mut scratch, mut client) = connected();
+        let options = socket2::SockRef::from(&tcp.stream);
+        options.set_nonblocking(true).and(options.set_send_buffer_size(20_000)).unwrap();
+        let written = server.write(&mut tcp, &vec![0; 16 << 20], &mut scratch).unwrap();
+        assert!(!server.unsent.is_empty());
+        client.read_exact(&mut vec![0; written]).unwrap();
+        tcp.writable = true;
+        server.close(&mut tcp, &mut scratch);
+        drop(tcp);
+        assert_eq!(client.read(&mut [0]).unwrap(), 0);
+    }
+
+    #[test]
+    fn the_socket_stays_readable_while_plaintext_or_close_notify_is_pending() {
+        let (mut server, mut tcp, mut scratch, Stream::Tls(mut client)) = connected() else {
+            panic!("no TLS")
+        };
+        client.conn.writer().write_all(b"abc").unwrap();
+        client.conn.send_close_notify();
+        client.flush().unwrap();
+        let mut byte = [0];
+        for expected in *b"abc" {
+            assert_eq!(server.read(&mut tcp, &mut byte, &mut scratch), ReadResult::Bytes(1));
+            assert_eq!((byte, tcp.readable, tcp.read_closed), ([expected], true, true));
+            assert_eq!(server.is_drained(), expected == b'c');
+        }
+        assert_eq!(server.read(&mut tcp, &mut byte, &mut scratch), ReadResult::Eof);
+    }
+}

@@ -21,6 +21,9 @@ use crate::stats::errors::ErrorCounts;
 /// Capacity that a client's empty buffer keeps: two pages, enough for a typical pipeline.
 const CLIENT_BUFFER_BYTES_KEPT: usize = 8 << 10;
 
+/// The same for a client that also has a TLS session, so that it needs at most 16 KiB while idle.
+const SMALL_BUFFER_BYTES_KEPT: usize = 2 << 10;
+
 /// Approximate limit on reply bytes per connection and turn, for fairness.
 const CONNECTION_TURN_REPLY_BYTES_MAX: usize = 2 << 20;
 
@@ -166,6 +169,16 @@ impl Connections {
             task_queue: TaskQueue::default(),
             noloop: Noloop::default(),
             error_counts,
+        }
+    }
+
+    /// Lowers the capacity that the buffers of a new client keep while they are empty.
+    pub(crate) fn keep_small_buffers(&mut self, connection_id: ConnectionId) {
+        if let Some(connection) = self.table.get_mut(connection_id)
+            && connection.inbox.len() + connection.outbox.unsent_bytes() == 0
+        {
+            connection.inbox = Inbox::new(SMALL_BUFFER_BYTES_KEPT);
+            connection.outbox = Outbox::new(SMALL_BUFFER_BYTES_KEPT);
         }
     }
 
