@@ -111,6 +111,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Rebalancing is paused until `piccolo moves resume`"
+      # Lower the threshold if certificates are renewed less than 14 days before they expire.
+      - alert: PiccoloCertificateExpiring
+        expr: (piccolo_tls_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 14 days: renew it"
+      - alert: PiccoloCertificateUnusable
+        expr: piccolo_tls_reload_failed == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot load its new TLS files: see its log"
   - name: cerializer
     rules:
       - alert: CerializerDown

@@ -264,3 +264,27 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: "Clients of a get CLUSTERDOWN or UNKNOWN: see its log"
+
+  # The certificate of a has 14 days left in minute 30. Node b has no TLS.
+  - interval: 1m
+    input_series:
+      - series: 'piccolo_tls_certificate_expiry_timestamp_seconds{instance="a"}'
+        values: 1211400x50 9000000x10
+      - {series: 'piccolo_tls_certificate_expiry_timestamp_seconds{instance="b"}', values: 0x60}
+      - {series: 'piccolo_tls_reload_failed{instance="a"}', values: 0x9 1x40 0x10}
+    alert_rule_test:
+      - {eval_time: 29m, alertname: PiccoloCertificateExpiring}
+      - eval_time: 45m
+        alertname: PiccoloCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "The certificate of a expires within 14 days: renew it"
+      - {eval_time: 55m, alertname: PiccoloCertificateExpiring}
+      - {eval_time: 12m, alertname: PiccoloCertificateUnusable}
+      - eval_time: 20m
+        alertname: PiccoloCertificateUnusable
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "a cannot load its new TLS files: see its log"

@@ -14,6 +14,8 @@ scrape_configs:
   - job_name: piccolo
     # Nodes with --admin-token need each of these lines; discovery does not default to Bearer.
     # authorization: {type: Bearer, credentials_file: /etc/piccolo/admin.token}
+    # Nodes with --tls-cert need https:// in each URL, and this line both here and under each URL.
+    # tls_config: {ca_file: /etc/piccolo/ca.crt}
     http_sd_configs:
       # The admin addresses of a few permanent nodes; these are the addresses of `piccolo dev`. One
       # is enough while it is up: Prometheus keeps the last list of a URL that is down. A node that
