@@ -49,6 +49,9 @@ BENCHMARKS = {
     ),
     "memory": Benchmark("memory per key", python("bench.memory"), (NODE, REDIS_SERVER)),
     "scripts": Benchmark("CPU of EVALSHA", python("bench.scripts"), (NODE, LOADGEN, *REDIS)),
+    "tls": Benchmark(
+        "CPU and memory over TLS", python("bench.tls"), (NODE, LOADGEN, "openssl", *REDIS)
+    ),
     "script-writes": Benchmark(
         "CPU of a SET in a script", python("bench.script_writes"), (NODE, REDIS_SERVER)
     ),

@@ -112,6 +112,10 @@ SECTIONS = {
         [Run("memory", "--keys 1000000", "--keys 20000")],
         [Table("value size", RESIDENT + OVERHEAD)],
     ),
+    "tls": Section(
+        [Run("tls", "--keys 1000000 --calls 600000 --rounds 5", f"{TINY} --connections 50")],
+        [Table("workload", CPU), Table("idle connection", RESIDENT)],
+    ),
     "scripts": Section(
         [Run("scripts", "--keys 1000000 --calls 200000 --rounds 5", TINY)],
         [Table("workload", CPU)],
