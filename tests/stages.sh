@@ -67,14 +67,15 @@ stage_programs() {
 
 stage system wide nodes "tests/system, ignored tests included: real nodes and clients (root)"
 stage_system() {
-  need redis-server redis-cli prometheus chromium node ip "$PICCOLO_PYTHON"
+  need redis-server redis-cli prometheus chromium node ip openssl tcpdump "$PICCOLO_PYTHON"
   need_root
-  run_test system --include-ignored --skip upgrade:: --test-threads=4 --show-output
+  run_test system --include-ignored --skip upgrade:: --skip switches_to_tls --test-threads=4 \
+    --show-output
 }
 
 stage crates wide nodes "the crates' ignored tests, and their randomized tests with all seeds"
 stage_crates() {
-  need redis-server
+  need redis-server openssl
   local name folder program which failed=0
   while IFS=$'\t' read -r -u 3 name folder program; do
     case $name in system | simulated | replicated | operating) continue ;; esac
@@ -220,6 +221,9 @@ stage_crashes() {
   PICCOLO_CRASHES=100 run_test system --include-ignored --nocapture crash:: outage::one
   PICCOLO_CRASHES=50 run_test system --include-ignored --nocapture outage::three
 }
+
+stage tls-switch full nodes "a cluster goes from clear text to TLS, node by node under load"
+stage_tls_switch() { run_test system --ignored --nocapture switches_to_tls; }
 
 stage large-collections full nodes "collections of a million elements through joins and crashes"
 stage_large_collections() {

@@ -9,6 +9,7 @@ pub(crate) mod process;
 mod programs;
 pub(crate) mod resp;
 pub(crate) mod rest;
+pub(crate) mod tls;
 pub(crate) mod tools;
 pub(crate) mod wait;
 

@@ -50,6 +50,7 @@ mod rest;
 mod restart;
 mod scripts;
 mod three_machines;
+mod tls;
 mod top;
 mod traffic;
 mod upgrade;

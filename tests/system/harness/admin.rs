@@ -116,8 +116,9 @@ impl Admin {
     }
 
     fn exchange(self, method: &str, path: &str, body: &str) -> std::io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&self.0, RESPONSE_TIMEOUT)?;
+        let stream = TcpStream::connect_timeout(&self.0, RESPONSE_TIMEOUT)?;
         stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        let mut stream = super::tls::wrap(stream, self.0)?;
         // HTTP/1.0: the body ends with the connection and is never cut into chunks.
         let (host, length) = (self.0, body.len());
         let head = format!("{method} {path} HTTP/1.0\r\nHost: {host}\r\nContent-Length: {length}");

@@ -103,6 +103,13 @@ impl Node {
         self.flags.extend(flags.into_iter().map(str::to_owned));
     }
 
+    /// Adds a flag for its next start, or replaces the value from an earlier call.
+    pub(crate) fn set_flag(&mut self, flag: &str, value: &str) {
+        let prefix = format!("{flag}=");
+        self.flags.retain(|given| !given.starts_with(&prefix));
+        self.flags.push(prefix + value);
+    }
+
     #[must_use]
     pub(crate) fn flags<'a>(mut self, flags: impl IntoIterator<Item = &'a str>) -> Self {
         self.add_flags(flags);

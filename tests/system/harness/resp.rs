@@ -4,7 +4,9 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use super::{HANG_TIMEOUT, until};
+use piccolo_tls::blocking::Stream;
+
+use super::{HANG_TIMEOUT, tls, until};
 
 /// How long a reply may take. Shorter than [`HANG_TIMEOUT`], so that a test can try again.
 const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
@@ -55,7 +57,7 @@ impl Reply {
 /// One connection.
 #[derive(Debug)]
 pub(crate) struct Client {
-    reader: BufReader<TcpStream>,
+    reader: BufReader<Stream>,
 }
 
 impl Client {
@@ -64,7 +66,7 @@ impl Client {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
         stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
-        Ok(Self { reader: BufReader::with_capacity(64 << 10, stream) })
+        Ok(Self { reader: BufReader::with_capacity(64 << 10, tls::wrap(stream, address)?) })
     }
 
     #[track_caller]
@@ -148,7 +150,7 @@ impl Client {
 
     /// Whether the server closes the connection within `limit`. Discards any data before that.
     pub(crate) fn closes_within(&mut self, limit: Duration) -> bool {
-        self.reader.get_ref().set_read_timeout(Some(limit)).expect("a limit above zero");
+        self.stream().set_read_timeout(Some(limit)).expect("a limit above zero");
         let mut rest = [0; 4096];
         loop {
             match self.reader.read(&mut rest) {
@@ -161,7 +163,7 @@ impl Client {
 
     /// The underlying socket, for tests that violate the protocol.
     pub(crate) fn stream(&self) -> &TcpStream {
-        self.reader.get_ref()
+        self.reader.get_ref().socket()
     }
 
     fn bulk(&mut self, bytes: i64) -> io::Result<Reply> {
