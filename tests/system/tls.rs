@@ -11,6 +11,7 @@ use std::process::Command;
 
 use piccolo_tls::authority::LOOPBACK_NAMES;
 use piccolo_tls::blocking::Stream;
+use piccolo_tls::rustls::{ClientConnection, StreamOwned};
 
 use crate::harness::process::{folder, piccolo, run, run_ok};
 use crate::harness::resp::command;
@@ -45,9 +46,7 @@ fn input_that_waited_under_backpressure_is_executed() {
 #[test]
 fn close_notify_ends_a_blocking_pop_and_is_answered() {
     let (node, _) = start(&[]);
-    let socket = TcpStream::connect(node.client).unwrap();
-    socket.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
-    let Ok(Stream::Tls(mut stream)) = wrap(socket, node.client) else { panic!("no TLS") };
+    let mut stream = rustls_stream(&node);
     stream.conn.writer().write_all(b"PING\r\nBLPOP jobs 0\r\n").unwrap();
     stream.conn.send_close_notify();
     // Without the node's own `close_notify`, this read fails.
@@ -55,6 +54,18 @@ fn close_notify_ends_a_blocking_pop_and_is_answered() {
     let mut client = node.connect();
     client.call(&["RPUSH", "jobs", "1"]);
     assert_eq!(client.call(&["LPOP", "jobs"]), Reply::bulk(b"1"));
+}
+
+#[test]
+fn a_connection_survives_key_updates() {
+    let (node, _) = start(&[]);
+    let (mut stream, mut reply) = (rustls_stream(&node), [0; 7]);
+    for _ in 0..50 {
+        stream.conn.refresh_traffic_keys().unwrap();
+        stream.write_all(b"PING\r\n").unwrap();
+        stream.read_exact(&mut reply).unwrap();
+        assert_eq!(&reply, b"+PONG\r\n");
+    }
 }
 
 #[test]
@@ -211,6 +222,13 @@ fn start(flags: &[&str]) -> (Node, Certificates) {
     node.start();
     node.wait_ready();
     (node, certificates)
+}
+
+fn rustls_stream(node: &Node) -> StreamOwned<ClientConnection, TcpStream> {
+    let socket = TcpStream::connect(node.client).unwrap();
+    socket.set_nodelay(true).and(socket.set_read_timeout(Some(HANG_TIMEOUT))).unwrap();
+    let Ok(Stream::Tls(stream)) = wrap(socket, node.client) else { panic!("no TLS") };
+    *stream
 }
 
 /// Everything that the node sends in reply to `request`, until it closes the connection.
