@@ -33,6 +33,17 @@ struct Datagram {
   }
 }
 
+# An encrypted datagram for a receiver that may lack feature bit 19. Such a receiver reads it as a
+# `Datagram` with a ping, so the first five fields must match.
+struct Envelope {
+  cluster @0 :Id;          # not set
+  from @1 :Id;             # "envelope" in ASCII, and a tag of the destination address
+  fromName @2 :Text;       # "envelope"
+  to @3 :Id;               # not set
+  updates @4 :List(Update); # not set
+  encrypted @5 :Data;
+}
+
 struct Ack {
   sequence @0 :UInt32;
   by @1 :Id;               # the member that was pinged; a helper may have forwarded the ack

@@ -9,6 +9,7 @@ mod cluster_conflict;
 mod create;
 mod dispatch;
 mod dissemination;
+mod encryption;
 mod failure_detection;
 mod heartbeat;
 mod join;
@@ -36,9 +37,11 @@ use crate::config::{Config, ConfigError};
 use crate::failure_detector::FailureDetector;
 use crate::member::{Member, State, check_name, check_zone, is_unicast_destination};
 use crate::name_checks::NameChecks;
+use crate::older_nodes::OlderNodes;
 use crate::outbox::Outbox;
 use crate::pending_join::PendingJoin;
 use crate::protocol::auth::{Authenticator, Keys};
+use crate::protocol::cipher::Salt;
 use crate::protocol::message::{Body, Message};
 use crate::protocol::reject::Reject;
 use crate::protocol::report::Report;
@@ -114,6 +117,8 @@ enum LifecyclePhase {
 }
 
 /// One node's view of the membership. The crate documentation explains how to drive it.
+///
+/// A clone repeats the nonces of the original, so only one of the two may send on a real network.
 #[derive(Clone, Debug)]
 pub struct Gossip {
     config: Config,
@@ -152,6 +157,7 @@ pub struct Gossip {
     rng: Xoshiro256PlusPlus,
     timers: Timers,
     authenticator: Authenticator,
+    older_nodes: OlderNodes,
     /// The actions that await the caller: datagrams, events, and requests to resolve the seeds.
     outbox: Outbox,
     /// The counters, except those that the outbox and the failure detector keep.
@@ -192,6 +198,7 @@ impl Gossip {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut table = Table::default();
         let (name, id, own_peer_address) = (me.name.clone(), me.id, me.peer);
+        let salt = Salt::of_instance(id.0, me.generation, seed);
         table.put(initial_update(me, now));
         let detector = FailureDetector::new(rng.random(), &config);
         Ok(Self {
@@ -215,7 +222,8 @@ impl Gossip {
             conflicts: ClusterConflicts::default(),
             rng,
             timers,
-            authenticator: Authenticator::default(),
+            authenticator: Authenticator::new(salt),
+            older_nodes: OlderNodes::new(id),
             outbox: Outbox::default(),
             stats: Stats::default(),
             own_status_report: Report::default(),
@@ -245,10 +253,11 @@ impl Gossip {
         }
     }
 
-    /// Sets the cluster keys: the first key signs outgoing datagrams, and an incoming datagram must
-    /// verify with any of them. `None` turns authentication off.
+    /// Sets the cluster keys: the first key signs or encrypts outgoing datagrams, and an incoming
+    /// datagram must verify with any of them. `None` turns both off. Encryption needs the feature
+    /// bit [`ENCRYPTED_GOSSIP`](piccolo_schema::features::ENCRYPTED_GOSSIP).
     pub fn set_keys(&mut self, keys: Option<Keys>) {
-        self.authenticator.set_keys(keys);
+        self.authenticator.set_keys(keys, self.me().can_decrypt());
     }
 
     /// Handles one datagram that arrived from `from`.
@@ -267,7 +276,7 @@ impl Gossip {
         // A dual-stack socket reports IPv4 senders as `::ffff:10.0.0.1`, but seeds and members are
         // known by their IPv4 addresses.
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        let result = self.verify_and_decode(datagram).and_then(|(message, number)| {
+        let result = self.verify_and_decode(now, from, datagram).and_then(|(message, number)| {
             self.check_replay(now, from, &message, number)?;
             self.dispatch(now, from, message)
         });
@@ -300,6 +309,7 @@ impl Gossip {
             }
         }
         self.expire_suspicions(now);
+        self.older_nodes.expire(now);
     }
 
     /// When [`advance`](Self::advance) next has work, so that the caller can sleep until then.
@@ -462,7 +472,8 @@ impl Gossip {
     ) -> usize {
         let (from, from_name) = (self.id, self.name.clone());
         let message = Message { cluster, from, from_name, to: to_id, updates, body };
-        self.outbox.send(to, &message, &mut self.authenticator, &self.config)
+        let protection = self.protection_for(to, to_id);
+        self.outbox.send(to, &message, protection, &mut self.authenticator, &self.config)
     }
 }
 

@@ -21,6 +21,7 @@ mod failure_detector;
 mod gossip;
 mod member;
 mod name_checks;
+mod older_nodes;
 mod outbox;
 mod pending_join;
 mod protocol;

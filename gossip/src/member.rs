@@ -100,6 +100,10 @@ impl State {
 }
 
 impl Member {
+    pub(crate) const fn can_decrypt(&self) -> bool {
+        self.features & features::ENCRYPTED_GOSSIP != 0
+    }
+
     /// Whether its name is still reserved: it was not removed and did not leave permanently. A
     /// member that stopped for a restart is expected back, and must not create another cluster by
     /// mistake.

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use crate::action::{Action, Event};
 use crate::config::Config;
-use crate::protocol::auth::Authenticator;
+use crate::protocol::auth::{Authenticator, Protection};
 use crate::protocol::message::Message;
 use crate::protocol::wire::encode_fitting;
 use crate::stats::Stats;
@@ -20,12 +20,13 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    /// Encodes, signs and queues a message with as many of its updates, in order, as fit. Returns
-    /// how many fit. Drops and counts the message if the queue is full.
+    /// Encodes, protects and queues a message with as many of its updates, in order, as fit.
+    /// Returns how many fit. Drops and counts the message if the queue is full.
     pub(crate) fn send(
         &mut self,
         to: SocketAddr,
         message: &Message,
+        protection: Protection,
         authenticator: &mut Authenticator,
         config: &Config,
     ) -> usize {
@@ -33,9 +34,9 @@ impl Outbox {
             self.datagrams_dropped += 1;
             return 0;
         }
-        let bytes_max = config.datagram_bytes_max - authenticator.overhead_bytes();
-        let (mut datagram, count) = encode_fitting(message, bytes_max);
-        authenticator.sign(&mut datagram);
+        let bytes_max = config.datagram_bytes_max - authenticator.overhead_bytes(protection);
+        let (payload, count) = encode_fitting(message, bytes_max);
+        let datagram = authenticator.protect(payload, protection);
         self.datagrams_out += 1;
         self.bytes_out += datagram.len() as u64;
         self.actions.push_back(Action::Send { to, datagram });

@@ -1,6 +1,8 @@
-//! The wire protocol: messages, their encoding and their authentication.
+//! The wire protocol: messages, their encoding, authentication and encryption.
 
 pub(crate) mod auth;
+pub(crate) mod cipher;
+pub(crate) mod envelope;
 pub(crate) mod message;
 pub(crate) mod reject;
 pub(crate) mod report;

@@ -18,6 +18,7 @@ pub(crate) struct Table {
     /// The name of each member, by id.
     names_by_id: BTreeMap<NodeId, String>,
     live_count: usize,
+    live_without_encryption_count: usize,
     /// The number of members in the state `Left`: they left gracefully or were removed.
     left_count: usize,
     /// For each hash range of names: the XOR of its members' digests, for anti-entropy.
@@ -31,6 +32,7 @@ impl Default for Table {
             members,
             names_by_id,
             live_count: 0,
+            live_without_encryption_count: 0,
             left_count: 0,
             range_digests: [0; DIGEST_RANGES],
         }
@@ -101,6 +103,10 @@ impl Table {
         self.live_count
     }
 
+    pub(crate) const fn has_live_member_without_encryption(&self) -> bool {
+        self.live_without_encryption_count > 0
+    }
+
     /// One hash of the whole table, equal for equal tables. Omits members that left gracefully and
     /// hold no data, which nodes forget at different times.
     pub(crate) fn digest(&self) -> u64 {
@@ -115,11 +121,15 @@ impl Table {
     /// Adds a member to the live and left counts and to its range's digest, or takes it out of
     /// them.
     fn update_totals(&mut self, member: &Member, is_added: bool) {
+        let update = |count: &mut usize| *count = if is_added { *count + 1 } else { *count - 1 };
         if member.state.is_live() {
-            self.live_count = if is_added { self.live_count + 1 } else { self.live_count - 1 };
+            update(&mut self.live_count);
+            if !member.can_decrypt() {
+                update(&mut self.live_without_encryption_count);
+            }
         }
         if member.state == State::Left {
-            self.left_count = if is_added { self.left_count + 1 } else { self.left_count - 1 };
+            update(&mut self.left_count);
         }
         if is_in_digest(member) {
             self.range_digests[digest_range_of_name(&member.name)] ^= digest(member);

@@ -10,7 +10,7 @@ use crate::harness::process::{folder, run};
 use crate::harness::wait::sleep_for;
 use crate::harness::{Client, Cluster, HANG_TIMEOUT, Node, Reply, until};
 
-const OLD_KEY: &str = "000102030405060708090a0b0c0d0e0f";
+pub(crate) const OLD_KEY: &str = "000102030405060708090a0b0c0d0e0f";
 const NEW_KEY: &str = "f0e0d0c0b0a090807060504030201000";
 
 /// Long enough for nodes to declare a peer dead whose messages they can no longer authenticate.
@@ -133,7 +133,7 @@ fn an_invalid_key_file_fails_startup_before_listening() {
 }
 
 /// Writes a key file that only its owner can read, as recommended.
-fn key_file(case: &str, text: &str) -> PathBuf {
+pub(crate) fn key_file(case: &str, text: &str) -> PathBuf {
     use std::os::unix::fs::PermissionsExt;
     let path = folder(case).join("cluster.key");
     fs::write(&path, text).unwrap();

@@ -13,6 +13,7 @@ use crate::collections::models::{
 };
 use crate::harness::process::{folder, piccolo, show};
 use crate::harness::{Client, Cluster, HANG_TIMEOUT, Node, Reply, cpu, until};
+use crate::keys::{OLD_KEY, key_file};
 use crate::loadgen::{finish_without_error, verify, wait_for_keys};
 
 /// Keys that share a slot, in addition to the keys that `loadgen verify` keeps writing.
@@ -186,6 +187,24 @@ fn collections_survive_when_their_holder_stops_beside_a_released_node() {
     });
     cluster.nodes[0].stop();
     assert_matches_models(&mut cluster.nodes[1].connect(), &models);
+}
+
+/// Released nodes cannot decrypt gossip, and would warn of a wrong key if they were sent any.
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn a_cluster_with_a_key_is_upgraded_and_takes_a_released_node_back() {
+    let file = key_file("upgrade-key", OLD_KEY);
+    let flags = ["--cluster-key", file.to_str().unwrap()];
+    let mut cluster =
+        Cluster::start_with("upgrade-key", 2, &flags, |node| node.set_program(&released()));
+    for (at, program) in [(0, piccolo()), (1, piccolo()), (0, released())] {
+        restart_as(&mut cluster, at, &program);
+        for node in &cluster.nodes {
+            let metrics = node.admin.get("/metrics").unwrap().1;
+            let rejects = metrics.lines().find(|line| line.contains("\"unauthentic\""));
+            assert!(rejects.unwrap().ends_with(" 0"), "{}: {rejects:?}", node.name);
+        }
+    }
 }
 
 fn released() -> PathBuf {

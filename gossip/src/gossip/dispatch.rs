@@ -15,21 +15,29 @@ use super::merge::UpdateSource;
 use super::{Gossip, LifecyclePhase};
 use crate::member::State;
 use crate::protocol::auth::AuthFault;
+use crate::protocol::envelope;
 use crate::protocol::message::{Body, HeartbeatMessage, HeartbeatQuery, HeartbeatReply, Message};
 use crate::protocol::reject::{Malformed, Reject};
 use crate::protocol::wire::decode;
 
 impl Gossip {
-    /// Authenticates and decodes a datagram. Returns the message and its anti-replay sequence
-    /// number.
-    pub(super) fn verify_and_decode(&self, datagram: &[u8]) -> Result<(Message, u64), Reject> {
+    /// Authenticates and decodes a datagram, and records whether its sender can decrypt. Returns
+    /// the message and its anti-replay sequence number.
+    pub(super) fn verify_and_decode(
+        &mut self,
+        now: Moment,
+        from: SocketAddr,
+        datagram: &[u8],
+    ) -> Result<(Message, u64), Reject> {
         let (bytes, bytes_max) = (datagram.len(), self.config.datagram_bytes_max);
         if bytes > bytes_max {
             return Err(Reject::TooLong { bytes, bytes_max });
         }
-        let (datagram, number) = self.authenticator.verify(datagram)?;
-        let message = decode(datagram).map_err(Reject::Malformed)?;
-        Ok((self.resolve_short_heartbeat(message)?, number))
+        let opened = self.authenticator.open(datagram)?;
+        let message = decode(&opened.payload).map_err(Reject::Malformed)?;
+        let message = self.resolve_short_heartbeat(message)?;
+        self.detect_older_node(now, from, &message, opened.was_encrypted);
+        Ok((message, opened.sequence))
     }
 
     /// Checks a message's sequence number against the sender's replay window.
@@ -47,6 +55,10 @@ impl Gossip {
     ) -> Result<(), Reject> {
         if message.from == self.id {
             return Err(Reject::FromOurselves);
+        }
+        if let Some(tag) = envelope::tag_of(message.to) {
+            self.repeat_first_contact(now, tag, message.from);
+            return Err(AuthFault::Undated.into());
         }
         self.authenticator
             .drop_stale_windows(self.config.members_max, |id| self.table.with_id(id).is_some());

@@ -1,6 +1,7 @@
-//! Datagram authentication: a MAC proves that the sender has the cluster key, and a sequence number
-//! protects against replays.
+//! Datagram authentication: a MAC or encryption proves that the sender has the cluster key, and a
+//! sequence number protects against replays.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt;
@@ -10,8 +11,14 @@ use piccolo_schema::ids::NodeId;
 use siphasher::sip128::{Hasher128, SipHasher24};
 use subtle::ConstantTimeEq;
 
-/// Bytes that authentication adds to a datagram: the sequence number and the MAC.
+use super::cipher::{Cipher, ENCRYPTION_BYTES, Salt};
+use super::envelope::{self, ENVELOPE_BYTES_MAX};
+
+/// Bytes that authentication adds to a clear-text datagram: the sequence number and the MAC.
 pub const AUTH_BYTES: usize = 8 + MAC_BYTES;
+
+/// Most bytes that any [`Protection`] adds to a datagram.
+pub(crate) const OVERHEAD_BYTES_MAX: usize = ENCRYPTION_BYTES + ENVELOPE_BYTES_MAX + AUTH_BYTES;
 
 const MAC_BYTES: usize = 16;
 const KEY_BYTES: usize = 16;
@@ -26,8 +33,7 @@ const REPLAY_WINDOW_BITS: u64 = REPLAY_WINDOW_WORDS as u64 * 64;
 
 /// The keys that the nodes of a cluster share. The first one signs; any of them verifies.
 ///
-/// The MAC is 128-bit SipHash-2-4. It proves that a node with the key made a message, but does not
-/// encrypt it.
+/// The MAC is 128-bit SipHash-2-4. Gossip derives its encryption keys from these keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Keys {
     keys: Vec<[u8; KEY_BYTES]>,
@@ -150,12 +156,35 @@ const DATAGRAM_MAC_PURPOSE: u8 = b'd';
 /// The MAC purpose for fingerprints, so that they reveal nothing about any other MAC.
 const KEY_FINGERPRINT_MAC_PURPOSE: u8 = b'f';
 
-/// Signs outgoing datagrams, and verifies incoming ones.
+/// The form of an outgoing datagram.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Protection {
+    /// Clear text, with a MAC if there are keys.
+    Signed,
+    Encrypted,
+    /// Encrypted, and inside a signed [`envelope`].
+    Envelope {
+        tag: u64,
+    },
+}
+
+/// The content of an authentic datagram.
+#[derive(Debug)]
+pub(crate) struct Opened<'a> {
+    pub(crate) payload: Cow<'a, [u8]>,
+    pub(crate) sequence: u64,
+    pub(crate) was_encrypted: bool,
+}
+
+/// Signs or encrypts outgoing datagrams, and verifies or decrypts incoming ones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Authenticator {
     keys: Option<Keys>,
-    /// Sequence number of the last signed datagram. Numbers are per node id, which is never reused.
-    last_signed_sequence: u64,
+    /// One for each key; none if this node lacks the feature bit for encryption.
+    ciphers: Vec<Cipher>,
+    salt: Salt,
+    /// Sequence number of the last datagram. It is also a nonce, so it must never be reset.
+    last_sequence: u64,
     replay_windows: BTreeMap<NodeId, ReplayWindow>,
 }
 
@@ -168,20 +197,73 @@ struct ReplayWindow {
 }
 
 impl Authenticator {
-    pub(crate) fn set_keys(&mut self, keys: Option<Keys>) {
+    pub(crate) fn new(salt: Salt) -> Self {
+        Self { salt, ..Self::default() }
+    }
+
+    pub(crate) fn set_keys(&mut self, keys: Option<Keys>, with_encryption: bool) {
+        let cipher_keys = keys.iter().filter(|_| with_encryption).flat_map(|keys| &keys.keys);
+        self.ciphers = cipher_keys.map(|key| Cipher::new(key)).collect();
         self.keys = keys;
     }
 
-    /// Bytes that authentication currently adds to each datagram.
-    pub(crate) const fn overhead_bytes(&self) -> usize {
-        if self.keys.is_some() { AUTH_BYTES } else { 0 }
+    pub(crate) const fn can_encrypt(&self) -> bool {
+        !self.ciphers.is_empty()
+    }
+
+    /// Most bytes that [`Self::protect`] adds.
+    pub(crate) const fn overhead_bytes(&self, protection: Protection) -> usize {
+        match protection {
+            _ if self.keys.is_none() => 0,
+            Protection::Signed => AUTH_BYTES,
+            Protection::Encrypted => ENCRYPTION_BYTES,
+            Protection::Envelope { .. } => OVERHEAD_BYTES_MAX,
+        }
+    }
+
+    /// Makes a datagram of `payload`. Only [`Protection::Signed`] works without
+    /// [`Self::can_encrypt`].
+    pub(crate) fn protect(&mut self, payload: Vec<u8>, protection: Protection) -> Vec<u8> {
+        let mut datagram = match protection {
+            Protection::Signed => payload,
+            Protection::Encrypted => return self.encrypt(payload),
+            Protection::Envelope { tag } => envelope::wrap(tag, &self.encrypt(payload)),
+        };
+        self.sign(&mut datagram);
+        datagram
+    }
+
+    /// Verifies or decrypts a datagram of any [`Protection`].
+    ///
+    /// # Errors
+    ///
+    /// The datagram was not made with one of our keys.
+    pub(crate) fn open<'a>(&self, datagram: &'a [u8]) -> Result<Opened<'a>, AuthFault> {
+        let Ok((payload, sequence)) = self.verify(datagram) else { return self.decrypt(datagram) };
+        if self.can_encrypt()
+            && let Some(encrypted) = envelope::content(payload)
+        {
+            return self.decrypt(&encrypted);
+        }
+        Ok(Opened { payload: payload.into(), sequence, was_encrypted: false })
+    }
+
+    fn encrypt(&mut self, payload: Vec<u8>) -> Vec<u8> {
+        self.last_sequence += 1;
+        self.ciphers[0].encrypt(self.salt, self.last_sequence, payload)
+    }
+
+    fn decrypt(&self, datagram: &[u8]) -> Result<Opened<'static>, AuthFault> {
+        let decrypted = self.ciphers.iter().find_map(|cipher| cipher.decrypt(datagram));
+        let (payload, sequence) = decrypted.ok_or(AuthFault::Key)?;
+        Ok(Opened { payload: payload.into(), sequence, was_encrypted: true })
     }
 
     /// Appends the sequence number and the MAC, if there are keys.
-    pub(crate) fn sign(&mut self, datagram: &mut Vec<u8>) {
+    fn sign(&mut self, datagram: &mut Vec<u8>) {
         if let Some(keys) = &self.keys {
-            self.last_signed_sequence += 1;
-            datagram.extend_from_slice(&self.last_signed_sequence.to_le_bytes());
+            self.last_sequence += 1;
+            datagram.extend_from_slice(&self.last_sequence.to_le_bytes());
             let mac = keys.mac(DATAGRAM_MAC_PURPOSE, datagram);
             datagram.extend_from_slice(&mac);
         }
@@ -193,7 +275,7 @@ impl Authenticator {
     /// # Errors
     ///
     /// The datagram was not signed with one of our keys.
-    pub(crate) fn verify<'a>(&self, datagram: &'a [u8]) -> Result<(&'a [u8], u64), AuthFault> {
+    fn verify<'a>(&self, datagram: &'a [u8]) -> Result<(&'a [u8], u64), AuthFault> {
         let Some(keys) = &self.keys else { return Ok((datagram, 0)) };
         let split = |overhead_bytes: &'a [u8], from_end: usize| {
             overhead_bytes

@@ -3,7 +3,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use capnp::message::{Builder, HeapAllocator, ReaderOptions};
+use capnp::message::{Builder, HeapAllocator, Reader, ReaderOptions};
+use capnp::serialize::OwnedSegments;
 use capnp::serialize_packed;
 use piccolo_schema::gossip_capnp as wire;
 use piccolo_schema::ids::{ClusterId, NodeId};
@@ -57,8 +58,12 @@ fn encode(message: &Message, count: usize) -> Vec<u8> {
     } else {
         write_message(datagram, message, count);
     }
+    pack(&builder)
+}
+
+pub(super) fn pack(builder: &Builder<HeapAllocator>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(512);
-    if let Err(error) = serialize_packed::write_message(&mut bytes, &builder) {
+    if let Err(error) = serialize_packed::write_message(&mut bytes, builder) {
         unreachable!("writing into memory failed: {error}");
     }
     bytes
@@ -219,7 +224,7 @@ fn write_address(mut to: wire::address::Builder<'_>, address: SocketAddr) {
     to.set_port(address.port());
 }
 
-fn write_id(mut to: id::Builder<'_>, id: u128) {
+pub(super) fn write_id(mut to: id::Builder<'_>, id: u128) {
     to.set_high((id >> 64) as u64);
     to.set_low(id as u64);
 }
@@ -229,13 +234,8 @@ fn write_id(mut to: id::Builder<'_>, id: u128) {
 /// # Errors
 ///
 /// What is wrong with it.
-pub(crate) fn decode(mut datagram: &[u8]) -> Result<Message, Malformed> {
-    let mut options = ReaderOptions::new();
-    options.traversal_limit_in_words(Some(TRAVERSAL_WORDS_MAX)).nesting_limit(8);
-    let reader = serialize_packed::read_message(&mut datagram, options)?;
-    if !datagram.is_empty() {
-        return Err(Malformed::Encoding);
-    }
+pub(crate) fn decode(datagram: &[u8]) -> Result<Message, Malformed> {
+    let reader = unpack(datagram)?;
     let message = reader.get_root::<wire::datagram::Reader<'_>>()?;
     if matches!(message.which(), Ok(wire::datagram::Which::Beat(_))) {
         return Ok(message_without_ids(read_body(message)?));
@@ -252,6 +252,17 @@ pub(crate) fn decode(mut datagram: &[u8]) -> Result<Message, Malformed> {
         updates: read_updates(message)?,
         body: read_body(message)?,
     })
+}
+
+/// Unpacks a datagram that holds exactly one message.
+pub(super) fn unpack(mut datagram: &[u8]) -> Result<Reader<OwnedSegments>, Malformed> {
+    let mut options = ReaderOptions::new();
+    options.traversal_limit_in_words(Some(TRAVERSAL_WORDS_MAX)).nesting_limit(8);
+    let reader = serialize_packed::read_message(&mut datagram, options)?;
+    if !datagram.is_empty() {
+        return Err(Malformed::Encoding);
+    }
+    Ok(reader)
 }
 
 /// A message without ids or name, which `Gossip::resolve_short_heartbeat` fills in.
@@ -459,7 +470,7 @@ fn read_address(address: wire::address::Reader<'_>) -> Result<SocketAddr, Malfor
     Ok(SocketAddr::new(parsed, address.get_port()))
 }
 
-fn read_id(id: id::Reader<'_>) -> u128 {
+pub(super) fn read_id(id: id::Reader<'_>) -> u128 {
     (u128::from(id.get_high()) << 64) | u128::from(id.get_low())
 }
 

@@ -44,6 +44,8 @@ pub struct Node {
     pub keys: Option<Keys>,
     /// The range of protocol versions that it supports.
     pub protocol: (u16, u16),
+    /// Its feature bits.
+    pub features: u64,
     /// The address that it advertises: its real one, unless a test sets a wrong one.
     pub advertised: SocketAddr,
     /// The number of reachable members, if a test overrides it. Zero means fewer than half.
@@ -145,6 +147,7 @@ impl World {
             events: Vec::new(),
             keys: self.keys.clone(),
             protocol: PROTOCOL,
+            features: features::SUPPORTED,
             advertised: address(index as u16 + 1),
             reachable_override: None,
             last_replies: BTreeMap::new(),
@@ -177,7 +180,7 @@ impl World {
             shards: 2,
             copies: 1,
             protocol: node.protocol,
-            features: features::SUPPORTED,
+            features: node.features,
         };
         let seed = self.rng.random();
         let gossip = Gossip::new(me, start, self.config.clone(), self.now, seed);

@@ -5,7 +5,7 @@ use piccolo_schema::limits::{DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
 use super::*;
 use crate::config::DATAGRAM_BYTES_MIN;
 use crate::member::tests::member;
-use crate::protocol::auth::AUTH_BYTES;
+use crate::protocol::auth::OVERHEAD_BYTES_MAX;
 use crate::protocol::report::tests::full_report;
 
 fn message(body: Body, updates: Vec<Member>) -> Message {
@@ -84,7 +84,7 @@ fn every_message_round_trips() {
     let digests = Box::new([u64::MAX / 3; DIGEST_RANGES]);
     let sent = message(Body::RangeDigests { digests, is_reply: true }, Vec::new());
     let (datagram, _) = encode_fitting(&sent, DATAGRAM_BYTES_MIN);
-    assert!(datagram.len() <= DATAGRAM_BYTES_MIN - AUTH_BYTES, "{}", datagram.len());
+    assert!(datagram.len() <= DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX, "{}", datagram.len());
     assert_eq!(decode(&datagram), Ok(sent));
 }
 
@@ -101,7 +101,7 @@ fn as_many_updates_as_fit_are_sent_and_the_largest_always_fits() {
     for body in bodies() {
         let mut sent = message(body, vec![largest_update(1)]);
         sent.from_name = "n".repeat(NAME_BYTES_MAX);
-        let (_, count) = encode_fitting(&sent, DATAGRAM_BYTES_MIN - AUTH_BYTES);
+        let (_, count) = encode_fitting(&sent, DATAGRAM_BYTES_MIN - OVERHEAD_BYTES_MAX);
         assert_eq!(count, 1, "{:?} has no room for one update", sent.body);
     }
 }

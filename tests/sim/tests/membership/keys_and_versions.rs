@@ -9,11 +9,11 @@ use piccolo_sim::for_seeds;
 use piccolo_sim::membership::{JOIN_ONLY, World, address, seconds};
 use rand::RngExt;
 
-fn keys(text: &str) -> Keys {
+pub(super) fn keys(text: &str) -> Keys {
     Keys::parse(text).expect("keys")
 }
 
-const ONE: &str = "00112233445566778899aabbccddeeff";
+pub(super) const ONE: &str = "00112233445566778899aabbccddeeff";
 const OTHER: &str = "ffeeddccbbaa99887766554433221100";
 
 /// Bootstraps a cluster with a key, and returns the addresses of its nodes.
