@@ -22,6 +22,7 @@ pub mod authority;
 pub mod blocking;
 mod certificate;
 mod credentials;
+mod discovered;
 mod error;
 mod files;
 mod handshake;
@@ -37,6 +38,7 @@ mod trust;
 
 pub use certificate::{Certificate, peer_common_name};
 pub use credentials::Credentials;
+pub use discovered::host_of;
 pub use error::{Error, FileProblem};
 pub use files::Files;
 pub use handshake::{HANDSHAKE_TIMEOUT, explain, explain_io, server_name, starts_tls};

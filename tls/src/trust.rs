@@ -118,7 +118,10 @@ impl ServerCertVerifier for Trust {
 }
 
 /// Verifies that `leaf` is for `name`. The error lists its names as plain text.
-fn verify_name(leaf: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), rustls::Error> {
+pub(crate) fn verify_name(
+    leaf: &CertificateDer<'_>,
+    name: &ServerName<'_>,
+) -> Result<(), rustls::Error> {
     verify_server_name(&ParsedCertificate::try_from(leaf)?, name).map_err(|_| {
         let presented = Certificate::parse(leaf).map(|leaf| leaf.names).unwrap_or_default();
         CertificateError::NotValidForNameContext { expected: name.to_owned(), presented }.into()
