@@ -254,7 +254,7 @@ mod tests {
         let command_line = format!("loadgen run {target} -c 1 --ratio set=1 --keys 100 {more}");
         let cli = Cli::try_parse_from(command_line.split_whitespace()).unwrap();
         let Command::Run(flags) = cli.command else { panic!("{command_line}") };
-        flags.load.plan(&flags.aim.target(), Vec::new())
+        flags.plan().unwrap()
     }
 
     fn report(target: &str, more: &str, answer_timeout_nanos: u64) -> Report {

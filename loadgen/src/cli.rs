@@ -7,11 +7,13 @@ use piccolo_program::manual::Manual;
 
 use crate::bench::plan::{ANSWER_TIMEOUT_NANOS, Plan, RunLength};
 use crate::clock::{MILLISECOND, SECOND};
+use crate::error::LoadgenError;
 use crate::keys::KeyDistribution;
 use crate::mix::{Op, OperationMix};
 use crate::protocol::HandshakeSettings;
 use crate::redis_benchmark::{HostAndPort, parse_thread_count};
 use crate::target::Target;
+use crate::tls::TlsFlags;
 use crate::values::ValueSizeRange;
 
 /// Benchmarks key:value servers, and checks them for lost writes.
@@ -57,7 +59,8 @@ pub(crate) struct RunFlags {
 /// One target, named in either way. There is no default: a run overwrites keys.
 #[derive(Debug, Args)]
 pub(crate) struct TargetArgs {
-    /// HOST:PORT, optionally prefixed with redis://, resp://, resp+cluster://, http:// or capnp://
+    /// HOST:PORT, optionally prefixed with redis://, resp://, resp+cluster://, http:// or capnp://;
+    /// for TLS with rediss://, rediss+cluster://, https:// or capnps://
     #[arg(required_unless_present_any = ["host", "port"])]
     target: Option<Target>,
     #[command(flatten)]
@@ -112,6 +115,11 @@ pub(crate) struct ClientFlags {
     /// Password, or the bearer token for HTTP
     #[arg(short = 'a', long, env = "LOADGEN_PASSWORD", hide_env_values = true)]
     pub(crate) password: Option<String>,
+    /// ACL user; HTTP then sends Basic credentials
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    #[command(flatten)]
+    pub(crate) tls: TlsFlags,
 }
 
 /// Keys and values.
@@ -211,29 +219,50 @@ pub(crate) enum OutputFormat {
 }
 
 impl ClientFlags {
-    /// The handshake for `target`. A password in its URL takes precedence over `--password`.
-    pub(crate) fn handshake_settings(&self, target: &Target) -> HandshakeSettings {
-        let password = target.password.clone().or_else(|| self.password.clone());
-        HandshakeSettings { password, authority: target.authority.clone() }
+    /// The handshake for the `targets` of one store. Credentials in the first URL take precedence
+    /// over the flags.
+    pub(crate) fn handshake_settings(
+        &self,
+        targets: &[Target],
+    ) -> Result<HandshakeSettings, LoadgenError> {
+        let Target { user, password, authority, .. } = targets[0].clone();
+        Ok(HandshakeSettings {
+            user: user.or_else(|| self.user.clone()),
+            password: password.or_else(|| self.password.clone()),
+            authority,
+            tls: self.tls.load(targets)?,
+        })
+    }
+}
+
+impl RunFlags {
+    pub(crate) fn plan(&self) -> Result<Plan, LoadgenError> {
+        let target = self.aim.target();
+        self.load.clients.tls.check_used([&target])?;
+        self.load.plan(&target, self.pid.clone())
     }
 }
 
 impl Load {
     /// The plan for one target.
-    pub(crate) fn plan(&self, target: &Target, server_pids: Vec<u32>) -> Plan {
+    pub(crate) fn plan(
+        &self,
+        target: &Target,
+        server_pids: Vec<u32>,
+    ) -> Result<Plan, LoadgenError> {
         let run_length = match self.requests {
             Some(count) => RunLength::Requests(count),
             None => RunLength::Time(self.duration.unwrap_or(Nanos(10 * SECOND)).0),
         };
-        Plan {
+        Ok(Plan {
             mix: self.ratio.clone(),
             key_distribution: self.dist,
             run_length,
             warmup_nanos: self.warmup.0,
             requests_per_second: self.rate,
             server_pids,
-            ..preload_plan(target, &self.clients, &self.data)
-        }
+            ..preload_plan(target, &self.clients, &self.data)?
+        })
     }
 }
 
@@ -247,16 +276,22 @@ impl CompareFlags {
 
 impl PreloadFlags {
     /// The plan of `loadgen load`, which writes every key once, in order.
-    pub(crate) fn plan(&self) -> Plan {
-        preload_plan(&self.aim.target(), &self.clients, &self.data)
+    pub(crate) fn plan(&self) -> Result<Plan, LoadgenError> {
+        let target = self.aim.target();
+        self.clients.tls.check_used([&target])?;
+        preload_plan(&target, &self.clients, &self.data)
     }
 }
 
 /// The plan that writes every key once.
-fn preload_plan(target: &Target, clients: &ClientFlags, data: &KeyValueFlags) -> Plan {
-    Plan {
-        target: target.clone(),
-        handshake: clients.handshake_settings(target),
+fn preload_plan(
+    target: &Target,
+    clients: &ClientFlags,
+    data: &KeyValueFlags,
+) -> Result<Plan, LoadgenError> {
+    Ok(Plan {
+        target: Target { is_tls: clients.tls.applies_to(target), ..target.clone() },
+        handshake: clients.handshake_settings(std::slice::from_ref(target))?,
         client_count: clients.connections as usize,
         pipeline_depth: clients.pipeline,
         thread_count: clients.threads as usize,
@@ -272,7 +307,7 @@ fn preload_plan(target: &Target, clients: &ClientFlags, data: &KeyValueFlags) ->
         requests_per_second: None,
         server_pids: Vec::new(),
         answer_timeout_nanos: ANSWER_TIMEOUT_NANOS,
-    }
+    })
 }
 
 /// A duration from the command line, in nanoseconds.

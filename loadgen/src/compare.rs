@@ -47,7 +47,8 @@ fn plan_per_target(flags: &CompareFlags) -> Result<Vec<Plan>, LoadgenError> {
         let pids = flags.pids.iter().find(|(of, _)| *of == name);
         flags.load.plan(target, pids.map(|(_, pids)| pids.clone()).unwrap_or_default())
     };
-    Ok(flags.targets().map(plan).collect())
+    flags.load.clients.tls.check_used(flags.targets().map(|(_, target)| target))?;
+    flags.targets().map(plan).collect()
 }
 
 /// The index of the target of each run, in order.

@@ -22,6 +22,7 @@ mod redis_benchmark;
 mod schedule;
 mod slot_map;
 mod target;
+mod tls;
 mod values;
 mod verify;
 
@@ -62,9 +63,11 @@ pub fn run() -> ExitCode {
     let mut out = stdout();
     exit_code_of(match cli.command {
         Command::Run(flags) => {
-            bench_once(&flags.load.plan(&flags.aim.target(), flags.pid), flags.format, &mut out)
+            flags.plan().and_then(|plan| bench_once(&plan, flags.format, &mut out))
         }
-        Command::Load(flags) => bench_once(&flags.plan(), flags.format, &mut out),
+        Command::Load(flags) => {
+            flags.plan().and_then(|plan| bench_once(&plan, flags.format, &mut out))
+        }
         Command::Verify(mut flags) => {
             if flags.targets.is_empty() {
                 flags.targets.push(flags.parts.target());

@@ -8,6 +8,7 @@ use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
 use crate::protocol::{Answer, Protocol, ProtocolError, REPLY_BYTES_MAX, Request};
+use crate::tls::{TlsSession, TlsSettings};
 
 /// A connection that can reconnect. `F` is the context of a request, returned with its answer.
 #[derive(Debug)]
@@ -16,6 +17,8 @@ pub(crate) struct Link<P, F> {
     /// This connection's encoder and decoder, with their state.
     protocol: P,
     stream: Option<TcpStream>,
+    tls: Option<TlsSession>,
+    /// Whether TCP is connected.
     is_connected: bool,
     /// The encoded requests. It is cleared once all of it is sent.
     out: Vec<u8>,
@@ -32,6 +35,8 @@ pub(crate) struct Link<P, F> {
 pub(crate) enum LinkError {
     #[error("{0}")]
     Socket(#[from] io::Error),
+    #[error("TLS: {}", piccolo_tls::explain(.0))]
+    Tls(#[from] piccolo_tls::rustls::Error),
     #[error("closed by the target")]
     Closed,
     #[error("{0}")]
@@ -47,6 +52,7 @@ impl<P: Protocol, F> Link<P, F> {
             address,
             protocol,
             stream: None,
+            tls: None,
             is_connected: false,
             out: Vec::new(),
             out_sent_bytes: 0,
@@ -57,7 +63,13 @@ impl<P: Protocol, F> Link<P, F> {
 
     /// Starts connecting, and queues the handshake ahead of any requests. They are all sent once
     /// the connection is established.
-    pub(crate) fn connect(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
+    pub(crate) fn connect(
+        &mut self,
+        registry: &Registry,
+        token: Token,
+        tls: Option<&TlsSettings>,
+    ) -> io::Result<()> {
+        self.tls = tls.map(|tls| TlsSession::new(tls, self.address)).transpose()?;
         let mut stream = TcpStream::connect(self.address)?;
         registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
         self.stream = Some(stream);
@@ -69,7 +81,7 @@ impl<P: Protocol, F> Link<P, F> {
 
     /// Whether the connection is established; false while it is still connecting.
     pub(crate) fn is_open(&self) -> bool {
-        self.is_connected
+        self.is_connected && !self.tls.as_ref().is_some_and(TlsSession::is_handshaking)
     }
 
     /// Whether it is connected or connecting.
@@ -102,6 +114,13 @@ impl<P: Protocol, F> Link<P, F> {
         }
         self.protocol.flush_requests(&mut self.out);
         let Some(stream) = &mut self.stream else { return Ok(()) };
+        if let Some(tls) = &mut self.tls {
+            match tls.send(&self.out, &mut self.out_sent_bytes, stream) {
+                Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error.into()),
+                _ if self.out_sent_bytes < self.out.len() => return Ok(()),
+                _ => {}
+            }
+        }
         while self.out_sent_bytes < self.out.len() {
             match stream.write(&self.out[self.out_sent_bytes..]) {
                 Ok(bytes) => self.out_sent_bytes += bytes,
@@ -142,7 +161,7 @@ impl<P: Protocol, F> Link<P, F> {
         sink: &mut S,
     ) -> Result<(), LinkError> {
         loop {
-            let held = self.partial_reply.len();
+            let held = if self.tls.is_some() { 0 } else { self.partial_reply.len() };
             if scratch.len() < held + READ_SPACE_BYTES_MIN {
                 scratch.resize((held * 2).max(READ_BUFFER_BYTES_MIN), 0);
             }
@@ -154,9 +173,18 @@ impl<P: Protocol, F> Link<P, F> {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error.into()),
             };
-            scratch[..held].copy_from_slice(&self.partial_reply);
-            self.partial_reply.clear();
-            self.decode_replies(&scratch[..held + bytes], sink)?;
+            if let Some(tls) = &mut self.tls {
+                let mut plain = std::mem::take(&mut self.partial_reply);
+                tls.decrypt(&scratch[..bytes], &mut plain)?;
+                let consumed = self.decode_replies(&plain, sink)?;
+                plain.drain(..consumed);
+                self.partial_reply = plain;
+            } else {
+                scratch[..held].copy_from_slice(&self.partial_reply);
+                self.partial_reply.clear();
+                let consumed = self.decode_replies(&scratch[..held + bytes], sink)?;
+                self.partial_reply.extend_from_slice(&scratch[consumed..held + bytes]);
+            }
             // A short read has drained the socket (source: epoll(7)).
             if held + bytes < scratch.len() {
                 return Ok(());
@@ -165,24 +193,22 @@ impl<P: Protocol, F> Link<P, F> {
     }
 
     /// Passes each complete reply in `input` to `sink`, with the oldest request in flight, and
-    /// keeps the rest. Fails on a reply that has no request or is too long.
+    /// returns their length. Fails on a reply that has no request or is too long.
     fn decode_replies<S: FnMut(F, Answer<'_>)>(
         &mut self,
         input: &[u8],
         sink: &mut S,
-    ) -> Result<(), LinkError> {
+    ) -> Result<usize, LinkError> {
         let Self { protocol, in_flight, .. } = self;
         let mut excess = false;
         let consumed = protocol.decode(input, &mut |answer| match in_flight.pop_front() {
             Some(context) => sink(context, answer),
             None => excess = true,
         })?;
-        let rest = &input[consumed..];
-        if excess || rest.len() > REPLY_BYTES_MAX {
+        if excess || input.len() - consumed > REPLY_BYTES_MAX {
             return Err(LinkError::UnexpectedReply);
         }
-        self.partial_reply.extend_from_slice(rest);
-        Ok(())
+        Ok(consumed)
     }
 
     /// Closes the socket and discards all buffered bytes. Each request in flight gets
@@ -208,7 +234,7 @@ impl LinkError {
     pub(crate) fn is_permanent(&self) -> bool {
         match self {
             Self::Protocol(fault) => fault.is_permanent(),
-            Self::UnexpectedReply => true,
+            Self::UnexpectedReply | Self::Tls(_) => true,
             Self::Socket(_) | Self::Closed => false,
         }
     }

@@ -83,7 +83,7 @@ impl<P: Protocol, F> LinkPool<P, F> {
 
     /// Starts connecting the link with this index, without waiting for the connection.
     pub(crate) fn connect(&mut self, link: usize) -> io::Result<()> {
-        self.links[link].connect(self.poll.registry(), Token(link))
+        self.links[link].connect(self.poll.registry(), Token(link), self.handshake.tls.as_deref())
     }
 
     /// Flushes all links of `client`, and returns the first error.

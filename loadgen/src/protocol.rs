@@ -4,9 +4,13 @@ mod http;
 mod native;
 mod resp;
 
+use std::sync::Arc;
+
+use crate::tls::TlsSettings;
+
 pub(crate) use http::Http;
 pub(crate) use native::NativeProtocol;
-pub(crate) use resp::{Resp, encode_command};
+pub(crate) use resp::{Resp, auth_command, encode_command};
 
 /// A request on one key.
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +89,8 @@ pub(crate) const REPLY_BYTES_MAX: usize = crate::values::VALUE_BYTES_MAX + (64 <
 /// The settings for a connection's handshake.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HandshakeSettings {
+    pub(crate) tls: Option<Arc<TlsSettings>>,
+    pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
     /// The target's `host:port`, for the `Host` header of HTTP.
     pub(crate) authority: String,

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use piccolo_resp::value::{Token, first_token};
 use piccolo_schema::key_slot::slot_of;
+use piccolo_tls::blocking::Stream;
 
-use crate::protocol::{HandshakeSettings, encode_command};
+use crate::protocol::{HandshakeSettings, auth_command, encode_command};
 
 /// A leader for every slot.
 #[derive(Clone, Debug)]
@@ -141,14 +142,15 @@ fn fetch_cluster_slots(
     setup: &HandshakeSettings,
 ) -> Result<RespValue, String> {
     let text = |error: std::io::Error| format!("{error}; is the target running there?");
-    let mut stream = TcpStream::connect_timeout(&address, QUERY_TIMEOUT).map_err(text)?;
-    stream.set_read_timeout(Some(QUERY_TIMEOUT)).map_err(text)?;
-    let mut out = Vec::new();
-    let mut skip = 0;
-    if let Some(password) = &setup.password {
-        encode_command(&[b"AUTH", password.as_bytes()], &mut out);
-        skip = 1;
-    }
+    let socket = TcpStream::connect_timeout(&address, QUERY_TIMEOUT).map_err(text)?;
+    socket.set_read_timeout(Some(QUERY_TIMEOUT)).map_err(text)?;
+    let mut stream = match &setup.tls {
+        Some(tls) => Stream::connect(socket, tls.config.clone(), &tls.host(address), QUERY_TIMEOUT)
+            .map_err(|error| error.to_string())?,
+        None => Stream::Clear(socket),
+    };
+    let mut out = auth_command(setup).unwrap_or_default();
+    let skip = usize::from(!out.is_empty());
     encode_command(&[b"CLUSTER", b"SLOTS"], &mut out);
     stream.write_all(&out).map_err(text)?;
     let mut input = Vec::new();

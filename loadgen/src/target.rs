@@ -14,7 +14,9 @@ pub(crate) struct Target {
     pub(crate) protocol: ProtocolKind,
     /// `host:port` as given.
     pub(crate) authority: String,
-    /// The password of `redis://:PASSWORD@HOST`. Reports never show it.
+    pub(crate) is_tls: bool,
+    pub(crate) user: Option<String>,
+    /// The password of `redis://USER:PASSWORD@HOST`. Reports never show it.
     pub(crate) password: Option<String>,
 }
 
@@ -60,30 +62,34 @@ impl FromStr for Target {
         let shape = || {
             format!(
                 "{text:?} is not a target: use HOST:PORT, resp://HOST:PORT, \
-                 resp+cluster://HOST:PORT, http://HOST:PORT or capnp://HOST:PORT"
+                 resp+cluster://HOST:PORT, http://HOST:PORT or capnp://HOST:PORT; for TLS, \
+                 rediss://, rediss+cluster://, https:// or capnps://"
             )
         };
         let (scheme, rest) = text.split_once("://").unwrap_or(("resp", text));
-        if scheme == "redis" || scheme == "valkey" {
-            return parse_redis_url(rest);
+        if ["redis", "valkey", "rediss", "valkeys"].contains(&scheme) {
+            let is_tls = matches!(scheme, "rediss" | "valkeys");
+            return Ok(Self { is_tls, ..parse_redis_url(rest)? });
         }
-        let protocol = SCHEMES.iter().find(|(name, _)| *name == scheme).ok_or_else(shape)?.1;
+        let known = SCHEMES.into_iter().find(|(names, _)| names.contains(&scheme));
+        let ([_, tls_scheme], protocol) = known.ok_or_else(shape)?;
+        let is_tls = scheme == tls_scheme;
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         let (host, port) = authority.rsplit_once(':').ok_or_else(shape)?;
         if host.is_empty() || port.parse::<u16>().is_err() {
             return Err(shape());
         }
-        Ok(Self { protocol, authority: authority.to_owned(), password: None })
+        Ok(Self { protocol, authority: authority.to_owned(), is_tls, user: None, password: None })
     }
 }
 
-/// `[[default]:PASSWORD@]HOST[:PORT][/0]`, with the port of Redis unless one is given.
+/// `[[USER]:PASSWORD@]HOST[:PORT][/0]`, with the port of Redis unless one is given.
 fn parse_redis_url(text: &str) -> Result<Target, String> {
     let (login, location) = text.rsplit_once('@').unwrap_or(("", text));
     let (user, password) = login.split_once(':').unwrap_or(("", login));
     let (authority, database) = location.split_once('/').unwrap_or((location, ""));
-    if !["", "default"].contains(&user) || !["", "0"].contains(&database) {
-        return Err("loadgen supports only the default user and database 0: omit both".into());
+    if !["", "0"].contains(&database) {
+        return Err("loadgen supports only database 0: omit it".into());
     }
     if password.contains('%') {
         return Err(
@@ -92,22 +98,24 @@ fn parse_redis_url(text: &str) -> Result<Target, String> {
     }
     let port = if authority.contains(':') && !authority.ends_with(']') { "" } else { ":6379" };
     let password = (!password.is_empty()).then(|| password.to_owned());
-    Ok(Target { password, ..format!("{authority}{port}").parse()? })
+    let user = (!["", "default"].contains(&user)).then(|| user.to_owned());
+    Ok(Target { user, password, ..format!("{authority}{port}").parse()? })
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = SCHEMES.iter().find(|(_, kind)| *kind == self.protocol).map_or("", |s| s.0);
+        let known = SCHEMES.iter().find(|(_, kind)| *kind == self.protocol);
+        let scheme = known.map_or("", |(names, _)| names[usize::from(self.is_tls)]);
         write!(f, "{scheme}://{}", self.authority)
     }
 }
 
-/// The URL scheme of each protocol.
-const SCHEMES: [(&str, ProtocolKind); 4] = [
-    ("resp", ProtocolKind::Resp),
-    ("resp+cluster", ProtocolKind::RespCluster),
-    ("http", ProtocolKind::Http),
-    ("capnp", ProtocolKind::Native),
+/// The URL schemes of each protocol: clear text, and TLS.
+const SCHEMES: [([&str; 2], ProtocolKind); 4] = [
+    (["resp", "rediss"], ProtocolKind::Resp),
+    (["resp+cluster", "rediss+cluster"], ProtocolKind::RespCluster),
+    (["http", "https"], ProtocolKind::Http),
+    (["capnp", "capnps"], ProtocolKind::Native),
 ];
 
 #[cfg(test)]
@@ -126,7 +134,9 @@ mod tests {
 
     #[test]
     fn targets_are_read_and_printed_alike() {
-        for text in ["resp://h:1", "resp+cluster://[::1]:65535", "http://a.b:80", "capnp://h:2"] {
+        let clear = ["resp://h:1", "resp+cluster://[::1]:65535", "http://a.b:80", "capnp://h:2"];
+        let tls = ["rediss://h:1", "rediss+cluster://h:1", "https://h:1", "capnps://h:1"];
+        for text in [clear, tls].concat() {
             assert_eq!(text.parse::<Target>().unwrap().to_string(), text);
         }
         assert_eq!("http://h:80/".parse::<Target>().unwrap().authority, "h:80");
@@ -142,8 +152,7 @@ mod tests {
 
     #[test]
     fn an_invalid_target_gets_a_usage_hint() {
-        for text in ["", "h", "rediss://h:1", "redis://", "resp://h", "resp://:1", "resp://h:65536"]
-        {
+        for text in ["", "h", "ftp://h:1", "redis://", "resp://h", "resp://:1", "resp://h:65536"] {
             let error = text.parse::<Target>().unwrap_err();
             assert!(error.contains("resp://HOST:PORT"), "{error}");
         }

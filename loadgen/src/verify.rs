@@ -24,7 +24,7 @@ use crate::clock;
 use crate::error::LoadgenError;
 use crate::print_json;
 use crate::progress::Progress;
-use crate::protocol::{Http, NativeProtocol, Protocol, Resp};
+use crate::protocol::{HandshakeSettings, Http, NativeProtocol, Protocol, Resp};
 use crate::slot_map::SlotMap;
 use crate::target::ProtocolKind;
 use findings::Findings;
@@ -38,7 +38,8 @@ use worker::{Plan, READ_BACK_TIMEOUT_NANOS, Worker};
 /// [`LoadgenError::Inconsistent`] if anything was lost, stale or corrupt.
 pub(crate) fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), LoadgenError> {
     validate_flags(flags)?;
-    let plan = build_plan(flags).map_err(LoadgenError::Runtime)?;
+    let handshake = flags.clients.handshake_settings(&flags.targets)?;
+    let plan = build_plan(flags, handshake).map_err(LoadgenError::Runtime)?;
     let findings = match flags.targets[0].protocol {
         ProtocolKind::Resp | ProtocolKind::RespCluster => run_workers::<Resp>(flags, &plan),
         ProtocolKind::Http => run_workers::<Http>(flags, &plan),
@@ -75,7 +76,10 @@ fn report_findings(
 
 fn validate_flags(flags: &VerifyFlags) -> Result<(), LoadgenError> {
     let wrong = |text: String| Err(LoadgenError::Usage(text));
-    if flags.targets.iter().any(|target| target.protocol != flags.targets[0].protocol) {
+    let tls = &flags.clients.tls;
+    tls.check_used(&flags.targets)?;
+    let protocol = |target| (tls.applies_to(target), target.protocol);
+    if flags.targets.iter().any(|target| protocol(target) != protocol(&flags.targets[0])) {
         return wrong("all targets of verify must use one protocol".to_owned());
     }
     if (flags.value_size as usize) < VALUE_BYTES_MIN {
@@ -102,9 +106,8 @@ const KEY_CLIENT_PAIRS_MAX: u64 = 64 << 20;
 
 /// Builds the plan of all workers together. Also resolves the targets, fetches a cluster's slot
 /// map, installs the signal handlers, and starts the clock of the write phase.
-fn build_plan(flags: &VerifyFlags) -> Result<Plan, String> {
+fn build_plan(flags: &VerifyFlags, handshake: HandshakeSettings) -> Result<Plan, String> {
     let target = &flags.targets[0];
-    let handshake = flags.clients.handshake_settings(target);
     let mut addresses: Vec<SocketAddr> = Vec::new();
     for target in &flags.targets {
         addresses.push(target.resolve()?);

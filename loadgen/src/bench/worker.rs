@@ -103,7 +103,8 @@ impl<'a, P: Protocol> Worker<'a, P> {
             }
             if clock::monotonic_nanos() > until {
                 let address = self.pool.links[0].address;
-                return Err(failed(&format!("{address}: no answer within 10 s")));
+                let what = if self.plan.target.is_tls { "TLS handshake" } else { "answer" };
+                return Err(failed(&format!("{address}: no {what} within 10 s")));
             }
             self.pool.wait(&mut events, 100 * MILLISECOND)?;
             self.handle_events(link_events(&events))?;

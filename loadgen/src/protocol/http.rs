@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use httparse::{EMPTY_HEADER, Response, Status};
 
 use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request};
@@ -15,9 +16,15 @@ pub(crate) struct Http {
 
 impl Protocol for Http {
     fn new(setup: &HandshakeSettings) -> Self {
-        let password = setup.password.as_ref();
-        let bearer = password.map(|password| format!("Authorization: Bearer {password}\r\n"));
-        let common_headers = format!("Host: {}\r\n{}", setup.authority, bearer.unwrap_or_default());
+        let authorization = match (&setup.user, setup.password.as_deref()) {
+            (Some(user), password) => {
+                let credentials = format!("{user}:{}", password.unwrap_or_default());
+                format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode(credentials))
+            }
+            (None, Some(token)) => format!("Authorization: Bearer {token}\r\n"),
+            (None, None) => String::new(),
+        };
+        let common_headers = format!("Host: {}\r\n{authorization}", setup.authority);
         Self { common_headers: common_headers.into_bytes() }
     }
 
@@ -164,8 +171,11 @@ mod tests {
 
     #[test]
     fn requests_are_whole() {
-        let setup =
-            HandshakeSettings { password: Some("p".to_owned()), authority: "h:80".to_owned() };
+        let setup = HandshakeSettings {
+            password: Some("p".to_owned()),
+            authority: "h:80".to_owned(),
+            ..HandshakeSettings::default()
+        };
         let mut http = Http::new(&setup);
         let mut out = Vec::new();
         http.encode(&Request { key: b"k:1", action: Action::Get }, &mut out);

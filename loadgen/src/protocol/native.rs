@@ -11,6 +11,7 @@ use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request}
 pub(crate) struct NativeProtocol {
     /// The password and client name for the handshake, kept for reconnects.
     greeting: Greeting,
+    user: Vec<u8>,
     /// The client's protocol state machine, which buffers requests and decodes replies.
     conversation: Conversation,
     /// Why the last request could not be encoded, which makes the connection unusable.
@@ -21,8 +22,9 @@ impl Protocol for NativeProtocol {
     fn new(setup: &HandshakeSettings) -> Self {
         let password = setup.password.clone().unwrap_or_default().into_bytes();
         let greeting = Greeting { password, name: "loadgen".to_owned(), pieces: false };
-        let conversation = Conversation::new(greeting.clone());
-        Self { greeting, conversation, encode_error: None }
+        let user = setup.user.clone().unwrap_or_default().into_bytes();
+        let conversation = Conversation::for_user(&user, greeting.clone());
+        Self { greeting, user, conversation, encode_error: None }
     }
 
     /// A new `Conversation` has already queued its handshake.
@@ -54,7 +56,7 @@ impl Protocol for NativeProtocol {
     }
 
     fn reset(&mut self) {
-        self.conversation = Conversation::new(self.greeting.clone());
+        self.conversation = Conversation::for_user(&self.user, self.greeting.clone());
     }
 
     /// Consumes all of `input`: the conversation buffers an incomplete frame itself.

@@ -8,20 +8,20 @@ use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request}
 /// The RESP encoder and decoder of one connection. It holds no socket.
 #[derive(Debug)]
 pub(crate) struct Resp {
-    password: Option<String>,
+    auth_command: Option<Vec<u8>>,
     /// Handshake replies that have not arrived yet.
     pending_handshake_replies: u32,
 }
 
 impl Protocol for Resp {
     fn new(setup: &HandshakeSettings) -> Self {
-        Self { password: setup.password.clone(), pending_handshake_replies: 0 }
+        Self { auth_command: auth_command(setup), pending_handshake_replies: 0 }
     }
 
     fn write_handshake(&mut self, out: &mut Vec<u8>) {
         self.pending_handshake_replies = 0;
-        if let Some(password) = &self.password {
-            encode_command(&[b"AUTH", password.as_bytes()], out);
+        if let Some(command) = &self.auth_command {
+            out.extend_from_slice(command);
             self.pending_handshake_replies = 1;
         }
     }
@@ -68,6 +68,18 @@ impl Protocol for Resp {
         }
         Ok(consumed)
     }
+}
+
+/// The encoded `AUTH`, if there is a user or a password.
+pub(crate) fn auth_command(setup: &HandshakeSettings) -> Option<Vec<u8>> {
+    let (password, mut out) = (setup.password.as_ref().map(String::as_bytes), Vec::new());
+    match &setup.user {
+        Some(user) => {
+            encode_command(&[b"AUTH", user.as_bytes(), password.unwrap_or(b"")], &mut out)
+        }
+        None => encode_command(&[b"AUTH", password?], &mut out),
+    }
+    Some(out)
 }
 
 /// Encodes any command as an array of bulk strings.

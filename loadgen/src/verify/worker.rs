@@ -316,7 +316,8 @@ impl<P: Protocol> LinkEventHandler for Worker<P> {
         if done.is_ok() {
             self.fill_pipeline(client, clock::monotonic_nanos());
         }
-        done
+        // A step of a handshake brings no answer, and may need a reply.
+        done.and_then(|()| if completed == 0 { self.pool.links[link].flush() } else { Ok(()) })
     }
 
     /// Closes a broken link. Its writes in flight become unknown, and the client fails over. A
