@@ -12,6 +12,7 @@
 //! * [`reply`]: JSON and problem+json replies.
 
 mod access;
+mod audit;
 mod discovery;
 mod events;
 mod listener;

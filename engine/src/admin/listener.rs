@@ -3,7 +3,7 @@
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -26,10 +26,10 @@ use super::access::Access;
 use super::metrics::Metrics;
 use super::reply::{Reply, encode_problem};
 use super::requests::Requests;
-use super::routes;
 use super::timeouts::{IdleTimeoutStream, Limits, RequestState};
 use super::tls::{AdminTls, OverTls, Protection};
 use super::view::View;
+use super::{audit, routes};
 use crate::tls::NodeTls;
 
 /// Maximum size of a request head. It fits a key of 10 KiB with every byte percent-encoded.
@@ -181,8 +181,8 @@ impl AdminServerState {
     }
 
     /// The refusal if the access policy denies the request, else the reply of its route.
-    fn answer(&self, request: &Request<Incoming>, from: IpAddr) -> Reply {
-        let refusal = self.access.refusal(request, from, &self.view.status().members);
+    fn answer(&self, request: &Request<Incoming>, from: SocketAddr) -> Reply {
+        let refusal = self.access.refusal(request, from.ip(), &self.view.status().members);
         refusal
             .unwrap_or_else(|| routes::answer(request, &self.view, &self.requests, &self.metrics))
     }
@@ -199,7 +199,8 @@ impl AdminServerState {
                 request.extensions_mut().insert(OverTls);
             }
             let refusal = protection.refusal(request.uri().path(), self.access.open_probes);
-            let reply = refusal.unwrap_or_else(|| self.answer(&request, from.ip()));
+            let reply = refusal.unwrap_or_else(|| self.answer(&request, from));
+            audit::record_request(&request, from, &self.access, reply.status());
             std::future::ready(Ok::<_, std::convert::Infallible>(reply))
         });
         // `IdleTimeoutStream` has the head timeout: hyper's own would also close idle keep-alive

@@ -47,6 +47,41 @@ pub fn answer(
     }
 }
 
+/// A route that changes state.
+pub(super) struct Change<'a> {
+    method: &'static str,
+    command: &'static str,
+    /// Its name in the audit log.
+    pub(super) event: &'static str,
+    /// The member that the path names, percent-encoded.
+    member: Option<&'a str>,
+}
+
+impl<'a> Change<'a> {
+    pub(super) fn at(path: &'a str) -> Option<Self> {
+        let member = path.strip_prefix("/v1/cluster/members/");
+        let (method, command, event) = match path {
+            _ if member.is_some() => ("DELETE", "piccolo remove", "remove"),
+            "/v1/node/leave" => ("POST", "piccolo leave", "leave"),
+            "/v1/cluster/recover" => ("POST", "piccolo recover", "recover"),
+            "/v1/cluster/moves/pause" => ("POST", "piccolo moves pause", "moves-pause"),
+            "/v1/cluster/moves/resume" => ("POST", "piccolo moves resume", "moves-resume"),
+            _ => return None,
+        };
+        Some(Self { method, command, event, member })
+    }
+
+    /// The members that it removes and `--force`, separated by spaces.
+    pub(super) fn arguments(&self, query: Option<&str>) -> Vec<u8> {
+        let force = (query == Some(FORCE_REMOVAL_QUERY)).then_some("--force");
+        let words: Vec<&str> = match self.member {
+            Some(member) => [member].into_iter().chain(force).collect(),
+            None => query::parameter_values(query, "dead").collect(),
+        };
+        percent::decode(words.join(" ").as_bytes()).unwrap_or_default().into_owned()
+    }
+}
+
 /// Handles the routes that change state, refusing a wrong method (405) and cross-origin requests
 /// (403); `None` for any other path.
 fn handle_mutating_route(
@@ -55,15 +90,7 @@ fn handle_mutating_route(
     requests: &Requests,
 ) -> Option<Reply> {
     let (path, query) = (request.uri().path(), request.uri().query());
-    let member = path.strip_prefix("/v1/cluster/members/");
-    let (method, command) = match path {
-        _ if member.is_some() => ("DELETE", "piccolo remove"),
-        "/v1/node/leave" => ("POST", "piccolo leave"),
-        "/v1/cluster/recover" => ("POST", "piccolo recover"),
-        "/v1/cluster/moves/pause" => ("POST", "piccolo moves pause"),
-        "/v1/cluster/moves/resume" => ("POST", "piccolo moves resume"),
-        _ => return None,
-    };
+    let Change { method, command, member, .. } = Change::at(path)?;
     if request.method().as_str() != method {
         return Some(method_not_allowed(method));
     }

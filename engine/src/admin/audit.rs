@@ -1,0 +1,37 @@
+//! The audit records of the admin port: accepted changes, and refused requests.
+
+use std::net::SocketAddr;
+
+use hyper::header::AUTHORIZATION;
+use hyper::{Request, StatusCode};
+use piccolo_program::audit::{record, record_refusal};
+
+use super::access::Access;
+use super::routes::Change;
+
+/// Records a request that got the reply `status`, unless it was an allowed read.
+pub(super) fn record_request<B>(
+    request: &Request<B>,
+    from: SocketAddr,
+    access: &Access,
+    status: StatusCode,
+) {
+    let user: &[u8] = if access.token.is_some() { b"admin-token" } else { b"" };
+    let path = request.uri().path();
+    // Without the query, which may hold a key or a misplaced token.
+    let refused = |why: &str| format!("{why}: {} {path}", request.method()).into_bytes();
+    match (status, Change::at(path)) {
+        (StatusCode::UNAUTHORIZED, _) => {
+            let has_token = request.headers().contains_key(AUTHORIZATION);
+            let why = if has_token { "wrong token" } else { "no token" };
+            record_refusal("admin-login-failed", b"", from, &refused(why));
+        }
+        (StatusCode::ACCEPTED, Some(change)) => {
+            record(change.event, user, from, &change.arguments(request.uri().query()));
+        }
+        (StatusCode::FORBIDDEN, _) | (_, Some(_)) => {
+            record_refusal("admin-refused", b"", from, &refused(status.as_str()));
+        }
+        _ => {}
+    }
+}
