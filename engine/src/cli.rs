@@ -12,7 +12,7 @@ use std::ffi::OsStr;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use piccolo_cli::QueryFlags;
-use piccolo_cli::import::ImportFlags;
+use piccolo_cli::import::{ImportFlags, ImportTlsFlags};
 use piccolo_cli::leave::LeaveFlags;
 use piccolo_cli::locate::LocateFlags;
 use piccolo_cli::moves::MovesFlags;
@@ -44,6 +44,7 @@ pub enum Command {
     ///
     /// While it runs, type `kill 2`, `restart 2` or `add` to see a failover or a join; `help` lists
     /// all commands.
+    #[command(arg = dev::tls_flag())]
     Dev(dev::DevFlags),
     /// Show the cluster's health (OK, DEGRADED or DOWN), and what to do first
     Status(StatusFlags),
@@ -94,6 +95,7 @@ pub enum Command {
     ///
     /// Stop the writers of a running server first: if its keys change during the import, the
     /// command exits with 1. To go back to Redis, give Piccolo as the source and Redis as --to.
+    #[command(args = ImportTlsFlags::arguments())]
     Import(ImportFlags),
     /// Completions and man pages.
     #[command(flatten)]

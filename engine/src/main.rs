@@ -5,7 +5,8 @@ use std::io::{Stdout, Write};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory, FromArgMatches};
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use piccolo_cli::import::{self, ImportTlsFlags};
 use piccolo_cli::{CliError, terminal};
 use piccolo_engine::cli::{self, Cli, Command, dev};
 use piccolo_engine::config::{AddedSettings, Config, ServeFlags};
@@ -21,7 +22,7 @@ static ALLOCATOR: Allocator = Allocator;
 
 fn main() -> ExitCode {
     let mut out = std::io::stdout();
-    let (cli, added) = match parse_command_line() {
+    let (cli, added, matches) = match parse_command_line() {
         Ok(parsed) => parsed,
         Err(help_or_version) if !help_or_version.use_stderr() => {
             return to_exit_code(write!(out, "{help_or_version}").map_err(CliError::Output));
@@ -40,7 +41,9 @@ fn main() -> ExitCode {
     };
     to_exit_code(match cli.command {
         Command::Serve(flags) => return serve(*flags, added, &mut out),
-        Command::Dev(flags) => return run_dev_cluster(flags, &mut out),
+        Command::Dev(flags) => {
+            return run_dev_cluster(flags, matches.get_flag(dev::TLS_FLAG), &mut out);
+        }
         Command::Status(flags) => {
             match piccolo_cli::status::run(&flags, terminal::is_colored(), &mut out) {
                 Ok(code) => return ExitCode::from(code),
@@ -54,18 +57,21 @@ fn main() -> ExitCode {
         Command::Members(flags) => piccolo_cli::members::run(&flags, &mut out),
         Command::Ring(flags) => piccolo_cli::ring::run(&flags, &mut out),
         Command::Locate(flags) => piccolo_cli::locate::run(flags, &mut out),
-        Command::Import(flags) => {
-            piccolo_cli::import::run(&flags, &mut out).map_err(CliError::Import)
-        }
+        Command::Import(flags) => match ImportTlsFlags::from_arg_matches(&matches) {
+            Ok(tls) => import::run_with_tls(&flags, &tls, &mut out).map_err(CliError::Import),
+            Err(error) => return fail(PROGRAM, &one_line(&error), USAGE),
+        },
         Command::Leave(flags) => piccolo_cli::leave::run(&flags, &mut out),
         Command::Remove(flags) => piccolo_cli::remove::run(&flags, &mut out),
         Command::Manual(manual) => return manual.run(Cli::command()),
     })
 }
 
-fn parse_command_line() -> Result<(Cli, AddedSettings), clap::Error> {
+/// Also returns the matches of the subcommand.
+fn parse_command_line() -> Result<(Cli, AddedSettings, ArgMatches), clap::Error> {
     let matches = Cli::command().try_get_matches()?;
-    Ok((Cli::from_arg_matches(&matches)?, AddedSettings::from_parsed_args(&matches)))
+    let of_subcommand = matches.subcommand().map(|(_, of)| of.clone()).unwrap_or_default();
+    Ok((Cli::from_arg_matches(&matches)?, AddedSettings::from_parsed_args(&matches), of_subcommand))
 }
 
 /// Prints the error, if any, and returns its exit code. A broken output pipe counts as success.
@@ -80,8 +86,9 @@ fn to_exit_code(outcome: Result<(), CliError>) -> ExitCode {
     }
 }
 
-fn run_dev_cluster(flags: dev::DevFlags, out: &mut Stdout) -> ExitCode {
-    let mut cluster = match dev::Cluster::of(flags) {
+fn run_dev_cluster(flags: dev::DevFlags, tls: bool, out: &mut Stdout) -> ExitCode {
+    let create = if tls { dev::Cluster::with_tls } else { dev::Cluster::of };
+    let mut cluster = match create(flags) {
         Ok(cluster) => cluster,
         Err(error) => return to_exit_code(Err(error)),
     };

@@ -9,6 +9,7 @@ use piccolo_text::plural::{count_phrase, names_phrase};
 use piccolo_wal::DiskError;
 
 use super::import::ImportError;
+use super::tls::advice_unless_tls;
 
 /// Why a command failed. Each message is one line for the user.
 #[derive(Debug, thiserror::Error)]
@@ -22,8 +23,12 @@ pub enum CliError {
         /// The cause.
         error: DiskError,
     },
+    /// A TLS file is unusable.
+    #[error(transparent)]
+    Tls(#[from] piccolo_tls::Error),
     /// No node answers there.
-    #[error("cannot reach a node at {address}: {reason} (is it running? use --admin ADDR)")]
+    #[error("cannot reach a node at {address}: {reason}{}",
+        advice_unless_tls(.reason, " (is it running? use --admin ADDR)"))]
     Unreachable {
         /// Address as given.
         address: String,
@@ -287,6 +292,7 @@ impl CliError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::AddressInUse { .. }
+            | Self::Tls(_)
             | Self::CannotListen { .. }
             | Self::PortsEnd { .. }
             | Self::SeveralToLeave

@@ -1,19 +1,25 @@
 //! The HTTP client of the admin API: one request per connection, with limits on size and time.
 
+mod tls_transport;
+
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use piccolo_admin_api::Token;
+use piccolo_tls::host_of;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use ureq::http::Request;
 use ureq::http::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH};
+use ureq::unversioned::resolver::DefaultResolver;
 use ureq::{Agent, Error};
 
 use super::deadline::Deadline;
 use super::error::CliError;
 use super::nodes::Nodes;
+use super::tls::is_tls_error;
+use tls_transport::{TlsConnector, time_left};
 
 /// Maximum size of a reply's body. The ring of 256 nodes takes some 2 MiB.
 const REPLY_BYTES_MAX: u64 = 16 << 20;
@@ -56,7 +62,7 @@ pub fn get<T: DeserializeOwned>(
         }
     }
     nodes.try_each_address(|address| {
-        let response = resolve_and_send(nodes.token(), "GET", address, path, timeout)?;
+        let response = exchange_with(nodes, "GET", path, timeout)?;
         let body = expect_status(address, response, 200)?;
         serde_json::from_slice(&body)
             .map_err(|error| not_an_admin_port_error(address, format!("unexpected JSON: {error}")))
@@ -92,7 +98,7 @@ fn send_mutating_request(
     if nodes.has_multiple_addresses() {
         get::<IgnoredAny>(nodes, "/version", timeout)?;
     }
-    let response = resolve_and_send(nodes.token(), method, nodes.current_address(), path, timeout)?;
+    let response = exchange_with(nodes, method, path, timeout)?;
     expect_status(nodes.current_address(), response, 202).map(drop)
 }
 
@@ -107,25 +113,36 @@ pub fn exchange(
     path: &str,
     timeout: Duration,
 ) -> Result<HttpResponse, CliError> {
-    resolve_and_send(None, method, address, path, timeout)
+    exchange_with(&Nodes::at(address), method, path, timeout)
 }
 
-/// Resolves `address`, and sends the request to the first IP address that accepts a connection. All
-/// attempts share `timeout`.
-fn resolve_and_send(
-    token: Option<&Token>,
+/// As [`exchange`], with the current address, the token and the TLS files of `nodes`. Tries each IP
+/// address of the host until one accepts a connection. All attempts share `timeout`.
+///
+/// # Errors
+///
+/// As [`exchange`], or a TLS file is unusable.
+pub fn exchange_with(
+    nodes: &Nodes,
     method: &str,
-    address: &str,
     path: &str,
     timeout: Duration,
 ) -> Result<HttpResponse, CliError> {
+    let (address, tls) = nodes.endpoint()?;
     let deadline = Deadline::after(timeout);
     // Resolved here, so that `Host` is an IP address, which a node accepts whatever its name is.
     let resolved =
         address.to_socket_addrs().map_err(|error| to_cli_error(address, error.into()))?;
     let mut outcome = Err(Error::HostNotFound);
     for socket_address in resolved {
-        outcome = send(token, method, socket_address, path, deadline);
+        let host = host_of(address).to_owned();
+        let tls = tls.clone().map(|config| TlsConnector {
+            config,
+            host,
+            address: socket_address,
+            deadline,
+        });
+        outcome = send(nodes.token(), tls, method, socket_address, path, deadline);
         if !outcome.as_ref().is_err_and(is_connect_error) {
             break;
         }
@@ -137,18 +154,18 @@ fn resolve_and_send(
 /// whatever its status.
 fn send(
     token: Option<&Token>,
+    tls: Option<TlsConnector>,
     method: &str,
     address: SocketAddr,
     path: &str,
     deadline: Deadline,
 ) -> Result<HttpResponse, Error> {
-    let time_left = deadline.remaining().ok_or(Error::Timeout(ureq::Timeout::Global))?;
     // The token must reach only the node: no proxy from the environment, and no redirects.
     let config = Agent::config_builder()
         .proxy(None)
         .max_redirects(0)
         .http_status_as_error(false)
-        .timeout_global(Some(time_left))
+        .timeout_global(Some(time_left(deadline)?))
         .build();
     let uri = format!("http://{address}{path}");
     let mut request = Request::builder().method(method).uri(uri).header(CONNECTION, "close");
@@ -159,7 +176,11 @@ fn send(
     if let Some(token) = token {
         request = request.header(AUTHORIZATION, token.authorization_header_value());
     }
-    let mut response = config.new_agent().run(request.body(())?)?;
+    let agent = match tls {
+        Some(connector) => Agent::with_parts(config, connector, DefaultResolver::default()),
+        None => config.new_agent(),
+    };
+    let mut response = agent.run(request.body(())?)?;
     let body = response.body_mut().with_config().limit(REPLY_BYTES_MAX).read_to_vec()?;
     Ok(HttpResponse { status: response.status().as_u16(), body })
 }
@@ -168,7 +189,8 @@ fn send(
 fn is_connect_error(error: &Error) -> bool {
     use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
     let once_connected = [BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof];
-    matches!(error, Error::Io(error) if !once_connected.contains(&error.kind()))
+    matches!(error, Error::Io(error)
+        if !once_connected.contains(&error.kind()) && !is_tls_error(error))
 }
 
 /// The body, if the status is `wanted`; otherwise the node's message as an error.
@@ -196,6 +218,7 @@ fn to_cli_error(address: &str, error: Error) -> CliError {
     let not_http = || not_an_admin_port_error(address, "the reply is not valid HTTP".into());
     let (reason, closed) = match error {
         Error::Io(error) => match error.kind() {
+            kind if is_tls_error(&error) => (error.to_string(), kind == ErrorKind::ConnectionReset),
             ErrorKind::UnexpectedEof => return not_http(),
             ErrorKind::ConnectionRefused => ("connection refused".into(), true),
             ErrorKind::TimedOut | ErrorKind::WouldBlock => ("timed out".into(), false),

@@ -17,6 +17,7 @@ mod server;
 mod socket;
 mod summary;
 mod target;
+mod tls;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -29,6 +30,7 @@ pub use self::error::ImportError;
 use self::file::RdbFile;
 use self::server::SourceDeployment;
 use self::target::Target;
+pub use self::tls::ImportTlsFlags;
 
 /// The flags of `piccolo import`. Clap does not validate the addresses, since its error would
 /// repeat their passwords.
@@ -38,10 +40,11 @@ pub struct ImportFlags {
     #[arg(
         env = "PICCOLO_IMPORT_SOURCE",
         hide_env_values = true,
-        help = "An RDB file, - for standard input, or redis://[[USER]:PASSWORD@]HOST[:PORT][/DB]"
+        help = "An RDB file, - for standard input, or redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DB]"
     )]
     pub source: OsString,
-    /// Client address of any node: HOST:PORT, or redis://:PASSWORD@HOST:PORT/DB
+    /// Client address of any node: HOST:PORT, or redis://USER:PASSWORD@HOST:PORT/DB; rediss:// for
+    /// TLS
     #[arg(
         long,
         env = "PICCOLO_IMPORT_TO",
@@ -76,12 +79,26 @@ pub struct ImportFlags {
 /// If the source cannot be read to its end, if the target refuses the keys, or if some are skipped
 /// or stale and `flags` do not allow that.
 pub fn run(flags: &ImportFlags, out: &mut dyn Write) -> Result<(), ImportError> {
+    run_with_tls(flags, &ImportTlsFlags::default(), out)
+}
+
+/// As [`run`], with TLS files.
+///
+/// # Errors
+///
+/// As [`run`], or a TLS file is unusable.
+pub fn run_with_tls(
+    flags: &ImportFlags,
+    tls: &ImportTlsFlags,
+    out: &mut dyn Write,
+) -> Result<(), ImportError> {
     if !flags.surplus.is_empty() {
         return Err(ImportError::Usage("give one source, and name the target with --to"));
     }
     let timeout = Duration::from_secs(flags.wait.into());
-    let to = Address::parse_target(&flags.to)?;
-    let from = Address::parse_source(&flags.source, flags.database)?;
+    let mut to = Address::parse_target(&flags.to)?;
+    let mut from = Address::parse_source(&flags.source, flags.database)?;
+    tls.apply(from.as_mut(), &mut to)?;
     let database = from.as_ref().map_or(flags.database, |from| from.database);
     let summary = if let Some(from) = from {
         let server = SourceDeployment::open(from, timeout)?;

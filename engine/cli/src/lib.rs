@@ -28,6 +28,7 @@ pub mod remove;
 pub mod ring;
 pub mod status;
 pub mod terminal;
+mod tls;
 pub mod top;
 
 use clap::Args;

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::ffi::OsStr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::builder::TypedValueParser;
 use clap::error::ErrorKind;
@@ -10,16 +11,23 @@ use clap::{Arg, Args, Command};
 use piccolo_admin_api::Token;
 use piccolo_program::value::is_host_and_port;
 use piccolo_text::shell::quoted;
+use piccolo_tls::rustls::ClientConfig;
+use piccolo_tls::{Credentials, Files, host_of};
 
 use super::error::CliError;
+use super::tls::TlsFlags;
 
 /// The default admin address.
 const DEFAULT_ADMIN_ADDRESS: &str = "127.0.0.1:7381";
 
+const HTTP: &str = "http://";
+const HTTPS: &str = "https://";
+
 /// Nodes of one cluster.
 #[derive(Args, Debug, Clone, Default)]
 pub struct Nodes {
-    /// Admin address of a node, or a comma-separated list to try in order [default: 127.0.0.1:7381]
+    /// Admin address of a node, or a comma-separated list to try in order; https:// or a --tls
+    /// flag selects TLS [default: 127.0.0.1:7381]
     #[arg(long = "admin", env = "PICCOLO_ADMIN", value_name = "ADDR", value_delimiter = ',',
           value_parser = parse_admin_address)]
     addresses: Vec<String>,
@@ -27,6 +35,11 @@ pub struct Nodes {
     #[arg(long = "admin-token", env = "PICCOLO_ADMIN_TOKEN", value_name = "FILE",
           value_parser = TokenFileParser)]
     token: Option<TokenFile>,
+    #[command(flatten)]
+    tls: TlsFlags,
+    /// The host that the user gave, if the address was learned from the node there.
+    #[arg(skip)]
+    seed_host: Option<String>,
     /// The index of the address that replied last.
     #[arg(skip)]
     answered: Cell<usize>,
@@ -71,6 +84,30 @@ impl Nodes {
         Self { addresses: addresses.iter().map(ToString::to_string).collect(), ..Self::default() }
     }
 
+    /// These nodes over TLS, verified against the authorities in the PEM file `ca`.
+    #[must_use]
+    pub fn trusting(self, ca: PathBuf) -> Self {
+        Self { tls: TlsFlags::trusting(ca), ..self }
+    }
+
+    /// The node at an address that the current node has named. It gets no token.
+    pub(super) fn discovered(&self, address: &str) -> Self {
+        let (scheme, seed) = self.current_scheme_and_address();
+        let (tls, seed_host) = (self.tls.clone(), Some(host_of(seed).to_owned()));
+        Self { tls, seed_host, ..Self::at(&format!("{scheme}{address}")) }
+    }
+
+    /// `HOST:PORT` of the current node, and the TLS configuration unless it is clear text. The
+    /// files are read each time, so that `piccolo top` outlasts a certificate.
+    pub(super) fn endpoint(&self) -> Result<(&str, Option<Arc<ClientConfig>>), CliError> {
+        let ((scheme, address), files) = (self.current_scheme_and_address(), self.tls.files());
+        if scheme == HTTP || scheme.is_empty() && files.is_empty() {
+            return Ok((address, None));
+        }
+        let config = Credentials::load(&files)?.cluster_client_config(self.seed_host.as_deref());
+        Ok((address, Some(Arc::new(config))))
+    }
+
     pub(super) fn has_multiple_addresses(&self) -> bool {
         self.addresses.len() > 1
     }
@@ -89,12 +126,19 @@ impl Nodes {
     /// The flags that another command in the same shell needs to reach the current node, each
     /// preceded by a space.
     pub(super) fn flags(&self) -> String {
-        let inherited = std::env::var_os("PICCOLO_ADMIN_TOKEN");
-        let path = self.token.as_ref().map(|file| &file.path);
-        let path = path.filter(|path| Some(path.as_os_str()) != inherited.as_deref());
+        let file = |flag, variable, path: Option<PathBuf>| {
+            let path =
+                path.filter(|path| std::env::var_os(variable).is_none_or(|set| set != **path));
+            path.map(|path| (flag, path.to_string_lossy().into_owned()))
+        };
+        let (scheme, address) = self.current_scheme_and_address();
+        let Files { cert, key, ca } = self.tls.files();
         let flags = [
-            self.are_on_command_line().then(|| ("admin", self.current_address().into())),
-            path.map(|path| ("admin-token", path.to_string_lossy())),
+            self.are_on_command_line().then(|| ("admin", format!("{scheme}{address}"))),
+            file("admin-token", "PICCOLO_ADMIN_TOKEN", self.token.clone().map(|file| file.path)),
+            file("tls-ca", "PICCOLO_TLS_CA", ca),
+            file("tls-cert", "PICCOLO_TLS_CERT", cert),
+            file("tls-key", "PICCOLO_TLS_KEY", key),
         ];
         flags
             .into_iter()
@@ -107,6 +151,15 @@ impl Nodes {
     /// The address that replied last, or else the first.
     pub(super) fn current_address(&self) -> &str {
         self.addresses.get(self.answered.get()).map_or(DEFAULT_ADMIN_ADDRESS, String::as_str)
+    }
+
+    /// In `https://a:1,b:1` both have the scheme, so that the token is never sent in clear text.
+    fn current_scheme_and_address(&self) -> (&'static str, &str) {
+        let is_any_https = self.addresses.iter().any(|address| address.starts_with(HTTPS));
+        match split_scheme(self.current_address()) {
+            ("", address) if is_any_https => (HTTPS, address),
+            split => split,
+        }
     }
 
     /// Tries each address in turn, starting with the current one, until a node replies or refuses.
@@ -135,7 +188,16 @@ impl Nodes {
 
 fn parse_admin_address(text: &str) -> Result<String, &'static str> {
     let text = text.trim();
-    is_host_and_port(text).then(|| text.into()).ok_or("write HOST:PORT, such as 127.0.0.1:7381")
+    let is_valid = is_host_and_port(split_scheme(text).1);
+    is_valid
+        .then(|| text.into())
+        .ok_or("write HOST:PORT, such as 127.0.0.1:7381, or https://HOST:PORT")
+}
+
+/// The scheme with its `://`, which may be empty, and `HOST:PORT`.
+fn split_scheme(address: &str) -> (&'static str, &str) {
+    let split = |scheme| Some((scheme, address.strip_prefix(scheme)?.trim_end_matches('/')));
+    split(HTTPS).or_else(|| split(HTTP)).unwrap_or(("", address))
 }
 
 #[cfg(test)]
@@ -149,5 +211,12 @@ mod tests {
         let nodes = Nodes { token, ..Nodes::at("[::1]:7381") };
         assert_eq!(nodes.flags(), r" --admin '[::1]:7381' --admin-token 'Ann'\''s files/token'");
         assert_eq!(Nodes::default().flags(), "");
+    }
+
+    #[test]
+    fn https_holds_for_a_whole_list_and_for_discovered_nodes() {
+        let nodes = Nodes::any_of(&["a:1", "https://b:1/"]).trusting("ca.pem".into());
+        assert_eq!(nodes.flags(), " --admin https://a:1 --tls-ca ca.pem");
+        assert_eq!(nodes.discovered("c:1").flags(), " --admin https://c:1 --tls-ca ca.pem");
     }
 }

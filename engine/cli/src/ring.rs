@@ -63,8 +63,9 @@ pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
     let cluster: ClusterReply = http::get(&flags.admin, "/v1/cluster", http::REQUEST_TIMEOUT)?;
     let reported =
         |name: &str| cluster.nodes.iter().find(|node| node.name == name).map(|node| node.keys);
-    let keys =
-        |member: &MemberStatus| fetch_led_key_count(member).or_else(|| reported(&member.name));
+    let keys = |member: &MemberStatus| {
+        fetch_led_key_count(&flags.admin, member).or_else(|| reported(&member.name))
+    };
     let view = RingView { nodes: compute_node_shares(&ring, &slots, &members, keys), ring, slots };
     match flags.output {
         Output::Json => write_json(out, &view),
@@ -77,9 +78,9 @@ pub fn run(flags: &QueryFlags, out: &mut dyn Write) -> Result<(), CliError> {
 
 /// A member's key count, if its admin port is reachable from here. On another machine the same
 /// address may be another node's, so the id must match, and no token is sent.
-fn fetch_led_key_count(member: &MemberStatus) -> Option<u64> {
+fn fetch_led_key_count(seed: &Nodes, member: &MemberStatus) -> Option<u64> {
     let status: Status =
-        http::get(&Nodes::at(&member.admin), "/v1/node", KEY_COUNT_TIMEOUT).ok()?;
+        http::get(&seed.discovered(&member.admin), "/v1/node", KEY_COUNT_TIMEOUT).ok()?;
     (status.id == member.id).then(|| status.keys())
 }
 

@@ -14,13 +14,14 @@ mod process;
 mod startup;
 mod supervisor;
 mod text;
+mod transport;
 
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Arg, ArgAction, Args};
 use log::LevelFilter;
 use piccolo_cli::CliError;
 use piccolo_cli::deadline::Deadline;
@@ -30,9 +31,11 @@ use piccolo_text::plural::names_phrase;
 use self::events::{Event, Events};
 use self::node::{Node, State};
 use self::plan::{CommandLineBuilder, ProcessPlan};
+use self::probe::Probe;
 use self::process::{Child, ProcessGroup};
 use self::startup::Interruption;
 use self::supervisor::Supervisor;
+use self::transport::Transport;
 use crate::config::Pin;
 
 /// Maximum number of nodes: more would show nothing new, and each takes four ports.
@@ -44,6 +47,15 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum of `--shards`, as the type that clap's range needs.
 const SHARDS_MAX: i64 = crate::config::Config::SHARDS_MAX as i64;
+
+/// The id of `--tls`. It is no field of [`DevFlags`], which users of the released library may build
+/// with a literal.
+pub const TLS_FLAG: &str = "tls";
+
+pub(super) fn tls_flag() -> Arg {
+    let help = "Serve only TLS, with a certificate from a throwaway authority";
+    Arg::new(TLS_FLAG).long(TLS_FLAG).action(ArgAction::SetTrue).help(help)
+}
 
 /// The flags of `piccolo dev`.
 #[derive(Args, Debug, Clone)]
@@ -106,6 +118,19 @@ impl Cluster {
         })
     }
 
+    /// As [`Cluster::of`], for a cluster that serves only TLS.
+    ///
+    /// # Errors
+    ///
+    /// As [`Cluster::of`], or the temporary directory cannot be written.
+    pub fn with_tls(flags: DevFlags) -> Result<Self, CliError> {
+        let mut cluster = Self::of(flags)?;
+        let what = "write a certificate to the temporary directory (TMPDIR)";
+        cluster.planner.transport =
+            Transport::tls().map_err(|error| CliError::System { what, error })?;
+        Ok(cluster)
+    }
+
     /// Starts the nodes and supervises them until a signal arrives or no node is left. Nodes may
     /// still run when this returns.
     ///
@@ -161,6 +186,10 @@ impl Cluster {
             child.kill();
             child.wait().unwrap_or_default();
         }
+    }
+
+    fn probe(&self) -> Probe<'_> {
+        Probe(&self.planner.transport)
     }
 
     fn spawn(&self, plan: ProcessPlan) -> Result<Child, CliError> {

@@ -2,10 +2,12 @@
 
 use std::ffi::OsStr;
 use std::fmt;
+use std::sync::Arc;
 
 use percent_encoding::percent_decode_str;
 use piccolo_program::value::is_host_and_port;
 use piccolo_schema::database::Database;
+use piccolo_tls::rustls::ClientConfig;
 
 use super::error::ImportError;
 
@@ -24,6 +26,10 @@ pub(super) struct Address {
     /// The arguments of `AUTH`: none, a password, or a user and a password.
     pub(super) credentials: Vec<Vec<u8>>,
     pub(super) database: Option<u64>,
+    /// `None` without a scheme.
+    pub(super) is_tls_scheme: Option<bool>,
+    /// Set by [`ImportTlsFlags`](super::ImportTlsFlags).
+    pub(super) tls: Option<Arc<ClientConfig>>,
 }
 
 impl Address {
@@ -55,24 +61,20 @@ impl Address {
         ImportError::Unfit(self.to_string(), why)
     }
 
-    /// Parses a `redis://` or `valkey://` URL, whose scheme is optional; `port` is the default
-    /// port. TLS schemes are rejected.
+    /// Parses a URL, whose scheme is optional; `port` is the default port.
     fn parse(
         source_or_target_label: &'static str,
         text: &str,
         port: u16,
     ) -> Result<Self, ImportError> {
         let unusable_error = |why| ImportError::Unfit(source_or_target_label.to_owned(), why);
-        let (scheme, rest) = text.split_once("://").unwrap_or(("redis", text));
-        match scheme.to_ascii_lowercase().as_str() {
-            "redis" | "valkey" => {}
-            "rediss" | "valkeys" => {
-                return Err(unusable_error(
-                    "needs TLS, which is unsupported: use a tunnel and redis://",
-                ));
-            }
+        let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
+        let is_tls_scheme = match scheme.to_ascii_lowercase().as_str() {
+            "" => None,
+            "redis" | "valkey" => Some(false),
+            "rediss" | "valkeys" => Some(true),
             _ => return Err(unusable_error(MALFORMED_ADDRESS_MESSAGE)),
-        }
+        };
         // Split at the last `@`, so that a password may contain any URL delimiter.
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (host, database) = rest.split_once('/').unwrap_or((rest, ""));
@@ -89,6 +91,8 @@ impl Address {
             host_and_port,
             credentials: credentials.collect(),
             database,
+            is_tls_scheme,
+            tls: None,
         })
     }
 }
@@ -126,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_wrong_address_is_not_repeated() {
-        for url in ["redis://:secret", "rediss://:secret@a", ":secret@a:0", "a?password=secret"] {
+        for url in ["redis://:secret", "https://:secret@a", ":secret@a:0", "a?password=secret"] {
             let error = Address::parse_target(url).err().unwrap();
             assert!(error.exit_code() == 2 && !error.to_string().contains("secret"), "{error}");
         }

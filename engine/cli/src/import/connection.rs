@@ -10,6 +10,7 @@ use super::error::ImportError;
 use super::progress::print_line;
 use super::socket::{Request, RespSocket, encode_command, error_code, status_or_error_text};
 use crate::deadline::{Deadline, pause};
+use crate::tls::is_tls_error;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -142,8 +143,8 @@ impl RetryingConnection {
 
     /// Opens a socket, and sends AUTH if there are credentials and SELECT if the database is not 0.
     fn connect(&self) -> Result<RespSocket, AttemptError> {
-        let Address { host_and_port, credentials, database, .. } = &self.address;
-        let mut socket = RespSocket::connect(host_and_port)?;
+        let Address { credentials, database, .. } = &self.address;
+        let mut socket = RespSocket::connect(&self.address)?;
         if !credentials.is_empty() {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
             words.extend(credentials.iter().map(Vec::as_slice));
@@ -172,6 +173,9 @@ impl RetryingConnection {
             AttemptError::Permanent(error) => return Err(error),
         };
         match (error.kind(), self.has_server_ever_replied) {
+            (ErrorKind::InvalidData, _) | (_, false) if is_tls_error(&error) => {
+                Err(ImportError::Unreachable(self.address.to_string(), error))
+            }
             (ErrorKind::InvalidData, _)
             | (
                 ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::WouldBlock,

@@ -6,6 +6,8 @@ use piccolo_program::exit::USAGE;
 use piccolo_rdb::RdbError;
 use piccolo_text::plural::count_phrase;
 
+use crate::tls::advice_unless_tls;
+
 /// Why an import failed, in one line for the user. A leading `String` field names the file or the
 /// server; no field holds a password.
 #[derive(Debug, thiserror::Error)]
@@ -23,11 +25,12 @@ pub enum ImportError {
     #[error("{0} {1}")]
     File(String, RdbError),
     /// The server is unreachable.
-    #[error("cannot reach {0}: {1} (is it running?)")]
+    #[error("cannot reach {0}: {1}{advice}", advice = advice_unless_tls(.1, " (is it running?)"))]
     Unreachable(String, io::Error),
     /// The server does not speak RESP.
     #[error(
-        "{0} does not speak the Redis protocol: check that this is its client port, without TLS"
+        "{0} does not speak the Redis protocol: check that this is its client port, and write \
+         rediss:// if it needs TLS"
     )]
     NotRedis(String),
     /// A server refused a command, with this message.

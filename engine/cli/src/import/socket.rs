@@ -8,6 +8,10 @@ use std::time::Duration;
 use piccolo_resp::Reply;
 use piccolo_resp::value::{self, NotAReply, Token};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
+use piccolo_tls::blocking::Stream;
+use piccolo_tls::host_of;
+
+use super::address::Address;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The socket's read and write timeout: twice the longest time that a command waits in a node for a
@@ -18,10 +22,10 @@ const IO_BUFFER_BYTES: usize = 64 << 10;
 /// keys.
 const REPLY_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
-/// A blocking TCP connection that sends commands and returns whole replies. An error of the kind
+/// A blocking connection that sends commands and returns whole replies. An error of the kind
 /// `InvalidData` means that the other side does not speak RESP.
 pub(super) struct RespSocket {
-    stream: TcpStream,
+    stream: Stream,
     received: Vec<u8>,
     /// Bytes of `received` that were already returned as replies.
     consumed_bytes: usize,
@@ -29,7 +33,7 @@ pub(super) struct RespSocket {
 
 impl RespSocket {
     /// Connects to the first resolved address that accepts, and sets the read and write timeouts.
-    pub(super) fn connect(host_and_port: &str) -> io::Result<Self> {
+    pub(super) fn connect(Address { host_and_port, tls, .. }: &Address) -> io::Result<Self> {
         let mut stream = Err(io::ErrorKind::AddrNotAvailable.into());
         for address in host_and_port.to_socket_addrs()? {
             stream = stream.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
@@ -38,6 +42,10 @@ impl RespSocket {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(IO_TIMEOUT))?;
         stream.set_write_timeout(Some(IO_TIMEOUT))?;
+        let stream = match tls.clone() {
+            Some(tls) => Stream::connect(stream, tls, host_of(host_and_port), CONNECT_TIMEOUT)?,
+            None => Stream::Clear(stream),
+        };
         Ok(Self { stream, received: Vec::new(), consumed_bytes: 0 })
     }
 
@@ -45,7 +53,7 @@ impl RespSocket {
         &mut self,
         requests: impl IntoIterator<Item = &'a Request>,
     ) -> io::Result<()> {
-        let mut out = BufWriter::with_capacity(IO_BUFFER_BYTES, &self.stream);
+        let mut out = BufWriter::with_capacity(IO_BUFFER_BYTES, &mut self.stream);
         requests.into_iter().try_for_each(|request| out.write_all(&request.bytes))?;
         out.flush()
     }

@@ -8,6 +8,7 @@ use piccolo_cli::CliError;
 use piccolo_text::shell::quoted;
 
 use super::ports::{Ports, loopback_address};
+use super::transport::Transport;
 use super::{DevFlags, node};
 
 /// The program that serves REST.
@@ -26,11 +27,12 @@ pub(super) struct ProcessPlan {
 #[derive(Debug)]
 pub(super) struct CommandLineBuilder {
     pub(super) flags: DevFlags,
+    pub(super) transport: Transport,
     /// The path of the running `piccolo` executable. Looked up once: the kernel no longer names a
     /// file that a build has replaced.
     pub(super) program: PathBuf,
     /// This program as a word for a shell in any directory.
-    pub(super) program_as_typed_in_shell: String,
+    program_as_typed_in_shell: String,
 }
 
 impl CommandLineBuilder {
@@ -38,7 +40,7 @@ impl CommandLineBuilder {
         let program = std::env::current_exe()
             .map_err(|error| CliError::System { what: "find this program", error })?;
         let program_as_typed_in_shell = program_name_for_shell(&program);
-        Ok(Self { flags, program, program_as_typed_in_shell })
+        Ok(Self { flags, transport: Transport::default(), program, program_as_typed_in_shell })
     }
 
     /// The process for the node of that index, with unthrottled rebalancing. Without `seeds` it
@@ -73,6 +75,12 @@ impl CommandLineBuilder {
         format!("{} {}", self.program_as_typed_in_shell, words.join(" "))
     }
 
+    /// A line that runs `command` against the node at `admin`.
+    pub(super) fn admin_command_line(&self, command: &str, admin: SocketAddr) -> String {
+        let line = format!("{} {command} --admin {admin}", self.program_as_typed_in_shell);
+        self.transport.client_command(&line, "--tls-ca")
+    }
+
     /// The arguments of `piccolo serve`, with `--create` if `seeds` is empty and `--join`
     /// otherwise.
     fn serve_arguments(&self, index: usize, ports: Ports, seeds: &[SocketAddr]) -> Vec<OsString> {
@@ -93,6 +101,7 @@ impl CommandLineBuilder {
             let path = std::path::absolute(&path).unwrap_or(path);
             arguments.extend(["--data-dir".into(), path.into()]);
         }
+        arguments.extend(self.transport.server_arguments());
         arguments
     }
 
@@ -128,7 +137,8 @@ impl CommandLineBuilder {
             format!("--nodes={}", with_commas(nodes.iter().map(|node| node.ports.client()))),
             format!("--log-level={}", self.flags.log_level),
         ];
-        let arguments = arguments.map(OsString::from).to_vec();
+        let mut arguments = arguments.map(OsString::from).to_vec();
+        arguments.extend(self.transport.server_arguments());
         Ok(ProcessPlan { name: REST_GATEWAY_PROGRAM.to_owned(), program, arguments })
     }
 }

@@ -7,64 +7,71 @@ use piccolo_admin_api::health::ClusterReply;
 use piccolo_admin_api::status::{MemberStatus, Status};
 use piccolo_cli::CliError;
 use piccolo_cli::http;
-use piccolo_cli::nodes::Nodes;
 use piccolo_schema::ids::Slot;
 use serde::de::DeserializeOwned;
+
+use super::transport::Transport;
 
 /// The timeout of one HTTP query. Short, since Ctrl-C is not handled meanwhile. Every query is
 /// retried.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// GETs `path` and parses the JSON; `None` on any failure.
-fn get<T: DeserializeOwned>(admin: SocketAddr, path: &str) -> Option<T> {
-    http::get(&Nodes::at(&admin.to_string()), path, TIMEOUT).ok()
-}
+/// Sends the queries over the cluster's transport.
+#[derive(Clone, Copy)]
+pub(super) struct Probe<'a>(pub(super) &'a Transport);
 
-/// What a node or cerializer waits for, if it is not ready.
-pub(super) fn not_ready_reason(address: SocketAddr) -> Option<String> {
-    match http::exchange("GET", &address.to_string(), "/readyz", TIMEOUT) {
-        Ok(answer) if answer.status == 200 => None,
-        Ok(answer) => Some(http::parse_problem_detail(&answer.body).unwrap_or_default()),
-        Err(CliError::Unreachable { reason, .. }) => Some(reason),
-        Err(error) => Some(error.to_string()),
+impl Probe<'_> {
+    /// GETs `path` and parses the JSON; `None` on any failure.
+    fn get<T: DeserializeOwned>(self, admin: SocketAddr, path: &str) -> Option<T> {
+        http::get(&self.0.server(admin), path, TIMEOUT).ok()
     }
-}
 
-/// Whether this node does not yet see `nodes` ready nodes and all slots fully replicated.
-/// Replication is ignored with fewer nodes than replicas. True if the node does not answer.
-pub(super) fn sees_cluster_as_not_ready(admin: SocketAddr, nodes: usize) -> bool {
-    get::<ClusterReply>(admin, "/v1/cluster").is_none_or(|cluster| {
-        let has_room = cluster.nodes.len() >= cluster.copies as usize;
-        let is_short = has_room && cluster.slots_short_of_copies > 0;
-        // A suspect node is not listed.
-        is_short || cluster.nodes.iter().filter(|node| node.ready).count() < nodes
-    })
-}
+    /// What a node or cerializer waits for, if it is not ready.
+    pub(super) fn not_ready_reason(self, address: SocketAddr) -> Option<String> {
+        match http::exchange_with(&self.0.server(address), "GET", "/readyz", TIMEOUT) {
+            Ok(answer) if answer.status == 200 => None,
+            Ok(answer) => Some(http::parse_problem_detail(&answer.body).unwrap_or_default()),
+            Err(CliError::Unreachable { reason, .. }) => Some(reason),
+            Err(error) => Some(error.to_string()),
+        }
+    }
 
-/// The members according to the first of these nodes that answers.
-pub(super) fn fetch_members(admins: &[SocketAddr]) -> Option<Vec<MemberStatus>> {
-    admins.iter().find_map(|admin| get(*admin, "/v1/cluster/members"))
-}
+    /// Whether this node does not yet see `nodes` ready nodes and all slots fully replicated.
+    /// Replication is ignored with fewer nodes than replicas. True if the node does not answer.
+    pub(super) fn sees_cluster_as_not_ready(self, admin: SocketAddr, nodes: usize) -> bool {
+        self.get::<ClusterReply>(admin, "/v1/cluster").is_none_or(|cluster| {
+            let has_room = cluster.nodes.len() >= cluster.copies as usize;
+            let is_short = has_room && cluster.slots_short_of_copies > 0;
+            // A suspect node is not listed.
+            is_short || cluster.nodes.iter().filter(|node| node.ready).count() < nodes
+        })
+    }
 
-/// Whether a node of that name answers there.
-pub(super) fn is_node_with_name(admin: SocketAddr, name: &str) -> bool {
-    get::<Status>(admin, "/v1/node").is_some_and(|status| status.name == name)
-}
+    /// The members according to the first of these nodes that answers.
+    pub(super) fn fetch_members(self, admins: &[SocketAddr]) -> Option<Vec<MemberStatus>> {
+        admins.iter().find_map(|admin| self.get(*admin, "/v1/cluster/members"))
+    }
 
-/// Whether the port is closed. A node that is only slow has not exited.
-pub(super) fn has_exited(admin: SocketAddr) -> bool {
-    let answer = http::exchange("GET", &admin.to_string(), "/livez", TIMEOUT);
-    matches!(answer, Err(CliError::Unreachable { closed: true, .. }))
-}
+    /// Whether a node of that name answers there.
+    pub(super) fn is_node_with_name(self, admin: SocketAddr, name: &str) -> bool {
+        self.get::<Status>(admin, "/v1/node").is_some_and(|status| status.name == name)
+    }
 
-/// Whether these nodes together lead every slot with a quorum, and each of them knows it. Only a
-/// node's own count is used: for some seconds it still repeats a crashed node's last report.
-pub(super) fn are_all_slots_served(admins: &[SocketAddr]) -> bool {
-    let all = u32::from(Slot::COUNT);
-    let led = admins.iter().map(|admin| {
-        let cluster: ClusterReply = get(*admin, "/v1/cluster")?;
-        let own = cluster.nodes.iter().find(|node| node.name == cluster.seen_by)?;
-        (cluster.slots_served() == all).then_some(own.slots_led)
-    });
-    led.sum::<Option<u32>>() == Some(all)
+    /// Whether the port is closed. A node that is only slow has not exited.
+    pub(super) fn has_exited(self, admin: SocketAddr) -> bool {
+        let answer = http::exchange_with(&self.0.server(admin), "GET", "/livez", TIMEOUT);
+        matches!(answer, Err(CliError::Unreachable { closed: true, .. }))
+    }
+
+    /// Whether these nodes together lead every slot with a quorum, and each of them knows it. Only
+    /// a node's own count is used: for some seconds it still repeats a crashed node's last report.
+    pub(super) fn are_all_slots_served(self, admins: &[SocketAddr]) -> bool {
+        let all = u32::from(Slot::COUNT);
+        let led = admins.iter().map(|admin| {
+            let cluster: ClusterReply = self.get(*admin, "/v1/cluster")?;
+            let own = cluster.nodes.iter().find(|node| node.name == cluster.seen_by)?;
+            (cluster.slots_served() == all).then_some(own.slots_led)
+        });
+        led.sum::<Option<u32>>() == Some(all)
+    }
 }

@@ -14,8 +14,9 @@ use super::events::Event;
 use super::node::{self, Node, State};
 use super::plan::REST_GATEWAY_PROGRAM;
 use super::ports::{Ports, check_free};
+use super::probe::Probe;
 use super::process::Child;
-use super::{Cluster, NODES_MAX, probe, text};
+use super::{Cluster, NODES_MAX, text};
 
 /// How long a process may stay not ready for the same reason.
 const READY_TIMEOUT: Duration = Duration::from_mins(1);
@@ -130,17 +131,19 @@ impl Startup<'_> {
                 self.cluster.spawn(self.cluster.planner.node_process_plan(index, ports, seeds))?;
             self.cluster.nodes.push(Node { index, ports, state: State::Child(child) });
         }
-        self.print(&format!("Watch the cluster at http://{}/\n", first.admin()))?;
+        let page = self.cluster.planner.transport.url(first.admin());
+        self.print(&format!("Watch the cluster at {page}\n"))?;
         self.print(&count_phrase(all.len(), "node is starting", "nodes are starting"))?;
         self.next_progress_line_at = Deadline::after(PROGRESS_LINE_INTERVAL);
         for (index, ports) in all.iter().enumerate() {
             // Otherwise `piccolo status` would contradict the greeting.
-            let is_behind = || {
-                index + 1 == all.len() && probe::sees_cluster_as_not_ready(first.admin(), all.len())
+            let is_behind = |probe: Probe<'_>| {
+                index + 1 == all.len() && probe.sees_cluster_as_not_ready(first.admin(), all.len())
             };
-            self.wait_for(&node::name(index), || {
-                probe::not_ready_reason(ports.admin())
-                    .or_else(|| is_behind().then(|| "replicas are being counted".to_owned()))
+            self.wait_for(&node::name(index), |probe| {
+                probe
+                    .not_ready_reason(ports.admin())
+                    .or_else(|| is_behind(probe).then(|| "replicas are being counted".to_owned()))
             })?;
         }
         Ok(())
@@ -156,7 +159,7 @@ impl Startup<'_> {
             Err(failure) => return Ok(Some(failure)),
         }
         self.next_progress_line_at = Deadline::after(PROGRESS_LINE_INTERVAL);
-        self.wait_for(REST_GATEWAY_PROGRAM, || probe::not_ready_reason(listen))?;
+        self.wait_for(REST_GATEWAY_PROGRAM, |probe| probe.not_ready_reason(listen))?;
         Ok(None)
     }
 
@@ -165,11 +168,11 @@ impl Startup<'_> {
     fn wait_for(
         &mut self,
         name: &str,
-        not_ready: impl Fn() -> Option<String>,
+        not_ready: impl Fn(Probe<'_>) -> Option<String>,
     ) -> Result<(), Interruption> {
         let mut deadline = Deadline::after(READY_TIMEOUT);
         let mut last_reason = None;
-        while let Some(reason) = not_ready() {
+        while let Some(reason) = not_ready(self.cluster.probe()) {
             if self.next_progress_line_at.remaining().is_none()
                 && last_reason.as_ref() != Some(&reason)
             {

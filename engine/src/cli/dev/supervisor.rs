@@ -18,7 +18,7 @@ use super::node::{self, Node, State};
 use super::plan::REST_GATEWAY_PROGRAM;
 use super::ports::{Ports, check_free};
 use super::process::Child;
-use super::{Cluster, NODES_MAX, probe, text};
+use super::{Cluster, NODES_MAX, text};
 
 /// How often the nodes are polled during a failover or a join.
 const BUSY_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -272,7 +272,7 @@ impl<'a> Supervisor<'a> {
     fn on_node_exited(&mut self, index: usize, is_clean: Option<bool>) {
         self.cluster.nodes[index].state = State::Down { is_clean: is_clean == Some(true) };
         let Some(survivor) = self.cluster.nodes.iter().position(Node::is_up) else { return };
-        let members = probe::fetch_members(&self.cluster.admin_addresses());
+        let members = self.cluster.probe().fetch_members(&self.cluster.admin_addresses());
         let is_crash = !is_clean.unwrap_or_else(|| {
             member_state_of_node(members.as_deref(), index).is_some_and(MemberState::has_gone)
         });
@@ -315,10 +315,12 @@ impl<'a> Supervisor<'a> {
                     let ports = self.cluster.nodes[index].ports;
                     (ports.admin(), text::format_node_addresses(ports))
                 }
-                (TargetProcess::Cerializer, Some(listen)) => (listen, format!("http://{listen}/")),
+                (TargetProcess::Cerializer, Some(listen)) => {
+                    (listen, self.cluster.planner.transport.url(listen))
+                }
                 (TargetProcess::Cerializer, None) => continue,
             };
-            let Some(reason) = probe::not_ready_reason(health) else {
+            let Some(reason) = self.cluster.probe().not_ready_reason(health) else {
                 self.print(&format!("{} is ready: {addresses}", name(target)));
                 continue;
             };
@@ -333,7 +335,7 @@ impl<'a> Supervisor<'a> {
     fn poll_outage(&mut self) {
         let Some(mut outage) = self.outage.take() else { return };
         let admins = self.cluster.admin_addresses();
-        if probe::are_all_slots_served(&admins) {
+        if self.cluster.probe().are_all_slots_served(&admins) {
             let up = join_names(&self.cluster.node_names_where(Node::is_up));
             let served = format!("{} slots are served by {up}.", Slot::COUNT);
             let seconds = outage.wait.since.elapsed().as_secs_f64();
@@ -347,10 +349,7 @@ impl<'a> Supervisor<'a> {
         if let Some(admin) = admins.first()
             && outage.wait.becomes_overdue()
         {
-            let status = format!(
-                "{} status --admin {admin}",
-                self.cluster.planner.program_as_typed_in_shell
-            );
+            let status = self.cluster.planner.admin_command_line("status", *admin);
             self.print(&format!("Still waiting for all slots to be served. Details: {status}"));
         }
         self.outage = Some(outage);
@@ -360,13 +359,15 @@ impl<'a> Supervisor<'a> {
     fn detect_manually_run_nodes(&mut self) {
         for index in 0..self.cluster.nodes.len() {
             let node = &self.cluster.nodes[index];
-            if matches!(node.state, State::External) && probe::has_exited(node.ports.admin()) {
+            if matches!(node.state, State::External)
+                && self.cluster.probe().has_exited(node.ports.admin())
+            {
                 self.starting.remove(&TargetProcess::Node(index));
                 self.print(&format!("\n{} has exited.", node::name(index)));
                 self.on_node_exited(index, None);
             }
         }
-        let members = probe::fetch_members(&self.cluster.admin_addresses());
+        let members = self.cluster.probe().fetch_members(&self.cluster.admin_addresses());
         for index in 0..NODES_MAX as usize {
             let nodes = &self.cluster.nodes;
             let is_vacant = nodes.get(index).map_or(index == nodes.len(), |node| !node.is_up());
@@ -376,7 +377,7 @@ impl<'a> Supervisor<'a> {
             if is_vacant
                 && is_listed
                 && let Ok(ports) = Ports::of_node(self.cluster.planner.flags.base_port, index)
-                && probe::is_node_with_name(ports.admin(), &node::name(index))
+                && self.cluster.probe().is_node_with_name(ports.admin(), &node::name(index))
             {
                 self.set_node(Node { index, ports, state: State::External });
                 self.starting.insert(TargetProcess::Node(index), OverdueTimer::begin());

@@ -24,25 +24,26 @@ pub(super) fn greeting(cluster: &Cluster) -> String {
         put!(text, "  {}  {}", node.name(), format_node_addresses(node.ports));
     }
     let (first, last) = (nodes[0].ports, nodes[nodes.len() - 1].ports);
+    let transport = &cluster.planner.transport;
+    let redis_cli = transport.client_command("redis-cli", "--tls --cacert");
+    if transport.is_tls() {
+        put!(text, "\nThe certificate is deleted at exit. Browsers do not know its authority.");
+    }
     put!(text, "\nTry, in another terminal:\n");
-    put!(text, "  redis-cli -p {} set greeting hello", first.client().port());
-    put!(text, "  redis-cli -p {} get greeting", last.client().port());
-    put!(text, "  redis-cli -c -p {} get greeting", first.cluster_client().port());
+    put!(text, "  {redis_cli} -p {} set greeting hello", first.client().port());
+    put!(text, "  {redis_cli} -p {} get greeting", last.client().port());
+    put!(text, "  {redis_cli} -c -p {} get greeting", first.cluster_client().port());
     if let Some(rest) = cluster.planner.rest_address().filter(|_| cluster.rest_gateway.is_some()) {
-        put!(text, "  curl http://{rest}/v1/kv/greeting");
+        let curl = transport.client_command("curl", "--cacert");
+        put!(text, "  {curl} {}v1/kv/greeting", transport.url(rest));
     }
     for command in ["status", "top", "ring", "locate greeting"] {
-        put!(
-            text,
-            "  {} {command} --admin {}",
-            cluster.planner.program_as_typed_in_shell,
-            first.admin()
-        );
+        put!(text, "  {}", cluster.planner.admin_command_line(command, first.admin()));
     }
     put!(text, "\nMemory has no limit here. To make a cache that evicts, configure each node:\n");
     for node in nodes {
         let cache = "config set maxmemory 100mb maxmemory-policy allkeys-lru";
-        put!(text, "  redis-cli -p {} {cache}", node.ports.client().port());
+        put!(text, "  {redis_cli} -p {} {cache}", node.ports.client().port());
     }
     if let Some(path) = &cluster.planner.flags.data_dir {
         let path = piccolo_program::text::escaped(&path.to_string_lossy());
@@ -103,7 +104,7 @@ pub(super) fn help(cluster: &Cluster) -> String {
         put!(text, "  {}  {}  {state}", node.name(), format_node_addresses(node.ports));
     }
     if let (Some(listen), Some(child)) = (cluster.planner.rest_address(), &cluster.rest_gateway) {
-        put!(text, "  cerializer  http://{listen}/  pid {}", child.pid());
+        put!(text, "  cerializer  {}  pid {}", cluster.planner.transport.url(listen), child.pid());
     }
     let down = cluster.nodes.iter().filter(|node| !node.is_up());
     let startable: Vec<_> =

@@ -1,0 +1,78 @@
+//! Clear text or TLS for `piccolo dev`: the throwaway certificate, and the flags that use it.
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder};
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+
+use piccolo_cli::nodes::Nodes;
+use piccolo_text::shell::quoted;
+use piccolo_tls::authority::{Authority, LOOPBACK_NAMES};
+
+const CA_FILE: &str = "ca.crt";
+
+/// Clear text by default. Dropping it removes the certificate.
+#[derive(Debug, Default)]
+pub(super) struct Transport {
+    tls_directory: Option<PathBuf>,
+}
+
+impl Transport {
+    /// Issues one certificate for all processes, into a new private directory.
+    pub(super) fn tls() -> io::Result<Self> {
+        let name = format!("piccolo-dev-{:08x}", RandomState::new().hash_one(0) as u32);
+        let directory = std::path::absolute(std::env::temp_dir().join(name))?;
+        DirBuilder::new().mode(0o700).create(&directory)?;
+        let transport = Self { tls_directory: Some(directory.clone()) };
+        let issued = Authority::new("piccolo dev")?.issue("localhost", LOOPBACK_NAMES)?;
+        issued.write(&directory, "node")?;
+        Ok(transport)
+    }
+
+    /// The flags of a node or of cerializer.
+    pub(super) fn server_arguments(&self) -> Vec<OsString> {
+        let Some(directory) = &self.tls_directory else { return Vec::new() };
+        let flags = [("--tls-cert", "node.crt"), ("--tls-key", "node.key"), ("--tls-ca", CA_FILE)];
+        flags.map(|(flag, file)| [flag.into(), directory.join(file).into()]).concat()
+    }
+
+    /// `command` for a shell, followed with TLS by `ca_flag` and the authority's file.
+    pub(super) fn client_command(&self, command: &str, ca_flag: &str) -> String {
+        match self.ca() {
+            Some(ca) => format!("{command} {ca_flag} {}", quoted(&ca.to_string_lossy())),
+            None => command.to_owned(),
+        }
+    }
+
+    pub(super) fn url(&self, address: SocketAddr) -> String {
+        format!("{}://{address}/", if self.is_tls() { "https" } else { "http" })
+    }
+
+    pub(super) fn is_tls(&self) -> bool {
+        self.tls_directory.is_some()
+    }
+
+    /// The HTTP server at `address`, for queries.
+    pub(super) fn server(&self, address: SocketAddr) -> Nodes {
+        let server = Nodes::at(&address.to_string());
+        match self.ca() {
+            Some(ca) => server.trusting(ca),
+            None => server,
+        }
+    }
+
+    fn ca(&self) -> Option<PathBuf> {
+        Some(self.tls_directory.as_ref()?.join(CA_FILE))
+    }
+}
+
+impl Drop for Transport {
+    fn drop(&mut self) {
+        if let Some(directory) = &self.tls_directory {
+            fs::remove_dir_all(directory).unwrap_or_default();
+        }
+    }
+}
