@@ -8,6 +8,7 @@
 
 pub(crate) mod backpressure;
 pub(crate) mod batch;
+pub(crate) mod client_list;
 pub(crate) mod connection;
 mod cork;
 mod delivery;

@@ -7,9 +7,8 @@ use piccolo_schema::time::Moment;
 
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::backpressure::pause::PAUSE_MILLIS_MAX;
-use crate::shard::clients::connection::Connection;
-use crate::shard::clients::messaging::tracking::options::TrackingOptions;
-use crate::shard::clients::session::{Pause, ReplyMode, Session, is_valid_name};
+use crate::shard::clients::client_list::own_client_list_line;
+use crate::shard::clients::session::{ReplyMode, is_valid_name};
 use crate::shard::mesh::shard_request::{ClientType, KillFilter, ShardRequest};
 use crate::shard::task::AnswerMergeFormat;
 
@@ -242,89 +241,4 @@ fn filter(args: &Args<'_>) -> Result<KillFilter, String> {
         }
     }
     Ok(filter)
-}
-
-/// A line of CLIENT LIST.
-pub(super) fn client_list_line(connection: &Connection, now: Moment) -> String {
-    let Connection { inbox, outbox, session, .. } = connection;
-    let input_len_and_capacity = (inbox.len(), inbox.capacity());
-    format_client_list_line(
-        session,
-        &BufferSizes {
-            input_len_and_capacity,
-            output_len_and_capacity: (outbox.unsent_bytes(), outbox.bytes.capacity()),
-        },
-        now,
-    )
-}
-
-/// The line of the calling connection, whose buffers hold only this command.
-fn own_client_list_line(session: &Session, now: Moment) -> String {
-    format_client_list_line(session, &BufferSizes::default(), now)
-}
-
-/// Length and capacity of a connection's buffers.
-#[derive(Default)]
-struct BufferSizes {
-    input_len_and_capacity: (usize, usize),
-    output_len_and_capacity: (usize, usize),
-}
-
-fn format_client_list_line(session: &Session, buffers: &BufferSizes, now: Moment) -> String {
-    let text = String::from_utf8_lossy;
-    let transaction = session.transaction.as_ref();
-    // The running command has been taken out of the inbox.
-    let (command_bytes, waiting) =
-        (session.running_server_command_bytes, session.replies.ready_bytes());
-    let BufferSizes {
-        input_len_and_capacity: (unread, input_capacity),
-        output_len_and_capacity: (unsent, output_capacity),
-    } = *buffers;
-    let queued = transaction.map_or(0, |queued| queued.queued_bytes);
-    let [channels, patterns, shard_channels] = session.subscription_counts();
-    let redirect = TrackingOptions::redirect_id(session.tracking());
-    let fixed = size_of::<Connection>() + size_of::<Session>();
-    format!(
-        "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} \
-         sub={channels} psub={patterns} ssub={shard_channels} \
-         multi={} qbuf={} qbuf-free={} argv-mem=0 multi-mem={queued} rbs={output_capacity} \
-         rbp={output_capacity} obl={unsent} oll={} omem={waiting} tot-mem={} events={} cmd={} \
-         user=default redir={redirect} resp={} lib-name={} lib-ver={} watch={}{}\n",
-        session.info.id,
-        session.info.address,
-        session.info.local_address,
-        session.info.descriptor,
-        text(&session.info.name),
-        now.since(session.info.opened_at).as_secs(),
-        now.since(session.info.last_active_at).as_secs(),
-        client_list_flags(session),
-        session.database,
-        transaction.map_or(-1, |queued| queued.commands.len() as i64),
-        command_bytes + unread,
-        input_capacity - unread,
-        session.replies.ready_count(),
-        fixed + input_capacity + command_bytes + output_capacity + waiting + queued,
-        if unsent > 0 { "rw" } else { "r" },
-        if session.info.last_command.is_empty() { "NULL" } else { session.info.last_command },
-        if session.resp3 { 3 } else { 2 },
-        text(&session.info.library_name_and_version.0),
-        text(&session.info.library_name_and_version.1),
-        session.watched.len(),
-        if session.native.is_some() { " proto=native" } else { "" },
-    )
-}
-
-/// Redis' letters for the client's state, or `N` for none.
-fn client_list_flags(session: &Session) -> String {
-    let tracking = session.tracking();
-    let flags = [
-        (session.is_subscribed(), 'P'),
-        (session.transaction.is_some(), 'x'),
-        (session.blocked.is_some() || session.pause == Pause::UntilUnpaused, 'b'),
-        (tracking.is_some(), 't'),
-        (tracking.and_then(|it| it.redirect).is_some_and(|to| to.is_broken), 'R'),
-        (tracking.is_some_and(TrackingOptions::is_broadcast), 'B'),
-    ];
-    let letters: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, it)| it).collect();
-    if letters.is_empty() { "N".to_owned() } else { letters }
 }

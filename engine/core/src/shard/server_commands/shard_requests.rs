@@ -6,8 +6,8 @@ use piccolo_resp::Reply;
 use piccolo_schema::time::Moment;
 
 use super::ServerCommands;
-use super::client::client_list_line;
 use crate::shard::clients::Clients;
+use crate::shard::clients::client_list::client_list_line;
 use crate::shard::clients::session::Session;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::{ClientType, KillFilter, ShardRequest};
