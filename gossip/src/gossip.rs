@@ -375,6 +375,15 @@ impl Gossip {
         })
     }
 
+    /// Adds feature bits to those that this member advertises. Does nothing outside a cluster.
+    pub fn add_features(&mut self, now: Moment, features: u64) {
+        let me = self.me().clone();
+        if self.phase == LifecyclePhase::Member {
+            let said = me.said;
+            self.announce_update(now, Member { features: me.features | features, ..me }, said);
+        }
+    }
+
     /// Feature bits that every live member has.
     pub fn features(&self) -> u64 {
         let live = self.table.iter().filter(|member| member.state.is_live());
