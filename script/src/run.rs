@@ -19,6 +19,11 @@ pub trait Host {
     /// Whether a command with this name exists.
     fn knows(&self, name: &[u8]) -> bool;
 
+    /// Whether the script's user has the permissions for a known command.
+    fn may_call(&mut self, _words: &mut dyn Iterator<Item = &[u8]>) -> bool {
+        true
+    }
+
     /// The error that aborts the script now, if any; the script cannot catch it. Called every few
     /// steps, and after a command has failed.
     fn end(&mut self) -> Option<String>;

@@ -186,7 +186,7 @@ pub(super) const CONFIG: &[Row] = commands! {
         secrets: &[("requirepass", 1), ("masterauth", 1)],
         note: "`atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass` (not empty if other \
             machines can reach the node), `slowlog-log-slower-than` (-1 or more), \
-            `slowlog-max-len` (up to 16384). \
+            `slowlog-max-len` and `acllog-max-len` (up to 16384), `acl-pubsub-default`. \
             `notify-keyspace-events` applies to the whole cluster. \
             `hash-max-listpack-entries` and similar settings are accepted and ignored.";
 };

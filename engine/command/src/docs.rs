@@ -3,7 +3,7 @@
 use piccolo_resp::{Args, Reply};
 
 use super::key_spec::{KeySpec, Movable};
-use super::lookup::{all, find, find_full};
+use super::lookup::{all, all_with_subcommands, find, find_full};
 use super::row::tip;
 use super::script::declared_keys;
 use super::spec::{Command, Flags, Group, Merge, Place};
@@ -87,11 +87,7 @@ type KeySpecSearchStep = (&'static str, Vec<(&'static str, i64)>);
 /// Writes the key specifications of Redis 7: for each run of keys, how to find its start
 /// (`begin_search`) and its end (`find_keys`).
 fn write_key_specs(command: &Command, reply: &mut Reply<'_>) {
-    let flags: &[&str] = match command.row().key_flags {
-        [] if command.is_write() => &["RW access update"],
-        [] => &["RO access"],
-        stated => stated,
-    };
+    let flags = command.key_flags();
     let runs = key_spec_search_steps(command, flags.len());
     reply.set(runs.len());
     for (run, flags) in runs.into_iter().zip(flags.iter().cycle()) {
@@ -153,6 +149,11 @@ fn key_spec_search_steps(command: &Command, count: usize) -> Vec<[KeySpecSearchS
         runs.resize_with(count, unknown);
     }
     runs
+}
+
+/// Whether the command is in the ACL category of this name, given without `@`.
+pub(crate) fn is_in(command: &Command, category: &[u8]) -> bool {
+    categories(command).iter().any(|name| category == &name.as_bytes()[1..])
 }
 
 /// The command's ACL categories in Redis.
@@ -236,17 +237,17 @@ fn write_docs<'c>(commands: impl ExactSizeIterator<Item = &'c Command>, reply: &
 fn list(args: &Args<'_>, reply: &mut Reply<'_>) {
     let filter: Vec<&[u8]> = args.iter().skip(2).collect();
     let names = |keep: &dyn Fn(&Command) -> bool| {
-        let every = all().iter().flat_map(|one| std::iter::once(one).chain(one.subcommands()));
-        every.filter(|command| keep(command)).map(|command| command.name).collect::<Vec<_>>()
+        all_with_subcommands()
+            .filter(|command| keep(command))
+            .map(|command| command.name)
+            .collect::<Vec<_>>()
     };
     let names = match filter[..] {
         [] => names(&|_| true),
         [by, kind, value] if by.eq_ignore_ascii_case(b"filterby") => {
             match kind.to_ascii_lowercase().as_slice() {
                 b"pattern" => names(&|c| glob::matches(value, c.name.as_bytes())),
-                b"aclcat" => {
-                    names(&|c| categories(c).iter().any(|name| value == &name.as_bytes()[1..]))
-                }
+                b"aclcat" => names(&|c| is_in(c, value)),
                 // There are no modules, so no command belongs to one.
                 b"module" => Vec::new(),
                 _ => return BadArgument::Syntax.write(reply),

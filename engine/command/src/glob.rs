@@ -27,6 +27,22 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     rest.iter().all(|byte| *byte == b'*')
 }
 
+/// Whether the last token of `pattern` is a `*`, so that it matches every extension of a text that
+/// it matches.
+pub(crate) fn ends_with_wildcard(pattern: &[u8]) -> bool {
+    let mut rest = pattern;
+    loop {
+        rest = match rest {
+            [] => return false,
+            [b'*'] => return true,
+            [b'[', class @ ..] => {
+                (0..=u8::MAX).find_map(|byte| match_class(class, byte)).unwrap_or_default()
+            }
+            [b'\\', _, after @ ..] | [_, after @ ..] => after,
+        };
+    }
+}
+
 /// Matches the first token of `pattern`, which is not `*`, against `byte`. Returns the remainder.
 fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {

@@ -4,6 +4,33 @@ use piccolo_resp::{Args, Reply};
 
 use super::lookup::find;
 
+pub(super) const ACL: &[&str] = &[
+    "CAT [<category>]",
+    "    List the categories, or the commands of a category.",
+    "DELUSER <username> [<username> ...]",
+    "    Delete users, and close their connections.",
+    "DRYRUN <username> <command> [<arg> ...]",
+    "    Check whether a user may run a command.",
+    "GENPASS [<bits>]",
+    "    Generate a random password.",
+    "GETUSER <username>",
+    "    Return the rules of a user.",
+    "LIST",
+    "    List all users with their rules.",
+    "LOAD",
+    "    Replace all users with those of the ACL file.",
+    "LOG [<count> | RESET]",
+    "    List or clear the latest failed logins and refused commands.",
+    "SAVE",
+    "    Write all users to the ACL file.",
+    "SETUSER <username> [<rule> ...]",
+    "    Create or change a user.",
+    "USERS",
+    "    List the names of all users.",
+    "WHOAMI",
+    "    Return the user of the connection.",
+];
+
 pub(super) const CLIENT: &[&str] = &[
     "CACHING (YES|NO)",
     "    Track, or do not track, the keys of the next command in OPTIN or OPTOUT mode.",
@@ -25,6 +52,8 @@ pub(super) const CLIENT: &[&str] = &[
     "      Kill the connection of this ID.",
     "    * TYPE (NORMAL|PUBSUB)",
     "      Kill connections by type.",
+    "    * USER <username>",
+    "      Kill the connections of a user.",
     "    * SKIPME (YES|NO)",
     "      Skip killing current connection (default: yes).",
     "LIST [TYPE (NORMAL|PUBSUB)]",

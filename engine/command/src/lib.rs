@@ -1,6 +1,7 @@
 //! The Redis commands: the command table, lookup by name, and the handlers that run on one slot.
 #![forbid(unsafe_code)]
 
+pub mod acl;
 pub mod blocking;
 pub mod cross_slot;
 pub mod docs;

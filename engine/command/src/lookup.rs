@@ -39,6 +39,11 @@ pub fn all() -> &'static [Command] {
     &CLIENT_COMMANDS
 }
 
+/// Every command that clients can call, each followed by its subcommands.
+pub fn all_with_subcommands() -> impl Iterator<Item = &'static Command> {
+    all().iter().flat_map(|command| std::iter::once(command).chain(command.subcommands()))
+}
+
 /// Looks up the client command that `args` call, and checks its arity and the lengths of its keys.
 /// Handlers rely on these checks.
 ///

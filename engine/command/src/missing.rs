@@ -39,7 +39,7 @@ pub(super) const UNSUPPORTED_COMMANDS: &[(&str, &str, &str)] = &[
     ),
     (
         "server",
-        "acl debug failover hotkeys lolwut module monitor psync replconf replicaof restore-asking \
+        "debug failover hotkeys lolwut module monitor psync replconf replicaof restore-asking \
          slaveof sync trimslots",
         COMMAND_LIST_HINT,
     ),
@@ -56,6 +56,25 @@ pub(super) const UNSUPPORTED_COMMANDS: &[(&str, &str, &str)] = &[
         UNSUPPORTED_TYPE_HINT,
     ),
 ];
+
+/// The unsupported subcommands of supported commands, as (container, space-separated names).
+pub(super) const UNSUPPORTED_SUBCOMMANDS: &[(&str, &str)] = &[
+    ("client", "capa import-source"),
+    ("cluster", "bumpepoch links saveconfig set-config-epoch"),
+    ("command", "getkeysandflags"),
+    ("latency", "graph"),
+    ("memory", "doctor malloc-stats purge stats"),
+    ("script", "debug show"),
+];
+
+/// Whether a lowercase name, which may be `command|subcommand`, is one that only Piccolo lacks.
+pub(super) fn is_unsupported(name: &[u8]) -> bool {
+    let mut parts = name.splitn(2, |byte| *byte == b'|');
+    let (command, subcommand) = (parts.next().unwrap_or_default(), parts.next());
+    let listed = UNSUPPORTED_SUBCOMMANDS.iter().filter(|(it, _)| it.as_bytes() == command);
+    let mut subcommands = listed.flat_map(|(_, names)| names.split(' '));
+    hint(command).is_some() || subcommands.any(|it| Some(it.as_bytes()) == subcommand)
+}
 
 /// The names of the Redis and Valkey commands that Piccolo does not support.
 pub fn missing() -> impl Iterator<Item = &'static str> {

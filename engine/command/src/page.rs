@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::combine::gathering::CrossSlotStrategy;
 use super::key_spec::KeySpec;
 use super::lookup::all;
-use super::missing::UNSUPPORTED_COMMANDS;
+use super::missing::{UNSUPPORTED_COMMANDS, UNSUPPORTED_SUBCOMMANDS};
 use super::spec::{Command, Flags, Group, Place, SessionCommand};
 
 const PAGE_INTRO: &str = "\
@@ -68,10 +68,11 @@ pub fn page() -> String {
         let names = names.to_uppercase().replace(' ', ", ");
         line(&mut text, format_args!("* {group}: {names}"));
     }
-    let missing = "\nUnsupported subcommands: `CLUSTER BUMPEPOCH`, `LINKS`, `SAVECONFIG` and \
-        `SET-CONFIG-EPOCH`,\n`COMMAND GETKEYSANDFLAGS`, `LATENCY GRAPH`, `SCRIPT DEBUG`, and all \
-        `MEMORY` subcommands except\n`USAGE`.\n";
-    text.push_str(missing);
+    text.push_str("\nUnsupported subcommands:\n\n");
+    for (container, names) in UNSUPPORTED_SUBCOMMANDS {
+        let names: Vec<_> = names.split(' ').map(|name| format!("`{container} {name}`")).collect();
+        line(&mut text, format_args!("* {}", names.join(", ").to_uppercase()));
+    }
     text
 }
 

@@ -1,6 +1,7 @@
 //! A row of the command table, the `commands!` macro for writing rows, and their numbering at
 //! compile time.
 
+use super::acl::AclCommand;
 use super::blocking::Syntax;
 use super::combine::Combiner;
 use super::cross_slot::CrossSlotPlan;
@@ -39,6 +40,8 @@ pub(super) struct Row {
     pub(super) messaging: Option<MessagingCommand>,
     /// What the client's shard answers for ROLE or a subcommand of SENTINEL.
     pub(super) sentinel: Option<SentinelCommand>,
+    /// Which subcommand of ACL the client's shard executes.
+    pub(super) acl: Option<AclCommand>,
     /// The flags of each of Redis' key specifications, separated by spaces. The default is
     /// `RW access update` for a write, and otherwise `RO access`.
     pub(super) key_flags: &'static [&'static str],
@@ -71,6 +74,7 @@ impl Row {
             keymiss: command.flags.contains(Flags::READONLY),
             messaging: None,
             sentinel: None,
+            acl: None,
             key_flags: &[],
             tips: &[],
             categories: "",

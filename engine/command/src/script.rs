@@ -3,6 +3,7 @@
 //! A script that a limit or SCRIPT KILL stops is *aborted*: its execution is rolled back.
 
 pub mod cache;
+mod caller;
 mod calls;
 mod cross_slot;
 mod execution;
@@ -23,14 +24,17 @@ use piccolo_script::{Input, Machine};
 use piccolo_store::keyspace::Keyspace;
 use piccolo_text::log_limiter::LogLimiter;
 
+use super::acl::audit::Audit;
 use super::pubsub::UncommittedMessages;
 use super::time::TimeSource;
 use cache::{ScriptCache, ScriptSha};
+use caller::{CallerCache, split_key_count};
 use calls::{BUFFER_BYTES_KEPT, CallBuffers, SCRIPT_KILLED_ERROR, ScriptHost, ScriptRun};
 use execution::{Restart, ScriptExecution};
 use gauges::ScriptGauges;
 use timer::Timer;
 
+pub use caller::Caller;
 pub use calls::ScriptLimits;
 pub use cross_slot::{CrossSlotScript, CrossSlotScripts, ScriptCall, ScriptProgress};
 pub use locality::{Localities, Locality, ScriptReads};
@@ -53,6 +57,12 @@ pub struct ScriptingState {
     pub lastsave_reply: u64,
     /// What the scripts or the transaction of the current execution have published.
     pub published: UncommittedMessages,
+    /// Records the refused calls and the flushes of scripts.
+    audit: Arc<Audit>,
+    /// The caller of the next script, if that runs at its client's shard. The run takes it.
+    pub local_caller: Option<Caller>,
+    /// Decodes the callers of forwarded scripts.
+    callers: CallerCache,
     /// What the scripts of the current request share, such as whether one was aborted.
     pub(super) execution: ScriptExecution,
     /// Seeds random choices, and is incremented for each. Its start value differs between shards.
@@ -89,11 +99,17 @@ pub fn declared_keys(count: &[u8], arguments: usize) -> Result<Range<usize>, &'s
 
 impl ScriptingState {
     /// `seed` starts the random choices. LASTSAVE replies with `start_time` until it is updated.
-    pub fn new(seed: u64, start_time: UnixMillis, gauges: Arc<ScriptGauges>) -> Self {
+    pub fn new(
+        seed: u64,
+        start_time: UnixMillis,
+        gauges: Arc<ScriptGauges>,
+        audit: Arc<Audit>,
+    ) -> Self {
         Self {
             next_random_seed: seed,
             lastsave_reply: start_time.0 / 1000,
             gauges,
+            audit,
             ..Self::default()
         }
     }
@@ -218,7 +234,12 @@ impl ScriptingState {
             published,
             ..
         } = self;
-        let keys = declared_keys(args.get(2), args.len())?;
+        let (key_count, encoded_caller) = split_key_count(args.get(2));
+        let caller = match (self.local_caller.take(), encoded_caller) {
+            (None, Some(encoded)) => self.callers.decode(encoded)?,
+            (local, _) => local.unwrap_or_default(),
+        };
+        let keys = declared_keys(key_count, args.len())?;
         let script = get_or_start_vm(vm, next_random_seed, timer)?.load(text)?;
         let (limits, word) = (limits.with_header(script.header)?, |index| args.get(index));
         let has_key_in_slot = !keys.is_empty();
@@ -226,6 +247,8 @@ impl ScriptingState {
             Input { arguments: (keys.end..args.len()).map(word), keys: keys.map(word), resp3 };
         let mut script_run = ScriptRun {
             keyspace,
+            caller: &caller,
+            audit: &self.audit,
             limits,
             timer,
             time,

@@ -5,6 +5,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_schema::features::{COLLECTIONS, MESSAGING, TRANSACTIONS};
 use piccolo_store::keyspace::Keyspace;
 
+use super::acl::{self, AclCommand};
 use super::bad_argument::BadArgument;
 use super::blocking::{self, take};
 use super::collections::{hashes, lists, sets, sorted_sets};
@@ -42,6 +43,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     blocking::ROWS,
     pubsub::ROWS,
     sentinel::ROWS,
+    acl::ROWS,
     INTERNAL_ROWS,
 ];
 
@@ -90,6 +92,20 @@ impl Command {
     /// over the command's [`Place`].
     pub fn sentinel(&self) -> Option<SentinelCommand> {
         self.row().sentinel
+    }
+
+    /// Which subcommand of ACL this is. It takes precedence over the command's [`Place`].
+    pub fn acl(&self) -> Option<AclCommand> {
+        self.row().acl
+    }
+
+    /// The flags of each of the command's key specifications; never empty.
+    pub(crate) fn key_flags(&self) -> &'static [&'static str] {
+        match self.row().key_flags {
+            [] if self.is_write() => &["RW access update"],
+            [] => &["RO access"],
+            stated => stated,
+        }
     }
 
     /// The name of the command's group, as `COMMAND DOCS` reports it.

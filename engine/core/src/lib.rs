@@ -3,6 +3,7 @@
 //! * [`shard`]: one per core. Owns client connections, slots and their replicas, and peer links.
 //! * [`node`]: one per process. Owns membership, and tells the shards where slots belong.
 //! * [`lease_grants`]: the heartbeats between nodes, on which leader leases depend.
+//! * [`users`]: the ACL users, which all nodes replicate.
 //! * [`stats`]: the counters that shards publish.
 //! * [`admin_status`]: builds the status that the admin API shows.
 //!
@@ -15,6 +16,7 @@ pub mod lease_grants;
 pub mod node;
 pub mod shard;
 pub mod stats;
+pub mod users;
 
 /// The tests of defragmentation need the allocator of the programs.
 #[cfg(test)]

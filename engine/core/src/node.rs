@@ -10,6 +10,7 @@ mod progress;
 mod readiness;
 mod roster;
 mod status;
+mod users;
 mod view;
 mod wal_replay;
 
@@ -34,6 +35,7 @@ use operator_log::warnings::Warnings;
 use operator_log::{Failovers, LoggedReplicationState, advice};
 use roster::RosterState;
 use status::{DiskHealth, Reports};
+use users::NodeUsers;
 use view::instances::Instances;
 use view::majority::Majority;
 use view::ring::RingTracker;
@@ -144,6 +146,8 @@ pub struct Node {
     logged_replication_state: LoggedReplicationState,
     /// Since when the leader of some slot that this node follows has been unreachable.
     leaderless_since: Option<Moment>,
+    /// `None` if the shards' users are not replicated.
+    users: Option<NodeUsers>,
 }
 
 impl Node {
@@ -177,6 +181,7 @@ impl Node {
             failovers_to_log: Failovers::default(),
             logged_replication_state: LoggedReplicationState::default(),
             leaderless_since: None,
+            users: None,
         }
     }
 
@@ -260,6 +265,7 @@ impl Node {
         from: SocketAddr,
         datagram: &[u8],
     ) -> Result<(), Reject> {
+        self.advertise_user_table(now);
         let result = self.gossip.receive(now, from, datagram);
         self.drain_gossip_actions(now);
         result

@@ -132,6 +132,7 @@ impl Shard {
     /// Sets the client listener settings. The default is [`ListenerSettings::default`].
     pub fn set_listener_settings(&mut self, listener_settings: ListenerSettings) {
         self.env.context.settings.listeners = listener_settings;
+        self.env.context.update_node_password();
     }
 
     /// Sets which commands run as transactions across slots. The default is [`Atomicity::Multi`].
@@ -154,6 +155,7 @@ impl Shard {
     /// Sets how long a command waits for the leader of its slot. The default is [`DEADLINE`].
     pub fn set_leader_wait(&mut self, wait: std::time::Duration) {
         self.clients.forwarder.set_leader_wait(wait);
+        self.env.context.users.wait_max = wait;
     }
 
     /// Sets the time limit of scripts and their clock. The default is [`ScriptTime::default`].
@@ -165,6 +167,11 @@ impl Shard {
     /// from the millisecond of the turn.
     pub fn set_wall_clock(&mut self, clock: fn() -> std::time::Duration) {
         self.slots.scripts.time.clock = Some(clock);
+    }
+
+    /// Gives ACL GENPASS cryptographically secure random numbers. Without them, it fails.
+    pub fn set_secure_random(&mut self, random: fn() -> u128) {
+        self.env.context.users.secure_random = Some(random);
     }
 
     /// Sets the node's limits on slot migration. The default is
@@ -317,7 +324,17 @@ impl Shard {
 impl Shard {
     /// Registers a new client connection. Its first commands may follow.
     pub fn accept(&mut self, new_client: NewClient) -> ConnectionId {
+        self.clients.update_users(&mut self.slots, &mut self.env);
         self.clients.accept(&mut self.env.context, new_client)
+    }
+
+    /// Logs a client in as the `user` that its verified certificate names. Call it before passing
+    /// in any of the client's input.
+    pub fn authenticate_by_certificate(&mut self, connection_id: ConnectionId, user: &[u8]) {
+        self.clients.update_users(&mut self.slots, &mut self.env);
+        if let Some(session) = self.clients.connections.session(connection_id) {
+            session.set_certificate_user(&self.env.context, user);
+        }
     }
 
     /// Registers a new client that has no socket.

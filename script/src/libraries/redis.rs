@@ -27,8 +27,7 @@ const WRONG_ARGUMENTS_ERROR: &[u8] = b"ERR wrong number or type of arguments";
 pub(super) fn call(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     let bytes = stringify_arguments(stack)?;
     run.check_limits(stack, bytes)?;
-    let word = |index| if let Value::Text(word) = stack.at(index) { Some(word) } else { None };
-    if run.awaits_reply.is_some() && !run.host.is_ready(&mut (1..).map_while(word), run.resp3) {
+    if run.awaits_reply.is_some() && !run.host.is_ready(&mut text_arguments(stack), run.resp3) {
         if !stack.can_suspend() {
             run.abort_reason = Some(CANNOT_SUSPEND_ERROR.to_owned());
             return Err(NativeError::Abort);
@@ -36,7 +35,7 @@ pub(super) fn call(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
         run.awaits_reply = Some(true);
         return Err(NativeError::Suspend);
     }
-    let reply = run.host.call(&mut (1..).map_while(word), run.resp3);
+    let reply = run.host.call(&mut text_arguments(stack), run.resp3);
     let failed = reply.starts_with(b"-");
     if push_reply(stack, reply).is_none() {
         run.abort_reason = Some(OUT_OF_MEMORY.to_owned());
@@ -58,6 +57,11 @@ pub(super) fn pcall(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
         other => return other,
     }
     Ok(1)
+}
+
+/// The arguments, after [`stringify_arguments`].
+fn text_arguments(stack: &Stack) -> impl Iterator<Item = &[u8]> {
+    (1..).map_while(|index| if let Value::Text(word) = stack.at(index) { Some(word) } else { None })
 }
 
 /// Converts number arguments to strings in place; fails on any other type, or without arguments.
@@ -177,11 +181,12 @@ pub(super) fn set_repl(stack: &mut Stack, _: &mut ScriptRun<'_>) -> ResultCount 
     }
 }
 
-/// Returns true, or raises an error for an unknown command: the only user may run every command.
+/// Returns whether the script's user may run a command, or raises an error for an unknown one.
 pub(super) fn acl_check_cmd(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCount {
     stringify_arguments(stack)?;
     if !run.host.knows(&text(stack, 1)?) {
         return Err(NativeError::Reply("Invalid command passed to redis.acl_check_cmd()"));
     }
-    return_one_value(stack, Value::Boolean(true))
+    let is_allowed = run.host.may_call(&mut text_arguments(stack));
+    return_one_value(stack, Value::Boolean(is_allowed))
 }

@@ -11,9 +11,11 @@ use piccolo_schema::ids::Slot;
 use piccolo_script::{Header, Host, MEMORY_BYTES_MAX};
 use piccolo_store::keyspace::Keyspace;
 
+use super::caller::Caller;
 use super::execution::Restart;
 use super::info;
 use super::timer::Timer;
+use crate::acl::audit::Audit;
 use crate::bad_argument::BadArgument;
 use crate::in_slot;
 use crate::pubsub::{MessagingCommand, UncommittedMessages};
@@ -114,6 +116,8 @@ impl CallBuffers {
 /// The state of one run of a script, and the shard state that it can access.
 pub(super) struct ScriptRun<'a, 'k> {
     pub(super) keyspace: &'a mut Keyspace<'k>,
+    pub(super) caller: &'a Caller,
+    pub(super) audit: &'a Audit,
     pub(super) limits: ScriptLimits,
     pub(super) timer: &'a mut Timer,
     /// The clock that TIME reads.
@@ -178,6 +182,13 @@ impl Host for ScriptHost<'_, '_, '_> {
         lookup::find(name).is_some()
     }
 
+    fn may_call(&mut self, words: &mut dyn Iterator<Item = &[u8]>) -> bool {
+        let Some(user) = self.script_run.caller.user() else { return true };
+        self.buffers.load_arguments(words);
+        let args = Args::new(&self.buffers.argument_bytes, &self.buffers.argument_spans);
+        lookup::resolve(&args).is_ok_and(|command| user.allows(command, &args))
+    }
+
     /// The error with which the script must stop now, if any.
     fn end(&mut self) -> Option<String> {
         self.script_run.abort_reason()
@@ -216,6 +227,7 @@ impl ScriptRun<'_, '_> {
         use SessionCommand as C;
         let command =
             lookup::resolve(args).map_err(|error| resolve_error_text(&error, args.get(0)))?;
+        self.caller.check(command, args, self.audit, self.keyspace.now())?;
         match (command.place, args.len()) {
             // Check the time limit first: after a slow command, the next check would come too late.
             _ if may_take_long(command) && self.timer.has_expired() => {
@@ -324,6 +336,13 @@ impl ScriptRun<'_, '_> {
             return Err(text.into());
         }
         self.has_written = true;
+        let database = self.keyspace.database();
+        // A flush of many slots makes the script start again at a coordinator, which records it.
+        if matches!(command.place, Place::Sweep(_))
+            && (database.slot().is_some() || *self.restart != Restart::Allowed)
+        {
+            self.audit.record_if_flush(command, database, self.caller.actor());
+        }
         Ok(())
     }
 }

@@ -13,11 +13,13 @@ use piccolo_script::{Host, Input, Machine, ResumableRun};
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{KeyHasher, Tables};
 
+use super::caller::{Caller, split_key_count};
 use super::calls::{CallBuffers, SCRIPT_KILLED_ERROR, ScriptHost, ScriptRun};
 use super::execution::Restart;
 use super::gauges::{Killable, ScriptGauges};
 use super::timer::{ScriptTime, Timer};
 use super::{SCRIPTS_DISABLED, ScriptLimits, ScriptingState, declared_keys};
+use crate::acl::audit::Audit;
 use crate::pubsub::{Message, UncommittedMessages};
 use crate::time::TimeSource;
 use crate::{Command, Place, lookup};
@@ -38,6 +40,8 @@ impl SpareMachines {
 /// What a transaction needs of its shard to run scripts.
 #[derive(Clone, Debug)]
 pub struct CrossSlotScripts {
+    caller: Caller,
+    audit: Arc<Audit>,
     spare_machines: SpareMachines,
     gauges: Arc<ScriptGauges>,
     time_limit: ScriptTime,
@@ -55,11 +59,14 @@ impl ScriptingState {
     /// The settings for the scripts of one transaction across slots.
     pub fn for_transaction(
         &mut self,
+        caller: Caller,
         hasher: KeyHasher,
         value_bytes_max: usize,
     ) -> CrossSlotScripts {
         self.next_random_seed = self.next_random_seed.wrapping_add(1);
         CrossSlotScripts {
+            caller,
+            audit: self.audit.clone(),
             spare_machines: self.spare_machines.clone(),
             gauges: self.gauges.clone(),
             time_limit: self.timer.time_limit,
@@ -136,7 +143,8 @@ impl CrossSlotScript {
         if settings.time_limit.max.is_zero() {
             return Err(SCRIPTS_DISABLED.to_owned());
         }
-        let (keys, word) = (declared_keys(args.get(2), args.len())?, |index| args.get(index));
+        let keys = declared_keys(split_key_count(args.get(2)).0, args.len())?;
+        let word = |index| args.get(index);
         let input =
             Input { arguments: (keys.end..args.len()).map(word), keys: keys.map(word), resp3 };
         let spare = settings.spare_machines.lock().pop();
@@ -184,6 +192,8 @@ impl CrossSlotScript {
             .with_value_bytes_max(settings.value_bytes_max);
         let mut script_run = ScriptRun {
             keyspace,
+            caller: &settings.caller,
+            audit: &settings.audit,
             limits: *limits,
             timer,
             time,
@@ -265,9 +275,11 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
         else {
             return true;
         };
-        if command.is_write()
-            && let Err(text) = run.check_write(command, &args)
-        {
+        let mut checked = run.caller.check(command, &args, run.audit, run.keyspace.now());
+        if checked.is_ok() && command.is_write() {
+            checked = run.check_write(command, &args);
+        }
+        if let Err(text) = checked {
             Reply::new(&mut self.refusal, resp3).error(&text);
             return true;
         }
@@ -287,6 +299,10 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
 
     fn knows(&self, name: &[u8]) -> bool {
         self.local.knows(name)
+    }
+
+    fn may_call(&mut self, words: &mut dyn Iterator<Item = &[u8]>) -> bool {
+        self.local.may_call(words)
     }
 
     /// The error with which the script must stop now, if any.

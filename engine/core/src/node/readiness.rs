@@ -47,6 +47,8 @@ impl Node {
             Some("a majority of the members is back, but must last 10 s".into())
         } else if !self.members.majority {
             Some("this node sees no majority of the members: see `piccolo members`".into())
+        } else if self.are_users_unconfirmed() {
+            Some("this node cannot confirm its users with a majority of the members".into())
         } else if stranded > 0 && self.members.roll.calls != PollMode::Never {
             // All members are live, or one would be awaited: the recovery poll is about to end.
             let slots = count_phrase(stranded as usize, "slot waits", "slots wait");

@@ -57,6 +57,7 @@ impl Node {
         self.reports.retain(|node| members.peers.iter().any(|peer| peer.id == node));
         members.bonds = self.heartbeats.leases().clone();
         self.exclude_dead_from_majority(&members, now);
+        self.update_user_voters(now);
         self.gossip.set_reachable_until(self.peer_reachability_deadlines());
         if members != *self.members {
             self.members = Arc::new(members);

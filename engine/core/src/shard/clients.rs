@@ -23,6 +23,7 @@ mod reply_order;
 pub(crate) mod session;
 pub(crate) mod task_runner;
 pub(crate) mod topology;
+pub(crate) mod users;
 
 use std::time::Duration;
 
@@ -48,6 +49,8 @@ use messaging::{Disconnect, Messaging};
 use native::NativeInputHandler;
 use session::{NewClient, Session};
 use task_runner::TaskRunner;
+use users::UserState;
+use users::login::Credentials;
 
 /// Time between two checks for unused capacity: long, so that steady load seldom reallocates.
 const SHRINK_INTERVAL: Duration = Duration::from_secs(5);
@@ -62,6 +65,7 @@ pub(crate) struct Clients {
     pub(crate) tasks: TaskRunner,
     /// Pub/Sub, blocking commands and client tracking.
     messaging: Box<Messaging>,
+    users: UserState,
     /// The connections whose output waits briefly, so that the next reply shares its write.
     corked_connections: Corks,
     /// When unused capacity was last freed.
@@ -80,6 +84,7 @@ impl Clients {
             forwarder: Forwarder::default(),
             tasks: TaskRunner::default(),
             messaging: Box::default(),
+            users: UserState::default(),
             corked_connections: Corks::default(),
             buffers_shrunk_at: context.now.moment,
         }
@@ -96,7 +101,9 @@ impl Clients {
         // under the same id. The id stays below 2^53, which JavaScript can represent.
         let tag = context.me.0 as u64 & 0xf_ffff << 32;
         let id = tag + SharedCounters::next_client_id(&context.shared);
-        self.connections.open(Session::new(id, new_client, &context.settings, context.now.moment))
+        let mut session = Session::new(id, new_client, &context.settings, context.now.moment);
+        session.set_credentials(&context.users, Credentials::Implicit);
+        self.connections.open(session)
     }
 
     /// Appends received bytes to a connection's inbox and marks it ready. The input of a client
@@ -309,6 +316,9 @@ impl Clients {
             self.tasks.shrink(&mut self.connections.task_queue);
         }
         self.enforce_budget_among(&active, slots, env);
+        if !env.context.users.is_confirmed {
+            self.tick_without_user_lease(env);
+        }
     }
 
     /// Writes the turn's batched replies, enforces the memory budget, and publishes the number of
@@ -331,7 +341,8 @@ impl Clients {
         {
             return now;
         }
-        backpressure.deadline().min(corked_connections.deadline()).min(forwarder.deadline())
+        let deadline = backpressure.deadline().min(self.users.deadline());
+        deadline.min(corked_connections.deadline()).min(forwarder.deadline())
     }
 }
 
@@ -350,6 +361,9 @@ impl Clients {
     /// Does the work of messaging, and disconnects the clients that cannot get further pushes.
     #[inline(never)]
     pub(crate) fn run_messaging(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        if self.users.pushes_held_until.is_some() {
+            return;
+        }
         let (messaging, mut io) = self.messaging_with_io(slots, env);
         messaging.run(&mut io);
         let mut missed_count = 0;
@@ -412,6 +426,9 @@ impl Clients {
 
     /// When messaging needs a turn.
     pub(crate) fn messaging_deadline(&self, slots: &Slots, now: Moment) -> Moment {
+        if self.users.pushes_held_until.is_some() {
+            return Moment::NEVER;
+        }
         self.messaging.deadline(&self.connections, slots, now)
     }
 }

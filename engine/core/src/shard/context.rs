@@ -5,6 +5,7 @@ pub(crate) mod members;
 pub(crate) mod memory;
 pub(crate) mod settings;
 pub(crate) mod slowlog;
+pub(crate) mod users;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use members::{Members, TargetPlacement};
 use memory::MemoryLimit;
 use settings::{Acks, Atomicity, DEFAULT_SENTINEL_NAME, ListenerSettings, Setting, Settings};
 use slowlog::Slowlog;
+use users::UserView;
 
 /// State that all parts of a shard share.
 #[derive(Debug)]
@@ -43,6 +45,7 @@ pub(crate) struct Context {
     /// The target placement: which nodes should hold each slot.
     pub(crate) target: Arc<TargetPlacement>,
     pub(crate) settings: Settings,
+    pub(crate) users: UserView,
     /// The node's memory limit and eviction policy.
     pub(crate) memory: MemoryLimit,
 
@@ -90,6 +93,7 @@ impl Context {
                 sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
                 tracking_keys_max: 250_000,
             },
+            users: UserView::new(shared[0].users().clone()),
             memory: MemoryLimit::new(memory_max, policy),
             counters: Counters::default(),
             slowlog: Slowlog::new(index, shards),
@@ -103,6 +107,7 @@ impl Context {
         context.counters.entry_and_byte_totals.databases =
             context.own_shared_counters().databases.clone();
         context.update_memory_limit();
+        context.update_node_password();
         context
     }
 
@@ -139,7 +144,14 @@ impl Context {
         match setting {
             Setting::MemoryMax(bytes) => self.memory.node_bytes_max = *bytes,
             Setting::Policy(policy) => self.memory.policy = *policy,
-            Setting::Password(password) => self.settings.password.clone_from(password),
+            Setting::Password(password) => {
+                self.settings.password.clone_from(password);
+                self.update_node_password();
+            }
+            Setting::AclLogEntriesMax(entries) => {
+                self.users.shared.audit.log().entries_max = *entries
+            }
+            Setting::AllChannelsByDefault(all) => self.users.defaults.allows_all_channels = *all,
             Setting::SlowlogSlowerThan(micros) => self.slowlog.slower_than_micros = *micros,
             // Spreads with its version, in a direct request.
             Setting::EventClasses(_) => {}
@@ -148,6 +160,12 @@ impl Context {
             Setting::SlowlogEntriesMax(entries) => self.slowlog.set_entries_max(*entries),
         }
         self.update_memory_limit();
+    }
+
+    /// Derives the default user's password from the settings.
+    pub(crate) fn update_node_password(&mut self) {
+        let Settings { password, listeners, .. } = &self.settings;
+        self.users.set_node_password(password.as_deref(), listeners.open);
     }
 
     /// Recomputes the derived memory limits, measures memory, and publishes the limit and whether

@@ -191,6 +191,7 @@ impl InboundHandler<'_> {
             clients.tasks.on_shard_answer(&mut clients.connections, *request_id, answer);
         }
         for (request_id, request) in &batch.shard_requests {
+            clients.update_users(slots, env);
             let answer = server_commands.run_shard_request(clients, slots, env, request);
             env.mesh.batch_for(from).shard_replies.push((*request_id, answer));
         }

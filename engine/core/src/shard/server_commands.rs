@@ -2,6 +2,7 @@
 //! and MULTI. The connection's own shard answers them; commands on keys are in
 //! [`command`](piccolo_command).
 
+mod acl;
 mod client;
 mod cluster;
 mod config;

@@ -80,6 +80,8 @@ pub(crate) struct Slots {
     /// Requests from other shards that concern this shard's clients, for the `clients` part to
     /// handle.
     pub(crate) clients_requests: VecDeque<ClientsRequest>,
+    /// The direct requests about users, which the clients layer answers.
+    pub(crate) user_requests: Vec<ClientsRequest>,
     /// The replies that are held back until their change is committed, and durable if required.
     pending_replies: PendingReplies,
     /// Which slots resume their waiting requests next. The requests are queued in the slots.
@@ -121,8 +123,10 @@ impl Slots {
                 seed,
                 context.started_at_wall,
                 context.own_shared_counters().scripts.clone(),
+                context.users.shared.audit.clone(),
             )),
             publications: Publications::default(),
+            user_requests: Vec::new(),
             clients_requests: VecDeque::new(),
             pending_replies: PendingReplies::default(),
             held_requests: HeldRequests::default(),

@@ -39,6 +39,7 @@ impl Shard {
     /// Runs one turn. Fast-path commands for a sibling's slots run directly if that sibling is
     /// idle.
     pub fn turn_with_siblings(&mut self, siblings: &mut dyn Siblings) {
+        self.clients.update_users(&mut self.slots, &mut self.env);
         self.clients.begin_turn(&self.env.context);
         self.apply_disk_backpressure();
         self.run_commands(siblings);
@@ -311,12 +312,13 @@ impl Shard {
             DispatchResult::ServerCommand(which) => {
                 let mut server_call =
                     ServerCommandCall { connection_id, server_commands, clients, slots, env };
-                match command.sentinel() {
-                    Some(which) => {
+                match (command.sentinel(), command.acl()) {
+                    (Some(which), _) => {
                         server_call.sentinel(which, &call.args);
                         true
                     }
-                    None => server_call.answer(which, &call.args, resp_bytes.len()),
+                    (_, Some(which)) => server_call.acl(which, &call.args),
+                    _ => server_call.answer(which, &call.args, resp_bytes.len()),
                 }
             }
         };

@@ -18,6 +18,7 @@ use super::messaging::MessagingGauges;
 use super::peers::{LinkState, PeerList};
 use super::slowlog::SharedSlowlog;
 use super::transactions::TransactionGauges;
+use crate::users::SharedUsers;
 
 /// The protocol of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -203,6 +204,8 @@ pub struct SharedCounters {
     pub transactions: Arc<TransactionGauges>,
     /// The gauges of the shard's Lua VM.
     pub scripts: Arc<ScriptGauges>,
+    /// The node's users. Only the first shard's are used.
+    users: Arc<SharedUsers>,
     /// The latest slow turns.
     pub slowlog: SharedSlowlog,
     /// The metrics of the node's WAL writer. Only the first shard's are used.
@@ -272,6 +275,11 @@ impl SharedCounters {
     /// The clients and the unfinished pops, for which a stopping node waits before it exits.
     pub fn unfinished_work(&self) -> u64 {
         self.connections.get() + self.messaging.unfinished_pops.get()
+    }
+
+    /// The node's users, if these are the counters of its first shard.
+    pub fn users(&self) -> &Arc<SharedUsers> {
+        &self.users
     }
 
     pub(crate) fn info(&self) -> &InfoGauges {

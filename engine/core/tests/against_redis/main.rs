@@ -15,6 +15,7 @@ mod redis;
 mod scripts;
 mod streams;
 mod transactions;
+mod users;
 
 use generate::{Random, VALUES, random_command};
 use ours::{Node, Slot};

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
 mod client;
+mod users;
 
 use std::sync::Arc;
 

@@ -9,6 +9,7 @@ mod streams;
 mod tools;
 mod tracking;
 mod transactions;
+mod users;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -108,21 +108,9 @@ impl Backpressure {
 
     /// Ends the pause and resumes the paused clients.
     pub(crate) fn unpause(&mut self, connections: &mut Connections, context: &Context) {
-        if self.pause.take().is_none() {
-            return;
-        }
-        let connection_ids: Vec<ConnectionId> = connections
-            .iter()
-            .filter(|connection| connection.awaits_unpause())
-            .map(|connection| connection.id)
-            .collect();
-        context.own_shared_counters().info().paused_clients.set(0);
-        for connection_id in connection_ids {
-            if let Some(session) = connections.session(connection_id) {
-                session.pause = Pause::No;
-            }
-            connections.mark_dirty(connection_id);
-            connections.mark_ready(connection_id);
+        if self.pause.take().is_some() {
+            context.own_shared_counters().info().paused_clients.set(0);
+            resume_paused_clients(connections);
         }
     }
 
@@ -137,5 +125,17 @@ impl Backpressure {
     /// When the pause ends.
     pub(super) fn deadline(&self) -> Moment {
         self.pause.map_or(Moment::NEVER, ClientPause::until)
+    }
+}
+
+/// Has every paused client try its next command again.
+pub(super) fn resume_paused_clients(connections: &mut Connections) {
+    let paused = connections.iter().filter(|connection| connection.awaits_unpause());
+    for connection_id in paused.map(|connection| connection.id).collect::<Vec<_>>() {
+        if let Some(session) = connections.session(connection_id) {
+            session.pause = Pause::No;
+        }
+        connections.mark_dirty(connection_id);
+        connections.mark_ready(connection_id);
     }
 }

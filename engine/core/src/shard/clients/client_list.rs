@@ -51,7 +51,7 @@ fn format_client_list_line(session: &Session, buffers: &BufferSizes, now: Moment
          sub={channels} psub={patterns} ssub={shard_channels} \
          multi={} qbuf={} qbuf-free={} argv-mem=0 multi-mem={queued} rbs={output_capacity} \
          rbp={output_capacity} obl={unsent} oll={} omem={waiting} tot-mem={} events={} cmd={} \
-         user=default redir={redirect} resp={} lib-name={} lib-ver={} watch={}{}\n",
+         user={} redir={redirect} resp={} lib-name={} lib-ver={} watch={}{}\n",
         session.info.id,
         session.info.address,
         session.info.local_address,
@@ -68,6 +68,7 @@ fn format_client_list_line(session: &Session, buffers: &BufferSizes, now: Moment
         fixed + input_capacity + command_bytes + output_capacity + waiting + queued,
         if unsent > 0 { "rw" } else { "r" },
         if session.info.last_command.is_empty() { "NULL" } else { session.info.last_command },
+        text(session.login.user_name()),
         if session.resp3 { 3 } else { 2 },
         text(&session.info.library_name_and_version.0),
         text(&session.info.library_name_and_version.1),

@@ -26,6 +26,7 @@ use super::batch::{ParsedCommand, Rejection};
 use super::connection::{Connection, Connections};
 use super::session::ListenerKind;
 use super::task_runner::begin_task;
+use super::users::checks::{Obstacle, check_command};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
@@ -170,7 +171,7 @@ impl Clients {
         }
     }
 
-    /// Checks authentication, WAL replay, backpressure and the members' features, then queues the
+    /// Checks permissions, WAL replay, backpressure and the members' features, then queues the
     /// command for EXEC or routes it. A refusal is answered here, and counts as `Accepted`.
     pub(crate) fn dispatch(
         &mut self,
@@ -183,12 +184,19 @@ impl Clients {
         else {
             return DispatchResult::Accepted;
         };
-        if !session.authenticated && !command.flags.contains(Flags::NO_AUTH) {
-            return refuse_and_fail_transaction(
-                &mut self.connections,
-                connection_id,
-                "NOAUTH Authentication required.",
-            );
+        let is_unrestricted = session.authenticated && session.login.user.is_none();
+        if !is_unrestricted || !env.context.users.is_confirmed {
+            match check_command(&env.context, session, call) {
+                Ok(()) => {}
+                Err(Obstacle::MustWait) => return DispatchResult::MustWait,
+                Err(Obstacle::Refused(text)) => {
+                    return refuse_and_fail_transaction(
+                        &mut self.connections,
+                        connection_id,
+                        &text,
+                    );
+                }
+            }
         }
         if env.context.is_loading_from_disk() && !command.flags.contains(Flags::LOADING) {
             let error = "LOADING this node is replaying its WAL or looking for its cluster";
@@ -223,10 +231,33 @@ impl Clients {
             _ if is_queued => {
                 multi::queue(&mut self.connections, slots, &env.context, call, Vec::new())
             }
+            Place::Sweep(Sweep::FlushAll | Sweep::FlushDb) => {
+                self.route_flush(slots, env, call, listener_kind, database)
+            }
             _ => self
                 .dispatch_messaging(slots, env, call, listener_kind)
                 .unwrap_or_else(|| self.route(slots, env, call, listener_kind, database)),
         }
+    }
+
+    /// Routes FLUSHALL or FLUSHDB, and records it in the audit log once it has started.
+    #[cold]
+    fn route_flush(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        listener_kind: ListenerKind,
+        database: Database,
+    ) -> DispatchResult {
+        let result = self.route(slots, env, call, listener_kind, database);
+        if let (DispatchResult::Accepted, Some(session)) =
+            (result, self.connections.session(call.connection_id))
+            && session.last_result == CallResult::Ok
+        {
+            env.context.users.shared.audit.record_if_flush(call.command, database, session.actor());
+        }
+        result
     }
 
     /// Runs a command that blocks, or belongs to Pub/Sub or tracking; `None` for any other.

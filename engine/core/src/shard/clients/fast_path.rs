@@ -30,7 +30,7 @@ pub(crate) fn run_fast_path(
 ) -> usize {
     let Some(connection) = connections.get_mut(connection_id) else { return items.len() };
     let Connection { inbox, outbox, session, turn_output_limit, .. } = connection;
-    if !session.allows_fast_path() {
+    if !session.allows_fast_path() || !env.context.users.is_confirmed {
         return 0;
     }
     let (unread, mut last) = (inbox.unread(), None);
@@ -46,6 +46,9 @@ pub(crate) fn run_fast_path(
         }
         let args = Args::new(unread, item.spans_of(spans))
             .with_hash(u16::from(command.keys.first), key_location.hash);
+        if session.login.user.as_ref().is_some_and(|user| !user.allows(command, &args)) {
+            break;
+        }
         let call = FastPathCommand {
             command,
             args,

@@ -225,7 +225,7 @@ impl Messaging {
                 invalidations.on_redirect_answer(io.connections, request, bytes == b":0\r\n");
             }
             Purpose::EventClasses => self.event_setting.on_answer(request, is_lost),
-            Purpose::Forget | Purpose::Ping => {}
+            Purpose::Forget | Purpose::Ping | Purpose::Users => {}
         }
     }
 
@@ -374,6 +374,22 @@ impl Messaging {
             (self.has_missed_events, self.event_subscribers_closed_at) = (false, Some(io.now()));
             cut_off(io, self.subscriptions.event_subscribers(), &mut self.missed);
         }
+    }
+
+    /// Ends the blocking commands that their users may no longer run. Returns the clients whose
+    /// unconfirmed SUBSCRIBE is no longer allowed.
+    pub(super) fn check_permissions(&mut self, io: &mut MessagingIo<'_>) -> Vec<ConnectionId> {
+        self.blocked.end_denied_waits(io);
+        let denied = self.subscriptions.unconfirmed().filter(|(client, kind, names)| {
+            let user = io.connections.get(*client).and_then(|it| it.session.login.user.as_ref());
+            user.is_some_and(|user| !names.iter().all(|name| user.allows_topic(*kind, name)))
+        });
+        denied.map(|(client, ..)| client).collect()
+    }
+
+    /// The clients whose SUBSCRIBE is not confirmed yet.
+    pub(super) fn subscribing_clients(&self) -> impl Iterator<Item = ConnectionId> {
+        self.subscriptions.unconfirmed().map(|(client, ..)| client)
     }
 
     /// The next client to disconnect.

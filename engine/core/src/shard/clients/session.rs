@@ -17,6 +17,7 @@ use super::messaging::returns::UnsentPops;
 use super::messaging::tracking::options::TrackingOptions;
 use super::native::session::NativeSession;
 use super::reply_order::ReplyOrder;
+use super::users::login::Login;
 use crate::shard::context::settings::Settings;
 use crate::shard::task::{Transaction, WatchList};
 use crate::stats::calls::CallResult;
@@ -65,7 +66,7 @@ pub(crate) enum Pause {
     UntilAnswered,
     /// Until at most this many commands are unanswered.
     UntilPendingAtMost(usize),
-    /// Until CLIENT PAUSE, or a write pause for the WAL, is over.
+    /// Until CLIENT PAUSE or a write pause for the WAL is over, or the users are confirmed.
     UntilUnpaused,
 }
 
@@ -98,6 +99,7 @@ pub(crate) struct Session {
     /// The cluster was already asked for the source of the script that the next EVALSHA names.
     pub(super) has_looked_up_script: bool,
     pub(crate) authenticated: bool,
+    pub(crate) login: Login,
     pub(crate) parser: Parser,
     /// Maximum commands parsed at once. Commands after one that must wait are parsed again later,
     /// so this shrinks when that happens.
@@ -150,7 +152,8 @@ impl Session {
             resp3: false,
             database: Database::FIRST,
             has_looked_up_script: false,
-            authenticated: settings.password.is_none(),
+            authenticated: false,
+            login: Login::default(),
             parser: Parser::new(settings.limits),
             read_ahead_commands: BATCH_COMMANDS_MAX as u8,
             is_protocol_known: false,
@@ -190,6 +193,11 @@ impl Session {
         self.native.is_some()
     }
 
+    /// Whether this is a native client whose hello was accepted.
+    pub(super) fn has_native_hello(&self) -> bool {
+        self.native.as_ref().is_some_and(|native| native.has_hello)
+    }
+
     /// Whether a reply can go directly to the outbox when it arrives.
     pub(super) fn can_send_reply_directly(&self, reply_seq: u64) -> bool {
         self.replies.is_first(reply_seq) && self.native.is_none()
@@ -217,12 +225,11 @@ impl Session {
             .unwrap_or(self.database)
     }
 
-    /// Clears the name, RESP3, authentication, transaction and watched keys. This is only part of
-    /// RESET: the database and the reply mode are not touched here.
+    /// Clears the name, RESP3, transaction and watched keys. This is only part of RESET: the user,
+    /// the database and the reply mode are not touched here.
     pub(crate) fn reset(&mut self) {
         self.info.name.clear();
         self.resp3 = false;
-        self.authenticated = false;
         self.transaction = None;
         self.watched = WatchList::default();
     }

@@ -8,7 +8,6 @@ use piccolo_resp::parse::Limits;
 use piccolo_store::Policy;
 use piccolo_store::keyspace::EventClasses;
 use piccolo_wal::DiskSettings;
-use subtle::ConstantTimeEq;
 
 /// The name by which Sentinel clients ask for the master, as in Redis' example configuration.
 pub const DEFAULT_SENTINEL_NAME: &str = "mymaster";
@@ -35,15 +34,6 @@ pub(crate) struct Settings {
     pub(crate) tracking_keys_max: usize,
 }
 
-impl Settings {
-    /// Whether these credentials authenticate a client.
-    pub(crate) fn accepts_credentials(&self, user: &[u8], password: &[u8]) -> bool {
-        let Some(expected) = &self.password else { return user == b"default" };
-        // In constant time, so that the time does not reveal how many bytes match.
-        bool::from(expected.ct_eq(password)) && user == b"default"
-    }
-}
-
 /// A run-time change of one setting.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Setting {
@@ -53,6 +43,10 @@ pub(crate) enum Setting {
     Policy(Policy),
     /// The password that clients must give, if any.
     Password(Option<Vec<u8>>),
+    /// `acllog-max-len`.
+    AclLogEntriesMax(usize),
+    /// Whether `acl-pubsub-default` is `allchannels`.
+    AllChannelsByDefault(bool),
     /// The slow log's threshold for a turn, in microseconds; negative disables the slow log.
     SlowlogSlowerThan(i64),
     /// The maximum length of each shard's slow log.

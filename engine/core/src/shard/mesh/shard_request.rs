@@ -68,6 +68,7 @@ pub(crate) struct KillFilter {
     /// LADDR: the address of this node that the client connected to.
     pub(crate) local_address: Option<String>,
     pub(crate) client_type: Option<ClientType>,
+    pub(crate) user: Option<Vec<u8>>,
     /// The client id to skip (SKIPME).
     pub(crate) skip_id: Option<u64>,
 }

@@ -9,6 +9,7 @@ use super::dispatch::ServerCommandCall;
 use crate::shard::clients::backpressure::pause::PAUSE_MILLIS_MAX;
 use crate::shard::clients::client_list::own_client_list_line;
 use crate::shard::clients::session::{ReplyMode, is_valid_name};
+use crate::shard::context::Context;
 use crate::shard::mesh::shard_request::{ClientType, KillFilter, ShardRequest};
 use crate::shard::task::AnswerMergeFormat;
 
@@ -45,7 +46,7 @@ impl ServerCommandCall<'_> {
     /// Runs a CLIENT subcommand, on all shards if it concerns other connections. Returns false if
     /// it must wait for earlier commands.
     pub(super) fn client(&mut self, args: &Args<'_>) -> bool {
-        match parse(args, self.env.context.now.moment) {
+        match parse(args, &self.env.context) {
             Ok(ClientCommand::ThisConnection(own)) => self.run_connection_subcommand(own),
             Ok(ClientCommand::AllShards(mut request, format)) => {
                 let own = self
@@ -60,7 +61,13 @@ impl ServerCommandCall<'_> {
                     // default.
                     filter.skip_id = filter.skip_id.or(own);
                 }
-                return self.broadcast(&request, format);
+                let is_begun = self.broadcast(&request, format);
+                let event = match request {
+                    ShardRequest::KillClients(_) if is_begun => "client-kill",
+                    ShardRequest::PauseClients { .. } if is_begun => "client-pause",
+                    _ => return is_begun,
+                };
+                self.audit(event, &args.iter().skip(2).collect::<Vec<_>>().join(&b' '));
             }
             Err(text) => self.send_error(&text),
         }
@@ -110,7 +117,7 @@ impl ServerCommandCall<'_> {
     }
 }
 
-fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
+fn parse(args: &Args<'_>, context: &Context) -> Result<ClientCommand, String> {
     let sub = args.get(1).to_ascii_lowercase();
     let value = |index: usize| args.get(index).to_vec();
     Ok(match (&sub[..], args.len()) {
@@ -154,7 +161,7 @@ fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
             )
         }
         (b"kill", 4..) => ClientCommand::AllShards(
-            ShardRequest::KillClients(filter(args)?),
+            ShardRequest::KillClients(filter(args, context)?),
             AnswerMergeFormat::Count,
         ),
         // Client eviction and NO-TOUCH do not exist here.
@@ -165,9 +172,10 @@ fn parse(args: &Args<'_>, now: Moment) -> Result<ClientCommand, String> {
             ClientCommand::ThisConnection(ThisConnection::FixedOk)
         }
         (b"pause", 5..) => return Err(wrong_arguments(args, "CLIENT")),
-        (b"pause", _) => {
-            ClientCommand::AllShards(parse_client_pause(args, now)?, AnswerMergeFormat::Ok)
-        }
+        (b"pause", _) => ClientCommand::AllShards(
+            parse_client_pause(args, context.now.moment)?,
+            AnswerMergeFormat::Ok,
+        ),
         (b"unpause", _) => {
             ClientCommand::AllShards(ShardRequest::UnpauseClients, AnswerMergeFormat::Ok)
         }
@@ -219,11 +227,12 @@ fn parse_set_info(option: &[u8], value: &[u8]) -> Result<ThisConnection, String>
 }
 
 /// Parses the option-value pairs of CLIENT KILL.
-fn filter(args: &Args<'_>) -> Result<KillFilter, String> {
+fn filter(args: &Args<'_>, context: &Context) -> Result<KillFilter, String> {
     let mut filter = KillFilter::default();
     let mut rest = args.iter().skip(2);
     while let Some(option) = rest.next() {
-        let value = String::from_utf8_lossy(rest.next().ok_or("ERR syntax error")?).into_owned();
+        let bytes = rest.next().ok_or("ERR syntax error")?;
+        let value = String::from_utf8_lossy(bytes).into_owned();
         match &option.to_ascii_lowercase()[..] {
             b"id" => {
                 let id = number::parse_i64(value.as_bytes()).and_then(|id| u64::try_from(id).ok());
@@ -235,7 +244,9 @@ fn filter(args: &Args<'_>) -> Result<KillFilter, String> {
             b"skipme" if value.eq_ignore_ascii_case("yes") => {}
             b"skipme" if value.eq_ignore_ascii_case("no") => filter.skip_id = Some(0),
             b"type" => filter.client_type = Some(parse_client_type(value.as_bytes())?),
-            b"user" if value == "default" => {}
+            b"user" if context.users.table.user(bytes).is_some() => {
+                filter.user = Some(bytes.to_vec())
+            }
             b"user" => return Err(format!("ERR No such user '{value}'")),
             _ => return Err("ERR syntax error".into()),
         }

@@ -1,6 +1,8 @@
 //! The CONFIG command: reads a node's settings, and changes some of them at run time.
 
 use piccolo_command::MEMBER_TOO_OLD_ERROR;
+use piccolo_command::acl::DEFAULT_USER;
+use piccolo_command::acl::audit::LOG_ENTRIES_MAX;
 use piccolo_command::glob;
 use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
@@ -64,9 +66,13 @@ pub(crate) fn write_config_get_reply(
 
 /// Every setting that CONFIG GET reports.
 fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec<u8>)> {
-    let Context { settings, memory, slowlog, .. } = context;
+    let Context { settings, memory, slowlog, users, .. } = context;
     let text = |value: &str| value.as_bytes().to_vec();
+    let channels = if users.defaults.allows_all_channels { "allchannels" } else { "resetchannels" };
     let mut all = vec![
+        ("acl-pubsub-default", text(channels)),
+        ("aclfile", text(users.shared.acl_file().unwrap_or_default())),
+        ("acllog-max-len", text(&users.shared.audit.log().entries_max.to_string())),
         ("appendonly", text(if settings.disk.is_some() { "yes" } else { "no" })),
         ("atomicity", text(&settings.atomicity.to_string())),
         (
@@ -121,22 +127,29 @@ impl ServerCommandCall<'_> {
             }
             _ => Err(REWRITE_UNSUPPORTED_ERROR.to_owned()),
         };
-        match request {
-            Ok(request) => self.apply_to_all_shards(&request),
-            Err(text) => {
-                self.send_error(&text);
-                true
+        let request = match request {
+            Ok(request) => request,
+            Err(text) => return self.refuse(&text),
+        };
+        let is_begun = self.apply_to_all_shards(&request);
+        if is_begun && matches!(request, ShardRequest::ChangeSettings(_)) {
+            for at in (2..args.len()).step_by(2) {
+                let is_secret = args.get(at).eq_ignore_ascii_case(b"requirepass");
+                let value = if is_secret { b"(redacted)" } else { args.get(at + 1) };
+                self.audit("config-set", &[args.get(at), value].join(&b' '));
             }
         }
+        is_begun
     }
 
-    /// Runs a request on every shard of this node. A new `notify-keyspace-events` also goes to the
+    /// Runs a request on every shard of this node. A setting of the whole cluster also goes to the
     /// other nodes. Returns false if the command must wait for earlier ones.
     fn apply_to_all_shards(&mut self, request: &ShardRequest) -> bool {
         let settings = if let ShardRequest::ChangeSettings(all) = request { &all[..] } else { &[] };
-        let Some(Setting::EventClasses(classes)) =
-            settings.iter().find(|setting| matches!(setting, Setting::EventClasses(_)))
-        else {
+        let Some(of_cluster) = settings.iter().find(|setting| match setting {
+            Setting::Password(_) => has_cluster_password(&self.env.context),
+            _ => matches!(setting, Setting::EventClasses(_)),
+        }) else {
             return self.broadcast(request, AnswerMergeFormat::Ok);
         };
         let Self { connection_id, server_commands, clients, slots, env } = self;
@@ -145,10 +158,20 @@ impl ServerCommandCall<'_> {
         }
         server_commands.run_shard_request(clients, slots, env, request);
         env.mesh.broadcast(request);
-        let (messaging, mut io) = clients.messaging_with_io(slots, env);
-        messaging.set_event_classes(&mut io, *connection_id, *classes);
-        true
+        if let Setting::EventClasses(classes) = of_cluster {
+            let (messaging, mut io) = clients.messaging_with_io(slots, env);
+            messaging.set_event_classes(&mut io, *connection_id, *classes);
+            return true;
+        }
+        let password = env.context.settings.password.as_deref();
+        let rule = password.map_or(b"nopass".to_vec(), |password| [b">", password].concat());
+        self.set_user(DEFAULT_USER, vec![b"resetpass".to_vec(), rule])
     }
+}
+
+/// Whether a rule has given the default user passwords, which replace each node's `requirepass`.
+fn has_cluster_password(context: &Context) -> bool {
+    context.users.table.user(DEFAULT_USER).is_some_and(|user| !user.uses_node_passwords())
 }
 
 /// Parses the name-value pairs of CONFIG SET. Either all of them apply, or none. Accepts but omits
@@ -176,6 +199,11 @@ fn settings(
         if context.settings.listeners.open && name == b"requirepass" && value.is_empty() {
             return Err(failed(
                 "this node is reachable from other machines, so it needs a password",
+            ));
+        }
+        if name == b"requirepass" && args.len() > 4 && has_cluster_password(context) {
+            return Err(failed(
+                "it changes the default user of the whole cluster, so set it alone",
             ));
         }
         if name == b"notify-keyspace-events" && !context.members.all_support_messaging() {
@@ -213,6 +241,13 @@ fn parse_setting(name: &[u8], value: &[u8]) -> Option<Result<Setting, String>> {
         None => Err(NOT_AN_INTEGER_ERROR.to_owned()),
     };
     Some(match name {
+        b"acl-pubsub-default" => match &value.to_ascii_lowercase()[..] {
+            b"allchannels" => Ok(Setting::AllChannelsByDefault(true)),
+            b"resetchannels" => Ok(Setting::AllChannelsByDefault(false)),
+            _ => Err("argument(s) must be one of the following: allchannels, resetchannels".into()),
+        },
+        b"acllog-max-len" => between(0, LOG_ENTRIES_MAX as i64)
+            .map(|entries| Setting::AclLogEntriesMax(entries as usize)),
         b"atomicity" => String::from_utf8_lossy(value)
             .parse()
             .map(Setting::Atomicity)

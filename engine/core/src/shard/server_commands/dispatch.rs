@@ -7,8 +7,9 @@ use piccolo_schema::database::Database;
 use super::{ServerCommands, info};
 use crate::shard::clients::Clients;
 use crate::shard::clients::dispatch::select::{select_database, selectable_database};
-use crate::shard::clients::session::ReplyMode;
+use crate::shard::clients::session::{ReplyMode, Session};
 use crate::shard::clients::task_runner::begin_task;
+use crate::shard::clients::users::login::Credentials;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
@@ -68,16 +69,15 @@ impl ServerCommandCall<'_> {
             C::Configure => return self.run_config_subcommand(args),
             C::Slowlog => return self.slowlog(args),
             C::Shutdown => self.shutdown(args),
-            C::Hello => self.hello(args),
-            C::Auth => self.auth(args),
+            C::Hello => return self.hello(args),
+            C::Auth => return self.auth(args),
             C::Select => self.select(args.get(1)),
             C::Reset => {
                 select_database(&mut self.clients.connections, self.connection_id, Database::FIRST);
-                let open = self.env.context.settings.password.is_none();
                 self.send_reply(|reply| reply.status("RESET"));
                 if let Some(session) = self.clients.connections.session(self.connection_id) {
                     session.reset();
-                    session.authenticated = open;
+                    session.set_credentials(&self.env.context.users, Credentials::Implicit);
                 }
             }
             C::Cluster => return self.cluster(args),
@@ -142,8 +142,26 @@ impl ServerCommandCall<'_> {
         begin_task(&mut self.clients.connections, &mut self.env.context, self.connection_id, make)
     }
 
+    /// The caller's session; `None` if the command has closed its connection.
+    pub(super) fn session(&self) -> Option<&Session> {
+        Some(&self.clients.connections.get(self.connection_id)?.session)
+    }
+
+    /// Records in the audit log what the caller has done.
+    pub(super) fn audit(&self, event: &'static str, detail: &[u8]) {
+        if let Some(session) = self.session() {
+            self.env.context.users.shared.audit.record(event, session.actor(), detail);
+        }
+    }
+
     pub(super) fn send_reply(&mut self, write: impl FnOnce(&mut Reply<'_>)) {
         self.clients.connections.send_reply(self.connection_id, write);
+    }
+
+    /// Replies with an error. Always returns true: the command need not wait.
+    pub(super) fn refuse(&mut self, text: &str) -> bool {
+        self.send_error(text);
+        true
     }
 
     pub(super) fn send_ok(&mut self) {

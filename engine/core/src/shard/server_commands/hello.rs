@@ -1,10 +1,13 @@
 //! HELLO and AUTH: authentication and the choice of RESP version.
 
+use piccolo_command::acl::{DEFAULT_USER, User};
 use piccolo_resp::{Args, Reply};
 
 use super::client::INVALID_CLIENT_NAME_ERROR;
 use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::{ListenerKind, is_valid_name};
+use crate::shard::clients::users::checks::Hold;
+use crate::shard::clients::users::login::{Credentials, LoginError};
 
 /// The version in the reply to HELLO. It is above that of INFO, because redis-py refuses to cache
 /// with an older server.
@@ -17,77 +20,104 @@ const UNAUTHENTICATED_HELLO_ERROR: &str = "NOAUTH HELLO must be called with the 
      authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to \
      authenticate the client and select the RESP protocol version at the same time";
 
+/// The arguments of HELLO; `None` for one that is not given.
+#[derive(Default)]
+struct HelloOptions<'a> {
+    resp3: Option<bool>,
+    credentials: Option<Credentials>,
+    name: Option<&'a [u8]>,
+}
+
 impl ServerCommandCall<'_> {
     /// HELLO: sets the RESP version, authenticates and names the client as requested, and replies
-    /// with the server's properties. After any error the session is unchanged.
-    pub(crate) fn hello(&mut self, args: &Args<'_>) {
-        let Some(session) = self.clients.connections.session(self.connection_id) else { return };
-        let mut resp3 = session.resp3;
-        let mut rest = args.iter().skip(1);
-        match rest.next() {
-            None => {}
-            Some(b"2") => resp3 = false,
-            Some(b"3") => resp3 = true,
-            Some(version) if version.iter().all(u8::is_ascii_digit) => {
-                return self.send_error("NOPROTO unsupported protocol version");
-            }
-            Some(_) => {
-                let text = "ERR Protocol version is not an integer or out of range";
-                return self.send_error(text);
-            }
+    /// with the server's properties. After any error the session is unchanged. Returns false if the
+    /// command must wait.
+    pub(crate) fn hello(&mut self, args: &Args<'_>) -> bool {
+        let Some(session) = self.clients.connections.session(self.connection_id) else {
+            return true;
+        };
+        let context = &self.env.context;
+        let options = match parse_hello(args) {
+            Ok(options) => options,
+            Err(text) => return self.refuse(&text),
+        };
+        let is_undecided =
+            !session.authenticated && session.login.may_become_authenticated(&context.users);
+        let credentials = options.credentials.or(is_undecided.then_some(Credentials::Implicit));
+        match credentials.map(|it| session.log_in(context, "HELLO", it)) {
+            Some(Err(error)) => return self.on_login_error(error),
+            None if !session.authenticated => return self.refuse(UNAUTHENTICATED_HELLO_ERROR),
+            _ => {}
         }
-        let (mut name, mut granted) = (None, session.authenticated);
-        while let Some(option) = rest.next() {
-            if option.eq_ignore_ascii_case(b"auth") {
-                let (Some(user), Some(password)) = (rest.next(), rest.next()) else {
-                    let text = hello_option_syntax_error(option);
-                    return self.send_error(&text);
-                };
-                if !self.env.context.settings.accepts_credentials(user, password) {
-                    return self.send_error(WRONG_PASSWORD);
-                }
-                granted = true;
-            } else if option.eq_ignore_ascii_case(b"setname")
-                && let Some(given) = rest.next()
-            {
-                name = Some(given.to_vec());
-            } else {
-                let text = hello_option_syntax_error(option);
-                return self.send_error(&text);
-            }
+        session.resp3 = options.resp3.unwrap_or(session.resp3);
+        if let Some(name) = options.name {
+            session.info.name = name.to_vec();
         }
-        if !granted {
-            return self.send_error(UNAUTHENTICATED_HELLO_ERROR);
-        }
-        if name.as_deref().is_some_and(|name| !is_valid_name(name)) {
-            return self.send_error(INVALID_CLIENT_NAME_ERROR);
-        }
-        let Some(session) = self.clients.connections.session(self.connection_id) else { return };
-        (session.authenticated, session.resp3) = (true, resp3);
-        if let Some(name) = name {
-            session.info.name = name;
-        }
-        let (id, listener_kind) = (session.info.id, session.listener_kind);
+        let (id, resp3, listener_kind) = (session.info.id, session.resp3, session.listener_kind);
         self.send_reply(|reply| write_hello(id, resp3, listener_kind, reply));
+        true
     }
 
-    pub(super) fn auth(&mut self, args: &Args<'_>) {
-        let (user, password) = match args.len() {
-            2 if self.env.context.settings.password.is_none() => {
-                return self.send_error(NO_PASSWORD_CONFIGURED_ERROR);
-            }
-            2 => (&b"default"[..], args.get(1)),
-            3 => (args.get(1), args.get(2)),
-            _ => return self.send_error("ERR syntax error"),
+    /// AUTH. Returns false if the command must wait.
+    pub(super) fn auth(&mut self, args: &Args<'_>) -> bool {
+        let Some(session) = self.clients.connections.session(self.connection_id) else {
+            return true;
         };
-        if !self.env.context.settings.accepts_credentials(user, password) {
-            return self.send_error(WRONG_PASSWORD);
-        }
-        if let Some(session) = self.clients.connections.session(self.connection_id) {
-            session.authenticated = true;
+        let view = &self.env.context.users;
+        let has_nopass = |user: &User| user.passwords(&view.defaults.node_passwords).accept(None);
+        let credentials = match args.len() {
+            2 if view.is_confirmed
+                && view.table.user(DEFAULT_USER).is_some_and(|it| has_nopass(it)) =>
+            {
+                return self.refuse(NO_PASSWORD_CONFIGURED_ERROR);
+            }
+            2 => Credentials::password(DEFAULT_USER, args.get(1)),
+            3 => Credentials::password(args.get(1), args.get(2)),
+            _ => return self.refuse("ERR syntax error"),
+        };
+        if let Err(error) = session.log_in(&self.env.context, "AUTH", credentials) {
+            return self.on_login_error(error);
         }
         self.send_ok();
+        true
     }
+
+    /// Replies to a failed login. Returns false if the command must wait instead.
+    fn on_login_error(&mut self, error: LoginError) -> bool {
+        match error {
+            LoginError::WrongCredentials => self.refuse(WRONG_PASSWORD),
+            LoginError::Unconfirmed(Hold::TimedOut(text)) => self.refuse(text),
+            LoginError::Unconfirmed(Hold::Waiting) => false,
+        }
+    }
+}
+
+fn parse_hello<'a>(args: &Args<'a>) -> Result<HelloOptions<'a>, String> {
+    let mut rest = args.iter().skip(1);
+    let resp3 = match rest.next() {
+        None => None,
+        Some(b"2") => Some(false),
+        Some(b"3") => Some(true),
+        Some(version) if version.iter().all(u8::is_ascii_digit) => {
+            return Err("NOPROTO unsupported protocol version".into());
+        }
+        Some(_) => return Err("ERR Protocol version is not an integer or out of range".into()),
+    };
+    let mut options = HelloOptions { resp3, ..HelloOptions::default() };
+    while let Some(option) = rest.next() {
+        let mut operand = || rest.next().ok_or_else(|| hello_option_syntax_error(option));
+        if option.eq_ignore_ascii_case(b"auth") {
+            options.credentials = Some(Credentials::password(operand()?, operand()?));
+        } else if option.eq_ignore_ascii_case(b"setname") {
+            options.name = Some(operand()?);
+        } else {
+            return Err(hello_option_syntax_error(option));
+        }
+    }
+    if options.name.is_some_and(|name| !is_valid_name(name)) {
+        return Err(INVALID_CLIENT_NAME_ERROR.into());
+    }
+    Ok(options)
 }
 
 fn hello_option_syntax_error(option: &[u8]) -> String {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use piccolo_command::acl::DenialReason;
 use piccolo_command::number::{CommandNumber, OTHER};
 use piccolo_command::{self as command, REDIS_VERSION};
 use piccolo_resp::Args;
@@ -61,7 +62,7 @@ const SECTIONS: [(&str, bool, SectionWriter); 11] = [
 type CounterReader = fn(&SharedCounters) -> u64;
 
 /// The counters that INFO reports since startup or since CONFIG RESETSTAT.
-const RESETTABLE_COUNTERS: [(&str, CounterReader); 17] = [
+const RESETTABLE_COUNTERS: [(&str, CounterReader); 21] = [
     ("total_connections_received", |shared| shared.accepted.get()),
     ("total_commands_processed", |shared| shared.commands.get()),
     ("total_net_input_bytes", |shared| shared.client_bytes_in_and_out()[0]),
@@ -71,6 +72,10 @@ const RESETTABLE_COUNTERS: [(&str, CounterReader); 17] = [
     ("evicted_keys", |shared| shared.evicted.get()),
     ("keyspace_hits", |shared| shared.hits.get()),
     ("keyspace_misses", |shared| shared.misses.get()),
+    ("acl_access_denied_auth", |shared| shared.users().audit.log().count(DenialReason::Auth)),
+    ("acl_access_denied_cmd", |shared| shared.users().audit.log().count(DenialReason::Command)),
+    ("acl_access_denied_key", |shared| shared.users().audit.log().count(DenialReason::Key)),
+    ("acl_access_denied_channel", |shared| shared.users().audit.log().count(DenialReason::Channel)),
     ("piccolo_forwarded_commands", |shared| shared.forwarded.get()),
     ("piccolo_bounced_commands", |shared| shared.bounced.get()),
     ("piccolo_transactions_committed", |shared| shared.transactions.committed.get()),

@@ -97,5 +97,6 @@ fn matches_filter(filter: &KillFilter, session: &Session) -> bool {
         && filter.id.is_none_or(|id| id == info.id)
         && is(&filter.address, info.address)
         && is(&filter.local_address, info.local_address)
+        && filter.user.as_ref().is_none_or(|user| user == session.login.user_name())
         && filter.skip_id != Some(info.id)
 }

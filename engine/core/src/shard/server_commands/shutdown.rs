@@ -17,6 +17,7 @@ impl ServerCommandCall<'_> {
     pub(super) fn shutdown(&mut self, args: &Args<'_>) {
         match check_options(args, self.env.context.settings.disk.is_some()) {
             Ok(()) => {
+                self.audit("shutdown", b"");
                 // No reply: as in Redis, the connection just closes.
                 self.env.context.actions.push_back(Action::Stop);
                 self.clients.connections.close_after_replies(self.connection_id);

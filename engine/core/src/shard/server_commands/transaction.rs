@@ -73,7 +73,7 @@ impl ServerCommandCall<'_> {
             (std::mem::take(&mut session.watched), session.pushes.is_some());
         let transaction = session.transaction.take().unwrap_or_default();
         let bytes = transaction.memory_bytes() + watched.memory_bytes();
-        let queue = transaction.commands;
+        let mut queue = transaction.commands;
         if let Some(text) = self.slots.transaction_refusal_error(&self.env.context, &queue) {
             return self.refuse_exec(&execabort_error(text));
         }
@@ -90,6 +90,7 @@ impl ServerCommandCall<'_> {
             self.send_error(CROSS_SLOT);
             return true;
         }
+        self.attribute_to_caller(&mut queue);
         let (watched, selected) = (watched.into_keys(), transaction.selected_database);
         let context = &self.env.context;
         let is_atomic = transactions::are_available(context, listener_kind)
@@ -115,6 +116,25 @@ impl ServerCommandCall<'_> {
         let begun = self.begin_task(|| task);
         self.clients.connections.add_partial_result_bytes(self.connection_id, bytes);
         begun
+    }
+
+    /// Adds the caller's permissions to the queued scripts, and records the queued flushes.
+    fn attribute_to_caller(&self, queue: &mut [QueuedCommand]) {
+        let Some(session) = self.session() else { return };
+        for queued in queue {
+            match queued.command.place {
+                Place::Script(_) if session.login.user.is_some() => {
+                    queued.encoded_resp = task::with_args(queued, |args| {
+                        session.script_caller().encode_eval(queued.command, args.get(1), args)
+                    });
+                }
+                Place::Sweep(_) => {
+                    let audit = &self.env.context.users.shared.audit;
+                    audit.record_if_flush(queued.command, queued.database, session.actor());
+                }
+                _ => {}
+            }
+        }
     }
 
     /// The task that executes the queued commands, and then selects `database_to_select`.
@@ -196,9 +216,10 @@ impl ServerCommandCall<'_> {
             task::with_args(queued, |args| match queued.command.place {
                 _ if queued.command.flags.contains(Flags::PUBSUB) => {}
                 Place::Session(SessionCommand::Info) if info::requests_keyspace_section(args) => {}
-                Place::Session(command) => {
-                    self.stateless_answer(command, args, listener_kind, reply);
-                }
+                Place::Session(command) => match queued.command.acl() {
+                    Some(which) => self.answer_acl_query(which, args, reply),
+                    None => self.stateless_answer(command, args, listener_kind, reply),
+                },
                 Place::Container(_) => {
                     self.stateless_answer(SessionCommand::Command, args, listener_kind, reply);
                 }

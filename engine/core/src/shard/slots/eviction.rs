@@ -135,6 +135,8 @@ impl Eviction {
                     Self { clock_hand_round_count: self.clock_hand_round_count, ..Self::default() }
             }
             Setting::Password(_)
+            | Setting::AclLogEntriesMax(_)
+            | Setting::AllChannelsByDefault(_)
             | Setting::SlowlogSlowerThan(_)
             | Setting::SlowlogEntriesMax(_)
             | Setting::EventClasses(_)

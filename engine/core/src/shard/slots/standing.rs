@@ -30,6 +30,7 @@ use crate::shard::mesh::work::{
 };
 use crate::shard::task::{FLUSH_ALL_REQUEST, FLUSH_DATABASE_REQUEST};
 use crate::shard::transport::ConnectionId;
+use crate::users::replica::USERS_MESSAGE_PREFIX;
 use waiters::AwaitedKey;
 pub(super) use waiters::Waiters;
 
@@ -274,8 +275,13 @@ impl Slots {
         work: &SlotWorkRequest<'_>,
         requester: Requester,
     ) {
-        env.context.uses_messaging = true;
         let SlotRequestHeader { slot, source, .. } = work.head;
+        if work.body.starts_with(USERS_MESSAGE_PREFIX) {
+            env.context.users.is_active = true;
+            let body = work.body.to_vec();
+            return self.user_requests.push(ClientsRequest { source, requester, body });
+        }
+        env.context.uses_messaging = true;
         direct::with_args(work.body, |args| match (args.get(0), args.len()) {
             (b"PING", _) => env.reply(requester, READY),
             (b"CANCEL", 2) => {

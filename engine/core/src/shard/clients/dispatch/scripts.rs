@@ -10,7 +10,7 @@ use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::script::cache::ScriptSha;
 use piccolo_command::script::{Locality, ScriptLimits, ScriptReads, declared_keys};
 use piccolo_command::sweep::check_flush_mode;
-use piccolo_command::{ScriptCommand, ScriptGivenBy};
+use piccolo_command::{Place, ScriptCommand, ScriptGivenBy};
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::key_slot::hashtag;
@@ -55,7 +55,7 @@ impl Clients {
         let (word, call) = (call.args.get(1), &Invocation { slot: None, ..*call });
         let taken = match given {
             ScriptGivenBy::Text => cache_script(slots, env, word)
-                .and_then(|()| self.route_script(slots, env, call, word)),
+                .and_then(|()| self.route_as_eval(slots, env, call, word)),
             ScriptGivenBy::Name => self.dispatch_evalsha(slots, env, call),
         };
         taken.unwrap_or_else(|text| {
@@ -87,6 +87,7 @@ impl Clients {
         };
         let slot_index = slots.slot_index_if_fast_path(context, slot, database, true)?;
         session.has_looked_up_script = false;
+        slots.scripts.local_caller = Some(session.script_caller());
         if may_span_slots(context, session.listener_kind, database) {
             slots.scripts.allow_restart();
         }
@@ -130,8 +131,7 @@ impl Clients {
         };
         let was_looked_up = std::mem::take(&mut session.has_looked_up_script);
         if let Some(text) = slots.scripts.cache.get(&name).cloned() {
-            let resp_bytes = &evalsha_as_eval(call, &text);
-            return self.route_script(slots, env, &Invocation { resp_bytes, ..*call }, &text);
+            return self.route_as_eval(slots, env, call, &text);
         }
         if was_looked_up {
             return Err(NO_SCRIPT_ERROR.to_owned());
@@ -143,6 +143,25 @@ impl Clients {
             || Task::ScriptTexts(ScriptSourceTask::new(ScriptSourceOperation::Fetch(name, None)));
         begin_task(&mut self.connections, &mut env.context, call.connection_id, fetch);
         Ok(DispatchResult::MustWait)
+    }
+
+    /// Routes a script as an EVAL that has its text and its caller. A queued script gets its caller
+    /// at EXEC, with the permissions of that time.
+    fn route_as_eval(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+        text: &[u8],
+    ) -> Result<DispatchResult, String> {
+        let session = self.connections.session(call.connection_id);
+        let session = session.filter(|it| it.login.user.is_some() && it.transaction.is_none());
+        if session.is_none() && matches!(call.command.place, Place::Script(ScriptGivenBy::Text)) {
+            return self.route_script(slots, env, call, text);
+        }
+        let caller = session.map(|it| it.script_caller()).unwrap_or_default();
+        let resp_bytes = &caller.encode_eval(call.command, text, &call.args);
+        self.route_script(slots, env, &Invocation { resp_bytes, ..*call }, text)
     }
 
     /// Finds the slot of a script whose text is in its body, and sends it there or queues it. A
@@ -178,6 +197,7 @@ impl Clients {
             if may_span_slots {
                 slots.scripts.allow_restart();
             }
+            slots.scripts.local_caller = Some(session.script_caller());
             slot = slots.run_script_until_first_key(
                 &mut env.context,
                 text,
@@ -319,12 +339,12 @@ impl Clients {
         slots.scripts.flush_cache();
         env.mesh.broadcast(&ShardRequest::ClearScripts);
         let sweep = || Task::Sweep(Sweep::new(SweepKind::FlushDb, Database::SCRIPTS, None));
-        DispatchResult::accepted_if(begin_task(
-            &mut self.connections,
-            &mut env.context,
-            call.connection_id,
-            sweep,
-        ))
+        let is_begun =
+            begin_task(&mut self.connections, &mut env.context, call.connection_id, sweep);
+        if let Some(session) = self.connections.session(call.connection_id).filter(|_| is_begun) {
+            env.context.users.shared.audit.record("script-flush", session.actor(), b"");
+        }
+        DispatchResult::accepted_if(is_begun)
     }
 }
 
@@ -343,17 +363,6 @@ fn cache_script(slots: &mut Slots, env: &mut ShardEnv, text: &[u8]) -> Result<()
         env.mesh.broadcast(&ShardRequest::CacheScript(name, text));
     }
     Ok(())
-}
-
-/// The EVAL that an EVALSHA stands for.
-fn evalsha_as_eval(call: &Invocation<'_>, text: &[u8]) -> Vec<u8> {
-    let mut body = Vec::with_capacity(call.resp_bytes.len() + text.len());
-    let mut words = Reply::new(&mut body, false);
-    words.array(call.args.len());
-    words.bulk(if call.command.is_write() { b"EVAL" } else { b"EVAL_RO" });
-    words.bulk(text);
-    call.args.iter().skip(2).for_each(|word| words.bulk(word));
-    body
 }
 
 /// SCRIPT KILL for all shards of this node. Replies OK, or NOTBUSY if no script was killed.

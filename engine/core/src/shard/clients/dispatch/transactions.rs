@@ -123,10 +123,15 @@ pub(crate) fn coordinator(
     client: ConnectionId,
 ) -> Coordinator {
     let session = connections.get(client).map(|connection| &connection.session);
+    let caller = session.map(|session| session.script_caller()).unwrap_or_default();
     Coordinator {
         ids: context.attempt_ids.clone(),
         gauges: context.own_shared_counters().transactions.clone(),
-        scripts: slots.scripts.for_transaction(context.hasher, context.memory.value_bytes_max),
+        scripts: slots.scripts.for_transaction(
+            caller,
+            context.hasher,
+            context.memory.value_bytes_max,
+        ),
         sweeps: sweep_settings(context),
         hasher: context.hasher,
         reply_bytes_max: connections.budget.bytes_max(),

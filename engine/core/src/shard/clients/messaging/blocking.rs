@@ -30,6 +30,7 @@ use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::dispatch::transactions;
 use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::reply_order::ReplyTo;
+use crate::shard::clients::users::checks::deny;
 use crate::shard::mesh::direct::with_args;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::work::{DEADLINE, LEADER_WAIT_MAX, Requester};
@@ -58,6 +59,8 @@ pub(super) enum EndOfWait {
     Unblocked,
     /// A member whose version has no blocking commands has joined.
     OldMember,
+    /// The client's user has lost the permission.
+    Denied,
     /// The node stops, and closes the connection.
     Shutdown,
 }
@@ -125,6 +128,8 @@ struct Waiter {
     has_waited: bool,
     /// Why the client is to stop waiting without elements; `None` until then.
     end: Option<EndOfWait>,
+    /// The reply for [`EndOfWait::Denied`].
+    denial_error: Option<Box<str>>,
     /// The senders of CLIENT UNBLOCK requests, which are answered once the take in flight is.
     unblockers: Vec<Requester>,
     /// The unsent pops of a client that has gone, which are undone after the take in flight.
@@ -193,6 +198,7 @@ impl Waiter {
             (0, None | Some(EndOfWait::Timeout)) => reply.null_array(),
             (0, Some(EndOfWait::Unblocked)) => reply.raw(UNBLOCKED_ERROR),
             (0, Some(EndOfWait::OldMember)) => reply.raw(&ClusterError::MemberLacksFeature.reply()),
+            (0, Some(EndOfWait::Denied)) => reply.error(self.denial_error.as_deref()?),
             (0, Some(EndOfWait::Shutdown)) => {}
             (count, _) => {
                 if self.resp3 {
@@ -288,6 +294,7 @@ impl BlockedClients {
             last_stream_ids: Vec::new(),
             has_waited: false,
             end: io.env.context.shutdown_began_at.map(|_| EndOfWait::Shutdown),
+            denial_error: None,
             unblockers: Vec::new(),
             earlier_pops: Vec::new(),
         };
@@ -537,6 +544,20 @@ impl BlockedClients {
         let popping = self.waiters.iter().filter(|(_, waiter)| waiter.pops());
         for index in popping.map(|(index, _)| index).collect::<Vec<_>>() {
             self.end_wait(io, index, EndOfWait::Shutdown);
+        }
+    }
+
+    /// Replies NOPERM to the clients whose user may no longer run their command.
+    pub(super) fn end_denied_waits(&mut self, io: &mut MessagingIo<'_>) {
+        let denied = self.waiters.iter().filter_map(|(index, waiter)| {
+            let session = &io.connections.get(waiter.client?.connection_id)?.session;
+            let user = session.login.user.as_ref()?;
+            let denial = user.check(waiter.command, &waiter.args.args()).err()?;
+            Some((index, deny(&io.env.context, session, denial)))
+        });
+        for (index, error) in denied.collect::<Vec<_>>() {
+            self.waiters[index].denial_error = Some(error.into());
+            self.end_wait(io, index, EndOfWait::Denied);
         }
     }
 

@@ -47,7 +47,7 @@ impl LeaderRequest {
 }
 
 impl MessagingIo<'_> {
-    pub(super) fn now(&self) -> Moment {
+    pub(crate) fn now(&self) -> Moment {
         self.env.context.now.moment
     }
 
@@ -65,7 +65,7 @@ impl MessagingIo<'_> {
     }
 
     /// Sends a request directly to one shard, and returns its id. `owner` gets the answers.
-    pub(super) fn send(&mut self, owner: Owner, target: Target, body: &[u8]) -> u64 {
+    pub(crate) fn send(&mut self, owner: Owner, target: Target, body: &[u8]) -> u64 {
         let answers = &mut self.connections.task_queue.messaging_answers;
         self.forwarder.direct.send((self.slots, self.env, answers), owner, target, body)
     }
@@ -76,7 +76,7 @@ impl MessagingIo<'_> {
     }
 
     /// Whether a direct request to `node` can be sent now.
-    pub(super) fn can_reach(&self, node: NodeId) -> bool {
+    pub(crate) fn can_reach(&self, node: NodeId) -> bool {
         node == self.env.context.me || self.env.peers.can_send_to(node)
     }
 
@@ -102,7 +102,7 @@ impl MessagingIo<'_> {
     }
 
     /// Whether a client has no pending reply. If it has one, pauses the client until it has none.
-    pub(super) fn is_answered_or_pause(&mut self, client: ConnectionId) -> bool {
+    pub(crate) fn is_answered_or_pause(&mut self, client: ConnectionId) -> bool {
         let session = self.connections.session(client);
         session.is_some_and(|session| session.replies.is_empty() || session.pause_until_answered())
     }
@@ -115,7 +115,7 @@ impl MessagingIo<'_> {
     }
 
     /// Like [`Self::reserve_reply`], and the client's later commands wait for the reply.
-    pub(super) fn reserve_reply_and_pause(&mut self, client: ConnectionId) -> ReplyTo {
+    pub(crate) fn reserve_reply_and_pause(&mut self, client: ConnectionId) -> ReplyTo {
         if let Some(session) = self.connections.session(client) {
             session.pause = Pause::UntilAnswered;
         }

@@ -43,6 +43,8 @@ pub(crate) enum Purpose {
     EventClasses,
     /// Checks that the link to a node still delivers.
     Ping,
+    /// Replicates the users. The id is the time at which the request was sent.
+    Users,
 }
 
 impl Purpose {

@@ -117,6 +117,11 @@ impl Subscriptions {
         self.register(io, index);
     }
 
+    /// The client and the topics of each SUBSCRIBE that waits for the directory.
+    pub(super) fn unconfirmed(&self) -> impl Iterator<Item = (ConnectionId, TopicKind, &[Bytes])> {
+        self.pending.iter().map(|(_, it)| (it.client.connection_id, it.kind, &it.names[..]))
+    }
+
     /// Fails if a name is too long, or the new names would exceed this shard's count or byte limit.
     fn check_limits(&self, kind: TopicKind, names: &[&[u8]]) -> Result<(), &'static str> {
         let bytes_max = if kind == TopicKind::Pattern { PATTERN_BYTES_MAX } else { NAME_BYTES_MAX };

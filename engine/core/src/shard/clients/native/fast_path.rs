@@ -10,6 +10,7 @@ use piccolo_schema::kv::{Answer, Entry, GetKind, Item, Malformed, Op, Reply, Req
 use piccolo_store as store;
 
 use super::NativeInputHandler;
+use super::permissions::check_request;
 use super::session::command_number_of;
 use crate::shard::clients::connection::Connection;
 use crate::shard::context::Context;
@@ -92,7 +93,7 @@ impl NativeInputHandler<'_> {
         digests: &[SlotAndHash],
         requests_left: &mut usize,
     ) -> Result<Option<u32>, Malformed> {
-        let is_admitted = self.admits_request(false);
+        let is_admitted = self.admits_request(false) && self.env.context.users.is_confirmed;
         let connection = self.connections.get_mut(self.connection_id);
         let connection =
             connection.filter(|connection| is_admitted && connection.session.replies.is_empty());
@@ -106,6 +107,11 @@ impl NativeInputHandler<'_> {
         let mut digests = digests.iter().take(*requests_left);
         let next = kv::read_in(frame, first, |database, item| {
             let Item::Request(Request { id, key, op: Op::Get(kind) }) = item else { return false };
+            if let Some(user) = &session.login.user
+                && check_request(user, database, &Request { id, key, op: Op::Get(kind) }).is_err()
+            {
+                return false;
+            }
             let has_capacity =
                 !outbox.is_full() && !outbox.is_longer_than_or_full(*turn_output_limit);
             let Some(&digest) = digests.next().filter(|_| has_capacity) else { return false };

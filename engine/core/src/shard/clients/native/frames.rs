@@ -1,6 +1,7 @@
 //! Reads the frames of a native client (preface, hello, then requests) and closes its connection.
 
-use piccolo_schema::features::{DATABASES, FLAT_READS, WATCHING};
+use piccolo_command::acl::DEFAULT_USER;
+use piccolo_schema::features::{DATABASES, FLAT_READS, USERS, WATCHING};
 use piccolo_schema::kv::{
     Extent, Hello, Item, Malformed, PREFACE, PROTOCOL, Reason, Refusal, Welcome,
 };
@@ -12,10 +13,13 @@ use piccolo_schema::{framing, kv};
 
 use super::NativeInputHandler;
 use super::fast_path::PREFETCH_FRAME_BYTES_MIN;
+use super::permissions::{Admission, admit, check_poll};
 use super::session::NativeSession;
 use crate::shard::clients::backpressure::input_limiter::InputLimiter;
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::session::is_valid_name;
+use crate::shard::clients::users::checks::Hold;
+use crate::shard::clients::users::login::{Credentials, LoginError};
 use crate::shard::context::Context;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
@@ -110,7 +114,7 @@ impl NativeInputHandler<'_> {
             let first = native.frame_items_dispatched;
             let (head, value) = inbox.unread()[..frame + behind].split_at(frame);
             let rest = if native.is_watcher {
-                (!self.broadcast_watcher_poll(&Poll::read(head)?)).then_some(0)
+                (!self.handle_poll(&Poll::read(head)?)?).then_some(0)
             } else {
                 self.handle_items((head, value), first, &mut requests_left)?
             };
@@ -130,6 +134,16 @@ impl NativeInputHandler<'_> {
                 self.backpressure.input_limiter.remove(self.connection_id);
             }
             inbox.consume(frame + behind);
+        }
+    }
+
+    /// Handles a watcher's poll. Returns false if it must wait and be parsed again.
+    fn handle_poll(&mut self, poll: &Poll) -> Result<bool, ConnectionCloseCause> {
+        let Some(session) = self.connections.session(self.connection_id) else { return Ok(false) };
+        match admit(&self.env.context, session, |user| check_poll(user, poll)) {
+            Admission::Allowed => Ok(self.broadcast_watcher_poll(poll)),
+            Admission::MustWait => Ok(false),
+            Admission::Refused(reason, detail) => Err(ConnectionCloseCause { reason, detail }),
         }
     }
 
@@ -157,7 +171,7 @@ impl NativeInputHandler<'_> {
             if let Some(session) = self.connections.session(self.connection_id) {
                 session.database = database;
             }
-            match self.handle_item(&item, value) {
+            match self.handle_item(&item, (head, value)) {
                 Ok(taken) => taken,
                 Err(error) => {
                     fault = Some(error);
@@ -169,14 +183,18 @@ impl NativeInputHandler<'_> {
     }
 
     /// Handles one item. Returns false if it must wait and be parsed again.
-    fn handle_item(&mut self, item: &Item<'_>, value: &[u8]) -> Result<bool, ConnectionCloseCause> {
+    fn handle_item(
+        &mut self,
+        item: &Item<'_>,
+        (head, value): (&[u8], &[u8]),
+    ) -> Result<bool, ConnectionCloseCause> {
         let Some(connection) = self.connections.get_mut(self.connection_id) else {
             return Ok(false);
         };
         let Some(native) = &connection.session.native else { return Ok(false) };
         match item {
             Item::Hello(hello) if !native.has_hello => {
-                on_hello(connection, &self.env.context, hello).map(|()| true)
+                on_hello(connection, &self.env.context, hello, &kv::read_hello_user(head)?)
             }
             Item::Request(request) if native.has_hello => Ok(self.dispatch_request(request, value)),
             Item::Request(_) => {
@@ -268,12 +286,13 @@ fn complete_frame_extent(
 }
 
 /// Checks a hello's protocol version, password and name. Then authenticates the session, adopts the
-/// client's name and features, and answers with a welcome.
+/// client's name and features, and answers with a welcome. Returns false if the hello must wait.
 fn on_hello(
     connection: &mut Connection,
     context: &Context,
     hello: &Hello<'_>,
-) -> Result<(), ConnectionCloseCause> {
+    user: &[u8],
+) -> Result<bool, ConnectionCloseCause> {
     let (oldest, newest) = hello.protocol;
     if oldest > PROTOCOL.1 || newest < PROTOCOL.0 {
         let detail = format!(
@@ -282,10 +301,23 @@ fn on_hello(
         );
         return Err(ConnectionCloseCause::new(Reason::Malformed, detail));
     }
-    if context.settings.password.is_some()
-        && !context.settings.accepts_credentials(b"default", hello.password)
-    {
-        return Err(ConnectionCloseCause::new(Reason::Unauthorised, "wrong or missing password"));
+    let credentials = match (user, hello.password) {
+        ([], []) => Credentials::Implicit,
+        ([], password) => Credentials::password(DEFAULT_USER, password),
+        (user, password) => Credentials::password(user, password),
+    };
+    match connection.session.log_in(context, "HELLO", credentials) {
+        Ok(()) => {}
+        Err(LoginError::Unconfirmed(Hold::Waiting)) => return Ok(false),
+        Err(LoginError::Unconfirmed(Hold::TimedOut(text))) => {
+            return Err(ConnectionCloseCause::new(Reason::NotServed, text));
+        }
+        Err(LoginError::WrongCredentials) => {
+            return Err(ConnectionCloseCause::new(
+                Reason::Unauthorised,
+                "wrong or missing password",
+            ));
+        }
     }
     if hello.name.len() > NAME_BYTES_MAX || !is_valid_name(hello.name.as_bytes()) {
         let detail =
@@ -296,13 +328,12 @@ fn on_hello(
     let name = name.unwrap_or_else(|| context.me.to_string());
     let welcome = Welcome {
         protocol: newest.min(PROTOCOL.1),
-        features: DATABASES | WATCHING | FLAT_READS,
+        features: DATABASES | WATCHING | FLAT_READS | USERS,
         cluster: context.cluster,
         node: &name,
         value_bytes_max: context.settings.limits.bulk_bytes_max as u32,
     };
     let Connection { outbox, session, .. } = connection;
-    session.authenticated = true;
     session.info.name = hello.name.as_bytes().to_vec();
     if let Some(native) = &mut session.native {
         native.has_hello = true;
@@ -312,5 +343,5 @@ fn on_hello(
         }
     }
     kv::write_welcome(&welcome, &mut outbox.bytes);
-    Ok(())
+    Ok(true)
 }

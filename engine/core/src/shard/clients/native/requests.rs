@@ -9,6 +9,7 @@ use piccolo_schema::watch::Poll;
 
 use super::NativeInputHandler;
 use super::answer::{AnswerKind, answer_from_resp};
+use super::permissions::{Admission, admit, check_request};
 use super::session::{PendingReplyFormat, command_number_of};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::sweeps::scan_page;
@@ -31,6 +32,21 @@ impl NativeInputHandler<'_> {
         else {
             return false;
         };
+        let database = session.database;
+        if !matches!(request.op, Op::Topology) {
+            match admit(&self.env.context, session, |user| check_request(user, database, request)) {
+                Admission::Allowed => {}
+                Admission::MustWait => return false,
+                Admission::Refused(reason, detail) => {
+                    self.send_in_order(
+                        request.id,
+                        Answer::Refused(Refusal { reason, detail: &detail }),
+                    );
+                    self.env.context.counters.commands += 1;
+                    return true;
+                }
+            }
+        }
         let taken = match request.op {
             Op::Scan(scan) => {
                 session.running_command = Some(NATIVE_SCAN);

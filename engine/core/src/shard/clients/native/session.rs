@@ -16,7 +16,7 @@ pub(crate) struct NativeSession {
     /// The fixed bytes that open a native connection have been read.
     pub(super) has_preface: bool,
     /// The client's hello was accepted, so it is authenticated and may send requests.
-    pub(super) has_hello: bool,
+    pub(crate) has_hello: bool,
     /// The client sends polls instead of requests.
     pub(super) is_watcher: bool,
     /// The extent of the frame at the start of the inbox, if that frame is complete.

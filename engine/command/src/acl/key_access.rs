@@ -1,0 +1,75 @@
+//! The access that a command needs to each of its keys. It follows from the key specifications in
+//! the command table, as in Redis.
+
+use piccolo_resp::Args;
+
+use crate::arguments::is_keyword;
+use crate::script::declared_keys;
+use crate::spec::{Command, Flags, Place};
+
+bitflags::bitflags! {
+    /// Access to a key. A command that needs neither, such as EXISTS, is allowed by either.
+    #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+    pub struct Access: u8 {
+        /// The value is returned or copied.
+        const READ = 1;
+        /// The value is changed or deleted.
+        const WRITE = 2;
+    }
+}
+
+/// The argument index of each key of a command, with the access that the command needs.
+pub(super) fn of_keys(command: &Command, args: &Args<'_>) -> impl Iterator<Item = (usize, Access)> {
+    let is_script = matches!(command.place, Place::Script(_));
+    let declared = is_script.then(|| declared_keys(args.get(2), args.len()).ok()).flatten();
+    // Shard channels have key positions, but are no keys.
+    let listed = (!command.flags.contains(Flags::PUBSUB)).then(|| command.keys(args));
+    let flags = command.key_flags();
+    let first = by_arguments(command, args).unwrap_or_else(|| by_flags(flags[0]));
+    let others = std::iter::repeat_with(|| by_flags(flags[flags.len() - 1]));
+    let keys = listed.into_iter().flatten().chain(declared.unwrap_or_default());
+    keys.zip(std::iter::once(first).chain(others))
+}
+
+/// The most access that a command can need to its first key, whatever its arguments.
+pub(super) fn upper_bound(command: &Command) -> Access {
+    by_flags(command.key_flags()[0])
+}
+
+/// The first option of a SORT that reads keys which are not among its arguments.
+pub(super) fn sort_option_with_pattern(command: &Command, args: &Args<'_>) -> Option<&'static str> {
+    let mut rest = is_sort(command).then(|| args.iter().skip(2))?;
+    while let Some(option) = rest.next() {
+        if is_keyword(option, "get") && rest.next()? != b"#" {
+            return Some("GET");
+        } else if is_keyword(option, "by") && rest.next()?.contains(&b'*') {
+            return Some("BY");
+        } else if is_keyword(option, "store") {
+            rest.next();
+        }
+    }
+    None
+}
+
+pub(super) fn is_sort(command: &Command) -> bool {
+    matches!(command.name, "sort" | "sort_ro")
+}
+
+fn by_flags(flags: &str) -> Access {
+    let access = |flag: &[u8]| match flag {
+        b"access" => Access::READ,
+        b"update" | b"insert" | b"delete" => Access::WRITE,
+        _ => Access::empty(),
+    };
+    flags.as_bytes().split(|byte| *byte == b' ').map(access).collect()
+}
+
+/// The access of a command with `variable_flags`, if its arguments need less than its flags say.
+fn by_arguments(command: &Command, args: &Args<'_>) -> Option<Access> {
+    let has = |first, option| args.iter().skip(first).any(|word| is_keyword(word, option));
+    match command.name {
+        "set" if !has(3, "get") => Some(Access::WRITE),
+        "bitfield" if !has(2, "set") && !has(2, "incrby") => Some(Access::READ),
+        _ => None,
+    }
+}

@@ -1,0 +1,63 @@
+//! Connects the [users](crate::users) to the membership.
+
+use std::sync::Arc;
+
+use piccolo_gossip::Member;
+use piccolo_schema::features::{HAS_USER_TABLE, USERS};
+use piccolo_schema::time::Moment;
+
+use super::Node;
+use crate::users::replica::Replica;
+use crate::users::{SharedUsers, Voters};
+
+/// The node's users, and what it has last told them.
+#[derive(Debug)]
+pub(super) struct NodeUsers {
+    shared: Arc<SharedUsers>,
+    voters: Option<Voters>,
+}
+
+impl Node {
+    /// Makes the shards' users those of this node's cluster. Until the node has them, the shards
+    /// serve no keys. Call this before the first client connects.
+    pub fn set_users(&mut self, shared: Arc<SharedUsers>) {
+        shared.with_replica(Replica::await_members);
+        self.users = Some(NodeUsers { shared, voters: None });
+    }
+
+    /// Whether the node cannot serve clients, because its users may be out of date.
+    pub(super) fn are_users_unconfirmed(&self) -> bool {
+        self.users.as_ref().is_some_and(|it| it.shared.confirmed_until() <= self.last_tick)
+    }
+
+    /// Tells the other nodes that this one has a user table, so that a joining node waits for it.
+    pub(super) fn advertise_user_table(&mut self, now: Moment) {
+        let has_table = |it: &NodeUsers| it.shared.is_active() && it.shared.table().is_replicated();
+        if self.gossip.me().features & HAS_USER_TABLE == 0
+            && self.users.as_ref().is_some_and(has_table)
+        {
+            self.gossip.add_features(now, HAS_USER_TABLE);
+        }
+    }
+
+    pub(super) fn update_user_voters(&mut self, now: Moment) {
+        let Some(users) = &mut self.users else { return };
+        let counts = |member: &Member| self.majority_tracker.counts_toward_majority(member);
+        let voting = || self.gossip.members().filter(|it| counts(it) && it.features & USERS != 0);
+        let me = self.gossip.me().id;
+        let is_restarting =
+            |it: &Member| it.has_stopped() && now.since(it.since) < self.config.down_grace;
+        let mut expected = self.gossip.members().filter(|it| counts(it) || is_restarting(it));
+        let voters = Voters {
+            me,
+            nodes: voting().map(|member| member.id).collect(),
+            dead: voting().filter(|it| !it.state.is_live()).map(|member| member.id).collect(),
+            has_old_member: expected.any(|member| member.features & USERS == 0),
+            has_table: voting().any(|it| it.id != me && it.features & HAS_USER_TABLE != 0),
+        };
+        if users.voters.as_ref() != Some(&voters) {
+            users.shared.with_replica(|replica| replica.set_voters(voters.clone(), now));
+            users.voters = Some(voters);
+        }
+    }
+}

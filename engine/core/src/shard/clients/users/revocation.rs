@@ -1,0 +1,123 @@
+//! Applies a new user table, and the expiry or renewal of its lease, to a shard's open connections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use piccolo_command::acl::{DEFAULT_USER, Sha256};
+use piccolo_command::pubsub::TopicKind;
+
+use crate::shard::clients::Clients;
+use crate::shard::clients::backpressure::resume_paused_clients;
+use crate::shard::clients::session::Session;
+use crate::shard::context::Context;
+use crate::shard::context::users::UserView;
+use crate::shard::env::ShardEnv;
+use crate::shard::slots::Slots;
+use crate::shard::transport::ConnectionId;
+
+/// How long subscribers and blocked clients stay connected after the lease has expired. They get
+/// nothing in that time. A short stall of the node then disconnects no client.
+const PUSH_HOLD_MAX: Duration = Duration::from_secs(1);
+
+const UNUSED_PASSWORD_WARNING: &str = "--requirepass has no effect, because the default user has \
+    other passwords in the whole cluster: `ACL SETUSER default requirepass` returns to it";
+
+impl Clients {
+    /// Copies the node's table and the state of its lease, if either has changed.
+    #[inline]
+    pub(super) fn refresh_users(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        let view = &env.context.users;
+        let is_confirmed = view.shared.confirmed_until() > env.context.now.moment;
+        let generation = view.shared.generation();
+        if (generation, is_confirmed) != (view.generation, view.is_confirmed) {
+            self.apply_users(slots, env, generation, is_confirmed);
+        }
+    }
+
+    #[cold]
+    fn apply_users(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        generation: u64,
+        is_confirmed: bool,
+    ) {
+        let was_password_unused = is_node_password_unused(&env.context);
+        let view = &mut env.context.users;
+        (view.table, view.has_members) =
+            view.shared.with_replica(|replica| (replica.table.clone(), replica.has_members()));
+        if is_confirmed {
+            self.users.pushes_held_until = None;
+        } else if view.is_confirmed && view.has_members {
+            self.users.pushes_held_until = Some(env.context.now.moment + PUSH_HOLD_MAX);
+        }
+        (view.generation, view.is_confirmed) = (generation, is_confirmed);
+        let mut revoked: Vec<ConnectionId> = self.connections.iter().map(|it| it.id).collect();
+        revoked.retain(|id| self.connections.session(*id).is_some_and(|it| !update(it, view)));
+        let (messaging, mut io) = self.messaging_with_io(slots, env);
+        revoked.extend(messaging.check_permissions(&mut io));
+        for client in revoked {
+            if self.users.changing_clients.values().any(|to| to.connection_id == client) {
+                self.connections.close_after_replies(client);
+            } else if self.connections.get(client).is_some() {
+                self.disconnect(env, client);
+            }
+        }
+        resume_paused_clients(&mut self.connections);
+        if env.context.index == 0 && !was_password_unused && is_node_password_unused(&env.context) {
+            env.context.warn(UNUSED_PASSWORD_WARNING.to_owned());
+        }
+    }
+
+    /// The periodic work while the node has no lease: lets held commands time out, and disconnects
+    /// the clients whose pushes or pops cannot wait longer.
+    pub(crate) fn tick_without_user_lease(&mut self, env: &mut ShardEnv) {
+        resume_paused_clients(&mut self.connections);
+        let Context { now, pops_paused_at, .. } = env.context;
+        let is_over = |until: &mut _| *until <= now.moment || pops_paused_at.is_some();
+        if self.users.pushes_held_until.take_if(is_over).is_none() {
+            return;
+        }
+        let waiting =
+            self.connections.iter().filter(|it| it.is_blocked || it.session.pushes.is_some());
+        let mut waiting: Vec<ConnectionId> = waiting.map(|connection| connection.id).collect();
+        waiting.extend(self.messaging.subscribing_clients());
+        if env.context.index == 0 && pops_paused_at.is_none() {
+            let text = "this node cannot confirm its users with a majority of the members, so it \
+                        serves no clients: see `piccolo status`";
+            env.context.warn(text.to_owned());
+        }
+        for client in waiting {
+            self.disconnect(env, client);
+        }
+    }
+}
+
+/// Gives a session its user's current rules. Returns false if the connection must be closed.
+fn update(session: &mut Session, view: &UserView) -> bool {
+    if view.is_confirmed {
+        session.login.held_since = None;
+    }
+    if let Some(credentials) = session.login.provisional.take() {
+        session.set_credentials(view, *credentials);
+        return session.authenticated || !session.has_native_hello();
+    }
+    let name = session.login.user_name();
+    let is_same = view.table.incarnation_of(name) == Some(session.login.incarnation);
+    let Some(user) = view.table.user(name).filter(|_| is_same) else { return false };
+    if session.login.user.as_ref().is_some_and(|known| Arc::ptr_eq(known, user)) {
+        return true;
+    }
+    session.login.set_user(view, user);
+    let mut topics = session.pushes.iter().flat_map(|it| it.topics.iter().zip(TopicKind::ALL));
+    topics.all(|(names, kind)| names.iter().all(|name| user.allows_topic(kind, name)))
+}
+
+/// Whether the node has a `requirepass` that the enabled default user does not require.
+fn is_node_password_unused(Context { settings, users, .. }: &Context) -> bool {
+    let user = users.table.user(DEFAULT_USER).filter(|user| user.is_enabled());
+    settings.password.as_ref().zip(user).is_some_and(|(password, user)| {
+        let passwords = user.passwords(&users.defaults.node_passwords);
+        passwords.accept(None) || !passwords.accept(Some(Sha256::of(password)))
+    })
+}

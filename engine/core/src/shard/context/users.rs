@@ -1,0 +1,60 @@
+//! A shard's copy of the node's [users](crate::users), which it reads without a lock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use piccolo_command::acl::{Passwords, RuleDefaults, Sha256};
+
+use crate::users::{SharedUsers, UserTable};
+
+/// The users as of the start of the turn, and this shard's settings for them.
+#[derive(Debug)]
+pub(crate) struct UserView {
+    pub(crate) shared: Arc<SharedUsers>,
+    pub(crate) table: Arc<UserTable>,
+    /// The shared generation that `table` and `has_members` are from.
+    pub(crate) generation: u64,
+    /// The node has entered its cluster.
+    pub(crate) has_members: bool,
+    /// The node holds the lease on `table`. Without it, commands wait.
+    pub(crate) is_confirmed: bool,
+    /// The next turn has work for users, even if the shared state has none.
+    pub(crate) is_active: bool,
+    /// How long a command waits for the lease.
+    pub(crate) wait_max: Duration,
+    pub(crate) defaults: RuleDefaults,
+    /// The source of ACL GENPASS.
+    pub(crate) secure_random: Option<fn() -> u128>,
+}
+
+impl UserView {
+    pub(super) fn new(shared: Arc<SharedUsers>) -> Self {
+        Self {
+            shared,
+            table: Arc::default(),
+            generation: 0,
+            has_members: true,
+            is_confirmed: true,
+            is_active: true,
+            wait_max: crate::shard::DEADLINE,
+            defaults: RuleDefaults::default(),
+            secure_random: None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn needs_update(&self) -> bool {
+        self.is_active || self.shared.is_active()
+    }
+
+    /// Sets `requirepass`. A node that `is_open` to other machines may have an ACL file instead,
+    /// and then admits no default user whom that file does not define.
+    pub(super) fn set_node_password(&mut self, password: Option<&[u8]>, is_open: bool) {
+        self.defaults.node_passwords = match password {
+            Some(password) => Passwords::Only(vec![Sha256::of(password)]),
+            None if is_open && self.shared.acl_file().is_some() => Passwords::NONE,
+            None => Passwords::Any,
+        };
+        self.shared.set_node_passwords(&self.defaults.node_passwords);
+    }
+}

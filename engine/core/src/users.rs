@@ -1,0 +1,117 @@
+//! The cluster's ACL users, as one node has them. `docs/users.md` explains the design.
+//!
+//! Every node has a full copy of the [`UserTable`]. The node's threads share it through
+//! [`SharedUsers`]: the reactor supplies the members, the shards exchange messages with other nodes,
+//! and a file thread does the disk I/O. A shard takes the lock only on its periodic tick, for a
+//! message, and after a change.
+
+mod change;
+mod files;
+pub(crate) mod replica;
+mod table;
+mod voters;
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use piccolo_command::acl::audit::Audit;
+use piccolo_command::acl::{DEFAULT_USER, Passwords};
+use piccolo_schema::time::Moment;
+
+pub(crate) use change::{Change, Origin};
+pub use files::{AclFileRequest, UserFiles};
+use replica::Replica;
+pub use table::{DecodeError, TABLE_BYTES_MAX, UserTable};
+pub(crate) use voters::Voters;
+
+/// The users of one node, shared by its threads.
+#[derive(Debug)]
+pub struct SharedUsers {
+    /// Refusals and changes, for ACL LOG and the audit log.
+    pub audit: Arc<Audit>,
+    /// False while the cluster has no users, so that shards have nothing to check.
+    is_active: AtomicBool,
+    /// Counts the changes of the table and of `has_members`.
+    generation: AtomicU64,
+    /// A copy of the replica's [`Moment`] of the same name.
+    confirmed_until: AtomicU64,
+    /// The node has no `requirepass`.
+    lacks_password: AtomicBool,
+    replica: Mutex<Replica>,
+    files: OnceLock<UserFiles>,
+    acl_file_requests: Mutex<VecDeque<AclFileRequest>>,
+}
+
+impl Default for SharedUsers {
+    /// The users of a node that is alone, until a [`Node`](crate::node::Node) supplies members.
+    fn default() -> Self {
+        let audit = Arc::<Audit>::default();
+        Self {
+            replica: Replica::new(audit.clone()).into(),
+            audit,
+            is_active: false.into(),
+            generation: 0.into(),
+            confirmed_until: Moment::NEVER.0.into(),
+            lacks_password: true.into(),
+            files: OnceLock::new(),
+            acl_file_requests: Mutex::default(),
+        }
+    }
+}
+
+impl SharedUsers {
+    /// Whether a client needs no credentials.
+    pub fn allows_anonymous_clients(&self) -> bool {
+        let own = if self.lacks_password.load(Acquire) { Passwords::Any } else { Passwords::NONE };
+        let table = self.table();
+        table
+            .user(DEFAULT_USER)
+            .is_some_and(|it| it.is_enabled() && it.passwords(&own).accept(None))
+    }
+
+    /// The current users.
+    pub fn table(&self) -> Arc<UserTable> {
+        lock(&self.replica).table.clone()
+    }
+
+    /// Until when the node may serve clients with its table.
+    #[inline]
+    pub fn confirmed_until(&self) -> Moment {
+        Moment(self.confirmed_until.load(Acquire))
+    }
+
+    #[inline]
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_active.load(Acquire)
+    }
+
+    /// Read this after [`Self::confirmed_until`], which may refer to a newer table.
+    #[inline]
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Acquire)
+    }
+
+    pub(crate) fn set_node_passwords(&self, passwords: &Passwords) {
+        self.lacks_password.store(*passwords == Passwords::Any, Release);
+    }
+
+    /// Calls the replica, and publishes its new state to the shards and the file thread.
+    pub(crate) fn with_replica<R>(&self, call: impl FnOnce(&mut Replica) -> R) -> R {
+        let mut replica = lock(&self.replica);
+        let (table, had_members) = (replica.table.clone(), replica.has_members());
+        let result = call(&mut replica);
+        if !Arc::ptr_eq(&table, &replica.table) || had_members != replica.has_members() {
+            self.generation.fetch_add(1, Release);
+            self.files.get().inspect(|files| (files.wake)());
+        }
+        self.confirmed_until.store(replica.confirmed_until.0, Release);
+        self.is_active.store(replica.is_active(), Release);
+        result
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

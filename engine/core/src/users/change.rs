@@ -1,0 +1,114 @@
+//! A change of users: its effect on a table, and its record in the audit log.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use piccolo_command::acl::audit::{Actor, Audit};
+use piccolo_command::acl::{DEFAULT_USER, RuleDefaults, Sha256, User, redact_rule};
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+use super::table::{TABLE_BYTES_MAX, UserTable};
+
+/// The reply to a change: a count, `None` for OK, or an error.
+pub(crate) type Outcome = Result<Option<usize>, String>;
+
+/// The client that waits for a change.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    /// The CLIENT ID, by which the client's shard finds the outcome.
+    pub(crate) client_id: u64,
+    pub(crate) user: Vec<u8>,
+    pub(crate) address: SocketAddr,
+    /// When the client gets an error, unless the change has succeeded.
+    pub(crate) deadline: Moment,
+}
+
+/// A change of the user table.
+pub(crate) enum Change {
+    SetUser {
+        name: Vec<u8>,
+        rules: Vec<Vec<u8>>,
+        defaults: RuleDefaults,
+    },
+    DelUsers(BTreeSet<Vec<u8>>),
+    /// Replaces all users with those of an ACL file, which are sorted by name.
+    Load(Vec<User>),
+    /// Remembers a file that ACL SAVE has written. Otherwise the node would load that file at its
+    /// next start, and undo all later changes.
+    Saved(Vec<User>),
+}
+
+/// Shows no password.
+impl std::fmt::Debug for Change {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.audit_event().0)
+    }
+}
+
+impl Change {
+    /// Applies the change to a table that already has its new version. After an error, the table
+    /// must be discarded.
+    pub(super) fn apply(&self, table: &mut UserTable) -> Outcome {
+        match self {
+            Self::SetUser { name, rules, defaults } => {
+                let old = table.user(name).map(|user| User::clone(user));
+                let user = old.unwrap_or_else(|| User::new(name, defaults));
+                let user = user.with_rules(rules.iter().map(Vec::as_slice), defaults);
+                table.put(user.map_err(|error| format!("ERR {error}"))?);
+            }
+            Self::DelUsers(names) if names.contains(DEFAULT_USER) => {
+                return Err("ERR The 'default' user cannot be removed".to_owned());
+            }
+            Self::DelUsers(names) => {
+                let count = table.users().len();
+                table.retain(|name| !names.contains(name));
+                return Ok(Some(count - table.users().len()));
+            }
+            Self::Load(users) => {
+                replace_users(table, users);
+                table.record_file(digest_of(users), NodeId::NONE);
+            }
+            Self::Saved(users) => table.record_file(digest_of(users), table.version().proposer),
+        }
+        if table.encode().len() > TABLE_BYTES_MAX {
+            return Err("ERR The rules of all users are limited to 4 MiB: delete some".to_owned());
+        }
+        Ok(None)
+    }
+
+    /// Writes the change to the audit log. It has no origin if the node makes it at startup.
+    pub(super) fn record(&self, audit: &Audit, origin: Option<&Origin>) {
+        let (name, detail) = self.audit_event();
+        let user = origin.map_or(&[][..], |it| &it.user);
+        audit.record(name, Actor { user, address: origin.map(|it| it.address) }, &detail);
+    }
+
+    fn audit_event(&self) -> (&'static str, Vec<u8>) {
+        let (name, words): (_, Vec<&[u8]>) = match self {
+            Self::SetUser { name, rules, .. } => {
+                let words = std::iter::once(name).chain(rules);
+                ("acl-setuser", words.map(|word| redact_rule(word)).collect())
+            }
+            Self::DelUsers(names) => ("acl-deluser", names.iter().map(Vec::as_slice).collect()),
+            Self::Load(users) => ("acl-load", users.iter().map(User::name).collect()),
+            Self::Saved(_) => ("acl-save", Vec::new()),
+        };
+        (name, words.join(&b' '))
+    }
+}
+
+/// Makes `users`, which are sorted by name, the only users. Without a default user among them, that
+/// user gets its initial rules.
+pub(super) fn replace_users(table: &mut UserTable, users: &[User]) {
+    table.retain(|name| users.binary_search_by_key(&name, User::name).is_ok());
+    table.put(User::initial_default());
+    for user in users {
+        table.put(user.clone());
+    }
+}
+
+/// Identifies an ACL file by its users, whatever its layout and comments.
+pub(super) fn digest_of(users: &[User]) -> Sha256 {
+    Sha256::of(&users.iter().map(User::encode).collect::<Vec<_>>().join(&b'\n'))
+}

@@ -1,0 +1,279 @@
+//! Makes the changes of this node's clients, one at a time, by CASPaxos (Rystsov, 2018).
+//!
+//! 1. *Prepare.* A majority promises the ballot, and the proposer adopts their newest table.
+//! 2. *Accept.* The proposer applies the change, with the ballot as the new version. The change is
+//!    chosen once a majority has that table and has seen no higher ballot.
+//! 3. The client's reply waits until the table is durable on every live voter. After one lease, a
+//!    majority suffices: a node without the table has then stopped serving.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use piccolo_command::MEMBER_TOO_OLD_ERROR;
+use piccolo_command::acl::User;
+use piccolo_command::acl::audit::Audit;
+use piccolo_schema::time::{Moment, Now};
+
+use super::Replica;
+use super::message::Progress;
+use crate::lease_grants::LEASE_GRANT;
+use crate::users::change::{Change, Origin, Outcome, digest_of, replace_users};
+use crate::users::table::{UserTable, Version};
+
+/// The most changes that wait on one node.
+const QUEUED_CHANGES_MAX: usize = 1024;
+/// After a conflict, a proposer waits a random time of up to 2 ms. Further conflicts double that
+/// this many times.
+const BACKOFF_DOUBLINGS_MAX: u32 = 7;
+
+const NO_MAJORITY_ERROR: &str = "CLUSTERDOWN a change of users needs a majority of the members, and \
+    the first change needs all of them. Nothing was changed; see `piccolo status`.";
+const UNKNOWN_ERROR: &str =
+    "UNKNOWN too few members have confirmed the change of users, which may still take effect";
+const NOT_DURABLE_ERROR: &str = "UNKNOWN the change of users is in force, but too few members have \
+    written it to disk: see their logs";
+const OLD_FILE_WARNING: &str = "--aclfile is not loaded, because the cluster has loaded or saved \
+    another file since this one: update the file, or send ACL LOAD to return to it";
+
+/// A change that is not chosen yet.
+#[derive(Debug)]
+struct Proposal {
+    change: Change,
+    /// `None` for the ACL file at startup.
+    origin: Option<Origin>,
+    /// The versions that earlier attempts have created, each with its outcome.
+    attempts: Vec<(Version, Outcome)>,
+    conflict_count: u32,
+}
+
+/// A chosen change whose client waits until the other nodes have stored it.
+#[derive(Debug)]
+struct Chosen {
+    origin: Origin,
+    version: Version,
+    outcome: Outcome,
+    chosen_at: Moment,
+}
+
+/// The state of the attempt for the first proposal.
+#[derive(Clone, Copy, Debug)]
+enum Round {
+    /// The next attempt starts at this time.
+    Idle(Moment),
+    Prepare(Version),
+    /// The ballot, and whether it creates the cluster's first table.
+    Accept(Version, bool),
+}
+
+/// The unfinished changes of one node.
+#[derive(Debug)]
+pub(super) struct Proposer {
+    queue: VecDeque<Proposal>,
+    round: Round,
+    chosen: Vec<Chosen>,
+    /// The outcomes that the clients' shards have not taken yet, by client id.
+    outcomes: BTreeMap<u64, Outcome>,
+    audit: Arc<Audit>,
+}
+
+impl Proposer {
+    pub(super) fn new(audit: Arc<Audit>) -> Self {
+        let (queue, chosen, outcomes) = Default::default();
+        Self { queue, round: Round::Idle(Moment(0)), chosen, outcomes, audit }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    pub(super) fn has_ballot(&self) -> bool {
+        !matches!(self.round, Round::Idle(_))
+    }
+
+    pub(super) fn restart_round(&mut self) {
+        self.round = Round::Idle(Moment(0));
+    }
+
+    /// Whether a client will wait for a node on which only `version` is durable.
+    pub(super) fn awaits_durability_beyond(&self, version: Version) -> bool {
+        matches!(self.round, Round::Accept(ballot, _) if ballot > version)
+            || self.chosen.last().is_some_and(|it| it.version > version)
+    }
+
+    fn enqueue(&mut self, change: Change, origin: Option<Origin>) {
+        self.queue.push_back(Proposal { change, origin, attempts: Vec::new(), conflict_count: 0 });
+    }
+
+    /// Removes the first proposal, and ends its round.
+    fn pop(&mut self) -> Proposal {
+        self.restart_round();
+        self.queue.pop_front().expect("a round has a proposal")
+    }
+
+    /// Ends a round whose `ballot` has lost against a higher one.
+    fn back_off(&mut self, ballot: Version, now: Moment) {
+        let count = &mut self.queue[0].conflict_count;
+        let micros_max = 2000 << (*count).min(BACKOFF_DOUBLINGS_MAX);
+        *count += 1;
+        let random = rapidhash::v3::rapidhash_v3(ballot.to_string().as_bytes());
+        self.round = Round::Idle(now + Duration::from_micros(1 + random % micros_max));
+    }
+
+    /// Fails the proposals that are past their deadline.
+    fn expire(&mut self, now: Moment) {
+        let is_overdue = |origin: &&Origin| origin.deadline <= now;
+        if self.queue.front().is_some_and(|it| it.origin.as_ref().is_some_and(|it| is_overdue(&it)))
+        {
+            self.restart_round();
+        }
+        self.queue.retain(|proposal| {
+            let Some(origin) = proposal.origin.as_ref().filter(is_overdue) else { return true };
+            let text = if proposal.attempts.is_empty() { NO_MAJORITY_ERROR } else { UNKNOWN_ERROR };
+            self.outcomes.insert(origin.client_id, Err(text.to_owned()));
+            false
+        });
+    }
+}
+
+impl Replica {
+    /// Queues a client's change. [`Self::take_outcome`] will return its reply.
+    pub(crate) fn propose(&mut self, change: Change, origin: Origin) {
+        if self.voters.has_old_member {
+            self.finish(&origin, Err(MEMBER_TOO_OLD_ERROR.to_owned()));
+        } else if self.proposer.queue.len() >= QUEUED_CHANGES_MAX {
+            self.finish(&origin, Err("BUSY too many changes of users are waiting".to_owned()));
+        } else {
+            self.proposer.enqueue(change, Some(origin));
+        }
+    }
+
+    /// Queues the users of `--aclfile`. Until the cluster has a table, they apply on this node.
+    pub(crate) fn load_at_startup(&mut self, users: Vec<User>) {
+        if !self.table.is_replicated() {
+            let mut table = UserTable::default();
+            replace_users(&mut table, &users);
+            self.table = table.into();
+        }
+        self.proposer.enqueue(Change::Load(users), None);
+    }
+
+    pub(crate) fn finish(&mut self, origin: &Origin, outcome: Outcome) {
+        self.proposer.outcomes.insert(origin.client_id, outcome);
+    }
+
+    pub(crate) fn take_outcome(&mut self, client_id: u64) -> Option<Outcome> {
+        self.proposer.outcomes.remove(&client_id)
+    }
+
+    /// Takes all steps that the time and the answers so far allow.
+    pub(crate) fn advance(&mut self, now: Now) {
+        self.proposer.expire(now.moment);
+        let may_propose = self.confirmed_until > now.moment && !self.voters.has_old_member;
+        while may_propose && !self.proposer.is_idle() && self.advance_round(now) {}
+        for chosen in std::mem::take(&mut self.proposer.chosen) {
+            self.reply_if_durable(chosen, now.moment);
+        }
+    }
+
+    /// Takes one step for the first proposal. Returns false if that must wait.
+    fn advance_round(&mut self, now: Now) -> bool {
+        let (version, is_first) = (self.table.version(), !self.table.is_replicated());
+        match self.proposer.round {
+            Round::Idle(start) if start <= now.moment => {
+                // With the wall clock, a later change also wins if every earlier voter is away.
+                let counter = (self.promised.counter + 1).max(now.wall.0);
+                self.promised = Version { counter, proposer: self.voters.me };
+                self.proposer.round = Round::Prepare(self.promised);
+                self.broadcast(false);
+            }
+            Round::Prepare(ballot) | Round::Accept(ballot, _) if self.promised > ballot => {
+                self.proposer.back_off(ballot, now.moment);
+            }
+            Round::Prepare(ballot)
+                if self
+                    .has_quorum(is_first, |it| it.promised == ballot && it.version <= version) =>
+            {
+                self.apply_first_proposal(ballot);
+                self.renew_lease(now.moment);
+            }
+            Round::Accept(ballot, is_first)
+                if self.has_quorum(is_first, |it| it.version == ballot) =>
+            {
+                let Proposal { origin, mut attempts, .. } = self.proposer.pop();
+                if let Some((origin, (version, outcome))) = origin.zip(attempts.pop()) {
+                    let chosen_at = now.moment;
+                    self.proposer.chosen.push(Chosen { origin, version, outcome, chosen_at });
+                }
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// A node without a table needs no lease, so the first table must reach every voter.
+    fn has_quorum(&self, is_first_table: bool, has_voted: impl Fn(Progress) -> bool) -> bool {
+        let has_voted = |node| has_voted(self.progress_of(node));
+        if is_first_table {
+            self.voters.nodes.iter().copied().all(has_voted)
+        } else {
+            self.voters.is_majority(has_voted)
+        }
+    }
+
+    /// Starts the accept phase, or ends a proposal that changes nothing.
+    fn apply_first_proposal(&mut self, ballot: Version) {
+        if self.skip_known_startup_file() {
+            return;
+        }
+        let Proposal { change, origin, attempts, .. } = &mut self.proposer.queue[0];
+        let (mut table, is_first) = (self.table.with_version(ballot), !self.table.is_replicated());
+        let applied = attempts.iter().find(|(version, _)| self.table.history.contains(version));
+        let outcome = applied.map_or_else(|| change.apply(&mut table), |it| it.1.clone());
+        if attempts.is_empty() && (outcome.is_err() || is_first && outcome == Ok(Some(0))) {
+            return match self.proposer.pop().origin {
+                Some(origin) => self.finish(&origin, outcome),
+                None => self.warnings.extend(outcome.err().map(|why| format!("--aclfile: {why}"))),
+            };
+        }
+        if attempts.is_empty() {
+            change.record(&self.proposer.audit, origin.as_ref());
+        } else if outcome.is_err() {
+            // A new version keeps the earlier attempts from taking effect after the error.
+            table = self.table.with_version(ballot);
+        }
+        attempts.push((ballot, outcome));
+        (self.table, self.proposer.round) = (table.into(), Round::Accept(ballot, is_first));
+        self.broadcast(true);
+    }
+
+    /// Drops the first proposal if it is an ACL file that the cluster has had before. So a restart
+    /// undoes no later change.
+    fn skip_known_startup_file(&mut self) -> bool {
+        let Proposal { change: Change::Load(users), origin: None, .. } = &self.proposer.queue[0]
+        else {
+            return false;
+        };
+        let digest = digest_of(users);
+        let Some(age) = self.table.files.iter().rev().position(|it| it.0 == digest) else {
+            return false;
+        };
+        self.warnings.extend((age > 0).then(|| OLD_FILE_WARNING.to_owned()));
+        self.proposer.pop();
+        true
+    }
+
+    fn reply_if_durable(&mut self, chosen: Chosen, now: Moment) {
+        let has_stored = |node| self.progress_of(node).durable >= chosen.version;
+        let mut live = self.voters.nodes.iter().filter(|node| !self.voters.dead.contains(node));
+        let has_lease_passed = now.since(chosen.chosen_at) >= LEASE_GRANT;
+        let is_in_force = has_lease_passed || live.all(|node| has_stored(*node));
+        if is_in_force && self.voters.is_majority(has_stored) {
+            self.finish(&chosen.origin, chosen.outcome);
+        } else if has_lease_passed && now >= chosen.origin.deadline {
+            self.finish(&chosen.origin, Err(NOT_DURABLE_ERROR.to_owned()));
+        } else {
+            self.proposer.chosen.push(chosen);
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! The user table, and its encoding on disk and between nodes (`docs/users.md`).
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use piccolo_command::acl::{DEFAULT_USER, Passwords, Sha256, User};
+use piccolo_schema::ids::NodeId;
+
+/// The longest encoded table. Every change sends all of it to every node.
+pub const TABLE_BYTES_MAX: usize = 4 << 20;
+
+/// How many proposers, and how many ACL files, a table remembers.
+const HISTORY_ENTRIES_MAX: usize = 256;
+
+const FORMAT_NAME: &[u8] = b"piccolo-users ";
+const FORMAT_LINE: &[u8] = b"piccolo-users 1\n";
+/// The length of the last line: a SHA-256 of all others.
+const CHECKSUM_LINE_BYTES: usize = 65;
+
+/// The version of a table, which is the ballot of the change that has made it. Zero for the table
+/// of a cluster whose users were never changed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) struct Version {
+    pub(super) counter: u64,
+    pub(super) proposer: NodeId,
+}
+
+impl Version {
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
+        let (counter, proposer) = split_word(text)?;
+        Some(Self { counter: parse_number(counter)?, proposer: NodeId(parse_number(proposer)?) })
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.counter, self.proposer.0)
+    }
+}
+
+/// Why bytes are no user table.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum DecodeError {
+    /// The checksum is wrong.
+    #[error("it is damaged")]
+    Damaged,
+    /// The format or a rule is unknown.
+    #[error("a later version of Piccolo has written it")]
+    Newer,
+}
+
+/// One user of a table.
+#[derive(Debug)]
+struct Entry {
+    user: Arc<User>,
+    /// The counter of the version that created the user. It tells the user from a deleted one of
+    /// the same name, even on a node that has missed the deletion.
+    incarnation: u64,
+    encoded_user: Vec<u8>,
+}
+
+/// All users of a cluster at one version. The default user is always among them.
+#[derive(Clone, Debug)]
+pub struct UserTable {
+    /// The latest version of each recent proposer, in order. By it, a proposer that retries learns
+    /// whether an earlier attempt has taken effect.
+    pub(super) history: Vec<Version>,
+    /// The digests of the ACL files that were loaded or saved, in order, each with the node that has
+    /// saved it, or zero.
+    pub(super) files: Vec<(Sha256, NodeId)>,
+    entries: BTreeMap<Arc<[u8]>, Arc<Entry>>,
+}
+
+impl Default for UserTable {
+    fn default() -> Self {
+        let mut table = Self { history: Vec::new(), files: Vec::new(), entries: BTreeMap::new() };
+        table.put(User::initial_default());
+        table
+    }
+}
+
+impl UserTable {
+    /// The user of this name.
+    pub fn user(&self, name: &[u8]) -> Option<&Arc<User>> {
+        self.entries.get(name).map(|entry| &entry.user)
+    }
+
+    /// All users, sorted by name.
+    pub fn users(&self) -> impl ExactSizeIterator<Item = &Arc<User>> {
+        self.entries.values().map(|entry| &entry.user)
+    }
+
+    pub(crate) fn incarnation_of(&self, name: &[u8]) -> Option<u64> {
+        self.entries.get(name).map(|entry| entry.incarnation)
+    }
+
+    pub(crate) fn version(&self) -> Version {
+        self.history.last().copied().unwrap_or_default()
+    }
+
+    /// Whether the table comes from a change, so that all nodes must have it.
+    pub(crate) fn is_replicated(&self) -> bool {
+        !self.history.is_empty()
+    }
+
+    /// The users as an ACL file.
+    pub(crate) fn to_acl_file(&self, node_passwords: &Passwords) -> Vec<u8> {
+        self.users()
+            .flat_map(|user| [user.line(node_passwords), b"\n".to_vec()])
+            .flatten()
+            .collect()
+    }
+
+    /// A copy under a later version.
+    pub(super) fn with_version(&self, version: Version) -> Self {
+        let mut table = self.clone();
+        table.history.retain(|earlier| earlier.proposer != version.proposer);
+        push_bounded(&mut table.history, version);
+        table
+    }
+
+    /// Adds or replaces a user.
+    pub(super) fn put(&mut self, user: User) {
+        let incarnation = self.incarnation_of(user.name()).unwrap_or(self.version().counter);
+        let entry = Entry { incarnation, encoded_user: user.encode(), user: user.into() };
+        self.entries.insert(entry.user.name().into(), entry.into());
+    }
+
+    /// Removes the users for whose names `is_kept` is false, except the default user.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&[u8]) -> bool) {
+        self.entries.retain(|name, _| **name == *DEFAULT_USER || is_kept(name));
+    }
+
+    /// Remembers an ACL file. A saved file replaces the one that the same node has saved before.
+    pub(super) fn record_file(&mut self, digest: Sha256, saved_by: NodeId) {
+        self.files.retain(|it| it.1 != saved_by || !saved_by.is_some() && it.0 != digest);
+        push_bounded(&mut self.files, (digest, saved_by));
+    }
+
+    /// The table as nodes store and exchange it.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut text = FORMAT_LINE.to_vec();
+        for version in &self.history {
+            text.extend(format!("version {version}\n").bytes());
+        }
+        for (digest, saved_by) in &self.files {
+            text.extend(format!("file {digest} {}\n", saved_by.0).bytes());
+        }
+        for entry in self.entries.values() {
+            text.extend_from_slice(format!("user {} ", entry.incarnation).as_bytes());
+            text.extend_from_slice(&entry.encoded_user);
+            text.push(b'\n');
+        }
+        text.extend(format!("{}\n", Sha256::of(&text)).bytes());
+        text
+    }
+
+    /// The inverse of [`Self::encode`]. Users that are the same in `known` are not parsed again.
+    ///
+    /// # Errors
+    ///
+    /// The bytes are damaged, or from a later version.
+    pub fn decode(bytes: &[u8], known: &Self) -> Result<Self, DecodeError> {
+        let (text, checksum) = bytes.split_at(bytes.len().saturating_sub(CHECKSUM_LINE_BYTES));
+        let is_intact = Sha256::parse(checksum.trim_ascii_end()) == Some(Sha256::of(text));
+        if !is_intact || !text.starts_with(FORMAT_NAME) {
+            return Err(DecodeError::Damaged);
+        }
+        let lines = text.strip_prefix(FORMAT_LINE).ok_or(DecodeError::Newer)?;
+        let mut table = Self::default();
+        for line in lines.trim_ascii_end().split(|byte| *byte == b'\n') {
+            table.decode_line(line, known).ok_or(DecodeError::Newer)?;
+        }
+        Ok(table)
+    }
+
+    fn decode_line(&mut self, line: &[u8], known: &Self) -> Option<()> {
+        let (keyword, fields) = split_word(line)?;
+        let (first, rest) = split_word(fields)?;
+        match keyword {
+            b"version" => self.history.push(Version::parse(fields)?),
+            b"file" => self.files.push((Sha256::parse(first)?, NodeId(parse_number(rest)?))),
+            b"user" => {
+                let (name, _) = split_word(rest)?;
+                let user = match known.entries.get(name).filter(|it| it.encoded_user == rest) {
+                    Some(same) => same.user.clone(),
+                    None => User::decode(rest)?.into(),
+                };
+                let (incarnation, encoded_user) = (parse_number(first)?, rest.to_vec());
+                self.entries.insert(name.into(), Entry { user, incarnation, encoded_user }.into());
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+pub(super) fn parse_number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
+    str::from_utf8(text).ok()?.parse().ok()
+}
+
+fn split_word(text: &[u8]) -> Option<(&[u8], &[u8])> {
+    let space = text.iter().position(|byte| *byte == b' ')?;
+    Some((&text[..space], &text[space + 1..]))
+}
+
+fn push_bounded<T>(history: &mut Vec<T>, entry: T) {
+    history.push(entry);
+    history.drain(..history.len().saturating_sub(HISTORY_ENTRIES_MAX));
+}
