@@ -204,7 +204,7 @@ impl Config {
         let settings = flags.settings.over(lower);
         let added = added.over(lower_added);
         added.tls.validate()?;
-        let attempt = || Self::from_settings(settings.clone(), cores);
+        let attempt = || Self::from_settings(settings.clone(), &added, cores);
         let config = if flags.print_config { attempt() } else { resolve::retry_transient(attempt) };
         Ok((config?, added))
     }

@@ -23,6 +23,7 @@ mod shards;
 mod signals;
 pub mod sleep_flag;
 mod thread_waker;
+pub(crate) mod user_files;
 mod wal_fsync;
 mod wal_thread;
 mod worker;
@@ -94,6 +95,9 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     let shards = config.shards.get();
     let shard_counters: Arc<[SharedCounters]> =
         (0..shards).map(|_| SharedCounters::default()).collect();
+    let users = shard_counters[0].users();
+    let path = directory.as_ref().map(|directory| &*directory.settings.path);
+    let _user_files = user_files::start(users, path, added.acl_file.as_deref())?;
     let poll = mio::Poll::new().map_err(ServeError::System)?;
     let reactor_waker = ThreadWaker::new(poll.registry()).map_err(ServeError::System)?;
     let admin_requests = {
@@ -123,7 +127,8 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     };
     let Threads { shards: workers, queues, pinning, wal } =
         factory.start(directory, &reactor_waker, &admin_requests)?;
-    let node = new_node(config, me, keys, wal.as_ref(), clock.now())?;
+    let mut node = new_node(config, me, keys, wal.as_ref(), clock.now())?;
+    node.set_users(users.clone());
     let resources = ReactorResources {
         clock,
         poll,

@@ -11,7 +11,7 @@ use piccolo_program::text::escaped;
 use piccolo_wal::DiskError;
 use piccolo_wal::backup::Backup;
 
-use crate::io::FsDirectory;
+use crate::io::{FsDirectory, user_files};
 
 /// Maximum number of open segments: 8 TiB of WAL.
 const OPEN_WAL_SEGMENTS_MAX: u64 = 1 << 16;
@@ -30,7 +30,7 @@ pub struct BackupFlags {
     pub up_to_damage: bool,
 }
 
-/// Verifies the WAL, copies it, and prints how to start a node on the copy.
+/// Verifies the WAL, copies it with the users, and prints how to start a node on the copy.
 ///
 /// # Errors
 ///
@@ -51,7 +51,11 @@ pub fn run(flags: &BackupFlags, out: &mut dyn Write) -> Result<(), CliError> {
     if let Some(damage) = backup.damage.take_if(|_| !up_to_damage) {
         return Err(failed(data_dir, damage));
     }
-    let copied = FsDirectory::lock(target).and_then(|mut copy| backup.copy(&mut source, &mut copy));
+    let users = user_files::read_table(data_dir).map_err(|error| failed(data_dir, error.into()))?;
+    let copied = FsDirectory::lock(target).and_then(|mut copy| {
+        users.map_or(Ok(()), |users| user_files::write_table(target, &users))?;
+        backup.copy(&mut source, &mut copy)
+    });
     let blamed =
         |error: DiskError| failed(if error.is_damage() { data_dir } else { target }, error);
     let copied = bytes(copied.map_err(blamed)?);

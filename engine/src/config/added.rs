@@ -1,7 +1,9 @@
 //! Settings that are no fields of [`Settings`](super::Settings) and [`Config`](super::Config):
 //! users of the released libraries may build those with literals, which a new field would break.
 
-use clap::{Arg, ArgAction, ArgMatches};
+use std::path::PathBuf;
+
+use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use piccolo_core::shard::{Atomicity, DEFAULT_SENTINEL_NAME};
 use piccolo_program::logger::LogFormat;
 use piccolo_store::keyspace::EventClasses;
@@ -13,6 +15,7 @@ use super::tls::TlsSettings;
 const SENTINEL_NAME_FLAG: &str = "sentinel-name";
 const EVENTS_FLAG: &str = "notify-keyspace-events";
 const ATOMICITY_FLAG: &str = "atomicity";
+const ACL_FILE_FLAG: &str = "aclfile";
 const SENTINEL_NAME_BYTES_MAX: usize = 64;
 
 /// The settings that were added after the first release. `None` means not given.
@@ -27,6 +30,8 @@ pub struct AddedSettings {
     pub event_classes: Option<EventClasses>,
     /// `--atomicity`.
     pub atomicity: Option<Atomicity>,
+    /// `--aclfile`.
+    pub acl_file: Option<PathBuf>,
     /// The `--tls-*` flags.
     pub tls: TlsSettings,
 }
@@ -58,6 +63,15 @@ impl AddedSettings {
         [sentinel_name.long(SENTINEL_NAME_FLAG), events.long(EVENTS_FLAG), atomicity]
     }
 
+    pub(super) fn acl_file_flag() -> Arg {
+        Arg::new(ACL_FILE_FLAG)
+            .long(ACL_FILE_FLAG)
+            .env(env_unless_empty("PICCOLO_ACLFILE"))
+            .value_name("FILE")
+            .value_parser(value_parser!(PathBuf))
+            .help("Users for the whole cluster, in the format of Redis' ACL file")
+    }
+
     /// The settings in a parsed command, or in its subcommand.
     pub fn from_parsed_args(matches: &ArgMatches) -> Self {
         let matches = matches.subcommand().map_or(matches, |(_, subcommand)| subcommand);
@@ -67,6 +81,7 @@ impl AddedSettings {
             sentinel_names: names.map(|names| names.cloned().collect()),
             event_classes: matches.try_get_one(EVENTS_FLAG).ok().flatten().copied(),
             atomicity: matches.try_get_one(ATOMICITY_FLAG).ok().flatten().copied(),
+            acl_file: matches.try_get_one(ACL_FILE_FLAG).ok().flatten().cloned(),
             tls: TlsSettings::from_parsed_args(matches),
         }
     }
@@ -78,6 +93,7 @@ impl AddedSettings {
             sentinel_names: self.sentinel_names.or(lower.sentinel_names),
             event_classes: self.event_classes.or(lower.event_classes),
             atomicity: self.atomicity.or(lower.atomicity),
+            acl_file: self.acl_file.or(lower.acl_file),
             tls: self.tls.over(lower.tls),
         }
     }
@@ -88,11 +104,13 @@ impl AddedSettings {
         let line = |key, given, default: Value| toml_line(key, given, &default);
         let names = self.sentinel_names.clone().map(Value::from);
         let events = self.event_classes.map(|classes| classes.to_string().into());
+        let acl_file = self.acl_file.as_ref().map(|path| path.display().to_string().into());
         let word = |atomicity: Atomicity| Value::from(atomicity.to_string());
         self.log_format.unwrap_or_default().to_toml()
             + &line(SENTINEL_NAME_FLAG, names, vec![DEFAULT_SENTINEL_NAME].into())
             + &line(EVENTS_FLAG, events, "".into())
             + &line(ATOMICITY_FLAG, self.atomicity.map(word), word(Atomicity::default()))
+            + &line(ACL_FILE_FLAG, acl_file, "".into())
             + &self.tls.to_toml()
     }
 }

@@ -120,7 +120,7 @@ pub(super) fn default_name(host: Option<&Host>, peer: SocketAddr) -> String {
 }
 
 /// One error for each flag that these addresses require but `settings` lacks. Does no DNS lookup.
-pub(super) fn missing_flags(settings: &Settings) -> Vec<ConfigError> {
+pub(super) fn missing_flags(settings: &Settings, has_acl_file: bool) -> Vec<ConfigError> {
     let open = |given: &Option<Address>, port| {
         given
             .clone()
@@ -132,8 +132,11 @@ pub(super) fn missing_flags(settings: &Settings) -> Vec<ConfigError> {
         let client = open(&settings.client, CLIENT_PORT).map(|address| ("client", address));
         let cluster = settings.cluster_client.clone().filter(Address::is_non_loopback);
         let open_listener = client.or(cluster.map(|address| ("cluster-client", address)));
-        missing_flags
-            .extend(open_listener.map(|(flag, address)| ConfigError::OpenClient { flag, address }));
+        missing_flags.extend(
+            open_listener
+                .filter(|_| !has_acl_file)
+                .map(|(flag, address)| ConfigError::OpenClient { flag, address }),
+        );
         let peer = open(&settings.peer, PEER_PORT).filter(|_| settings.cluster_key.is_none());
         missing_flags.extend(peer.map(|address| ConfigError::OpenPeer { address }));
     }

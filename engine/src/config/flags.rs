@@ -47,6 +47,7 @@ pub struct ServeFlags {
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
 #[command(arg = LogFormat::flag("PICCOLO_LOG_FORMAT").help_heading(PROCESS))]
 #[command(args = AddedSettings::client_flags().map(|flag| flag.help_heading(CLIENTS)))]
+#[command(arg = AddedSettings::acl_file_flag().help_heading(ACCESS))]
 #[command(args = TlsSettings::flags())]
 pub struct Settings {
     /// Whether the node bootstraps a cluster or joins one.

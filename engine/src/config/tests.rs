@@ -128,9 +128,15 @@ fn names_and_zones_are_printable() {
         assert!(refusal(&format!("--create --zone {name}")).starts_with("--zone"), "{name}");
     }
     let empty = Settings { start: creating(), name: Some(String::new()), ..Settings::default() };
-    assert!(matches!(Config::from_settings(empty, CORES), Err(ConfigError::BadName { .. })));
+    assert!(matches!(
+        Config::from_settings(empty, &AddedSettings::default(), CORES),
+        Err(ConfigError::BadName { .. })
+    ));
     let spaced = Settings { start: creating(), name: Some("a b".into()), ..Settings::default() };
-    assert!(matches!(Config::from_settings(spaced, CORES), Err(ConfigError::BadName { .. })));
+    assert!(matches!(
+        Config::from_settings(spaced, &AddedSettings::default(), CORES),
+        Err(ConfigError::BadName { .. })
+    ));
     assert_eq!(config(&format!("--create --name {}", "x".repeat(64))).name.len(), 64);
 }
 
@@ -158,7 +164,10 @@ fn non_loopback_addresses_need_authentication() {
     assert_eq!(config.advertise_cluster_client, "10.0.0.1:7382".parse().unwrap());
     let empty =
         Settings { start: creating(), requirepass: Some(String::new()), ..Settings::default() };
-    assert_eq!(Config::from_settings(empty, CORES), Err(ConfigError::EmptyPassword));
+    assert_eq!(
+        Config::from_settings(empty, &AddedSettings::default(), CORES),
+        Err(ConfigError::EmptyPassword)
+    );
 }
 
 #[test]

@@ -11,6 +11,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::limits::{NAME_BYTES_MAX, VALUE_BYTES_MAX};
 use piccolo_wal::DiskSettings;
 
+use super::added::AddedSettings;
 use super::addresses::{self, Addresses};
 use super::error::ConfigError;
 use super::flags::{Pin, Settings};
@@ -34,8 +35,12 @@ const BYTES_UNIT_HELP_TEXT: &str = "bytes, optionally with a suffix k, m or g";
 
 impl Config {
     /// Checks `settings`, resolves their host names, and fills in what they leave out.
-    pub(super) fn from_settings(settings: Settings, cores: usize) -> Result<Self, ConfigError> {
-        let (start, disk) = check_required(&settings)?;
+    pub(super) fn from_settings(
+        settings: Settings,
+        added: &AddedSettings,
+        cores: usize,
+    ) -> Result<Self, ConfigError> {
+        let (start, disk) = check_required(&settings, added)?;
         if settings.requirepass.as_ref().is_some_and(String::is_empty) {
             return Err(ConfigError::EmptyPassword);
         }
@@ -96,11 +101,14 @@ impl Config {
 }
 
 /// Validates the start mode and the disk settings. An error names all missing flags at once.
-fn check_required(settings: &Settings) -> Result<(Start, Option<DiskSettings>), ConfigError> {
+fn check_required(
+    settings: &Settings,
+    added: &AddedSettings,
+) -> Result<(Start, Option<DiskSettings>), ConfigError> {
     let mut errors = Vec::new();
     let start = validate_start_flags(&settings.start).map_err(|error| errors.push(error));
     let disk = validate_disk_settings(settings).map_err(|error| errors.push(error));
-    errors.extend(addresses::missing_flags(settings));
+    errors.extend(addresses::missing_flags(settings, added.acl_file.is_some()));
     match (start, disk, errors.len()) {
         (Ok(start), Ok(disk), 0) => Ok((start, disk)),
         (.., 1) => Err(errors.remove(0)),

@@ -53,7 +53,7 @@ pub enum ServeError {
         /// What is wrong with it.
         why: String,
     },
-    /// The admin token file or a TLS file is unreadable or invalid.
+    /// The admin token file, a TLS file or a file of users is unreadable or invalid.
     #[error("{0}")]
     TokenFile(String),
     /// The data directory cannot be used.

@@ -73,6 +73,7 @@ impl ShardFactory<'_> {
         });
         shard.set_leader_wait(config.leader_wait);
         shard.set_migration_budget(config.moves);
+        shard.set_secure_random(clock::random_u128);
         shard.set_wall_clock(clock::wall_time);
         shard.set_script_time(ScriptTime {
             max: config.script_time_max,

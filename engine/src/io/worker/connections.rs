@@ -227,7 +227,7 @@ impl Connections {
                     shard.keep_small_buffers(connection_id);
                 }
                 if let Some(user) = user {
-                    tracing::debug!("the certificate of {} names {user:?}", socket.remote);
+                    shard.authenticate_by_certificate(socket.id, user.as_bytes());
                 }
                 // The hello of a link has waited for the handshake.
                 if !shard.output(connection_id).is_empty() && !socket.is_write_queued {

@@ -1,0 +1,172 @@
+//! The files of the ACL users: the user table in the node's directory, and `--aclfile`. A thread of
+//! their own writes them, so that neither a shard nor the reactor waits for an fsync.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use piccolo_command::acl::audit::AuditEvent;
+use piccolo_core::users::{SharedUsers, TABLE_BYTES_MAX, UserFiles, UserTable};
+use piccolo_program::audit;
+
+use super::error::ServeError;
+use super::signals::ignore_sigxfsz;
+use super::wal_fsync::sync_directory;
+
+/// The name of the user table in a node's directory.
+const TABLE_FILE_NAME: &str = "users";
+/// The longest file that is read. A table may exceed its limit by its history.
+const FILE_BYTES_MAX: u64 = 2 * TABLE_BYTES_MAX as u64;
+const STORE_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The file thread. When it is dropped, it stores the latest table and ends.
+#[derive(Debug)]
+pub(super) struct UserFileThread {
+    thread: Option<JoinHandle<()>>,
+    must_stop: Arc<AtomicBool>,
+}
+
+/// Connects `users` to the audit log, reads their files, and starts the thread if there are any.
+pub(super) fn start(
+    users: &Arc<SharedUsers>,
+    directory: Option<&Path>,
+    acl_file: Option<&Path>,
+) -> Result<Option<UserFileThread>, ServeError> {
+    users.audit.set_sink(log_audit_event);
+    if let Some(directory) = directory {
+        let failed = |error| ServeError::TokenFile(format!("{}: {error}", directory.display()));
+        users.restore(read_table(directory).map_err(failed)?.unwrap_or_default());
+    }
+    if let Some(path) = acl_file {
+        let load = |text: Vec<u8>| users.load_at_startup(&text).map_err(io::Error::other);
+        let failed =
+            |error| ServeError::TokenFile(format!("--aclfile {}: {error}", path.display()));
+        read(path).and_then(load).map_err(failed)?;
+    }
+    if directory.or(acl_file).is_none() {
+        return Ok(None);
+    }
+    ignore_sigxfsz().map_err(ServeError::System)?;
+    let must_stop = Arc::<AtomicBool>::default();
+    let writer = FileWriter {
+        users: users.clone(),
+        directory: directory.map(Path::to_owned).unwrap_or_default(),
+        acl_file: acl_file.map(Path::to_owned).unwrap_or_default(),
+        must_stop: must_stop.clone(),
+    };
+    let thread = thread::Builder::new().name("user-files".into()).spawn(move || writer.run());
+    let thread = thread.map_err(ServeError::System)?;
+    let (acl_file, handle) = (acl_file.map(|it| it.display().to_string()), thread.thread().clone());
+    users.set_files(UserFiles { acl_file, wake: Box::new(move || handle.unpark()) });
+    Ok(Some(UserFileThread { thread: Some(thread), must_stop }))
+}
+
+impl Drop for UserFileThread {
+    fn drop(&mut self) {
+        self.must_stop.store(true, Release);
+        if let Some(thread) = self.thread.take() {
+            thread.thread().unpark();
+            // A panic would have aborted the process.
+            drop(thread.join());
+        }
+    }
+}
+
+/// The user table in a node's directory, if it has one.
+pub(crate) fn read_table(directory: &Path) -> io::Result<Option<UserTable>> {
+    let decode =
+        |it: Vec<u8>| UserTable::decode(&it, &UserTable::default()).map_err(io::Error::other);
+    match read(&directory.join(TABLE_FILE_NAME)).and_then(decode) {
+        Ok(table) => Ok(Some(table)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(io::Error::other(format!(
+            "the file `{TABLE_FILE_NAME}` cannot be read: {error}. Copy it from another member or a \
+             backup; without it, a lone node has only the default user"
+        ))),
+    }
+}
+
+/// Durably replaces the user table in a node's directory.
+pub(crate) fn write_table(directory: &Path, table: &UserTable) -> io::Result<()> {
+    replace(&directory.join(TABLE_FILE_NAME), &table.encode())
+}
+
+/// The state of the thread. A path is empty if the node lacks that file, which then gets no work.
+struct FileWriter {
+    users: Arc<SharedUsers>,
+    directory: PathBuf,
+    acl_file: PathBuf,
+    must_stop: Arc<AtomicBool>,
+}
+
+impl FileWriter {
+    fn run(self) {
+        let mut is_failing = false;
+        loop {
+            let is_last = self.must_stop.load(Acquire);
+            let error = self.store_table().err();
+            if let Some(error) = error.as_ref().filter(|_| !is_failing) {
+                tracing::warn!("cannot store the users in {}: {error}", self.directory.display());
+            }
+            is_failing = error.is_some();
+            while let Some(request) = self.users.take_acl_file_request() {
+                let text = self.use_acl_file(request.text_to_write.as_deref());
+                self.users.finish_acl_file_request(request, text.map_err(|why| why.to_string()));
+            }
+            match (is_last, is_failing) {
+                (true, _) => return,
+                (_, true) => thread::park_timeout(STORE_RETRY_DELAY),
+                _ => thread::park(),
+            }
+        }
+    }
+
+    fn store_table(&self) -> io::Result<()> {
+        let Some(table) = self.users.table_to_store() else { return Ok(()) };
+        write_table(&self.directory, &table).map(|()| self.users.on_stored(&table))
+    }
+
+    /// Writes or reads the ACL file, and returns its text.
+    fn use_acl_file(&self, text_to_write: Option<&[u8]>) -> io::Result<Vec<u8>> {
+        let Some(text) = text_to_write else { return read(&self.acl_file) };
+        // A symbolic link stays one.
+        let path = self.acl_file.canonicalize().or_else(|_| std::path::absolute(&self.acl_file))?;
+        replace(&path, text).map(|()| text.to_vec())
+    }
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)? as u64 == FILE_BYTES_MAX {
+        return Err(io::Error::other("the rules of all users are limited to 4 MiB"));
+    }
+    Ok(bytes)
+}
+
+/// Replaces a file, so that a crash leaves either the old contents or the new.
+fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    // Several nodes may share one ACL file.
+    let temporary = path.with_added_extension(format!("{}.tmp", std::process::id()));
+    drop(fs::remove_file(&temporary));
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    written.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| {
+        drop(fs::remove_file(&temporary));
+    })?;
+    path.parent().map_or(Ok(()), sync_directory)
+}
+
+fn log_audit_event(&AuditEvent { name, actor, detail, is_refusal }: &AuditEvent<'_>) {
+    let client = actor.address.map(|address| address.to_string()).unwrap_or_default();
+    if is_refusal {
+        audit::record_refusal(name, actor.user, client, detail);
+    } else {
+        audit::record(name, actor.user, client, detail);
+    }
+}
