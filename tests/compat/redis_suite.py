@@ -36,7 +36,7 @@ UNITS = (
     *("other", "info-command", "introspection", "introspection-2", "pause", "slowlog"),
     *("latency-monitor", "lazyfree", "querybuf", "scripting", "bitops", "bitfield"),
     *("type/hash", "type/list", "type/list-2", "type/list-3", "type/set", "type/zset", "sort"),
-    *("type/stream", "type/stream-cgroups", "pubsub", "pubsubshard", "tracking"),
+    *("type/stream", "type/stream-cgroups", "pubsub", "pubsubshard", "tracking", "acl", "acl-v2"),
 )
 OPTIONS = ("--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--timeout", "120")
 LEFT_OUT = "-needs:repl -needs:debug -needs:save"
@@ -47,8 +47,16 @@ HANGING_TEST = "Tracking only occurs for scripts when a command calls a read-onl
 EDITS = {
     # The suite also runs each script as a function, and one of those runs would hang.
     "scripting": ("is_eval {0 1}", "is_eval {1}"),
-    # Only the unit's second part needs servers of its own.
+    # Only the later parts of these units need servers of their own.
     "pubsubshard": (" external:skip", ""),
+    "acl": (" external:skip", ""),
+    "acl-v2": (" external:skip", ""),
+}
+# Redis 7.2, whose version Piccolo reports, has reworded what the ACL units expect.
+ACL_REWORDINGS = {
+    r"(NOPERM\*(?:key|channel))s": r"\1",
+    r'"This user( has no permissions.*" \[r ACL DRYRUN (\S+))': r'"User \2\1',
+    "user hpuser on nopass": "user hpuser on nopass sanitize-payload",
 }
 
 # Quotes from the guide, and the error that each documents.
@@ -101,6 +109,9 @@ def unpack(target):
     for unit, (old, new) in EDITS.items():
         path = tree / f"tests/unit/{unit}.tcl"
         path.write_text(path.read_text().replace(old, new, 1))
+    for path in tree.glob("tests/unit/acl*.tcl"):
+        for old, new in ACL_REWORDINGS.items():
+            path.write_text(re.sub(old, new, path.read_text()))
     return tree
 
 

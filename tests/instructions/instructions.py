@@ -22,6 +22,8 @@ TURNS = 4000
 # The most instructions that a data directory may add: per GET, and per turn of any size. A GET
 # takes 10 or 11, depending on the build's register allocation.
 DISK_BARS = {"a GET": 12, "a turn": 150}
+# The most that a user with one key pattern may cost, relative to the default user.
+USER_RATIO_MAX = 1.05
 
 
 def counts(command, cases):
@@ -63,6 +65,11 @@ def main():
         failed |= exceeds(f"{op} at pipeline {pipeline}", each, BARS[op, pipeline], SLACK)
     for what, count in added_by_disk(program, plain).items():
         failed |= exceeds(f"a disk adds to {what}", count, DISK_BARS[what], slack=1)
+    for (op, pipeline), count in zip(BARS, counts([program, "user"], BARS), strict=True):
+        assert count > plain[op, pipeline], "the commands of the user were not checked, or refused"
+        commands = TURNS * pipeline
+        bar = round(plain[op, pipeline] * USER_RATIO_MAX / commands)
+        failed |= exceeds(f"{op} at pipeline {pipeline} as a user", count / commands, bar, slack=1)
     sys.exit(1 if failed else 0)
 
 

@@ -54,3 +54,4 @@ mod tls;
 mod top;
 mod traffic;
 mod upgrade;
+mod users;

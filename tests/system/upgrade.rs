@@ -21,6 +21,8 @@ const TAGGED: usize = 300;
 /// Collection sizes. There are enough that each node leads some of the collections.
 const SIZES: [usize; 8] = [1, 2, 3, 4, 5, 6, 200, 10_000];
 
+const SET_USER: &str = "ACL SETUSER u on >secret";
+
 /// Upgrades the nodes one by one, and downgrades and upgrades one of them again. One node crashes
 /// and others stop cleanly while the versions are mixed.
 #[test]
@@ -53,6 +55,8 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
     cluster.nodes[1].kill();
     restart_as(&mut cluster, 1, &piccolo());
     assert_every_node_serves_all(&cluster);
+    let reply = call_line(&mut cluster.nodes[1].connect(), SET_USER);
+    assert!(reply.text().contains("upgrade every node first"), "{reply:?}");
     restart_as(&mut cluster, 0, &released);
     assert_every_node_serves_all(&cluster);
     for at in [2, 0] {
@@ -64,6 +68,10 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
         let mut replies = cluster.nodes.iter().flat_map(try_messaging);
         replies.find(|reply| reply.error().is_some()).map_or(Ok(()), |error| Err(error.text()))
     });
+    assert_eq!(call_line(&mut cluster.nodes[1].connect(), SET_USER), Reply::ok());
+    // The node has no directory, and gets the user from the others.
+    restart_as(&mut cluster, 1, &piccolo());
+    assert_eq!(call_line(&mut cluster.nodes[1].connect(), "AUTH u secret"), Reply::ok());
     let found = finish_without_error(&mut verify);
     for node in &cluster.nodes {
         let printed = node.complete_log();

@@ -1,7 +1,7 @@
 //! A sans-IO shard from bytes in to bytes out, for counting instructions.
 //!
-//! `shard_count [disk] TURNS [get|set PIPELINE]...`: fills a shard with keys, then runs that many
-//! turns of each pipeline in order. Everything is fixed, including the hash seed, so that
+//! `shard_count [disk|user] TURNS [get|set PIPELINE]...`: fills a shard with keys, then runs that
+//! many turns of each pipeline in order. Everything is fixed, including the hash seed, so that
 //! callgrind's count is reproducible. It counts only inside [`take_turns`], and
 //! `tests/instructions/instructions.py` compares the count with its limit.
 
@@ -20,13 +20,17 @@ static ALLOCATOR: Allocator = Allocator;
 const KEYS: u64 = 50_000;
 
 fn main() {
-    const USAGE: &str = "usage: shard_count [disk] TURNS [get|set PIPELINE]...";
+    const USAGE: &str = "usage: shard_count [disk|user] TURNS [get|set PIPELINE]...";
     let mut args = std::env::args().skip(1).peekable();
     let disk = args.next_if_eq("disk").map(|_| SyncPolicy::EverySecond);
+    let has_user = args.next_if_eq("user").is_some();
     let args: Vec<String> = args.collect();
     let (turns, cases) = args.split_first().expect(USAGE);
     let turns: u64 = turns.parse().expect(USAGE);
     let mut node = BenchShard::new(disk);
+    if has_user {
+        node.turn(b"PING\r\nACL SETUSER u on nopass +@all ~key:*\r\nAUTH u any\r\n");
+    }
     for input in inputs("SET", 100, KEYS / 100) {
         node.turn(&input);
     }

@@ -20,7 +20,7 @@ fn commands_need_the_same_permissions_as_in_redis() {
         let command = words(format!("ACL SETUSER {name} {rules}").split(' '));
         assert_eq!(ours.send(&command), theirs.send(&command));
     }
-    let mut denied_count = 0;
+    let (mut executor, mut denied_count) = (redis.connect(), 0);
     for seed in seeds().take(4) {
         let mut random = Random(seed);
         let mut commands =
@@ -31,7 +31,7 @@ fn commands_need_the_same_permissions_as_in_redis() {
             // the patterns of SORT only when it runs.
             let has_patterns = command[0].to_ascii_lowercase().starts_with(b"sort")
                 && command.iter().any(|it| it.contains(&b'*') || it.eq_ignore_ascii_case(b"get"));
-            if has_patterns || theirs.send(&command).starts_with(b"-ERR") {
+            if has_patterns || executor.send(&command).starts_with(b"-ERR") {
                 continue;
             }
             let name = random.below(USERS.len()).to_string();
