@@ -13,6 +13,8 @@ use crate::greeting::Greeting;
 use crate::link::{Link, LinkError};
 use crate::pubsub::{Publisher, Subscription, Topic};
 use crate::ring::Ring;
+use crate::security::Security;
+use crate::transport::{Stream, Transport};
 use crate::watch::{Watch, Watcher};
 
 /// The number of calls between refreshes of the ring. Slot migrations are rare, and a stale ring
@@ -26,7 +28,7 @@ const RING_REFRESH_CALLS_AFTER_FAILURE: u64 = 1000;
 /// How a client connects and for how long it tries.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Options {
-    /// The cluster's password; empty for none.
+    /// The cluster's password, or that of the [user](Security::user); empty for none.
     pub password: Vec<u8>,
     /// The name shown in a node's list of clients: visible ASCII, at most 64 bytes.
     pub name: String,
@@ -60,6 +62,26 @@ impl Default for Options {
     }
 }
 
+/// All that opening a connection needs.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) options: Options,
+    /// Empty for the default user.
+    pub(crate) user: Vec<u8>,
+    transport: Transport,
+}
+
+impl Settings {
+    pub(crate) fn connect(&self, address: &str) -> std::io::Result<Stream> {
+        self.transport.connect(address, self.options.timeout)
+    }
+
+    pub(crate) fn greeting(&self) -> Greeting {
+        let Options { password, name, .. } = self.options.clone();
+        Greeting { password, name, pieces: false }
+    }
+}
+
 /// A blocking client. It keeps one connection to each node that it needs, and sends each call to
 /// the leader of its key.
 ///
@@ -81,7 +103,7 @@ impl Default for Options {
 /// ```
 #[derive(Debug)]
 pub struct Client {
-    options: Options,
+    settings: Settings,
     database: Database,
     seeds: Vec<String>,
     /// The open connections, by node address.
@@ -110,15 +132,32 @@ struct NodeCalls {
 
 impl Client {
     /// Connects to the first seed that answers, and fetches the slot leaders from it. A seed is the
-    /// `HOST:PORT` of a node's client port.
+    /// `HOST:PORT` of a node's client port, or `rediss://HOST:PORT` for TLS.
     ///
     /// # Errors
     ///
     /// No seed answers, or one refuses.
     pub fn connect(seeds: &[impl AsRef<str>], options: Options) -> Result<Self, Error> {
-        let seeds: Vec<String> = seeds.iter().map(|seed| seed.as_ref().to_owned()).collect();
+        Self::connect_with(seeds, options, Security::default())
+    }
+
+    /// As [`Self::connect`], with an ACL user or TLS files. Watches and Pub/Sub use them too.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::connect`], or a TLS file cannot be used.
+    pub fn connect_with(
+        seeds: &[impl AsRef<str>],
+        options: Options,
+        security: Security,
+    ) -> Result<Self, Error> {
+        let (seeds, transport) = security.resolve(seeds)?;
+        Self::open(seeds, Settings { options, user: security.user, transport })
+    }
+
+    pub(crate) fn open(seeds: Vec<String>, settings: Settings) -> Result<Self, Error> {
         let mut client = Self {
-            options,
+            settings,
             database: Database::FIRST,
             seeds,
             links: BTreeMap::new(),
@@ -254,12 +293,14 @@ impl Client {
 
     /// Watches the keys that begin with `prefix`, over separate connections.
     pub fn watch(&self, prefix: &[u8]) -> Watch {
-        Watch::new(Watcher::new(
+        let watcher = Watcher::for_user(
+            &self.settings.user,
             &self.seed_and_member_addresses(),
-            self.handshake_options(),
+            self.settings.greeting(),
             self.database,
             prefix,
-        ))
+        );
+        Watch::with_transport(watcher, self.settings.transport.clone())
     }
 
     /// Publishes a message, and returns the number of subscriptions in the cluster that received
@@ -271,7 +312,7 @@ impl Client {
     pub fn publish(&mut self, channel: &[u8], payload: &[u8]) -> Result<u64, Error> {
         let mut publisher = std::mem::take(&mut self.publisher);
         let addresses = || self.seed_and_member_addresses();
-        let receivers = publisher.publish(addresses, &self.options, channel, payload);
+        let receivers = publisher.publish(addresses, &self.settings, channel, payload);
         self.publisher = publisher;
         receivers
     }
@@ -283,7 +324,7 @@ impl Client {
     ///
     /// A name is too long, or no node accepts the subscription.
     pub fn subscribe(&self, topics: &[Topic]) -> Result<Subscription, Error> {
-        Subscription::start(self.seed_and_member_addresses(), self.options.clone(), topics)
+        Subscription::start(self.seed_and_member_addresses(), self.settings.clone(), topics)
     }
 
     /// The slot leaders, as last fetched.
@@ -310,7 +351,7 @@ impl Client {
         let mut results: Vec<Option<Result<Outcome, Error>>> = vec![None; calls.len()];
         let mut todo: Vec<usize> = (0..calls.len()).collect();
         let mut last = Error::Unreachable { detail: "no attempt was made".to_owned() };
-        for _ in 0..self.options.attempts.max(1) {
+        for _ in 0..self.settings.options.attempts.max(1) {
             if todo.is_empty() {
                 break;
             }
@@ -434,11 +475,6 @@ impl Client {
         self.seeds.iter().chain(nodes).cloned().collect()
     }
 
-    fn handshake_options(&self) -> Greeting {
-        let Options { password, name, .. } = self.options.clone();
-        Greeting { password, name, pieces: false }
-    }
-
     /// Ensures that there is a link to `address` which the node has not closed. Also selects the
     /// client's database on it.
     fn ensure_link(&mut self, address: &str) -> Result<(), Error> {
@@ -449,7 +485,7 @@ impl Client {
             return Ok(());
         }
         self.links.remove(address);
-        let mut link = Link::open(address, self.handshake_options(), self.options.timeout)?;
+        let mut link = Link::open(address, &self.settings)?;
         link.select(self.database)?;
         self.links.insert(address.to_owned(), link);
         Ok(())

@@ -37,6 +37,12 @@ pub enum Error {
         /// The violation.
         detail: String,
     },
+    /// An address or a TLS file cannot be used. Nothing was sent.
+    #[error("{detail}")]
+    Configuration {
+        /// What is wrong, and what to do.
+        detail: String,
+    },
     /// An argument exceeds its size limit. Nothing was sent.
     #[error("{what} of {bytes} bytes; the limit is {max}")]
     TooLong {

@@ -33,14 +33,17 @@ impl Greeting {
     /// The first bytes of a connection: the preface and the hello. Silently cuts the password to 1
     /// KiB, and the name to its first 64 visible ASCII characters.
     pub(crate) fn hello(self, user: &[u8], features: u64) -> Vec<u8> {
-        let Self { mut password, mut name, .. } = self;
+        let (name, mut password) = (self.visible_name(), self.password);
         password.truncate(HELLO_BYTES_MAX / 4);
-        name.retain(|c| c.is_ascii_graphic());
-        name.truncate(64);
         let mut outbox = PREFACE.to_vec();
         let hello = Hello { protocol: PROTOCOL, features, password: &password, name: &name };
         kv::write_hello_as(user, &hello, &mut outbox);
         outbox
+    }
+
+    /// The part of the name that a node accepts.
+    pub(crate) fn visible_name(&self) -> String {
+        self.name.chars().filter(char::is_ascii_graphic).take(64).collect()
     }
 }
 

@@ -1,6 +1,7 @@
 //! The native client of Piccolo: Cap'n Proto, pipelined, and routing each key to its leader.
 //!
 //! * [`Client`]: a blocking client, for programs and tools.
+//! * [`Security`]: its ACL user, and TLS (feature `tls`).
 //! * [`Conversation`]: the sans-IO state of one connection to a node, for programs with their own
 //!   event loop.
 //! * [`Ring`]: which node leads which slot.
@@ -22,6 +23,10 @@ mod greeting;
 mod link;
 pub mod pubsub;
 mod ring;
+mod security;
+#[cfg(feature = "tls")]
+pub mod tls;
+mod transport;
 pub mod watch;
 
 pub use call::{Call, Entry, Outcome, Page, SetHow};
@@ -34,3 +39,4 @@ pub use greeting::Greeting;
 pub use piccolo_schema::database::Database;
 pub use piccolo_schema::kv;
 pub use ring::Ring;
+pub use security::Security;

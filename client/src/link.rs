@@ -1,16 +1,15 @@
-//! A blocking connection: a `Conversation` over a `TcpStream`.
+//! A blocking connection: a `Conversation` over a stream.
 
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::time::Duration;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::kv::Reason;
 
 use crate::call::Call;
+use crate::client::Settings;
 use crate::conversation::{Broken, Conversation, Event, Unasked};
 use crate::error::Error;
-use crate::greeting::Greeting;
+use crate::transport::{Stream, is_idle_and_open};
 
 /// Bytes read at once.
 const READ_BUFFER_BYTES: usize = 64 << 10;
@@ -46,7 +45,7 @@ impl From<Broken> for LinkError {
 #[derive(Debug)]
 pub(crate) struct Link {
     address: String,
-    stream: TcpStream,
+    stream: Stream,
     conversation: Conversation,
     /// Scratch space that the socket is read into.
     buffer: Vec<u8>,
@@ -58,18 +57,14 @@ pub(crate) struct Link {
 
 impl Link {
     /// Connects to a node and completes the handshake.
-    pub(crate) fn open(
-        address: &str,
-        greeting: Greeting,
-        timeout: Duration,
-    ) -> Result<Self, Error> {
+    pub(crate) fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
         let unreachable =
             |error: &io::Error| Error::Unreachable { detail: format!("{address}: {error}") };
-        let stream = connect(address, timeout).map_err(|error| unreachable(&error))?;
+        let stream = settings.connect(address).map_err(|error| unreachable(&error))?;
         let mut link = Self {
             address: address.to_owned(),
             stream,
-            conversation: Conversation::new(greeting),
+            conversation: Conversation::for_user(&settings.user, settings.greeting()),
             buffer: vec![0; READ_BUFFER_BYTES],
             in_flight_bytes: 0,
             is_known_open: true,
@@ -115,7 +110,7 @@ impl Link {
     /// it never arrives.
     pub(crate) fn is_open(&mut self) -> bool {
         if !self.is_known_open && self.in_flight_request_count() == 0 {
-            self.is_known_open = is_idle_and_open(&self.stream);
+            self.is_known_open = is_idle_and_open(&mut self.stream);
         }
         self.is_known_open
     }
@@ -142,7 +137,7 @@ impl Link {
         loop {
             let bytes = self.conversation.output();
             if bytes.is_empty() {
-                return Ok(());
+                return Ok(self.stream.flush()?);
             }
             match self.stream.write(bytes) {
                 Ok(0) => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
@@ -170,29 +165,4 @@ impl Link {
     pub(crate) fn unanswered_after_failure(&self) -> impl Iterator<Item = (u64, bool)> + '_ {
         self.conversation.lost()
     }
-}
-
-/// Whether the peer has neither closed the blocking `stream` nor sent unread bytes.
-pub(crate) fn is_idle_and_open(stream: &TcpStream) -> bool {
-    let seen = stream.set_nonblocking(true).and_then(|()| stream.peek(&mut [0]));
-    let blocks = stream.set_nonblocking(false);
-    seen.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) && blocks.is_ok()
-}
-
-/// Connects to the first resolved address that accepts, and sets `TCP_NODELAY`. `timeout` applies
-/// to each attempt, and to later reads and writes.
-pub(crate) fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
-    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
-    for socket in address.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&socket, timeout) {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                stream.set_read_timeout(Some(timeout))?;
-                stream.set_write_timeout(Some(timeout))?;
-                return Ok(stream);
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
 }

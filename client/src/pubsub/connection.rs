@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
 use piccolo_resp::Reply;
 use piccolo_schema::kv::Reason;
 
 use super::incoming::Incoming;
-use crate::client::Options;
+use crate::client::Settings;
 use crate::error::Error;
-use crate::link::{connect, is_idle_and_open};
+use crate::greeting::is_named_user;
+use crate::transport::{Stream, is_idle_and_open, read_without_waiting, socket};
 
 /// Bytes read at once.
 const READ_BUFFER_BYTES: usize = 64 << 10;
@@ -20,7 +20,7 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 #[derive(Debug)]
 pub(super) struct Connection {
     address: String,
-    stream: TcpStream,
+    stream: Stream,
     reply_timeout: Duration,
     input: Vec<u8>,
     /// The length of the part of `input` that was already returned.
@@ -29,8 +29,10 @@ pub(super) struct Connection {
 
 impl Connection {
     /// Connects, authenticates, and names the connection.
-    pub(super) fn open(address: &str, options: &Options) -> Result<Self, Error> {
-        let stream = connect(address, options.timeout)
+    pub(super) fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
+        let Settings { options, user, .. } = settings;
+        let stream = settings
+            .connect(address)
             .map_err(|error| Error::Unreachable { detail: format!("{address}: {error}") })?;
         let mut connection = Self {
             address: address.to_owned(),
@@ -39,13 +41,29 @@ impl Connection {
             input: Vec::new(),
             consumed_bytes: 0,
         };
-        // Only the reply to PING decides: a node without a password rejects AUTH but still serves.
+        if is_named_user(user) {
+            // Unlike CLIENT and PING, HELLO needs no permission.
+            let name = &settings.greeting().visible_name();
+            connection.call(&[
+                b"HELLO",
+                b"2",
+                b"AUTH",
+                user,
+                &options.password,
+                b"SETNAME",
+                name.as_bytes(),
+            ])??;
+            return Ok(connection);
+        }
         if !options.password.is_empty() {
+            // The reply to PING decides: a node without a password rejects AUTH but still serves.
             drop(connection.call(&[b"AUTH", &options.password])?);
         }
         drop(connection.call(&[b"CLIENT", b"SETNAME", options.name.as_bytes()])?);
-        connection.call(&[b"PING"])??;
-        Ok(connection)
+        match connection.call(&[b"PING"])? {
+            Err(Error::Refused { detail, .. }) if detail.starts_with("NOPERM") => Ok(connection),
+            pong => pong.map(|_| connection),
+        }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -53,8 +71,8 @@ impl Connection {
     }
 
     /// Whether the node has neither closed the connection nor sent anything.
-    pub(super) fn is_idle_and_open(&self) -> bool {
-        is_idle_and_open(&self.stream)
+    pub(super) fn is_idle_and_open(&mut self) -> bool {
+        is_idle_and_open(&mut self.stream)
     }
 
     /// Sends one command, and returns its reply as [`Self::reply`] does.
@@ -75,7 +93,10 @@ impl Connection {
             writer.array(command.as_ref().len());
             command.as_ref().iter().for_each(|arg| writer.bulk(arg));
         }
-        self.stream.write_all(&bytes).map_err(|error| self.unreachable(&error))
+        self.stream
+            .write_all(&bytes)
+            .and_then(|()| self.stream.flush())
+            .map_err(|error| self.unreachable(&error))
     }
 
     /// Waits for the next reply, and returns its value if it is an integer. Discards the messages
@@ -113,7 +134,7 @@ impl Connection {
         }
         let filled = self.input.len();
         self.input.resize(filled + READ_BUFFER_BYTES, 0);
-        let read = read_with_timeout(&self.stream, &mut self.input[filled..], limit);
+        let read = read_with_timeout(&mut self.stream, &mut self.input[filled..], limit);
         self.input.truncate(filled + read.as_ref().unwrap_or(&0));
         match read {
             Ok(0) => Err(self.unreachable(&io::Error::other("the node closed the connection"))),
@@ -154,18 +175,12 @@ pub(super) fn try_each_address<T>(
     Err(last_error)
 }
 
-fn read_with_timeout(
-    mut stream: &TcpStream,
-    buffer: &mut [u8],
-    limit: Duration,
-) -> io::Result<usize> {
+fn read_with_timeout(stream: &mut Stream, buffer: &mut [u8], limit: Duration) -> io::Result<usize> {
     // A socket does not accept a timeout of zero.
     if limit.is_zero() {
-        stream.set_nonblocking(true)?;
-        let read = stream.read(buffer);
-        return stream.set_nonblocking(false).and(read);
+        return read_without_waiting(stream, buffer);
     }
-    stream.set_read_timeout(Some(limit))?;
+    socket(stream).set_read_timeout(Some(limit))?;
     loop {
         match stream.read(buffer) {
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -180,7 +195,7 @@ fn error_from_reply(why: &[u8]) -> Error {
     let reason = match detail.split(' ').next() {
         Some("UNKNOWN") => return Error::Unknown { detail },
         Some("CLUSTERDOWN" | "LOADING") => Reason::NotServed,
-        Some("NOAUTH") => Reason::Unauthorised,
+        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => Reason::Unauthorised,
         Some("OOM") => Reason::OutOfMemory,
         Some("BUSY" | "MISCONF") => Reason::Busy,
         _ => Reason::Malformed,

@@ -2,7 +2,7 @@
 
 use super::connection::{Connection, try_each_address};
 use super::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, check_length};
-use crate::client::Options;
+use crate::client::Settings;
 use crate::error::Error;
 
 /// A client's connection for `PUBLISH`, which is opened on demand.
@@ -19,16 +19,17 @@ impl Publisher {
     pub(crate) fn publish(
         &mut self,
         addresses: impl FnOnce() -> Vec<String>,
-        options: &Options,
+        settings: &Settings,
         channel: &[u8],
         payload: &[u8],
     ) -> Result<u64, Error> {
         check_length("a channel name", channel, NAME_BYTES_MAX)?;
         check_length("a message", payload, MESSAGE_BYTES_MAX)?;
-        let mut connection = match self.connection.take().filter(Connection::is_idle_and_open) {
+        self.connection.take_if(|connection| !connection.is_idle_and_open());
+        let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => try_each_address(&addresses(), &mut self.last_address, |address| {
-                Connection::open(address, options)
+                Connection::open(address, settings)
             })?,
         };
         // After an error reply the connection is dropped too, since its node may be partitioned.

@@ -7,7 +7,7 @@ use super::connection::{Connection, try_each_address};
 use super::incoming::Incoming;
 use super::topic::Topic;
 use super::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, check_length};
-use crate::client::{Client, Options};
+use crate::client::{Client, Settings};
 use crate::error::Error;
 
 /// The silence after which the node is pinged. A frozen machine does not close its connections.
@@ -62,7 +62,7 @@ pub struct Message {
 #[must_use = "dropping a subscription unsubscribes"]
 pub struct Subscription {
     topics: Vec<Topic>,
-    options: Options,
+    settings: Settings,
     /// The nodes to try when connecting.
     addresses: Vec<String>,
     /// The node of the current or last connection.
@@ -79,7 +79,7 @@ impl Subscription {
     /// Returns once a node has confirmed all `topics`.
     pub(crate) fn start(
         addresses: Vec<String>,
-        options: Options,
+        settings: Settings,
         topics: &[Topic],
     ) -> Result<Self, Error> {
         for topic in topics {
@@ -90,7 +90,7 @@ impl Subscription {
         }
         let mut subscription = Self {
             topics: topics.to_vec(),
-            options,
+            settings,
             addresses,
             last_address: String::new(),
             connection: None,
@@ -162,7 +162,7 @@ impl Subscription {
     /// Pings a node that has been silent for `PING_INTERVAL`, and fails if the ping has timed out.
     fn check_silent_node(&mut self, connection: &mut Connection) -> Result<(), Error> {
         match self.pinged_at {
-            Some(pinged_at) if now() - pinged_at >= self.options.timeout => {
+            Some(pinged_at) if now() - pinged_at >= self.settings.options.timeout => {
                 Err(connection.unreachable(&ErrorKind::TimedOut.into()))
             }
             None if now() - self.received_at >= PING_INTERVAL => {
@@ -176,7 +176,7 @@ impl Subscription {
     /// Subscribes on the first node that confirms all topics.
     fn connect(&mut self) -> Result<(), Error> {
         let connection = try_each_address(&self.addresses, &mut self.last_address, |address| {
-            let mut connection = Connection::open(address, &self.options)?;
+            let mut connection = Connection::open(address, &self.settings)?;
             for topics in self.topics.chunks(UNCONFIRMED_TOPICS_MAX) {
                 connection.send(topics.iter().map(Topic::subscribe_command))?;
                 for _ in topics {
@@ -191,7 +191,8 @@ impl Subscription {
 
     /// Learns of new members, since a subscription may outlive all nodes that it began with.
     fn add_members_to_addresses(&mut self) {
-        let Ok(client) = Client::connect(&[&self.last_address], self.options.clone()) else {
+        let Ok(client) = Client::open(vec![self.last_address.clone()], self.settings.clone())
+        else {
             return;
         };
         let members = client.ring().nodes().iter().map(|node| node.client.clone());

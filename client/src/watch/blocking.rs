@@ -1,16 +1,15 @@
-//! The blocking watch: a `Watcher` over `TcpStream`s.
+//! The blocking watch: a `Watcher` over sockets.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind::{Interrupted, UnexpectedEof, WouldBlock};
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use super::notice::Notice;
 use super::watcher::{ROUND, Watcher};
 use crate::error::Error;
-use crate::link::connect;
+use crate::transport::{self, Stream, Transport};
 
 /// How long connecting may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,6 +40,7 @@ const READ_BYTES_PER_ROUND_MAX: u64 = 4 << 20;
 #[must_use = "a watch does nothing until it is waited on"]
 pub struct Watch {
     watcher: Watcher,
+    transport: Transport,
     sockets: BTreeMap<String, Socket>,
 }
 
@@ -48,14 +48,24 @@ pub struct Watch {
 #[derive(Debug)]
 enum Socket {
     /// Connects in a thread, so that an unreachable node does not delay the others.
-    Connecting(JoinHandle<io::Result<TcpStream>>),
-    Open(TcpStream),
+    Connecting(JoinHandle<io::Result<Stream>>),
+    Open(Stream),
 }
 
 impl Watch {
     /// Drives `watcher` with sockets and the system's timer.
     pub fn new(watcher: Watcher) -> Self {
-        Self { watcher, sockets: BTreeMap::new() }
+        Self::with_transport(watcher, Transport::Clear)
+    }
+
+    /// As [`Self::new`], over TLS.
+    #[cfg(feature = "tls")]
+    pub fn with_tls(watcher: Watcher, tls: piccolo_tls::ClientTls) -> Self {
+        Self::with_transport(watcher, Transport::Tls(tls))
+    }
+
+    pub(crate) fn with_transport(watcher: Watcher, transport: Transport) -> Self {
+        Self { watcher, transport, sockets: BTreeMap::new() }
     }
 
     /// Waits for the next notice.
@@ -95,7 +105,7 @@ impl Watch {
     /// Passes the available bytes of each open socket to the watcher, without blocking, and reports
     /// closed or failed connections to it.
     fn receive(&mut self) {
-        for (address, socket) in &self.sockets {
+        for (address, socket) in &mut self.sockets {
             let Socket::Open(stream) = socket else { continue };
             let mut bytes = Vec::new();
             let read = stream.take(READ_BYTES_PER_ROUND_MAX).read_to_end(&mut bytes);
@@ -117,7 +127,9 @@ impl Watch {
     fn send(&mut self) {
         let (mut before, mut lost) = (std::mem::take(&mut self.sockets), Vec::new());
         for (address, output) in self.watcher.outputs() {
-            let socket = before.remove(address).map_or_else(|| Socket::connect(address), Ok);
+            let socket = before
+                .remove(address)
+                .map_or_else(|| Socket::connect(address, self.transport.clone()), Ok);
             match socket.and_then(|socket| socket.send(output)) {
                 Ok(socket) => drop(self.sockets.insert(address.to_owned(), socket)),
                 Err(error) => lost.push((address.to_owned(), error)),
@@ -131,11 +143,11 @@ impl Watch {
 
 impl Socket {
     /// Starts connecting in a new thread, and returns at once.
-    fn connect(address: &str) -> io::Result<Self> {
+    fn connect(address: &str, transport: Transport) -> io::Result<Self> {
         let address = address.to_owned();
         let connecting = thread::Builder::new().spawn(move || {
-            let stream = connect(&address, CONNECT_TIMEOUT)?;
-            stream.set_nonblocking(true).map(|()| stream)
+            let stream = transport.connect(&address, CONNECT_TIMEOUT)?;
+            transport::socket(&stream).set_nonblocking(true).map(|()| stream)
         });
         connecting.map(Self::Connecting)
     }
@@ -146,11 +158,12 @@ impl Socket {
             Self::Connecting(thread) if thread.is_finished() => {
                 thread.join().map_err(|_| UnexpectedEof)??
             }
-            Self::Open(stream) if !output.is_empty() => stream,
-            waiting => return Ok(waiting),
+            Self::Open(stream) => stream,
+            Self::Connecting(_) => return Ok(self),
         };
-        match stream.write(output) {
-            Ok(sent) => drop(output.drain(..sent)),
+        let written = if output.is_empty() { Ok(0) } else { stream.write(output) };
+        match written.map(|sent| drop(output.drain(..sent))).and_then(|()| stream.flush()) {
+            Ok(()) => {}
             Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => {}
             Err(error) => return Err(error),
         }
