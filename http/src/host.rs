@@ -8,12 +8,19 @@ use http::uri::Authority;
 use http::{Request, Version};
 
 /// Whether `request` has exactly one `Host` header, which `is_valid` accepts. HTTP/1.0 may omit the
-/// header (RFC 9112, 3.2).
+/// header (RFC 9112, 3.2). In HTTP/2 `:authority` replaces it, and the two must not differ.
 pub fn has_one_valid_host_header<B>(
     request: &Request<B>,
     is_valid: impl FnOnce(&HeaderValue) -> bool,
 ) -> bool {
     let mut lines = request.headers().get_all(HOST).iter();
+    if request.version() == Version::HTTP_2
+        && let Some(authority) = request.uri().authority()
+    {
+        let authority = authority.as_str();
+        return lines.all(|host| host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()))
+            && HeaderValue::from_str(authority).is_ok_and(|host| is_valid(&host));
+    }
     match (lines.next(), lines.next()) {
         (None, _) => request.version() < Version::HTTP_11,
         (Some(host), None) => is_valid(host),
