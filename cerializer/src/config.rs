@@ -8,6 +8,7 @@ pub mod error;
 pub mod file;
 pub mod flags;
 mod print;
+mod security;
 mod validate;
 
 use std::net::SocketAddr;
@@ -17,7 +18,11 @@ use log::LevelFilter;
 use piccolo_program::logger::LogFormat;
 
 pub use error::ConfigError;
-pub use flags::{Flags, Settings};
+use flags::AllSettings;
+pub use flags::{CommandLine, Flags, Settings};
+pub use security::Security;
+use security::SecuritySettings;
+pub(crate) use security::UsersMode;
 
 /// The complete, validated configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,9 +91,27 @@ impl Config {
         let from_file = flags.config.as_deref().map(file::read_with_log_format).transpose()?;
         let (lower, lower_format) = from_file.unwrap_or_default();
         Ok((
-            Self::from_settings(flags.settings.over(lower))?,
+            Self::from_settings(flags.settings.over(lower), UsersMode::default())?,
             log_format.or(lower_format).unwrap_or_default(),
         ))
+    }
+
+    /// As [`Self::load_with_log_format`], with the settings for users and TLS, which that function
+    /// refuses. Reads the TLS files.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::load`].
+    pub fn load_with_security(
+        command_line: CommandLine,
+        log_format: Option<LogFormat>,
+    ) -> Result<(Self, Security, LogFormat), ConfigError> {
+        let CommandLine { flags, security } = command_line;
+        let from_file = flags.config.as_deref().map(file::read_with_log_format::<AllSettings>);
+        let (lower, lower_format) = from_file.transpose()?.unwrap_or_default();
+        let (config, security) =
+            security.over(lower.security).load(flags.settings.over(lower.general))?;
+        Ok((config, security, log_format.or(lower_format).unwrap_or_default()))
     }
 }
 

@@ -12,6 +12,7 @@
 
 pub mod clock;
 pub mod config;
+mod credentials;
 mod deprecated;
 pub mod front;
 pub mod http;

@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use clap::CommandFactory;
-use piccolo_cerializer::config::{Config, Flags};
+use piccolo_cerializer::config::{CommandLine, Config};
 use piccolo_cerializer::front;
 use piccolo_program::exit::{USAGE, fail, one_line, print};
 use piccolo_program::logger::{self, LogFormat};
@@ -16,25 +16,26 @@ const PROGRAM: &str = "cerializer";
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let (flags, log_format) = match LogFormat::parse_with::<Flags>() {
+    let (command_line, log_format) = match LogFormat::parse_with::<CommandLine>() {
         Ok(parsed) => parsed,
         Err(help) if !help.use_stderr() => return print(PROGRAM, help.to_string()),
         Err(wrong) => return fail(PROGRAM, &one_line(&wrong), USAGE),
     };
-    if let Some(manual) = flags.manual {
-        return manual.run(Flags::command());
+    if let Some(manual) = command_line.flags.manual {
+        return manual.run(CommandLine::command());
     }
-    let print_config = flags.print_config;
-    let (config, log_format) = match Config::load_with_log_format(flags, log_format) {
+    let print_config = command_line.flags.print_config;
+    let (config, security, log_format) = match Config::load_with_security(command_line, log_format)
+    {
         Ok(loaded) => loaded,
         Err(error) => return fail(PROGRAM, &error.to_string(), USAGE),
     };
     let _flush = logger::start_nonblocking(config.log_level, log_format);
-    variables::warn_of_misspelt::<Flags>("CERIALIZER_");
+    variables::warn_of_misspelt::<CommandLine>("CERIALIZER_");
     if print_config {
-        return print(PROGRAM, config.to_toml() + &log_format.to_toml());
+        return print(PROGRAM, security.to_toml(&config) + &log_format.to_toml());
     }
-    match front::listener::serve(&config) {
+    match front::listener::serve_with(&config, &security) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(PROGRAM, &error.to_string(), 1),
     }

@@ -30,6 +30,11 @@ impl Commands {
         }
     }
 
+    /// The commands after a leading `MULTI`; `None` if there is none.
+    pub(crate) fn bytes_after_multi(&self) -> Option<&[u8]> {
+        self.bytes.strip_prefix(b"*1\r\n$5\r\nMULTI\r\n")
+    }
+
     /// Appends a RESP header line: `mark` (`*` or `$`), then `length`.
     fn length(&mut self, mark: u8, length: usize) {
         self.bytes.push(mark);

@@ -1,7 +1,10 @@
 //! The upstream side: connections to the nodes, in native Cap'n Proto and RESP.
 //!
 //! * [`answer`]: a node's answer, and the failures that prevent one.
-//! * [`socket`]: connecting, and the native handshake.
+//! * `transport`: reading and writing at the same time.
+//! * `connector`: the user and the TLS settings with which connections are opened.
+//! * `authenticator`: asks a node whether credentials are valid.
+//! * [`socket`]: the native handshake.
 //! * [`channel`]: a pipelined connection that small requests share.
 //! * [`body_connection`]: a dedicated connection that carries one large body at a time.
 //! * [`redis`]: RESP connections, for commands that the native protocol lacks.
@@ -12,14 +15,17 @@
 //! * [`batch`]: batches of requests, and their answers.
 
 pub mod answer;
+pub(crate) mod authenticator;
 pub mod batch;
 pub mod body_connection;
 pub mod channel;
 pub mod cluster;
+pub(crate) mod connector;
 pub mod lane;
 pub mod node;
 pub mod redis;
 mod routing;
 pub mod socket;
+pub(crate) mod transport;
 
 pub use crate::deprecated::upstream::*;

@@ -29,6 +29,7 @@ def test_the_page_says_what_happens(page, node, tmp_path):
             if language == "html":  # browser.mjs runs it.
                 continue
             example = example.replace("127.0.0.1:8080", f"127.0.0.1:{rest.port}")
+            example = example.replace("127.0.0.1:7379", f"127.0.0.1:{node.port}")
             promised = re.findall(r"(?m)^(?:#|//) -> (.*)", example)
             for _ in range(TRIES_MAX):
                 done = run(language, example, tmp_path)

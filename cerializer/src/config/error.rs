@@ -40,7 +40,8 @@ pub enum ConfigError {
     },
     /// A non-loopback address without a token.
     #[error(
-        "--listen {address} is open to other machines: set --token too, or listen on 127.0.0.1"
+        "--listen {address} is open to other machines: set --token too, or --users require, or \
+         listen on 127.0.0.1"
     )]
     Open {
         /// As given.
@@ -70,11 +71,17 @@ pub enum ConfigError {
     #[error("--cors-origins * opens all keys to every web page: set --token too, or list origins")]
     AnyOrigin,
     /// A password that is empty, or too long for the native handshake.
-    #[error("--node-password: use the nodes' --requirepass (1 to {bytes_max} bytes), or omit it")]
+    #[error("--node-password: use a password of 1 to {bytes_max} bytes, or omit it")]
     BadPassword {
         /// Bytes allowed.
         bytes_max: usize,
     },
+    /// The settings for users or TLS are invalid, or contradict each other.
+    #[error("{0}")]
+    Security(&'static str),
+    /// A TLS file cannot be used.
+    #[error(transparent)]
+    Tls(#[from] piccolo_tls::Error),
     /// A number out of its range.
     #[error(transparent)]
     OutOfRange(#[from] OutOfRange),

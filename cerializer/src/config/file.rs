@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use clap::Args;
 use piccolo_program::config_file::{self, FileError, scalar};
 use piccolo_program::logger::LogFormat;
 use toml::Value;
@@ -10,7 +11,7 @@ use super::error::ConfigError;
 use super::flags::Settings;
 
 /// What a configuration file yields: the settings, and its `log-format` if it has one.
-type FileSettings = (Settings, Option<LogFormat>);
+type FileSettings<S> = (S, Option<LogFormat>);
 
 /// Reads the settings in `file`.
 ///
@@ -22,7 +23,7 @@ pub fn read(file: &Path) -> Result<Settings, ConfigError> {
 }
 
 /// As [`read`], and also returns the file's `log-format`.
-pub(super) fn read_with_log_format(file: &Path) -> Result<FileSettings, ConfigError> {
+pub(super) fn read_with_log_format<S: Args>(file: &Path) -> Result<FileSettings<S>, ConfigError> {
     let bytes = config_file::read(file)?;
     config_file::check_length(file, &bytes)?;
     parse_settings(file, decode_utf8(file, &bytes)?)
@@ -41,7 +42,7 @@ fn decode_utf8<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a str, FileError> {
 }
 
 /// Parses the `text` of `file`.
-fn parse_settings(file: &Path, text: &str) -> Result<FileSettings, ConfigError> {
+fn parse_settings<S: Args>(file: &Path, text: &str) -> Result<FileSettings<S>, ConfigError> {
     config_file::parse_with_log_format(file, text, "cerializer", |key, value| {
         setting_to_flag(file, key, value).map(Some)
     })

@@ -11,6 +11,29 @@ use piccolo_program::logger::LogFormat;
 use piccolo_program::manual::Manual;
 use piccolo_program::value::{address, level, whole};
 
+use super::SecuritySettings;
+
+/// The whole command line: [`Flags`], and the flags for users and TLS.
+#[derive(Parser, Debug, Clone, Default, PartialEq, Eq)]
+#[command(name = "cerializer", version, about = "REST and JSON gateway for Piccolo")]
+#[non_exhaustive]
+pub struct CommandLine {
+    /// All other flags.
+    #[command(flatten)]
+    pub flags: Flags,
+    #[command(flatten)]
+    pub(super) security: SecuritySettings,
+}
+
+/// All keys of the configuration file.
+#[derive(Args, Debug, Default)]
+pub(super) struct AllSettings {
+    #[command(flatten)]
+    pub(super) general: Settings,
+    #[command(flatten)]
+    pub(super) security: SecuritySettings,
+}
+
 /// REST and JSON gateway for Piccolo
 #[derive(Parser, Debug, Clone, Default, PartialEq, Eq)]
 #[command(name = "cerializer", version)]
@@ -37,7 +60,7 @@ pub struct Settings {
     #[arg(long, env = "CERIALIZER_LISTEN", value_name = "ADDR")]
     #[arg(value_parser = address(8080))]
     pub listen: Option<SocketAddr>,
-    /// Client addresses of nodes; one reachable node is enough [default: 127.0.0.1:7379]
+    /// Nodes as [rediss://]HOST:PORT; one reachable node is enough [default: 127.0.0.1:7379]
     #[arg(long, env = "CERIALIZER_NODES", value_name = "ADDR,..", value_delimiter = ',')]
     pub nodes: Option<Vec<String>>,
     /// Bearer token that requests must carry
@@ -49,7 +72,7 @@ pub struct Settings {
     /// Allowed CORS origins, or * for all
     #[arg(long, env = "CERIALIZER_CORS_ORIGINS", value_name = "ORIGIN,..", value_delimiter = ',')]
     pub cors_origins: Option<Vec<String>>,
-    /// Password of the nodes (their --requirepass)
+    /// Password of the nodes (their --requirepass), or of --node-user
     #[arg(long, env = "CERIALIZER_NODE_PASSWORD", value_name = "PASSWORD", hide_env_values = true)]
     pub node_password: Option<String>,
     /// Maximum value size [default: 64m]

@@ -116,13 +116,67 @@ fn the_printed_configuration_round_trips_without_secrets() {
     }
 }
 
+fn load_with_security(line: &str) -> Result<(Config, Security, LogFormat), ConfigError> {
+    let command =
+        CommandLine::command().no_binary_name(true).mut_args(|flag| flag.env(None::<&str>));
+    let matches = command.try_get_matches_from(line.split_whitespace()).unwrap();
+    Config::load_with_security(CommandLine::from_arg_matches(&matches).unwrap(), None)
+}
+
+#[test]
+fn a_security_setting_that_cannot_take_effect_is_refused() {
+    for (line, advice) in [
+        ("--users require --token hush", "omit --token"),
+        ("--tls-mode require", "need --tls-cert"),
+        ("--tls-auth-clients yes", "need --tls-cert"),
+        ("--tls-key k", "need --tls-cert"),
+        ("--tls-cert /nonexistent", "cannot read"),
+        ("--node-user=", "--node-user"),
+        ("--nodes redis://a:1,rediss://b:1", "mixes"),
+        ("--nodes rediss://ada:hush@a:1", "--node-password"),
+    ] {
+        let message = load_with_security(line).unwrap_err().to_string();
+        assert!(message.contains(advice) && !message.contains("hush"), "{line}: {message}");
+    }
+}
+
+#[test]
+fn each_unprotected_part_has_one_warning() {
+    for (line, subjects) in [
+        ("--token t --nodes localhost:1,[::1]:1", &[][..]),
+        ("--listen 0.0.0.0:1 --token t --nodes a:1", &["HTTP", "connections", "--token"]),
+        ("--listen 0.0.0.0:1 --token t --node-user web", &["HTTP"]),
+        ("--listen 0.0.0.0:1 --users require --nodes rediss://a:1", &["HTTP"]),
+    ] {
+        let (config, security, _) = load_with_security(line).unwrap();
+        let warnings = security.warnings(&config);
+        let found: Vec<_> = warnings.iter().filter_map(|text| text.split(' ').next()).collect();
+        assert_eq!(found, subjects, "{line}");
+    }
+}
+
+#[test]
+fn the_printed_security_settings_round_trip() {
+    let (config, security, _) =
+        load_with_security("--users require --node-user web --nodes rediss://a:1").unwrap();
+    let file = std::env::temp_dir().join(format!("cerializer-users-{}.toml", std::process::id()));
+    std::fs::write(&file, security.to_toml(&config)).unwrap();
+    let (again, security, _) = load_with_security(&format!("--config {}", file.display())).unwrap();
+    std::fs::remove_file(&file).unwrap();
+    assert_eq!(
+        (again, security.users(), security.node_user()),
+        (config, UsersMode::Require, Some("web"))
+    );
+    assert!(security.client.is_some());
+}
+
 /// Each flag has its row in the guide, and each row its flag.
 #[test]
 fn the_guide_has_every_flag() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guide/rest.md");
     let page = std::fs::read_to_string(page).unwrap();
     let words =
-        [setting_names::<Settings>(), vec!["config".into(), "print-config".into()]].concat();
+        [setting_names::<AllSettings>(), vec!["config".into(), "print-config".into()]].concat();
     for name in &words {
         assert!(page.contains(&format!("| `--{name}` |")), "no row for --{name}");
     }

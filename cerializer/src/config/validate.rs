@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use log::LevelFilter;
 use piccolo_program::value::{is_host_and_port, within};
-use piccolo_schema::limits::{HELLO_BYTES_MAX, VALUE_BYTES_MAX};
+use piccolo_schema::limits::VALUE_BYTES_MAX;
 
-use super::Config;
 use super::error::ConfigError;
 use super::flags::Settings;
+use super::{Config, UsersMode};
+use crate::credentials::CREDENTIAL_BYTES_MAX;
 use crate::http::cors;
 
 /// Upper bound of every timeout; a longer one is a typo.
@@ -20,9 +21,6 @@ const BODY_LIMIT_BYTES_MIN: u64 = 1 << 10;
 
 /// Maximum length of a token, which easily fits a request head.
 const TOKEN_BYTES_MAX: usize = 1024;
-
-/// Maximum length of a password, which must fit the native handshake.
-const PASSWORD_BYTES_MAX: usize = HELLO_BYTES_MAX / 4;
 
 /// Maximum requests in flight on one connection to a node.
 const IN_FLIGHT_REQUESTS_MAX: u64 = piccolo_client::UNANSWERED_MAX as u64;
@@ -36,7 +34,7 @@ const SEEDS_MAX: usize = 256;
 
 impl Config {
     /// Checks `settings` and fills in what they leave out.
-    pub(super) fn from_settings(settings: Settings) -> Result<Self, ConfigError> {
+    pub(super) fn from_settings(settings: Settings, users: UsersMode) -> Result<Self, ConfigError> {
         let listen = settings.listen.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 8080)));
         if listen.port() == 0 {
             return Err(ConfigError::NoPort { address: listen });
@@ -46,9 +44,10 @@ impl Config {
         if read_token.is_some() && (token.is_none() || token == read_token) {
             return Err(ConfigError::ReadTokenAlone);
         }
+        let needs_login = token.is_some() || users == UsersMode::Require;
         let cors_origins =
-            validate_cors_origins(settings.cors_origins.unwrap_or_default(), token.is_some())?;
-        if !listen.ip().is_loopback() && token.is_none() {
+            validate_cors_origins(settings.cors_origins.unwrap_or_default(), needs_login)?;
+        if !listen.ip().is_loopback() && !needs_login {
             return Err(ConfigError::Open { address: listen });
         }
         let bytes = settings.body_bytes_max.map_or(VALUE_BYTES_MAX as u64, |count| count.0);
@@ -90,10 +89,13 @@ impl Config {
     }
 }
 
-/// Normalizes the origins and drops blank ones. Rejects an invalid origin, and `*` without a token.
-fn validate_cors_origins(given: Vec<String>, has_token: bool) -> Result<Vec<String>, ConfigError> {
+/// Normalizes the origins and drops blank ones. Rejects an invalid origin, and `*` without a login.
+fn validate_cors_origins(
+    given: Vec<String>,
+    needs_login: bool,
+) -> Result<Vec<String>, ConfigError> {
     let checked = |given: String| match cors::origin(&given) {
-        Some(origin) if origin == cors::ANY && !has_token => Err(ConfigError::AnyOrigin),
+        Some(origin) if origin == cors::ANY && !needs_login => Err(ConfigError::AnyOrigin),
         Some(origin) => Ok(origin),
         None => Err(ConfigError::BadOrigin { given }),
     };
@@ -115,13 +117,13 @@ fn validate_token(
     }
 }
 
-/// Checks only that the password has 1 to `PASSWORD_BYTES_MAX` bytes.
+/// Checks only that the password has 1 to `CREDENTIAL_BYTES_MAX` bytes.
 /// Any characters are allowed, since the password is never put in an HTTP header.
 fn validate_node_password(given: Option<String>) -> Result<Option<String>, ConfigError> {
-    if given.as_ref().is_none_or(|text| (1..=PASSWORD_BYTES_MAX).contains(&text.len())) {
+    if given.as_ref().is_none_or(|text| (1..=CREDENTIAL_BYTES_MAX).contains(&text.len())) {
         Ok(given)
     } else {
-        Err(ConfigError::BadPassword { bytes_max: PASSWORD_BYTES_MAX })
+        Err(ConfigError::BadPassword { bytes_max: CREDENTIAL_BYTES_MAX })
     }
 }
 

@@ -1,12 +1,15 @@
-//! Access control: bearer tokens, and the origin and host checks without a token.
+//! Access control: tokens, the credentials of users, and the origin and host checks.
 
+use hyper::header::{AUTHORIZATION, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
 use hyper::{Method, Request};
 
-use crate::config::Config;
+use crate::config::{Config, UsersMode};
+use crate::credentials::{Credentials, is_basic};
 use crate::http::cors::Origins;
 use crate::http::problem::{Kind, Problem};
+use crate::http::reply::Reply;
 use crate::http::resource::Resource;
-use crate::http::{bearer, host};
+use crate::http::{bearer, host, query};
 
 /// The tokens and the allowed origins.
 #[derive(Debug)]
@@ -15,41 +18,108 @@ pub(super) struct AccessPolicy {
     token: Option<String>,
     /// A second bearer token, which allows only safe methods such as GET.
     read_token: Option<String>,
+    users: UsersMode,
     pub(super) origins: Origins,
 }
 
 impl AccessPolicy {
-    pub(super) fn from_config(config: &Config) -> Self {
+    pub(super) fn new(config: &Config, users: UsersMode) -> Self {
         Self {
             token: config.token.clone(),
             read_token: config.read_token.clone(),
+            users,
             origins: Origins(config.cors_origins.clone()),
         }
     }
 
-    /// Admits a request with the token, or a safe method (such as GET) with the read token, which
-    /// an event stream may pass as `?token=`. Without `--token`, checks `Host` and `Origin`.
-    pub(super) fn authorize<B>(&self, request: &Request<B>) -> Result<(), Problem> {
-        let Some(token) = &self.token else { return self.authorize_without_token(request) };
-        let carries = |token| bearer::carries(request.headers(), token);
-        // A browser's EventSource cannot send headers. URLs end up in logs, so only the read token
-        // is accepted in the query.
-        let is_stream = || Resource::of(request.uri().path()).is_event_stream();
-        let is_in_query = |token| is_stream() && bearer::is_in_query(request.uri().query(), token);
-        if carries(token) {
-            Ok(())
-        } else if !self
-            .read_token
-            .as_deref()
-            .is_some_and(|token| carries(token) || is_in_query(token))
-        {
-            let or = if is_stream() { ", or the read token as ?token=" } else { "" };
-            Err(Problem::new(Kind::Unauthorised, format!("send Authorization: Bearer TOKEN{or}")))
-        } else if request.method().is_safe() {
-            Ok(())
-        } else {
-            Err(Problem::new(Kind::Forbidden, "this token allows only GET and HEAD"))
+    /// The unverified credentials of the user that the request names; `None` if it may run with the
+    /// gateway's own login.
+    pub(super) fn authorize<B>(
+        &self,
+        request: &Request<B>,
+    ) -> Result<Option<Credentials>, Problem> {
+        match &self.token {
+            Some(token) if bearer::carries(request.headers(), token) => Ok(None),
+            Some(_) if self.has_read_token(request) => {
+                let detail = "this token allows only GET and HEAD";
+                if request.method().is_safe() {
+                    Ok(None)
+                } else {
+                    Err(Problem::new(Kind::Forbidden, detail))
+                }
+            }
+            None if self.users != UsersMode::Require => {
+                self.authorize_without_token(request)?;
+                self.credentials(request)
+            }
+            _ => self.credentials(request)?.map(Some).ok_or_else(|| self.missing_login(request)),
         }
+    }
+
+    /// Whether a 401 should offer Basic authentication. It makes a browser show its login dialog,
+    /// which a page that uses tokens must not get.
+    pub(super) fn offers_basic<B>(&self, request: &Request<B>) -> bool {
+        match request.headers().get(AUTHORIZATION) {
+            Some(header) => self.users != UsersMode::Off && is_basic(header.as_bytes()),
+            None => self.users == UsersMode::Require,
+        }
+    }
+
+    /// A browser's `EventSource` cannot send headers. URLs end up in logs, so only the read token
+    /// is accepted in the query.
+    fn has_read_token<B>(&self, request: &Request<B>) -> bool {
+        self.read_token.as_deref().is_some_and(|token| {
+            bearer::carries(request.headers(), token)
+                || is_event_stream(request) && bearer::is_in_query(request.uri().query(), token)
+        })
+    }
+
+    fn credentials<B>(&self, request: &Request<B>) -> Result<Option<Credentials>, Problem> {
+        let mut headers = request.headers().get_all(AUTHORIZATION).iter();
+        let Some(header) = headers.next().filter(|_| self.users != UsersMode::Off) else {
+            return Ok(None);
+        };
+        if headers.next().is_some() {
+            return Err(Problem::new(Kind::Unauthorised, "send one Authorization header"));
+        }
+        if is_basic(header.as_bytes()) {
+            self.reject_cross_site_request(request)?;
+        }
+        Credentials::from_authorization(header.as_bytes())
+            .map_err(|why| Problem::new(Kind::Unauthorised, why))
+    }
+
+    /// A browser adds remembered Basic credentials to the forms, images and scripts of any site. So
+    /// the origin must be this gateway or be listed by name; `*` does not count.
+    fn reject_cross_site_request<B>(&self, request: &Request<B>) -> Result<(), Problem> {
+        let (origin, site) =
+            (request.headers().get(ORIGIN), request.headers().get("sec-fetch-site"));
+        let is_own = match site {
+            Some(site) => site == "same-origin" || site == "none",
+            None => Origins(Vec::new()).check(request).is_ok(),
+        };
+        if is_own
+            || origin.is_some_and(|origin| self.origins.0.iter().any(|listed| listed == origin))
+        {
+            return Ok(());
+        }
+        let origin = origin.map_or("another site".to_owned(), |origin| {
+            format!("{:?}", query::shown(origin.as_bytes()))
+        });
+        let detail = format!(
+            "Basic credentials from {origin}: list the origin in --cors-origins, or send \
+             Authorization: Bearer USER:PASSWORD"
+        );
+        Err(Problem::new(Kind::Forbidden, detail))
+    }
+
+    fn missing_login<B>(&self, request: &Request<B>) -> Problem {
+        let wanted = match self.users {
+            UsersMode::Require => "USER:PASSWORD, or Basic credentials",
+            _ if is_event_stream(request) => "TOKEN, or the read token as ?token=",
+            _ => "TOKEN",
+        };
+        Problem::new(Kind::Unauthorised, format!("send Authorization: Bearer {wanted}"))
     }
 
     /// Rejects a `Host` that is not an IP address or localhost (against DNS rebinding), and a POST
@@ -62,4 +132,14 @@ impl AccessPolicy {
         // POST is the only write that a browser sends cross-origin without a preflight.
         if request.method() == Method::POST { self.origins.check(request) } else { Ok(()) }
     }
+}
+
+/// Adds the Basic challenge to a 401 response.
+pub(super) fn offer_basic(reply: &mut Reply) {
+    let challenge = HeaderValue::from_static(r#"Basic realm="Piccolo", charset="UTF-8""#);
+    reply.headers_mut().append(WWW_AUTHENTICATE, challenge);
+}
+
+fn is_event_stream<B>(request: &Request<B>) -> bool {
+    Resource::of(request.uri().path()).is_event_stream()
 }

@@ -3,10 +3,12 @@
 //!
 //! Hyper's header timeout needs a timer per request, which costs more than parsing the request, and
 //! it applies the same limit to idle connections. Here, I/O only records the time, and one periodic
-//! sweep over all connections enforces the timeouts.
+//! sweep over all connections enforces the timeouts. Each stream of an HTTP/2 connection has an
+//! [`Activity`] of its own.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::task::Waker;
 use std::time::Duration;
@@ -19,6 +21,8 @@ pub use crate::deprecated::front_activity::*;
 /// How long a lingering close reads and discards the client's input. Closing a socket with unread
 /// input resets it, and the client may lose the response (RFC 9112, 9.6).
 const LINGERING_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+const UNKNOWN_CLIENT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// The inactivity timeouts.
 #[derive(Clone, Copy, Debug)]
@@ -61,9 +65,10 @@ enum ConnectionPhase {
     Lingering(u64),
 }
 
-/// The timeout and shutdown state of one connection.
+/// The timeout and shutdown state of one connection or HTTP/2 stream.
 #[derive(Debug)]
 pub struct Activity {
+    pub(super) client: SocketAddr,
     clock: Clock,
     phase: Cell<ConnectionPhase>,
     last_active_at_ms: Cell<u64>,
@@ -86,6 +91,7 @@ pub struct Activity {
 impl Activity {
     fn new(clock: Clock) -> Self {
         Self {
+            client: UNKNOWN_CLIENT,
             last_active_at_ms: Cell::new(clock.millis()),
             clock,
             phase: Cell::new(ConnectionPhase::New),
@@ -141,7 +147,7 @@ impl Activity {
         }
     }
 
-    fn wake(&self) {
+    pub(super) fn wake(&self) {
         if let Some(waker) = self.waker.borrow_mut().take() {
             waker.wake();
         }
@@ -220,7 +226,7 @@ impl Drop for Streaming {
     }
 }
 
-/// The registry of open HTTP connections.
+/// The registry of open HTTP connections, or of HTTP/2 streams.
 #[derive(Debug)]
 pub struct Connections {
     clock: Clock,
@@ -242,9 +248,13 @@ impl Connections {
 
     /// Registers a connection until the guard is dropped.
     pub fn add(self: &Rc<Self>) -> ConnectionGuard {
+        self.add_client(UNKNOWN_CLIENT)
+    }
+
+    pub(super) fn add_client(self: &Rc<Self>, client: SocketAddr) -> ConnectionGuard {
         let id = self.last_id.get() + 1;
         self.last_id.set(id);
-        let activity = Rc::new(Activity::new(self.clock.clone()));
+        let activity = Rc::new(Activity { client, ..Activity::new(self.clock.clone()) });
         self.activity_by_id.borrow_mut().insert(id, Rc::clone(&activity));
         ConnectionGuard { id, activity, connections: Rc::clone(self) }
     }

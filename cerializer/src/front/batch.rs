@@ -6,6 +6,7 @@ use piccolo_schema::kv::{self, Value};
 use serde::Serialize;
 
 use super::admission::{BATCH_JSON_BYTES_MAX, MemoryReservation};
+use super::audit::PartlyForbidden;
 use super::body::{BUFFERED_BODY_BYTES_MAX, Inbound, SMALL_BODY_BYTES_MAX};
 use super::errors::problem_from_answer;
 use super::representation::entry_meta;
@@ -40,6 +41,7 @@ struct BatchResponseBuilder<'a> {
     json_body: Vec<u8>,
     /// The part of the shared memory budget that covers `json_body`.
     reservation: MemoryReservation<'a>,
+    has_forbidden_operation: bool,
 }
 
 impl Service {
@@ -57,6 +59,7 @@ impl Service {
         let mut results = BatchResponseBuilder {
             json_body: br#"{"results":["#.to_vec(),
             reservation: self.admission.empty_memory_reservation(),
+            has_forbidden_operation: false,
         };
         let deadline = stopwatch() + self.body_timeout;
         let mut remaining = operations.as_slice();
@@ -87,6 +90,7 @@ impl Service {
         let mut results = BatchResponseBuilder {
             json_body: Vec::new(),
             reservation: self.admission.empty_memory_reservation(),
+            has_forbidden_operation: false,
         };
         let version = self.complete_operation(&operation, answer, &mut results).await?;
         let mut reply = results.into_reply();
@@ -110,6 +114,7 @@ impl Service {
                 && let Err(problem) =
                     self.complete_operation(operation, sub_batch.take_result(at), results).await
             {
+                results.has_forbidden_operation |= problem.kind == Kind::Forbidden;
                 problem.append(&mut results.json_body);
             }
             results.json_body.push(b',');
@@ -217,6 +222,11 @@ impl BatchResponseBuilder<'_> {
 
     fn into_reply(mut self) -> Reply {
         self.json_body.push(b'\n');
-        whole(StatusCode::OK, "application/json", self.reservation.attach_to(self.json_body))
+        let mut reply =
+            whole(StatusCode::OK, "application/json", self.reservation.attach_to(self.json_body));
+        if self.has_forbidden_operation {
+            reply.extensions_mut().insert(PartlyForbidden);
+        }
+        reply
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -25,13 +26,22 @@ pub(super) const BUFFERED_BODY_BYTES_MAX: u64 = 1 << 20;
 pub struct Inbound {
     body: Incoming,
     activity: Rc<Activity>,
+    is_http2: bool,
 }
 
 impl Inbound {
     /// Marks the body as unread in `activity` until it is read to its end.
     pub(super) fn new(body: Incoming, activity: Rc<Activity>) -> Self {
         activity.unread.set(!body.is_end_stream());
-        Self { body, activity }
+        Self { body, activity, is_http2: false }
+    }
+
+    pub(super) fn of_http2_stream(body: Incoming, activity: Rc<Activity>) -> Self {
+        Self { body, activity, is_http2: true }
+    }
+
+    pub(super) fn client(&self) -> SocketAddr {
+        self.activity.client
     }
 
     /// The state of the body's connection.
@@ -49,6 +59,11 @@ impl Body for Inbound {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let frame = Pin::new(&mut self.body).poll_frame(cx);
+        // Hyper reports a reset with `NO_ERROR` as the end of the body, which would store a partial
+        // value. If the handler is pending instead, hyper sees the reset and drops the handler.
+        if self.is_http2 && matches!(frame, Poll::Ready(None)) && !self.body.is_end_stream() {
+            return Poll::Pending;
+        }
         if matches!(frame, Poll::Ready(None)) || self.body.is_end_stream() {
             self.activity.unread.set(false);
         }

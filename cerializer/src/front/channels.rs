@@ -1,7 +1,7 @@
 //! Pub/Sub: `POST /v1/channels/NAME` publishes, and `GET /v1/channels` streams messages as
 //! server-sent events.
 //!
-//! All clients share one [`connection`] to a node, on which each topic is subscribed once
+//! The clients of a login share one [`connection`] to a node, with each topic subscribed once
 //! ([`subscriptions`]). Recent messages are kept in a [`backlog`], and each client holds only its
 //! position in that ([`subscriber`]). So the connection never waits for a client.
 

@@ -3,8 +3,9 @@
 use hyper::Request;
 
 use super::admission::{BATCH_JSON_BYTES_MAX, MemoryReservation};
+use super::audit::PartlyForbidden;
 use super::body::Inbound;
-use super::errors::{fail_on_error_reply, problem_from_failure};
+use super::errors::{fail_on_error_reply, permission_problem, problem_from_failure};
 use super::service::Service;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
@@ -32,7 +33,14 @@ impl Service {
         let replies = self.execute_resp_commands(key, &call.commands, &mut reservation).await?;
         let (status, text) = call.answer(&replies);
         reservation.grow_to(text.len()).map_err(|_| replies_too_large_problem())?;
-        Ok(whole(status, "application/json", reservation.attach_to(text)))
+        let mut reply = whole(status, "application/json", reservation.attach_to(text));
+        if let Some(problem) = permission_problem(&replies) {
+            if !status.is_success() {
+                return Err(problem);
+            }
+            reply.extensions_mut().insert(PartlyForbidden);
+        }
+        Ok(reply)
     }
 
     /// Sends `commands` once, to the leader of `key` if possible, and returns the replies. The
@@ -45,8 +53,9 @@ impl Service {
         reservation: &mut MemoryReservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
         let _permit = self.admission.acquire_body_permit().await?;
-        let connection = self.resp_connection_for(key).await?;
-        let replies = self.send_and_read_resp_replies(&connection, commands, reservation).await?;
+        let mut connection = self.resp_connection_for(key).await?;
+        let replies =
+            self.send_and_read_resp_replies(&mut connection, commands, reservation).await?;
         self.cluster.idle.put_back(connection);
         Ok(replies)
     }
@@ -62,16 +71,16 @@ impl Service {
             self.admission.acquire_body_permit().await?,
             &mut self.admission.empty_memory_reservation(),
         );
-        let connection = self.resp_connection_for(key).await?;
+        let mut connection = self.resp_connection_for(key).await?;
         let mut probe = Commands::of(&[b"WATCH", key.name]);
         probe.push(&[b"EXISTS", key.name]);
         let probe_replies = fail_on_error_reply(
-            self.send_and_read_resp_replies(&connection, &probe, reservation).await?,
+            self.send_and_read_resp_replies(&mut connection, &probe, reservation).await?,
         )?;
         let is_absent = resp::tokens(&probe_replies).last() == Some(Token::Integer(0));
         let next = if is_absent { transaction } else { &Commands::of(&["UNWATCH"]) };
         let replies = fail_on_error_reply(
-            self.send_and_read_resp_replies(&connection, next, reservation).await?,
+            self.send_and_read_resp_replies(&mut connection, next, reservation).await?,
         )?;
         self.cluster.idle.put_back(connection);
         match resp::tokens(&replies).last() {
@@ -86,10 +95,39 @@ impl Service {
         self.cluster.redis(key).await.map_err(|failure| problem_from_failure(&failure, true))
     }
 
+    /// As [`Self::exchange`], but waits for the reply to a leading `MULTI`: if the user may not run
+    /// it, the commands behind it would run outside a transaction. The default user is rarely
+    /// restricted, and waits only once per connection.
+    async fn send_and_read_resp_replies(
+        &self,
+        connection: &mut Connection,
+        commands: &Commands,
+        reservation: &mut MemoryReservation<'_>,
+    ) -> Result<Vec<u8>, Problem> {
+        let Some(rest) = commands.bytes_after_multi() else {
+            return self.exchange(connection, commands, reservation).await;
+        };
+        if connection.has_run_multi && self.cluster.connector.credentials.is_default_user() {
+            let replies = self.exchange(connection, commands, reservation).await?;
+            if replies.starts_with(b"-NOPERM") {
+                let detail = "MULTI is no longer permitted: the commands may have run one by one";
+                return Err(Problem::new(Kind::OutcomeUnknown, detail));
+            }
+            return Ok(replies);
+        }
+        let opened = self.exchange(connection, &Commands::of(&["MULTI"]), reservation).await?;
+        let opened = fail_on_error_reply(opened)?;
+        connection.has_run_multi = true;
+        let rest = Commands { bytes: rest.to_vec(), count: commands.count - 1 };
+        let mut replies = self.exchange(connection, &rest, reservation).await?;
+        replies.splice(..0, opened);
+        Ok(replies)
+    }
+
     /// Sends `commands` and reads their replies within the node timeout, growing `reservation` to
     /// hold them. Every failure is reported as an unknown outcome; a timeout or I/O error is also
     /// counted.
-    async fn send_and_read_resp_replies(
+    async fn exchange(
         &self,
         connection: &Connection,
         commands: &Commands,

@@ -3,15 +3,21 @@
 
 use piccolo_program::open_files;
 
+use super::users::sessions::SESSIONS_MAX;
+
 /// Descriptors reserved for everything but HTTP connections and bodies: the shared connections to a
 /// dozen nodes, and the process's own.
 const RESERVED_DESCRIPTORS: u64 = 256;
+
+/// Descriptors for the sessions of users. They are requested but not reserved, since most gateways
+/// have few users.
+const SESSION_DESCRIPTORS: u64 = 64 * SESSIONS_MAX as u64;
 
 /// Raises the limit to what `connections_max` clients and `bodies_max` bodies in flight need.
 /// Returns how many clients fit within the resulting limit.
 pub(super) fn raise_open_file_limit(connections_max: u32, bodies_max: u32) -> u32 {
     let reserve = RESERVED_DESCRIPTORS + u64::from(bodies_max);
-    let needed = u64::from(connections_max) + reserve;
+    let needed = u64::from(connections_max) + reserve + SESSION_DESCRIPTORS;
     let allowed = open_files::raise(needed).unwrap_or_else(|refused| refused.allowed);
     let fitting = connections_within_fd_limit(connections_max, reserve, allowed);
     if fitting < connections_max {

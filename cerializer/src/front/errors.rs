@@ -25,6 +25,7 @@ pub(super) fn problem_from_answer(answer: Answer) -> Problem {
                 Reason::NotServed | Reason::Leaving => Kind::NotServed,
                 Reason::Busy => Kind::Busy,
                 Reason::WrongType => Kind::WrongType,
+                Reason::Unauthorised if detail.starts_with("NOPERM") => Kind::Forbidden,
                 Reason::Unauthorised => Kind::BadGateway,
             };
             Problem::new(kind, detail)
@@ -42,6 +43,9 @@ pub(super) fn problem_from_failure(failure: &Failure, is_write: bool) -> Problem
         return Problem::new(Kind::OutcomeUnknown, detail);
     }
     let kind = match failure {
+        Failure::Refused { detail, .. } if failure.is_permission_denied() => {
+            return Problem::new(Kind::Forbidden, detail);
+        }
         Failure::Timeout => Kind::Timeout,
         Failure::Full { .. } => Kind::Busy,
         Failure::TooLong { what: "a value", .. } => Kind::BodyTooLarge,
@@ -60,6 +64,15 @@ pub(super) fn fail_on_error_reply(replies: Vec<u8>) -> Result<Vec<u8>, Problem> 
     Err(problem_from_error_reply(why, Kind::BadRequest))
 }
 
+/// The first error among `replies` that reports a missing permission.
+pub(super) fn permission_problem(replies: &[u8]) -> Option<Problem> {
+    let mut problems = resp::tokens(replies).filter_map(|token| match token {
+        Token::Error(why) => Some(problem_from_error_reply(why, Kind::BadRequest)),
+        _ => None,
+    });
+    problems.find(|problem| problem.kind == Kind::Forbidden)
+}
+
 /// The problem for an error reply to `PUBLISH` or `SUBSCRIBE`. Their arguments are validated, so an
 /// error without a specific code is the cluster's, such as a member that is too old.
 pub(super) fn problem_from_pubsub_error(why: &[u8]) -> Problem {
@@ -74,6 +87,7 @@ fn problem_from_error_reply(why: &[u8], default: Kind) -> Problem {
         Some("UNKNOWN") => Kind::OutcomeUnknown,
         Some("CLUSTERDOWN" | "LOADING") => Kind::NotServed,
         Some("BUSY" | "MISCONF") => Kind::Busy,
+        Some("NOPERM") => Kind::Forbidden,
         Some("OOM") => Kind::OutOfMemory,
         _ => default,
     };

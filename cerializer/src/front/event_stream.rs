@@ -23,13 +23,29 @@ pub(super) type ChunkSender = mpsc::Sender<io::Result<Bytes>>;
 
 impl Service {
     /// Fails with `Busy` at the limit of event streams, so that connections remain for requests.
+    /// Also fails once the event streams have been closed.
     pub(super) fn check_event_stream_limit(&self) -> Result<(), Problem> {
+        if let Some(reason) = self.channels.close_reason() {
+            return Err(reason);
+        }
         let max = self.event_streams_max;
         if self.watch_feeds.clients() + self.channels.clients() < max {
             return Ok(());
         }
         let detail = format!("at most {max} watchers and subscribers: half of --connections-max");
         Err(Problem::new(Kind::Busy, detail))
+    }
+
+    /// Whether a watch or a subscription runs under this service's login.
+    pub(super) fn has_event_streams(&self) -> bool {
+        self.channels.has_subscribers()
+            || self.watch_feeds.has_clients(self.cluster.connector.session)
+    }
+
+    /// Ends the event streams of this service's login with a `problem` event.
+    pub(super) fn close_event_streams(&self, reason: &Problem) {
+        self.watch_feeds.close(self.cluster.connector.session, reason);
+        self.channels.close(reason.clone());
     }
 
     /// How long an event stream may be silent: 5 s, or half of `--body-timeout` if that is less.
@@ -55,8 +71,11 @@ pub(super) fn open() -> (ChunkSender, Reply) {
 }
 
 /// The response if the stream cannot start. A browser's `EventSource` never reconnects after an
-/// error status, so it gets a 200 with a `problem` event.
+/// error status, so it gets a 200 with a `problem` event, unless reconnecting cannot help.
 pub(super) fn refuse<B>(request: &Request<B>, problem: Problem) -> Result<Reply, Problem> {
+    if matches!(problem.kind, Kind::Unauthorised | Kind::Forbidden) {
+        return Err(problem);
+    }
     let headers = request.headers();
     if headers.get(ACCEPT).is_some_and(|kind| kind == SSE_CONTENT_TYPE)
         || headers.contains_key("last-event-id")

@@ -6,12 +6,13 @@ use std::io;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use hyper::{Request, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use piccolo_schema::database::Database;
-use piccolo_schema::kv::{Op, Reason, Scan};
+use piccolo_schema::kv::{GetKind, Op, Reason, Scan};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::activity::Activity;
+use super::audit;
 use super::body::{BUFFERED_BODY_BYTES_MAX, Inbound, SMALL_BODY_BYTES_MAX};
 use super::errors::{problem_from_answer, problem_from_failure};
 use super::representation::entry_meta;
@@ -63,6 +64,7 @@ impl Service {
             _permit: self.admission.try_import_export_permit()?,
         };
         // Scan before the head is sent, while a failure can still set the status.
+        export.check_read_permission().await?;
         let first = export.scan_page(0).await?;
         tokio::task::spawn_local(export.run(first));
         Ok(whole(StatusCode::OK, "application/x-ndjson", "").map(|_| Body::streamed(lines)))
@@ -70,12 +72,36 @@ impl Service {
 }
 
 impl Export {
+    /// `SCAN` lists keys that the user may not read. Reading a key with the prefix gives most such
+    /// exports a 403 instead of an aborted body.
+    async fn check_read_permission(&self) -> Result<(), Problem> {
+        if self.service.cluster.connector.credentials.is_default_user() {
+            return Ok(());
+        }
+        let key = Key { database: self.database, name: &[&self.prefix[..], b"*"].concat() };
+        match self.service.entry(key, GetKind::Head).await {
+            Err(problem) if problem.kind == Kind::Forbidden => Err(problem),
+            _ => Ok(()),
+        }
+    }
+
     /// Streams all pages. A failure aborts the response body, so that the client notices.
     async fn run(mut self, first: KeysAndNextCursor) {
         if let Err(problem) = self.write_pages(first).await
             && self.chunk_sender.send(Err(io::Error::other(problem.detail.clone()))).await.is_ok()
         {
-            tracing::warn!("export aborted: {}", problem.detail);
+            if problem.kind == Kind::Forbidden {
+                let user = &self.service.cluster.connector.credentials.user;
+                audit::record(
+                    audit::DENIED,
+                    user,
+                    self.activity.client,
+                    &Method::GET,
+                    route::Route::Bulk.into(),
+                );
+            } else {
+                tracing::warn!("export aborted: {}", problem.detail);
+            }
         }
     }
 

@@ -1,7 +1,6 @@
 //! The HTTP listener: accepts connections, and drains them at shutdown.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
@@ -10,24 +9,19 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use hyper::Request;
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use piccolo_tls::{ClientTls, ServerTls};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use super::activity::{ConnectionGuard, Connections, Limits};
-use super::body::Inbound;
+use super::activity::{Connections, Limits};
+use super::connection::Handler;
 use super::descriptors;
 use super::service::Service;
-use super::tracked_socket::ActivityTrackingSocket;
 use crate::clock::{Clock, TICK};
-use crate::config::Config;
-use crate::http::head::HEAD_BYTES_MAX;
+use crate::config::{Config, Security};
 use crate::http::problem::{Kind, Problem};
 use crate::upstream::cluster::Cluster;
+use crate::upstream::connector::Connector;
 
 /// Pause after a failed accept, as when the process is out of descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -64,14 +58,22 @@ pub enum ServeError {
 ///
 /// The server cannot start.
 pub fn serve(config: &Config) -> Result<(), ServeError> {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.enable_all().build_local(tokio::runtime::LocalOptions::default())?;
-    runtime.block_on(run(config))
+    serve_with(config, &Security::default())
 }
 
-/// Listens, raises the open file limit, spawns the topology and timeout tasks, serves until SIGTERM
-/// or SIGINT, and then drains.
-async fn run(config: &Config) -> Result<(), ServeError> {
+/// As [`serve`], with the settings for users and TLS.
+///
+/// # Errors
+///
+/// The server cannot start.
+pub fn serve_with(config: &Config, security: &Security) -> Result<(), ServeError> {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().build_local(tokio::runtime::LocalOptions::default())?;
+    runtime.block_on(run(config, security))
+}
+
+/// Listens, raises the open file limit, serves until SIGTERM or SIGINT, and then drains.
+async fn run(config: &Config, security: &Security) -> Result<(), ServeError> {
     let listener = listen(config.listen)
         .map_err(|error| ServeError::Listen { address: config.listen, error })?;
     let connections_max =
@@ -79,21 +81,18 @@ async fn run(config: &Config) -> Result<(), ServeError> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let clock = Clock::start();
-    let cluster = Cluster::new(config, clock.clone());
     let connections = Connections::new(clock.clone(), Limits::of(config));
-    let service = Service::new(config, Rc::clone(&cluster), Rc::clone(&connections))?;
-    tokio::task::spawn_local(Rc::clone(&cluster).refresh_topology());
-    tokio::task::spawn_local(run_timeout_check_loop(
-        clock.clone(),
-        cluster,
-        Rc::clone(&connections),
-    ));
-    tracing::info!("listening on {}", config.listen);
+    let handler = start_handler(config, security, &clock, &connections)?;
+    for warning in security.warnings(config) {
+        tracing::warn!("{warning}");
+    }
+    let protocol = if handler.tls.is_some() { " with TLS" } else { "" };
+    tracing::info!("listening on {}{protocol}", config.listen);
     let connections_max = connections_max as usize;
     let (refusals_since_last_warning, refusal_logged_at_ms) = (Cell::new(0), Cell::new(None));
     let server = Server {
         connections,
-        service,
+        handler,
         connections_max,
         clock,
         refusals_since_last_warning,
@@ -104,6 +103,40 @@ async fn run(config: &Config) -> Result<(), ServeError> {
     tracing::info!("stopping: draining {} connections", server.connections.count());
     server.drain(config.drain, &mut terminate, &mut interrupt).await;
     Ok(())
+}
+
+/// Builds the service, and starts to reload certificates, refresh the topology and check timeouts.
+fn start_handler(
+    config: &Config,
+    security: &Security,
+    clock: &Clock,
+    connections: &Rc<Connections>,
+) -> Result<Rc<Handler>, ServeError> {
+    let server_tls =
+        security.server.clone().map(ServerTls::watched).transpose().map_err(io::Error::other)?;
+    let client_tls =
+        security.client.clone().map(ClientTls::watched).transpose().map_err(io::Error::other)?;
+    let connector =
+        Connector::new(security.node_user(), config.node_password.as_deref(), client_tls);
+    let cluster = Cluster::with_connector(config, connector, clock.clone());
+    let service =
+        Service::with_users(config, security.users(), Rc::clone(&cluster), Rc::clone(connections))?;
+    if let Some(tls) = &server_tls {
+        service.shared.metrics.register_certificate(tls)?;
+    }
+    let handler = Rc::new(Handler {
+        service,
+        tls: server_tls.map(|tls| (tls, security.tls_mode())),
+        streams: Connections::new(clock.clone(), Limits::of(config)),
+        streams_max: config.connections_max as usize,
+    });
+    tokio::task::spawn_local(cluster.refresh_topology());
+    tokio::task::spawn_local(run_timeout_check_loop(
+        clock.clone(),
+        Rc::clone(&handler),
+        Rc::clone(connections),
+    ));
+    Ok(handler)
 }
 
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
@@ -117,13 +150,15 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Updates the coarse clock and checks all timeouts. Never returns.
-async fn run_timeout_check_loop(clock: Clock, cluster: Rc<Cluster>, connections: Rc<Connections>) {
+async fn run_timeout_check_loop(clock: Clock, handler: Rc<Handler>, connections: Rc<Connections>) {
     let mut interval = tokio::time::interval(TICK);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         interval.tick().await;
         clock.tick();
-        cluster.check();
+        handler.service.cluster.check();
+        handler.service.shared.sessions.sweep();
+        handler.streams.sweep();
         connections.sweep();
     }
 }
@@ -131,7 +166,7 @@ async fn run_timeout_check_loop(clock: Clock, cluster: Rc<Cluster>, connections:
 /// What the accept loop needs to serve a new connection, or to refuse it at the limit.
 struct Server {
     connections: Rc<Connections>,
-    service: Rc<Service>,
+    handler: Rc<Handler>,
     connections_max: usize,
     clock: Clock,
     /// Connections refused since the last log line.
@@ -161,9 +196,9 @@ impl Server {
                 Some(Ok((stream, _))) if self.connections.count() >= self.connections_max => {
                     self.refuse_with_503(&stream);
                 }
-                Some(Ok((stream, _))) => {
+                Some(Ok((stream, client))) => {
                     let served =
-                        serve_connection(stream, self.connections.add(), Rc::clone(&self.service));
+                        Rc::clone(&self.handler).serve(stream, self.connections.add_client(client));
                     tokio::task::spawn_local(served);
                 }
                 Some(Err(error)) => {
@@ -178,7 +213,10 @@ impl Server {
     /// not, the close is signal enough. Logs the count of refusals at most every 10 s.
     fn refuse_with_503(&self, stream: &TcpStream) {
         let response = Problem::new(Kind::Busy, "too many connections").to_closing_response();
-        if let Err(error) = stream.try_write(&response) {
+        // A TLS client could not read it.
+        if self.handler.tls.is_none()
+            && let Err(error) = stream.try_write(&response)
+        {
             tracing::debug!("cannot send 503 to a refused connection: {error}");
         }
         self.refusals_since_last_warning.set(self.refusals_since_last_warning.get() + 1);
@@ -198,7 +236,7 @@ impl Server {
     /// Stops the service and the connections gracefully, then waits for them to close: at most
     /// `limit`, or until another signal arrives.
     async fn drain(&self, limit: Duration, terminate: &mut Signal, interrupt: &mut Signal) {
-        self.service.stop();
+        self.handler.service.stop();
         self.connections.stop();
         let drained = async {
             let mut interval = tokio::time::interval(Duration::from_millis(5));
@@ -216,52 +254,5 @@ impl Server {
         if !in_time.await {
             tracing::warn!("closing {} connections that did not drain", self.connections.count());
         }
-    }
-}
-
-/// Serves one connection until it closes.
-async fn serve_connection(stream: TcpStream, guard: ConnectionGuard, service: Rc<Service>) {
-    let activity = &guard.activity;
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!("closing a new connection: {error}");
-        return;
-    }
-    let stream = ActivityTrackingSocket::new(stream, Rc::clone(activity));
-    let answer = service_fn(|request: Request<Incoming>| {
-        activity.serving();
-        let request = request.map(|body| Inbound::new(body, Rc::clone(activity)));
-        let (service, activity) = (Rc::clone(&service), Rc::clone(activity));
-        async move {
-            let reply = service.answer(request).await;
-            activity.answered();
-            Ok::<_, Infallible>(reply.map(|body| {
-                if body.is_streamed() { body.holding(activity.streaming()) } else { body }
-            }))
-        }
-    });
-    // The sweep enforces the head timeout; hyper's would also close idle connections. A client that
-    // half-closes its socket (`nc -N`) still gets its response.
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(None)
-        .half_close(true)
-        .max_header_size(HEAD_BYTES_MAX)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), answer);
-    let mut connection = pin!(connection);
-    let mut stopping = false;
-    let closed = poll_fn(|cx| {
-        if activity.killed.get() {
-            return Poll::Ready(Ok(()));
-        }
-        if activity.stopping.get() && !stopping {
-            stopping = true;
-            connection.as_mut().graceful_shutdown();
-        }
-        activity.register_waker(cx.waker());
-        connection.as_mut().poll(cx)
-    });
-    if let Err(error) = closed.await {
-        tracing::debug!("connection closed: {error}");
     }
 }

@@ -110,7 +110,7 @@ impl Service {
     /// `GET /v1/cluster/members`, from the cached topology. Fails unless the cluster is ready.
     pub(super) fn members(&self, query: Option<&str>) -> Result<Reply, Problem> {
         let [] = query::parse(query, []).map_err(bad_query_problem)?;
-        if !self.cluster.is_ready() {
+        if !self.shared.own_cluster.is_ready() {
             return Err(Problem::new(Kind::NoNode, "no node answers: check --nodes and the log"));
         }
         let member = |(node, slots): (piccolo_schema::kv::Node, usize)| MemberJson {

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hyper::{Method, StatusCode};
+use piccolo_tls::ServerTls;
 use prometheus::{
     Encoder as _, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
-    Opts, Registry, TextEncoder,
+    Opts, PullingGauge, Registry, TextEncoder,
 };
 
 use crate::http::event::Reset;
@@ -40,6 +41,9 @@ pub struct Metrics {
     /// Open HTTP connections of clients.
     connections: IntGauge,
     upstream_connections: IntGauge,
+    user_sessions: IntGauge,
+    /// The part of `upstream_connections` that belongs to the sessions of users.
+    session_connection_count: Cell<usize>,
     /// Requests to nodes that got no reply, by the kind of failure.
     upstream_errors: IntCounterVec,
     /// Cached counters: looking one up by its labels costs more than incrementing it.
@@ -88,7 +92,12 @@ impl Metrics {
         for kind in Failure::KINDS {
             upstream_errors.with_label_values(&[kind]);
         }
+        let user_sessions = IntGauge::with_opts(prefixed_metric_opts(
+            "user_sessions",
+            "Credentials of users that have their own connections to nodes.",
+        ))?;
         let registry = Registry::new();
+        registry.register(Box::new(user_sessions.clone()))?;
         registry.register(Box::new(requests.clone()))?;
         registry.register(Box::new(request_durations.clone()))?;
         registry.register(Box::new(in_flight_gauge.clone()))?;
@@ -104,6 +113,8 @@ impl Metrics {
             in_flight_gauge,
             connections,
             upstream_connections,
+            user_sessions,
+            session_connection_count: Cell::new(0),
             upstream_errors,
             cached_request_counters: RefCell::default(),
             cached_duration_histograms: RefCell::default(),
@@ -143,12 +154,37 @@ impl Metrics {
         histogram.observe(took.as_secs_f64());
     }
 
+    /// Adds the metrics of the server's certificate.
+    pub(super) fn register_certificate(&self, tls: &ServerTls) -> prometheus::Result<()> {
+        let register = |name: &str, help: &str, read: fn(&ServerTls) -> u64| {
+            let tls = tls.clone();
+            let gauge = PullingGauge::new(name, help, Box::new(move || read(&tls) as f64))?;
+            self.registry.register(Box::new(gauge))
+        };
+        register(
+            "cerializer_tls_certificate_expiry_timestamp_seconds",
+            "When the certificate, its chain or its authority expires.",
+            |tls| tls.expiry().unwrap_or_default(),
+        )?;
+        register(
+            "cerializer_tls_reload_failed",
+            "1 while changed TLS files cannot be loaded.",
+            |tls| tls.reload_error().is_some().into(),
+        )
+    }
+
+    pub(super) fn set_sessions(&self, sessions: usize, connections: usize) {
+        self.user_sessions.set(sessions as i64);
+        self.session_connection_count.set(connections);
+    }
+
     /// Updates the in-flight, connection and upstream error metrics, and returns all metrics in the
     /// Prometheus text format.
     pub fn text(&self, cluster: &Cluster, connections: usize) -> Vec<u8> {
         self.in_flight_gauge.set(self.in_flight_count.get());
         self.connections.set(connections as i64);
-        self.upstream_connections.set(cluster.connections() as i64);
+        self.upstream_connections
+            .set((cluster.connections() + self.session_connection_count.get()) as i64);
         for (kind, total) in cluster.failures() {
             let counter = self.upstream_errors.with_label_values(&[kind]);
             counter.inc_by(total.saturating_sub(counter.get()));

@@ -8,24 +8,31 @@ use bytes::Bytes;
 use hyper::body::Body as _;
 use hyper::{Method, Request, StatusCode, Uri};
 
-use super::access::AccessPolicy;
+use super::access::{AccessPolicy, offer_basic};
 use super::activity::Connections;
 use super::admission::AdmissionControl;
+use super::audit;
 use super::body::{Inbound, next_chunk};
 use super::channels::connection::SharedConnection;
+use super::errors::fail_on_error_reply;
 use super::metrics::Metrics;
+use super::users::sessions::Sessions;
 use super::watch::feeds::Feeds;
 use crate::clock::stopwatch;
-use crate::config::Config;
+use crate::config::{Config, UsersMode};
+use crate::credentials::Credentials;
 use crate::http::problem::{Kind, Problem};
 use crate::http::reply::{Reply, whole};
 use crate::http::resource::Resource;
 use crate::http::route::Route;
 use crate::http::upstash::Shape;
 use crate::http::{cors, head, host, openapi, query};
+use crate::key::Key;
+use crate::resp::Commands;
 use crate::upstream::cluster::Cluster;
+use crate::upstream::connector::Connector;
 
-/// The state that all request handlers share.
+/// The state of the request handlers, for the gateway's own login or for the session of a user.
 #[derive(Debug)]
 pub struct Service {
     pub(super) cluster: Rc<Cluster>,
@@ -33,17 +40,33 @@ pub struct Service {
     /// How long a body in transfer may make no progress.
     pub(super) body_timeout: Duration,
     pub(super) node_timeout: Duration,
-    pub(super) admission: AdmissionControl,
+    pub(super) admission: Rc<AdmissionControl>,
     /// The change feeds behind `/v1/watch`.
     pub(super) watch_feeds: Rc<Feeds>,
     /// The Pub/Sub connection behind `/v1/channels`.
     pub(super) channels: Rc<SharedConnection>,
     /// Maximum open watches and subscriptions: half of all connections, the rest is for requests.
     pub(super) event_streams_max: usize,
+    pub(super) shared: Rc<SharedState>,
+}
+
+/// The state that does not depend on the login.
+#[derive(Debug)]
+pub(super) struct SharedState {
+    pub(super) sessions: Sessions,
+    /// The cluster under the gateway's own login, which fetches the topology.
+    pub(super) own_cluster: Rc<Cluster>,
     connections: Rc<Connections>,
     access: AccessPolicy,
-    metrics: Metrics,
+    pub(super) metrics: Metrics,
     stopping: Cell<bool>,
+}
+
+/// How a request that has passed the checks of its head is answered.
+enum Admitted {
+    Preflight,
+    AsGateway,
+    AsUser(Credentials),
 }
 
 impl Service {
@@ -57,6 +80,16 @@ impl Service {
         cluster: Rc<Cluster>,
         connections: Rc<Connections>,
     ) -> prometheus::Result<Rc<Self>> {
+        Self::with_users(config, UsersMode::Off, cluster, connections)
+    }
+
+    /// As [`Self::new`]. Unless users are off, the caller must sweep the sessions periodically.
+    pub(super) fn with_users(
+        config: &Config,
+        users: UsersMode,
+        cluster: Rc<Cluster>,
+        connections: Rc<Connections>,
+    ) -> prometheus::Result<Rc<Self>> {
         let metrics = Metrics::new()?;
         let channels = SharedConnection::new(
             Rc::clone(&cluster),
@@ -64,67 +97,112 @@ impl Service {
             metrics.channels.clone(),
         );
         Ok(Rc::new(Self {
-            cluster,
+            cluster: Rc::clone(&cluster),
             body_bytes_max: config.body_bytes_max,
             body_timeout: config.body_timeout,
             node_timeout: config.node_timeout,
-            admission: AdmissionControl::from_config(config),
-            connections,
-            access: AccessPolicy::from_config(config),
-            watch_feeds: Feeds::new(config, metrics.watch.clone()),
+            admission: Rc::new(AdmissionControl::from_config(config)),
+            watch_feeds: Feeds::new(metrics.watch.clone()),
             channels,
             event_streams_max: config.connections_max.div_ceil(2) as usize,
-            metrics,
-            stopping: Cell::new(false),
+            shared: Rc::new(SharedState {
+                sessions: Sessions::new(&cluster, config.idle_timeout),
+                own_cluster: cluster,
+                connections,
+                access: AccessPolicy::new(config, users),
+                metrics,
+                stopping: Cell::new(false),
+            }),
         }))
+    }
+
+    /// A service that shares the limits of this one, but no connection to a node.
+    pub(super) fn for_connector(&self, connector: Connector) -> Rc<Self> {
+        let cluster = self.cluster.for_connector(connector);
+        Rc::new(Self {
+            channels: self.channels.for_cluster(Rc::clone(&cluster)),
+            cluster,
+            admission: Rc::clone(&self.admission),
+            watch_feeds: Rc::clone(&self.watch_feeds),
+            shared: Rc::clone(&self.shared),
+            ..*self
+        })
     }
 
     /// Starts the shutdown: fails the readiness check, and closes the endless event streams.
     pub fn stop(&self) {
-        self.stopping.set(true);
-        self.watch_feeds.stop();
-        self.channels.stop();
+        self.shared.stopping.set(true);
+        let reason = Problem::new(Kind::Busy, "stopping");
+        self.close_event_streams(&reason);
+        for service in self.shared.sessions.services() {
+            service.close_event_streams(&reason);
+        }
     }
 
     /// Answers one request: dispatches it, turns a problem into its response, adds the CORS
-    /// headers, and records the metrics.
+    /// headers, and records the metrics and any refusal.
     pub async fn answer(self: &Rc<Self>, request: Request<Inbound>) -> Reply {
+        let SharedState { access, metrics, .. } = &*self.shared;
         let started_at = stopwatch();
-        let _in_flight = self.metrics.begin();
+        let _in_flight = metrics.begin();
         let resource = Resource::of(request.uri().path());
-        let method = request.method().clone();
-        let origin = self.access.origins.allowed(&request);
-        let mut reply = match self.dispatch(resource, request).await {
+        let (method, client) = (request.method().clone(), request.body().client());
+        let origin = access.origins.allowed(&request);
+        let (mut user, mut offers_basic, mut is_audited) = (Vec::new(), false, true);
+        let result = match self.admit(resource, &request) {
+            Ok(Admitted::AsGateway) => self.dispatch(resource, request).await,
+            Ok(Admitted::AsUser(credentials)) => {
+                offers_basic = access.offers_basic(&request);
+                let result = Box::pin(self.dispatch_as(&credentials, resource, request)).await;
+                user = credentials.user;
+                result
+            }
+            Ok(Admitted::Preflight) => Ok(cors::preflight_reply(&request, resource.allow())),
+            Err(problem) => {
+                offers_basic = access.offers_basic(&request);
+                is_audited = problem.kind != Kind::Unauthorised || audit::attempts_login(&request);
+                Err(problem)
+            }
+        };
+        let mut reply = match result {
             Ok(reply) => reply,
             Err(problem) if resource.takes_commands() => problem.with_error().reply(),
             Err(problem) => problem.reply(),
         };
-        self.access.origins.grant(origin, &mut reply);
+        if offers_basic && reply.status() == StatusCode::UNAUTHORIZED {
+            offer_basic(&mut reply);
+        }
+        if let Some(event) = audit::event_of(&reply).filter(|_| is_audited) {
+            audit::record(event, &user, client, &method, resource);
+        }
+        access.origins.grant(origin, &mut reply);
         let took = stopwatch().saturating_sub(started_at);
-        self.metrics.count(&method, resource, reply.status(), took);
+        metrics.count(&method, resource, reply.status(), took);
         reply
     }
 
-    /// Validates the head, answers a CORS preflight, authorizes the request unless its route is
-    /// open, and calls the handler. Large handler futures are boxed, since every request moves a
-    /// future as large as the largest branch.
-    async fn dispatch(
+    /// Validates the head, and authorizes the request unless its route is open.
+    fn admit(&self, resource: Resource, request: &Request<Inbound>) -> Result<Admitted, Problem> {
+        head::check(request)?;
+        if cors::is_preflight(request) {
+            return self.shared.access.origins.check(request).map(|()| Admitted::Preflight);
+        }
+        if matches!(resource, Resource::Route(route) if route.is_open(request.method())) {
+            return Ok(Admitted::AsGateway);
+        }
+        Ok(self.shared.access.authorize(request)?.map_or(Admitted::AsGateway, Admitted::AsUser))
+    }
+
+    /// Calls the handler. Large handler futures are boxed, since every request moves a future as
+    /// large as the largest branch.
+    pub(super) async fn dispatch(
         self: &Rc<Self>,
         resource: Resource,
         request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
-        head::check(&request)?;
-        if cors::is_preflight(&request) {
-            self.access.origins.check(&request)?;
-            return Ok(cors::preflight_reply(&request, resource.allow()));
-        }
         let Resource::Route(route) = resource else {
-            self.access.authorize(&request)?;
             return Box::pin(self.dispatch_channels(resource, request)).await;
         };
-        if !route.is_open(request.method()) {
-            self.access.authorize(&request)?;
-        }
         let method = request.method().clone();
         match (route, method) {
             (Route::None, _) => {
@@ -182,15 +260,11 @@ impl Service {
         match route {
             Route::Keys => self.keys(uri).await,
             Route::Members => self.members(uri.query()),
-            Route::Metrics => {
-                self.metrics.watch.connected_clients.set(self.watch_feeds.clients() as i64);
-                let text = self.metrics.text(&self.cluster, self.connections.count());
-                Ok(whole(StatusCode::OK, "text/plain; version=0.0.4", text))
-            }
+            Route::Metrics => Box::pin(self.metrics()).await,
             Route::Live => Ok(whole(StatusCode::OK, "application/json", "{\"live\":true}\n")),
             Route::OpenApi => Ok(openapi::document()),
             Route::Docs | Route::Root => Ok(openapi::page()),
-            Route::Ready if self.stopping.get() => Err(Problem::new(Kind::Busy, "stopping")),
+            Route::Ready if self.shared.stopping.get() => Err(Problem::new(Kind::Busy, "stopping")),
             Route::Ready if self.cluster.is_ready() => {
                 Ok(whole(StatusCode::OK, "application/json", "{\"ready\":true}\n"))
             }
@@ -199,6 +273,27 @@ impl Service {
             }
             _ => Err(Problem::method_not_allowed(route.allow())),
         }
+    }
+
+    /// `GET /metrics`. They describe the requests of all users, so a user needs `INFO` for them.
+    async fn metrics(&self) -> Result<Reply, Problem> {
+        if self.cluster.connector.session.is_some() {
+            let (info, mut reservation) =
+                (Commands::of(&["INFO", "server"]), self.admission.empty_memory_reservation());
+            let replies = self.execute_resp_commands(Key::NONE, &info, &mut reservation).await;
+            let unchecked =
+                |_| Problem::new(Kind::NoNode, "no node confirms the permission: retry");
+            fail_on_error_reply(replies.map_err(unchecked)?)?;
+        }
+        let SharedState { metrics, sessions, own_cluster, connections, .. } = &*self.shared;
+        metrics.watch.connected_clients.set(self.watch_feeds.clients() as i64);
+        let services = sessions.services();
+        metrics.set_sessions(
+            services.len(),
+            services.iter().map(|service| service.cluster.connections()).sum(),
+        );
+        let text = metrics.text(own_cluster, connections.count());
+        Ok(whole(StatusCode::OK, "text/plain; version=0.0.4", text))
     }
 
     /// Reads the whole body into memory, which counts against the JSON budget until it is freed.

@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use piccolo_http::problem::status_of;
+use piccolo_tls::asynchronous::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
 use super::activity::Activity;
 use crate::http::head::{HEAD_BYTES_MAX, HEADERS_MAX, PATH_BYTES_MAX};
@@ -22,16 +22,17 @@ const DISCARD_BUFFER_BYTES: usize = 16 << 10;
 /// A client socket and its activity state.
 #[derive(Debug)]
 pub(super) struct ActivityTrackingSocket {
-    stream: TcpStream,
+    stream: Stream,
     activity: Rc<Activity>,
     /// The unwritten rest of the problem that replaces hyper's response.
     unsent_error_response: Bytes,
+    is_flush_blocked: bool,
 }
 
 impl ActivityTrackingSocket {
     /// Records the I/O of `stream` in `activity`.
-    pub(super) fn new(stream: TcpStream, activity: Rc<Activity>) -> Self {
-        Self { stream, activity, unsent_error_response: Bytes::new() }
+    pub(super) fn new(stream: Stream, activity: Rc<Activity>) -> Self {
+        Self { stream, activity, unsent_error_response: Bytes::new(), is_flush_blocked: false }
     }
 
     /// Records in the activity whether a write finished or would block, and returns it unchanged.
@@ -146,8 +147,12 @@ impl AsyncWrite for ActivityTrackingSocket {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        self.activity.on_flush();
-        flushed
+        // Only TLS has a buffer whose flush can block.
+        let was_blocked = std::mem::replace(&mut self.is_flush_blocked, flushed.is_pending());
+        if flushed.is_ready() {
+            self.activity.on_flush();
+        }
+        if was_blocked || flushed.is_pending() { self.record_write(flushed) } else { flushed }
     }
 
     /// Closes the write side. If request input may be unread, then discards input until EOF (a

@@ -1,6 +1,6 @@
 //! `GET /v1/watch`: changes as server-sent events.
 //!
-//! There is one upstream watch per database ([`feeds`]). Its recent events are kept in a
+//! The clients of a login share upstream watches ([`feeds`]). Their recent events are kept in a
 //! [`backlog`], and each client holds only its position in that ([`subscriber`]). A client that has
 //! caught up sleeps until an event matches its prefix ([`waiters`]).
 
@@ -33,15 +33,15 @@ impl Service {
                 .map_err(Problem::bad_request)?;
         let duration = event_stream::parse_duration(duration.as_deref())?;
         let last_id = request.headers().get("last-event-id").map(HeaderValue::as_bytes);
+        let prefix = prefix.unwrap_or_default().into_owned();
         let joined = async {
             self.check_event_stream_limit()?;
-            self.watch_feeds.add_subscriber(database, &self.cluster).await
+            self.watch_feeds.add_subscriber(database, &prefix, &self.cluster).await
         };
         let backlog = match joined.await {
             Ok(backlog) => backlog,
             Err(problem) => return event_stream::refuse(request, problem),
         };
-        let prefix = prefix.unwrap_or_default().into_owned();
         let export = request.uri().path().replace("/watch", "/bulk");
         let resync_export_url_path = format!("{export}?prefix={}", percent::encode(&prefix));
         let mut subscriber = Subscriber {

@@ -161,9 +161,9 @@ pub enum Kind {
     BadRequest,
     /// The key in the path is empty, too long or badly escaped, or its database does not exist.
     BadKey,
-    /// The token is missing or wrong.
+    /// The token or the user's credentials are missing or wrong.
     Unauthorised,
-    /// The origin or host is not allowed, or the token is read-only.
+    /// The origin or host is not allowed, the token is read-only, or the user lacks a permission.
     Forbidden,
     /// No such path.
     NoSuchPath,

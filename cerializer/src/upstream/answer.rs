@@ -142,6 +142,11 @@ impl Failure {
         Self::Refused { reason: Reason::Malformed, detail }
     }
 
+    /// Whether the user may not run a command that sets up the connection, such as `SELECT`.
+    pub(crate) fn is_permission_denied(&self) -> bool {
+        matches!(self, Self::Refused { detail, .. } if detail.starts_with("NOPERM"))
+    }
+
     /// The metric label: one of [`Failure::KINDS`].
     pub fn kind(&self) -> &'static str {
         match self {

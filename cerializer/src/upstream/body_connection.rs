@@ -9,16 +9,18 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use piccolo_client::{Broken, Event, Unasked};
 use piccolo_schema::kv::{self, GetKind, Op, Set, Value};
+use piccolo_tls::asynchronous::Stream;
 use tokio::io::AsyncWriteExt as _;
 
 use super::answer::{Answer, Failure};
+use super::connector::Connector;
 use super::socket::{Socket, is_silent};
 use crate::key::Key;
 
 /// A connection, past its handshake, that is idle or carries one body.
 #[derive(Debug)]
 pub struct BodyConnection {
-    socket: Socket,
+    socket: Socket<Stream>,
     /// Chunks that were received but not yet returned.
     chunks: VecDeque<Bytes>,
     /// Bytes of the value that are still to be returned.
@@ -32,7 +34,14 @@ impl BodyConnection {
     ///
     /// The peer cannot be reached in time, refuses, or is not a node.
     pub async fn connect(address: &str, password: Option<&str>) -> Result<Self, Failure> {
-        let socket = Socket::connect(address, password, true).await?;
+        Self::connect_with(address, &Connector::for_password(password)).await
+    }
+
+    pub(super) async fn connect_with(
+        address: &str,
+        connector: &Connector,
+    ) -> Result<Self, Failure> {
+        let socket = Socket::open(connector.connect(address), connector.conversation(true)).await?;
         Ok(Self { socket, chunks: VecDeque::new(), left: 0 })
     }
 
@@ -41,7 +50,7 @@ impl BodyConnection {
     pub fn is_idle(&self) -> bool {
         let conversation = &self.socket.conversation;
         let done = conversation.unanswered() == 0 && conversation.value_owing() == 0;
-        done && self.left == 0 && is_silent(&self.socket.stream)
+        done && self.left == 0 && is_silent(self.socket.stream.socket())
     }
 
     /// Starts to store a value of `bytes` bytes. Pass its chunks to [`BodyConnection::send`].
@@ -63,7 +72,7 @@ impl BodyConnection {
     pub async fn send(&mut self, chunk: &[u8]) -> Result<(), Failure> {
         self.socket.stream.write_all(chunk).await.map_err(|error| failure_before_send(&error))?;
         self.socket.conversation.value_sent(chunk.len() as u64);
-        Ok(())
+        self.socket.stream.flush().await.map_err(|error| failure_before_send(&error))
     }
 
     /// Waits for the node's answer after the whole value was sent.

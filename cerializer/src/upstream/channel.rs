@@ -3,8 +3,8 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::future::{Future, poll_fn};
-use std::pin::{Pin, pin};
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -12,12 +12,15 @@ use std::time::Duration;
 use piccolo_client::{Conversation, Event, Unasked};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::kv::{self, Op};
+use piccolo_tls::asynchronous::Stream;
 use tokio::io::AsyncWrite as _;
 use tokio::sync::oneshot;
 
 use super::answer::{Answer, Failure};
 use super::batch::answers::{AnswerCollector, PendingRequests, RequestIndexAndSlot};
+use super::connector::Connector;
 use super::socket::Socket;
+use super::transport::poll_receive;
 use crate::clock::Clock;
 use crate::key::Key;
 
@@ -120,8 +123,17 @@ impl Channel {
     ///
     /// As [`Socket::connect`].
     pub async fn connect(endpoint: Endpoint) -> Result<Self, Failure> {
+        let connector = Connector::for_password(endpoint.password.as_deref());
+        Self::connect_with(endpoint, &connector).await
+    }
+
+    pub(super) async fn connect_with(
+        endpoint: Endpoint,
+        connector: &Connector,
+    ) -> Result<Self, Failure> {
         let Socket { stream, conversation, .. } =
-            Socket::connect(&endpoint.address, endpoint.password.as_deref(), false).await?;
+            Socket::open(connector.connect(&endpoint.address), connector.conversation(false))
+                .await?;
         let state = ChannelState {
             endpoint,
             conversation: Some(conversation),
@@ -214,7 +226,7 @@ impl Channel {
 
     /// Moves bytes between the socket and the state until the connection closes. Then logs the
     /// reason, if any, and fails the requests still in flight.
-    async fn run_socket_io(self, stream: tokio::net::TcpStream) {
+    async fn run_socket_io(self, stream: Stream) {
         let mut driver = SocketDriver { stream, buffer: bytes::BytesMut::new(), state: self.0 };
         let why = poll_fn(|cx| driver.poll_io(cx)).await;
         let mut state = driver.state.borrow_mut();
@@ -308,7 +320,7 @@ impl ChannelState {
 
 /// Does a channel's I/O: writes the queued requests to the socket, and delivers the answers.
 struct SocketDriver {
-    stream: tokio::net::TcpStream,
+    stream: Stream,
     /// The buffer that the socket is read into.
     buffer: bytes::BytesMut,
     state: Rc<RefCell<ChannelState>>,
@@ -332,11 +344,21 @@ impl SocketDriver {
             if output.is_empty() {
                 break;
             }
+            let offered = output.len();
             match Pin::new(&mut self.stream).poll_write(cx, output) {
                 Poll::Ready(Ok(sent)) => conversation.sent(sent),
-                Poll::Ready(Err(error)) => return Poll::Ready(Some(error.to_string())),
+                Poll::Ready(Err(error)) => {
+                    // A failed TLS write may have sent some of its records.
+                    if matches!(self.stream, Stream::Tls(_)) {
+                        conversation.sent(offered);
+                    }
+                    return Poll::Ready(Some(error.to_string()));
+                }
                 Poll::Pending => break,
             }
+        }
+        if let Poll::Ready(Err(error)) = Pin::new(&mut self.stream).poll_flush(cx) {
+            return Poll::Ready(Some(error.to_string()));
         }
         if state.closes_when_drained && state.in_flight.is_empty() {
             return Poll::Ready(None);
@@ -349,19 +371,16 @@ impl SocketDriver {
 /// Reads from the socket until it would block, and delivers the answers. Yields after
 /// `READS_PER_TURN_MAX` reads, and wakes itself. `Err` says why the connection must close.
 fn receive(
-    stream: &mut tokio::net::TcpStream,
+    stream: &mut Stream,
     buffer: &mut bytes::BytesMut,
     state: &mut ChannelState,
     cx: &mut Context<'_>,
 ) -> Result<(), String> {
-    use tokio::io::AsyncReadExt as _;
     for _ in 0..READS_PER_TURN_MAX {
         buffer.reserve(super::socket::READ_BYTES);
-        let read = pin!(stream.read_buf(buffer)).poll(cx);
-        match read {
+        match poll_receive(stream, cx, buffer) {
             Poll::Pending => return Ok(()),
-            Poll::Ready(Ok(0)) => return Err("the node closed the connection".to_owned()),
-            Poll::Ready(Ok(_)) => state.receive(buffer)?,
+            Poll::Ready(Ok(())) => state.receive(buffer)?,
             Poll::Ready(Err(error)) => return Err(error.to_string()),
         }
         buffer.clear();

@@ -7,13 +7,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use piccolo_schema::ids::Slot;
-use piccolo_schema::kv::{self, Op, Reason};
-use tokio::net::TcpStream;
+use piccolo_schema::kv::{self, Op, Reason, Topology};
+use piccolo_tls::asynchronous::Stream;
 use tokio::sync::Notify;
 
 use super::answer::{Answer, Failure};
 use super::body_connection::BodyConnection;
 use super::channel::Endpoint;
+use super::connector::Connector;
 use super::lane::Lane;
 use super::node::Node;
 use super::redis;
@@ -36,17 +37,29 @@ pub(super) const NODES_TRIED_MAX: usize = 3;
 const TOPOLOGY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The cluster as a client sees it: routes requests, fails over, and keeps the topology fresh.
+/// All its connections log in with the same credentials.
 #[derive(Debug)]
 pub struct Cluster {
     /// The pool of idle RESP connections.
     pub idle: redis::IdlePool,
+    pub(crate) connector: Rc<Connector>,
+    shared: Rc<SharedState>,
+    /// The topology in `routing`.
+    applied_topology: RefCell<Rc<Topology>>,
+    is_closed: Cell<bool>,
     clock: Clock,
     routing: RefCell<RoutingTable>,
     /// Suspect slots: their last request stalled or was refused as not served.
     stalled_or_unserved_slots: RefCell<BTreeSet<Slot>>,
-    topology_refresh_needed: Notify,
     /// When the topology was last received; `None` if the last refresh failed.
     topology_refreshed_at_ms: Cell<Option<u64>>,
+}
+
+/// What the clusters of all credentials have in common. Only the gateway's own fetches topologies.
+#[derive(Debug, Default)]
+struct SharedState {
+    topology: RefCell<Rc<Topology>>,
+    topology_refresh_needed: Notify,
     /// The number of failed requests to nodes, by [`Failure::kind`].
     failures: RefCell<BTreeMap<&'static str, u64>>,
 }
@@ -54,22 +67,61 @@ pub struct Cluster {
 impl Cluster {
     /// Starts with the seeds of `config`; [`Cluster::refresh_topology`] discovers the other nodes.
     pub fn new(config: &Config, clock: Clock) -> Rc<Self> {
+        Self::with_connector(
+            config,
+            Connector::for_password(config.node_password.as_deref()),
+            clock,
+        )
+    }
+
+    pub(crate) fn with_connector(config: &Config, connector: Connector, clock: Clock) -> Rc<Self> {
         let endpoint = Endpoint {
             address: String::new(),
-            password: config.node_password.clone(),
+            password: None,
             requests_max: config.requests_max as usize,
             node_timeout: config.node_timeout,
             clock: clock.clone(),
         };
+        let connector = Rc::new(connector);
+        let routing = RoutingTable::new(config.nodes.clone(), endpoint, Rc::clone(&connector));
+        Self::from_parts(connector, routing, Rc::default(), clock)
+    }
+
+    /// The same nodes, over separate connections. The caller must call [`Self::check`]
+    /// periodically, and [`Self::close`] at the end.
+    pub(crate) fn for_connector(&self, connector: Connector) -> Rc<Self> {
+        let connector = Rc::new(connector);
+        let routing = self.routing.borrow().for_connector(Rc::clone(&connector));
+        let cluster =
+            Self::from_parts(connector, routing, Rc::clone(&self.shared), self.clock.clone());
+        cluster.apply_latest_topology();
+        cluster
+    }
+
+    fn from_parts(
+        connector: Rc<Connector>,
+        routing: RoutingTable,
+        shared: Rc<SharedState>,
+        clock: Clock,
+    ) -> Rc<Self> {
         Rc::new(Self {
             idle: redis::IdlePool::default(),
+            connector,
+            shared,
+            applied_topology: RefCell::default(),
+            is_closed: Cell::new(false),
             clock,
-            routing: RefCell::new(RoutingTable::new(config.nodes.clone(), endpoint)),
+            routing: RefCell::new(routing),
             stalled_or_unserved_slots: RefCell::default(),
-            topology_refresh_needed: Notify::new(),
             topology_refreshed_at_ms: Cell::new(None),
-            failures: RefCell::default(),
         })
+    }
+
+    /// Closes each connection once its requests are answered. A later request must log in again.
+    pub(crate) fn close(&self) {
+        self.is_closed.set(true);
+        self.idle.shrink_to(0);
+        self.routing.borrow().nodes().for_each(|node| node.close());
     }
 
     /// Sends a request to the leader of `key`, and fails over to other nodes. A write that may have
@@ -121,6 +173,9 @@ impl Cluster {
     ///
     /// No node can be reached.
     pub async fn redis(&self, key: Key<'_>) -> Result<redis::Connection, Failure> {
+        if self.is_closed.get() {
+            self.idle.shrink_to(0);
+        }
         let connect = async |node: &Node| node.redis(&self.idle).await?.select(key.database).await;
         Ok(self.connect_with_failover(self.leader(key.slot()), connect).await?.1)
     }
@@ -130,7 +185,7 @@ impl Cluster {
     pub(crate) async fn dedicated_redis(
         &self,
         avoided: Option<Rc<Node>>,
-    ) -> Result<(Rc<Node>, TcpStream), Failure> {
+    ) -> Result<(Rc<Node>, Stream), Failure> {
         // A pooled connection may lead to a frozen node, which the handshake of a new one detects.
         let no_pool = redis::IdlePool::default();
         let connect = async |node: &Node| Ok(node.redis(&no_pool).await?.into_stream());
@@ -139,7 +194,7 @@ impl Cluster {
 
     /// Runs `connect` on `preferred`, then on other nodes, up to `NODES_TRIED_MAX` in all.
     /// Counts each failure, and returns the last if none succeeds.
-    async fn connect_with_failover<T>(
+    pub(super) async fn connect_with_failover<T>(
         &self,
         preferred: Option<Rc<Node>>,
         connect: impl AsyncFn(&Node) -> Result<T, Failure>,
@@ -149,6 +204,7 @@ impl Cluster {
         loop {
             let failure = match connect(&node).await {
                 Ok(connection) => return Ok((node, connection)),
+                Err(failure) if failure.is_permission_denied() => return Err(failure),
                 Err(failure) => failure,
             };
             self.record_failure(&failure);
@@ -165,13 +221,14 @@ impl Cluster {
     pub async fn refresh_topology(self: Rc<Self>) {
         loop {
             if let Ok(Answer::Topology(topology)) = self.fetch_topology().await {
-                self.routing.borrow_mut().apply_topology(&topology);
+                self.shared.topology.replace(Rc::new(topology));
+                self.apply_latest_topology();
                 self.topology_refreshed_at_ms.set(Some(self.clock.millis()));
             } else {
                 self.topology_refreshed_at_ms.set(None);
             }
             let early_refresh = async {
-                self.topology_refresh_needed.notified().await;
+                self.shared.topology_refresh_needed.notified().await;
                 tokio::time::sleep(TOPOLOGY_RETRY_DELAY).await;
             };
             let pause = if self.topology_refreshed_at_ms.get().is_some() {
@@ -181,6 +238,13 @@ impl Cluster {
             };
             // The notification and the timeout both trigger a refresh.
             drop(tokio::time::timeout(pause, early_refresh).await);
+        }
+    }
+
+    fn apply_latest_topology(&self) {
+        let latest = self.shared.topology.borrow();
+        if !Rc::ptr_eq(&self.applied_topology.replace(Rc::clone(&latest)), &latest) {
+            self.routing.borrow_mut().apply_topology(&latest);
         }
     }
 
@@ -229,6 +293,7 @@ impl Cluster {
     /// replaces stalled ones and marks their slots as suspect. If a node has stalled connections,
     /// fails their requests if it is reported dead, and else schedules a topology refresh.
     pub fn check(&self) {
+        self.apply_latest_topology();
         self.idle.check();
         let routing = self.routing.borrow();
         for node in routing.nodes() {
@@ -241,7 +306,7 @@ impl Cluster {
             if routing.is_dead(node) {
                 node.abandon_stalled();
             } else {
-                self.topology_refresh_needed.notify_one();
+                self.shared.topology_refresh_needed.notify_one();
             }
         }
     }
@@ -254,13 +319,13 @@ impl Cluster {
 
     /// The number of failures of each kind.
     pub fn failures(&self) -> BTreeMap<&'static str, u64> {
-        self.failures.borrow().clone()
+        self.shared.failures.borrow().clone()
     }
 
     /// Counts a failure and schedules an early topology refresh.
     pub fn record_failure(&self, failure: &Failure) {
-        *self.failures.borrow_mut().entry(failure.kind()).or_default() += 1;
-        self.topology_refresh_needed.notify_one();
+        *self.shared.failures.borrow_mut().entry(failure.kind()).or_default() += 1;
+        self.shared.topology_refresh_needed.notify_one();
     }
 
     /// The leader of `slot`, unless the cluster reports it as dead.
@@ -334,7 +399,7 @@ impl Cluster {
         match answer {
             Ok(Answer::Refused { reason: Reason::Leaving, .. }) => true,
             Ok(Answer::Refused { reason: Reason::NotServed, .. }) => {
-                self.topology_refresh_needed.notify_one();
+                self.shared.topology_refresh_needed.notify_one();
                 false
             }
             Ok(_) => false,

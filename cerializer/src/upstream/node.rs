@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use super::answer::{Answer, Failure};
 use super::body_connection::BodyConnection;
 use super::channel::{Channel, Endpoint};
+use super::connector::Connector;
 use super::lane::Lane;
 use super::redis;
 use super::socket::HANDSHAKE_TIMEOUT_MESSAGE;
@@ -34,6 +35,7 @@ const STALLED_CHANNELS_MAX: usize = 8;
 #[derive(Debug)]
 pub struct Node {
     endpoint: Endpoint,
+    connector: Rc<Connector>,
     connection_by_lane: [LaneConnection; Lane::ALL.len()],
     /// Stalled connections: they get no new requests, and close once drained.
     stalled_channels: RefCell<Vec<Channel>>,
@@ -65,8 +67,14 @@ impl LaneConnection {
 impl Node {
     /// Creates a node without connecting to it.
     pub fn new(endpoint: Endpoint) -> Rc<Self> {
+        let connector = Connector::for_password(endpoint.password.as_deref());
+        Self::with_connector(endpoint, Rc::new(connector))
+    }
+
+    pub(super) fn with_connector(endpoint: Endpoint, connector: Rc<Connector>) -> Rc<Self> {
         Rc::new(Self {
             endpoint,
+            connector,
             connection_by_lane: Default::default(),
             stalled_channels: RefCell::new(Vec::new()),
             last_connect_failure: RefCell::new(None),
@@ -129,9 +137,11 @@ impl Node {
             return Ok(channel);
         }
         self.check_reconnect_backoff()?;
-        match Channel::connect(self.endpoint.clone()).await {
+        match Channel::connect_with(self.endpoint.clone(), &self.connector).await {
             Ok(channel) => {
-                if self.logged_errors.take().is_empty() {
+                if self.connector.session.is_some() {
+                    self.logged_errors.take();
+                } else if self.logged_errors.take().is_empty() {
                     tracing::info!("connected to {}", self.address());
                 } else {
                     tracing::warn!("{} is reachable again", self.address());
@@ -160,8 +170,7 @@ impl Node {
             }
         }
         self.check_reconnect_backoff()?;
-        let password = self.endpoint.password.as_deref();
-        let connection = BodyConnection::connect(self.address(), password).await;
+        let connection = BodyConnection::connect_with(self.address(), &self.connector).await;
         connection.map_err(|failure| self.record_connect_failure(failure))
     }
 
@@ -175,7 +184,7 @@ impl Node {
             return Ok(connection);
         }
         self.check_reconnect_backoff()?;
-        redis::Connection::open(&self.endpoint)
+        redis::Connection::open_with(self.address(), &self.connector)
             .await
             .map_err(|failure| self.record_connect_failure(failure))
     }
@@ -246,6 +255,13 @@ impl Node {
             .iter()
             .filter_map(LaneConnection::channel_if_open)
             .for_each(|channel| channel.retire());
+    }
+
+    /// As [`Self::retire`], and sends no new request on a connection that is logged in already.
+    pub(super) fn close(&self) {
+        self.retire();
+        let channels = self.connection_by_lane.iter().filter_map(|lane| lane.channel.take());
+        self.stalled_channels.borrow_mut().extend(channels);
     }
 
     /// Returns the last connection failure while its backoff lasts.

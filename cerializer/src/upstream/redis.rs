@@ -2,16 +2,20 @@
 //! transaction is connection state, and a slow command would block the commands behind it.
 
 use std::cell::RefCell;
+use std::future::poll_fn;
 use std::io;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::kv::Reason;
-use tokio::io::Interest;
-use tokio::net::TcpStream;
+use piccolo_tls::asynchronous::Stream;
+use tokio::sync::Mutex;
 
 use super::answer::Failure;
 use super::channel::Endpoint;
+use super::connector::Connector;
 use super::socket::{CONNECT_TIMEOUT, is_silent};
+use super::transport::{poll_receive, send_available};
+use crate::credentials::Credentials;
 use crate::resp::{self, Commands, Progress, Token};
 
 pub use crate::deprecated::upstream_redis::*;
@@ -23,8 +27,10 @@ const READ_BUFFER_BYTES: usize = 4 << 10;
 #[derive(Debug)]
 pub struct Connection {
     address: String,
-    stream: TcpStream,
+    stream: Mutex<Stream>,
     database: Database,
+    /// Whether the node has ever accepted `MULTI` on this connection.
+    pub(crate) has_run_multi: bool,
 }
 
 impl Connection {
@@ -34,27 +40,51 @@ impl Connection {
     ///
     /// The node cannot be reached in time, or refuses.
     pub async fn open(endpoint: &Endpoint) -> Result<Self, Failure> {
-        let (connection, replies) =
-            with_connect_timeout(Self::connect_and_authenticate(endpoint)).await?;
-        // The reply to PING decides: a node without a password rejects AUTH but still serves.
-        let Some(Token::Error(why)) = resp::tokens(&replies).last() else { return Ok(connection) };
-        let reason = if why.starts_with(b"NOAUTH") { Reason::Unauthorised } else { Reason::Busy };
-        Err(Failure::Refused { reason, detail: String::from_utf8_lossy(why).into_owned() })
+        Self::open_with(&endpoint.address, &Connector::for_password(endpoint.password.as_deref()))
+            .await
     }
 
-    /// Connects, and sends AUTH if there is a password, then PING. Returns the replies unchecked.
-    async fn connect_and_authenticate(endpoint: &Endpoint) -> io::Result<(Self, Vec<u8>)> {
-        let stream = TcpStream::connect(&endpoint.address).await?;
-        stream.set_nodelay(true)?;
-        let connection =
-            Self { address: endpoint.address.clone(), stream, database: Database::FIRST };
-        let mut greeting = Commands::default();
-        if let Some(password) = &endpoint.password {
-            greeting.push(&["AUTH", password]);
+    pub(super) async fn open_with(address: &str, connector: &Connector) -> Result<Self, Failure> {
+        let connection = Self::open_without_login(address, connector).await?;
+        connection.log_in(&connector.credentials).await?;
+        Ok(connection)
+    }
+
+    pub(super) async fn open_without_login(
+        address: &str,
+        connector: &Connector,
+    ) -> Result<Self, Failure> {
+        let stream = Mutex::new(with_connect_timeout(connector.connect(address)).await?);
+        Ok(Self {
+            address: address.to_owned(),
+            stream,
+            database: Database::FIRST,
+            has_run_multi: false,
+        })
+    }
+
+    /// Fails with [`Reason::Unauthorised`] if the node rejects the credentials.
+    pub(super) async fn log_in(&self, credentials: &Credentials) -> Result<(), Failure> {
+        let Credentials { user, password } = credentials;
+        let mut commands = Commands::default();
+        if credentials.is_default_user() {
+            if !password.is_empty() {
+                commands.push(&[b"AUTH", &password[..]]);
+            }
+            // The reply to PING decides: a node without a password rejects AUTH but still serves.
+            commands.push(&["PING"]);
+        } else {
+            commands.push(&[b"AUTH", &user[..], &password[..]]);
         }
-        greeting.push(&["PING"]);
-        let replies = connection.send_setup_commands(&greeting).await?;
-        Ok((connection, replies))
+        let replies = with_connect_timeout(self.send_setup_commands(&commands)).await?;
+        let Some(Token::Error(why)) = resp::tokens(&replies).last() else { return Ok(()) };
+        let detail = String::from_utf8_lossy(why).into_owned();
+        let reason = match detail.split(' ').next() {
+            Some("NOPERM") if credentials.is_default_user() => return Ok(()),
+            Some("NOAUTH" | "WRONGPASS") => Reason::Unauthorised,
+            _ => Reason::Busy,
+        };
+        Err(Failure::Refused { reason, detail })
     }
 
     /// Selects `database` and waits for the reply: commands pipelined behind a rejected SELECT
@@ -77,8 +107,8 @@ impl Connection {
     }
 
     /// The socket, for a caller that does not alternate between commands and replies.
-    pub(super) fn into_stream(self) -> TcpStream {
-        self.stream
+    pub(super) fn into_stream(self) -> Stream {
+        self.stream.into_inner()
     }
 
     /// Sends `commands` and returns their replies. Fails if those reach `READ_BUFFER_BYTES`.
@@ -101,15 +131,14 @@ impl Connection {
     ) -> io::Result<Option<Vec<u8>>> {
         let (mut unsent, mut replies) = (commands.bytes.as_slice(), Vec::new());
         let mut progress = Progress::of(commands);
+        let mut stream = self.stream.lock().await;
         while !progress.is_whole(&replies).map_err(io::Error::other)? {
-            if unsent.is_empty() {
-                self.stream.readable().await?;
-            } else {
-                self.stream.ready(Interest::READABLE | Interest::WRITABLE).await?;
-                unsent = &unsent[transferred_bytes(self.stream.try_write(unsent))?..];
-            }
             replies.reserve(READ_BUFFER_BYTES);
-            transferred_bytes(self.stream.try_read_buf(&mut replies))?;
+            poll_fn(|cx| {
+                send_available(&mut stream, cx, &mut unsent)?;
+                poll_receive(&mut stream, cx, &mut replies)
+            })
+            .await?;
             if !fits(replies.len()) {
                 return Ok(None);
             }
@@ -123,16 +152,6 @@ async fn with_connect_timeout<T>(step: impl Future<Output = io::Result<T>>) -> R
     let done = tokio::time::timeout(CONNECT_TIMEOUT, step).await;
     done.unwrap_or_else(|elapsed| Err(elapsed.into()))
         .map_err(|why| Failure::Connect(why.to_string()))
-}
-
-/// The bytes that a nonblocking read or write transferred; 0 if it would block. A result of 0 bytes
-/// means that the node has closed the connection, and becomes an error.
-pub(crate) fn transferred_bytes(result: io::Result<usize>) -> io::Result<usize> {
-    match result {
-        Ok(0) => Err(io::Error::other("the node closed the connection")),
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
-        other => other,
-    }
 }
 
 /// The pool of idle RESP connections to all nodes, oldest first.
@@ -149,8 +168,8 @@ impl IdlePool {
         let mut idle = self.0.borrow_mut();
         loop {
             let at = idle.iter().rposition(|connection| connection.address == address)?;
-            let connection = idle.remove(at);
-            if is_silent(&connection.stream) {
+            let mut connection = idle.remove(at);
+            if is_silent(connection.stream.get_mut().socket()) {
                 return Some(connection);
             }
         }
@@ -168,7 +187,16 @@ impl IdlePool {
 
     /// Drops the connections that their node has closed.
     pub fn check(&self) {
-        self.0.borrow_mut().retain(|connection| is_silent(&connection.stream));
+        self.0
+            .borrow_mut()
+            .retain_mut(|connection| is_silent(connection.stream.get_mut().socket()));
+    }
+
+    /// Drops the oldest connections beyond `count`.
+    pub(crate) fn shrink_to(&self, count: usize) {
+        let mut idle = self.0.borrow_mut();
+        let excess = idle.len().saturating_sub(count);
+        idle.drain(..excess);
     }
 
     /// The number of idle connections.

@@ -9,6 +9,7 @@ use piccolo_schema::ids::Slot;
 use piccolo_schema::kv::{self, Topology};
 
 use super::channel::Endpoint;
+use super::connector::Connector;
 use super::node::Node;
 
 /// The topology's state of a member that does not answer the other members.
@@ -21,6 +22,7 @@ pub(super) struct RoutingTable {
     seeds: Vec<String>,
     /// The settings for a new node, except for the address.
     endpoint_template: Endpoint,
+    connector: Rc<Connector>,
     /// The members and the leader of each slot, from the last topology.
     ring: Ring,
     /// The connections to each of the ring's nodes, in its order; `None` for a dead node.
@@ -33,10 +35,15 @@ pub(super) struct RoutingTable {
 
 impl RoutingTable {
     /// A table that knows only the seeds.
-    pub(super) fn new(seeds: Vec<String>, endpoint_template: Endpoint) -> Self {
+    pub(super) fn new(
+        seeds: Vec<String>,
+        endpoint_template: Endpoint,
+        connector: Rc<Connector>,
+    ) -> Self {
         let mut table = Self {
             seeds,
             endpoint_template,
+            connector,
             ring: Ring::default(),
             live_nodes_by_ring_index: Vec::new(),
             nodes_by_address: BTreeMap::new(),
@@ -44,6 +51,11 @@ impl RoutingTable {
         };
         table.apply_topology(&Topology::default());
         table
+    }
+
+    /// A table with the same seeds and settings, and connections of its own.
+    pub(super) fn for_connector(&self, connector: Rc<Connector>) -> Self {
+        Self::new(self.seeds.clone(), self.endpoint_template.clone(), connector)
     }
 
     pub(super) fn has_topology(&self) -> bool {
@@ -110,7 +122,9 @@ impl RoutingTable {
             let node = before.remove(address);
             let node = node.or_else(|| self.nodes_by_address.get(address).cloned());
             let node = node.unwrap_or_else(|| {
-                Node::new(Endpoint { address: address.clone(), ..self.endpoint_template.clone() })
+                let endpoint =
+                    Endpoint { address: address.clone(), ..self.endpoint_template.clone() };
+                Node::with_connector(endpoint, Rc::clone(&self.connector))
             });
             self.nodes_by_address.insert(address.clone(), node);
         }
@@ -119,7 +133,9 @@ impl RoutingTable {
         };
         self.live_nodes_by_ring_index = topology.nodes.iter().map(leader).collect();
         for node in before.values() {
-            tracing::info!("{} is no longer a member", node.address());
+            if self.connector.session.is_none() {
+                tracing::info!("{} is no longer a member", node.address());
+            }
             node.retire();
         }
     }

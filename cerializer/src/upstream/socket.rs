@@ -4,11 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use piccolo_client::{Broken, Conversation, Event, Greeting};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use piccolo_client::{Broken, Conversation, Event};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::answer::Failure;
+use super::connector::{Connector, connect_tcp};
 
 pub use crate::deprecated::upstream_socket::*;
 
@@ -21,9 +22,9 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection whose handshake is complete.
 #[derive(Debug)]
-pub struct Socket {
-    /// The TCP socket.
-    pub stream: TcpStream,
+pub struct Socket<S = TcpStream> {
+    /// The byte stream to the node.
+    pub stream: S,
     /// The sans-IO protocol state.
     pub conversation: Conversation,
     /// The read buffer; empty between reads.
@@ -44,19 +45,27 @@ impl Socket {
         password: Option<&str>,
         chunked: bool,
     ) -> Result<Self, Failure> {
-        let password = password.unwrap_or_default().as_bytes().to_vec();
-        let greeting = Greeting { password, name: "cerializer".to_owned(), pieces: chunked };
-        let greeted = Self::connect_and_handshake(address, Conversation::new(greeting));
+        Self::open(connect_tcp(address), Connector::for_password(password).conversation(chunked))
+            .await
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
+    /// Awaits `connecting` and completes the handshake, within [`CONNECT_TIMEOUT`].
+    pub(super) async fn open(
+        connecting: impl Future<Output = io::Result<S>>,
+        conversation: Conversation,
+    ) -> Result<Self, Failure> {
+        let greeted = Self::connect_and_handshake(connecting, conversation);
         let greeted = tokio::time::timeout(CONNECT_TIMEOUT, greeted).await;
         greeted.unwrap_or_else(|_| Err(Failure::Connect(HANDSHAKE_TIMEOUT_MESSAGE.to_owned())))
     }
 
     async fn connect_and_handshake(
-        address: &str,
+        connecting: impl Future<Output = io::Result<S>>,
         conversation: Conversation,
     ) -> Result<Self, Failure> {
-        let stream = TcpStream::connect(address).await.map_err(|error| connect_failure(&error))?;
-        stream.set_nodelay(true).map_err(|error| connect_failure(&error))?;
+        let stream = connecting.await.map_err(|error| connect_failure(&error))?;
         let mut socket = Self { stream, conversation, buffer: BytesMut::new() };
         socket.flush().await.map_err(|error| connect_failure(&error))?;
         while socket.conversation.host().is_none() {
@@ -78,7 +87,7 @@ impl Socket {
         let bytes = output.len();
         self.stream.write_all(output).await?;
         self.conversation.sent(bytes);
-        Ok(())
+        self.stream.flush().await
     }
 
     /// Reads into the buffer. Returns the number of bytes, or 0 at EOF.

@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::rc::Rc;
 
-/// Maximum memory of all events.
+/// Maximum memory of the events of all logins.
 const BACKLOG_BYTES_MAX: usize = 32 << 20;
+
+/// The smallest share of a login: room for the longest message in base64.
+const SHARE_BYTES_MIN: usize = 2 << 20;
 
 /// The approximate memory of an event besides its text.
 const EVENT_OVERHEAD_BYTES: usize = 128;
@@ -28,6 +31,8 @@ pub(super) struct Backlog {
     last_dropped_by_topic: BTreeMap<TopicId, u64>,
     /// The approximate memory of all queued events.
     bytes: usize,
+    /// The number of backlogs that share `BACKLOG_BYTES_MAX`.
+    share_count: usize,
 }
 
 impl Backlog {
@@ -45,14 +50,23 @@ impl Backlog {
         self.dropped_event_count + self.topics_in_order.len() as u64
     }
 
-    /// Appends an event, and drops the oldest events beyond `BACKLOG_BYTES_MAX`.
+    /// Appends an event, and drops the oldest events beyond this backlog's share of memory.
     pub(super) fn push(&mut self, topic: TopicId, text: Vec<u8>) {
         self.bytes += text.len() + EVENT_OVERHEAD_BYTES;
         self.topics_in_order.push_back(topic);
         self.events.insert((topic, self.last_event_number()), Rc::new(text.into()));
-        while let Some(topic) =
-            self.topics_in_order.pop_front_if(|_| self.bytes > BACKLOG_BYTES_MAX)
-        {
+        self.trim();
+    }
+
+    /// Limits the backlog to its share among `share_count` backlogs.
+    pub(super) fn share_limit(&mut self, share_count: usize) {
+        self.share_count = share_count;
+        self.trim();
+    }
+
+    fn trim(&mut self) {
+        let bytes_max = (BACKLOG_BYTES_MAX / self.share_count.max(1)).max(SHARE_BYTES_MIN);
+        while let Some(topic) = self.topics_in_order.pop_front_if(|_| self.bytes > bytes_max) {
             self.dropped_event_count += 1;
             let number = self.dropped_event_count;
             let text = self.events.remove(&(topic, number));

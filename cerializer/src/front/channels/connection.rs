@@ -1,5 +1,5 @@
-//! The RESP connection that all subscribers share. It exists while there are subscribers, and moves
-//! to another node when it fails.
+//! The RESP connection that the subscribers of one login share. It exists while there are
+//! subscribers, and moves to another node when it fails.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -11,18 +11,18 @@ use std::time::Duration;
 
 use bytes::BufMut as _;
 use piccolo_client::pubsub::Incoming;
-use tokio::io::Interest;
-use tokio::net::TcpStream;
+use piccolo_tls::asynchronous::Stream;
 use tokio::sync::Notify;
 
 use super::subscriptions::{ClientId, Subscriptions};
 use crate::clock::stopwatch;
 use crate::front::errors::problem_from_failure;
 use crate::front::metrics::ChannelMetrics;
+use crate::http::problem::Problem;
 use crate::upstream::answer::Failure;
 use crate::upstream::cluster::Cluster;
-use crate::upstream::redis::transferred_bytes;
 use crate::upstream::socket::READ_BYTES;
+use crate::upstream::transport::{poll_receive, send_available};
 
 /// The interval of pings. A frozen or powered-off machine does not close its connections.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,12 +30,14 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before connecting again.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
-/// The one Pub/Sub connection to a node that all HTTP subscribers share, and its state.
+/// The one Pub/Sub connection to a node that the subscribers of a login share, and its state.
 #[derive(Debug)]
 pub(in crate::front) struct SharedConnection {
     pub(super) subscriptions: RefCell<Subscriptions>,
     pub(super) metrics: ChannelMetrics,
-    pub(super) is_stopping: Cell<bool>,
+    close_reason: RefCell<Option<Problem>>,
+    /// The number of logins with subscribers. Their backlogs share one memory limit.
+    backlog_count: Rc<Cell<usize>>,
     cluster: Rc<Cluster>,
     node_timeout: Duration,
     /// The id that the next HTTP subscriber gets.
@@ -52,26 +54,48 @@ impl SharedConnection {
         node_timeout: Duration,
         metrics: ChannelMetrics,
     ) -> Rc<Self> {
+        Rc::new(Self::unconnected(cluster, node_timeout, metrics))
+    }
+
+    /// The connection of another login.
+    pub(in crate::front) fn for_cluster(&self, cluster: Rc<Cluster>) -> Rc<Self> {
         Rc::new(Self {
+            close_reason: self.close_reason.clone(),
+            backlog_count: Rc::clone(&self.backlog_count),
+            ..Self::unconnected(cluster, self.node_timeout, self.metrics.clone())
+        })
+    }
+
+    fn unconnected(cluster: Rc<Cluster>, node_timeout: Duration, metrics: ChannelMetrics) -> Self {
+        Self {
             subscriptions: RefCell::default(),
             metrics,
-            is_stopping: Cell::new(false),
+            close_reason: RefCell::default(),
+            backlog_count: Rc::default(),
             cluster,
             node_timeout,
             last_client_id: Cell::new(0),
             is_task_running: Cell::new(false),
             topics_changed: Notify::new(),
-        })
+        }
     }
 
-    /// The number of HTTP subscribers.
+    /// The number of HTTP subscribers of all logins.
     pub(in crate::front) fn clients(&self) -> usize {
         self.metrics.connected_clients.get() as usize
     }
 
+    pub(in crate::front) fn has_subscribers(&self) -> bool {
+        !self.subscriptions.borrow().is_empty()
+    }
+
+    pub(in crate::front) fn close_reason(&self) -> Option<Problem> {
+        self.close_reason.borrow().clone()
+    }
+
     /// Closes every event stream.
-    pub(in crate::front) fn stop(&self) {
-        self.is_stopping.set(true);
+    pub(in crate::front) fn close(&self, reason: Problem) {
+        self.close_reason.replace(Some(reason));
         self.subscriptions.borrow().wake_all();
     }
 
@@ -95,11 +119,12 @@ impl SharedConnection {
     /// Connects and reconnects until no topic is left, and then frees the backlog.
     async fn run(self: Rc<Self>) {
         let mut failed_node = None;
+        self.backlog_count.update(|count| count + 1);
         while !self.subscriptions.borrow().is_empty() {
             match self.cluster.dedicated_redis(failed_node.take()).await {
                 Ok((node, stream)) => {
                     self.subscriptions.borrow_mut().on_connected();
-                    let Err(error) = self.serve(&stream).await else { break };
+                    let Err(error) = self.serve(stream).await else { break };
                     tracing::warn!("{}: subscribing again: {error}", node.address());
                     self.subscriptions.borrow_mut().on_disconnected();
                     let failure = Failure::Lost { sent: true, why: error.to_string() };
@@ -114,12 +139,13 @@ impl SharedConnection {
             tokio::time::sleep(RECONNECT_DELAY).await;
         }
         self.subscriptions.take();
+        self.backlog_count.update(|count| count - 1);
         self.is_task_running.set(false);
     }
 
     /// Writes commands and reads messages until no topic is left. Fails if the connection breaks,
     /// or the node owes a reply and sends nothing for `--node-timeout`.
-    async fn serve(&self, stream: &TcpStream) -> io::Result<()> {
+    async fn serve(&self, mut stream: Stream) -> io::Result<()> {
         let (mut input, mut output, mut written_bytes) = (Vec::new(), Vec::new(), 0);
         let (mut ticked_at, mut responsive_at) = (stopwatch(), stopwatch());
         while !self.subscriptions.borrow().is_empty() {
@@ -127,13 +153,13 @@ impl SharedConnection {
                 let unsent = std::mem::take(&mut self.subscriptions.borrow_mut().unsent);
                 (output, written_bytes) = (unsent.bytes, 0);
             }
-            let unwritten = &output[written_bytes..];
+            let mut unwritten = &output[written_bytes..];
             let owes_reply = self.subscriptions.borrow().has_unanswered_commands();
-            self.wait_for_work(stream, !unwritten.is_empty()).await?;
-            if !unwritten.is_empty() {
-                written_bytes += transferred_bytes(stream.try_write(unwritten))?;
-            }
-            if self.receive(stream, &mut input)? || !owes_reply {
+            let has_received = self.transfer(&mut stream, &mut unwritten, &mut input).await?;
+            written_bytes = output.len() - unwritten.len();
+            self.subscriptions.borrow_mut().backlog.share_limit(self.backlog_count.get());
+            self.handle_input(&mut input)?;
+            if has_received || !owes_reply {
                 responsive_at = stopwatch();
             } else if stopwatch() >= responsive_at + self.node_timeout {
                 return Err(io::Error::other("timed out waiting for the node"));
@@ -147,24 +173,29 @@ impl SharedConnection {
         Ok(())
     }
 
-    /// Waits until the socket is ready, the topics change, or `PING_INTERVAL` has passed.
-    async fn wait_for_work(&self, stream: &TcpStream, has_output: bool) -> io::Result<()> {
-        let interest =
-            if has_output { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
-        let (mut ready, mut changed) =
-            (pin!(stream.ready(interest)), pin!(self.topics_changed.notified()));
-        let either = poll_fn(|cx| match changed.as_mut().poll(cx) {
-            Poll::Ready(()) => Poll::Ready(Ok(())),
-            Poll::Pending => ready.as_mut().poll(cx).map_ok(drop),
+    /// Writes from `unwritten` until input arrives, the topics change, or `PING_INTERVAL` has
+    /// passed. Returns whether any byte arrived.
+    async fn transfer(
+        &self,
+        stream: &mut Stream,
+        unwritten: &mut &[u8],
+        input: &mut Vec<u8>,
+    ) -> io::Result<bool> {
+        input.reserve(READ_BYTES);
+        let mut changed = pin!(self.topics_changed.notified());
+        let either = poll_fn(|cx| {
+            send_available(stream, cx, unwritten)?;
+            // After a long message the buffer is large, and filling it would delay clients.
+            if poll_receive(stream, cx, &mut (&mut *input).limit(READ_BYTES))?.is_ready() {
+                return Poll::Ready(Ok(true));
+            }
+            changed.as_mut().poll(cx).map(|()| Ok(false))
         });
-        tokio::time::timeout(PING_INTERVAL, either).await.unwrap_or(Ok(()))
+        tokio::time::timeout(PING_INTERVAL, either).await.unwrap_or(Ok(false))
     }
 
-    /// Reads once, and handles the values that are complete. Returns whether any byte arrived.
-    fn receive(&self, stream: &TcpStream, input: &mut Vec<u8>) -> io::Result<bool> {
-        input.reserve(READ_BYTES);
-        // After a long message the buffer is large, and a read that fills it would delay clients.
-        let read_bytes = transferred_bytes(stream.try_read_buf(&mut input.limit(READ_BYTES)))?;
+    /// Handles and removes the values in `input` that are complete.
+    fn handle_input(&self, input: &mut Vec<u8>) -> io::Result<()> {
         let (mut subscriptions, mut parsed_bytes) = (self.subscriptions.borrow_mut(), 0);
         while let Some((incoming, length)) = Incoming::parse(&input[parsed_bytes..])? {
             subscriptions.on_incoming(incoming).map_err(io::Error::other)?;
@@ -174,6 +205,6 @@ impl SharedConnection {
             input.drain(..parsed_bytes);
             input.shrink_to(4 * READ_BYTES);
         }
-        Ok(read_bytes > 0)
+        Ok(())
     }
 }

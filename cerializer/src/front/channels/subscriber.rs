@@ -27,7 +27,7 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A client and its position in the backlog. Dropping it unsubscribes.
 pub(super) struct Subscriber {
-    /// The one connection to a node that all subscribers share.
+    /// The one connection to a node that the subscribers of this login share.
     shared: Rc<SharedConnection>,
     id: ClientId,
     topics: Vec<(Topic, TopicId)>,
@@ -140,8 +140,8 @@ impl Subscriber {
         let lost_connection_count = self.shared.subscriptions.borrow().lost_connection_count;
         let reset = if lost_connection_count != self.lost_connection_count {
             Reset::Gap
-        } else if self.shared.is_stopping.get() {
-            return Err(Closing::Problem(stopping_problem()));
+        } else if let Some(reason) = self.shared.close_reason() {
+            return Err(Closing::Problem(reason));
         } else if let Some(events) = self.take_events() {
             return Ok(events);
         } else {
@@ -177,8 +177,8 @@ impl Subscriber {
     /// If all topics are confirmed, moves the position to the end of the backlog and returns true.
     /// Fails if a topic is refused, or not confirmed within `CONFIRMATION_TIMEOUT`.
     fn skip_to_end_if_confirmed(&mut self) -> Result<bool, Problem> {
-        if self.shared.is_stopping.get() {
-            return Err(stopping_problem());
+        if let Some(reason) = self.shared.close_reason() {
+            return Err(reason);
         }
         let subscriptions = self.shared.subscriptions.borrow();
         let mut is_confirmed = true;
@@ -206,9 +206,4 @@ impl Drop for Subscriber {
         self.topics.iter().for_each(|(topic, _)| subscriptions.leave(topic, self.id));
         self.shared.remove_client();
     }
-}
-
-/// The `Busy` problem that ends a subscription when cerializer shuts down.
-fn stopping_problem() -> Problem {
-    Problem::new(Kind::Busy, "stopping")
 }

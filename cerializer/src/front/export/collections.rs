@@ -92,9 +92,10 @@ impl Export {
             Err(_) => self.service.execute_resp_commands(key, commands, reservation).await,
             replies => replies,
         };
-        replies
-            .and_then(fail_on_error_reply)
-            .map_err(|problem| unreadable_key_problem(name, &problem.detail))
+        replies.and_then(fail_on_error_reply).map_err(|problem| match problem.kind {
+            Kind::Forbidden => problem,
+            _ => unreadable_key_problem(name, &problem.detail),
+        })
     }
 }
 
