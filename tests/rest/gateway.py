@@ -33,19 +33,23 @@ class Answer:
 
 
 class Gateway(contextlib.AbstractContextManager):
-    """Runs cerializer inside a `with` block, which is entered once the path `awaited` answers."""
+    """Runs cerializer inside a `with` block, which is entered once the path `awaited` answers.
 
-    def __init__(self, node, *flags, token=None, awaited="/readyz"):
-        self.token, self.awaited = token, awaited
-        self.flags = [*flags, f"--nodes=127.0.0.1:{node.port}"]
+    `tls` is the client's `SSLContext`, and `log` a file for the gateway's log.
+    """
+
+    def __init__(self, node, *flags, token=None, awaited="/readyz", tls=None, log=None):
+        self.token, self.awaited, self.tls, self.log = token, awaited, tls, log
+        self.flags = [*flags, f"--nodes=127.0.0.1:{node.port}"] if node else list(flags)
         self.flags += [f"--token={token}"] if token else []
 
     def __enter__(self):
         with contextlib.ExitStack() as stack:
             [self.port] = stack.enter_context(reserved_ports(1))
-            self.url = f"http://127.0.0.1:{self.port}"
+            self.url = f"{'https://localhost' if self.tls else 'http://127.0.0.1'}:{self.port}"
             command = [CERIALIZER, f"--listen=127.0.0.1:{self.port}", *self.flags]
-            self.process = stack.enter_context(subprocess.Popen(command))
+            log = self.log and stack.enter_context(self.log.open("w"))
+            self.process = stack.enter_context(subprocess.Popen(command, stderr=log))
             stack.callback(self.process.kill)
             if not until(PATIENCE, self.is_up):
                 raise TimeoutError(f"{self.awaited} does not answer")
@@ -60,6 +64,13 @@ class Gateway(contextlib.AbstractContextManager):
         with contextlib.suppress(OSError):
             return self.ask("GET", self.awaited).status == 200
 
+    def connect(self):
+        if self.tls:
+            return http.client.HTTPSConnection(
+                "localhost", self.port, timeout=PATIENCE, context=self.tls
+            )
+        return http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+
     @contextlib.contextmanager
     def open(self, method, path, body=None, **headers):
         """Yields a response with its body unread. `If_Match=` means the header `If-Match`."""
@@ -68,7 +79,7 @@ class Gateway(contextlib.AbstractContextManager):
             headers.setdefault("Authorization", f"Bearer {self.token}")
         if isinstance(body, dict | list):
             body = json.dumps(body)
-        door = http.client.HTTPConnection("127.0.0.1", self.port, timeout=PATIENCE)
+        door = self.connect()
         with contextlib.closing(door):
             door.request(method, path, body, headers)
             yield door.getresponse()
@@ -88,6 +99,10 @@ class Gateway(contextlib.AbstractContextManager):
 
     def batch(self, ops):
         return self.ask("POST", "/v1/batch", {"ops": ops}).json["results"]
+
+    def metric(self, name):
+        lines = self.ask("GET", "/metrics").body.decode().splitlines()
+        return next(float(x.split()[1]) for x in lines if x.startswith(f"cerializer_{name} "))
 
     def resident_bytes_peak(self):
         status = pathlib.Path(f"/proc/{self.process.pid}/status").read_text()

@@ -38,6 +38,7 @@ mod memory_limits;
 mod messaging;
 mod native;
 mod native_pubsub;
+mod native_security;
 mod open_files;
 mod outage;
 mod page;
