@@ -113,13 +113,15 @@ groups:
           summary: "Rebalancing is paused until `piccolo moves resume`"
       # Lower the threshold if certificates are renewed less than 14 days before they expire.
       - alert: PiccoloCertificateExpiring
-        expr: (piccolo_tls_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        expr: >-
+          (piccolo_tls_certificate_expiry_timestamp_seconds > 0
+          or cerializer_tls_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within 14 days: renew it"
       - alert: PiccoloCertificateUnusable
-        expr: piccolo_tls_reload_failed == 1
+        expr: piccolo_tls_reload_failed == 1 or cerializer_tls_reload_failed == 1
         for: 5m
         labels: {severity: warning}
         annotations:
