@@ -30,7 +30,7 @@ pub(crate) fn run_fast_path(
 ) -> usize {
     let Some(connection) = connections.get_mut(connection_id) else { return items.len() };
     let Connection { inbox, outbox, session, turn_output_limit, .. } = connection;
-    if !session.allows_fast_path() || !env.context.users.is_confirmed {
+    if !session.allows_fast_path() {
         return 0;
     }
     let (unread, mut last) = (inbox.unread(), None);
@@ -46,7 +46,7 @@ pub(crate) fn run_fast_path(
         }
         let args = Args::new(unread, item.spans_of(spans))
             .with_hash(u16::from(command.keys.first), key_location.hash);
-        if session.login.user.as_ref().is_some_and(|user| !user.allows(command, &args)) {
+        if context.users.has_restrictions && !session.login.allows(&context.users, command, &args) {
             break;
         }
         let call = FastPathCommand {
