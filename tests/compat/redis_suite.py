@@ -52,10 +52,16 @@ EDITS = {
     "acl": (" external:skip", ""),
     "acl-v2": (" external:skip", ""),
 }
-# Redis 7.2, whose version Piccolo reports, has reworded what the ACL units expect.
-ACL_REWORDINGS = {
+# Patterns in the ACL units, and their replacements.
+ACL_EDITS = {
+    # Six tests use unsupported commands as examples. Without those lines, the rest of them runs.
+    r".*(MIGRATE|GEORADIUS|PFCOUNT|FCALL_RO \"\"|function\|list|r MEMORY (DOCTOR|STATS)).*": "",
+    # This test needs DEBUG, but lacks the tag.
+    r"\{\*NOPERM\*debug\*\}": r"\g<0> {needs:debug}",
+    # The texts of Redis 7.2, whose version Piccolo reports.
+    r"assert_equal \{\+@all\} ": "assert_equal {+@all +client|id} ",
     r"(NOPERM\*(?:key|channel))s": r"\1",
-    r'"This user( has no permissions.*" \[r ACL DRYRUN (\S+))': r'"User \2\1',
+    r'"This user( has no permissions.*" +\[r ACL DRYRUN (\S+))': r'"User \2\1',
     "user hpuser on nopass": "user hpuser on nopass sanitize-payload",
 }
 
@@ -110,7 +116,7 @@ def unpack(target):
         path = tree / f"tests/unit/{unit}.tcl"
         path.write_text(path.read_text().replace(old, new, 1))
     for path in tree.glob("tests/unit/acl*.tcl"):
-        for old, new in ACL_REWORDINGS.items():
+        for old, new in ACL_EDITS.items():
             path.write_text(re.sub(old, new, path.read_text()))
     return tree
 

@@ -137,3 +137,15 @@ fn users_survive_a_crash_and_are_part_of_a_backup() {
     let (status, printed) = run(&mut node.command());
     assert!(!status.success() && printed.contains("it is damaged"), "{printed}");
 }
+
+#[test]
+fn the_users_file_of_format_1_opens() {
+    let directory = folder("users-format-1");
+    fs::write(directory.join("users"), include_bytes!("../data/users-1")).unwrap();
+    let node = Node::start_single("users-format", &["--members-dir", directory.to_str().unwrap()]);
+    let mut user = connect_as(&node, "shop");
+    call_ok(&mut user, "SET shop:1 v");
+    assert_eq!(call_line(&mut user, "STRLEN other"), Reply::Integer(0));
+    assert_error(&call_line(&mut user, "GET other"), "NOPERM");
+    assert_error(&call_line(&mut node.connect(), "FLUSHALL"), "NOPERM");
+}
