@@ -47,6 +47,12 @@ def test_a_key_that_was_made_is_shown(reader):
     assert re.fullmatch(r'"cluster_keys":\["\w+"\]', reader.types(show))
 
 
+def test_the_application_user_may_write_its_keys_and_not_flush(reader):
+    (block,) = examples("users.md", ["sh"])
+    reader.starts("piccolo serve --create")
+    assert reader.types(block).split()[:5] == ["OK", "OK", "OK", "OK", "NOPERM"]
+
+
 def test_a_backup_has_the_keys(reader):
     serve, backup = examples("keeping-data.md")
     node = reader.starts(serve)
