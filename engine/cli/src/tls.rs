@@ -11,7 +11,7 @@ use piccolo_tls::Files;
 #[derive(Args, Debug, Clone, Default)]
 pub(crate) struct TlsFlags {
     /// PEM file with the authorities to trust [default: the system's]
-    #[arg(long = "tls-ca", env = "PICCOLO_TLS_CA", value_name = "FILE")]
+    #[arg(id = "tls-ca", long = "tls-ca", env = "PICCOLO_TLS_CA", value_name = "FILE")]
     ca: Option<OsString>,
     /// PEM file with a client certificate, if the server requires one
     #[arg(
@@ -22,7 +22,13 @@ pub(crate) struct TlsFlags {
     )]
     cert: Option<OsString>,
     /// PEM file with its private key [default: the file of --tls-cert]
-    #[arg(long = "tls-key", env = "PICCOLO_TLS_KEY", hide_env_values = true, value_name = "FILE")]
+    #[arg(
+        id = "tls-key",
+        long = "tls-key",
+        env = "PICCOLO_TLS_KEY",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
     key: Option<OsString>,
 }
 
