@@ -51,7 +51,7 @@ pub enum CertificateUser {
 
 /// Text that is none of a setting's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected one of {}", .0.join(", "))]
+#[error("write one of {}, such as {}", .0.join(", "), .0[.0.len() - 1])]
 pub struct UnknownValue(&'static [&'static str]);
 
 macro_rules! spelled {

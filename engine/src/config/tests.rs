@@ -402,6 +402,10 @@ fn parse_errors_give_a_valid_example() {
         "admin-open-probes",
         "sentinel-name",
         "notify-keyspace-events",
+        "tls-cert",
+        "tls-key",
+        "tls-ca",
+        "tls-peer-name",
     ];
     for word in words.iter().filter(|word| !texts.contains(&word.as_str())) {
         for wrong in ["30s", "-1", "1.5", "x", "99999999999999999999"] {
