@@ -83,7 +83,8 @@ fn clear_text_gets_an_error_and_one_log_line_per_port() {
 
 #[test]
 fn tls_at_a_node_without_a_certificate_is_explained_on_both_sides() {
-    let node = Node::start_single("tls-off", &["--shards=1"]);
+    let mut node = Node::new("a", &folder("tls-off")).flags(["--create", "--shards=1"]);
+    start_serving(&mut node);
     connect_with(&node, &Certificates::new().client(None));
     let refused = Client::try_connect(node.client).unwrap_err().to_string();
     for error in [refused, node.admin.ready().unwrap_err()] {
@@ -106,7 +107,8 @@ fn a_port_that_takes_both_counts_its_clear_text_clients() {
 
 #[test]
 fn only_probes_are_served_without_a_required_certificate() {
-    let (node, certificates) = start(&["--tls-auth-clients=yes"]);
+    let (mut node, certificates) = start(&["--tls-auth-clients=yes"]);
+    node.wait_ready();
     let paths = ["/livez", "/readyz", "/metrics", "/v1/cluster"];
     let statuses = || paths.map(|path| node.admin.get(path).unwrap().0);
     let error = node.connect().try_call(&["SET", "k", "v"]).unwrap_err().to_string();
@@ -120,6 +122,7 @@ fn only_probes_are_served_without_a_required_certificate() {
 #[test]
 fn service_discovery_has_the_scheme_of_its_request() {
     let ((node, _), path) = (start(&["--tls-mode=prefer"]), "/v1/cluster/prometheus-sd");
+    wait_for_metric(&node, "piccolo_cluster_members", 1);
     assert!(node.admin.get(path).unwrap().1.contains(r#""__scheme__":"https""#));
     let reply = in_clear_text(node.admin.0, &format!("GET {path} HTTP/1.0\r\n\r\n"));
     assert!(reply.contains("targets") && !reply.contains("__scheme__"), "{reply}");
@@ -219,9 +222,14 @@ fn start(flags: &[&str]) -> (Node, Certificates) {
     let mut node = Node::new("a", &folder("tls")).flags(["--create", "--shards=1"]);
     node.add_flags(flags.iter().copied());
     certificates.secure(&mut node);
-    node.start();
-    node.wait_ready();
+    start_serving(&mut node);
     (node, certificates)
+}
+
+/// Starts a node with `--create`. It serves two seconds before `/readyz` says so.
+fn start_serving(node: &mut Node) {
+    node.start();
+    node.running().wait_for_output("is alive");
 }
 
 fn rustls_stream(node: &Node) -> StreamOwned<ClientConnection, TcpStream> {

@@ -18,8 +18,7 @@ fn nodes_with_a_public_authority_link_only_once_they_share_a_name() {
         node.flags(["--tls-mode=prefer", "--shards=1"])
     });
     a.add_flags(["--create"]);
-    a.start();
-    a.wait_ready();
+    super::start_serving(&mut a);
     b.add_flags(["--join", &a.peer.to_string()]);
     b.start();
     let handshakes = |node: &Node| node.admin.metric("piccolo_tls_handshakes_total");
