@@ -120,6 +120,32 @@ fn only_probes_are_served_without_a_required_certificate() {
 }
 
 #[test]
+fn a_certificate_names_its_user_only_with_the_flag() {
+    for (field, alice) in [("CN", "alice"), ("off", "NOAUTH")] {
+        let (node, certificates) = start(&[
+            "--requirepass=secret",
+            "--tls-auth-clients=optional",
+            "--tls-auth-clients-user",
+            field,
+        ]);
+        let mut operator = node.connect();
+        assert_eq!(operator.call(&["AUTH", "secret"]), Reply::ok());
+        for (user, state) in [("alice", "on"), ("bob", "off")] {
+            assert_eq!(
+                operator.call_retrying(&["ACL", "SETUSER", user, state, "+acl"]),
+                Reply::ok()
+            );
+        }
+        for name in [Some("alice"), Some("bob"), Some("unknown"), None] {
+            connect_with(&node, &certificates.client(name));
+            let reply = node.connect().call(&["ACL", "WHOAMI"]).text();
+            let expected = if name == Some("alice") { alice } else { "NOAUTH" };
+            assert!(reply.starts_with(expected), "{field}, {name:?}: {reply}");
+        }
+    }
+}
+
+#[test]
 fn service_discovery_has_the_scheme_of_its_request() {
     let ((node, _), path) = (start(&["--tls-mode=prefer"]), "/v1/cluster/prometheus-sd");
     wait_for_metric(&node, "piccolo_cluster_members", 1);
