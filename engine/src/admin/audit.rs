@@ -24,13 +24,13 @@ pub(super) fn record_request<B>(
         (StatusCode::UNAUTHORIZED, _) => {
             let has_token = request.headers().contains_key(AUTHORIZATION);
             let why = if has_token { "wrong token" } else { "no token" };
-            record_refusal("admin-login-failed", b"", from, &refused(why));
+            record_refusal("admin-auth-failed", b"", from, &refused(why));
         }
         (StatusCode::ACCEPTED, Some(change)) => {
             record(change.event, user, from, &change.arguments(request.uri().query()));
         }
         (StatusCode::FORBIDDEN, _) | (_, Some(_)) => {
-            record_refusal("admin-refused", b"", from, &refused(status.as_str()));
+            record_refusal("admin-denied", b"", from, &refused(status.as_str()));
         }
         _ => {}
     }
