@@ -43,6 +43,7 @@ use piccolo_schema::time::Now;
 
 use crate::admin::{self, Metrics, Requests, Status, View};
 use crate::config::{AddedSettings, Config, Start};
+use crate::exposure::Exposure;
 use crate::tls::NodeTls;
 use clock::Clock;
 use cluster_keys::ClusterKeys;
@@ -127,7 +128,8 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
     };
     let Threads { shards: workers, queues, pinning, wal } =
         factory.start(directory, &reactor_waker, &admin_requests)?;
-    let mut node = new_node(config, me, keys, wal.as_ref(), clock.now())?;
+    let exposure = Exposure::of(config, added);
+    let mut node = new_node(config, &exposure, me, keys, wal.as_ref(), clock.now())?;
     node.set_users(users.clone());
     let resources = ReactorResources {
         clock,
@@ -136,6 +138,7 @@ pub fn serve_with_added(config: &Config, added: &AddedSettings) -> Result<(), Se
         sockets,
         fd_budget,
         tls,
+        exposure,
         keys: cluster_keys,
         admin_requests,
         admin_status_view,
@@ -220,12 +223,13 @@ fn startup_message(config: &Config, resumes: bool) -> String {
 /// Builds the node's state machine, and restores the roster of its directory.
 fn new_node(
     config: &Config,
+    exposure: &Exposure,
     me: NodeId,
     keys: Option<Keys>,
     wal: Option<&WalThread>,
     now: Now,
 ) -> Result<Node, ServeError> {
-    let mut gossip = new_gossip(config, me, now)?;
+    let mut gossip = new_gossip(config, exposure, me, now)?;
     gossip.set_keys(keys);
     let keeps = wal.map_or(Persistence::Nothing, |wal| wal.persistence);
     let node_config = NodeConfig { down_grace: config.down_grace, keeps };
@@ -237,7 +241,12 @@ fn new_node(
 }
 
 /// Builds the gossip state machine from the configuration.
-fn new_gossip(config: &Config, me: NodeId, now: Now) -> Result<Gossip, ServeError> {
+fn new_gossip(
+    config: &Config,
+    exposure: &Exposure,
+    me: NodeId,
+    now: Now,
+) -> Result<Gossip, ServeError> {
     let fresh = ClusterId(clock::random_u128());
     let start = match &config.start {
         Start::Create => GossipStart::Create(fresh),
@@ -260,6 +269,7 @@ fn new_gossip(config: &Config, me: NodeId, now: Now) -> Result<Gossip, ServeErro
         copies: config.replicas,
         protocol: PROTOCOL,
         features: features::SUPPORTED
+            | exposure.features()
             | config.disk.as_ref().map_or(0, |_| features::DATA_DIRECTORY),
     };
     let seed = clock::random_u128() as u64;

@@ -9,6 +9,7 @@ pub mod admin;
 pub mod cli;
 pub mod config;
 mod deprecated;
+mod exposure;
 pub mod io;
 mod tls;
 

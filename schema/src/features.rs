@@ -68,6 +68,9 @@ pub const HAS_USER_TABLE: u64 = 1 << 18;
 /// The node reads encrypted gossip.
 pub const ENCRYPTED_GOSSIP: u64 = 1 << 19;
 
+/// The node accepts clear text from other machines. Only for warnings.
+pub const ACCEPTS_CLEAR_TEXT: u64 = 1 << 20;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS

@@ -5,13 +5,14 @@
 
 use std::env;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use piccolo_schema::key_slot::slot_of;
 
 use crate::collections::models::{
     assert_matches_models, call_line, plan_collections, write_collections,
 };
-use crate::harness::process::{folder, piccolo, show};
+use crate::harness::process::{folder, piccolo, run_ok, show};
 use crate::harness::{Client, Cluster, HANG_TIMEOUT, Node, Reply, cpu, until};
 use crate::keys::{OLD_KEY, key_file};
 use crate::loadgen::{finish_without_error, verify, wait_for_keys};
@@ -213,6 +214,20 @@ fn a_cluster_with_a_key_is_upgraded_and_takes_a_released_node_back() {
             assert!(rejects.unwrap().ends_with(" 0"), "{}: {rejects:?}", node.name);
         }
     }
+}
+
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn status_warns_of_a_released_node_in_a_cluster_with_users() {
+    let mut cluster = Cluster::start("upgrade-warning", 1, &[]);
+    assert_eq!(call_line(&mut cluster.nodes[0].connect(), SET_USER), Reply::ok());
+    join_released(&mut cluster, "old");
+    let admin = format!("--admin={}", cluster.nodes[0].admin.0);
+    until(HANG_TIMEOUT, "status warns", || {
+        let status = run_ok(Command::new(piccolo()).args(["status", &admin]));
+        let warning = "unprotected: old runs a version that does not enforce users";
+        status.contains(warning).then_some(()).ok_or(status)
+    });
 }
 
 fn released() -> PathBuf {

@@ -70,6 +70,26 @@ pub struct ClusterReply {
     pub disk: Option<DiskStatus>,
 }
 
+/// A [`ClusterReply`] and the fields that were added to its JSON later. Users of the released
+/// library may build that struct with a literal, which a new field would break.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ExtendedClusterReply {
+    /// The fields that every release has.
+    #[serde(flatten)]
+    pub cluster: ClusterReply,
+    /// What is unprotected, and what to do. It does not affect the cluster's grade.
+    #[serde(default)]
+    pub security_warnings: Vec<String>,
+}
+
+impl ExtendedClusterReply {
+    /// The reply of the node with this status.
+    pub fn of(status: &Status, security_warnings: Vec<String>) -> Self {
+        Self { cluster: ClusterReply::of(status), security_warnings }
+    }
+}
+
 impl ClusterReply {
     /// Summarizes one node's view of its cluster.
     pub fn of(status: &Status) -> Self {

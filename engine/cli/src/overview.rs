@@ -1,6 +1,6 @@
 //! One node's view of the whole cluster, which `piccolo status` and `piccolo top` both display.
 
-use piccolo_admin_api::health::ClusterReply;
+use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply};
 use piccolo_admin_api::status::{MemberState, MemberStatus, NodeHealth};
 use piccolo_admin_api::verdict::{Grade, Verdict};
 use serde::Serialize;
@@ -17,6 +17,7 @@ pub(super) struct ClusterOverview {
     /// The queried node's reply to `GET /v1/cluster`.
     #[serde(flatten)]
     pub(super) cluster: ClusterReply,
+    pub(super) security_warnings: Vec<String>,
     #[serde(skip)]
     members: Vec<MemberStatus>,
     /// The flags that another command needs to reach the same node.
@@ -27,11 +28,12 @@ pub(super) struct ClusterOverview {
 impl ClusterOverview {
     /// Fetches the state and grades it locally, so that it works with a node of any version.
     pub(super) fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
-        let cluster = http::get(&flags.admin, "/v1/cluster", http::REQUEST_TIMEOUT)?;
+        let ExtendedClusterReply { cluster, security_warnings, .. } =
+            http::get(&flags.admin, "/v1/cluster", http::REQUEST_TIMEOUT)?;
         let members: Vec<_> =
             http::get(&flags.admin, "/v1/cluster/members", http::REQUEST_TIMEOUT)?;
         let verdict = Verdict::of(&cluster, &members);
-        Ok(Self { verdict, cluster, members, flags: flags.admin.flags() })
+        Ok(Self { verdict, cluster, security_warnings, members, flags: flags.admin.flags() })
     }
 
     /// Each member that has not left, with its own health report if it responds.

@@ -48,7 +48,11 @@ pub fn run(flags: &StatusFlags, colored: bool, out: &mut dyn Write) -> Result<u8
 /// Prints the whole status: the grade, a summary, and the tables of members and databases.
 fn draw(overview: &ClusterOverview, colored: bool, out: &mut dyn Write) -> std::io::Result<()> {
     let cluster = &overview.cluster;
-    writeln!(out, "{}\n", overview.format_grade_and_findings(colored))?;
+    writeln!(out, "{}", overview.format_grade_and_findings(colored))?;
+    for warning in &overview.security_warnings {
+        writeln!(out, "unprotected: {}", escaped(warning))?;
+    }
+    writeln!(out)?;
     let id = cluster.cluster.as_deref().unwrap_or("none yet");
     writeln!(out, "cluster  {id}, as {} sees it", cluster.seen_by)?;
     writeln!(out, "members  {}", describe_state_counts(cluster))?;

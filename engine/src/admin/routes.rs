@@ -2,7 +2,7 @@
 
 use hyper::body::Body;
 use hyper::{Method, Request, StatusCode};
-use piccolo_admin_api::health::{ClusterReply, MovesReply};
+use piccolo_admin_api::health::{ClusterReply, ExtendedClusterReply, MovesReply};
 use piccolo_admin_api::recovery::RecoveryReply;
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_admin_api::verdict::Verdict;
@@ -117,7 +117,7 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/readyz" => handle_readyz(status),
         "/version" => json(ok, &json!({ "name": "piccolo", "version": status.version })),
         "/metrics" => metrics.reply(),
-        "/v1/cluster" => json(ok, &ClusterReply::of(status)),
+        "/v1/cluster" => json(ok, &ExtendedClusterReply::of(status, view.security_warnings())),
         "/v1/cluster/events" => json(ok, &view.events()),
         "/v1/cluster/health" => json(ok, &Verdict::of(&ClusterReply::of(status), &status.members)),
         "/v1/cluster/members" => json(ok, &status.members),
@@ -284,4 +284,16 @@ fn handle_remove_member(
         return busy();
     }
     json(StatusCode::ACCEPTED, &json!({ "removing": name }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_audit_record_of_a_removal_names_the_members_and_force() {
+        let arguments = |path, query| Change::at(path).unwrap().arguments(Some(query));
+        assert_eq!(arguments("/v1/cluster/members/a%3A1", FORCE_REMOVAL_QUERY), b"a:1 --force");
+        assert_eq!(arguments("/v1/cluster/recover", "dead=a&token=secret&dead=b"), b"a b");
+    }
 }

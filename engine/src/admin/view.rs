@@ -24,6 +24,7 @@ pub struct View {
 struct StatusAndEvents {
     status: Arc<Status>,
     events: ClusterEventHistory,
+    security_warnings: Vec<String>,
 }
 
 impl View {
@@ -32,6 +33,7 @@ impl View {
         let published = RwLock::new(StatusAndEvents {
             status: Arc::new(status),
             events: ClusterEventHistory::default(),
+            security_warnings: Vec::new(),
         });
         Self { published, is_departure_watched: AtomicBool::new(false) }
     }
@@ -41,6 +43,14 @@ impl View {
         let published = &mut *self.published.write().unwrap_or_else(PoisonError::into_inner);
         published.events.record_changes(&published.status, &status);
         published.status = Arc::new(status);
+    }
+
+    pub(crate) fn publish_security_warnings(&self, warnings: Vec<String>) {
+        self.published.write().unwrap_or_else(PoisonError::into_inner).security_warnings = warnings;
+    }
+
+    pub(crate) fn security_warnings(&self) -> Vec<String> {
+        self.published().security_warnings.clone()
     }
 
     /// The latest published status.

@@ -29,6 +29,7 @@ use super::thread_waker::ThreadWaker;
 use super::wal_thread::WalThread;
 use crate::admin::{AdminRequest, Requests, View};
 use crate::config::Config;
+use crate::exposure::Exposure;
 use crate::tls::NodeTls;
 use acceptor::Acceptor;
 use gossip_socket::GossipSocket;
@@ -84,6 +85,7 @@ pub(super) struct ReactorResources {
     pub(super) sockets: Sockets,
     pub(super) fd_budget: FdBudget,
     pub(super) tls: Arc<NodeTls>,
+    pub(super) exposure: Exposure,
     /// The file of `--cluster-key` and the fingerprints of its keys, to reload on SIGHUP.
     pub(super) keys: ClusterKeys,
     pub(super) admin_requests: Arc<Requests>,
@@ -118,6 +120,7 @@ impl Reactor {
             status_publisher: StatusPublisher::new(
                 with.admin_status_view,
                 with.shard_counters.clone(),
+                with.exposure,
             ),
             shutdown: Shutdown::new(config.drain, TICK_INTERVAL),
             last_tick: Moment(0),

@@ -22,6 +22,7 @@ interface Problem {
 }
 
 interface ClusterReply {
+  security_warnings: string[];
   cluster: string | null;
   seen_by: string;
   ring_digest: string;

@@ -12,6 +12,7 @@ use piccolo_schema::time::Moment;
 
 use super::acceptor::RefusedClientCounts;
 use crate::admin::{Status, View};
+use crate::exposure::{Exposure, Peer};
 use crate::io::clock::Clock;
 use crate::io::wal_thread::WalThread;
 
@@ -26,12 +27,17 @@ pub(super) struct StatusPublisher {
     migration_progress: Progress,
     /// Turns the shards' counters into the load figures of the health report.
     load: LoadMeter,
+    exposure: Exposure,
 }
 
 impl StatusPublisher {
-    pub(super) fn new(view: Arc<View>, shard_counters: Arc<[SharedCounters]>) -> Self {
+    pub(super) fn new(
+        view: Arc<View>,
+        shard_counters: Arc<[SharedCounters]>,
+        exposure: Exposure,
+    ) -> Self {
         let (routes, migration_progress, load) = Default::default();
-        Self { view, routes, shard_counters, migration_progress, load }
+        Self { view, routes, shard_counters, migration_progress, load, exposure }
     }
 
     /// Gives `node` the health report that it sends to its peers.
@@ -75,7 +81,25 @@ impl StatusPublisher {
         if let Some(wal) = wal.filter(|wal| wal.persistence == Persistence::Keys) {
             self.add_disk_status(&mut status, wal);
         }
+        self.publish_security_warnings(node, &status.name);
         self.view.publish(status);
+    }
+
+    /// Also logs each warning about this node when it first applies.
+    fn publish_security_warnings(&self, node: &Node, name: &str) {
+        let is_anonymous = self.shard_counters[0].users().allows_anonymous_clients();
+        let mut warnings = self.exposure.own_warnings(name, is_anonymous);
+        let published = self.view.security_warnings();
+        for warning in warnings.iter().filter(|warning| !published.contains(warning)) {
+            tracing::warn!("unprotected: {warning}");
+        }
+        let members = node.members().map(|member| Peer {
+            name: &member.name,
+            features: member.features,
+            is_live: member.state.is_live(),
+        });
+        warnings.extend(self.exposure.peer_warnings(name, &members.collect::<Vec<_>>()));
+        self.view.publish_security_warnings(warnings);
     }
 
     /// Sets `status.disk`. During WAL replay, also sets the not-ready reason to the replay's

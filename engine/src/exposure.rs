@@ -1,0 +1,169 @@
+//! What a node leaves unprotected, as warnings for the log and for `piccolo status`.
+
+use piccolo_schema::features::{ACCEPTS_CLEAR_TEXT, ENCRYPTED_GOSSIP, HAS_USER_TABLE, USERS};
+use piccolo_text::plural::names_phrase;
+use piccolo_tls::{AuthClients, Mode};
+
+use crate::config::{AddedSettings, Config};
+
+const NO_TLS: &str =
+    "sends keys, values and passwords in clear text: give it --tls-cert and --tls-key";
+const MIXED_MODE: &str =
+    "also accepts clear text: set --tls-mode require once all nodes and clients use TLS";
+const NO_CLUSTER_KEY: &str = "has no --cluster-key, so any host that reaches its peer port can \
+    forge gossip: give all nodes the same key";
+const NO_PASSWORD: &str =
+    "serves clients without a password: set --requirepass, or turn off the user default";
+const NO_ADMIN_TOKEN: &str = "has no --admin-token, so any program on its machine can make it \
+    leave or remove members: give it a token";
+
+/// The settings that decide what other machines can do to a node.
+#[derive(Clone, Debug)]
+pub(crate) struct Exposure {
+    /// The warnings that hold until the node exits, without their subject.
+    fixed: Vec<&'static str>,
+    /// Whether any port is open to other machines.
+    is_open: bool,
+    /// Whether other machines reach a client port without a certificate.
+    needs_password: bool,
+}
+
+/// What the warnings need to know about a member.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Peer<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) features: u64,
+    pub(crate) is_live: bool,
+}
+
+impl Exposure {
+    pub(crate) fn of(config: &Config, added: &AddedSettings) -> Self {
+        let is_peer_port_open = !config.peer.ip().is_loopback();
+        let is_open = config.is_open() || is_peer_port_open || !config.admin.ip().is_loopback();
+        let mode = added.tls.mode();
+        let warnings = [
+            (mode.is_none(), NO_TLS),
+            (mode.is_some_and(Mode::accepts_clear_text), MIXED_MODE),
+            (is_peer_port_open && config.cluster_key.is_none(), NO_CLUSTER_KEY),
+            (config.admin_token.is_none() && !requires_certificates(added), NO_ADMIN_TOKEN),
+        ];
+        let applying = warnings.into_iter().filter(|&(applies, _)| applies && is_open);
+        let needs_password = config.is_open() && !requires_certificates(added);
+        Self { fixed: applying.map(|(_, text)| text).collect(), is_open, needs_password }
+    }
+
+    /// The feature bits by which other nodes warn of this one.
+    pub(crate) fn features(&self) -> u64 {
+        let accepts_clear_text = self.fixed.iter().any(|text| [NO_TLS, MIXED_MODE].contains(text));
+        if accepts_clear_text { ACCEPTS_CLEAR_TEXT } else { 0 }
+    }
+
+    /// The warnings about this node, which is called `name`.
+    pub(crate) fn own_warnings(&self, name: &str, allows_anonymous_clients: bool) -> Vec<String> {
+        let password = (self.needs_password && allows_anonymous_clients).then_some(&NO_PASSWORD);
+        password.into_iter().chain(&self.fixed).map(|text| format!("{name} {text}")).collect()
+    }
+
+    /// The warnings about the other live nodes. `members` includes this node, called `name`.
+    pub(crate) fn peer_warnings(&self, name: &str, members: &[Peer<'_>]) -> Vec<String> {
+        let has_users = members.iter().any(|member| member.features & HAS_USER_TABLE != 0);
+        let warning = |applies: &dyn Fn(u64) -> bool, [singular, plural]: [&str; 2], text: &str| {
+            let peers = members.iter().filter(|member| member.is_live && member.name != name);
+            let names: Vec<_> =
+                peers.filter(|peer| applies(peer.features)).map(|peer| peer.name.into()).collect();
+            (!names.is_empty())
+                .then(|| format!("{} {text}", names_phrase(&names, singular, plural)))
+        };
+        let warnings = [
+            warning(
+                &|features| has_users && features & USERS == 0,
+                ["runs", "run"],
+                "a version that does not enforce users: upgrade every node",
+            ),
+            warning(
+                &|features| self.is_open && features & ENCRYPTED_GOSSIP == 0,
+                ["runs", "run"],
+                "a version without TLS and encrypted gossip: upgrade every node",
+            ),
+            warning(
+                &|features| features & ACCEPTS_CLEAR_TEXT != 0,
+                ["accepts", "accept"],
+                "clear text: give every node --tls-cert, and finally --tls-mode require",
+            ),
+        ];
+        warnings.into_iter().flatten().collect()
+    }
+}
+
+/// Whether every client proves itself by a certificate.
+fn requires_certificates(added: &AddedSettings) -> bool {
+    added.tls.mode() == Some(Mode::Require) && added.tls.tls_auth_clients == Some(AuthClients::Yes)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::*;
+    use crate::config::ServeFlags;
+
+    const OPEN: &str = "--host=192.0.2.1 --requirepass=x";
+
+    fn exposure(flags: &str) -> Exposure {
+        let command = ServeFlags::augment_args(Command::new("serve"));
+        let words = ["serve", "--create"].into_iter().chain(flags.split_whitespace());
+        let matches = command.try_get_matches_from(words).unwrap();
+        let flags = ServeFlags::from_arg_matches(&matches).unwrap();
+        let added = AddedSettings::from_parsed_args(&matches);
+        let (config, added) = Config::load_with_added(flags, added, 1).unwrap();
+        Exposure::of(&config, &added)
+    }
+
+    #[test]
+    fn a_node_on_loopback_has_no_warning() {
+        assert_eq!((exposure("").own_warnings("a", true).len(), exposure("").features()), (0, 0));
+    }
+
+    #[test]
+    fn each_protection_removes_its_warning() {
+        let keyed = "--tls-cert=c --tls-ca=a --cluster-key=k";
+        let mutual = &*format!("{keyed} --tls-auth-clients=yes");
+        for (flags, is_anonymous, expected) in [
+            ("", true, &[NO_PASSWORD, NO_TLS, NO_CLUSTER_KEY, NO_ADMIN_TOKEN][..]),
+            ("--admin-token=t --cluster-key=k", false, &[NO_TLS]),
+            (keyed, false, &[NO_ADMIN_TOKEN]),
+            (
+                &format!("{mutual} --tls-mode=prefer"),
+                true,
+                &[NO_PASSWORD, MIXED_MODE, NO_ADMIN_TOKEN],
+            ),
+            (mutual, true, &[]),
+        ] {
+            let expected: Vec<_> = expected.iter().map(|text| format!("a {text}")).collect();
+            assert_eq!(
+                exposure(&format!("{OPEN} {flags}")).own_warnings("a", is_anonymous),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn live_peers_are_named_for_what_they_lack() {
+        let current = USERS | ENCRYPTED_GOSSIP;
+        let peer = |name, features| Peer { name, features, is_live: name != "dead" };
+        let warnings = |flags, a, b| {
+            let members = [peer("a", a), peer("b", b), peer("dead", 0)];
+            exposure(flags).peer_warnings("a", &members).concat()
+        };
+        let clear = current | exposure(OPEN).features();
+        assert_eq!(
+            [warnings("", current, 0), warnings(OPEN, clear | HAS_USER_TABLE, current)],
+            ["", ""]
+        );
+        assert!(
+            warnings("", current | HAS_USER_TABLE, 0).starts_with("b runs a version that does")
+        );
+        assert!(warnings(OPEN, current, 0).starts_with("b runs a version without TLS"));
+        assert!(warnings("", current, clear).starts_with("b accepts clear text"));
+    }
+}
