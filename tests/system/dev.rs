@@ -38,6 +38,30 @@ fn dev_shows_a_failover_by_the_commands_that_it_prints() {
 }
 
 #[test]
+#[ignore = "needs redis-cli and curl"]
+fn dev_with_tls_prints_commands_that_work_and_deletes_its_certificate() {
+    let folder = folder("dev-tls");
+    let temporary = folder.join("Ann's files");
+    fs::create_dir(&temporary).unwrap();
+    let mut command = Command::new(piccolo());
+    command.env("TMPDIR", &temporary);
+    let mut dev = Dev::spawn(command, &folder, free_ports(), &["--tls", "--nodes=1"]);
+    let banner = dev.expect(READY);
+    let replies =
+        [("set greeting", "OK"), (" -c -p", "hello"), ("curl", "hello"), (" status", "OK")];
+    for (command, reply) in replies {
+        assert!(dev.paste(line_with(&banner, command)).contains(reply), "{command}");
+    }
+    assert_eq!(dev.admin(1).get("/livez").unwrap().0, 400, "clear text");
+    let line = format!("exec {}", line_with(&banner, " serve --name node-2 "));
+    let second = Process::start("node-2", shell(&line, &folder), &folder);
+    dev.expect("node-2 was started outside dev");
+    drop(second);
+    dev.interrupt();
+    assert_eq!(fs::read_dir(temporary).unwrap().count(), 0);
+}
+
+#[test]
 #[ignore = "needs minutes"]
 fn dev_serves_without_input_and_ctrl_c_stops_everything() {
     let mut dev = Dev::start("dev", &[]);

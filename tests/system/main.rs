@@ -50,6 +50,7 @@ mod removal;
 mod rest;
 mod restart;
 mod scripts;
+mod security;
 mod three_machines;
 mod tls;
 mod top;
