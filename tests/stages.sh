@@ -260,6 +260,9 @@ stage_messaging() { python3 -m tests.compat.messaging; }
 stage database-zero full nodes "applications that are written for a single Redis, in database 0"
 stage_database_zero() { python3 -m tests.compat.database_zero; }
 
+stage tls-clients full nodes "Redis clients, Sidekiq, curl and Prometheus over TLS"
+stage_tls_clients() { python3 -m tests.compat.tls_clients; }
+
 stage crowds full nodes "thousands of idle and slow clients"
 stage_crowds() { python3 -m tests.load.crowds; }
 

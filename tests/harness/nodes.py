@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -101,7 +102,12 @@ class Node(Server):
 
     def admin(self, path: str) -> tuple[int, str]:
         """Status and body of a GET at the admin port."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.ports["admin"], timeout=PATIENCE)
+        address = ("127.0.0.1", self.ports["admin"])
+        connection = http.client.HTTPConnection(*address, timeout=PATIENCE)
+        if (cert := self._flag("--tls-cert")) and self._flag("--tls-mode") in (None, "require"):
+            context = ssl.create_default_context(cafile=self._flag("--tls-ca"))
+            context.load_cert_chain(cert, self._flag("--tls-key"))
+            connection = http.client.HTTPSConnection(*address, timeout=PATIENCE, context=context)
         with contextlib.closing(connection):
             connection.request("GET", path)
             answer = connection.getresponse()
@@ -114,8 +120,11 @@ class Node(Server):
         return {name: float(value) for name, value in series}
 
     def replicas(self) -> int:
+        return int(self._flag("--replicas") or DEFAULT_REPLICAS)
+
+    def _flag(self, name: str) -> str | None:
         flags = (str(word).partition("=") for word in self.program)
-        return next((int(n) for flag, _, n in flags if flag == "--replicas"), DEFAULT_REPLICAS)
+        return next((value for flag, _, value in flags if flag == name), None)
 
     def _probe(self) -> bool:
         return self.admin("/readyz")[0] == 200

@@ -1,9 +1,19 @@
 # Sidekiq: each job of two queues runs once. The worker process loads this file too.
 
+require "openssl"
 require "sidekiq"
 
-Sidekiq.configure_client { |config| config.redis = { url: ENV.fetch("PRODUCER_URL") } }
-Sidekiq.configure_server { |config| config.redis = { url: ENV.fetch("CONSUMER_URL") } }
+def redis(variable)
+  url = ENV.fetch(variable)
+  return { url: } unless url.start_with?("rediss:")
+
+  cert = ENV["CERT"] && OpenSSL::X509::Certificate.new(File.read(ENV["CERT"]))
+  key = ENV["KEY"] && OpenSSL::PKey.read(File.read(ENV["KEY"]))
+  { url:, ssl_params: { ca_file: ENV.fetch("CA"), cert:, key: }.compact }
+end
+
+Sidekiq.configure_client { |config| config.redis = redis("PRODUCER_URL") }
+Sidekiq.configure_server { |config| config.redis = redis("CONSUMER_URL") }
 
 class Square
   include Sidekiq::Worker
