@@ -18,6 +18,8 @@ from tests.packaging.system_folder import ISOLATED
 IMAGE = ROOT / "deploy/container/Containerfile"
 COMPOSE = ROOT / "deploy/container/compose.yaml"
 MANIFEST = ROOT / "deploy/kubernetes/piccolo.yaml"
+COMPOSE_TLS = ROOT / "deploy/container/compose.tls.yaml"
+MANIFEST_TLS = ROOT / "deploy/kubernetes/tls/patch.yaml"
 
 
 def main():
@@ -31,10 +33,17 @@ def main():
     pods = (*ISOLATED, python, "-m", "tests.packaging.pods", options.programs)
     commands = {
         "the Containerfile": (linter, "lint", IMAGE),
-        "Compose's schema": (tools / "check-jsonschema", "--builtin-schema=compose-spec", COMPOSE),
+        "Compose's schema": (
+            tools / "check-jsonschema",
+            "--builtin-schema=compose-spec",
+            COMPOSE,
+            COMPOSE_TLS,
+        ),
         "Kubernetes' schema": (tools / "kubernetes-validate", "--strict", MANIFEST),
         "the nodes of Compose": (*pods, "compose", COMPOSE),
         "the nodes of Kubernetes": (*pods, "kubernetes", MANIFEST),
+        "Compose with TLS": (*pods, "compose", COMPOSE, COMPOSE_TLS),
+        "Kubernetes with TLS": (*pods, "kubernetes", MANIFEST, MANIFEST_TLS),
     }
     checks = Checks()
     checks.holds("the image's Rust", f"FROM rust:{RUST_VERSION}-" in IMAGE.read_text())

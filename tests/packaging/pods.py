@@ -3,7 +3,7 @@
 Arguments, variables, volumes and probes come from the file. As in a container engine, a restarted
 node keeps its name and volume but gets a new address, and a name resolves only while its node runs.
 
-  python3 -m tests.packaging.pods PROGRAMS compose FILE | PROGRAMS kubernetes FILE
+  python3 -m tests.packaging.pods PROGRAMS compose|kubernetes FILE [TLS_PATCH]
 """
 
 import itertools
@@ -12,9 +12,11 @@ import subprocess
 import sys
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import yaml
 
+from tests.harness.certificates import issue, make_authority
 from tests.harness.checks import Checks
 from tests.harness.waiting import PATIENCE, until
 from tests.packaging.system_folder import attempt, enter, shell
@@ -47,7 +49,30 @@ class Pod:
         return attempt(self.inside(self.probe.format(address=self.address))).returncode == 0
 
     def ask(self, command):
-        return shell(f"REDISCLI_AUTH={PASSWORD} redis-cli -h {self.address} -p 7379 {command}")
+        ca = self.variables.get("PICCOLO_TLS_CA")
+        flags = f"-h {self.address} -p 7379" + (f" --tls --cacert {ca}" if ca else "")
+        return shell(f"REDISCLI_AUTH={PASSWORD} redis-cli {flags} {command}")
+
+
+def patched(base: Any, patch: Any, key: str = "") -> Any:
+    """Merges as Compose and kustomize do, for a patch that only adds to one container."""
+    if key == "containers":
+        return [patched(*pair) for pair in zip(base, patch, strict=True)]
+    if isinstance(base, dict):
+        return base | {name: patched(base.get(name), value, name) for name, value in patch.items()}
+    return base + patch if isinstance(base, list) else patch
+
+
+def write_secrets(folder: str) -> None:
+    for name in ("cluster.key", "admin.token"):
+        shell(f"openssl rand -hex 16 | install -D -g {USER} -m 440 /dev/stdin {folder}/{name}")
+
+
+def write_certificate(folder: str) -> None:
+    Path(folder).mkdir(exist_ok=True)
+    make_authority(Path(folder))
+    issue(Path(folder), "tls", ["DNS:piccolo", "IP:127.0.0.1"])
+    shell(f"chown {USER} {folder}/tls.key")
 
 
 def compose(documents):
@@ -55,6 +80,9 @@ def compose(documents):
         given = service["environment"].items()
         variables = {key: PASSWORD if value.startswith("${") else value for key, value in given}
         volume = service["volumes"][0].removeprefix(f"{name}:")
+        for secrets in service["volumes"][1:]:
+            write_secrets(secrets["target"])
+            write_certificate(secrets["target"])
         shell(f"install -d -o {USER} -g {USER} -m 700 /volumes/{name}")
         probe = shlex.join(service["healthcheck"]["test"][1:])
         yield Pod(name, name, service["command"], variables, volume, probe)
@@ -66,14 +94,18 @@ def kubernetes(documents):
     [container] = template["containers"]
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
     group = template["securityContext"]["fsGroup"]
-    key = f"{mounts['secret']}/cluster.key"
-    shell(f"openssl rand -hex 16 | install -D -g {group} -m 440 /dev/stdin {key}")
+    write_secrets(mounts["secret"])
+    if "tls" in mounts:
+        write_certificate(mounts["tls"])
     asked = container["startupProbe"]["httpGet"]
-    probe = f"curl --fail http://{{address}}:{asked['port']}{asked['path']}"
+    url = f"{asked.get('scheme', 'HTTP')}://{{address}}:{asked['port']}{asked['path']}"
+    # The kubelet verifies no certificate.
+    probe = f"curl --fail --insecure {url}"
     for number in range(nodes["spec"]["replicas"]):
         name = f"{nodes['metadata']['name']}-{number}"
         variables = {
-            variable["name"]: name if "fieldRef" in variable["valueFrom"] else PASSWORD
+            variable["name"]: variable.get("value")
+            or (name if "fieldRef" in variable["valueFrom"] else PASSWORD)
             for variable in container["env"]
         }
         shell(f"install -d -g {group} -m 2775 /volumes/{name} /volumes/{name}/lost+found")
@@ -145,12 +177,18 @@ def play(pods):
     checks.holds("all are replaced at once, and serve every key", have_keys())
     status = pods[0].inside("piccolo status --check")
     checks.holds("piccolo status says OK", until(PATIENCE, lambda: not attempt(status).returncode))
+    is_protected = "PICCOLO_TLS_CA" in pods[0].variables
+    log = Path(f"/tmp/{pods[0].name}.log").read_text()
+    for what, text in (("piccolo status", attempt(status).stdout), ("the log", log)):
+        checks.holds(f"{what} warns only without TLS", ("unprotected: " in text) != is_protected)
     checks.end()
 
 
 def main():
-    programs, kind, file = sys.argv[1:]
+    programs, kind, file, *patches = sys.argv[1:]
     documents = list(yaml.safe_load_all(Path(file).read_text()))
+    for patch in patches:
+        documents[-1] = patched(documents[-1], yaml.safe_load(Path(patch).read_text()))
     enter({"/usr/local/bin": programs})
     try:
         play(list({"compose": compose, "kubernetes": kubernetes}[kind](documents)))
