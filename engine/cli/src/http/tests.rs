@@ -104,7 +104,8 @@ fn a_request_has_the_token_an_ip_address_as_host_and_no_chunked_body() {
     let token = Token::parse(b"0123456789abcdef").unwrap();
     for method in ["GET", "POST", "DELETE"] {
         let (address, thread) = fake_server("HTTP/1.1 204 No Content\r\n\r\n".into());
-        resolve_and_send(Some(&token), method, &address, "/a?b=%FF", HANG_GUARD).unwrap();
+        let (to, deadline) = (address.parse().unwrap(), Deadline::after(HANG_GUARD));
+        send(Some(&token), None, method, to, "/a?b=%FF", deadline).unwrap();
         let request = thread.join().unwrap();
         assert!(request.starts_with(&format!("{method} /a?b=%FF HTTP/1.1\r\n")), "{request}");
         assert!(request.contains(&format!("host: {address}\r\n")), "{request}");
