@@ -8,6 +8,7 @@
 //! Callers must pass no password, token or value. A program that has not called
 //! [`start_nonblocking`](crate::logger::start_nonblocking) gets [`tracing`] events with the target
 //! `audit` instead: changes at level info, and refusals at level debug without a rate limit.
+#![expect(clippy::disallowed_methods, reason = "the rate limit of the log runs on real time")]
 
 use std::fmt::Display;
 use std::time::Instant;

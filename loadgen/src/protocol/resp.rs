@@ -75,7 +75,7 @@ pub(crate) fn auth_command(setup: &HandshakeSettings) -> Option<Vec<u8>> {
     let (password, mut out) = (setup.password.as_ref().map(String::as_bytes), Vec::new());
     match &setup.user {
         Some(user) => {
-            encode_command(&[b"AUTH", user.as_bytes(), password.unwrap_or(b"")], &mut out)
+            encode_command(&[b"AUTH", user.as_bytes(), password.unwrap_or(b"")], &mut out);
         }
         None => encode_command(&[b"AUTH", password?], &mut out),
     }

@@ -1,4 +1,5 @@
 //! The bounded queue between the threads that log and the thread that writes standard error.
+#![expect(clippy::disallowed_methods, reason = "the rate limit of the log runs on real time")]
 
 use std::collections::VecDeque;
 use std::io::Write;
