@@ -95,12 +95,22 @@ pub struct SharedCalls {
     /// The number of failed calls of all commands, as last published.
     /// While this total is unchanged, only the `Ok` counts need to be published.
     failure_total: Gauge,
+    /// By command number, the failed calls that the checks of users have refused.
+    rejected: Box<[Gauge]>,
 }
 
 impl SharedCalls {
     /// The number of calls of this command with this result.
     pub fn get(&self, number: CommandNumber, result: CallResult) -> u64 {
         self.counts[usize::from(number)][result as usize].get()
+    }
+
+    pub(crate) fn rejected(&self, number: CommandNumber) -> u64 {
+        self.rejected[usize::from(number)].get()
+    }
+
+    pub(crate) fn count_rejected(&self, number: CommandNumber) {
+        self.rejected[usize::from(number)].set(self.rejected(number) + 1);
     }
 
     pub(crate) fn publish(&self, calls: &CommandCallCounts) {
@@ -122,7 +132,8 @@ impl SharedCalls {
 impl Default for SharedCalls {
     fn default() -> Self {
         let counts = (0..COMMAND_NUMBER_COUNT).map(|_| Default::default()).collect();
-        Self { counts, failure_total: Gauge::default() }
+        let rejected = (0..COMMAND_NUMBER_COUNT).map(|_| Gauge::default()).collect();
+        Self { counts, failure_total: Gauge::default(), rejected }
     }
 }
 

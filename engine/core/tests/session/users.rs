@@ -70,6 +70,9 @@ fn blocked_clients_and_subscribers_get_nothing_after_they_lose_the_permission() 
     assert!(replies.starts_with("+OK"), "{replies}");
     assert_eq!(node.closed_clients(), [revoked]);
     assert_eq!(node.call(blocked, ""), NO_KEY);
+    let rejected =
+        "cmdstat_blpop:calls=0,usec=0,usec_per_call=0.00,rejected_calls=1,failed_calls=0";
+    assert!(node.admin("INFO commandstats").contains(rejected));
     assert_eq!(node.admin("LLEN q\nPUBLISH a m\nPUBLISH b m"), ":1 :1 :0");
 }
 

@@ -190,6 +190,7 @@ impl Clients {
                 Ok(()) => {}
                 Err(Obstacle::MustWait) => return DispatchResult::MustWait,
                 Err(Obstacle::Refused(text)) => {
+                    env.context.own_shared_counters().calls.count_rejected(command.number);
                     return refuse_and_fail_transaction(
                         &mut self.connections,
                         connection_id,

@@ -81,4 +81,6 @@ pub(crate) struct ResettableStatsSnapshot {
     pub(crate) info_counter_values: Vec<u64>,
     /// By command number and [`CallResult`]; empty means all zero.
     pub(crate) call_counts_by_command: Vec<[u64; CallResult::ALL.len()]>,
+    /// By command number; empty means all zero.
+    pub(crate) rejected_calls_by_command: Vec<u64>,
 }

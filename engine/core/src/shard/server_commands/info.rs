@@ -154,6 +154,9 @@ pub(crate) fn snapshot_resettable_stats(context: &Context) -> ResettableStatsSna
             .map(|(_, field)| sum_over_shards(context, field))
             .into(),
         call_counts_by_command: (0..=OTHER).map(calls).collect(),
+        rejected_calls_by_command: (0..=OTHER)
+            .map(|number| sum_over_shards(context, |shared| shared.calls.rejected(number)))
+            .collect(),
     }
 }
 
@@ -388,14 +391,19 @@ fn write_commandstats_section(
     &InfoInput { context, baseline, .. }: &InfoInput<'_>,
     text: &mut String,
 ) {
-    let (now, every) = (snapshot_resettable_stats(context), command::all().iter());
-    for command in every.flat_map(|row| std::iter::once(row).chain(row.subcommands())) {
+    let now = snapshot_resettable_stats(context);
+    for command in command::lookup::all_with_subcommands() {
+        let rejected_in = |it: &ResettableStatsSnapshot| {
+            it.rejected_calls_by_command.get(usize::from(command.number)).copied().unwrap_or(0)
+        };
+        let rejected = rejected_in(&now).saturating_sub(rejected_in(baseline));
         let (calls, failed) = call_and_error_counts(baseline, &now, command.number);
-        if calls > 0 {
+        let [calls, failed] = [calls, failed].map(|count| count.saturating_sub(rejected));
+        if calls + rejected > 0 {
             line(
                 text,
                 format_args!(
-                    "cmdstat_{}:calls={calls},usec=0,usec_per_call=0.00,rejected_calls=0,\
+                    "cmdstat_{}:calls={calls},usec=0,usec_per_call=0.00,rejected_calls={rejected},\
                      failed_calls={failed}",
                     command.name
                 ),

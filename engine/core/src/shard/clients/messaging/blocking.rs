@@ -553,6 +553,7 @@ impl BlockedClients {
             let session = &io.connections.get(waiter.client?.connection_id)?.session;
             let user = session.login.user.as_ref()?;
             let denial = user.check(waiter.command, &waiter.args.args()).err()?;
+            io.env.context.own_shared_counters().calls.count_rejected(waiter.command.number);
             Some((index, deny(&io.env.context, session, denial)))
         });
         for (index, error) in denied.collect::<Vec<_>>() {
