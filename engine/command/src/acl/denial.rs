@@ -19,7 +19,7 @@ pub enum DenialReason {
 
 impl DenialReason {
     /// The `reason` in ACL LOG.
-    pub(super) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Auth => "auth",
             Self::Command => "command",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use piccolo_admin_api::health::MovesReply;
 use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_command as command;
+use piccolo_command::acl::DenialReason;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
 use piccolo_core::shard::{CallResult, Gauge, Path, Proto, SharedCounters};
 use piccolo_gossip::{ProbeTimes, Stats};
@@ -50,6 +51,7 @@ impl NodeCollector {
         add_script_metrics(&self.shard_counters, &mut out);
         add_messaging_metrics(&self.shard_counters, &mut out);
         add_transaction_metrics(&self.shard_counters, &mut out);
+        add_user_metrics(&self.shard_counters, &mut out);
         add_cluster_metrics(&status, &mut out);
         add_gossip_metrics(&status.counts.gossip, &mut out);
         out
@@ -491,4 +493,16 @@ fn add_transaction_metrics(shared: &[SharedCounters], out: &mut Families) {
         .set(sum(|it| &it.transactions.lock_waits));
     out.gauge("piccolo_locked_slots", "Slots in which a transaction holds locks.")
         .set(sum(|it| &it.transactions.locked_slots));
+}
+
+fn add_user_metrics(shards: &[SharedCounters], out: &mut Families) {
+    use DenialReason::{Auth, Channel, Command, Key};
+    let Some(users) = shards.first().map(SharedCounters::users) else { return };
+    out.gauge("piccolo_acl_users", "ACL users, including the default user.")
+        .set(users.table().users().len() as u64);
+    let mut series = out.counter("piccolo_acl_denied_total", "Failed logins and refused commands.");
+    for reason in [Auth, Command, Key, Channel] {
+        let count = users.audit.log().count(reason);
+        series = series.with_sample(&[("reason", reason.name())], count as f64);
+    }
 }
