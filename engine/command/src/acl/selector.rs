@@ -34,12 +34,25 @@ pub(super) struct Selector {
 pub(super) struct PrefixGrant {
     commands: CommandSet,
     prefix: Vec<u8>,
+    /// The prefix as a little-endian number and its mask, if it has at most eight bytes.
+    short_prefix: Option<(u64, u64)>,
 }
 
 impl PrefixGrant {
+    fn new(commands: CommandSet, prefix: &[u8]) -> Self {
+        let push =
+            |(word, mask): (u64, u64), byte: &u8| (word << 8 | u64::from(*byte), mask << 8 | 0xff);
+        let short_prefix = (prefix.len() <= 8).then(|| prefix.iter().rfold((0, 0), push));
+        Self { commands, prefix: prefix.to_vec(), short_prefix }
+    }
+
     #[inline]
     pub(super) fn allows(&self, command: &Command, key: &[u8]) -> bool {
-        self.commands.contains(command) && key.starts_with(&self.prefix)
+        self.commands.contains(command)
+            && match (self.short_prefix, key.first_chunk()) {
+                (Some((prefix, mask)), Some(start)) => u64::from_le_bytes(*start) & mask == prefix,
+                _ => key.starts_with(&self.prefix),
+            }
     }
 }
 
@@ -173,9 +186,9 @@ impl Selector {
         });
         self.keys.iter().filter_map(|KeyPattern { glob, access }| {
             let is_literal = |prefix: &&[u8]| !prefix.iter().any(|byte| b"*?[\\".contains(byte));
-            let prefix = glob.strip_suffix(b"*").filter(is_literal)?.to_vec();
+            let prefix = glob.strip_suffix(b"*").filter(is_literal)?;
             let commands = COMMANDS_BY_ACCESS[usize::from(access.bits())];
-            Some(PrefixGrant { commands: commands.intersection(self.commands.allowed), prefix })
+            Some(PrefixGrant::new(commands.intersection(self.commands.allowed), prefix))
         })
     }
 

@@ -5,6 +5,7 @@ use crate::tests::fixture::with_args;
 use crate::{find, lookup, resolve};
 
 const RULES: &str = "on off nopass resetpass >a >b reset clearselectors ( ( ) ) ~* ~a* ~a) ~b?* \
+    ~ab* ~abcdefgh* ~abcdefghj* \
     %R~* %W~* %R~a* %W~b* %RW~* resetkeys &* &a* &b resetchannels +@all -@all +@read -@string \
     +@write -@fast +get -get +get|a +select|0 -select +config -config|set +client|id +debug|x";
 
@@ -30,7 +31,7 @@ proptest! {
     #[test]
     fn the_text_of_a_user_and_its_fast_path_give_the_same_permissions(
         user in any_user(),
-        argument in prop::sample::select(&["a", "bc", "0"][..]),
+        argument in prop::sample::select(&["a", "bc", "0", "abcdefghi", "bacdefghi"][..]),
     ) {
         let decoded = User::decode(&user.encode()).unwrap();
         prop_assert_eq!(decoded.encode(), user.encode());

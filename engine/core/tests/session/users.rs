@@ -30,6 +30,8 @@ fn a_change_applies_to_the_next_command_of_an_open_connection() {
     let mut node = Node::new(None);
     let user = node.user_with("+@all ~a*");
     assert_eq!(node.call(user, "SET a 1\nGET b\nGET a"), format!("+OK {NO_KEY} $1 1"));
+    let switches = node.admin("GET b\nAUTH u p\nGET b\nRESET\nGET b");
+    assert_eq!(switches, format!("$-1 +OK {NO_KEY} +RESET $-1"));
     assert_eq!(node.call(user, "ACL SETUSER u resetkeys\nGET a"), format!("+OK {NO_KEY}"));
     assert_eq!(node.admin("ACL SETUSER default resetkeys\nGET a"), format!("+OK {NO_KEY}"));
 }

@@ -45,7 +45,8 @@ pub(crate) struct ParsedCommand {
     /// Its offset in the connection's unread bytes as of the start of the batch.
     pub(crate) input_start_offset: u32,
     pub(crate) input_end_offset: u32,
-    /// The slot and hash of its keys; `None` if it has no keys or keys in several slots.
+    /// The slot and hash of its keys; `None` if it cannot take the fast path, for example because
+    /// it has no keys or keys in several slots.
     pub(crate) key_location: Option<KeyLocation>,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! The command executes at once and writes its reply straight into the outbox, without a request
 //! or a pending reply. [`slots::fast_path`](crate::shard::slots::fast_path) decides whether the
-//! slot allows it. Any other command is [dispatched](super::dispatch).
+//! slot allows it. Any other command is [dispatched](super::dispatch), and so is one that
+//! [may be refused](super::users::checks::restrict_fast_path) for its user.
 
 use piccolo_command::Place;
 use piccolo_command::number::CommandNumber;
@@ -46,9 +47,6 @@ pub(crate) fn run_fast_path(
         }
         let args = Args::new(unread, item.spans_of(spans))
             .with_hash(u16::from(command.keys.first), key_location.hash);
-        if context.users.has_restrictions && !session.login.allows(&context.users, command, &args) {
-            break;
-        }
         let call = FastPathCommand {
             command,
             args,

@@ -280,6 +280,12 @@ impl Session {
         self.pushes.as_ref()?.tracking.as_ref()
     }
 
+    /// Whether the client tracks keys, or is subscribed to the invalidations of another client.
+    pub(super) fn gets_invalidations(&self) -> bool {
+        let has_channel = |it: &PushState| it.topics[0].contains(&b"__redis__:invalidate"[..]);
+        self.tracking().is_some() || self.pushes.as_deref().is_some_and(has_channel)
+    }
+
     pub(super) fn tracking_mut(&mut self) -> Option<&mut TrackingOptions> {
         self.pushes.as_mut()?.tracking.as_mut()
     }

@@ -65,20 +65,15 @@ impl Clients {
 
     #[inline(never)]
     fn update_active_users(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
-        // Read first: if it is false, what follows sees the final state.
-        let is_shared_active = env.context.users.shared.is_active();
         let answers = &self.connections.task_queue.messaging_answers;
         if self.users.next_advance_at <= env.context.now.moment
             || !slots.user_requests.is_empty()
-            || answers.iter().any(is_about_users)
+            || !answers.is_empty() && answers.iter().any(is_about_users)
         {
             self.advance_replica(slots, env);
         } else {
             self.refresh_users(slots, env);
         }
-        let view = &mut env.context.users;
-        view.is_active =
-            is_shared_active || !view.is_confirmed || !self.users.changing_clients.is_empty();
     }
 
     #[cold]
@@ -102,6 +97,7 @@ impl Clients {
             self.connections.deliver(&mut env.context, to, &bytes);
         }
         let is_idle = self.users.changing_clients.is_empty();
+        env.context.users.is_active = !is_idle || !env.context.users.is_confirmed;
         let interval = if is_idle { ADVANCE_INTERVAL } else { ADVANCE_INTERVAL_FOR_CHANGE };
         self.users.next_advance_at = env.context.now.moment + interval;
     }

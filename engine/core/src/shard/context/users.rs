@@ -18,7 +18,7 @@ pub(crate) struct UserView {
     pub(crate) has_members: bool,
     /// The node holds the lease on `table`. Without it, commands wait.
     pub(crate) is_confirmed: bool,
-    /// False if every authenticated client may do everything. The fast path tests only this.
+    /// False if every authenticated client may do everything.
     pub(crate) has_restrictions: bool,
     /// The next turn has work for users, even if the shared state has none.
     pub(crate) is_active: bool,

@@ -5,8 +5,11 @@ use piccolo_command::acl::audit::{Actor, Refusal};
 use piccolo_command::run::execabort_error;
 use piccolo_command::spec::{Flags, Group};
 use piccolo_command::{Command, Place, SessionCommand};
+use piccolo_resp::Args;
 
+use crate::shard::clients::batch::Batch;
 use crate::shard::clients::client_list::own_client_list_line;
+use crate::shard::clients::connection::Connections;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::session::{Pause, Session};
 use crate::shard::context::Context;
@@ -26,6 +29,40 @@ pub(crate) enum Hold {
 pub(crate) enum Obstacle {
     MustWait,
     Refused(String),
+}
+
+/// Sends each command of a batch that may be refused to the slow path, which checks it again. So the
+/// fast path itself has no check, and costs a cluster without users nothing.
+#[inline(never)]
+pub(crate) fn restrict_fast_path(connections: &Connections, context: &Context, batch: &mut Batch) {
+    let mut begin = 0;
+    for &(connection_id, end) in &batch.connection_end_indices {
+        let mut items = batch.commands[begin..end].iter_mut();
+        begin = end;
+        if let Some(connection) =
+            connections.get(connection_id).filter(|_| context.users.is_confirmed)
+        {
+            let (user, unread) =
+                (connection.session.login.user.as_deref(), connection.inbox.unread());
+            for item in items.by_ref() {
+                let Ok(command) = item.command else { continue };
+                if item.key_location.is_none() {
+                    // AUTH, HELLO and RESET change the user of the commands after them.
+                    if command.flags.contains(Flags::NO_AUTH) {
+                        break;
+                    }
+                } else if let Some(user) = user {
+                    let args = || Args::new(unread, item.spans_of(&batch.argument_spans));
+                    if !user.allows_by_prefix(command, args().get(1))
+                        && user.check(command, &args()).is_err()
+                    {
+                        item.key_location = None;
+                    }
+                }
+            }
+        }
+        items.for_each(|item| item.key_location = None);
+    }
 }
 
 /// Checks a RESP command. A refused EXEC discards its transaction.
@@ -74,7 +111,8 @@ fn check_queued_commands(context: &Context, session: &Session) -> Option<String>
 /// Without the lease, a client can still manage its connection and ask for another node. Before the
 /// node enters its cluster, a client can also inspect and configure it.
 fn needs_lease(context: &Context, session: &Session, command: &Command) -> bool {
-    let is_about_connection = command.group == Group::Connection
+    let is_about_connection = matches!(command.group, Group::Connection | Group::Cluster)
+        && !command.name.ends_with("keysinslot")
         && !command.flags.contains(Flags::ADMIN)
         && command.messaging().is_none();
     if command.flags.contains(Flags::NO_AUTH) {
@@ -107,7 +145,8 @@ pub(crate) fn hold_for_lease(context: &Context, session: &mut Session, has_next:
         "CLUSTERDOWN this node cannot confirm its users with a majority of the members. Nothing \
          was changed; see `piccolo status`."
     } else {
-        "CLUSTERDOWN this node has not joined a cluster yet. Nothing was changed."
+        "CLUSTERDOWN this node has not joined a cluster yet, or waits for members after an outage. \
+         Nothing was changed; see `piccolo status`."
     })
 }
 

@@ -2,11 +2,9 @@
 
 use std::sync::Arc;
 
-use piccolo_command::Command;
 use piccolo_command::acl::audit::Actor;
 use piccolo_command::acl::{DEFAULT_USER, Denial, DenialReason, Sha256, User};
 use piccolo_command::script::Caller;
-use piccolo_resp::Args;
 use piccolo_schema::time::Moment;
 
 use super::checks::{Hold, hold_for_lease, record_refusal};
@@ -56,12 +54,6 @@ pub(crate) struct Login {
 impl Login {
     pub(crate) fn user_name(&self) -> &[u8] {
         self.user.as_deref().map_or(DEFAULT_USER, User::name)
-    }
-
-    /// Whether an authenticated client may run a command with keys now.
-    #[inline]
-    pub(crate) fn allows(&self, view: &UserView, command: &Command, args: &Args<'_>) -> bool {
-        view.is_confirmed && self.user.as_ref().is_none_or(|user| user.allows(command, args))
     }
 
     /// Whether an unauthenticated client may be authenticated by the table that the node awaits.

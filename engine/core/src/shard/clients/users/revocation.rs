@@ -16,8 +16,8 @@ use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 
 /// How long subscribers and blocked clients stay connected after the lease has expired. They get
-/// nothing in that time. A short stall of the node then disconnects no client.
-const PUSH_HOLD_MAX: Duration = Duration::from_secs(1);
+/// nothing in that time. A stall, such as the longest script on a peer, then disconnects no client.
+const PUSH_HOLD_MAX: Duration = Duration::from_secs(3);
 
 const UNUSED_PASSWORD_WARNING: &str = "--requirepass has no effect, because the default user has \
     other passwords in the whole cluster: `ACL SETUSER default requirepass` returns to it";
@@ -51,7 +51,7 @@ impl Clients {
         } else if view.is_confirmed && view.has_members {
             self.users.pushes_held_until = Some(env.context.now.moment + PUSH_HOLD_MAX);
         }
-        (view.generation, view.is_confirmed) = (generation, is_confirmed);
+        (view.generation, view.is_confirmed, view.is_active) = (generation, is_confirmed, true);
         view.has_restrictions = !is_confirmed || view.table.users().any(|it| !it.is_unrestricted());
         let mut revoked: Vec<ConnectionId> = self.connections.iter().map(|it| it.id).collect();
         revoked.retain(|id| self.connections.session(*id).is_some_and(|it| !update(it, view)));
@@ -76,14 +76,18 @@ impl Clients {
         resume_paused_clients(&mut self.connections);
         let Context { now, pops_paused_at, .. } = env.context;
         let is_over = |until: &mut _| *until <= now.moment || pops_paused_at.is_some();
-        if self.users.pushes_held_until.take_if(is_over).is_none() {
+        if self.users.pushes_held_until.is_none() {
             return;
         }
-        let waiting =
-            self.connections.iter().filter(|it| it.is_blocked || it.session.pushes.is_some());
+        let is_over = self.users.pushes_held_until.take_if(is_over).is_some();
+        // A client that gets no invalidations would read stale values from its cache.
+        let waiting = self.connections.iter().filter(|it| {
+            it.session.gets_invalidations()
+                || is_over && (it.is_blocked || it.session.pushes.is_some())
+        });
         let mut waiting: Vec<ConnectionId> = waiting.map(|connection| connection.id).collect();
-        waiting.extend(self.messaging.subscribing_clients());
-        if env.context.index == 0 && pops_paused_at.is_none() {
+        waiting.extend(self.messaging.subscribing_clients().filter(|_| is_over));
+        if is_over && env.context.index == 0 && pops_paused_at.is_none() {
             let text = "this node cannot confirm its users with a majority of the members, so it \
                         serves no clients: see `piccolo status`";
             env.context.warn(text.to_owned());
