@@ -375,12 +375,13 @@ impl Gossip {
         })
     }
 
-    /// Adds feature bits to those that this member advertises. Does nothing outside a cluster.
+    /// Adds feature bits to those that this member advertises.
     pub fn add_features(&mut self, now: Moment, features: u64) {
-        let me = self.me().clone();
+        let me = Member { features: self.me().features | features, ..self.me().clone() };
         if self.phase == LifecyclePhase::Member {
-            let said = me.said;
-            self.announce_update(now, Member { features: me.features | features, ..me }, said);
+            self.announce_update(now, me, self.me().said);
+        } else {
+            self.table.put(me);
         }
     }
 

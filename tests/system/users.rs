@@ -103,6 +103,27 @@ fn commands_that_a_node_gets_before_it_joins_are_checked_against_the_users_of_th
 }
 
 #[test]
+#[ignore = "needs an optimized build"]
+fn after_an_outage_the_users_are_those_of_the_member_that_stopped_last() {
+    let root = folder("users-outage-files");
+    let flags = ["--replicas=1", "--leader-wait=1000"];
+    let mut cluster = Cluster::start_with("users-outage", 2, &flags, |node| {
+        node.add_flags(["--members-dir", root.join(&node.name).to_str().unwrap()]);
+    });
+    cluster.nodes[0].stop();
+    call_ok(&mut cluster.nodes[1].connect(), "ACL SETUSER default >secret");
+    cluster.nodes[1].stop();
+    cluster.nodes[0].start();
+    cluster.nodes[0].running().wait_for_output("entered cluster");
+    let mut anonymous = cluster.nodes[0].connect();
+    assert_error(&call_line(&mut anonymous, "ACL SETUSER other"), "waits for members");
+    cluster.nodes[1].start();
+    cluster.nodes[0].wait_ready();
+    assert_error(&call_line(&mut anonymous, "GET k"), "NOAUTH");
+    call_ok(&mut anonymous, "AUTH secret");
+}
+
+#[test]
 fn users_survive_a_crash_and_are_part_of_a_backup() {
     let root = folder("users-disk-files");
     let [data, backup, acl_file] = ["data", "backup", "users.acl"].map(|name| root.join(name));
@@ -122,6 +143,7 @@ fn users_survive_a_crash_and_are_part_of_a_backup() {
     let stored = fs::read_to_string(backup.join("users")).unwrap();
     assert!(stored.contains(" added ") && !stored.contains("secret"), "{stored}");
 
+    fs::remove_file(data.join("users")).unwrap();
     node.start();
     node.wait_ready();
     let mut admin = connect_as(&node, "admin");
@@ -133,7 +155,9 @@ fn users_survive_a_crash_and_are_part_of_a_backup() {
     node.kill();
     let (status, printed) = run(&mut node.command());
     assert!(!status.success() && printed.contains("users.acl: line 2"), "{printed}");
-    fs::write(data.join("users"), stored.replace(" off ", " on ")).unwrap();
+    for name in ["users", "users.copy"] {
+        fs::write(data.join(name), stored.replace(" off ", " on ")).unwrap();
+    }
     let (status, printed) = run(&mut node.command());
     assert!(!status.success() && printed.contains("it is damaged"), "{printed}");
 }

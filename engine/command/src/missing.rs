@@ -60,7 +60,11 @@ pub(super) const UNSUPPORTED_COMMANDS: &[(&str, &str, &str)] = &[
 /// The unsupported subcommands of supported commands, as (container, space-separated names).
 pub(super) const UNSUPPORTED_SUBCOMMANDS: &[(&str, &str)] = &[
     ("client", "capa import-source"),
-    ("cluster", "bumpepoch links saveconfig set-config-epoch"),
+    (
+        "cluster",
+        "bumpepoch cancelslotmigrations flushslot getslotmigrations links migrateslots migration \
+         saveconfig set-config-epoch slot-stats syncslots",
+    ),
     ("command", "getkeysandflags"),
     ("latency", "graph"),
     ("memory", "doctor malloc-stats purge stats"),

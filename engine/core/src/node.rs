@@ -299,6 +299,7 @@ impl Node {
             (observed.leaderless > 0).then(|| self.leaderless_since.unwrap_or(now));
         self.roster_state.is_resuming &= observed.unrouted > 0;
         self.observe_disk(now);
+        self.connect_users_once_routed(now, observed.unrouted);
         let inside = self.gossip.cluster().is_some() && !self.leave.is_requested;
         if inside && self.gossip.me().said == State::Joining {
             let knows_all = observed.unrouted == 0;

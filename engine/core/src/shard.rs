@@ -155,7 +155,7 @@ impl Shard {
     /// Sets how long a command waits for the leader of its slot. The default is [`DEADLINE`].
     pub fn set_leader_wait(&mut self, wait: std::time::Duration) {
         self.clients.forwarder.set_leader_wait(wait);
-        self.env.context.users.wait_max = wait;
+        self.env.context.users.wait_max = Some(wait);
     }
 
     /// Sets the time limit of scripts and their clock. The default is [`ScriptTime::default`].

@@ -1,17 +1,17 @@
 //! The cluster's ACL users, as one node has them. `docs/users.md` explains the design.
 //!
 //! Every node has a full copy of the [`UserTable`]. The node's threads share it through
-//! [`SharedUsers`]: the reactor supplies the members, the shards exchange messages with other nodes,
+//! [`SharedUsers`]: the reactor supplies the members, the shards exchange messages with peers,
 //! and a file thread does the disk I/O. A shard takes the lock only on its periodic tick, for a
 //! message, and after a change.
 
 mod change;
+mod file_history;
 mod files;
 pub(crate) mod replica;
 mod table;
 mod voters;
 
-use std::collections::VecDeque;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -41,7 +41,6 @@ pub struct SharedUsers {
     lacks_password: AtomicBool,
     replica: Mutex<Replica>,
     files: OnceLock<UserFiles>,
-    acl_file_requests: Mutex<VecDeque<AclFileRequest>>,
 }
 
 impl Default for SharedUsers {
@@ -56,7 +55,6 @@ impl Default for SharedUsers {
             confirmed_until: Moment::NEVER.0.into(),
             lacks_password: true.into(),
             files: OnceLock::new(),
-            acl_file_requests: Mutex::default(),
         }
     }
 }
@@ -102,8 +100,11 @@ impl SharedUsers {
         let mut replica = lock(&self.replica);
         let (table, had_members) = (replica.table.clone(), replica.has_members());
         let result = call(&mut replica);
-        if !Arc::ptr_eq(&table, &replica.table) || had_members != replica.has_members() {
+        let has_new_table = !Arc::ptr_eq(&table, &replica.table);
+        if has_new_table || had_members != replica.has_members() {
             self.generation.fetch_add(1, Release);
+        }
+        if has_new_table || !replica.acl_file_requests.is_empty() {
             self.files.get().inspect(|files| (files.wake)());
         }
         self.confirmed_until.store(replica.confirmed_until.0, Release);

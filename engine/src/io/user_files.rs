@@ -19,11 +19,12 @@ use super::error::ServeError;
 use super::signals::ignore_sigxfsz;
 use super::wal_fsync::sync_directory;
 
-/// The name of the user table in a node's directory.
-const TABLE_FILE_NAME: &str = "users";
-/// The longest file that is read. A table may exceed its limit by its history.
+/// The two copies of the user table in a node's directory.
+const TABLE_FILE_NAMES: [&str; 2] = ["users", "users.copy"];
+/// The longest file that is read. A table has more than its rules.
 const FILE_BYTES_MAX: u64 = 2 * TABLE_BYTES_MAX as u64;
-const STORE_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How often the thread retries a failed write, and looks for deleted files.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The file thread. When it is dropped, it stores the latest table and ends.
 #[derive(Debug)]
@@ -78,23 +79,28 @@ impl Drop for UserFileThread {
     }
 }
 
-/// The user table in a node's directory, if it has one.
+/// The user table in a node's directory, if it has one. The second file stands in for a first one
+/// that is damaged or missing.
 pub(crate) fn read_table(directory: &Path) -> io::Result<Option<UserTable>> {
-    let decode =
-        |it: Vec<u8>| UserTable::decode(&it, &UserTable::default()).map_err(io::Error::other);
-    match read(&directory.join(TABLE_FILE_NAME)).and_then(decode) {
-        Ok(table) => Ok(Some(table)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(io::Error::other(format!(
-            "the file `{TABLE_FILE_NAME}` cannot be read: {error}. Copy it from another member or a \
-             backup; without it, a lone node has only the default user"
-        ))),
+    let mut failure = None;
+    for name in TABLE_FILE_NAMES {
+        let decode =
+            |it: Vec<u8>| UserTable::decode(&it, &UserTable::default()).map_err(io::Error::other);
+        match read(&directory.join(name)).and_then(decode) {
+            Ok(table) => return Ok(Some(table)),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => _ = failure.get_or_insert((name, error)),
+        }
     }
+    let Some((name, error)) = failure else { return Ok(None) };
+    Err(io::Error::other(format!(
+        "the file `{name}` cannot be read: {error}. Copy it from another member or from a backup"
+    )))
 }
 
 /// Durably replaces the user table in a node's directory.
 pub(crate) fn write_table(directory: &Path, table: &UserTable) -> io::Result<()> {
-    replace(&directory.join(TABLE_FILE_NAME), &table.encode())
+    TABLE_FILE_NAMES.iter().try_for_each(|name| replace(&directory.join(name), table.encoded()))
 }
 
 /// The state of the thread. A path is empty if the node lacks that file, which then gets no work.
@@ -107,37 +113,41 @@ struct FileWriter {
 
 impl FileWriter {
     fn run(self) {
-        let mut is_failing = false;
+        // The first write repairs a damaged copy.
+        let (mut is_first, mut is_failing) = (true, false);
         loop {
             let is_last = self.must_stop.load(Acquire);
-            let error = self.store_table().err();
+            let error = self.store_table(std::mem::take(&mut is_first)).err();
             if let Some(error) = error.as_ref().filter(|_| !is_failing) {
                 tracing::warn!("cannot store the users in {}: {error}", self.directory.display());
             }
             is_failing = error.is_some();
             while let Some(request) = self.users.take_acl_file_request() {
-                let text = self.use_acl_file(request.text_to_write.as_deref());
+                let text = self.use_acl_file(request.text_to_write());
                 self.users.finish_acl_file_request(request, text.map_err(|why| why.to_string()));
             }
-            match (is_last, is_failing) {
-                (true, _) => return,
-                (_, true) => thread::park_timeout(STORE_RETRY_DELAY),
-                _ => thread::park(),
+            if is_last {
+                return;
             }
+            thread::park_timeout(CHECK_INTERVAL);
         }
     }
 
-    fn store_table(&self) -> io::Result<()> {
-        let Some(table) = self.users.table_to_store() else { return Ok(()) };
+    /// Writes the table if it has changed, or if a file was deleted.
+    fn store_table(&self, must_rewrite: bool) -> io::Result<()> {
+        let is_lost =
+            || must_rewrite || TABLE_FILE_NAMES.iter().any(|it| !self.directory.join(it).exists());
+        let table = self.users.table_to_store().filter(|(_, is_stored)| !is_stored || is_lost());
+        let Some((table, _)) = table else { return Ok(()) };
         write_table(&self.directory, &table).map(|()| self.users.on_stored(&table))
     }
 
-    /// Writes or reads the ACL file, and returns its text.
+    /// Writes the ACL file, or reads and returns it.
     fn use_acl_file(&self, text_to_write: Option<&[u8]>) -> io::Result<Vec<u8>> {
         let Some(text) = text_to_write else { return read(&self.acl_file) };
         // A symbolic link stays one.
         let path = self.acl_file.canonicalize().or_else(|_| std::path::absolute(&self.acl_file))?;
-        replace(&path, text).map(|()| text.to_vec())
+        replace(&path, text).map(|()| Vec::new())
     }
 }
 

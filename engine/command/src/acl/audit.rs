@@ -1,4 +1,4 @@
-//! A node's record of refusals and changes: the entries of ACL LOG, and the events of the audit log.
+//! A node's refusals and changes: the entries of ACL LOG, and the events of the audit log.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -14,7 +14,7 @@ use crate::{Command, Place, Sweep};
 
 /// The highest value of `acllog-max-len`.
 pub const LOG_ENTRIES_MAX: usize = 16_384;
-/// The length at which the texts of an entry are cut off.
+/// The longest text in an entry or an event.
 const TEXT_BYTES_MAX: usize = 1024;
 /// A refusal is counted in an equal entry among this many of the latest (source: redis).
 const MERGED_ENTRIES_MAX: usize = 10;
@@ -77,11 +77,12 @@ impl Audit {
         self.sink.get_or_init(|| Box::new(sink));
     }
 
-    /// Records a change.
+    /// Records a change. A long detail takes several events, so that the log cuts nothing off.
     pub fn record(&self, name: &'static str, actor: Actor<'_>, detail: &[u8]) {
-        self.sink
-            .get()
-            .inspect(|sink| sink(&AuditEvent { name, actor, detail, is_refusal: false }));
+        let Some(sink) = self.sink.get() else { return };
+        for detail in detail.chunks(TEXT_BYTES_MAX).chain(detail.is_empty().then_some(detail)) {
+            sink(&AuditEvent { name, actor, detail, is_refusal: false });
+        }
     }
 
     /// Records `command` if it is FLUSHALL or FLUSHDB.

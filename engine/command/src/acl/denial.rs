@@ -2,7 +2,7 @@
 
 use super::quote;
 
-/// What a user has no permission for. Of the denials of several selectors, the greatest is reported.
+/// What a user has no permission for. With several selectors, the greatest is reported.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DenialReason {
     /// The credentials are wrong.
@@ -22,8 +22,8 @@ impl DenialReason {
     pub fn name(self) -> &'static str {
         match self {
             Self::Auth => "auth",
-            Self::Command => "command",
-            Self::Key | Self::SortOption => "key",
+            Self::Command | Self::SortOption => "command",
+            Self::Key => "key",
             Self::Channel => "channel",
         }
     }
@@ -77,7 +77,7 @@ impl<'a> Denial<'a> {
         let verb = if self.reason == DenialReason::Command { "run" } else { "access" };
         match self.reason {
             DenialReason::SortOption => {
-                format!("{object} option of SORT denied due to insufficient ACL permissions.")
+                format!("{object} denied due to insufficient ACL permissions.")
             }
             _ => format!("User {user} has no permissions to {verb} the '{object}' {kind}"),
         }

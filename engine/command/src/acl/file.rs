@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{RuleDefaults, RuleError, User, UserError, quote, words};
+use super::{RuleDefaults, RuleError, Sha256, User, UserError, quote, words};
 
 /// A mistake in an ACL file. The message quotes no word that could be a password.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -12,32 +12,51 @@ pub struct FileError {
     message: String,
 }
 
-/// The users of an ACL file, sorted by name. Blank lines, comments and a byte order mark are
-/// ignored.
+/// A valid ACL file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AclFile {
+    /// Sorted by name.
+    pub users: Vec<User>,
+    /// The file's [`digest`].
+    pub digest: Sha256,
+}
+
+/// Identifies a file by its words, whatever its comments, spacing and order of lines.
+pub fn digest(text: &[u8]) -> Sha256 {
+    let mut lines: Vec<_> = lines(text).map(|(_, words)| words.join(&b' ')).collect();
+    lines.sort_unstable();
+    Sha256::of(&lines.join(&b'\n'))
+}
+
+/// Reads an ACL file. Blank lines, comments and a byte order mark are ignored.
 ///
 /// # Errors
 ///
 /// The first mistake.
-pub fn parse(text: &[u8], defaults: &RuleDefaults) -> Result<Vec<User>, FileError> {
+pub fn parse(text: &[u8], defaults: &RuleDefaults) -> Result<AclFile, FileError> {
     if text.contains(&0) {
         return Err(FileError { line: 1, message: "save the file as UTF-8".to_owned() });
     }
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
-    let line_break = if text.contains(&b'\n') { b'\n' } else { b'\r' };
     let mut users = BTreeMap::new();
-    for (line, text) in (1..).zip(text.split(|byte| *byte == line_break)) {
-        let (mut words, failed) = (words(text), |message| FileError { line, message });
-        let name = match (words.next(), words.next()) {
-            (None | Some([b'#', ..]), _) => continue,
-            (Some(b"user"), Some(name)) => name,
-            _ => return Err(failed("should start with `user` and a name".to_owned())),
+    for (line, words) in lines(text) {
+        let failed = |message| FileError { line, message };
+        let [b"user", name, ref rules @ ..] = words[..] else {
+            return Err(failed("should start with `user` and a name".to_owned()));
         };
-        let user = User::new(name, defaults).with_rules(words, defaults);
+        let user = User::new(name, defaults).with_rules(rules.iter().copied(), defaults);
         if users.insert(name, user.map_err(|error| failed(describe(&error)))?).is_some() {
             return Err(failed(format!("Duplicate user '{}' found", quote(name))));
         }
     }
-    Ok(users.into_values().collect())
+    Ok(AclFile { users: users.into_values().collect(), digest: digest(text) })
+}
+
+/// The number and the words of each line that is neither blank nor a comment.
+fn lines(text: &[u8]) -> impl Iterator<Item = (usize, Vec<&[u8]>)> {
+    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text);
+    let line_break = if text.contains(&b'\n') { b'\n' } else { b'\r' };
+    let lines = text.split(move |byte| *byte == line_break).map(|it| words(it).collect::<Vec<_>>());
+    (1..).zip(lines).filter(|(_, words)| words.first().is_some_and(|it| !it.starts_with(b"#")))
 }
 
 fn describe(error: &UserError) -> String {
@@ -47,8 +66,8 @@ fn describe(error: &UserError) -> String {
         }
         UserError::Rule { rule, .. } if rule == "#" => "a comment needs its own line".to_owned(),
         UserError::Rule { error: RuleError::Syntax, .. } => {
-            "Syntax error: a rule is a keyword such as `on`, or starts with > (password), ~ (keys), \
-             & (channels), + or - (commands)"
+            "Syntax error: a rule is a keyword such as `on`, or starts with > (password), \
+             ~ (keys), & (channels), + or - (commands)"
                 .to_owned()
         }
         UserError::Rule { error, .. } => error.to_string(),

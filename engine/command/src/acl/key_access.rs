@@ -41,9 +41,9 @@ pub(super) fn sort_option_with_pattern(command: &Command, args: &Args<'_>) -> Op
     let mut rest = is_sort(command).then(|| args.iter().skip(2))?;
     while let Some(option) = rest.next() {
         if is_keyword(option, "get") && rest.next()? != b"#" {
-            return Some("GET");
+            return Some("GET option of SORT");
         } else if is_keyword(option, "by") && rest.next()?.contains(&b'*') {
-            return Some("BY");
+            return Some("BY option of SORT");
         } else if is_keyword(option, "store") {
             rest.next();
         }

@@ -97,10 +97,10 @@ fn long_rules_are_refused() {
 fn an_acl_file_is_read_as_people_save_it() {
     let parse = |text: &str| file::parse(text.as_bytes(), &RuleDefaults::default());
     let clean = parse("user a on >p\nuser b (+get ~k)\n").unwrap();
-    assert_eq!(clean.len(), 2);
+    assert_eq!(clean.users.len(), 2);
     for text in [
         "\u{feff}user a on >p\r\nuser b (+get ~k)",
-        "# users\n\n  user\tb  ( +get ~k ) \nuser a on >p\n\n",
+        "# users\n\n  user\tb  (+get  ~k) \nuser a on >p\n\n",
         "user a on >p\ruser b (+get ~k)\r",
     ] {
         assert_eq!(parse(text).unwrap(), clean, "{text:?}");

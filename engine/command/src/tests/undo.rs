@@ -112,7 +112,7 @@ impl Group {
         piccolo_store::collection::testing::use_small_pages();
         let mut group = Self {
             database: Database::new(database).unwrap(),
-            scripts: ScriptingState::new(0, UnixMillis(0), Arc::default()),
+            scripts: ScriptingState::new(0, UnixMillis(0), Arc::default(), Arc::default()),
             version: Version::ZERO,
             now: UnixMillis(1000),
             leader: Tables::new(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use piccolo_gossip::Member;
 use piccolo_schema::features::{HAS_USER_TABLE, USERS};
+use piccolo_schema::ids::Slot;
 use piccolo_schema::time::Moment;
 
 use super::Node;
@@ -14,6 +15,7 @@ use crate::users::{SharedUsers, Voters};
 #[derive(Debug)]
 pub(super) struct NodeUsers {
     shared: Arc<SharedUsers>,
+    /// `None` until the node knows the leader of some slot.
     voters: Option<Voters>,
 }
 
@@ -23,6 +25,7 @@ impl Node {
     pub fn set_users(&mut self, shared: Arc<SharedUsers>) {
         shared.with_replica(Replica::await_members);
         self.users = Some(NodeUsers { shared, voters: None });
+        self.advertise_user_table(self.last_tick);
     }
 
     /// Whether the node cannot serve clients, because its users may be out of date.
@@ -40,8 +43,20 @@ impl Node {
         }
     }
 
+    /// A member that has stopped does not vote, so after an outage any one member may have the only
+    /// current table. Slots get leaders only once every member is back, so the users wait for that.
+    pub(super) fn connect_users_once_routed(&mut self, now: Moment, unrouted_slot_count: u64) {
+        if let Some(NodeUsers { voters: voters @ None, .. }) = &mut self.users
+            && unrouted_slot_count < u64::from(Slot::COUNT)
+            && self.gossip.cluster().is_some()
+        {
+            *voters = Some(Voters::default());
+            self.update_user_voters(now);
+        }
+    }
+
     pub(super) fn update_user_voters(&mut self, now: Moment) {
-        let Some(users) = &mut self.users else { return };
+        let Some(users) = self.users.as_mut().filter(|it| it.voters.is_some()) else { return };
         let counts = |member: &Member| self.majority_tracker.counts_toward_majority(member);
         let voting = || self.gossip.members().filter(|it| counts(it) && it.features & USERS != 0);
         let me = self.gossip.me().id;
@@ -50,6 +65,8 @@ impl Node {
         let mut expected = self.gossip.members().filter(|it| counts(it) || is_restarting(it));
         let voters = Voters {
             me,
+            own_name: self.gossip.me().name.clone(),
+            lacks_second_voter: self.members.has_three && voting().count() < 2,
             nodes: voting().map(|member| member.id).collect(),
             dead: voting().filter(|it| !it.state.is_live()).map(|member| member.id).collect(),
             has_old_member: expected.any(|member| member.features & USERS == 0),

@@ -149,7 +149,7 @@ impl Context {
                 self.update_node_password();
             }
             Setting::AclLogEntriesMax(entries) => {
-                self.users.shared.audit.log().entries_max = *entries
+                self.users.shared.audit.log().entries_max = *entries;
             }
             Setting::AllChannelsByDefault(all) => self.users.defaults.allows_all_channels = *all,
             Setting::SlowlogSlowerThan(micros) => self.slowlog.slower_than_micros = *micros,

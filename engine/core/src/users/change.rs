@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use piccolo_command::acl::audit::{Actor, Audit};
-use piccolo_command::acl::{DEFAULT_USER, RuleDefaults, Sha256, User, redact_rule};
-use piccolo_schema::ids::NodeId;
+use piccolo_command::acl::file::{self, AclFile};
+use piccolo_command::acl::{DEFAULT_USER, RuleDefaults, User, redact_rule};
 use piccolo_schema::time::Moment;
 
-use super::table::{TABLE_BYTES_MAX, UserTable};
+use super::file_history::Source;
+use super::table::UserTable;
 
 /// The reply to a change: a count, `None` for OK, or an error.
 pub(crate) type Outcome = Result<Option<usize>, String>;
@@ -32,11 +33,13 @@ pub(crate) enum Change {
         defaults: RuleDefaults,
     },
     DelUsers(BTreeSet<Vec<u8>>),
-    /// Replaces all users with those of an ACL file, which are sorted by name.
-    Load(Vec<User>),
-    /// Remembers a file that ACL SAVE has written. Otherwise the node would load that file at its
-    /// next start, and undo all later changes.
-    Saved(Vec<User>),
+    /// Replaces all users with those of this node's ACL file.
+    Load(AclFile),
+    /// The same at startup, where the file may only be remembered.
+    Startup(AclFile),
+    /// Remembers the file that ACL SAVE is about to write. Otherwise the node would load that file
+    /// at its next start, and undo all later changes.
+    Save(Vec<u8>),
 }
 
 /// Shows no password.
@@ -49,7 +52,7 @@ impl std::fmt::Debug for Change {
 impl Change {
     /// Applies the change to a table that already has its new version. After an error, the table
     /// must be discarded.
-    pub(super) fn apply(&self, table: &mut UserTable) -> Outcome {
+    pub(super) fn apply(&self, table: &mut UserTable, node: &str) -> Outcome {
         match self {
             Self::SetUser { name, rules, defaults } => {
                 let old = table.user(name).map(|user| User::clone(user));
@@ -65,16 +68,21 @@ impl Change {
                 table.retain(|name| !names.contains(name));
                 return Ok(Some(count - table.users().len()));
             }
-            Self::Load(users) => {
-                replace_users(table, users);
-                table.record_file(digest_of(users), NodeId::NONE);
+            Self::Load(file) | Self::Startup(file) => {
+                if !self.only_remembers_file(table, node) {
+                    replace_users(table, &file.users);
+                    table.files.record(file.digest, Source::Loaded);
+                }
+                table.files.record(file.digest, Source::Node(node.to_owned()));
             }
-            Self::Saved(users) => table.record_file(digest_of(users), table.version().proposer),
+            Self::Save(text) => table.files.record(file::digest(text), Source::Saved),
         }
-        if table.encode().len() > TABLE_BYTES_MAX {
-            return Err("ERR The rules of all users are limited to 4 MiB: delete some".to_owned());
-        }
-        Ok(None)
+        table.check_size().map(|()| None).map_err(|why| format!("ERR {why}"))
+    }
+
+    /// Whether this is a file at the start of `node` that changes no user.
+    pub(super) fn only_remembers_file(&self, table: &UserTable, node: &str) -> bool {
+        matches!(self, Self::Startup(file) if !table.files.loads_at_startup(file.digest, node))
     }
 
     /// Writes the change to the audit log. It has no origin if the node makes it at startup.
@@ -87,12 +95,14 @@ impl Change {
     fn audit_event(&self) -> (&'static str, Vec<u8>) {
         let (name, words): (_, Vec<&[u8]>) = match self {
             Self::SetUser { name, rules, .. } => {
-                let words = std::iter::once(name).chain(rules);
-                ("acl-setuser", words.map(|word| redact_rule(word)).collect())
+                let rules = rules.iter().map(|rule| redact_rule(rule));
+                ("acl-setuser", std::iter::once(&name[..]).chain(rules).collect())
             }
             Self::DelUsers(names) => ("acl-deluser", names.iter().map(Vec::as_slice).collect()),
-            Self::Load(users) => ("acl-load", users.iter().map(User::name).collect()),
-            Self::Saved(_) => ("acl-save", Vec::new()),
+            Self::Load(file) | Self::Startup(file) => {
+                ("acl-load", file.users.iter().map(User::name).collect())
+            }
+            Self::Save(_) => ("acl-save", Vec::new()),
         };
         (name, words.join(&b' '))
     }
@@ -106,9 +116,4 @@ pub(super) fn replace_users(table: &mut UserTable, users: &[User]) {
     for user in users {
         table.put(user.clone());
     }
-}
-
-/// Identifies an ACL file by its users, whatever its layout and comments.
-pub(super) fn digest_of(users: &[User]) -> Sha256 {
-    Sha256::of(&users.iter().map(User::encode).collect::<Vec<_>>().join(&b'\n'))
 }

@@ -5,12 +5,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use piccolo_command::acl::RuleDefaults;
-use piccolo_command::acl::file::{self, FileError};
+use piccolo_command::acl::file;
 
 use super::{Change, Origin, SharedUsers, UserTable, lock};
-
-/// The most requests that wait for the file thread.
-const REQUESTS_MAX: usize = 16;
 
 const NO_ACL_FILE_ERROR: &str = "ERR This Redis instance is not configured to use an ACL file. \
     Start the node with --aclfile. A node with a directory stores its users there anyway.";
@@ -32,10 +29,24 @@ impl fmt::Debug for UserFiles {
 /// An ACL LOAD or ACL SAVE that waits for the file thread.
 #[derive(Debug)]
 pub struct AclFileRequest {
+    pub(super) origin: Origin,
+    pub(super) operation: FileOperation,
+}
+
+#[derive(Debug)]
+pub(super) enum FileOperation {
+    Read(RuleDefaults),
+    Write(Vec<u8>),
+}
+
+impl AclFileRequest {
     /// What ACL SAVE writes; `None` for ACL LOAD.
-    pub text_to_write: Option<Vec<u8>>,
-    pub(crate) origin: Origin,
-    pub(crate) defaults: RuleDefaults,
+    pub fn text_to_write(&self) -> Option<&[u8]> {
+        match &self.operation {
+            FileOperation::Read(_) => None,
+            FileOperation::Write(text) => Some(text),
+        }
+    }
 }
 
 /// At startup.
@@ -51,25 +62,25 @@ impl SharedUsers {
         self.with_replica(|replica| replica.restore(table));
     }
 
-    /// Sets the `text` of `--aclfile`, after [`Self::restore`]. The node loads it into the cluster,
-    /// unless the cluster has loaded or saved these users before.
+    /// Sets the `text` of `--aclfile`, after [`Self::restore`]. The node loads it into the cluster
+    /// if it is new or edited.
     ///
     /// # Errors
     ///
-    /// The file has a mistake.
-    pub fn load_at_startup(&self, text: &[u8]) -> Result<(), FileError> {
-        let users = file::parse(text, &RuleDefaults::default())?;
-        self.with_replica(|replica| replica.load_at_startup(users));
-        Ok(())
+    /// The file has a mistake, or too many users.
+    pub fn load_at_startup(&self, text: &[u8]) -> Result<(), String> {
+        let file = file::parse(text, &RuleDefaults::default()).map_err(|why| why.to_string())?;
+        Ok(self.with_replica(|replica| replica.load_at_startup(file))?)
     }
 }
 
 /// For the file thread.
 impl SharedUsers {
-    /// The table, if the node's directory has an older one.
-    pub fn table_to_store(&self) -> Option<Arc<UserTable>> {
+    /// The table that belongs in the node's directory, if any, and whether it is stored already.
+    pub fn table_to_store(&self) -> Option<(Arc<UserTable>, bool)> {
         let replica = lock(&self.replica);
-        (replica.durable_version() < replica.table.version()).then(|| replica.table.clone())
+        let is_stored = replica.stored_version? == replica.table.version();
+        replica.table.is_replicated().then(|| (replica.table.clone(), is_stored))
     }
 
     /// Reports that `table` is durable.
@@ -79,17 +90,22 @@ impl SharedUsers {
 
     /// The oldest request for the ACL file.
     pub fn take_acl_file_request(&self) -> Option<AclFileRequest> {
-        lock(&self.acl_file_requests).pop_front()
+        lock(&self.replica).acl_file_requests.pop_front()
     }
 
-    /// Continues a request with the text that the file has now, or with why that is not known.
+    /// Continues a request with the text that was read, if any, or with why the request has failed.
     pub fn finish_acl_file_request(&self, request: AclFileRequest, text: Result<Vec<u8>, String>) {
-        let AclFileRequest { text_to_write, origin, defaults } = request;
-        let users = text.and_then(|it| file::parse(&it, &defaults).map_err(|why| why.to_string()));
-        self.with_replica(|replica| match (users, text_to_write) {
-            (Ok(users), None) => replica.propose(Change::Load(users), origin),
-            (Ok(users), Some(_)) => replica.propose(Change::Saved(users), origin),
-            (Err(why), _) => {
+        let AclFileRequest { origin, operation } = request;
+        let loaded = text.and_then(|text| match operation {
+            FileOperation::Read(defaults) => {
+                file::parse(&text, &defaults).map(Some).map_err(|why| why.to_string())
+            }
+            FileOperation::Write(_) => Ok(None),
+        });
+        self.with_replica(|replica| match loaded {
+            Ok(Some(file)) => replica.propose(Change::Load(file), origin),
+            Ok(None) => replica.finish(&origin, Ok(None)),
+            Err(why) => {
                 let path = self.acl_file().unwrap_or_default();
                 replica.finish(&origin, Err(format!("ERR {path}: {why}. No user was changed.")));
             }
@@ -103,14 +119,18 @@ impl SharedUsers {
         self.files.get()?.acl_file.as_deref()
     }
 
-    pub(crate) fn request_acl_file(&self, request: AclFileRequest) -> Result<(), &'static str> {
-        let files = self.files.get().filter(|it| it.acl_file.is_some()).ok_or(NO_ACL_FILE_ERROR)?;
-        let mut requests = lock(&self.acl_file_requests);
-        if requests.len() >= REQUESTS_MAX {
-            return Err("BUSY too many commands wait for the ACL file: check its disk");
-        }
-        requests.push_back(request);
-        (files.wake)();
+    /// ACL LOAD: the file thread reads the file, and then proposes its users.
+    pub(crate) fn load(&self, origin: Origin, defaults: RuleDefaults) -> Result<(), &'static str> {
+        self.acl_file().ok_or(NO_ACL_FILE_ERROR)?;
+        self.with_replica(|it| it.request_acl_file(origin, FileOperation::Read(defaults)));
+        Ok(())
+    }
+
+    /// ACL SAVE: the cluster remembers the file, and then the file thread writes it.
+    pub(crate) fn save(&self, origin: Origin) -> Result<(), &'static str> {
+        self.acl_file().ok_or(NO_ACL_FILE_ERROR)?;
+        let change = Change::Save(self.table().to_acl_file());
+        self.with_replica(|replica| replica.propose(change, origin));
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ mod proposer;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use piccolo_resp::Args;
 use piccolo_schema::ids::NodeId;
 use piccolo_schema::time::Moment;
 
+use super::files::AclFileRequest;
 use super::table::{UserTable, Version};
 use super::voters::Voters;
 use crate::lease_grants::LEASE;
@@ -28,6 +29,9 @@ use proposer::Proposer;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The same while a client waits for that peer's disk.
 const DURABILITY_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+const OLD_MEMBER_WARNING: &str = "a member runs a release without users, and serves all keys to \
+    any client with its --requirepass: upgrade or stop that member";
 
 /// What a replica knows of another voter.
 #[derive(Debug, Default)]
@@ -50,11 +54,15 @@ pub(crate) struct Replica {
     pub(super) stored_version: Option<Version>,
     /// Lines for the server log.
     pub(crate) warnings: Vec<String>,
+    /// The work for the file thread.
+    pub(super) acl_file_requests: VecDeque<AclFileRequest>,
     /// The highest ballot that this node has seen.
     promised: Version,
     voters: Voters,
     /// The node has not entered its cluster, so `voters` is not known.
     awaits_members: bool,
+    /// Until this time, the first lease needs an answer from every live voter.
+    awaits_all_voters_until: Moment,
     peers: BTreeMap<NodeId, Peer>,
     proposer: Proposer,
 }
@@ -66,6 +74,8 @@ impl Replica {
             confirmed_until: Moment::NEVER,
             stored_version: None,
             warnings: Vec::new(),
+            acl_file_requests: VecDeque::new(),
+            awaits_all_voters_until: Moment(0),
             promised: Version::default(),
             voters: Voters::default(),
             awaits_members: false,
@@ -91,6 +101,12 @@ impl Replica {
     pub(crate) fn set_voters(&mut self, voters: Voters, now: Moment) {
         if voters.nodes != self.voters.nodes {
             self.proposer.restart_round();
+        }
+        if self.awaits_members {
+            self.awaits_all_voters_until = now + LEASE;
+        }
+        if voters.has_old_member && !self.voters.has_old_member && self.table.is_replicated() {
+            self.warnings.push(OLD_MEMBER_WARNING.to_owned());
         }
         let others = voters.nodes.iter().filter(|node| **node != voters.me);
         self.peers = others.map(|it| (*it, self.peers.remove(it).unwrap_or_default())).collect();
@@ -122,13 +138,12 @@ impl Replica {
         if !self.has_cluster_users() && !self.proposer.has_ballot() {
             return Vec::new();
         }
-        let (from, progress, mut encoded) = (self.voters.me, self.own_progress(), None);
+        let (from, progress) = (self.voters.me, self.own_progress());
         let mut requests = Vec::new();
         for (node, peer) in &mut self.peers {
             if peer.next_poll_at <= now && can_reach(*node) {
                 peer.next_poll_at = now + POLL_INTERVAL;
-                let table = std::mem::take(&mut peer.needs_table)
-                    .then(|| &encoded.get_or_insert_with(|| self.table.encode())[..]);
+                let table = std::mem::take(&mut peer.needs_table).then(|| self.table.encoded());
                 let message = Message { from, progress, table: table.unwrap_or_default() };
                 requests.push((*node, message.encode()));
             }
@@ -145,7 +160,7 @@ impl Replica {
             peer.next_poll_at = now;
         }
         self.renew_lease(now);
-        let table = &if theirs < ours { self.table.encode() } else { Vec::new() };
+        let table = if theirs < ours { self.table.encoded() } else { &[] };
         Some(Message { from: self.voters.me, progress: self.own_progress(), table }.encode())
     }
 
@@ -178,7 +193,7 @@ impl Replica {
     }
 
     fn renew_lease(&mut self, now: Moment) {
-        self.confirmed_until = if self.awaits_members {
+        self.confirmed_until = if self.awaits_members || self.awaits_first_answers(now) {
             Moment(0)
         } else if self.table.is_replicated() {
             let of = |node| self.peers.get(&node).map_or(Moment::NEVER, |it| it.confirmed_until);
@@ -190,6 +205,15 @@ impl Replica {
         } else {
             Moment::NEVER
         };
+    }
+
+    /// After an outage, the member that has stopped last may have the only current table.
+    fn awaits_first_answers(&self, now: Moment) -> bool {
+        let mut live = self.peers.iter().filter(|(node, _)| !self.voters.dead.contains(node));
+        now < self.awaits_all_voters_until
+            && self.confirmed_until == Moment(0)
+            && self.table.is_replicated()
+            && live.any(|(_, peer)| peer.confirmed_until == Moment(0))
     }
 
     fn own_progress(&self) -> Progress {

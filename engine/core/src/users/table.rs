@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use piccolo_command::acl::{DEFAULT_USER, Passwords, Sha256, User};
+use piccolo_command::acl::{DEFAULT_USER, Sha256, User};
 use piccolo_schema::ids::NodeId;
 
-/// The longest encoded table. Every change sends all of it to every node.
+use super::file_history::{FileHistory, Source};
+
+/// The most bytes of rules in a table. Every change sends all of them to every node.
 pub const TABLE_BYTES_MAX: usize = 4 << 20;
 
 /// How many proposers, and how many ACL files, a table remembers.
@@ -61,20 +63,21 @@ struct Entry {
 }
 
 /// All users of a cluster at one version. The default user is always among them.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct UserTable {
     /// The latest version of each recent proposer, in order. By it, a proposer that retries learns
     /// whether an earlier attempt has taken effect.
     pub(super) history: Vec<Version>,
-    /// The digests of the ACL files that were loaded or saved, in order, each with the node that has
-    /// saved it, or zero.
-    pub(super) files: Vec<(Sha256, NodeId)>,
+    pub(super) files: FileHistory,
+    /// Computed when first needed, after the last edit.
+    encoded: OnceLock<Vec<u8>>,
     entries: BTreeMap<Arc<[u8]>, Arc<Entry>>,
 }
 
 impl Default for UserTable {
     fn default() -> Self {
-        let mut table = Self { history: Vec::new(), files: Vec::new(), entries: BTreeMap::new() };
+        let (history, files, encoded, entries) = Default::default();
+        let mut table = Self { history, files, encoded, entries };
         table.put(User::initial_default());
         table
     }
@@ -105,19 +108,18 @@ impl UserTable {
     }
 
     /// The users as an ACL file.
-    pub(crate) fn to_acl_file(&self, node_passwords: &Passwords) -> Vec<u8> {
-        self.users()
-            .flat_map(|user| [user.line(node_passwords), b"\n".to_vec()])
-            .flatten()
-            .collect()
+    pub(super) fn to_acl_file(&self) -> Vec<u8> {
+        let lines = self.entries.values().flat_map(|it| [b"user ", &it.encoded_user[..], b"\n"]);
+        lines.collect::<Vec<_>>().concat()
     }
 
     /// A copy under a later version.
     pub(super) fn with_version(&self, version: Version) -> Self {
-        let mut table = self.clone();
-        table.history.retain(|earlier| earlier.proposer != version.proposer);
-        push_bounded(&mut table.history, version);
-        table
+        let mut history = self.history.clone();
+        history.retain(|earlier| earlier.proposer != version.proposer);
+        push_bounded(&mut history, version, |_| true);
+        let (files, entries) = (self.files.clone(), self.entries.clone());
+        Self { history, files, entries, encoded: OnceLock::new() }
     }
 
     /// Adds or replaces a user.
@@ -132,20 +134,30 @@ impl UserTable {
         self.entries.retain(|name, _| **name == *DEFAULT_USER || is_kept(name));
     }
 
-    /// Remembers an ACL file. A saved file replaces the one that the same node has saved before.
-    pub(super) fn record_file(&mut self, digest: Sha256, saved_by: NodeId) {
-        self.files.retain(|it| it.1 != saved_by || !saved_by.is_some() && it.0 != digest);
-        push_bounded(&mut self.files, (digest, saved_by));
+    pub(super) fn check_size(&self) -> Result<(), &'static str> {
+        let bytes: usize = self.entries.values().map(|entry| entry.encoded_user.len()).sum();
+        (bytes <= TABLE_BYTES_MAX)
+            .then_some(())
+            .ok_or("the rules of all users are limited to 4 MiB")
     }
 
     /// The table as nodes store and exchange it.
-    pub fn encode(&self) -> Vec<u8> {
+    pub fn encoded(&self) -> &[u8] {
+        self.encoded.get_or_init(|| self.encode())
+    }
+
+    fn encode(&self) -> Vec<u8> {
         let mut text = FORMAT_LINE.to_vec();
         for version in &self.history {
             text.extend(format!("version {version}\n").bytes());
         }
-        for (digest, saved_by) in &self.files {
-            text.extend(format!("file {digest} {}\n", saved_by.0).bytes());
+        for (digest, source) in &self.files.0 {
+            let line = match source {
+                Source::Loaded => format!("file {digest} loaded\n"),
+                Source::Saved => format!("file {digest} saved\n"),
+                Source::Node(name) => format!("node {digest} {name}\n"),
+            };
+            text.extend(line.bytes());
         }
         for entry in self.entries.values() {
             text.extend_from_slice(format!("user {} ", entry.incarnation).as_bytes());
@@ -156,7 +168,7 @@ impl UserTable {
         text
     }
 
-    /// The inverse of [`Self::encode`]. Users that are the same in `known` are not parsed again.
+    /// The inverse of [`Self::encoded`]. Users that are the same in `known` are not parsed again.
     ///
     /// # Errors
     ///
@@ -180,7 +192,15 @@ impl UserTable {
         let (first, rest) = split_word(fields)?;
         match keyword {
             b"version" => self.history.push(Version::parse(fields)?),
-            b"file" => self.files.push((Sha256::parse(first)?, NodeId(parse_number(rest)?))),
+            b"file" | b"node" => {
+                let source = match (keyword, rest) {
+                    (b"node", name) => Source::Node(str::from_utf8(name).ok()?.to_owned()),
+                    (_, b"loaded") => Source::Loaded,
+                    (_, b"saved") => Source::Saved,
+                    _ => return None,
+                };
+                self.files.0.push((Sha256::parse(first)?, source));
+            }
             b"user" => {
                 let (name, _) = split_word(rest)?;
                 let user = match known.entries.get(name).filter(|it| it.encoded_user == rest) {
@@ -205,7 +225,12 @@ fn split_word(text: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((&text[..space], &text[space + 1..]))
 }
 
-fn push_bounded<T>(history: &mut Vec<T>, entry: T) {
+/// Appends `entry`, and drops the oldest entry that `counts` if there are too many of those.
+pub(super) fn push_bounded<T>(history: &mut Vec<T>, entry: T, counts: impl Fn(&T) -> bool) {
     history.push(entry);
-    history.drain(..history.len().saturating_sub(HISTORY_ENTRIES_MAX));
+    if history.iter().filter(|it| counts(it)).count() > HISTORY_ENTRIES_MAX
+        && let Some(oldest) = history.iter().position(counts)
+    {
+        history.remove(oldest);
+    }
 }

@@ -8,6 +8,9 @@ use piccolo_schema::ids::NodeId;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Voters {
     pub(crate) me: NodeId,
+    pub(crate) own_name: String,
+    /// All other members of three or more have stopped. Like a write, a change needs a second node.
+    pub(crate) lacks_second_voter: bool,
     /// The members that support users and count toward the majority, sorted by name.
     pub(crate) nodes: Vec<NodeId>,
     /// The voters that gossip has declared dead.

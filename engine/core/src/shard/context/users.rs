@@ -22,8 +22,8 @@ pub(crate) struct UserView {
     pub(crate) has_restrictions: bool,
     /// The next turn has work for users, even if the shared state has none.
     pub(crate) is_active: bool,
-    /// How long a command waits for the lease.
-    pub(crate) wait_max: Duration,
+    /// How long a command waits for the lease; `None` for the default of `--leader-wait`.
+    pub(crate) wait_max: Option<Duration>,
     pub(crate) defaults: RuleDefaults,
     /// The source of ACL GENPASS.
     pub(crate) secure_random: Option<fn() -> u128>,
@@ -39,7 +39,7 @@ impl UserView {
             is_confirmed: true,
             has_restrictions: false,
             is_active: true,
-            wait_max: crate::shard::DEADLINE,
+            wait_max: None,
             defaults: RuleDefaults::default(),
             secure_random: None,
         }

@@ -5,7 +5,7 @@ use piccolo_resp::{Args, Reply, number};
 
 use super::client::wrong_arguments;
 use super::dispatch::ServerCommandCall;
-use crate::users::{AclFileRequest, Change};
+use crate::users::{Change, Origin, SharedUsers};
 
 /// The number of entries that ACL LOG returns without a count (source: redis).
 const LOG_ENTRIES_DEFAULT: i64 = 10;
@@ -24,11 +24,11 @@ impl ServerCommandCall<'_> {
             }
             AclCommand::SetUser => return self.set_user(args.get(2), words(3).collect()),
             AclCommand::DelUser => return self.propose(Change::DelUsers(words(2).collect())),
-            AclCommand::Load => return self.use_acl_file(None),
-            AclCommand::Save => {
-                let text = view.table.to_acl_file(&view.defaults.node_passwords);
-                return self.use_acl_file(Some(text));
+            AclCommand::Load => {
+                let defaults = view.defaults.clone();
+                return self.change_users(|users, origin| users.load(origin, defaults));
             }
+            AclCommand::Save => return self.change_users(SharedUsers::save),
             _ => {
                 let (mut bytes, resp3) = (Vec::new(), self.session().is_some_and(|it| it.resp3));
                 self.answer_acl_query(which, args, &mut Reply::new(&mut bytes, resp3));
@@ -89,16 +89,16 @@ impl ServerCommandCall<'_> {
     }
 
     fn propose(&mut self, change: Change) -> bool {
-        self.clients.change_users(self.slots, self.env, self.connection_id, |users, origin| {
+        self.change_users(|users, origin| {
             users.with_replica(|replica| replica.propose(change, origin));
             Ok(())
         })
     }
 
-    fn use_acl_file(&mut self, text_to_write: Option<Vec<u8>>) -> bool {
-        let defaults = self.env.context.users.defaults.clone();
-        self.clients.change_users(self.slots, self.env, self.connection_id, |users, origin| {
-            users.request_acl_file(AclFileRequest { text_to_write, origin, defaults })
-        })
+    fn change_users(
+        &mut self,
+        submit: impl FnOnce(&SharedUsers, Origin) -> Result<(), &'static str>,
+    ) -> bool {
+        self.clients.change_users(self.slots, self.env, self.connection_id, submit)
     }
 }

@@ -67,7 +67,16 @@ impl ServerCommandCall<'_> {
                     ShardRequest::PauseClients { .. } if is_begun => "client-pause",
                     _ => return is_begun,
                 };
-                self.audit(event, &args.iter().skip(2).collect::<Vec<_>>().join(&b' '));
+                self.audit(
+                    event,
+                    &args
+                        .iter()
+                        .skip(2)
+                        .take(16)
+                        .map(|it| &it[..it.len().min(128)])
+                        .collect::<Vec<_>>()
+                        .join(&b' '),
+                );
             }
             Err(text) => self.send_error(&text),
         }
@@ -245,7 +254,7 @@ fn filter(args: &Args<'_>, context: &Context) -> Result<KillFilter, String> {
             b"skipme" if value.eq_ignore_ascii_case("no") => filter.skip_id = Some(0),
             b"type" => filter.client_type = Some(parse_client_type(value.as_bytes())?),
             b"user" if context.users.table.user(bytes).is_some() => {
-                filter.user = Some(bytes.to_vec())
+                filter.user = Some(bytes.to_vec());
             }
             b"user" => return Err(format!("ERR No such user '{value}'")),
             _ => return Err("ERR syntax error".into()),

@@ -11,24 +11,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_command::MEMBER_TOO_OLD_ERROR;
-use piccolo_command::acl::User;
 use piccolo_command::acl::audit::Audit;
+use piccolo_command::acl::file::AclFile;
 use piccolo_schema::time::{Moment, Now};
 
 use super::Replica;
 use super::message::Progress;
 use crate::lease_grants::LEASE_GRANT;
-use crate::users::change::{Change, Origin, Outcome, digest_of, replace_users};
+use crate::users::change::{Change, Origin, Outcome, replace_users};
+use crate::users::files::{AclFileRequest, FileOperation};
 use crate::users::table::{UserTable, Version};
 
 /// The most changes that wait on one node.
 const QUEUED_CHANGES_MAX: usize = 1024;
+/// The most of them that hold a whole ACL file.
+const QUEUED_FILES_MAX: usize = 16;
+/// About how many entries of the table one call may copy.
+const COPIED_USERS_MAX: usize = 100;
 /// After a conflict, a proposer waits a random time of up to 2 ms. Further conflicts double that
 /// this many times.
 const BACKOFF_DOUBLINGS_MAX: u32 = 7;
 
-const NO_MAJORITY_ERROR: &str = "CLUSTERDOWN a change of users needs a majority of the members, and \
-    the first change needs all of them. Nothing was changed; see `piccolo status`.";
+const BUSY_ERROR: &str = "BUSY too many changes of users are waiting. Nothing was changed.";
+const NO_MAJORITY_ERROR: &str = "CLUSTERDOWN a change of users needs a majority of the members, \
+    and the first change needs all of them. Nothing was changed; see `piccolo status`.";
 const UNKNOWN_ERROR: &str =
     "UNKNOWN too few members have confirmed the change of users, which may still take effect";
 const NOT_DURABLE_ERROR: &str = "UNKNOWN the change of users is in force, but too few members have \
@@ -50,10 +56,11 @@ struct Proposal {
 /// A chosen change whose client waits until the other nodes have stored it.
 #[derive(Debug)]
 struct Chosen {
+    change: Change,
     origin: Origin,
     version: Version,
     outcome: Outcome,
-    chosen_at: Moment,
+    at: Moment,
 }
 
 /// The state of the attempt for the first proposal.
@@ -101,6 +108,14 @@ impl Proposer {
             || self.chosen.last().is_some_and(|it| it.version > version)
     }
 
+    fn is_full_for(&self, change: &Change) -> bool {
+        let has_file = |change: &Change| matches!(change, Change::Load(_) | Change::Save(_));
+        let all =
+            self.queue.iter().map(|it| &it.change).chain(self.chosen.iter().map(|it| &it.change));
+        self.queue.len() + self.chosen.len() >= QUEUED_CHANGES_MAX
+            || has_file(change) && all.filter(|it| has_file(it)).count() >= QUEUED_FILES_MAX
+    }
+
     fn enqueue(&mut self, change: Change, origin: Option<Origin>) {
         self.queue.push_back(Proposal { change, origin, attempts: Vec::new(), conflict_count: 0 });
     }
@@ -141,21 +156,30 @@ impl Replica {
     pub(crate) fn propose(&mut self, change: Change, origin: Origin) {
         if self.voters.has_old_member {
             self.finish(&origin, Err(MEMBER_TOO_OLD_ERROR.to_owned()));
-        } else if self.proposer.queue.len() >= QUEUED_CHANGES_MAX {
-            self.finish(&origin, Err("BUSY too many changes of users are waiting".to_owned()));
+        } else if self.proposer.is_full_for(&change) {
+            self.finish(&origin, Err(BUSY_ERROR.to_owned()));
         } else {
             self.proposer.enqueue(change, Some(origin));
         }
     }
 
     /// Queues the users of `--aclfile`. Until the cluster has a table, they apply on this node.
-    pub(crate) fn load_at_startup(&mut self, users: Vec<User>) {
+    pub(crate) fn load_at_startup(&mut self, file: AclFile) -> Result<(), &'static str> {
+        let mut table = UserTable::default();
+        replace_users(&mut table, &file.users);
+        table.check_size()?;
         if !self.table.is_replicated() {
-            let mut table = UserTable::default();
-            replace_users(&mut table, &users);
             self.table = table.into();
         }
-        self.proposer.enqueue(Change::Load(users), None);
+        self.proposer.enqueue(Change::Startup(file), None);
+        Ok(())
+    }
+
+    pub(in crate::users) fn request_acl_file(&mut self, origin: Origin, operation: FileOperation) {
+        if self.acl_file_requests.len() >= QUEUED_FILES_MAX {
+            return self.finish(&origin, Err(BUSY_ERROR.to_owned()));
+        }
+        self.acl_file_requests.push_back(AclFileRequest { origin, operation });
     }
 
     pub(crate) fn finish(&mut self, origin: &Origin, outcome: Outcome) {
@@ -169,8 +193,13 @@ impl Replica {
     /// Takes all steps that the time and the answers so far allow.
     pub(crate) fn advance(&mut self, now: Now) {
         self.proposer.expire(now.moment);
-        let may_propose = self.confirmed_until > now.moment && !self.voters.has_old_member;
-        while may_propose && !self.proposer.is_idle() && self.advance_round(now) {}
+        let may_propose = self.confirmed_until > now.moment
+            && !self.voters.has_old_member
+            && !self.voters.lacks_second_voter;
+        // A change copies the table, so with many users a call makes only one.
+        let changes_max = 1 + COPIED_USERS_MAX / self.table.users().len();
+        let queue_len_min = self.proposer.queue.len().saturating_sub(changes_max);
+        while may_propose && self.proposer.queue.len() > queue_len_min && self.advance_round(now) {}
         for chosen in std::mem::take(&mut self.proposer.chosen) {
             self.reply_if_durable(chosen, now.moment);
         }
@@ -200,10 +229,10 @@ impl Replica {
             Round::Accept(ballot, is_first)
                 if self.has_quorum(is_first, |it| it.version == ballot) =>
             {
-                let Proposal { origin, mut attempts, .. } = self.proposer.pop();
+                let Proposal { change, origin, mut attempts, .. } = self.proposer.pop();
                 if let Some((origin, (version, outcome))) = origin.zip(attempts.pop()) {
-                    let chosen_at = now.moment;
-                    self.proposer.chosen.push(Chosen { origin, version, outcome, chosen_at });
+                    let at = now.moment;
+                    self.proposer.chosen.push(Chosen { change, origin, version, outcome, at });
                 }
             }
             _ => return false,
@@ -228,15 +257,16 @@ impl Replica {
         }
         let Proposal { change, origin, attempts, .. } = &mut self.proposer.queue[0];
         let (mut table, is_first) = (self.table.with_version(ballot), !self.table.is_replicated());
+        let node = &self.voters.own_name;
         let applied = attempts.iter().find(|(version, _)| self.table.history.contains(version));
-        let outcome = applied.map_or_else(|| change.apply(&mut table), |it| it.1.clone());
+        let outcome = applied.map_or_else(|| change.apply(&mut table, node), |it| it.1.clone());
         if attempts.is_empty() && (outcome.is_err() || is_first && outcome == Ok(Some(0))) {
             return match self.proposer.pop().origin {
                 Some(origin) => self.finish(&origin, outcome),
                 None => self.warnings.extend(outcome.err().map(|why| format!("--aclfile: {why}"))),
             };
         }
-        if attempts.is_empty() {
+        if attempts.is_empty() && !change.only_remembers_file(&self.table, node) {
             change.record(&self.proposer.audit, origin.as_ref());
         } else if outcome.is_err() {
             // A new version keeps the earlier attempts from taking effect after the error.
@@ -247,29 +277,33 @@ impl Replica {
         self.broadcast(true);
     }
 
-    /// Drops the first proposal if it is an ACL file that the cluster has had before. So a restart
-    /// undoes no later change.
+    /// Drops the first proposal if it is the file with which this node has started before. Warns of
+    /// an outdated file that is not loaded.
     fn skip_known_startup_file(&mut self) -> bool {
-        let Proposal { change: Change::Load(users), origin: None, .. } = &self.proposer.queue[0]
+        let Proposal { change: Change::Startup(file), attempts, .. } = &self.proposer.queue[0]
         else {
             return false;
         };
-        let digest = digest_of(users);
-        let Some(age) = self.table.files.iter().rev().position(|it| it.0 == digest) else {
+        let (files, node) = (&self.table.files, &self.voters.own_name);
+        if !attempts.is_empty() || files.loads_at_startup(file.digest, node) {
             return false;
-        };
-        self.warnings.extend((age > 0).then(|| OLD_FILE_WARNING.to_owned()));
-        self.proposer.pop();
-        true
+        }
+        self.warnings.extend((!files.is_current(file.digest)).then(|| OLD_FILE_WARNING.to_owned()));
+        (files.file_of(node) == Some(file.digest)).then(|| self.proposer.pop()).is_some()
     }
 
     fn reply_if_durable(&mut self, chosen: Chosen, now: Moment) {
         let has_stored = |node| self.progress_of(node).durable >= chosen.version;
         let mut live = self.voters.nodes.iter().filter(|node| !self.voters.dead.contains(node));
-        let has_lease_passed = now.since(chosen.chosen_at) >= LEASE_GRANT;
+        let has_lease_passed = now.since(chosen.at) >= LEASE_GRANT;
         let is_in_force = has_lease_passed || live.all(|node| has_stored(*node));
         if is_in_force && self.voters.is_majority(has_stored) {
-            self.finish(&chosen.origin, chosen.outcome);
+            match chosen.change {
+                Change::Save(text) => {
+                    self.request_acl_file(chosen.origin, FileOperation::Write(text));
+                }
+                _ => self.finish(&chosen.origin, chosen.outcome),
+            }
         } else if has_lease_passed && now >= chosen.origin.deadline {
             self.finish(&chosen.origin, Err(NOT_DURABLE_ERROR.to_owned()));
         } else {

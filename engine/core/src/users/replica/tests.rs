@@ -68,9 +68,12 @@ impl Cluster {
         let nodes = (0..self.replicas.len()).map(id).collect();
         let mut replica = Replica::new(Arc::default());
         replica
-            .restore(UserTable::decode(&self.disks[at].encode(), &UserTable::default()).unwrap());
+            .restore(UserTable::decode(self.disks[at].encoded(), &UserTable::default()).unwrap());
         replica.await_members();
-        replica.set_voters(Voters { me: id(at), nodes, has_table, ..Voters::default() }, self.now);
+        replica.set_voters(
+            Voters { me: id(at), own_name: at.to_string(), nodes, has_table, ..Voters::default() },
+            self.now,
+        );
         self.replicas[at] = replica;
         self.packets.retain(|packet| packet.from != at && packet.to != at);
     }
@@ -144,7 +147,7 @@ impl Cluster {
     fn restart_with_file(&mut self, at: usize, text: &str) {
         self.restart(at);
         let users = file::parse(text.as_bytes(), &RuleDefaults::default()).unwrap();
-        self.replicas[at].load_at_startup(users);
+        self.replicas[at].load_at_startup(users).unwrap();
         self.run(SECOND);
     }
 }
@@ -190,7 +193,7 @@ fn run_with_faults(seed: u64) -> usize {
     }
     assert!(open.is_empty(), "{replay}");
     let table = &cluster.replicas[0].table;
-    assert!(cluster.disks.iter().all(|stored| stored.encode() == table.encode()), "{replay}");
+    assert!(cluster.disks.iter().all(|stored| stored.encoded() == table.encoded()), "{replay}");
     for (number, outcome) in &outcomes {
         let allowed = match outcome {
             Ok(_) => 1..=1,
@@ -255,13 +258,31 @@ fn a_restart_loads_an_edited_acl_file_and_undoes_no_change_otherwise() {
     cluster.restart_with_file(0, "user a\nuser b");
     assert!((0..3).all(|at| cluster.serves(at, "c") && !cluster.serves(at, "b")));
     assert_eq!([0, 1].map(|at| cluster.replicas[at].warnings.len()), [1, 0]);
+    cluster.restart_with_file(2, "user a\nuser b");
+    assert!(cluster.serves(0, "a") && !cluster.serves(0, "c"), "the edit is reverted");
+}
+
+#[test]
+fn a_restart_with_a_copy_of_an_earlier_saved_file_undoes_nothing() {
+    let mut cluster = Cluster::new(3, 0);
+    cluster.restart_with_file(1, "user a");
+    let mut saved = Vec::new();
+    for name in ["b", "c"] {
+        cluster.change(0, set_user(name, "on")).unwrap();
+        saved.push(cluster.replicas[0].table.to_acl_file());
+        cluster.propose(0, Change::Save(cluster.replicas[0].table.to_acl_file()));
+        cluster.run(SECOND);
+    }
+    assert_eq!(cluster.replicas[0].acl_file_requests.len(), 2);
+    cluster.restart_with_file(1, str::from_utf8(&saved[0]).unwrap());
+    assert!(cluster.serves(1, "c"));
 }
 
 #[test]
 fn any_damage_to_a_stored_table_is_detected() {
     let mut cluster = Cluster::new(1, 0);
     cluster.change(0, set_user("u", ">secret")).unwrap();
-    let (bytes, known) = (cluster.disks[0].encode(), UserTable::default());
+    let (bytes, known) = (cluster.disks[0].encoded().to_vec(), UserTable::default());
     for at in 0..bytes.len() {
         let mut flipped = bytes.clone();
         flipped[at] ^= 0x10;

@@ -13,6 +13,7 @@ use crate::shard::clients::connection::Connections;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::session::{Pause, Session};
 use crate::shard::context::Context;
+use crate::shard::mesh::work::DEADLINE;
 use crate::shard::task::{WatchList, with_args};
 
 /// The state of a command that waits for the lease.
@@ -31,8 +32,8 @@ pub(crate) enum Obstacle {
     Refused(String),
 }
 
-/// Sends each command of a batch that may be refused to the slow path, which checks it again. So the
-/// fast path itself has no check, and costs a cluster without users nothing.
+/// Sends each command of a batch that may be refused to the slow path, which checks it again. So
+/// the fast path itself has no check, and costs a cluster without users nothing.
 #[inline(never)]
 pub(crate) fn restrict_fast_path(connections: &Connections, context: &Context, batch: &mut Batch) {
     let mut begin = 0;
@@ -136,7 +137,7 @@ fn needs_lease(context: &Context, session: &Session, command: &Command) -> bool 
 pub(crate) fn hold_for_lease(context: &Context, session: &mut Session, has_next: bool) -> Hold {
     let waited =
         context.now.moment.since(*session.login.held_since.get_or_insert(context.now.moment));
-    if waited < context.users.wait_max && context.shutdown_began_at.is_none() {
+    if waited < context.users.wait_max.unwrap_or(DEADLINE) && context.shutdown_began_at.is_none() {
         session.pause = Pause::UntilUnpaused;
         return Hold::Waiting;
     }
