@@ -35,13 +35,16 @@ class Answer:
 class Gateway(contextlib.AbstractContextManager):
     """Runs cerializer inside a `with` block, which is entered once the path `awaited` answers.
 
-    `tls` is the client's `SSLContext`, and `log` a file for the gateway's log.
+    `tls` is the client's `SSLContext`, and `log` a file for the gateway's log. With `users`,
+    the default is `--users=allow`.
     """
 
-    def __init__(self, node, *flags, token=None, awaited="/readyz", tls=None, log=None):
+    def __init__(self, node, *flags, token=None, awaited="/readyz", tls=None, log=None, users=True):
         self.token, self.awaited, self.tls, self.log = token, awaited, tls, log
         self.flags = [*flags, f"--nodes=127.0.0.1:{node.port}"] if node else list(flags)
         self.flags += [f"--token={token}"] if token else []
+        if users and not any(flag.startswith("--users") for flag in flags):
+            self.flags.append("--users=allow")
 
     def __enter__(self):
         with contextlib.ExitStack() as stack:

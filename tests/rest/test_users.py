@@ -71,10 +71,12 @@ def test_tokens_have_the_permissions_of_the_gateways_user(node):
             assert rest.get("k", **basic(name)).status == 401
 
 
-def test_credentials_are_ignored_only_if_users_are_off(node):
-    for mode, status in (("allow", 401), ("off", 404)):
-        with Gateway(node, f"--users={mode}") as rest:
-            assert rest.get("k", **basic("proxy")).status == status
+def test_the_credentials_of_a_proxy_are_ignored_with_a_warning_by_default(node, tmp_path):
+    with Gateway(node, users=False, log=tmp_path / "log") as rest:
+        assert rest.get("k", **basic("proxy")).status == 404
+        assert until(PATIENCE, lambda: "ignored without --users" in rest.log.read_text())
+    with Gateway(node, "--users=allow") as rest:
+        assert rest.get("k", **basic("proxy")).status == 401
 
 
 def test_sessions_are_bounded_and_wrong_passwords_take_none(rest, node):

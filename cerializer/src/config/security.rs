@@ -16,8 +16,8 @@ use crate::credentials::CREDENTIAL_BYTES_MAX;
 /// Whether requests may name an ACL user.
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum UsersMode {
-    Off,
     #[default]
+    Off,
     Allow,
     Require,
 }
@@ -25,7 +25,7 @@ pub(crate) enum UsersMode {
 /// The flags for users and TLS as given, before anything is checked.
 #[derive(Args, Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct SecuritySettings {
-    /// Whether requests name an ACL user [default: allow]
+    /// Whether requests name an ACL user [default: off]
     #[arg(long, env = "CERIALIZER_USERS", value_name = "MODE")]
     users: Option<UsersMode>,
     /// ACL user of the gateway's own login, with --node-password

@@ -1,5 +1,7 @@
 //! Access control: tokens, the credentials of users, and the origin and host checks.
 
+use std::sync::Once;
+
 use hyper::header::{AUTHORIZATION, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
 use hyper::{Method, Request};
 
@@ -19,6 +21,7 @@ pub(super) struct AccessPolicy {
     /// A second bearer token, which allows only safe methods such as GET.
     read_token: Option<String>,
     users: UsersMode,
+    ignored_user_warning: Once,
     pub(super) origins: Origins,
 }
 
@@ -28,6 +31,7 @@ impl AccessPolicy {
             token: config.token.clone(),
             read_token: config.read_token.clone(),
             users,
+            ignored_user_warning: Once::new(),
             origins: Origins(config.cors_origins.clone()),
         }
     }
@@ -76,9 +80,17 @@ impl AccessPolicy {
 
     fn credentials<B>(&self, request: &Request<B>) -> Result<Option<Credentials>, Problem> {
         let mut headers = request.headers().get_all(AUTHORIZATION).iter();
-        let Some(header) = headers.next().filter(|_| self.users != UsersMode::Off) else {
+        let Some(header) = headers.next() else { return Ok(None) };
+        if self.users == UsersMode::Off {
+            if let Ok(Some(_)) = Credentials::from_authorization(header.as_bytes()) {
+                self.ignored_user_warning.call_once(|| {
+                    tracing::warn!(
+                        "a request names a user, which is ignored without --users allow"
+                    );
+                });
+            }
             return Ok(None);
-        };
+        }
         if headers.next().is_some() {
             return Err(Problem::new(Kind::Unauthorised, "send one Authorization header"));
         }

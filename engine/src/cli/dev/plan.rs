@@ -135,6 +135,7 @@ impl CommandLineBuilder {
         let arguments = [
             format!("--listen={listen}"),
             format!("--nodes={}", with_commas(nodes.iter().map(|node| node.ports.client()))),
+            "--users=allow".to_owned(),
             format!("--log-level={}", self.flags.log_level),
         ];
         let mut arguments = arguments.map(OsString::from).to_vec();
