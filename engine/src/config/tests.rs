@@ -402,6 +402,7 @@ fn parse_errors_give_a_valid_example() {
         "admin-open-probes",
         "sentinel-name",
         "notify-keyspace-events",
+        "aclfile",
         "tls-cert",
         "tls-key",
         "tls-ca",
