@@ -41,7 +41,8 @@ impl CommandSet {
 
     #[inline]
     pub(super) fn contains(&self, command: &Command) -> bool {
-        self.0[usize::from(command.number / 64)] >> (command.number % 64) & 1 == 1
+        let word = self.0.get(usize::from(command.number / 64));
+        word.is_some_and(|word| word >> (command.number % 64) & 1 == 1)
     }
 
     pub(super) fn intersection(self, other: Self) -> Self {

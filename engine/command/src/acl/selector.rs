@@ -48,11 +48,16 @@ impl PrefixGrant {
 
     #[inline]
     pub(super) fn allows(&self, command: &Command, key: &[u8]) -> bool {
-        self.commands.contains(command)
-            && match (self.short_prefix, key.first_chunk()) {
-                (Some((prefix, mask)), Some(start)) => u64::from_le_bytes(*start) & mask == prefix,
-                _ => key.starts_with(&self.prefix),
-            }
+        self.commands.contains(command) && key.starts_with(&self.prefix)
+    }
+
+    /// As [`Self::allows`], but false unless one comparison of eight bytes decides.
+    #[inline]
+    pub(super) fn allows_quickly(&self, command: &Command, key: &[u8]) -> bool {
+        let (Some((prefix, mask)), Some(start)) = (self.short_prefix, key.first_chunk()) else {
+            return false;
+        };
+        u64::from_le_bytes(*start) & mask == prefix && self.commands.contains(command)
     }
 }
 

@@ -40,6 +40,8 @@ proptest! {
             with_args(line.as_bytes(), |args| {
                 assert_eq!(decoded.check(command, args), user.check(command, args), "{line}");
                 assert_eq!(user.allows(command, args), user.check(command, args).is_ok(), "{line}");
+                let is_quick = user.allows_by_first_prefix(command, args.get(1));
+                assert!(!is_quick || user.allows(command, args), "{line}");
             });
         }
     }

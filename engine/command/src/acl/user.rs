@@ -212,15 +212,15 @@ impl User {
     /// Whether [`Self::check`] passes. Takes a few instructions for the usual single-key command.
     #[inline]
     pub fn allows(&self, command: &Command, args: &Args<'_>) -> bool {
-        args.len() > 1 && self.allows_by_prefix(command, args.get(1))
+        args.len() > 1 && self.prefix_grants.iter().any(|grant| grant.allows(command, args.get(1)))
             || self.check(command, args).is_ok()
     }
 
-    /// Whether a pattern of a prefix and `*` allows a command whose only key is its first argument.
-    /// If not, [`Self::check`] decides.
+    /// Whether the user's first pattern is a short prefix and `*`, and allows a command whose only
+    /// key is its first argument. If not, [`Self::allows`] decides.
     #[inline]
-    pub fn allows_by_prefix(&self, command: &Command, first_argument: &[u8]) -> bool {
-        self.prefix_grants.iter().any(|grant| grant.allows(command, first_argument))
+    pub fn allows_by_first_prefix(&self, command: &Command, first_argument: &[u8]) -> bool {
+        self.prefix_grants.first().is_some_and(|it| it.allows_quickly(command, first_argument))
     }
 
     /// Checks a command, whose arity must be valid, with its keys and channels.

@@ -13,7 +13,6 @@ use crate::shard::clients::batch::{Batch, ParsedCommand};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::fast_path::run_fast_path;
-use crate::shard::clients::users::checks::restrict_fast_path;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
@@ -223,9 +222,6 @@ impl Shard {
     /// Prefetches the memory that the batch needs, executes the batch in order and empties it. Also
     /// enforces the client memory budget, and then runs the tasks.
     fn run_batch(&mut self, batch: &mut Batch, siblings: &mut dyn Siblings) {
-        if self.env.context.users.has_restrictions {
-            restrict_fast_path(&self.clients.connections, &self.env.context, batch);
-        }
         self.slots.prefetch(batch.led_slot_indices_and_hashes());
         if self.env.context.shards > 1 {
             let keys = batch.key_locations().map(|keyed| (keyed.slot, keyed.hash));

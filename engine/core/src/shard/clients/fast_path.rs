@@ -2,8 +2,7 @@
 //!
 //! The command executes at once and writes its reply straight into the outbox, without a request
 //! or a pending reply. [`slots::fast_path`](crate::shard::slots::fast_path) decides whether the
-//! slot allows it. Any other command is [dispatched](super::dispatch), and so is one that
-//! [may be refused](super::users::checks::restrict_fast_path) for its user.
+//! slot allows it. Any other command is [dispatched](super::dispatch).
 
 use piccolo_command::Place;
 use piccolo_command::number::CommandNumber;
@@ -11,6 +10,7 @@ use piccolo_resp::{Args, Span};
 
 use super::batch::ParsedCommand;
 use super::connection::{Connection, Connections};
+use super::users::checks;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
@@ -45,8 +45,14 @@ pub(crate) fn run_fast_path(
         {
             break;
         }
-        let args = Args::new(unread, item.spans_of(spans))
-            .with_hash(u16::from(command.keys.first), key_location.hash);
+        let spans = item.spans_of(spans);
+        if context.users.has_restrictions
+            && !(context.users.is_confirmed && checks::allows(session, command, unread, spans))
+        {
+            break;
+        }
+        let args =
+            Args::new(unread, spans).with_hash(u16::from(command.keys.first), key_location.hash);
         let call = FastPathCommand {
             command,
             args,

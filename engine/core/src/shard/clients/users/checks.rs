@@ -1,15 +1,13 @@
 //! The checks before a client's command runs: the node's lease on its users, and the permissions.
 
-use piccolo_command::acl::Denial;
 use piccolo_command::acl::audit::{Actor, Refusal};
+use piccolo_command::acl::{Denial, User};
 use piccolo_command::run::execabort_error;
 use piccolo_command::spec::{Flags, Group};
 use piccolo_command::{Command, Place, SessionCommand};
-use piccolo_resp::Args;
+use piccolo_resp::{Args, Span};
 
-use crate::shard::clients::batch::Batch;
 use crate::shard::clients::client_list::own_client_list_line;
-use crate::shard::clients::connection::Connections;
 use crate::shard::clients::dispatch::Invocation;
 use crate::shard::clients::session::{Pause, Session};
 use crate::shard::context::Context;
@@ -32,38 +30,20 @@ pub(crate) enum Obstacle {
     Refused(String),
 }
 
-/// Sends each command of a batch that may be refused to the slow path, which checks it again. So
-/// the fast path itself has no check, and costs a cluster without users nothing.
+/// Whether the client's user allows a command with keys. The arguments come in parts, so that the
+/// fast path can keep its [`Args`] in registers.
 #[inline(never)]
-pub(crate) fn restrict_fast_path(connections: &Connections, context: &Context, batch: &mut Batch) {
-    let mut begin = 0;
-    for &(connection_id, end) in &batch.connection_end_indices {
-        let mut items = batch.commands[begin..end].iter_mut();
-        begin = end;
-        if let Some(connection) =
-            connections.get(connection_id).filter(|_| context.users.is_confirmed)
-        {
-            let (user, unread) =
-                (connection.session.login.user.as_deref(), connection.inbox.unread());
-            for item in items.by_ref() {
-                let Ok(command) = item.command else { continue };
-                if item.key_location.is_none() {
-                    // AUTH, HELLO and RESET change the user of the commands after them.
-                    if command.flags.contains(Flags::NO_AUTH) {
-                        break;
-                    }
-                } else if let Some(user) = user {
-                    let args = || Args::new(unread, item.spans_of(&batch.argument_spans));
-                    if !user.allows_by_prefix(command, args().get(1))
-                        && user.check(command, &args()).is_err()
-                    {
-                        item.key_location = None;
-                    }
-                }
-            }
-        }
-        items.for_each(|item| item.key_location = None);
+pub(crate) fn allows(session: &Session, command: &Command, input: &[u8], spans: &[Span]) -> bool {
+    #[inline(never)]
+    fn allows_by_any_rule(user: &User, command: &Command, input: &[u8], spans: &[Span]) -> bool {
+        user.allows(command, &Args::new(input, spans))
     }
+    let Some(user) = &session.login.user else { return true };
+    let key = spans
+        .get(1)
+        .and_then(|it| input.get(it.start as usize..it.start as usize + it.bytes as usize));
+    key.is_some_and(|key| user.allows_by_first_prefix(command, key))
+        || allows_by_any_rule(user, command, input, spans)
 }
 
 /// Checks a RESP command. A refused EXEC discards its transaction.
