@@ -11,8 +11,10 @@ use yasna::{ASN1Result, BERReader, BERReaderSeq, Tag};
 
 const COMMON_NAME: &[u64] = &[2, 5, 4, 3];
 const SUBJECT_ALT_NAME: &[u64] = &[2, 5, 29, 17];
+const BASIC_CONSTRAINTS: &[u64] = &[2, 5, 29, 19];
 const EXTENDED_KEY_USAGE: &[u64] = &[2, 5, 29, 37];
 const SERVER_AUTH: &[u64] = &[1, 3, 6, 1, 5, 5, 7, 3, 1];
+const CLIENT_AUTH: &[u64] = &[1, 3, 6, 1, 5, 5, 7, 3, 2];
 
 /// A parsed certificate. Parsing verifies nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +26,10 @@ pub struct Certificate {
     /// The DNS names and IP addresses in its subjectAltName.
     pub names: Vec<String>,
     pub(crate) is_version_1: bool,
+    /// Whether it may issue certificates. Version 1 has no field for that, and old roots use it.
+    pub(crate) is_authority: bool,
     pub(crate) is_for_servers: bool,
+    pub(crate) is_for_clients: bool,
     pub(crate) issuer: Vec<u8>,
     pub(crate) subject: Vec<u8>,
     pub(crate) public_key: Vec<u8>,
@@ -75,7 +80,9 @@ impl Certificate {
             not_after,
             names: Vec::new(),
             is_version_1,
+            is_authority: is_version_1,
             is_for_servers: true,
+            is_for_clients: true,
             issuer,
             subject: fields.next().read_der()?,
             public_key: fields.next().read_der()?,
@@ -108,6 +115,15 @@ impl Certificate {
             let usages =
                 yasna::parse_ber(&value, |list| list.collect_sequence_of(|id| id.read_oid()))?;
             self.is_for_servers = usages.iter().any(|usage| usage.components() == SERVER_AUTH);
+            self.is_for_clients = usages.iter().any(|usage| usage.components() == CLIENT_AUTH);
+        } else if id.components() == BASIC_CONSTRAINTS {
+            self.is_authority = yasna::parse_ber(&value, |constraints| {
+                constraints.read_sequence(|fields| {
+                    let is_authority = fields.read_optional(|field| field.read_bool())?;
+                    let _path_length = fields.read_optional(|field| field.read_u64())?;
+                    Ok(is_authority == Some(true))
+                })
+            })?;
         }
         Ok(())
     }

@@ -73,7 +73,7 @@ impl Credentials {
         Ok(config)
     }
 
-    /// The configuration of a client, which presents the certificate if there is one.
+    /// The configuration of a client, which presents the certificate if it is valid for clients.
     pub fn client_config(&self) -> ClientConfig {
         self.client_config_with(self.server_trust())
     }
@@ -118,12 +118,21 @@ impl Credentials {
     }
 
     pub(crate) fn client_config_with(&self, verifier: Arc<dyn ServerCertVerifier>) -> ClientConfig {
+        // A server with optional client certificates refuses an invalid one, but accepts none.
+        let identity = self.identity.as_ref().filter(|identity| identity.leaf().is_for_clients);
+        Self::client_config_as(identity, verifier)
+    }
+
+    pub(crate) fn client_config_as(
+        identity: Option<&Identity>,
+        verifier: Arc<dyn ServerCertVerifier>,
+    ) -> ClientConfig {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
             .dangerous()
             .with_custom_certificate_verifier(verifier);
-        match &self.identity {
+        match identity {
             Some(identity) => builder.with_client_cert_resolver(identity.resolver.clone()),
             None => builder.with_no_client_auth(),
         }

@@ -42,7 +42,10 @@ impl LinkConfigs {
         let verifier = Arc::new(NodeVerifier { trust: credentials.server_trust(), names });
         Ok(Self {
             inbound: Arc::new(credentials.server_config_with(verifier.clone())?),
-            outbound: Arc::new(credentials.client_config_with(verifier)),
+            outbound: Arc::new(Credentials::client_config_as(
+                credentials.identity.as_ref(),
+                verifier,
+            )),
         })
     }
 }

@@ -68,7 +68,8 @@ impl Trust {
     pub(crate) fn parse(file: &[u8]) -> Result<Self, FileProblem> {
         let listed = pem::certificates(file)?;
         let mut roots = RootCertStore::empty();
-        for certificate in &listed {
+        // webpki lets every root issue certificates, whatever its basicConstraints say.
+        for certificate in listed.iter().filter(|certificate| certificate.is_authority) {
             roots.add(certificate.der.clone()).map_err(|_| FileProblem::Damaged)?;
         }
         Ok(Self { roots: Arc::new(roots), listed })
@@ -132,17 +133,23 @@ pub(crate) fn verify_name(
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     trust: Arc<Trust>,
-    webpki: Arc<dyn ClientCertVerifier>,
+    /// `None` if the CA file has no authority.
+    webpki: Option<Arc<dyn ClientCertVerifier>>,
+    /// The issuers by which a client selects its certificate.
+    hints: Vec<DistinguishedName>,
     is_mandatory: bool,
 }
 
 impl ClientVerifier {
     pub(crate) fn new(trust: Arc<Trust>, is_mandatory: bool) -> Self {
         let roots = Arc::clone(&trust.roots);
-        let webpki = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&PROVIDER))
-            .build()
-            .expect("a CA file has at least one certificate");
-        Self { trust, webpki, is_mandatory }
+        let webpki =
+            WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&PROVIDER)).build().ok();
+        let hint = |listed: &Certificate| {
+            if listed.is_authority { &listed.subject } else { &listed.issuer }.clone().into()
+        };
+        let hints = trust.listed.iter().map(hint).collect();
+        Self { trust, webpki, hints, is_mandatory }
     }
 }
 
@@ -152,7 +159,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.webpki.root_hint_subjects()
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -164,7 +171,8 @@ impl ClientCertVerifier for ClientVerifier {
         if self.trust.listed_and_valid(leaf, now).is_some() {
             return Ok(ClientCertVerified::assertion());
         }
-        self.webpki.verify_client_cert(leaf, intermediates, now)
+        let webpki = self.webpki.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+        webpki.verify_client_cert(leaf, intermediates, now)
     }
 
     signature_checks!();

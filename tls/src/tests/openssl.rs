@@ -58,9 +58,25 @@ fn a_chain_without_client_auth_works_in_any_order() {
     for order in ["leaf middle", "root middle leaf", "middle leaf root leaf"] {
         directory.run(&format!("cat {order} >crt"));
         let both = directory.load(["crt", "key", "root"]).unwrap();
-        connect_as_client_and_as_node(&both, AuthClients::No);
+        connect_as_client_and_as_node(&both, AuthClients::Optional);
         assert_eq!(both.identity.unwrap().chain[1].common_name().unwrap(), "middle");
     }
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn a_listed_certificate_that_is_no_authority_is_trusted_but_cannot_issue() {
+    let directory = Directory::new();
+    let new = format!("{NEW} -addext basicConstraints=CA:FALSE");
+    directory.run(&format!(
+        "{new} {NAMED} -keyout key >crt
+         {new} {NAMED} -subj /CN=admin -keyout issued.key -CA crt -CAkey key >issued"
+    ));
+    let listed = directory.load(["crt", "key", "crt"]).unwrap();
+    let issued = directory.load(["issued", "issued.key", "crt"]).unwrap();
+    connect_as_client_and_as_node(&listed, AuthClients::Yes);
+    assert_fails_with(Pair::of(&issued, &listed, AuthClients::Yes), &["unknown authority"]);
+    assert_fails_with(Pair::of(&listed, &issued, AuthClients::Yes), &["unknown authority"]);
 }
 
 #[test]
