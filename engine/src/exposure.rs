@@ -2,7 +2,7 @@
 
 use piccolo_schema::features::{ACCEPTS_CLEAR_TEXT, ENCRYPTED_GOSSIP, HAS_USER_TABLE, USERS};
 use piccolo_text::plural::names_phrase;
-use piccolo_tls::{AuthClients, Mode};
+use piccolo_tls::{AuthClients, CertificateUser, Mode};
 
 use crate::config::{AddedSettings, Config};
 
@@ -24,7 +24,7 @@ pub(crate) struct Exposure {
     fixed: Vec<&'static str>,
     /// Whether any port is open to other machines.
     is_open: bool,
-    /// Whether other machines reach a client port without a certificate.
+    /// Whether other machines reach a client port, and certificates do not restrict them enough.
     needs_password: bool,
 }
 
@@ -45,10 +45,12 @@ impl Exposure {
             (mode.is_none(), NO_TLS),
             (mode.is_some_and(Mode::accepts_clear_text), MIXED_MODE),
             (is_peer_port_open && config.cluster_key.is_none(), NO_CLUSTER_KEY),
-            (config.admin_token.is_none() && !requires_certificates(added), NO_ADMIN_TOKEN),
+            (config.admin_token.is_none(), NO_ADMIN_TOKEN),
         ];
         let applying = warnings.into_iter().filter(|&(applies, _)| applies && is_open);
-        let needs_password = config.is_open() && !requires_certificates(added);
+        // A client whose certificate names a restricted user can still log in as `default`.
+        let names_users = added.tls.tls_auth_clients_user == Some(CertificateUser::CommonName);
+        let needs_password = config.is_open() && (names_users || !requires_certificates(added));
         Self { fixed: applying.map(|(_, text)| text).collect(), is_open, needs_password }
     }
 
@@ -137,7 +139,8 @@ mod tests {
                 true,
                 &[NO_PASSWORD, MIXED_MODE, NO_ADMIN_TOKEN],
             ),
-            (mutual, true, &[]),
+            (&format!("{mutual} --admin-token=t"), true, &[]),
+            (&format!("{mutual} --tls-auth-clients-user=CN"), true, &[NO_PASSWORD, NO_ADMIN_TOKEN]),
         ] {
             let expected: Vec<_> = expected.iter().map(|text| format!("a {text}")).collect();
             assert_eq!(

@@ -113,8 +113,8 @@ fn requirepass_is_the_password_of_the_default_user() {
 
 #[test]
 fn a_certificate_logs_in_only_an_enabled_user() {
-    let mut node = Node::new(Some("a"));
-    node.admin("AUTH a\nACL SETUSER u on +acl\nACL SETUSER disabled +acl");
+    let mut node = Node::new(None);
+    node.admin("ACL SETUSER u on +acl\nACL SETUSER disabled +acl");
     for (name, expected) in [("u", "$1 u"), ("disabled", "-NOAUTH"), ("unknown", "-NOAUTH")] {
         let client = node.connect();
         node.shard.authenticate_by_certificate(client, name.as_bytes());

@@ -66,8 +66,8 @@ impl Login {
         self.incarnation = view.table.incarnation_of(user.name()).unwrap_or_default();
     }
 
-    /// The user that `credentials` authenticate. As in Valkey, a client whose certificate names no
-    /// enabled user is treated like one without a certificate.
+    /// The user that `credentials` authenticate. A certificate that names no enabled user does not
+    /// fall back to the default user, or disabling a user could give its clients more permissions.
     fn find_user<'a>(
         &self,
         view: &'a UserView,
@@ -79,10 +79,10 @@ impl Login {
         };
         match credentials {
             Credentials::Password { user, hash } => with_password(user, Some(*hash)),
-            Credentials::Implicit => {
-                let named = self.certificate_user.as_deref().and_then(enabled);
-                named.or_else(|| with_password(DEFAULT_USER, None))
-            }
+            Credentials::Implicit => self
+                .certificate_user
+                .as_deref()
+                .map_or_else(|| with_password(DEFAULT_USER, None), enabled),
         }
     }
 }
@@ -107,7 +107,7 @@ impl Session {
     pub(crate) fn set_certificate_user(&mut self, context: &Context, name: &[u8]) {
         self.login.certificate_user = Some(name.into());
         self.set_credentials(&context.users, Credentials::Implicit);
-        if context.users.is_confirmed && (!self.authenticated || self.login.user_name() != name) {
+        if context.users.is_confirmed && !self.authenticated {
             record_refusal(context, self, name, Denial::new(DenialReason::Auth, b"certificate"));
         }
     }
