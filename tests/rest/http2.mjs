@@ -51,6 +51,7 @@ const cases = {
     }
     assert.equal((await get("/v1/kv/k", { ":authority": "rebound.example" })).status, 403);
     assert.equal((await get("/v1/kv/k", { ":authority": "localhost", host: "other" })).status, 400);
+    assert.equal((await get("/livez", { x: Array(101).fill("y") })).status, 431);
   },
 
   async uploadsThatWaitForAPermit() {
@@ -99,7 +100,11 @@ const cases = {
 
   async streamLimit() {
     const uploads = Array.from({ length: 4 }, partialUpload);
-    assert.equal((await get("/livez")).status, 503);
+    const refused = await get("/livez");
+    assert.deepEqual([refused.status, refused.body.length], [503, 0]);
+    const other = http2.connect(url, { ca });
+    assert.equal((await answer(other.request({ ":path": "/livez" }))).status, 200);
+    other.destroy();
     await Promise.all(uploads.map((upload) => answer(upload.end())));
     assert.equal((await get("/livez")).status, 200);
   },

@@ -115,7 +115,7 @@ impl SecuritySettings {
     }
 }
 
-/// The validated settings for users and TLS. The default is clear text, with users allowed.
+/// The validated settings for users and TLS. The default is clear text, without users.
 #[derive(Debug, Clone, Default)]
 pub struct Security {
     given: SecuritySettings,

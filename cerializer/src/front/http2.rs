@@ -23,8 +23,9 @@ use tokio::time::timeout;
 use super::activity::{Activity, ConnectionGuard};
 use super::body::Inbound;
 use super::connection::Handler;
-use crate::http::head::HEAD_BYTES_MAX;
+use crate::http::head::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::http::problem::{Kind, Problem};
+use crate::http::reply::Body;
 
 /// Maximum concurrent streams of a connection.
 const STREAMS_MAX: u32 = 256;
@@ -66,18 +67,23 @@ async fn serve_streams(
         accepted: Rc::default(),
     };
     let answer = service_fn(|request: Request<Incoming>| {
-        let is_full = handler.streams.count() >= handler.streams_max;
+        // Every connection gets one stream, so a few connections cannot shut out the others.
+        let is_full = tasks.count.get() > 0 && handler.streams.count() >= handler.streams_max;
+        let is_head = request.method() == Method::HEAD;
+        let admitted = admit(request, is_full);
         let guard = handler.streams.add_client(activity.client);
         let (service, activity) = (Rc::clone(&handler.service), Rc::clone(&guard.activity));
         activity.serving();
         tasks.accepted.set(Some(guard));
         async move {
-            let is_head = request.method() == Method::HEAD;
-            let request = request.map(|body| Inbound::of_http2_stream(body, Rc::clone(&activity)));
-            let reply = if is_full {
-                Problem::new(Kind::Busy, "too many HTTP/2 streams").reply()
-            } else {
-                service.answer(request).await
+            let reply = match admitted {
+                Ok(request) => {
+                    let inbound = |body| Inbound::of_http2_stream(body, Rc::clone(&activity));
+                    service.answer(request.map(inbound)).await
+                }
+                // A body would keep the excess stream open until the client reads it.
+                Err(problem) if is_full => problem.reply().map(|_| Body::whole("")),
+                Err(problem) => problem.reply(),
             };
             Ok::<_, Infallible>(response::tracked(reply, is_head, activity))
         }
@@ -109,6 +115,18 @@ async fn serve_streams(
             .map(Ok)
     })
     .await
+}
+
+/// Frees a refused request before hyper decodes the next: HPACK expands one byte to a whole field.
+fn admit(request: Request<Incoming>, is_full: bool) -> Result<Request<Incoming>, Problem> {
+    if is_full {
+        return Err(Problem::new(Kind::Busy, "too many HTTP/2 streams"));
+    }
+    if request.headers().len() > HEADERS_MAX {
+        let detail = format!("the request headers exceed {HEADERS_MAX} fields");
+        return Err(Problem::new(Kind::HeadTooLarge, detail));
+    }
+    Ok(request)
 }
 
 /// Runs the streams of one connection. The connection is idle while there is none, even if the
