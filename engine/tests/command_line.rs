@@ -76,13 +76,20 @@ fn a_usage_error_points_to_help() {
 #[test]
 fn an_invalid_admin_address_is_refused_before_any_request() {
     for command in ["members", "ring", "locate k", "leave"] {
-        for address in ["", "nowhere", ":7381", "localhost:0", "http://127.0.0.1:7381"] {
+        for address in ["", "nowhere", ":7381", "localhost:0", "ftp://127.0.0.1:7381"] {
             let text = usage_error(&format!("{command} --admin={address}"), &[]);
             assert!(text.contains("'--admin <ADDR>'"), "{text}");
         }
     }
     assert!(usage_error("members", &[("PICCOLO_ADMIN", "nowhere")]).contains("write HOST:PORT"));
     assert!(usage_error("members --admin", &[]).contains("'--admin <ADDR>'"));
+}
+
+#[test]
+fn a_key_in_place_of_its_path_is_never_printed() {
+    let key = [("PICCOLO_TLS_KEY", "-----BEGIN PRIVATE KEY-----secret")];
+    let text = usage_error("serve --create --tls-cert=c --print-config", &key);
+    assert!(text.contains("give the path") && !text.contains("secret"), "{text}");
 }
 
 #[test]

@@ -71,6 +71,11 @@ impl FromStr for Target {
             let is_tls = matches!(scheme, "rediss" | "valkeys");
             return Ok(Self { is_tls, ..parse_redis_url(rest)? });
         }
+        if rest.contains('@') {
+            return Err(
+                "only redis:// and rediss:// take a login: use --user and --password".into()
+            );
+        }
         let known = SCHEMES.into_iter().find(|(names, _)| names.contains(&scheme));
         let ([_, tls_scheme], protocol) = known.ok_or_else(shape)?;
         let is_tls = scheme == tls_scheme;
@@ -148,6 +153,7 @@ mod tests {
             assert_eq!(text.parse::<Target>().unwrap().to_string(), "resp://h:6379");
         }
         assert!("redis://h/3".parse::<Target>().unwrap_err().contains("database 0"));
+        assert!("https://u:p@h:1".parse::<Target>().unwrap_err().contains("--password"));
     }
 
     #[test]

@@ -117,7 +117,12 @@ fn an_import_between_two_authorities_works_or_names_the_cause() {
     assert!(target.run(&piccolo(), &line, 0).unwrap().contains("imported 20 keys"));
     for (line, code, cause) in [
         (format!("{import} --to=rediss://localhost:CLIENT {FILES}"), 1, "unknown authority"),
-        (format!("{import} --to=localhost:CLIENT --tls-ca=old/ca.crt"), 1, "client certificate"),
+        (format!("{import} --to=localhost:CLIENT --tls-ca=old/ca.crt"), 2, "needs a scheme"),
+        (
+            format!("{import} --to=redis://localhost:CLIENT --tls-ca=old/ca.crt"),
+            1,
+            "client certificate",
+        ),
         (format!("{import} --to=localhost:CLIENT --tls-ca=missing"), 2, "cannot read the file"),
         (format!("import - --to=redis://localhost:CLIENT {FILES}"), 2, "write rediss://"),
         (format!("import - --to=localhost:CLIENT {source_files}"), 2, "a source with rediss://"),

@@ -25,6 +25,9 @@ pub enum ConfigError {
         /// What is missing.
         needs: &'static str,
     },
+    /// A flag for a file that was given the file's contents.
+    #[error("--{0}: the value is PEM text; give the path of a file that contains it")]
+    NotAPath(&'static str),
     /// A host name that cannot be resolved.
     #[error("--{flag}: cannot resolve {name}: add it to DNS or /etc/hosts, or give the IP address")]
     UnknownName {

@@ -84,6 +84,12 @@ impl TlsSettings {
 
     /// Refuses a setting that would have no effect, so that no operator relies on it.
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
+        // `--print-config` would print a key that stands in place of its path.
+        for (flag, path) in [("tls-cert", &self.tls_cert), ("tls-key", &self.tls_key)] {
+            if path.as_ref().is_some_and(|path| path.to_string_lossy().contains("-----BEGIN")) {
+                return Err(ConfigError::NotAPath(flag));
+            }
+        }
         let verifies = self.tls_auth_clients.unwrap_or_default() != AuthClients::No;
         let names_user = self.tls_auth_clients_user == Some(CertificateUser::CommonName);
         let cert = (self.tls_cert.is_some(), "--tls-cert");

@@ -35,7 +35,7 @@ impl ImportTlsFlags {
     }
 
     /// Gives each side that uses TLS its configuration. A target without a scheme uses TLS if there
-    /// are files that the source does not use.
+    /// are files that the source does not use, and is ambiguous if the source uses them.
     pub(super) fn apply(
         &self,
         source: Option<&mut Address>,
@@ -60,6 +60,9 @@ impl ImportTlsFlags {
             (Some(false), true) => {
                 usage("TLS files are given, but redis:// is clear text: write rediss://")
             }
+            (None, false) if !common.is_empty() => usage(
+                "--to needs a scheme here: write rediss:// for TLS, or redis:// for clear text",
+            ),
             (_, false) => Ok(()),
         }
     }
