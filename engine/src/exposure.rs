@@ -12,8 +12,8 @@ const MIXED_MODE: &str =
     "also accepts clear text: set --tls-mode require once all nodes and clients use TLS";
 const NO_CLUSTER_KEY: &str = "has no --cluster-key, so any host that reaches its peer port can \
     forge gossip: give all nodes the same key";
-const NO_PASSWORD: &str =
-    "serves clients without a password: set --requirepass, or turn off the user default";
+const NO_PASSWORD: &str = "serves clients without a password: set --requirepass, and give a \
+    password to each user that ACL LIST shows with `on` and `nopass`";
 const NO_ADMIN_TOKEN: &str = "has no --admin-token, so any program on its machine can make it \
     leave or remove members: give it a token";
 

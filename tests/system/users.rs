@@ -143,6 +143,14 @@ fn users_survive_a_crash_and_are_part_of_a_backup() {
     let stored = fs::read_to_string(backup.join("users")).unwrap();
     assert!(stored.contains(" added ") && !stored.contains("secret"), "{stored}");
 
+    let saved = fs::read(&acl_file).unwrap();
+    fs::write(&acl_file, "").unwrap();
+    node.start();
+    node.wait_ready();
+    assert_error(&call_line(&mut connect_as(&node, "admin"), "ACL LOAD"), "the file has no user");
+    node.kill();
+    fs::write(&acl_file, saved).unwrap();
+
     fs::remove_file(data.join("users")).unwrap();
     node.start();
     node.wait_ready();

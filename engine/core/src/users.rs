@@ -16,8 +16,8 @@ use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use piccolo_command::acl::Passwords;
 use piccolo_command::acl::audit::Audit;
-use piccolo_command::acl::{DEFAULT_USER, Passwords};
 use piccolo_schema::time::Moment;
 
 pub(crate) use change::{Change, Origin};
@@ -60,13 +60,10 @@ impl Default for SharedUsers {
 }
 
 impl SharedUsers {
-    /// Whether a client needs no credentials.
+    /// Whether a client can log in as some user without knowing a password.
     pub fn allows_anonymous_clients(&self) -> bool {
         let own = if self.lacks_password.load(Acquire) { Passwords::Any } else { Passwords::NONE };
-        let table = self.table();
-        table
-            .user(DEFAULT_USER)
-            .is_some_and(|it| it.is_enabled() && it.passwords(&own).accept(None))
+        self.table().users().any(|it| it.is_enabled() && it.passwords(&own).accept(None))
     }
 
     /// The current users.
@@ -115,4 +112,18 @@ impl SharedUsers {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_enabled_user_without_a_password_admits_anonymous_clients() {
+        for (rules, expected) in [("on nopass", true), ("off nopass", false), ("on >p", false)] {
+            let users = SharedUsers::default();
+            users.load_at_startup(format!("user default off\nuser a {rules}").as_bytes()).unwrap();
+            assert_eq!(users.allows_anonymous_clients(), expected, "{rules}");
+        }
+    }
 }

@@ -63,13 +63,16 @@ impl SharedUsers {
     }
 
     /// Sets the `text` of `--aclfile`, after [`Self::restore`]. The node loads it into the cluster
-    /// if it is new or edited.
+    /// if it is new or edited. An empty file awaits ACL SAVE or was truncated, and changes nothing.
     ///
     /// # Errors
     ///
     /// The file has a mistake, or too many users.
     pub fn load_at_startup(&self, text: &[u8]) -> Result<(), String> {
         let file = file::parse(text, &RuleDefaults::default()).map_err(|why| why.to_string())?;
+        if file.users.is_empty() {
+            return Ok(());
+        }
         Ok(self.with_replica(|replica| replica.load_at_startup(file))?)
     }
 }
@@ -98,7 +101,12 @@ impl SharedUsers {
         let AclFileRequest { origin, operation } = request;
         let loaded = text.and_then(|text| match operation {
             FileOperation::Read(defaults) => {
-                file::parse(&text, &defaults).map(Some).map_err(|why| why.to_string())
+                let file = file::parse(&text, &defaults).map_err(|why| why.to_string())?;
+                if file.users.is_empty() {
+                    Err("the file has no user".into())
+                } else {
+                    Ok(Some(file))
+                }
             }
             FileOperation::Write(_) => Ok(None),
         });

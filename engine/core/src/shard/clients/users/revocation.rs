@@ -20,7 +20,7 @@ use crate::shard::transport::ConnectionId;
 const PUSH_HOLD_MAX: Duration = Duration::from_secs(3);
 
 const UNUSED_PASSWORD_WARNING: &str = "--requirepass has no effect, because the default user has \
-    other passwords in the whole cluster: `ACL SETUSER default requirepass` returns to it";
+    `nopass` or its own passwords: `ACL SETUSER default requirepass` returns to it";
 
 impl Clients {
     /// Copies the node's table and the state of its lease, if either has changed.
