@@ -124,6 +124,11 @@ fn an_import_between_two_authorities_works_or_names_the_cause() {
             "client certificate",
         ),
         (format!("{import} --to=localhost:CLIENT --tls-ca=missing"), 2, "cannot read the file"),
+        (
+            format!("{import} {source_files} --to=redis://ann:secret@localhost:CLIENT"),
+            1,
+            "requires TLS",
+        ),
         (format!("import - --to=redis://localhost:CLIENT {FILES}"), 2, "write rediss://"),
         (format!("import - --to=localhost:CLIENT {source_files}"), 2, "a source with rediss://"),
     ] {

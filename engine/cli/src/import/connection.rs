@@ -205,6 +205,7 @@ fn describe_auth_error(reply: &[u8]) -> Option<&'static str> {
     Some(match error_code(reply)? {
         "WRONGPASS" => "does not accept this user and password",
         _ if reply.starts_with(b"-ERR max number of clients") => "has too many clients",
+        _ if reply.starts_with(b"-ERR this port requires TLS") => "requires TLS: write rediss://",
         _ => "does not accept the password: is it wrong, or is none needed?",
     })
 }
