@@ -37,5 +37,9 @@ scrape_configs:
   # The REST gateway is not a cluster member, so discovery does not find it. List each gateway here,
   # or remove this job if there is none: an alert fires for each target that is down.
   - job_name: cerializer
+    # A gateway with --tls-cert needs the next two lines, and one with --users require the third.
+    # scheme: https
+    # tls_config: {ca_file: /etc/piccolo/ca.crt}
+    # basic_auth: {username: prometheus, password_file: /etc/piccolo/prometheus.password}
     static_configs:
       - targets: ["127.0.0.1:8080"]

@@ -3,6 +3,8 @@
 mod ports;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use piccolo_tls::rustls::ServerConfig;
 use piccolo_tls::rustls::server::NoServerSessionStorage;
@@ -39,6 +41,7 @@ impl NodeTls {
         let auth_admin =
             if auth_clients == AuthClients::Yes { AuthClients::Optional } else { auth_clients };
         let peer_names = settings.tls_peer_name.clone().unwrap_or_default();
+        let was_trusted = AtomicBool::new(false);
         let configs = Reloadable::new(&settings.files(), move |credentials| {
             let mut clients = credentials.server_config(auth_clients, &[])?;
             // A client that closes with unread tickets resets the connection, which can drop its
@@ -50,6 +53,14 @@ impl NodeTls {
                 admin: Arc::new(credentials.server_config(auth_admin, &[])?),
                 links: LinkConfigs::new(credentials, &peer_names)?,
             };
+            // Open links would hide a wrong renewal until a peer restarts. A single node needs no
+            // links, so it may start with such a certificate.
+            let is_trusted = configs.links.accepts_own_certificate;
+            match (was_trusted.fetch_or(is_trusted, Relaxed), is_trusted) {
+                (_, true) => {}
+                (true, false) => return Err(Error::UntrustedByPeers),
+                (false, false) => tracing::warn!("{}", Error::UntrustedByPeers),
+            }
             credentials.warn_if_unnamed();
             Ok(configs)
         })?;
@@ -69,6 +80,11 @@ impl NodeTls {
     /// The configurations for a new connection.
     pub(crate) fn current(&self) -> Option<Arc<Configs>> {
         self.configs.as_ref().map(Reloadable::current)
+    }
+
+    /// Why the files on disk are not in use.
+    pub(crate) fn reload_error(&self) -> Option<Error> {
+        self.configs.as_ref()?.reload_error()
     }
 
     pub(crate) fn accepts_clear_text(&self) -> bool {

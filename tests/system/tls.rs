@@ -146,6 +146,21 @@ fn a_certificate_names_its_user_only_with_the_flag() {
 }
 
 #[test]
+fn a_renewal_from_an_untrusted_authority_is_refused_and_shown_by_status() {
+    let (node, certificates) = start(&[]);
+    let (ours, other) = (&certificates.files, Certificates::new().issued);
+    std::fs::write(ours.cert.as_ref().unwrap(), other.cert).unwrap();
+    std::fs::write(ours.key.as_ref().unwrap(), other.key).unwrap();
+    node.running().wait_for_output("would refuse --tls-cert");
+    let mut status = Command::new(piccolo());
+    status.args(["status", "--admin", &node.admin.0.to_string(), "--tls-ca"]).args(&ours.ca);
+    until(HANG_TIMEOUT, "status warns", || {
+        let (_, printed) = run(&mut status);
+        printed.contains("a cannot reload its TLS files").then_some(()).ok_or(printed)
+    });
+}
+
+#[test]
 fn service_discovery_has_the_scheme_of_its_request() {
     let ((node, _), path) = (start(&["--tls-mode=prefer"]), "/v1/cluster/prometheus-sd");
     wait_for_metric(&node, "piccolo_cluster_members", 1);

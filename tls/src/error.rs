@@ -24,6 +24,12 @@ pub enum Error {
     /// Client certificates are never checked against the system's authorities.
     #[error("--tls-auth-clients needs --tls-ca, the authority that issues client certificates")]
     NoClientAuthority,
+    /// A node's certificate fails the checks that the node applies to its peers.
+    #[error(
+        "nodes with the same settings would refuse --tls-cert: put its authority in --tls-ca, and \
+         check its intermediate certificates and --tls-peer-name"
+    )]
+    UntrustedByPeers,
     /// No thread could be started to reload the files.
     #[error("cannot start the thread that reloads certificates: {0}")]
     Thread(String),

@@ -22,6 +22,8 @@ pub struct LinkConfigs {
     pub inbound: Arc<ServerConfig>,
     /// For links that this node opens. It ignores the server name.
     pub outbound: Arc<ClientConfig>,
+    /// Whether a node with the same settings would accept this node's certificate.
+    pub accepts_own_certificate: bool,
 }
 
 impl LinkConfigs {
@@ -40,7 +42,12 @@ impl LinkConfigs {
             _ => NodeNames::Exact(own.names.clone()),
         };
         let verifier = Arc::new(NodeVerifier { trust: credentials.server_trust(), names });
+        let chain = credentials.identity.iter().flat_map(|identity| &identity.chain);
+        let intermediates: Vec<_> = chain.skip(1).map(|issuer| issuer.der.clone()).collect();
         Ok(Self {
+            accepts_own_certificate: verifier
+                .verify(&own.der, &intermediates, UnixTime::now())
+                .is_ok(),
             inbound: Arc::new(credentials.server_config_with(verifier.clone())?),
             outbound: Arc::new(Credentials::client_config_as(
                 credentials.identity.as_ref(),

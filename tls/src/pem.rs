@@ -15,11 +15,16 @@ pub(crate) fn certificates(file: &[u8]) -> Result<Vec<Certificate>, FileProblem>
 
 /// The private keys in `file`: at least one.
 pub(crate) fn keys(file: &[u8]) -> Result<Vec<PrivateKeyDer<'static>>, FileProblem> {
-    let text = String::from_utf8_lossy(file);
+    let text = ascii_text(file);
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(FileProblem::EncryptedKey);
     }
     sections(file, "PRIVATE KEY", FileProblem::NoKey)
+}
+
+/// PEM is ASCII, so removing the zero bytes converts UTF-16. JSON leaves escaped line breaks.
+fn ascii_text(file: &[u8]) -> String {
+    String::from_utf8_lossy(file).replace('\0', "").replace("\\n", "\n")
 }
 
 /// Decodes the sections whose label ends in `label`.
@@ -32,7 +37,7 @@ fn sections<T: PemObject>(
     if_none: FileProblem,
 ) -> Result<Vec<T>, FileProblem> {
     let mut found = Vec::new();
-    for section in String::from_utf8_lossy(file).split("-----BEGIN ").skip(1) {
+    for section in ascii_text(file).split("-----BEGIN ").skip(1) {
         let (name, rest) = section.split_once("-----").ok_or(FileProblem::Damaged)?;
         if name.ends_with(label) {
             let (body, _) = rest.split_once("-----END ").ok_or(FileProblem::Damaged)?;

@@ -107,7 +107,7 @@ impl Reactor {
             with.fd_budget,
             config.clients_max,
             with.shard_counters.clone(),
-            TlsRefusals::start(with.tls, with.fd_budget.admin_connections_max())?,
+            TlsRefusals::start(with.tls.clone(), with.fd_budget.admin_connections_max())?,
         );
         acceptor.register(registry)?;
         let resolver = Resolver::new(config.start.seeds().to_vec(), with.waker.clone());
@@ -121,6 +121,7 @@ impl Reactor {
                 with.admin_status_view,
                 with.shard_counters.clone(),
                 with.exposure,
+                with.tls,
             ),
             shutdown: Shutdown::new(config.drain, TICK_INTERVAL),
             last_tick: Moment(0),

@@ -10,7 +10,9 @@ use crate::ServerTls;
 #[test]
 fn pem_files_load_as_editors_and_tools_leave_them() {
     let Issued { cert, key, ca } = node_of(&authority());
-    let edits: [fn(&str) -> String; 5] = [
+    let edits: [fn(&str) -> String; 7] = [
+        |text| text.chars().flat_map(|letter| [letter, '\0']).collect(),
+        |text| text.replace('\n', "\\n"),
         |text| text.replace('\n', "\r\n"),
         |text| format!("\u{feff}{text}"),
         |text| format!("Bag Attributes\n    friendlyName: caf\u{e9}\n{text}"),

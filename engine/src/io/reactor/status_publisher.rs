@@ -15,6 +15,7 @@ use crate::admin::{Status, View};
 use crate::exposure::{Exposure, Peer};
 use crate::io::clock::Clock;
 use crate::io::wal_thread::WalThread;
+use crate::tls::NodeTls;
 
 /// Builds the status for the admin port and the health report for the peers, on each tick.
 #[derive(Debug)]
@@ -28,6 +29,7 @@ pub(super) struct StatusPublisher {
     /// Turns the shards' counters into the load figures of the health report.
     load: LoadMeter,
     exposure: Exposure,
+    tls: Arc<NodeTls>,
 }
 
 impl StatusPublisher {
@@ -35,9 +37,10 @@ impl StatusPublisher {
         view: Arc<View>,
         shard_counters: Arc<[SharedCounters]>,
         exposure: Exposure,
+        tls: Arc<NodeTls>,
     ) -> Self {
         let (routes, migration_progress, load) = Default::default();
-        Self { view, routes, shard_counters, migration_progress, load, exposure }
+        Self { view, routes, shard_counters, migration_progress, load, exposure, tls }
     }
 
     /// Gives `node` the health report that it sends to its peers.
@@ -93,6 +96,9 @@ impl StatusPublisher {
         for warning in warnings.iter().filter(|warning| !published.contains(warning)) {
             tracing::warn!("unprotected: {warning}");
         }
+        let reload_error = self.tls.reload_error();
+        warnings
+            .extend(reload_error.map(|why| format!("{name} cannot reload its TLS files: {why}")));
         let members = node.members().map(|member| Peer {
             name: &member.name,
             features: member.features,
