@@ -115,6 +115,8 @@ fn an_import_between_two_authorities_works_or_names_the_cause() {
         format!("import rediss://ann:secret@localhost:{}", source.node.cluster_client.port());
     let line = format!("{import} {source_files} --to=ann:secret@localhost:CLIENT {FILES}");
     assert!(target.run(&piccolo(), &line, 0).unwrap().contains("imported 20 keys"));
+    let line = format!("{import} {source_files} --to=redis://ann:secret@localhost:CLIENT");
+    assert!(target.run(&piccolo(), &line, 1).unwrap().ends_with("requires TLS: write rediss://\n"));
     for (line, code, cause) in [
         (format!("{import} --to=rediss://localhost:CLIENT {FILES}"), 1, "unknown authority"),
         (format!("{import} --to=localhost:CLIENT --tls-ca=old/ca.crt"), 2, "needs a scheme"),
@@ -124,11 +126,6 @@ fn an_import_between_two_authorities_works_or_names_the_cause() {
             "client certificate",
         ),
         (format!("{import} --to=localhost:CLIENT --tls-ca=missing"), 2, "cannot read the file"),
-        (
-            format!("{import} {source_files} --to=redis://ann:secret@localhost:CLIENT"),
-            1,
-            "requires TLS",
-        ),
         (format!("import - --to=redis://localhost:CLIENT {FILES}"), 2, "write rediss://"),
         (format!("import - --to=localhost:CLIENT {source_files}"), 2, "a source with rediss://"),
     ] {

@@ -26,6 +26,8 @@ fn commands_need_the_same_permissions_as_in_redis() {
         let mut commands =
             [collections::commands, streams::commands, bits::commands].map(|it| it(seed)).concat();
         commands.extend((0..COMMANDS_PER_SEED).map(|_| random_command(&mut random)));
+        // Inside a transaction, the reply would not show whether the arguments are valid.
+        commands.retain(|command| !command[0].eq_ignore_ascii_case(b"multi"));
         for command in commands {
             // With invalid arguments, the two may differ in what they take for keys. Redis checks
             // the patterns of SORT only when it runs.
