@@ -38,6 +38,18 @@ BENCHMARKS = {
         python("bench.redis", f"--floor={FLOOR}"),
         (NODE, FLOOR_SERVER, *REDIS),
     ),
+    "commands": Benchmark("CPU of each common command", python("bench.commands"), (NODE, *REDIS)),
+    "empty-store": Benchmark(
+        "latency of DBSIZE, FLUSHALL, KEYS and SCAN without keys",
+        python("bench.empty_store"),
+        (NODE, REDIS_SERVER),
+    ),
+    "shards": Benchmark(
+        "CPU with two shards beside one", python("bench.shards"), (NODE, "redis-benchmark")
+    ),
+    "replicated": Benchmark(
+        "CPU with three replicas beside a Redis Cluster", python("bench.replicated"), (NODE, *REDIS)
+    ),
     "forwarded": Benchmark("CPU of a forwarded GET", python("bench.forwarded"), (NODE, *REDIS)),
     "cluster": Benchmark(
         "CPU and latency with three replicas", python("bench.cluster"), (NODE, LOADGEN, *REDIS)

@@ -2,6 +2,7 @@
 
 import json
 import os
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from statistics import median
@@ -24,6 +25,30 @@ def record(workload: str, server: str, **figures: float) -> None:
     if path := os.environ.get(VARIABLE):
         with open(path, "a") as file:
             print(json.dumps(Sample(workload=workload, server=server, figures=figures)), file=file)
+
+
+class Rounds:
+    """Collects and records one figure, for each workload, server and round."""
+
+    def __init__(self, figure: str) -> None:
+        self._figure = figure
+        self._values: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
+
+    def add(self, workload: str, server: str, value: float) -> None:
+        record(workload, server, **{self._figure: value})
+        self._values[workload][server].append(value)
+
+    def median(self, workload: str, server: str) -> float:
+        return median(self._values[workload][server])
+
+    def ratio(self, workload: str, server: str, baseline: str) -> float:
+        """The median of the per-round ratios."""
+        ours, theirs = (self._values[workload][name] for name in (server, baseline))
+        return median(one / other for one, other in zip(ours, theirs, strict=True))
+
+    def describe(self, workload: str) -> str:
+        medians = (f"{name} {self.median(workload, name):.2f}" for name in self._values[workload])
+        return f"{workload} ({self._figure}: {', '.join(medians)})"
 
 
 def read(path: Path) -> list[Sample]:

@@ -208,10 +208,33 @@ def running(server: AnyServer) -> Iterator[AnyServer]:
 
 
 @contextlib.contextmanager
-def redis_server(*flags: str) -> Iterator[Redis]:
+def redis_server(*flags: str, program: Word = REDIS_SERVER) -> Iterator[Redis]:
     """A redis-server with as many databases as a node. Without flags it persists nothing."""
     with reserved_ports(1) as [port], tempfile.TemporaryDirectory() as folder:
-        command = [REDIS_SERVER, "--bind", "127.0.0.1", "--port", str(port), "--dir", folder]
+        command = [program, "--bind", "127.0.0.1", "--port", str(port), "--dir", folder]
         command += ["--databases", "32", "--save", "", *flags]
         with running(Redis("redis-server", command, port, Path(folder))) as redis:
             yield redis
+
+
+@contextlib.contextmanager
+def redis_cluster(primaries: int, replicas_each: int) -> Iterator[list[Redis]]:
+    """A Redis Cluster whose replicas are all in sync. The primaries come first."""
+    with contextlib.ExitStack() as stack:
+        flags = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0", "--databases", "1"]
+        servers = [
+            stack.enter_context(redis_server(*flags, "--cluster-port", str(bus_port)))
+            for bus_port in stack.enter_context(reserved_ports(primaries * (1 + replicas_each)))
+        ]
+        create = ["redis-cli", "--cluster", "create", *(f"127.0.0.1:{it.port}" for it in servers)]
+        create += ["--cluster-replicas", str(replicas_each), "--cluster-yes"]
+        subprocess.run(create, check=True, capture_output=True, timeout=READY_SECONDS_MAX)
+
+        def is_ready(primary: Redis) -> bool:
+            with contextlib.closing(primary.connect()) as client:
+                state = str(client.call_all([("CLUSTER", "INFO"), ("INFO", "replication")]))
+            return "cluster_state:ok" in state and state.count("state=online") == replicas_each
+
+        if not until(READY_SECONDS_MAX, lambda: all(map(is_ready, servers[:primaries]))):
+            raise TimeoutError(f"the Redis Cluster is not ready after {READY_SECONDS_MAX} s")
+        yield servers

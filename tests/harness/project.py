@@ -18,6 +18,8 @@ LOADGEN = _path("PICCOLO_LOADGEN", "release/loadgen")
 FLOOR = _path("PICCOLO_FLOOR", "release/examples/floor")
 # Any program with the flags of redis-server, such as valkey-server.
 REDIS_SERVER = os.environ.get("PICCOLO_REDIS_SERVER") or "redis-server"
+# A second baseline for the benchmark of commands, such as a current Redis beside Valkey.
+SECOND_REDIS_SERVER = os.environ.get("PICCOLO_SECOND_REDIS_SERVER")
 NODE_MODULES = _path("PICCOLO_NODE_MODULES", "node/node_modules")
 
 _PACKAGE = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]
