@@ -17,6 +17,7 @@ use crate::clock::{self, SECOND};
 use crate::cpu;
 use crate::error::LoadgenError;
 use crate::protocol::{Http, NativeProtocol, Protocol, Resp};
+use crate::series::{Collector, Recorder, TimeSeries};
 use crate::slot_map::SlotMap;
 use crate::target::ProtocolKind;
 use plan::{Plan, RunLength};
@@ -54,8 +55,35 @@ pub(super) struct Measurements {
     own_cpu_nanos: u64,
     /// CPU nanoseconds that the processes of `--pid` used within the window; 0 without any.
     server_cpu_nanos: u64,
-    /// CPU nanoseconds of the busiest thread, and the wall nanoseconds that they were counted over.
-    busiest_cpu_and_wall_nanos: (u64, u64),
+    /// The highest load of any worker thread.
+    thread_load: ThreadLoad,
+    series: TimeSeries,
+}
+
+/// How much of the wall time a thread ran, and ran or waited for a core.
+#[derive(Clone, Copy, Debug, Default)]
+struct ThreadLoad {
+    cpu_percent: f64,
+    runnable_percent: f64,
+}
+
+impl ThreadLoad {
+    /// Runs `work`, and measures the calling thread meanwhile.
+    fn during<T>(work: impl FnOnce() -> T) -> (T, Self) {
+        let sample =
+            || [clock::monotonic_nanos(), clock::thread_cpu_nanos(), cpu::thread_run_queue_nanos()];
+        let (before, outcome, after) = (sample(), work(), sample());
+        let [wall, cpu, queued] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
+        let percent = |nanos| 100.0 * nanos as f64 / wall.max(1) as f64;
+        (outcome, Self { cpu_percent: percent(cpu), runnable_percent: percent(cpu + queued) })
+    }
+
+    fn max(self, other: Self) -> Self {
+        Self {
+            cpu_percent: self.cpu_percent.max(other.cpu_percent),
+            runnable_percent: self.runnable_percent.max(other.runnable_percent),
+        }
+    }
 }
 
 /// A message from a worker to the coordinating thread.
@@ -66,11 +94,10 @@ enum WorkerMessage {
     Done(Result<Box<WorkerResult>, String>),
 }
 
-/// What one worker thread measured, and the CPU and wall time that it took.
+/// What one worker thread measured.
 struct WorkerResult {
     tally: Tally,
-    cpu_nanos: u64,
-    wall_nanos: u64,
+    load: ThreadLoad,
 }
 
 /// CPU used so far: this process's, and the server's.
@@ -123,26 +150,22 @@ fn run_worker<P: Protocol>(
     number: usize,
     slots: SlotMap,
     sender: &Sender<WorkerMessage>,
-    begin: &Receiver<(u64, MeasurementWindow)>,
+    begin: &Receiver<(u64, MeasurementWindow, Recorder)>,
     answer_count: &AtomicU64,
 ) -> Result<WorkerResult, String> {
     let worker = Worker::<P>::connect(plan, number, slots)?;
     drop(sender.send(WorkerMessage::Ready));
-    let (start, window) = begin.recv().map_err(|_| WORKER_EXITED_MESSAGE.to_owned())?;
-    let (cpu, from) = (clock::thread_cpu_nanos(), clock::monotonic_nanos());
-    let tally = worker.run(start, window, &|count| answer_count.store(count, Ordering::Relaxed))?;
-    Ok(WorkerResult {
-        tally,
-        cpu_nanos: clock::thread_cpu_nanos() - cpu,
-        wall_nanos: clock::monotonic_nanos() - from,
-    })
+    let (start, window, recorder) = begin.recv().map_err(|_| WORKER_EXITED_MESSAGE.to_owned())?;
+    let progress = |count| answer_count.store(count, Ordering::Relaxed);
+    let (tally, load) = ThreadLoad::during(|| worker.run(start, window, recorder, &progress));
+    Ok(WorkerResult { tally: tally?, load })
 }
 
 /// Starts the workers together, samples CPU at both ends of the window, and collects the results.
 fn start_and_collect_workers(
     plan: &Plan,
     messages: &Receiver<WorkerMessage>,
-    starts: &[Sender<(u64, MeasurementWindow)>],
+    starts: &[Sender<(u64, MeasurementWindow, Recorder)>],
     progress: &mut dyn FnMut(),
 ) -> Result<Measurements, String> {
     for _ in starts {
@@ -159,9 +182,10 @@ fn start_and_collect_workers(
         RunLength::Requests(_) => u64::MAX,
     };
     let window = MeasurementWindow { start: from, end };
-    for begin in starts {
+    let (series, recorders) = Collector::start(from, starts.len());
+    for (begin, recorder) in starts.iter().zip(recorders) {
         // A worker that exited early has reported that in its outcome.
-        begin.send((start, window)).unwrap_or_default();
+        begin.send((start, window, recorder)).unwrap_or_default();
     }
     let mut collector = ResultCollector { results: Vec::new(), worker_count: starts.len() };
     collector.collect_until(from, messages, progress)?;
@@ -171,14 +195,14 @@ fn start_and_collect_workers(
     collector.collect_until(u64::MAX, messages, progress)?;
     let mut tally = Tally::new(window, plan.requests_per_second.is_some());
     collector.results.iter().for_each(|outcome| tally.merge(&outcome.tally));
-    let busiest_thread_nanos =
-        collector.results.iter().map(|outcome| (outcome.cpu_nanos, outcome.wall_nanos)).max();
+    let loads = collector.results.iter().map(|outcome| outcome.load);
     Ok(Measurements {
         tally,
         window,
         own_cpu_nanos: after.own_nanos - before.own_nanos,
         server_cpu_nanos: after.server_nanos.saturating_sub(before.server_nanos),
-        busiest_cpu_and_wall_nanos: busiest_thread_nanos.unwrap_or((0, 1)),
+        thread_load: loads.fold(ThreadLoad::default(), ThreadLoad::max),
+        series: series.finish(),
     })
 }
 
@@ -350,7 +374,8 @@ mod tests {
                 window,
                 own_cpu_nanos: 0,
                 server_cpu_nanos: 0,
-                busiest_cpu_and_wall_nanos: (0, 1),
+                thread_load: ThreadLoad::default(),
+                series: TimeSeries::default(),
             };
             let report = Report::new(&plan, &measured);
             match report.check_run_succeeded(&plan) {

@@ -12,6 +12,7 @@ use crate::keys::KeyDistribution;
 use crate::mix::{Op, OperationMix};
 use crate::protocol::HandshakeSettings;
 use crate::redis_benchmark::{HostAndPort, parse_thread_count};
+use crate::sweep::Rates;
 use crate::target::Target;
 use crate::tls::TlsFlags;
 use crate::values::ValueSizeRange;
@@ -37,6 +38,8 @@ pub(crate) enum Command {
     Verify(VerifyFlags),
     /// Runs the same load on several targets in turn, and prints medians and ratios
     Compare(CompareFlags),
+    /// Raises the rate step by step, and finds the highest that the target sustains
+    Sweep(SweepFlags),
     #[command(flatten)]
     Manual(Manual),
 }
@@ -54,6 +57,21 @@ pub(crate) struct RunFlags {
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     pub(crate) format: OutputFormat,
+}
+
+/// Flags of `sweep`.
+#[derive(Debug, Args)]
+#[command(mut_arg("rate", |arg| arg.hide(true)), mut_arg("requests", |arg| arg.hide(true)))]
+#[command(mut_arg("duration", |arg| arg.help("Length of each step [default: 3s]")))]
+pub(crate) struct SweepFlags {
+    /// Requests per second; without STEP, the rate doubles, and bisection finds the knee
+    #[arg(long, default_value = "1k..100m", value_name = "FROM..TO[/STEP]")]
+    pub(crate) rates: Rates,
+    /// Highest acceptable p99, e.g. 500us [default: ten times the lowest p99, at least 10ms]
+    #[arg(long, value_name = "TIME")]
+    pub(crate) p99_max: Option<Nanos>,
+    #[command(flatten)]
+    pub(crate) run: RunFlags,
 }
 
 /// One target, named in either way. There is no default: a run overwrites keys.
@@ -320,6 +338,7 @@ impl FromStr for Nanos {
     fn from_str(text: &str) -> Result<Self, String> {
         let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
         let unit = match &text[digits.len()..] {
+            "us" => MILLISECOND / 1000,
             "ms" => MILLISECOND,
             "s" | "" => SECOND,
             "m" => 60 * SECOND,
@@ -338,7 +357,7 @@ impl FromStr for Nanos {
 const DURATION_DAYS_MAX: u32 = 365;
 
 /// Parses a positive integer, with the suffix k for a thousand or m for a million.
-fn number(text: &str) -> Result<u64, String> {
+pub(crate) fn number(text: &str) -> Result<u64, String> {
     let (digits, unit) = match text.as_bytes().last() {
         Some(b'k' | b'K') => (&text[..text.len() - 1], 1000),
         Some(b'm' | b'M') => (&text[..text.len() - 1], 1_000_000),

@@ -1,4 +1,4 @@
-//! The CPU time of other processes, from Linux' `/proc`.
+//! The CPU time of processes and threads, from Linux' `/proc`.
 
 use std::fs;
 
@@ -21,6 +21,12 @@ pub(crate) fn total_cpu_nanos(pids: &[u32]) -> Result<u64, String> {
         sum += ticks * (SECOND / TICKS_PER_SECOND);
     }
     Ok(sum)
+}
+
+/// Nanoseconds that the calling thread has waited for a core; 0 if the kernel does not count them.
+pub(crate) fn thread_run_queue_nanos() -> u64 {
+    let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    text.split(' ').nth(1).and_then(|nanos| nanos.parse().ok()).unwrap_or(0)
 }
 
 /// The user and system CPU time in `/proc/PID/stat`.

@@ -20,7 +20,9 @@ mod progress;
 mod protocol;
 mod redis_benchmark;
 mod schedule;
+mod series;
 mod slot_map;
+mod sweep;
 mod target;
 mod tls;
 mod values;
@@ -75,6 +77,7 @@ pub fn run() -> ExitCode {
             verify::run(&flags, &mut out)
         }
         Command::Compare(flags) => compare::run(&flags, &mut out),
+        Command::Sweep(flags) => sweep::run(&flags, &mut out),
         Command::Manual(manual) => return manual.run(Cli::command()),
     })
 }

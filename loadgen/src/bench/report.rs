@@ -12,6 +12,7 @@ use crate::clock::SECOND;
 use crate::error::LoadgenError;
 use crate::keys::KeyDistribution;
 use crate::mix::Op;
+use crate::series::{TimeSeries, spectrum};
 
 /// What one run measured. Times are microseconds unless the name says otherwise.
 #[derive(Clone, Debug, Serialize)]
@@ -54,6 +55,8 @@ pub(crate) struct Report {
     pub(crate) valid: bool,
     /// Why the figures are not valid; empty if they are.
     pub(crate) reasons: Vec<String>,
+    #[serde(skip)]
+    pub(crate) series: TimeSeries,
 }
 
 /// Requests that failed.
@@ -84,13 +87,16 @@ pub(crate) struct ErrorCounts {
 /// Latencies of one kind of operation.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct OperationLatencies {
-    pub(crate) operation: &'static str,
+    pub(crate) operation: String,
     /// The number of requests of this kind that succeeded.
     pub(crate) count: u64,
     /// From the scheduled send in open loop, else from the send.
     pub(crate) latency_us: LatencyPercentiles,
     /// From the send, in open loop.
     pub(crate) service_us: Option<LatencyPercentiles>,
+    /// The [`spectrum`] of the latency.
+    #[serde(skip)]
+    pub(crate) spectrum: Vec<(f64, u64)>,
 }
 
 /// Percentiles with three significant digits, from 1 us to 60 s.
@@ -106,9 +112,11 @@ pub(crate) struct LatencyPercentiles {
 }
 
 /// Shows whether the load generator itself was the bottleneck.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct GeneratorSaturation {
     pub(crate) busiest_thread_cpu_percent: f64,
+    /// Also counts the time that the thread waited for a core.
+    pub(crate) busiest_thread_runnable_percent: f64,
     /// How late requests were sent although a connection was free, in an open loop.
     pub(crate) lag_p99_us: u64,
     pub(crate) lag_max_us: u64,
@@ -116,9 +124,16 @@ pub(crate) struct GeneratorSaturation {
     pub(crate) crowded: u64,
 }
 
+impl GeneratorSaturation {
+    /// Whether a thread hardly ever waited for the target.
+    pub(crate) fn is_never_idle(&self) -> bool {
+        self.busiest_thread_runnable_percent > GENERATOR_CPU_PERCENT_MAX
+    }
+}
+
 impl ErrorCounts {
     /// One line with the error total and the first error, and a hint if a password is missing.
-    fn summary(&self) -> String {
+    pub(crate) fn summary(&self) -> String {
         let first = self.first.as_deref().unwrap_or("no reply received");
         let hint = if first.contains("NOAUTH") { " (give the password with -a)" } else { "" };
         format!("{} errors, the first: {}{hint}", self.total, first.trim_end())
@@ -126,7 +141,7 @@ impl ErrorCounts {
 }
 
 impl LatencyPercentiles {
-    fn of(histogram: &Histogram<u64>) -> Self {
+    pub(crate) fn of(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| histogram.value_at_quantile(quantile);
         Self {
             mean: histogram.mean(),
@@ -146,9 +161,9 @@ impl Report {
         let operations = tally.successful_requests();
         let seconds = measured_seconds(plan, measured);
         let micros_per_operation = |nanos: u64| nanos as f64 / 1000.0 / operations.max(1) as f64;
-        let (cpu, nanos) = measured.busiest_cpu_and_wall_nanos;
         let generator = GeneratorSaturation {
-            busiest_thread_cpu_percent: 100.0 * cpu as f64 / nanos.max(1) as f64,
+            busiest_thread_cpu_percent: measured.thread_load.cpu_percent,
+            busiest_thread_runnable_percent: measured.thread_load.runnable_percent,
             lag_p99_us: tally.send_lag.value_at_quantile(0.99),
             lag_max_us: tally.send_lag.max(),
             crowded: tally.sends_delayed_by_full_pipelines,
@@ -180,6 +195,7 @@ impl Report {
             generator,
             valid: false,
             reasons,
+            series: measured.series.clone(),
         };
         report.reasons.extend(report.describe_load_shortfall());
         report.valid = report.reasons.is_empty();
@@ -242,7 +258,7 @@ impl Report {
             LATENCY_COLUMN_HEADINGS.map(|head| format!("{head:>9}")).join("")
         )?;
         for one in &self.by_operation {
-            print_latency_row(out, one.operation, &one.latency_us)?;
+            print_latency_row(out, &one.operation, &one.latency_us)?;
             if let Some(service) = &one.service_us {
                 print_latency_row(out, "  service", service)?;
             }
@@ -348,7 +364,8 @@ fn error_counts(tally: &Tally) -> ErrorCounts {
 
 fn latencies_by_operation(plan: &Plan, tally: &Tally) -> Vec<OperationLatencies> {
     let row = |op: Op| OperationLatencies {
-        operation: op.name(),
+        operation: op.name().to_owned(),
+        spectrum: spectrum(&tally.latency[op as usize]),
         count: tally.successful_requests_of(op as usize),
         latency_us: LatencyPercentiles::of(&tally.latency[op as usize]),
         service_us: plan
@@ -394,7 +411,7 @@ mod tests {
             busiest_thread_cpu_percent,
             lag_p99_us,
             lag_max_us: 90_000,
-            crowded: 0,
+            ..GeneratorSaturation::default()
         }
     }
 

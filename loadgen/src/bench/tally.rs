@@ -4,6 +4,7 @@ use hdrhistogram::Histogram;
 
 use crate::mix::{OP_KIND_COUNT, Op};
 use crate::protocol::Answer;
+use crate::series::{LATENCY_MICROS_MAX, Recorder};
 
 /// A request in flight.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +64,8 @@ pub(super) struct Tally {
     pub(super) last_answer_at: u64,
     /// Answers so far, for the progress line; includes those outside the window.
     pub(super) answer_count: u64,
+    /// Present while a worker runs.
+    pub(super) series: Option<Recorder>,
     /// Answers with the same due time and arrival time, which are not yet in a histogram.
     unrecorded_answers: SimultaneousAnswers,
 }
@@ -96,7 +99,15 @@ impl Tally {
             first_error: None,
             last_answer_at: 0,
             answer_count: 0,
+            series: None,
             unrecorded_answers: SimultaneousAnswers::default(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn in_series(&mut self, record: impl FnOnce(&mut Recorder)) {
+        if let Some(series) = &mut self.series {
+            record(series);
         }
     }
 
@@ -117,15 +128,17 @@ impl Tally {
             Answer::Done | Answer::Value(_) => {}
             Answer::Absent if matches!(request.op, Op::Set | Op::Increment) => {
                 let text = b"a write was answered with 'not found': is this the REST port?";
-                return self.record_failure(Answer::Refused(text));
+                return self.record_failure(Answer::Refused(text), now);
             }
             Answer::Absent => self.misses += 1,
-            other => return self.record_failure(other),
+            other => return self.record_failure(other, now),
         }
         self.last_answer_at = now;
         if self.open_loop {
             let op = request.op as usize;
-            self.latency[op].saturating_record(elapsed_micros(now, request.scheduled_at));
+            let micros = elapsed_micros(now, request.scheduled_at);
+            self.in_series(|series| series.record(now, micros, 1));
+            self.latency[op].saturating_record(micros);
             self.service_time[op].saturating_record(elapsed_micros(now, request.sent_at));
             return;
         }
@@ -146,6 +159,7 @@ impl Tally {
         let op = request.op as usize;
         self.unanswered_by_op[op] += 1;
         self.timed_out_at = now;
+        self.in_series(|series| series.record_error(now));
         self.latency[op].saturating_record(elapsed_micros(now, request.scheduled_at));
         if self.open_loop {
             self.service_time[op].saturating_record(elapsed_micros(now, request.sent_at));
@@ -161,6 +175,9 @@ impl Tally {
         {
             if *count > 0 {
                 histogram.saturating_record_n(value, u64::from(*count));
+                if let Some(series) = &mut self.series {
+                    series.record(now, value, u64::from(*count));
+                }
                 *count = 0;
             }
         }
@@ -168,7 +185,8 @@ impl Tally {
 
     /// Counts an unknown outcome, an error reply or a lost connection, and keeps the first message.
     #[cold]
-    fn record_failure(&mut self, answer: Answer<'_>) {
+    fn record_failure(&mut self, answer: Answer<'_>, now: u64) {
+        self.in_series(|series| series.record_error(now));
         let text = match answer {
             Answer::Unknown(text) => {
                 self.unknown_outcomes += 1;
@@ -235,7 +253,7 @@ fn elapsed_micros(now: u64, then: u64) -> u64 {
 /// An empty latency histogram, in microseconds.
 /// Three significant digits from 1 us to 60 s; anything longer counts as 60 s.
 fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, 60_000_000, 3).expect("the bounds are valid")
+    Histogram::new_with_bounds(1, LATENCY_MICROS_MAX, 3).expect("the bounds are valid")
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use crate::link::LinkError;
 use crate::pool::{EVENTS_PER_POLL_MAX, LinkEventHandler, LinkPool, RECONNECT_DELAY_NANOS};
 use crate::protocol::{Answer, Protocol};
 use crate::schedule::OpenLoopSchedule;
+use crate::series::Recorder;
 use crate::slot_map::SlotMap;
 use crate::target::ProtocolKind;
 
@@ -117,11 +118,13 @@ impl<'a, P: Protocol> Worker<'a, P> {
         mut self,
         start: u64,
         window: MeasurementWindow,
+        recorder: Recorder,
         report_progress: &dyn Fn(u64),
     ) -> Result<Tally, String> {
         let workers = self.plan.thread_count as u64;
         self.window = window;
         self.tally = Tally::new(window, self.plan.requests_per_second.is_some());
+        self.tally.series = Some(recorder);
         let schedule = |rate| OpenLoopSchedule::new(rate, start, self.thread_index as u64, workers);
         self.schedule = self.plan.requests_per_second.map(schedule);
         self.requests_left = match self.plan.run_length {
@@ -134,6 +137,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
         let mut last_answer_at = clock::monotonic_nanos();
         loop {
             let now = clock::monotonic_nanos();
+            self.tally.in_series(|series| series.advance(now));
             if !self.has_more_to_send(now) && self.in_flight == 0 {
                 let up = self.pool.links.iter().filter(|link| link.is_open());
                 self.tally.open_connections = up.count() as u64;
@@ -157,6 +161,7 @@ impl<'a, P: Protocol> Worker<'a, P> {
             }
         }
         self.count_unanswered_and_unsent();
+        self.tally.series = None;
         Ok(self.tally)
     }
 

@@ -1,0 +1,59 @@
+//! `loadgen sweep`: open-loop runs at rising rates, to find the highest that the target sustains.
+
+mod rates;
+pub(crate) mod result;
+
+use std::io::Write;
+
+use crate::bench::{self, plan::Plan, plan::RunLength};
+use crate::cli::{OutputFormat, SweepFlags};
+use crate::clock::SECOND;
+use crate::error::LoadgenError;
+use crate::print_json;
+pub(crate) use rates::Rates;
+use result::{Limit, Step, Sweep};
+
+/// The length of a step without `--duration`.
+const STEP_NANOS_DEFAULT: u64 = 3 * SECOND;
+
+/// Runs the sweep and prints it. As text, each step is printed when it ends.
+pub(crate) fn run(flags: &SweepFlags, out: &mut dyn Write) -> Result<(), LoadgenError> {
+    let plan = plan_of_steps(flags)?;
+    let mut sweep = Sweep::new(plan.target.to_string());
+    while let Some(rate) = flags.rates.next(sweep.knee, sweep.first_failure().map(|step| step.rate))
+    {
+        let p99_us_max = flags.p99_max.map(|nanos| nanos.0 / 1000).or(sweep.default_p99_us_max());
+        let step = run_step(&plan, rate, p99_us_max)?;
+        if flags.run.format == OutputFormat::Text {
+            step.print(sweep.steps.is_empty(), out)?;
+        }
+        let has_errors = step.limit == Some(Limit::Errors);
+        sweep.add(step);
+        if has_errors {
+            break;
+        }
+    }
+    let printed = match flags.run.format {
+        OutputFormat::Text => writeln!(out, "{}", sweep.conclusion).map_err(LoadgenError::Output),
+        OutputFormat::Json => print_json(&sweep, out),
+    };
+    sweep.check_succeeded().and(printed)
+}
+
+fn plan_of_steps(flags: &SweepFlags) -> Result<Plan, LoadgenError> {
+    let load = &flags.run.load;
+    if load.rate.is_some() || load.requests.is_some() {
+        let text = "sweep takes no --rate or --requests: give --rates, and --duration for each";
+        return Err(LoadgenError::Usage(text.to_owned()));
+    }
+    let nanos = load.duration.map_or(STEP_NANOS_DEFAULT, |nanos| nanos.0);
+    Ok(Plan { run_length: RunLength::Time(nanos), ..flags.run.plan()? })
+}
+
+/// Repeats a step that was too slow once, so that a single stall does not end the sweep.
+fn run_step(plan: &Plan, rate: u64, p99_us_max: Option<u64>) -> Result<Step, LoadgenError> {
+    let plan = Plan { requests_per_second: Some(rate), ..plan.clone() };
+    let attempt = || bench::run(&plan, &mut |_| ()).map(|run| Step::new(rate, run, p99_us_max));
+    let step = attempt()?;
+    if matches!(step.limit, None | Some(Limit::Errors)) { Ok(step) } else { attempt() }
+}
