@@ -1,255 +1,129 @@
-//! Runs a benchmark plan: starts the worker threads, times the measurement window, and merges the
-//! results.
+//! Runs a benchmark plan, with the generator and the threads that its workload needs.
 
+mod consumer;
 mod generator;
 pub(crate) mod plan;
 pub(crate) mod report;
 mod tally;
+mod threads;
 mod timer;
 mod worker;
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread;
-use std::time::Duration;
-
-use crate::clock::{self, SECOND};
-use crate::cpu;
 use crate::error::LoadgenError;
+use crate::mix::OperationMix;
 use crate::protocol::{Http, NativeProtocol, Protocol, Resp};
-use crate::series::{Collector, Recorder, TimeSeries};
+use crate::series::SeriesWriter;
 use crate::slot_map::SlotMap;
 use crate::target::ProtocolKind;
-use plan::{Plan, RunLength};
+use crate::workload::template::Template;
+use crate::workload::{Messaging, WorkloadKind};
+use crate::{clock, cpu};
+use consumer::Consumers;
+use generator::Generator;
+use generator::commands::{CommandGenerator, query_key_position};
+use generator::key_value::KeyValueGenerator;
+use generator::producer::{Producer, Topics};
+use generator::ycsb::{Inserts, YcsbGenerator};
+use plan::Plan;
 use report::Report;
-use tally::{MeasurementWindow, Tally};
+use threads::Measurements;
 use worker::Worker;
 
-/// Runs `plan`. About once per second, calls `progress` with the number of answers so far.
+/// Runs `plan`.
 ///
 /// # Errors
 ///
-/// The target is unreachable or uses another protocol, or a process of `--pid` does not exist.
-pub(crate) fn run(plan: &Plan, progress: &mut dyn FnMut(u64)) -> Result<Report, LoadgenError> {
+/// The target is unreachable, uses another protocol or rejects the workload, or a process of
+/// `--pid` does not exist.
+pub(crate) fn run(plan: &Plan) -> Result<Report, LoadgenError> {
     plan.check().map_err(LoadgenError::Usage)?;
     cpu::total_cpu_nanos(&plan.server_pids).map_err(LoadgenError::Usage)?;
     let address = plan.target.resolve().map_err(LoadgenError::Runtime)?;
     let slots = plan.load_slot_map(address).map_err(LoadgenError::Runtime)?;
-    let measured = match plan.target.protocol {
-        ProtocolKind::Resp | ProtocolKind::RespCluster => {
-            run_workers_and_measure::<Resp>(plan, &slots, progress)
-        }
-        ProtocolKind::Http => run_workers_and_measure::<Http>(plan, &slots, progress),
-        ProtocolKind::Native => run_workers_and_measure::<NativeProtocol>(plan, &slots, progress),
+    let run = Run { plan, slots, writer: plan.series.begin_run(plan.target.to_string())? };
+    let measured = match &plan.workload.kind {
+        WorkloadKind::KeyValue(mix) => match plan.target.protocol {
+            ProtocolKind::Resp | ProtocolKind::RespCluster => run.key_value::<Resp>(mix),
+            ProtocolKind::Http => run.key_value::<Http>(mix),
+            ProtocolKind::Native => run.key_value::<NativeProtocol>(mix),
+        },
+        WorkloadKind::Commands(templates) => run.commands(templates),
+        WorkloadKind::Ycsb { is_load_phase } => run.ycsb(*is_load_phase),
+        WorkloadKind::Messaging(messaging) => run.messaging(*messaging),
     };
     Ok(Report::new(plan, &measured.map_err(LoadgenError::Runtime)?))
 }
 
-/// The raw results of a run.
-#[derive(Debug)]
-pub(super) struct Measurements {
-    /// The counts and latency histograms, merged over all workers.
-    tally: Tally,
-    window: MeasurementWindow,
-    /// CPU nanoseconds that loadgen itself used within the measurement window.
-    own_cpu_nanos: u64,
-    /// CPU nanoseconds that the processes of `--pid` used within the window; 0 without any.
-    server_cpu_nanos: u64,
-    /// The highest load of any worker thread.
-    thread_load: ThreadLoad,
-    series: TimeSeries,
+/// A run whose threads have not started yet.
+struct Run<'a> {
+    plan: &'a Plan,
+    slots: SlotMap,
+    writer: SeriesWriter,
 }
 
-/// How much of the wall time a thread ran, and ran or waited for a core.
-#[derive(Clone, Copy, Debug, Default)]
-struct ThreadLoad {
-    cpu_percent: f64,
-    runnable_percent: f64,
-}
-
-impl ThreadLoad {
-    /// Runs `work`, and measures the calling thread meanwhile.
-    fn during<T>(work: impl FnOnce() -> T) -> (T, Self) {
-        let sample =
-            || [clock::monotonic_nanos(), clock::thread_cpu_nanos(), cpu::thread_run_queue_nanos()];
-        let (before, outcome, after) = (sample(), work(), sample());
-        let [wall, cpu, queued] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
-        let percent = |nanos| 100.0 * nanos as f64 / wall.max(1) as f64;
-        (outcome, Self { cpu_percent: percent(cpu), runnable_percent: percent(cpu + queued) })
+impl Run<'_> {
+    fn key_value<P: Protocol>(self, mix: &OperationMix) -> Result<Measurements, String> {
+        let plan = self.plan;
+        self.measure(|worker| KeyValueGenerator::<P>::new(plan, mix, worker))
     }
 
-    fn max(self, other: Self) -> Self {
-        Self {
-            cpu_percent: self.cpu_percent.max(other.cpu_percent),
-            runnable_percent: self.runnable_percent.max(other.runnable_percent),
+    fn commands(self, templates: &[Template]) -> Result<Measurements, String> {
+        let (plan, mut key_positions) = (self.plan, Vec::new());
+        if plan.target.protocol == ProtocolKind::RespCluster {
+            for template in templates {
+                key_positions.push(query_key_position(plan, template, self.slots.nodes()[0])?);
+            }
         }
+        self.measure(|worker| CommandGenerator::new(plan, templates, key_positions.clone(), worker))
     }
-}
 
-/// A message from a worker to the coordinating thread.
-enum WorkerMessage {
-    /// The worker has connected, and waits for the common start.
-    Ready,
-    /// The worker has ended: its measurements, or why it failed.
-    Done(Result<Box<WorkerResult>, String>),
-}
+    fn ycsb(self, is_load_phase: bool) -> Result<Measurements, String> {
+        let plan = self.plan;
+        let inserts = if is_load_phase { None } else { Some(Inserts::query(plan, &self.slots)?) };
+        self.measure(|worker| Ok(YcsbGenerator::new(plan, inserts.as_ref(), worker)))
+    }
 
-/// What one worker thread measured.
-struct WorkerResult {
-    tally: Tally,
-    load: ThreadLoad,
-}
+    /// Consumers have threads of their own, so that sending does not delay their timestamps.
+    fn messaging(self, messaging: Messaging) -> Result<Measurements, String> {
+        let Self { plan, slots, writer } = self;
+        let topics = Topics::new(plan, messaging, clock::unix_nanos());
+        threads::measure(plan, writer, 2 * plan.thread_count, &|thread, coordinator| {
+            if let Some(thread) = thread.checked_sub(plan.thread_count) {
+                return coordinator.run(Consumers::connect(plan, &topics, thread, slots.clone())?);
+            }
+            let producer = Producer::new(plan, &topics, thread);
+            coordinator.run(Worker::connect(plan, thread, slots.clone(), producer)?)
+        })
+    }
 
-/// CPU used so far: this process's, and the server's.
-#[derive(Clone, Copy)]
-struct CpuUsage {
-    own_nanos: u64,
-    server_nanos: u64,
-}
-
-impl CpuUsage {
-    /// Reads the CPU time used so far by this process and by the plan's server processes.
-    fn sample(plan: &Plan) -> Result<Self, String> {
-        Ok(Self {
-            own_nanos: clock::process_cpu_nanos(),
-            server_nanos: cpu::total_cpu_nanos(&plan.server_pids)?,
+    fn measure<G: Generator>(
+        self,
+        generator: impl Fn(usize) -> Result<G, String> + Sync,
+    ) -> Result<Measurements, String> {
+        let Self { plan, slots, writer } = self;
+        threads::measure(plan, writer, plan.thread_count, &|thread, coordinator| {
+            coordinator.run(Worker::connect(plan, thread, slots.clone(), generator(thread)?)?)
         })
     }
 }
-
-fn run_workers_and_measure<P: Protocol>(
-    plan: &Plan,
-    slots: &SlotMap,
-    progress: &mut dyn FnMut(u64),
-) -> Result<Measurements, String> {
-    let answer_count: Vec<AtomicU64> = (0..plan.thread_count).map(|_| AtomicU64::new(0)).collect();
-    thread::scope(|scope| {
-        let (sender, messages) = channel();
-        let mut starts = Vec::new();
-        for (number, answer_count) in answer_count.iter().enumerate() {
-            let (start, begin) = channel();
-            starts.push(start);
-            let (sender, slots) = (sender.clone(), slots.clone());
-            scope.spawn(move || {
-                let outcome = run_worker::<P>(plan, number, slots, &sender, &begin, answer_count);
-                // The receiver is gone if another worker failed first.
-                drop(sender.send(WorkerMessage::Done(outcome.map(Box::new))));
-            });
-        }
-        drop(sender);
-        let mut progress =
-            || progress(answer_count.iter().map(|count| count.load(Ordering::Relaxed)).sum());
-        start_and_collect_workers(plan, &messages, &starts, &mut progress)
-    })
-}
-
-/// Connects a worker, reports it ready, waits for the common start, and runs it. Returns its tally
-/// with the CPU and wall time of its thread.
-fn run_worker<P: Protocol>(
-    plan: &Plan,
-    number: usize,
-    slots: SlotMap,
-    sender: &Sender<WorkerMessage>,
-    begin: &Receiver<(u64, MeasurementWindow, Recorder)>,
-    answer_count: &AtomicU64,
-) -> Result<WorkerResult, String> {
-    let worker = Worker::<P>::connect(plan, number, slots)?;
-    drop(sender.send(WorkerMessage::Ready));
-    let (start, window, recorder) = begin.recv().map_err(|_| WORKER_EXITED_MESSAGE.to_owned())?;
-    let progress = |count| answer_count.store(count, Ordering::Relaxed);
-    let (tally, load) = ThreadLoad::during(|| worker.run(start, window, recorder, &progress));
-    Ok(WorkerResult { tally: tally?, load })
-}
-
-/// Starts the workers together, samples CPU at both ends of the window, and collects the results.
-fn start_and_collect_workers(
-    plan: &Plan,
-    messages: &Receiver<WorkerMessage>,
-    starts: &[Sender<(u64, MeasurementWindow, Recorder)>],
-    progress: &mut dyn FnMut(),
-) -> Result<Measurements, String> {
-    for _ in starts {
-        match messages.recv() {
-            Ok(WorkerMessage::Ready) => {}
-            Ok(WorkerMessage::Done(Err(error))) => return Err(error),
-            _ => return Err(WORKER_EXITED_MESSAGE.to_owned()),
-        }
-    }
-    let start = clock::monotonic_nanos();
-    let from = start + plan.warmup_nanos;
-    let end = match plan.run_length {
-        RunLength::Time(nanos) => from + nanos,
-        RunLength::Requests(_) => u64::MAX,
-    };
-    let window = MeasurementWindow { start: from, end };
-    let (series, recorders) = Collector::start(from, starts.len());
-    for (begin, recorder) in starts.iter().zip(recorders) {
-        // A worker that exited early has reported that in its outcome.
-        begin.send((start, window, recorder)).unwrap_or_default();
-    }
-    let mut collector = ResultCollector { results: Vec::new(), worker_count: starts.len() };
-    collector.collect_until(from, messages, progress)?;
-    let before = CpuUsage::sample(plan)?;
-    collector.collect_until(end, messages, progress)?;
-    let after = CpuUsage::sample(plan)?;
-    collector.collect_until(u64::MAX, messages, progress)?;
-    let mut tally = Tally::new(window, plan.requests_per_second.is_some());
-    collector.results.iter().for_each(|outcome| tally.merge(&outcome.tally));
-    let loads = collector.results.iter().map(|outcome| outcome.load);
-    Ok(Measurements {
-        tally,
-        window,
-        own_cpu_nanos: after.own_nanos - before.own_nanos,
-        server_cpu_nanos: after.server_nanos.saturating_sub(before.server_nanos),
-        thread_load: loads.fold(ThreadLoad::default(), ThreadLoad::max),
-        series: series.finish(),
-    })
-}
-
-/// Gathers the results of the worker threads until all have reported.
-struct ResultCollector {
-    results: Vec<WorkerResult>,
-    worker_count: usize,
-}
-
-impl ResultCollector {
-    /// Collects outcomes until `deadline`, or until all have arrived. Calls `progress` after each
-    /// second without a message. Fails if a worker has failed.
-    fn collect_until(
-        &mut self,
-        deadline: u64,
-        messages: &Receiver<WorkerMessage>,
-        progress: &mut dyn FnMut(),
-    ) -> Result<(), String> {
-        while self.results.len() < self.worker_count {
-            let left = deadline.saturating_sub(clock::monotonic_nanos());
-            if left == 0 {
-                break;
-            }
-            match messages.recv_timeout(Duration::from_nanos(left.min(SECOND))) {
-                Ok(WorkerMessage::Done(outcome)) => self.results.push(*outcome?),
-                Ok(WorkerMessage::Ready) => {}
-                Err(_) => progress(),
-            }
-        }
-        Ok(())
-    }
-}
-
-const WORKER_EXITED_MESSAGE: &str = "a worker thread exited without a result";
 
 #[cfg(test)]
 mod tests {
     use std::io::{ErrorKind, Read as _, Write as _};
     use std::net::TcpListener;
+    use std::thread;
+    use std::time::Duration;
 
     use clap::Parser as _;
 
+    use super::tally::{MeasurementWindow, Tally};
+    use super::threads::ThreadLoad;
     use super::*;
     use crate::cli::{Cli, Command};
-    use crate::clock::MILLISECOND;
+    use crate::clock::{MILLISECOND, SECOND};
     use crate::mix::Op;
     use crate::protocol::Answer;
+    use crate::series::TimeSeries;
 
     /// The answer timeout in these tests.
     const TEST_ANSWER_TIMEOUT: u64 = 100 * MILLISECOND;
@@ -282,7 +156,7 @@ mod tests {
     }
 
     fn report(target: &str, more: &str, answer_timeout_nanos: u64) -> Report {
-        run(&Plan { answer_timeout_nanos, ..plan(target, more) }, &mut |_| ()).unwrap()
+        run(&Plan { answer_timeout_nanos, ..plan(target, more) }).unwrap()
     }
 
     /// On a busy machine a timer can expire before a run reaches the state under test. The run is
@@ -358,10 +232,15 @@ mod tests {
             (3000, 51, 0, false),
             (1000, 0, 1, false),
         ] {
-            let mut tally = Tally::new(window, true);
+            let mut tally = Tally::of(&plan, window);
             for scheduled_at in (0..100 - unsent).map(|send| send * 10 * MILLISECOND) {
-                let request =
-                    tally::InFlight { scheduled_at, sent_at: scheduled_at, key: 0, op: Op::Set };
+                let request = tally::InFlight {
+                    scheduled_at,
+                    sent_at: scheduled_at,
+                    key: 0,
+                    op: Op::Set as u8,
+                    is_follow_up: false,
+                };
                 tally.record(&request, Answer::Done, millis * MILLISECOND);
             }
             (

@@ -9,13 +9,14 @@ use crate::bench::plan::{ANSWER_TIMEOUT_NANOS, Plan, RunLength};
 use crate::clock::{MILLISECOND, SECOND};
 use crate::error::LoadgenError;
 use crate::keys::KeyDistribution;
-use crate::mix::{Op, OperationMix};
 use crate::protocol::HandshakeSettings;
 use crate::redis_benchmark::{HostAndPort, parse_thread_count};
+use crate::series::SeriesOutput;
 use crate::sweep::Rates;
 use crate::target::Target;
 use crate::tls::TlsFlags;
-use crate::values::ValueSizeRange;
+use crate::workload::Workload;
+use crate::workload::flags::{DataFlags, MixFlags};
 
 /// Benchmarks key:value servers, and checks them for lost writes.
 #[derive(Debug, Parser)]
@@ -97,13 +98,9 @@ pub(crate) struct Load {
     #[command(flatten)]
     pub(crate) clients: ClientFlags,
     #[command(flatten)]
-    pub(crate) data: KeyValueFlags,
-    /// Weights of the operations get, set, incr and del
-    #[arg(long, default_value = "get=9,set=1", value_name = "OP=N,...")]
-    pub(crate) ratio: OperationMix,
-    /// Key distribution: uniform, zipf:EXPONENT or seq
-    #[arg(long, default_value = "uniform")]
-    pub(crate) dist: KeyDistribution,
+    pub(crate) data: DataFlags,
+    #[command(flatten)]
+    mix: MixFlags,
     /// Length of the measurement, e.g. 500ms, 30s, 2m [default: 10s]
     #[arg(long, value_name = "TIME", conflicts_with = "requests")]
     pub(crate) duration: Option<Nanos>,
@@ -116,6 +113,8 @@ pub(crate) struct Load {
     /// Requests per second (open loop), across all connections, e.g. 50k
     #[arg(long, value_name = "N", value_parser = number)]
     pub(crate) rate: Option<u64>,
+    #[command(flatten)]
+    pub(crate) series: SeriesOutput,
 }
 
 /// How many clients, and how they introduce themselves.
@@ -136,28 +135,11 @@ pub(crate) struct ClientFlags {
     /// ACL user; HTTP then sends Basic credentials
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
+    /// Database number
+    #[arg(long, aliases = ["dbnum", "select-db"], value_name = "N")]
+    db: Option<u32>,
     #[command(flatten)]
     pub(crate) tls: TlsFlags,
-}
-
-/// Keys and values.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct KeyValueFlags {
-    /// Number of keys, e.g. 1m
-    #[arg(short = 'r', long, default_value = "1m", value_name = "N", value_parser = number)]
-    pub(crate) keys: u64,
-    /// Key size
-    #[arg(long, default_value_t = 16, value_name = "BYTES", value_parser = one_to(4096))]
-    pub(crate) key_size: u32,
-    /// Value size, or a range such as 64..4096
-    #[arg(short = 'd', long, default_value = "100", value_name = "BYTES")]
-    pub(crate) value_size: ValueSizeRange,
-    /// TTL of written keys; 0 for none
-    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
-    pub(crate) ttl: u32,
-    /// Random seed; the same seed gives the same requests
-    #[arg(long, default_value_t = 1)]
-    pub(crate) seed: u64,
 }
 
 /// Flags of `load`.
@@ -168,7 +150,9 @@ pub(crate) struct PreloadFlags {
     #[command(flatten)]
     pub(crate) clients: ClientFlags,
     #[command(flatten)]
-    pub(crate) data: KeyValueFlags,
+    pub(crate) data: DataFlags,
+    #[command(flatten)]
+    series: SeriesOutput,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     pub(crate) format: OutputFormat,
@@ -245,11 +229,24 @@ impl ClientFlags {
     ) -> Result<HandshakeSettings, LoadgenError> {
         let Target { user, password, authority, .. } = targets[0].clone();
         Ok(HandshakeSettings {
+            database: self.database(targets).map_err(|why| LoadgenError::Usage(why.to_owned()))?,
             user: user.or_else(|| self.user.clone()),
             password: password.or_else(|| self.password.clone()),
             authority,
             tls: self.tls.load(targets)?,
         })
+    }
+
+    fn database(&self, targets: &[Target]) -> Result<u32, &'static str> {
+        let mut named = targets.iter().filter_map(|target| target.database).chain(self.db);
+        let database = named.next().unwrap_or(0);
+        if named.any(|other| other != database) {
+            return Err("--db and the targets name different databases: give one");
+        }
+        if database > 0 && !targets[0].protocol.is_resp() {
+            return Err("only a RESP target can select a database: use resp://, or database 0");
+        }
+        Ok(database)
     }
 }
 
@@ -272,14 +269,15 @@ impl Load {
             Some(count) => RunLength::Requests(count),
             None => RunLength::Time(self.duration.unwrap_or(Nanos(10 * SECOND)).0),
         };
+        let workload =
+            self.data.workload(&self.mix, self.clients.connections).map_err(LoadgenError::Usage)?;
         Ok(Plan {
-            mix: self.ratio.clone(),
-            key_distribution: self.dist,
+            key_distribution: self.data.key_distribution(&self.mix),
             run_length,
             warmup_nanos: self.warmup.0,
             requests_per_second: self.rate,
             server_pids,
-            ..preload_plan(target, &self.clients, &self.data)?
+            ..preload_plan(target, &self.clients, &self.data, workload, &self.series)?
         })
     }
 }
@@ -297,7 +295,8 @@ impl PreloadFlags {
     pub(crate) fn plan(&self) -> Result<Plan, LoadgenError> {
         let target = self.aim.target();
         self.clients.tls.check_used([&target])?;
-        preload_plan(&target, &self.clients, &self.data)
+        let workload = self.data.load_phase().map_err(LoadgenError::Usage)?;
+        preload_plan(&target, &self.clients, &self.data, workload, &self.series)
     }
 }
 
@@ -305,27 +304,37 @@ impl PreloadFlags {
 fn preload_plan(
     target: &Target,
     clients: &ClientFlags,
-    data: &KeyValueFlags,
+    data: &DataFlags,
+    workload: Workload,
+    series: &SeriesOutput,
 ) -> Result<Plan, LoadgenError> {
-    Ok(Plan {
-        target: Target { is_tls: clients.tls.applies_to(target), ..target.clone() },
+    let plan = Plan {
+        target: Target {
+            is_tls: clients.tls.applies_to(target),
+            database: target.database.or(clients.db),
+            ..target.clone()
+        },
         handshake: clients.handshake_settings(std::slice::from_ref(target))?,
         client_count: clients.connections as usize,
         pipeline_depth: clients.pipeline,
         thread_count: clients.threads as usize,
-        mix: OperationMix::only(Op::Set),
-        key_count: data.keys,
-        key_size: data.key_size as usize,
+        workload,
+        series: series.clone(),
+        key_prefix: data.key_prefix.clone(),
+        key_count: data.key_count(),
+        key_size: data.key_size.map(|bytes| bytes as usize),
         key_distribution: KeyDistribution::Sequence,
-        value_size: data.value_size,
+        value_size: data.value_size(),
         ttl_seconds: data.ttl,
         seed: data.seed,
-        run_length: RunLength::Requests(data.keys),
+        run_length: RunLength::Requests(data.key_count()),
         warmup_nanos: 0,
         requests_per_second: None,
         server_pids: Vec::new(),
         answer_timeout_nanos: ANSWER_TIMEOUT_NANOS,
-    })
+    };
+    plan.check_protocol().map_err(LoadgenError::Usage)?;
+    Ok(plan)
 }
 
 /// A duration from the command line, in nanoseconds.
@@ -372,7 +381,7 @@ pub(crate) fn number(text: &str) -> Result<u64, String> {
 const COUNT_FLAG_MAX: u64 = 1 << 40;
 
 /// A flag parser that accepts the integers from 1 to `most`.
-fn one_to(most: u32) -> clap::builder::RangedI64ValueParser<u32> {
+pub(crate) fn one_to(most: u32) -> clap::builder::RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(1..=i64::from(most))
 }
 

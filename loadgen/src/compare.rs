@@ -10,7 +10,6 @@ use crate::bench::{self, plan::Plan};
 use crate::cli::{CompareFlags, OutputFormat};
 use crate::error::LoadgenError;
 use crate::print_json;
-use crate::progress::Progress;
 
 /// Runs everything and prints medians with their spread, and ratios to the first target.
 ///
@@ -20,11 +19,9 @@ use crate::progress::Progress;
 pub(crate) fn run(flags: &CompareFlags, out: &mut dyn Write) -> Result<(), LoadgenError> {
     let plans = plan_per_target(flags)?;
     let mut runs: Vec<Vec<Report>> = plans.iter().map(|_| Vec::new()).collect();
-    let mut progress = Progress::new();
     for at in target_order_of_runs(plans.len(), flags.repeat as usize, flags.interleave) {
-        runs[at].push(bench::run(&plans[at], &mut |count| progress.show(count, "answers"))?);
+        runs[at].push(bench::run(&plans[at])?);
     }
-    progress.clear();
     let names = flags.targets().map(|(name, _)| name);
     let comparison = Comparison::of(names.zip(runs).collect(), flags.interleave);
     let printed = match flags.format {

@@ -14,6 +14,10 @@ pub(crate) enum KeyDistribution {
     Uniform,
     /// The k-th most popular key in proportion to `k^-exponent`.
     Zipf(f64),
+    /// YCSB's `zipfian`: ranks among ten billion items, hashed onto the keys.
+    Scrambled,
+    /// YCSB's `latest`: the higher a key's number, the more popular.
+    Latest,
     /// In order, wrapping around.
     Sequence,
 }
@@ -22,9 +26,15 @@ impl FromStr for KeyDistribution {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not a distribution: use uniform, zipf:0.99 or seq");
+        let wrong = || {
+            format!(
+                "{text:?} is not a distribution: use uniform, zipf:0.99, scrambled, latest or seq"
+            )
+        };
         match text {
             "uniform" => Ok(Self::Uniform),
+            "scrambled" => Ok(Self::Scrambled),
+            "latest" => Ok(Self::Latest),
             "seq" => Ok(Self::Sequence),
             _ => {
                 let exponent = text.strip_prefix("zipf:").ok_or_else(wrong)?;
@@ -41,6 +51,8 @@ impl fmt::Display for KeyDistribution {
         match self {
             Self::Uniform => f.write_str("uniform"),
             Self::Zipf(exponent) => write!(f, "zipf:{exponent}"),
+            Self::Scrambled => f.write_str("scrambled"),
+            Self::Latest => f.write_str("latest"),
             Self::Sequence => f.write_str("seq"),
         }
     }
@@ -48,6 +60,10 @@ impl fmt::Display for KeyDistribution {
 
 const ZIPF_EXPONENT_MIN: f64 = 0.01;
 const ZIPF_EXPONENT_MAX: f64 = 10.0;
+const YCSB_EXPONENT: f64 = 0.99;
+const YCSB_SCRAMBLED_ITEMS: u64 = 10_000_000_000;
+/// The digits of a key without `--key-size`, as in `redis-benchmark`.
+pub(crate) const KEY_DIGITS_DEFAULT: usize = 12;
 
 /// Picks key numbers, from 0 to the number of keys minus 1.
 #[derive(Debug)]
@@ -60,6 +76,14 @@ pub(crate) enum KeyPicker {
         ranks: Zipf<f64>,
         keys: u64,
         scatter_factor: u64,
+    },
+    Scrambled {
+        ranks: Zipf<f64>,
+        keys: u64,
+    },
+    Latest {
+        ranks: Zipf<f64>,
+        keys: u64,
     },
     /// Takes every `step`-th key in order, wrapping around; `step` is the number of workers.
     Sequence {
@@ -77,6 +101,10 @@ impl KeyPicker {
         match dist {
             KeyDistribution::Uniform => Self::Uniform { keys },
             KeyDistribution::Sequence => sequence,
+            KeyDistribution::Scrambled => {
+                Self::Scrambled { ranks: ycsb_ranks(YCSB_SCRAMBLED_ITEMS), keys }
+            }
+            KeyDistribution::Latest => Self::Latest { ranks: ycsb_ranks(keys), keys },
             KeyDistribution::Zipf(exponent) => match Zipf::new(keys as f64, exponent) {
                 Ok(ranks) => {
                     Self::Zipf { ranks, keys, scatter_factor: key_permutation_multiplier(keys) }
@@ -84,6 +112,13 @@ impl KeyPicker {
                 // Only for zero keys or a negative exponent, which the command line rejects.
                 Err(_) => Self::Uniform { keys },
             },
+        }
+    }
+
+    /// Tells `latest` that there are now `count` keys. Other distributions keep their keys.
+    pub(crate) fn follow_inserts(&mut self, count: u64) {
+        if matches!(self, Self::Latest { keys, .. } if *keys != count) {
+            *self = Self::Latest { ranks: ycsb_ranks(count), keys: count };
         }
     }
 
@@ -96,6 +131,8 @@ impl KeyPicker {
                 let rank = (ranks.sample(random) as u64 - 1).min(*keys - 1);
                 (u128::from(rank) * u128::from(*scatter_factor) % u128::from(*keys)) as u64
             }
+            Self::Scrambled { ranks, keys } => scramble(ranks.sample(random) as u64 - 1) % *keys,
+            Self::Latest { ranks, keys } => keys.saturating_sub(ranks.sample(random) as u64),
             Self::Sequence { next, step, keys } => {
                 let key = *next;
                 *next += *step;
@@ -106,6 +143,16 @@ impl KeyPicker {
             }
         }
     }
+}
+
+fn ycsb_ranks(items: u64) -> Zipf<f64> {
+    Zipf::new(items as f64, YCSB_EXPONENT).expect("there is at least one key")
+}
+
+/// YCSB's hash of a number: the magnitude of its 64-bit FNV-1a.
+pub(crate) fn scramble(number: u64) -> u64 {
+    let add = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    (number.to_le_bytes().into_iter().fold(0xcbf2_9ce4_8422_2325, add) as i64).unsigned_abs()
 }
 
 /// A factor near `keys` divided by the golden ratio, and coprime to `keys`. Multiplying by it
@@ -138,7 +185,7 @@ impl KeyFormatter {
     ///
     /// Says how long keys must be if the prefix and the digits do not fit.
     pub(crate) fn new(prefix: &str, length: usize, keys: u64) -> Result<Self, String> {
-        let digit_count = (keys.max(2) - 1).to_string().len();
+        let digit_count = digit_count(keys);
         let least = prefix.len() + digit_count;
         if length < least {
             return Err(format!("keys of {length} bytes are too short: give --key-size {least}"));
@@ -150,13 +197,24 @@ impl KeyFormatter {
 
     /// The key of `number`, valid until the next call.
     #[inline]
-    pub(crate) fn render(&mut self, mut number: u64) -> &[u8] {
-        let from = self.key_buffer.len() - self.digit_count;
-        for digit in self.key_buffer[from..].iter_mut().rev() {
-            *digit = b'0' + (number % 10) as u8;
-            number /= 10;
-        }
+    pub(crate) fn render(&mut self, number: u64) -> &[u8] {
+        write_digits(number, self.digit_count, &mut self.key_buffer);
         &self.key_buffer
+    }
+}
+
+/// The digits of the largest number below `keys`.
+pub(crate) fn digit_count(keys: u64) -> usize {
+    (keys.max(2) - 1).to_string().len()
+}
+
+/// Overwrites the last `count` bytes of `text` with `number`.
+#[inline]
+pub(crate) fn write_digits(mut number: u64, count: usize, text: &mut [u8]) {
+    let from = text.len() - count;
+    for digit in text[from..].iter_mut().rev() {
+        *digit = b'0' + (number % 10) as u8;
+        number /= 10;
     }
 }
 
@@ -197,6 +255,24 @@ mod tests {
     }
 
     #[test]
+    fn scrambled_gives_the_most_popular_key_the_share_that_ycsb_does() {
+        let counts = counts(KeyDistribution::Scrambled, 100_000, 100_000);
+        // 1 / 26.469, the zeta of ten billion items; plain Zipf would give twice as much.
+        let most = counts[(scramble(0) % 100_000) as usize];
+        assert!((3550..4000).contains(&most), "{most}");
+    }
+
+    #[test]
+    fn latest_prefers_the_last_insert() {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(7);
+        let mut picker = KeyPicker::new(KeyDistribution::Latest, 10, 0, 1);
+        picker.follow_inserts(1000);
+        let newest = (0..10_000).filter(|_| picker.pick_key_number(&mut random) == 999).count();
+        // 1 / 7.729, the zeta of a thousand items.
+        assert!((1180..1400).contains(&newest), "{newest}");
+    }
+
+    #[test]
     fn seeds_repeat_what_is_drawn() {
         let dist = KeyDistribution::Zipf(0.99);
         assert_eq!(counts(dist, 50, 1000), counts(dist, 50, 1000));
@@ -224,7 +300,7 @@ mod tests {
 
     #[test]
     fn distributions_are_read_and_printed_alike() {
-        for text in ["uniform", "seq", "zipf:0.99"] {
+        for text in ["uniform", "seq", "zipf:0.99", "scrambled", "latest"] {
             assert_eq!(text.parse::<KeyDistribution>().unwrap().to_string(), text);
         }
         for text in ["", "zipf", "zipf:", "zipf:0", "zipf:-1", "zipf:NaN", "zipf:11", "gauss"] {

@@ -18,6 +18,7 @@ mod mix;
 mod pool;
 mod progress;
 mod protocol;
+mod query;
 mod redis_benchmark;
 mod schedule;
 mod series;
@@ -27,6 +28,7 @@ mod target;
 mod tls;
 mod values;
 mod verify;
+mod workload;
 
 use std::io::{Write, stdout};
 use std::process::ExitCode;
@@ -39,7 +41,6 @@ use serde::Serialize;
 use bench::plan::Plan;
 use cli::{Cli, Command, OutputFormat};
 use error::LoadgenError;
-use progress::Progress;
 
 /// Runs the command line and returns the exit code: 0 success, 1 the target or this machine failed,
 /// 2 a usage error, 3 requests failed or the rate was missed, 4 `verify` found a violation.
@@ -96,10 +97,7 @@ fn exit_code_of(outcome: Result<(), LoadgenError>) -> ExitCode {
 
 /// Runs one benchmark and prints its report. Fails if the run failed, even with a printed report.
 fn bench_once(plan: &Plan, format: OutputFormat, out: &mut dyn Write) -> Result<(), LoadgenError> {
-    let mut progress = Progress::new();
-    let report = bench::run(plan, &mut |count| progress.show(count, "answers"));
-    progress.clear();
-    let report = report?;
+    let report = bench::run(plan)?;
     let printed = match format {
         OutputFormat::Text => report.print(out).map_err(LoadgenError::Output),
         OutputFormat::Json => print_json(&report, out),

@@ -28,6 +28,8 @@ pub(crate) struct Link<P, F> {
     partial_reply: Vec<u8>,
     /// The context of each request without an answer, sent or still queued, oldest first.
     in_flight: VecDeque<F>,
+    /// Makes the context of a reply without a request, if the link accepts those.
+    push_context: Option<fn() -> F>,
 }
 
 /// Why a connection closed.
@@ -58,6 +60,7 @@ impl<P: Protocol, F> Link<P, F> {
             out_sent_bytes: 0,
             partial_reply: Vec::new(),
             in_flight: VecDeque::new(),
+            push_context: None,
         }
     }
 
@@ -102,8 +105,19 @@ impl<P: Protocol, F> Link<P, F> {
     /// Queues a request for sending.
     #[inline]
     pub(crate) fn enqueue(&mut self, request: &Request<'_>, context: F) {
-        self.protocol.encode(request, &mut self.out);
+        self.enqueue_with(context, |protocol, out| protocol.encode(request, out));
+    }
+
+    /// Queues the one request that `encode` writes.
+    #[inline]
+    pub(crate) fn enqueue_with(&mut self, context: F, encode: impl FnOnce(&mut P, &mut Vec<u8>)) {
+        encode(&mut self.protocol, &mut self.out);
         self.in_flight.push_back(context);
+    }
+
+    /// Accepts replies without a request, as a subscriber gets them.
+    pub(crate) fn accept_pushes(&mut self, context: fn() -> F) {
+        self.push_context = Some(context);
     }
 
     /// Writes as much as the socket accepts; the rest follows when it is writable again. Does
@@ -199,9 +213,12 @@ impl<P: Protocol, F> Link<P, F> {
         input: &[u8],
         sink: &mut S,
     ) -> Result<usize, LinkError> {
-        let Self { protocol, in_flight, .. } = self;
+        let Self { protocol, in_flight, push_context, .. } = self;
         let mut excess = false;
-        let consumed = protocol.decode(input, &mut |answer| match in_flight.pop_front() {
+        let consumed = protocol.decode(input, &mut |answer| match in_flight
+            .pop_front()
+            .or_else(|| push_context.map(|context| context()))
+        {
             Some(context) => sink(context, answer),
             None => excess = true,
         })?;

@@ -38,22 +38,20 @@ impl OperationMix {
         Self { sample_table: vec![op] }
     }
 
-    /// Picks an operation by the upper 32 bits of `random`.
     #[inline]
     pub(crate) fn pick(&self, random: u64) -> Op {
-        self.sample_table[(((random >> 32) * self.sample_table.len() as u64) >> 32) as usize]
+        pick_from(&self.sample_table, random)
     }
 
-    pub(crate) fn has(&self, op: Op) -> bool {
-        self.sample_table.contains(&op)
+    pub(crate) fn weight_of(&self, op: Op) -> usize {
+        self.sample_table.iter().filter(|part| **part == op).count()
     }
+}
 
-    /// The mix in the syntax of `--ratio`.
-    pub(crate) fn to_ratio_string(&self) -> String {
-        let count = |op| self.sample_table.iter().filter(|part| **part == op).count();
-        let used = Op::ALL.into_iter().filter(|op| self.has(*op));
-        used.map(|op| format!("{}={}", op.name(), count(op))).collect::<Vec<_>>().join(",")
-    }
+/// Picks an entry by the upper 32 bits of `random`.
+#[inline]
+pub(crate) fn pick_from<T: Copy>(table: &[T], random: u64) -> T {
+    table[(((random >> 32) * table.len() as u64) >> 32) as usize]
 }
 
 impl FromStr for OperationMix {
@@ -78,7 +76,7 @@ impl FromStr for OperationMix {
 }
 
 /// Maximum sum of a ratio's parts. Each takes one byte, so the table fits the L1 cache.
-const RATIO_SUM_MAX: usize = 1000;
+pub(crate) const RATIO_SUM_MAX: usize = 1000;
 
 #[cfg(test)]
 mod tests {
@@ -90,11 +88,6 @@ mod tests {
         let sets = (0..1000_u64).filter(|at| mix.pick(at * (u64::MAX / 1000)) == Op::Set).count();
         assert!((99..=101).contains(&sets), "{sets} of 1000 are sets");
         assert_eq!(mix.pick(u64::MAX), Op::Set);
-        assert_eq!(mix.to_ratio_string(), "get=9,set=1");
-        assert_eq!(
-            "incr=1,del=2".parse::<OperationMix>().unwrap().to_ratio_string(),
-            "incr=1,del=2"
-        );
     }
 
     #[test]

@@ -10,7 +10,9 @@ use crate::tls::TlsSettings;
 
 pub(crate) use http::Http;
 pub(crate) use native::NativeProtocol;
-pub(crate) use resp::{Resp, auth_command, encode_command};
+pub(crate) use resp::{
+    NestedResp, Resp, encode_command, handshake_commands, write_bulk_string, write_length_line,
+};
 
 /// A request on one key.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +76,7 @@ impl ProtocolError {
     }
 
     /// An error that quotes the start of the received bytes.
-    fn malformed_with_excerpt(what: &str, bytes: &[u8]) -> Self {
+    pub(crate) fn malformed_with_excerpt(what: &str, bytes: &[u8]) -> Self {
         let shown = &bytes[..bytes.len().min(QUOTED_REPLY_BYTES_MAX)];
         Self::Malformed(format!("{what}: {:?}", shown.escape_ascii().to_string()))
     }
@@ -92,6 +94,7 @@ pub(crate) struct HandshakeSettings {
     pub(crate) tls: Option<Arc<TlsSettings>>,
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
+    pub(crate) database: u32,
     /// The target's `host:port`, for the `Host` header of HTTP.
     pub(crate) authority: String,
 }

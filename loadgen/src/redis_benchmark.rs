@@ -33,6 +33,7 @@ impl HostAndPort {
             is_tls: false,
             user: None,
             password: None,
+            database: None,
         }
     }
 }

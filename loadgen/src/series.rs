@@ -1,10 +1,13 @@
 //! Throughput, errors and latency over time.
 //!
 //! Each worker thread has a [`Recorder`], which sends what it has counted to the [`Collector`] once
-//! per tick. The collector merges the threads' ticks into a [`TimeSeries`].
+//! per tick. The collector merges the threads' ticks into a [`TimeSeries`], and passes them to a
+//! [`SeriesWriter`].
 
 mod collector;
+mod file;
 mod history;
+mod output;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
@@ -13,11 +16,12 @@ use crate::bench::report::LatencyPercentiles;
 use crate::clock::{MILLISECOND, SECOND};
 
 pub(crate) use collector::{Collector, Recorder};
+pub(crate) use output::{SeriesOutput, SeriesWriter};
 
 /// The shortest interval: a failover of a second spans several.
 const TICK_NANOS: u64 = 100 * MILLISECOND;
 /// Longer latencies count as this one.
-pub(crate) const LATENCY_MICROS_MAX: u64 = 60_000_000;
+const LATENCY_MICROS_MAX: u64 = 60_000_000;
 
 /// A run over time. A reply belongs to the interval in which it arrived.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -44,6 +48,11 @@ pub(crate) struct Point {
     pub(crate) errors: u64,
     /// `None` if no request succeeded.
     pub(crate) latency_us: Option<LatencyPercentiles>,
+}
+
+/// An empty histogram with three significant digits from 1 us to 60 s.
+pub(crate) fn latency_histogram() -> Histogram<u64> {
+    Histogram::new_with_bounds(1, LATENCY_MICROS_MAX, 3).expect("the bounds are valid")
 }
 
 /// Latency by percentile: pairs of a quantile below 1 and microseconds, with ten steps for each

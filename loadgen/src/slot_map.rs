@@ -1,14 +1,13 @@
 //! The slot map: the leader of each slot, learned from CLUSTER SLOTS and MOVED.
 
-use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
 
 use piccolo_resp::value::{Token, first_token};
 use piccolo_schema::key_slot::slot_of;
-use piccolo_tls::blocking::Stream;
 
-use crate::protocol::{HandshakeSettings, auth_command, encode_command};
+use crate::protocol::HandshakeSettings;
+use crate::query;
 
 /// A leader for every slot.
 #[derive(Clone, Debug)]
@@ -42,8 +41,10 @@ impl SlotMap {
         address: SocketAddr,
         setup: &HandshakeSettings,
     ) -> Result<(), String> {
-        let reply =
-            fetch_cluster_slots(address, setup).map_err(|error| format!("{address}: {error}"))?;
+        let reply = query::call(address, setup, &[b"CLUSTER", b"SLOTS"], QUERY_TIMEOUT)?;
+        let reply = parse_resp_value(&mut &reply[..], 0)
+            .map_err(|error| format!("{address}: {error}"))?
+            .unwrap_or(RespValue::Null);
         self.apply_cluster_slots_reply(&reply, address)
             .map_err(|error| format!("CLUSTER SLOTS of {address}: {error}"))
     }
@@ -136,49 +137,8 @@ enum RespValue {
     Null,
 }
 
-/// Sends CLUSTER SLOTS on a new blocking connection, after AUTH if there is a password.
-fn fetch_cluster_slots(
-    address: SocketAddr,
-    setup: &HandshakeSettings,
-) -> Result<RespValue, String> {
-    let text = |error: std::io::Error| format!("{error}; is the target running there?");
-    let socket = TcpStream::connect_timeout(&address, QUERY_TIMEOUT).map_err(text)?;
-    socket.set_read_timeout(Some(QUERY_TIMEOUT)).map_err(text)?;
-    let mut stream = match &setup.tls {
-        Some(tls) => Stream::connect(socket, tls.config.clone(), &tls.host(address), QUERY_TIMEOUT)
-            .map_err(|error| error.to_string())?,
-        None => Stream::Clear(socket),
-    };
-    let mut out = auth_command(setup).unwrap_or_default();
-    let skip = usize::from(!out.is_empty());
-    encode_command(&[b"CLUSTER", b"SLOTS"], &mut out);
-    stream.write_all(&out).map_err(text)?;
-    let mut input = Vec::new();
-    let mut chunk = vec![0; 64 << 10];
-    loop {
-        let bytes = stream.read(&mut chunk).map_err(text)?;
-        if bytes == 0 || input.len() > REPLY_BYTES_MAX {
-            return Err("the reply is incomplete or too long".to_owned());
-        }
-        input.extend_from_slice(&chunk[..bytes]);
-        let mut rest = &input[..];
-        let mut found = None;
-        for _ in 0..=skip {
-            found = parse_resp_value(&mut rest, 0)?;
-            if found.is_none() {
-                break;
-            }
-        }
-        if let Some(reply) = found {
-            return Ok(reply);
-        }
-    }
-}
-
 /// How long a node may take to answer.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum length of a reply to CLUSTER SLOTS.
-const REPLY_BYTES_MAX: usize = 16 << 20;
 /// Maximum nesting depth of arrays in a reply to CLUSTER SLOTS.
 const ARRAY_DEPTH_MAX: u32 = 8;
 

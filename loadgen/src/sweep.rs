@@ -37,7 +37,7 @@ pub(crate) fn run(flags: &SweepFlags, out: &mut dyn Write) -> Result<(), Loadgen
         OutputFormat::Text => writeln!(out, "{}", sweep.conclusion).map_err(LoadgenError::Output),
         OutputFormat::Json => print_json(&sweep, out),
     };
-    sweep.check_succeeded().and(printed)
+    plan.series.check_written().and(sweep.check_succeeded()).and(printed)
 }
 
 fn plan_of_steps(flags: &SweepFlags) -> Result<Plan, LoadgenError> {
@@ -47,13 +47,14 @@ fn plan_of_steps(flags: &SweepFlags) -> Result<Plan, LoadgenError> {
         return Err(LoadgenError::Usage(text.to_owned()));
     }
     let nanos = load.duration.map_or(STEP_NANOS_DEFAULT, |nanos| nanos.0);
-    Ok(Plan { run_length: RunLength::Time(nanos), ..flags.run.plan()? })
+    let series = load.series.clone().live_only_on_request();
+    Ok(Plan { run_length: RunLength::Time(nanos), series, ..flags.run.plan()? })
 }
 
 /// Repeats a step that was too slow once, so that a single stall does not end the sweep.
 fn run_step(plan: &Plan, rate: u64, p99_us_max: Option<u64>) -> Result<Step, LoadgenError> {
     let plan = Plan { requests_per_second: Some(rate), ..plan.clone() };
-    let attempt = || bench::run(&plan, &mut |_| ()).map(|run| Step::new(rate, run, p99_us_max));
+    let attempt = || bench::run(&plan).map(|run| Step::new(rate, run, p99_us_max));
     let step = attempt()?;
     if matches!(step.limit, None | Some(Limit::Errors)) { Ok(step) } else { attempt() }
 }

@@ -18,6 +18,8 @@ pub(crate) struct Target {
     pub(crate) user: Option<String>,
     /// The password of `redis://USER:PASSWORD@HOST`. Reports never show it.
     pub(crate) password: Option<String>,
+    /// The number after the port, as in `redis://HOST:PORT/3`.
+    pub(crate) database: Option<u32>,
 }
 
 /// The protocol of a target.
@@ -31,6 +33,12 @@ pub(crate) enum ProtocolKind {
     Http,
     /// Piccolo's native protocol.
     Native,
+}
+
+impl ProtocolKind {
+    pub(crate) fn is_resp(self) -> bool {
+        matches!(self, Self::Resp | Self::RespCluster)
+    }
 }
 
 impl Target {
@@ -79,23 +87,28 @@ impl FromStr for Target {
         let known = SCHEMES.into_iter().find(|(names, _)| names.contains(&scheme));
         let ([_, tls_scheme], protocol) = known.ok_or_else(shape)?;
         let is_tls = scheme == tls_scheme;
-        let authority = rest.strip_suffix('/').unwrap_or(rest);
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let database = (!path.is_empty()).then(|| path.parse().map_err(|_| shape())).transpose()?;
         let (host, port) = authority.rsplit_once(':').ok_or_else(shape)?;
         if host.is_empty() || port.parse::<u16>().is_err() {
             return Err(shape());
         }
-        Ok(Self { protocol, authority: authority.to_owned(), is_tls, user: None, password: None })
+        Ok(Self {
+            protocol,
+            authority: authority.to_owned(),
+            is_tls,
+            user: None,
+            password: None,
+            database,
+        })
     }
 }
 
-/// `[[USER]:PASSWORD@]HOST[:PORT][/0]`, with the port of Redis unless one is given.
+/// `[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]`, with the port of Redis unless one is given.
 fn parse_redis_url(text: &str) -> Result<Target, String> {
     let (login, location) = text.rsplit_once('@').unwrap_or(("", text));
     let (user, password) = login.split_once(':').unwrap_or(("", login));
     let (authority, database) = location.split_once('/').unwrap_or((location, ""));
-    if !["", "0"].contains(&database) {
-        return Err("loadgen supports only database 0: omit it".into());
-    }
     if password.contains('%') {
         return Err(
             "% is not supported in a URL's password: pass it unencoded with --password".into()
@@ -104,14 +117,15 @@ fn parse_redis_url(text: &str) -> Result<Target, String> {
     let port = if authority.contains(':') && !authority.ends_with(']') { "" } else { ":6379" };
     let password = (!password.is_empty()).then(|| password.to_owned());
     let user = (!["", "default"].contains(&user)).then(|| user.to_owned());
-    Ok(Target { user, password, ..format!("{authority}{port}").parse()? })
+    Ok(Target { user, password, ..format!("{authority}{port}/{database}").parse()? })
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let known = SCHEMES.iter().find(|(_, kind)| *kind == self.protocol);
         let scheme = known.map_or("", |(names, _)| names[usize::from(self.is_tls)]);
-        write!(f, "{scheme}://{}", self.authority)
+        write!(f, "{scheme}://{}", self.authority)?;
+        self.database.filter(|number| *number > 0).map_or(Ok(()), |number| write!(f, "/{number}"))
     }
 }
 
@@ -152,7 +166,8 @@ mod tests {
         for text in ["h:6379", "redis://h", "valkey://h:6379/0", "redis://default:p@ss@h/"] {
             assert_eq!(text.parse::<Target>().unwrap().to_string(), "resp://h:6379");
         }
-        assert!("redis://h/3".parse::<Target>().unwrap_err().contains("database 0"));
+        assert_eq!("redis://h/3".parse::<Target>().unwrap().to_string(), "resp://h:6379/3");
+        assert!("redis://h/x".parse::<Target>().is_err());
         assert!("https://u:p@h:1".parse::<Target>().unwrap_err().contains("--password"));
     }
 

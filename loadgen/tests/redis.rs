@@ -4,6 +4,8 @@
 #![expect(clippy::unwrap_used, reason = "this is a test all through, its helpers included")]
 
 mod background;
+mod series;
+mod workloads;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -205,7 +207,8 @@ fn passwords_are_sent_and_wrong_ones_are_reported() {
 
 /// Two nodes that share the slots.
 fn cluster() -> [Server; 2] {
-    let config = |name: &str| format!("nodes-{}-{name}.conf", std::process::id());
+    let test = std::thread::current().id();
+    let config = |name: &str| format!("nodes-{}-{test:?}-{name}.conf", std::process::id());
     let start = |name| {
         let config = config(name);
         let server = Server::start(&["--cluster-enabled", "yes", "--cluster-config-file", &config]);

@@ -1,70 +1,73 @@
-//! Generates the requests of one worker.
+//! Generates the requests of one worker, with a generator for each kind of workload.
+
+pub(super) mod commands;
+pub(super) mod key_value;
+pub(super) mod producer;
+pub(super) mod ycsb;
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::plan::Plan;
-use crate::keys::{KeyFormatter, KeyPicker};
-use crate::mix::{Op, OperationMix};
-use crate::protocol::{Action, Request};
+use super::tally::InFlight;
+use crate::keys::KeyPicker;
+use crate::mix::pick_from;
+use crate::protocol::{Answer, Protocol};
 use crate::values::ValuePool;
 
-/// Picks operations, keys and values at random; the same seed gives the same sequence.
-#[derive(Debug)]
-pub(super) struct RequestGenerator {
-    mix: OperationMix,
-    key_picker: KeyPicker,
-    /// The source of the values that sets write.
-    values: ValuePool,
-    random: Xoshiro256PlusPlus,
-    /// The key formats for values and for counters.
-    key_formatters: [KeyFormatter; 2],
-    ttl_seconds: u32,
+/// A source of operations. An operation is one request, or several in sequence.
+pub(super) trait Generator {
+    type Protocol: Protocol;
+
+    /// The next operation's index and its key number.
+    fn next_operation(&mut self) -> (u8, u64);
+
+    /// The key by which a cluster routes `request`. [`Self::encode`] follows for the same request.
+    fn routing_key(&mut self, request: &InFlight) -> &[u8];
+
+    fn encode(&mut self, request: &InFlight, protocol: &mut Self::Protocol, out: &mut Vec<u8>);
+
+    /// Returns the operation's result, or `None` after changing `request` to the operation's next
+    /// request. A failure always ends the operation.
+    #[inline]
+    fn on_answer<'a>(&mut self, _request: &mut InFlight, answer: Answer<'a>) -> Option<Answer<'a>> {
+        Some(answer)
+    }
 }
 
-impl RequestGenerator {
-    pub(super) fn new(plan: &Plan, worker: usize) -> Result<Self, String> {
-        let seed = plan.seed.wrapping_add(worker as u64);
-        Ok(Self {
-            mix: plan.mix.clone(),
-            key_picker: KeyPicker::new(
-                plan.key_distribution,
-                plan.key_count,
-                worker as u64,
-                plan.thread_count as u64,
-            ),
+/// Draws operations, keys and values; the same seed gives the same sequence.
+#[derive(Debug)]
+struct Sampler {
+    operations: Vec<u8>,
+    keys: KeyPicker,
+    values: ValuePool,
+    random: Xoshiro256PlusPlus,
+}
+
+impl Sampler {
+    fn new(plan: &Plan, worker: usize) -> Self {
+        let (worker, workers) = (worker as u64, plan.thread_count as u64);
+        let seed = plan.seed.wrapping_add(worker);
+        Self {
+            operations: plan.workload.sample_table(),
+            keys: KeyPicker::new(plan.key_distribution, plan.key_count, worker, workers),
             values: ValuePool::new(plan.value_size, seed),
             random: Xoshiro256PlusPlus::seed_from_u64(seed),
-            key_formatters: plan.key_formatters()?,
-            ttl_seconds: plan.ttl_seconds,
-        })
+        }
     }
 
-    /// The next operation and its key number.
     #[inline]
-    pub(super) fn next_op_and_key_number(&mut self) -> (Op, u64) {
-        let op = self.mix.pick(self.random.next_u64());
-        (op, self.key_picker.pick_key_number(&mut self.random))
+    fn operation(&mut self) -> u8 {
+        pick_from(&self.operations, self.random.next_u64())
     }
 
-    /// The text of the key with this number. An increment gets a key with the counters' prefix.
     #[inline]
-    pub(super) fn format_key(&mut self, op: Op, key: u64) -> &[u8] {
-        self.key_formatters[usize::from(op == Op::Increment)].render(key)
+    fn key_number(&mut self) -> u64 {
+        self.keys.pick_key_number(&mut self.random)
     }
 
-    /// The request; a set gets a new value each time.
     #[inline]
-    pub(super) fn build_request(&mut self, op: Op, key: u64) -> Request<'_> {
-        let action = match op {
-            Op::Get => Action::Get,
-            Op::Increment => Action::Increment,
-            Op::Delete => Action::Delete,
-            Op::Set => Action::Set {
-                value: self.values.pick(self.random.next_u64()),
-                ttl_seconds: self.ttl_seconds,
-            },
-        };
-        Request { key: self.key_formatters[usize::from(op == Op::Increment)].render(key), action }
+    fn value(&mut self) -> &[u8] {
+        self.values.pick(self.random.next_u64())
     }
 }

@@ -1,16 +1,20 @@
 //! The resolved and validated parameters of a benchmark run.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use piccolo_client::{UNANSWERED_BYTES_MAX, UNANSWERED_MAX};
 
 use crate::clock::SECOND;
-use crate::keys::{KeyDistribution, KeyFormatter};
-use crate::mix::{Op, OperationMix};
+use crate::keys::{KEY_DIGITS_DEFAULT, KeyDistribution, KeyFormatter};
+use crate::mix::Op;
 use crate::protocol::HandshakeSettings;
+use crate::query;
+use crate::series::SeriesOutput;
 use crate::slot_map::SlotMap;
 use crate::target::{ProtocolKind, Target};
 use crate::values::ValueSizeRange;
+use crate::workload::{TIMESTAMP_BYTES, Workload, WorkloadKind};
 
 /// The parameters of one benchmark run: its target, clients, operations, keys, length and rate.
 #[derive(Clone, Debug)]
@@ -23,10 +27,10 @@ pub(crate) struct Plan {
     /// Maximum requests in flight per client.
     pub(crate) pipeline_depth: u32,
     pub(crate) thread_count: usize,
-    /// The weights of get, set, incr and del among the requests.
-    pub(crate) mix: OperationMix,
+    pub(crate) workload: Workload,
     pub(crate) key_count: u64,
-    pub(crate) key_size: usize,
+    pub(crate) key_prefix: Option<String>,
+    pub(crate) key_size: Option<usize>,
     pub(crate) key_distribution: KeyDistribution,
     pub(crate) value_size: ValueSizeRange,
     /// The TTL of written keys in seconds; 0 for none.
@@ -42,6 +46,7 @@ pub(crate) struct Plan {
     pub(crate) server_pids: Vec<u32>,
     /// A run that would otherwise wait forever stops after this many nanoseconds without an answer.
     pub(crate) answer_timeout_nanos: u64,
+    pub(crate) series: SeriesOutput,
 }
 
 /// The length of the measurement window.
@@ -60,7 +65,8 @@ impl Plan {
     ///
     /// Says which option to change.
     pub(crate) fn check(&self) -> Result<(), String> {
-        self.key_formatters()?;
+        self.check_messaging()?;
+        let key_bytes = self.key_formatters()?[0].render(0).len();
         if self.thread_count > self.client_count {
             return Err(format!(
                 "{} threads for {} connections: -c must be at least -t",
@@ -74,16 +80,57 @@ impl Plan {
         check_in_flight_limits(
             &self.target,
             self.pipeline_depth,
-            self.key_size + self.value_size.bytes_max,
+            key_bytes + self.value_size.bytes_max,
         )
+    }
+
+    /// Checks that the target's protocol can carry the workload.
+    pub(crate) fn check_protocol(&self) -> Result<(), String> {
+        let target = &self.target;
+        if !target.protocol.is_resp() && !matches!(self.workload.kind, WorkloadKind::KeyValue(_)) {
+            return Err(format!("--command and --workload need RESP: use --ratio for {target}"));
+        }
+        let is_url_safe = |letter: char| letter.is_ascii_alphanumeric() || ":._-".contains(letter);
+        let prefix = self.key_prefix.as_deref().unwrap_or_default();
+        if target.protocol == ProtocolKind::Http && !prefix.chars().all(is_url_safe) {
+            return Err("for HTTP, use only letters, digits and :._- in --key-prefix".to_owned());
+        }
+        Ok(())
+    }
+
+    fn check_messaging(&self) -> Result<(), String> {
+        let Some(messaging) = self.workload.messaging() else { return Ok(()) };
+        // Producers at full speed would only measure how long the backlog has become.
+        if self.requests_per_second.is_none() {
+            return Err("queue and pubsub need --rate; `loadgen sweep` finds the highest".into());
+        }
+        if self.value_size.bytes_min < TIMESTAMP_BYTES {
+            return Err(format!("--value-size must be at least {TIMESTAMP_BYTES} for a timestamp"));
+        }
+        if self.key_count.saturating_mul(messaging.consumers_per_key) > CONSUMERS_MAX {
+            return Err(format!("--keys times --consumers must be at most {CONSUMERS_MAX}"));
+        }
+        Ok(())
     }
 
     /// The key formats for values and for counters.
     pub(crate) fn key_formatters(&self) -> Result<[KeyFormatter; 2], String> {
-        let text = |prefix| KeyFormatter::new(prefix, self.key_size, self.key_count);
+        let prefix = self.key_prefix.as_deref().unwrap_or("key:");
+        let size = self.key_size.unwrap_or(prefix.len() + KEY_DIGITS_DEFAULT);
+        let has_counters = matches!(&self.workload.kind, WorkloadKind::KeyValue(mix) if mix.weight_of(Op::Increment) > 0);
         // Counters need their own keys: INCR fails on any other value.
-        let counter = if self.mix.has(Op::Increment) { text("ctr:")? } else { text("key:")? };
-        Ok([text("key:")?, counter])
+        let counter_prefix = match self.key_prefix {
+            _ if !has_counters => prefix,
+            Some(_) => &format!("{prefix}c"),
+            None => "ctr:",
+        };
+        let counters = KeyFormatter::new(counter_prefix, size, self.key_count)?;
+        Ok([KeyFormatter::new(prefix, size, self.key_count)?, counters])
+    }
+
+    /// Sends one command before the run, and returns its undecoded reply.
+    pub(crate) fn query(&self, node: SocketAddr, args: &[&[u8]]) -> Result<Vec<u8>, String> {
+        query::call(node, &self.handshake, args, Duration::from_nanos(self.answer_timeout_nanos))
     }
 
     /// The slot map. Only a cluster target is queried for it.
@@ -113,6 +160,8 @@ pub(crate) fn check_in_flight_limits(
     ))
 }
 
+/// Maximum consumers in total; each has a connection.
+const CONSUMERS_MAX: u64 = 10_000;
 /// Maximum requests in flight in total; each takes 32 bytes of bookkeeping.
 const IN_FLIGHT_MAX: usize = 4 << 20;
 /// Nanoseconds without any answer after which a run stops waiting.

@@ -5,14 +5,14 @@ use std::io::{self, Write};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use super::Measurements;
 use super::plan::{Plan, RunLength};
 use super::tally::Tally;
+use super::threads::Measurements;
 use crate::clock::SECOND;
 use crate::error::LoadgenError;
 use crate::keys::KeyDistribution;
-use crate::mix::Op;
 use crate::series::{TimeSeries, spectrum};
+use crate::workload::Messaging;
 
 /// What one run measured. Times are microseconds unless the name says otherwise.
 #[derive(Clone, Debug, Serialize)]
@@ -62,7 +62,7 @@ pub(crate) struct Report {
 /// Requests that failed.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ErrorCounts {
-    /// All failed requests: refused, unknown, lost, unanswered and unsent. Excludes `disconnects`.
+    /// All failed requests: refused, unknown, lost, unanswered, unsent and undelivered.
     pub(crate) total: u64,
     /// Error replies.
     pub(crate) refused: u64,
@@ -76,6 +76,8 @@ pub(crate) struct ErrorCounts {
     /// Scheduled in an open loop, but every pipeline was full until well after the end; or the rest
     /// of a `--requests` run that got no answer for 10 s.
     pub(crate) unsent: u64,
+    /// Deliveries of acknowledged messages that did not happen.
+    pub(crate) undelivered: u64,
     /// How many times a connection broke or a reconnect failed; not a number of requests.
     pub(crate) disconnects: u64,
     /// At the end, no connection was open or answers had stopped.
@@ -90,6 +92,7 @@ pub(crate) struct OperationLatencies {
     pub(crate) operation: String,
     /// The number of requests of this kind that succeeded.
     pub(crate) count: u64,
+    pub(crate) errors: u64,
     /// From the scheduled send in open loop, else from the send.
     pub(crate) latency_us: LatencyPercentiles,
     /// From the send, in open loop.
@@ -172,7 +175,7 @@ impl Report {
             if plan.requests_per_second.is_some() { reasons(&generator) } else { Vec::new() };
         let mut report = Self {
             target: plan.target.to_string(),
-            ratio: plan.mix.to_ratio_string(),
+            ratio: plan.workload.to_ratio_string(),
             model: if plan.requests_per_second.is_some() { "open" } else { "closed" },
             rate: plan.requests_per_second,
             connections: plan.client_count,
@@ -187,7 +190,7 @@ impl Report {
             operations_per_second: operations as f64 / seconds,
             misses: tally.misses,
             moved: tally.moved_redirects,
-            errors: error_counts(tally),
+            errors: error_counts(plan, tally),
             by_operation: latencies_by_operation(plan, tally),
             own_cpu_us_per_operation: micros_per_operation(measured.own_cpu_nanos),
             server_cpu_us_per_operation: (!plan.server_pids.is_empty())
@@ -225,6 +228,7 @@ impl Report {
     /// Decides the exit code. `Runtime` if nothing succeeded, the target is gone, or a sequential
     /// or `--requests` run is incomplete; `Invalid` for other errors or a missed rate.
     pub(crate) fn check_run_succeeded(&self, plan: &Plan) -> Result<(), LoadgenError> {
+        plan.series.check_written()?;
         let errors = &self.errors;
         let has_gaps = plan.key_distribution == KeyDistribution::Sequence && errors.total > 0;
         let is_cut_short = matches!(plan.run_length, RunLength::Requests(_)) && errors.unsent > 0;
@@ -312,6 +316,10 @@ impl Report {
             errors.unsent,
             errors.disconnects
         )?;
+        let failed = self.by_operation.iter().filter(|one| one.errors > 0);
+        for OperationLatencies { operation, errors, .. } in failed {
+            writeln!(out, "failed       {errors} of {operation}")?;
+        }
         errors.first.as_ref().map_or(Ok(()), |first| writeln!(out, "first error  {first}"))
     }
 }
@@ -343,36 +351,51 @@ fn measured_seconds(plan: &Plan, measured: &Measurements) -> f64 {
     nanos.max(1) as f64 / SECOND as f64
 }
 
-fn error_counts(tally: &Tally) -> ErrorCounts {
+fn undelivered(plan: &Plan, tally: &Tally) -> u64 {
+    let fan_out = plan.workload.messaging().map_or(0, Messaging::fan_out);
+    (tally.successful_requests() * fan_out).saturating_sub(tally.delivery_latency.len())
+}
+
+fn error_counts(plan: &Plan, tally: &Tally) -> ErrorCounts {
+    let undelivered = undelivered(plan, tally);
+    let missing = (undelivered > 0).then(|| "an acknowledged message was not delivered".to_owned());
     let unanswered = tally.unanswered_by_op.iter().sum();
     ErrorCounts {
         total: tally.error_replies
             + tally.unknown_outcomes
             + tally.lost_to_disconnect
             + unanswered
+            + undelivered
             + tally.unsent_requests,
         refused: tally.error_replies,
         unknown: tally.unknown_outcomes,
         lost: tally.lost_to_disconnect,
         unanswered,
+        undelivered,
         unsent: tally.unsent_requests,
         disconnects: tally.disconnects,
         target_gone: tally.open_connections == 0,
-        first: tally.first_error.clone(),
+        first: tally.first_error.clone().or(missing),
     }
 }
 
 fn latencies_by_operation(plan: &Plan, tally: &Tally) -> Vec<OperationLatencies> {
-    let row = |op: Op| OperationLatencies {
-        operation: op.name().to_owned(),
-        spectrum: spectrum(&tally.latency[op as usize]),
-        count: tally.successful_requests_of(op as usize),
-        latency_us: LatencyPercentiles::of(&tally.latency[op as usize]),
-        service_us: plan
-            .requests_per_second
-            .map(|_| LatencyPercentiles::of(&tally.service_time[op as usize])),
+    let row = |name: &str, latency: &Histogram<u64>, errors| OperationLatencies {
+        operation: name.to_owned(),
+        count: latency.len(),
+        errors,
+        latency_us: LatencyPercentiles::of(latency),
+        service_us: None,
+        spectrum: spectrum(latency),
     };
-    Op::ALL.into_iter().filter(|op| plan.mix.has(*op)).map(row).collect()
+    let used = plan.workload.operations.iter().enumerate().filter(|(_, (_, weight))| *weight > 0);
+    let requests = used.map(|(op, (name, _))| OperationLatencies {
+        count: tally.successful_requests_of(op),
+        service_us: tally.service_time.get(op).map(LatencyPercentiles::of),
+        ..row(name, &tally.latency[op], tally.errors_by_op[op])
+    });
+    let deliveries = |_| row("end-to-end", &tally.delivery_latency, undelivered(plan, tally));
+    requests.chain(plan.workload.messaging().map(deliveries)).collect()
 }
 
 /// The reasons why an open loop measured the generator rather than the target.

@@ -1,10 +1,14 @@
 //! Counters and latency histograms of the measurement window.
 
+use std::net::SocketAddr;
+
 use hdrhistogram::Histogram;
 
-use crate::mix::{OP_KIND_COUNT, Op};
+use super::plan::Plan;
+use crate::link::LinkError;
 use crate::protocol::Answer;
-use crate::series::{LATENCY_MICROS_MAX, Recorder};
+use crate::series::{Recorder, latency_histogram};
+use crate::workload::OPERATIONS_MAX;
 
 /// A request in flight.
 #[derive(Clone, Copy, Debug)]
@@ -15,7 +19,10 @@ pub(super) struct InFlight {
     pub(super) sent_at: u64,
     /// The key's number.
     pub(super) key: u64,
-    pub(super) op: Op,
+    /// The index among the workload's operations.
+    pub(super) op: u8,
+    /// Whether an earlier request of the operation has been answered.
+    pub(super) is_follow_up: bool,
 }
 
 /// The measurement window, in nanoseconds. A request counts if it is due within it.
@@ -26,21 +33,30 @@ pub(super) struct MeasurementWindow {
     pub(super) end: u64,
 }
 
+impl MeasurementWindow {
+    /// The window until the run starts.
+    pub(super) const NEVER: Self = Self { start: u64::MAX, end: u64::MAX };
+}
+
 /// Counts and latencies of one worker, or merged over all workers.
 #[derive(Debug)]
 pub(super) struct Tally {
     window: MeasurementWindow,
     /// Whether requests follow a fixed schedule, so that service time is recorded besides latency.
     open_loop: bool,
+    /// Whether the time series shows deliveries of messages instead of replies.
+    is_messaging: bool,
     /// By operation: the time from when a request was due until its answer.
-    pub(super) latency: [Histogram<u64>; OP_KIND_COUNT],
+    pub(super) latency: Vec<Histogram<u64>>,
     /// By operation: the time from when a request was sent until its answer.
-    pub(super) service_time: [Histogram<u64>; OP_KIND_COUNT],
+    pub(super) service_time: Vec<Histogram<u64>>,
+    /// The time from when a message was due until a consumer got it.
+    pub(super) delivery_latency: Histogram<u64>,
     /// How late requests were sent although a connection was free.
     pub(super) send_lag: Histogram<u64>,
     /// Requests that waited because every pipeline was full.
     pub(super) sends_delayed_by_full_pipelines: u64,
-    /// Gets and deletes that found no key. They count as successful.
+    /// Requests that found no key. They count as successful.
     pub(super) misses: u64,
     pub(super) moved_redirects: u64,
     pub(super) error_replies: u64,
@@ -48,7 +64,9 @@ pub(super) struct Tally {
     pub(super) unknown_outcomes: u64,
     pub(super) lost_to_disconnect: u64,
     /// Requests without an answer; their age at the end is among the latencies.
-    pub(super) unanswered_by_op: [u64; OP_KIND_COUNT],
+    pub(super) unanswered_by_op: [u64; OPERATIONS_MAX],
+    /// Requests that were sent and failed in any way.
+    pub(super) errors_by_op: [u64; OPERATIONS_MAX],
     /// When waiting for the unanswered requests timed out.
     pub(super) timed_out_at: u64,
     /// In an open loop, requests never sent because every pipeline was full until long after the
@@ -62,7 +80,7 @@ pub(super) struct Tally {
     pub(super) first_error: Option<String>,
     /// When the last counted answer came.
     pub(super) last_answer_at: u64,
-    /// Answers so far, for the progress line; includes those outside the window.
+    /// Answers so far, to detect a stall; includes those outside the window.
     pub(super) answer_count: u64,
     /// Present while a worker runs.
     pub(super) series: Option<Recorder>,
@@ -74,24 +92,33 @@ pub(super) struct Tally {
 #[derive(Clone, Copy, Debug, Default)]
 struct SimultaneousAnswers {
     scheduled_at: u64,
-    count_by_op: [u32; OP_KIND_COUNT],
+    count_by_op: [u32; OPERATIONS_MAX],
 }
 
 impl Tally {
-    pub(super) fn new(window: MeasurementWindow, open_loop: bool) -> Self {
+    pub(super) fn of(plan: &Plan, window: MeasurementWindow) -> Self {
+        let Plan { workload, requests_per_second, .. } = plan;
+        let tally = Self::new(window, requests_per_second.is_some(), workload.operations.len());
+        Self { is_messaging: workload.messaging().is_some(), ..tally }
+    }
+
+    fn new(window: MeasurementWindow, open_loop: bool, operation_count: usize) -> Self {
         Self {
             window,
             open_loop,
-            latency: std::array::from_fn(|_| histogram()),
-            service_time: std::array::from_fn(|_| histogram()),
-            send_lag: histogram(),
+            is_messaging: false,
+            latency: vec![latency_histogram(); operation_count],
+            service_time: vec![latency_histogram(); if open_loop { operation_count } else { 0 }],
+            delivery_latency: latency_histogram(),
+            send_lag: latency_histogram(),
             sends_delayed_by_full_pipelines: 0,
             misses: 0,
             moved_redirects: 0,
             error_replies: 0,
             unknown_outcomes: 0,
             lost_to_disconnect: 0,
-            unanswered_by_op: [0; OP_KIND_COUNT],
+            unanswered_by_op: [0; OPERATIONS_MAX],
+            errors_by_op: [0; OPERATIONS_MAX],
             timed_out_at: 0,
             unsent_requests: 0,
             disconnects: 0,
@@ -126,18 +153,16 @@ impl Tally {
         }
         match answer {
             Answer::Done | Answer::Value(_) => {}
-            Answer::Absent if matches!(request.op, Op::Set | Op::Increment) => {
-                let text = b"a write was answered with 'not found': is this the REST port?";
-                return self.record_failure(Answer::Refused(text), now);
-            }
             Answer::Absent => self.misses += 1,
-            other => return self.record_failure(other, now),
+            other => return self.record_failure(request.op, other, now),
         }
         self.last_answer_at = now;
         if self.open_loop {
             let op = request.op as usize;
             let micros = elapsed_micros(now, request.scheduled_at);
-            self.in_series(|series| series.record(now, micros, 1));
+            if !self.is_messaging {
+                self.in_series(|series| series.record(now, micros, 1));
+            }
             self.latency[op].saturating_record(micros);
             self.service_time[op].saturating_record(elapsed_micros(now, request.sent_at));
             return;
@@ -150,6 +175,29 @@ impl Tally {
         self.unrecorded_answers.count_by_op[request.op as usize] += 1;
     }
 
+    /// Records a message that a consumer got at `now`.
+    pub(super) fn record_delivery(&mut self, scheduled_at: u64, now: u64) {
+        self.answer_count += 1;
+        if self.is_in_measurement_window(scheduled_at) {
+            let micros = elapsed_micros(now, scheduled_at);
+            self.delivery_latency.saturating_record(micros);
+            self.in_series(|series| series.record(now, micros, 1));
+            self.last_answer_at = now;
+        }
+    }
+
+    /// Counts a broken connection. Fails if reconnecting cannot help.
+    pub(super) fn record_disconnect(
+        &mut self,
+        address: SocketAddr,
+        error: &LinkError,
+    ) -> Result<(), String> {
+        let text = format!("{address}: {error}");
+        self.disconnects += 1;
+        self.keep_first_error(&text);
+        if error.is_permanent() { Err(text) } else { Ok(()) }
+    }
+
     /// Records a request that timed out at `now`. Its age counts as its latency, since omitting it
     /// would hide the slowest requests.
     pub(super) fn record_timeout(&mut self, request: &InFlight, now: u64) {
@@ -158,6 +206,7 @@ impl Tally {
         }
         let op = request.op as usize;
         self.unanswered_by_op[op] += 1;
+        self.errors_by_op[op] += 1;
         self.timed_out_at = now;
         self.in_series(|series| series.record_error(now));
         self.latency[op].saturating_record(elapsed_micros(now, request.scheduled_at));
@@ -185,7 +234,8 @@ impl Tally {
 
     /// Counts an unknown outcome, an error reply or a lost connection, and keeps the first message.
     #[cold]
-    fn record_failure(&mut self, answer: Answer<'_>, now: u64) {
+    fn record_failure(&mut self, op: u8, answer: Answer<'_>, now: u64) {
+        self.errors_by_op[usize::from(op)] += 1;
         self.in_series(|series| series.record_error(now));
         let text = match answer {
             Answer::Unknown(text) => {
@@ -211,7 +261,7 @@ impl Tally {
 
     /// Requests that succeeded.
     pub(super) fn successful_requests(&self) -> u64 {
-        (0..OP_KIND_COUNT).map(|op| self.successful_requests_of(op)).sum()
+        (0..self.latency.len()).map(|op| self.successful_requests_of(op)).sum()
     }
 
     /// Requests of one kind that succeeded.
@@ -222,6 +272,7 @@ impl Tally {
     pub(super) fn merge(&mut self, other: &Self) {
         let pairs = self.latency.iter_mut().zip(&other.latency);
         let pairs = pairs.chain(self.service_time.iter_mut().zip(&other.service_time));
+        let pairs = pairs.chain([(&mut self.delivery_latency, &other.delivery_latency)]);
         for (mine, theirs) in pairs.chain([(&mut self.send_lag, &other.send_lag)]) {
             // Cannot fail: all histograms have the same bounds.
             mine.add(theirs).unwrap_or_default();
@@ -232,8 +283,9 @@ impl Tally {
         self.error_replies += other.error_replies;
         self.unknown_outcomes += other.unknown_outcomes;
         self.lost_to_disconnect += other.lost_to_disconnect;
-        for (mine, theirs) in self.unanswered_by_op.iter_mut().zip(other.unanswered_by_op) {
-            *mine += theirs;
+        for op in 0..OPERATIONS_MAX {
+            self.unanswered_by_op[op] += other.unanswered_by_op[op];
+            self.errors_by_op[op] += other.errors_by_op[op];
         }
         self.timed_out_at = self.timed_out_at.max(other.timed_out_at);
         self.unsent_requests += other.unsent_requests;
@@ -250,23 +302,18 @@ fn elapsed_micros(now: u64, then: u64) -> u64 {
     (now.saturating_sub(then) / 1000).max(1)
 }
 
-/// An empty latency histogram, in microseconds.
-/// Three significant digits from 1 us to 60 s; anything longer counts as 60 s.
-fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, LATENCY_MICROS_MAX, 3).expect("the bounds are valid")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mix::Op;
 
     fn request(scheduled_at: u64, sent_at: u64, op: Op) -> InFlight {
-        InFlight { scheduled_at, sent_at, key: 0, op }
+        InFlight { scheduled_at, sent_at, key: 0, op: op as u8, is_follow_up: false }
     }
 
     #[test]
     fn only_requests_of_the_window_count_by_when_they_were_due() {
-        let mut tally = Tally::new(MeasurementWindow { start: 1000, end: 5000 }, false);
+        let mut tally = Tally::new(MeasurementWindow { start: 1000, end: 5000 }, false, 4);
         for due in [999, 1000, 4999, 5000] {
             tally.record(&request(due, due, Op::Get), Answer::Done, 9_000_000);
         }
@@ -277,7 +324,7 @@ mod tests {
 
     #[test]
     fn simultaneous_answers_are_recorded_together_per_operation() {
-        let mut tally = Tally::new(MeasurementWindow { start: 0, end: u64::MAX }, false);
+        let mut tally = Tally::new(MeasurementWindow { start: 0, end: u64::MAX }, false, 4);
         for (due, op) in [(0, Op::Get), (0, Op::Delete), (0, Op::Get), (50_000, Op::Get)] {
             tally.record(&request(due, due, op), Answer::Absent, 100_000);
         }
@@ -289,21 +336,14 @@ mod tests {
 
     #[test]
     fn open_loop_counts_latency_from_when_it_was_due_and_service_from_when_it_was_sent() {
-        let mut tally = Tally::new(MeasurementWindow { start: 0, end: u64::MAX }, true);
+        let mut tally = Tally::new(MeasurementWindow { start: 0, end: u64::MAX }, true, 4);
         tally.record(&request(1_000_000, 3_000_000, Op::Set), Answer::Done, 4_000_000);
         assert_eq!((tally.latency[1].max(), tally.service_time[1].max()), (3001, 1000));
     }
 
     #[test]
-    fn a_write_that_finds_nothing_was_not_stored() {
-        let mut tally = Tally::new(MeasurementWindow { start: 0, end: u64::MAX }, false);
-        tally.record(&request(1, 1, Op::Set), Answer::Absent, 2);
-        assert_eq!((tally.misses, tally.error_replies), (0, 1));
-    }
-
-    #[test]
     fn errors_do_not_count_as_operations() {
-        let mut tally = Tally::new(MeasurementWindow { start: 0, end: u64::MAX }, false);
+        let mut tally = Tally::new(MeasurementWindow { start: 0, end: u64::MAX }, false, 4);
         for answer in [Answer::Refused(b"ERR one"), Answer::Unknown(b"two"), Answer::Lost] {
             tally.record(&request(1, 1, Op::Get), answer, 2);
         }

@@ -1,33 +1,39 @@
 //! One worker thread of a benchmark: its clients, their links, and its event loop.
 
+use std::sync::atomic::Ordering;
+
 use mio::event::Event;
 use mio::{Events, Token};
 
-use super::generator::RequestGenerator;
+use super::generator::Generator;
 use super::plan::{Plan, RunLength};
 use super::tally::{InFlight, MeasurementWindow, Tally};
+use super::threads::{RunState, Start, Task};
 use super::timer::Timer;
 use crate::clock::{self, MILLISECOND, SECOND};
 use crate::link::LinkError;
 use crate::pool::{EVENTS_PER_POLL_MAX, LinkEventHandler, LinkPool, RECONNECT_DELAY_NANOS};
-use crate::protocol::{Answer, Protocol};
+use crate::protocol::Answer;
 use crate::schedule::OpenLoopSchedule;
-use crate::series::Recorder;
 use crate::slot_map::SlotMap;
 use crate::target::ProtocolKind;
+use crate::workload::{WorkloadKind, describe_mistake};
 
 /// Everything that one thread owns.
-#[derive(Debug)]
-pub(super) struct Worker<'a, P> {
+pub(super) struct Worker<'a, G: Generator> {
     plan: &'a Plan,
     thread_index: usize,
     /// This thread's connections, one per client and node, with their poll and the slot map.
-    pool: LinkPool<P, InFlight>,
+    pool: LinkPool<G::Protocol, InFlight>,
     /// Wakes the poll when an open loop's next request is due.
     timer: Timer,
     /// Requests without an answer, for each client. A client has its own pipeline.
     client_in_flight: Vec<u32>,
-    generator: RequestGenerator,
+    generator: G,
+    /// The next requests of the operations that one read has advanced.
+    follow_ups: Vec<InFlight>,
+    /// An error reply that shows a wrong workload, and ends the run.
+    mistake: Option<String>,
     tally: Tally,
     window: MeasurementWindow,
     /// When this thread's requests are due in an open loop; `None` in a closed loop.
@@ -54,25 +60,28 @@ enum PipelineSaturation {
     FreeSince(u64),
 }
 
-impl<'a, P: Protocol> Worker<'a, P> {
+impl<'a, G: Generator> Worker<'a, G> {
     /// Creates the clients and waits until all their links are open.
     pub(super) fn connect(
         plan: &'a Plan,
         thread_index: usize,
         slots: SlotMap,
+        generator: G,
     ) -> Result<Self, String> {
         let share = (plan.client_count + thread_index) / plan.thread_count;
         let pool = LinkPool::new(share, slots, plan.handshake.clone())?;
         let timer = Timer::new(pool.registry(), TIMER_TOKEN).map_err(|error| error.to_string())?;
-        let window = MeasurementWindow { start: u64::MAX, end: u64::MAX };
+        let window = MeasurementWindow::NEVER;
         let mut worker = Self {
             plan,
             thread_index,
             pool,
             timer,
             client_in_flight: vec![0; share],
-            generator: RequestGenerator::new(plan, thread_index)?,
-            tally: Tally::new(window, false),
+            generator,
+            follow_ups: Vec::new(),
+            mistake: None,
+            tally: Tally::of(plan, window),
             window,
             schedule: None,
             requests_left: 0,
@@ -113,17 +122,11 @@ impl<'a, P: Protocol> Worker<'a, P> {
         Ok(())
     }
 
-    /// Runs from `start`, and returns the results within `window`.
-    pub(super) fn run(
-        mut self,
-        start: u64,
-        window: MeasurementWindow,
-        recorder: Recorder,
-        report_progress: &dyn Fn(u64),
-    ) -> Result<Tally, String> {
+    /// Sets up the measurement, and sends the first requests.
+    fn begin(&mut self, Start { at: start, window, recorder }: Start) {
         let workers = self.plan.thread_count as u64;
         self.window = window;
-        self.tally = Tally::new(window, self.plan.requests_per_second.is_some());
+        self.tally = Tally::of(self.plan, window);
         self.tally.series = Some(recorder);
         let schedule = |rate| OpenLoopSchedule::new(rate, start, self.thread_index as u64, workers);
         self.schedule = self.plan.requests_per_second.map(schedule);
@@ -133,9 +136,12 @@ impl<'a, P: Protocol> Worker<'a, P> {
             RunLength::Requests(all) => (all + workers - 1 - self.thread_index as u64) / workers,
         };
         self.start_sending();
+    }
+
+    fn run_event_loop(&mut self, state: &RunState) -> Result<(), String> {
         let mut events = Events::with_capacity(EVENTS_PER_POLL_MAX);
         let mut last_answer_at = clock::monotonic_nanos();
-        loop {
+        while !state.has_failed.load(Ordering::Relaxed) {
             let now = clock::monotonic_nanos();
             self.tally.in_series(|series| series.advance(now));
             if !self.has_more_to_send(now) && self.in_flight == 0 {
@@ -151,18 +157,18 @@ impl<'a, P: Protocol> Worker<'a, P> {
                 self.send_scheduled_requests(now)?;
             }
             self.reconnect(now)?;
-            self.pool
-                .wait(&mut events, (window.end.saturating_sub(now)).clamp(1, 20 * MILLISECOND))?;
+            self.pool.wait(
+                &mut events,
+                self.window.end.saturating_sub(now).clamp(1, 20 * MILLISECOND),
+            )?;
             let before = self.tally.answer_count;
             self.handle_events(link_events(&events))?;
+            self.mistake.take().map_or(Ok(()), Err)?;
             if self.tally.answer_count != before || self.in_flight == 0 {
                 last_answer_at = clock::monotonic_nanos();
-                report_progress(self.tally.answer_count);
             }
         }
-        self.count_unanswered_and_unsent();
-        self.tally.series = None;
-        Ok(self.tally)
+        Ok(())
     }
 
     /// Whether to stop waiting for answers; the last one arrived at `last_answer_at`. Within the
@@ -198,13 +204,15 @@ impl<'a, P: Protocol> Worker<'a, P> {
     /// Applies MOVED replies to the slot map, and queues their requests again. A request counts as
     /// refused instead if the target is no cluster or the redirect cannot be applied.
     fn follow_redirects(&mut self, client: usize) {
-        for (request, to) in std::mem::take(&mut self.pool.redirected_requests) {
+        for (mut request, to) in std::mem::take(&mut self.pool.redirected_requests) {
             self.tally.moved_redirects += 1;
             let node = self.pool.slots.apply_moved(&to);
             let text = || String::from_utf8_lossy(&to).into_owned();
             if node.is_none() || self.plan.target.protocol != ProtocolKind::RespCluster {
                 let text = format!("MOVED {}; use resp+cluster:// for a cluster", text());
-                self.tally.record(&request, Answer::Refused(text.as_bytes()), request.scheduled_at);
+                let refusal = Answer::Refused(text.as_bytes());
+                self.generator.on_answer(&mut request, refusal);
+                self.tally.record(&request, refusal, request.scheduled_at);
                 self.on_requests_completed(client, 1, request.scheduled_at);
                 continue;
             }
@@ -250,10 +258,13 @@ impl<'a, P: Protocol> Worker<'a, P> {
         if scheduled_at >= self.window.start {
             self.requests_left -= 1;
         }
-        let (op, key) = self.generator.next_op_and_key_number();
+        let (op, key) = self.generator.next_operation();
         self.client_in_flight[client] += 1;
         self.in_flight += 1;
-        self.enqueue_to_key_leader(client, InFlight { scheduled_at, sent_at, key, op });
+        self.enqueue_to_key_leader(
+            client,
+            InFlight { scheduled_at, sent_at, key, op, is_follow_up: false },
+        );
     }
 
     /// Queues a request on the link to the leader of its key.
@@ -261,13 +272,13 @@ impl<'a, P: Protocol> Worker<'a, P> {
     fn enqueue_to_key_leader(&mut self, client: usize, request: InFlight) {
         let node = match self.plan.target.protocol {
             ProtocolKind::RespCluster => {
-                self.pool.slots.leader_of(self.generator.format_key(request.op, request.key))
+                self.pool.slots.leader_of(self.generator.routing_key(&request))
             }
             _ => 0,
         };
         let link = self.find_or_connect_link(client, node);
         self.pool.links[link]
-            .enqueue(&self.generator.build_request(request.op, request.key), request);
+            .enqueue_with(request, |protocol, out| self.generator.encode(&request, protocol, out));
     }
 
     /// The client's link to a node, which is created on first use.
@@ -383,7 +394,18 @@ impl<'a, P: Protocol> Worker<'a, P> {
     }
 }
 
-impl<P: Protocol> LinkEventHandler for Worker<'_, P> {
+impl<G: Generator> Task for Worker<'_, G> {
+    fn run(mut self, start: Start, state: &RunState) -> Result<Tally, String> {
+        self.begin(start);
+        self.run_event_loop(state)?;
+        self.count_unanswered_and_unsent();
+        state.end_worker(self.tally.successful_requests());
+        self.tally.series = None;
+        Ok(self.tally)
+    }
+}
+
+impl<G: Generator> LinkEventHandler for Worker<'_, G> {
     fn on_writable(&mut self, link: usize) -> Result<(), LinkError> {
         if !self.pool.links[link].is_open() {
             return self.pool.links[link].on_writable();
@@ -396,10 +418,17 @@ impl<P: Protocol> LinkEventHandler for Worker<'_, P> {
     fn on_readable(&mut self, link: usize) -> Result<(), LinkError> {
         let mut now = 0;
         let mut completed = 0;
-        let done = self.pool.read(link, |request, answer| {
+        let done = self.pool.read(link, |mut request, answer| {
             // One clock reading for all answers of a read.
             if now == 0 {
                 now = clock::monotonic_nanos();
+            }
+            let Some(answer) = self.generator.on_answer(&mut request, answer) else {
+                self.tally.answer_count += 1;
+                return self.follow_ups.push(request);
+            };
+            if let (Answer::Refused(error), None) = (answer, &self.mistake) {
+                self.mistake = find_mistake(self.plan, request.op, error);
             }
             completed += 1;
             self.tally.record(&request, answer, now);
@@ -407,6 +436,9 @@ impl<P: Protocol> LinkEventHandler for Worker<'_, P> {
         self.tally.flush_answers_to_histograms(now);
         let client = self.pool.client_of(link);
         self.on_requests_completed(client, completed, now);
+        while let Some(request) = self.follow_ups.pop() {
+            self.enqueue_to_key_leader(client, request);
+        }
         if !self.pool.redirected_requests.is_empty() {
             now = clock::monotonic_nanos();
             self.follow_redirects(client);
@@ -423,14 +455,11 @@ impl<P: Protocol> LinkEventHandler for Worker<'_, P> {
     #[cold]
     fn on_link_error(&mut self, link: usize, broken: &LinkError) -> Result<(), String> {
         let address = self.pool.links[link].address;
-        if broken.is_permanent() {
-            return Err(format!("{address}: {broken}"));
-        }
+        self.tally.record_disconnect(address, broken)?;
         let now = clock::monotonic_nanos();
-        self.tally.disconnects += 1;
-        self.tally.keep_first_error(&format!("{address}: {broken}"));
         let mut completed = 0;
-        self.pool.close(link, |request, answer| {
+        self.pool.close(link, |mut request, answer| {
+            self.generator.on_answer(&mut request, answer);
             self.tally.record(&request, answer, now);
             completed += 1;
         });
@@ -443,6 +472,16 @@ impl<P: Protocol> LinkEventHandler for Worker<'_, P> {
     }
 }
 
+/// With `--ratio`, every error reply is only counted.
+#[cold]
+fn find_mistake(plan: &Plan, op: u8, error: &[u8]) -> Option<String> {
+    if matches!(plan.workload.kind, WorkloadKind::KeyValue(_)) {
+        return None;
+    }
+    let (name, _) = &plan.workload.operations[usize::from(op)];
+    Some(format!("{}: {}", plan.target, describe_mistake(name, error)?))
+}
+
 /// Filters out the timer's events, which only wake the poll.
 fn link_events(events: &Events) -> impl Iterator<Item = &Event> {
     events.iter().filter(|event| event.token() != TIMER_TOKEN)
@@ -451,4 +490,4 @@ fn link_events(events: &Events) -> impl Iterator<Item = &Event> {
 /// The timer's token. A link's token is its index.
 const TIMER_TOKEN: Token = Token(usize::MAX);
 /// How long connecting may take, in nanoseconds.
-const CONNECT_TIMEOUT_NANOS: u64 = 10 * SECOND;
+pub(super) const CONNECT_TIMEOUT_NANOS: u64 = 10 * SECOND;

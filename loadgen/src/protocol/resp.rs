@@ -1,29 +1,31 @@
-//! RESP2, the Redis protocol, as far as simple commands need it.
+//! RESP2, the Redis protocol.
 
 use piccolo_resp::number::parse_u64;
-use piccolo_resp::value::{Token, first_token};
+use piccolo_resp::value::{Token, first_token, skip};
 
 use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request};
 
+/// For gets, sets, increments and deletes, to which an array is no valid reply.
+pub(crate) type Resp = RespCodec<false>;
+/// For any command. An array is an undecoded [`Answer::Value`], or [`Answer::Absent`] if empty.
+pub(crate) type NestedResp = RespCodec<true>;
+
 /// The RESP encoder and decoder of one connection. It holds no socket.
 #[derive(Debug)]
-pub(crate) struct Resp {
-    auth_command: Option<Vec<u8>>,
+pub(crate) struct RespCodec<const ACCEPTS_ARRAYS: bool> {
+    handshake: Vec<Vec<u8>>,
     /// Handshake replies that have not arrived yet.
-    pending_handshake_replies: u32,
+    pending_handshake_replies: usize,
 }
 
-impl Protocol for Resp {
+impl<const ACCEPTS_ARRAYS: bool> Protocol for RespCodec<ACCEPTS_ARRAYS> {
     fn new(setup: &HandshakeSettings) -> Self {
-        Self { auth_command: auth_command(setup), pending_handshake_replies: 0 }
+        Self { handshake: handshake_commands(setup), pending_handshake_replies: 0 }
     }
 
     fn write_handshake(&mut self, out: &mut Vec<u8>) {
-        self.pending_handshake_replies = 0;
-        if let Some(command) = &self.auth_command {
-            out.extend_from_slice(command);
-            self.pending_handshake_replies = 1;
-        }
+        self.pending_handshake_replies = self.handshake.len();
+        out.extend(self.handshake.concat());
     }
 
     #[inline]
@@ -45,7 +47,7 @@ impl Protocol for Resp {
         }
     }
 
-    /// Handshake replies are not passed to `sink`. An error reply to `AUTH` fails the connection.
+    /// Handshake replies are not passed to `sink`. An error among them fails the connection.
     #[inline]
     fn decode<S: FnMut(Answer<'_>)>(
         &mut self,
@@ -53,7 +55,7 @@ impl Protocol for Resp {
         sink: &mut S,
     ) -> Result<usize, ProtocolError> {
         let mut consumed = 0;
-        while let Some((bytes, answer)) = parse_reply(&input[consumed..])? {
+        while let Some((bytes, answer)) = parse_reply::<ACCEPTS_ARRAYS>(&input[consumed..])? {
             consumed += bytes;
             if self.pending_handshake_replies == 0 {
                 sink(answer);
@@ -70,8 +72,15 @@ impl Protocol for Resp {
     }
 }
 
+/// The encoded `AUTH` and `SELECT`, as far as they are needed.
+pub(crate) fn handshake_commands(setup: &HandshakeSettings) -> Vec<Vec<u8>> {
+    let mut select = Vec::new();
+    encode_command(&[b"SELECT", setup.database.to_string().as_bytes()], &mut select);
+    auth_command(setup).into_iter().chain((setup.database > 0).then_some(select)).collect()
+}
+
 /// The encoded `AUTH`, if there is a user or a password.
-pub(crate) fn auth_command(setup: &HandshakeSettings) -> Option<Vec<u8>> {
+fn auth_command(setup: &HandshakeSettings) -> Option<Vec<u8>> {
     let (password, mut out) = (setup.password.as_ref().map(String::as_bytes), Vec::new());
     match &setup.user {
         Some(user) => {
@@ -92,7 +101,7 @@ pub(crate) fn encode_command(args: &[&[u8]], out: &mut Vec<u8>) {
 }
 
 #[inline]
-fn write_bulk_string(bytes: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write_bulk_string(bytes: &[u8], out: &mut Vec<u8>) {
     out.push(b'$');
     write_length_line(bytes.len(), out);
     out.extend_from_slice(bytes);
@@ -101,7 +110,7 @@ fn write_bulk_string(bytes: &[u8], out: &mut Vec<u8>) {
 
 /// Writes a length and CRLF.
 #[inline]
-fn write_length_line(value: usize, out: &mut Vec<u8>) {
+pub(crate) fn write_length_line(value: usize, out: &mut Vec<u8>) {
     let mut text = [0; 22];
     let mut at = 20;
     let mut rest = value;
@@ -119,7 +128,9 @@ fn write_length_line(value: usize, out: &mut Vec<u8>) {
 
 /// The length and content of the first reply in `input`, if it is complete.
 #[inline]
-fn parse_reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
+fn parse_reply<const ACCEPTS_ARRAYS: bool>(
+    input: &[u8],
+) -> Result<Option<(usize, Answer<'_>)>, ProtocolError> {
     // Fast path for most replies to writes: one comparison.
     if input.starts_with(b"+OK\r\n") {
         return Ok(Some((5, Answer::Done)));
@@ -133,6 +144,11 @@ fn parse_reply(input: &[u8]) -> Result<Option<(usize, Answer<'_>)>, ProtocolErro
         Token::Null => Answer::Absent,
         Token::Status(_) | Token::Integer(_) => Answer::Done,
         Token::Error(text) => classify_error_reply(text),
+        Token::Array(0) if ACCEPTS_ARRAYS => Answer::Absent,
+        Token::Array(_) if ACCEPTS_ARRAYS => {
+            let length = skip(input).map_err(invalid)?;
+            return Ok(length.map(|length| (length, Answer::Value(&input[..length]))));
+        }
         Token::Array(_) => {
             return Err(ProtocolError::malformed_with_excerpt("unexpected RESP type", input));
         }
@@ -220,6 +236,16 @@ mod tests {
     }
 
     #[test]
+    fn a_nested_array_is_one_answer_once_it_is_complete() {
+        let reply = b"*3\r\n*2\r\n$1\r\n*\r\n*0\r\n$-1\r\n:1\r\n";
+        for cut in 0..reply.len() {
+            assert_eq!(parse_reply::<true>(&reply[..cut]), Ok(None), "cut at {cut}");
+        }
+        assert_eq!(parse_reply::<true>(reply), Ok(Some((reply.len(), Answer::Value(reply)))));
+        assert!(parse_reply::<false>(reply).is_err());
+    }
+
+    #[test]
     fn invalid_resp_is_an_error() {
         for input in
             [&b"HTTP/1.1 400 Bad\r\n"[..], b"$x\r\n", b"$3\r\nabcd\r\n", b"+a\rb", b"$\r\n"]
@@ -232,9 +258,9 @@ mod tests {
     #[test]
     fn a_reply_that_would_be_too_long_is_refused_before_its_end() {
         for input in [&b"$99999999999\r\n"[..], &vec![b'+'; LINE_BYTES_MAX]] {
-            assert!(parse_reply(input).is_err());
+            assert!(parse_reply::<false>(input).is_err());
         }
-        assert_eq!(parse_reply(&vec![b'+'; LINE_BYTES_MAX - 1]), Ok(None));
+        assert_eq!(parse_reply::<false>(&vec![b'+'; LINE_BYTES_MAX - 1]), Ok(None));
     }
 
     #[test]

@@ -5,7 +5,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 
 use super::history::History;
-use super::{Interval, LATENCY_MICROS_MAX, TICK_NANOS, TimeSeries};
+use super::{Interval, LATENCY_MICROS_MAX, SeriesWriter, TICK_NANOS, TimeSeries};
+use crate::clock;
 
 /// Maximum ticks that wait for the collector; then the workers wait.
 const QUEUED_TICKS_MAX: usize = 4096;
@@ -16,7 +17,14 @@ pub(crate) struct Collector(JoinHandle<TimeSeries>);
 
 impl Collector {
     /// Begins a series at the monotonic time `start`, with a recorder for each worker thread.
-    pub(crate) fn start(start: u64, thread_count: usize) -> (Self, Vec<Recorder>) {
+    pub(crate) fn start(
+        start: u64,
+        thread_count: usize,
+        mut writer: Option<SeriesWriter>,
+    ) -> (Self, Vec<Recorder>) {
+        if let Some(writer) = &mut writer {
+            writer.start_unix_nanos = clock::unix_nanos() + start - clock::monotonic_nanos();
+        }
         let (sender, receiver) = sync_channel(QUEUED_TICKS_MAX);
         let recorder = |thread| Recorder {
             sender: sender.clone(),
@@ -27,7 +35,15 @@ impl Collector {
         let recorders = (0..thread_count).map(recorder).collect();
         let collect = move || {
             let mut history = History::new();
-            merge_ticks(&receiver, thread_count, |tick| history.push(tick));
+            merge_ticks(&receiver, thread_count, |tick| {
+                history.push(tick);
+                if let Some(writer) = &mut writer {
+                    writer.push(tick);
+                }
+            });
+            if let Some(writer) = &mut writer {
+                writer.end_interval();
+            }
             history.to_series()
         };
         (Self(thread::spawn(collect)), recorders)
@@ -118,7 +134,9 @@ fn merge_ticks(
         }
     }
     let mut last = Interval::starting_at(start, 3);
-    pending.values().for_each(|tick| last.merge(tick));
+    for tick in pending.values() {
+        last.merge(tick);
+    }
     sink(&last);
 }
 
@@ -130,7 +148,7 @@ mod tests {
     #[test]
     fn threads_are_merged_and_intervals_without_replies_appear() {
         let at = |millis: u64| (5000 + millis) * MILLISECOND;
-        let (collector, mut recorders) = Collector::start(at(0), 2);
+        let (collector, mut recorders) = Collector::start(at(0), 2, None);
         recorders[0].record(at(10), 50, 3);
         recorders[0].record(at(450), 90, 1);
         recorders[0].record(at(501), 90, 1);

@@ -1,0 +1,240 @@
+//! Starts the threads of a run together, times the measurement window, and merges their results.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread;
+use std::time::Duration;
+
+use super::plan::{Plan, RunLength};
+use super::tally::{MeasurementWindow, Tally};
+use crate::clock::{self, SECOND};
+use crate::cpu;
+use crate::series::{Collector, Recorder, SeriesWriter, TimeSeries};
+
+/// The work of a thread that has connected.
+pub(super) trait Task {
+    fn run(self, start: Start, state: &RunState) -> Result<Tally, String>;
+}
+
+/// What a thread gets once all threads have connected.
+#[derive(Debug)]
+pub(super) struct Start {
+    /// When the warm-up starts.
+    pub(super) at: u64,
+    pub(super) window: MeasurementWindow,
+    pub(super) recorder: Recorder,
+}
+
+/// What the threads of a run share.
+#[derive(Debug, Default)]
+pub(super) struct RunState {
+    /// Makes all threads stop.
+    pub(super) has_failed: AtomicBool,
+    /// Messages of the measurement window that consumers got.
+    pub(super) delivered: AtomicU64,
+    running_workers: AtomicUsize,
+    successful_requests: AtomicU64,
+}
+
+impl RunState {
+    pub(super) fn end_worker(&self, successful_requests: u64) {
+        self.successful_requests.fetch_add(successful_requests, Ordering::Relaxed);
+        self.running_workers.fetch_sub(1, Ordering::Release);
+    }
+
+    /// The successful requests of all workers, once they have all ended.
+    pub(super) fn final_request_count(&self) -> Option<u64> {
+        let have_ended = self.running_workers.load(Ordering::Acquire) == 0;
+        have_ended.then(|| self.successful_requests.load(Ordering::Relaxed))
+    }
+}
+
+/// A thread's channels to the coordinating thread.
+pub(super) struct Coordinator<'a> {
+    sender: &'a Sender<WorkerMessage>,
+    start: Receiver<Start>,
+    state: &'a RunState,
+}
+
+impl Coordinator<'_> {
+    /// Reports `task` ready, waits for the common start, and runs it.
+    pub(super) fn run(self, task: impl Task) -> Result<WorkerResult, String> {
+        drop(self.sender.send(WorkerMessage::Ready));
+        let start = self.start.recv().map_err(|_| WORKER_EXITED_MESSAGE.to_owned())?;
+        let (tally, load) = ThreadLoad::during(|| task.run(start, self.state));
+        Ok(WorkerResult { tally: tally?, load })
+    }
+}
+
+/// The raw results of a run.
+#[derive(Debug)]
+pub(super) struct Measurements {
+    /// The counts and latency histograms, merged over all workers.
+    pub(super) tally: Tally,
+    pub(super) window: MeasurementWindow,
+    /// CPU nanoseconds that loadgen itself used within the measurement window.
+    pub(super) own_cpu_nanos: u64,
+    /// CPU nanoseconds that the processes of `--pid` used within the window; 0 without any.
+    pub(super) server_cpu_nanos: u64,
+    /// The highest load of any worker thread.
+    pub(super) thread_load: ThreadLoad,
+    pub(super) series: TimeSeries,
+}
+
+/// How much of the wall time a thread ran, and ran or waited for a core.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ThreadLoad {
+    pub(super) cpu_percent: f64,
+    pub(super) runnable_percent: f64,
+}
+
+impl ThreadLoad {
+    /// Runs `work`, and measures the calling thread meanwhile.
+    fn during<T>(work: impl FnOnce() -> T) -> (T, Self) {
+        let sample =
+            || [clock::monotonic_nanos(), clock::thread_cpu_nanos(), cpu::thread_run_queue_nanos()];
+        let (before, outcome, after) = (sample(), work(), sample());
+        let [wall, cpu, queued] = [0, 1, 2].map(|at| after[at].saturating_sub(before[at]));
+        let percent = |nanos| 100.0 * nanos as f64 / wall.max(1) as f64;
+        (outcome, Self { cpu_percent: percent(cpu), runnable_percent: percent(cpu + queued) })
+    }
+
+    fn max(self, other: Self) -> Self {
+        Self {
+            cpu_percent: self.cpu_percent.max(other.cpu_percent),
+            runnable_percent: self.runnable_percent.max(other.runnable_percent),
+        }
+    }
+}
+
+/// A message from a worker to the coordinating thread.
+enum WorkerMessage {
+    /// The worker has connected, and waits for the common start.
+    Ready,
+    /// The worker has ended: its measurements, or why it failed.
+    Done(Result<Box<WorkerResult>, String>),
+}
+
+/// What one worker thread measured.
+pub(super) struct WorkerResult {
+    tally: Tally,
+    load: ThreadLoad,
+}
+
+/// CPU used so far: this process's, and the server's.
+#[derive(Clone, Copy)]
+struct CpuUsage {
+    own_nanos: u64,
+    server_nanos: u64,
+}
+
+impl CpuUsage {
+    /// Reads the CPU time used so far by this process and by the plan's server processes.
+    fn sample(plan: &Plan) -> Result<Self, String> {
+        Ok(Self {
+            own_nanos: clock::process_cpu_nanos(),
+            server_nanos: cpu::total_cpu_nanos(&plan.server_pids)?,
+        })
+    }
+}
+
+/// Calls `work` on `thread_count` threads, each with its number.
+pub(super) fn measure(
+    plan: &Plan,
+    writer: SeriesWriter,
+    thread_count: usize,
+    work: &(dyn Fn(usize, Coordinator<'_>) -> Result<WorkerResult, String> + Sync),
+) -> Result<Measurements, String> {
+    let state = &RunState { running_workers: plan.thread_count.into(), ..RunState::default() };
+    thread::scope(|scope| {
+        let (sender, messages) = channel();
+        let mut starts = Vec::new();
+        for number in 0..thread_count {
+            let (start_sender, start) = channel();
+            starts.push(start_sender);
+            let sender = sender.clone();
+            scope.spawn(move || {
+                let outcome = work(number, Coordinator { sender: &sender, start, state });
+                // The receiver is gone if another worker failed first.
+                drop(sender.send(WorkerMessage::Done(outcome.map(Box::new))));
+            });
+        }
+        drop(sender);
+        start_and_collect_workers(plan, &messages, &starts, writer)
+            .inspect_err(|_| state.has_failed.store(true, Ordering::Relaxed))
+    })
+}
+
+/// Starts the workers together, samples CPU at both ends of the window, and collects the results.
+fn start_and_collect_workers(
+    plan: &Plan,
+    messages: &Receiver<WorkerMessage>,
+    starts: &[Sender<Start>],
+    writer: SeriesWriter,
+) -> Result<Measurements, String> {
+    for _ in starts {
+        match messages.recv() {
+            Ok(WorkerMessage::Ready) => {}
+            Ok(WorkerMessage::Done(Err(error))) => return Err(error),
+            _ => return Err(WORKER_EXITED_MESSAGE.to_owned()),
+        }
+    }
+    let start = clock::monotonic_nanos();
+    let from = start + plan.warmup_nanos;
+    let end = match plan.run_length {
+        RunLength::Time(nanos) => from + nanos,
+        RunLength::Requests(_) => u64::MAX,
+    };
+    let window = MeasurementWindow { start: from, end };
+    let (series, recorders) = Collector::start(from, starts.len(), Some(writer));
+    for (begin, recorder) in starts.iter().zip(recorders) {
+        // A worker that exited early has reported that in its outcome.
+        begin.send(Start { at: start, window, recorder }).unwrap_or_default();
+    }
+    let mut collector = ResultCollector { results: Vec::new(), worker_count: starts.len() };
+    collector.collect_until(from, messages)?;
+    let before = CpuUsage::sample(plan)?;
+    collector.collect_until(end, messages)?;
+    let after = CpuUsage::sample(plan)?;
+    collector.collect_until(u64::MAX, messages)?;
+    let mut tally = Tally::of(plan, window);
+    collector.results.iter().for_each(|outcome| tally.merge(&outcome.tally));
+    let loads = collector.results.iter().map(|outcome| outcome.load);
+    Ok(Measurements {
+        tally,
+        window,
+        own_cpu_nanos: after.own_nanos - before.own_nanos,
+        server_cpu_nanos: after.server_nanos.saturating_sub(before.server_nanos),
+        thread_load: loads.fold(ThreadLoad::default(), ThreadLoad::max),
+        series: series.finish(),
+    })
+}
+
+/// Gathers the results of the worker threads until all have reported.
+struct ResultCollector {
+    results: Vec<WorkerResult>,
+    worker_count: usize,
+}
+
+impl ResultCollector {
+    /// Collects outcomes until `deadline`, or until all have arrived. Fails if a worker has failed.
+    fn collect_until(
+        &mut self,
+        deadline: u64,
+        messages: &Receiver<WorkerMessage>,
+    ) -> Result<(), String> {
+        while self.results.len() < self.worker_count {
+            let left = deadline.saturating_sub(clock::monotonic_nanos());
+            if left == 0 {
+                break;
+            }
+            match messages.recv_timeout(Duration::from_nanos(left.min(SECOND))) {
+                Ok(WorkerMessage::Done(outcome)) => self.results.push(*outcome?),
+                Ok(WorkerMessage::Ready) | Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+const WORKER_EXITED_MESSAGE: &str = "a worker thread exited without a result";
