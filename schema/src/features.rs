@@ -71,11 +71,15 @@ pub const ENCRYPTED_GOSSIP: u64 = 1 << 19;
 /// The node accepts clear text from other machines. Only for warnings.
 pub const ACCEPTS_CLEAR_TEXT: u64 = 1 << 20;
 
+/// The node reports its hot keys, hits, evictions and errors in `ACTIVITY` messages.
+pub const ACTIVITY_REPORTS: u64 = 1 << 22;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
     | KEY_COUNTS
     | COLLECTIONS
+    | ACTIVITY_REPORTS
     | SHORT_HEARTBEATS
     | SHORT_CURSORS
     | EVICTS_FOR_FOLLOWERS

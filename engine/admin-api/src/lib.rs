@@ -1,13 +1,15 @@
 //! The types of the admin API, which a node, the command line and the simulator share.
 //!
-//! * [`status`]: one node's view of itself and its cluster. All other replies derive from it.
+//! * [`status`]: one node's view of itself and its cluster. Most replies derive from it.
 //! * [`health`]: the aggregated health of the cluster.
+//! * [`activity`]: hits, evictions, errors and hot keys.
 //! * [`verdict`]: OK, DEGRADED or DOWN, with advice.
 //! * [`recovery`]: what is lost if the dead members are removed after a quorum loss.
 //! * [`ring`]: the target placement, and the location of a key.
 //! * [`Token`]: the bearer token. Reading its file is the only I/O in this crate.
 #![forbid(unsafe_code)]
 
+pub mod activity;
 mod deprecated;
 pub mod health;
 pub mod recovery;

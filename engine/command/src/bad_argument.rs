@@ -66,12 +66,6 @@ pub(super) enum BadArgument {
 
     #[error("ERR Invalid condition. Use IFEQ or IFNE: digests of values are not supported")]
     InvalidCondition,
-    #[error(
-        "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note \
-         that when switching between policies at runtime LRU and LFU data will take some time to \
-         adjust."
-    )]
-    FrequencyNotTracked,
     #[error("ERR idle time not tracked: key accesses are counted, not timed.")]
     IdleTimeNotTracked,
     /// An expire time is out of range; holds the command's name.

@@ -240,8 +240,8 @@ pub(super) const OBJECT: &[Row] = commands! {
         "Return the access frequency of a key",
         key_flags: &["RO"], tips: &[tip::NONDETERMINISTIC],
         keymiss: false,
-        note: "The accesses, at most 3, since the eviction scan last examined the key. Requires \
-            an `lfu` policy.";
+        note: "The estimated recent accesses of a [hot key](monitoring.md#hot-keys), and at most 3 \
+            for other keys. Needs no `lfu` policy.";
     "object|help" 2 [LOADING STALE UNLISTED] (0 0 0) Generic "6.2.0" Session(Help),
         "Show helpful text about the subcommands";
     "object|idletime" 3 [READONLY] (2 2 1) Generic "2.2.3" Slot(object::idletime),

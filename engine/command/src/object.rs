@@ -53,20 +53,22 @@ pub(super) fn refcount(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut
     }
 }
 
-/// OBJECT FREQ: the number of accesses since the eviction clock hand passed the key, at most 3.
+/// OBJECT FREQ: the estimated recent accesses of a hot key, or else the use count for eviction.
+/// Redis refuses it without an LFU policy, which would keep `redis-cli --hotkeys` from working.
 pub(super) fn freq(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    if !keyspace.policy().is_lfu() {
-        return write_error_if_key_exists(&BadArgument::FrequencyNotTracked, args, keyspace, reply);
-    }
-    match keyspace.use_count(key_at(args, keyspace, 2)) {
-        Some(uses) => reply.integer(i64::from(uses)),
+    let key = key_at(args, keyspace, 2);
+    match keyspace.use_count(key) {
+        Some(uses) => reply.integer(keyspace.recent_accesses(key).max(uses.into()) as i64),
         None => reply.null(),
     }
 }
 
 /// OBJECT IDLETIME: not supported, since entries store no access time.
 pub(super) fn idletime(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
-    write_error_if_key_exists(&BadArgument::IdleTimeNotTracked, args, keyspace, reply);
+    match keyspace.get_no_touch(key_at(args, keyspace, 2)) {
+        Some(_) => BadArgument::IdleTimeNotTracked.write(reply),
+        None => reply.null(),
+    }
 }
 
 /// MEMORY USAGE key [SAMPLES count]: the entry's bytes as `used_memory` counts them, without the 8
@@ -94,17 +96,4 @@ fn check_samples_option(args: &Args<'_>) -> Result<(), BadArgument> {
         index += 2;
     }
     Ok(())
-}
-
-/// Replies with the error `why`, or with null if the key does not exist.
-fn write_error_if_key_exists(
-    why: &BadArgument,
-    args: &Args<'_>,
-    keyspace: &mut Keyspace<'_>,
-    reply: &mut Reply<'_>,
-) {
-    match keyspace.get_no_touch(key_at(args, keyspace, 2)) {
-        Some(_) => why.write(reply),
-        None => reply.null(),
-    }
 }

@@ -369,7 +369,7 @@ fn object_and_memory_usage_describe_a_key() {
         ("OBJECT ENCODING", "-ERR wrong number of arguments for 'object|encoding' command"),
         ("OBJECT", "-ERR wrong number of arguments for 'object' command"),
     ]);
-    assert!(slot.run("OBJECT FREQ k").starts_with("-ERR An LFU maxmemory policy is not selected"));
+    assert!(slot.run("OBJECT FREQ k").starts_with(":0"));
     for (value, encoding) in [(embedded, "$6 embstr"), (raw, "$3 raw")] {
         slot.run(&format!("SET k {value}"));
         assert_eq!(slot.run("OBJECT ENCODING k"), encoding);

@@ -1,5 +1,7 @@
 //! Counters, gauges and histograms that shards publish for INFO, the metrics and the admin API.
 
+pub mod activity;
+pub(crate) mod call_sampler;
 pub(crate) mod calls;
 pub(crate) mod counters;
 pub(crate) mod disk;
@@ -7,6 +9,7 @@ pub mod durations;
 pub(crate) mod errors;
 pub(crate) mod gauge;
 pub(crate) mod info;
+pub(crate) mod key_sampler;
 pub mod load;
 pub mod messaging;
 pub(crate) mod peers;

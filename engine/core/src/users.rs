@@ -66,6 +66,11 @@ impl SharedUsers {
         self.table().users().any(|it| it.is_enabled() && it.passwords(&own).accept(None))
     }
 
+    /// Whether the node has a password, or the cluster has users.
+    pub fn restricts_clients(&self) -> bool {
+        !self.lacks_password.load(Acquire) || self.is_active()
+    }
+
     /// The current users.
     pub fn table(&self) -> Arc<UserTable> {
         lock(&self.replica).table.clone()

@@ -17,6 +17,7 @@ use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::long_value::LongValue;
 use piccolo_schema::time::UnixMillis;
 
+use crate::hot_keys::HotKeys;
 use crate::record::{Patch, Record};
 use crate::{Entry, KeyHasher, LONG_VALUE_BYTES_MIN, Policy, Tables};
 
@@ -57,6 +58,7 @@ pub struct Keyspace<'a> {
     lookups: Option<&'a mut Lookups>,
     /// Holds `lookups` while a command runs that is not read-only.
     paused_lookups: Option<&'a mut Lookups>,
+    hot_keys: Option<&'a HotKeys>,
     value_bytes_max: usize,
     /// The eviction policy. While the undo log records, this is a use-counting policy;
     /// [`Self::policy`] has the real one.
@@ -91,6 +93,7 @@ impl<'a> Keyspace<'a> {
             seeds_drawn: 0,
             lookups: None,
             paused_lookups: None,
+            hot_keys: None,
             value_bytes_max: VALUE_BYTES_MAX,
             policy: Policy::Refuse,
             allows_collections: true,
@@ -133,6 +136,18 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub fn with_lookups(self, lookups: Option<&'a mut Lookups>) -> Self {
         Self { lookups, ..self }
+    }
+
+    /// Lets [`Self::recent_accesses`] read the shard's hot keys.
+    #[must_use]
+    #[inline]
+    pub fn with_hot_keys(self, hot_keys: &'a HotKeys) -> Self {
+        Self { hot_keys: Some(hot_keys), ..self }
+    }
+
+    /// The estimated recent accesses of `key`; 0 unless it is hot.
+    pub fn recent_accesses(&self, key: Key<'_>) -> u64 {
+        self.hot_keys.map_or(0, |hot_keys| hot_keys.accesses(self.database(), key))
     }
 
     /// Sets whether the next commands are read-only. Only their lookups are counted.

@@ -19,6 +19,7 @@ mod deprecated;
 mod directory;
 mod entry;
 pub mod hash;
+pub mod hot_keys;
 pub mod keyspace;
 mod out_of_line;
 mod part;

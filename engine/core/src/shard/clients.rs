@@ -6,6 +6,7 @@
 //! [task](task_runner), and has its reply [delivered](delivery) when the answer arrives.
 //! [`backpressure`] lists the limits on clients.
 
+pub(crate) mod activity;
 pub(crate) mod backpressure;
 pub(crate) mod batch;
 pub(crate) mod client_list;

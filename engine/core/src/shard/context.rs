@@ -10,12 +10,17 @@ pub(crate) mod users;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use piccolo_command::Command;
+use piccolo_resp::Args;
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
+use piccolo_schema::link::RequestKind;
 use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::KeyHasher;
 use piccolo_store::keyspace::EventClasses;
 
 use super::task::AttemptIds;
+use crate::stats::activity::ActivityMeter;
 use crate::stats::counters::{Counters, Proto, SharedCounters};
 use crate::stats::info::InfoGauges;
 use control::{Action, ShardConfig};
@@ -52,6 +57,7 @@ pub(crate) struct Context {
     /// This shard's own statistics and entry totals. Other threads read them from `shared`.
     pub(crate) counters: Counters,
     pub(crate) slowlog: Slowlog,
+    pub(crate) activity: ActivityMeter,
     /// The published counters of every shard of the node, by shard index.
     pub(crate) shared: Arc<[SharedCounters]>,
     /// Pending actions for the thread that drives the shard.
@@ -97,6 +103,7 @@ impl Context {
             memory: MemoryLimit::new(memory_max, policy),
             counters: Counters::default(),
             slowlog: Slowlog::new(index, shards),
+            activity: ActivityMeter::default(),
             shared,
             actions: VecDeque::new(),
             uses_messaging: false,
@@ -186,6 +193,34 @@ impl Context {
     /// Queues a warning for the server log.
     pub(crate) fn warn(&mut self, text: String) {
         self.actions.push_back(Action::Warn(text));
+    }
+
+    /// Counts a command that this shard executes as leader, for the hot keys.
+    #[inline]
+    pub(crate) fn sample_command(
+        &mut self,
+        database: Database,
+        command: &Command,
+        args: &Args<'_>,
+    ) {
+        if self.counters.key_sampler.is_due() {
+            self.counters.key_sampler.sample_command(self.hasher, database, command, args);
+        }
+    }
+
+    /// As [`Self::sample_command`], for an encoded request.
+    #[inline]
+    pub(crate) fn sample_request(&mut self, database: Database, kind: RequestKind, body: &[u8]) {
+        if self.counters.key_sampler.is_due() {
+            self.counters.key_sampler.sample_request(self.hasher, database, kind, body);
+        }
+    }
+
+    /// Handles an `ACTIVITY` message, unless its sender is not a known member.
+    pub(crate) fn on_activity_message(&mut self, sender: NodeId, body: &[u8]) {
+        if let Some(node) = self.members.nodes.iter().find(|node| node.id == sender) {
+            self.activity.on_message(self.now.moment, (sender, &node.name), body);
+        }
     }
 
     /// Samples the command and byte rates, and the peak memory use.

@@ -8,11 +8,11 @@ use piccolo_resp::{Args, Span};
 use piccolo_schema::time::Moment;
 
 use crate::shard::Shard;
-use crate::shard::clients::Clients;
 use crate::shard::clients::batch::{Batch, ParsedCommand};
 use crate::shard::clients::connection::Connection;
 use crate::shard::clients::dispatch::{DispatchResult, Invocation};
 use crate::shard::clients::fast_path::run_fast_path;
+use crate::shard::clients::{Clients, activity};
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::mesh::shard_request::ShardRequest;
@@ -113,6 +113,7 @@ impl Shard {
         }
         env.context.update_memory_limit();
         env.context.sample_rates();
+        activity::tick(slots, env);
         let Context { slowlog, shared, index, .. } = &mut env.context;
         slowlog.publish(&shared[usize::from(*index)].slowlog);
         env.context.own_shared_counters().publish_periodic_counters(&env.context.counters);
@@ -162,6 +163,7 @@ impl Shard {
             self.clients.connections.get(connection_id).map(Connection::last_command)
         };
         slowlog.end_turn(counters, now.wall, took, last_of);
+        counters.calls.successes.end_turn(took);
         counters.busy_micros += took;
         let local_commands = counters.commands.saturating_sub(counters.deferred_commands);
         let commands = local_commands.saturating_sub(counters.commands_timed_by_turn);

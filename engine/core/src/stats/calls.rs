@@ -1,8 +1,12 @@
 //! Per-command call counts, by result.
 
+use std::sync::OnceLock;
+
 use piccolo_command::ReplyErrorKind;
 use piccolo_command::number::{COMMAND_NUMBER_COUNT, CommandNumber};
 
+use super::call_sampler::CallSampler;
+use super::durations::SharedDurations;
 use super::gauge::Gauge;
 use super::info::RateMeter;
 
@@ -48,11 +52,10 @@ impl CallResult {
 /// Call counts by command number and result.
 #[derive(Debug)]
 pub(crate) struct CommandCallCounts {
-    /// Successful calls by command number. Inline, so that the fast path needs no pointer.
-    ok_by_command: [u64; COMMAND_NUMBER_COUNT],
+    pub(crate) successes: CallSampler,
     failures_by_command: Box<[[u64; CallResult::ALL.len()]; COMMAND_NUMBER_COUNT]>,
     /// The total of all results other than `Ok`.
-    failure_total: u64,
+    pub(super) failure_total: u64,
     /// Samples for the per-second rates in INFO.
     pub(crate) rate_meter: RateMeter,
 }
@@ -61,12 +64,25 @@ impl CommandCallCounts {
     /// Counts a successful command.
     #[inline]
     pub(crate) fn count_ok(&mut self, number: CommandNumber) {
-        self.ok_by_command[usize::from(number)] += 1;
+        self.successes.count(number, None);
+    }
+
+    /// Counts a command that was not answered at once, and took `micros`.
+    pub(crate) fn count_deferred(
+        &mut self,
+        number: CommandNumber,
+        result: CallResult,
+        micros: u64,
+    ) {
+        match result {
+            CallResult::Ok => self.successes.count(number, Some(micros)),
+            failure => self.count(number, failure),
+        }
     }
 
     pub(crate) fn count(&mut self, number: CommandNumber, result: CallResult) {
         match result {
-            CallResult::Ok => self.ok_by_command[usize::from(number)] += 1,
+            CallResult::Ok => self.count_ok(number),
             other => {
                 self.failures_by_command[usize::from(number)][other as usize] += 1;
                 self.failure_total += 1;
@@ -79,7 +95,7 @@ impl Default for CommandCallCounts {
     fn default() -> Self {
         let failures_by_command = Box::new([[0; CallResult::ALL.len()]; COMMAND_NUMBER_COUNT]);
         Self {
-            ok_by_command: [0; COMMAND_NUMBER_COUNT],
+            successes: CallSampler::default(),
             failures_by_command,
             failure_total: 0,
             rate_meter: RateMeter::default(),
@@ -97,12 +113,19 @@ pub struct SharedCalls {
     failure_total: Gauge,
     /// By command number, the failed calls that the checks of users have refused.
     rejected: Box<[Gauge]>,
+    /// By command number; set at the first successful call.
+    durations: Box<[OnceLock<Box<SharedDurations>>]>,
 }
 
 impl SharedCalls {
     /// The number of calls of this command with this result.
     pub fn get(&self, number: CommandNumber, result: CallResult) -> u64 {
         self.counts[usize::from(number)][result as usize].get()
+    }
+
+    /// The sampled latency of this command's successful calls; `None` before the first.
+    pub fn durations(&self, number: CommandNumber) -> Option<&SharedDurations> {
+        self.durations[usize::from(number)].get().map(AsRef::as_ref)
     }
 
     pub(crate) fn rejected(&self, number: CommandNumber) -> u64 {
@@ -114,8 +137,9 @@ impl SharedCalls {
     }
 
     pub(crate) fn publish(&self, calls: &CommandCallCounts) {
-        for (gauges, ok) in self.counts.iter().zip(&calls.ok_by_command) {
-            gauges[CallResult::Ok as usize].set(*ok);
+        for (number, count, durations) in calls.successes.commands() {
+            self.counts[usize::from(number)][CallResult::Ok as usize].set(count);
+            self.durations[usize::from(number)].get_or_init(Box::default).publish(durations);
         }
         if self.failure_total.get() == calls.failure_total {
             return;
@@ -133,7 +157,8 @@ impl Default for SharedCalls {
     fn default() -> Self {
         let counts = (0..COMMAND_NUMBER_COUNT).map(|_| Default::default()).collect();
         let rejected = (0..COMMAND_NUMBER_COUNT).map(|_| Gauge::default()).collect();
-        Self { counts, failure_total: Gauge::default(), rejected }
+        let durations = (0..COMMAND_NUMBER_COUNT).map(|_| OnceLock::new()).collect();
+        Self { counts, failure_total: Gauge::default(), rejected, durations }
     }
 }
 

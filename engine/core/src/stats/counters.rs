@@ -9,11 +9,13 @@ use piccolo_store::keyspace::Lookups;
 use piccolo_store::sizes::{DatabaseSizes, Size};
 use piccolo_store::tally::ShardTotals;
 
+use super::activity::SharedActivity;
 use super::calls::{CommandCallCounts, SharedCalls};
 use super::disk::{WalBufferGauges, WalWriterGauges};
 use super::durations::{Durations, Path, SharedDurations};
 use super::gauge::Gauge;
 use super::info::InfoGauges;
+use super::key_sampler::KeySampler;
 use super::messaging::MessagingGauges;
 use super::peers::{LinkState, PeerList};
 use super::slowlog::SharedSlowlog;
@@ -83,6 +85,7 @@ pub(crate) struct Counters {
     pub(crate) commands_timed_by_turn: u64,
     /// Key lookups by read-only commands.
     pub(crate) key_hits_and_misses: Lookups,
+    pub(crate) key_sampler: KeySampler,
     /// Bytes received from the network, by [`Proto`].
     pub(crate) received_bytes: [u64; Proto::ALL.len()],
     pub(crate) sent_bytes: [u64; Proto::ALL.len()],
@@ -206,6 +209,8 @@ pub struct SharedCounters {
     pub scripts: Arc<ScriptGauges>,
     /// The node's users. Only the first shard's are used.
     users: Arc<SharedUsers>,
+    /// Hot keys, hits, evictions and errors, also of other nodes.
+    pub(crate) activity: SharedActivity,
     /// The latest slow turns.
     pub slowlog: SharedSlowlog,
     /// The metrics of the node's WAL writer. Only the first shard's are used.

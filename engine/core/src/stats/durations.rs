@@ -12,7 +12,7 @@ pub const BOUNDS_MICROSECONDS: [u64; 16] = [
 ];
 
 /// The number of buckets, including the unbounded one.
-pub(super) const HISTOGRAM_BUCKET_COUNT: usize = BOUNDS_MICROSECONDS.len() + 1;
+pub(crate) const HISTOGRAM_BUCKET_COUNT: usize = BOUNDS_MICROSECONDS.len() + 1;
 
 /// Where a command was executed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -87,6 +87,15 @@ impl SharedDurations {
         }
         self.microseconds.set(durations.sum_micros);
     }
+}
+
+/// The count of each bucket, summed over several histograms.
+pub(crate) fn merged_counts<'a>(
+    histograms: impl Iterator<Item = &'a SharedDurations>,
+) -> [u64; HISTOGRAM_BUCKET_COUNT] {
+    histograms
+        .map(SharedDurations::counts)
+        .fold([0; HISTOGRAM_BUCKET_COUNT], |sums, counts| from_fn(|at| sums[at] + counts[at]))
 }
 
 #[cfg(test)]

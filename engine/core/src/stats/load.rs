@@ -8,7 +8,7 @@ use piccolo_gossip::Load;
 use piccolo_schema::time::Moment;
 
 use super::counters::SharedCounters;
-use super::durations::{BOUNDS_MICROSECONDS, HISTOGRAM_BUCKET_COUNT};
+use super::durations::{BOUNDS_MICROSECONDS, HISTOGRAM_BUCKET_COUNT, merged_counts};
 
 /// Each new value is gossiped to all nodes, and operators need no faster updates.
 const MEASUREMENT_WINDOW: Duration = Duration::from_secs(1);
@@ -32,11 +32,7 @@ impl LoadMeter {
             return self.load;
         }
         let commands: u64 = shards.iter().map(|shard| shard.commands.get()).sum();
-        let paths = shards.iter().flat_map(|shard| &shard.durations);
-        let histogram = paths.fold([0; HISTOGRAM_BUCKET_COUNT], |sums, path| {
-            let counts = path.counts();
-            from_fn(|at| sums[at] + counts[at])
-        });
+        let histogram = merged_counts(shards.iter().flat_map(|shard| &shard.durations));
         let window_counts =
             from_fn(|at| histogram[at].saturating_sub(self.histogram_at_window_start[at]));
         let rate =
@@ -59,7 +55,7 @@ impl LoadMeter {
 
 /// The latency at a quantile of a histogram, interpolated within its bucket.
 /// Estimated as `histogram_quantile` of Prometheus does, so that both agree; 0 without commands.
-fn quantile_micros(counts: &[u64; HISTOGRAM_BUCKET_COUNT], quantile: f64) -> u32 {
+pub(crate) fn quantile_micros(counts: &[u64; HISTOGRAM_BUCKET_COUNT], quantile: f64) -> u32 {
     let mut rank = counts.iter().sum::<u64>() as f64 * quantile;
     let mut lower = 0.0;
     for (&count, upper) in counts.iter().zip(BOUNDS_MICROSECONDS) {

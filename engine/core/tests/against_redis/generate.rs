@@ -135,7 +135,7 @@ pub(crate) fn random_command(random: &mut Random) -> Words {
         return vec![b"KEYS".to_vec(), pattern.into_bytes()];
     }
     if name == "object" {
-        let sub = ["freq", "REFCOUNT", "encoding", "foo", "ENCODING"];
+        let sub = ["refcount", "REFCOUNT", "encoding", "foo", "ENCODING"];
         let among = [4, 5, 5, 5][random.below(4)];
         words.push(random.pick(&sub[..among]));
     }

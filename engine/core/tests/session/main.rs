@@ -4,6 +4,7 @@ mod blocking;
 mod databases;
 mod gathering;
 mod pubsub;
+mod sampling;
 mod scripts;
 mod streams;
 mod tools;

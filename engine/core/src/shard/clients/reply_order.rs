@@ -93,8 +93,8 @@ impl QueuedReply {
             Some(Destination::Here | Destination::Unknown) => Path::Local,
             None => Path::Gathered,
         };
-        context.counters.calls.count(number, result);
         let took = context.now.moment.since(at).as_micros() as u64;
+        context.counters.calls.count_deferred(number, result, took);
         context.counters.command_latency_by_path[path as usize].add(took, 1);
     }
 }

@@ -21,6 +21,7 @@
 //! | `INVALIDATE client keys` | 1 if the shard has the client, else 0 |
 //! | `EVENTS time node classes` | [`READY`]; sets `notify-keyspace-events` |
 //! | `USERS node promised version durable table` | the receiver's own `USERS` message |
+//! | `ACTIVITY [report]` | none; without a report, asks the node to send its own |
 //!
 //! A *writer* is the id of the request that changed the key, if the same shard sent it, and else 0.
 //! A TRACK stays after an answer with a writer other than 0, since the writer may have NOLOOP.

@@ -9,6 +9,7 @@ use piccolo_schema::watch::Poll;
 use crate::shard::context::settings::Setting;
 use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
+use crate::stats::durations::HISTOGRAM_BUCKET_COUNT;
 
 /// A request to a shard itself, not to one of its slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -83,4 +84,6 @@ pub(crate) struct ResettableStatsSnapshot {
     pub(crate) call_counts_by_command: Vec<[u64; CallResult::ALL.len()]>,
     /// By command number; empty means all zero.
     pub(crate) rejected_calls_by_command: Vec<u64>,
+    /// The latency histograms by command number; empty means all zero.
+    pub(crate) latency_counts_by_command: Vec<[u64; HISTOGRAM_BUCKET_COUNT]>,
 }

@@ -23,7 +23,9 @@ use crate::shard::slots::routes::Destination;
 use crate::shard::task::{KeyspaceInfo, Task};
 use crate::stats::calls::CallResult;
 use crate::stats::counters::SharedCounters;
+use crate::stats::durations::merged_counts;
 use crate::stats::info::ProcessGauges;
+use crate::stats::load::quantile_micros;
 
 /// Seconds of a day.
 const SECONDS_PER_DAY: u64 = 86_400;
@@ -43,7 +45,7 @@ struct InfoInput<'a> {
 type SectionWriter = fn(&InfoInput<'_>, &mut String);
 
 /// Title, whether the section is included by default, and its writer.
-const SECTIONS: [(&str, bool, SectionWriter); 11] = [
+const SECTIONS: [(&str, bool, SectionWriter); 12] = [
     ("Server", true, write_server_section),
     ("Clients", true, write_clients_section),
     ("Memory", true, write_memory_section),
@@ -53,6 +55,7 @@ const SECTIONS: [(&str, bool, SectionWriter); 11] = [
     ("CPU", true, write_cpu_section),
     ("Commandstats", false, write_commandstats_section),
     ("Errorstats", true, write_errorstats_section),
+    ("Latencystats", false, write_latencystats_section),
     ("Cluster", true, write_cluster_section),
     // Last, since a `KeyspaceInfo` appends its lines.
     ("Keyspace", true, |_, _| {}),
@@ -154,6 +157,11 @@ pub(crate) fn snapshot_resettable_stats(context: &Context) -> ResettableStatsSna
             .map(|(_, field)| sum_over_shards(context, field))
             .into(),
         call_counts_by_command: (0..=OTHER).map(calls).collect(),
+        latency_counts_by_command: (0..=OTHER)
+            .map(|number| {
+                merged_counts(context.shared.iter().filter_map(|it| it.calls.durations(number)))
+            })
+            .collect(),
         rejected_calls_by_command: (0..=OTHER)
             .map(|number| sum_over_shards(context, |shared| shared.calls.rejected(number)))
             .collect(),
@@ -408,6 +416,30 @@ fn write_commandstats_section(
                     command.name
                 ),
             );
+        }
+    }
+}
+
+/// Writes the latency percentiles of each command that was sampled since CONFIG RESETSTAT.
+fn write_latencystats_section(
+    &InfoInput { context, baseline, .. }: &InfoInput<'_>,
+    text: &mut String,
+) {
+    let now = snapshot_resettable_stats(context);
+    for command in command::lookup::all_with_subcommands() {
+        let [before, after] = [baseline, &now].map(|it| {
+            it.latency_counts_by_command
+                .get(usize::from(command.number))
+                .copied()
+                .unwrap_or_default()
+        });
+        let counts = std::array::from_fn(|at| after[at].saturating_sub(before[at]));
+        // Calls from before the reset can reach the histogram up to a second after it.
+        let (calls, _) = call_and_error_counts(baseline, &now, command.number);
+        if calls > 0 && before != after {
+            let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|it| quantile_micros(&counts, it));
+            let values = format!("p50={p50}.000,p99={p99}.000,p99.9={p999}.000");
+            line(text, format_args!("latency_percentiles_usec_{}:{values}", command.name));
         }
     }
 }

@@ -97,6 +97,9 @@ impl Slots {
             }
             true => return false,
         };
+        if counters.key_sampler.is_due() {
+            counters.key_sampler.sample_command(*hasher, call.database, call.command, &call.args);
+        }
         let dirty = table.run_fast_path(
             &mut counters.entry_and_byte_totals,
             call.slot,
@@ -107,6 +110,7 @@ impl Slots {
                     .with_policy(memory.policy)
                     .with_collections(members.all_support_collections())
                     .with_lender(call.shared_command_buffers)
+                    .with_hot_keys(&counters.key_sampler.hot_keys)
                     .with_lookups((!writes).then_some(&mut counters.key_hits_and_misses));
                 run_fast_path(call.command, &call.args, &mut keyspace, reply);
                 let dirty = keyspace.dirty();

@@ -48,6 +48,7 @@ impl Slots {
                     .with_policy(memory.policy)
                     .with_collections(members.all_support_collections())
                     .with_lender(&env.shared_command_buffers)
+                    .with_hot_keys(&counters.key_sampler.hot_keys)
                     .with_lookups(Some(&mut counters.key_hits_and_misses));
                 run(&mut keyspace, &mut self.scripts);
                 counters.expired_keys += u64::from(keyspace.expired_key_count());

@@ -246,6 +246,7 @@ impl Slots {
         if let Some(standing) = self.feed.standing.as_mut().filter(|_| kind == RequestKind::Sweep) {
             standing.on_internal_command(slot, database, body);
         }
+        env.context.sample_request(database, kind, body);
         let cluster_supports_databases = env.context.members.all_support_databases();
         let mut spans = std::mem::take(&mut self.scratch.argument_spans);
         let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, scripts| {

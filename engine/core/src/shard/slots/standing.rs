@@ -30,6 +30,7 @@ use crate::shard::mesh::work::{
 };
 use crate::shard::task::{FLUSH_ALL_REQUEST, FLUSH_DATABASE_REQUEST};
 use crate::shard::transport::ConnectionId;
+use crate::stats::activity::report;
 use crate::users::replica::USERS_MESSAGE_PREFIX;
 use waiters::AwaitedKey;
 pub(super) use waiters::Waiters;
@@ -276,6 +277,9 @@ impl Slots {
         requester: Requester,
     ) {
         let SlotRequestHeader { slot, source, .. } = work.head;
+        if report::is_message(work.body) {
+            return env.context.on_activity_message(source.node, work.body);
+        }
         if work.body.starts_with(USERS_MESSAGE_PREFIX) {
             env.context.users.is_active = true;
             let body = work.body.to_vec();

@@ -96,6 +96,7 @@ impl Clients {
             only_reads: !call.command.is_write(),
             oom_error: None,
         };
+        env.context.sample_command(database, call.command, &call.args);
         let (mut held_reply, mut must_restart) = (None, false);
         self.connections.send_reply(call.connection_id, |reply| {
             let start = reply.written();

@@ -213,6 +213,18 @@ impl DirectRequests {
     }
 }
 
+/// Sends a request that has no answer, unless its node is out of reach.
+pub(crate) fn send_unanswered(
+    slots: &mut Slots,
+    env: &mut ShardEnv,
+    to: ShardAddress,
+    body: &[u8],
+) {
+    if !env.peers.liveness.is_silent(to.node) {
+        transmit(slots, env, to.node, Target::Once(to), UNANSWERED_ID, body);
+    }
+}
+
 /// The id of a direct request: its generation, the bit that marks it as direct, and its slab index.
 fn request_id(generation: u32, index: usize) -> u64 {
     u64::from(generation) << 32 | DIRECT_REQUEST_BIT | index as u64

@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
+use piccolo_schema::key::Key;
 use piccolo_schema::key_slot::slot_of;
 use piccolo_schema::kv;
 use piccolo_schema::kv::{Answer, Entry, GetKind, Item, Malformed, Op, Reply, Request, Value};
@@ -151,6 +152,9 @@ fn look_up_for_fast_get<'a>(
         |entry: store::Entry<'_>| entry.expires.is_some_and(|at| at <= context.now.wall);
     if entry.is_some_and(|entry| entry.is_collection || has_expired(entry)) {
         return None;
+    }
+    if context.counters.key_sampler.is_due() {
+        context.counters.key_sampler.sample_key(database, Key { bytes: key, hash });
     }
     let lookups = &mut context.counters.key_hits_and_misses;
     *if entry.is_some() { &mut lookups.hits } else { &mut lookups.misses } += 1;

@@ -12,6 +12,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::limits::BODY_BYTES_MAX;
 use piccolo_schema::time::{Moment, UnixMillis};
+use piccolo_store::hot_keys::HotKeys;
 use piccolo_store::keyspace::{Changes, Keyspace, Lookups, TentativeChange};
 use piccolo_store::{KeyHasher, Tables};
 use piccolo_text::log_limiter::LogLimiter;
@@ -133,6 +134,7 @@ impl Slots {
         requester: Requester,
     ) -> Vec<u8> {
         let Commands { kind, format, body } = commands;
+        env.context.sample_request(database, kind, body);
         if id.node() != env.context.me {
             env.context.slowlog.served(body);
         }
@@ -222,7 +224,9 @@ impl Slots {
         let holder = transition_state.as_mut().and_then(|it| it.locks.holder(run.id));
         let LockHolder { writes, wall, .. } = holder.unwrap_or(&mut no_locks);
         let version = group.as_ref()?.next_version();
-        let view = KeyspaceSettings { hasher: *hasher, wall: *wall, version, database, memory };
+        let hot_keys = &counters.key_sampler.hot_keys;
+        let view =
+            KeyspaceSettings { hasher: *hasher, wall: *wall, version, database, memory, hot_keys };
         let spans = &mut self.scratch.argument_spans;
         let mut execution = execution(slot, body, spans, &mut self.scripts);
         let mut execute =
@@ -302,12 +306,13 @@ struct KeyspaceSettings<'a> {
     version: Version,
     database: Database,
     memory: &'a MemoryLimit,
+    hot_keys: &'a HotKeys,
 }
 
 impl KeyspaceSettings<'_> {
     /// A keyspace on `tables` with these settings, with the step's database selected.
     fn open<'k>(
-        &self,
+        &'k self,
         tables: &'k mut Tables,
         changes: Option<&'k mut Changes>,
         lookups: Option<&'k mut Lookups>,
@@ -317,6 +322,7 @@ impl KeyspaceSettings<'_> {
             .with_value_bytes_max(self.memory.value_bytes_max)
             .with_policy(self.memory.policy)
             .with_lookups(lookups)
+            .with_hot_keys(self.hot_keys)
     }
 }
 

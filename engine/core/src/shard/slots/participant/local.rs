@@ -60,6 +60,9 @@ impl Slots {
         resp3: bool,
         reply_bytes_max: usize,
     ) -> (Vec<u8>, Vec<Range<usize>>) {
+        for queued in commands {
+            env.context.sample_request(queued.database, RequestKind::Command, &queued.encoded_resp);
+        }
         let slots = commands.iter().map(|queued| queued.slot.unwrap_or_default());
         let mut order: Vec<(Slot, u32)> = slots.zip(0..).collect();
         order.sort_unstable();

@@ -1,0 +1,48 @@
+//! The reply to `GET /v1/cluster/activity`.
+
+use serde::{Deserialize, Serialize};
+
+/// The hits, evictions, errors and hot keys of the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ActivityReply {
+    /// The counts in the last second.
+    pub per_second: ActivityCounts,
+    /// The counts since each node started.
+    pub total: ActivityCounts,
+    /// The most accessed keys, in descending order.
+    pub hot_keys: Vec<HotKeyStatus>,
+    /// If the client may not read key names: what to do about it.
+    pub hot_keys_hidden_because: Option<String>,
+    /// The running members that the figures do not include, because they have not reported.
+    pub missing: Vec<String>,
+}
+
+/// Sums over the nodes that have reported.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ActivityCounts {
+    /// Lookups by read-only commands that found their key.
+    pub hits: u64,
+    /// Lookups by read-only commands that did not.
+    pub misses: u64,
+    /// Evicted keys.
+    pub evictions: u64,
+    /// Commands that got an error reply.
+    pub errors: u64,
+}
+
+/// A key that is accessed often.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct HotKeyStatus {
+    /// Its name in printable ASCII, with backslash escapes.
+    pub key: String,
+    /// Whether `key` is only the start of its name.
+    pub truncated: bool,
+    /// The number of its database.
+    pub database: u8,
+    /// The node that executed the accesses.
+    pub node: String,
+    /// Its estimated recent accesses.
+    pub accesses: u64,
+    /// Its share of the recent accesses of all keys, from 0 to 1.
+    pub share: f64,
+}

@@ -1,0 +1,156 @@
+//! The hot keys, hits, evictions and errors of the whole cluster, for the admin API.
+//!
+//! Each shard publishes its own once a second. Nodes exchange theirs only while the admin API is
+//! asked for them, and over links: gossip has no room for key names, and may be unencrypted.
+
+pub(crate) mod report;
+
+use std::array::from_fn;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use piccolo_admin_api::Status;
+use piccolo_admin_api::activity::{ActivityCounts, ActivityReply, HotKeyStatus};
+use piccolo_schema::ids::NodeId;
+use piccolo_schema::time::Moment;
+
+use super::counters::{Counters, SharedCounters};
+use report::{Counts, HOT_KEYS_MAX, REQUEST, Report};
+
+const WINDOW: Duration = Duration::from_secs(1);
+const REQUEST_INTERVAL_MIN: Duration = Duration::from_millis(500);
+/// An older report is dropped, and its node is listed as missing.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
+
+/// What one shard publishes. Each lock is held only to copy a report.
+#[derive(Debug, Default)]
+pub(crate) struct SharedActivity {
+    own: Mutex<Report>,
+    /// The reports of other nodes by name, with their time of arrival. Only in the first shard.
+    peers: Mutex<BTreeMap<String, (Moment, Report)>>,
+    /// Whether the admin API was asked since the last request to the other nodes.
+    is_in_demand: AtomicBool,
+}
+
+/// One shard's state for measuring its activity, and for exchanging reports.
+#[derive(Debug, Default)]
+pub(crate) struct ActivityMeter {
+    window_start: Moment,
+    last_request_at: Moment,
+    /// The members that have asked for this node's report since the last tick.
+    requesters: BTreeSet<NodeId>,
+    unpublished_reports: BTreeMap<String, (Moment, Report)>,
+}
+
+impl ActivityMeter {
+    /// Publishes the reports that have arrived, and the shard's own if its window has ended.
+    /// A report that is being read waits for the next tick, since a scrape never blocks a shard.
+    pub(crate) fn tick(&mut self, now: Moment, counters: &mut Counters, shared: &SharedCounters) {
+        if let Ok(mut peers) = shared.activity.peers.try_lock() {
+            peers.append(&mut self.unpublished_reports);
+            peers.retain(|_, (at, _)| now.since(*at) < REPORT_AGE_MAX);
+        }
+        let window = now.since(self.window_start);
+        if window >= WINDOW
+            && let Ok(mut own) = shared.activity.own.try_lock()
+        {
+            self.window_start = now;
+            counters.calls.successes.end_window();
+            counters.key_sampler.end_window(window);
+            *own = measure(counters, own.total, window);
+        }
+    }
+
+    /// Handles a request or a report. After a malformed report, its node is listed as missing.
+    pub(crate) fn on_message(&mut self, now: Moment, (sender, name): (NodeId, &str), body: &[u8]) {
+        if body == REQUEST {
+            self.requesters.insert(sender);
+        } else if let Some(report) = Report::decode(body) {
+            self.unpublished_reports.insert(name.to_owned(), (now, report));
+        }
+    }
+
+    /// This node's encoded report for each member that has asked for it.
+    pub(crate) fn take_requested_reports(
+        &mut self,
+        shards: &[SharedCounters],
+    ) -> Vec<(NodeId, Vec<u8>)> {
+        if self.requesters.is_empty() {
+            return Vec::new();
+        }
+        let reports = shards.iter().map(|it| Some(it.activity.own.try_lock().ok()?.clone()));
+        let Some(report) = reports.sum::<Option<Report>>() else { return Vec::new() };
+        let requesters = std::mem::take(&mut self.requesters);
+        requesters.into_iter().map(|node| (node, report.encode())).collect()
+    }
+
+    /// Whether the other nodes are to be asked for their reports now.
+    pub(crate) fn take_demand(&mut self, now: Moment, shards: &[SharedCounters]) -> bool {
+        let is_due = now.since(self.last_request_at) >= REQUEST_INTERVAL_MIN
+            && shards[0].activity.is_in_demand.swap(false, Relaxed);
+        if is_due {
+            self.last_request_at = now;
+        }
+        is_due
+    }
+}
+
+/// The activity of this node and of those that have reported. Makes the node ask for new reports.
+pub fn of_cluster(status: &Status, shards: &[SharedCounters]) -> ActivityReply {
+    let mut reports = BTreeMap::new();
+    if let Some(first) = shards.first() {
+        first.activity.is_in_demand.store(true, Relaxed);
+        let peers = lock(&first.activity.peers).clone();
+        reports.extend(peers.into_iter().map(|(name, (_, report))| (name, report)));
+    }
+    reports
+        .insert(status.name.clone(), shards.iter().map(|it| lock(&it.activity.own).clone()).sum());
+    let all: Report = reports.values().cloned().sum();
+    let mut hot_keys = Vec::new();
+    for (node, report) in &reports {
+        hot_keys.extend(report.hot_keys.iter().map(|key| HotKeyStatus {
+            key: key.name_prefix.escape_ascii().to_string(),
+            truncated: key.name_bytes > key.name_prefix.len() as u64,
+            database: key.database,
+            node: node.clone(),
+            accesses: key.accesses,
+            share: key.accesses as f64 / all.accesses.max(1) as f64,
+        }));
+    }
+    hot_keys.sort_by_key(|key| Reverse(key.accesses));
+    hot_keys.truncate(HOT_KEYS_MAX);
+    let running = status.members.iter().filter(|member| !member.state.is_dead_or_gone());
+    let named = |[hits, misses, evictions, errors]: Counts| ActivityCounts {
+        hits,
+        misses,
+        evictions,
+        errors,
+    };
+    ActivityReply {
+        per_second: named(all.per_second),
+        total: named(all.total),
+        hot_keys,
+        hot_keys_hidden_because: None,
+        missing: running.map(|it| it.name.clone()).filter(|it| !reports.contains_key(it)).collect(),
+    }
+}
+
+/// A shard's report at the end of a window that began with the counts `before`.
+fn measure(counters: &Counters, before: Counts, window: Duration) -> Report {
+    let (lookups, hot_keys) = (counters.key_hits_and_misses, &counters.key_sampler.hot_keys);
+    let total = [lookups.hits, lookups.misses, counters.evicted_keys, counters.calls.failure_total];
+    let rate = |at: usize| total[at].saturating_sub(before[at]) as f64 / window.as_secs_f64();
+    Report {
+        per_second: from_fn(|at| rate(at).round() as u64),
+        total,
+        accesses: hot_keys.accesses_of_all_keys(),
+        hot_keys: hot_keys.hottest(HOT_KEYS_MAX),
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

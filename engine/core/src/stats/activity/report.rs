@@ -1,0 +1,99 @@
+//! The activity of a shard or node, and its encoding between nodes.
+//!
+//! A report is the RESP array `[ACTIVITY, [number...], [[database, accesses, length, name]...]]`.
+//! A later version may append to the inner arrays.
+
+use std::array::from_fn;
+use std::cmp::Reverse;
+use std::iter::Sum;
+
+use piccolo_resp::Reply;
+use piccolo_resp::value::{array_items, bulk, integer};
+use piccolo_store::hot_keys::{HotKey, NAME_BYTES_MAX};
+
+/// Asks a node for its report.
+pub(crate) const REQUEST: &[u8] = b"*1\r\n$8\r\nACTIVITY\r\n";
+const REPORT_PREFIX: &[u8] = b"*3\r\n$8\r\nACTIVITY\r\n";
+
+/// As many as `redis-cli --hotkeys` lists.
+pub(super) const HOT_KEYS_MAX: usize = 16;
+
+/// Hits, misses, evictions and errors.
+pub(super) type Counts = [u64; 4];
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Report {
+    pub(super) per_second: Counts,
+    pub(super) total: Counts,
+    /// The estimated recent accesses of all keys.
+    pub(super) accesses: u64,
+    pub(super) hot_keys: Vec<HotKey>,
+}
+
+/// Whether a direct request is a report, or asks for one.
+pub(crate) fn is_message(body: &[u8]) -> bool {
+    body == REQUEST || body.starts_with(REPORT_PREFIX)
+}
+
+impl Report {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut body = REPORT_PREFIX.to_vec();
+        let mut out = Reply::new(&mut body, false);
+        let numbers = [&self.per_second[..], &self.total, &[self.accesses]].concat();
+        out.array(numbers.len());
+        for number in numbers {
+            out.integer(number as i64);
+        }
+        out.array(self.hot_keys.len());
+        for key in &self.hot_keys {
+            out.array(4);
+            for number in [key.database.into(), key.accesses, key.name_bytes] {
+                out.integer(number as i64);
+            }
+            out.bulk(&key.name_prefix);
+        }
+        body
+    }
+
+    pub(super) fn decode(body: &[u8]) -> Option<Self> {
+        let mut parts = array_items(body)?.skip(1);
+        let (mut numbers, keys) = (array_items(parts.next()?)?, array_items(parts.next()?)?);
+        let mut next = || unsigned(numbers.next()?);
+        Some(Self {
+            per_second: [next()?, next()?, next()?, next()?],
+            total: [next()?, next()?, next()?, next()?],
+            accesses: next()?,
+            hot_keys: keys.take(HOT_KEYS_MAX).map(decode_key).collect::<Option<_>>()?,
+        })
+    }
+}
+
+impl Sum for Report {
+    fn sum<I: Iterator<Item = Self>>(reports: I) -> Self {
+        let add = |a: Counts, b: Counts| from_fn(|at| a[at].saturating_add(b[at]));
+        let mut sum = Self::default();
+        for report in reports {
+            sum.per_second = add(sum.per_second, report.per_second);
+            sum.total = add(sum.total, report.total);
+            sum.accesses = sum.accesses.saturating_add(report.accesses);
+            sum.hot_keys.extend(report.hot_keys);
+        }
+        sum.hot_keys.sort_by_key(|key| Reverse(key.accesses));
+        sum.hot_keys.truncate(HOT_KEYS_MAX);
+        sum
+    }
+}
+
+fn decode_key(array: &[u8]) -> Option<HotKey> {
+    let mut fields = array_items(array)?;
+    Some(HotKey {
+        database: unsigned(fields.next()?)?.try_into().ok()?,
+        accesses: unsigned(fields.next()?)?,
+        name_bytes: unsigned(fields.next()?)?,
+        name_prefix: bulk(fields.next()?)?.iter().copied().take(NAME_BYTES_MAX).collect(),
+    })
+}
+
+fn unsigned(item: &[u8]) -> Option<u64> {
+    integer(item)?.try_into().ok()
+}

@@ -1,0 +1,157 @@
+//! Samples the commands that a shard executes as leader, to find its hot keys.
+
+use std::time::Duration;
+
+use piccolo_command::script::declared_keys;
+use piccolo_command::{Command, Place, find_internal, resolve};
+use piccolo_resp::parse::{Limits, Parsed, Parser};
+use piccolo_resp::{Args, number};
+use piccolo_schema::database::Database;
+use piccolo_schema::key::Key;
+use piccolo_schema::link::RequestKind;
+use piccolo_store::KeyHasher;
+use piccolo_store::hot_keys::HotKeys;
+use rapidhash::v3::rapidhash_v3;
+
+const HALF_LIFE: Duration = Duration::from_secs(30);
+
+/// The range of the mean number of commands per sample. It rises with the load.
+const PERIOD_MIN: u32 = 8;
+const PERIOD_MAX: u32 = 1024;
+
+/// After this many samples within a window, the period doubles.
+const SAMPLES_PER_DOUBLING: u32 = 64;
+
+/// The most commands of a transaction, and keys of a command, that one sample records.
+const SAMPLE_ITEMS_MAX: usize = 64;
+
+/// Decides which commands are sampled, and records their keys.
+#[derive(Debug)]
+pub(crate) struct KeySampler {
+    pub(crate) hot_keys: HotKeys,
+    /// Counts down to the next sample.
+    commands_left: u32,
+    period: u32,
+    samples_in_window: u32,
+    gaps_drawn: u64,
+}
+
+impl Default for KeySampler {
+    fn default() -> Self {
+        Self {
+            hot_keys: HotKeys::default(),
+            commands_left: PERIOD_MIN,
+            period: PERIOD_MIN,
+            samples_in_window: 0,
+            gaps_drawn: 0,
+        }
+    }
+}
+
+impl KeySampler {
+    /// Counts a command. If this returns true, the caller must call a `sample_` method.
+    #[inline]
+    pub(crate) fn is_due(&mut self) -> bool {
+        self.commands_left -= 1;
+        self.commands_left == 0
+    }
+
+    #[cold]
+    pub(crate) fn sample_key(&mut self, database: Database, key: Key<'_>) {
+        self.hot_keys.record(database, key, self.period);
+        self.end_sample();
+    }
+
+    #[cold]
+    pub(crate) fn sample_command(
+        &mut self,
+        hasher: KeyHasher,
+        database: Database,
+        command: &Command,
+        args: &Args<'_>,
+    ) {
+        self.record_keys(hasher, database, command, args);
+        self.end_sample();
+    }
+
+    /// Samples an encoded command or transaction.
+    #[cold]
+    pub(crate) fn sample_request(
+        &mut self,
+        hasher: KeyHasher,
+        mut database: Database,
+        kind: RequestKind,
+        body: &[u8],
+    ) {
+        let (mut parser, mut at, mut spans) = (Parser::new(Limits::default()), 0, Vec::new());
+        for _ in 0..SAMPLE_ITEMS_MAX {
+            let Ok(Parsed::Command { end, .. }) = parser.next(body, at, &mut spans) else { break };
+            let args = Args::new(body, &spans);
+            if let Some(command) = client_command(kind, &args) {
+                self.record_keys(hasher, database, command, &args);
+            } else if args.len() == 2 && args.get(0) == b"IN" {
+                database =
+                    number::parse_u64(args.get(1)).and_then(Database::new).unwrap_or(database);
+            }
+            at = end;
+            spans.clear();
+        }
+        self.end_sample();
+    }
+
+    /// Decays the counts, and samples more often if the load has fallen.
+    pub(crate) fn end_window(&mut self, window: Duration) {
+        self.hot_keys.decay((-window.div_duration_f64(HALF_LIFE)).exp2());
+        if std::mem::take(&mut self.samples_in_window) < SAMPLES_PER_DOUBLING / 4 {
+            self.period = PERIOD_MIN.max(self.period / 2);
+            self.draw_gap();
+        }
+    }
+
+    fn record_keys(
+        &mut self,
+        hasher: KeyHasher,
+        database: Database,
+        command: &Command,
+        args: &Args<'_>,
+    ) {
+        // Neither the search for hot keys nor the cluster's own databases are accesses by clients.
+        if command.name.starts_with("object|") || Database::new(database.number()).is_none() {
+            return;
+        }
+        let record = |index| {
+            let bytes = args.get(index);
+            self.hot_keys.record(database, Key { bytes, hash: hasher.hash(bytes) }, self.period);
+        };
+        if !matches!(command.place, Place::Script(_)) {
+            command.keys(args).take(SAMPLE_ITEMS_MAX).for_each(record);
+        } else if let Ok(keys) = declared_keys(args.get(2), args.len()) {
+            keys.take(SAMPLE_ITEMS_MAX).for_each(record);
+        }
+    }
+
+    fn end_sample(&mut self) {
+        self.samples_in_window = self.samples_in_window.wrapping_add(1);
+        if self.samples_in_window.is_multiple_of(SAMPLES_PER_DOUBLING) {
+            self.period = PERIOD_MAX.min(self.period * 2);
+        }
+        self.draw_gap();
+    }
+
+    /// Gaps are geometric, so that each command is equally likely to be sampled, even in a workload
+    /// that repeats a pattern.
+    fn draw_gap(&mut self) {
+        self.gaps_drawn += 1;
+        let uniform = (rapidhash_v3(&self.gaps_drawn.to_le_bytes()) | 1) as f64 / u64::MAX as f64;
+        self.commands_left = 1 + uniform.log(1.0 - 1.0 / f64::from(self.period)) as u32;
+    }
+}
+
+/// The RESP command or native operation with these arguments; `None` for the cluster's own work.
+fn client_command(kind: RequestKind, args: &Args<'_>) -> Option<&'static Command> {
+    match kind {
+        RequestKind::Command | RequestKind::Unit => resolve(args).ok(),
+        RequestKind::Sweep => find_internal(args.get(0))
+            .filter(|command| command.native_op().is_some() && command.arity_ok(args.len())),
+    }
+}
