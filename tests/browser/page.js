@@ -130,6 +130,23 @@ async function showsSlowCommandsWithoutTheirWords(page) {
   commands.forEach((command) => assert.match(command, /^[a-z]*$/i));
 }
 
+// Node 2 gets the commands, so the page of node 1 depends on its report.
+async function showsHitsErrorsAndHotKeysAsText(page) {
+  const repeat = (times, ...words) =>
+    run("redis-cli", "-p", cluster.port(2, "client"), "-r", times, ...words);
+  await sees(page, "#hits", "all nodes 100.0%");
+  await sees(page, "#evictions", /started: 0$/);
+  repeat(7, "incrby", "k", "no number");
+  await sees(page, "#errors", /started: 7$/);
+  const keys = ["<script>alert(1)</script>", "report:".repeat(30), "user:1000"];
+  await until("the page lists the hot keys", async () => {
+    repeat(100, "mget", ...keys);
+    const shown = await page.locator("#hot code").allTextContents();
+    return shown.includes(keys[0]) && shown.includes(`${keys[1].slice(0, 128)}\u2026`);
+  });
+  await sees(page, "#hits", /started: \d?\d\.\d%$/);
+}
+
 async function noOtherSiteChangesAnything(page) {
   const site = http.createServer((_, answer) => answer.end("another site")).listen(0, "127.0.0.1");
   await once(site, "listening");
@@ -204,6 +221,7 @@ const STEPS = [
   keepsColoursWhenAMemberIsAdded,
   findsKeysAndShowsThemAsText,
   showsSlowCommandsWithoutTheirWords,
+  showsHitsErrorsAndHotKeysAsText,
   noOtherSiteChangesAnything,
   showsAFourthJoiningAndPausesItsMoves,
   keepsTheFocusWhileAKilledNodeTurnsDead,

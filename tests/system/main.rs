@@ -26,6 +26,7 @@ mod guide;
 mod guide_in_rust;
 mod harness;
 mod histories;
+mod hot_keys;
 mod idle;
 mod import;
 mod keys;

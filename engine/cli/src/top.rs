@@ -1,13 +1,16 @@
 //! `piccolo top`: a live view of each node's load.
 
+mod activity;
 mod keyboard;
 
 use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::Args;
+use piccolo_admin_api::activity::ActivityReply;
 use piccolo_admin_api::status::{NodeHealth, NodeLoad};
 use piccolo_text::plural::count_phrase;
+use serde::Serialize;
 
 use self::keyboard::Keyboard;
 use super::deadline::pause;
@@ -39,21 +42,35 @@ pub struct TopFlags {
     pub count: Option<u64>,
 }
 
+/// The data of one screen.
+#[derive(Serialize)]
+struct Snapshot {
+    #[serde(flatten)]
+    overview: ClusterOverview,
+    activity: Option<ActivityReply>,
+}
+
+impl Snapshot {
+    fn fetch(flags: &QueryFlags) -> Result<Self, CliError> {
+        Ok(Self { overview: ClusterOverview::fetch(flags)?, activity: activity::fetch(flags)? })
+    }
+}
+
 /// Refreshes the screen periodically; `in_place` draws each screen over the previous one.
 ///
 /// # Errors
 ///
 /// If the first request fails, or a screen cannot be written. Later failures are only displayed.
 pub fn run(flags: &TopFlags, in_place: bool, out: &mut dyn Write) -> Result<(), CliError> {
-    let mut overview = Ok(ClusterOverview::fetch(&flags.ask)?);
+    let mut snapshot = Ok(Snapshot::fetch(&flags.ask)?);
     let is_interactive = in_place && flags.ask.output == Output::Table;
     let keyboard = is_interactive.then(Keyboard::open).flatten();
     let keys = if keyboard.is_some() { "q or Ctrl-C" } else { "Ctrl-C" };
     for screen in 1.. {
         match flags.ask.output {
-            Output::Json => write_line(&overview, out),
-            Output::Table if in_place => redraw(&overview, screen == 1, keys, out),
-            Output::Table => draw(&overview, false, out),
+            Output::Json => write_line(&snapshot, out),
+            Output::Table if in_place => redraw(&snapshot, screen == 1, keys, out),
+            Output::Table => draw(&snapshot, false, out),
         }
         .and_then(|()| out.flush())
         .map_err(CliError::Output)?;
@@ -66,41 +83,41 @@ pub fn run(flags: &TopFlags, in_place: bool, out: &mut dyn Write) -> Result<(), 
             Some(_) => {}
             None => pause(interval),
         }
-        overview = ClusterOverview::fetch(&flags.ask);
+        snapshot = Snapshot::fetch(&flags.ask);
     }
     Ok(())
 }
 
-/// Writes the overview, or the error, as one line of JSON.
-fn write_line(overview: &Result<ClusterOverview, CliError>, out: &mut dyn Write) -> io::Result<()> {
-    match overview {
-        Ok(overview) => writeln!(out, "{}", serde_json::to_string(overview)?),
+/// Writes the snapshot, or the error, as one line of JSON.
+fn write_line(snapshot: &Result<Snapshot, CliError>, out: &mut dyn Write) -> io::Result<()> {
+    match snapshot {
+        Ok(snapshot) => writeln!(out, "{}", serde_json::to_string(snapshot)?),
         Err(error) => writeln!(out, "{}", serde_json::json!({ "error": error.to_string() })),
     }
 }
 
 /// Draws over the previous screen; `first` clears the terminal. `keys` names the keys that quit.
 fn redraw(
-    overview: &Result<ClusterOverview, CliError>,
+    snapshot: &Result<Snapshot, CliError>,
     first: bool,
     keys: &str,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let mut screen = Vec::new();
-    draw(overview, terminal::is_colored(), &mut screen)?;
+    draw(snapshot, terminal::is_colored(), &mut screen)?;
     let lines = String::from_utf8_lossy(&screen).replace('\n', END_LINE);
     let clear = if first { CLEAR_SCREEN } else { "" };
     write!(out, "{clear}{CURSOR_HOME}{lines}Press {keys} to quit.{END_LINE}{CLEAR_BELOW}")
 }
 
-/// Prints one screen: the grade, the totals and each member's load, or else the error.
+/// Prints one screen: the grade, the totals, each member's load and the hot keys, or the error.
 fn draw(
-    overview: &Result<ClusterOverview, CliError>,
+    snapshot: &Result<Snapshot, CliError>,
     colored: bool,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let overview = match overview {
-        Ok(overview) => overview,
+    let Snapshot { overview, activity } = match snapshot {
+        Ok(snapshot) => snapshot,
         Err(error) => return writeln!(out, "{error}\n"),
     };
     let cluster = &overview.cluster;
@@ -120,7 +137,8 @@ fn draw(
         table.row(name_and_state.into_iter().chain(load).chain(storage));
     }
     table.write(out)?;
-    writeln!(out)
+    writeln!(out)?;
+    activity.as_ref().map_or(Ok(()), |activity| activity::draw(activity, out))
 }
 
 /// The cells OPS/S, P50, P99 and CLIENTS.

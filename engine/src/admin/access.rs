@@ -32,6 +32,10 @@ const LOOPBACK_NAMES: [&str; 6] = [
     "ip6-loopback",
 ];
 
+/// Marks a request to a node that has a token, which every `/v1` route then requires.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TokenRequired;
+
 /// The access policy. By default only loopback clients are served, and they need no token.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Access {

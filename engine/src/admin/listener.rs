@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::access::Access;
+use super::access::{Access, TokenRequired};
 use super::metrics::Metrics;
 use super::reply::{Reply, encode_problem};
 use super::requests::Requests;
@@ -197,6 +197,9 @@ impl AdminServerState {
             request_state.on_head_complete();
             if matches!(protection, Protection::Tls { .. }) {
                 request.extensions_mut().insert(OverTls);
+            }
+            if self.access.token.is_some() {
+                request.extensions_mut().insert(TokenRequired);
             }
             let refusal = protection.refusal(request.uri().path(), self.access.open_probes);
             let reply = refusal.unwrap_or_else(|| self.answer(&request, from));

@@ -16,7 +16,10 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use hyper::StatusCode;
+use piccolo_admin_api::Status;
+use piccolo_admin_api::activity::ActivityReply;
 use piccolo_core::shard::SharedCounters;
+use piccolo_core::stats::activity;
 use piccolo_core::stats::slowlog::{PUBLISHED_ENTRIES_MAX, SlowEntry};
 use prometheus::{Registry, TEXT_FORMAT, TextEncoder};
 
@@ -26,6 +29,9 @@ use crate::tls::NodeTls;
 use collector::NodeCollector;
 use process::ProcessCollector;
 use tls::TlsCollector;
+
+const KEY_NAMES_HIDDEN_MESSAGE: &str = "clients must authenticate, but the admin port has no \
+    token: start the node with `--admin-token FILE`, or use `redis-cli --hotkeys`";
 
 /// The metrics of a node.
 #[derive(Debug)]
@@ -64,6 +70,19 @@ impl Metrics {
         all.sort_by_key(|entry| Reverse(entry.unix_millis));
         all.truncate(PUBLISHED_ENTRIES_MAX);
         all
+    }
+
+    /// The cluster's activity. Without the token, it has key names only if any client could list
+    /// them.
+    pub(super) fn activity(&self, status: &Status, has_token: bool) -> ActivityReply {
+        let mut reply = activity::of_cluster(status, &self.shard_counters);
+        let is_restricted =
+            self.shard_counters.first().is_some_and(|it| it.users().restricts_clients());
+        if is_restricted && !has_token {
+            reply.hot_keys.clear();
+            reply.hot_keys_hidden_because = Some(KEY_NAMES_HIDDEN_MESSAGE.into());
+        }
+        reply
     }
 
     /// All metrics in Prometheus' text format.

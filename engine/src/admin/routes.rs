@@ -118,6 +118,10 @@ fn handle_read<B>(request: &Request<B>, view: &View, metrics: &Metrics) -> Optio
         "/version" => json(ok, &json!({ "name": "piccolo", "version": status.version })),
         "/metrics" => metrics.reply(),
         "/v1/cluster" => json(ok, &ExtendedClusterReply::of(status, view.security_warnings())),
+        "/v1/cluster/activity" => {
+            let has_token = request.extensions().get::<access::TokenRequired>().is_some();
+            json(ok, &metrics.activity(status, has_token))
+        }
         "/v1/cluster/events" => json(ok, &view.events()),
         "/v1/cluster/health" => json(ok, &Verdict::of(&ClusterReply::of(status), &status.members)),
         "/v1/cluster/members" => json(ok, &status.members),

@@ -79,6 +79,7 @@ impl NodeCollector {
             let shards = self.shard_counters.iter().map(|shared| &shared.durations[path as usize]);
             series = series.add_duration_histogram(&[("path", path.label())], shards);
         }
+        self.add_latency_by_command(out);
         out.counter("piccolo_forwarded_commands_total", "Commands sent to other nodes.")
             .set(self.sum_over_shards(|shared| &shared.forwarded));
         let help = "Forwarded commands that were redirected because their slot had migrated.";
@@ -87,6 +88,19 @@ impl NodeCollector {
         let help = "Commands waiting for another shard, another node or a leader.";
         out.gauge("piccolo_commands_waiting", help)
             .set(self.sum_over_shards(|shared| &shared.asking));
+    }
+
+    /// Adds a histogram only for the commands that were called, since each has 19 series.
+    fn add_latency_by_command(&self, out: &mut Families) {
+        let help = "Time from receiving a successful command to replying, from samples.";
+        let mut series = out.histogram("piccolo_command_latency_seconds", help);
+        for (proto, name, number) in command_labels() {
+            let shards = || self.shard_counters.iter().filter_map(|it| it.calls.durations(number));
+            if shards().next().is_some() {
+                let labels = [("command", name), ("proto", proto.label())];
+                series = series.add_duration_histogram(&labels, shards());
+            }
+        }
     }
 
     /// Adds hits, misses and key counts, and also the node's memory use and limit.

@@ -202,6 +202,42 @@ fn a_command_counts_with_the_time_of_its_turn() {
 }
 
 #[test]
+fn the_latency_by_command_includes_every_successful_call_after_a_second() {
+    let mut test_shard = TestShard::new();
+    test_shard.client_sends_text(&format!("{}SET k v\r\nINCR k\r\n", "GET k\r\n".repeat(900)));
+    test_shard.now += 1_000_000;
+    test_shard.turn();
+    let (text, name) = (text(&test_shard.shared), "piccolo_command_latency_seconds_bucket");
+    let bucket = |command, bound, count| {
+        format!("{name}{{command=\"{command}\",proto=\"resp\",le=\"{bound}\"}} {count}")
+    };
+    assert_has(&text, &[&bucket("get", "0.00001", 0), &bucket("get", "0.000025", 900)]);
+    assert_has(&text, &[&bucket("get", "+Inf", 900), &bucket("set", "+Inf", 1)]);
+    assert!(!text.contains(&format!("{name}{{command=\"incr\"")));
+}
+
+#[test]
+fn the_keys_of_native_requests_become_hot_and_are_no_labels() {
+    let (mut test_shard, mut bytes) = (TestShard::new(), PREFACE.to_vec());
+    let hello = Hello { protocol: PROTOCOL, features: 0, password: b"", name: "test" };
+    kv::write_hello(&hello, &mut bytes);
+    for id in 0..200 {
+        kv::write_request(
+            &Request { id, key: b"secret:1", op: Op::Get(GetKind::Whole) },
+            &mut bytes,
+        );
+        kv::write_request(&Request { id, key: b"secret:2", op: Op::Append(b"v") }, &mut bytes);
+    }
+    test_shard.client_sends(&bytes);
+    test_shard.now += 1_000_000;
+    test_shard.turn();
+    let hot_keys = activity::of_cluster(&status(), &test_shard.shared).hot_keys;
+    let names: BTreeSet<_> = hot_keys.iter().map(|hot| hot.key.as_str()).collect();
+    assert_eq!(names, ["secret:1", "secret:2"].into());
+    assert!(!text(&test_shard.shared).contains("secret"));
+}
+
+#[test]
 fn slow_turns_use_the_threshold_of_the_slow_log() {
     let mut test_shard = TestShard::new();
     test_shard.client_sends_text("PING\r\n");
@@ -235,7 +271,9 @@ fn the_status_of_the_reactor_is_exported() {
 
 /// The type and label names of each family, parsed from a scrape.
 fn exported() -> BTreeMap<String, (String, BTreeSet<String>)> {
-    let text = text(&[SharedCounters::default()].into());
+    let mut test_shard = TestShard::new();
+    test_shard.client_sends_text("PING\r\n");
+    let text = text(&test_shard.shared);
     let mut families: BTreeMap<String, (String, BTreeSet<String>)> = BTreeMap::new();
     for line in text.lines() {
         if let Some(typed) = line.strip_prefix("# TYPE ") {

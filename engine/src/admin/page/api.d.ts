@@ -4,6 +4,7 @@
 /** The reply at each path under `/v1/`. */
 interface AdminApi {
   "cluster": ClusterReply;
+  "cluster/activity": ActivityReply;
   "cluster/events": ClusterEvent[];
   "cluster/health": Verdict;
   "cluster/members": MemberStatus[];
@@ -30,6 +31,25 @@ interface ClusterReply {
   moves: MovesReply;
   nodes: NodeHealth[];
   disk?: DiskStatus;
+}
+
+interface ActivityReply {
+  per_second: ActivityCounts;
+  total: ActivityCounts;
+  hot_keys: HotKeyStatus[];
+  hot_keys_hidden_because: string | null;
+  missing: string[];
+}
+
+type ActivityCounts = Record<"hits" | "misses" | "evictions" | "errors", number>;
+
+interface HotKeyStatus {
+  key: string;
+  truncated: boolean;
+  database: number;
+  node: string;
+  accesses: number;
+  share: number;
 }
 
 interface MovesReply {

@@ -1,7 +1,8 @@
 // The page's entry point: polls the node's admin API once a second, and handles operator actions.
 
-/* global assignColours, byId, drawDatabases, drawDisk, drawHealth, drawHistory, drawLoad,
-   drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, latestOf, prose, show, sum */
+/* global assignColours, byId, drawActivity, drawDatabases, drawDisk, drawHealth, drawHistory,
+   drawHotKeys, drawLoad, drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, hitRatio,
+   latestOf, prose, show, sum */
 
 const ASK_EVERY_MILLIS = 1_000;
 const PATIENCE_MILLIS = 5_000;
@@ -42,20 +43,21 @@ async function ask(path, method = "GET") {
 
 /** @type {() => Promise<Survey>} */
 async function survey() {
-  const [cluster, health, all, present, events, slowlog] = await Promise.all([
+  const [cluster, health, all, present, events, slowlog, activity] = await Promise.all([
     ask("cluster"),
     ask("cluster/health"),
     ask("cluster/members"),
     ask("cluster/slots"),
     ask("cluster/events"),
     ask("node/slowlog"),
+    ask("cluster/activity"),
   ]);
   // The ring is large and rarely changes, so it is fetched only when its digest differs.
   const known = page.seen?.ring;
   const ring = known?.digest === cluster.ring_digest ? known : await ask("cluster/ring");
   const next = ring.ranges.map((range) => ({ ...range, leader: range.owners[0] }));
   const members = all.filter(({ state }) => state !== "left");
-  return { cluster, health, members, ring, present, next, events, slowlog };
+  return { cluster, health, members, ring, present, next, events, slowlog, activity };
 }
 
 /** @type {(seen: Survey) => void} */
@@ -65,7 +67,9 @@ function remember(seen) {
   const worst = (field) => Math.max(0, ...loads.map((load) => load[field]));
   const [at, rate] = [Date.now(), sum(loads, (load) => load.commands_per_second)];
   page.samples = page.samples.filter((sample) => at - sample.at < HISTORY_MILLIS);
-  page.samples.push({ at, rate, p50: worst("p50_micros"), p99: worst("p99_micros") });
+  const [p50, p99, counts] = [worst("p50_micros"), worst("p99_micros"), seen.activity.per_second];
+  const { evictions, errors } = counts;
+  page.samples.push({ at, rate, p50, p99, hits: 100 * hitRatio(counts), evictions, errors });
   page.seen = seen;
   assignColours(seen.members.map(({ name }) => name));
   if (!seen.members.some(({ name }) => name === page.chosen)) page.chosen = null;
@@ -75,6 +79,8 @@ function draw() {
   const { seen, samples, chosen, located } = page;
   if (!seen) return;
   drawLoad(seen, samples);
+  drawActivity(seen.activity, samples);
+  drawHotKeys(seen.activity);
   drawMembers(seen, chosen);
   drawRing(seen, chosen, located);
   drawLocated(seen, located);

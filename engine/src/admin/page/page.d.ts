@@ -14,7 +14,7 @@ interface Elements extends Record<PlainId, HTMLElement> {
 type PlainId =
   | "asked" | "cluster" | "consequence" | "databases" | "disk" | "events" | "failure" | "findings"
   | "latency" | "located" | "members" | "moves" | "no" | "origin" | "pause" | "rate" | "refusal"
-  | "slowlog" | "state" | "totals" | "verdict" | "yes";
+  | "slowlog" | "state" | "totals" | "verdict" | "yes" | "errors" | "evictions" | "hits" | "hot";
 
 type Attributes = Record<string, string | number | boolean>;
 
@@ -27,6 +27,7 @@ type State = Grade | MemberState | DiskState | "UNKNOWN" | "paused";
 
 /** The replies to one round of requests. */
 interface Survey {
+  activity: ActivityReply;
   cluster: ClusterReply;
   health: Verdict;
   members: MemberStatus[];
@@ -39,9 +40,9 @@ interface Survey {
   slowlog: SlowEntry[];
 }
 
-type Series = "rate" | "p50" | "p99";
+type Series = "rate" | "p50" | "p99" | "hits" | "evictions" | "errors";
 
-/** The load of the cluster at `at`, in Unix milliseconds. */
+/** The load of the cluster at `at`, in Unix milliseconds. `hits` is in percent, or NaN. */
 interface Sample extends Record<Series, number> {
   at: number;
 }

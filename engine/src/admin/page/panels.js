@@ -2,8 +2,8 @@
 
 /* global ago, byId, bytes, chart, colourOf, count, duration, fact, facts, html, latency, latestOf,
    ledBy, percent, prose, ringPicture, shareOf, show, sum, tableParts */
-/* exported drawDatabases, drawDisk, drawHealth, drawHistory, drawLoad, drawLocated, drawMembers,
-   drawMoves, drawRing, drawVerdict */
+/* exported drawActivity, drawDatabases, drawDisk, drawHealth, drawHistory, drawHotKeys, drawLoad,
+   drawLocated, drawMembers, drawMoves, drawRing, drawVerdict, hitRatio */
 
 const LIST_ROWS_SHOWN = 6;
 // Color is never the only cue: each has a symbol and a word.
@@ -52,6 +52,37 @@ function drawLoad({ cluster: { nodes, copies, moves }, members }, samples) {
   /** @type {(micros: number) => string} */
   const orIdle = (micros) => (micros ? latency(micros) : "idle");
   show("latency", chart(samples, { p99: "\u2014 p99", p50: "\u00b7\u00b7\u00b7 p50" }, orIdle));
+}
+
+/** @type {(counts: ActivityCounts) => number} */
+const hitRatio = ({ hits, misses }) => hits / (hits + misses);
+
+/** @type {(activity: ActivityReply, samples: Sample[]) => void} */
+function drawActivity({ total, missing }, samples) {
+  const label = missing.length ? `\u2014 without ${missing.join(", ")}:` : "\u2014 all nodes";
+  /** @type {(id: keyof Elements & Series, format: typeof count, overall: number) => void} */
+  const panel = (id, format, overall) => {
+    const note = html("div", { class: "soft" }, `Since the nodes started: ${format(overall)}`);
+    show(id, chart(samples, { [id]: label }, format), note);
+  };
+  panel("hits", (of) => (Number.isNaN(of) ? "no reads" : percent(of / 100)), 100 * hitRatio(total));
+  panel("evictions", count, total.evictions);
+  panel("errors", count, total.errors);
+}
+
+/** @type {(activity: ActivityReply) => void} */
+function drawHotKeys({ hot_keys, hot_keys_hidden_because: reason }) {
+  if (reason) return show("hot", html("p", { class: "soft" }, prose(`Hidden because ${reason}.`)));
+  /** @type {(hot: HotKeyStatus) => Content[]} */
+  const row = ({ key, truncated, database, node, accesses, share }) => [
+    percent(share),
+    html("span", { class: "figure" }, count(accesses)),
+    [
+      html("code", {}, key, truncated && "\u2026"),
+      html("span", { class: "soft" }, database && ` in database ${database}`, ` on ${node}`),
+    ],
+  ];
+  drawList("hot", ["Share", "Accesses", "Key"], hot_keys.map(row));
 }
 
 /** @type {(seen: Survey, chosen: string | null) => void} */

@@ -90,18 +90,21 @@ function roundUp(value) {
 }
 
 /**
- * @param {Sample[]} samples at least one
+ * @param {Sample[]} samples at least one; NaN leaves a gap in a line
  * @param {Partial<Record<Series, string>>} lines the label of each series that is drawn
  * @param {(value: number) => string} format
  */
 function chart(samples, lines, format) {
   const fields = /** @type {Series[]} */ (Object.keys(lines));
   const latest = latestOf(samples);
-  const top = roundUp(Math.max(10, ...fields.flatMap((field) => samples.map((of) => of[field]))));
+  const values = fields.flatMap((field) => samples.map((of) => of[field] || 0));
+  const top = roundUp(Math.max(10, ...values));
   const span = Math.max(CHART_MILLIS_MIN, latest.at - samples[0].at);
   /** @type {(field: Series) => (sample: Sample, at: number) => string} */
   const step = (field) => (sample, at) => {
-    const joined = at > 0 && sample.at - samples[at - 1].at < GAP_MILLIS;
+    if (Number.isNaN(sample[field])) return "";
+    const before = samples[at - 1];
+    const joined = at > 0 && sample.at - before.at < GAP_MILLIS && !Number.isNaN(before[field]);
     const [x, y] = [1 - (latest.at - sample.at) / span, 1 - sample[field] / top];
     return `${joined ? "L" : "M"}${100 * x} ${100 * y}`;
   };

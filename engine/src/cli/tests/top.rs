@@ -21,7 +21,8 @@ fn each_node_has_a_line_whether_it_reports_its_load_or_not() {
         "OK: all is well\n\ntotal  900 ops/s, 20 keys, as anna sees it\nmoves  none in \
          progress\n\nNODE  STATE  OPS/S  P50    P99     CLIENTS  KEYS  MEMORY\n\
          anna  alive  900    40 us  2.5 ms  7        10    3.0 MiB\n\
-         ben   alive  -      -      -       -        10    3.0 MiB\n\n"
+         ben   alive  -      -      -       -        10    3.0 MiB\n\n\
+         no reads, 0 evictions/s, 0 errors/s (no report from ben)\n\n"
     );
     let (clear_screen, home) = ("\x1b[2J", "\x1b[H");
     let screens = top(Output::Table, true, 3);
