@@ -7,6 +7,7 @@ global:
 
 rule_files:
   - alerts.yml
+  - recording.yml
 
 scrape_configs:
   # Every node of the cluster, by HTTP service discovery from any node. Nodes that join appear

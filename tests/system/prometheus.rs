@@ -1,5 +1,7 @@
 //! A real Prometheus discovers and scrapes a cluster, using the configuration that we ship.
 
+mod dashboards;
+
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
@@ -16,6 +18,7 @@ use crate::harness::{Admin, Cluster, HANG_TIMEOUT, Node, Process, ports, until};
 
 /// The admin addresses in the configuration that we ship.
 const SHIPPED_ADMIN_ADDRESSES: [&str; 3] = ["127.0.0.1:7381", "127.0.0.1:7391", "127.0.0.1:7401"];
+const SHIPPED_GATEWAY_ADDRESS: &str = "127.0.0.1:8080";
 
 #[test]
 #[ignore = "needs prometheus"]
@@ -110,9 +113,10 @@ fn the_file_for_prometheus_is_valid() {
 
 #[test]
 #[ignore = "needs promtool"]
-fn the_alert_rules_pass_their_tests() {
-    let tests = shipped().with_file_name("alerts_test.yml");
-    run_ok(Command::new("promtool").args(["test", "rules"]).arg(tests));
+fn the_alerts_and_recording_rules_pass_their_tests() {
+    let tests =
+        ["alerts_test.yml", "recording_test.yml"].map(|name| shipped().with_file_name(name));
+    run_ok(Command::new("promtool").args(["test", "rules"]).args(tests));
 }
 
 #[test]
@@ -177,12 +181,21 @@ impl Prometheus {
     /// As [`Self::start`], with a command that may run it in another network namespace.
     #[track_caller]
     pub(crate) fn start_with(
-        mut command: Command,
+        command: Command,
         api: Admin,
         admins: impl Iterator<Item = impl ToString>,
         folder: &Path,
         token: Option<&str>,
     ) -> Self {
+        Self::launch(command, api, &Self::config(admins, None, token), folder)
+    }
+
+    #[track_caller]
+    fn config(
+        admins: impl Iterator<Item = impl ToString>,
+        gateway: Option<SocketAddr>,
+        token: Option<&str>,
+    ) -> String {
         let mut config = fs::read_to_string(shipped()).expect("read the shipped file");
         if let Some(token) = token {
             config = config.replace("# authorization:", "authorization:");
@@ -192,6 +205,12 @@ impl Prometheus {
             assert!(config.contains(shipped), "the shipped file does not name {shipped}");
             config = config.replace(shipped, &admin.to_string());
         }
+        let gateway = gateway.map(|address| format!("\"{address}\"")).unwrap_or_default();
+        config.replace(&format!("\"{SHIPPED_GATEWAY_ADDRESS}\""), &gateway)
+    }
+
+    #[track_caller]
+    fn launch(mut command: Command, api: Admin, config: &str, folder: &Path) -> Self {
         let path = folder.join("prometheus.yml");
         fs::write(&path, config.replace("15s", "1s")).expect("write the configuration");
         command.arg(format!("--config.file={}", path.display()));
@@ -208,12 +227,8 @@ impl Prometheus {
     /// Waits until a query has exactly `count` series above 0. Returns their values of `label`.
     #[track_caller]
     pub(crate) fn until_up(&self, query: &str, label: &str, count: usize) -> BTreeSet<String> {
-        let mut above = String::new();
-        for byte in format!("{query} > 0").bytes() {
-            write!(above, "%{byte:02X}").unwrap();
-        }
         until(HANG_TIMEOUT, &format!("{query} has {count} series"), || {
-            let answer = self.json(&format!("/api/v1/query?query={above}"));
+            let answer = self.query(&format!("{query} > 0"));
             let result = answer["data"]["result"].as_array().ok_or_else(|| answer.to_string())?;
             let found: BTreeSet<String> = result
                 .iter()
@@ -221,6 +236,15 @@ impl Prometheus {
                 .collect();
             if result.len() == count { Ok(found) } else { Err(answer.to_string()) }
         })
+    }
+
+    #[track_caller]
+    fn query(&self, query: &str) -> Value {
+        let mut path = "/api/v1/query?query=".to_owned();
+        for byte in query.bytes() {
+            write!(path, "%{byte:02X}").unwrap();
+        }
+        self.json(&path)
     }
 
     #[track_caller]
