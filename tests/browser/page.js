@@ -10,13 +10,12 @@ const { once } = require("node:events");
 const fs = require("node:fs");
 const http = require("node:http");
 const { setTimeout: pause } = require("node:timers/promises");
-const { chromium } = require("playwright-core");
+const { launchChromium } = require("./chromium.js");
 const { Cluster } = require("../harness/nodes.js");
 
 const [piccolo, loadgen, folder, ...ports] = process.argv.slice(2);
 const TOKEN = "a-token-of-the-page-case";
 const PATIENCE_MILLIS = 120_000;
-const QUIET = ["gpu", "quic", "background-networking", "component-update", "sync"];
 
 const cluster = new Cluster(piccolo, folder, ports);
 const address = (number, listener) => cluster.address(number, listener);
@@ -229,12 +228,7 @@ const STEPS = [
 ];
 
 async function main() {
-  const browser = await chromium.launch({
-    executablePath: process.env.PICCOLO_CHROMIUM ?? run("sh", "-c", "command -v chromium").trim(),
-    // As root, Chromium does not start with its sandbox.
-    chromiumSandbox: process.getuid() !== 0,
-    args: ["--no-first-run", ...QUIET.map((feature) => `--disable-${feature}`)],
-  });
+  const browser = await launchChromium();
   const context = await browser.newContext();
   context.setDefaultTimeout(PATIENCE_MILLIS);
   const [page, faults] = [await context.newPage(), []];
