@@ -8,6 +8,7 @@ use piccolo_program::manual::Manual;
 use crate::bench::plan::{ANSWER_TIMEOUT_NANOS, Plan, RunLength};
 use crate::clock::{MILLISECOND, SECOND};
 use crate::error::LoadgenError;
+use crate::html::ReportFile;
 use crate::keys::KeyDistribution;
 use crate::protocol::HandshakeSettings;
 use crate::redis_benchmark::{HostAndPort, parse_thread_count};
@@ -15,6 +16,7 @@ use crate::series::SeriesOutput;
 use crate::sweep::Rates;
 use crate::target::Target;
 use crate::tls::TlsFlags;
+use crate::verify::verdict::ModelKind;
 use crate::workload::Workload;
 use crate::workload::flags::{DataFlags, MixFlags};
 
@@ -22,7 +24,7 @@ use crate::workload::flags::{DataFlags, MixFlags};
 #[derive(Debug, Parser)]
 #[command(name = "loadgen", version, subcommand_required = true, arg_required_else_help = true)]
 #[command(after_help = "Exit codes: 0 ok, 1 the target or this machine failed, 2 invalid command \
-line, 3 requests failed or the rate was missed, 4 verify found a lost, stale or corrupt read.")]
+line, 3 requests failed or the rate was missed, 4 verify found a violation.")]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -35,7 +37,7 @@ pub(crate) enum Command {
     Run(RunFlags),
     /// Writes every key once
     Load(PreloadFlags),
-    /// Writes and reads, and counts lost, stale and corrupt reads (exit code 4 if any)
+    /// Checks the consistency of values, counters, queues and transfers (exit code 4 if violated)
     Verify(VerifyFlags),
     /// Runs the same load on several targets in turn, and prints medians and ratios
     Compare(CompareFlags),
@@ -55,6 +57,8 @@ pub(crate) struct RunFlags {
     /// Process ids of the server, to report its CPU per operation
     #[arg(long, value_delimiter = ',', value_name = "PID")]
     pub(crate) pid: Vec<u32>,
+    #[command(flatten)]
+    pub(crate) report: ReportFile,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     pub(crate) format: OutputFormat,
@@ -168,10 +172,14 @@ pub(crate) struct VerifyFlags {
     pub(crate) parts: HostAndPort,
     #[command(flatten)]
     pub(crate) clients: ClientFlags,
+    /// What to check; several models run at once, each with its own clients and keys
+    #[arg(long = "model", value_name = "MODEL,...", value_delimiter = ',')]
+    #[arg(value_enum, default_value = "register")]
+    pub(crate) models: Vec<ModelKind>,
     /// Number of keys
     #[arg(long, default_value = "1k", value_name = "N", value_parser = number)]
     pub(crate) keys: u64,
-    /// Value size; at least 69
+    /// Value size of a register; at least 69
     #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = one_to(1 << 20))]
     pub(crate) value_size: u32,
     /// How long to write and read before the final read-back; Ctrl-C starts it early
@@ -183,6 +191,10 @@ pub(crate) struct VerifyFlags {
     /// Random seed
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
+    #[command(flatten)]
+    pub(crate) series: SeriesOutput,
+    #[command(flatten)]
+    pub(crate) report: ReportFile,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     pub(crate) format: OutputFormat,
@@ -208,6 +220,8 @@ pub(crate) struct CompareFlags {
     pub(crate) interleave: bool,
     #[command(flatten)]
     pub(crate) load: Load,
+    #[command(flatten)]
+    pub(crate) report: ReportFile,
     /// Output format
     #[arg(long, value_enum, default_value_t = OutputFormat::Text)]
     pub(crate) format: OutputFormat,

@@ -9,6 +9,7 @@ use crate::bench::report::Report;
 use crate::bench::{self, plan::Plan};
 use crate::cli::{CompareFlags, OutputFormat};
 use crate::error::LoadgenError;
+use crate::html::Subject;
 use crate::print_json;
 
 /// Runs everything and prints medians with their spread, and ratios to the first target.
@@ -18,6 +19,7 @@ use crate::print_json;
 /// As [`bench::run`]. A name in `--pid` that matches no target is a usage error.
 pub(crate) fn run(flags: &CompareFlags, out: &mut dyn Write) -> Result<(), LoadgenError> {
     let plans = plan_per_target(flags)?;
+    flags.report.check_writable()?;
     let mut runs: Vec<Vec<Report>> = plans.iter().map(|_| Vec::new()).collect();
     for at in target_order_of_runs(plans.len(), flags.repeat as usize, flags.interleave) {
         runs[at].push(bench::run(&plans[at])?);
@@ -28,10 +30,10 @@ pub(crate) fn run(flags: &CompareFlags, out: &mut dyn Write) -> Result<(), Loadg
         OutputFormat::Text => comparison.print(out),
         OutputFormat::Json => print_json(&comparison, out),
     };
-    for (row, plan) in comparison.targets.iter().zip(&plans) {
-        row.runs.iter().try_for_each(|run| run.check_run_succeeded(plan))?;
-    }
-    printed
+    let outcome = comparison.targets.iter().zip(&plans).try_for_each(|(row, plan)| {
+        row.runs.iter().try_for_each(|run| run.check_run_succeeded(plan))
+    });
+    flags.report.write(Subject::Comparison(&comparison), outcome).and(printed)
 }
 
 /// One plan per target, with its server's process ids. Fails if `--pid` names no target.
@@ -56,19 +58,19 @@ fn target_order_of_runs(targets: usize, repeat: usize, interleave: bool) -> Vec<
 
 /// All runs and their summary.
 #[derive(Debug, Serialize)]
-struct Comparison {
+pub(crate) struct Comparison {
     /// Whether the targets alternated after each run.
-    interleaved: bool,
-    targets: Vec<TargetResults>,
+    pub(crate) interleaved: bool,
+    pub(crate) targets: Vec<TargetResults>,
 }
 
 /// One target's part of a comparison: the report of each run, and the figures summarized over them.
 #[derive(Debug, Serialize)]
-struct TargetResults {
-    name: String,
+pub(crate) struct TargetResults {
+    pub(crate) name: String,
     /// Throughput, latency percentiles and CPU per operation, each summarized over the runs.
     figures: Vec<Metric>,
-    runs: Vec<Report>,
+    pub(crate) runs: Vec<Report>,
 }
 
 /// One figure over all runs of a target.
@@ -83,16 +85,16 @@ struct Metric {
 
 /// Median, minimum and maximum.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-struct MedianAndRange {
-    median: f64,
-    least: f64,
-    most: f64,
+pub(crate) struct MedianAndRange {
+    pub(crate) median: f64,
+    pub(crate) least: f64,
+    pub(crate) most: f64,
 }
 
 impl MedianAndRange {
     /// The median, minimum and maximum of `values`.
     /// All three are NaN if `values` is empty.
-    fn of(mut values: Vec<f64>) -> Self {
+    pub(crate) fn of(mut values: Vec<f64>) -> Self {
         values.sort_by(f64::total_cmp);
         let at = |index: usize| values.get(index).copied().unwrap_or(f64::NAN);
         let half = values.len() / 2;
@@ -124,6 +126,17 @@ impl Comparison {
         let runs = if count == 1 { "run" } else { "runs" };
         let of = "of the runs and of their ratios; minimum and maximum in brackets";
         writeln!(out, "{count} {runs}, {order_text}: medians {of}")?;
+        for line in join_columns_into_lines(&self.columns()) {
+            writeln!(out, "{}", line.trim_end())?;
+        }
+        for warning in self.warnings() {
+            writeln!(out, "{warning}")?;
+        }
+        Ok(())
+    }
+
+    /// The table of all figures. Each column starts with its heading; the first has the names.
+    pub(crate) fn columns(&self) -> Vec<Vec<String>> {
         // The processes of a server may be known for some targets only.
         let fullest = self.targets.iter().map(|row| &row.figures).max_by_key(|all| all.len());
         let names: Vec<&str> = fullest.into_iter().flatten().map(|of| of.name.as_str()).collect();
@@ -136,15 +149,16 @@ impl Comparison {
                 columns.push(row.format_metric_column(head, &names, |figure| figure.ratio));
             }
         }
-        for line in join_columns_into_lines(&columns) {
-            writeln!(out, "{}", line.trim_end())?;
-        }
-        for row in &self.targets {
-            if let Some(reason) = row.runs.iter().find_map(|run| run.reasons.first()) {
-                writeln!(out, "INVALID at {}: {reason}", row.name)?;
-            }
-        }
-        Ok(())
+        columns
+    }
+
+    /// A line for each target that had an invalid run.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let warning = |row: &TargetResults| {
+            let reason = row.runs.iter().find_map(|run| run.reasons.first())?;
+            Some(format!("INVALID at {}: {reason}", row.name))
+        };
+        self.targets.iter().filter_map(warning).collect()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each of the `--threads` runs a Mio event loop. Every connection is a small state machine
 //! (`link`) in its thread's `pool`; a `protocol` encodes requests and decodes replies. Schedules,
-//! distributions and the register checks of `verify` do no I/O.
+//! distributions and the checks of `verify` do no I/O.
 
 #![forbid(unsafe_code)]
 
@@ -12,11 +12,11 @@ mod clock;
 mod compare;
 mod cpu;
 mod error;
+mod html;
 mod keys;
 mod link;
 mod mix;
 mod pool;
-mod progress;
 mod protocol;
 mod query;
 mod redis_benchmark;
@@ -41,6 +41,7 @@ use serde::Serialize;
 use bench::plan::Plan;
 use cli::{Cli, Command, OutputFormat};
 use error::LoadgenError;
+use html::{ReportFile, Subject};
 
 /// Runs the command line and returns the exit code: 0 success, 1 the target or this machine failed,
 /// 2 a usage error, 3 requests failed or the rate was missed, 4 `verify` found a violation.
@@ -66,11 +67,11 @@ pub fn run() -> ExitCode {
     let mut out = stdout();
     exit_code_of(match cli.command {
         Command::Run(flags) => {
-            flags.plan().and_then(|plan| bench_once(&plan, flags.format, &mut out))
+            flags.plan().and_then(|plan| bench_once(&plan, flags.format, &flags.report, &mut out))
         }
-        Command::Load(flags) => {
-            flags.plan().and_then(|plan| bench_once(&plan, flags.format, &mut out))
-        }
+        Command::Load(flags) => flags
+            .plan()
+            .and_then(|plan| bench_once(&plan, flags.format, &ReportFile::default(), &mut out)),
         Command::Verify(mut flags) => {
             if flags.targets.is_empty() {
                 flags.targets.push(flags.parts.target());
@@ -96,14 +97,20 @@ fn exit_code_of(outcome: Result<(), LoadgenError>) -> ExitCode {
 }
 
 /// Runs one benchmark and prints its report. Fails if the run failed, even with a printed report.
-fn bench_once(plan: &Plan, format: OutputFormat, out: &mut dyn Write) -> Result<(), LoadgenError> {
+fn bench_once(
+    plan: &Plan,
+    format: OutputFormat,
+    file: &ReportFile,
+    out: &mut dyn Write,
+) -> Result<(), LoadgenError> {
+    file.check_writable_page()?;
     let report = bench::run(plan)?;
     let printed = match format {
         OutputFormat::Text => report.print(out).map_err(LoadgenError::Output),
         OutputFormat::Json => print_json(&report, out),
     };
     // A closed pipe must not hide a run that failed.
-    report.check_run_succeeded(plan).and(printed)
+    file.write(Subject::Run(&report), report.check_run_succeeded(plan)).and(printed)
 }
 
 fn print_json(value: &impl Serialize, out: &mut dyn Write) -> Result<(), LoadgenError> {

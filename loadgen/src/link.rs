@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
-use crate::protocol::{Answer, Protocol, ProtocolError, REPLY_BYTES_MAX, Request};
+use crate::protocol::{Answer, Protocol, ProtocolError, REPLY_BYTES_MAX};
 use crate::tls::{TlsSession, TlsSettings};
 
 /// A connection that can reconnect. `F` is the context of a request, returned with its answer.
@@ -100,12 +100,6 @@ impl<P: Protocol, F> Link<P, F> {
     /// The oldest request without an answer.
     pub(crate) fn oldest_in_flight(&self) -> Option<&F> {
         self.in_flight.front()
-    }
-
-    /// Queues a request for sending.
-    #[inline]
-    pub(crate) fn enqueue(&mut self, request: &Request<'_>, context: F) {
-        self.enqueue_with(context, |protocol, out| protocol.encode(request, out));
     }
 
     /// Queues the one request that `encode` writes.

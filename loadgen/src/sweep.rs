@@ -9,6 +9,7 @@ use crate::bench::{self, plan::Plan, plan::RunLength};
 use crate::cli::{OutputFormat, SweepFlags};
 use crate::clock::SECOND;
 use crate::error::LoadgenError;
+use crate::html::Subject;
 use crate::print_json;
 pub(crate) use rates::Rates;
 use result::{Limit, Step, Sweep};
@@ -19,6 +20,7 @@ const STEP_NANOS_DEFAULT: u64 = 3 * SECOND;
 /// Runs the sweep and prints it. As text, each step is printed when it ends.
 pub(crate) fn run(flags: &SweepFlags, out: &mut dyn Write) -> Result<(), LoadgenError> {
     let plan = plan_of_steps(flags)?;
+    flags.run.report.check_writable_page()?;
     let mut sweep = Sweep::new(plan.target.to_string());
     while let Some(rate) = flags.rates.next(sweep.knee, sweep.first_failure().map(|step| step.rate))
     {
@@ -37,7 +39,8 @@ pub(crate) fn run(flags: &SweepFlags, out: &mut dyn Write) -> Result<(), Loadgen
         OutputFormat::Text => writeln!(out, "{}", sweep.conclusion).map_err(LoadgenError::Output),
         OutputFormat::Json => print_json(&sweep, out),
     };
-    plan.series.check_written().and(sweep.check_succeeded()).and(printed)
+    let outcome = plan.series.check_written().and(sweep.check_succeeded());
+    flags.run.report.write(Subject::Sweep(&sweep), outcome).and(printed)
 }
 
 fn plan_of_steps(flags: &SweepFlags) -> Result<Plan, LoadgenError> {

@@ -1,19 +1,20 @@
-//! `loadgen verify`: a consistency test that writes and reads, and counts lost, stale and corrupt
-//! values.
+//! `loadgen verify`: a consistency test that checks each reply against a model of its key.
 
 mod checker;
-mod findings;
+mod commands;
+pub(crate) mod findings;
+mod model;
 mod register;
 mod stamp;
+mod threads;
+pub(crate) mod verdict;
 mod worker;
+mod workload;
 
 use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::channel;
-use std::thread;
-use std::time::Duration;
+use std::sync::atomic::AtomicBool;
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
@@ -22,56 +23,43 @@ use crate::bench::plan::check_in_flight_limits;
 use crate::cli::{OutputFormat, VerifyFlags};
 use crate::clock;
 use crate::error::LoadgenError;
+use crate::html::Subject;
 use crate::print_json;
-use crate::progress::Progress;
-use crate::protocol::{HandshakeSettings, Http, NativeProtocol, Protocol, Resp};
+use crate::protocol::HandshakeSettings;
 use crate::slot_map::SlotMap;
 use crate::target::ProtocolKind;
-use findings::Findings;
 use stamp::VALUE_BYTES_MIN;
-use worker::{Plan, READ_BACK_TIMEOUT_NANOS, Worker};
+use verdict::{ModelKind, Verdict};
+use worker::{Plan, READ_BACK_TIMEOUT_NANOS};
 
 /// Runs the test and prints its findings.
 ///
 /// # Errors
 ///
-/// [`LoadgenError::Inconsistent`] if anything was lost, stale or corrupt.
+/// [`LoadgenError::Inconsistent`] if any reply violated its model.
 pub(crate) fn run(flags: &VerifyFlags, out: &mut dyn Write) -> Result<(), LoadgenError> {
     validate_flags(flags)?;
     let handshake = flags.clients.handshake_settings(&flags.targets)?;
+    flags.report.check_writable_page()?;
+    let targets: Vec<_> = flags.targets.iter().map(ToString::to_string).collect();
+    let writer = flags.series.begin_run(targets.join(" "))?;
     let plan = build_plan(flags, handshake).map_err(LoadgenError::Runtime)?;
-    let findings = match flags.targets[0].protocol {
-        ProtocolKind::Resp | ProtocolKind::RespCluster => run_workers::<Resp>(flags, &plan),
-        ProtocolKind::Http => run_workers::<Http>(flags, &plan),
-        ProtocolKind::Native => run_workers::<NativeProtocol>(flags, &plan),
-    };
-    let findings = findings.map_err(LoadgenError::Runtime)?;
-    report_findings(&findings, flags.format, out)
+    let verdict = threads::run(flags, &plan, writer).map_err(LoadgenError::Runtime)?;
+    report_verdict(&Verdict { targets, ..verdict }, flags, out)
 }
 
-/// Prints the findings and returns the verdict, which a failure to print must not hide. A run
-/// without violations still fails as inconclusive if no write was acknowledged or a final read
-/// never succeeded.
-fn report_findings(
-    findings: &Findings,
-    format: OutputFormat,
+/// Prints and returns the verdict, which a failure to print must not hide.
+fn report_verdict(
+    verdict: &Verdict,
+    flags: &VerifyFlags,
     out: &mut dyn Write,
 ) -> Result<(), LoadgenError> {
-    let printed = match format {
-        OutputFormat::Text => findings.print(out).map_err(LoadgenError::Output),
-        OutputFormat::Json => print_json(findings, out),
+    let printed = match flags.format {
+        OutputFormat::Text => verdict.print(out).map_err(LoadgenError::Output),
+        OutputFormat::Json => print_json(verdict, out),
     };
-    if findings.has_violations() {
-        return Err(LoadgenError::Inconsistent(findings.violation_summary()));
-    }
-    if findings.acknowledged == 0 || findings.unread > 0 {
-        let (wrote, unread) = (findings.acknowledged, findings.unread);
-        let note = findings.notes.first().map_or("no error was reported", String::as_str);
-        return Err(LoadgenError::Runtime(format!(
-            "inconclusive: {wrote} writes acknowledged, {unread} final reads failed; {note}"
-        )));
-    }
-    printed
+    let outcome = verdict.check_passed().and(flags.series.check_written());
+    flags.report.write(Subject::Verdict(verdict), outcome).and(printed)
 }
 
 fn validate_flags(flags: &VerifyFlags) -> Result<(), LoadgenError> {
@@ -88,6 +76,11 @@ fn validate_flags(flags: &VerifyFlags) -> Result<(), LoadgenError> {
         ));
     }
     let (clients, target) = (&flags.clients, &flags.targets[0]);
+    if let Some(model) = flags.models.iter().find(|model| **model != ModelKind::Register)
+        && !target.protocol.is_resp()
+    {
+        return wrong(format!("--model {} needs the Redis protocol: use resp://", model.name()));
+    }
     if clients.threads > clients.connections || u64::from(clients.threads) > flags.keys {
         return wrong("-t must not exceed -c or --keys".to_owned());
     }
@@ -121,6 +114,7 @@ fn build_plan(flags: &VerifyFlags, handshake: HandshakeSettings) -> Result<Plan,
     } else {
         SlotMap::with_first_node_as_leader(addresses)
     };
+    let started_at = clock::monotonic_nanos();
     Ok(Plan {
         handshake,
         routes_by_slot,
@@ -131,7 +125,8 @@ fn build_plan(flags: &VerifyFlags, handshake: HandshakeSettings) -> Result<Plan,
         value_bytes: flags.value_size as usize,
         run_id: clock::unix_nanos() ^ (u64::from(std::process::id()) << 44),
         seed: flags.seed,
-        writes_end_at: clock::monotonic_nanos() + flags.duration.0,
+        started_at,
+        writes_end_at: started_at + flags.duration.0,
         stop_writing_flag: stop_flag_on_signals()?,
         answer_timeout_nanos: flags.timeout.0,
         read_back_timeout_nanos: READ_BACK_TIMEOUT_NANOS,
@@ -151,55 +146,23 @@ fn stop_flag_on_signals() -> Result<Arc<AtomicBool>, String> {
     Ok(stop)
 }
 
-/// Splits the clients and keys among the threads, shows their progress, and merges their findings.
-/// Returns the first worker's error, if any, once all threads have ended.
-fn run_workers<P: Protocol>(flags: &VerifyFlags, plan: &Plan) -> Result<Findings, String> {
-    let threads = u64::from(flags.clients.threads);
-    let answer_count: Vec<AtomicU64> = (0..threads).map(|_| AtomicU64::new(0)).collect();
-    let mut progress = Progress::new();
-    let mut all = Findings::default();
-    thread::scope(|scope| {
-        let (sender, receiver) = channel();
-        for (number, answer_count) in answer_count.iter().enumerate() {
-            let share = |all: u64| (all + threads - 1 - number as u64) / threads;
-            let client_count = share(plan.client_count as u64) as usize;
-            let plan = Plan { client_count, key_count: share(plan.key_count), ..plan.clone() };
-            let sender = sender.clone();
-            scope.spawn(move || {
-                let worker = Worker::<P>::new(plan, number);
-                let show = |count| answer_count.store(count, Ordering::Relaxed);
-                // The receiver is gone if another worker failed first.
-                sender.send(worker.and_then(|worker| worker.run(&show))).unwrap_or_default();
-            });
-        }
-        let mut left = threads;
-        while left > 0 {
-            if let Ok(found) = receiver.recv_timeout(Duration::from_secs(1)) {
-                all.merge(found?);
-                left -= 1;
-                continue;
-            }
-            let count =
-                answer_count.iter().map(|answer_count| answer_count.load(Ordering::Relaxed)).sum();
-            progress.show(count, "answers");
-        }
-        Ok::<(), String>(())
-    })?;
-    progress.clear();
-    Ok(all)
-}
-
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
+    use crate::cli::{Cli, Command};
 
     #[test]
     fn a_closed_pipe_does_not_hide_lost_data() {
         let (reader, mut writer) = std::io::pipe().unwrap();
         drop(reader);
-        let findings = Findings { lost: 1, ..Findings::default() };
-        for format in [OutputFormat::Text, OutputFormat::Json] {
-            assert_eq!(report_findings(&findings, format, &mut writer).unwrap_err().exit_code(), 4);
+        let mut verdict = Verdict::default();
+        verdict.total.lost = 1;
+        for format in ["text", "json"] {
+            let cli = Cli::parse_from(["loadgen", "verify", "unused:1", "--format", format]);
+            let Command::Verify(flags) = cli.command else { panic!("{cli:?}") };
+            assert_eq!(report_verdict(&verdict, &flags, &mut writer).unwrap_err().exit_code(), 4);
         }
     }
 }

@@ -47,7 +47,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
          admin-api cli",
     ),
     ("cerializer", "schema program http tls client resp"),
-    ("loadgen", "schema program tls client resp"),
+    ("loadgen", "schema program tls client resp text"),
 ];
 
 /// The layers of `engine/core/src/shard`, top first. A module may only use modules of a lower

@@ -152,7 +152,7 @@ impl Sweep {
     }
 
     /// Decides the exit code.
-    pub(super) fn check_succeeded(&self) -> Result<(), LoadgenError> {
+    pub(crate) fn check_succeeded(&self) -> Result<(), LoadgenError> {
         if self.steps.iter().any(|step| step.run.errors.target_gone) {
             return Err(LoadgenError::Runtime(self.conclusion.clone()));
         }

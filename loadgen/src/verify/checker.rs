@@ -3,20 +3,11 @@
 
 use std::net::SocketAddr;
 
-use super::findings::Findings;
+use super::findings::{Anomaly, Findings};
 use super::register::{KeyRegisterModel, ReadLowerBounds, ReadVerdict};
 use super::stamp::ValueHeader;
-use crate::protocol::Answer;
-
-/// A request in flight.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct InFlight {
-    /// The key's index among this worker's keys.
-    pub(super) key: usize,
-    pub(super) kind: RequestKind,
-    /// Monotonic time, in nanoseconds.
-    pub(super) sent_at: u64,
-}
+use super::workload::{Encode, InFlight, Workload};
+use crate::protocol::{Action, Answer, Protocol, Request};
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug)]
@@ -38,13 +29,22 @@ pub(super) struct Checker {
     key_names: Vec<Vec<u8>>,
     /// For each client and key, the newest write number that the client has seen.
     newest_write_seen: Vec<u64>,
-    pub(super) findings: Findings,
+    client_count: usize,
+    /// The reused buffer in which the value of each write is built. Its length is the value size.
+    value: Vec<u8>,
+    findings: Findings,
     /// Whether the final read-back has started.
     is_reading_back: bool,
 }
 
 impl Checker {
-    pub(super) fn new(run_id: u64, first_key_number: u64, keys: u64, clients: usize) -> Self {
+    pub(super) fn new(
+        run_id: u64,
+        first_key_number: u64,
+        keys: u64,
+        clients: usize,
+        value_bytes: usize,
+    ) -> Self {
         let format_key = |key| ValueHeader::key_text(run_id, first_key_number + key).into_bytes();
         Self {
             run_id,
@@ -52,17 +52,15 @@ impl Checker {
             registers: vec![KeyRegisterModel::default(); keys as usize],
             key_names: (0..keys).map(format_key).collect(),
             newest_write_seen: vec![0; keys as usize * clients],
+            client_count: clients,
+            value: vec![0; value_bytes],
             findings: Findings::default(),
             is_reading_back: false,
         }
     }
 
-    pub(super) fn key_name(&self, key: usize) -> &[u8] {
-        &self.key_names[key]
-    }
-
     /// The header to put into the value of this write to the key with index `key`.
-    pub(super) fn value_header(&self, key: usize, write_number: u64) -> ValueHeader {
+    fn value_header(&self, key: usize, write_number: u64) -> ValueHeader {
         ValueHeader {
             run_id: self.run_id,
             key_number: self.first_key_number + key as u64,
@@ -70,94 +68,21 @@ impl Checker {
         }
     }
 
-    /// Starts the final read-back: later reads are counted as part of it.
-    pub(super) fn start_read_back(&mut self) {
-        self.is_reading_back = true;
-    }
-
     /// Begins a write and counts it as attempted. `None` if the key has a write in flight, or too
     /// many unknown or refused ones.
-    pub(super) fn begin_write(&mut self, key: usize) -> Option<RequestKind> {
+    fn begin_write(&mut self, key: usize) -> Option<RequestKind> {
         let number = self.registers[key].begin_write()?;
         self.findings.attempted += 1;
         Some(RequestKind::Write(number))
     }
 
     /// Returns a read with the current lower bounds for this key and client. Changes nothing.
-    pub(super) fn begin_read(&self, key: usize, client: usize) -> RequestKind {
+    fn begin_read(&self, key: usize, client: usize) -> RequestKind {
         let newest_write_seen = self.newest_write_seen[client * self.registers.len() + key];
         RequestKind::Read(ReadLowerBounds {
             newest_executed: self.registers[key].newest_executed(),
             newest_seen_by_reader: newest_write_seen,
         })
-    }
-
-    /// Checks and counts an answer that `client` received from `address`. A write's outcome updates
-    /// the key's register; a read is checked against the register.
-    pub(super) fn check_and_count_answer(
-        &mut self,
-        request: &InFlight,
-        client: usize,
-        address: SocketAddr,
-        answer: Answer<'_>,
-    ) {
-        match (request.kind, answer) {
-            (RequestKind::Write(_), Answer::Done | Answer::Value(_)) => {
-                self.registers[request.key].mark_acknowledged();
-                self.findings.acknowledged += 1;
-            }
-            (RequestKind::Write(number), Answer::Refused(_)) => {
-                self.findings.refused += 1;
-                if self.registers[request.key].mark_refused() {
-                    self.findings.corrupt += 1;
-                    let name = String::from_utf8_lossy(&self.key_names[request.key]);
-                    self.findings.add_violation(format!(
-                        "corrupt: write {number} of {name} was seen before {address} refused it"
-                    ));
-                }
-            }
-            (RequestKind::Write(_), _) => {
-                self.registers[request.key].mark_unknown();
-                self.findings.unknown += 1;
-            }
-            (RequestKind::Read(bounds), Answer::Value(value)) => {
-                let number = ValueHeader::parse_write_number(
-                    self.run_id,
-                    self.first_key_number + request.key as u64,
-                    value,
-                );
-                self.check_read(request.key, client, address, bounds, number);
-            }
-            (RequestKind::Read(bounds), Answer::Absent) => {
-                self.check_read(request.key, client, address, bounds, Some(0));
-            }
-            (RequestKind::Read(_), _) => {}
-        }
-        self.record_error(request, address, answer);
-    }
-
-    /// Notes and counts an error reply, or a reply of the wrong type. A write's unknown outcome is
-    /// noted but not counted; any other answer is ignored.
-    fn record_error(&mut self, request: &InFlight, address: SocketAddr, answer: Answer<'_>) {
-        let shown = |message: &[u8]| {
-            let message = &message[..message.len().min(200)];
-            format!("{address}: {}", String::from_utf8_lossy(message).trim())
-        };
-        match (request.kind, answer) {
-            // An unknown outcome is a legitimate answer to a write, not an error.
-            (RequestKind::Write(_), Answer::Unknown(message)) => {
-                self.findings.add_error_message(shown(message));
-            }
-            (_, Answer::Refused(message) | Answer::Unknown(message) | Answer::Moved(message)) => {
-                self.findings.errors += 1;
-                self.findings.add_error_message(shown(message));
-            }
-            (RequestKind::Write(_), Answer::Absent) | (RequestKind::Read(_), Answer::Done) => {
-                self.findings.errors += 1;
-                self.findings.add_error_message(shown(b"a reply of the wrong type"));
-            }
-            _ => {}
-        }
     }
 
     /// Counts and checks a read that returned write `number` (`None` for a damaged value). A
@@ -179,20 +104,112 @@ impl Checker {
             *newest_write_seen = number.max(*newest_write_seen);
             return;
         }
-        let findings = &mut self.findings;
-        let (count, what) = match verdict {
-            Some(ReadVerdict::Lost) => (&mut findings.lost, "lost"),
-            Some(ReadVerdict::Stale) => (&mut findings.stale, "stale"),
-            _ => (&mut findings.corrupt, "corrupt"),
+        let anomaly = match verdict {
+            Some(ReadVerdict::Lost) => Anomaly::Lost,
+            Some(ReadVerdict::Stale) => Anomaly::Stale,
+            _ => Anomaly::Corrupt,
         };
-        *count += 1;
         let name = String::from_utf8_lossy(&self.key_names[key]);
         let number = number.map_or("a damaged value".to_owned(), |n| format!("write {n}"));
         let ReadLowerBounds { newest_executed, newest_seen_by_reader } = bounds;
-        findings.add_violation(format!(
-            "{what}: {address} has {number} in {name}; {newest_executed} was \
+        let detail = format!(
+            "{address} has {number} in {name}; {newest_executed} was \
              acknowledged, {newest_seen_by_reader} seen before"
-        ));
+        );
+        self.findings.record_anomaly(anomaly, 1, &detail);
+    }
+}
+
+impl Workload for Checker {
+    type Kind = RequestKind;
+
+    const ANSWER_IF_UNSENT: Answer<'static> = Answer::Lost;
+
+    fn key_name(&self, key: usize) -> &[u8] {
+        &self.key_names[key]
+    }
+
+    /// A client writes the keys that are its own, if the register allows, and reads all.
+    fn begin(&mut self, key: usize, client: usize) -> RequestKind {
+        let is_own = key % self.client_count == client && !self.is_reading_back;
+        let write = is_own.then(|| self.begin_write(key)).flatten();
+        write.unwrap_or_else(|| self.begin_read(key, client))
+    }
+
+    fn check_and_count_answer(
+        &mut self,
+        request: &InFlight<RequestKind>,
+        client: usize,
+        address: SocketAddr,
+        answer: Answer<'_>,
+    ) {
+        match (request.kind, answer) {
+            (RequestKind::Write(_), Answer::Done | Answer::Value(_)) => {
+                self.registers[request.key].mark_acknowledged();
+                self.findings.acknowledged += 1;
+            }
+            (RequestKind::Write(number), Answer::Refused(_)) => {
+                self.findings.refused += 1;
+                if self.registers[request.key].mark_refused() {
+                    let name = String::from_utf8_lossy(&self.key_names[request.key]);
+                    self.findings.record_anomaly(
+                        Anomaly::Corrupt,
+                        1,
+                        &format!("write {number} of {name} was seen before {address} refused it"),
+                    );
+                }
+            }
+            (RequestKind::Write(_), _) => {
+                self.registers[request.key].mark_unknown();
+                self.findings.unknown += 1;
+            }
+            (RequestKind::Read(bounds), Answer::Value(value)) => {
+                let number = ValueHeader::parse_write_number(
+                    self.run_id,
+                    self.first_key_number + request.key as u64,
+                    value,
+                );
+                self.check_read(request.key, client, address, bounds, number);
+            }
+            (RequestKind::Read(bounds), Answer::Absent) => {
+                self.check_read(request.key, client, address, bounds, Some(0));
+            }
+            (RequestKind::Read(_), _) => {}
+        }
+        let is_write = matches!(request.kind, RequestKind::Write(_));
+        let answer = match (is_write, answer) {
+            (true, Answer::Absent) | (false, Answer::Done) => {
+                Answer::Refused(b"a reply of the wrong type")
+            }
+            _ => answer,
+        };
+        self.findings.record_error_reply(address, answer, is_write);
+    }
+
+    fn start_read_back(&mut self) {
+        self.is_reading_back = true;
+    }
+
+    fn findings(&mut self) -> &mut Findings {
+        &mut self.findings
+    }
+
+    fn finish(self) -> Findings {
+        self.findings
+    }
+}
+
+impl<P: Protocol> Encode<P> for Checker {
+    fn encode(&mut self, request: &InFlight<RequestKind>, protocol: &mut P, out: &mut Vec<u8>) {
+        let InFlight { key, kind, .. } = *request;
+        let action = match kind {
+            RequestKind::Read(_) => Action::Get,
+            RequestKind::Write(number) => {
+                self.value_header(key, number).write_full_value(self.value.len(), &mut self.value);
+                Action::Set { value: &self.value, ttl_seconds: 0 }
+            }
+        };
+        protocol.encode(&Request { key: self.key_name(key), action }, out);
     }
 }
 
@@ -204,7 +221,7 @@ mod tests {
 
     /// A checker for one key and two clients, with three writes acknowledged.
     fn checker() -> Checker {
-        let mut checker = Checker::new(7, 0, 1, 2);
+        let mut checker = Checker::new(7, 0, 1, 2, 100);
         for _ in 0..3 {
             let kind = checker.begin_write(0).unwrap();
             checker.check_and_count_answer(

@@ -8,12 +8,13 @@ use mio::Events;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::checker::{Checker, InFlight, RequestKind};
 use super::findings::Findings;
+use super::workload::{Encode, InFlight, Workload};
 use crate::clock::{self, MILLISECOND, SECOND};
 use crate::link::LinkError;
 use crate::pool::{EVENTS_PER_POLL_MAX, LinkEventHandler, LinkPool, RECONNECT_DELAY_NANOS};
-use crate::protocol::{Action, Answer, HandshakeSettings, Protocol, Request};
+use crate::protocol::{Answer, HandshakeSettings, Protocol};
+use crate::series::Recorder;
 use crate::slot_map::SlotMap;
 
 /// The parameters of a verify run. A worker's copy has only its share of the clients and keys.
@@ -30,6 +31,8 @@ pub(super) struct Plan {
     pub(super) value_bytes: usize,
     pub(super) run_id: u64,
     pub(super) seed: u64,
+    /// When writing starts, in monotonic nanoseconds.
+    pub(super) started_at: u64,
     /// When writing stops, in monotonic nanoseconds.
     pub(super) writes_end_at: u64,
     /// Set to stop writing early.
@@ -42,16 +45,16 @@ pub(super) struct Plan {
 
 /// One thread of a verify run: its clients, their links, and the checker of its keys.
 #[derive(Debug)]
-pub(super) struct Worker<P> {
+pub(super) struct Worker<P, W: Workload> {
     plan: Plan,
-    pool: LinkPool<P, InFlight>,
+    pool: LinkPool<P, InFlight<W::Kind>>,
     /// For each link, the earliest time to reconnect.
     reconnect_at: Vec<u64>,
     clients: Vec<Client>,
-    checker: Checker,
+    checker: W,
     random: Xoshiro256PlusPlus,
-    /// The reused buffer in which the value of each write is built.
-    value_buffer: Vec<u8>,
+    /// Present until the read-back, whose load is not comparable.
+    series: Option<Recorder>,
     answer_count: u64,
     is_reading_back: bool,
 }
@@ -76,9 +79,9 @@ impl Client {
     }
 }
 
-impl<P: Protocol> Worker<P> {
+impl<P: Protocol, W: Encode<P>> Worker<P, W> {
     /// Creates worker `number`, which has its own keys.
-    pub(super) fn new(plan: Plan, number: usize) -> Result<Self, String> {
+    pub(super) fn new(plan: Plan, number: usize, checker: W) -> Result<Self, String> {
         let pool = LinkPool::new(plan.client_count, plan.slots.clone(), plan.handshake.clone())?;
         let targets = plan.slots.nodes().len();
         let client =
@@ -87,14 +90,9 @@ impl<P: Protocol> Worker<P> {
             pool,
             reconnect_at: Vec::new(),
             clients: (0..plan.client_count).map(client).collect(),
-            checker: Checker::new(
-                plan.run_id,
-                (number as u64) << 32,
-                plan.key_count,
-                plan.client_count,
-            ),
+            checker,
             random: Xoshiro256PlusPlus::seed_from_u64(plan.seed.wrapping_add(number as u64)),
-            value_buffer: Vec::new(),
+            series: None,
             answer_count: 0,
             is_reading_back: false,
             plan,
@@ -103,24 +101,23 @@ impl<P: Protocol> Worker<P> {
 
     /// Writes and reads until the planned end, waits for the requests in flight, and then reads
     /// every key back from several clients.
-    pub(super) fn run(mut self, progress: &dyn Fn(u64)) -> Result<Findings, String> {
-        let start = clock::monotonic_nanos();
-        self.run_until(progress, |worker, now| {
+    pub(super) fn run(mut self, series: Option<Recorder>) -> Result<Findings, String> {
+        self.series = series;
+        let start = self.plan.started_at;
+        self.run_until(|worker, now| {
             if worker.answer_count == 0 && now > start + FIRST_ANSWER_TIMEOUT_NANOS {
                 return Err("no target replied within 10 s: are they running?".to_owned());
             }
             Ok(worker.is_write_phase_over(now) && worker.in_flight() == 0)
         })?;
+        self.series = None;
         self.is_reading_back = true;
         self.checker.start_read_back();
         self.assign_read_back_keys();
         let until = clock::monotonic_nanos() + self.plan.read_back_timeout_nanos;
-        self.run_until(
-            progress,
-            |worker, now| Ok(now > until || worker.pending_read_backs() == 0),
-        )?;
-        self.checker.findings.unread = self.pending_read_backs() as u64;
-        Ok(self.checker.findings)
+        self.run_until(|worker, now| Ok(now > until || worker.pending_read_backs() == 0))?;
+        self.checker.findings().unread = self.pending_read_backs() as u64;
+        Ok(self.checker.finish())
     }
 
     fn pending_read_backs(&self) -> usize {
@@ -147,24 +144,25 @@ impl<P: Protocol> Worker<P> {
         }
     }
 
-    /// Runs the event loop until `is_done` or an error. At each tick it also checks timeouts,
-    /// refills the pipelines, and passes the answer count to `progress`.
+    /// Runs the event loop until `is_done` or an error. At each tick it also checks timeouts and
+    /// refills the pipelines.
     fn run_until(
         &mut self,
-        progress: &dyn Fn(u64),
         mut is_done: impl FnMut(&Self, u64) -> Result<bool, String>,
     ) -> Result<(), String> {
         let mut events = Events::with_capacity(EVENTS_PER_POLL_MAX);
         let mut next_tick = 0;
         loop {
             let now = clock::monotonic_nanos();
+            if let Some(series) = &mut self.series {
+                series.advance(now);
+            }
             if is_done(self, now)? {
                 return Ok(());
             }
             if now >= next_tick {
                 next_tick = now + TIMEOUT_CHECK_INTERVAL_NANOS;
                 self.check_timeouts_and_refill(now)?;
-                progress(self.answer_count);
             }
             self.pool.wait(&mut events, TIMEOUT_CHECK_INTERVAL_NANOS)?;
             self.handle_events(events.iter())?;
@@ -194,7 +192,7 @@ impl<P: Protocol> Worker<P> {
     /// a link to the new leader, the request counts as refused.
     fn follow_redirects(&mut self, client: usize, from: SocketAddr) {
         for (request, to) in std::mem::take(&mut self.pool.redirected_requests) {
-            self.checker.findings.moved += 1;
+            self.checker.findings().moved += 1;
             let is_redirected =
                 self.plan.routes_by_slot && self.pool.slots.apply_moved(&to).is_some();
             let link = is_redirected
@@ -205,6 +203,7 @@ impl<P: Protocol> Worker<P> {
                 continue;
             }
             let text = [b"MOVED ", &to[..]].concat();
+            record(self.series.as_mut(), request.sent_at, Answer::Refused(&text));
             self.checker.check_and_count_answer(&request, client, from, Answer::Refused(&text));
             self.clients[client].in_flight -= 1;
             if self.is_reading_back {
@@ -213,8 +212,7 @@ impl<P: Protocol> Worker<P> {
         }
     }
 
-    /// Sends until the client's pipeline is full, or no key or link is available. It writes a key
-    /// of its own if the register allows; otherwise, and in the read-back, it reads.
+    /// Sends until the client's pipeline is full, or no key or link is available.
     fn fill_pipeline(&mut self, client: usize, now: u64) {
         while self.clients[client].in_flight < self.plan.pipeline_depth {
             let Some(key) = self.next_key(client, now) else { break };
@@ -224,10 +222,7 @@ impl<P: Protocol> Worker<P> {
                 }
                 break;
             };
-            // A client writes the keys that are its own, and reads all.
-            let own = key % self.clients.len() == client && !self.is_reading_back;
-            let kind = own.then(|| self.checker.begin_write(key)).flatten();
-            let kind = kind.unwrap_or_else(|| self.checker.begin_read(key, client));
+            let kind = self.checker.begin(key, client);
             self.clients[client].in_flight += 1;
             self.send(link, InFlight { key, kind, sent_at: now });
         }
@@ -252,19 +247,10 @@ impl<P: Protocol> Worker<P> {
         Some(client + count * self.random.random_range(0..own))
     }
 
-    /// Queues the request on the link without flushing. A write gets its self-describing value.
-    fn send(&mut self, link: usize, request: InFlight) {
-        let key = self.checker.key_name(request.key);
-        let action = match request.kind {
-            RequestKind::Read(_) => Action::Get,
-            RequestKind::Write(number) => {
-                self.checker
-                    .value_header(request.key, number)
-                    .write_full_value(self.plan.value_bytes, &mut self.value_buffer);
-                Action::Set { value: &self.value_buffer, ttl_seconds: 0 }
-            }
-        };
-        self.pool.links[link].enqueue(&Request { key, action }, request);
+    /// Queues the request on the link without flushing.
+    fn send(&mut self, link: usize, request: InFlight<W::Kind>) {
+        self.pool.links[link]
+            .enqueue_with(request, |protocol, out| self.checker.encode(&request, protocol, out));
     }
 
     /// The client's link to the node for `key`, which it creates and starts connecting if needed.
@@ -290,7 +276,7 @@ impl<P: Protocol> Worker<P> {
     }
 }
 
-impl<P: Protocol> LinkEventHandler for Worker<P> {
+impl<P: Protocol, W: Encode<P>> LinkEventHandler for Worker<P, W> {
     fn on_writable(&mut self, link: usize) -> Result<(), LinkError> {
         self.pool.links[link].on_writable()
     }
@@ -299,15 +285,22 @@ impl<P: Protocol> LinkEventHandler for Worker<P> {
     /// read-back is queued for a retry.
     fn on_readable(&mut self, link: usize) -> Result<(), LinkError> {
         let client = self.pool.client_of(link);
-        let Self { pool, checker, clients, is_reading_back, .. } = self;
+        let Self { pool, checker, clients, series, is_reading_back, .. } = self;
         let address = pool.links[link].address;
-        let retry_keys = &mut clients[client].read_back_retry_keys;
+        let Client { keys_to_read_back, read_back_retry_keys, .. } = &mut clients[client];
         let mut completed = 0;
         let done = pool.read(link, |request, answer| {
             completed += 1;
-            if *is_reading_back && !matches!(answer, Answer::Value(_) | Answer::Absent) {
-                retry_keys.push(request.key);
+            if *is_reading_back {
+                match answer {
+                    Answer::Value(value) if W::has_more_to_read(value) => {
+                        keys_to_read_back.push(request.key);
+                    }
+                    Answer::Value(_) | Answer::Absent => {}
+                    _ => read_back_retry_keys.push(request.key),
+                }
             }
+            record(series.as_mut(), request.sent_at, answer);
             checker.check_and_count_answer(&request, client, address, answer);
         });
         self.answer_count += completed as u64;
@@ -330,7 +323,7 @@ impl<P: Protocol> LinkEventHandler for Worker<P> {
         let now = clock::monotonic_nanos();
         let (was_open, in_flight) =
             (self.pool.links[link].is_open(), self.pool.links[link].in_flight_count());
-        let findings = &mut self.checker.findings;
+        let findings = self.checker.findings();
         match (was_open, in_flight) {
             (true, 0) => findings.closed += 1,
             (true, _) => {
@@ -339,12 +332,14 @@ impl<P: Protocol> LinkEventHandler for Worker<P> {
             }
             _ => findings.add_error_message(format!("{address}: {broken}")),
         }
-        let Self { pool, checker, clients, is_reading_back, .. } = self;
+        let Self { pool, checker, clients, series, is_reading_back, .. } = self;
         pool.close(link, |request, answer| {
             if *is_reading_back {
                 clients[client].read_back_retry_keys.push(request.key);
             }
             clients[client].in_flight -= 1;
+            let answer = if was_open { answer } else { W::ANSWER_IF_UNSENT };
+            record(series.as_mut(), request.sent_at, answer);
             checker.check_and_count_answer(&request, client, address, answer);
         });
         self.reconnect_at[link] = now + RECONNECT_DELAY_NANOS;
@@ -356,6 +351,17 @@ impl<P: Protocol> LinkEventHandler for Worker<P> {
                 (self.clients[client].target_node_index + 1) % targets;
         }
         Ok(())
+    }
+}
+
+/// Adds an answer that has just arrived to the time series.
+fn record(series: Option<&mut Recorder>, sent_at: u64, answer: Answer<'_>) {
+    let Some(series) = series else { return };
+    let now = clock::monotonic_nanos();
+    if matches!(answer, Answer::Done | Answer::Absent | Answer::Value(_)) {
+        series.record(now, (now - sent_at) / 1000, 1);
+    } else {
+        series.record_error(now);
     }
 }
 
@@ -375,6 +381,7 @@ mod tests {
 
     use super::*;
     use crate::protocol::Resp;
+    use crate::verify::checker::Checker;
 
     /// Reads back 5 keys with one client, for at most `limit` nanoseconds, from a server that
     /// refuses `refusals` reads and then reports every key as missing.
@@ -411,12 +418,13 @@ mod tests {
             value_bytes: 100,
             run_id: 1,
             seed: 1,
+            started_at: clock::monotonic_nanos(),
             writes_end_at: 0,
             stop_writing_flag: Arc::default(),
             answer_timeout_nanos: READ_BACK_TIMEOUT_NANOS,
             read_back_timeout_nanos: limit,
         };
-        Worker::<Resp>::new(plan, 0).unwrap().run(&|_| ()).unwrap()
+        Worker::<Resp, _>::new(plan, 0, Checker::new(1, 0, 5, 1, 100)).unwrap().run(None).unwrap()
     }
 
     #[test]
