@@ -94,6 +94,12 @@ stage_crates() {
 stage rest wide nodes "tests/rest: the REST API on real nodes"
 stage_rest() { pytest tests/rest; }
 
+stage verify wide nodes "tests/loadgen: the models of verify, and loadgen's reports in Chromium"
+stage_verify() {
+  need redis-server chromium node
+  pytest tests/loadgen
+}
+
 stage guide wide nodes "tests/guide: the examples of the guide (root)"
 stage_guide() {
   need_root
