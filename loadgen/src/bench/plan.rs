@@ -117,7 +117,10 @@ impl Plan {
     pub(crate) fn key_formatters(&self) -> Result<[KeyFormatter; 2], String> {
         let prefix = self.key_prefix.as_deref().unwrap_or("key:");
         let size = self.key_size.unwrap_or(prefix.len() + KEY_DIGITS_DEFAULT);
-        let has_counters = matches!(&self.workload.kind, WorkloadKind::KeyValue(mix) if mix.weight_of(Op::Increment) > 0);
+        let has_counters = match &self.workload.kind {
+            WorkloadKind::KeyValue(mix) => mix.weight_of(Op::Increment) > 0,
+            _ => false,
+        };
         // Counters need their own keys: INCR fails on any other value.
         let counter_prefix = match self.key_prefix {
             _ if !has_counters => prefix,

@@ -45,7 +45,8 @@ pub(crate) struct MixFlags {
     #[arg(long, value_name = "OP=N,...", conflicts_with_all = ["workload", "command"])]
     ratio: Option<OperationMix>,
     /// Weight of each --command, in their order [default: 1 each]
-    #[arg(long, value_name = "N", value_delimiter = ',', value_parser = one_to(RATIO_SUM_MAX as u32))]
+    #[arg(long, value_name = "N", value_delimiter = ',')]
+    #[arg(value_parser = one_to(RATIO_SUM_MAX as u32))]
     command_ratio: Vec<u32>,
     /// Key distribution: uniform, zipf:EXPONENT, scrambled, latest or seq [default: uniform, or
     /// YCSB's]
