@@ -106,7 +106,7 @@ def test_a_comparison_shows_each_target_with_its_name_as_text(shown, results):
     assert all(page["charts"][chart]["lines"] == 2 for chart in CHARTS)
     first, second = (one["figures"][0]["value"] for one in results["compare.html"]["targets"])
     ratio = second["median"] / first["median"]
-    assert f"({ratio:.2f}\N{MULTIPLICATION SIGN})" in page["text"]
+    assert f"({ratio:.2f}x)" in page["text"]
 
 
 def test_an_image_has_bars_in_proportion_to_the_figures(results):

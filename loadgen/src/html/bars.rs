@@ -107,7 +107,7 @@ pub(super) fn image(title: &str, charts: &[BarChart], notes: &[String]) -> Strin
 fn shortened(text: &str, characters_max: usize) -> String {
     let mut characters: Vec<char> = text.chars().collect();
     if characters.len() > characters_max {
-        characters.splice(characters_max / 2..=characters.len() - characters_max / 2, ['…']);
+        characters.splice(characters_max / 2..=characters.len() - characters_max / 2, ['\u{2026}']);
     }
     escape(&String::from_iter(characters))
 }

@@ -56,7 +56,7 @@ fn title(comparison: &Comparison) -> String {
 fn describe_bars(comparison: &Comparison) -> String {
     let plural = if comparison.interleaved { "interleaved runs" } else { "runs" };
     let runs = count_phrase(comparison.targets[0].runs.len(), "run", plural);
-    format!("Bars: median of {runs}. Whiskers: minimum to maximum. ×: ratio to the first bar.")
+    format!("Bars: median of {runs}. Whiskers: range. In parentheses: ratio to the first bar.")
 }
 
 /// The run with the most errors, so that no failure is hidden, or else the median one.
@@ -110,7 +110,7 @@ fn bar(
     let label = match (value.median.is_finite(), index > 0 && ratio.is_finite()) {
         (false, _) => "not measured".to_owned(),
         (true, false) => label(value.median),
-        (true, true) => format!("{} ({ratio:.2}×)", label(value.median)),
+        (true, true) => format!("{} ({ratio:.2}x)", label(value.median)),
     };
     Bar { name: target.name.clone(), value: value.median.is_finite().then_some(value), label }
 }

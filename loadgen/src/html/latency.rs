@@ -10,7 +10,7 @@ pub(super) const HEADINGS: [&str; 5] = ["p50", "p90", "p99", "p99.9", "max"];
 
 pub(super) fn cells(latency: Option<&LatencyPercentiles>) -> [String; 5] {
     let values = latency.map(|us| [us.p50, us.p90, us.p99, us.p99_9, us.max]);
-    std::array::from_fn(|at| values.map_or("–".to_owned(), |us| micros(us[at] as f64)))
+    std::array::from_fn(|at| values.map_or("-".to_owned(), |us| micros(us[at] as f64)))
 }
 
 /// The lines of p50, p99 and p99.9 through `points`.

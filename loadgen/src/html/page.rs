@@ -13,14 +13,12 @@ pub(super) fn document(
     let Environment { command_line, machine } = environment;
     let [title, subtitle, command_line, machine] =
         [title, subtitle, command_line, machine].map(escape);
+    let head = include_str!("head.html");
     let style = concat!(include_str!("charts.css"), include_str!("page.css"));
     let (blocks, version) = (blocks.concat(), env!("CARGO_PKG_VERSION"));
     format!(
         r#"<!DOCTYPE html>
-<html lang="en"><head><meta charset="utf-8">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
-<title>{title}</title><style>{style}</style></head>
+<html lang="en"><head>{head}<title>{title}</title><style>{style}</style></head>
 <body><header><h1>{title}</h1><p class="soft">{subtitle}</p></header>
 {blocks}<section><h2>Environment</h2><dl class="facts">
 <dt>Command line</dt><dd><code>{command_line}</code></dd>

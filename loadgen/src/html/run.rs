@@ -37,14 +37,12 @@ pub(super) fn page(run: &Report, environment: &Environment) -> String {
 /// The workload and its rate, in one line.
 pub(super) fn describe_load(run: &Report) -> String {
     let open = |rate| format!("open loop at {}/s", count(rate));
-    format!("{} · {}", describe_workload(run), run.rate.map_or("closed loop".to_owned(), open))
+    format!("{}; {}", describe_workload(run), run.rate.map_or("closed loop".to_owned(), open))
 }
 
 pub(super) fn describe_workload(run: &Report) -> String {
     let Report { ratio: mix, dist, value_size, pipeline, .. } = run;
     let keys = count(run.keys);
     let clients = count_phrase(run.connections, "connection", "connections");
-    format!(
-        "{mix} · {keys} keys, {dist} · {value_size}-byte values · {clients} · pipeline {pipeline}"
-    )
+    format!("{mix}; {keys} keys, {dist}; {value_size}-byte values; {clients}; pipeline {pipeline}")
 }

@@ -40,7 +40,7 @@ pub(super) fn quantity(value: f64) -> String {
 
 /// A rounded duration, such as `12.3 ms`.
 pub(super) fn micros(value: f64) -> String {
-    with_unit(value, [" µs", " ms", " s"])
+    with_unit(value, [" \u{b5}s", " ms", " s"])
 }
 
 /// A time since the start of the run.
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn numbers_have_three_digits_and_a_unit() {
         assert_eq!([0.0, 12_345.0, 999_900.0].map(quantity), ["0", "12.3k", "1M"]);
-        assert_eq!([0.4567, 1500.0, 6e7].map(micros), ["0.457 µs", "1.5 ms", "60 s"]);
+        assert_eq!([0.4567, 1500.0, 6e7].map(micros), ["0.457 \u{b5}s", "1.5 ms", "60 s"]);
         assert_eq!([999, 1_002_003].map(count), ["999", "1,002,003"]);
     }
 

@@ -27,7 +27,7 @@ pub(super) fn page(verdict: &Verdict, environment: &Environment) -> String {
         latency::by_percentile([("all requests", &series.spectrum[..])]),
         page::list("Notes and first errors", &total.notes),
     ];
-    page::document("Consistency test", &targets.join(" · "), &blocks, environment)
+    page::document("Consistency test", &targets.join("; "), &blocks, environment)
 }
 
 fn model_table(verdict: &Verdict) -> String {
