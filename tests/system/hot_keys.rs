@@ -16,7 +16,7 @@ fn every_node_shows_the_hot_keys_of_the_cluster_as_text() {
     client.call_retrying(&["SET", "cold", "v"]);
     for key in [&b"\x1b[2J\xff\n"[..], long.as_bytes(), b"plain"] {
         client.call_retrying(&[b"SET", key, b"v"]);
-        client.call_all(&[[b"GET", key]; 2000]);
+        client.call_all(&vec![[b"GET", key]; 2000]);
     }
     for node in &cluster.nodes {
         until_top_shows(node, &[], &[r#""\x1b[2J\xff\n""#, &format!("\"{}\"...", &long[..128])]);
@@ -37,7 +37,7 @@ fn with_a_password_or_users_key_names_need_the_admin_token() {
         let node =
             Node::start_single("hot-keys-hidden", &[flags, &["--admin-open-probes"]].concat());
         let mut client = node.connect();
-        client.call_all(&[["GET", "secret"]; 2000]);
+        client.call_all(&vec![["GET", "secret"]; 2000]);
         until_top_shows(&node, flags, &["secret"]);
         assert_eq!(client.call(&restriction).error(), None);
         let shows_names = !flags.is_empty();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Node;
 
 fn frequency(node: &mut Node, key: &str) -> u64 {
-    node.call(node.client, &format!("OBJECT FREQ {key}"))[1..].parse().unwrap()
+    node.call(node.client, &format!("OBJECT FREQ {key}"))[1..].parse().expect("an integer")
 }
 
 #[test]
