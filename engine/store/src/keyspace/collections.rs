@@ -26,8 +26,18 @@ impl Keyspace<'_> {
         key: Key<'_>,
         kind: Kind,
     ) -> Result<Collection<'_>, CollectionError> {
-        self.get(key);
-        let found = self.peek(key)?.unwrap_or(Collection::empty(kind));
+        if self.policy.counts_uses() {
+            self.count_use(key);
+        }
+        self.expire(key);
+        let found = self.tables.selected.collection(key.hash, key.bytes);
+        if let Some(lookups) = &mut self.lookups {
+            match found {
+                Ok(None) => lookups.misses += 1,
+                _ => lookups.hits += 1,
+            }
+        }
+        let found = found?.unwrap_or(Collection::empty(kind));
         if found.kind() == kind { Ok(found) } else { Err(CollectionError::WrongType) }
     }
 

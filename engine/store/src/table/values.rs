@@ -67,14 +67,24 @@ impl SlotTable {
     ) {
         let content = |value| Content { expires, version, meta: Meta::Set(b""), value };
         match collection.0 {
-            _ if collection.read().is_empty() => self.remove(hash, key),
+            _ if collection.read().is_empty() => _ = self.remove(hash, key),
             SmallOrLarge::Small(ref packed) => {
-                self.insert_or_overwrite(hash, key, content(Value::Small(packed)))
+                self.insert_or_overwrite(hash, key, content(Value::Small(packed)));
             }
             SmallOrLarge::Large(large) => {
-                self.insert_or_overwrite(hash, key, content(Value::Large(large)))
+                // The entry from which it was taken is reused, which saves two allocations.
+                if let Ok(handle) = self.parts.part_mut(hash).find(hash, key)
+                    && handle.entry().expires == expires
+                    && let Some(OutOfLine::Collection(kind, taken @ None)) =
+                        handle.out_of_line_mut()
+                {
+                    self.entry_bytes += large.bytes();
+                    (*kind, *taken) = ([Collection::large(&large).kind() as u8], Some(large));
+                    return handle.set_expiry_and_version(expires, version);
+                }
+                self.insert_or_overwrite(hash, key, content(Value::Large(large)));
             }
-        };
+        }
     }
 
     /// The string under `key` with its metadata, expired or not. An out-of-line value is shared,

@@ -138,3 +138,22 @@ fn with_an_old_member_no_collection_is_created_and_nothing_changes() {
     assert_eq!(keyspace.alter(key, Kind::Set, |editor| editor.remove(b"a")), Ok(false));
     assert!(keyspace.is_empty() && !keyspace.dirty());
 }
+
+#[test]
+fn a_reused_entry_has_the_size_expiry_and_version_of_a_new_one() {
+    let (mut tables, expires, hash) = (Tables::new(), Some(UnixMillis(9)), HASHER.hash(b"k"));
+    for number in 1..300 {
+        let version = Version::unpacked(number as u64);
+        let mut keyspace = Keyspace::new(&mut tables, HASHER, UnixMillis(0), version, None);
+        let key = keyspace.key(b"k");
+        keyspace.alter(key, Kind::Set, |editor| add(editor, number)).unwrap();
+        if number == 200 {
+            keyspace.set_expires(key, expires);
+        }
+    }
+    let (bytes, digest, mut new) = (tables.bytes(), tables.digest(&HASHER), Tables::new());
+    let collection = tables.selected.take_collection(hash, b"k").unwrap();
+    assert!(collection.read().is_large());
+    new.put_collection(hash, b"k", collection, expires, Version::unpacked(299));
+    assert_eq!((bytes, digest), (new.bytes(), new.digest(&HASHER)));
+}
