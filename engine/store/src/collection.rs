@@ -5,6 +5,7 @@
 //! They are read through a [`Collection`] and changed through an [`Editor`], which records the
 //! operations for replication.
 
+mod block;
 mod editor;
 mod element;
 mod inverse;

@@ -124,6 +124,7 @@ impl ReplyFormat {
 
 impl ElementParts {
     /// An upper bound on the reply bytes of `element`.
+    #[inline]
     fn reply_bytes_max(self, element: Element<'_>) -> usize {
         const PAIR_HEADER_BYTES: usize = "*2\r\n".len();
         let (name, value) = (bulk_bytes(element.name.len()), bulk_bytes(element.value.len()));
@@ -137,6 +138,7 @@ impl ElementParts {
         }
     }
 
+    #[inline]
     fn write(self, element: Element<'_>, reply: &mut Reply<'_>) {
         if !matches!(self, Self::Value) {
             reply.bulk(element.name);

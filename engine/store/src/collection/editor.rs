@@ -54,6 +54,7 @@ impl<'a> Editor<'a> {
     }
 
     /// A view of the current elements.
+    #[inline]
     pub fn read(&self) -> Collection<'_> {
         self.collection.read()
     }

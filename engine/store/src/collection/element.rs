@@ -8,8 +8,6 @@
 
 use std::ops::{Deref, Range};
 
-use smallvec::SmallVec;
-
 /// One element of a collection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Element<'a> {
@@ -28,8 +26,13 @@ impl<'a> Element<'a> {
     /// The score, for an element of a sorted set.
     #[inline]
     pub fn score(self) -> f64 {
-        let bytes = self.value.iter().zip((0..8).rev());
-        f64::from_bits(bytes.fold(0, |bits, (byte, at)| bits | u64::from(*byte) << (8 * at)))
+        f64::from_bits(leading_u64(self.value))
+    }
+
+    /// Compares the last bytes first, where names mostly differ, to save the call of `memcmp`.
+    #[inline]
+    pub(super) fn has_name(self, name: &[u8]) -> bool {
+        self.name.last_chunk::<4>() == name.last_chunk() && self.name == name
     }
 
     /// The packed size.
@@ -42,21 +45,37 @@ impl<'a> Element<'a> {
 
     /// Appends the packed element.
     pub fn write(self, to: &mut Vec<u8>) {
-        write_varint(2 * self.name.len() + usize::from(!self.value.is_empty()), to);
-        if !self.value.is_empty() {
-            write_varint(self.value.len(), to);
-        }
+        self.encode_lengths(|byte| to.push(byte));
         to.extend_from_slice(self.name);
         to.extend_from_slice(self.value);
     }
 
     /// Splices the packed element over a byte range of a buffer, without overallocating.
     pub(super) fn splice_into(self, replaced: Range<usize>, run: &mut Vec<u8>) {
-        let tail = SmallVec::<[u8; 1024]>::from_slice(&run[replaced.end..]);
-        run.truncate(replaced.start);
-        run.reserve_exact(self.packed_bytes() + tail.len());
-        self.write(run);
-        run.extend_from_slice(&tail);
+        let (old_len, end) = (run.len(), replaced.start + self.packed_bytes());
+        if end != replaced.end {
+            let new_len = end + old_len - replaced.end;
+            run.reserve_exact(new_len.saturating_sub(old_len));
+            run.resize(new_len.max(old_len), 0);
+            run.copy_within(replaced.end..old_len, end);
+            run.truncate(new_len);
+        }
+        let mut at = replaced.start;
+        self.encode_lengths(|byte| {
+            run[at] = byte;
+            at += 1;
+        });
+        let (name, value) = run[at..end].split_at_mut(self.name.len());
+        name.copy_from_slice(self.name);
+        value.copy_from_slice(self.value);
+    }
+
+    #[inline]
+    fn encode_lengths(self, mut push: impl FnMut(u8)) {
+        encode_varint(2 * self.name.len() + usize::from(!self.value.is_empty()), &mut push);
+        if !self.value.is_empty() {
+            encode_varint(self.value.len(), push);
+        }
     }
 }
 
@@ -99,9 +118,14 @@ impl<'a> PackedElements<'a> {
     }
 
     /// The size of the first `count` elements.
+    #[inline]
     pub(super) fn bytes_of_first(mut self, count: usize) -> usize {
         let all = self.0.len();
-        self.by_ref().take(count).for_each(drop);
+        for _ in 0..count {
+            if self.next().is_none() {
+                break;
+            }
+        }
         all - self.0.len()
     }
 
@@ -113,23 +137,27 @@ impl<'a> PackedElements<'a> {
     /// Consumes a varint from the front; `None` if it is truncated or longer than six bytes.
     #[inline]
     pub(super) fn read_varint(&mut self) -> Option<usize> {
-        let mut varint = 0;
-        for shift in [0, 7, 14, 21, 28, 35] {
-            let byte = *self.0.split_off_first()?;
-            varint |= usize::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(varint);
+        let (varint, rest) = match self.0 {
+            [only @ ..0x80, rest @ ..] => (usize::from(*only), rest),
+            [low, high @ ..0x80, rest @ ..] => {
+                (usize::from(low & 0x7f) | usize::from(*high) << 7, rest)
             }
-        }
-        None
+            bytes => split_long_varint(bytes)?,
+        };
+        self.0 = rest;
+        Some(varint)
     }
 }
 
 impl<'a> Iterator for PackedElements<'a> {
     type Item = Element<'a>;
 
-    #[inline]
+    #[expect(clippy::inline_always, reason = "the body of every loop over elements")]
+    #[inline(always)]
     fn next(&mut self) -> Option<Element<'a>> {
+        if self.0.is_empty() {
+            return None;
+        }
         let head = self.read_varint()?;
         let value_bytes = if head % 2 == 1 { self.read_varint()? } else { 0 };
         Some(Element {
@@ -140,10 +168,30 @@ impl<'a> Iterator for PackedElements<'a> {
 }
 
 #[inline]
-pub(super) fn write_varint(mut number: usize, to: &mut Vec<u8>) {
+pub(super) fn write_varint(number: usize, to: &mut Vec<u8>) {
+    encode_varint(number, |byte| to.push(byte));
+}
+
+/// The first eight bytes as a big-endian number, padded with zeros.
+#[inline]
+pub(super) fn leading_u64(bytes: &[u8]) -> u64 {
+    if let Some(first) = bytes.first_chunk() {
+        return u64::from_be_bytes(*first);
+    }
+    bytes.iter().rfold(0, |number, byte| number >> 8 | u64::from(*byte) << 56)
+}
+
+#[inline]
+fn encode_varint(mut number: usize, mut push: impl FnMut(u8)) {
     while number >= 0x80 {
-        to.push(number as u8 | 0x80);
+        push(number as u8 | 0x80);
         number >>= 7;
     }
-    to.push(number as u8);
+    push(number as u8);
+}
+
+#[cold]
+fn split_long_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    let (varint, rest) = bytes.split_at(bytes.iter().take(6).position(|byte| *byte < 0x80)? + 1);
+    Some((varint.iter().rfold(0, |number, byte| number << 7 | usize::from(byte & 0x7f)), rest))
 }

@@ -195,10 +195,15 @@ impl LargeCollection {
     /// Removes elements from a stream, and counts the removals per section.
     fn remove_stream_range(&mut self, index: usize, mut count: usize) {
         while count > 0 {
-            let first = self.elements.elements_from(self.elements.location_of_index(index)).next();
+            let location = self.elements.location_of_index(index);
+            let first = self.elements.elements_from(location).next();
             let Some(section) = first.map(|first| stream_section_of(first.name)) else { return };
-            let in_section = count.min(self.section_start_index_and_cursor(section + 1).0 - index);
-            self.elements.remove_range(index, in_section);
+            let in_section = match count {
+                1 => 1,
+                _ => count.min(self.section_start_index_and_cursor(section + 1).0 - index),
+            };
+            let in_page = self.elements.remove_within_page(location, in_section);
+            self.elements.remove_range(index, in_section - in_page);
             self.record_stream_removals(section, in_section);
             count -= in_section;
         }
@@ -215,9 +220,12 @@ impl LargeCollection {
     /// a sorted set's score order, and counts a stream's removal.
     fn put_or_remove(&mut self, name: &[u8], new: Option<Element<'_>>) {
         let (location, old) = self.elements.find(Element::without_value(name));
+        if self.kind == Kind::Set && old.is_some() && new.is_some() {
+            return;
+        }
         if let Some(by_score) = &mut self.by_score {
             if let Some(old) = old {
-                by_score.remove_within_page(by_score.find(old).0, 1);
+                by_score.remove_within_page(by_score.find_existing(old).0, 1);
             }
             if let Some(new) = new {
                 by_score.insert_or_replace(by_score.find(new).0, false, new);

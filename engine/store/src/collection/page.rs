@@ -2,9 +2,8 @@
 
 use std::ops::Range;
 
-use super::element::{Element, PackedElements};
+use super::element::{Element, PackedElements, leading_u64};
 use crate::hash::KeyHasher;
-use crate::prefetch::prefetch;
 
 /// The maximum number of elements in a page. A search reads half of them on average.
 #[inline]
@@ -40,11 +39,7 @@ impl Order {
         match self {
             Self::Insertion => 0,
             Self::Hash(hasher) => hasher.hash(element.name),
-            Self::Name => {
-                let (mut first, bytes) = ([0; 8], element.name.len().min(8));
-                first[..bytes].copy_from_slice(&element.name[..bytes]);
-                u64::from_be_bytes(first)
-            }
+            Self::Name => leading_u64(element.name),
             Self::Score => {
                 // Adding 0.0 turns -0.0 into 0.0.
                 let bits = (element.score() + 0.0).to_bits();
@@ -70,15 +65,15 @@ impl Page {
         PackedElements(&self.packed)
     }
 
-    /// Prefetches the whole page, so that a search does not wait for one cache line after another.
-    #[inline]
-    pub(super) fn prefetch(&self) {
-        self.packed.iter().take(PAGE_BYTES_MAX).step_by(64).for_each(prefetch);
-    }
-
     #[inline]
     pub(super) fn first(&self) -> Element<'_> {
         self.elements().next().expect("empty pages are removed")
+    }
+
+    /// Breaks a tie of sort keys. Not inlined, so that the comparison of sort keys is.
+    #[inline(never)]
+    pub(super) fn begins_at_or_before(&self, name: &[u8]) -> bool {
+        self.first().name <= name
     }
 
     /// Whether `element` fits when it replaces this many bytes, which are one element or none. An

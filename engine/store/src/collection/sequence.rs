@@ -4,8 +4,10 @@
 //! page or two and may move the page headers of one block. Nothing is ever rebalanced or rehashed
 //! as a whole.
 
+use super::block::{Block, Elements};
 use super::element::{Element, PackedElements};
 use super::page::{Order, Page};
+use crate::prefetch::prefetch_slice;
 
 /// The maximum number of pages in a block: 8 KiB of page headers.
 #[inline]
@@ -30,13 +32,6 @@ pub(super) struct Sequence {
     len: usize,
     /// The size of the elements and of the page headers.
     stored_bytes: usize,
-}
-
-/// An inner node of the tree: consecutive pages, and their total number of elements.
-#[derive(Clone, Debug, Default)]
-struct Block {
-    element_count: usize,
-    pages: Vec<Page>,
 }
 
 /// The start of an element, or the end of a page. It is valid until the next change.
@@ -67,48 +62,103 @@ impl Sequence {
     #[inline]
     pub(super) fn find(&self, wanted: Element<'_>) -> (Location, Option<Element<'_>>) {
         let (sort_key, name) = (self.order.sort_key(wanted), wanted.name);
-        let (location, found) = self.search_pages(
-            |page| {
-                page.sort_key < sort_key || page.sort_key == sort_key && page.first().name <= name
-            },
-            |element| (self.order.sort_key(element), element.name) < (sort_key, name),
-        );
-        (location, found.filter(|found| found.name == name))
+        let (location, found) = self.find_in_page(self.page_of(sort_key, name), |element| {
+            (self.order.sort_key(element), element.name) >= (sort_key, name)
+        });
+        (location, found.filter(|found| found.has_name(name)))
+    }
+
+    /// Like [`Self::find`], without the sort keys of the page's elements. The location is valid
+    /// only if the element exists.
+    #[inline]
+    pub(super) fn find_existing(&self, wanted: Element<'_>) -> (Location, Option<Element<'_>>) {
+        let page = self.page_of(self.order.sort_key(wanted), wanted.name);
+        self.find_in_page(page, |element| element.has_name(wanted.name))
     }
 
     /// The location of the first element for which `is_before` is false, as in `partition_point`.
     pub(super) fn partition_point(&self, is_before: impl Fn(Element<'_>) -> bool) -> Location {
-        self.search_pages(|page| is_before(page.first()), &is_before).0
+        let begins_before = |page: &Page| is_before(page.first());
+        let page = self.page_at_either_end(begins_before).or_else(|| {
+            let at = self.blocks.get(1..)?.partition_point(|block| begins_before(&block.pages[0]));
+            let pages = &self.blocks[at].pages;
+            let page_index = pages[1..].partition_point(begins_before);
+            prefetch_slice(&pages[page_index].packed);
+            Some((at, page_index))
+        });
+        self.find_in_page(page, |element| !is_before(element)).0
     }
 
-    /// Finds the last page for which `begins_before` holds, and its first element that fails
-    /// `is_before`.
+    /// The page headers that a search for `sort_key` will probably read.
     #[inline]
-    fn search_pages(
+    pub(super) fn likely_pages(&self, sort_key: u64) -> &[Page] {
+        let Some(later) = self.blocks.get(1..) else { return &[] };
+        let at = later.partition_point(|block| block.sort_key <= sort_key);
+        &self.blocks[at].pages[self.blocks[at].likely_pages(sort_key, later.get(at))]
+    }
+
+    /// The indices of the block and the page in which an element belongs; `None` if there is none.
+    fn page_of(&self, sort_key: u64, name: &[u8]) -> Option<(usize, usize)> {
+        // Ties are tested first: that branch is predictable, and the other needs no jump.
+        let begins_before = |page: &Page| {
+            if page.sort_key == sort_key {
+                page.begins_at_or_before(name)
+            } else {
+                page.sort_key < sort_key
+            }
+        };
+        self.page_at_either_end(begins_before).or_else(|| {
+            let later = self.blocks.get(1..)?;
+            let at = later.partition_point(|block| {
+                if block.sort_key == sort_key {
+                    begins_before(&block.pages[0])
+                } else {
+                    block.sort_key < sort_key
+                }
+            });
+            let block = &self.blocks[at];
+            let page_index =
+                block.search(block.likely_pages(sort_key, later.get(at)), begins_before);
+            prefetch_slice(&block.pages[page_index].packed);
+            Some((at, page_index))
+        })
+    }
+
+    /// A shortcut for streams, which are mostly used at their ends: the indices of the first or the
+    /// last page, if a search would end there.
+    #[inline]
+    fn page_at_either_end(&self, begins_before: impl Fn(&Page) -> bool) -> Option<(usize, usize)> {
+        let Order::Name = self.order else { return None };
+        let (first, last) = (&self.blocks.first()?.pages, &self.blocks.last()?.pages);
+        if first.get(1).is_some_and(|second| !begins_before(second)) {
+            return Some((0, 0));
+        }
+        begins_before(last.last()?).then(|| (self.blocks.len() - 1, last.len() - 1))
+    }
+
+    /// The first match in the page with these indices, or else the end of that page.
+    #[inline]
+    fn find_in_page(
         &self,
-        begins_before: impl Fn(&Page) -> bool,
-        is_before: impl Fn(Element<'_>) -> bool,
+        page: Option<(usize, usize)>,
+        is_match: impl Fn(Element<'_>) -> bool,
     ) -> (Location, Option<Element<'_>>) {
         #[cfg(any(test, feature = "testing"))]
         super::testing::count_step();
-        let Some((_, later)) = self.blocks.split_first() else { return Default::default() };
-        let block_index = later.partition_point(|block| begins_before(&block.pages[0]));
-        let pages = &self.blocks[block_index].pages;
-        let page_index = pages[1..].partition_point(begins_before);
-        pages[page_index].prefetch();
+        let Some((block_index, page_index)) = page else { return Default::default() };
         let (offset_in_page, found) =
-            pages[page_index].elements().find_with_offset(|element| !is_before(element));
+            self.blocks[block_index].pages[page_index].elements().find_with_offset(is_match);
         (Location { block_index, page_index, offset_in_page }, found)
     }
 
     /// The location of the element at `index`; the end if the index is out of range.
     pub(super) fn location_of_index(&self, index: usize) -> Location {
-        if self.len == 0 {
+        if self.len == 0 || index == 0 {
             return Location::default();
         }
         let (block_index, index) =
             find_part_and_inner_index(&self.blocks, |block| block.element_count, self.len, index);
-        let Block { element_count, pages } = &self.blocks[block_index];
+        let Block { element_count, pages, .. } = &self.blocks[block_index];
         let (page_index, index) =
             find_part_and_inner_index(pages, |page| page.len, *element_count, index);
         let Page { len, packed, .. } = &pages[page_index];
@@ -128,23 +178,29 @@ impl Sequence {
         &self,
         Location { block_index, page_index, offset_in_page }: Location,
     ) -> usize {
-        let Some(Block { pages, .. }) = self.blocks.get(block_index) else { return 0 };
-        let in_blocks: usize =
-            self.blocks[..block_index].iter().map(|block| block.element_count).sum();
-        let in_pages: usize = pages[..page_index].iter().map(|page| page.len).sum();
-        in_blocks + in_pages + PackedElements(&pages[page_index].packed[..offset_in_page]).count()
+        let Some(Block { pages, element_count, .. }) = self.blocks.get(block_index) else {
+            return 0;
+        };
+        let Page { len, packed, .. } = &pages[page_index];
+        let in_page = if offset_in_page == packed.len() {
+            *len
+        } else {
+            PackedElements(&packed[..offset_in_page]).count()
+        };
+        count_before_part(&self.blocks, |block| block.element_count, self.len, block_index)
+            + count_before_part(pages, |page| page.len, *element_count, page_index)
+            + in_page
     }
 
     /// The elements from a location on.
+    #[inline]
     pub(super) fn elements_from(
         &self,
-        Location { block_index, page_index, mut offset_in_page }: Location,
-    ) -> impl Iterator<Item = Element<'_>> + Clone {
-        let pages =
-            self.blocks[block_index..].iter().flat_map(|block| &block.pages).skip(page_index);
-        pages.flat_map(move |page| {
-            PackedElements(&page.packed[std::mem::take(&mut offset_in_page)..])
-        })
+        Location { block_index, page_index, offset_in_page }: Location,
+    ) -> Elements<'_> {
+        let [block, blocks @ ..] = &self.blocks[block_index..] else { return Elements::default() };
+        let packed = PackedElements(&block.pages[page_index].packed[offset_in_page..]);
+        Elements { packed, pages: &block.pages[page_index + 1..], blocks }
     }
 
     /// The elements before a location, in reverse order.
@@ -176,7 +232,7 @@ impl Sequence {
             self.add_page(0, 0, Page::default());
         }
         let block = &mut self.blocks[location.block_index];
-        let page = &mut block.pages[location.page_index];
+        let page = &block.pages[location.page_index];
         let replaced_bytes =
             PackedElements(&page.packed[location.offset_in_page..]).bytes_of_first(replaces.into());
         let removed = location.offset_in_page..location.offset_in_page + replaced_bytes;
@@ -184,10 +240,12 @@ impl Sequence {
         self.len += usize::from(!replaces);
         self.stored_bytes = self.stored_bytes + element.packed_bytes() - replaced_bytes;
         if page.has_room(replaced_bytes, element) {
-            page.write(&self.order, removed, element);
+            block.edit_page(location.page_index, |page| page.write(&self.order, removed, element));
         } else {
             if replaces {
-                page.remove_range(&self.order, removed, 1);
+                block.edit_page(location.page_index, |page| {
+                    page.remove_range(&self.order, removed, 1);
+                });
             }
             self.split_and_put(location, element);
         }
@@ -210,13 +268,12 @@ impl Sequence {
         new_page.write(&self.order, 0..0, element);
         self.add_page(block_index, at, new_page);
         self.merge_pages(block_index, at, 1);
-        let Block { element_count, pages } = &mut self.blocks[block_index];
-        if pages.len() > pages_per_block_max() {
-            let after = pages.split_off(pages.len() / 2);
-            pages.shrink_to_fit();
-            let next =
-                Block { element_count: after.iter().map(|page| page.len).sum(), pages: after };
-            *element_count -= next.element_count;
+        let block = &mut self.blocks[block_index];
+        if block.pages.len() > pages_per_block_max() {
+            let after = block.edit_pages(|pages| pages.split_off(pages.len() / 2));
+            let element_count = after.iter().map(|page| page.len).sum();
+            let next = Block { sort_key: after[0].sort_key, element_count, pages: after.into() };
+            block.element_count -= element_count;
             self.blocks.insert(block_index + 1, next);
         }
     }
@@ -227,7 +284,7 @@ impl Sequence {
         #[cfg(any(test, feature = "testing"))]
         super::testing::count_step();
         let block = &mut self.blocks[location.block_index];
-        let page = &mut block.pages[location.page_index];
+        let page = &block.pages[location.page_index];
         let mut kept = PackedElements(&page.packed[location.offset_in_page..]);
         let count = kept.by_ref().take(count_max).count();
         let removed = location.offset_in_page..page.packed.len() - kept.0.len();
@@ -237,7 +294,9 @@ impl Sequence {
         if count == page.len {
             self.take_page(location.block_index, location.page_index);
         } else {
-            page.remove_range(&self.order, removed, count);
+            block.edit_page(location.page_index, |page| {
+                page.remove_range(&self.order, removed, count);
+            });
             self.merge_pages(location.block_index, location.page_index, MERGE_FILL_DIVISOR);
         }
         self.merge_blocks(location.block_index);
@@ -271,26 +330,27 @@ impl Sequence {
             self.blocks.remove(at);
         } else if let Some(first) = find_mergeable_pair(&self.blocks, at, fit) {
             let next = self.blocks.remove(first + 1);
-            let Block { element_count, pages } = &mut self.blocks[first];
-            *element_count += next.element_count;
-            pages.reserve_exact(next.pages.len());
-            pages.extend(next.pages);
+            self.blocks[first].element_count += next.element_count;
+            self.blocks[first].edit_pages(|pages| {
+                pages.reserve_exact(next.pages.len());
+                pages.extend(next.pages);
+            });
         }
     }
 
     /// Inserts a page, and counts only its header: the caller accounts for its elements.
     fn add_page(&mut self, block: usize, at: usize, page: Page) {
         self.stored_bytes += size_of::<Page>();
-        self.blocks[block].pages.reserve_exact(1);
-        self.blocks[block].pages.insert(at, page);
+        self.blocks[block].edit_pages(|pages| {
+            pages.reserve_exact(1);
+            pages.insert(at, page);
+        });
     }
 
     /// Removes a page, and subtracts only its header: the caller accounts for its elements.
     fn take_page(&mut self, block: usize, at: usize) -> Page {
         self.stored_bytes -= size_of::<Page>();
-        let page = self.blocks[block].pages.remove(at);
-        self.blocks[block].pages.shrink_to_fit();
-        page
+        self.blocks[block].edit_pages(|pages| pages.remove(at))
     }
 }
 
@@ -318,6 +378,12 @@ fn find_part_and_inner_index<T>(
     (at, index - before)
 }
 
+/// How many of `all` elements come before part `at`. It counts from the nearer end too.
+fn count_before_part<T>(parts: &[T], len: impl Fn(&T) -> usize, all: usize, at: usize) -> usize {
+    let count = |parts: &[T]| parts.iter().map(&len).sum::<usize>();
+    if at <= parts.len() / 2 { count(&parts[..at]) } else { all - count(&parts[at..]) }
+}
+
 /// The index of the first of two adjacent parts that `fit`, one of which is `at`.
 fn find_mergeable_pair<T>(parts: &[T], at: usize, fit: impl Fn(&T, &T) -> bool) -> Option<usize> {
     (at.saturating_sub(1)..=at)
@@ -339,8 +405,9 @@ mod tests {
                 );
                 assert!(page.len == 1 || page.can_merge_with(&Page::default(), 1));
             }
-            for Block { element_count, pages } in &self.blocks {
-                assert!((1..=pages_per_block_max()).contains(&pages.capacity()));
+            for Block { sort_key, element_count, pages } in &self.blocks {
+                assert_eq!(*sort_key, pages[0].sort_key);
+                assert!((1..=pages_per_block_max()).contains(&pages.len()));
                 assert_eq!(*element_count, pages.iter().map(|page| page.len).sum::<usize>());
             }
             assert_eq!(self.len, pages().map(|page| page.len).sum::<usize>());

@@ -50,7 +50,7 @@ pub(super) fn decode_packed(packed: &[u8]) -> (Kind, usize, PackedElements<'_>) 
 pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
     let (kind, len, elements) = decode_packed(packed);
     let named = |name| {
-        let (offset, found) = elements.clone().find_with_offset(|element| element.name == name);
+        let (offset, found) = elements.clone().find_with_offset(|element| element.has_name(name));
         (offset, usize::from(found.is_some()))
     };
     let at = |index| elements.clone().bytes_of_first(index);

@@ -5,7 +5,9 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::element::PackedScore;
+use super::block::Block;
+use super::element::{PackedElements, PackedScore};
+use super::page::Page;
 use super::{Collection, Editor, Element, Kind, OwnedCollection, SmallOrLarge};
 use crate::KeyHasher;
 
@@ -72,6 +74,7 @@ fn check(owned: &OwnedCollection, mut model: Vec<Pair>) {
         large.indexing_sequence().check();
     }
     let read = owned.read();
+    Collection::prefetch_all([None, Some(&b""[..]), Some(b"77")].into_iter().map(|it| (read, it)));
     let mut all = pairs(read.iter());
     for start in (0..all.len() + 2).step_by(5) {
         let mut part: Vec<_> = all.iter().skip(start).take(9).cloned().collect();
@@ -189,4 +192,31 @@ fn a_stream_is_sent_once_however_much_comes_and_goes_in_another_section() {
         assert!(editor.add(&[4]) && editor.remove(&[4]));
     }
     assert_eq!(place, None);
+}
+
+#[test]
+fn a_block_finds_the_same_page_whichever_pages_are_likely() {
+    let pages = (1..=6).map(|sort_key| Page { sort_key, ..Page::default() }).collect();
+    let block = Block { pages, ..Block::default() };
+    for likely in (0..6).flat_map(|start| (start + 1..=6).map(move |end| start..end)) {
+        let found = (0..8).map(|key| block.search(likely.clone(), |page| page.sort_key <= key));
+        assert!(found.eq([0, 0, 1, 2, 3, 4, 5, 5]), "{likely:?}");
+    }
+}
+
+#[test]
+fn a_spliced_element_equals_an_appended_one_for_each_varint_length() {
+    let bytes = vec![7; 1 << 14];
+    let lengths = [0, 1, 63, 64, 127, 128, (1 << 13) - 1, 1 << 13, 1 << 14];
+    for (name, value) in lengths.iter().flat_map(|name| lengths.map(|value| (*name, value))) {
+        let (element, mut packed) =
+            (Element { name: &bytes[..name], value: &bytes[..value] }, vec![]);
+        element.write(&mut packed);
+        assert!(PackedElements(&packed).eq([element]));
+        for replaced in [0, packed.len() - 1, packed.len(), packed.len() + 9] {
+            let mut run = [b"ab", &vec![9; replaced][..], b"yz"].concat();
+            element.splice_into(2..2 + replaced, &mut run);
+            assert_eq!(run, [b"ab", &packed[..], b"yz"].concat());
+        }
+    }
 }

@@ -2,12 +2,16 @@
 
 use std::ops::Range;
 
+use smallvec::SmallVec;
+
+use super::block::Elements;
 use super::element::{Element, PackedElements};
 use super::kind::Kind;
 use super::large::LargeCollection;
 use super::operation::Operation;
 use super::small;
 use crate::hash::KeyHasher;
+use crate::prefetch::{prefetch_slice, prefetch_slices};
 
 /// The elements under one key. Each has an index: in a list or sorted set the index that clients
 /// see, in a stream its rank by name, and otherwise an arbitrary one that is valid until the next
@@ -36,6 +40,7 @@ impl<'a> Collection<'a> {
     }
 
     /// A view of a collection that is stored in pages.
+    #[inline]
     pub(crate) fn large(large: &'a LargeCollection) -> Self {
         Self { len: large.elements.len(), large: Some(large), ..Self::empty(large.kind) }
     }
@@ -77,16 +82,39 @@ impl<'a> Collection<'a> {
 
     fn find(self, name: &[u8]) -> Option<Element<'a>> {
         match self.large {
-            Some(large) => large.elements.find(Element::without_value(name)).1,
-            None => PackedElements(self.packed).find(|element| element.name == name),
+            Some(large) => large.elements.find_existing(Element::without_value(name)).1,
+            None => PackedElements(self.packed).find(|element| element.has_name(name)),
         }
+    }
+
+    /// Prefetches each small collection, and of each large one the page of the named element, so
+    /// that the cache misses of several lookups overlap.
+    pub fn prefetch_all(lookups: impl Iterator<Item = (Self, Option<&'a [u8]>)>) {
+        let mut searches = SmallVec::<[_; 32]>::new();
+        for (collection, name) in lookups {
+            match (collection.large, name) {
+                (None, _) => prefetch_slice(collection.packed),
+                (Some(_), None) => {}
+                (Some(LargeCollection { elements, .. }), Some(name)) => {
+                    let sort_key = elements.order.sort_key(Element::without_value(name));
+                    searches.push((elements.likely_pages(sort_key), sort_key));
+                }
+            }
+        }
+        prefetch_slices(searches.iter().map(|(pages, _)| *pages));
+        let found = searches.iter().filter_map(|(pages, sort_key)| {
+            pages[..pages.partition_point(|page| page.sort_key <= *sort_key)].last()
+        });
+        prefetch_slices(found.collect::<SmallVec<[_; 32]>>().iter().map(|page| &page.packed[..]));
     }
 
     /// The index of a member of a sorted set.
     pub fn rank(self, name: &[u8]) -> Option<usize> {
         match self.large.map(LargeCollection::indexing_sequence) {
-            Some(sequence) => Some(sequence.index_of_location(sequence.find(self.find(name)?).0)),
-            None => PackedElements(self.packed).position(|element| element.name == name),
+            Some(sequence) => {
+                Some(sequence.index_of_location(sequence.find_existing(self.find(name)?).0))
+            }
+            None => PackedElements(self.packed).position(|element| element.has_name(name)),
         }
     }
 
@@ -104,17 +132,21 @@ impl<'a> Collection<'a> {
     }
 
     /// All elements.
+    #[inline]
     pub fn iter(self) -> impl Iterator<Item = Element<'a>> + Clone {
         self.range(0..self.len)
     }
 
     /// The elements in this index range, clamped to the collection.
+    #[inline]
     pub fn range(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
-        let sequence = self.large.map(LargeCollection::indexing_sequence);
-        let mut large = sequence
-            .map(|sequence| sequence.elements_from(sequence.location_of_index(indices.start)));
-        let mut small = PackedElements(self.packed).skip(indices.start);
-        indices.map_while(move |_| large.as_mut().map_or_else(|| small.next(), Iterator::next))
+        let elements = if let Some(sequence) = self.large.map(LargeCollection::indexing_sequence) {
+            sequence.elements_from(sequence.location_of_index(indices.start))
+        } else {
+            let start = PackedElements(self.packed).bytes_of_first(indices.start);
+            Elements { packed: PackedElements(&self.packed[start..]), ..Elements::default() }
+        };
+        elements.take(indices.len())
     }
 
     /// Like [`Self::range`], in reverse order.
