@@ -86,7 +86,14 @@ impl Id {
 
     /// Writes the id to the reply as the bulk string `millis-sequence`.
     pub(super) fn write(self, reply: &mut Reply<'_>) {
-        reply.bulk(format!("{}-{}", self.millis(), self.0 as u64).as_bytes());
+        // Two numbers of up to 20 digits, and the hyphen.
+        let (mut text, mut digits) = ([b'-'; 41], [itoa::Buffer::new(); 2]);
+        let [millis, sequence] = &mut digits;
+        let (millis, sequence) = (millis.format(self.millis()), sequence.format(self.0 as u64));
+        let text = &mut text[..=millis.len() + sequence.len()];
+        text[..millis.len()].copy_from_slice(millis.as_bytes());
+        text[millis.len() + 1..].copy_from_slice(sequence.as_bytes());
+        reply.bulk(text);
     }
 }
 

@@ -33,6 +33,9 @@ pub(super) const NAME_BYTES_MAX: usize = 1024;
 /// Stands for an unknown count or time.
 pub(super) const UNKNOWN_COUNT_OR_TIME: i64 = -1;
 
+/// The fields of most entries fit in a buffer of this size.
+const ENTRY_BYTES_TYPICAL: usize = 512;
+
 const METADATA_TAG: u8 = 0;
 const ENTRY_TAG: u8 = 1;
 const GROUP_TAG: u8 = 2;
@@ -118,21 +121,16 @@ impl<'a> Stream<'a> {
 
     /// The number of entries.
     pub(super) fn len(self) -> usize {
-        self.prefix_range(&[ENTRY_TAG]).len()
+        self.tag_range(ENTRY_TAG).len()
     }
 
     pub(super) fn count_entries_before(self, id: Id) -> usize {
-        self.id_range(ElementEncoder::name_prefix(ENTRY_TAG, &[]), id..=id).start
-            - self.prefix_range(&[ENTRY_TAG]).start
+        let name = entry_name(id);
+        self.0.partition_point(|it| it.name < &name[..]) - self.tag_start(ENTRY_TAG)
     }
 
     pub(super) fn entry(self, id: Id) -> Option<Entry<'a>> {
-        Some(Entry {
-            id,
-            fields: PackedElements(
-                self.0.get(&ElementEncoder::name_prefix(ENTRY_TAG, &[]).append_id(id).0)?,
-            ),
-        })
+        Some(Entry { id, fields: PackedElements(self.0.get(&entry_name(id))?) })
     }
 
     pub(super) fn entries(self, ids: IdRange) -> impl Iterator<Item = Entry<'a>> + Clone {
@@ -156,9 +154,7 @@ impl<'a> Stream<'a> {
     }
 
     pub(super) fn groups(self) -> impl Iterator<Item = Group<'a>> + Clone {
-        self.0
-            .range(self.prefix_range(&[GROUP_TAG]))
-            .map(|it| decode_group(&it.name[1..], it.value))
+        self.0.range(self.tag_range(GROUP_TAG)).map(|it| decode_group(&it.name[1..], it.value))
     }
 
     pub(super) fn consumer<'n>(self, group: &[u8], name: &'n [u8]) -> Option<Consumer<'n>> {
@@ -230,6 +226,16 @@ impl<'a> Stream<'a> {
         Some([self.0.range(all.clone()).next()?, self.0.at(all.end - 1)?].map(id_of))
     }
 
+    /// The indices of the elements with this tag.
+    fn tag_range(self, tag: u8) -> Range<usize> {
+        self.tag_start(tag)..self.tag_start(tag + 1)
+    }
+
+    /// The number of elements with a smaller tag.
+    fn tag_start(self, tag: u8) -> usize {
+        self.0.partition_point(|it| it.name.first() < Some(&tag))
+    }
+
     /// The indices of the elements whose names start with `prefix`.
     fn prefix_range(self, prefix: &[u8]) -> Range<usize> {
         self.0.partition_point(|it| it.name < prefix)..self.prefix_end(prefix)
@@ -277,28 +283,29 @@ impl StreamEditor<'_, '_> {
     }
 
     pub(super) fn set_metadata(&mut self, metadata: StreamMetadata) {
-        let value = ElementEncoder::default()
-            .append_id(metadata.last_id)
-            .append_id(metadata.max_deleted_id)
-            .append_i64(metadata.entries_added);
-        self.0.set(&[METADATA_TAG], &value.0);
+        let mut value = [0; 40];
+        value[..16].copy_from_slice(&metadata.last_id.0.to_be_bytes());
+        value[16..32].copy_from_slice(&metadata.max_deleted_id.0.to_be_bytes());
+        value[32..].copy_from_slice(&metadata.entries_added.to_be_bytes());
+        self.0.set(&[METADATA_TAG], &value);
     }
 
     pub(super) fn add_entry<'f>(&mut self, id: Id, fields: impl Iterator<Item = Element<'f>>) {
-        let mut packed = Vec::new();
+        let mut packed = Vec::with_capacity(ENTRY_BYTES_TYPICAL);
         fields.for_each(|field| field.write(&mut packed));
-        self.0.set(&ElementEncoder::name_prefix(ENTRY_TAG, &[]).append_id(id).0, &packed);
+        self.0.set(&entry_name(id), &packed);
     }
 
     /// Returns whether the entry existed.
     pub(super) fn remove_entry(&mut self, id: Id) -> bool {
-        self.0.remove(&ElementEncoder::name_prefix(ENTRY_TAG, &[]).append_id(id).0)
+        self.0.remove(&entry_name(id))
     }
 
-    /// Removes the stream's `count` oldest entries. Pending entries lists and metadata stay.
+    /// Removes the `count` oldest entries, which must exist. Pending entries lists and metadata
+    /// stay.
     pub(super) fn remove_oldest(&mut self, count: usize) {
-        let all = self.as_stream().prefix_range(&[ENTRY_TAG]);
-        self.0.cut(all.start..all.start + count.min(all.len()));
+        let start = self.as_stream().tag_start(ENTRY_TAG);
+        self.0.cut(start..start + count);
     }
 
     /// Creates the group, or overwrites its read position. Its consumers are untouched.
@@ -373,6 +380,12 @@ impl StreamEditor<'_, '_> {
             );
         }
     }
+}
+
+fn entry_name(id: Id) -> [u8; 17] {
+    let mut name = [ENTRY_TAG; 17];
+    name[1..].copy_from_slice(&id.0.to_be_bytes());
+    name
 }
 
 /// The id in the last 16 bytes of the element's name; `0-0` if the name is shorter.
