@@ -20,6 +20,7 @@ mod memory_release;
 pub(crate) mod messaging;
 mod native;
 mod parse;
+mod prefetch;
 mod reply_order;
 pub(crate) mod session;
 pub(crate) mod task_runner;

@@ -258,6 +258,7 @@ impl Shard {
             // A command of another connection is closing this one.
             return self.clients.restart_parser(&self.env.context, connection_id, 0);
         }
+        self.clients.prefetch_elements(&self.slots, connection_id, items, spans);
         let lent = ParsedCommand::has_long_command(items)
             .then(|| self.clients.lend_inbox(&mut self.env, connection_id));
         // With eviction, only the slow path can decide whether a long value fits.

@@ -1,0 +1,49 @@
+//! Prefetches the elements of hashes, sets and sorted sets for the commands of a pipeline.
+
+use piccolo_command::spec::{Flags, Group};
+use piccolo_resp::{Args, Span};
+use piccolo_store::collection::Collection;
+
+use super::Clients;
+use super::batch::ParsedCommand;
+use crate::shard::slots::Slots;
+use crate::shard::transport::ConnectionId;
+
+impl Clients {
+    /// Only a pipeline that begins with such a command is examined, so that others cost nothing per
+    /// command.
+    #[inline]
+    pub(crate) fn prefetch_elements(
+        &self,
+        slots: &Slots,
+        connection_id: ConnectionId,
+        items: &[ParsedCommand],
+        spans: &[Span],
+    ) {
+        if let [ParsedCommand { command: Ok(first), .. }, _, ..] = items
+            && has_named_elements(first.group)
+            && let Some(connection) = self.connections.get(connection_id)
+        {
+            prefetch_for_commands(slots, connection.inbox.unread(), items, spans);
+        }
+    }
+}
+
+fn has_named_elements(group: Group) -> bool {
+    matches!(group, Group::Hash | Group::Set | Group::SortedSet)
+}
+
+/// Guesses which arguments are the key and the element. A wrong guess only wastes a prefetch.
+#[inline(never)]
+fn prefetch_for_commands(slots: &Slots, input: &[u8], items: &[ParsedCommand], spans: &[Span]) {
+    Collection::prefetch_all(items.iter().filter_map(|item| {
+        let command = item.command.as_ref().ok().filter(|it| has_named_elements(it.group))?;
+        let (key, args) = (item.key_location?, Args::new(input, item.spans_of(spans)));
+        let table = &slots.local_slots[key.slot_index? as usize].table.selected;
+        let collection = table.collection(key.hash, args.get(1)).ok()??;
+        // Options and scores come before the members.
+        let at = if command.group == Group::SortedSet { args.len() - 1 } else { 2 };
+        let names_element = command.flags.contains(Flags::FAST) && args.len() > 2;
+        Some((collection, names_element.then(|| args.get(at))))
+    }));
+}
