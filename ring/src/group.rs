@@ -78,7 +78,10 @@ pub struct Group {
     slot: Slot,
     /// This replica is a serving leader without followers. Cached because every command checks it.
     is_alone: bool,
-    /// When the leader's lease expires, as last computed. Zero forces a recomputation.
+    /// The entries up to `last` were discarded: see [`Self::discard_entries`].
+    entries_discarded: bool,
+    /// When the lease of this serving leader expires, as last computed. Zero forces a
+    /// recomputation, and is the value whenever the replica does not serve.
     cached_lease_end: Moment,
     role: Role,
     /// The version of the change that carried the latest config.
@@ -96,8 +99,6 @@ pub struct Group {
     /// Set from the moment this replica resigns in a leader transfer until it knows the next
     /// leader.
     resigned: Option<ResignedTerm>,
-    /// The entries up to `last` were discarded: see [`Self::discard_entries`].
-    entries_discarded: bool,
     /// The backlog of a large slot while this replica does not lead. A leader's backlog is in its
     /// `LeaderState`.
     follower_backlog: Option<Box<Backlog>>,
@@ -234,9 +235,22 @@ impl Group {
             Role::Follower { .. } | Role::Candidate(_) => 0,
         };
         // One field from each cache line.
-        let lines =
-            [self.last.seq, self.config_at.seq, self.config.version.into(), self.me.0 as u64];
+        let lines = [
+            self.last.seq,
+            self.config_at.seq,
+            self.config.version.into(),
+            self.me.0 as u64,
+            self.is_new_to_slot.into(),
+        ];
         lines.into_iter().fold(leader_state, |all, line| all ^ line)
+    }
+
+    /// The memory outside this struct that a leader needs for each change, for a caller that has
+    /// prefetch instructions. Unlike [`Self::prefetch`], this does not wait for that memory.
+    #[inline]
+    pub fn leader_memory(&self) -> Option<(&impl Sized, &[NodeId])> {
+        let Role::Leader(leader_state) = &self.role else { return None };
+        Some((&**leader_state, &self.config.voters))
     }
 
     /// Whether this replica leads the slot, serving or not.

@@ -4,6 +4,7 @@
 //! and only the replies to its requests come back. [`Batch`] collects the messages of one turn of a
 //! shard, and [`read()`] decodes a frame without copying bodies.
 
+mod merge;
 mod read;
 mod write;
 

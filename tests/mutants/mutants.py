@@ -140,7 +140,7 @@ CONSENSUS = [
 
 DURABILITY = [
     Mutant("serve without a lease", SHARD + "slots/local_slot.rs",
-           "group.is_leased(now, until)", "(group.is_leased(now, until) || true)",
+           "serves_under_lease(now, until)", "serves_under_lease(now, until) || group.serves()",
            SIMULATOR),
     Mutant("reply to a write before its commit", SHARD + "slots/mutation.rs",
            "group.as_ref()?;", "group.as_ref().filter(|_| !dirty)?;",

@@ -42,7 +42,7 @@ pub use entry::Entry;
 pub use hash::KeyHasher;
 pub use piccolo_schema::limits::LONG_VALUE_BYTES_MIN;
 pub use policy::Policy;
-pub use prefetch::prefetch;
+pub use prefetch::{prefetch, prefetch_slice};
 pub use table::{SlotTable, WALK_BITS};
 pub use tables::Tables;
 

@@ -14,7 +14,7 @@ pub fn prefetch<T>(value: &T) {
 
 /// Prefetches a slice, so that a search does not wait for one cache line after another.
 #[inline]
-pub(super) fn prefetch_slice<T>(values: &[T]) {
+pub fn prefetch_slice<T>(values: &[T]) {
     let start = values.as_ptr().cast::<u8>();
     let bytes = start.addr() % CACHE_LINE_BYTES + size_of_val(values).min(SLICE_BYTES_MAX);
     for line in 0..bytes.div_ceil(CACHE_LINE_BYTES) {

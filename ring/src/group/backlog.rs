@@ -31,6 +31,10 @@ const FOLLOWER_BACKLOG_BYTES_MAX: usize = 8 << 20;
 /// Shorter records may be a part of an arena's chunk, and would keep the whole chunk allocated.
 const UNCOPIED_RECORDS_BYTES_MIN: usize = 8 << 10;
 
+/// An empty backlog up to this capacity is freed. Its slot is seldom written, and a new allocation
+/// is likelier to be in the CPU cache.
+const FREED_CAPACITY_CHANGES_MAX: usize = 4;
+
 /// The last changes of a slot, each with the version before it. They have no gap, and the newest
 /// is the replica's last change.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
@@ -130,6 +134,9 @@ impl Backlog {
     pub(super) fn drop_acknowledged(&mut self, acked_by_all: Version) {
         while self.changes.front().is_some_and(|(_, change)| change.version <= acked_by_all) {
             self.drop_oldest();
+        }
+        if self.changes.is_empty() && self.changes.capacity() <= FREED_CAPACITY_CHANGES_MAX {
+            self.changes = VecDeque::new();
         }
     }
 

@@ -132,10 +132,13 @@ impl Group {
                 Stage::Asked | Stage::Lacks => {}
             }
         }
+        let needs_ack = matches!(change.kind, ChangeKind::Data(_)) && self.config.majority() > 1;
         if !leader_state.followers.is_empty() {
             leader_state.backlog.push_as_leader(prev, change);
         }
-        self.commit_majority_acked(out);
+        if !needs_ack {
+            self.commit_majority_acked(out);
+        }
     }
 
     /// Advances the commit version to the highest change of this term that a majority of the voters
@@ -152,7 +155,11 @@ impl Group {
             let replaced = || self.replaced_voter_version(*voter, &leader_state.followers);
             progress.map_or_else(replaced, |progress| progress.acked)
         };
-        let majority = nth_highest(self.config.majority(), &self.config.voters.iter().map(held));
+        let majority = if self.committed == self.last {
+            self.committed
+        } else {
+            nth_highest(self.config.majority(), &self.config.voters.iter().map(held))
+        };
         if majority.term == self.term && majority > self.committed {
             let served = self.serves();
             self.advance_commit(majority);

@@ -46,10 +46,22 @@ pub(super) struct AcknowledgedLeader {
 
 impl Group {
     /// Whether this leader holds a lease at `now`. Read `now` after the requests to be served have
-    /// arrived. Caches [`Self::leased_until`] until the cached lease expires.
+    /// arrived.
     #[inline]
     pub fn is_leased(&mut self, now: Moment, until: impl Fn(NodeId, u64) -> Moment) -> bool {
-        if now >= self.cached_lease_end {
+        self.serves_under_lease(now, &until) || now < self.leased_until(until)
+    }
+
+    /// Whether this replica [serves](Self::serves) and [is leased](Self::is_leased). The answer is
+    /// cached until the lease expires, so that a read needs only the replica's first cache line.
+    #[inline]
+    pub fn serves_under_lease(
+        &mut self,
+        now: Moment,
+        until: impl Fn(NodeId, u64) -> Moment,
+    ) -> bool {
+        debug_assert!(self.serves() || self.cached_lease_end == Moment(0));
+        if now >= self.cached_lease_end && self.serves() {
             self.cached_lease_end = self.leased_until(until);
         }
         now < self.cached_lease_end

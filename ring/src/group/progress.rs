@@ -1,6 +1,8 @@
 //! The leader's record of each follower's replication progress.
 
 use piccolo_schema::ids::{NodeId, Version};
+use piccolo_schema::limits::VOTERS_MAX;
+use smallvec::SmallVec;
 
 use super::Lane;
 
@@ -98,12 +100,12 @@ impl Progress {
     }
 }
 
-/// The `count`th highest value, or the default if there are fewer. Quadratic but without
-/// allocation: it runs for every acknowledgement, on a few values.
+/// The `count`th highest value, or the default if there are fewer.
 pub(super) fn nth_highest<T: Copy + Ord + Default>(
     count: usize,
     values: &(impl Iterator<Item = T> + Clone),
 ) -> T {
-    let reached = |least: T| values.clone().filter(|value| *value >= least).count() >= count;
-    values.clone().filter(|value| reached(*value)).max().unwrap_or_default()
+    let mut values: SmallVec<[T; VOTERS_MAX + 1]> = values.clone().collect();
+    values.sort_unstable();
+    values.iter().nth_back(count.saturating_sub(1)).copied().unwrap_or_default()
 }

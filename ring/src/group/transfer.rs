@@ -6,6 +6,7 @@
 
 use piccolo_schema::ids::{NodeId, Term};
 use piccolo_schema::slot_message::Body;
+use piccolo_schema::time::Moment;
 
 use super::progress::Stage;
 use super::{Effect, Group, Lane, LeaseGrants, Role};
@@ -38,6 +39,7 @@ impl Group {
         if let Role::Leader(leader_state) = &mut self.role {
             leader_state.transfer = Some(Transfer { to, was_pending_last_tick: false });
             self.is_alone = false;
+            self.cached_lease_end = Moment(0);
         }
         self.send_timeout_now_if_ready(out);
     }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use capnp::message::{Builder, ScratchSpaceHeapAllocator};
 
+use super::merge::merge_append;
 use super::{Challenge, Fetch, Hello, Offer, Outcome, ROUTE_RANGES, Request, RequestKind, Welcome};
 use crate::database::Database;
 use crate::framing;
@@ -153,9 +154,21 @@ impl Batch {
     }
 
     /// Adds a consensus message for the peer's replica of a slot.
+    #[inline]
     pub fn push_slot(&mut self, message: SlotMessage) {
         self.slot_message_bytes += slot_message_bytes(&message);
         self.slot_messages.push(message);
+    }
+
+    /// As [`Self::push_slot`], but an append that continues the last message is merged into it. A
+    /// pipeline of writes to one slot then needs one acknowledgement.
+    #[inline]
+    pub fn push_or_merge_slot(&mut self, mut message: SlotMessage) {
+        self.slot_message_bytes += slot_message_bytes(&message);
+        let last = self.slot_messages.last_mut().filter(|last| last.slot == message.slot);
+        if !last.is_some_and(|last| merge_append(last, &mut message)) {
+            self.slot_messages.push(message);
+        }
     }
 
     /// Adds the announcement of a slot's leader.

@@ -21,6 +21,9 @@ use crate::shard::slots::Slots;
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 
+/// Replication messages that are prefetched together. Each needs about a kilobyte of the L1 cache.
+const BUFFERED_MESSAGES_MAX: usize = 32;
+
 /// The parts that handle inbound messages, borrowed for one call.
 pub(super) struct InboundHandler<'a> {
     pub(super) server_commands: &'a mut ServerCommands,
@@ -88,7 +91,9 @@ impl InboundHandler<'_> {
         let (mut records, mut result) =
             (std::mem::take(&mut self.buffers.change_record_arena), Ok(()));
         let read = link::read(frame, &mut records, |item| {
-            if !matches!(item, Item::Slot(_)) && !self.buffers.messages.is_empty() {
+            let buffered_max =
+                if matches!(item, Item::Slot(_)) { BUFFERED_MESSAGES_MAX } else { 1 };
+            if self.buffers.messages.len() >= buffered_max {
                 self.deliver_messages();
             }
             if result.is_ok() {

@@ -117,7 +117,7 @@ impl Peers {
         if !self.liveness.drops_messages_to(to)
             && let Some(outbound_batch) = self.outbound_batch(to, lane)
         {
-            outbound_batch.push_slot(message);
+            outbound_batch.push_or_merge_slot(message);
         }
     }
 

@@ -229,6 +229,9 @@ impl Shard {
             let keys = batch.key_locations().map(|keyed| (keyed.slot, keyed.hash));
             self.slots.prefetch_at_siblings(&self.env.context, &keys, siblings);
         }
+        if !self.env.context.members.peers.is_empty() {
+            self.slots.prefetch_replicas(batch.led_slot_indices_of_writes());
+        }
         let mut begin = 0;
         for (connection_id, end) in batch.connection_end_indices.drain(..) {
             self.run_connection_commands(

@@ -105,6 +105,13 @@ impl Batch {
             .filter_map(|key_location| Some((key_location.slot_index? as usize, key_location.hash)))
     }
 
+    /// The slot index of each write whose slot this shard leads.
+    pub(crate) fn led_slot_indices_of_writes(&self) -> impl Iterator<Item = usize> + Clone {
+        let is_write = |item: &&ParsedCommand| item.command.as_ref().is_ok_and(|it| it.is_write());
+        let writes = self.commands.iter().filter(is_write);
+        writes.filter_map(|item| Some(item.key_location?.slot_index? as usize))
+    }
+
     /// The key locations of the batch's commands.
     pub(crate) fn key_locations(&self) -> impl Iterator<Item = KeyLocation> + Clone {
         self.commands.iter().filter_map(|item| item.key_location)

@@ -124,7 +124,7 @@ impl LocalSlot {
     pub(super) fn may_serve(&mut self, now: Moment, members: &Members) -> bool {
         let Some(group) = &mut self.group else { return false };
         let until = |voter, epoch| members.bonds.valid_until(voter, epoch);
-        group.is_alone() || group.serves() && group.is_leased(now, until)
+        group.is_alone() || group.serves_under_lease(now, until)
     }
 
     /// The transition state, allocated if there is none.

@@ -1,12 +1,11 @@
 //! Prefetches the memory for a batch of commands or messages before the first one runs, because
 //! replicas and entries do not fit in any CPU cache.
 
-use piccolo_resp::Args;
-use piccolo_resp::parse::{Parsed, Parser};
+use piccolo_command::{self as command, Command};
 use piccolo_ring::group::Group;
 use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::slot_message::{Body, ChangeKind, SlotMessage};
-use piccolo_store::record;
+use piccolo_store::{prefetch_slice, record};
 
 use super::Slots;
 use super::fast_path::{Sibling, Siblings};
@@ -59,16 +58,13 @@ impl Slots {
         slot: Slot,
         body: &[u8],
     ) {
-        let (slot_index, mut spans) =
-            (self.slot_index(slot), std::mem::take(&mut self.scratch.argument_spans));
+        let slot_index = self.slot_index(slot);
         self.local_slots[slot_index].prefetch_self();
-        let parsed = Parser::new(context.settings.limits).next(body, 0, &mut spans);
-        if matches!(parsed, Ok(Parsed::Command { .. })) && spans.len() > 1 {
-            self.scratch
-                .to_prefetch
-                .push((slot_index, context.hasher.hash(Args::new(body, &spans).get(1))));
+        let Some((name, key)) = name_and_first_argument(body) else { return };
+        self.scratch.to_prefetch.push((slot_index, context.hasher.hash(key)));
+        if !context.members.peers.is_empty() && command::find(name).is_none_or(Command::is_write) {
+            self.scratch.replicas_to_prefetch.push(slot_index);
         }
-        self.scratch.recycle_spans(spans);
     }
 
     /// Prefetches a key's slot and queues the key for `finish_prefetch`, if the slot belongs to
@@ -84,26 +80,75 @@ impl Slots {
 
     /// Prefetches the buckets, replicas and entries of the batch, just before its first request
     /// runs.
+    #[inline]
     pub(crate) fn finish_prefetch(&mut self) {
-        self.prefetch(self.scratch.to_prefetch.iter().copied());
-        let groups = self.scratch.to_prefetch.drain(..).filter_map(|(slot_index, _)| {
-            // A leader without followers does not need its replication state.
-            self.local_slots[slot_index].group.as_ref().filter(|group| !group.is_alone())
-        });
-        std::hint::black_box(groups.fold(0, |all, group| all ^ group.prefetch()));
+        if !self.scratch.to_prefetch.is_empty() {
+            self.prefetch_queued();
+        }
     }
 
     /// Prefetches the replicas that messages are for, and the entries that they will overwrite.
-    pub(crate) fn prefetch_messages(&self, context: &Context, messages: &[(NodeId, SlotMessage)]) {
-        let groups = messages.iter().filter_map(|(_, message)| self.group(message.slot));
-        std::hint::black_box(groups.map(Group::prefetch).fold(0, u64::wrapping_add));
-        let key = |message: &SlotMessage| {
-            let Body::Append { changes, .. } = &message.body else { return None };
-            let ChangeKind::Data(records) = &changes.first()?.kind else { return None };
-            let key = record::first_key(records)?;
-            Some((self.slot_index(message.slot), context.hasher.hash(key)))
-        };
-        let keys: Vec<(usize, u64)> = messages.iter().filter_map(|(_, m)| key(m)).collect();
-        self.prefetch(keys.iter().copied());
+    pub(crate) fn prefetch_messages(
+        &mut self,
+        context: &Context,
+        messages: &[(NodeId, SlotMessage)],
+    ) {
+        for (_, message) in messages {
+            let slot_index = self.slot_index(message.slot);
+            self.local_slots[slot_index].prefetch_self();
+            self.scratch.replicas_to_prefetch.push(slot_index);
+            let Body::Append { changes, .. } = &message.body else { continue };
+            for change in changes {
+                if let ChangeKind::Data(records) = &change.kind
+                    && let Some(key) = record::first_key(records)
+                {
+                    self.scratch.to_prefetch.push((slot_index, context.hasher.hash(key)));
+                }
+            }
+        }
+        self.prefetch_queued();
+    }
+
+    /// Prefetches all that these slots' replicas need for a change.
+    pub(crate) fn prefetch_replicas(&self, slot_indices: impl Iterator<Item = usize> + Clone) {
+        let groups = slot_indices.filter_map(|index| self.local_slots[index].group.as_deref());
+        groups.clone().map(std::slice::from_ref).for_each(prefetch_slice);
+        for (leader_state, voters) in groups.clone().filter_map(Group::leader_memory) {
+            prefetch_slice(std::slice::from_ref(leader_state));
+            prefetch_slice(voters);
+        }
+        // The CPU may drop a prefetch, but not a load.
+        std::hint::black_box(groups.fold(0, |all, group| all ^ group.prefetch()));
+    }
+
+    fn prefetch_queued(&mut self) {
+        self.prefetch(self.scratch.to_prefetch.iter().copied());
+        self.prefetch_replicas(self.scratch.replicas_to_prefetch.iter().copied());
+        self.scratch.to_prefetch.clear();
+        self.scratch.replicas_to_prefetch.clear();
+    }
+}
+
+/// The first two words of a command in RESP. Much cheaper than parsing, since it checks nothing: a
+/// wrong result only wastes a prefetch.
+fn name_and_first_argument(command: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (_, rest) = split_header(command)?;
+    let (name_bytes, rest) = split_header(rest)?;
+    let (name, rest) = rest.split_at_checked(name_bytes)?;
+    let (argument_bytes, rest) = split_header(rest.get(2..)?)?;
+    Some((name, rest.get(..argument_bytes)?))
+}
+
+/// The length in a header such as `$16\r\n`, if it is below 1000, and the bytes after the header.
+#[inline]
+fn split_header(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    let digit = |byte: &u8| usize::from(byte & 0xf);
+    match bytes {
+        [_, a, b'\r', _, rest @ ..] => Some((digit(a), rest)),
+        [_, a, b, b'\r', _, rest @ ..] => Some((digit(a) * 10 + digit(b), rest)),
+        [_, a, b, c, b'\r', _, rest @ ..] => {
+            Some((digit(a) * 100 + digit(b) * 10 + digit(c), rest))
+        }
+        _ => None,
     }
 }
