@@ -26,14 +26,14 @@ fn commands_need_the_same_permissions_as_in_redis() {
         let mut commands =
             [collections::commands, streams::commands, bits::commands].map(|it| it(seed)).concat();
         commands.extend((0..COMMANDS_PER_SEED).map(|_| random_command(&mut random)));
-        // Inside a transaction, the reply would not show whether the arguments are valid.
-        commands.retain(|command| !command[0].eq_ignore_ascii_case(b"multi"));
         for command in commands {
             // With invalid arguments, the two may differ in what they take for keys. Redis checks
             // the patterns of SORT only when it runs.
             let has_patterns = command[0].to_ascii_lowercase().starts_with(b"sort")
                 && command.iter().any(|it| it.contains(&b'*') || it.eq_ignore_ascii_case(b"get"));
-            if has_patterns || executor.send(&command).starts_with(b"-ERR") {
+            let may_be_invalid =
+                |reply: &[u8]| reply.starts_with(b"-ERR") || reply == b"+QUEUED\r\n";
+            if has_patterns || may_be_invalid(&executor.send(&command)) {
                 continue;
             }
             let name = random.below(USERS.len()).to_string();
