@@ -39,6 +39,12 @@ BENCHMARKS = {
         (NODE, FLOOR_SERVER, *REDIS),
     ),
     "commands": Benchmark("CPU of each common command", python("bench.commands"), (NODE, *REDIS)),
+    "tail-latency": Benchmark(
+        "p99 of each common command", python("bench.tail_latency"), (NODE, LOADGEN, *REDIS)
+    ),
+    "chart": Benchmark(
+        "a chart by `loadgen compare`", python("bench.chart"), (NODE, LOADGEN, REDIS_SERVER)
+    ),
     "empty-store": Benchmark(
         "latency of DBSIZE, FLUSHALL, KEYS and SCAN without keys",
         python("bench.empty_store"),

@@ -1,9 +1,10 @@
 """Runs a fixed set of benchmarks, and rewrites docs/performance.md and the README's table.
 
-Takes about ten minutes on two cores, which must be otherwise idle. The baseline is Valkey:
+Takes about 20 minutes on two cores, which must be otherwise idle. It needs Valkey and Redis:
 
   micromamba create -p DIR -c conda-forge valkey-server=9.1
-  tests/bench/run report --valkey DIR/bin/valkey-server
+  micromamba create -p OTHER -c conda-forge redis-server=8.8
+  tests/bench/run report --valkey DIR/bin/valkey-server --redis OTHER/bin/redis-server
 
 Each section's results are saved when it finishes, and a failed section does not stop the others.
 The pages are written only if all sections have results from the same build and machine.
@@ -34,7 +35,7 @@ from tests.harness.usage import stolen_s
 
 TEMPLATE = Path(__file__).with_name("performance.template")
 # Only a guard against a hang.
-BENCHMARK_SECONDS_MAX = 240
+BENCHMARK_SECONDS_MAX = 600
 CLEANUP_SECONDS = 5
 
 
@@ -59,6 +60,7 @@ def _parse(words: list[str]) -> argparse.Namespace:
     add = parser.add_argument
     add("sections", nargs="*", metavar="SECTION", help=f"run only these: {', '.join(SECTIONS)}")
     add("--valkey", default="valkey-server", metavar="PROGRAM", help="default: on the PATH")
+    add("--redis", default="redis-server", metavar="PROGRAM", help="default: on the PATH")
     add("--render", action="store_true", help="run nothing, and use the saved results")
     add("--quick", action="store_true", help="tiny sizes; writes the pages beside the results")
     add("--results", type=Path, metavar="DIR", help="default: target/bench/report or quick")
@@ -72,7 +74,8 @@ def _parse(words: list[str]) -> argparse.Namespace:
 
 def _run_sections(args: argparse.Namespace, folder: Path) -> None:
     valkey = _prepare(args.valkey)
-    setup = current_setup(valkey, args.quick)
+    setup = current_setup(valkey, args.redis, args.quick)
+    servers = {"PICCOLO_REDIS_SERVER": valkey, "PICCOLO_SECOND_REDIS_SERVER": args.redis}
     if not args.sections:
         # If this run is interrupted, an earlier run must not fill its gaps.
         for name in SECTIONS:
@@ -80,7 +83,7 @@ def _run_sections(args: argparse.Namespace, folder: Path) -> None:
     failed = []
     for name in args.sections or SECTIONS:
         print(f"\n==== {name}", flush=True)
-        if result := _measure(name, setup, valkey):
+        if result := _measure(name, setup, servers):
             (folder / f"{name}.json").write_text(json.dumps(result, indent=1))
         else:
             failed.append(name)
@@ -101,13 +104,13 @@ def _prepare(valkey: str) -> str:
     return os.path.abspath(path)
 
 
-def _measure(name: str, setup: Setup, valkey: str) -> Result | None:
+def _measure(name: str, setup: Setup, servers: dict[str, str]) -> Result | None:
     """None if a benchmark has failed."""
     commands = [run.command(setup["is_quick"]) for run in SECTIONS[name].runs]
     now = datetime.datetime.now(datetime.UTC)
     began, stolen = time.monotonic(), stolen_s()
     with tempfile.NamedTemporaryFile() as file:
-        variables = {**os.environ, samples.VARIABLE: file.name, "PICCOLO_REDIS_SERVER": valkey}
+        variables = {**os.environ, samples.VARIABLE: file.name, **servers}
         if not all(_succeeds(command, variables) for command in commands):
             return None
         return Result(

@@ -5,8 +5,8 @@ import textwrap
 from collections.abc import Mapping
 
 from tests.bench.report.results import Result
-from tests.bench.report.sections import CPU_RATIO, SECTIONS
-from tests.bench.report.tables import markdown, workloads
+from tests.bench.report.sections import CPU_RATIO, PORT_RATIOS, SECTIONS
+from tests.bench.report.tables import Table, markdown, workloads
 
 BEGIN, END = "<!-- begin: tests/bench/run report -->", "<!-- end: tests/bench/run report -->"
 LINE_COLUMNS_MAX = 100
@@ -15,6 +15,7 @@ HEADLINE = {
     "one-node": "one node, one replica",
     "three-replicas": "three nodes, three replicas (default)",
 }
+REPLICATED_CAPTION = "Three nodes, relative to a Valkey Cluster that also keeps three replicas:"
 
 
 class RenderError(Exception):
@@ -52,7 +53,9 @@ def readme(text: str, results: Mapping[str, Result]) -> str:
     ]
     table = markdown(["workload", *HEADLINE.values()], rows)
     caption = textwrap.fill(caption, LINE_COLUMNS_MAX)
-    return f"{before}{BEGIN}\n\n{caption}\n\n{table}\n\n{END}{after}"
+    replicated = Table("workload", PORT_RATIOS).render(results["replicated"]["samples"])
+    parts = [BEGIN, caption, table, REPLICATED_CAPTION, replicated, END]
+    return before + "\n\n".join(parts) + after
 
 
 def _require_one_run(results: Mapping[str, Result]) -> None:

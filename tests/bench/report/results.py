@@ -36,10 +36,11 @@ class Result(TypedDict):
     samples: list[Sample]
 
 
-def current_setup(valkey: str, is_quick: bool) -> Setup:
+def current_setup(valkey: str, redis: str, is_quick: bool) -> Setup:
     model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     versions = {path.name: _version(path) for path in (PICCOLO, CERIALIZER, LOADGEN)}
-    versions |= {"Valkey": _version(valkey), "redis-benchmark": _version("redis-benchmark")}
+    versions |= {"Valkey": _version(valkey), "Redis": _version(redis)}
+    versions |= {"redis-benchmark": _version("redis-benchmark")}
     # webdis has no flag for its version: with any argument it starts a server.
     versions |= {package: _debian_version(package) for package in ("webdis", "wrk")}
     return Setup(

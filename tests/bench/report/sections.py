@@ -37,6 +37,33 @@ THROUGHPUT = [
     figure("Valkey, ops/s", "redis", "per_second", 0),
     ratio("throughput ratio", "piccolo", "per_second"),
 ]
+COMMANDS = [
+    *CPU[:2],
+    figure("Redis, us", "second redis", "cpu_us"),
+    ratio("ratio to Valkey", "piccolo", "cpu_us"),
+    ratio("ratio to Redis", "piccolo", "cpu_us", baseline="second redis"),
+]
+TAIL_LATENCY = [
+    figure("Piccolo, us", "piccolo", "latency_us", 0),
+    figure("Valkey, us", "redis", "latency_us", 0),
+    ratio("ratio", "piccolo", "latency_us"),
+]
+EMPTY_STORE = [
+    figure("Piccolo, ms", "piccolo", "latency_ms"),
+    figure("Valkey, ms", "redis", "latency_ms"),
+]
+SHARDS = [
+    figure("one shard, us", "one shard", "cpu_us"),
+    figure("two shards, us", "two shards", "cpu_us"),
+    ratio("ratio", "two shards", "cpu_us", baseline="one shard"),
+]
+PORTS = ("cluster port", "client port")
+PORT_RATIOS = [ratio(f"{port}, ratio", port, "cpu_us") for port in PORTS]
+REPLICATED = [
+    figure("Valkey Cluster, us", "redis", "cpu_us"),
+    *(figure(f"{port}, us", port, "cpu_us") for port in PORTS),
+    *PORT_RATIOS,
+]
 RESIDENT = [
     figure("Piccolo, bytes", "piccolo", "resident_bytes", 0),
     figure("Valkey, bytes", "redis", "resident_bytes", 0),
@@ -80,6 +107,35 @@ SECTIONS = {
         [Run("cluster", "--nodes 1 --replicas 1 --keys 1000000 --calls 600000 --rounds 5", TINY)],
         [Table("workload", CPU + THROUGHPUT)],
     ),
+    "chart": Section(
+        [
+            Run(
+                "chart",
+                "--keys 1000000 --rounds 7 --output docs/guide/pictures/comparison.svg",
+                "--keys 10000 --rounds 1 --output target/comparison.svg",
+            )
+        ],
+        [],
+    ),
+    "commands": Section(
+        [Run("commands", "--keys 1000000 --calls 200000 --rounds 7", TINY)],
+        [Table("command", COMMANDS)],
+    ),
+    "tail-latency": Section(
+        [Run("tail-latency", "--keys 1000000 --rate 20000 --rounds 7", "--keys 10000 --rounds 1")],
+        [Table("p99 of", TAIL_LATENCY)],
+    ),
+    "empty-store": Section(
+        [Run("empty-store", "--rounds 7", "--rounds 1")], [Table("command", EMPTY_STORE)]
+    ),
+    "shards": Section(
+        [Run("shards", "--keys 1000000 --calls 500000 --rounds 7", TINY)],
+        [Table("workload", SHARDS)],
+    ),
+    "replicated": Section(
+        [Run("replicated", "--keys 300000 --calls 200000 --rounds 7", TINY)],
+        [Table("workload", REPLICATED)],
+    ),
     "three-replicas": Section(
         [Run("cluster", "--nodes 3 --replicas 3 --keys 1000000 --calls 600000 --rounds 5", TINY)],
         [Table("workload", CPU + THROUGHPUT)],
@@ -116,13 +172,9 @@ SECTIONS = {
         [Run("tls", "--keys 1000000 --calls 600000 --rounds 5", f"{TINY} --connections 50")],
         [Table("workload", CPU), Table("idle connection", RESIDENT)],
     ),
-    "scripts": Section(
-        [Run("scripts", "--keys 1000000 --calls 200000 --rounds 5", TINY)],
-        [Table("workload", CPU)],
-    ),
     "collections": Section(
-        [Run("collections", "--pipelines 16 --rounds 3", "--rounds 1 --elements 10000")],
-        [Table("workload", CPU), Table("memory per element", RESIDENT)],
+        [Run("collections", "--pipelines 16 --rounds 1", "--elements 10000")],
+        [Table("memory per element", RESIDENT)],
     ),
     "rest": Section(
         [Run("rest", "--secs 1 --rounds 5", "--rounds 1")],
