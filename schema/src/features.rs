@@ -71,6 +71,9 @@ pub const ENCRYPTED_GOSSIP: u64 = 1 << 19;
 /// The node accepts clear text from other machines. Only for warnings.
 pub const ACCEPTS_CLEAR_TEXT: u64 = 1 << 20;
 
+/// The node answers `SHARD.EMPTY`, by which commands on all keys skip the empty slots.
+pub const EMPTY_SLOTS: u64 = 1 << 21;
+
 /// The node reports its hot keys, hits, evictions and errors in `ACTIVITY` messages.
 pub const ACTIVITY_REPORTS: u64 = 1 << 22;
 
@@ -88,5 +91,6 @@ pub const SUPPORTED: u64 = DATABASES
     | RESERVED_VOTES
     | ENCRYPTED_GOSSIP
     | USERS
+    | EMPTY_SLOTS
     | MESSAGING
     | TRANSACTIONS;

@@ -54,6 +54,12 @@ impl<'a> Args<'a> {
         Self::new(self.buffer, &self.spans[index..])
     }
 
+    /// A command of other `spans` in the same buffer, such as a subset of these arguments.
+    #[must_use]
+    pub fn with_spans(&self, spans: &'a [Span]) -> Self {
+        Self::new(self.buffer, spans)
+    }
+
     /// Number of arguments, the name included; never zero.
     #[expect(clippy::len_without_is_empty, reason = "a command always has a name")]
     pub fn len(&self) -> usize {

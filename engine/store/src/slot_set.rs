@@ -26,6 +26,49 @@ impl Default for SlotSet {
 }
 
 impl SlotSet {
+    /// The set of all slots.
+    pub fn all() -> Self {
+        Self::from_bitmap(&[u8::MAX; Slot::COUNT as usize / 8])
+    }
+
+    /// Decodes [`Self::to_bitmap`]. Ignores excess bytes, and takes missing words as zero.
+    pub fn from_bitmap(bitmap: &[u8]) -> Self {
+        let mut set = Self::default();
+        for (word, bytes) in set.words.iter_mut().zip(bitmap.as_chunks().0) {
+            *word = u64::from_le_bytes(*bytes);
+            set.len += word.count_ones() as usize;
+        }
+        set
+    }
+
+    /// One bit for each slot, starting with the lowest bit of the first byte.
+    pub fn to_bitmap(&self) -> Vec<u8> {
+        self.words.iter().flat_map(|word| word.to_le_bytes()).collect()
+    }
+
+    /// Removes the slots that are in `other`.
+    pub fn remove_all(&mut self, other: &Self) {
+        for (word, other) in self.words.iter_mut().zip(&other.words) {
+            self.len -= (*word & other).count_ones() as usize;
+            *word &= !other;
+        }
+    }
+
+    /// Keeps only the slots for which `keep` is true.
+    #[inline]
+    pub fn retain(&mut self, mut keep: impl FnMut(Slot) -> bool) {
+        for index in 0..self.words.len() {
+            let mut unvisited = self.words[index];
+            while unvisited != 0 {
+                let slot = lowest_slot(index, unvisited);
+                unvisited &= unvisited - 1;
+                if !keep(slot) {
+                    self.remove(slot);
+                }
+            }
+        }
+    }
+
     /// The number of slots in the set.
     pub fn len(&self) -> usize {
         self.len
@@ -137,6 +180,7 @@ fn bit(slot: Slot) -> u64 {
 }
 
 /// The lowest slot in `word`, which is at `index` and is not zero.
+#[inline]
 fn lowest_slot(index: usize, word: u64) -> Slot {
     Slot::of_hash((index * WORD_BITS) as u16 + word.trailing_zeros() as u16)
 }

@@ -45,6 +45,7 @@ use backpressure::budget::ClientMemoryBudget;
 use backpressure::slow_clients::{self, StalledReaders};
 use connection::Connections;
 use cork::Corks;
+use dispatch::split::FastPathParts;
 use forwarding::Forwarder;
 use messaging::io::MessagingIo;
 use messaging::{Disconnect, Messaging};
@@ -68,6 +69,9 @@ pub(crate) struct Clients {
     /// Pub/Sub, blocking commands and client tracking.
     messaging: Box<Messaging>,
     users: UserState,
+    fast_path_parts: Box<FastPathParts>,
+    /// Reused for each fast-path reply that has to wait behind a pending one.
+    reply_buffer: Vec<u8>,
     /// The connections whose output waits briefly, so that the next reply shares its write.
     corked_connections: Corks,
     /// When unused capacity was last freed.
@@ -87,6 +91,8 @@ impl Clients {
             tasks: TaskRunner::default(),
             messaging: Box::default(),
             users: UserState::default(),
+            fast_path_parts: Box::default(),
+            reply_buffer: Vec::new(),
             corked_connections: Corks::default(),
             buffers_shrunk_at: context.now.moment,
         }

@@ -39,6 +39,7 @@ use piccolo_ring::group::{Group, Safeguards};
 use piccolo_schema::ids::Slot;
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
+use piccolo_store::slot_set::SlotSet;
 
 use crate::shard::context::Context;
 use acknowledgement::PendingReplies;
@@ -66,6 +67,8 @@ pub(crate) struct Slots {
     pub(crate) local_slots: Vec<LocalSlot>,
     /// The known leader of every slot of the cluster, not only of this shard's.
     pub(crate) routes: Routes,
+    /// The slots whose replica here [is alone](Group::is_alone), to be read without a cache miss.
+    unreplicated_slots: SlotSet,
     /// Newly learned routes of this shard's slots, for the node's own routing table.
     pub(crate) new_routes: Vec<Route>,
     /// Passes each change to the WAL, to watchers and to other consumers.
@@ -115,6 +118,7 @@ impl Slots {
             partition,
             local_slots: partition.slots().map(|_| LocalSlot::default()).collect(),
             routes: Routes::new(),
+            unreplicated_slots: SlotSet::default(),
             new_routes: Vec::new(),
             feed: ChangeFeed::default(),
             eviction: Eviction::default(),

@@ -8,6 +8,7 @@ mod coordinator;
 mod coroutine;
 mod cross_slot;
 mod cursor;
+mod empty_slots;
 mod exec;
 mod gather;
 mod keyspace_info;
@@ -28,6 +29,7 @@ pub(crate) use coordinator::{
 };
 pub(crate) use coroutine::{Coroutine, ReadKeys};
 pub(crate) use cross_slot::CrossSlot;
+pub(crate) use empty_slots::{EmptySlotSearch, SweepAccess};
 pub(crate) use exec::{Exec, QueueIndexAndReply, multi_key_task, with_args};
 pub(crate) use keyspace_info::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, KeyspaceInfo};
 pub(crate) use per_slot::PerSlot;

@@ -9,6 +9,8 @@ mod node;
 mod ordering;
 mod overdue;
 mod rename;
+mod split;
+mod sweeps;
 mod transactions;
 mod wal;
 mod watch;

@@ -276,7 +276,7 @@ impl Shard {
             }
             let Some(item) = items.get(done) else { break };
             let waits = self.clients.connections.yield_if_over_turn_limit(connection_id)
-                || !self.run_slow_path(connection_id, item, spans);
+                || !self.run_slow_path(connection_id, item, spans, siblings);
             done += usize::from(!waits);
             if waits || self.clients.is_paused(connection_id) {
                 // The parser may have read ahead into commands that are not executed now.
@@ -300,8 +300,12 @@ impl Shard {
         connection_id: ConnectionId,
         item: &ParsedCommand,
         spans: &[Span],
+        siblings: &mut dyn Siblings,
     ) -> bool {
         let Self { server_commands, clients, slots, env, .. } = self;
+        if clients.run_behind_pending_replies(slots, env, connection_id, item, spans) {
+            return true;
+        }
         let (command, inbox) = match clients.begin_command(&mut env.context, connection_id, item) {
             ControlFlow::Continue(begun) => begun,
             ControlFlow::Break(done) => return done,
@@ -315,6 +319,9 @@ impl Shard {
         let taken = match clients.dispatch(slots, env, &call) {
             DispatchResult::Accepted => true,
             DispatchResult::MustWait => false,
+            DispatchResult::Split(merge) => {
+                clients.run_split_command((slots, env, siblings), &call, merge)
+            }
             DispatchResult::ServerCommand(which) => {
                 let mut server_call =
                     ServerCommandCall { connection_id, server_commands, clients, slots, env };

@@ -1,8 +1,8 @@
 //! Corking: replies wait briefly for the following ones, so that one write answers a pipeline.
 //!
-//! Some commands of a pipeline finish at once, and others a few microseconds later on a sibling. A
+//! Some commands of a pipeline finish at once, and others a little later on a sibling or a peer. A
 //! write costs the kernel more than ten commands cost in all, and wakes the client, which then
-//! waits for the rest anyway. Replies do not wait for another node: that takes longer, and
+//! waits for the rest anyway. Replies do not wait for replication: that takes longer, and
 //! measurements show no gain. Native clients are not corked either, since one connection may serve
 //! many users.
 
@@ -14,7 +14,7 @@ use piccolo_schema::time::Moment;
 use super::connection::{Connection, Connections};
 use crate::shard::transport::ConnectionId;
 
-/// Maximum time that a reply waits for a busy sibling.
+/// Maximum time that a reply waits for the next one.
 const CORK_TIME_MAX: Duration = Duration::from_millis(1);
 
 /// Output of this size is worth a write of its own.
@@ -26,7 +26,7 @@ pub(super) struct Corks(VecDeque<(Moment, ConnectionId)>);
 
 impl Corks {
     /// The next connection that has output and is not corked. Corks and skips those whose next
-    /// reply is about to come from a sibling.
+    /// reply is about to come from a sibling or a peer.
     #[inline]
     pub(super) fn next_to_write(
         &mut self,
@@ -81,7 +81,7 @@ impl Corks {
 /// Whether a connection's output may wait for the next reply.
 #[inline]
 fn may_cork(connection: &Connection) -> bool {
-    connection.session.replies.is_next_answered_within_node()
+    connection.session.replies.is_next_answered_soon()
         && (1..CORKED_BYTES_MAX).contains(&connection.outbox.unsent_bytes())
         && connection.session.native.is_none()
         && !connection.is_closing

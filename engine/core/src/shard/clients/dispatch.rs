@@ -5,6 +5,7 @@ pub(crate) mod moved;
 mod multi;
 mod scripts;
 pub(crate) mod select;
+pub(super) mod split;
 pub(crate) mod sweeps;
 pub(crate) mod transactions;
 
@@ -15,7 +16,7 @@ use piccolo_command::combine::gathering::CrossSlotStrategy;
 use piccolo_command::databases::{self, CROSS_SLOT_ERROR};
 use piccolo_command::number::OTHER;
 use piccolo_command::spec::Flags;
-use piccolo_command::{Command, Place, SessionCommand, Sweep};
+use piccolo_command::{Command, Merge, Place, SessionCommand, Sweep};
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
@@ -32,9 +33,7 @@ use crate::shard::env::ShardEnv;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::slots::Slots;
 use crate::shard::task;
-use crate::shard::task::{
-    CrossSlot, SlotQuery, SlotQueryKind, SlotRequest, Split, Task, Transaction,
-};
+use crate::shard::task::{CrossSlot, SlotQuery, SlotQueryKind, SlotRequest, Task, Transaction};
 use crate::shard::transport::ConnectionId;
 use crate::shard::transport::inbox::Inbox;
 use crate::stats::calls::CallResult;
@@ -65,6 +64,8 @@ pub(crate) enum DispatchResult {
     MustWait,
     /// It is about the connection, the node or the cluster.
     ServerCommand(SessionCommand),
+    /// It has keys in several slots, each of which executes its own part.
+    Split(Merge),
 }
 
 impl DispatchResult {
@@ -353,17 +354,14 @@ impl Clients {
         let is_begun = match command.place {
             Place::Sweep(sweep) => sweep_kind(context, sweep, args).map(|kind| {
                 let swept = swept_slots(slots, context, listener_kind);
-                let sweep = || Task::Sweep(task::Sweep::new(kind, database, swept));
-                begin_task(connections, context, connection_id, sweep)
+                let sweep = task::Sweep::new(kind, database, swept)
+                    .skipping_empty_slots(context.members.all_report_empty_slots());
+                begin_task(connections, context, connection_id, || Task::Sweep(sweep))
             }),
             Place::Split(_, merge) => {
-                let (buffers, bytes_max) =
-                    (&env.shared_command_buffers, connections.budget.bytes_max());
-                let split =
-                    || Task::Split(Split::new(command, merge, database, args, buffers, bytes_max));
                 match slots.predicted_leader_refusal(context, command, None, args) {
                     Some(text) => Err(text),
-                    None => Ok(begin_task(connections, context, connection_id, split)),
+                    None => return DispatchResult::Split(merge),
                 }
             }
             _ => CrossSlotStrategy::of(command).ok_or(CROSS_SLOT_ERROR).map(|how| {

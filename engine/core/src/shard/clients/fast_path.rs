@@ -6,16 +6,21 @@
 
 use piccolo_command::Place;
 use piccolo_command::number::CommandNumber;
-use piccolo_resp::{Args, Span};
+use piccolo_resp::{Args, Reply, Span};
 
-use super::batch::ParsedCommand;
+use super::Clients;
+use super::batch::{KeyLocation, ParsedCommand};
 use super::connection::{Connection, Connections};
 use super::users::checks;
 use crate::shard::context::Context;
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
-use crate::shard::slots::fast_path::{FastPathCommand, Siblings, run_at_sibling};
+use crate::shard::slots::fast_path::{FastPathCommand, NoSiblings, Siblings, run_at_sibling};
 use crate::shard::transport::ConnectionId;
+
+/// Behind a pending reply, the fast path ends once a client has this many bytes of unsent replies.
+/// The slow path then applies backpressure.
+const QUEUED_REPLY_BYTES_MAX: usize = 32 << 10;
 
 /// Executes commands as long as each can take the fast path, in this shard or in an idle
 /// sibling. Returns how many were executed.
@@ -86,6 +91,62 @@ pub(crate) fn run_fast_path(
         session.grow_read_ahead();
     }
     done
+}
+
+impl Clients {
+    /// Executes a command in a slot that this shard leads, while earlier replies of its client are
+    /// pending, and queues its reply behind them. Returns whether the fast path applied.
+    #[inline]
+    pub(crate) fn run_behind_pending_replies(
+        &mut self,
+        slots: &mut Slots,
+        env: &mut ShardEnv,
+        connection_id: ConnectionId,
+        item: &ParsedCommand,
+        spans: &[Span],
+    ) -> bool {
+        let (Some(KeyLocation { slot, slot_index: slot_index @ Some(_), hash }), Ok(command)) =
+            (item.key_location, &item.command)
+        else {
+            return false;
+        };
+        let Some(Connection { inbox, outbox, session, .. }) =
+            self.connections.get_mut(connection_id)
+        else {
+            return false;
+        };
+        let ShardEnv { context, shared_command_buffers, .. } = env;
+        let (unread, spans) = (inbox.unread(), item.spans_of(spans));
+        if session.replies.is_empty()
+            || !session.is_in_plain_mode()
+            || session.replies.ready_bytes() + outbox.unsent_bytes() > QUEUED_REPLY_BYTES_MAX
+            || matches!(command.place, Place::Script(_))
+            || ParsedCommand::has_long_command(std::slice::from_ref(item))
+            || self.forwarder.would_overtake_here(slots, &session.replies, slot)
+            || context.users.has_restrictions
+                && !(context.users.is_confirmed && checks::allows(session, command, unread, spans))
+        {
+            return false;
+        }
+        let args = Args::new(unread, spans).with_hash(u16::from(command.keys.first), hash);
+        let database = session.database;
+        let call = FastPathCommand { command, args, slot, database, shared_command_buffers };
+        let bytes = &mut self.reply_buffer;
+        let reply = &mut Reply::new(bytes, session.resp3);
+        if !slots.run_here_or_at_sibling(context, &mut NoSiblings, slot_index, &call, reply) {
+            return false;
+        }
+        session.replies.push_ready(bytes);
+        session.info.last_command = command.name;
+        session.info.last_active_at = context.now.moment;
+        session.grow_read_ahead();
+        let result = self.connections.error_counts.record_reply(bytes);
+        context.counters.calls.count(command.number, result);
+        context.counters.commands += 1;
+        bytes.clear();
+        bytes.shrink_to(QUEUED_REPLY_BYTES_MAX);
+        true
+    }
 }
 
 #[cold]

@@ -34,7 +34,7 @@ use crate::shard::mesh::work::{
 use crate::shard::slots::Slots;
 use crate::shard::slots::routes::Destination;
 use crate::shard::task::step::{LOST, NEEDS_OTHER_SLOTS, Step};
-use crate::shard::task::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, SlotRequest};
+use crate::shard::task::{KEY_COUNT_LEADER_TIMEOUT, KeyCounts, SlotRequest, SweepAccess};
 use crate::shard::transport::ConnectionId;
 use direct::DirectRequests;
 use long_replies::LongReplyFetches;
@@ -104,19 +104,18 @@ impl Forwarder {
         let to = slots.destination(&env.context, slot, request.body.len());
         // A write waits for replicas on other nodes, if the target placement has any.
         let is_unreplicated = || env.context.target.placement.owners(Slot::default()).len() <= 1;
-        let is_answered_within_node =
-            matches!(to, Destination::Sibling(_)) && (!is_write || is_unreplicated());
+        let is_answered_soon = matches!(to, Destination::Sibling(_) | Destination::Peer(..))
+            && (!is_write || is_unreplicated());
         let redirect_round = self.requests.redirect_rounds.current_round_of(slot);
         let sent_command = SentCommand {
             slot,
             to,
             redirect_round,
             bytes: request.body.len(),
-            is_answered_within_node,
+            is_answered_soon,
             write: is_write,
         };
-        let reroutings = slots.routes.destination_change_count()
-            + self.requests.redirect_rounds.ended_round_count;
+        let reroutings = self.reroute_count(slots);
         let Some(session) = connections.session(connection_id) else { return true };
         if session.replies.overtakes(&sent_command, reroutings) {
             session.pause = Pause::UntilAnswered;
@@ -132,6 +131,25 @@ impl Forwarder {
         let reply_to = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
         self.forward(connections, slots, env, request, resp3, reply_to);
         true
+    }
+
+    /// Whether a command that this shard executes now could overtake an earlier command of its
+    /// client on `slot`. Only the commands that are held in the slot itself are not checked.
+    #[inline]
+    pub(super) fn would_overtake_here(
+        &self,
+        slots: &Slots,
+        replies: &ReplyOrder,
+        slot: Slot,
+    ) -> bool {
+        replies.reroute_count_when_queue_empty != self.reroute_count(slots)
+            || self.requests.has_parked(slot)
+    }
+
+    /// Rises whenever the commands of some slot begin to take another path.
+    #[inline]
+    fn reroute_count(&self, slots: &Slots) -> u64 {
+        slots.routes.destination_change_count() + self.requests.redirect_rounds.ended_round_count
     }
 
     /// Sends a request to the slot's leader, now or once the leader is known.
@@ -154,7 +172,9 @@ impl Forwarder {
         };
         let mut deadline =
             self.requests.request_timeout.deadline(env.context.now.moment, body.len());
-        if kind == RequestKind::Sweep && KeyCounts::is_request(&body) {
+        let is_for_shard =
+            || KeyCounts::is_request(&body) || SweepAccess::of_request(&body).is_some();
+        if kind == RequestKind::Sweep && is_for_shard() {
             deadline = deadline.min(env.context.now.moment + KEY_COUNT_LEADER_TIMEOUT);
         }
         let head = SlotRequestHeader {

@@ -5,6 +5,7 @@ use piccolo_command::Command;
 use piccolo_resp::Args;
 use piccolo_resp::parse::{Limits, Parsed, Parser};
 use piccolo_schema::database::Database;
+use piccolo_schema::ids::Slot;
 use piccolo_store::prefetch;
 
 use super::Clients;
@@ -195,8 +196,7 @@ impl Clients {
     }
 }
 
-/// Locates a command's keys, and prefetches the slot's state or its route. `None` unless the keys
-/// share one slot and the command may take the fast path.
+/// Locates a command's keys. `None` unless they share one slot and it may take the fast path.
 #[inline]
 fn locate_keys(
     slots: &Slots,
@@ -206,6 +206,13 @@ fn locate_keys(
     args: &Args<'_>,
 ) -> Option<KeyLocation> {
     let (slot, first) = shared_slot(command, database, args)?;
+    Some(locate_key(slots, context, slot, args.get(first)))
+}
+
+/// Locates a key of `slot`, and prefetches the slot's state or its route.
+#[expect(clippy::inline_always, reason = "a call would cost every command")]
+#[inline(always)]
+pub(super) fn locate_key(slots: &Slots, context: &Context, slot: Slot, key: &[u8]) -> KeyLocation {
     let slot_index = context
         .counters
         .entry_and_byte_totals
@@ -216,5 +223,5 @@ fn locate_keys(
         Some(slot_index) => slots.local_slots[slot_index as usize].prefetch_self(),
         None => prefetch(slots.routes.get(slot)),
     }
-    Some(KeyLocation { slot, slot_index, hash: context.hasher.hash(args.get(first)) })
+    KeyLocation { slot, slot_index, hash: context.hasher.hash(key) }
 }

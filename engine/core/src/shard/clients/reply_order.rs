@@ -108,8 +108,8 @@ pub(crate) struct SentCommand {
     pub(crate) redirect_round: u32,
     /// The size of the command, which is kept until it is answered.
     pub(crate) bytes: usize,
-    /// A sibling answers it without waiting for other nodes.
-    pub(crate) is_answered_within_node: bool,
+    /// A sibling or a peer answers it without waiting for replication.
+    pub(crate) is_answered_soon: bool,
     /// Whether the command may change keys.
     pub(crate) write: bool,
 }
@@ -165,11 +165,11 @@ impl ReplyOrder {
         reply_seq == self.first_seq
     }
 
-    /// Whether a sibling will give the next reply without waiting for other nodes.
+    /// Whether a sibling or a peer will give the next reply without waiting for replication.
     #[inline]
-    pub(super) fn is_next_answered_within_node(&self) -> bool {
+    pub(super) fn is_next_answered_soon(&self) -> bool {
         let next = self.pending.front().filter(|next| matches!(next.state, ReplyState::Waiting));
-        next.is_some_and(|next| next.sent.is_some_and(|sent| sent.is_answered_within_node))
+        next.is_some_and(|next| next.sent.is_some_and(|sent| sent.is_answered_soon))
     }
 
     /// The replies that peers have offered.
@@ -400,7 +400,7 @@ mod tests {
             to,
             redirect_round: 0,
             bytes: 1,
-            is_answered_within_node: false,
+            is_answered_soon: false,
             write: false,
         }
     }

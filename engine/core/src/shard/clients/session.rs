@@ -239,12 +239,17 @@ impl Session {
         self.tracking().is_some_and(TrackingOptions::tracks_reads)
     }
 
-    /// Whether the fast path is allowed: the client is authenticated, has no pending reply or open
-    /// transaction, gets no pushes, and wants replies.
+    /// Whether a command may write its reply straight to the outbox.
     #[inline]
     pub(super) fn allows_fast_path(&self) -> bool {
+        self.is_in_plain_mode() && self.replies.is_empty()
+    }
+
+    /// Whether the client is authenticated, has no open transaction, gets no pushes, and wants
+    /// replies.
+    #[inline]
+    pub(super) fn is_in_plain_mode(&self) -> bool {
         self.authenticated
-            && self.replies.is_empty()
             && self.transaction.is_none()
             && self.pushes.is_none()
             && self.reply_mode == ReplyMode::On

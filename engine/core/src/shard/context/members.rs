@@ -7,7 +7,9 @@ use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_gossip::State;
 use piccolo_ring::group::is_placeholder;
 use piccolo_ring::placement::Placement;
-use piccolo_schema::features::{COLLECTIONS, MESSAGING, RENAMES, SUPPORTED, TRANSACTIONS};
+use piccolo_schema::features::{
+    COLLECTIONS, EMPTY_SLOTS, MESSAGING, RENAMES, SUPPORTED, TRANSACTIONS,
+};
 use piccolo_schema::ids::NodeId;
 
 use crate::lease_grants::PeerLeases;
@@ -138,6 +140,11 @@ impl Members {
     #[inline]
     pub(crate) fn all_support_transactions(&self) -> bool {
         self.features & TRANSACTIONS != 0 || self.peers.is_empty()
+    }
+
+    /// Whether all members answer the requests for their empty slots.
+    pub(crate) fn all_report_empty_slots(&self) -> bool {
+        self.features & EMPTY_SLOTS != 0 || self.peers.is_empty()
     }
 
     /// Whether all members can decode rename records.

@@ -127,6 +127,24 @@ impl Slots {
         true
     }
 
+    /// As [`Self::run_fast_path`] if this shard leads the slot at `slot_index`, or else in the
+    /// sibling that owns the command's slot.
+    #[inline(never)]
+    pub(crate) fn run_here_or_at_sibling(
+        &mut self,
+        context: &mut Context,
+        siblings: &mut dyn Siblings,
+        slot_index: Option<u32>,
+        call: &FastPathCommand<'_>,
+        reply: &mut Reply<'_>,
+    ) -> bool {
+        if let Some(slot_index) = slot_index {
+            return self.run_fast_path(context, slot_index as usize, context.now, call, reply);
+        }
+        let sibling = self.partition.sibling_shard_of(call.slot);
+        sibling.is_some_and(|at| run_at_sibling(siblings, at, context, call, reply))
+    }
+
     /// The index of a slot, if it belongs to this shard and the fast path currently applies to it.
     /// Also selects `database` in the slot's table.
     pub(crate) fn slot_index_if_fast_path(

@@ -1,23 +1,57 @@
-//! Counts a shard's keys for INFO.
+//! Answers the requests about all slots of a shard: their key counts, and which of them are empty.
 
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
-use piccolo_store::slot_set::SlotSet;
 
 use super::Slots;
 use crate::shard::context::Context;
-use crate::shard::task::KeyCounts;
+use crate::shard::task::{EmptySlotSearch, KeyCounts, SweepAccess};
 
 /// Entries of each database that a shard samples to estimate the average TTL.
 const TTL_SAMPLE_ENTRY_COUNT: usize = 256;
 
 impl Slots {
+    /// Answers a request of an [`EmptySlotSearch`]. A slot counts as empty only if it allows a
+    /// fast-path read, so it has a lease, no lock, and no change that could still be lost.
+    #[inline(never)]
+    pub(super) fn report_empty_slots(
+        &mut self,
+        context: &Context,
+        access: SweepAccess,
+        database: Database,
+        reply: &mut Reply<'_>,
+    ) {
+        let Self { local_slots, partition, feed, unreplicated_slots, .. } = self;
+        let led = context.counters.entry_and_byte_totals.led_slots();
+        let is_swept = |other| match access {
+            SweepAccess::FlushAll => other != Database::SYSTEM,
+            SweepAccess::Read | SweepAccess::FlushDatabase => other == database,
+        };
+        // Even in an empty slot, a flush invalidates clients' caches and can fail with the disk.
+        let has_disk_fault = feed.disk.as_ref().is_some_and(|disk| disk.wal.fault().is_some());
+        let has_effect = |slot| {
+            access != SweepAccess::Read && (has_disk_fault || feed.has_standing_requests_for(slot))
+        };
+        let mut empty = led.clone();
+        empty.retain(|slot| {
+            let local_slot = &mut local_slots[partition.slot_index(slot)];
+            let is_alone =
+                unreplicated_slots.contains(slot) && local_slot.transition_state.is_none();
+            debug_assert!(!is_alone || local_slot.group.as_ref().is_some_and(|it| it.is_alone()));
+            !local_slot.table.iter().any(|(other, _)| is_swept(other))
+                && (is_alone || local_slot.allows_fast_path(false, context.now, &context.members))
+                && feed.allows_fast_path(slot, false)
+                && !has_effect(slot)
+        });
+        EmptySlotSearch::write_answer(led, &empty, reply);
+    }
+
     /// Answers a [request](KeyCounts::is_request) for the slots in it that this shard leads.
     #[cold]
     pub(super) fn count_keys(&self, context: &Context, request: &[u8], reply: &mut Reply<'_>) {
         let leads = context.counters.entry_and_byte_totals.led_slots();
-        let counted: SlotSet =
-            KeyCounts::requested_slots(request).filter(|slot| leads.contains(*slot)).collect();
+        let mut counted = KeyCounts::requested_slots(request);
+        counted.retain(|slot| leads.contains(slot));
         let (mut all, mut visits) = (KeyCounts::default(), [0; Database::COUNT]);
         let tables =
             counted.iter().flat_map(|slot| self.local_slots[self.slot_index(slot)].table.iter());

@@ -26,8 +26,8 @@ use crate::shard::mesh::direct::DIRECT_REQUEST_BIT;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
-use crate::shard::task::KeyCounts;
 use crate::shard::task::step::{NEEDS_OTHER_SLOTS, Step};
+use crate::shard::task::{KeyCounts, SweepAccess};
 use crate::stats::transactions::increment;
 
 impl Slots {
@@ -206,7 +206,7 @@ impl Slots {
 
     /// Runs the commands of a request, evicting first if needed. Returns the version that the reply
     /// must wait for, if any. During a disk fault it may write an error instead. A request for key
-    /// counts is answered for the whole shard.
+    /// counts or empty slots is answered for the whole shard.
     #[inline]
     fn run_request_commands(
         &mut self,
@@ -218,6 +218,12 @@ impl Slots {
     ) -> Option<Version> {
         if kind == RequestKind::Sweep && KeyCounts::is_request(body) {
             self.count_keys(&env.context, body, reply);
+            return None;
+        }
+        if kind == RequestKind::Sweep
+            && let Some(access) = SweepAccess::of_request(body)
+        {
+            self.report_empty_slots(&env.context, access, database, reply);
             return None;
         }
         self.checkpoint_if_unlogged(slot_index);

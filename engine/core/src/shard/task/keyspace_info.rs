@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use piccolo_resp::{Reply, value};
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::Slot;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
@@ -75,7 +74,7 @@ impl KeyspaceInfo {
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
         let slots = &mut self.uncounted_slot_sets[part as usize];
         let before = slots.len();
-        self.counts.add_answer(answer).for_each(|slot| slots.remove(slot));
+        slots.remove_all(&self.counts.add_answer(answer));
         if slots.len() < before {
             self.slot_set_indices_to_request.push(part as usize);
         } else {
@@ -119,7 +118,7 @@ pub(crate) struct KeyCounts(pub(crate) BTreeMap<u64, DatabaseCounts>);
 impl KeyCounts {
     /// A request that a shard count the keys in those of `slots` that it leads.
     fn request(slots: &SlotSet) -> Vec<u8> {
-        encode_command(&[b"SHARD.KEYSPACE", &bitmap(slots)])
+        encode_command(&[b"SHARD.KEYSPACE", &slots.to_bitmap()])
     }
 
     /// Whether `body` is a [request](Self::request).
@@ -129,14 +128,16 @@ impl KeyCounts {
     }
 
     /// The slots that a request names.
-    pub(crate) fn requested_slots(body: &[u8]) -> impl Iterator<Item = Slot> {
-        slots_in(body.strip_prefix(REQUEST_HEAD).and_then(value::bulk).unwrap_or_default())
+    pub(crate) fn requested_slots(body: &[u8]) -> SlotSet {
+        SlotSet::from_bitmap(
+            body.strip_prefix(REQUEST_HEAD).and_then(value::bulk).unwrap_or_default(),
+        )
     }
 
     /// Answers a request: the slots that were `counted`, then five numbers for each database.
     pub(crate) fn write_answer(&self, counted: &SlotSet, reply: &mut Reply<'_>) {
         reply.array(1 + 5 * self.0.len());
-        reply.bulk(&bitmap(counted));
+        reply.bulk(&counted.to_bitmap());
         for (&number, counts) in &self.0 {
             let DatabaseCounts { keys, keys_with_ttl, ttl_samples, sampled_ttl_sum_millis } =
                 *counts;
@@ -147,7 +148,7 @@ impl KeyCounts {
     }
 
     /// Adds the counts in an answer, and returns the slots that they cover: none for an error.
-    fn add_answer<'a>(&mut self, answer: &'a [u8]) -> impl Iterator<Item = Slot> + use<'a> {
+    fn add_answer(&mut self, answer: &[u8]) -> SlotSet {
         let mut items = value::array_items(answer).into_iter().flatten();
         let counted = items.next().and_then(value::bulk).unwrap_or_default();
         let fields: Vec<u64> = items.filter_map(value::integer).map(i64::unsigned_abs).collect();
@@ -159,7 +160,7 @@ impl KeyCounts {
             sum.sampled_ttl_sum_millis =
                 sum.sampled_ttl_sum_millis.saturating_add(sampled_ttl_sum_millis);
         }
-        slots_in(counted)
+        SlotSet::from_bitmap(counted)
     }
 }
 
@@ -173,18 +174,4 @@ impl fmt::Display for KeyCounts {
             write!(out, "db{number}:keys={keys},expires={keys_with_ttl},avg_ttl={average}\r\n")
         })
     }
-}
-
-fn bitmap(slots: &SlotSet) -> Vec<u8> {
-    let mut bytes = vec![0; usize::from(Slot::COUNT) / 8];
-    for slot in slots.iter() {
-        bytes[slot.index() / 8] |= 1 << (slot.index() % 8);
-    }
-    bytes
-}
-
-fn slots_in(bitmap: &[u8]) -> impl Iterator<Item = Slot> {
-    Slot::all().filter(move |slot| {
-        bitmap.get(slot.index() / 8).is_some_and(|byte| byte & (1 << (slot.index() % 8)) != 0)
-    })
 }

@@ -35,6 +35,8 @@ pub(crate) struct Split {
     part_index_by_key: Vec<u16>,
     part_index_by_slot: BTreeMap<Slot, u16>,
     parts: Vec<SlotPart>,
+    /// The answers of the slots that executed their parts before the task began.
+    known_answers: BTreeMap<Slot, Vec<u8>>,
     /// The number of parts that were sent to their slots.
     parts_sent: usize,
     unanswered_part_count: usize,
@@ -93,6 +95,7 @@ impl Split {
             part_index_by_key: Vec::new(),
             part_index_by_slot: BTreeMap::new(),
             parts: Vec::new(),
+            known_answers: BTreeMap::new(),
             parts_sent: 0,
             unanswered_part_count: 0,
             keys_in_flight: 0,
@@ -102,6 +105,12 @@ impl Split {
             turn_keys_left: KEYS_PER_TURN_MAX,
             needs_next_turn: false,
         }
+    }
+
+    /// Takes these answers instead of sending the parts of their slots.
+    pub(crate) fn with_answers<'a>(self, answers: impl Iterator<Item = (Slot, &'a [u8])>) -> Self {
+        let known_answers = answers.map(|(slot, answer)| (slot, answer.to_vec())).collect();
+        Self { known_answers, ..self }
     }
 
     pub(super) fn writes(&self) -> bool {
@@ -143,7 +152,11 @@ impl Split {
             && self.keys_in_flight < KEYS_PER_TURN_MAX
             && self.has_unsent_parts()
         {
-            requests.push(self.next_request());
+            let request = self.next_request();
+            match self.known_answers.remove(&request.slot) {
+                Some(answer) => self.on_answer(request.task_part_id, &answer),
+                None => requests.push(request),
+            }
         }
         if self.are_all_parts_answered()
             && self.merge == Merge::Values

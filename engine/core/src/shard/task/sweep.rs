@@ -17,6 +17,7 @@ use piccolo_schema::link::RequestKind;
 use piccolo_store::slot_set::SlotSet;
 
 use super::cursor::Cursor;
+use super::empty_slots::{EmptySlotSearch, SweepAccess};
 use super::slot_request::{SlotRequest, encode_command, is_error, to_partial_write_error};
 
 /// What FLUSHDB sends to each slot: the internal command that clears one database.
@@ -34,6 +35,10 @@ const FILTERED_SCAN_SLOTS_MAX: u16 = 1024;
 /// Bytes of keys at which a SCAN page includes no further slot, whatever COUNT is. Far below the
 /// frame limit.
 const SCAN_PAGE_BYTES_MAX: usize = FRAME_BYTES_TARGET;
+
+/// SCAN and RANDOMKEY search for empty slots once they have queried this many slots for each key
+/// that they have found, and for one more.
+const SPARSE_SLOTS_PER_KEY_MIN: usize = 32;
 
 /// The command that a sweep executes.
 #[derive(Debug)]
@@ -59,6 +64,13 @@ pub(crate) struct Scan {
     pub(crate) keys_per_slot: usize,
     /// Whether every node can decode short cursors.
     pub(crate) allows_short_cursor: bool,
+}
+
+impl Scan {
+    /// Whether the call ends after [`FILTERED_SCAN_SLOTS_MAX`] slots.
+    fn is_bounded(&self) -> bool {
+        !self.filter_args.is_empty() && self.keys_per_slot > 0
+    }
 }
 
 /// What the sweeps of a shard depend on, apart from their arguments.
@@ -120,6 +132,10 @@ pub(crate) struct Sweep {
     database: Database,
     /// The slots to query; `None` means all.
     only_slots: Option<SlotSet>,
+    /// Whether a search for empty slots may still begin.
+    may_search: bool,
+    /// While this runs, all unanswered requests are its own.
+    search: Option<EmptySlotSearch>,
     /// The next slot to query; `Slot::COUNT` after the last.
     next_slot_number: u16,
     slots_queried: u16,
@@ -150,6 +166,8 @@ impl Sweep {
             kind,
             database,
             only_slots: database.slot().map(|slot| std::iter::once(slot).collect()).or(only_slots),
+            may_search: false,
+            search: None,
             next_slot_number,
             slots_queried: 0,
             unanswered_slot_count: 0,
@@ -161,6 +179,13 @@ impl Sweep {
             finished: false,
             error_reply: None,
         }
+    }
+
+    /// Lets the sweep skip empty slots, if all members support that. Not for a sweep in a
+    /// transaction, whose own writes are not in the slots yet.
+    pub(crate) fn skipping_empty_slots(self, is_supported: bool) -> Self {
+        let may_search = is_supported && self.database.slot().is_none();
+        Self { may_search, ..self }
     }
 
     /// Whether the sweep changes entries, as only a flush does.
@@ -183,6 +208,10 @@ impl Sweep {
             self.finished = true;
             return Vec::new();
         }
+        if let Some(requests) = self.continue_search() {
+            self.unanswered_slot_count = requests.len();
+            return requests;
+        }
         let window_slots =
             self.slots_to_query_at_once().min(Slot::COUNT - self.slots_queried.min(Slot::COUNT));
         if window_slots == 0 {
@@ -197,6 +226,29 @@ impl Sweep {
             (self.next_cursor, self.finished) = (None, true);
         }
         requests
+    }
+
+    /// The next requests of the search for empty slots, which begins here when it is worthwhile.
+    fn continue_search(&mut self) -> Option<Vec<SlotRequest<'static>>> {
+        let is_sparse =
+            usize::from(self.slots_queried) >= SPARSE_SLOTS_PER_KEY_MIN * (self.keys_count + 1);
+        let access = match &self.kind {
+            SweepKind::FlushAll => Some(SweepAccess::FlushAll),
+            SweepKind::FlushDb => Some(SweepAccess::FlushDatabase),
+            SweepKind::Scan(scan) if scan.is_bounded() => None,
+            SweepKind::Scan(_) | SweepKind::RandomKey { .. } if !is_sparse => None,
+            _ => Some(SweepAccess::Read),
+        };
+        if let Some(access) = access.filter(|_| std::mem::take(&mut self.may_search)) {
+            let slots = self.only_slots.clone().unwrap_or_else(SlotSet::all);
+            self.search = Some(EmptySlotSearch::new(access, self.database, slots));
+        }
+        let requests = self.search.as_mut()?.next_requests();
+        if requests.is_empty() {
+            self.search = None;
+            return None;
+        }
+        Some(requests)
     }
 
     fn slots_to_query_at_once(&self) -> u16 {
@@ -263,6 +315,10 @@ impl Sweep {
     /// Merges a slot's answer. The first error becomes the reply, and no further window is sent.
     pub(super) fn on_answer(&mut self, part: u32, answer: &[u8]) {
         self.unanswered_slot_count -= 1;
+        if let Some(search) = &mut self.search {
+            let empty = search.on_answer(answer);
+            return self.only_slots.get_or_insert_with(SlotSet::all).remove_all(&empty);
+        }
         if is_error(answer) {
             let error =
                 if self.writes() { to_partial_write_error(answer) } else { answer.to_vec() };
@@ -296,11 +352,8 @@ impl Sweep {
     /// call queries the remaining slots again. Sets the next cursor, and finishes the sweep if the
     /// page is complete.
     fn merge_window_answers(&mut self) {
-        let SweepKind::Scan(Scan { keys_wanted, ref filter_args, keys_per_slot, .. }) = self.kind
-        else {
-            return;
-        };
-        let is_bounded = !filter_args.is_empty() && keys_per_slot > 0;
+        let SweepKind::Scan(scan) = &self.kind else { return };
+        let (keys_wanted, is_bounded) = (scan.keys_wanted, scan.is_bounded());
         for (number, answer) in std::mem::take(&mut self.scan_answers_by_slot) {
             let mut parts = value::array_items(&answer).into_iter().flatten();
             let next = parts.next().and_then(value::bulk).and_then(parse_u64);

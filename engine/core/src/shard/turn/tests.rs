@@ -108,7 +108,7 @@ fn few_commands_are_parsed_after_a_waiting_command() {
     let ahead =
         |shard: &mut Shard| shard.clients.connections.session(client).unwrap().read_ahead_commands;
     let (waits, fast) =
-        (task::encode_command(&[b"MGET", b"a", b"b"]), task::encode_command(&[b"GET", b"a"]));
+        (task::encode_command(&[b"SUNION", b"a", b"b"]), task::encode_command(&[b"GET", b"a"]));
     assert_eq!(ahead(&mut shard), 128);
     shard.received(client, &waits.repeat(10));
     shard.turn();
@@ -118,5 +118,5 @@ fn few_commands_are_parsed_after_a_waiting_command() {
     assert!(ahead(&mut shard) >= 128);
     let mut received = Vec::new();
     take_output(&mut shard, client, &mut received);
-    assert_eq!(received, [b"*2\r\n$-1\r\n$-1\r\n".repeat(10), b"$-1\r\n".repeat(300)].concat());
+    assert_eq!(received, [b"*0\r\n".repeat(10), b"$-1\r\n".repeat(300)].concat());
 }

@@ -437,7 +437,9 @@ mod tests {
             shards[0].received(client, &gets);
             shards[0].turn();
         }
-        while !shards[0].clients.forwarder.requests.is_idle() {
+        while !shards[0].clients.forwarder.requests.is_idle()
+            || shards[0].clients.connections.has_ready()
+        {
             exchange(&mut shards);
         }
         let moment = Now::default().moment + crate::shard::clients::SHRINK_INTERVAL;

@@ -165,7 +165,8 @@ impl NativeInputHandler<'_> {
         );
         let Some(session) = self.connections.session(self.connection_id) else { return false };
         session.info.last_command = "scan";
-        let sweep = Sweep::new(kind, session.database, None);
+        let sweep = Sweep::new(kind, session.database, None)
+            .skipping_empty_slots(self.env.context.members.all_report_empty_slots());
         let begun = begin_task(self.connections, &mut self.env.context, self.connection_id, || {
             Task::Sweep(sweep)
         });
