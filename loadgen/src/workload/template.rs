@@ -153,7 +153,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_text_makes_it_panic(text in "(__|key|[ *'\"\\\\\r\0aé]){0,8}") {
+        fn no_text_makes_it_panic(text in "(__|key|[ *'\"\\\\\r\0a\u{e9}]){0,8}") {
             drop(text.parse::<Template>());
         }
     }
