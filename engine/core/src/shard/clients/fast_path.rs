@@ -36,9 +36,10 @@ pub(crate) fn run_fast_path(
 ) -> usize {
     let Some(connection) = connections.get_mut(connection_id) else { return items.len() };
     let Connection { inbox, outbox, session, turn_output_limit, .. } = connection;
-    if !session.allows_fast_path() {
+    if !session.allows_fast_path() || !env.context.users.is_confirmed {
         return 0;
     }
+    let user = session.login.user.as_deref();
     let (unread, mut last) = (inbox.unread(), None);
     let (ShardEnv { context, shared_command_buffers, .. }, mut done) = (env, 0);
     for item in items {
@@ -51,9 +52,7 @@ pub(crate) fn run_fast_path(
             break;
         }
         let spans = item.spans_of(spans);
-        if context.users.has_restrictions
-            && !(context.users.is_confirmed && checks::allows(session, command, unread, spans))
-        {
+        if user.is_some_and(|user| !checks::allows(user, command, unread, spans)) {
             break;
         }
         let args =
@@ -123,8 +122,12 @@ impl Clients {
             || matches!(command.place, Place::Script(_))
             || ParsedCommand::has_long_command(std::slice::from_ref(item))
             || self.forwarder.would_overtake_here(slots, &session.replies, slot)
-            || context.users.has_restrictions
-                && !(context.users.is_confirmed && checks::allows(session, command, unread, spans))
+            || !context.users.is_confirmed
+            || session
+                .login
+                .user
+                .as_ref()
+                .is_some_and(|it| !checks::allows(it, command, unread, spans))
         {
             return false;
         }

@@ -18,8 +18,6 @@ pub(crate) struct UserView {
     pub(crate) has_members: bool,
     /// The node holds the lease on `table`. Without it, commands wait.
     pub(crate) is_confirmed: bool,
-    /// False if every authenticated client may do everything.
-    pub(crate) has_restrictions: bool,
     /// The next turn has work for users, even if the shared state has none.
     pub(crate) is_active: bool,
     /// How long a command waits for the lease; `None` for the default of `--leader-wait`.
@@ -37,7 +35,6 @@ impl UserView {
             generation: 0,
             has_members: true,
             is_confirmed: true,
-            has_restrictions: false,
             is_active: true,
             wait_max: None,
             defaults: RuleDefaults::default(),

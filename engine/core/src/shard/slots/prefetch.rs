@@ -110,6 +110,7 @@ impl Slots {
     }
 
     /// Prefetches all that these slots' replicas need for a change.
+    #[inline(never)]
     pub(crate) fn prefetch_replicas(&self, slot_indices: impl Iterator<Item = usize> + Clone) {
         let groups = slot_indices.filter_map(|index| self.local_slots[index].group.as_deref());
         groups.clone().map(std::slice::from_ref).for_each(prefetch_slice);

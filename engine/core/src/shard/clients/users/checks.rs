@@ -30,15 +30,14 @@ pub(crate) enum Obstacle {
     Refused(String),
 }
 
-/// Whether the client's user allows a command with keys. The arguments come in parts, so that the
+/// Whether a user may run a command with keys. The arguments come in parts, so that the
 /// fast path can keep its [`Args`] in registers.
 #[inline(never)]
-pub(crate) fn allows(session: &Session, command: &Command, input: &[u8], spans: &[Span]) -> bool {
+pub(crate) fn allows(user: &User, command: &Command, input: &[u8], spans: &[Span]) -> bool {
     #[inline(never)]
     fn allows_by_any_rule(user: &User, command: &Command, input: &[u8], spans: &[Span]) -> bool {
         user.allows(command, &Args::new(input, spans))
     }
-    let Some(user) = &session.login.user else { return true };
     let key = spans
         .get(1)
         .and_then(|it| input.get(it.start as usize..it.start as usize + it.bytes as usize));

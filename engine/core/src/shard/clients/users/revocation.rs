@@ -52,7 +52,6 @@ impl Clients {
             self.users.pushes_held_until = Some(env.context.now.moment + PUSH_HOLD_MAX);
         }
         (view.generation, view.is_confirmed, view.is_active) = (generation, is_confirmed, true);
-        view.has_restrictions = !is_confirmed || view.table.users().any(|it| !it.is_unrestricted());
         let mut revoked: Vec<ConnectionId> = self.connections.iter().map(|it| it.id).collect();
         revoked.retain(|id| self.connections.session(*id).is_some_and(|it| !update(it, view)));
         let (messaging, mut io) = self.messaging_with_io(slots, env);
