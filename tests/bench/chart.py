@@ -22,12 +22,12 @@ def main() -> None:
     parser.add_argument("--keys", type=int, default=1_000_000)
     args = parser.parse_args()
     with contextlib.ExitStack() as stack:
-        node = stack.enter_context(one_shard(PICCOLO, "--replicas=1"))
-        servers: dict[str, Server] = {"Piccolo": node}
+        servers: dict[str, Server] = {}
         for program in filter(None, [REDIS_SERVER, SECOND_REDIS_SERVER]):
             # For example "Valkey server v=9.1.0".
             name, _, version, *_ = subprocess.check_output([program, "-v"], text=True).split()
             servers[f"{name} {version[2:]}"] = stack.enter_context(redis_server(program=program))
+        servers["Piccolo"] = stack.enter_context(one_shard(PICCOLO, "--replicas=1"))
         command = [str(LOADGEN), "compare", f"--repeat={args.rounds}", "--interleave", "-P16"]
         command += [f"-c{CONNECTIONS}", f"--keys={args.keys}", "--duration=1s", "--warmup=100ms"]
         for name, server in servers.items():
