@@ -68,7 +68,7 @@ pub(crate) struct Slots {
     /// The known leader of every slot of the cluster, not only of this shard's.
     pub(crate) routes: Routes,
     /// The slots whose replica here [is alone](Group::is_alone), to be read without a cache miss.
-    unreplicated_slots: SlotSet,
+    unreplicated: SlotSet,
     /// Newly learned routes of this shard's slots, for the node's own routing table.
     pub(crate) new_routes: Vec<Route>,
     /// Passes each change to the WAL, to watchers and to other consumers.
@@ -118,7 +118,7 @@ impl Slots {
             partition,
             local_slots: partition.slots().map(|_| LocalSlot::default()).collect(),
             routes: Routes::new(),
-            unreplicated_slots: SlotSet::default(),
+            unreplicated: SlotSet::default(),
             new_routes: Vec::new(),
             feed: ChangeFeed::default(),
             eviction: Eviction::default(),

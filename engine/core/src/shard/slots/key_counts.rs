@@ -21,7 +21,7 @@ impl Slots {
         database: Database,
         reply: &mut Reply<'_>,
     ) {
-        let Self { local_slots, partition, feed, unreplicated_slots, .. } = self;
+        let Self { local_slots, partition, feed, unreplicated, .. } = self;
         let led = context.counters.entry_and_byte_totals.led_slots();
         let is_swept = |other| match access {
             SweepAccess::FlushAll => other != Database::SYSTEM,
@@ -35,8 +35,7 @@ impl Slots {
         let mut empty = led.clone();
         empty.retain(|slot| {
             let local_slot = &mut local_slots[partition.slot_index(slot)];
-            let is_alone =
-                unreplicated_slots.contains(slot) && local_slot.transition_state.is_none();
+            let is_alone = unreplicated.contains(slot) && local_slot.transition_state.is_none();
             debug_assert!(!is_alone || local_slot.group.as_ref().is_some_and(|it| it.is_alone()));
             !local_slot.table.iter().any(|(other, _)| is_swept(other))
                 && (is_alone || local_slot.allows_fast_path(false, context.now, &context.members))

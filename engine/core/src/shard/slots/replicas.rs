@@ -124,7 +124,7 @@ impl Slots {
         let slot = self.slot_at(slot_index);
         self.routes.set_handled_here(slot, self.local_slots[slot_index].accepts_requests());
         let group = self.local_slots[slot_index].group.as_ref();
-        self.unreplicated_slots.set(slot, group.is_some_and(|group| group.is_alone()));
+        self.unreplicated.set(slot, group.is_some_and(|group| group.is_alone()));
         let leads = group.is_some_and(|group| group.is_leader());
         let counted = env.context.counters.entry_and_byte_totals.led_slots().contains(slot);
         if leads == counted

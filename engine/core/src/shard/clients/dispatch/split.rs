@@ -78,9 +78,9 @@ impl Clients {
             {
                 connections.send_reply(connection_id, |reply| {
                     if is_too_long {
-                        reply.too_long(bytes_max)
+                        reply.too_long(bytes_max);
                     } else {
-                        parts.write_reply(merge, reply)
+                        parts.write_reply(merge, reply);
                     }
                 });
                 parts.clear();
@@ -172,7 +172,7 @@ impl FastPathParts {
         match merge {
             Merge::Ok => reply.ok(),
             Merge::Sum => {
-                reply.integer(self.executed().filter_map(|it| value::integer(it.1)).sum())
+                reply.integer(self.executed().filter_map(|it| value::integer(it.1)).sum());
             }
             Merge::Values => {
                 reply.array(self.part_index_by_key.len());
