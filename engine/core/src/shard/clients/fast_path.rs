@@ -139,6 +139,7 @@ impl Clients {
         if !slots.run_here_or_at_sibling(context, &mut NoSiblings, slot_index, &call, reply) {
             return false;
         }
+        session.replies.update_estimate(bytes.len());
         session.replies.push_ready(bytes);
         session.info.last_command = command.name;
         session.info.last_active_at = context.now.moment;

@@ -308,7 +308,7 @@ impl ReplyOrder {
 
     /// Updates the size estimate for pending replies with a reply of `bytes` bytes.
     /// A long reply raises the estimate at once, which then decays over a few hundred short ones.
-    fn update_estimate(&mut self, bytes: usize) {
+    pub(super) fn update_estimate(&mut self, bytes: usize) {
         let decayed = self.reply_bytes_estimate - self.reply_bytes_estimate / 64;
         self.reply_bytes_estimate = decayed.max(bytes).max(REPLY_ESTIMATE_BYTES_MIN);
     }

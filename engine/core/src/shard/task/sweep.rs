@@ -148,6 +148,8 @@ pub(crate) struct Sweep {
     keys_resp: Vec<u8>,
     /// The number of names that KEYS or SCAN has collected in `keys_resp`.
     keys_count: usize,
+    /// For RANDOMKEY: how many slots after the random start the chosen key is.
+    random_key_distance: u16,
     /// Where the next SCAN call resumes; `None` if the scan is complete.
     next_cursor: Option<Cursor>,
     /// No further slot needs a request. Answers may still be outstanding.
@@ -175,6 +177,7 @@ impl Sweep {
             db_size: 0,
             keys_resp: Vec::new(),
             keys_count: 0,
+            random_key_distance: Slot::COUNT,
             next_cursor: None,
             finished: false,
             error_reply: None,
@@ -205,7 +208,7 @@ impl Sweep {
         }
         if self.next_slot_number >= Slot::COUNT && !matches!(self.kind, SweepKind::RandomKey { .. })
         {
-            self.finished = true;
+            (self.next_cursor, self.finished) = (None, true);
             return Vec::new();
         }
         if let Some(requests) = self.continue_search() {
@@ -334,8 +337,11 @@ impl Sweep {
                     self.keys_count += 1;
                 }
             }
-            SweepKind::RandomKey { .. } => {
-                if value::bulk(answer).is_some() {
+            SweepKind::RandomKey { seed } => {
+                // Choosing by the order of the answers would favor the keys of one shard.
+                let distance = (part as u16).wrapping_sub(seed as u16) % Slot::COUNT;
+                if value::bulk(answer).is_some() && distance < self.random_key_distance {
+                    self.random_key_distance = distance;
                     (self.keys_resp, self.finished) = (answer.to_vec(), true);
                 }
             }

@@ -36,6 +36,17 @@ fn a_nearly_empty_store_is_swept_in_few_round_trips() {
     }
 }
 
+#[test]
+fn random_keys_come_from_both_shards() {
+    let mut shards = pair(Now::default());
+    let client = connect(&mut shards[0]);
+    shards[0]
+        .received(client, format!("MSET a 1 b 2\r\n{}", "RANDOMKEY\r\n".repeat(24)).as_bytes());
+    (0..300).for_each(|_| exchange(&mut shards));
+    let replies = shards[0].output(client);
+    assert!(replies.contains(&b'a') && replies.contains(&b'b'), "{}", replies.escape_ascii());
+}
+
 /// The delete could still be lost in a failover, and the key would outlive the flush.
 #[test]
 fn a_slot_is_not_empty_before_its_last_delete_is_committed() {
