@@ -5,7 +5,7 @@ use std::io::Write;
 
 use serde::Serialize;
 
-use crate::bench::report::Report;
+use crate::bench::report::{Report, miss_percentage};
 use crate::bench::{self, plan::Plan};
 use crate::cli::{CompareFlags, OutputFormat};
 use crate::error::LoadgenError;
@@ -129,8 +129,8 @@ impl Comparison {
         for line in join_columns_into_lines(&self.columns()) {
             writeln!(out, "{}", line.trim_end())?;
         }
-        for warning in self.warnings() {
-            writeln!(out, "{warning}")?;
+        for line in self.miss_notes().chain(self.warnings()) {
+            writeln!(out, "{line}")?;
         }
         Ok(())
     }
@@ -150,6 +150,13 @@ impl Comparison {
             }
         }
         columns
+    }
+
+    /// A line for each target with misses, which make a target that was not loaded look faster.
+    pub(crate) fn miss_notes(&self) -> impl Iterator<Item = String> {
+        self.targets.iter().filter_map(|TargetResults { name, runs, .. }| {
+            Some(format!("misses at {name}: {} of the operations", miss_percentage(runs)?))
+        })
     }
 
     /// A line for each target that had an invalid run.

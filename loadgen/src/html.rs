@@ -24,6 +24,7 @@ use clap::Args;
 use crate::bench::report::Report;
 use crate::compare::Comparison;
 use crate::error::LoadgenError;
+use crate::series::SeriesPath;
 use crate::sweep::result::Sweep;
 use crate::verify::verdict::Verdict;
 use environment::Environment;
@@ -49,6 +50,10 @@ impl ReportFile {
     /// Fails if the file cannot be written. An earlier report stays until there is a new one.
     pub(crate) fn check_writable(&self) -> Result<(), LoadgenError> {
         let Some(path) = &self.path else { return Ok(()) };
+        if path.to_string_lossy().parse::<SeriesPath>().is_ok() {
+            let text = "--report writes HTML: give FILE.html, or use --series or --format json";
+            return Err(LoadgenError::Usage(text.to_owned()));
+        }
         let opened = match File::create_new(path) {
             Ok(_) => fs::remove_file(path),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {

@@ -16,6 +16,7 @@ use crate::bench::report::LatencyPercentiles;
 use crate::clock::{MILLISECOND, SECOND};
 
 pub(crate) use collector::{Collector, Recorder};
+pub(crate) use file::SeriesPath;
 pub(crate) use output::{SeriesOutput, SeriesWriter};
 
 /// The shortest interval: a failover of a second spans several.

@@ -25,7 +25,13 @@ pub(crate) fn run(flags: &SweepFlags, out: &mut dyn Write) -> Result<(), Loadgen
     while let Some(rate) = flags.rates.next(sweep.knee, sweep.first_failure().map(|step| step.rate))
     {
         let p99_us_max = flags.p99_max.map(|nanos| nanos.0 / 1000).or(sweep.default_p99_us_max());
-        let step = run_step(&plan, rate, p99_us_max)?;
+        let step = match run_step(&plan, rate, p99_us_max) {
+            Err(LoadgenError::Runtime(why)) if !sweep.steps.is_empty() => {
+                sweep.abort(rate, &why);
+                break;
+            }
+            outcome => outcome?,
+        };
         if flags.run.format == OutputFormat::Text {
             step.print(sweep.steps.is_empty(), out)?;
         }

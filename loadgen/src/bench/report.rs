@@ -200,7 +200,9 @@ impl Report {
             reasons,
             series: measured.series.clone(),
         };
-        report.reasons.extend(report.describe_load_shortfall());
+        // A comparison shows only the first reason, which must not hide failed requests.
+        let at = if report.errors.total > report.errors.unsent { 0 } else { report.reasons.len() };
+        report.reasons.splice(at..at, report.describe_load_shortfall());
         report.valid = report.reasons.is_empty();
         report
     }
@@ -212,6 +214,8 @@ impl Report {
         // A stall delays some sends; a rate that is too high delays most.
         let is_saturated = self.generator.crowded > self.operations / 2;
         match self.rate {
+            // An outage also leaves requests unsent, and a lower rate would not help.
+            _ if total > unsent => Some(self.errors.summary()),
             Some(rate)
                 if unsent > 0
                     || is_saturated && reached < ACHIEVED_RATE_FRACTION_MIN * rate as f64 =>
@@ -304,10 +308,14 @@ impl Report {
         if errors.total + errors.disconnects == 0 {
             return writeln!(out, "errors       0");
         }
+        let undelivered = match errors.undelivered {
+            0 => String::new(),
+            count => format!(", {count} undelivered"),
+        };
         writeln!(
             out,
-            "errors       {}: {} refused, {} unknown, {} lost, {} unanswered, {} unsent; \
-             {} disconnects",
+            "errors       {}: {} refused, {} unknown, {} lost, {} unanswered, \
+             {} unsent{undelivered}; {} disconnects",
             errors.total,
             errors.refused,
             errors.unknown,
@@ -322,6 +330,13 @@ impl Report {
         }
         errors.first.as_ref().map_or(Ok(()), |first| writeln!(out, "first error  {first}"))
     }
+}
+
+/// The share of the operations of `runs` that found no key, as in `90.0 %`; `None` without misses.
+pub(crate) fn miss_percentage<'a>(runs: impl IntoIterator<Item = &'a Report>) -> Option<String> {
+    let add = |(misses, all), run: &Report| (misses + run.misses, all + run.operations);
+    let (misses, all) = runs.into_iter().fold((0, 0), add);
+    (misses > 0).then(|| format!("{:.1} %", 100.0 * misses as f64 / all as f64))
 }
 
 const LATENCY_COLUMN_HEADINGS: [&str; 7] = ["mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"];

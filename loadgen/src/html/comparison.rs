@@ -39,12 +39,14 @@ pub(super) fn page(comparison: &Comparison, environment: &Environment) -> String
         ),
     ];
     let load = describe_load(&comparison.targets[0].runs[0]);
+    let load = std::iter::once(load).chain(comparison.miss_notes()).collect::<Vec<_>>().join("; ");
     page::document(&title(comparison), &load, &blocks, environment)
 }
 
 pub(super) fn image(comparison: &Comparison, environment: &Environment) -> String {
     let load = describe_load(&comparison.targets[0].runs[0]);
     let mut notes = comparison.warnings();
+    notes.extend(comparison.miss_notes());
     notes.extend([load, describe_bars(comparison), environment.machine.clone()]);
     bars::image(&title(comparison), &bar_charts(comparison), &notes)
 }

@@ -5,7 +5,7 @@ use piccolo_text::plural::count_phrase;
 use super::environment::Environment;
 use super::text::{count, micros, quantity};
 use super::{latency, page, timeline};
-use crate::bench::report::Report;
+use crate::bench::report::{Report, miss_percentage};
 
 pub(super) fn page(run: &Report, environment: &Environment) -> String {
     let [p50, _, p99, ..] = latency::cells(run.series.latency_us.as_ref());
@@ -16,6 +16,7 @@ pub(super) fn page(run: &Report, environment: &Environment) -> String {
         ("Failed requests", count(run.errors.total)),
         ("Longest gap", timeline::longest_gap(&run.series.points)),
     ];
+    figures.extend(miss_percentage([run]).map(|share| ("Misses", share)));
     figures.extend(run.server_cpu_us_per_operation.map(|us| ("Server CPU/op", micros(us))));
     let operations = run.by_operation.iter();
     let rows = operations.clone().map(|one| {

@@ -11,7 +11,7 @@ use crate::sweep::result::{Limit, Step, Sweep};
 pub(super) fn page(sweep: &Sweep, environment: &Environment) -> String {
     let heading = match (sweep.knee, sweep.limit) {
         (None, _) => "No rate was sustained".to_owned(),
-        (Some(rate), _) if has_knee(sweep) => format!("Knee at {} requests/s", count(rate)),
+        (Some(rate), _) if sweep.has_knee() => format!("Knee at {} requests/s", count(rate)),
         (Some(rate), _) => format!("At least {} requests/s", count(rate)),
     };
     // The last step that was sustained, and the first that was not.
@@ -32,14 +32,9 @@ pub(super) fn page(sweep: &Sweep, environment: &Environment) -> String {
     page::document(&format!("Rate sweep of {}", sweep.target), &load, &blocks, environment)
 }
 
-/// Whether the sweep reached the capacity of the target.
-fn has_knee(sweep: &Sweep) -> bool {
-    matches!(sweep.limit, Some(Limit::Throughput | Limit::Latency))
-}
-
 fn charts_by_rate(sweep: &Sweep) -> [String; 2] {
     let steps = || sweep.steps.iter().map(|step| (step.rate as f64, step));
-    let name = if has_knee(sweep) { "knee" } else { "sustained" };
+    let name = if sweep.has_knee() { "knee" } else { "sustained" };
     let knee = sweep.knee.map(|rate| rate as f64);
     let knee = knee.map(|at| Mark::Rule { at, label: format!("{name}: {}/s", quantity(at)) });
     let failed = steps().filter(|(_, step)| step.limit == Some(Limit::Errors));

@@ -1,13 +1,14 @@
 //! RESP2, the Redis protocol.
 
 use piccolo_resp::number::parse_u64;
-use piccolo_resp::value::{Token, first_token, skip};
+use piccolo_resp::value::{Token, first_token, skip, tokens};
 
 use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request};
 
 /// For gets, sets, increments and deletes, to which an array is no valid reply.
 pub(crate) type Resp = RespCodec<false>;
-/// For any command. An array is an undecoded [`Answer::Value`], or [`Answer::Absent`] if empty.
+/// For any command. An array is an undecoded [`Answer::Value`], or [`Answer::Absent`] if it is
+/// empty or has only nulls.
 pub(crate) type NestedResp = RespCodec<true>;
 
 /// The RESP encoder and decoder of one connection. It holds no socket.
@@ -144,10 +145,9 @@ fn parse_reply<const ACCEPTS_ARRAYS: bool>(
         Token::Null => Answer::Absent,
         Token::Status(_) | Token::Integer(_) => Answer::Done,
         Token::Error(text) => classify_error_reply(text),
-        Token::Array(0) if ACCEPTS_ARRAYS => Answer::Absent,
         Token::Array(_) if ACCEPTS_ARRAYS => {
             let length = skip(input).map_err(invalid)?;
-            return Ok(length.map(|length| (length, Answer::Value(&input[..length]))));
+            return Ok(length.map(|length| (length, classify_array(&input[..length], bytes))));
         }
         Token::Array(_) => {
             return Err(ProtocolError::malformed_with_excerpt("unexpected RESP type", input));
@@ -172,6 +172,11 @@ fn validate_partial_reply(input: &[u8]) -> Result<(), ProtocolError> {
 
 /// Maximum length of a line, as in Redis.
 const LINE_BYTES_MAX: usize = 64 << 10;
+
+fn classify_array(array: &[u8], header_bytes: usize) -> Answer<'_> {
+    let is_miss = tokens(&array[header_bytes..]).all(|token| token == Token::Null);
+    if is_miss { Answer::Absent } else { Answer::Value(array) }
+}
 
 /// `MOVED` is a redirect, `UNKNOWN` an unknown outcome, and any other error a refusal.
 fn classify_error_reply(text: &[u8]) -> Answer<'_> {

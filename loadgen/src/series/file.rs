@@ -22,7 +22,7 @@ const JSON_END: &str = "\n]\n";
 
 /// A file name, whose extension selects the format.
 #[derive(Clone, Debug)]
-pub(super) struct SeriesPath(PathBuf, Format);
+pub(crate) struct SeriesPath(PathBuf, Format);
 
 #[derive(Clone, Copy, Debug)]
 enum Format {
@@ -66,20 +66,33 @@ pub(super) struct Row<'a> {
 pub(super) struct SeriesFile {
     path: SeriesPath,
     file: File,
+    /// Whether the file still has its earlier content.
+    is_outdated: bool,
     /// Of the first row.
     start_unix_seconds: Option<f64>,
 }
 
 impl SeriesFile {
+    /// An earlier series stays until the first row, because the run may fail to start.
     pub(super) fn create(path: &SeriesPath) -> Result<Self, String> {
-        let header = match path.1 {
-            Format::Json => &format!("[{JSON_END}"),
-            Format::Csv => CSV_HEADER,
-            Format::HdrLog => HDR_LOG_HEADER,
+        let open = || {
+            let file = File::options().write(true).create(true).truncate(false).open(&path.0)?;
+            let is_outdated = file.metadata()?.len() > 0;
+            let mut new = Self { path: path.clone(), file, is_outdated, start_unix_seconds: None };
+            if !is_outdated {
+                new.write_header()?;
+            }
+            Ok(new)
         };
-        let mut file = File::create(&path.0).map_err(|error| path.describe(&error))?;
-        file.write_all(header.as_bytes()).map_err(|error| path.describe(&error))?;
-        Ok(Self { path: path.clone(), file, start_unix_seconds: None })
+        open().map_err(|error| path.describe(&error))
+    }
+
+    fn write_header(&mut self) -> io::Result<()> {
+        match self.path.1 {
+            Format::Json => write!(self.file, "[{JSON_END}"),
+            Format::Csv => self.file.write_all(CSV_HEADER.as_bytes()),
+            Format::HdrLog => self.file.write_all(HDR_LOG_HEADER.as_bytes()),
+        }
     }
 
     pub(super) fn append(&mut self, row: &Row<'_>, latency: &Histogram<u64>) -> Result<(), String> {
@@ -87,6 +100,10 @@ impl SeriesFile {
     }
 
     fn write_row(&mut self, row: &Row<'_>, latency: &Histogram<u64>) -> io::Result<()> {
+        if std::mem::take(&mut self.is_outdated) {
+            self.file.set_len(0)?;
+            self.write_header()?;
+        }
         let is_first = self.start_unix_seconds.is_none();
         let start = *self.start_unix_seconds.get_or_insert(row.unix_seconds);
         let text = match self.path.1 {

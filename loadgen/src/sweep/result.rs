@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use serde::Serialize;
 
-use crate::bench::report::{GeneratorSaturation, LatencyPercentiles, Report};
+use crate::bench::report::{GeneratorSaturation, LatencyPercentiles, Report, miss_percentage};
 use crate::error::LoadgenError;
 
 /// The fraction of a step's rate that must be answered.
@@ -15,7 +15,7 @@ const P99_GROWTH_MAX: u64 = 10;
 const P99_US_ACCEPTED: u64 = 10_000;
 
 /// All steps of a sweep.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Sweep {
     pub(crate) target: String,
     /// The highest rate that was sustained.
@@ -26,6 +26,8 @@ pub(crate) struct Sweep {
     pub(crate) conclusion: String,
     /// By rising rate.
     pub(crate) steps: Vec<Step>,
+    #[serde(skip)]
+    is_aborted: bool,
 }
 
 /// The run at one rate.
@@ -123,7 +125,7 @@ impl Step {
 
 impl Sweep {
     pub(crate) fn new(target: String) -> Self {
-        Self { target, knee: None, limit: None, conclusion: String::new(), steps: Vec::new() }
+        Self { target, ..Self::default() }
     }
 
     pub(crate) fn add(&mut self, step: Step) {
@@ -133,11 +135,26 @@ impl Sweep {
         self.conclusion = match (self.knee, self.first_failure().and_then(Step::explain)) {
             (_, None) => "no knee: every rate was sustained; raise --rates".to_owned(),
             (None, Some(why)) => format!("no rate was sustained: {why}"),
-            (Some(knee), Some(why)) if self.limit == Some(Limit::Generator) => {
+            (Some(knee), Some(why)) if !self.has_knee() => {
                 format!("the knee is at {knee} requests/s or higher: {why}")
             }
             (Some(knee), Some(why)) => format!("the knee is at {knee} requests/s: {why}"),
         };
+        if let Some(share) = miss_percentage(self.steps.iter().map(|step| &step.run)) {
+            self.conclusion = format!("{}; {share} of the operations were misses", self.conclusion);
+        }
+    }
+
+    /// Ends the sweep because the run at `rate` had no result.
+    pub(super) fn abort(&mut self, rate: u64, why: &str) {
+        self.is_aborted = true;
+        self.limit = Some(Limit::Errors);
+        self.conclusion = format!("the sweep ended early at {rate}/s: {why}");
+    }
+
+    /// Whether the sweep reached the capacity of the target.
+    pub(crate) fn has_knee(&self) -> bool {
+        matches!(self.limit, Some(Limit::Throughput | Limit::Latency))
     }
 
     /// The lowest step that was not sustained.
@@ -153,7 +170,7 @@ impl Sweep {
 
     /// Decides the exit code.
     pub(crate) fn check_succeeded(&self) -> Result<(), LoadgenError> {
-        if self.steps.iter().any(|step| step.run.errors.target_gone) {
+        if self.is_aborted || self.steps.iter().any(|step| step.run.errors.target_gone) {
             return Err(LoadgenError::Runtime(self.conclusion.clone()));
         }
         if self.knee.is_none() || matches!(self.limit, Some(Limit::Errors | Limit::Generator)) {

@@ -57,6 +57,8 @@ pub(super) struct Worker<P, W: Workload> {
     series: Option<Recorder>,
     answer_count: u64,
     is_reading_back: bool,
+    /// Whether the first reply demanded a password, so that retries cannot help.
+    lacks_password: bool,
 }
 
 /// One simulated client of a worker, with its requests in flight and its keys to check.
@@ -95,6 +97,7 @@ impl<P: Protocol, W: Encode<P>> Worker<P, W> {
             series: None,
             answer_count: 0,
             is_reading_back: false,
+            lacks_password: false,
             plan,
         })
     }
@@ -115,7 +118,9 @@ impl<P: Protocol, W: Encode<P>> Worker<P, W> {
         self.checker.start_read_back();
         self.assign_read_back_keys();
         let until = clock::monotonic_nanos() + self.plan.read_back_timeout_nanos;
-        self.run_until(|worker, now| Ok(now > until || worker.pending_read_backs() == 0))?;
+        self.run_until(|worker, now| {
+            Ok(now > until || worker.lacks_password || worker.pending_read_backs() == 0)
+        })?;
         self.checker.findings().unread = self.pending_read_backs() as u64;
         Ok(self.checker.finish())
     }
@@ -124,9 +129,11 @@ impl<P: Protocol, W: Encode<P>> Worker<P, W> {
         self.clients.iter().map(Client::pending_read_backs).sum()
     }
 
-    /// Whether the planned end of writing has passed, or the stop flag is set.
+    /// Whether the planned end of writing has passed, or the run ends early.
     fn is_write_phase_over(&self, now: u64) -> bool {
-        now >= self.plan.writes_end_at || self.plan.stop_writing_flag.load(Ordering::Relaxed)
+        now >= self.plan.writes_end_at
+            || self.lacks_password
+            || self.plan.stop_writing_flag.load(Ordering::Relaxed)
     }
 
     fn in_flight(&self) -> usize {
@@ -290,6 +297,10 @@ impl<P: Protocol, W: Encode<P>> LinkEventHandler for Worker<P, W> {
         let Client { keys_to_read_back, read_back_retry_keys, .. } = &mut clients[client];
         let mut completed = 0;
         let done = pool.read(link, |request, answer| {
+            if self.answer_count == 0 && completed == 0 {
+                self.lacks_password =
+                    matches!(answer, Answer::Refused(text) if text.starts_with(b"NOAUTH"));
+            }
             completed += 1;
             if *is_reading_back {
                 match answer {

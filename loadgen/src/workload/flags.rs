@@ -118,7 +118,7 @@ impl DataFlags {
             None if self.command.is_empty() => {
                 Workload::key_value(mix.ratio.clone().map_or_else(|| "get=9,set=1".parse(), Ok)?)
             }
-            None => self.commands(&mix.command_ratio)?,
+            None => self.commands(mix)?,
         };
         self.reject_ignored_flags(mix, &workload).map(|()| workload)
     }
@@ -148,8 +148,8 @@ impl DataFlags {
         Workload { kind: WorkloadKind::Messaging(messaging), operations }
     }
 
-    fn commands(&self, weights: &[u32]) -> Result<Workload, String> {
-        let count = self.command.len();
+    fn commands(&self, mix: &MixFlags) -> Result<Workload, String> {
+        let (count, weights) = (self.command.len(), &mix.command_ratio);
         if count > OPERATIONS_MAX {
             return Err(format!("give --command at most {OPERATIONS_MAX} times"));
         }
@@ -165,7 +165,13 @@ impl DataFlags {
         let parse = |(number, text): (u32, &String)| {
             text.parse::<Template>().map_err(|why| format!("--command {number}: {why}"))
         };
-        let templates = (1..).zip(&self.command).map(parse).collect::<Result<_, _>>()?;
+        let templates = (1..).zip(&self.command).map(parse).collect::<Result<Vec<_>, _>>()?;
+        let draws_both = |one: &Template| one.has(&Part::Key) && one.has(&Part::Number);
+        if mix.dist == Some(KeyDistribution::Sequence) && templates.iter().any(draws_both) {
+            return Err("--dist seq would skip the keys whose numbers go to __rand_int__: use \
+                        __same_key__, or another --dist"
+                .to_owned());
+        }
         Ok(Workload::commands(templates, &weights))
     }
 
