@@ -100,13 +100,15 @@ def test_other_protocols_have_only_registers(redis):
 
 
 def test_transactions_that_are_atomic_only_per_slot_are_found():
-    with (
-        cluster(PICCOLO, 2, ["--shards=1", "--replicas=1", "--atomicity=watch"]) as nodes,
-        verifying(*map(url, nodes), "--model=transfer", "--keys=64", "-c16") as verify,
-    ):
-        await_commands(nodes[0], 20_000)
-        code, found = finish(verify)
-    assert code == 4 and found["unbalanced"] > 0, found
+    def is_found():
+        with verifying(*map(url, nodes), "--model=transfer", "--keys=32", "-c16") as verify:
+            await_commands(nodes[0], 20_000)
+            code, found = finish(verify)
+        return code == 4 and found["unbalanced"] > 0
+
+    # A read must fall between the halves of a transfer, which does not happen in every run.
+    with cluster(PICCOLO, 2, ["--shards=1", "--replicas=1", "--atomicity=watch"]) as nodes:
+        assert until(PATIENCE, is_found)
 
 
 def test_a_join_and_a_leave_cause_no_false_alarm_on_either_port():
