@@ -38,6 +38,18 @@ impl ShardTotals {
         self.led.entries
     }
 
+    /// The size of the first database in slots that are led here: the rest of the total. Its bytes
+    /// include those of the system database.
+    pub fn led_in_first_database(&self) -> Size {
+        Database::all().map(|other| self.databases.size_in_led_slots(other)).fold(
+            self.led,
+            |rest, other| Size {
+                entries: rest.entries - other.entries,
+                bytes: rest.bytes - other.bytes,
+            },
+        )
+    }
+
     /// The number of entries in slots that other nodes lead.
     pub fn followed(&self) -> usize {
         self.followed.entries

@@ -197,6 +197,9 @@ pub struct SharedCounters {
     info: InfoGauges,
     /// The entries and bytes of each database in this shard.
     pub(crate) databases: DatabaseSizes,
+    /// The same for the first database, which `databases` leaves out to keep its writes cheap.
+    first_database_entries: Gauge,
+    first_database_bytes: Gauge,
     /// Full rounds of the eviction clock hand over the shard's entries.
     pub(crate) eviction_clock_revolutions: Gauge,
     /// 1 if eviction has found nothing to evict.
@@ -232,9 +235,16 @@ pub struct SharedCounters {
 }
 
 impl SharedCounters {
-    /// The size of a database other than the first, in the slots that these shards lead.
+    /// The size of a database in the slots that these shards lead.
     pub fn size_led(shared: &[Self], database: Database) -> Size {
-        let sizes = || shared.iter().map(|shared| shared.databases.size_in_led_slots(database));
+        let size = |shard: &Self| match database {
+            Database::FIRST => Size {
+                entries: shard.first_database_entries.get() as usize,
+                bytes: shard.first_database_bytes.get() as usize,
+            },
+            _ => shard.databases.size_in_led_slots(database),
+        };
+        let sizes = || shared.iter().map(size);
         Size {
             entries: sizes().map(|size| size.entries).sum(),
             bytes: sizes().map(|size| size.bytes).sum(),
@@ -326,6 +336,9 @@ impl SharedCounters {
         self.hits.set(counters.key_hits_and_misses.hits);
         self.misses.set(counters.key_hits_and_misses.misses);
         self.evicted.set(counters.evicted_keys);
+        let first_database = counters.entry_and_byte_totals.led_in_first_database();
+        self.first_database_entries.set(first_database.entries as u64);
+        self.first_database_bytes.set(first_database.bytes as u64);
         for proto in Proto::ALL {
             self.received[proto as usize].set(counters.received_bytes[proto as usize]);
             self.sent[proto as usize].set(counters.sent_bytes[proto as usize]);

@@ -1,11 +1,13 @@
 use std::time::Duration;
 
+use piccolo_schema::database::Database;
 use piccolo_schema::time::Now;
 use proptest::prelude::*;
 
-use crate::shard::testing::{SecondShard, connect, exchange, leader, pair};
+use crate::shard::testing::{SecondShard, connect, exchange, leader, pair, wait};
 use crate::shard::transport::ConnectionId;
 use crate::shard::{Shard, task};
+use crate::stats::counters::SharedCounters;
 
 /// Keys spread over both shards, and few enough that commands often share a key.
 const KEYS: usize = 6;
@@ -119,4 +121,15 @@ fn few_commands_are_parsed_after_a_waiting_command() {
     let mut received = Vec::new();
     take_output(&mut shard, client, &mut received);
     assert_eq!(received, [b"*0\r\n".repeat(10), b"$-1\r\n".repeat(300)].concat());
+}
+
+#[test]
+fn a_tick_publishes_the_size_of_database_0() {
+    let mut shard = leader(Now::default());
+    let client = connect(&mut shard);
+    shard.received(client, b"MSET a 1 b 2\r\nSELECT 1\r\nSET c 3\r\n");
+    (0..3).for_each(|_| wait(&mut shard, super::TICK_INTERVAL));
+    let size = SharedCounters::size_led(&shard.env.context.shared, Database::FIRST);
+    assert_eq!(size.entries, 2);
+    assert!((1..shard.env.context.counters.entry_and_byte_totals.bytes()).contains(&size.bytes));
 }
