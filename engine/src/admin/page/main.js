@@ -69,6 +69,10 @@ function remember(seen) {
   page.samples = page.samples.filter((sample) => at - sample.at < HISTORY_MILLIS);
   const [p50, p99, counts] = [worst("p50_micros"), worst("p99_micros"), seen.activity.per_second];
   const { evictions, errors } = counts;
+  // Other nodes report only on demand, so the first answer after a pause lacks their counts.
+  if (page.seen && page.seen.activity.missing.length > seen.activity.missing.length) {
+    Object.assign(page.samples.at(-1) ?? {}, { hits: NaN, evictions: NaN, errors: NaN });
+  }
   page.samples.push({ at, rate, p50, p99, hits: 100 * hitRatio(counts), evictions, errors });
   page.seen = seen;
   assignColours(seen.members.map(({ name }) => name));
