@@ -134,7 +134,7 @@ impl Forwarder {
     }
 
     /// Whether a command that this shard executes now could overtake an earlier command of its
-    /// client on `slot`. Only the commands that are held in the slot itself are not checked.
+    /// client on `slot`. A slot that holds commands itself refuses the fast path.
     #[inline]
     pub(super) fn would_overtake_here(
         &self,

@@ -36,9 +36,12 @@ const FILTERED_SCAN_SLOTS_MAX: u16 = 1024;
 /// frame limit.
 const SCAN_PAGE_BYTES_MAX: usize = FRAME_BYTES_TARGET;
 
-/// SCAN and RANDOMKEY search for empty slots once they have queried this many slots for each key
-/// that they have found, and for one more.
+/// SCAN searches for empty slots once it has queried this many slots for each key that it has
+/// found, and for one more.
 const SPARSE_SLOTS_PER_KEY_MIN: usize = 32;
+
+/// RANDOMKEY needs only one key, so it first queries as many slots as a search costs.
+const RANDOM_KEY_SLOTS_BEFORE_SEARCH: u16 = 256;
 
 /// The command that a sweep executes.
 #[derive(Debug)]
@@ -239,7 +242,10 @@ impl Sweep {
             SweepKind::FlushAll => Some(SweepAccess::FlushAll),
             SweepKind::FlushDb => Some(SweepAccess::FlushDatabase),
             SweepKind::Scan(scan) if scan.is_bounded() => None,
-            SweepKind::Scan(_) | SweepKind::RandomKey { .. } if !is_sparse => None,
+            SweepKind::Scan(_) if !is_sparse => None,
+            SweepKind::RandomKey { .. } if self.slots_queried < RANDOM_KEY_SLOTS_BEFORE_SEARCH => {
+                None
+            }
             _ => Some(SweepAccess::Read),
         };
         if let Some(access) = access.filter(|_| std::mem::take(&mut self.may_search)) {

@@ -29,7 +29,7 @@ fn a_nearly_empty_store_is_swept_in_few_round_trips() {
         ("EXISTS a b", ":0"),
     ] {
         shards[0].received(client, format!("{line}\r\n").as_bytes());
-        (0..24).for_each(|_| exchange(&mut shards));
+        (0..48).for_each(|_| exchange(&mut shards));
         let reply = String::from_utf8_lossy(shards[0].output(client)).into_owned();
         shards[0].sent(client, reply.len());
         assert_eq!(reply.trim_end().replace("\r\n", " "), expected, "{line}");
@@ -42,7 +42,7 @@ fn random_keys_come_from_both_shards() {
     let client = connect(&mut shards[0]);
     shards[0]
         .received(client, format!("MSET a 1 b 2\r\n{}", "RANDOMKEY\r\n".repeat(24)).as_bytes());
-    (0..300).for_each(|_| exchange(&mut shards));
+    (0..600).for_each(|_| exchange(&mut shards));
     let replies = shards[0].output(client);
     assert!(replies.contains(&b'a') && replies.contains(&b'b'), "{}", replies.escape_ascii());
 }
