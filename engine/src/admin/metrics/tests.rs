@@ -185,7 +185,7 @@ fn what_a_shard_has_done_is_counted() {
 #[test]
 fn a_command_counts_with_the_time_of_its_turn() {
     let mut test_shard = TestShard::new();
-    test_shard.client_sends_text("SET k v\r\nGET k\r\nMGET k other\r\n");
+    test_shard.client_sends_text("SET k v\r\nGET k\r\nSUNION a b\r\n");
     let text = text(&test_shard.shared);
     let local = "piccolo_command_duration_seconds";
     assert_has(
