@@ -7,7 +7,6 @@ The loop is open, so a stall counts for every request that it delays.
 
 import argparse
 import json
-import shlex
 import subprocess
 
 from tests.bench.samples import Rounds
@@ -18,14 +17,19 @@ from tests.harness.nodes import Server, redis_server
 from tests.harness.project import LOADGEN, PICCOLO
 
 RATIO_MAX = 1.15
+EXIT_INVALID = 3
 
 
 def p99_us(args: argparse.Namespace, server: Server, workload: Workload) -> float:
     command = [str(LOADGEN), "run", f"127.0.0.1:{server.port}", f"-c{CONNECTIONS}", "--format=json"]
-    command += [f"--command={shlex.join(workload.command.split())}"]
+    command += ["--command", " ".join(f'"{word}"' for word in workload.command.split())]
     command += [f"--keys={workload.key_count(args.keys)}"] * ("__" in workload.command)
     command += [f"--rate={args.rate}", f"--duration={args.milliseconds}ms", "--warmup=50ms"]
-    [operation] = json.loads(subprocess.check_output(command))["by_operation"]
+    done = subprocess.run(command, stdout=subprocess.PIPE, check=False)
+    # A stall makes so short a run INVALID, but its latency must count.
+    if done.returncode != EXIT_INVALID or json.loads(done.stdout)["errors"]["total"]:
+        done.check_returncode()
+    [operation] = json.loads(done.stdout)["by_operation"]
     return float(operation["latency_us"]["p99"])
 
 
