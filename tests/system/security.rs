@@ -116,7 +116,7 @@ fn an_import_between_two_authorities_works_or_names_the_cause() {
     let line = format!("{import} {source_files} --to=ann:secret@localhost:CLIENT {FILES}");
     assert!(target.run(&piccolo(), &line, 0).unwrap().contains("imported 20 keys"));
     let line = format!("{import} {source_files} --to=redis://ann:secret@localhost:CLIENT");
-    assert!(target.run(&piccolo(), &line, 1).unwrap().ends_with("requires TLS: write rediss://\n"));
+    assert!(target.run(&piccolo(), &line, 2).unwrap().ends_with("requires TLS: write rediss://\n"));
     for (line, code, cause) in [
         (format!("{import} --to=rediss://localhost:CLIENT {FILES}"), 1, "unknown authority"),
         (format!("{import} --to=localhost:CLIENT --tls-ca=old/ca.crt"), 2, "needs a scheme"),
