@@ -138,6 +138,10 @@ def walk_crowded(contract, rest):
 
 def walk_stopped_node(contract, rest, node):
     """Whether every 504 was seen. That needs a connection that is open when the node is paused."""
+    # The pause makes these requests overlap, so that the gateway opens a connection for each.
+    redis = node.connect()
+    redis.call("CLIENT", "PAUSE", 300)
+    redis.close()
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda _: rest.ask("POST", "/", ["KEYS", "*"]), range(16)))
     contract.ask_all(rest)
