@@ -97,6 +97,15 @@ pub fn declared_keys(count: &[u8], arguments: usize) -> Result<Range<usize>, &'s
     }
 }
 
+/// Like [`declared_keys`], for a script that may carry its [`Caller`]. Not for a client's input.
+///
+/// # Errors
+///
+/// The error reply for the client.
+pub fn forwarded_keys(args: &Args<'_>) -> Result<Range<usize>, &'static str> {
+    declared_keys(split_key_count(args.get(2)).0, args.len())
+}
+
 impl ScriptingState {
     /// `seed` starts the random choices. LASTSAVE replies with `start_time` until it is updated.
     pub fn new(

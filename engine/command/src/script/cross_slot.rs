@@ -13,12 +13,12 @@ use piccolo_script::{Host, Input, Machine, ResumableRun};
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{KeyHasher, Tables};
 
-use super::caller::{Caller, split_key_count};
+use super::caller::Caller;
 use super::calls::{CallBuffers, SCRIPT_KILLED_ERROR, ScriptHost, ScriptRun};
 use super::execution::Restart;
 use super::gauges::{Killable, ScriptGauges};
 use super::timer::{ScriptTime, Timer};
-use super::{SCRIPTS_DISABLED, ScriptLimits, ScriptingState, declared_keys};
+use super::{SCRIPTS_DISABLED, ScriptLimits, ScriptingState, forwarded_keys};
 use crate::acl::audit::Audit;
 use crate::pubsub::{Message, UncommittedMessages};
 use crate::time::TimeSource;
@@ -143,7 +143,7 @@ impl CrossSlotScript {
         if settings.time_limit.max.is_zero() {
             return Err(SCRIPTS_DISABLED.to_owned());
         }
-        let keys = declared_keys(split_key_count(args.get(2)).0, args.len())?;
+        let keys = forwarded_keys(args)?;
         let word = |index| args.get(index);
         let input =
             Input { arguments: (keys.end..args.len()).map(word), keys: keys.map(word), resp3 };

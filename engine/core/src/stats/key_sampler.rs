@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use piccolo_command::script::declared_keys;
+use piccolo_command::script::forwarded_keys;
 use piccolo_command::{Command, Place, find_internal, resolve};
 use piccolo_resp::parse::{Limits, Parsed, Parser};
 use piccolo_resp::{Args, number};
@@ -125,7 +125,7 @@ impl KeySampler {
         };
         if !matches!(command.place, Place::Script(_)) {
             command.keys(args).take(SAMPLE_ITEMS_MAX).for_each(record);
-        } else if let Ok(keys) = declared_keys(args.get(2), args.len()) {
+        } else if let Ok(keys) = forwarded_keys(args) {
             keys.take(SAMPLE_ITEMS_MAX).for_each(record);
         }
     }

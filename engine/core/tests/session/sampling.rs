@@ -33,6 +33,18 @@ fn every_kind_of_command_makes_its_keys_hot() {
 }
 
 #[test]
+fn a_script_that_carries_its_caller_makes_its_keys_hot() {
+    let mut node = Node::new(None);
+    assert_eq!(node.call(node.client, "ACL SETUSER u on >p +@all ~k"), "+OK");
+    assert_eq!(node.call(node.client, "AUTH u p\nSET k 1"), "+OK +OK");
+    for _ in 0..10 {
+        node.send(&"MULTI\nEVAL \"return redis.call('GET', KEYS[1])\" 1 k\nEXEC\n".repeat(40));
+    }
+    let estimate = frequency(&mut node, "k");
+    assert!((200..800).contains(&estimate), "{estimate} after 400 scripts");
+}
+
+#[test]
 fn a_hot_key_outlasts_a_scan_of_many_keys() {
     let mut node = Node::new(None);
     node.send(&"INCR k\n".repeat(1000));
