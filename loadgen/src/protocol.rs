@@ -11,7 +11,8 @@ use crate::tls::TlsSettings;
 pub(crate) use http::Http;
 pub(crate) use native::NativeProtocol;
 pub(crate) use resp::{
-    NestedResp, Resp, encode_command, handshake_commands, write_bulk_string, write_length_line,
+    NestedResp, Resp, bulk_items, encode_command, handshake_commands, write_bulk_string,
+    write_length_line,
 };
 
 /// A request on one key.
@@ -50,6 +51,12 @@ pub(crate) enum Answer<'a> {
     Refused(&'a [u8]),
     /// The connection closed before the answer.
     Lost,
+}
+
+impl Answer<'_> {
+    pub(crate) fn is_success(self) -> bool {
+        matches!(self, Self::Done | Self::Absent | Self::Value(_))
+    }
 }
 
 /// A protocol error that makes a connection unusable.

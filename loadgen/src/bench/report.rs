@@ -135,6 +135,11 @@ impl GeneratorSaturation {
 }
 
 impl ErrorCounts {
+    /// Whether a request failed after it was sent.
+    pub(crate) fn has_failed_requests(&self) -> bool {
+        self.total > self.unsent
+    }
+
     /// One line with the error total and the first error, and a hint if a password is missing.
     pub(crate) fn summary(&self) -> String {
         let first = self.first.as_deref().unwrap_or("no reply received");
@@ -201,7 +206,7 @@ impl Report {
             series: measured.series.clone(),
         };
         // A comparison shows only the first reason, which must not hide failed requests.
-        let at = if report.errors.total > report.errors.unsent { 0 } else { report.reasons.len() };
+        let at = if report.errors.has_failed_requests() { 0 } else { report.reasons.len() };
         report.reasons.splice(at..at, report.describe_load_shortfall());
         report.valid = report.reasons.is_empty();
         report
@@ -215,7 +220,7 @@ impl Report {
         let is_saturated = self.generator.crowded > self.operations / 2;
         match self.rate {
             // An outage also leaves requests unsent, and a lower rate would not help.
-            _ if total > unsent => Some(self.errors.summary()),
+            _ if self.errors.has_failed_requests() => Some(self.errors.summary()),
             Some(rate)
                 if unsent > 0
                     || is_saturated && reached < ACHIEVED_RATE_FRACTION_MIN * rate as f64 =>

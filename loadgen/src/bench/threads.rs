@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::plan::{Plan, RunLength};
 use super::tally::{MeasurementWindow, Tally};
-use crate::clock::{self, SECOND};
+use crate::clock;
 use crate::cpu;
 use crate::series::{Collector, Recorder, SeriesWriter, TimeSeries};
 
@@ -228,7 +228,7 @@ impl ResultCollector {
             if left == 0 {
                 break;
             }
-            match messages.recv_timeout(Duration::from_nanos(left.min(SECOND))) {
+            match messages.recv_timeout(Duration::from_nanos(left)) {
                 Ok(WorkerMessage::Done(outcome)) => self.results.push(*outcome?),
                 Ok(WorkerMessage::Ready) | Err(_) => {}
             }

@@ -40,7 +40,7 @@ impl Protocol for Http {
         };
         out.extend_from_slice(verb.as_bytes());
         out.extend_from_slice(b" /v1/kv/");
-        // `Plan::check` allows no key that would need escaping.
+        // `Plan::check_protocol` allows no key that would need escaping.
         out.extend_from_slice(request.key);
         out.extend_from_slice(query.as_bytes());
         out.extend_from_slice(b" HTTP/1.1\r\n");

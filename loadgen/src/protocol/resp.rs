@@ -1,7 +1,7 @@
 //! RESP2, the Redis protocol.
 
 use piccolo_resp::number::parse_u64;
-use piccolo_resp::value::{Token, first_token, skip, tokens};
+use piccolo_resp::value::{Token, array_items, bulk, first_token, skip, tokens};
 
 use super::{Action, Answer, HandshakeSettings, Protocol, ProtocolError, Request};
 
@@ -125,6 +125,11 @@ pub(crate) fn write_length_line(value: usize, out: &mut Vec<u8>) {
         }
     }
     out.extend_from_slice(&text[at..]);
+}
+
+/// The bulk strings in an encoded array. Any other value has none.
+pub(crate) fn bulk_items(array: &[u8]) -> impl Iterator<Item = &[u8]> {
+    array_items(array).into_iter().flatten().filter_map(bulk)
 }
 
 /// The length and content of the first reply in `input`, if it is complete.

@@ -87,7 +87,7 @@ impl Step {
         let latency_us = run.series.latency_us.clone();
         let p99 = latency_us.as_ref().map(|latency| latency.p99);
         let excessive_p99 = p99.filter(|p99| p99_us_max.is_some_and(|most| *p99 > most));
-        let limit = if run.errors.total > run.errors.unsent {
+        let limit = if run.errors.has_failed_requests() {
             Some(Limit::Errors)
         } else {
             Limit::of(run.operations_per_second / rate as f64, excessive_p99, &run.generator)

@@ -369,7 +369,7 @@ impl<P: Protocol, W: Encode<P>> LinkEventHandler for Worker<P, W> {
 fn record(series: Option<&mut Recorder>, sent_at: u64, answer: Answer<'_>) {
     let Some(series) = series else { return };
     let now = clock::monotonic_nanos();
-    if matches!(answer, Answer::Done | Answer::Absent | Answer::Value(_)) {
+    if answer.is_success() {
         series.record(now, (now - sent_at) / 1000, 1);
     } else {
         series.record_error(now);

@@ -2,8 +2,9 @@
 
 use std::str::FromStr;
 
-use piccolo_resp::value::{array_items, bulk};
 use piccolo_resp::{Args, Limits, Parsed, Parser};
+
+use crate::protocol::bulk_items;
 
 const PLACEHOLDERS: [(&str, Part); 4] = [
     ("__key__", Part::Key),
@@ -75,12 +76,7 @@ fn split_words(text: &str) -> Result<Vec<Vec<u8>>, String> {
     let parsed = Parser::new(Limits::default()).next(&line, 0, &mut spans);
     match parsed.map_err(|error| error.to_string().replace("Protocol error: ", ""))? {
         Parsed::Command { .. } => Ok(Args::new(&line, &spans).iter().map(Vec::from).collect()),
-        Parsed::Rewritten { command, .. } => Ok(array_items(&command)
-            .into_iter()
-            .flatten()
-            .filter_map(bulk)
-            .map(Vec::from)
-            .collect()),
+        Parsed::Rewritten { command, .. } => Ok(bulk_items(&command).map(Vec::from).collect()),
         _ => Err(NO_NAME.to_owned()),
     }
 }

@@ -3,12 +3,11 @@
 
 use std::net::SocketAddr;
 
-use piccolo_resp::value::{array_items, bulk};
 use rand::Rng as _;
 
 use super::{Generator, InFlight, Plan, Sampler};
 use crate::keys::{KEY_DIGITS_DEFAULT, digit_count, write_digits};
-use crate::protocol::{NestedResp, write_length_line};
+use crate::protocol::{NestedResp, bulk_items, write_length_line};
 use crate::query::error_text;
 use crate::workload::template::{Part, Template};
 
@@ -53,10 +52,12 @@ impl Generator for CommandGenerator {
     fn routing_key(&mut self, request: &InFlight) -> &[u8] {
         let op = usize::from(request.op);
         self.commands[op].render(request.key, &mut self.sampler, &mut self.routed);
-        self.key_positions[op].and_then(|at| words(&self.routed).nth(at)).unwrap_or_else(|| {
-            self.random_key = self.sampler.random.next_u64().to_le_bytes();
-            &self.random_key
-        })
+        self.key_positions[op].and_then(|at| bulk_items(&self.routed).nth(at)).unwrap_or_else(
+            || {
+                self.random_key = self.sampler.random.next_u64().to_le_bytes();
+                &self.random_key
+            },
+        )
     }
 
     #[inline]
@@ -85,18 +86,15 @@ pub(crate) fn query_key_position(
     }
     let mut sample = Vec::new();
     EncodedTemplate::new(plan, template)?.render(0, &mut Sampler::new(plan, 0), &mut sample);
-    let query: Vec<_> = [&b"COMMAND"[..], b"GETKEYS"].into_iter().chain(words(&sample)).collect();
+    let query: Vec<_> =
+        [&b"COMMAND"[..], b"GETKEYS"].into_iter().chain(bulk_items(&sample)).collect();
     let reply = plan.query(node, &query)?;
     // The run itself gets a more precise error for an invalid command.
     let is_about_command = |why: &String| why.contains("no key") || why.starts_with("ERR Invalid");
     if let Some(why) = error_text(&reply).filter(|why| !is_about_command(why)) {
         return Err(format!("routing {} needs COMMAND GETKEYS: {why}", template.name));
     }
-    Ok(words(&reply).next().and_then(|key| words(&sample).position(|word| word == key)))
-}
-
-fn words(array: &[u8]) -> impl Iterator<Item = &[u8]> {
-    array_items(array).into_iter().flatten().filter_map(bulk)
+    Ok(bulk_items(&reply).next().and_then(|key| bulk_items(&sample).position(|word| word == key)))
 }
 
 /// A command in RESP, in which every key number is 0.

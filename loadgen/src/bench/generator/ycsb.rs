@@ -6,12 +6,14 @@ use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use piccolo_resp::value::{array_items, bulk, integer};
+use piccolo_resp::value::integer;
 use rand::RngExt as _;
 
 use super::{Generator, InFlight, Plan, Sampler};
 use crate::keys::scramble;
-use crate::protocol::{Answer, NestedResp, encode_command, write_bulk_string, write_length_line};
+use crate::protocol::{
+    Answer, NestedResp, bulk_items, encode_command, write_bulk_string, write_length_line,
+};
 use crate::query::error_text;
 use crate::slot_map::SlotMap;
 use crate::workload::{YcsbOp, describe_mistake};
@@ -145,11 +147,11 @@ impl<'a> YcsbGenerator<'a> {
             keys = self.scans.remove(&request.key).unwrap_or_default();
             keys.pop_front();
         } else if let Answer::Value(array) = answer {
-            keys.extend(array_items(array).into_iter().flatten().filter_map(bulk).map(Vec::from));
+            keys.extend(bulk_items(array).map(Vec::from));
             self.last_scan_id += 1;
             request.key = self.last_scan_id;
         }
-        let has_more = is_success(answer) && !keys.is_empty();
+        let has_more = answer.is_success() && !keys.is_empty();
         if has_more {
             self.scans.insert(request.key, keys);
         }
@@ -204,7 +206,9 @@ impl Generator for YcsbGenerator<'_> {
     fn on_answer<'a>(&mut self, request: &mut InFlight, answer: Answer<'a>) -> Option<Answer<'a>> {
         let has_more = match op_of(request) {
             YcsbOp::Read | YcsbOp::Update => false,
-            YcsbOp::Insert | YcsbOp::ReadModifyWrite => is_success(answer) && !request.is_follow_up,
+            YcsbOp::Insert | YcsbOp::ReadModifyWrite => {
+                answer.is_success() && !request.is_follow_up
+            }
             YcsbOp::Scan => self.advance_scan(request, answer),
         };
         if has_more {
@@ -220,10 +224,6 @@ impl Generator for YcsbGenerator<'_> {
 
 fn op_of(request: &InFlight) -> YcsbOp {
     YcsbOp::ALL[usize::from(request.op)]
-}
-
-fn is_success(answer: Answer<'_>) -> bool {
-    matches!(answer, Answer::Done | Answer::Absent | Answer::Value(_))
 }
 
 fn index_key(plan: &Plan) -> Vec<u8> {
