@@ -77,6 +77,16 @@ pub const EMPTY_SLOTS: u64 = 1 << 21;
 /// The node reports its hot keys, hits, evictions and errors in `ACTIVITY` messages.
 pub const ACTIVITY_REPORTS: u64 = 1 << 22;
 
+/// The node has the commands on strings, sorted sets and streams that release 0.2.0 lacks, such as
+/// PFADD, GEOADD, LCS and RESTORE. They need no new record.
+pub const EXTENDED_COMMANDS: u64 = 1 << 23;
+
+/// The node has hashes whose fields expire.
+pub const FIELD_EXPIRY: u64 = 1 << 24;
+
+/// The node has function libraries.
+pub const FUNCTIONS: u64 = 1 << 25;
+
 /// The feature bits that every node of this build has, whatever its settings and history.
 pub const SUPPORTED: u64 = DATABASES
     | SCRIPT_TEXTS
@@ -92,5 +102,8 @@ pub const SUPPORTED: u64 = DATABASES
     | ENCRYPTED_GOSSIP
     | USERS
     | EMPTY_SLOTS
+    | EXTENDED_COMMANDS
+    | FIELD_EXPIRY
+    | FUNCTIONS
     | MESSAGING
     | TRANSACTIONS;
