@@ -37,7 +37,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
     ("script", "resp"),
     ("store", "schema ring"),
     ("wal", "schema ring gossip store"),
-    ("command", "schema ring text resp script store"),
+    ("command", "schema ring text resp rdb script store"),
     ("admin-api", "schema gossip text"),
     ("core", "schema ring gossip text resp store wal command admin-api"),
     ("cli", "schema program tls text resp rdb wal admin-api"),

@@ -3,6 +3,8 @@
 use super::error::RdbError;
 
 pub(super) const HEADER_BYTES: usize = 9;
+const REDIS_VERSION_MAX: u16 = 14;
+const VALKEY_VERSION: u16 = 80;
 
 /// The magic bytes of compression formats that are common for backups.
 const COMPRESSION_MAGICS: [(&[u8], &str); 6] = [
@@ -31,9 +33,18 @@ impl RdbDialect {
         match (version(b"REDIS"), version(b"VALKEY")) {
             (None, None) => Err(identify_other_format(header)),
             _ if header.len() < HEADER_BYTES => Err(RdbError::Truncated(header.len() as u64)),
-            (Some(version @ 1..=14), _) => Ok(Self::Redis(version)),
-            (_, Some(80)) => Ok(Self::Valkey),
+            (Some(version @ 1..=REDIS_VERSION_MAX), _) => Ok(Self::Redis(version)),
+            (_, Some(VALKEY_VERSION)) => Ok(Self::Valkey),
             (Some(version), _) | (_, Some(version)) => Err(RdbError::Version(version)),
+        }
+    }
+
+    /// The format of a payload, whose footer has only a version; `None` if that is unknown.
+    pub(super) fn of_version(version: u16) -> Option<Self> {
+        match version {
+            1..=REDIS_VERSION_MAX => Some(Self::Redis(version)),
+            VALKEY_VERSION => Some(Self::Valkey),
+            _ => None,
         }
     }
 

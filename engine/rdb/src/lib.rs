@@ -6,6 +6,8 @@
 //! skip them. Nothing here opens a file.
 #![forbid(unsafe_code)]
 
+pub mod footer;
+
 mod crc64;
 mod elements;
 mod error;
