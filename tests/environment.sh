@@ -7,6 +7,8 @@ readonly CARGO_DENY_CHECKS=(licenses bans sources)
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export PICCOLO_PYTHON=$target/python/bin/python3
 export PICCOLO_NODE_MODULES=$target/node/node_modules
+export PICCOLO_VALKEY=${PICCOLO_VALKEY:-$target/tools/valkey/bin/valkey-server}
+export PICCOLO_REDIS_8=${PICCOLO_REDIS_8:-$target/tools/redis8/bin/redis-server}
 export PATH=$target/tools/bin:$PATH:${CARGO_HOME:-$HOME/.cargo}/bin:/usr/sbin:/sbin
 
 # Prints everything that the result of cargo-deny depends on. cargo-deny takes minutes to build, so

@@ -75,7 +75,7 @@ stage_system() {
 
 stage crates wide nodes "the crates' ignored tests, and their randomized tests with all seeds"
 stage_crates() {
-  need redis-server openssl
+  need redis-server openssl "$PICCOLO_VALKEY" "$PICCOLO_REDIS_8"
   local name folder program which failed=0
   while IFS=$'\t' read -r -u 3 name folder program; do
     case $name in system | simulated | replicated | operating) continue ;; esac

@@ -1,5 +1,6 @@
 //! Redis' side of the comparison: a redis-server process and a connection to it.
 
+use std::ffi::{OsStr, OsString};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -17,10 +18,25 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
+    /// Starts Debian's Redis 7.0. `name` must be unique among the tests.
     pub(crate) fn start(name: &str) -> Self {
+        Self::start_program("redis-server".as_ref(), name)
+    }
+
+    /// Starts Valkey 9.1.
+    pub(crate) fn valkey(name: &str) -> Self {
+        Self::start_program(&program_from("PICCOLO_VALKEY"), name)
+    }
+
+    /// Starts Redis 8.8.
+    pub(crate) fn redis_8(name: &str) -> Self {
+        Self::start_program(&program_from("PICCOLO_REDIS_8"), name)
+    }
+
+    fn start_program(program: &OsStr, name: &str) -> Self {
         let folder = std::env::temp_dir().join(format!("piccolo-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&folder).expect("the folder for temporary files is writable");
-        let process = Command::new("redis-server")
+        let process = Command::new(program)
             .args(["--databases", "32"])
             .args(["--port", "0", "--save", "", "--appendonly", "no", "--unixsocket"])
             .arg(folder.join("socket"))
@@ -29,7 +45,7 @@ impl Redis {
             .current_dir(&folder)
             .stdout(Stdio::piped())
             .spawn()
-            .expect("redis-server 7 is installed (Debian: apt-get install redis-server)");
+            .expect("tests/setup has installed the server");
         let mut redis = Self { process, folder };
         let output = redis.process.stdout.take().expect("its output is piped");
         let ready = BufReader::new(output).lines().map_while(Result::ok).any(|line| {
@@ -43,6 +59,11 @@ impl Redis {
         let socket = UnixStream::connect(self.folder.join("socket")).expect("redis-server listens");
         Connection { socket }
     }
+}
+
+fn program_from(variable: &str) -> OsString {
+    std::env::var_os(variable)
+        .unwrap_or_else(|| panic!("{variable} is not set: source tests/environment.sh"))
 }
 
 impl Drop for Redis {
