@@ -2,7 +2,9 @@
 //! route by them. The rows for collections, streams and bits are `ROWS` beside their handlers.
 
 use piccolo_resp::{Args, Reply};
-use piccolo_schema::features::{COLLECTIONS, MESSAGING, TRANSACTIONS};
+use piccolo_schema::features::{
+    COLLECTIONS, EXTENDED_COMMANDS, FIELD_EXPIRY, FUNCTIONS, MESSAGING, TRANSACTIONS,
+};
 use piccolo_store::keyspace::Keyspace;
 
 use super::acl::{self, AclCommand};
@@ -74,6 +76,14 @@ impl Command {
     /// The [feature bits](piccolo_schema::features) that a slot's leader needs for the command.
     pub fn requires(&self) -> u64 {
         self.row().requires
+    }
+
+    /// Whether the command is refused while members lack the feature bits `lacking`. The commands
+    /// of the other features check for themselves, and have errors of their own.
+    #[inline]
+    pub fn needs_upgrade(&self, lacking: u64) -> bool {
+        let lacking = lacking & (EXTENDED_COMMANDS | FIELD_EXPIRY | FUNCTIONS);
+        lacking != 0 && lacking & self.requires() != 0
     }
 
     /// What the client's shard does for a command of Pub/Sub or client tracking, or for

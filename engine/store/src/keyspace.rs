@@ -11,6 +11,7 @@ mod undo;
 mod watch;
 
 use piccolo_schema::database::Database;
+use piccolo_schema::features::COLLECTIONS;
 use piccolo_schema::ids::Version;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
@@ -63,8 +64,8 @@ pub struct Keyspace<'a> {
     /// The eviction policy. While the undo log records, this is a use-counting policy;
     /// [`Self::policy`] has the real one.
     policy: Policy,
-    /// Whether collections may be created: not while a member is too old to replicate them.
-    allows_collections: bool,
+    /// The feature bits that some member lacks.
+    lacking_features: u64,
     /// Has the command's input buffer, so that long values are shared with it and not copied.
     lender: Option<&'a Lender>,
     /// The undo log. Nearly always `None`, which costs nothing to drop.
@@ -96,7 +97,7 @@ impl<'a> Keyspace<'a> {
             hot_keys: None,
             value_bytes_max: VALUE_BYTES_MAX,
             policy: Policy::Refuse,
-            allows_collections: true,
+            lacking_features: 0,
             lender: None,
             undo: None,
         }
@@ -121,7 +122,21 @@ impl<'a> Keyspace<'a> {
     #[must_use]
     #[inline]
     pub fn with_collections(self, allows_collections: bool) -> Self {
-        Self { allows_collections, ..self }
+        let others = self.lacking_features & !COLLECTIONS;
+        self.with_lacking_features(if allows_collections { others } else { others | COLLECTIONS })
+    }
+
+    /// Sets the [feature bits](piccolo_schema::features) that some member lacks. The default is 0.
+    #[must_use]
+    #[inline]
+    pub fn with_lacking_features(self, lacking_features: u64) -> Self {
+        Self { lacking_features, ..self }
+    }
+
+    /// The feature bits that some member lacks. That member cannot replicate what needs them.
+    #[inline]
+    pub fn lacking_features(&self) -> u64 {
+        self.lacking_features
     }
 
     /// Shares long values with the command's buffer instead of copying them.

@@ -1,5 +1,6 @@
 //! The keyspace methods with which commands read and edit collections.
 
+use piccolo_schema::features::COLLECTIONS;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 
@@ -194,7 +195,8 @@ impl Keyspace<'_> {
 
     /// Fails if no collection may be created, because a member is too old to replicate it.
     fn check_collections_allowed(&self) -> Result<(), CollectionError> {
-        if self.allows_collections { Ok(()) } else { Err(CollectionError::OldMember) }
+        let is_allowed = self.lacking_features & COLLECTIONS == 0;
+        if is_allowed { Ok(()) } else { Err(CollectionError::OldMember) }
     }
 
     /// Stores an edited collection with the new version, invalidates its watches, and records and

@@ -216,6 +216,10 @@ impl Clients {
             let error = ClusterError::OldMember.to_string();
             return refuse_and_fail_transaction(&mut self.connections, connection_id, &error);
         }
+        if command.needs_upgrade(env.context.members.lacking_features()) {
+            let error = ClusterError::MemberLacksFeature.to_string();
+            return refuse_and_fail_transaction(&mut self.connections, connection_id, &error);
+        }
         let slot =
             call.slot.filter(|_| database == session.database).or_else(|| call.slot_in(database));
         let call = &Invocation { slot, ..*call };

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use piccolo_command::Command;
 use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_gossip::State;
 use piccolo_ring::group::is_placeholder;
 use piccolo_ring::placement::Placement;
-use piccolo_schema::features::{
-    COLLECTIONS, EMPTY_SLOTS, MESSAGING, RENAMES, SUPPORTED, TRANSACTIONS,
-};
+use piccolo_schema::features::{EMPTY_SLOTS, MESSAGING, RENAMES, SUPPORTED, TRANSACTIONS};
 use piccolo_schema::ids::NodeId;
 
 use crate::lease_grants::PeerLeases;
@@ -115,6 +114,7 @@ pub enum PollMode {
 
 impl Members {
     /// The features of this build that some member lacks.
+    #[inline]
     pub(crate) fn lacking_features(&self) -> u64 {
         if self.peers.is_empty() { 0 } else { SUPPORTED & !self.features }
     }
@@ -125,10 +125,10 @@ impl Members {
         self.peers.is_empty() || !self.features & SCRIPT_FEATURES == 0
     }
 
-    /// Whether all members support collections. An older member would lose them.
+    /// Whether some member lacks a feature that `command` requires.
     #[inline]
-    pub(crate) fn all_support_collections(&self) -> bool {
-        self.features & COLLECTIONS != 0 || self.peers.is_empty()
+    pub(crate) fn lacks_feature_for(&self, command: &Command) -> bool {
+        self.lacking_features() != 0 && self.lacking_features() & command.requires() != 0
     }
 
     /// Whether all members support blocking commands, Pub/Sub and client tracking.

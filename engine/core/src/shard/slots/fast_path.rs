@@ -84,7 +84,7 @@ impl Slots {
         let version = group.next_version();
         let full = context.may_be_full() && call.command.needs_memory() && context.is_full();
         let Context { hasher, memory, counters, members, .. } = context;
-        if full {
+        if full || members.lacks_feature_for(call.command) {
             // Only the slow path can evict or refuse the command.
             return false;
         }
@@ -108,7 +108,6 @@ impl Slots {
                 let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
                     .with_value_bytes_max(memory.value_bytes_max)
                     .with_policy(memory.policy)
-                    .with_collections(members.all_support_collections())
                     .with_lender(call.shared_command_buffers)
                     .with_hot_keys(&counters.key_sampler.hot_keys)
                     .with_lookups((!writes).then_some(&mut counters.key_hits_and_misses));

@@ -46,7 +46,7 @@ impl Slots {
                 let mut keyspace = Keyspace::new(table, *hasher, now.wall, version, changes)
                     .with_value_bytes_max(memory.value_bytes_max)
                     .with_policy(memory.policy)
-                    .with_collections(members.all_support_collections())
+                    .with_lacking_features(members.lacking_features())
                     .with_lender(&env.shared_command_buffers)
                     .with_hot_keys(&counters.key_sampler.hot_keys)
                     .with_lookups(Some(&mut counters.key_hits_and_misses));
