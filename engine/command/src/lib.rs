@@ -52,7 +52,7 @@ pub use error_kind::{MEMBER_TOO_OLD_ERROR, REQUEST_TOO_LONG_PREFIX, ReplyErrorKi
 pub use lookup::{
     all, check_key_length, find, find_full, find_internal, is_resolved_by_name, resolve,
 };
-pub use missing::missing;
+pub use missing::{absent, missing};
 pub use spec::{
     Command, Handler, Merge, Place, ResolveError, ScriptCommand, ScriptGivenBy, SessionCommand,
     Sweep,

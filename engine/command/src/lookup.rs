@@ -288,12 +288,14 @@ mod tests {
             "ERR unknown command 'foo', with args beginning with: 'a' 'b' "
         );
         assert_eq!(
-            resolve_error(b"Fcall x\n"),
-            "ERR unknown command 'Fcall'. Functions are not supported: use EVAL or SCRIPT LOAD"
+            resolve_error(b"Bf.Add k x\n"),
+            "ERR unknown command 'Bf.Add'. There are no Bloom or cuckoo filters: use a set, or \
+             build a filter with BITFIELD"
         );
         assert_eq!(
-            resolve_error(b"HGETDEL h FIELDS 1 f\n"),
-            "ERR unknown command 'HGETDEL'. Use HMGET and HDEL inside MULTI"
+            resolve_error(b"memory MALLOC-STATS\n"),
+            "ERR unknown subcommand 'MALLOC-STATS'. Try MEMORY HELP. The allocator is not \
+             jemalloc: use MEMORY STATS"
         );
         assert_eq!(resolve_error(b"GET\n"), "ERR wrong number of arguments for 'get' command");
         assert_eq!(resolve_error(b"set a\n"), "ERR wrong number of arguments for 'set' command");

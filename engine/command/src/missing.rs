@@ -1,93 +1,210 @@
-//! The Redis commands that Piccolo does not support, and the hints that their error replies give.
+//! The commands of Redis 8.8 and Valkey 9.1 that Piccolo lacks, each with the reason.
 
-/// The hint for commands of unsupported data types.
-const UNSUPPORTED_TYPE_HINT: &str =
-    "The supported types are strings, hashes, lists, sets, sorted sets and streams";
-
-/// The hint for an unsupported command that has no alternative to suggest.
-const COMMAND_LIST_HINT: &str = "COMMAND LIST shows the supported commands";
-
-/// The unsupported commands of Redis 8.8 and Valkey 9.1, as (command group, space-separated names,
-/// hint for the client).
-pub(super) const UNSUPPORTED_COMMANDS: &[(&str, &str, &str)] = &[
-    (
-        "array",
-        "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
-         armset arnext arop arring arscan arseek arset",
-        UNSUPPORTED_TYPE_HINT,
-    ),
-    ("cluster", "clusterscan", "Use SCAN, which covers the whole cluster at the client port"),
-    ("generic", "dump migrate restore", "See `piccolo import` and `piccolo backup`"),
-    (
-        "geo",
-        "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
-         georadiusbymember_ro geosearch geosearchstore",
-        UNSUPPORTED_TYPE_HINT,
-    ),
-    ("hash", "hgetdel", "Use HMGET and HDEL inside MULTI"),
-    (
-        "hash, expiry of fields",
-        "hexpire hexpireat hexpiretime hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl \
-         hsetex httl",
-        "Hash field expiry is not supported: use EXPIRE on the hash, or a key for each field",
-    ),
-    ("hyperloglog", "pfadd pfcount pfdebug pfmerge pfselftest", UNSUPPORTED_TYPE_HINT),
-    (
-        "scripting",
-        "fcall fcall_ro function",
-        "Functions are not supported: use EVAL or SCRIPT LOAD",
-    ),
-    (
-        "server",
-        "debug failover hotkeys lolwut module monitor psync replconf replicaof restore-asking \
-         slaveof sync trimslots",
-        COMMAND_LIST_HINT,
-    ),
-    ("server, logs", "commandlog", "Use SLOWLOG"),
-    ("server, saving", "bgrewriteaof bgsave save", "See --data-dir and `piccolo backup`"),
-    ("stream", "xcfgset xidmprecord xnack", COMMAND_LIST_HINT),
-    ("stream, deleting", "xackdel xdelex", "Use XACK and XDEL, inside MULTI if both are needed"),
-    ("string", "digest lcs", COMMAND_LIST_HINT),
-    ("string, with expiry", "increx msetex", "Use INCRBY or MSET, and EXPIRE, inside MULTI"),
-    (
-        "vector set",
-        "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem \
-         vsetattr vsim",
-        UNSUPPORTED_TYPE_HINT,
-    ),
-];
-
-/// The unsupported subcommands of supported commands, as (container, space-separated names).
-pub(super) const UNSUPPORTED_SUBCOMMANDS: &[(&str, &str)] = &[
-    ("client", "capa import-source"),
-    (
-        "cluster",
-        "bumpepoch cancelslotmigrations flushslot getslotmigrations links migrateslots migration \
-         saveconfig set-config-epoch slot-stats syncslots",
-    ),
-    ("command", "getkeysandflags"),
-    ("latency", "graph"),
-    ("memory", "doctor malloc-stats purge stats"),
-    ("script", "debug show"),
-];
-
-/// Whether a lowercase name, which may be `command|subcommand`, is one that only Piccolo lacks.
-pub(super) fn is_unsupported(name: &[u8]) -> bool {
-    let mut parts = name.splitn(2, |byte| *byte == b'|');
-    let (command, subcommand) = (parts.next().unwrap_or_default(), parts.next());
-    let listed = UNSUPPORTED_SUBCOMMANDS.iter().filter(|(it, _)| it.as_bytes() == command);
-    let mut subcommands = listed.flat_map(|(_, names)| names.split(' '));
-    hint(command).is_some() || subcommands.any(|it| Some(it.as_bytes()) == subcommand)
+/// Commands that are absent for the same reason.
+pub(super) struct Absent {
+    /// Lowercase and separated by spaces: `command`, which covers its subcommands,
+    /// `container|subcommand`, or `prefix.*` for the commands of a module.
+    pub(super) names: &'static str,
+    /// Why they are absent, a colon, and what to use.
+    pub(super) hint: &'static str,
 }
 
-/// The names of the Redis and Valkey commands that Piccolo does not support.
+pub(super) const ABSENT: &[Absent] = &[
+    Absent {
+        names: "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems \
+            arlen armget armset arnext arop arring arscan arseek arset",
+        hint: "There is no array type: use a list, or a hash with the indices as fields",
+    },
+    Absent {
+        names: "dump restore",
+        hint: "It is not implemented: COMMAND LIST shows the supported commands",
+    },
+    Absent {
+        names: "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem \
+            vsetattr vsim",
+        hint: "There is no vector set type: keep vectors in a vector database",
+    },
+    Absent {
+        names: "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
+            georadiusbymember_ro geosearch geosearchstore",
+        hint: "It is not implemented: COMMAND LIST shows the supported commands",
+    },
+    Absent {
+        names: "json.*",
+        hint: "There is no JSON type: store the text with SET, or the fields with HSET; scripts \
+            have cjson",
+    },
+    Absent {
+        names: "hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
+            hpexpiretime hpttl hsetex httl",
+        hint: "It is not implemented: COMMAND LIST shows the supported commands",
+    },
+    Absent {
+        names: "ft.* _ft.* search.*",
+        hint: "There are no search indexes: maintain indexes in sets or sorted sets, or use a \
+            search engine",
+    },
+    Absent {
+        names: "pfadd pfcount pfmerge",
+        hint: "It is not implemented: COMMAND LIST shows the supported commands",
+    },
+    Absent {
+        names: "ts.* timeseries.*",
+        hint: "There is no time series type: use a stream, or a sorted set with times as scores",
+    },
+    Absent {
+        names: "fcall fcall_ro function",
+        hint: "Functions are not supported: use EVAL or SCRIPT LOAD",
+    },
+    Absent {
+        names: "bf.* cf.*",
+        hint: "There are no Bloom or cuckoo filters: use a set, or build a filter with BITFIELD",
+    },
+    Absent {
+        names: "script|show",
+        hint: "It is not implemented: COMMAND LIST shows the supported commands",
+    },
+    Absent {
+        names: "cms.* tdigest.* topk.*",
+        hint: "There are no count-min, t-digest or top-k sketches: count exactly with HINCRBY \
+            or ZINCRBY",
+    },
+    Absent {
+        names: "digest lcs msetex",
+        hint: "It is not implemented: COMMAND LIST shows the supported commands",
+    },
+    Absent {
+        names: "increx",
+        hint: "This extension of Redis 8.8 is not implemented: use INCRBY and EXPIRE inside \
+            MULTI or a script",
+    },
+    Absent {
+        names: "xackdel xcfgset xdelex",
+        hint: "It is not implemented: COMMAND LIST shows the supported commands",
+    },
+    Absent {
+        names: "xnack",
+        hint: "A pending entry always belongs to a consumer: pass it on with XCLAIM or \
+            XAUTOCLAIM",
+    },
+    Absent { names: "xidmprecord", hint: "Redis uses it only to replay its own AOF: use XADD" },
+    Absent {
+        names: "migrate",
+        hint: "A node connects only to its own cluster: use DUMP and RESTORE, or `piccolo \
+            import`",
+    },
+    Absent {
+        names: "bgrewriteaof bgsave clusterscan module monitor save client|capa \
+            command|getkeysandflags memory|doctor memory|purge memory|stats",
+        hint: "It is not implemented: COMMAND LIST shows the supported commands",
+    },
+    Absent {
+        names: "psync replconf sync",
+        hint: "Nodes do not use Redis' replication protocol: copy the data with `piccolo \
+            backup`, or with SCAN and DUMP",
+    },
+    Absent {
+        names: "replicaof slaveof",
+        hint: "Replication is per slot and automatic: add a node with --join, or copy from \
+            Redis with `piccolo import`",
+    },
+    Absent {
+        names: "failover",
+        hint: "Failover is automatic: SHUTDOWN or `piccolo leave` transfers a node's slots to \
+            the other nodes",
+    },
+    Absent {
+        names: "restore-asking trimslots cluster|cancelslotmigrations cluster|getslotmigrations \
+            cluster|migrateslots cluster|migration cluster|syncslots",
+        hint: "Slots migrate automatically: see `piccolo status` and `piccolo moves`",
+    },
+    Absent {
+        names: "cluster|bumpepoch cluster|saveconfig cluster|set-config-epoch",
+        hint: "There are no configuration epochs and no nodes.conf: omit the command",
+    },
+    Absent {
+        names: "cluster|flushslot",
+        hint: "A slot cannot be flushed on its own: use CLUSTER GETKEYSINSLOT and UNLINK",
+    },
+    Absent {
+        names: "cluster|links",
+        hint: "There is no cluster bus: `piccolo status` and the metrics describe the peers",
+    },
+    Absent {
+        names: "cluster|slot-stats",
+        hint: "Load is not recorded per slot: use CLUSTER COUNTKEYSINSLOT, and `piccolo top` \
+            for hot keys",
+    },
+    Absent {
+        names: "client|import-source",
+        hint: "There is no import mode that suspends expiry: use `piccolo import`",
+    },
+    Absent {
+        names: "module|load module|loadex module|unload",
+        hint: "There is no module API: use scripts or functions",
+    },
+    Absent {
+        names: "debug pfdebug pfselftest",
+        hint: "It tests Redis' internals, which differ here: inspect a key with OBJECT or \
+            MEMORY USAGE",
+    },
+    Absent {
+        names: "script|debug",
+        hint: "There is no Lua debugger: MONITOR shows the commands that a script calls",
+    },
+    Absent {
+        names: "commandlog",
+        hint: "Large requests and replies are not logged: use SLOWLOG for slow commands",
+    },
+    Absent {
+        names: "hotkeys",
+        hint: "Hot keys are always sampled: use `piccolo top` or OBJECT FREQ",
+    },
+    Absent {
+        names: "latency|graph",
+        hint: "No latency events are recorded: use SLOWLOG or INFO latencystats",
+    },
+    Absent {
+        names: "memory|malloc-stats",
+        hint: "The allocator is not jemalloc: use MEMORY STATS",
+    },
+    Absent { names: "lolwut", hint: "There is no artwork: INFO server shows the version" },
+];
+
+/// The names of the Redis and Valkey commands that Piccolo does not support, without subcommands
+/// and the commands of modules.
 pub fn missing() -> impl Iterator<Item = &'static str> {
-    UNSUPPORTED_COMMANDS.iter().flat_map(|(_, names, _)| names.split(' '))
+    absent().map(|(name, _)| name).filter(|name| !name.contains(['|', '*']))
+}
+
+/// Each absent `command`, `container|subcommand` and module `prefix.*`, with its hint.
+pub fn absent() -> impl Iterator<Item = (&'static str, &'static str)> {
+    ABSENT.iter().flat_map(|row| row.names.split(' ').map(|name| (name, row.hint)))
+}
+
+/// Whether a lowercase name, which may be `command|subcommand`, is one that only Piccolo lacks.
+/// The commands of modules do not count, because their names cannot be checked.
+pub(super) fn is_unsupported(name: &[u8]) -> bool {
+    let command = name.split(|byte| *byte == b'|').next().unwrap_or_default();
+    [command, name].into_iter().filter_map(find).any(|(listed, _)| !listed.ends_with('*'))
 }
 
 /// The hint for an unsupported Redis command; `None` for any other name.
 pub(super) fn hint(name: &[u8]) -> Option<&'static str> {
-    let has = |names: &&str| names.split(' ').any(|one| name.eq_ignore_ascii_case(one.as_bytes()));
-    let group = UNSUPPORTED_COMMANDS.iter().find(|(_, names, _)| has(names));
-    group.map(|(_, _, hint)| *hint)
+    find(name).filter(|(listed, _)| !listed.contains('|')).map(|(_, hint)| hint)
+}
+
+/// The hint for an unsupported subcommand of a supported container.
+pub(super) fn subcommand_hint(container: &str, name: &str) -> Option<&'static str> {
+    find(format!("{container}|{name}").as_bytes()).map(|(_, hint)| hint)
+}
+
+/// The item of [`absent`] that matches `name`, ignoring case.
+pub(super) fn find(name: &[u8]) -> Option<(&'static str, &'static str)> {
+    absent().find(|(listed, _)| match listed.as_bytes() {
+        [prefix @ .., b'*'] => {
+            name.get(..prefix.len()).is_some_and(|it| it.eq_ignore_ascii_case(prefix))
+        }
+        listed => name.eq_ignore_ascii_case(listed),
+    })
 }

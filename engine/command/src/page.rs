@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::combine::gathering::CrossSlotStrategy;
 use super::key_spec::KeySpec;
 use super::lookup::all;
-use super::missing::{UNSUPPORTED_COMMANDS, UNSUPPORTED_SUBCOMMANDS};
+use super::missing::ABSENT;
 use super::spec::{Command, Flags, Group, Place, SessionCommand};
 
 const PAGE_INTRO: &str = "\
@@ -32,6 +32,16 @@ On the cluster port, a key that another node leads gets `-MOVED`, keys in severa
 `-CROSSSLOT`, and \"every slot\" means the slots that the node leads.
 
 In a single-slot database (16 to 31), all keys are in one slot.
+";
+
+const ABSENT_INTRO: &str = "
+## Not supported
+
+These commands of Valkey 9.1, Redis 8.8 and Redis' bundled modules get an error that starts with
+`ERR unknown command` or `ERR unknown subcommand`, and ends with the text below.
+
+| commands | why, and what to use |
+|---|---|
 ";
 
 /// The page as Markdown.
@@ -63,15 +73,10 @@ pub fn page() -> String {
             }
         }
     }
-    text.push_str("\n## Not supported\n\nCommands of Redis 8.8 and Valkey 9.1, by group:\n\n");
-    for (group, names, _) in UNSUPPORTED_COMMANDS {
-        let names = names.to_uppercase().replace(' ', ", ");
-        line(&mut text, format_args!("* {group}: {names}"));
-    }
-    text.push_str("\nUnsupported subcommands:\n\n");
-    for (container, names) in UNSUPPORTED_SUBCOMMANDS {
-        let names: Vec<_> = names.split(' ').map(|name| format!("`{container} {name}`")).collect();
-        line(&mut text, format_args!("* {}", names.join(", ").to_uppercase()));
+    text.push_str(ABSENT_INTRO);
+    for row in ABSENT {
+        let names = row.names.to_uppercase().replace(' ', "`, `").replace('|', " ");
+        line(&mut text, format_args!("| `{names}` | {}. |", row.hint));
     }
     text
 }
@@ -121,11 +126,11 @@ fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use crate::{find_full, missing};
+    use crate::{absent, find_full};
 
     #[test]
     fn no_supported_command_is_listed_as_missing() {
-        for name in missing() {
+        for (name, _) in absent() {
             assert!(find_full(name.as_bytes()).is_none(), "{name} is there");
         }
     }

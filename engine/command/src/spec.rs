@@ -4,6 +4,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::keyspace::Keyspace;
 
 use super::key_spec::KeySpec;
+use super::missing::subcommand_hint;
 
 /// Executes a command on one slot and writes exactly one reply. If the arguments are invalid, the
 /// reply is an error and nothing is changed.
@@ -364,7 +365,10 @@ pub enum ResolveError {
         hint: &'static str,
     },
     /// The container has no such subcommand.
-    #[error("ERR unknown subcommand '{name}'. Try {container} HELP.")]
+    #[error(
+        "ERR unknown subcommand '{name}'. Try {container} HELP.{}",
+        subcommand_hint(container, name).map(|hint| format!(" {hint}")).unwrap_or_default()
+    )]
     Subcommand {
         /// The first 128 bytes of the subcommand's name.
         name: String,

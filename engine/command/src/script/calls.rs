@@ -356,6 +356,12 @@ fn resolve_error_text(error: &ResolveError, name: &[u8]) -> String {
             "ERR Wrong number of args calling Redis command from script".into()
         }
         (ResolveError::Key { .. }, _) => error.to_string(),
+        (ResolveError::Subcommand { name, container }, _) => {
+            missing::subcommand_hint(container, name).map_or_else(
+                || UNKNOWN_COMMAND_ERROR.to_owned(),
+                |hint| format!("{UNKNOWN_COMMAND_ERROR}: '{container} {name}'. {hint}."),
+            )
+        }
         (_, None) => UNKNOWN_COMMAND_ERROR.to_owned(),
         (_, Some(hint)) => format!("{UNKNOWN_COMMAND_ERROR}: '{}'. {hint}.", name.escape_ascii()),
     }
