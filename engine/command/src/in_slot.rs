@@ -23,7 +23,7 @@ pub(super) fn run(
     keyspace: &mut Keyspace<'_>,
     reply: &mut Reply<'_>,
 ) {
-    if command.needs_upgrade(keyspace.lacking_features()) {
+    if command.needs_upgrade(args, keyspace.lacking_features()) {
         return reply.error(MEMBER_TOO_OLD_ERROR);
     }
     keyspace.set_reading(!command.is_write());

@@ -1,6 +1,8 @@
 //! A row of the command table, the `commands!` macro for writing rows, and their numbering at
 //! compile time.
 
+use piccolo_resp::Args;
+
 use super::acl::AclCommand;
 use super::blocking::Syntax;
 use super::combine::Combiner;
@@ -21,6 +23,8 @@ pub(super) struct Row {
     pub(super) command: Command,
     /// The [feature bits](piccolo_schema::features) that a slot's leader needs for the command.
     pub(super) requires: u64,
+    /// Whether the arguments use an option that also requires `EXTENDED_COMMANDS`.
+    pub(super) has_extended_option: fn(&Args<'_>) -> bool,
     /// The subcommands of a container.
     pub(super) subcommands: &'static [Row],
     /// The lines of a container's HELP.
@@ -65,6 +69,7 @@ impl Row {
         Self {
             command,
             requires,
+            has_extended_option: |_| false,
             subcommands: &[],
             help: &[],
             combiner: None,

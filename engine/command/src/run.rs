@@ -55,8 +55,12 @@ pub struct Execution<'a> {
     pub scripts: &'a mut ScriptingState,
 }
 
-/// The known commands of a request.
-fn parse_known_commands(kind: RequestKind, body: &[u8]) -> impl Iterator<Item = &'static Command> {
+/// Applies `map` to each known command of a request.
+fn map_known_commands<T>(
+    kind: RequestKind,
+    body: &[u8],
+    map: impl Fn(&Command, &Args<'_>) -> T,
+) -> impl Iterator<Item = T> {
     let (mut parser, mut at, mut spans) = (Parser::new(Limits::default()), 0, Vec::new());
     let next = move || {
         spans.clear();
@@ -65,10 +69,11 @@ fn parse_known_commands(kind: RequestKind, body: &[u8]) -> impl Iterator<Item = 
         };
         at = end;
         let args = Args::new(body, &spans);
-        Some(match kind {
+        let command = match kind {
             RequestKind::Sweep => super::find_internal(args.get(0)),
             RequestKind::Command | RequestKind::Unit => super::resolve(&args).ok(),
-        })
+        };
+        Some(command.map(|command| map(command, &args)))
     };
     std::iter::from_fn(next).flatten()
 }
@@ -76,13 +81,13 @@ fn parse_known_commands(kind: RequestKind, body: &[u8]) -> impl Iterator<Item = 
 /// Whether `predicate` is true for any command of a request.
 #[cold]
 pub fn any_command(kind: RequestKind, body: &[u8], predicate: impl Fn(&Command) -> bool) -> bool {
-    parse_known_commands(kind, body).any(predicate)
+    map_known_commands(kind, body, |command, _| predicate(command)).any(|matches| matches)
 }
 
-/// The feature bits that the commands of a request [require](Command::requires).
+/// The feature bits that the commands of a request [require](Command::requires_with).
 #[cold]
 pub fn required_features(kind: RequestKind, body: &[u8]) -> u64 {
-    parse_known_commands(kind, body).fold(0, |features, command| features | command.requires())
+    map_known_commands(kind, body, Command::requires_with).fold(0, |all, features| all | features)
 }
 
 /// Whether a request may use other databases than the one in which it starts, or checks a watch.

@@ -78,12 +78,18 @@ impl Command {
         self.row().requires
     }
 
+    /// Like [`Self::requires`], with the feature bits of the options in `args`.
+    #[cold]
+    pub fn requires_with(&self, args: &Args<'_>) -> u64 {
+        self.requires() | if (self.row().has_extended_option)(args) { EXTENDED_COMMANDS } else { 0 }
+    }
+
     /// Whether the command is refused while members lack the feature bits `lacking`. The commands
     /// of the other features check for themselves, and have errors of their own.
     #[inline]
-    pub fn needs_upgrade(&self, lacking: u64) -> bool {
+    pub fn needs_upgrade(&self, args: &Args<'_>, lacking: u64) -> bool {
         let lacking = lacking & (EXTENDED_COMMANDS | FIELD_EXPIRY | FUNCTIONS);
-        lacking != 0 && lacking & self.requires() != 0
+        lacking != 0 && lacking & self.requires_with(args) != 0
     }
 
     /// What the client's shard does for a command of Pub/Sub or client tracking, or for

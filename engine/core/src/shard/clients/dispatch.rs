@@ -216,7 +216,7 @@ impl Clients {
             let error = ClusterError::OldMember.to_string();
             return refuse_and_fail_transaction(&mut self.connections, connection_id, &error);
         }
-        if command.needs_upgrade(env.context.members.lacking_features()) {
+        if command.needs_upgrade(&call.args, env.context.members.lacking_features()) {
             let error = ClusterError::MemberLacksFeature.to_string();
             return refuse_and_fail_transaction(&mut self.connections, connection_id, &error);
         }

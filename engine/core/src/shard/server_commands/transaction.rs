@@ -78,7 +78,10 @@ impl ServerCommandCall<'_> {
             return self.refuse_exec(&execabort_error(text));
         }
         let lacking = self.env.context.members.lacking_features();
-        let lacking = queue.iter().fold(0, |all, queued| all | queued.command.requires() & lacking);
+        let checked = if lacking == 0 { &[] } else { &queue[..] };
+        let lacking = checked.iter().fold(0, |all, queued| {
+            all | task::with_args(queued, |args| queued.command.requires_with(args)) & lacking
+        });
         if let Some(error) = ClusterError::for_missing_features(lacking) {
             let why = error.to_string();
             return self.refuse_exec(&execabort_error(why.trim_start_matches("ERR ")));
