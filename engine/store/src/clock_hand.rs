@@ -92,7 +92,8 @@ impl ClockHand {
         (visits_left, bytes_wanted): (&mut usize, usize),
         victims: &mut Victims,
     ) -> bool {
-        if policy.is_volatile() && table.first_expiry().is_none() {
+        let only_fields_expire = table.entries_with_ttl() == 0 && table.hashes_with_field_ttl() > 0;
+        if policy.is_volatile() && (table.first_expiry().is_none() || only_fields_expire) {
             self.cursor = 0;
             return true;
         }

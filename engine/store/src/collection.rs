@@ -8,6 +8,7 @@
 mod block;
 mod editor;
 mod element;
+mod expiring;
 mod inverse;
 mod kind;
 mod large;
@@ -27,8 +28,9 @@ pub use element::{Element, PackedElements};
 pub(crate) use inverse::InverseOperations;
 pub use kind::{CollectionError, Kind};
 pub(super) use large::LargeCollection;
+pub(super) use operation::sets_field_expiry;
 pub use owned::OwnedCollection;
 pub(super) use owned::SmallOrLarge;
-pub(super) use small::kind_from_first_byte;
+pub(super) use small::{EXPIRING_FIELDS_FLAG, kind_from_first_byte};
 pub use small::{PACKED_BYTES_MAX, PACKED_FIELDS_MAX};
 pub use view::Collection;

@@ -3,7 +3,7 @@
 use piccolo_schema::ids::Version;
 use piccolo_schema::time::UnixMillis;
 
-use super::collection::{Kind, kind_from_first_byte};
+use super::collection::{EXPIRING_FIELDS_FLAG, Kind, kind_from_first_byte};
 
 /// A key with its value, metadata, expiry and version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,6 +33,12 @@ impl<'a> Entry<'a> {
     #[inline]
     pub fn kind(&self) -> Option<Kind> {
         self.is_collection.then(|| kind_from_first_byte(self.value[0]))?
+    }
+
+    /// Whether it is a hash in which a field has an expiry time.
+    #[inline]
+    pub(crate) fn has_expiring_fields(&self) -> bool {
+        self.is_collection && self.value[0] & EXPIRING_FIELDS_FLAG != 0
     }
 
     /// The type name that TYPE returns.

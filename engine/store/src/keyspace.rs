@@ -5,6 +5,7 @@ mod bulk;
 mod changes;
 mod collections;
 mod events;
+mod expiry;
 mod rename;
 mod tentative;
 mod undo;
@@ -51,8 +52,9 @@ pub struct Keyspace<'a> {
     changes: Option<&'a mut Changes>,
     /// Whether this execution has changed anything.
     dirty: bool,
-    /// The number of expired entries that this execution has deleted.
-    expired_key_count: u32,
+    /// How many expired keys (low half) and hash fields (high half) this execution has deleted. In
+    /// one word, they cost a write one test.
+    expired_counts: u64,
     /// The number of random seeds drawn so far.
     seeds_drawn: u32,
     /// Counts the lookups of the current command.
@@ -90,7 +92,7 @@ impl<'a> Keyspace<'a> {
             version,
             changes,
             dirty: false,
-            expired_key_count: 0,
+            expired_counts: 0,
             seeds_drawn: 0,
             lookups: None,
             paused_lookups: None,
@@ -225,11 +227,6 @@ impl<'a> Keyspace<'a> {
         self.tables.selected.is_empty()
     }
 
-    /// The number of expired entries that this execution has deleted.
-    pub fn expired_key_count(&self) -> u32 {
-        self.expired_key_count
-    }
-
     /// The recent use count of the live entry under `key`, at most 3. This call is not a use.
     /// Deletes the entry if it has expired.
     pub fn use_count(&mut self, key: Key<'_>) -> Option<u8> {
@@ -268,7 +265,7 @@ impl<'a> Keyspace<'a> {
         self.tables.selected.long_value(key.hash, key.bytes)
     }
 
-    /// Deletes the entry under `key` if it has expired, as a change.
+    /// Deletes the entry under `key` if it has expired, or else expired fields of it, as a change.
     #[inline]
     pub fn expire(&mut self, key: Key<'_>) {
         if self.tables.selected.first_expiry().is_some_and(|at| at <= self.now) {
@@ -393,17 +390,6 @@ impl<'a> Keyspace<'a> {
     /// reply is not given to another change.
     pub fn force_remove(&mut self, key: Key<'_>) {
         self.remove_stored(key);
-    }
-
-    /// Deletes the entry if it has expired, as a change, and counts it in `expired_key_count`.
-    #[inline(never)]
-    fn remove_if_expired(&mut self, key: Key<'_>) {
-        let entry = self.tables.selected.get(key.hash, key.bytes);
-        if entry.and_then(|entry| entry.expires).is_some_and(|at| at <= self.now) {
-            self.remove_stored(key);
-            self.expired_key_count += u32::from(self.database() != Database::SYSTEM);
-            self.notify(b'x', "expired", self.database(), key.bytes);
-        }
     }
 
     /// Saves the entry for undo and deletes it, without checking its expiry. Records a deletion

@@ -2,7 +2,7 @@
 
 use piccolo_schema::long_value::{LongValue, StoredValue};
 
-use super::collection::{Collection, LargeCollection};
+use super::collection::LargeCollection;
 
 /// A value in its own allocation, to which its entry points.
 pub(super) enum OutOfLine {
@@ -14,7 +14,7 @@ pub(super) enum OutOfLine {
 
 impl OutOfLine {
     pub(super) fn from_large_collection(large: Box<LargeCollection>) -> Self {
-        Self::Collection([Collection::large(&large).kind() as u8], Some(large))
+        Self::Collection([large.first_value_byte()], Some(large))
     }
 
     /// The bytes that [`Entry::value`](super::Entry::value) exposes: the string, or a collection's

@@ -197,6 +197,12 @@ impl EntryHandle {
         self.shape().has_expiry
     }
 
+    /// Whether it is a hash in which a field has an expiry time.
+    #[inline]
+    pub(super) fn has_expiring_fields(&self) -> bool {
+        self.shape().is_collection && self.entry().has_expiring_fields()
+    }
+
     /// The size of the entry's own allocation.
     #[inline]
     fn allocation_bytes(&self) -> usize {

@@ -22,7 +22,7 @@ use piccolo_schema::limits::{KEY_BYTES_MAX, META_BYTES_MAX, VALUE_BYTES_MAX};
 use piccolo_schema::time::UnixMillis;
 
 use super::Entry;
-use super::collection::Kind;
+use super::collection::{Kind, sets_field_expiry};
 
 const PUT_TAG: u8 = 1;
 const DELETE_TAG: u8 = 2;
@@ -243,6 +243,14 @@ pub fn split_offset(records: &[u8], bytes_max: usize) -> Option<usize> {
 pub fn has_rename(mut records: &[u8]) -> bool {
     std::iter::from_fn(|| take_next(&mut records).ok()?)
         .any(|(_, record)| matches!(record, Record::Rename(_)))
+}
+
+/// Whether any of the records that can be read sets or removes the expiry time of a hash field.
+pub fn has_field_expiry(mut records: &[u8]) -> bool {
+    std::iter::from_fn(|| take_next(&mut records).ok()?).any(|(_, record)| match record {
+        Record::Alter(Alter { kind: Kind::Hash, operations, .. }) => sets_field_expiry(operations),
+        _ => false,
+    })
 }
 
 /// The key of the first record, for prefetching.

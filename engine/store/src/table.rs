@@ -17,9 +17,11 @@ use super::content::{Content, Meta, Value};
 use super::directory::Directory;
 use super::out_of_line::OutOfLine;
 use super::part::{ENTRIES_MAX, Part, VacantBucket};
+use super::raw::EntryHandle;
 use super::record::Patch;
 use expiry::Sweep;
 
+pub(crate) use expiry::SWEEP_FIELDS_MAX;
 pub use walk::WALK_BITS;
 
 /// A growing string of at least this size gets spare capacity. A shorter one is copied each time.
@@ -50,7 +52,9 @@ pub struct SlotTable {
     /// The state of an expiry sweep in progress.
     expiry_sweep: Option<Box<Sweep>>,
     /// The number of entries with a time to live.
-    entries_with_ttl: usize,
+    entries_with_ttl: u32,
+    /// The number of hashes in which a field has a time to live.
+    hashes_with_field_ttl: u32,
 }
 
 const _: () = assert!(size_of::<SlotTable>() == 48);
@@ -69,6 +73,7 @@ impl SlotTable {
             entry_bytes: 0,
             expiry_sweep: None,
             entries_with_ttl: 0,
+            hashes_with_field_ttl: 0,
         }
     }
 
@@ -220,8 +225,8 @@ impl SlotTable {
                 handle.allocate_replacement(Content { expires, version, meta: Meta::Keep, value });
             *entry_bytes =
                 *entry_bytes - handle.bytes_with_out_of_line() + new.bytes_with_out_of_line();
-            *entries_with_ttl += usize::from(new.has_ttl());
-            *entries_with_ttl -= usize::from(handle.has_ttl());
+            *entries_with_ttl += u32::from(new.has_ttl());
+            *entries_with_ttl -= u32::from(handle.has_ttl());
             *handle = new;
             true
         });
@@ -238,7 +243,8 @@ impl SlotTable {
             return false;
         };
         self.entry_bytes -= handle.bytes_with_out_of_line();
-        self.entries_with_ttl -= usize::from(handle.has_ttl());
+        self.entries_with_ttl -= u32::from(handle.has_ttl());
+        self.hashes_with_field_ttl -= u32::from(handle.has_expiring_fields());
         if self.is_empty() {
             *self = Self::new();
         }
@@ -272,8 +278,11 @@ impl SlotTable {
                 let new = handle.allocate_replacement(content);
                 self.entry_bytes = self.entry_bytes - handle.bytes_with_out_of_line()
                     + new.bytes_with_out_of_line();
-                self.entries_with_ttl += usize::from(new.has_ttl());
-                self.entries_with_ttl -= usize::from(handle.has_ttl());
+                self.entries_with_ttl += u32::from(new.has_ttl());
+                self.entries_with_ttl -= u32::from(handle.has_ttl());
+                if self.hashes_with_field_ttl > 0 {
+                    uncount_if_expiring_hash(&mut self.hashes_with_field_ttl, handle);
+                }
                 *handle = new;
             }
             Err(vacant) => {
@@ -296,7 +305,7 @@ impl SlotTable {
             self.parts.grow_or_split_part(hash);
             self.parts.part(hash).find_vacant_bucket(hash)
         });
-        self.entries_with_ttl += usize::from(content.expires.is_some());
+        self.entries_with_ttl += u32::from(content.expires.is_some());
         self.entry_bytes +=
             self.parts.modify_part_and_totals(hash, |part| part.put(vacant, hash, key, content));
     }
@@ -312,6 +321,13 @@ impl SlotTable {
     pub fn use_count(&self, hash: u64, key: &[u8]) -> Option<u8> {
         self.parts.part(hash).use_count(hash, key)
     }
+}
+
+/// Not inlined, to keep it out of the code of SET.
+#[cold]
+#[inline(never)]
+fn uncount_if_expiring_hash(count: &mut u32, replaced: &EntryHandle) {
+    *count -= u32::from(replaced.has_expiring_fields());
 }
 
 impl Parts {

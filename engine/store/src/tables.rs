@@ -24,6 +24,8 @@ pub struct Tables {
     database: Database,
     /// Set when a collection is stored, and not cleared when it is deleted.
     had_collections: bool,
+    /// Likewise for a hash in which a field has an expiry time.
+    had_field_expiry: bool,
     /// The table of the selected database.
     pub selected: SlotTable,
     /// The WATCH records of this slot's absent keys and streams.
@@ -85,7 +87,8 @@ impl Tables {
         selected.into_iter().chain(unselected.iter().map(|(database, table)| (*database, table)))
     }
 
-    /// The collection under `key` in any database, unless it has expired by `now`.
+    /// The collection under `key` in any database, unless it has expired by `now`. A hash may
+    /// include expired fields.
     ///
     /// # Errors
     ///
@@ -99,7 +102,9 @@ impl Tables {
         let Some((_, table)) = self.iter().find(|(of, _)| *of == database) else { return Ok(None) };
         let is_over = |at: Option<UnixMillis>| at.is_some_and(|at| at <= now);
         let has_expired = is_over(table.first_expiry())
-            && table.get(key.hash, key.bytes).is_some_and(|entry| is_over(entry.expires));
+            && table
+                .get(key.hash, key.bytes)
+                .is_some_and(|entry| table.has_expired(key.hash, &entry, now));
         if has_expired { Ok(None) } else { table.collection(key.hash, key.bytes) }
     }
 
@@ -162,6 +167,13 @@ impl Tables {
     ) {
         self.had_collections = true;
         self.selected.put_collection(hash, key, collection, expires, version);
+        self.had_field_expiry |= self.selected.hashes_with_field_ttl() > 0;
+    }
+
+    /// Whether a hash field has ever had an expiry time, so that the slot's records may have one.
+    #[inline]
+    pub fn had_field_expiry(&self) -> bool {
+        self.had_field_expiry
     }
 
     /// Whether any key holds a collection. May scan all entries if the slot has ever held one.

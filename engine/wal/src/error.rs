@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use super::directory::is_unreadable;
 
-/// The newest format version of a data directory that this build reads. It adds the rename record.
-pub(super) const FORMAT: u16 = 4;
+/// The newest format version of a data directory that this build reads.
+pub(super) const FORMAT: u16 = 5;
 
 const RECOVERY_ADVICE: &str = "start the node on a backup, or on the output of `piccolo backup \
     --up-to-damage` for this directory, or on an empty directory if other nodes have replicas";

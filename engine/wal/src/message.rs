@@ -25,8 +25,8 @@ pub struct Block {
     pub(super) ends_rewrite: bool,
     /// A caller is waiting for the block to become durable.
     pub(super) is_urgent: bool,
-    /// It has a rename record, an intent or a decision, which format 3 does not allow.
-    pub(super) needs_format_4: bool,
+    /// The format that the directory must have before the block is written; 0 for any.
+    pub(super) format_min: u16,
 }
 
 impl Block {
@@ -43,7 +43,7 @@ impl Block {
             block_seq,
             ends_rewrite: false,
             is_urgent: false,
-            needs_format_4: false,
+            format_min: 0,
         }
     }
 }

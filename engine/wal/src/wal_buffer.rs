@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::{Moment, Now, UnixMillis};
-use piccolo_store::KeyHasher;
 use piccolo_store::slot_set::SlotSet;
+use piccolo_store::{KeyHasher, Tables};
 
 use super::item::WalItem;
 use super::message::{Block, DiskFault, DiskStatus};
@@ -241,7 +241,16 @@ impl WalBuffer {
     /// Upgrades the directory to format 4 before anything more is written to it. Call this before
     /// an intent or a decision is logged: release 0.2.0 would ignore it.
     pub fn require_format_4(&mut self) {
-        self.open_block.needs_format_4 = true;
+        self.open_block.format_min = self.open_block.format_min.max(4);
+    }
+
+    /// Upgrades the directory to format 5 if the records of these tables may have expiry times of
+    /// hash fields. Call this before they are logged.
+    #[inline]
+    pub fn require_format_for(&mut self, tables: &Tables) {
+        if tables.had_field_expiry() {
+            self.open_block.format_min = 5;
+        }
     }
 
     /// While set, all changes go into one block, which a crash keeps or loses as a whole.

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::element::{Element, PackedElements};
+use super::expiring::LiveCursor;
 use super::page::Page;
 
 /// How far from its interpolated index a page is expected. In a full block of hashed names, the
@@ -75,6 +76,8 @@ pub(super) struct Elements<'a> {
     pub(super) packed: PackedElements<'a>,
     pub(super) pages: &'a [Page],
     pub(super) blocks: &'a [Block],
+    /// The expiring fields of a hash, which come last.
+    pub(super) expiring: Option<LiveCursor<'a>>,
 }
 
 impl<'a> Iterator for Elements<'a> {
@@ -85,7 +88,12 @@ impl<'a> Iterator for Elements<'a> {
     fn next(&mut self) -> Option<Element<'a>> {
         if self.packed.0.is_empty() {
             if self.pages.is_empty() {
-                self.pages = &self.blocks.split_off_first()?.pages;
+                let Some(block) = self.blocks.split_off_first() else {
+                    let (element, next) = self.expiring?.advance()?;
+                    self.expiring = Some(next);
+                    return Some(element);
+                };
+                self.pages = &block.pages;
             }
             self.packed = self.pages.split_off_first()?.elements();
         }

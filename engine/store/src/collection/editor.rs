@@ -3,11 +3,12 @@
 use std::ops::Range;
 
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
+use piccolo_schema::time::UnixMillis;
 
 use super::element::{Element, PackedElements, PackedScore};
 use super::inverse::InverseOperations;
 use super::kind::Kind;
-use super::operation::Operation;
+use super::operation::{FIELD_EXPIRY_MAX, Operation};
 use super::owned::OwnedCollection;
 use super::view::Collection;
 use crate::hash::KeyHasher;
@@ -24,6 +25,8 @@ pub struct Editor<'a> {
     /// Receives the inverse operations, if the edits may have to be undone.
     undo_log: Option<&'a mut InverseOperations>,
     has_changed: bool,
+    /// Hash fields that have expired by this time count as absent.
+    now: UnixMillis,
 }
 
 impl<'a> Editor<'a> {
@@ -40,6 +43,7 @@ impl<'a> Editor<'a> {
             recorded_bytes_max: CHANGE_BYTES_MAX,
             undo_log: None,
             has_changed: false,
+            now: UnixMillis(0),
         }
     }
 
@@ -53,10 +57,15 @@ impl<'a> Editor<'a> {
         Self { undo_log, ..self }
     }
 
+    /// Treats the hash fields that have expired by `now` as absent.
+    pub(crate) fn with_time(self, now: UnixMillis) -> Self {
+        Self { now, ..self }
+    }
+
     /// A view of the current elements.
     #[inline]
     pub fn read(&self) -> Collection<'_> {
-        self.collection.read()
+        self.collection.read().live_at(self.now)
     }
 
     /// Whether the collection was edited or touched through this editor.
@@ -69,12 +78,38 @@ impl<'a> Editor<'a> {
         self.has_changed = true;
     }
 
-    /// Sets a hash field, which is a change even if the value is the same. Returns whether the
-    /// field is new.
+    /// Sets a hash field without an expiry time, which is a change even if the value is the same.
+    /// Returns whether the field is new.
     pub fn set(&mut self, field: &[u8], value: &[u8]) -> bool {
         let operation = Operation::Set(Element { name: field, value });
         self.record(operation);
         self.apply(operation)
+    }
+
+    /// As [`Self::set`], with the time at which the field expires, if any. Only for hashes.
+    pub fn set_with_expiry(&mut self, field: &[u8], value: &[u8], at: Option<UnixMillis>) -> bool {
+        let operation = Operation::to_set(Element { name: field, value }, at.map(storable));
+        self.record(operation);
+        self.apply(operation)
+    }
+
+    /// Sets or removes the expiry time of a hash field, which [`Self::read`] must show.
+    pub fn set_expiry(&mut self, field: &[u8], at: Option<UnixMillis>) {
+        let operation = Operation::SetExpiry(field, at.map(storable));
+        self.record(operation);
+        self.apply_within_bounds(operation);
+    }
+
+    /// Deletes up to `count_max` expired fields of a hash.
+    pub(crate) fn remove_expired(&mut self, count_max: usize) {
+        let mut names = Vec::new();
+        for name in self.collection.read().expired_names(self.now).take(count_max) {
+            Element::without_value(name).write(&mut names);
+        }
+        for operation in PackedElements(&names).map(|it| Operation::Remove(it.name)) {
+            self.record(operation);
+            self.apply_within_bounds(operation);
+        }
     }
 
     /// Adds a member to a set. Returns whether it is new.
@@ -97,6 +132,10 @@ impl<'a> Editor<'a> {
 
     /// Removes a field or a member. Returns whether it existed.
     pub fn remove(&mut self, name: &[u8]) -> bool {
+        // Removing a hidden field would not change the length, and so would not be recorded.
+        if self.collection.read().expiring().is_some() && self.read().get(name).is_none() {
+            return false;
+        }
         self.apply_and_record_if_resized(Operation::Remove(name))
     }
 
@@ -244,11 +283,17 @@ impl<'a> Editor<'a> {
             Operation::Cut { index, count } => *count = (len - *index).min(*count),
             _ => {}
         }
+        self.apply_within_bounds(operation);
+        self.read().len() != len
+    }
+
+    /// Applies an operation that needs no clamping, and logs its inverse.
+    #[inline]
+    fn apply_within_bounds(&mut self, operation: Operation<'_>) {
         if let Some(inverse) = &mut self.undo_log {
             inverse.record(self.collection.read(), operation);
         }
         self.collection.apply(self.hasher, operation);
-        self.read().len() != len
     }
 
     /// Marks the collection as changed, and appends the operation for replication, unless the
@@ -261,4 +306,9 @@ impl<'a> Editor<'a> {
             operation.write(to);
         }
     }
+}
+
+/// The nearest expiry time that can be encoded: zero stands for none.
+fn storable(at: UnixMillis) -> UnixMillis {
+    at.clamp(UnixMillis(1), FIELD_EXPIRY_MAX)
 }

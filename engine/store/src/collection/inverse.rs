@@ -48,13 +48,18 @@ impl InverseOperations {
     /// Records the inverse of an operation that is about to be applied to `collection`.
     pub(super) fn record(&mut self, collection: Collection<'_>, operation: Operation<'_>) {
         match operation {
-            Operation::Set(Element { name, .. }) | Operation::Remove(name) => {
-                match collection.get(name) {
-                    Some(value) => self.push(Operation::Set(Element { name, value })),
-                    None if matches!(operation, Operation::Remove(_)) => {}
-                    None => self.push(Operation::Remove(name)),
+            Operation::SetExpiry(name, _) => {
+                if let Some((_, at)) = collection.get_with_expiry(name) {
+                    self.push(Operation::SetExpiry(name, at));
                 }
             }
+            Operation::Set(Element { name, .. })
+            | Operation::SetExpiring(Element { name, .. }, _)
+            | Operation::Remove(name) => match collection.get_with_expiry(name) {
+                Some((value, at)) => self.push(Operation::to_set(Element { name, value }, at)),
+                None if matches!(operation, Operation::Remove(_)) => {}
+                None => self.push(Operation::Remove(name)),
+            },
             Operation::Insert(index, _) => self.push(Operation::Cut { index, count: 1 }),
             Operation::Replace(index, _) => self.push(match collection.at(index) {
                 Some(old) => Operation::Replace(index, old.name),

@@ -1,10 +1,14 @@
 //! A large collection: too big for its entry, and stored in pages.
 
+use piccolo_schema::time::UnixMillis;
+
 use super::element::Element;
+use super::expiring::{self, ExpiringFields};
 use super::kind::Kind;
 use super::operation::Operation;
 use super::page::Order;
 use super::sequence::Sequence;
+use super::small::EXPIRING_FIELDS_FLAG;
 use crate::hash::KeyHasher;
 
 /// How many top bits of a name's hash form its place, or scan cursor. A cursor of this size
@@ -23,14 +27,16 @@ const CURSORS_PER_STREAM_SECTION: u64 = 1 << 55;
 #[derive(Clone, Debug)]
 pub(crate) struct LargeCollection {
     pub(super) kind: Kind,
-    /// All elements: a list in list order, a stream by name, and the rest by the name's hash.
+    /// The elements: a list in list order, a stream by name, and the rest by the name's hash.
     pub(super) elements: Sequence,
+    /// For a hash: the fields with an expiry time, if any. They are not in `elements`.
+    pub(super) expiring: Option<Box<ExpiringFields>>,
     /// For a sorted set: all elements again, by score.
     pub(super) by_score: Option<Sequence>,
     /// The scan cursor (place) of a list's first element, adjusted so that scans miss nothing.
     list_head_cursor: u64,
     /// For each section of a stream: the number of elements removed so far.
-    removals_by_stream_section: Vec<u64>,
+    removals_by_stream_section: Box<[u64]>,
 }
 
 /// The counters on which the places in a list or stream depend, besides its elements.
@@ -38,7 +44,7 @@ pub(crate) struct LargeCollection {
 pub(super) struct ScanCursorCounters {
     /// The scan cursor (place) of a list's first element.
     list_head_cursor: u64,
-    removals_by_stream_section: Vec<u64>,
+    removals_by_stream_section: Box<[u64]>,
 }
 
 impl LargeCollection {
@@ -52,17 +58,24 @@ impl LargeCollection {
         Self {
             kind,
             elements: Sequence::new(order),
+            expiring: None,
             by_score,
             list_head_cursor: NEW_LIST_HEAD_CURSOR,
-            removals_by_stream_section: Vec::new(),
+            removals_by_stream_section: Box::default(),
         }
+    }
+
+    /// The byte that stands for the collection as its entry's value.
+    pub(crate) fn first_value_byte(&self) -> u8 {
+        self.kind as u8 | if self.expiring.is_some() { EXPIRING_FIELDS_FLAG } else { 0 }
     }
 
     /// The bytes requested from the allocator.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
-            + self.removals_by_stream_section.capacity() * size_of::<u64>()
+            + self.removals_by_stream_section.len() * size_of::<u64>()
             + self.elements.stored_bytes()
+            + self.expiring.as_deref().map_or(0, ExpiringFields::bytes)
             + self.by_score.as_ref().map_or(0, Sequence::stored_bytes)
     }
 
@@ -109,18 +122,32 @@ impl LargeCollection {
         let place_of = |element: Element<'_>| {
             elements.order.sort_key(element) >> (u64::BITS - SCAN_CURSOR_BITS)
         };
+        let rest_of = |sequence: &'a Sequence| {
+            sequence.elements_from(sequence.partition_point(|element| place_of(element) < from))
+        };
         let mut last = None;
-        for element in
-            elements.elements_from(elements.partition_point(|element| place_of(element) < from))
-        {
+        let mut visit_or_stop = |element, operation| {
             if last.is_some_and(|last| last != place_of(element)) {
                 return Some(place_of(element));
             }
-            if !visit(Operation::Set(element)) {
+            if !visit(operation) {
                 last = Some(place_of(element));
             }
-        }
-        None
+            None
+        };
+        let Some(expiring) = &self.expiring else {
+            return rest_of(elements).find_map(|it| visit_or_stop(it, Operation::Set(it)));
+        };
+        let mut plain = rest_of(elements).peekable();
+        let mut timed = rest_of(&expiring.by_name).map(expiring::decode).peekable();
+        let mut merged = std::iter::from_fn(|| {
+            let next_plain = plain.peek().map_or(u64::MAX, |it| place_of(*it));
+            match timed.next_if(|(it, _)| place_of(*it) < next_plain) {
+                Some((element, at)) => Some((element, Some(at))),
+                None => Some((plain.next()?, None)),
+            }
+        });
+        merged.find_map(|(it, at)| visit_or_stop(it, Operation::to_set(it, at)))
     }
 
     /// For a list or stream: the number of elements before a place.
@@ -164,6 +191,11 @@ impl LargeCollection {
         let elements = &mut self.elements;
         match operation {
             Operation::Set(element) => self.put_or_remove(element.name, Some(element)),
+            Operation::SetExpiring(Element { name, value }, at) => {
+                self.make_expiring(name, Some(value), at);
+            }
+            Operation::SetExpiry(name, Some(at)) => self.make_expiring(name, None, at),
+            Operation::SetExpiry(name, None) => self.make_persistent(name),
             Operation::Remove(name) => self.put_or_remove(name, None),
             Operation::Insert(index, name) => {
                 self.list_head_cursor -= u64::from(index == 0);
@@ -211,25 +243,56 @@ impl LargeCollection {
 
     /// Counts elements removed from a stream's section, so that no scan cursor decreases.
     fn record_stream_removals(&mut self, section: usize, count: usize) {
-        self.removals_by_stream_section
-            .resize(self.removals_by_stream_section.len().max(section + 1), 0);
-        self.removals_by_stream_section[section] += count as u64;
+        let removals = &mut self.removals_by_stream_section;
+        if removals.len() <= section {
+            *removals = (0..=section).map(|at| removals.get(at).copied().unwrap_or(0)).collect();
+        }
+        removals[section] += count as u64;
+    }
+
+    /// Gives a field an expiry time, and also `value` if there is one. Without a value, an absent field
+    /// stays absent.
+    #[inline(never)]
+    fn make_expiring(&mut self, name: &[u8], value: Option<&[u8]>, at: UnixMillis) {
+        if value.is_none() && self.expiring.as_mut().is_some_and(|it| it.set_time(name, at)) {
+            return;
+        }
+        let (location, old) = self.elements.find_existing(Element::without_value(name));
+        let Some(value) = value.or(old.map(|old| old.value)) else { return };
+        let empty = || Box::new(ExpiringFields::new(self.elements.order));
+        self.expiring.get_or_insert_with(empty).set(Element { name, value }, at);
+        if old.is_some() {
+            self.elements.remove_within_page(location, 1);
+        }
+    }
+
+    /// Removes the expiry time of a field, if it has one.
+    #[inline(never)]
+    fn make_persistent(&mut self, name: &[u8]) {
+        if let Some((element, _)) = self.expiring.as_ref().and_then(|fields| fields.get(name)) {
+            self.elements.remove_and_insert(None, Some(element));
+            self.remove_expiring(name);
+        }
+    }
+
+    #[inline]
+    fn remove_expiring(&mut self, name: &[u8]) {
+        self.expiring.take_if(|fields| {
+            fields.remove(name);
+            fields.len() == 0
+        });
     }
 
     /// Replaces or inserts the element of that name, or removes it if `new` is `None`. Also updates
     /// a sorted set's score order, and counts a stream's removal.
     fn put_or_remove(&mut self, name: &[u8], new: Option<Element<'_>>) {
+        self.remove_expiring(name);
         let (location, old) = self.elements.find(Element::without_value(name));
         if self.kind == Kind::Set && old.is_some() && new.is_some() {
             return;
         }
         if let Some(by_score) = &mut self.by_score {
-            if let Some(old) = old {
-                by_score.remove_within_page(by_score.find_existing(old).0, 1);
-            }
-            if let Some(new) = new {
-                by_score.insert_or_replace(by_score.find(new).0, false, new);
-            }
+            by_score.remove_and_insert(old, new);
         }
         match (old.is_some(), new) {
             (replaces, Some(new)) => self.elements.insert_or_replace(location, replaces, new),

@@ -1,7 +1,10 @@
 //! Operations on the elements of a collection, as they are replicated and written to the WAL.
 
+use piccolo_schema::time::UnixMillis;
+
 use super::element::{Element, PackedElements, write_varint};
 use super::kind::Kind;
+use super::small::{decode_expiry, encode_expiry};
 
 /// The first byte of an encoded `Operation::Set`, which puts one element; not the set type.
 const TAG_SET: u8 = 1;
@@ -10,6 +13,11 @@ const TAG_LIST_INSERT: u8 = 3;
 const TAG_LIST_REPLACE: u8 = 4;
 /// The first byte of an encoded `Operation::Cut`, which removes an index range of a list.
 const TAG_REMOVE_RANGE: u8 = 5;
+const TAG_SET_EXPIRING: u8 = 6;
+const TAG_SET_EXPIRY: u8 = 7;
+
+/// The latest expiry time of a field: the greatest that a command can give.
+pub(super) const FIELD_EXPIRY_MAX: UnixMillis = UnixMillis(i64::MAX as u64);
 
 /// One operation. It is encoded as a tag, its numbers, and its packed element.
 ///
@@ -18,8 +26,12 @@ const TAG_REMOVE_RANGE: u8 = 5;
 /// resulting list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Operation<'a> {
-    /// Inserts the element, replacing any element of the same name.
+    /// Inserts the element, replacing any element of the same name and its expiry time.
     Set(Element<'a>),
+    /// As `Set`, for a hash field with an expiry time.
+    SetExpiring(Element<'a>, UnixMillis),
+    /// Sets or removes the expiry time of the hash field with this name, if any.
+    SetExpiry(&'a [u8], Option<UnixMillis>),
     /// Removes the element with this name, if any.
     Remove(&'a [u8]),
     /// Inserts a string into a list before this index.
@@ -37,10 +49,22 @@ impl<'a> Operation<'a> {
         if kind == Kind::List { Self::Replace(index, element.name) } else { Self::Set(element) }
     }
 
+    /// The operation that sets an element, with or without an expiry time.
+    #[inline]
+    pub(super) fn to_set(element: Element<'a>, expires: Option<UnixMillis>) -> Self {
+        expires.map_or(Self::Set(element), |at| Self::SetExpiring(element, at))
+    }
+
     /// Appends the encoded operation to `to`.
     pub(super) fn write(self, to: &mut Vec<u8>) {
         let (tag, numbers, element) = match self {
             Self::Set(element) => (TAG_SET, &[][..], Some(element)),
+            Self::SetExpiring(element, at) => {
+                return write_timed(TAG_SET_EXPIRING, Some(at), element, to);
+            }
+            Self::SetExpiry(name, at) => {
+                return write_timed(TAG_SET_EXPIRY, at, Element::without_value(name), to);
+            }
             Self::Remove(name) => (TAG_REMOVE, &[][..], Some(Element::without_value(name))),
             Self::Insert(index, name) => {
                 (TAG_LIST_INSERT, &[index][..], Some(Element::without_value(name)))
@@ -71,9 +95,31 @@ impl<'a> Operation<'a> {
             (TAG_REMOVE_RANGE, true) => {
                 Self::Cut { index: from.read_varint()?, count: from.read_varint()? }
             }
+            (tag @ (TAG_SET_EXPIRING | TAG_SET_EXPIRY), _) if kind == Kind::Hash => {
+                let at = decode_expiry(from.0.split_off(..size_of::<u64>())?.try_into().ok()?);
+                let element = from.next().filter(|_| at <= Some(FIELD_EXPIRY_MAX))?;
+                if tag == TAG_SET_EXPIRY {
+                    Self::SetExpiry(element.name, at)
+                } else {
+                    Self::SetExpiring(element, at?)
+                }
+            }
             _ => return None,
         })
     }
+}
+
+/// Whether any of the encoded operations on a hash sets or removes an expiry time.
+pub(crate) fn sets_field_expiry(operations: &[u8]) -> bool {
+    let mut rest = PackedElements(operations);
+    std::iter::from_fn(|| Operation::read(Kind::Hash, &mut rest))
+        .any(|operation| matches!(operation, Operation::SetExpiring(..) | Operation::SetExpiry(..)))
+}
+
+fn write_timed(tag: u8, at: Option<UnixMillis>, element: Element<'_>, to: &mut Vec<u8>) {
+    to.push(tag);
+    to.extend(encode_expiry(at));
+    element.write(to);
 }
 
 /// Whether the element's value suits `kind`: empty in a list or set, a non-NaN score in a sorted

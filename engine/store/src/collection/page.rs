@@ -30,6 +30,8 @@ pub(super) enum Order {
     Score,
     /// By the name alone.
     Name,
+    /// By the first eight bytes of the value, then the name.
+    Value,
 }
 
 impl Order {
@@ -40,6 +42,7 @@ impl Order {
             Self::Insertion => 0,
             Self::Hash(hasher) => hasher.hash(element.name),
             Self::Name => leading_u64(element.name),
+            Self::Value => leading_u64(element.value),
             Self::Score => {
                 // Adding 0.0 turns -0.0 into 0.0.
                 let bits = (element.score() + 0.0).to_bits();

@@ -58,6 +58,10 @@ impl Sequence {
         self.stored_bytes + self.blocks.capacity() * size_of::<Block>()
     }
 
+    pub(super) fn first_sort_key(&self) -> Option<u64> {
+        self.blocks.first().map(|block| block.sort_key)
+    }
+
     /// Where an element belongs in the order, and the existing element of that name and sort key.
     #[inline]
     pub(super) fn find(&self, wanted: Element<'_>) -> (Location, Option<Element<'_>>) {
@@ -200,7 +204,46 @@ impl Sequence {
     ) -> Elements<'_> {
         let [block, blocks @ ..] = &self.blocks[block_index..] else { return Elements::default() };
         let packed = PackedElements(&block.pages[page_index].packed[offset_in_page..]);
-        Elements { packed, pages: &block.pages[page_index + 1..], blocks }
+        Elements { packed, pages: &block.pages[page_index + 1..], blocks, expiring: None }
+    }
+
+    /// The first element from a location on, and the location after it.
+    pub(super) fn element_and_next_location(
+        &self,
+        mut at: Location,
+    ) -> Option<(Element<'_>, Location)> {
+        loop {
+            let Some(page) = self.blocks.get(at.block_index)?.pages.get(at.page_index) else {
+                at = Location { block_index: at.block_index + 1, ..Location::default() };
+                continue;
+            };
+            let mut rest = PackedElements(&page.packed[at.offset_in_page..]);
+            if let Some(element) = rest.next() {
+                at.offset_in_page = page.packed.len() - rest.0.len();
+                return Some((element, at));
+            }
+            (at.page_index, at.offset_in_page) = (at.page_index + 1, 0);
+        }
+    }
+
+    /// The value of the element at a location. The order must not depend on it.
+    pub(super) fn value_mut(&mut self, at: Location) -> &mut [u8] {
+        let packed = &mut self.blocks[at.block_index].pages[at.page_index].packed;
+        let mut rest = PackedElements(&packed[at.offset_in_page..]);
+        let value_bytes = rest.next().map_or(0, |element| element.value.len());
+        let end = packed.len() - rest.0.len();
+        &mut packed[end - value_bytes..end]
+    }
+
+    /// Removes `old`, which must exist, and inserts `new` where it belongs.
+    #[inline]
+    pub(super) fn remove_and_insert(&mut self, old: Option<Element<'_>>, new: Option<Element<'_>>) {
+        if let Some(old) = old {
+            self.remove_within_page(self.find_existing(old).0, 1);
+        }
+        if let Some(new) = new {
+            self.insert_or_replace(self.find(new).0, false, new);
+        }
     }
 
     /// The elements before a location, in reverse order.

@@ -3,8 +3,12 @@
 //! The order is that of a small collection in Redis, on which applications rely: insertion order,
 //! except that the integers in a set are sorted by value and a sorted set by score. A stream is
 //! sorted by name.
+//!
+//! While any field of a hash has an expiry time, the elements are followed by one time for each.
 
 use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
+use piccolo_schema::time::UnixMillis;
+use smallvec::SmallVec;
 
 use super::element::{Element, PackedElements};
 use super::kind::Kind;
@@ -21,15 +25,20 @@ const FIELD_BYTES_MAX: usize = 64;
 
 /// The header is a little-endian `u16`: the kind in the low bits, and the length above it.
 const HEADER_BYTES: usize = 2;
-/// The low bits of the header that hold the collection's type.
+/// The low bits of the header that hold the collection's type, and the flag.
 const KIND_BITS: u32 = 4;
+/// Set in the first value byte of a hash's entry, small or large, while a field has an expiry time.
+pub(crate) const EXPIRING_FIELDS_FLAG: u8 = 1 << (KIND_BITS - 1);
+
+/// A field's expiry time: little-endian Unix milliseconds, or zero for none.
+pub(super) type PackedExpiry = [u8; 8];
 
 const _: () = assert!(PACKED_FIELDS_MAX < 1 << (u16::BITS - KIND_BITS));
 
 /// Decodes the kind from the first value byte of a collection's entry, small or large.
 #[inline]
 pub(crate) fn kind_from_first_byte(first: u8) -> Option<Kind> {
-    Kind::of_number(first & ((1 << KIND_BITS) - 1))
+    Kind::of_number(first & (EXPIRING_FIELDS_FLAG - 1))
 }
 
 /// The encoding of an empty small collection: only its header.
@@ -37,24 +46,49 @@ pub(super) fn empty_packed(kind: Kind) -> Vec<u8> {
     vec![kind as u8, 0]
 }
 
-/// Decodes the kind, the length and the elements.
+pub(super) fn encode_expiry(at: Option<UnixMillis>) -> PackedExpiry {
+    at.map_or(0, |at| at.0).to_le_bytes()
+}
+
 #[inline]
-pub(super) fn decode_packed(packed: &[u8]) -> (Kind, usize, PackedElements<'_>) {
+pub(super) fn decode_expiry(packed: PackedExpiry) -> Option<UnixMillis> {
+    Some(u64::from_le_bytes(packed)).filter(|at| *at != 0).map(UnixMillis)
+}
+
+/// Decodes the kind, the length, the elements and their expiry times, if any.
+#[inline]
+pub(super) fn decode_packed(packed: &[u8]) -> (Kind, usize, PackedElements<'_>, &[PackedExpiry]) {
     let kind = kind_from_first_byte(packed[0]).expect("this module packed the collection");
     let len = u16::from_le_bytes([packed[0], packed[1]]) >> KIND_BITS;
-    (kind, usize::from(len), PackedElements(&packed[HEADER_BYTES..]))
+    let (len, rest) = (usize::from(len), &packed[HEADER_BYTES..]);
+    if packed[0] & EXPIRING_FIELDS_FLAG == 0 {
+        return (kind, len, PackedElements(rest), &[]);
+    }
+    let (elements, expiries) =
+        rest.split_at(rest.len().saturating_sub(len * size_of::<PackedExpiry>()));
+    (kind, len, PackedElements(elements), expiries.as_chunks().0)
 }
 
 /// Applies an operation whose indices are within bounds. Returns false, and changes nothing, if the
 /// collection would no longer be small.
 pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_>) -> bool {
-    let (kind, len, elements) = decode_packed(packed);
+    let (kind, len, elements, expiries) = decode_packed(packed);
     let named = |name| {
         let (offset, found) = elements.clone().find_with_offset(|element| element.has_name(name));
         (offset, usize::from(found.is_some()))
     };
     let at = |index| elements.clone().bytes_of_first(index);
     let ((offset, count), new) = match operation {
+        Operation::SetExpiry(name, at) => {
+            set_expiry(packed, name, at);
+            return true;
+        }
+        Operation::SetExpiring(element, at) => {
+            return edit_field(packed, element.name, Operation::Set(element), Some(at));
+        }
+        Operation::Set(Element { name, .. }) | Operation::Remove(name) if !expiries.is_empty() => {
+            return edit_field(packed, name, operation, None);
+        }
         Operation::Set(element) => (named(element.name), Some(element)),
         Operation::Remove(name) => (named(name), None),
         Operation::Insert(index, name) => ((at(index), 0), Some(Element::without_value(name))),
@@ -87,6 +121,56 @@ pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_
         new.splice_into(start..start, packed);
     }
     true
+}
+
+/// Sets or removes the expiry time of a field, if it exists.
+#[inline(never)]
+fn set_expiry(packed: &mut Vec<u8>, name: &[u8], at: Option<UnixMillis>) {
+    let (_, len, mut elements, _) = decode_packed(packed);
+    let start = HEADER_BYTES + elements.0.len();
+    let Some(index) = elements.position(|element| element.has_name(name)) else { return };
+    packed.resize(start + len * size_of::<PackedExpiry>(), 0);
+    packed[start..].as_chunks_mut().0[index] = encode_expiry(at);
+    flag_or_drop_expiries(packed, start);
+}
+
+/// As [`apply_if_stays_small`], for an operation that removes the field `name`, or sets it to
+/// expire `at`.
+#[inline(never)]
+fn edit_field(
+    packed: &mut Vec<u8>,
+    name: &[u8],
+    operation: Operation<'_>,
+    at: Option<UnixMillis>,
+) -> bool {
+    let (_, len, mut elements, expiries) = decode_packed(packed);
+    let mut expiries = SmallVec::<[_; 32]>::from_slice(expiries);
+    expiries.resize(len, encode_expiry(None));
+    let end = HEADER_BYTES + elements.0.len();
+    let index = elements.position(|element| element.has_name(name));
+    packed.truncate(end);
+    packed[0] &= !EXPIRING_FIELDS_FLAG;
+    let stays_small = apply_if_stays_small(packed, operation);
+    match (stays_small, operation, index) {
+        (false, ..) | (_, Operation::Remove(_), None) => {}
+        (_, Operation::Remove(_), Some(index)) => _ = expiries.remove(index),
+        (.., Some(index)) => expiries[index] = encode_expiry(at),
+        (.., None) => expiries.push(encode_expiry(at)),
+    }
+    let start = packed.len();
+    packed.extend_from_slice(expiries.as_flattened());
+    flag_or_drop_expiries(packed, start);
+    stays_small
+}
+
+/// Keeps the expiry times from offset `start` on only if a field has one.
+fn flag_or_drop_expiries(packed: &mut Vec<u8>, start: usize) {
+    if packed[start..].as_chunks().0.iter().any(|at| decode_expiry(*at).is_some()) {
+        packed[0] |= EXPIRING_FIELDS_FLAG;
+    } else {
+        packed[0] &= !EXPIRING_FIELDS_FLAG;
+        packed.truncate(start);
+    }
 }
 
 /// The offset at which an element belongs; `None` if it is kept in insertion order.

@@ -1,7 +1,10 @@
 //! A read-only view of a collection.
 
+mod fields;
+
 use std::ops::Range;
 
+use piccolo_schema::time::UnixMillis;
 use smallvec::SmallVec;
 
 use super::block::Elements;
@@ -9,7 +12,7 @@ use super::element::{Element, PackedElements};
 use super::kind::Kind;
 use super::large::LargeCollection;
 use super::operation::Operation;
-use super::small;
+use super::small::{self, PackedExpiry};
 use crate::hash::KeyHasher;
 use crate::prefetch::{prefetch_slice, prefetch_slices};
 
@@ -22,6 +25,10 @@ pub struct Collection<'a> {
     len: usize,
     /// The packed elements; empty if the collection is large.
     packed: &'a [u8],
+    /// The expiry time of each packed element; empty if none has one.
+    packed_expiries: &'a [PackedExpiry],
+    /// The fields of a large hash that have expired by this time are hidden.
+    now: UnixMillis,
     /// The paged representation; `None` if the collection is small.
     pub(super) large: Option<&'a LargeCollection>,
 }
@@ -29,20 +36,21 @@ pub struct Collection<'a> {
 impl<'a> Collection<'a> {
     /// The empty collection, which stands for an absent key.
     pub fn empty(kind: Kind) -> Self {
-        Self { kind, len: 0, packed: b"", large: None }
+        Self { kind, len: 0, packed: b"", packed_expiries: &[], now: UnixMillis(0), large: None }
     }
 
     /// A view of a small collection, given its header and packed elements.
     #[inline]
     pub(crate) fn small(packed: &'a [u8]) -> Self {
-        let (kind, len, PackedElements(packed)) = small::decode_packed(packed);
-        Self { kind, len, packed, large: None }
+        let (kind, len, PackedElements(packed), packed_expiries) = small::decode_packed(packed);
+        Self { len, packed, packed_expiries, ..Self::empty(kind) }
     }
 
     /// A view of a collection that is stored in pages.
     #[inline]
     pub(crate) fn large(large: &'a LargeCollection) -> Self {
-        Self { len: large.elements.len(), large: Some(large), ..Self::empty(large.kind) }
+        let len = large.elements.len() + large.expiring.as_ref().map_or(0, |fields| fields.len());
+        Self { len, large: Some(large), ..Self::empty(large.kind) }
     }
 
     /// The kind of the collection.
@@ -67,7 +75,8 @@ impl<'a> Collection<'a> {
 
     /// The memory that the elements take.
     pub fn bytes(self) -> usize {
-        self.large.map_or(self.packed.len(), LargeCollection::bytes)
+        self.large
+            .map_or(self.packed.len() + size_of_val(self.packed_expiries), LargeCollection::bytes)
     }
 
     /// The value of a field; empty for a member of a set. Not for lists.
@@ -82,7 +91,12 @@ impl<'a> Collection<'a> {
 
     fn find(self, name: &[u8]) -> Option<Element<'a>> {
         match self.large {
-            Some(large) => large.elements.find_existing(Element::without_value(name)).1,
+            Some(large) => {
+                large.elements.find_existing(Element::without_value(name)).1.or_else(|| {
+                    let (element, at) = large.expiring.as_ref()?.get(name)?;
+                    (at > self.now).then_some(element)
+                })
+            }
             None => PackedElements(self.packed).find(|element| element.has_name(name)),
         }
     }
@@ -95,9 +109,12 @@ impl<'a> Collection<'a> {
             match (collection.large, name) {
                 (None, _) => prefetch_slice(collection.packed),
                 (Some(_), None) => {}
-                (Some(LargeCollection { elements, .. }), Some(name)) => {
+                (Some(LargeCollection { elements, expiring, .. }), Some(name)) => {
                     let sort_key = elements.order.sort_key(Element::without_value(name));
                     searches.push((elements.likely_pages(sort_key), sort_key));
+                    if let Some(fields) = expiring {
+                        searches.push((fields.by_name.likely_pages(sort_key), sort_key));
+                    }
                 }
             }
         }
@@ -141,7 +158,12 @@ impl<'a> Collection<'a> {
     #[inline]
     pub fn range(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
         let elements = if let Some(sequence) = self.large.map(LargeCollection::indexing_sequence) {
-            sequence.elements_from(sequence.location_of_index(indices.start))
+            let index = indices.start.saturating_sub(sequence.len());
+            let expiring = self.expiring().map(|fields| fields.cursor_at(index, self.now));
+            Elements {
+                expiring,
+                ..sequence.elements_from(sequence.location_of_index(indices.start))
+            }
         } else {
             let start = PackedElements(self.packed).bytes_of_first(indices.start);
             Elements { packed: PackedElements(&self.packed[start..]), ..Elements::default() }
@@ -149,7 +171,7 @@ impl<'a> Collection<'a> {
         elements.take(indices.len())
     }
 
-    /// Like [`Self::range`], in reverse order.
+    /// Like [`Self::range`], in reverse order. Not for hashes.
     pub fn range_back(self, indices: Range<usize>) -> impl Iterator<Item = Element<'a>> + Clone {
         let end = indices.end.min(self.len);
         let large = self
@@ -164,8 +186,10 @@ impl<'a> Collection<'a> {
     /// next cursor, 0 at the end. It stays valid across changes and on any replica. Not for lists.
     pub fn scan(self, cursor: u64, mut count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
         let next = self.walk(cursor, |operation| {
-            if let Operation::Set(element) = operation {
-                visit(element);
+            match operation {
+                Operation::Set(element) => visit(element),
+                Operation::SetExpiring(element, at) if at > self.now => visit(element),
+                _ => {}
             }
             count = count.saturating_sub(1);
             count > 0
@@ -187,6 +211,18 @@ impl<'a> Collection<'a> {
         })
     }
 
+    /// Appends operations that recreate all elements but the hidden ones. Returns false if it has
+    /// stopped because `to` holds `bytes_max` bytes.
+    pub(crate) fn encode_live_elements(self, bytes_max: usize, to: &mut Vec<u8>) -> bool {
+        if self.expiring().is_none() {
+            return self.encode_as_operations(0, bytes_max, to).is_none();
+        }
+        self.iter_with_expiry().all(|(element, at)| {
+            Operation::to_set(element, at).write(to);
+            to.len() <= bytes_max
+        })
+    }
+
     /// A digest of the elements that does not depend on their representation.
     pub(crate) fn digest(self, hasher: &KeyHasher) -> u64 {
         let (mut sum, mut bytes) = (0_u64, Vec::new());
@@ -199,14 +235,17 @@ impl<'a> Collection<'a> {
         sum
     }
 
-    /// Like [`LargeCollection::walk`]; a small collection is visited whole.
+    /// Like [`LargeCollection::walk`]; a small collection is visited whole. Includes hidden fields.
     pub(super) fn walk(
         self,
         from: u64,
         mut visit: impl FnMut(Operation<'a>) -> bool,
     ) -> Option<u64> {
         for (index, element) in PackedElements(self.packed).enumerate() {
-            visit(Operation::to_recreate_element(self.kind, index, element));
+            visit(match self.packed_expiry(index) {
+                Some(at) => Operation::SetExpiring(element, at),
+                None => Operation::to_recreate_element(self.kind, index, element),
+            });
         }
         self.large?.walk(from, visit)
     }

@@ -4,12 +4,13 @@ use piccolo_schema::database::Database;
 
 use super::{Key, Keyspace};
 use crate::record::Record;
+use crate::table::SWEEP_FIELDS_MAX;
 use crate::{Entry, Policy, Tables};
 
 impl Keyspace<'_> {
     /// Active expiry: deletes expired entries, as changes, in the database with the earliest
     /// expiry. Examines about `entries_max` entries, from where the last sweep stopped. Returns the
-    /// numbers of entries examined and deleted. Leaves that database selected.
+    /// numbers of entries and fields examined and deleted. Leaves that database selected.
     pub fn sweep(&mut self, entries_max: usize) -> (usize, usize) {
         let expiries =
             self.tables.iter().filter_map(|(of, table)| Some((table.first_expiry()?, of)));
@@ -20,10 +21,8 @@ impl Keyspace<'_> {
             self.tables.selected.sweep_expired(&self.hasher, self.now, entries_max, |hash, key| {
                 expired.push((hash, key.to_vec()));
             });
-        for (hash, key) in &expired {
-            self.expire(Key { bytes: key, hash: *hash });
-        }
-        (examined, expired.len())
+        let keys = expired.iter().map(|(hash, key)| Key { bytes: key, hash: *hash });
+        (examined, keys.map(|key| self.remove_expired(key, SWEEP_FIELDS_MAX)).sum())
     }
 
     /// Evicts the entries given by hash and key, as changes. Returns how many were live. A volatile
@@ -94,9 +93,9 @@ impl Keyspace<'_> {
         mut visit: impl FnMut(Entry<'_>) -> bool,
     ) -> Option<u64> {
         let (mut examined, mut keep_going) = (0, true);
-        self.tables.selected.walk_in_steps(&self.hasher, from, |_, entry| {
+        self.tables.selected.walk_in_steps(&self.hasher, from, |hash, entry| {
             examined += 1;
-            if entry.expires.is_none_or(|at| at > self.now) {
+            if !self.tables.selected.has_expired(hash, &entry, self.now) {
                 keep_going &= visit(entry);
             }
             keep_going && examined < entries_max

@@ -1,6 +1,7 @@
 //! The keyspace methods with which commands read and edit collections.
 
 use piccolo_schema::features::COLLECTIONS;
+use piccolo_schema::ids::Version;
 use piccolo_schema::limits::CHANGE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 
@@ -39,13 +40,17 @@ impl Keyspace<'_> {
             }
         }
         let found = found?.unwrap_or(Collection::empty(kind));
-        if found.kind() == kind { Ok(found) } else { Err(CollectionError::WrongType) }
+        if found.kind() == kind {
+            Ok(found.live_at(self.now))
+        } else {
+            Err(CollectionError::WrongType)
+        }
     }
 
     /// The collection of any kind under `key`, after [`Self::get`] has checked its expiry. It takes
     /// `&self`, so that several collections can be read at once. Fails if the key holds a string.
     pub fn peek(&self, key: Key<'_>) -> Result<Option<Collection<'_>>, CollectionError> {
-        self.tables.selected.collection(key.hash, key.bytes)
+        Ok(self.tables.selected.collection(key.hash, key.bytes)?.map(|it| it.live_at(self.now)))
     }
 
     /// Like [`Self::peek`], for a string. `None` if the key is absent or holds a collection.
@@ -78,12 +83,20 @@ impl Keyspace<'_> {
             Some(_) => return Err(CollectionError::WrongType),
             None => return self.replace(key, kind, edit),
         };
+        self.edit_stored(key, expires, version, edit).ok_or(CollectionError::WrongType)
+    }
+
+    /// Runs `edit` on the collection of the entry under `key`, which has this expiry and version.
+    #[inline]
+    pub(super) fn edit_stored<R>(
+        &mut self,
+        key: Key<'_>,
+        expires: Option<UnixMillis>,
+        version: Version,
+        edit: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> Option<R> {
         let step = self.find_or_open_undo_step(key);
-        let mut collection = self
-            .tables
-            .selected
-            .take_collection(key.hash, key.bytes)
-            .ok_or(CollectionError::WrongType)?;
+        let mut collection = self.tables.selected.take_collection(key.hash, key.bytes)?;
         let bytes_max = self.changes.as_ref().map_or(CHANGE_BYTES_MAX, |it| it.bytes_max());
         let operations = self.changes.as_mut().map(|changes| &mut changes.collection_operations);
         let was_small = !collection.read().is_large();
@@ -91,6 +104,7 @@ impl Keyspace<'_> {
         let inverse_bytes = inverse.as_ref().map_or(0, |inverse| inverse.bytes());
         let mut editor = Editor::new(&mut collection, &self.hasher, operations)
             .with_recorded_bytes_max(bytes_max)
+            .with_time(self.now)
             .with_undo_log(inverse);
         let result = edit(&mut editor);
         let has_changed = editor.has_changed();
@@ -105,7 +119,7 @@ impl Keyspace<'_> {
         } else {
             self.tables.put_collection(key.hash, key.bytes, collection, expires, version);
         }
-        Ok(result)
+        Some(result)
     }
 
     /// Runs `edit` on an empty collection, and then stores it under `key` as `store` does.

@@ -88,7 +88,7 @@ impl Keyspace<'_> {
             Record::Put(Entry { key: b"", ..entry }).write(&mut dump);
             return Some((dump, 1));
         };
-        if collection.encode_as_operations(0, bytes_max, &mut operations).is_some() {
+        if !collection.encode_live_elements(bytes_max, &mut operations) {
             return None;
         }
         let (Entry { expires, version, .. }, kind) = (entry, collection.kind());

@@ -4,7 +4,13 @@
 use piccolo_schema::time::UnixMillis;
 
 use super::{Parts, SlotTable};
-use crate::KeyHasher;
+use crate::collection::Collection;
+use crate::{Entry, KeyHasher};
+
+/// The most expired fields that a sweep deletes from one hash, unless it deletes the whole hash.
+pub(crate) const SWEEP_FIELDS_MAX: usize = 1024;
+/// Deleting a field counts as examining this many entries.
+const ENTRIES_PER_FIELD: usize = 2;
 
 /// The state of a sweep that has not reached the end of the table.
 pub(super) struct Sweep {
@@ -17,10 +23,34 @@ pub(super) struct Sweep {
 impl SlotTable {
     /// Number of entries with a time to live, expired ones included.
     pub fn entries_with_ttl(&self) -> usize {
-        self.entries_with_ttl
+        self.entries_with_ttl as usize
     }
 
-    /// A lower bound on the earliest expiry; `None` if no entry expires.
+    /// Number of hashes in which a field has a time to live, expired ones included.
+    pub fn hashes_with_field_ttl(&self) -> usize {
+        self.hashes_with_field_ttl as usize
+    }
+
+    /// Whether one of its entries has expired by `now`, or is a hash whose fields all have.
+    #[inline]
+    pub(crate) fn has_expired(&self, hash: u64, entry: &Entry<'_>, now: UnixMillis) -> bool {
+        entry.expires.is_some_and(|at| at <= now)
+            || self
+                .expiring_hash(|| hash, entry)
+                .is_some_and(|it| it.expired_field_count(now) == it.len())
+    }
+
+    /// The fields of one of its entries, if any of them has an expiry time.
+    #[inline]
+    pub(crate) fn expiring_hash(
+        &self,
+        hash: impl FnOnce() -> u64,
+        entry: &Entry<'_>,
+    ) -> Option<Collection<'_>> {
+        entry.has_expiring_fields().then(|| self.collection(hash(), entry.key).ok()?)?
+    }
+
+    /// A lower bound on the earliest expiry of an entry or a hash field; `None` if none expires.
     #[inline]
     pub fn first_expiry(&self) -> Option<UnixMillis> {
         let first = match &self.parts {
@@ -34,6 +64,9 @@ impl SlotTable {
     /// `entries_max` entries from where the last call stopped, and stops at the end of the table.
     /// The caller deletes them; otherwise the next round finds them again. Returns the number of
     /// entries examined, where a skipped part counts as one.
+    ///
+    /// A hash with expired fields is passed too, and they count as examined entries. The sweep
+    /// stays at a hash that has more of them than the caller deletes at once.
     ///
     /// After a full round without changes, [`Self::first_expiry`] is exact, with one exception: a
     /// part of a large table is skipped if its own bound is after `now`, so the result may be a
@@ -95,16 +128,26 @@ impl SlotTable {
         let mut position = part.home_bucket_of_hash(sweep.cursor);
         let mut group = Vec::new();
         while let Some(next) = part.collect_next_bucket_run(position, &mut group) {
+            let mut is_unfinished = false;
             for entry in group.iter().filter_map(|index| part.entry(*index)) {
-                let Some(expiry) = entry.expires else { continue };
+                let fields = self.expiring_hash(|| hasher.hash(entry.key), &entry);
+                let of_field = fields.and_then(Collection::first_field_expiry);
+                let Some(expiry) = entry.expires.into_iter().chain(of_field).min() else {
+                    continue;
+                };
                 sweep.first_expiry = sweep.first_expiry.min(expiry.0);
                 if expiry <= now {
                     take(hasher.hash(entry.key), entry.key);
+                    let expired = fields.map_or(0, |fields| fields.expired_field_count(now));
+                    *left = left.saturating_sub(ENTRIES_PER_FIELD * expired);
+                    is_unfinished |= expired > SWEEP_FIELDS_MAX;
                 }
             }
-            position = next;
+            if !is_unfinished {
+                position = next;
+            }
             *left = left.saturating_sub(group.len());
-            if *left == 0 {
+            if *left == 0 || is_unfinished {
                 let (first, _) = self.parts.hash_range_of_part(sweep.cursor);
                 return part.first_hash_from_bucket(position).map(|hash| first | hash);
             }

@@ -65,6 +65,26 @@ impl SlotTable {
         expires: Option<UnixMillis>,
         version: Version,
     ) {
+        let first_field_expiry = collection.read().first_field_expiry();
+        let mut others = self.hashes_with_field_ttl;
+        if others > 0 && self.get(hash, key).is_some_and(|old| old.has_expiring_fields()) {
+            others -= 1;
+        }
+        self.write_collection(hash, key, collection, expires, version);
+        self.hashes_with_field_ttl = others + u32::from(first_field_expiry.is_some());
+        self.lower_first_expiry(hash, first_field_expiry);
+    }
+
+    /// As [`Self::put_collection`], without accounting for the expiry times of fields.
+    #[inline]
+    fn write_collection(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        collection: OwnedCollection,
+        expires: Option<UnixMillis>,
+        version: Version,
+    ) {
         let content = |value| Content { expires, version, meta: Meta::Set(b""), value };
         match collection.0 {
             _ if collection.read().is_empty() => _ = self.remove(hash, key),
@@ -79,7 +99,7 @@ impl SlotTable {
                         handle.out_of_line_mut()
                 {
                     self.entry_bytes += large.bytes();
-                    (*kind, *taken) = ([Collection::large(&large).kind() as u8], Some(large));
+                    (*kind, *taken) = ([large.first_value_byte()], Some(large));
                     return handle.set_expiry_and_version(expires, version);
                 }
                 self.insert_or_overwrite(hash, key, content(Value::Large(large)));

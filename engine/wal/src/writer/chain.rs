@@ -8,7 +8,6 @@ use piccolo_gossip::Roster;
 use piccolo_schema::ids::NodeId;
 
 use crate::directory::{Directory, is_out_of_space};
-use crate::error::FORMAT;
 use crate::message::Block;
 use crate::node_file::{FILE_NAMES, NodeFile};
 use crate::reader::Reader;
@@ -192,13 +191,13 @@ impl<D: Directory> SegmentChain<D> {
         self.close_segment();
     }
 
-    /// Numbers and checksums a block, and writes it to the open segment without an fsync. The first
-    /// block with a rename first raises the format in the `node` file.
+    /// Numbers and checksums a block, and writes it to the open segment without an fsync. First
+    /// raises the format in the `node` file, if the block needs that.
     pub(super) fn append(&mut self, block: &mut Block) -> io::Result<()> {
-        if block.needs_format_4 && self.node_file.format < FORMAT {
+        if self.node_file.format < block.format_min {
             // The format is raised first, so that an older release refuses the directory instead of
             // reporting damage. After a failure, starting the next segment writes the file again.
-            self.node_file.format = FORMAT;
+            self.node_file.format = block.format_min;
             self.node_file.write(&mut self.directory)?;
         }
         let open = self.open_segment.as_mut().ok_or(io::ErrorKind::NotFound)?;

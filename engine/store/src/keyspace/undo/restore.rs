@@ -19,7 +19,7 @@ impl Keyspace<'_> {
             changes.clear();
             changes.events.take();
         }
-        (self.dirty, self.expired_key_count) = (false, 0);
+        (self.dirty, self.expired_counts) = (false, 0);
     }
 }
 
