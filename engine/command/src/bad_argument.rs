@@ -103,6 +103,11 @@ pub(super) enum BadArgument {
          negative to start from the end of the list"
     )]
     RankZero,
+    #[error("ERR numfields should be greater than 0 and match the provided number of fields")]
+    FieldCount,
+    /// An option belongs to the scan of another type; holds the option and that command.
+    #[error("ERR {} option can only be used in {}", .0[0], .0[1])]
+    OptionOfOtherScan(&'static [&'static str; 2]),
     #[error("ERR hash value is not an integer")]
     HashValueNotAnInteger,
     #[error("ERR hash value is not a float")]

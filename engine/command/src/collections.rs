@@ -2,6 +2,7 @@
 //! rows of the command table. The other files hold shared code and the larger commands.
 
 pub(super) mod common;
+pub(super) mod field_expiry;
 pub(super) mod hashes;
 pub(super) mod lists;
 pub(super) mod reply_format;

@@ -59,7 +59,7 @@ pub(super) fn persist(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut 
 
 /// The NX, XX, GT and LT options of EXPIRE.
 #[derive(Clone, Copy, Default)]
-struct Conditions {
+pub(super) struct Conditions {
     nx: bool,
     xx: bool,
     gt: bool,
@@ -67,14 +67,18 @@ struct Conditions {
 }
 
 impl Conditions {
-    fn parse(args: &Args<'_>) -> Result<Self, BadArgument> {
+    pub(super) fn parse<'a>(words: impl Iterator<Item = &'a [u8]>) -> Result<Self, BadArgument> {
         let mut given = Self::default();
-        for word in args.iter().skip(3) {
-            let flag = match word.to_ascii_lowercase().as_slice() {
-                b"nx" => &mut given.nx,
-                b"xx" => &mut given.xx,
-                b"gt" => &mut given.gt,
-                b"lt" => &mut given.lt,
+        for word in words {
+            let flag = match word
+                .as_array::<2>()
+                .map(|it| it.map(|byte| byte.to_ascii_lowercase()))
+                .as_ref()
+            {
+                Some(b"nx") => &mut given.nx,
+                Some(b"xx") => &mut given.xx,
+                Some(b"gt") => &mut given.gt,
+                Some(b"lt") => &mut given.lt,
                 _ => {
                     return Err(BadArgument::UnsupportedOption(
                         String::from_utf8_lossy(word).into_owned(),
@@ -93,7 +97,7 @@ impl Conditions {
     }
 
     /// Whether the conditions allow changing the expiry from `old` (`None`: no expiry) to `new`.
-    fn allow(self, old: Option<i64>, new: i64) -> bool {
+    pub(super) fn allow(self, old: Option<i64>, new: i64) -> bool {
         !(self.nx && old.is_some()
             || self.xx && old.is_none()
             || self.gt && old.is_none_or(|old| new <= old)
@@ -110,7 +114,7 @@ fn set_expiry(
     keyspace: &mut Keyspace<'_>,
 ) -> Result<i64, BadArgument> {
     let key = key_at(args, keyspace, 1);
-    let conditions = Conditions::parse(args)?;
+    let conditions = Conditions::parse(args.iter().skip(3))?;
     let number = parse_integer(args.get(2))?;
     let at =
         unit.unix_millis(number, keyspace.now()).ok_or(BadArgument::InvalidExpireTime(name))?;
@@ -147,6 +151,6 @@ fn write_expiry(
 }
 
 /// Rounds to the nearest second, like Redis.
-fn to_seconds(millis: u64) -> i64 {
+pub(super) fn to_seconds(millis: u64) -> i64 {
     (millis.saturating_add(500) / 1000) as i64
 }

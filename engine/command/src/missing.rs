@@ -35,11 +35,6 @@ pub(super) const ABSENT: &[Absent] = &[
             have cjson",
     },
     Absent {
-        names: "hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat \
-            hpexpiretime hpttl hsetex httl",
-        hint: "It is not implemented: COMMAND LIST shows the supported commands",
-    },
-    Absent {
         names: "ft.* _ft.* search.*",
         hint: "There are no search indexes: maintain indexes in sets or sorted sets, or use a \
             search engine",

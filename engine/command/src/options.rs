@@ -79,7 +79,7 @@ impl ExpiryUnit {
 
 /// An expiry option whose number is still unparsed: syntax errors in other options come first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum RawExpiry<'a> {
+pub(super) enum RawExpiry<'a> {
     Unspecified,
     Keep,
     Never,
@@ -142,7 +142,11 @@ pub(super) fn parse_getex<'a>(
 
 impl RawExpiry<'_> {
     /// Converts to an `Expiry`, parsing any number into a Unix time. Fails if it is invalid.
-    fn validate(self, command: &'static str, now: UnixMillis) -> Result<Expiry, BadArgument> {
+    pub(super) fn validate(
+        self,
+        command: &'static str,
+        now: UnixMillis,
+    ) -> Result<Expiry, BadArgument> {
         Ok(match self {
             Self::Unspecified => Expiry::Unspecified,
             Self::Keep => Expiry::Keep,
@@ -182,7 +186,7 @@ fn parse_condition<'a>(word: &[u8], operand: Option<&'a [u8]>) -> Option<Conditi
 }
 
 /// Parses EX, PX, EXAT or PXAT, leaving its number unparsed. Anything else is a syntax error.
-fn parse_time_option<'a>(
+pub(super) fn parse_time_option<'a>(
     word: &[u8],
     operand: Option<&'a [u8]>,
 ) -> Result<RawExpiry<'a>, BadArgument> {
@@ -200,7 +204,10 @@ fn parse_time_option<'a>(
 }
 
 /// Returns `new`, unless a different expiry option came before. The same option may be repeated.
-fn merge_expiry<'a>(old: RawExpiry<'a>, new: RawExpiry<'a>) -> Result<RawExpiry<'a>, BadArgument> {
+pub(super) fn merge_expiry<'a>(
+    old: RawExpiry<'a>,
+    new: RawExpiry<'a>,
+) -> Result<RawExpiry<'a>, BadArgument> {
     match (old, new) {
         (RawExpiry::Unspecified, _) => Ok(new),
         (RawExpiry::At(before, _), RawExpiry::At(unit, _)) if before == unit => Ok(new),

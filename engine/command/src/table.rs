@@ -10,7 +10,7 @@ use piccolo_store::keyspace::Keyspace;
 use super::acl::{self, AclCommand};
 use super::bad_argument::BadArgument;
 use super::blocking::{self, take};
-use super::collections::{hashes, lists, sets, sorted_sets};
+use super::collections::{field_expiry, hashes, lists, sets, sorted_sets};
 use super::combine::{self, gathering};
 use super::cross_slot::{self, CrossSlotPlan};
 use super::databases::SCRIPT_FEATURES;
@@ -37,6 +37,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     BASIC,
     bits::ROWS,
     hashes::ROWS,
+    field_expiry::ROWS,
     lists::ROWS,
     sets::ROWS,
     sorted_sets::ROWS,

@@ -66,14 +66,21 @@ pub(super) fn pop_one(editor: &mut Editor<'_>, end: End, reply: &mut Reply<'_>) 
     Ok(())
 }
 
-/// HSCAN, SSCAN and ZSCAN: `key cursor [MATCH pattern] [COUNT count]`.
-pub(super) fn scan(call: &mut Call<'_, '_, '_>, kind: Kind, format: ReplyFormat) -> HandlerResult {
+/// HSCAN, SSCAN and ZSCAN: `key cursor [MATCH pattern] [COUNT count] [NOVALUES | NOSCORES]`.
+pub(super) fn scan(
+    call: &mut Call<'_, '_, '_>,
+    kind: Kind,
+    mut format: ReplyFormat,
+) -> HandlerResult {
     let cursor = sweep::parse_cursor(call.args.get(2)).ok_or(BadArgument::InvalidCursor)?;
     let collection = call.keyspace.collection(call.key, kind)?;
     let (mut found, mut next) = (Vec::new(), 0);
     // Redis parses the options only if the key exists.
     if !collection.is_empty() {
-        let (pattern, count) = parse_match_and_count(call.args)?;
+        let (pattern, count, only_names) = parse_scan_options(call.args, kind)?;
+        if only_names {
+            format = ReplyFormat::NAMES;
+        }
         next = collection.scan(cursor, count, |element| {
             if glob::matches(pattern, element.name) {
                 found.push(element);
@@ -85,11 +92,25 @@ pub(super) fn scan(call: &mut Call<'_, '_, '_>, kind: Kind, format: ReplyFormat)
     format.write(found.iter().copied(), call.reply)
 }
 
-/// Returns the MATCH pattern and the COUNT of a collection scan: `*` and 10 by default.
-fn parse_match_and_count<'a>(args: &Args<'a>) -> Result<(&'a [u8], usize), BadArgument> {
-    let (mut pattern, mut count) = (&b"*"[..], 10);
+/// Returns the MATCH pattern and the COUNT of a collection scan, `*` and 10 by default, and whether
+/// it omits values or scores.
+fn parse_scan_options<'a>(
+    args: &Args<'a>,
+    kind: Kind,
+) -> Result<(&'a [u8], usize, bool), BadArgument> {
+    const ONLY_NAMES: &[(Kind, [&str; 2])] =
+        &[(Kind::Hash, ["NOVALUES", "HSCAN"]), (Kind::SortedSet, ["NOSCORES", "ZSCAN"])];
+    let (mut pattern, mut count, mut only_names) = (&b"*"[..], 10, false);
     let mut words = args.iter().skip(3);
     while let Some(option) = words.next() {
+        if let Some((of, names)) = ONLY_NAMES.iter().find(|(_, [name, _])| is_keyword(option, name))
+        {
+            if *of != kind {
+                return Err(BadArgument::OptionOfOtherScan(names));
+            }
+            only_names = true;
+            continue;
+        }
         match words.next() {
             Some(word) if is_keyword(option, "match") => pattern = word,
             Some(word) if is_keyword(option, "count") && parse_integer(word)? > 0 => {
@@ -98,5 +119,5 @@ fn parse_match_and_count<'a>(args: &Args<'a>) -> Result<(&'a [u8], usize), BadAr
             _ => return Err(BadArgument::Syntax),
         }
     }
-    Ok((pattern, count as usize))
+    Ok((pattern, count as usize, only_names))
 }

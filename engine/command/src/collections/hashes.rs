@@ -117,10 +117,11 @@ fn hstrlen(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 fn hincrby(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let (field, by) = (call.args.get(2), parse_integer(call.args.get(3))?);
     call.keyspace.alter(call.key, Hash, |hash| {
-        let old = hash.read().get(field).map_or(Some(0), parse_i64);
+        let (old, expires) = hash.read().get_with_expiry(field).unzip();
+        let old = old.map_or(Some(0), parse_i64);
         let sum = old.ok_or(BadArgument::HashValueNotAnInteger)?.checked_add(by);
         let sum = sum.ok_or(BadArgument::Overflow)?;
-        hash.set(field, itoa::Buffer::new().format(sum).as_bytes());
+        hash.set_with_expiry(field, itoa::Buffer::new().format(sum).as_bytes(), expires.flatten());
         call.reply.integer(sum);
         Ok(())
     })?
@@ -133,11 +134,12 @@ fn hincrbyfloat(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         return Err(BadArgument::Infinite);
     }
     call.keyspace.alter(call.key, Hash, |hash| {
-        let old = hash.read().get(field).map_or(Some(LongDouble::ZERO), LongDouble::parse);
+        let (old, expires) = hash.read().get_with_expiry(field).unzip();
+        let old = old.map_or(Some(LongDouble::ZERO), LongDouble::parse);
         let sum =
             old.ok_or(BadArgument::HashValueNotAFloat)?.add(by).ok_or(BadArgument::NotFinite)?;
         let text = sum.to_decimal();
-        hash.set(field, text.as_bytes());
+        hash.set_with_expiry(field, text.as_bytes(), expires.flatten());
         call.reply.bulk(text.as_bytes());
         Ok(())
     })?

@@ -174,8 +174,16 @@ fn count_if_all_fit(
 /// Writes one element that is about to be popped. Fails if earlier replies of the same transaction
 /// have used up the size limit.
 pub(super) fn write_popped(name: &[u8], reply: &mut Reply<'_>) -> HandlerResult {
-    let length = std::iter::once(bulk_bytes(name.len()));
-    count_if_all_fit(reply.budget(POPPED_BYTES_MAX), length, BadArgument::PopTooLong)?;
+    check_popped_fit(std::iter::once(name), reply)?;
     reply.bulk(name);
     Ok(())
+}
+
+/// Fails if these strings exceed the size limit for popped elements.
+pub(super) fn check_popped_fit<'s>(
+    strings: impl Iterator<Item = &'s [u8]>,
+    reply: &Reply<'_>,
+) -> HandlerResult {
+    let lengths = strings.map(|string| bulk_bytes(string.len()));
+    count_if_all_fit(reply.budget(POPPED_BYTES_MAX), lengths, BadArgument::PopTooLong).map(drop)
 }

@@ -61,7 +61,8 @@ const COMMANDS: &str = "set V #|set K # px _|set V # keepttl|getdel V|getex V px
     bitfield V incrby u8 # 3|bitop not V {k}v2|get K|del K|unlink K K|pexpire K _|pexpire K 9#|\
     persist K|rename K K|rename L L|rename X X|rename H K|\
     rename V K|renamenx K K|copy K K replace|move K 1|copy K K db 1|select 1|select 0|\
-    hset H # # # #|hdel H # #|hincrby H # 1|\
+    hset H # # # #|hdel H # #|hincrby H # 1|hpexpire H _ fields 2 _ #|hpersist H fields 1 _|\
+    hsetex H px # fields 2 _ # # #|hgetex H px # fields 1 _|hgetdel H fields 2 _ #|\
     rpush L # #|lpush L #|lpop L _|rpop L _|lpop L 999|ltrim L _ -2|lset L _ #|lrem L 0 #|\
     linsert L before # #|lmove L L left right|sadd S # #|srem S # #|spop S _|spop S 999|\
     smove S S #|sunionstore S S S|sinterstore K S S|zadd Z # #|zrem Z #|zincrby Z # #|\

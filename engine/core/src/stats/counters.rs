@@ -5,7 +5,7 @@ use std::sync::Arc;
 use piccolo_command::script::gauges::ScriptGauges;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::NodeId;
-use piccolo_store::keyspace::Lookups;
+use piccolo_store::keyspace::{Keyspace, Lookups};
 use piccolo_store::sizes::{DatabaseSizes, Size};
 use piccolo_store::tally::ShardTotals;
 
@@ -47,6 +47,24 @@ impl Proto {
     }
 }
 
+/// How many keys and hash fields a shard has deleted because they had expired.
+#[derive(Debug, Default)]
+pub(crate) struct ExpiredCounts {
+    keys: u64,
+    fields: u64,
+}
+
+impl ExpiredCounts {
+    /// Adds the deletions of one execution.
+    #[inline]
+    pub(crate) fn add(&mut self, keyspace: &Keyspace<'_>) {
+        if keyspace.has_deleted_expired() {
+            self.keys += u64::from(keyspace.expired_key_count());
+            self.fields += u64::from(keyspace.expired_field_count());
+        }
+    }
+}
+
 /// The private, non-atomic counters of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -54,7 +72,7 @@ pub(crate) struct Counters {
     pub(crate) commands: u64,
     /// The entries and bytes of all the shard's slots, and the set of slots that it leads.
     pub(crate) entry_and_byte_totals: ShardTotals,
-    pub(crate) expired_keys: u64,
+    pub(crate) expired: ExpiredCounts,
     pub(crate) evicted_keys: u64,
     pub(crate) connections_accepted: u64,
     pub(crate) open_client_connections: u64,
@@ -328,7 +346,7 @@ impl SharedCounters {
     pub(crate) fn publish_keyspace_counters(&self, counters: &Counters) {
         self.keys.set(counters.entry_and_byte_totals.led() as u64);
         self.bytes.set(counters.entry_and_byte_totals.bytes() as u64);
-        self.expired.set(counters.expired_keys);
+        self.expired.set(counters.expired.keys);
     }
 
     /// Publishes the remaining counters. There are many, so this is done only periodically.
@@ -336,6 +354,7 @@ impl SharedCounters {
         self.hits.set(counters.key_hits_and_misses.hits);
         self.misses.set(counters.key_hits_and_misses.misses);
         self.evicted.set(counters.evicted_keys);
+        self.info.expired_fields.set(counters.expired.fields);
         let first_database = counters.entry_and_byte_totals.led_in_first_database();
         self.first_database_entries.set(first_database.entries as u64);
         self.first_database_bytes.set(first_database.bytes as u64);

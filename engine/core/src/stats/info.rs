@@ -18,6 +18,8 @@ pub(crate) struct InfoGauges {
     client_ids_allocated: AtomicU64,
     /// Rejected connections.
     pub(crate) rejected_connections: Gauge,
+    /// Hash fields that have expired in slots led here.
+    pub(crate) expired_fields: Gauge,
     pub(crate) process: ProcessGauges,
     /// The node's client port and cluster port, as clients see them.
     pub(crate) client_and_cluster_ports: [Gauge; 2],

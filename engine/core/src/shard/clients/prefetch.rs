@@ -41,8 +41,12 @@ fn prefetch_for_commands(slots: &Slots, input: &[u8], items: &[ParsedCommand], s
         let (key, args) = (item.key_location?, Args::new(input, item.spans_of(spans)));
         let table = &slots.local_slots[key.slot_index? as usize].table.selected;
         let collection = table.collection(key.hash, args.get(1)).ok()??;
-        // Options and scores come before the members.
-        let at = if command.group == Group::SortedSet { args.len() - 1 } else { 2 };
+        // Options and scores come before the members, and `FIELDS count` before the fields.
+        let at = if command.group == Group::SortedSet || command.arity < -4 {
+            args.len() - 1
+        } else {
+            2
+        };
         let names_element = command.flags.contains(Flags::FAST) && args.len() > 2;
         Some((collection, names_element.then(|| args.get(at))))
     }));

@@ -240,6 +240,7 @@ impl Migrations {
                 env.node_availability(node) == Presence::Away
                     || slots.has_data_unsupported_by(&env.context, slot, node)
                     || slots.has_transactions_unsupported_by(env, slot, node)
+                    || slots.has_field_expiry_unsupported_by(env, slot, node)
             }
             // The slot stops serving with this step, so wait for a follower that is only slow.
             Step::Reserve { informs: true, .. } => {

@@ -65,13 +65,16 @@ const SECTIONS: [(&str, bool, SectionWriter); 12] = [
 type CounterReader = fn(&SharedCounters) -> u64;
 
 /// The counters that INFO reports since startup or since CONFIG RESETSTAT.
-const RESETTABLE_COUNTERS: [(&str, CounterReader); 21] = [
+const RESETTABLE_COUNTERS: [(&str, CounterReader); 23] = [
     ("total_connections_received", |shared| shared.accepted.get()),
     ("total_commands_processed", |shared| shared.commands.get()),
     ("total_net_input_bytes", |shared| shared.client_bytes_in_and_out()[0]),
     ("total_net_output_bytes", |shared| shared.client_bytes_in_and_out()[1]),
     ("rejected_connections", |shared| shared.info().rejected_connections.get()),
     ("expired_keys", |shared| shared.expired.get()),
+    // Valkey and Redis name this count differently.
+    ("expired_fields", |shared| shared.info().expired_fields.get()),
+    ("expired_subkeys", |shared| shared.info().expired_fields.get()),
     ("evicted_keys", |shared| shared.evicted.get()),
     ("keyspace_hits", |shared| shared.hits.get()),
     ("keyspace_misses", |shared| shared.misses.get()),

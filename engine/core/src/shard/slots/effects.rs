@@ -164,7 +164,7 @@ impl Slots {
         Ok(())
     }
 
-    /// Sends a message of the replica of `slot`. Withholds a rename from a node that cannot decode
+    /// Sends a message of the replica of `slot`. Withholds a record from a node that cannot decode
     /// it, reports a vote to maintenance, and lets a leader transfer wait for Pub/Sub messages.
     #[inline]
     fn send_message(
@@ -175,7 +175,9 @@ impl Slots {
         lane: Lane,
         message: SlotMessage,
     ) {
-        if !env.peers.without_rename_support.is_empty() && self.withhold_rename(env, to, &message) {
+        if !env.peers.without_rename_support.is_empty()
+            && self.withhold_undecodable(env, to, &message)
+        {
             return;
         }
         match message.body {

@@ -114,7 +114,7 @@ impl Slots {
                 run_fast_path(call.command, &call.args, &mut keyspace, reply);
                 let dirty = keyspace.dirty();
                 if dirty {
-                    counters.expired_keys += u64::from(keyspace.expired_key_count());
+                    counters.expired.add(&keyspace);
                 }
                 dirty
             },

@@ -58,6 +58,7 @@ impl Slots {
             let counts = all.0.entry(database.number().into()).or_default();
             counts.keys += table.len() as u64;
             counts.keys_with_ttl += table.entries_with_ttl() as u64;
+            counts.hashes_with_field_ttl += table.hashes_with_field_ttl() as u64;
             let visits = &mut visits[usize::from(database.number())];
             if table.entries_with_ttl() == 0 || *visits >= TTL_SAMPLE_ENTRY_COUNT {
                 continue;

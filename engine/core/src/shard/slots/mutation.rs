@@ -6,7 +6,7 @@ use std::ops::Range;
 use piccolo_command::script::ScriptingState;
 use piccolo_ring::group::{ANY_RING, Group};
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::{Era, NodeId, Version};
+use piccolo_schema::ids::{Era, NodeId, Slot, Version};
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Records, SlotMessage};
 use piccolo_store::apply::apply;
@@ -51,7 +51,7 @@ impl Slots {
                     .with_hot_keys(&counters.key_sampler.hot_keys)
                     .with_lookups(Some(&mut counters.key_hits_and_misses));
                 run(&mut keyspace, &mut self.scripts);
-                counters.expired_keys += u64::from(keyspace.expired_key_count());
+                counters.expired.add(&keyspace);
                 self.lazy_free.tables.extend(keyspace.take_cleared());
                 keyspace.dirty()
             });
@@ -253,24 +253,26 @@ impl Slots {
         });
     }
 
-    /// Withholds a message with a rename from a node that cannot decode it, which gets a snapshot
-    /// instead. Such a node counted as dead when the change was made. Returns whether it was
-    /// withheld.
+    /// Withholds a message with a rename or a field's expiry time from a node that cannot decode
+    /// it, which then needs a snapshot. Such a node counted as dead when the change was made. The
+    /// same releases lack both. Returns whether the message was withheld.
     #[cold]
-    pub(super) fn withhold_rename(
+    pub(super) fn withhold_undecodable(
         &mut self,
         env: &mut ShardEnv,
         to: NodeId,
         message: &SlotMessage,
     ) -> bool {
-        let renames = |change: &Change| match &change.kind {
-            ChangeKind::Data(records) => record::has_rename(records),
+        let is_new =
+            |records: &[u8]| record::has_rename(records) || record::has_field_expiry(records);
+        let has_new_records = |change: &Change| match &change.kind {
+            ChangeKind::Data(records) => is_new(records),
             ChangeKind::Empty | ChangeKind::Config(_) => false,
         };
         let withholds = env.peers.without_rename_support.contains(&to)
             && match &message.body {
-                Body::Append { changes, .. } => changes.iter().any(renames),
-                Body::Piece { records, .. } => record::has_rename(records),
+                Body::Append { changes, .. } => changes.iter().any(has_new_records),
+                Body::Piece { records, .. } => is_new(records),
                 _ => false,
             };
         if withholds {
@@ -282,6 +284,18 @@ impl Slots {
             self.pending_checks.slots_to_check_for_migration.insert(message.slot);
         }
         withholds
+    }
+
+    /// Whether a slot has hash fields with an expiry time, and `node` cannot decode them.
+    pub(crate) fn has_field_expiry_unsupported_by(
+        &self,
+        env: &ShardEnv,
+        slot: Slot,
+        node: NodeId,
+    ) -> bool {
+        let tables = &self.local_slots[self.slot_index(slot)].table;
+        env.peers.without_rename_support.contains(&node)
+            && tables.iter().any(|(_, table)| table.hashes_with_field_ttl() > 0)
     }
 }
 

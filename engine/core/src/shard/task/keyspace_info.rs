@@ -106,6 +106,7 @@ pub(crate) struct DatabaseCounts {
     pub(crate) keys: u64,
     /// Keys with a time to live.
     pub(crate) keys_with_ttl: u64,
+    pub(crate) hashes_with_field_ttl: u64,
     /// How many keys with a time to live were sampled for the average TTL.
     pub(crate) ttl_samples: u64,
     pub(crate) sampled_ttl_sum_millis: u64,
@@ -134,14 +135,14 @@ impl KeyCounts {
         )
     }
 
-    /// Answers a request: the slots that were `counted`, then five numbers for each database.
+    /// Answers a request: the slots that were `counted`, then six numbers for each database.
     pub(crate) fn write_answer(&self, counted: &SlotSet, reply: &mut Reply<'_>) {
-        reply.array(1 + 5 * self.0.len());
+        reply.array(1 + 6 * self.0.len());
         reply.bulk(&counted.to_bitmap());
         for (&number, counts) in &self.0 {
-            let DatabaseCounts { keys, keys_with_ttl, ttl_samples, sampled_ttl_sum_millis } =
-                *counts;
-            for field in [number, keys, keys_with_ttl, ttl_samples, sampled_ttl_sum_millis] {
+            let DatabaseCounts { keys, keys_with_ttl, ttl_samples, .. } = *counts;
+            let (millis, hashes) = (counts.sampled_ttl_sum_millis, counts.hashes_with_field_ttl);
+            for field in [number, keys, keys_with_ttl, ttl_samples, millis, hashes] {
                 reply.integer(i64::try_from(field).unwrap_or(i64::MAX));
             }
         }
@@ -152,13 +153,13 @@ impl KeyCounts {
         let mut items = value::array_items(answer).into_iter().flatten();
         let counted = items.next().and_then(value::bulk).unwrap_or_default();
         let fields: Vec<u64> = items.filter_map(value::integer).map(i64::unsigned_abs).collect();
-        for &[number, keys, expiring, samples, sampled_ttl_sum_millis] in fields.as_chunks().0 {
+        for &[number, keys, expiring, samples, millis, hashes] in fields.as_chunks().0 {
             let sum = self.0.entry(number).or_default();
             sum.keys = sum.keys.saturating_add(keys);
             sum.keys_with_ttl = sum.keys_with_ttl.saturating_add(expiring);
             sum.ttl_samples = sum.ttl_samples.saturating_add(samples);
-            sum.sampled_ttl_sum_millis =
-                sum.sampled_ttl_sum_millis.saturating_add(sampled_ttl_sum_millis);
+            sum.sampled_ttl_sum_millis = sum.sampled_ttl_sum_millis.saturating_add(millis);
+            sum.hashes_with_field_ttl = sum.hashes_with_field_ttl.saturating_add(hashes);
         }
         SlotSet::from_bitmap(counted)
     }
@@ -168,10 +169,15 @@ impl KeyCounts {
 impl fmt::Display for KeyCounts {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|(number, counts)| {
-            let DatabaseCounts { keys, keys_with_ttl, ttl_samples, sampled_ttl_sum_millis } =
+            let DatabaseCounts { keys, keys_with_ttl, ttl_samples, sampled_ttl_sum_millis, .. } =
                 *counts;
             let average = sampled_ttl_sum_millis / ttl_samples.max(1);
-            write!(out, "db{number}:keys={keys},expires={keys_with_ttl},avg_ttl={average}\r\n")
+            write!(out, "db{number}:keys={keys},expires={keys_with_ttl},avg_ttl={average}")?;
+            // Some monitoring tools reject a fourth count, so it appears only when it is needed.
+            match counts.hashes_with_field_ttl {
+                0 => write!(out, "\r\n"),
+                hashes => write!(out, ",keys_with_volatile_items={hashes}\r\n"),
+            }
         })
     }
 }

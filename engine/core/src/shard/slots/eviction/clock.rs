@@ -135,5 +135,5 @@ pub(super) fn decode_slot_index_and_database(number: usize) -> (usize, Database)
 /// Whether a slot may contain entries that the policy can evict.
 fn has_candidates(policy: Policy, local_slot: &LocalSlot) -> bool {
     let mut caches = local_slot.table.iter().filter(|(database, _)| database.is_cache());
-    caches.any(|(_, table)| !policy.is_volatile() || table.first_expiry().is_some())
+    caches.any(|(_, table)| !policy.is_volatile() || table.entries_with_ttl() > 0)
 }
