@@ -59,13 +59,43 @@ pub(super) enum BadArgument {
     BitFieldReadOnly,
     #[error("ERR BITOP NOT must be called with a single source key.")]
     BitopNotArity,
+    #[error("ERR BITOP {0} must be called with at least two source keys.")]
+    BitopNeedsTwoSources(&'static str),
     #[error("ERR no such key")]
     NoSuchKey,
     #[error("ERR source and destination objects are the same")]
     SameKey,
 
-    #[error("ERR Invalid condition. Use IFEQ or IFNE: digests of values are not supported")]
+    #[error("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE")]
     InvalidCondition,
+    #[error("ERR Key should be of string type if conditions are specified")]
+    ConditionOnCollection,
+    #[error("ERR must be exactly 16 hexadecimal characters")]
+    DigestLength,
+    #[error("ERR invalid numkeys value or out of range")]
+    InvalidKeyCount,
+    #[error("ERR The specified keys must contain string values")]
+    LcsOfCollection,
+    #[error("ERR If you want both the length and indexes, please just use IDX.")]
+    LcsLenWithIdx,
+    #[error(
+        "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len: the product \
+         of the two lengths must be below {0}. Compare shorter strings"
+    )]
+    LcsTooLong(usize),
+    #[error("ERR {0} is not an integer or out of range")]
+    NamedNotAnInteger(&'static str),
+    #[error("ERR {0} is not a valid float")]
+    NamedNotAFloat(&'static str),
+    #[error("ERR {0} cannot be Infinity")]
+    NamedInfinite(&'static str),
+    #[error("ERR LBOUND can't be greater than UBOUND")]
+    BoundsReversed,
+    #[error("ERR ENX flag requires an expiration")]
+    EnxWithoutExpiry,
+    /// The distance to the bound at which INCREX saturates is out of range.
+    #[error("ERR applied increment would {0}")]
+    AppliedIncrement(&'static str),
     #[error("ERR idle time not tracked: key accesses are counted, not timed.")]
     IdleTimeNotTracked,
     /// An expire time is out of range; holds the command's name.

@@ -16,6 +16,8 @@ use crate::combine::sort;
 use crate::spec::Flags;
 use crate::{Command, events, in_slot, key_at, rename};
 
+pub use crate::strings::msetex::MultiSet;
+
 /// How a command is split into commands on single slots.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CrossSlotPlan {
@@ -32,6 +34,10 @@ pub enum CrossSlotPlan {
     MoveMember,
     /// MSETNX: EXISTS, then MSET.
     SetIfNoneExist,
+    /// MSETEX: EXISTS if it has a condition, then an MSETEX without it in each slot.
+    SetMany,
+    /// LCS: runs on [`Copies`] of its keys.
+    ReadCopies,
     /// LMPOP and ZMPOP: a pop of one key after another.
     FirstNonEmpty,
     /// XREAD and XREADGROUP: a read of each stream.

@@ -135,7 +135,8 @@ fn key_spec_search_steps(command: &Command, count: usize) -> Vec<[KeySpecSearchS
     let declared = matches!(command.place, Place::Script(_)).then_some(Movable::Count(2));
     let movable = command.keys.movable.or(declared).map(|movable| match movable {
         Movable::Count(at) => {
-            [index(at), ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", 1)])]
+            let step = command.keys.step.max(1).into();
+            [index(at), ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", step)])]
         }
         Movable::Streams => [
             ("keyword", vec![("startfrom", if command.is_write() { 4 } else { 1 })]),
@@ -279,7 +280,7 @@ fn get_keys(args: &Args<'_>, reply: &mut Reply<'_>) {
         return reply.error("ERR Invalid number of arguments specified for command");
     }
     let inner_args = args.starting_at(2);
-    if command.keys.movable.is_some_and(|movable| movable.key_indices(&inner_args).is_none()) {
+    if command.keys.movable.is_some() && command.keys.movable_range(&inner_args).is_none() {
         return reply.error("ERR Invalid arguments specified for command");
     }
     let declared = is_script.then(|| declared_keys(args.get(4), arguments).ok()).flatten();

@@ -15,6 +15,7 @@ use crate::arguments::End::{self, Head, Tail};
 use crate::combine::pops::PopRequest;
 use crate::options::{Expiry, Options};
 use crate::spec::{Command, Flags, Group, Handler};
+use crate::strings::msetex;
 
 /// Which keyspace notifications a command causes if it has changed something. Unless a variant
 /// names a class, the class is that of the command's group.
@@ -39,6 +40,8 @@ pub(crate) enum Event {
     Set,
     /// As [`Self::Set`], for the options of SET.
     SetWithOptions,
+    /// As [`Self::Set`], for the options of MSETEX.
+    SetMany,
     /// As [`Self::Set`], for the expiry argument of `N.SET`.
     NativeSet,
     /// `del` for each key that existed.
@@ -155,6 +158,7 @@ impl Executed<'_, '_> {
                 self.notify_new_if_created(keys[1]);
             }
             Event::Set => self.notify_set(false),
+            Event::SetMany => self.notify_set(msetex::keeps_expiry(args)),
             Event::NativeSet => self.notify_set(args.get(4) == b"keep"),
             Event::Delete => {
                 let mut seen = BTreeSet::new();

@@ -32,6 +32,8 @@ pub enum Movable {
 impl KeySpec {
     /// `numkeys`, then the keys, as in `ZUNION 2 a b`.
     pub const COUNTED: Self = Self::with_movable(2, Movable::Count(1));
+    /// `numkeys`, then each key with its value, as in `MSETEX 2 a 1 b 2`.
+    pub const COUNTED_PAIRS: Self = Self { step: 2, ..Self::COUNTED };
     /// A timeout, `numkeys`, then the keys, as in `BLMPOP 0 2 a b LEFT`.
     pub const TIMEOUT_AND_COUNTED: Self = Self::with_movable(3, Movable::Count(2));
     /// One key, `numkeys`, then more keys, as in `ZUNIONSTORE destination 2 a b`.
@@ -64,15 +66,24 @@ impl KeySpec {
         }
     }
 
+    /// The argument indices of the movable keys and of any values between them; `None` if there are
+    /// none, or their count is invalid.
+    #[inline]
+    pub(super) fn movable_range(self, args: &Args<'_>) -> Option<Range<usize>> {
+        let keys = self.movable?.key_indices(args)?;
+        let end = keys.start + keys.len() * usize::from(self.step);
+        (end <= args.len()).then_some(keys.start..end)
+    }
+
     /// The argument indices of the keys. If `numkeys` is invalid, yields only the first key
     /// position: the command is routed to that slot, whose handler reports the error.
     #[inline]
     pub(super) fn key_indices(self, args: &Args<'_>) -> impl Iterator<Item = usize> + use<> {
         let (first, arguments) = (usize::from(self.first), args.len());
-        let movable_keys =
-            self.movable.and_then(|movable| movable.key_indices(args)).unwrap_or_default();
+        let movable_keys = self.movable_range(args).unwrap_or_default();
         let fixed_end = match usize::try_from(self.last) {
             Ok(0) if self.movable == Some(Movable::Streams) && !movable_keys.is_empty() => 0,
+            Ok(0) if self.step > 1 && !movable_keys.is_empty() => movable_keys.end,
             Ok(0) if self.movable.is_some() => first + 1,
             Ok(0) => 0,
             Ok(last) => arguments.min(last + 1),
@@ -153,6 +164,8 @@ mod tests {
     fn numkeys_counts_the_keys_and_an_invalid_one_leaves_the_first() {
         assert_eq!(keys(KeySpec::COUNTED, "zunion 2 a b withscores"), [2, 3]);
         assert_eq!(keys(KeySpec::ONE_AND_COUNTED, "zunionstore d 2 a b"), [1, 3, 4]);
+        assert_eq!(keys(KeySpec::COUNTED_PAIRS, "msetex 2 a 1 b 2 ex 5"), [2, 4]);
+        assert_eq!(keys(KeySpec::COUNTED_PAIRS, "msetex 2 a 1 b"), [2]);
         for count in ["0", "-1", "3", "x", "9223372036854775807"] {
             assert_eq!(keys(KeySpec::COUNTED, &format!("zunion {count} a b")), [2]);
             assert_eq!(keys(KeySpec::ONE_AND_COUNTED, &format!("zunionstore d {count} a b")), [1]);

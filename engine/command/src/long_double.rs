@@ -33,6 +33,8 @@ pub(super) enum LongDouble {
 
 impl LongDouble {
     pub(super) const ZERO: Self = Self::Finite { negative: false, mantissa: 0, exponent: 0 };
+    pub(super) const MAX: Self =
+        Self::Finite { negative: false, mantissa: u64::MAX, exponent: EXPONENT_MAX - 63 };
 
     /// Parses `-1.5e3`, hexadecimal `0x1.8p3`, or `inf`, rounding to nearest. `None` if `text` is
     /// not a number or is out of range.
@@ -116,6 +118,20 @@ impl LongDouble {
         let sticky = smaller.checked_shl(e1.abs_diff(e2)) != Some(aligned);
         let sum = if n1 == n2 { larger + smaller } else { larger - smaller - u128::from(sticky) };
         Self::rounded(n1, sum, sticky, e1 - 63)
+    }
+
+    pub(super) const fn negated(mut self) -> Self {
+        if let Self::Finite { negative, mantissa: 1.., .. } = &mut self {
+            *negative = !*negative;
+        }
+        self
+    }
+
+    /// An integer that orders finite numbers by value.
+    pub(super) fn sort_key(self) -> i128 {
+        let Self::Finite { negative, mantissa: mantissa @ 1.., exponent } = self else { return 0 };
+        let magnitude = i128::from(exponent.abs_diff(i32::MIN)) << 64 | i128::from(mantissa);
+        if negative { -magnitude } else { magnitude }
     }
 
     /// Formats with 17 digits after the decimal point, then trims trailing zeros.

@@ -74,7 +74,7 @@ pub fn resolve(args: &Args<'_>) -> Result<&'static Command, ResolveError> {
     }
     // With a key step above 1 (MSET), the arguments must form whole groups, each led by a key.
     let group = usize::from(command.keys.step.max(1));
-    if group > 1 && !(args.len() - 1).is_multiple_of(group) {
+    if group > 1 && command.keys.movable.is_none() && !(args.len() - 1).is_multiple_of(group) {
         return Err(ResolveError::Arity(command.name));
     }
     if command.keys.is_single_key() {

@@ -1,9 +1,13 @@
-//! Parsing of the options of SET and GETEX, and of the expire times that they and SETEX take.
+//! Parsing of the options of SET, MSETEX and GETEX, and of the expire times that they and SETEX take.
 
 use piccolo_resp::Args;
 use piccolo_schema::time::UnixMillis;
 
+use super::arguments::is_keyword;
 use super::bad_argument::{BadArgument, parse_integer};
+
+/// The length of a [`digest_of`].
+pub(super) const DIGEST_BYTES: usize = 16;
 
 /// The condition under which SET writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,9 +21,18 @@ pub(super) enum Condition<'a> {
     Equals(&'a [u8]),
     /// IFNE: only if the key is missing or its value differs from this one.
     Differs(&'a [u8]),
+    /// IFDEQ: as IFEQ, with the digest of a value.
+    DigestEquals(&'a [u8]),
+    /// IFDNE: as IFNE, with the digest of a value.
+    DigestDiffers(&'a [u8]),
 }
 
 impl Condition<'_> {
+    /// Whether the condition has an operand, with which it compares the value.
+    pub(super) fn compares(self) -> bool {
+        !matches!(self, Self::Always | Self::Missing | Self::Present)
+    }
+
     /// Whether the condition holds for the key's current value.
     pub(super) fn holds(self, value: Option<&[u8]>) -> bool {
         match self {
@@ -28,8 +41,28 @@ impl Condition<'_> {
             Self::Present => value.is_some(),
             Self::Equals(with) => value == Some(with),
             Self::Differs(with) => value != Some(with),
+            Self::DigestEquals(with) => has_digest(value, with),
+            Self::DigestDiffers(with) => !has_digest(value, with),
         }
     }
+}
+
+/// The reply to DIGEST: the value's 64-bit XXH3 hash in hexadecimal.
+pub(super) fn digest_of(value: &[u8]) -> [u8; DIGEST_BYTES] {
+    let hash = xxhash_rust::xxh3::xxh3_64(value);
+    std::array::from_fn(|at| b"0123456789abcdef"[(hash >> (60 - 4 * at)) as usize % 16])
+}
+
+#[inline(never)]
+fn has_digest(value: Option<&[u8]>, digest: &[u8]) -> bool {
+    value.is_some_and(|value| digest_of(value).eq_ignore_ascii_case(digest))
+}
+
+/// Whether IFDEQ or IFDNE is among the options from argument `first` on.
+pub(super) fn has_digest_condition(args: &Args<'_>, first: usize) -> bool {
+    let mut words = args.iter().skip(first);
+    let option = words.find_map(|word| parse_condition(word, Some(b"")));
+    matches!(option, Some(Condition::DigestEquals(_) | Condition::DigestDiffers(_)))
 }
 
 /// What happens to the key's expiry.
@@ -68,6 +101,18 @@ pub(super) enum ExpiryUnit {
 }
 
 impl ExpiryUnit {
+    /// Parses EX, PX, EXAT or PXAT.
+    #[inline]
+    pub(super) fn parse(word: &[u8]) -> Option<Self> {
+        const UNITS: [(&[u8], ExpiryUnit); 4] = [
+            (b"ex", ExpiryUnit::Seconds),
+            (b"px", ExpiryUnit::Millis),
+            (b"exat", ExpiryUnit::UnixSeconds),
+            (b"pxat", ExpiryUnit::UnixMillis),
+        ];
+        UNITS.iter().find(|(name, _)| word.eq_ignore_ascii_case(name)).map(|(_, unit)| *unit)
+    }
+
     /// The Unix time in milliseconds that `number` stands for; `None` if it overflows.
     #[inline]
     pub(super) fn unix_millis(self, number: i64, now: UnixMillis) -> Option<i64> {
@@ -89,9 +134,28 @@ pub(super) enum RawExpiry<'a> {
 impl<'a> Options<'a> {
     /// Parses the options of SET.
     pub(super) fn parse_set(args: &Args<'a>, now: UnixMillis) -> Result<Self, BadArgument> {
+        let (options, raw_expiry) = Self::parse_from(args, 3)?;
+        Ok(Self { expiry: raw_expiry.validate("set", now)?, ..options })
+    }
+
+    /// Parses the options of MSETEX, from argument `first` on.
+    pub(super) fn parse_msetex(
+        args: &Args<'a>,
+        first: usize,
+        now: UnixMillis,
+    ) -> Result<Self, BadArgument> {
+        let (options, raw_expiry) = Self::parse_from(args, first)?;
+        if options.returns_old_value || options.condition.compares() {
+            return Err(BadArgument::Syntax);
+        }
+        Ok(Self { expiry: raw_expiry.validate("msetex", now)?, ..options })
+    }
+
+    /// Parses the options from argument `index` on. The expiry is returned apart from the others.
+    #[inline]
+    fn parse_from(args: &Args<'a>, mut index: usize) -> Result<(Self, RawExpiry<'a>), BadArgument> {
         let mut condition = Condition::Always;
         let (mut returns_old_value, mut raw_expiry) = (false, RawExpiry::Unspecified);
-        let mut index = 3;
         while index < args.len() {
             let word = args.get(index);
             let operand = (index + 1 < args.len()).then(|| args.get(index + 1));
@@ -107,15 +171,14 @@ impl<'a> Options<'a> {
                     return Err(BadArgument::Syntax);
                 }
                 condition = requested;
-                index +=
-                    usize::from(matches!(requested, Condition::Equals(_) | Condition::Differs(_)));
+                index += usize::from(requested.compares());
             } else {
                 raw_expiry = merge_expiry(raw_expiry, parse_time_option(word, operand)?)?;
                 index += 1;
             }
             index += 1;
         }
-        Ok(Self { condition, returns_old_value, expiry: raw_expiry.validate("set", now)? })
+        Ok((Self { condition, returns_old_value, expiry: Expiry::Unspecified }, raw_expiry))
     }
 }
 
@@ -170,8 +233,8 @@ pub(super) fn parse_expire_time(
     }
 }
 
-/// Parses NX, XX, IFEQ or IFNE. `None` for any other word, or if IFEQ or IFNE has no operand.
-fn parse_condition<'a>(word: &[u8], operand: Option<&'a [u8]>) -> Option<Condition<'a>> {
+/// Parses a condition. `None` for any other word, or if a comparison has no operand.
+pub(super) fn parse_condition<'a>(word: &[u8], operand: Option<&'a [u8]>) -> Option<Condition<'a>> {
     if word.eq_ignore_ascii_case(b"nx") {
         Some(Condition::Missing)
     } else if word.eq_ignore_ascii_case(b"xx") {
@@ -180,6 +243,10 @@ fn parse_condition<'a>(word: &[u8], operand: Option<&'a [u8]>) -> Option<Conditi
         operand.map(Condition::Equals)
     } else if word.eq_ignore_ascii_case(b"ifne") {
         operand.map(Condition::Differs)
+    } else if is_keyword(word, "ifdeq") {
+        operand.map(Condition::DigestEquals)
+    } else if is_keyword(word, "ifdne") {
+        operand.map(Condition::DigestDiffers)
     } else {
         None
     }
@@ -190,15 +257,8 @@ pub(super) fn parse_time_option<'a>(
     word: &[u8],
     operand: Option<&'a [u8]>,
 ) -> Result<RawExpiry<'a>, BadArgument> {
-    const UNITS: [(&[u8], ExpiryUnit); 4] = [
-        (b"ex", ExpiryUnit::Seconds),
-        (b"px", ExpiryUnit::Millis),
-        (b"exat", ExpiryUnit::UnixSeconds),
-        (b"pxat", ExpiryUnit::UnixMillis),
-    ];
-    let unit = UNITS.iter().find(|(name, _)| word.eq_ignore_ascii_case(name));
-    match (unit, operand) {
-        (Some((_, unit)), Some(text)) => Ok(RawExpiry::At(*unit, text)),
+    match (ExpiryUnit::parse(word), operand) {
+        (Some(unit), Some(text)) => Ok(RawExpiry::At(unit, text)),
         _ => Err(BadArgument::Syntax),
     }
 }

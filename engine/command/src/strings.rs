@@ -1,4 +1,8 @@
-//! The string commands on one key: GET, SET, APPEND, INCR and others.
+//! The string commands: GET, SET, APPEND, INCR and others.
+
+pub(super) mod increx;
+pub(super) mod lcs;
+pub(super) mod msetex;
 
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::time::UnixMillis;
@@ -7,9 +11,10 @@ use piccolo_store::keyspace::{Key, Keyspace};
 use piccolo_store::{Entry, LONG_VALUE_BYTES_MIN};
 
 use super::bad_argument::{BadArgument, parse_integer, write_integer, write_wrong_type};
-use super::key_at;
+use super::call::{Call, HandlerResult};
 use super::long_double::LongDouble;
-use super::options::{self, Condition, Expiry, ExpiryUnit, Options};
+use super::options::{self, Condition, DIGEST_BYTES, Expiry, ExpiryUnit, Options};
+use super::{events, key_at};
 
 pub(super) fn get(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     write_value(keyspace, key_at(args, keyspace, 1), reply);
@@ -91,17 +96,31 @@ pub(super) fn getex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Re
     }
 }
 
-/// `DELEX key [IFEQ value | IFNE value]`. The conditions on digests (XXH3) are refused.
+/// `DELEX key [IFEQ value | IFNE value | IFDEQ digest | IFDNE digest]`
 pub(super) fn delex(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let key = key_at(args, keyspace, 1);
-    let condition = match args.len() {
-        2 => Condition::Always,
-        4 if args.get(2).eq_ignore_ascii_case(b"ifeq") => Condition::Equals(args.get(3)),
-        4 if args.get(2).eq_ignore_ascii_case(b"ifne") => Condition::Differs(args.get(3)),
-        4 => return BadArgument::InvalidCondition.write(reply),
-        _ => return BadArgument::Arity("delex").write(reply),
+    let result = match (args.len(), keyspace.get(key)) {
+        (2, _) => Ok(true),
+        (4, None) => {
+            events::notify(keyspace, b'm', "keymiss", key);
+            Ok(false)
+        }
+        (4, Some(entry)) if entry.is_collection => Err(BadArgument::ConditionOnCollection),
+        (4, entry) => match options::parse_condition(args.get(2), Some(args.get(3))) {
+            Some(condition) if condition.compares() => holds(condition, entry),
+            _ => Err(BadArgument::InvalidCondition),
+        },
+        _ => Err(BadArgument::Arity("delex")),
     };
-    write_integer(remove_if(condition, key, keyspace), reply);
+    write_integer(result.map(|holds| (holds && keyspace.remove(key)).into()), reply);
+}
+
+pub(super) fn digest(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    match call.keyspace.string(call.key)? {
+        Some(entry) => call.reply.bulk(&options::digest_of(entry.value)),
+        None => call.reply.null(),
+    }
+    Ok(())
 }
 
 /// `DELIFEQ key value`
@@ -176,11 +195,17 @@ fn remove_if(
     Ok((holds(condition, keyspace.get(key))? && keyspace.remove(key)).into())
 }
 
-/// Whether the condition holds for `entry`. IFEQ and IFNE on a collection are WRONGTYPE.
-fn holds(condition: Condition<'_>, entry: Option<Entry<'_>>) -> Result<bool, CollectionError> {
+/// Whether the condition holds for `entry`. A comparison with a collection is WRONGTYPE.
+#[inline]
+fn holds(condition: Condition<'_>, entry: Option<Entry<'_>>) -> Result<bool, BadArgument> {
     match (condition, entry) {
-        (Condition::Equals(_) | Condition::Differs(_), Some(entry)) if entry.is_collection => {
-            Err(CollectionError::WrongType)
+        (_, Some(entry)) if condition.compares() && entry.is_collection => {
+            Err(CollectionError::WrongType.into())
+        }
+        (Condition::DigestEquals(digest) | Condition::DigestDiffers(digest), Some(_))
+            if digest.len() != DIGEST_BYTES =>
+        {
+            Err(BadArgument::DigestLength)
         }
         _ => Ok(condition.holds(entry.map(|entry| entry.value))),
     }
@@ -196,7 +221,10 @@ fn set_with_options(
     reply: &mut Reply<'_>,
 ) {
     let old = keyspace.get(key);
-    let Ok(holds) = holds(options.condition, old) else { return write_wrong_type(reply) };
+    let holds = match holds(options.condition, old) {
+        Ok(holds) => holds,
+        Err(error) => return error.write(reply),
+    };
     match old {
         Some(old) if options.returns_old_value && old.is_collection => {
             return write_wrong_type(reply);

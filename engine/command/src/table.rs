@@ -10,6 +10,7 @@ use piccolo_store::keyspace::Keyspace;
 use super::acl::{self, AclCommand};
 use super::bad_argument::BadArgument;
 use super::blocking::{self, take};
+use super::call::slot;
 use super::collections::{field_expiry, hashes, lists, sets, sorted_sets};
 use super::combine::{self, gathering};
 use super::cross_slot::{self, CrossSlotPlan};
@@ -27,9 +28,10 @@ use super::spec::SessionCommand::{
 };
 use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
 use super::spec::{Command, Flags};
+use super::strings::{increx, lcs, msetex};
 use super::{
-    bits, containers, expiry, help, multi_key, native, object, rename, streams, strings, sweep,
-    transaction,
+    bits, containers, expiry, help, multi_key, native, object, options, rename, streams, strings,
+    sweep, transaction,
 };
 
 /// The rows of each data type are defined next to its handlers.
@@ -155,7 +157,8 @@ const BASIC: &[Row] = commands! {
         "Set the string value of a key",
         key_flags: &["RW access update variable_flags"],
         event: Event::SetWithOptions,
-        note: "With all options of Redis 7, and `IFEQ` and `IFNE`.";
+        has_extended_option: |args| options::has_digest_condition(args, 3),
+        note: "With all options of Redis 8.8.";
     "setnx" 3 [WRITE DENYOOM FAST] (1 1 1) String "1.0.0" Slot(strings::setnx),
         "Set the value of a key, only if the key does not exist",
         key_flags: &["OW insert"], event: Event::Set;
@@ -200,6 +203,9 @@ const BASIC: &[Row] = commands! {
         event: Event::Edit("incrby");
     "incrbyfloat" 3 [WRITE DENYOOM FAST] (1 1 1) String "2.6.0" Slot(strings::incrbyfloat),
         "Increment the float value of a key by the given amount";
+    "increx" -2 [WRITE DENYOOM FAST] (1 1 1) String "8.8.0" slot!(increx::increx),
+        "Increment the value of a key within bounds, and set its expiration",
+        requires: EXTENDED_COMMANDS, event: Event::NewKey;
     "mget" -2 [READONLY FAST] (1 -1 1) String "1.0.0" Split(multi_key::mget, Values),
         "Get the values of all the given keys";
     "mset" -3 [WRITE DENYOOM] (1 -1 2) String "1.0.1" Split(multi_key::mset, Ok),
@@ -209,10 +215,21 @@ const BASIC: &[Row] = commands! {
         "Set multiple keys to multiple values, only if none of the keys exist",
         key_flags: &["OW insert"], event: Event::Set,
         cross_slot: Some(CrossSlotPlan::SetIfNoneExist);
+    "msetex" -4 [WRITE DENYOOM MOVABLEKEYS] (COUNTED_PAIRS) String "8.4.0" slot!(msetex::msetex),
+        "Set multiple keys with one expiration, optionally only if all or none of them exist",
+        requires: EXTENDED_COMMANDS, key_flags: &["OW update"], event: Event::SetMany,
+        cross_slot: Some(CrossSlotPlan::SetMany);
     "delex" -2 [WRITE FAST ONLY_DELETES] (1 1 1) String "8.4.0" Slot(strings::delex),
         "Delete a key if its value equals, or differs from, the given value",
         key_flags: &["RW delete"],
-        note: "`IFEQ` and `IFNE`; conditions on digests are refused.";
+        has_extended_option: |args| options::has_digest_condition(args, 2);
+    "digest" 2 [READONLY FAST MAY_TAKE_LONG] (1 1 1) String "8.4.0" slot!(strings::digest),
+        "Get the XXH3 hash of a value, for IFDEQ and IFDNE",
+        requires: EXTENDED_COMMANDS;
+    "lcs" -3 [READONLY MAY_TAKE_LONG] (1 2 1) String "7.0.0" slot!(lcs::lcs),
+        "Find the longest common subsequence of two strings",
+        requires: EXTENDED_COMMANDS, cross_slot: Some(CrossSlotPlan::ReadCopies),
+        note: "The lengths of the strings are [limited](limits.md).";
     "delifeq" 3 [WRITE FAST ONLY_DELETES] (1 1 1) String "9.0.0" Slot(strings::delifeq),
         "Delete a key if its value equals the given value",
         key_flags: &["RW delete"],

@@ -9,7 +9,7 @@ use std::time::Duration;
 use piccolo_command::blocking::{Blocking, encode_with_keys};
 use piccolo_command::combine::gathering::{self, CrossSlotStrategy};
 use piccolo_command::combine::packed::TransferSize;
-use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan};
+use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan, MultiSet};
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::script::{CrossSlotScript, ScriptCall, ScriptProgress};
 use piccolo_command::spec::Flags;
@@ -126,6 +126,8 @@ impl Call<'_, '_> {
             (_, Some(CrossSlotPlan::MoveElement)) => self.move_element().await,
             (_, Some(CrossSlotPlan::MoveMember)) => self.move_member().await,
             (_, Some(CrossSlotPlan::SetIfNoneExist)) => self.set_if_none_exist().await,
+            (_, Some(CrossSlotPlan::SetMany)) => self.set_many().await,
+            (_, Some(CrossSlotPlan::ReadCopies)) => self.read_copies().await,
             (_, Some(CrossSlotPlan::ReadStreams)) => self.read_streams().await,
             (_, Some(CrossSlotPlan::Bitop)) => self.bitop().await,
             _ if has_pattern_in_other_slot => self.sort().await,
@@ -233,12 +235,55 @@ impl Call<'_, '_> {
         Ok(is_member)
     }
 
-    /// Runs MSETNX across slots: sets all keys, unless one of them exists.
-    async fn set_if_none_exist(&mut self) -> Outcome {
+    /// How many of the command's keys exist. A repeated key counts again.
+    async fn count_existing_keys(&mut self) -> Result<usize, Failure> {
         let keys = self.command.keys(&self.args).map(|index| self.args.get(index));
         let requests = self.request_per_slot(RequestKind::Command, b"EXISTS", keys);
-        let counts = self.run_all(requests.into_iter().map(|(_, it)| it).collect()).await?;
-        if counts.iter().any(|count| count != b":0\r\n") {
+        let replies = self.run_all(requests.into_iter().map(|(_, it)| it).collect()).await?;
+        let count = |reply: Vec<u8>| {
+            value::integer(&reply).map(|it| it as usize).ok_or(Failure::Refused(reply))
+        };
+        replies.into_iter().map(count).sum()
+    }
+
+    /// Runs MSETEX across slots.
+    async fn set_many(&mut self) -> Outcome {
+        let args = self.args;
+        let set = match MultiSet::parse_across_slots(&args, self.attempt.io.now().wall) {
+            Ok(set) => set,
+            Err(text) => return Ok(error_reply(&text)),
+        };
+        if let Some(required) = set.existing_keys_required
+            && self.count_existing_keys().await? != required
+        {
+            return Ok(b":0\r\n".into());
+        }
+        let mut by_slot = BTreeMap::<Slot, Vec<&[u8]>>::new();
+        for at in self.command.keys(&args) {
+            let pairs = by_slot.entry(self.database.home(args.get(at))).or_default();
+            pairs.extend([args.get(at), args.get(at + 1)]);
+        }
+        let expiry = set.expiry_option(&args);
+        let request = |(slot, pairs): (Slot, Vec<&[u8]>)| {
+            let count = (pairs.len() / 2).to_string();
+            let words = [&[b"MSETEX", count.as_bytes()], &pairs[..], &expiry].concat();
+            self.request(slot, RequestKind::Command, encode_command(&words))
+        };
+        self.write_all(by_slot.into_iter().map(request).collect()).await?;
+        Ok(b":1\r\n".into())
+    }
+
+    /// Runs a read-only command on local copies of its keys.
+    async fn read_copies(&mut self) -> Outcome {
+        let (args, mut copies) = (self.args, self.empty_copies());
+        let keys: Vec<_> = self.command.keys(&args).map(|index| args.get(index)).collect();
+        self.fetch_into_copies(&mut copies, &keys).await?;
+        Ok(self.run_on_copies(&mut copies))
+    }
+
+    /// Runs MSETNX across slots: sets all keys, unless one of them exists.
+    async fn set_if_none_exist(&mut self) -> Outcome {
+        if self.count_existing_keys().await? > 0 {
             return Ok(b":0\r\n".into());
         }
         let mset = piccolo_command::find(b"mset").expect("MSET is a command");
