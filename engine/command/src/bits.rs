@@ -12,6 +12,7 @@ use super::events::{self, Event};
 use super::key_at;
 use super::row::{Row, commands};
 use crate::cross_slot::CrossSlotPlan;
+use Operator::{And, AndOr, Diff, Diff1, Not, One, Or, Xor};
 use bitfield::{Field, bitfield, store_field_value, stored_string_or_empty};
 use search::{bitcount, bitpos};
 
@@ -23,7 +24,8 @@ pub(super) const ROWS: &[Row] = commands! {
         "Set or clear one bit of a string",
         note: "The offset must be below 2^29.";
     "bitcount" -2 [READONLY] (1 1 1) Bitmap "2.6.0" slot!(bitcount),
-        "Count the bits that are set";
+        "Count the bits that are set",
+        has_extended_option: |args| args.len() == 3;
     "bitpos" -3 [READONLY] (1 1 1) Bitmap "2.8.7" slot!(bitpos),
         "Find the first set or clear bit";
     "bitfield" -2 [WRITE DENYOOM] (1 1 1) Bitmap "3.2.0" slot!(bitfield, true),
@@ -34,6 +36,7 @@ pub(super) const ROWS: &[Row] = commands! {
     "bitop" -4 [WRITE DENYOOM] (2 -1 1) Bitmap "2.6.0" slot!(bitop),
         "Store the result of a bitwise operation on strings",
         key_flags: &["OW update", "RO access"], event: Event::ByHandler,
+        has_extended_option: |args| Operator::parse(args.get(1)).is_ok_and(Operator::is_extended),
         cross_slot: Some(CrossSlotPlan::Bitop);
 };
 
@@ -62,19 +65,56 @@ enum Operator {
     Or,
     Xor,
     Not,
+    /// The bits of the first source that are in no other.
+    Diff,
+    /// The bits of the other sources that are not in the first.
+    Diff1,
+    /// The bits of the first source that are in some other.
+    AndOr,
+    /// The bits that are in exactly one source.
+    One,
 }
 
-/// `AND | OR | XOR | NOT destination source [source ...]`. Shorter sources are zero-padded. An
-/// empty result deletes the destination. Replies with the result's length.
-fn bitop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    use Operator::{And, Not, Or, Xor};
-    let Call { args, keyspace, reply, .. } = call;
-    let operator =
-        match_keyword(args.get(1), [("and", And), ("or", Or), ("xor", Xor), ("not", Not)])?;
-    if operator == Not && args.len() > 4 {
-        return Err(BadArgument::BitopNotArity);
+impl Operator {
+    fn parse(word: &[u8]) -> Result<Self, BadArgument> {
+        match_keyword(
+            word,
+            [
+                ("and", And),
+                ("or", Or),
+                ("xor", Xor),
+                ("not", Not),
+                ("diff", Diff),
+                ("diff1", Diff1),
+                ("andor", AndOr),
+                ("one", One),
+            ],
+        )
     }
-    let (mut result, mut shortest) = (Vec::new(), usize::MAX);
+
+    fn is_extended(self) -> bool {
+        matches!(self, Diff | Diff1 | AndOr | One)
+    }
+
+    fn check_source_count(self, count: usize) -> HandlerResult {
+        match (self, count) {
+            (Not, 2..) => Err(BadArgument::BitopNotArity),
+            (Diff, 1) => Err(BadArgument::BitopNeedsTwoSources("DIFF")),
+            (Diff1, 1) => Err(BadArgument::BitopNeedsTwoSources("DIFF1")),
+            (AndOr, 1) => Err(BadArgument::BitopNeedsTwoSources("ANDOR")),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// `operator destination source [source ...]`. Shorter sources are zero-padded. An empty result
+/// deletes the destination. Replies with the result's length.
+fn bitop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let Call { args, keyspace, reply, .. } = call;
+    let operator = Operator::parse(args.get(1))?;
+    operator.check_source_count(args.len() - 3)?;
+    // The mask is applied last: the first source, or for ONE the bits that were set repeatedly.
+    let (mut result, mut mask, mut shortest) = (Vec::new(), Vec::new(), usize::MAX);
     for (index, source) in args.iter().skip(3).enumerate() {
         let source = keyspace.key(source);
         events::notify_if_missing(keyspace, source);
@@ -84,13 +124,29 @@ fn bitop(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         let pairs = result.iter_mut().zip(source);
         match operator {
             And if index > 0 => pairs.for_each(|(to, byte)| *to &= byte),
-            And | Or => pairs.for_each(|(to, byte)| *to |= byte),
+            Diff if index > 0 => pairs.for_each(|(to, byte)| *to &= !byte),
+            Diff1 | AndOr if index == 0 => mask = source.to_vec(),
+            And | Or | Diff | Diff1 | AndOr => pairs.for_each(|(to, byte)| *to |= byte),
             Xor => pairs.for_each(|(to, byte)| *to ^= byte),
             Not => pairs.for_each(|(to, byte)| *to = !byte),
+            One => {
+                mask.resize(mask.len().max(source.len()), 0);
+                for ((to, byte), repeated) in pairs.zip(&mut mask) {
+                    *repeated |= *to & byte;
+                    *to |= byte;
+                }
+            }
         }
     }
-    if operator == And {
-        result[shortest..].fill(0);
+    let pairs = result.iter_mut().zip(&mask);
+    match operator {
+        And => result[shortest..].fill(0),
+        AndOr => {
+            pairs.for_each(|(to, byte)| *to &= byte);
+            result[mask.len()..].fill(0);
+        }
+        Diff1 | One => pairs.for_each(|(to, byte)| *to &= !byte),
+        Or | Xor | Not | Diff => {}
     }
     let destination = key_at(args, keyspace, 2);
     reply.count(result.len());

@@ -72,9 +72,11 @@ pub(super) const ROWS: &[Row] = commands! {
         combiner: combiner!(sets::store, Difference), key_flags: &["OW update", "RO access"];
     "zinter" -3 [READONLY MOVABLEKEYS] (COUNTED) SortedSet "6.2.0" Slot(run_in_slot),
         "Get the intersection of sorted sets",
+        has_extended_option: |args| sorted_sets::aggregates_count(args, 1),
         combiner: combiner!(sorted_sets::write_result, Intersection);
     "zunion" -3 [READONLY MOVABLEKEYS] (COUNTED) SortedSet "6.2.0" Slot(run_in_slot),
         "Get the union of sorted sets",
+        has_extended_option: |args| sorted_sets::aggregates_count(args, 1),
         combiner: combiner!(sorted_sets::write_result, Union);
     "zdiff" -3 [READONLY MOVABLEKEYS] (COUNTED) SortedSet "6.2.0" Slot(run_in_slot),
         "Get the difference of sorted sets",
@@ -85,11 +87,13 @@ pub(super) const ROWS: &[Row] = commands! {
     "zinterstore" -4 [WRITE DENYOOM MOVABLEKEYS] (ONE_AND_COUNTED) SortedSet "2.0.0"
         Slot(run_in_slot),
         "Store the intersection of sorted sets",
+        has_extended_option: |args| sorted_sets::aggregates_count(args, 2),
         combiner: combiner!(sorted_sets::store, Intersection),
         key_flags: &["OW update", "RO access"];
     "zunionstore" -4 [WRITE DENYOOM MOVABLEKEYS] (ONE_AND_COUNTED) SortedSet "2.0.0"
         Slot(run_in_slot),
         "Store the union of sorted sets",
+        has_extended_option: |args| sorted_sets::aggregates_count(args, 2),
         combiner: combiner!(sorted_sets::store, Union), key_flags: &["OW update", "RO access"];
     "zdiffstore" -4 [WRITE DENYOOM MOVABLEKEYS] (ONE_AND_COUNTED) SortedSet "6.2.0"
         Slot(run_in_slot),

@@ -8,18 +8,12 @@ use crate::arguments::match_keyword;
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult};
 
-/// `key [first last [BYTE | BIT]]`. As in Redis, the range is parsed only if the key exists.
+/// `key [first [last [BYTE | BIT]]]`
 pub(super) fn bitcount(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    let (args, entry) = (call.args, call.keyspace.string(call.key)?);
-    let string = entry.map_or(&b""[..], |entry| entry.value);
-    let bits = match args.len() {
-        len if len == 2 || entry.is_none() => 0..8 * string.len(),
-        4 | 5 => match (parse_integer(args.get(2))?, parse_integer(args.get(3))?) {
-            (first @ ..0, last) if first > last => 0..0,
-            (first, last) => resolve_bit_range(first, last, parse_bits_per_unit(args, 4)?, string),
-        },
-        _ => return Err(BadArgument::Syntax),
-    };
+    let (first, unit, last) = parse_range(call.args, 2)?;
+    let string = call.keyspace.string(call.key)?.map_or(&b""[..], |entry| entry.value);
+    let bits =
+        if first < 0 && first > last { 0..0 } else { resolve_bit_range(first, last, unit, string) };
     let [before, bytes, after] = split_at_byte_boundaries(bits);
     let (words, rest) = string[bytes].as_chunks();
     let in_words: u32 = words.iter().map(|word| u64::from_ne_bytes(*word).count_ones()).sum();
@@ -35,16 +29,11 @@ pub(super) fn bitpos(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let wanted @ (0 | 1) = parse_integer(args.get(2))? else {
         return Err(BadArgument::BitNotZeroOrOne);
     };
+    let (first, unit, last) = parse_range(args, 3)?;
     let Some(entry) = call.keyspace.string(call.key)? else {
         call.reply.integer(-wanted);
         return Ok(());
     };
-    if args.len() > 6 {
-        return Err(BadArgument::Syntax);
-    }
-    let number =
-        |at, default| if at < args.len() { parse_integer(args.get(at)) } else { Ok(default) };
-    let (first, unit, last) = (number(3, 0)?, parse_bits_per_unit(args, 5)?, number(4, -1)?);
     let bits = resolve_bit_range(first, last, unit, entry.value);
     let first_padding_bit = (wanted == 0 && args.len() < 5 && !bits.is_empty()).then_some(bits.end);
     call.reply.integer(
@@ -61,6 +50,16 @@ fn find_first_bit(string: &[u8], bits: Range<usize>, wanted: bool) -> Option<usi
     let skipped = string[bytes].iter().take_while(|byte| **byte == skipped_byte).count();
     let remaining = before.end + 8 * skipped..bits.end;
     before.chain(remaining).find(|at| is_set(string, *at) == wanted)
+}
+
+/// Parses `[first [last [BYTE | BIT]]]` at `index`. Returns `first`, the bits per unit, and `last`.
+fn parse_range(args: &Args<'_>, index: usize) -> Result<(i64, usize, i64), BadArgument> {
+    if args.len() > index + 3 {
+        return Err(BadArgument::Syntax);
+    }
+    let number =
+        |at, default| if at < args.len() { parse_integer(args.get(at)) } else { Ok(default) };
+    Ok((number(index, 0)?, parse_bits_per_unit(args, index + 2)?, number(index + 1, -1)?))
 }
 
 /// Parses the optional `BYTE | BIT` argument at `index`. Returns the bits per unit of the range.

@@ -24,6 +24,8 @@ pub(super) enum ScoreAggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the sources that have the member.
+    Count,
 }
 
 /// A source and its factor from WEIGHTS. A member of a plain set has the score 1.
@@ -31,6 +33,8 @@ pub(super) enum ScoreAggregate {
 pub(super) struct WeightedSource<'a> {
     source: Source<'a>,
     pub(super) weight: f64,
+    /// Every member has the score 1.
+    ignores_scores: bool,
 }
 
 /// The sources of a set operation, at least one, and how their scores are aggregated.
@@ -42,18 +46,25 @@ pub(super) struct SetOperation<'a> {
 
 impl<'a> SetOperation<'a> {
     pub(super) fn new(sources: Vec<Source<'a>>) -> Self {
-        let inputs =
-            sources.into_iter().map(|source| WeightedSource { source, weight: 1.0 }).collect();
+        let weighted = |source: Source<'a>| WeightedSource {
+            source,
+            weight: 1.0,
+            ignores_scores: source.kind() == Kind::Set,
+        };
+        let inputs = sources.into_iter().map(weighted).collect();
         Self { inputs, aggregate: ScoreAggregate::Sum }
     }
 
     /// The members of the result, in any order. Fails as soon as the result is known to have more
     /// than `members_max` members.
     pub(super) fn compute_result_members(
-        self,
+        mut self,
         operator: Operator,
         members_max: usize,
     ) -> Result<Vec<Member<'a>>, BadArgument> {
+        if matches!(self.aggregate, ScoreAggregate::Count) {
+            self.inputs.iter_mut().for_each(|input| input.ignores_scores = true);
+        }
         let mut lengths = self.inputs.iter().map(|input| input.source.len());
         let members_min = match operator {
             Operator::Intersection => None,
@@ -135,14 +146,14 @@ impl<'a> WeightedSource<'a> {
     }
 
     fn weighted_score(self, element: Element<'_>) -> f64 {
-        if self.source.kind() == Kind::Set { self.weight } else { self.weight * element.score() }
+        if self.ignores_scores { self.weight } else { self.weight * element.score() }
     }
 }
 
 impl ScoreAggregate {
     fn combine_scores(self, score: f64, next: f64) -> f64 {
         match self {
-            Self::Sum => nan_to_zero(score + next),
+            Self::Sum | Self::Count => nan_to_zero(score + next),
             Self::Min if next < score => next,
             Self::Max if next > score => next,
             Self::Min | Self::Max => score,

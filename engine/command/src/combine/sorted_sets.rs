@@ -7,7 +7,7 @@ use piccolo_resp::{Args, Reply};
 use piccolo_store::collection::{Element, Kind, OwnedCollection};
 use piccolo_store::keyspace::Keyspace;
 
-use super::algebra::ScoreAggregate::{Max, Min, Sum};
+use super::algebra::ScoreAggregate::{Count, Max, Min, Sum};
 use super::algebra::{Member, Operator, SetOperation};
 use super::operands::{Operands, SET_KINDS, Source};
 use crate::arguments::{is_keyword, limit, match_keyword};
@@ -74,6 +74,12 @@ pub(super) fn store_range(operands: &mut Operands<'_, '_>, reply: &mut Reply<'_>
     operands.store(operands.args.get(1), result, reply)
 }
 
+/// Whether a command with `numkeys` at `index` has the option AGGREGATE COUNT.
+pub(super) fn aggregates_count(args: &Args<'_>, index: usize) -> bool {
+    keys_after_count(args, index)
+        .is_some_and(|keys| args.iter().skip(keys.end).any(|word| is_keyword(word, "count")))
+}
+
 /// The argument indices of the keys that follow `numkeys` at `index`.
 fn parse_numkeys_range(args: &Args<'_>, index: usize) -> Result<Range<usize>, BadArgument> {
     if parse_integer(args.get(index))? < 1 {
@@ -82,7 +88,7 @@ fn parse_numkeys_range(args: &Args<'_>, index: usize) -> Result<Range<usize>, Ba
     keys_after_count(args, index).ok_or(BadArgument::Syntax)
 }
 
-/// Parses `[WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]` and returns the sorted
+/// Parses `[WEIGHTS weight ...] [AGGREGATE function] [WITHSCORES]` and returns the sorted
 /// result. WITHSCORES is accepted only if there is a reply `format` to update.
 fn combine<'a, 'w>(
     operator: Operator,
@@ -100,7 +106,8 @@ fn combine<'a, 'w>(
             }
         } else if aggregates && is_keyword(option, "aggregate") {
             let word = options.next().ok_or(BadArgument::Syntax)?;
-            operation.aggregate = match_keyword(word, [("sum", Sum), ("min", Min), ("max", Max)])?;
+            operation.aggregate =
+                match_keyword(word, [("sum", Sum), ("min", Min), ("max", Max), ("count", Count)])?;
         } else if is_keyword(option, "withscores")
             && let Some(format) = &mut format
         {
