@@ -5,11 +5,13 @@
 
 pub mod take;
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::time::Duration;
 
 use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::features::MESSAGING;
+use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::{Collection, CollectionError, Kind};
 
 use crate::arguments::End::{self, Head, Tail};
@@ -93,11 +95,19 @@ pub enum Awaited {
     Entries,
     /// Stream entries that a consumer group has not been given yet.
     GroupEntries,
+    /// As [`Self::GroupEntries`], or pending entries that have been idle long enough for CLAIM.
+    GroupOrIdleEntries,
 }
 
 impl Awaited {
     /// Every variant, at the index of its number in a request.
-    pub const ALL: [Self; 4] = [Self::List, Self::SortedSet, Self::Entries, Self::GroupEntries];
+    pub const ALL: [Self; 5] =
+        [Self::List, Self::SortedSet, Self::Entries, Self::GroupEntries, Self::GroupOrIdleEntries];
+
+    /// Whether the client is in XREADGROUP.
+    pub fn is_in_group(self) -> bool {
+        matches!(self, Self::GroupEntries | Self::GroupOrIdleEntries)
+    }
 
     /// What a pop from this type waits for: `List` for a list, otherwise `SortedSet`.
     fn elements_of(kind: Kind) -> Self {
@@ -105,14 +115,16 @@ impl Awaited {
     }
 
     /// How many elements a key with this value has for its waiters. `operand` is the id or the
-    /// group. `usize::MAX` means that every waiter gets a reply.
+    /// group. `usize::MAX` means that every waiter gets a reply. Also returns when the number may
+    /// grow without a change of the key.
     pub fn available(
         self,
         operand: &[u8],
         value: Result<Option<Collection<'_>>, CollectionError>,
-    ) -> usize {
+        now: UnixMillis,
+    ) -> (usize, Option<UnixMillis>) {
         let of_kind = |kind| value.ok().flatten().filter(|found| found.kind() == kind);
-        match self {
+        let count = match self {
             Self::List => of_kind(Kind::List).map_or(0, Collection::len),
             Self::SortedSet => of_kind(Kind::SortedSet).map_or(0, Collection::len),
             Self::Entries => match of_kind(Kind::Stream) {
@@ -123,7 +135,13 @@ impl Awaited {
             Self::GroupEntries => of_kind(Kind::Stream)
                 .and_then(|stream| streams::undelivered_count(stream, operand))
                 .unwrap_or(usize::MAX),
-        }
+            Self::GroupOrIdleEntries => {
+                return of_kind(Kind::Stream)
+                    .and_then(|stream| streams::claimable_count(stream, operand, now))
+                    .unwrap_or((usize::MAX, None));
+            }
+        };
+        (count, None)
     }
 }
 
@@ -175,6 +193,8 @@ pub struct Blocking {
     pub count: usize,
     /// The argument index of XREADGROUP's group.
     pub(crate) group: usize,
+    /// The argument index of the `min-idle-time` of XREADGROUP's CLAIM.
+    pub(crate) claim: usize,
     /// The end from which it pops; `None` if the elements stay in the database.
     pub(crate) pops_from: Option<End>,
 }
@@ -200,6 +220,7 @@ impl Blocking {
             timeout,
             count,
             group: 0,
+            claim: 0,
             pops_from,
         })
     }
@@ -207,16 +228,19 @@ impl Blocking {
     /// Whether the command reads streams. It then replies with all its keys that have entries,
     /// not only with the first.
     pub fn reads_streams(&self) -> bool {
-        matches!(self.awaited, Awaited::Entries | Awaited::GroupEntries)
+        self.awaited == Awaited::Entries || self.awaited.is_in_group()
     }
 
     /// The stream id (XREAD) or consumer group (XREADGROUP) for the key at argument index `key`;
-    /// empty for a pop.
-    pub fn operand<'a>(&self, args: &Args<'a>, key: usize) -> &'a [u8] {
+    /// empty for a pop. With CLAIM, its time and a space precede the group.
+    pub fn operand<'a>(&self, args: &Args<'a>, key: usize) -> Cow<'a, [u8]> {
         match self.awaited {
-            Awaited::List | Awaited::SortedSet => b"",
-            Awaited::Entries => args.get(key + self.keys.len()),
-            Awaited::GroupEntries => args.get(self.group),
+            Awaited::List | Awaited::SortedSet => Cow::Borrowed(b""),
+            Awaited::Entries => args.get(key + self.keys.len()).into(),
+            Awaited::GroupEntries => args.get(self.group).into(),
+            Awaited::GroupOrIdleEntries => {
+                [args.get(self.claim), args.get(self.group)].join(&b' ').into()
+            }
         }
     }
 }

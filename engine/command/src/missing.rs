@@ -64,24 +64,6 @@ pub(super) const ABSENT: &[Absent] = &[
         hint: "There are no count-min, t-digest or top-k sketches: count exactly with HINCRBY \
             or ZINCRBY",
     },
-    Absent {
-        names: "digest lcs msetex",
-        hint: "It is not implemented: COMMAND LIST shows the supported commands",
-    },
-    Absent {
-        names: "increx",
-        hint: "This extension of Redis 8.8 is not implemented: use INCRBY and EXPIRE inside \
-            MULTI or a script",
-    },
-    Absent {
-        names: "xackdel xcfgset xdelex",
-        hint: "It is not implemented: COMMAND LIST shows the supported commands",
-    },
-    Absent {
-        names: "xnack",
-        hint: "A pending entry always belongs to a consumer: pass it on with XCLAIM or \
-            XAUTOCLAIM",
-    },
     Absent { names: "xidmprecord", hint: "Redis uses it only to replay its own AOF: use XADD" },
     Absent {
         names: "migrate",

@@ -3,21 +3,28 @@
 //! Only `layout` knows how a stream is stored; the other files implement the commands.
 
 mod claim;
+mod delete;
 mod entries;
 mod groups;
 mod id;
+mod idempotence;
+mod idle;
 mod info;
 mod lag;
 mod layout;
+mod nack;
 mod pending;
 mod read;
+mod references;
 mod reply_budget;
 mod trim;
 mod waiting;
 
-pub(crate) use waiting::{has_entries_after, parse_blocking, undelivered_count, write_last_id};
+pub(crate) use waiting::{
+    claimable_count, has_entries_after, parse_blocking, undelivered_count, write_last_id,
+};
 
-use piccolo_schema::features::COLLECTIONS;
+use piccolo_schema::features::{COLLECTIONS, EXTENDED_COMMANDS};
 
 use super::arguments::End;
 use super::blocking::Syntax;
@@ -34,6 +41,7 @@ pub(super) const ROWS: &[Row] = commands! {
     "xadd" -5 [WRITE DENYOOM FAST] (1 1 1) Stream "5.0.0" slot!(entries::xadd),
         "Add an entry to a stream",
         key_flags: &["RW update"], tips: &[tip::NONDETERMINISTIC],
+        event: Event::NewKey, has_extended_option: entries::xadd_has_extended_option,
         note: "See [streams](streams.md).";
     "xlen" 2 [READONLY FAST] (1 1 1) Stream "5.0.0" slot!(entries::xlen),
         "Count the entries of a stream",
@@ -45,20 +53,30 @@ pub(super) const ROWS: &[Row] = commands! {
     "xdel" -3 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(entries::xdel),
         "Remove entries by their ids",
         key_flags: &["RW delete"];
+    "xdelex" -5 [WRITE FAST] (1 1 1) Stream "8.2.0" slot!(delete::xdelex),
+        "Remove entries, optionally with their pending entries or only if they are acknowledged",
+        requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW delete"],
+        event: Event::ByHandler;
+    "xcfgset" -2 [WRITE FAST] (1 1 1) Stream "8.6.0" slot!(idempotence::xcfgset),
+        "Set how many idempotent ids a stream keeps, and for how long",
+        requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW update"],
+        event: Event::ByHandler;
     "xtrim" -4 [WRITE] (1 1 1) Stream "5.0.0" slot!(trim::xtrim),
         "Remove the oldest entries",
         key_flags: &["RW delete"], tips: &[tip::NONDETERMINISTIC],
+        has_extended_option: trim::xtrim_has_extended_option,
         note: "`~` trims exactly, up to its `LIMIT`.";
     "xsetid" -3 [WRITE DENYOOM FAST] (1 1 1) Stream "5.0.0" slot!(entries::xsetid),
         "Set the last id of a stream",
         key_flags: &["RW update"];
     "xread" -4 [READONLY BLOCKING MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xread),
         "Get the entries after an id from one or more streams",
+        has_extended_option: waiting::reads_last_entry,
         blocks: Some(Syntax::StreamRead),
         cross_slot: Some(CrossSlotPlan::ReadStreams);
     "xreadgroup" -7 [WRITE BLOCKING MOVABLEKEYS] (STREAMS) Stream "5.0.0" slot!(read::xreadgroup),
         "Deliver new or pending entries to a consumer",
-        key_flags: &["RO access"],
+        key_flags: &["RO access"], has_extended_option: waiting::has_claim,
         blocks: Some(Syntax::StreamRead), event: Event::ByHandler, keymiss: true,
         note: "If the stream is deleted or replaced during `BLOCK`, the error is that of \
             Redis 7.2: `NOGROUP` or `WRONGTYPE`.",
@@ -66,6 +84,14 @@ pub(super) const ROWS: &[Row] = commands! {
     "xack" -4 [WRITE FAST] (1 1 1) Stream "5.0.0" slot!(pending::xack),
         "Acknowledge pending entries",
         key_flags: &["RW update"], event: Event::ByHandler, keymiss: true;
+    "xackdel" -6 [WRITE FAST] (1 1 1) Stream "8.2.0" slot!(delete::xackdel),
+        "Acknowledge pending entries and remove them from the stream",
+        requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW update delete"],
+        event: Event::ByHandler, keymiss: true;
+    "xnack" -7 [WRITE FAST] (1 1 1) Stream "8.8.0" slot!(nack::xnack),
+        "Release pending entries, so that any consumer can claim them at once",
+        requires: COLLECTIONS | EXTENDED_COMMANDS, key_flags: &["RW update"],
+        event: Event::ByHandler;
     "xpending" -3 [READONLY] (1 1 1) Stream "5.0.0" slot!(pending::xpending),
         "List the entries that were delivered but not acknowledged",
         tips: &[tip::NONDETERMINISTIC];

@@ -39,13 +39,13 @@ pub(crate) enum BadStreamArgument {
     OnlyInXreadgroup(&'static str),
     #[error("ERR Missing GROUP option for XREADGROUP")]
     MissingGroupOption,
-    /// XREADGROUP was given the id `$`, which only XREAD accepts.
+    /// XREADGROUP was given the id `$` or `+`, which only XREAD accepts.
     #[error(
-        "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history \
-         of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ \
+        "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the history \
+         of this consumer by specifying a proper ID, or use the > ID to get new messages. The {0} \
          ID would just return an empty result set."
     )]
-    LastIdInXreadgroup,
+    LastIdInXreadgroup(char),
     /// XREAD was given the id `>`, which only XREADGROUP accepts.
     #[error(
         "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
@@ -74,6 +74,38 @@ pub(crate) enum BadStreamArgument {
     UnknownClaimOption(String),
     #[error("ERR COUNT must be > 0")]
     CountNotPositive,
+    #[error("ERR {0} must be a positive integer")]
+    NotPositive(&'static str),
+    #[error("ERR The `numids` parameter must match the number of arguments")]
+    TooFewIds,
+    #[error("ERR IDS option is required")]
+    MissingIds,
+
+    #[error("ERR mode must be SILENT, FAIL, or FATAL")]
+    InvalidNackMode,
+    #[error("ERR Unrecognized XNACK option '{0}'")]
+    UnknownNackOption(String),
+    #[error("ERR number of IDs doesn't match numids")]
+    TooFewNackIds,
+    #[error("ERR too many IDs for one XNACK: release them in smaller batches")]
+    TooManyNackIds,
+    #[error("ERR syntax error, expected IDS keyword")]
+    MissingNackIds,
+    #[error("ERR Invalid RETRYCOUNT value, must be >= 0")]
+    NegativeRetryCount,
+
+    #[error("ERR syntax error, IDMP/IDMPAUTO specified multiple times")]
+    TwoIdempotentIds,
+    #[error("ERR syntax error, {0} requires a non-empty {1} ID")]
+    EmptyOperand(&'static str, &'static str),
+    #[error("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")]
+    IdempotentWithExplicitId,
+    #[error("ERR {0} specified multiple times")]
+    RepeatedSetting(&'static str),
+    #[error("ERR {name} must be between 1 and {max} {unit}")]
+    SettingOutOfRange { name: &'static str, max: i64, unit: &'static str },
+    #[error("ERR At least one parameter must be specified")]
+    NoSetting,
 
     #[error("ERR group and consumer names are limited to {0} bytes")]
     NameTooLong(usize),

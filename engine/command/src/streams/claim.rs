@@ -5,7 +5,7 @@ use piccolo_resp::Reply;
 use super::groups::{self, CallingConsumer};
 use super::id::Id;
 use super::layout::{Group, PendingEntry, Stream, StreamEditor};
-use super::pending::idle_ms;
+use super::pending::is_idle_for;
 use super::reply_budget::{ReplyBudget, write_delivered};
 use crate::arguments::{is_keyword, parse_non_negative};
 use crate::bad_argument::streams::{BadStreamArgument, truncate_for_error};
@@ -86,7 +86,7 @@ impl<'a> ClaimRequest<'a> {
     }
 
     fn is_idle_enough(&self, pending: PendingEntry<'_>) -> bool {
-        idle_ms(pending.delivered_at_ms, self.caller.now_ms) >= self.idle_ms_min
+        is_idle_for(pending, self.idle_ms_min, self.caller.now_ms)
     }
 
     /// Claims the eligible entries among `ids` and writes them to the reply. Returns the other ids.

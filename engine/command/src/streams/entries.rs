@@ -5,6 +5,7 @@ use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_store::collection::Element;
 
 use super::id::{Id, IdSpec};
+use super::idempotence::{self, IdempotentId};
 use super::layout::{Stream, StreamMetadata, edit_stream};
 use super::reply_budget::{ReplyBudget, fields_bytes};
 use super::trim::Trim;
@@ -14,24 +15,67 @@ use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult};
 use crate::events;
 
-/// `key [NOMKSTREAM] [trimming] id field value [field value ...]`
-pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    let (args, mut trim, mut creates) = (call.args, Trim::default(), true);
-    let mut at = trim.parse_options(args, 2)?;
-    while at < args.len() && is_keyword(args.get(at), "nomkstream") {
-        (at, creates) = (trim.parse_options(args, at + 1)?, false);
+/// The arguments of XADD between the key and the id.
+#[derive(Default)]
+struct AddOptions<'a> {
+    trim: Trim,
+    /// NOMKSTREAM
+    needs_stream: bool,
+    idempotent_id: Option<IdempotentId<'a>>,
+}
+
+impl<'a> AddOptions<'a> {
+    /// Also returns the argument index of the id.
+    #[inline]
+    fn parse(args: &Args<'a>) -> Result<(Self, usize), BadArgument> {
+        let (mut options, mut at) = (Self::default(), 2);
+        while at < args.len() && args.get(at) != b"*" {
+            at = options.trim.parse_options(args, at)?;
+            if at < args.len() && is_keyword(args.get(at), "nomkstream") {
+                (options.needs_stream, at) = (true, at + 1);
+                continue;
+            }
+            let Some((id, end)) = IdempotentId::find(args, at) else { break };
+            if options.idempotent_id.replace(id).is_some() {
+                return Err(BadStreamArgument::TwoIdempotentIds.into());
+            }
+            id.check()?;
+            at = end;
+        }
+        Ok((options, at))
     }
+}
+
+pub(super) fn xadd_has_extended_option(args: &Args<'_>) -> bool {
+    AddOptions::parse(args)
+        .is_ok_and(|(it, _)| it.idempotent_id.is_some() || it.trim.policy.is_some())
+}
+
+/// `key [NOMKSTREAM] [idempotent id] [trimming] id field value [field value ...]`
+pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let args = call.args;
+    let (AddOptions { trim, needs_stream, idempotent_id }, at) = AddOptions::parse(args)?;
     let id_spec = args.iter().nth(at).map_or(Ok(IdSpec::Auto), IdSpec::parse)?;
+    if idempotent_id.is_some() && id_spec != IdSpec::Auto {
+        return Err(BadStreamArgument::IdempotentWithExplicitId.into());
+    }
     trim.check(false)?;
     let fields = fields(args, at + 1)?;
     if id_spec == IdSpec::Exactly(Id::ZERO) {
         return Err(BadStreamArgument::ZeroId.into());
     }
+    let fingerprints = idempotent_id.map(|it| it.fingerprints(fields.clone()));
+    if let Some(fingerprints) = fingerprints
+        && let Some(id) = idempotence::count_if_duplicate(call.keyspace, call.key, fingerprints)?
+    {
+        id.write(call.reply);
+        return Ok(());
+    }
     let now = call.keyspace.now();
     let trimmed = edit_stream(call.keyspace, call.key, |stream| {
-        if !creates && !stream.as_stream().exists() {
+        if needs_stream && !stream.as_stream().exists() {
             call.reply.null();
-            return Ok(0);
+            return Ok(None);
         }
         let metadata = stream.as_stream().metadata();
         let id = id_spec.assign(metadata.last_id, now)?;
@@ -41,9 +85,14 @@ pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
             ..metadata
         });
         stream.add_entry(id, fields);
+        if let Some(fingerprints) = fingerprints {
+            idempotence::record_message(stream, fingerprints, id, now);
+        }
         id.write(call.reply);
-        Ok::<_, BadArgument>(trim.apply(stream))
+        Ok::<_, BadArgument>(Some(trim.apply(stream)))
     })??;
+    let Some(trimmed) = trimmed.filter(|_| call.keyspace.collects_events()) else { return Ok(()) };
+    events::notify(call.keyspace, b't', "xadd", call.key);
     if trimmed > 0 {
         events::notify(call.keyspace, b't', "xtrim", call.key);
     }
@@ -55,7 +104,7 @@ pub(super) fn xadd(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 fn fields<'a>(
     args: &Args<'a>,
     first: usize,
-) -> Result<impl Iterator<Item = Element<'a>>, BadArgument> {
+) -> Result<impl Iterator<Item = Element<'a>> + Clone, BadArgument> {
     let indices = first..args.len();
     if indices.is_empty() || indices.len() % 2 == 1 {
         return Err(BadArgument::Arity("xadd"));
@@ -106,10 +155,7 @@ pub(super) fn xdel(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         };
         ids.retain(|id| stream.remove_entry(*id));
         call.reply.count(ids.len());
-        let metadata = stream.as_stream().metadata();
-        if let Some(id) = ids.into_iter().max().filter(|id| *id > metadata.max_deleted_id) {
-            stream.set_metadata(StreamMetadata { max_deleted_id: id, ..metadata });
-        }
+        stream.record_deletion(ids.into_iter().max().unwrap_or_default());
         Ok(())
     })?
 }

@@ -21,7 +21,7 @@ impl Id {
     pub(super) const MAX: Self = Self(u128::MAX);
     pub(super) const ALL: IdRange = Self::ZERO..=Self::MAX;
 
-    fn new(millis: u64, sequence: u64) -> Self {
+    pub(super) fn new(millis: u64, sequence: u64) -> Self {
         Self(u128::from(millis) << u64::BITS | u128::from(sequence))
     }
 

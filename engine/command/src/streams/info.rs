@@ -4,6 +4,7 @@ use piccolo_resp::{Args, Reply};
 
 use super::groups::group_of_subcommand;
 use super::id::Id;
+use super::idempotence;
 use super::lag::StreamStats;
 use super::layout::{Group, Stream, UNKNOWN_COUNT_OR_TIME};
 use super::pending::idle_ms;
@@ -63,10 +64,11 @@ pub(super) fn consumers(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 
 /// XINFO STREAM: `key [FULL [COUNT count]]`.
 pub(super) fn stream(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    let args = call.args;
+    let (args, now) = (call.args, call.keyspace.now());
     let mut info = InfoWriter::of(call)?;
     let (full, StreamStats { metadata, first_id, len }) = (parse_full_count(args)?, info.stats);
-    info.reply.map(if full.is_some() { 9 } else { 10 });
+    let idempotence = idempotence::info_fields(info.stream, now);
+    info.reply.map(if full.is_some() { 9 } else { 10 } + idempotence.map_or(0, |it| it.len()));
     info.write_field_name("length").integer(len);
     // There is no radix tree, but clients expect these fields.
     let tree_keys = (len as usize).div_ceil(ENTRIES_PER_RADIX_KEY);
@@ -76,6 +78,9 @@ pub(super) fn stream(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     metadata.max_deleted_id.write(info.write_field_name("max-deleted-entry-id"));
     info.write_field_name("entries-added").integer(metadata.entries_added);
     first_id.write(info.write_field_name("recorded-first-entry-id"));
+    for (label, number) in idempotence.into_iter().flatten() {
+        info.write_field_name(label).integer(number);
+    }
     match full {
         Some(count) => info.write_full(count),
         None => info.write_summary(),
@@ -176,7 +181,7 @@ impl<'a, 'r> InfoWriter<'a, 'r> {
 
     /// Writes one group of XINFO STREAM FULL, with its consumers and up to `count` pending entries.
     fn write_group_full(&mut self, group: Group<'_>, count: usize) -> HandlerResult {
-        self.reply.map(7);
+        self.reply.map(7 + usize::from(self.stream.released_count(group.name) > 0));
         self.write_field_name("name").bulk(group.name);
         self.write_group_position_and_lag(group);
         self.write_pending_entries(group.name, None, count)?;
@@ -202,6 +207,12 @@ impl<'a, 'r> InfoWriter<'a, 'r> {
     ) -> HandlerResult {
         let stream = self.stream;
         self.write_field_name("pel-count").count(stream.pending_count(group, consumer));
+        // Omitted if zero: some clients fail on fields that they do not know.
+        if consumer.is_none()
+            && let released @ 1.. = stream.released_count(group)
+        {
+            self.write_field_name("nacked-count").count(released);
+        }
         self.write_field_name("pending");
         let listed = stream.pending_in_range(group, consumer, Id::ALL).take(count);
         self.budget.charge_and_begin_array(
@@ -214,7 +225,7 @@ impl<'a, 'r> InfoWriter<'a, 'r> {
             if consumer.is_none() {
                 self.reply.bulk(pending.consumer);
             }
-            self.reply.integer(pending.delivered_at_ms);
+            self.reply.integer(pending.delivered_at_ms.max(0));
             self.reply.integer(pending.delivery_count);
         }
         Ok(())

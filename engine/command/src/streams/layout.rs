@@ -12,10 +12,13 @@
 //! ```
 //!
 //! Tags 4 and 5 are Redis' pending entries lists (PEL), of the group and of the consumer.
+//! Tags 6 to 9 are those of [`producers`].
 //!
 //! Ids take 16 bytes and numbers 8. A name in parentheses has a 2-byte length prefix. All are
 //! big-endian, so related elements are adjacent, and two binary searches count them. A truncated
 //! number reads as zero.
+
+pub(super) mod producers;
 
 use std::ops::Range;
 
@@ -35,6 +38,10 @@ pub(super) const UNKNOWN_COUNT_OR_TIME: i64 = -1;
 
 /// The fields of most entries fit in a buffer of this size.
 const ENTRY_BYTES_TYPICAL: usize = 512;
+
+/// Added to the time of an XNACK to give the entry's delivery time. So released entries are the
+/// oldest, in the order of their release, and a version without XNACK lets any consumer claim them.
+const RELEASE_TIME_OFFSET_MS: i64 = -(1 << 52);
 
 const METADATA_TAG: u8 = 0;
 const ENTRY_TAG: u8 = 1;
@@ -92,6 +99,18 @@ pub(super) struct PendingEntry<'a> {
     pub(super) delivered_at_ms: i64,
     pub(super) delivery_count: i64,
     pub(super) consumer: &'a [u8],
+}
+
+impl PendingEntry<'_> {
+    /// An entry that XNACK releases at `now_ms`.
+    pub(super) fn released(id: Id, delivery_count: i64, now_ms: i64) -> Self {
+        Self { id, delivered_at_ms: now_ms + RELEASE_TIME_OFFSET_MS, delivery_count, consumer: b"" }
+    }
+
+    /// Whether XNACK has released the entry, so that it has no consumer.
+    pub(super) fn is_released(self) -> bool {
+        self.delivered_at_ms < 0
+    }
 }
 
 /// A read-only view of a stream. A missing key reads as an empty stream.
@@ -220,6 +239,12 @@ impl<'a> Stream<'a> {
         self.prefix_range(&ElementEncoder::pending_list_prefix(group, consumer).0).len()
     }
 
+    /// The number of the group's pending entries that have no consumer.
+    pub(super) fn released_count(self, group: &[u8]) -> usize {
+        let ElementEncoder(owned) = ElementEncoder::name_prefix(CONSUMER_PENDING_TAG, &[group]);
+        self.pending_count(group, None).saturating_sub(self.prefix_range(&owned).len())
+    }
+
     /// The smallest and the greatest pending id.
     pub(super) fn pending_bounds(self, group: &[u8]) -> Option<[Id; 2]> {
         let all = self.prefix_range(&ElementEncoder::pending_list_prefix(group, None).0);
@@ -296,6 +321,19 @@ impl StreamEditor<'_, '_> {
         self.0.set(&entry_name(id), &packed);
     }
 
+    /// Removes the entries with these ids, which must be ascending. The metadata stays.
+    pub(super) fn remove_entries(&mut self, ids: impl Iterator<Item = Id>) {
+        self.0.remove_all(ids.map(entry_name));
+    }
+
+    /// Raises the greatest deleted id to `id`.
+    pub(super) fn record_deletion(&mut self, id: Id) {
+        let metadata = self.as_stream().metadata();
+        if id > metadata.max_deleted_id {
+            self.set_metadata(StreamMetadata { max_deleted_id: id, ..metadata });
+        }
+    }
+
     /// Returns whether the entry existed.
     pub(super) fn remove_entry(&mut self, id: Id) -> bool {
         self.0.remove(&entry_name(id))
@@ -361,7 +399,9 @@ impl StreamEditor<'_, '_> {
             .append_i64(delivery_count)
             .append_bytes(consumer);
         self.0.set(&ElementEncoder::pending_list_prefix(group, None).append_id(id).0, &value.0);
-        self.0.add(&ElementEncoder::pending_list_prefix(group, Some(consumer)).append_id(id).0);
+        if !pending.is_released() {
+            self.0.add(&ElementEncoder::pending_list_prefix(group, Some(consumer)).append_id(id).0);
+        }
     }
 
     /// Removes the entry from the pending lists of the group and of its consumer. Returns whether

@@ -2,7 +2,7 @@
 
 use super::groups;
 use super::id::Id;
-use super::layout::{Stream, edit_groups};
+use super::layout::{PendingEntry, Stream, edit_groups};
 use super::reply_budget::ReplyBudget;
 use crate::arguments::is_keyword;
 use crate::bad_argument::{BadArgument, parse_integer};
@@ -11,6 +11,11 @@ use crate::call::{Call, HandlerResult};
 /// The idle time. It is never negative, although an earlier leader's clock may have been ahead.
 pub(super) fn idle_ms(since_ms: i64, now_ms: i64) -> i64 {
     now_ms.saturating_sub(since_ms).max(0)
+}
+
+/// Whether the entry passes a `min-idle-time`. A released entry passes any.
+pub(super) fn is_idle_for(pending: PendingEntry<'_>, idle_ms_min: i64, now_ms: i64) -> bool {
+    pending.is_released() || idle_ms(pending.delivered_at_ms, now_ms) >= idle_ms_min
 }
 
 /// `key group id [id ...]`
@@ -80,14 +85,15 @@ fn write_xpending_entries(
     let stream = Stream::look_up(call.keyspace, call.key)?;
     let group = groups::group_of_command(stream, call.args)?.name;
     let all = stream.pending_in_range(group, consumer.first().copied(), ids);
-    let listed = all.filter(|it| idle_ms(it.delivered_at_ms, now_ms) >= idle_ms_min).take(count);
+    let listed = all.filter(|it| is_idle_for(*it, idle_ms_min, now_ms)).take(count);
     ReplyBudget::for_read(call.reply)
         .charge_and_begin_array(listed.clone().map(|it| it.consumer.len()), call.reply)?;
     for pending in listed {
         call.reply.array(4);
         pending.id.write(call.reply);
         call.reply.bulk(pending.consumer);
-        call.reply.integer(idle_ms(pending.delivered_at_ms, now_ms));
+        let idle = idle_ms(pending.delivered_at_ms, now_ms);
+        call.reply.integer(if pending.is_released() { -1 } else { idle });
         call.reply.integer(pending.delivery_count);
     }
     Ok(())

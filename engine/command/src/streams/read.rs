@@ -5,6 +5,7 @@ use piccolo_store::keyspace::Key;
 
 use super::groups::{self, CallingConsumer};
 use super::id::Id;
+use super::idle;
 use super::lag::StreamStats;
 use super::layout::{Group, PendingEntry, Stream, StreamEditor};
 use super::reply_budget::{ITEM_OVERHEAD_BYTES, ReplyBudget, write_delivered};
@@ -21,7 +22,7 @@ const NEW_ENTRIES_SENTINEL_ID: Id = Id::MAX;
 const XREADGROUP_ERROR_SUFFIX: &str = " in XREADGROUP with GROUP option";
 
 /// The parsed arguments of XREAD or XREADGROUP:
-/// `[GROUP group consumer] [COUNT count] [BLOCK ms] [NOACK] STREAMS key [key ...] id [id ...]`
+/// `[GROUP group consumer] [COUNT count] [BLOCK ms] [CLAIM ms] [NOACK] STREAMS key ... id ...`
 struct XreadRequest<'a> {
     /// The group and consumer of XREADGROUP; `None` for XREAD.
     caller: Option<CallingConsumer<'a>>,
@@ -29,18 +30,21 @@ struct XreadRequest<'a> {
     count: usize,
     /// Delivered entries become pending until XACK; false with NOACK.
     needs_ack: bool,
+    /// CLAIM: pending entries that have been idle for this long are delivered before new ones.
+    idle_ms_min: Option<i64>,
     /// Each stream's key, and the id after which to read.
     keys_and_after_ids: Vec<(Key<'a>, Id)>,
 }
 
 impl<'a> XreadRequest<'a> {
     /// Parses XREAD, or XREADGROUP if `in_group`. Also looks up each stream, to check its type and
-    /// group and to resolve `$`.
+    /// group and to resolve `$` and `+`.
     fn parse(call: &mut Call<'a, '_, '_>, in_group: bool) -> Result<Self, BadArgument> {
         let mut request = Self {
             caller: None,
             count: usize::MAX,
             needs_ack: true,
+            idle_ms_min: None,
             keys_and_after_ids: Vec::new(),
         };
         let first = request.parse_options(call, in_group)?;
@@ -58,7 +62,13 @@ impl<'a> XreadRequest<'a> {
                 groups::find_group(stream, key.bytes, caller.group, XREADGROUP_ERROR_SUFFIX)?;
             }
             let id = match (call.args.get(at + words / 2), in_group) {
-                (b"$", true) => Err(BadStreamArgument::LastIdInXreadgroup),
+                (&[id @ (b'$' | b'+')], true) => {
+                    Err(BadStreamArgument::LastIdInXreadgroup(id.into()))
+                }
+                (b"+", false) => {
+                    let last = stream.entries_back(Id::ALL).next();
+                    Ok(last.map_or(Id::MAX, |entry| Id(entry.id.0.saturating_sub(1))))
+                }
                 (b"$", false) => Ok(stream.metadata().last_id),
                 (b">", true) => Ok(NEW_ENTRIES_SENTINEL_ID),
                 (b">", false) => Err(BadStreamArgument::NewIdInXread),
@@ -93,6 +103,9 @@ impl<'a> XreadRequest<'a> {
                 allow("GROUP")?;
                 (self.caller, at) =
                     (Some(CallingConsumer::parse_at_argument(call, at + 1)?), at + 3);
+            } else if has("claim", 1) {
+                allow("CLAIM")?;
+                (self.idle_ms_min, at) = (Some(idle::parse_idle_ms_min(args.get(at + 1))?), at + 2);
             } else if has("noack", 0) {
                 allow("NOACK")?;
                 (self.needs_ack, at) = (false, at + 1);
@@ -125,7 +138,7 @@ pub(super) fn xread(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 
 /// Delivers as many entries as fit in the reply, and fails only if not even one fits.
 pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> HandlerResult {
-    let XreadRequest { caller, count, needs_ack, keys_and_after_ids } =
+    let XreadRequest { caller, count, needs_ack, idle_ms_min, keys_and_after_ids } =
         XreadRequest::parse(call, true)?;
     let caller = caller.ok_or(BadStreamArgument::MissingGroupOption)?;
     let (mut replies, mut budget) =
@@ -138,12 +151,12 @@ pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     for (key, id) in keys_and_after_ids {
         let stream = Stream::look_up(call.keyspace, key)?;
         let group = groups::find_group(stream, key.bytes, caller.group, XREADGROUP_ERROR_SUFFIX)?;
+        let idle_ms_min = idle_ms_min.filter(|_| id == NEW_ENTRIES_SENTINEL_ID);
+        let idle =
+            idle_ms_min.map_or(Vec::new(), |it| idle::longest_idle(stream, caller, it, count));
         let ids = if id == NEW_ENTRIES_SENTINEL_ID {
-            ids_that_fit(
-                stream,
-                stream.entries(group.last_delivered.greater_ids()).map(|it| it.id).take(count),
-                &mut budget,
-            )
+            let new = stream.entries(group.last_delivered.greater_ids()).map(|it| it.id);
+            ids_that_fit(stream, idle.iter().copied().chain(new).take(count), &mut budget)
         } else {
             let own =
                 stream.pending_in_range(caller.group, Some(caller.consumer), id.greater_ids());
@@ -153,19 +166,27 @@ pub(super) fn xreadgroup(call: &mut Call<'_, '_, '_>) -> HandlerResult {
             Err(_) if replies.key_count > 0 => break,
             ids => ids?,
         };
-        if id != NEW_ENTRIES_SENTINEL_ID || !ids.is_empty() {
+        let (claimed, new) = ids.split_at(idle.len().min(ids.len()));
+        if idle_ms_min.is_some() && !ids.is_empty() {
+            let reply = &mut replies.begin(key, call.reply);
+            idle::write_claimed_and_new(stream, caller, (claimed, new), reply);
+        } else if id != NEW_ENTRIES_SENTINEL_ID || !ids.is_empty() {
             write_delivered(stream, &ids, &mut replies.begin(key, call.reply));
         }
         if ids.is_empty() {
             without_entries.push(key);
             continue;
         }
-        caller.edit(call.keyspace, key, |stream| match id {
-            NEW_ENTRIES_SENTINEL_ID => {
-                advance_last_delivered(stream, group, &ids);
-                deliver(stream, caller, if needs_ack { &ids } else { &[] });
+        caller.edit(call.keyspace, key, |stream| {
+            if id == NEW_ENTRIES_SENTINEL_ID {
+                deliver_again(stream, caller, claimed);
+                advance_last_delivered(stream, group, new);
+                deliver(stream, caller, if needs_ack { new } else { &[] });
+                caller.record_seen(stream, needs_ack || !claimed.is_empty());
+            } else {
+                deliver_again(stream, caller, &ids);
+                caller.record_seen(stream, false);
             }
-            _ => deliver_again(stream, caller, &ids),
         })?;
     }
     for key in without_entries {
@@ -198,7 +219,7 @@ fn advance_last_delivered(stream: &mut StreamEditor<'_, '_>, group: Group<'_>, i
     stream.set_group(ids.iter().fold(group, |group, id| stats.group_after_delivery(group, *id)));
 }
 
-/// Makes `ids` pending for the caller with a delivery count of 1, and records the caller as seen.
+/// Makes `ids` pending for the caller with a delivery count of 1.
 fn deliver(stream: &mut StreamEditor<'_, '_>, caller: CallingConsumer<'_>, ids: &[Id]) {
     let CallingConsumer { group, consumer, now_ms } = caller;
     for &id in ids {
@@ -207,11 +228,10 @@ fn deliver(stream: &mut StreamEditor<'_, '_>, caller: CallingConsumer<'_>, ids: 
             PendingEntry { id, delivered_at_ms: now_ms, delivery_count: 1, consumer },
         );
     }
-    caller.record_seen(stream, !ids.is_empty());
 }
 
-/// Updates the delivery time and count of the pending `ids` whose entries still exist, and records
-/// the caller as seen, but not as active.
+/// Updates the delivery time and count of the pending `ids` whose entries still exist, and assigns
+/// them to the caller.
 fn deliver_again(stream: &mut StreamEditor<'_, '_>, caller: CallingConsumer<'_>, ids: &[Id]) {
     let CallingConsumer { group, consumer, now_ms } = caller;
     for &id in ids {
@@ -223,7 +243,6 @@ fn deliver_again(stream: &mut StreamEditor<'_, '_>, caller: CallingConsumer<'_>,
             );
         }
     }
-    caller.record_seen(stream, false);
 }
 
 /// Buffers the per-stream replies until the number of streams with results is known.

@@ -101,6 +101,10 @@ pub(super) fn fields_bytes<'f>(fields: impl Iterator<Item = Element<'f>>) -> usi
 
 pub(super) fn write_entry(entry: Entry<'_>, reply: &mut Reply<'_>) {
     reply.array(2);
+    write_id_and_fields(entry, reply);
+}
+
+pub(super) fn write_id_and_fields(entry: Entry<'_>, reply: &mut Reply<'_>) {
     entry.id.write(reply);
     reply.array(2 * entry.fields.clone().count());
     for field in entry.fields {

@@ -4,6 +4,7 @@ use piccolo_resp::Args;
 
 use super::id::Id;
 use super::layout::{StreamEditor, edit_stream};
+use super::references::{self, ReferencePolicy};
 use crate::arguments::is_keyword;
 use crate::bad_argument::streams::BadStreamArgument;
 use crate::bad_argument::{BadArgument, parse_integer};
@@ -19,7 +20,8 @@ enum Threshold {
     MinId(Id),
 }
 
-/// The trimming options of XADD and XTRIM: `[MAXLEN | MINID [= | ~] threshold] [LIMIT count]`.
+/// The trimming options of XADD and XTRIM: `[MAXLEN | MINID [= | ~] threshold] [LIMIT count]`,
+/// and a [`ReferencePolicy`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Trim {
     threshold: Option<Threshold>,
@@ -27,6 +29,7 @@ pub(super) struct Trim {
     is_approximate: bool,
     /// LIMIT: the most entries that one command removes; 0 means no limit.
     limit: Option<usize>,
+    pub(super) policy: Option<ReferencePolicy>,
 }
 
 impl Trim {
@@ -37,7 +40,13 @@ impl Trim {
         args: &Args<'_>,
         mut at: usize,
     ) -> Result<usize, BadArgument> {
-        while at + 1 < args.len() {
+        while at < args.len() {
+            if let (None, Some(policy)) = (self.policy, ReferencePolicy::parse(args.get(at))) {
+                (self.policy, at) = (Some(policy), at + 1);
+                continue;
+            } else if at + 1 == args.len() {
+                break;
+            }
             let (option, next) = (args.get(at), args.get(at + 1));
             if is_keyword(option, "limit") {
                 self.limit = Some(parse_non_negative(next, "LIMIT")?);
@@ -85,9 +94,41 @@ impl Trim {
             Some(limit @ 1..) => surplus.min(limit),
             _ => surplus,
         };
+        match self.policy.filter(|_| count > 0).unwrap_or_default() {
+            ReferencePolicy::Keep => {}
+            ReferencePolicy::Delete => remove_references_to_oldest(stream, count),
+            ReferencePolicy::OnlyAcknowledged => return self.remove_acknowledged(stream, count),
+        }
         stream.remove_oldest(count);
         count
     }
+
+    /// Removes up to `count` entries, and skips those that a group still needs.
+    fn remove_acknowledged(self, stream: &mut StreamEditor<'_, '_>, count: usize) -> usize {
+        let last = match self.threshold {
+            Some(Threshold::MinId(Id(kept))) => Id(kept.saturating_sub(1)),
+            _ => Id::MAX,
+        };
+        let ids: Vec<_> =
+            references::unreferenced_ids(stream.as_stream(), last).take(count).collect();
+        stream.remove_entries(ids.iter().copied());
+        ids.len()
+    }
+}
+
+/// As in Redis, the references to entries that were removed earlier stay.
+fn remove_references_to_oldest(stream: &mut StreamEditor<'_, '_>, count: usize) {
+    let mut ids = stream.as_stream().entries(Id::ALL).take(count).map(|entry| entry.id);
+    let first = ids.next().unwrap_or_default();
+    let last = ids.last().unwrap_or(first);
+    references::remove_from_groups(stream, |stream, group| {
+        let pending = stream.pending_in_range(group, None, first..=last).map(|it| it.id);
+        pending.filter(|id| stream.entry(*id).is_some()).collect()
+    });
+}
+
+pub(super) fn xtrim_has_extended_option(args: &Args<'_>) -> bool {
+    args.iter().skip(2).any(|word| ReferencePolicy::parse(word).is_some())
 }
 
 fn parse_non_negative(word: &[u8], option: &'static str) -> Result<usize, BadArgument> {

@@ -1,10 +1,12 @@
 //! What XREAD and XREADGROUP wait for with BLOCK.
 
 use piccolo_resp::{Args, Reply, number};
+use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::Collection;
 use piccolo_store::keyspace::{Key, Keyspace};
 
 use super::id::Id;
+use super::idle;
 use super::layout::Stream;
 use crate::arguments::is_keyword;
 use crate::blocking::{Awaited, Blocking, Timeout};
@@ -14,6 +16,7 @@ use crate::key_spec::Movable;
 pub(crate) fn parse_blocking(args: &Args<'_>, in_group: bool) -> Option<Blocking> {
     let keys = Movable::Streams.key_indices(args)?;
     let (mut timeout, mut count, mut group, mut at) = (Timeout::NoWait, usize::MAX, 0, 1);
+    let mut claim = None;
     while at + 2 < keys.start {
         let (option, operand) = (args.get(at), args.get(at + 1));
         if is_keyword(option, "block") {
@@ -21,18 +24,44 @@ pub(crate) fn parse_blocking(args: &Args<'_>, in_group: bool) -> Option<Blocking
         } else if is_keyword(option, "count") {
             let given = usize::try_from(number::parse_i64(operand)?).ok();
             count = given.filter(|count| *count > 0).unwrap_or(usize::MAX);
+        } else if is_keyword(option, "claim") {
+            claim = Some(at + 1);
         } else if is_keyword(option, "group") {
             (group, at) = (at + 1, at + 2);
         }
         at += 1;
     }
-    let awaited = if in_group { Awaited::GroupEntries } else { Awaited::Entries };
-    Some(Blocking { awaited, keys, timeout, count, group, pops_from: None })
+    let awaited = match (in_group, claim) {
+        (false, _) => Awaited::Entries,
+        (true, None) => Awaited::GroupEntries,
+        (true, Some(_)) => Awaited::GroupOrIdleEntries,
+    };
+    Some(Blocking {
+        awaited,
+        keys,
+        timeout,
+        count,
+        group,
+        claim: claim.unwrap_or(0),
+        pops_from: None,
+    })
+}
+
+/// Whether an XREADGROUP has the option CLAIM.
+pub(super) fn has_claim(args: &Args<'_>) -> bool {
+    parse_blocking(args, true).is_some_and(|it| it.awaited == Awaited::GroupOrIdleEntries)
+}
+
+/// Whether an XREAD has the id `+`.
+pub(super) fn reads_last_entry(args: &Args<'_>) -> bool {
+    let keys = Movable::Streams.key_indices(args);
+    keys.is_some_and(|keys| args.iter().skip(keys.end).any(|id| id == b"+"))
 }
 
 /// Whether XREAD would return entries after `id`.
 pub(crate) fn has_entries_after(stream: Collection<'_>, id: &[u8]) -> bool {
-    Id::parse(id).is_ok_and(|id| Stream(stream).entries(id.greater_ids()).next().is_some())
+    let after = if id == b"+" { Ok(Id::ZERO) } else { Id::parse(id) };
+    after.is_ok_and(|id| Stream(stream).entries(id.greater_ids()).next().is_some())
 }
 
 /// The number of entries that a group has not been given; `None` if there is no such group.
@@ -40,6 +69,29 @@ pub(crate) fn undelivered_count(stream: Collection<'_>, group: &[u8]) -> Option<
     let stream = Stream(stream);
     let ids = stream.group(group)?.last_delivered.greater_ids();
     Some(if ids.is_empty() { 0 } else { stream.len() - stream.count_entries_before(*ids.start()) })
+}
+
+/// Like [`undelivered_count`] for XREADGROUP with CLAIM, whose `operand` is `min-idle-time group`.
+/// Also returns when the next pending entry will have been idle for that long.
+pub(crate) fn claimable_count(
+    stream: Collection<'_>,
+    operand: &[u8],
+    now: UnixMillis,
+) -> Option<(usize, Option<UnixMillis>)> {
+    let mut words = operand.splitn(2, |byte| *byte == b' ');
+    let (idle_ms_min, group) = (idle::parse_idle_ms_min(words.next()?).ok()?, words.next()?);
+    // Delivering these changes the stream, so the pending entries are examined after that.
+    if let count @ 1.. = undelivered_count(stream, group)? {
+        return Some((count, None));
+    }
+    let (stream, mut count, mut wait_ms) = (Stream(stream), 0, i64::MAX);
+    for pending in stream.pending_in_range(group, None, Id::ALL) {
+        match idle::remaining_ms(pending, idle_ms_min, now.0 as i64) {
+            ..=0 => count += usize::from(stream.entry(pending.id).is_some()),
+            remaining => wait_ms = wait_ms.min(remaining),
+        }
+    }
+    Some((count, (wait_ms < i64::MAX).then_some(UnixMillis(now.0 + wait_ms as u64))))
 }
 
 /// Writes the stream's last id, which `$` stands for in XREAD.

@@ -339,7 +339,7 @@ impl Slots {
     }
 
     /// Drops the requests of silent nodes and of tracked slots without a lease, and reservations
-    /// that were not used in time.
+    /// that were not used in time. Marks the waiters for which pending entries have become idle.
     pub(crate) fn tick_standing_requests(&mut self, env: &ShardEnv, silent: &[NodeId]) {
         let Some(standing) = &mut self.feed.standing else { return };
         let (now, members) = (env.context.now.moment, &env.context.members);
@@ -359,6 +359,7 @@ impl Slots {
         if !silent.is_empty() {
             standing.drop_if(|(node, ..), _| silent.contains(&node));
         }
+        standing.waiters.mark_due(env.context.now.wall);
         while let Some(request) = standing.waiters.overdue_reservation(now) {
             standing.remove(request);
         }

@@ -131,7 +131,8 @@ impl Slots {
         let first = take.blocking.keys.clone().find_map(|index| {
             let key = key_at(index);
             let value = tables.live_collection(database, key, context.now.wall);
-            let free = awaited.available(b"", value).saturating_sub(reserved(key));
+            let free =
+                awaited.available(b"", value, context.now.wall).0.saturating_sub(reserved(key));
             (free > 0).then_some(Unreserved { key: index, count: free.min(*count) })
         });
         Some(first.unwrap_or_default())

@@ -476,3 +476,45 @@ fn a_broadcast_cache_is_flushed_every_second_while_an_unreachable_node_may_lead(
         assert_eq!(read(&mut cluster, client).matches("invalidate _").count(), flushes);
     }
 }
+
+#[test]
+fn a_blocked_claim_gets_an_entry_when_it_is_idle_or_released_also_at_a_new_leader() {
+    let mut cluster = cluster();
+    call_at(&mut cluster, A, "XADD k 1 f v");
+    call_at(&mut cluster, A, "XGROUP CREATE k g 0");
+    let clients = [C, B, A].map(|node| cluster.client(node));
+    let line = "XREADGROUP GROUP g c BLOCK 0 CLAIM 500 STREAMS k >";
+    let entry = |end| format!("*1 *2 $1 k *1 *4 $3 1-0 *2 $1 f $1 v {end}");
+    assert_eq!(call(&mut cluster, clients[0], line), entry(":0 :0"));
+    assert_eq!(call(&mut cluster, clients[0], line), "");
+    cluster.transfer(A, B);
+    for (millis, expected) in [(499, String::new()), (1, entry(":500 :1"))] {
+        cluster.advance_wall_clock(millis);
+        (0..3).for_each(|_| cluster.wait(TICK));
+        assert_eq!(read(&mut cluster, clients[0]), expected);
+    }
+    for client in clients {
+        assert_eq!(call(&mut cluster, client, line), "");
+        cluster.wait(TICK);
+    }
+    call_at(&mut cluster, A, "XNACK k g FAIL IDS 1 1");
+    assert_eq!(clients.map(|it| read(&mut cluster, it).ends_with(":2")), [true, false, false]);
+}
+
+#[test]
+fn a_read_of_the_last_entry_waits_while_the_stream_is_empty() {
+    let mut cluster = cluster();
+    let client = cluster.client(C);
+    assert_eq!(call(&mut cluster, client, "XREAD BLOCK 0 STREAMS k +"), "");
+    call_at(&mut cluster, A, "XADD k 1 f v");
+    assert_eq!(read(&mut cluster, client), "*1 *2 $1 k *1 *2 $3 1-0 *2 $1 f $1 v");
+}
+
+#[test]
+fn a_new_leader_recognizes_a_repeated_idempotent_xadd() {
+    let (mut cluster, line) = (cluster(), "XADD k IDMP p 1 * f v");
+    let id = call_at(&mut cluster, C, line);
+    cluster.transfer(A, B);
+    assert_eq!(call_at(&mut cluster, C, line), id);
+    assert_eq!(call_at(&mut cluster, C, "XLEN k"), ":1");
+}

@@ -695,10 +695,11 @@ fn send_waits(io: &mut MessagingIo<'_>, index: usize, waiter: &mut Waiter) {
     let numbers = [a.format(waited), b.format(blocking.awaited as u8), c.format(blocking.count)];
     let runs = waiter.runs.iter_mut().zip(0_u64..);
     for (run, number) in runs.filter(|(run, _)| run.wait == WaitState::NotSent) {
+        let operands: SmallVec<[_; 2]> =
+            run.keys.clone().map(|key| blocking.operand(&args, key)).collect();
         let mut words = SmallVec::<[&[u8]; 8]>::from_slice(&[b"WAIT"]);
         words.extend(numbers.map(str::as_bytes));
-        words
-            .extend(run.keys.clone().flat_map(|key| [args.get(key), blocking.operand(&args, key)]));
+        words.extend(run.keys.clone().zip(&operands).flat_map(|(key, it)| [args.get(key), it]));
         let (owner, to) = (number << 32 | index as u64, Target::Leader(run.slot, waiter.database));
         run.wait = WaitState::Sent(io.send(Purpose::Wait.of(owner), to, &encode_command(&words)));
     }

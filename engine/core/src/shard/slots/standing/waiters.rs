@@ -4,7 +4,7 @@
 //! first, and reserves the elements until their shards send a take. So a wake needs no commit, and
 //! an idle waiter has no write in flight when its leader fails.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -65,6 +65,8 @@ struct Queue {
     woken_count: usize,
     /// The queue is listed in [`Waiters::changed`].
     is_changed: bool,
+    /// When the key may have more elements without a change, as listed in [`Waiters::timers`].
+    due_at: Option<UnixMillis>,
 }
 
 /// The blocked clients that wait for keys of one shard.
@@ -78,6 +80,8 @@ pub(crate) struct Waiters {
     group_key_count: usize,
     /// The indices of the queues to examine, because their key may have elements for them.
     changed: Vec<usize>,
+    /// The [`Queue::due_at`] and index of each queue that has one.
+    timers: BTreeSet<(UnixMillis, usize)>,
     /// When each reservation ends, in order.
     reservations: VecDeque<(Moment, usize)>,
 }
@@ -102,7 +106,7 @@ impl Waiters {
     /// Whether a queue that is not among its key's queues is the key's only one of XREADGROUP.
     fn is_only_group_queue(&self, id: KeyId, awaited: Awaited) -> bool {
         let others = || self.queues_by_key.get(&id).into_iter().flatten();
-        awaited == Awaited::GroupEntries && others().all(|it| self.queues[*it].awaited != awaited)
+        awaited.is_in_group() && !others().any(|it| self.queues[*it].awaited.is_in_group())
     }
 
     /// Whether some queue is marked for the next `wake` to examine.
@@ -151,12 +155,14 @@ impl Waiters {
             reserved: 0,
             woken_count: 0,
             is_changed: false,
+            due_at: None,
         });
         self.queues_by_key.entry(id).or_default().push(index);
         index
     }
 
     fn remove_queue(&mut self, index: usize) {
+        self.set_timer(index, None);
         let Queue { id, awaited, .. } = self.queues.remove(index);
         let others = self.queues_by_key.entry(id).or_default();
         others.retain(|other| *other != index);
@@ -201,6 +207,21 @@ impl Waiters {
         }
     }
 
+    /// Schedules the queues whose timers have expired to be examined by [`Self::wake`].
+    pub(super) fn mark_due(&mut self, now: UnixMillis) {
+        while let Some(&(_, queue)) = self.timers.first().filter(|(due_at, _)| *due_at <= now) {
+            self.set_timer(queue, None);
+            self.mark_queue_changed(queue);
+        }
+    }
+
+    fn set_timer(&mut self, queue: usize, due_at: Option<UnixMillis>) {
+        if let Some(old) = std::mem::replace(&mut self.queues[queue].due_at, due_at) {
+            self.timers.remove(&(old, queue));
+        }
+        self.timers.extend(due_at.map(|at| (at, queue)));
+    }
+
     fn mark_queue_changed(&mut self, queue: usize) {
         if !std::mem::replace(&mut self.queues[queue].is_changed, true) {
             self.changed.push(queue);
@@ -241,7 +262,9 @@ impl Waiters {
             let value =
                 || tables_of(slot).live_collection(database, Key { bytes: key, hash }, wall);
             let has_waiters = !self.queues[index].waiting.is_empty();
-            let available = if has_waiters { awaited.available(operand, value()) } else { 0 };
+            let (available, due_at) =
+                if has_waiters { awaited.available(operand, value(), wall) } else { (0, None) };
+            self.set_timer(index, due_at);
             while available > self.queues[index].reserved
                 && let Some((_, waiter)) = self.queues[index].waiting.pop_front()
             {
