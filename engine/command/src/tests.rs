@@ -2,6 +2,7 @@
 
 pub(crate) mod fixture;
 mod growth;
+mod newer_options;
 mod stream_costs;
 mod undo;
 
@@ -319,7 +320,7 @@ fn copy_keeps_the_source() {
 
 #[test]
 fn a_key_is_deleted_if_its_value_is_the_one_stated() {
-    let condition = "-ERR Invalid condition. Use IFEQ or IFNE: digests of values are not supported";
+    let condition = "-ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE";
     slot().assert_replies(&[
         ("DELIFEQ k v", ":0"),
         ("DELEX k", ":0"),
@@ -328,7 +329,7 @@ fn a_key_is_deleted_if_its_value_is_the_one_stated() {
         ("DELIFEQ k w", ":0"),
         ("DELEX k IFEQ w", ":0"),
         ("DELEX k ifne v", ":0"),
-        ("DELEX k IFDEQ 0123456789abcdef", condition),
+        ("DELEX k IFDEQ 0123456789abcdef", ":0"),
         ("DELEX k NX v", condition),
         ("DELEX k IFEQ", "-ERR wrong number of arguments for 'delex' command"),
         ("DELEX k IFEQ v w", "-ERR wrong number of arguments for 'delex' command"),

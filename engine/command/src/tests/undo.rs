@@ -69,6 +69,9 @@ const COMMANDS: &str = "set V #|set K # px _|set V # keepttl|getdel V|getex V px
     zpopmin Z _|zremrangebyrank Z _ #|zremrangebyrank Z 0 -1|zunionstore Z 2 Z Z|\
     sort L store L|xadd X * f #|xadd X maxlen # * f #|xdel X #|xtrim X maxlen #|xack X g # #|\
     xreadgroup group g d count _ streams X >|xautoclaim X g d 0 # count _|xsetid X 9999999#|\
+    msetex 2 K # K # px _|increx V ubound # px _|bitop one V {k}v1 {k}v2|xadd X idmp p _ * f #|\
+    xcfgset X idmp-maxsize _|xdelex X delref ids 2 # #|xackdel X g acked ids 1 #|\
+    xnack X g fail ids 1 #|xtrim X delref maxlen #|xreadgroup group g d claim 0 streams X >|\
     xgroup delconsumer X g c|xgroup destroy X g|xgroup create X e $ mkstream|flushdb";
 
 struct Random(u64);

@@ -1,4 +1,4 @@
-//! Random bitmap commands, compared with Redis.
+//! Random bitmap commands, compared with Valkey: Redis 7.0 lacks BITCOUNT with a start only.
 
 use piccolo_schema::time::UnixMillis;
 
@@ -30,7 +30,7 @@ operator: AND | or | XOR | NOT | x";
 #[test]
 #[ignore = "needs redis-server"]
 fn random_commands_on_bits_give_the_replies_of_redis() {
-    let redis = Redis::start("bits");
+    let redis = Redis::valkey("bits");
     let (mut connection, mut node) = (redis.connect(), Node::start(UnixMillis(1 << 40)));
     for seed in seeds() {
         compare_all(seed, commands(seed), |words| (node.send(words), connection.send(words)));

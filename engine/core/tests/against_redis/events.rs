@@ -14,7 +14,7 @@ const KEYS_IN_OTHER_SLOTS: [&[u8]; 4] = [b"s3", b"z3", b"l3", b"to"];
 #[test]
 #[ignore = "needs redis-server"]
 fn commands_on_strings_and_keys_give_the_events_of_redis() {
-    compare_events("string-events", |seed| {
+    compare_events(&Redis::start("string-events"), |seed| {
         let random = &mut Random(seed);
         let commands = (0..COMMANDS_PER_SEED).map(|_| random_command(random));
         // COPY cannot leave a single-slot database.
@@ -26,13 +26,13 @@ fn commands_on_strings_and_keys_give_the_events_of_redis() {
 #[test]
 #[ignore = "needs redis-server"]
 fn commands_on_bits_give_the_events_of_redis() {
-    compare_events("bit-events", bits::commands);
+    compare_events(&Redis::valkey("bit-events"), bits::commands);
 }
 
 #[test]
 #[ignore = "needs redis-server"]
 fn commands_on_collections_give_the_events_of_redis() {
-    compare_events("collection-events", |seed| {
+    compare_events(&Redis::start("collection-events"), |seed| {
         let mut commands = collections::commands(seed);
         // Both servers pop the same members only if they pop all.
         for command in commands.iter_mut().filter(|command| command[0] == b"SPOP") {
@@ -45,11 +45,10 @@ fn commands_on_collections_give_the_events_of_redis() {
 #[test]
 #[ignore = "needs redis-server"]
 fn commands_on_streams_give_the_events_of_redis() {
-    compare_events("stream-events", streams::commands);
+    compare_events(&Redis::start("stream-events"), streams::commands);
 }
 
-fn compare_events(name: &str, commands: fn(u64) -> Vec<Words>) {
-    let redis = Redis::start(name);
+pub(crate) fn compare_events(redis: &Redis, commands: fn(u64) -> Vec<Words>) {
     let (mut connection, mut their_subscriber) = (redis.connect(), redis.connect());
     let mut node = Node::start(connection.now());
     let (our_subscriber, subscribe) = (node.connect(), words(["PSUBSCRIBE", "__key*"]));

@@ -8,6 +8,7 @@ mod events;
 mod generate;
 mod grammar;
 mod lua;
+mod newer_options;
 mod ours;
 mod parsed_reply;
 mod piccolo_only;

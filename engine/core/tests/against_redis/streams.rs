@@ -70,7 +70,7 @@ pub(crate) fn comparable(reply: &[u8], fields: &[&str]) -> Vec<u8> {
     loop {
         rest = match rest {
             [_, label, _, rest @ ..] if fields.contains(&label.trim_end()) => rest,
-            [_fields, _, "name\r\n", rest @ ..] => rest,
+            [_, "nacked-count\r\n", ":0\r\n", rest @ ..] | [_, _, "name\r\n", rest @ ..] => rest,
             [time, count, ..] if time.starts_with(':') && count.starts_with(':') => &rest[1..],
             [line, rest @ ..] => {
                 kept += line;

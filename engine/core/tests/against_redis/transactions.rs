@@ -51,7 +51,7 @@ const STATEFUL_SCRIPTS: [&str; 9] = [
 #[test]
 #[ignore = "needs redis-server"]
 fn commands_on_strings_and_keys_across_slots_act_as_in_redis() {
-    compare_commands("string-transactions", |seed| {
+    compare_commands(&Redis::start("string-transactions"), |seed| {
         let random = &mut Random(seed);
         let commands = (0..COMMANDS_PER_SEED).map(|at| (at, random_command(random)));
         // KEYS is slow, so only a quarter of them stay.
@@ -63,19 +63,19 @@ fn commands_on_strings_and_keys_across_slots_act_as_in_redis() {
 #[test]
 #[ignore = "needs redis-server"]
 fn commands_on_bits_across_slots_act_as_in_redis() {
-    compare_commands("bit-transactions", bits::commands);
+    compare_commands(&Redis::valkey("bit-transactions"), bits::commands);
 }
 
 #[test]
 #[ignore = "needs redis-server"]
 fn commands_on_collections_across_slots_act_as_in_redis() {
-    compare_commands("collection-transactions", collections::commands);
+    compare_commands(&Redis::start("collection-transactions"), collections::commands);
 }
 
 #[test]
 #[ignore = "needs redis-server"]
 fn commands_on_streams_across_slots_act_as_in_redis() {
-    compare_commands("stream-transactions", streams::commands);
+    compare_commands(&Redis::start("stream-transactions"), streams::commands);
 }
 
 #[test]
@@ -93,10 +93,9 @@ fn random_scripts_across_slots_act_as_in_redis() {
 }
 
 /// The seed selects how the commands are sent.
-fn compare_commands(name: &str, generate: fn(u64) -> Vec<Words>) {
-    let redis = Redis::start(name);
+pub(crate) fn compare_commands(redis: &Redis, generate: fn(u64) -> Vec<Words>) {
     for seed in seeds() {
-        let (mut servers, random) = (Servers::start(&redis, seed), &mut Random(seed));
+        let (mut servers, random) = (Servers::start(redis, seed), &mut Random(seed));
         let mut commands: Vec<_> =
             generate(seed).iter().filter(|it| has_one_right_reply(it)).map(across_slots).collect();
         if !seed.is_multiple_of(3) {
@@ -207,7 +206,7 @@ impl Servers {
         let (outside, inside): (Vec<_>, Vec<_>) =
             batch.iter().filter(|it| !may_block(it)).partition(|it| is_one_of(it, "EVAL SELECT"));
         // The order of a map that has passed through Lua is unspecified.
-        let has_map = inside.iter().any(|it| is_one_of(it, "XINFO XREAD XREADGROUP"));
+        let has_map = inside.iter().any(|it| is_one_of(it, "LCS XINFO XREAD XREADGROUP"));
         let version = if has_map { 2 } else { 2 + random.below(2) };
         let script = format!("redis.setresp({version}) {RUN_BATCH}");
         let mut eval = words(["EVAL", &script]);
@@ -262,7 +261,10 @@ impl Servers {
     fn compare_replies(&self, command: &Words, ours: &[u8], theirs: &[u8]) {
         let fields = [&streams::INCOMPARABLE[..], &streams::FIXED_AFTER_7_0].concat();
         let has_times = |it: &Words| is_one_of(it, "XINFO XPENDING");
+        // Valkey has dropped the word "Redis" from this error.
+        let is_arity_error = |reply: &[u8]| reply.starts_with(b"-ERR Wrong number of args calling");
         let is_same = same(command, ours, theirs)
+            || is_arity_error(ours) && is_arity_error(theirs)
             || has_times(command)
                 && streams::comparable(ours, &fields) == streams::comparable(theirs, &fields);
         let (line, ours, theirs) = (escape(&command.join(&b' ')), escape(ours), escape(theirs));

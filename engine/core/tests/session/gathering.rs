@@ -174,6 +174,28 @@ fn a_transaction_is_refused_exactly_if_a_member_lacks_a_feature_that_a_row_requi
 }
 
 #[test]
+fn a_transaction_with_a_newer_option_is_discarded_while_a_member_lacks_it() {
+    let queue = "MULTI\nSET a 1\nBITCOUNT a 0\n";
+    for (before, after) in [(queue, ""), ("PING\n", queue)] {
+        let mut node = Node::new(None);
+        node.send(before);
+        let peers = vec![PeerView { id: NodeId(2), address: ([127, 0, 0, 1], 2).into() }];
+        let features = SUPPORTED & !piccolo_schema::features::EXTENDED_COMMANDS;
+        node.shard.control(Control::Members(Arc::new(Members {
+            peers,
+            features,
+            ..Members::default()
+        })));
+        let (replies, _) = node.send(&format!("{after}EXEC\n"));
+        assert!(
+            replies.contains("upgrade every node") && replies.contains("EXECABORT"),
+            "{replies}"
+        );
+        assert_eq!(node.send("EXISTS a\n").0, ":0\n");
+    }
+}
+
+#[test]
 fn listpack_settings_are_accepted_but_keep_their_fixed_values() {
     let name = "hash-max-listpack-value";
     let (replies, _) =

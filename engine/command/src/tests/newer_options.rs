@@ -1,0 +1,104 @@
+//! What a comparison with Redis cannot show of the newer options: time, limits and feature bits.
+
+use piccolo_schema::features::EXTENDED_COMMANDS;
+
+use super::fixture::{Slot, slot, with_args};
+
+#[test]
+fn exactly_the_newer_options_need_an_upgrade() {
+    for (newer, older) in [
+        ("SET k v EX 1 IFDEQ d", "SET ifdeq ifdeq IFEQ ifdeq"),
+        ("DELEX k IFDNE d", "DELEX k IFNE ifdne"),
+        ("BITOP ONE d a", "BITOP OR one diff"),
+        ("BITCOUNT k 1", "BITCOUNT k 1 2"),
+        ("ZUNION 1 a AGGREGATE COUNT", "ZUNION 2 aggregate count"),
+        ("ZINTER 1 a AGGREGATE COUNT", "ZINTER 1 a AGGREGATE MAX"),
+        ("ZUNIONSTORE d 1 a AGGREGATE COUNT", "ZUNIONSTORE count 1 count"),
+        ("ZINTERSTORE d 1 a AGGREGATE COUNT", "ZINTERSTORE d 1 a"),
+        ("XREAD STREAMS a b 0 +", "XREAD STREAMS + 0"),
+        ("XREADGROUP GROUP g c CLAIM 1 STREAMS a >", "XREADGROUP GROUP claim 1 STREAMS a >"),
+        ("XADD s MAXLEN 1 KEEPREF * f v", "XADD s MAXLEN 1 * acked 1"),
+        ("XADD s IDMPAUTO p * f v", "XADD s 1 idmpauto p"),
+        ("XTRIM s MAXLEN 1 ACKED", "XTRIM acked MAXLEN 1"),
+    ] {
+        let needs_upgrade = |line| {
+            with_args(format!("{line}\n").as_bytes(), |args| {
+                crate::resolve(args).unwrap().needs_upgrade(args, EXTENDED_COMMANDS)
+            })
+        };
+        assert_eq!([newer, older].map(needs_upgrade), [true, false], "{newer}");
+    }
+}
+
+#[test]
+fn lcs_is_limited_by_the_product_of_the_lengths() {
+    let mut slot = Slot { value_bytes_max: 1 << 20, ..slot() };
+    slot.run("SETRANGE a 8190 x");
+    slot.run("SETRANGE b 16382 y");
+    slot.assert_replies(&[("LCS a b LEN", ":8190"), ("APPEND b y", ":16384")]);
+    assert!(slot.run("LCS a b LEN").ends_with("Compare shorter strings"));
+}
+
+#[test]
+fn claim_takes_released_entries_then_the_longest_idle_then_new_ones() {
+    let mut slot = slot();
+    slot.run("XGROUP CREATE s g 0 MKSTREAM");
+    (1..=6).for_each(|id| _ = slot.run(&format!("XADD s {id} f v")));
+    for line in [
+        "XREADGROUP GROUP g c COUNT 5 STREAMS s >",
+        "XCLAIM s g c 0 1",
+        "XNACK s g FAIL IDS 1 5",
+        "XNACK s g SILENT IDS 1 4",
+        "XDEL s 2",
+    ] {
+        slot.run(line);
+        slot.now.0 += 10;
+    }
+    let read = "XREADGROUP GROUP g d COUNT 1 CLAIM 40 STREAMS s >";
+    for (id, idle, count) in
+        [(5, 1_000_050, 1), (4, 1_000_050, 0), (3, 50, 1), (1, 40, 2), (6, 0, 0)]
+    {
+        assert_eq!(
+            slot.run(read),
+            format!("*1 *2 $1 s *1 *4 $3 {id}-0 *2 $1 f $1 v :{idle} :{count}")
+        );
+    }
+    assert_eq!(slot.run(read), "*-1");
+}
+
+#[test]
+fn an_xnack_of_too_many_ids_releases_nothing() {
+    let (mut slot, group) = (slot(), "g".repeat(1024));
+    slot.run("XADD s 1 f v");
+    slot.run(&format!("XGROUP CREATE s {group} 0"));
+    let reply = slot.run(&format!("XNACK s {group} FAIL FORCE IDS 8000{}", " 1".repeat(8000)));
+    assert!(reply.contains("smaller batches"), "{reply}");
+    assert!(slot.run(&format!("XPENDING s {group}")).starts_with("*4 :0"));
+}
+
+#[test]
+fn an_idempotent_id_expires_before_its_record_is_removed() {
+    let mut slot = slot();
+    (0..20).for_each(|id| _ = slot.run(&format!("XADD s IDMP p {id} * f v")));
+    slot.now.0 += 100_000;
+    slot.assert_replies(&[("XADD s IDMP p 19 * f v", "$10 1000000-19")]);
+    slot.now.0 += 1;
+    assert!(slot.run("XINFO STREAM s").contains("pids-tracked :0 $12 iids-tracked :0"));
+    for other in 0..4 {
+        slot.assert_replies(&[("XADD s IDMP p 19 * f v", "$9 1100001-0")]);
+        slot.run(&format!("XADD s IDMP q {other} * f v"));
+    }
+}
+
+#[test]
+fn the_records_of_producers_that_have_gone_do_not_accumulate() {
+    let mut slot = slot();
+    let sizes = [0..200, 200..1000].map(|producers| {
+        for producer in producers {
+            slot.run(&format!("XADD s MAXLEN 1 IDMPAUTO {producer} * f v"));
+            slot.now.0 += 1000;
+        }
+        slot.table.bytes()
+    });
+    assert!(sizes[1] < 2 * sizes[0], "{sizes:?}");
+}
