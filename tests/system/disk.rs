@@ -88,6 +88,24 @@ fn a_restart_and_a_backup_both_restore_every_key() {
 }
 
 #[test]
+fn bgrewriteaof_shrinks_the_wal_while_info_reports_it() {
+    let mut node = node_on(&folder("disk-bgrewriteaof").join("data"), "everysec");
+    let mut client = start(&mut node);
+    for line in ["SETRANGE long 5000000 x", "DEL long", "SET k v", "BGREWRITEAOF"] {
+        assert_eq!(client.call_retrying(&line.split(' ').collect::<Vec<_>>()).error(), None);
+    }
+    let mut info = || client.call(&["INFO", "persistence"]).text();
+    until(HANG_TIMEOUT, "the rewrite ends", || {
+        info().contains("aof_rewrite_in_progress:0").then_some(()).ok_or_else(&mut info)
+    });
+    let info = info();
+    let size = info.lines().find_map(|line| line.strip_prefix("aof_current_size:")).unwrap();
+    assert!(size.parse::<u64>().unwrap() < 5_000_000 && info.contains("aof_rewrites:1"), "{info}");
+    node.kill();
+    assert_eq!(contents(&mut start(&mut node)).keys().collect::<Vec<_>>(), ["k"]);
+}
+
+#[test]
 fn a_limit_on_the_size_of_files_fails_a_write_and_kills_no_process() {
     let case = folder("disk-file-size");
     let data = case.join("data");

@@ -52,6 +52,7 @@ mod rest;
 mod restart;
 mod scripts;
 mod security;
+mod server_commands;
 mod three_machines;
 mod tls;
 mod top;

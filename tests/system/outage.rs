@@ -17,7 +17,7 @@ use crate::harness::{Client, Cluster, HANG_TIMEOUT, Node, Reply, Stopwatch, unti
 const COUNTERS: [&str; 8] = ["k", "k1", "k2", "k3", "k4", "k5", "k6", "k7"];
 
 /// Keys that are written once, most of them in different slots.
-const PRELOADED_KEYS: usize = 2000;
+pub(crate) const PRELOADED_KEYS: usize = 2000;
 
 /// Starts a settled cluster whose command lines differ only in name, ports and data directory.
 fn started(names: &[&str], sync: &str, folder: PathBuf) -> Cluster {
@@ -42,7 +42,7 @@ fn started(names: &[&str], sync: &str, folder: PathBuf) -> Cluster {
 }
 
 /// Starts a cluster with data directories, and writes the preloaded keys.
-fn start_preloaded(names: &[&str], sync: &str) -> Cluster {
+pub(crate) fn start_preloaded(names: &[&str], sync: &str) -> Cluster {
     let cluster = started(names, sync, folder("outage"));
     let pairs = (0..2 * PRELOADED_KEYS).map(|at| (at / 2).to_string());
     let words: Vec<String> = std::iter::once("MSET".to_owned()).chain(pairs).collect();

@@ -26,7 +26,8 @@ const REJECTED_CONNECTION_COMMANDS: &str = "AUTH CLIENT DISCARD EXEC HELLO MONIT
     UNSUBSCRIBE UNWATCH WATCH";
 
 /// Rejected operator commands: the token grants access to keys, not to nodes or their password.
-const REJECTED_ADMIN_COMMANDS: &str = "ACL CLUSTER CONFIG DEBUG SENTINEL SHUTDOWN SLOWLOG";
+const REJECTED_ADMIN_COMMANDS: &str =
+    "ACL BGREWRITEAOF BGSAVE CLUSTER CONFIG DEBUG SAVE SENTINEL SHUTDOWN SLOWLOG";
 
 /// Rejected: a waiting command holds a permit that other requests need, and an element that it pops
 /// is lost if the request has timed out.

@@ -7,7 +7,7 @@ pub mod audit;
 mod command_rules;
 mod denial;
 pub mod file;
-mod key_access;
+pub(crate) mod key_access;
 mod password;
 pub mod replies;
 mod rows;

@@ -63,7 +63,7 @@ pub(super) const ROWS: &[Row] = commands! {
         combiner: combiner!(sets::count);
     "sinterstore" -3 [WRITE DENYOOM] (1 -1 1) Set "1.0.0" Slot(run_in_slot),
         "Store the intersection of sets",
-        combiner: combiner!(sets::store, Intersection), key_flags: &["RW update", "RO access"];
+        combiner: combiner!(sets::store, Intersection), key_flags: &["OW update", "RO access"];
     "sunionstore" -3 [WRITE DENYOOM] (1 -1 1) Set "1.0.0" Slot(run_in_slot),
         "Store the union of sets",
         combiner: combiner!(sets::store, Union), key_flags: &["OW update", "RO access"];

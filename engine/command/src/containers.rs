@@ -7,6 +7,7 @@ use super::pubsub::MessagingCommand::{
     ClientCaching, ClientGetRedir, ClientTracking, ClientTrackingInfo, ClientUnblock,
 };
 use super::row::{Row, commands, tip};
+use super::server::ServerCommand::{MemoryDoctor, MemoryPurge, MemoryStats};
 use super::spec::Place::{Session, Slot, Texts};
 use super::spec::ScriptCommand::{Exists, Flush, Kill, Load};
 use super::spec::SessionCommand::{
@@ -20,6 +21,9 @@ pub(super) const CLIENT: &[Row] = commands! {
     "client|caching" 3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0" Session(Client),
         "Choose whether the keys of the next command are tracked",
         messaging: Some(ClientCaching);
+    "client|capa" -3 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "8.0.0" Session(Client),
+        "Declare the capabilities of the client",
+        note: "A Valkey command. No node sends `-REDIRECT`.";
     "client|getredir" 2 [NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "6.0.0" Session(Client),
         "Get the id of the client that receives invalidation messages",
         messaging: Some(ClientGetRedir);
@@ -33,12 +37,13 @@ pub(super) const CLIENT: &[Row] = commands! {
     "client|kill" -3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.4.0"
         Session(Client),
         "Close connections to this node",
-        note: "Filters: `ID`, `ADDR`, `LADDR`, `USER`, `TYPE` and `SKIPME`.";
+        note: "With all filters of Valkey 9.1.";
     "client|list" -2 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "2.4.0"
         Session(Client),
         "List the connections of this node",
         tips: &[tip::NONDETERMINISTIC],
-        note: "Filters: `ID` or `TYPE`.";
+        note: "With all filters of Valkey 9.1. The flags are `O`, `P`, `x`, `b`, `t`, `R`, `B`, \
+            `r`, `e`, `T` and `N`.";
     "client|no-evict" 3 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Connection "7.0.0"
         Session(Client),
         "Exempt the connection from client eviction",
@@ -152,6 +157,9 @@ pub(super) const COMMAND: &[Row] = commands! {
     "command|getkeys" -3 [LOADING STALE] (0 0 0) Server "2.8.13" Session(CommandDetails),
         "Extract the keys from a command",
         categories: "@connection @slow";
+    "command|getkeysandflags" -3 [LOADING STALE] (0 0 0) Server "7.0.0" Session(CommandDetails),
+        "Extract the keys from a command, each with its flags",
+        categories: "@connection @slow";
     "command|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "5.0.0" Session(Help),
         "Show helpful text about the subcommands",
         categories: "@connection @slow";
@@ -219,8 +227,22 @@ pub(super) const LATENCY: &[Row] = commands! {
 
 /// The table rows of the subcommands of MEMORY.
 pub(super) const MEMORY: &[Row] = commands! {
+    "memory|doctor" 2 [] (0 0 0) Server "4.0.0" Session(Client),
+        "Report memory problems of this node",
+        server: Some(MemoryDoctor),
+        tips: &[tip::NONDETERMINISTIC, tip::ALL_SHARDS, tip::SPECIAL_RESPONSE];
     "memory|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "4.0.0" Session(Help),
         "Show helpful text about the subcommands";
+    "memory|purge" 2 [NOQUEUE] (0 0 0) Server "4.0.0" Session(Client),
+        "Return this node's freed memory to the kernel",
+        server: Some(MemoryPurge), tips: &[tip::ALL_SHARDS, tip::ALL_SUCCEEDED];
+    "memory|stats" 2 [] (0 0 0) Server "4.0.0" Session(Client),
+        "Return the memory usage of this node",
+        server: Some(MemoryStats),
+        tips: &[tip::NONDETERMINISTIC, tip::ALL_SHARDS, tip::SPECIAL_RESPONSE],
+        note: "`total.allocated` is `used_memory`. `keys.*` and `dataset.*` cover the slots that \
+            the node leads, and `clients.normal` the clients that use 16 KiB or more. Figures \
+            that are not measured are omitted.";
     "memory|usage" -3 [READONLY] (2 2 1) Server "4.0.0" Slot(object::memory_usage),
         "Return the memory usage of a key and its value",
         key_flags: &["RO"],

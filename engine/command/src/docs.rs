@@ -2,14 +2,14 @@
 
 use piccolo_resp::{Args, Reply};
 
+use super::acl::key_access;
 use super::key_spec::{KeySpec, Movable};
 use super::lookup::{all, all_with_subcommands, find, find_full};
 use super::row::tip;
-use super::script::declared_keys;
 use super::spec::{Command, Flags, Group, Merge, Place};
 use super::{bad_argument::BadArgument, glob};
 
-/// Replies to COMMAND or its subcommand COUNT, LIST, INFO, DOCS or GETKEYS. `args` must have passed
+/// Replies to COMMAND or any of its subcommands but HELP. `args` must have passed
 /// [`resolve`](super::resolve).
 pub fn command(args: &Args<'_>, reply: &mut Reply<'_>) {
     if args.len() == 1 {
@@ -263,6 +263,7 @@ fn list(args: &Args<'_>, reply: &mut Reply<'_>) {
 }
 
 /// `COMMAND GETKEYS command [argument ...]`: replies with the keys among those arguments.
+/// `COMMAND GETKEYSANDFLAGS` adds the flags of each.
 fn get_keys(args: &Args<'_>, reply: &mut Reply<'_>) {
     let arguments = args.len() - 2;
     let command = find(args.get(2)).and_then(|command| match command.place {
@@ -273,7 +274,7 @@ fn get_keys(args: &Args<'_>, reply: &mut Reply<'_>) {
         return reply.error("ERR Invalid command specified");
     };
     let is_script = matches!(command.place, Place::Script(_));
-    if command.keys.first == 0 && !is_script || command.flags.contains(Flags::PUBSUB) {
+    if command.keys.first == 0 && !is_script || key_access::has_only_routing_keys(command) {
         return reply.error("ERR The command has no key arguments");
     }
     if !command.arity_ok(arguments) {
@@ -283,10 +284,15 @@ fn get_keys(args: &Args<'_>, reply: &mut Reply<'_>) {
     if command.keys.movable.is_some() && command.keys.movable_range(&inner_args).is_none() {
         return reply.error("ERR Invalid arguments specified for command");
     }
-    let declared = is_script.then(|| declared_keys(args.get(4), arguments).ok()).flatten();
-    let keys: Vec<usize> = command.keys(&inner_args).chain(declared.unwrap_or_default()).collect();
+    let keys: Vec<_> = key_access::flags_of_keys(command, &inner_args).collect();
     reply.array(keys.len());
-    for index in keys {
-        reply.bulk(inner_args.get(index));
+    for (index, flags) in keys {
+        if args.get(1).eq_ignore_ascii_case(b"getkeys") {
+            reply.bulk(inner_args.get(index));
+        } else {
+            reply.array(2);
+            reply.bulk(inner_args.get(index));
+            write_simple_string_set(flags.split(' ').filter(|it| *it != "variable_flags"), reply);
+        }
     }
 }

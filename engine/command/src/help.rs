@@ -34,6 +34,8 @@ pub(super) const ACL: &[&str] = &[
 pub(super) const CLIENT: &[&str] = &[
     "CACHING (YES|NO)",
     "    Track, or do not track, the keys of the next command in OPTIN or OPTOUT mode.",
+    "CAPA <capability> [<capability> ...]",
+    "    Declare what the client supports.",
     "GETNAME",
     "    Return the name of the current connection.",
     "GETREDIR",
@@ -45,19 +47,17 @@ pub(super) const CLIENT: &[&str] = &[
     "KILL <ip:port>",
     "    Kill connection made from <ip:port>.",
     "KILL <option> <value> [<option> <value> [...]]",
-    "    Kill connections. Options are:",
-    "    * ADDR <ip:port>",
-    "      Kill connections made from the specified address",
-    "    * ID <client-id>",
-    "      Kill the connection of this ID.",
-    "    * TYPE (NORMAL|PUBSUB)",
-    "      Kill connections by type.",
-    "    * USER <username>",
-    "      Kill the connections of a user.",
+    "    Kill the connections that match all options:",
+    "    * ID <id> [<id> ...], TYPE (NORMAL|PUBSUB), USER <username>, NAME <name>, DB <number>,",
+    "      ADDR <ip:port>, LADDR <ip:port>, IP <ip>, FLAGS <letters>, CAPA <letters>,",
+    "      LIB-NAME <name>, LIB-VER <version>",
+    "      The prefix NOT- negates each of these.",
+    "    * MAXAGE <seconds>, IDLE <seconds>",
+    "      Open, or idle, for at least this long.",
     "    * SKIPME (YES|NO)",
-    "      Skip killing current connection (default: yes).",
-    "LIST [TYPE (NORMAL|PUBSUB)]",
-    "    Return information about client connections of this node.",
+    "      Skip the current connection (default: yes for KILL, no for LIST).",
+    "LIST [<option> <value> [...]]",
+    "    Return information about client connections of this node. The options are those of KILL.",
     "NO-EVICT (ON|OFF)",
     "    Accepted and ignored.",
     "NO-TOUCH (ON|OFF)",
@@ -129,6 +129,8 @@ pub(super) const COMMAND: &[&str] = &[
     "    Return documentation details about multiple commands.",
     "GETKEYS <full-command>",
     "    Return the keys from a full command.",
+    "GETKEYSANDFLAGS <full-command>",
+    "    Like GETKEYS, with the flags of each key.",
 ];
 
 pub(super) const CONFIG: &[&str] = &[
@@ -153,8 +155,18 @@ pub(super) const LATENCY: &[&str] = &[
     "    Return histograms for the specified command names: none are kept.",
 ];
 
-pub(super) const MEMORY: &[&str] =
-    &["USAGE <key> [SAMPLES <count>]", "    Return memory in bytes used by <key> and its value."];
+pub(super) const MEMORY: &[&str] = &[
+    "DOCTOR",
+    "    Report memory problems of this node.",
+    "PURGE",
+    "    Return this node's freed memory to the kernel.",
+    "STATS",
+    "    Return the memory usage of this node.",
+    "USAGE <key> [SAMPLES <count>]",
+    "    Return memory in bytes used by <key> and its value.",
+];
+
+pub(super) const MODULE: &[&str] = &["LIST", "    Return an empty list: there are no modules."];
 
 pub(super) const OBJECT: &[&str] = &[
     "ENCODING <key>",

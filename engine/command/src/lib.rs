@@ -10,11 +10,14 @@ pub mod glob;
 pub mod help;
 pub mod key_spec;
 pub mod lookup;
+pub mod monitor;
 pub mod native;
 pub mod number;
 pub mod page;
 pub mod pubsub;
+pub mod refused;
 pub mod sentinel;
+pub mod server;
 pub mod spec;
 
 mod arguments;

@@ -71,11 +71,6 @@ pub(super) const ABSENT: &[Absent] = &[
             import`",
     },
     Absent {
-        names: "bgrewriteaof bgsave clusterscan module monitor save client|capa \
-            command|getkeysandflags memory|doctor memory|purge memory|stats",
-        hint: "It is not implemented: COMMAND LIST shows the supported commands",
-    },
-    Absent {
         names: "psync replconf sync",
         hint: "Nodes do not use Redis' replication protocol: copy the data with `piccolo \
             backup`, or with SCAN and DUMP",

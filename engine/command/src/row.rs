@@ -10,6 +10,7 @@ use super::cross_slot::CrossSlotPlan;
 use super::events::Event;
 use super::pubsub::MessagingCommand;
 use super::sentinel::SentinelCommand;
+use super::server::ServerCommand;
 use super::spec::{Command, Flags, Place};
 
 /// The place of a container in its row. [`numbered_commands`] fills in the row's `subcommands`.
@@ -44,6 +45,8 @@ pub(super) struct Row {
     pub(super) messaging: Option<MessagingCommand>,
     /// What the client's shard answers for ROLE or a subcommand of SENTINEL.
     pub(super) sentinel: Option<SentinelCommand>,
+    /// What the client's shard does for a command of [`server`](super::server).
+    pub(super) server: Option<ServerCommand>,
     /// Which subcommand of ACL the client's shard executes.
     pub(super) acl: Option<AclCommand>,
     /// The flags of each of Redis' key specifications, separated by spaces. The default is
@@ -79,6 +82,7 @@ impl Row {
             keymiss: command.flags.contains(Flags::READONLY),
             messaging: None,
             sentinel: None,
+            server: None,
             acl: None,
             key_flags: &[],
             tips: &[],

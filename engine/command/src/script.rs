@@ -280,6 +280,10 @@ impl ScriptingState {
         );
         execution.is_aborted = was_stopped || script_run.has_failed_at_limit(reply_buffer);
         let ScriptRun { has_written, first_key_slot, .. } = script_run;
+        buffers.end_run(&self.audit, || {
+            let needs_leader = first_key_slot.is_some() || !published.is_empty();
+            limits.slot.is_none() && needs_leader || execution.restart == Restart::Needed
+        });
         if has_written && !execution.is_aborted && !gauges.finish_unless_killed() {
             execution.is_aborted = true;
             return Err(SCRIPT_KILLED_ERROR.to_owned());

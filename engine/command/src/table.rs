@@ -19,6 +19,7 @@ use super::events::Event;
 use super::pubsub::{self, MessagingCommand, directory};
 use super::row::{self, CONTAINER, Row, commands, tip};
 use super::sentinel::{self, SentinelCommand};
+use super::server::{self, ServerCommand};
 use super::spec::Merge::{Ok, Sum, Values};
 use super::spec::Place::{self, Across, Script, Session, Slot, Split};
 use super::spec::ScriptGivenBy::{Name, Text};
@@ -48,6 +49,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     blocking::ROWS,
     pubsub::ROWS,
     sentinel::ROWS,
+    server::ROWS,
     acl::ROWS,
     INTERNAL_ROWS,
 ];
@@ -113,6 +115,12 @@ impl Command {
         self.row().sentinel
     }
 
+    /// What the client's shard does for a command of [`server`]. It takes precedence over the
+    /// command's [`Place`].
+    pub fn server(&self) -> Option<ServerCommand> {
+        self.row().server
+    }
+
     /// Which subcommand of ACL this is. It takes precedence over the command's [`Place`].
     pub fn acl(&self) -> Option<AclCommand> {
         self.row().acl
@@ -135,6 +143,20 @@ impl Command {
     /// The arguments that are passwords: each keyword, and how many of them follow it.
     pub fn password_arguments(&self) -> &'static [(&'static str, usize)] {
         self.row().secrets
+    }
+
+    /// The words of a call of this command, with `(redacted)` for each password, as in Redis.
+    pub fn redact<'a, Words: Iterator<Item = &'a [u8]>>(
+        &self,
+        words: Words,
+    ) -> impl Iterator<Item = &'a [u8]> + use<'a, Words> {
+        let secrets = self.password_arguments();
+        words.scan(0_usize, move |hidden_count, word| {
+            let shown = if *hidden_count > 0 { b"(redacted)" } else { word };
+            let keyword = secrets.iter().find(|(it, _)| word.eq_ignore_ascii_case(it.as_bytes()));
+            *hidden_count = hidden_count.saturating_sub(1).max(keyword.map_or(0, |it| it.1));
+            Some(shown)
+        })
     }
 
     /// The name of the whole-keyspace command that this internal command runs on one slot.
@@ -221,7 +243,7 @@ const BASIC: &[Row] = commands! {
         cross_slot: Some(CrossSlotPlan::SetMany);
     "delex" -2 [WRITE FAST ONLY_DELETES] (1 1 1) String "8.4.0" Slot(strings::delex),
         "Delete a key if its value equals, or differs from, the given value",
-        key_flags: &["RW delete"],
+        key_flags: &["RW delete variable_flags"],
         has_extended_option: |args| options::has_digest_condition(args, 2);
     "digest" 2 [READONLY FAST MAY_TAKE_LONG] (1 1 1) String "8.4.0" slot!(strings::digest),
         "Get the XXH3 hash of a value, for IFDEQ and IFDNE",
@@ -232,7 +254,7 @@ const BASIC: &[Row] = commands! {
         note: "The lengths of the strings are [limited](limits.md).";
     "delifeq" 3 [WRITE FAST ONLY_DELETES] (1 1 1) String "9.0.0" Slot(strings::delifeq),
         "Delete a key if its value equals the given value",
-        key_flags: &["RW delete"],
+        key_flags: &["RM delete"],
         note: "A Valkey command.";
     "del" -2 [WRITE ONLY_DELETES] (1 -1 1) Generic "1.0.0" Split(multi_key::del, Sum),
         "Delete a key",
@@ -392,7 +414,9 @@ const BASIC: &[Row] = commands! {
     "shutdown" -1 [ADMIN NOSCRIPT LOADING STALE NO_MULTI] (0 0 0) Server "1.0.0" Session(Shutdown),
         "Transfer leadership of this node's slots, and stop the node",
         note: "The same as SIGTERM: other nodes lead this node's slots until it restarts. `ABORT` \
-            is refused, as is `SAVE` without `--data-dir`. `NOW` and `FORCE` are ignored.";
+            is refused, as is `SAVE` without `--data-dir`. `NOW` and `FAILOVER` change nothing. \
+            `SAFE` [checks the cluster](operating.md#before-you-stop-a-node), unless `FORCE` is \
+            given.";
     "info" -1 [LOADING STALE DANGEROUS] (0 0 0) Server "1.0.0" Session(Info),
         "Get information and statistics about the server",
         tips: &[tip::NONDETERMINISTIC, tip::ALL_SHARDS, tip::SPECIAL_RESPONSE],

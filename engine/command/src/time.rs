@@ -30,6 +30,11 @@ impl TimeSource {
         reply.time_micros(self.next_unix_micros(now));
     }
 
+    /// The time since 1970 by the wall clock, or without one `now`. It may repeat.
+    pub fn since_epoch(&self, now: UnixMillis) -> Duration {
+        self.clock.map_or(Duration::from_millis(now.0), |clock| clock())
+    }
+
     /// The time that later commands should use to agree with TIME; zero if TIME was not called
     /// since the previous call of this method.
     pub(crate) fn take_time_lower_bound(&self) -> UnixMillis {

@@ -174,3 +174,21 @@ fn manual_slot_assignment_is_refused() {
     }
     assert!(send_to_cluster_port("CLUSTER NOSUCH\n").starts_with("-ERR unknown subcommand"));
 }
+
+#[test]
+fn clusterscan_refuses_wrong_arguments_and_the_client_port() {
+    for (arguments, error) in [
+        ("x", "Invalid cursor"),
+        ("0 SLOT", "syntax error"),
+        ("0 COUNT 0", "syntax error"),
+        ("0 SLOT 16384", "Invalid or out of range slot"),
+        ("0 SLOT 1 SLOT 1", "SLOT option can only be specified once"),
+        ("1 SLOT 7", "Cursor slot mismatch with SLOT argument"),
+    ] {
+        assert_eq!(
+            send_to_cluster_port(&format!("CLUSTERSCAN {arguments}\n")),
+            format!("-ERR {error}\n")
+        );
+    }
+    assert!(send(ListenerKind::Client, "CLUSTERSCAN 0\n").contains("cluster support disabled"));
+}

@@ -290,6 +290,7 @@ impl WalWorker {
             if should_stop {
                 return writer.close(now).map_err(DiskError::Unsaved);
             }
+            writer.request_rewrite(self.shard_counters[0].saving.requested_rewrite.get());
             if let Err(error) =
                 writer.work(now, SharedCounters::checkpoint_bytes(&self.shard_counters))
                 && error_limiter.allow(now.moment)
@@ -329,6 +330,7 @@ impl WalWorker {
         gauges.fsync_durations.publish(&writer.directory().fsync_durations);
         self.written_roster_number.store(writer.roster_written(), SeqCst);
         gauges.write_and_fsync_failures.set(report.failure_count);
+        self.shard_counters[0].saving.finished_rewrites.set(writer.finished_rewrites());
         gauges.is_rewriting_wal.set(writer.is_rewriting().into());
         match (previous_fault, writer.fault()) {
             (None | Some(DiskFault::Failed | DiskFault::Exhausted), Some(DiskFault::Full)) => {

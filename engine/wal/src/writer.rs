@@ -54,6 +54,8 @@ pub struct Writer<D> {
     /// For each shard: the sequence number of its last durable block.
     durable_block_seq_by_shard: Vec<u64>,
     rewrite: Option<Rewrite>,
+    /// A rewrite is due until this many have started.
+    requested_rewrite: u64,
     next_space_check_at: Moment,
     /// When to retry after a disk failure.
     retry_at: Option<Moment>,
@@ -127,6 +129,7 @@ impl<D: Directory> Writer<D> {
             next_sync_marker_at: Moment::NEVER,
             durable_block_seq_by_shard: vec![0; shards.into()],
             rewrite,
+            requested_rewrite: 0,
             next_space_check_at: Moment(0),
             retry_at: None,
             failure: None,
@@ -182,6 +185,17 @@ impl<D: Directory> Writer<D> {
     /// Whether a WAL rewrite is in progress.
     pub fn is_rewriting(&self) -> bool {
         self.rewrite.is_some()
+    }
+
+    /// Has rewrite `number`, counted from 1, start as soon as the disk has space for it. Does
+    /// nothing if that rewrite has started.
+    pub fn request_rewrite(&mut self, number: u64) {
+        self.requested_rewrite = number;
+    }
+
+    /// The number of rewrites that this process has finished.
+    pub fn finished_rewrites(&self) -> u64 {
+        self.stats.rewrite_count - u64::from(self.is_rewriting())
     }
 
     /// When the writer next has work, even if no block arrives and no fsync completes.
@@ -386,7 +400,7 @@ impl<D: Directory> Writer<D> {
     }
 
     /// Refreshes the size statistics and the flags for a full disk and missing segments. Starts a
-    /// rewrite if none is running and the space policy or a missing segment calls for one.
+    /// rewrite if none is running and the space policy, a request or a missing segment needs one.
     fn check_space(&mut self, data_bytes: u64) -> io::Result<()> {
         let (wal_bytes, free_bytes) = (self.chain.bytes(), self.chain.directory.free_bytes()?);
         let change_bytes_max = self.largest_block_bytes.min(data_bytes);
@@ -401,8 +415,9 @@ impl<D: Directory> Writer<D> {
         self.stats.is_full =
             space.is_full(self.rewrite.map_or(0, |rewrite| rewrite.checkpoint_bytes));
         self.stats.has_missing_segments = !self.chain.has_all_segments()?;
-        let is_due =
-            self.stats.has_missing_segments || space.wants_rewrite(self.chain.segment_count());
+        let is_due = self.stats.has_missing_segments
+            || space.wants_rewrite(self.chain.segment_count())
+            || self.stats.rewrite_count < self.requested_rewrite && !self.stats.is_full;
         if self.rewrite.is_none() && is_due {
             self.sync()?;
             let (first_segment, shards_left) =

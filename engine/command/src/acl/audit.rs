@@ -10,6 +10,8 @@ use piccolo_schema::database::Database;
 use piccolo_schema::time::UnixMillis;
 
 use super::{Denial, DenialReason};
+use crate::monitor::MonitorFeed;
+use crate::refused::RefusedCommands;
 use crate::{Command, Place, Sweep};
 
 /// The highest value of `acllog-max-len`.
@@ -63,6 +65,10 @@ type Sink = Box<dyn Fn(&AuditEvent<'_>) + Send + Sync>;
 pub struct Audit {
     sink: OnceLock<Sink>,
     log: Mutex<AclLog>,
+    /// The commands for the listeners of MONITOR.
+    pub monitor: MonitorFeed,
+    /// The counts of unknown commands.
+    pub refused: RefusedCommands,
 }
 
 impl fmt::Debug for Audit {

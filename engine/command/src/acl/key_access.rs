@@ -5,7 +5,7 @@ use piccolo_resp::Args;
 
 use crate::arguments::is_keyword;
 use crate::script::declared_keys;
-use crate::spec::{Command, Flags, Place};
+use crate::spec::{Command, Place};
 
 bitflags::bitflags! {
     /// Access to a key. A command that needs neither, such as EXISTS, is allowed by either.
@@ -20,13 +20,25 @@ bitflags::bitflags! {
 
 /// The argument index of each key of a command, with the access that the command needs.
 pub(super) fn of_keys(command: &Command, args: &Args<'_>) -> impl Iterator<Item = (usize, Access)> {
+    flags_of_keys(command, args).map(|(index, flags)| (index, by_flags(flags)))
+}
+
+/// Whether the key positions only route the command, as those of shard channels and cursors do.
+pub(crate) fn has_only_routing_keys(command: &Command) -> bool {
+    command.key_flags()[0] == "not_key"
+}
+
+/// The argument index of each key of a command, with its flags in this call.
+pub(crate) fn flags_of_keys(
+    command: &Command,
+    args: &Args<'_>,
+) -> impl Iterator<Item = (usize, &'static str)> {
     let is_script = matches!(command.place, Place::Script(_));
     let declared = is_script.then(|| declared_keys(args.get(2), args.len()).ok()).flatten();
-    // Shard channels have key positions, but are no keys.
-    let listed = (!command.flags.contains(Flags::PUBSUB)).then(|| command.keys(args));
+    let listed = (!has_only_routing_keys(command)).then(|| command.keys(args));
     let flags = command.key_flags();
-    let first = by_arguments(command, args).unwrap_or_else(|| by_flags(flags[0]));
-    let others = std::iter::repeat_with(|| by_flags(flags[flags.len() - 1]));
+    let first = by_arguments(command, args).unwrap_or(flags[0]);
+    let others = std::iter::repeat(flags[flags.len() - 1]);
     let keys = listed.into_iter().flatten().chain(declared.unwrap_or_default());
     keys.zip(std::iter::once(first).chain(others))
 }
@@ -64,12 +76,13 @@ fn by_flags(flags: &str) -> Access {
     flags.as_bytes().split(|byte| *byte == b' ').map(access).collect()
 }
 
-/// The access of a command with `variable_flags`, if its arguments need less than its flags say.
-fn by_arguments(command: &Command, args: &Args<'_>) -> Option<Access> {
+/// The flags of a command with `variable_flags`, if its arguments need less than its row says.
+fn by_arguments(command: &Command, args: &Args<'_>) -> Option<&'static str> {
     let has = |first, option| args.iter().skip(first).any(|word| is_keyword(word, option));
     match command.name {
-        "set" if !has(3, "get") => Some(Access::WRITE),
-        "bitfield" if !has(2, "set") && !has(2, "incrby") => Some(Access::READ),
+        "set" if !has(3, "get") => Some("OW update"),
+        "delex" if args.len() == 2 => Some("RM delete"),
+        "bitfield" if !has(2, "set") && !has(2, "incrby") => Some("RO access"),
         _ => None,
     }
 }

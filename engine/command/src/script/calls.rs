@@ -18,6 +18,7 @@ use super::timer::Timer;
 use crate::acl::audit::Audit;
 use crate::bad_argument::BadArgument;
 use crate::in_slot;
+use crate::monitor::{Lines, Origin};
 use crate::pubsub::{MessagingCommand, UncommittedMessages};
 use crate::script::gauges::ScriptGauges;
 use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
@@ -84,6 +85,8 @@ pub(super) struct CallBuffers {
     argument_bytes: Vec<u8>,
     argument_spans: Vec<Span>,
     reply: Vec<u8>,
+    /// The calls so far, for MONITOR. They wait for the end of the run, which may be repeated.
+    pub(super) monitor_lines: Lines,
 }
 
 impl CallBuffers {
@@ -97,6 +100,17 @@ impl CallBuffers {
             > BUFFER_BYTES_KEPT
         {
             *self = Self::default();
+        }
+    }
+
+    /// Ends a run. Its calls go to MONITOR, unless the script runs again from its start.
+    #[inline]
+    pub(super) fn end_run(&mut self, audit: &Audit, is_repeated: impl FnOnce() -> bool) {
+        if !self.monitor_lines.is_empty() {
+            let lines = std::mem::take(&mut self.monitor_lines);
+            if !is_repeated() {
+                audit.monitor.publish(&lines);
+            }
         }
     }
 
@@ -156,12 +170,13 @@ impl Host for ScriptHost<'_, '_, '_> {
         let Self { script_run, buffers } = self;
         buffers.load_arguments(words);
         let reply = &mut Reply::new(&mut buffers.reply, resp3).for_script();
-        if let Err(text) =
-            script_run.execute(&Args::new(&buffers.argument_bytes, &buffers.argument_spans), reply)
-        {
-            reply.error(&text);
-        } else if buffers.reply.starts_with(REPLY_TOO_LONG_PREFIX) {
-            buffers.reply.splice(.."-ERR".len(), *b"-LIMIT");
+        let args = &Args::new(&buffers.argument_bytes, &buffers.argument_spans);
+        match script_run.execute(args, reply) {
+            Err(text) => reply.error(&text),
+            Ok(()) if buffers.reply.starts_with(REPLY_TOO_LONG_PREFIX) => {
+                buffers.reply.splice(.."-ERR".len(), *b"-LIMIT");
+            }
+            Ok(()) => script_run.show_to_monitors(args, &mut buffers.monitor_lines),
         }
         if let [b'-', error @ ..] = &buffers.reply[..] {
             script_run.has_hit_limit |=
@@ -196,6 +211,22 @@ impl Host for ScriptHost<'_, '_, '_> {
 }
 
 impl ScriptRun<'_, '_> {
+    /// Adds the line for a call, if MONITOR has a listener.
+    #[inline]
+    pub(super) fn show_to_monitors(&self, args: &Args<'_>, lines: &mut Lines) {
+        if self.audit.monitor.is_active() {
+            self.add_monitor_line(args, lines);
+        }
+    }
+
+    #[cold]
+    fn add_monitor_line(&self, args: &Args<'_>, lines: &mut Lines) {
+        let Ok(command) = lookup::resolve(args) else { return };
+        let (time, database) =
+            (self.time.since_epoch(self.keyspace.now()), self.keyspace.database());
+        lines.push(Origin { time, database, client: "lua" }, command, args);
+    }
+
     /// Whether the script's reply passes on a limit error, possibly wrapped in its own text.
     pub(super) fn has_failed_at_limit(&self, reply: &[u8]) -> bool {
         let contains_code = |code: &&[u8]| reply.windows(code.len()).any(|part| part == *code);
@@ -225,8 +256,10 @@ impl ScriptRun<'_, '_> {
     /// the error text for a command that was refused.
     fn execute(&mut self, args: &Args<'_>, reply: &mut Reply<'_>) -> Result<(), Cow<'static, str>> {
         use SessionCommand as C;
-        let command =
-            lookup::resolve(args).map_err(|error| resolve_error_text(&error, args.get(0)))?;
+        let command = lookup::resolve(args).map_err(|error| {
+            self.audit.refused.count(&error, true);
+            resolve_error_text(&error, args.get(0))
+        })?;
         self.caller.check(command, args, self.audit, self.keyspace.now())?;
         match (command.place, args.len()) {
             // Check the time limit first: after a slow command, the next check would come too late.

@@ -216,6 +216,9 @@ impl CrossSlotScript {
         let is_aborted = run.resume(&mut host, &mut out);
         settings.gauges.set_running(false);
         let call = host.call;
+        if is_aborted.is_some() {
+            buffers.end_run(&settings.audit, || false);
+        }
         // The time limit counts only the time in which the script runs.
         let used = timer.restart();
         timer.time_limit.max = timer.time_limit.max.saturating_sub(used);
@@ -283,6 +286,7 @@ impl Host for SuspendingHost<'_, '_, '_, '_> {
             Reply::new(&mut self.refusal, resp3).error(&text);
             return true;
         }
+        run.show_to_monitors(&args, &mut self.local.buffers.monitor_lines);
         let (args, database) = (args.owned(&Lender::default()), run.keyspace.database());
         self.call = Some(ScriptCall { command, args, database, resp3, ignores_memory: false });
         false

@@ -18,6 +18,7 @@ pub(crate) mod fast_path;
 mod forwarding;
 mod memory_release;
 pub(crate) mod messaging;
+mod monitors;
 mod native;
 mod parse;
 mod prefetch;
@@ -69,6 +70,8 @@ pub(crate) struct Clients {
     /// Pub/Sub, blocking commands and client tracking.
     messaging: Box<Messaging>,
     users: UserState,
+    /// The clients that listen with MONITOR.
+    monitors: Vec<ConnectionId>,
     fast_path_parts: Box<FastPathParts>,
     /// Reused for each fast-path reply that has to wait behind a pending one.
     reply_buffer: Vec<u8>,
@@ -91,6 +94,7 @@ impl Clients {
             tasks: TaskRunner::default(),
             messaging: Box::default(),
             users: UserState::default(),
+            monitors: Vec::new(),
             fast_path_parts: Box::default(),
             reply_buffer: Vec::new(),
             corked_connections: Corks::default(),
@@ -324,6 +328,9 @@ impl Clients {
             self.tasks.shrink(&mut self.connections.task_queue);
         }
         self.enforce_budget_among(&active, slots, env);
+        if env.context.is_monitored {
+            self.update_monitors(env);
+        }
         if !env.context.users.is_confirmed {
             self.tick_without_user_lease(env);
         }

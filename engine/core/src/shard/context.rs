@@ -51,6 +51,10 @@ pub(crate) struct Context {
     pub(crate) target: Arc<TargetPlacement>,
     pub(crate) settings: Settings,
     pub(crate) users: UserView,
+    /// Some client of the node listens with MONITOR.
+    pub(crate) is_monitored: bool,
+    /// The users are confirmed and the node is not monitored: one flag for the fast paths to test.
+    pub(crate) skips_checks: bool,
     /// The node's memory limit and eviction policy.
     pub(crate) memory: MemoryLimit,
 
@@ -100,6 +104,8 @@ impl Context {
                 tracking_keys_max: 250_000,
             },
             users: UserView::new(shared[0].users().clone()),
+            is_monitored: false,
+            skips_checks: true,
             memory: MemoryLimit::new(memory_max, policy),
             counters: Counters::default(),
             slowlog: Slowlog::new(index, shards),
@@ -167,6 +173,10 @@ impl Context {
             Setting::SlowlogEntriesMax(entries) => self.slowlog.set_entries_max(*entries),
         }
         self.update_memory_limit();
+    }
+
+    pub(crate) fn update_skips_checks(&mut self) {
+        self.skips_checks = self.users.is_confirmed && !self.is_monitored;
     }
 
     /// Derives the default user's password from the settings.

@@ -2,6 +2,7 @@
 
 pub(crate) mod answers;
 pub(crate) mod batch;
+pub(crate) mod client_filter;
 pub(crate) mod direct;
 pub(crate) mod error;
 pub(crate) mod shard_request;
@@ -72,6 +73,11 @@ impl SiblingShardMesh {
         {
             batch.shard_requests.push((usize::MAX, request.clone()));
         }
+    }
+
+    /// Sends one sibling a request whose answer is ignored.
+    pub(crate) fn notify(&mut self, sibling: u16, request: shard_request::ShardRequest) {
+        self.batch_for(sibling).shard_requests.push((usize::MAX, request));
     }
 
     /// Takes the batch for a sibling, unless it is empty.

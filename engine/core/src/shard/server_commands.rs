@@ -5,10 +5,12 @@
 mod acl;
 mod client;
 mod cluster;
+mod cluster_scan;
 mod config;
 pub(crate) mod dispatch;
 mod hello;
 mod info;
+mod memory;
 mod persistence;
 mod sentinel;
 mod shard_requests;

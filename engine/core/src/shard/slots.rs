@@ -10,6 +10,7 @@ pub(crate) mod change_feed;
 mod effects;
 pub(crate) mod eviction;
 pub(crate) mod fast_path;
+mod fsync_requests;
 mod held_requests;
 mod history;
 mod key_counts;

@@ -5,6 +5,7 @@ mod keyspace;
 mod leader_change;
 mod memory;
 mod messaging;
+mod monitor;
 mod node;
 mod ordering;
 mod overdue;

@@ -111,6 +111,7 @@ impl Shard {
         if let Some(disk) = &slots.feed.disk {
             disk.publish(&env.context.own_shared_counters().wal);
         }
+        slots.answer_fsync_requests(env);
         env.context.update_memory_limit();
         env.context.sample_rates();
         activity::tick(slots, env);
@@ -325,12 +326,13 @@ impl Shard {
             DispatchResult::ServerCommand(which) => {
                 let mut server_call =
                     ServerCommandCall { connection_id, server_commands, clients, slots, env };
-                match (command.sentinel(), command.acl()) {
-                    (Some(which), _) => {
+                match (command.sentinel(), command.acl(), command.server()) {
+                    (Some(which), ..) => {
                         server_call.sentinel(which, &call.args);
                         true
                     }
-                    (_, Some(which)) => server_call.acl(which, &call.args),
+                    (_, Some(which), _) => server_call.acl(which, &call.args),
+                    (.., Some(which)) => server_call.server(which, &call.args),
                     _ => server_call.answer(which, &call.args, resp_bytes.len()),
                 }
             }

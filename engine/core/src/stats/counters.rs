@@ -11,7 +11,7 @@ use piccolo_store::tally::ShardTotals;
 
 use super::activity::SharedActivity;
 use super::calls::{CommandCallCounts, SharedCalls};
-use super::disk::{WalBufferGauges, WalWriterGauges};
+use super::disk::{SaveGauges, WalBufferGauges, WalWriterGauges};
 use super::durations::{Durations, Path, SharedDurations};
 use super::gauge::Gauge;
 use super::info::InfoGauges;
@@ -236,6 +236,8 @@ pub struct SharedCounters {
     pub slowlog: SharedSlowlog,
     /// The metrics of the node's WAL writer. Only the first shard's are used.
     pub wal_writer: WalWriterGauges,
+    /// SAVE, BGSAVE and BGREWRITEAOF. The figures of the whole node are in the first shard's.
+    pub saving: SaveGauges,
     /// The metrics of the shard's WAL buffer: disk fault, backlog and backpressure.
     pub wal: WalBufferGauges,
     /// Slots of `slots_short` that are known to lack a complete replica.

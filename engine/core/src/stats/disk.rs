@@ -31,6 +31,19 @@ impl WalWriterGauges {
     }
 }
 
+/// The saves and WAL rewrites that clients have requested.
+#[derive(Debug, Default)]
+pub struct SaveGauges {
+    /// The number that the rewrite for the latest BGREWRITEAOF has among this process' rewrites.
+    pub requested_rewrite: Gauge,
+    /// The number of rewrites that this process has finished.
+    pub finished_rewrites: Gauge,
+    /// The successful SAVE and BGSAVE commands of the shard's clients.
+    pub(crate) saves: Gauge,
+    /// 1 if the latest SAVE or BGSAVE of any client of the node has failed.
+    pub(crate) has_save_failed: Gauge,
+}
+
 /// The metrics of one shard's WAL buffer.
 #[derive(Debug, Default)]
 pub struct WalBufferGauges {

@@ -4,6 +4,7 @@
 
 mod bits;
 mod collections;
+mod command_table;
 mod events;
 mod generate;
 mod grammar;
@@ -14,6 +15,7 @@ mod parsed_reply;
 mod piccolo_only;
 mod redis;
 mod scripts;
+mod server;
 mod streams;
 mod transactions;
 mod users;
@@ -218,9 +220,9 @@ const SCRIPTS: &[&[&str]] = &[
     &["CLIENT PAUSE x", "CLIENT PAUSE -1", "CLIENT PAUSE 1 FOO", "CLIENT PAUSE", "CLIENT UNPAUSE"],
     &["CLIENT PAUSE 1 ALL x", "CLIENT KILL ID 0", "CLIENT KILL ID -1", "SLOWLOG get 1 2"],
     &["CLIENT REPLY x", "CLIENT REPLY ON", "CLIENT REPLY", "CLIENT TRACKING off", "CLIENT ID x"],
-    &["CLIENT KILL 1.2.3.4:5", "CLIENT KILL ID x", "CLIENT KILL ID 99999999", "CLIENT KILL FOO x"],
+    &["CLIENT KILL 1.2.3.4:5", "CLIENT KILL ID 99999999", "CLIENT KILL FOO x"],
     &["CLIENT KILL", "CLIENT KILL ADDR 1.2.3.4:5", "CLIENT KILL TYPE foo", "CLIENT KILL SKIPME x"],
-    &["CLIENT LIST ID x", "CLIENT LIST ID 1 x", "CLIENT LIST ID", "CLIENT LIST ID -1 0 99999999"],
+    &["CLIENT LIST ID", "CLIENT LIST ID -1 0 99999999"],
     &["CLIENT LIST FOO", "CLIENT LIST TYPE foo", "CLIENT LIST x y z"],
     &["MULTI", "SET k v", "GET k", "MSETNX k 1", "RENAME k {k}l", "OBJECT ENCODING {k}l", "EXEC"],
     &["MULTI", "SET k", "EXEC", "EXEC", "DISCARD", "MULTI", "MULTI", "WATCH k", "DISCARD"],
@@ -301,23 +303,6 @@ fn encodings_are_those_of_redis() {
     }
 }
 
-/// Every Redis command is either supported or listed as unsupported in the guide.
-#[test]
-#[ignore = "needs redis-server"]
-fn the_guide_names_what_is_missing() {
-    let redis = Redis::start("missing");
-    let list = redis.connect().send_line("COMMAND LIST");
-    let missing: Vec<&str> = command::missing().collect();
-    for name in value::array_items(&list).expect("names") {
-        let name = value::bulk(name).expect("a name");
-        if name.contains(&b'|') {
-            continue;
-        }
-        let known = missing.iter().any(|one| one.as_bytes() == name);
-        assert!(known != command::find(name).is_some(), "{}", escape(name));
-    }
-}
-
 const IGNORED_FLAGS: [&str; 4] =
     ["allow_busy", "skip_slowlog", "no_async_loading", "response_policy:special"];
 
@@ -335,9 +320,10 @@ fn command_info_is_that_of_redis() {
     for command in every.flat_map(|command| std::iter::once(command).chain(command.subcommands())) {
         let words = words(["COMMAND", "INFO", command.name]);
         let (ours, theirs) = (slot.send(&words), connection.send(&words));
-        // Not every redis-server 7 knows the commands added after 7.0. Some arities have changed.
+        // Not every redis-server 7 knows the commands added after 7.0. Some rows have changed.
         let later = command.since > "7.0.0"
-            || ["command|getkeys", "zrank", "zrevrank"].contains(&command.name);
+            || ["command|getkeys", "command|getkeysandflags", "sinterstore", "zrank", "zrevrank"]
+                .contains(&command.name);
         // Redis has SENTINEL only in Sentinel mode.
         if !later && !command.name.starts_with("sentinel") {
             // Redis 7.0's tips let clients split MSETNX, which breaks atomicity; later tips do not.

@@ -92,7 +92,11 @@ impl Connection {
         output[..output.len() - PONG.len()].to_vec()
     }
 
-    fn send_and_read(&mut self, words: &[Vec<u8>], is_whole: fn(&[u8]) -> bool) -> Vec<u8> {
+    pub(crate) fn send_and_read(
+        &mut self,
+        words: &[Vec<u8>],
+        is_whole: fn(&[u8]) -> bool,
+    ) -> Vec<u8> {
         self.socket.write_all(&encoded(words)).expect("redis-server reads");
         let (mut reply, mut chunk) = (Vec::new(), vec![0; 64 << 10]);
         while !is_whole(&reply) {

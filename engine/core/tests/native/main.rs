@@ -389,3 +389,21 @@ fn a_leaving_node_notifies_its_client_after_the_pending_replies() {
     assert!(replies.ends_with("Leaving: this node is leaving; "), "{replies}");
     assert!(client.closed);
 }
+
+#[test]
+fn monitor_shows_native_requests() {
+    let mut client = client();
+    let listener = client.shard.accept_client(([0; 4], 1).into(), ListenerKind::Client);
+    client.shard.received(listener, b"MONITOR\r\n");
+    client.shard.turn();
+    client.put("k", b"v");
+    client.get("k");
+    // A second MONITOR delivers the lines without a tick.
+    client.connection_id = listener;
+    let output = String::from_utf8(client.exchange(b"MONITOR\r\n")).unwrap();
+    let commands: Vec<_> = output.lines().filter_map(|it| Some(it.split_once("] ")?.1)).collect();
+    assert_eq!(
+        commands,
+        [r#""n.set" "k" "v" "always" "never" "text/plain""#, r#""n.get" "k" "whole""#]
+    );
+}

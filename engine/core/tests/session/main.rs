@@ -3,9 +3,11 @@
 mod blocking;
 mod databases;
 mod gathering;
+mod monitor;
 mod pubsub;
 mod sampling;
 mod scripts;
+mod server;
 mod streams;
 mod tools;
 mod tracking;
@@ -428,13 +430,18 @@ fn paused_clients_wait_and_lose_nothing() {
 
 #[test]
 fn shutdown_closes_the_connection_and_stops_the_node() {
-    for line in ["SHUTDOWN\n", "shutdown nosave now force\n"] {
+    for line in [
+        "SHUTDOWN\n",
+        "shutdown nosave now force\n",
+        "SHUTDOWN FAILOVER\n",
+        "SHUTDOWN SAFE FORCE\n",
+    ] {
         let mut node = Node::new(None);
         assert_eq!(node.send(&format!("PING\n{line}PING\n")), ("+PONG\n".into(), true));
         assert_eq!(node.shard.next_action(), Some(Action::Stop));
     }
     let mut node = Node::new(None);
-    let refused = ["SAVE", "ABORT", "SAVE NOSAVE", "ABORT NOW", "LATER"];
+    let refused = ["SAVE", "ABORT", "SAVE NOSAVE", "ABORT NOW", "LATER", "SAFE"];
     for words in refused {
         let (replies, closes) = node.send(&format!("SHUTDOWN {words}\n"));
         assert!(replies.starts_with("-ERR ") && !closes, "{words}: {replies}");

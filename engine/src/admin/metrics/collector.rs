@@ -7,6 +7,7 @@ use piccolo_admin_api::status::{MemberState, Status};
 use piccolo_command as command;
 use piccolo_command::acl::DenialReason;
 use piccolo_command::number::{NATIVE_SCAN, NATIVE_TOPOLOGY, OTHER};
+use piccolo_command::refused::OTHER_NAME;
 use piccolo_core::shard::{CallResult, Gauge, Path, Proto, SharedCounters};
 use piccolo_gossip::{ProbeTimes, Stats};
 use piccolo_schema::database::Database;
@@ -80,6 +81,7 @@ impl NodeCollector {
             series = series.add_duration_histogram(&[("path", path.label())], shards);
         }
         self.add_latency_by_command(out);
+        self.add_refused_commands(out);
         out.counter("piccolo_forwarded_commands_total", "Commands sent to other nodes.")
             .set(self.sum_over_shards(|shared| &shared.forwarded));
         let help = "Forwarded commands that were redirected because their slot had migrated.";
@@ -88,6 +90,17 @@ impl NodeCollector {
         let help = "Commands waiting for another shard, another node or a leader.";
         out.gauge("piccolo_commands_waiting", help)
             .set(self.sum_over_shards(|shared| &shared.asking));
+    }
+
+    fn add_refused_commands(&self, out: &mut Families) {
+        let first = self.shard_counters.first();
+        let mut by_name = first.map(|it| it.users().audit.refused.by_name()).unwrap_or_default();
+        by_name.entry(OTHER_NAME.to_owned()).or_default();
+        let help = "Calls of commands that Piccolo does not have, by name.";
+        let mut series = out.counter("piccolo_refused_commands_total", help);
+        for (name, refusals) in by_name {
+            series = series.with_sample(&[("command", &name)], refusals.total as f64);
+        }
     }
 
     /// Adds a histogram only for the commands that were called, since each has 19 series.

@@ -367,3 +367,14 @@ fn atomicity_decides_which_commands_count_as_transactions() {
         assert_has(&text(&test_shard.shared), &[&committed, aborted]);
     }
 }
+
+#[test]
+fn refused_commands_keep_their_counts_after_resetstat() {
+    let mut test_shard = TestShard::new();
+    test_shard.client_sends_text("JSON.GET k\r\nhush\r\nCONFIG RESETSTAT\r\n");
+    let lines = [
+        r#"piccolo_refused_commands_total{command="json.get"} 1"#,
+        r#"piccolo_refused_commands_total{command="other"} 1"#,
+    ];
+    assert_has(&text(&test_shard.shared), &lines);
+}

@@ -1,10 +1,11 @@
-//! Describes a client in the format of CLIENT LIST.
+//! Describes a client in the format of CLIENT LIST, and applies the filters of that command.
 
 use piccolo_schema::time::Moment;
 
 use super::connection::Connection;
 use super::messaging::tracking::options::TrackingOptions;
 use super::session::{Pause, Session};
+use crate::shard::mesh::client_filter::{ClientFilter, Condition};
 
 /// A line of CLIENT LIST.
 pub(crate) fn client_list_line(connection: &Connection, now: Moment) -> String {
@@ -23,6 +24,27 @@ pub(crate) fn client_list_line(connection: &Connection, now: Moment) -> String {
 /// The line of the calling connection, whose buffers hold only this command.
 pub(crate) fn own_client_list_line(session: &Session, now: Moment) -> String {
     format_client_list_line(session, &BufferSizes::default(), now)
+}
+
+pub(crate) fn matches_filter(filter: &ClientFilter, session: &Session, now: Moment) -> bool {
+    let info = &session.info;
+    let is_set_to = |own: &[u8], wanted: &[u8]| !own.is_empty() && own == wanted;
+    filter.selects(info.id, |condition| match condition {
+        Condition::Id(ids) => ids.contains(&info.id),
+        Condition::Type(is_subscriber) => *is_subscriber == Some(session.is_subscribed()),
+        Condition::Address(address) => address == info.address.to_string().as_bytes(),
+        Condition::LocalAddress(address) => address == info.local_address.to_string().as_bytes(),
+        Condition::Ip(ip) => ip == info.address.ip().to_string().as_bytes(),
+        Condition::User(user) => user == session.login.user_name(),
+        Condition::Name(name) => is_set_to(&info.name, name),
+        Condition::LibraryName(name) => is_set_to(&info.library_name_and_version.0, name),
+        Condition::LibraryVersion(version) => is_set_to(&info.library_name_and_version.1, version),
+        Condition::Database(database) => *database == session.database,
+        Condition::Flags(flags) => flags.is_subset(&client_list_flags(session).bytes().collect()),
+        Condition::Capabilities(letters) => letters.is_subset(&info.capabilities.bytes().collect()),
+        Condition::AgeSecondsMin(seconds) => now.since(info.opened_at).as_secs() >= *seconds,
+        Condition::IdleSecondsMin(seconds) => now.since(info.last_active_at).as_secs() >= *seconds,
+    })
 }
 
 /// Length and capacity of a connection's buffers.
@@ -51,7 +73,7 @@ fn format_client_list_line(session: &Session, buffers: &BufferSizes, now: Moment
          sub={channels} psub={patterns} ssub={shard_channels} \
          multi={} qbuf={} qbuf-free={} argv-mem=0 multi-mem={queued} rbs={output_capacity} \
          rbp={output_capacity} obl={unsent} oll={} omem={waiting} tot-mem={} events={} cmd={} \
-         user={} redir={redirect} resp={} lib-name={} lib-ver={} watch={}{}\n",
+         user={} redir={redirect} resp={} lib-name={} lib-ver={} watch={} capa={}{}\n",
         session.info.id,
         session.info.address,
         session.info.local_address,
@@ -73,6 +95,7 @@ fn format_client_list_line(session: &Session, buffers: &BufferSizes, now: Moment
         text(&session.info.library_name_and_version.0),
         text(&session.info.library_name_and_version.1),
         session.watched.len(),
+        session.info.capabilities,
         if session.native.is_some() { " proto=native" } else { "" },
     )
 }
@@ -80,13 +103,18 @@ fn format_client_list_line(session: &Session, buffers: &BufferSizes, now: Moment
 /// Redis' letters for the client's state, or `N` for none.
 fn client_list_flags(session: &Session) -> String {
     let tracking = session.tracking();
+    let mode = |flag| (session.info.mode_flags.contains(&flag), char::from(flag));
     let flags = [
+        mode(b'O'),
         (session.is_subscribed(), 'P'),
         (session.transaction.is_some(), 'x'),
         (session.blocked.is_some() || session.pause == Pause::UntilUnpaused, 'b'),
         (tracking.is_some(), 't'),
         (tracking.and_then(|it| it.redirect).is_some_and(|to| to.is_broken), 'R'),
         (tracking.is_some_and(TrackingOptions::is_broadcast), 'B'),
+        mode(b'r'),
+        mode(b'e'),
+        mode(b'T'),
     ];
     let letters: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, it)| it).collect();
     if letters.is_empty() { "N".to_owned() } else { letters }

@@ -25,6 +25,7 @@ use piccolo_schema::link::RequestKind;
 use super::Clients;
 use super::batch::{ParsedCommand, Rejection};
 use super::connection::{Connection, Connections};
+use super::monitors::Shown;
 use super::session::ListenerKind;
 use super::task_runner::begin_task;
 use super::users::checks::{Obstacle, check_command};
@@ -140,6 +141,9 @@ impl Clients {
         let Some(session) = session.filter(|_| !matches!(rejection, Rejection::Blank)) else {
             return;
         };
+        if let Rejection::Command(error) = rejection {
+            context.users.shared.audit.refused.count(error, session.authenticated);
+        }
         let text = session.reject_malformed_command(rejection);
         self.connections.send_error(connection_id, &text);
         context.counters.calls.count(OTHER, CallResult::Error);
@@ -169,6 +173,8 @@ impl Clients {
             }
             connection.session.advance_reply_skip();
             connection.session.end_client_caching();
+        } else if connection.session.shown == Shown::Yes {
+            connection.session.shown = Shown::AndWaiting;
         }
     }
 
@@ -181,25 +187,20 @@ impl Clients {
         call: &Invocation<'_>,
     ) -> DispatchResult {
         let Invocation { connection_id, command, .. } = *call;
-        let Some(Connection { outbox, session, .. }) = self.connections.get_mut(connection_id)
-        else {
-            return DispatchResult::Accepted;
-        };
-        let is_unrestricted = session.authenticated && session.login.user.is_none();
-        if !is_unrestricted || !env.context.users.is_confirmed {
-            match check_command(&env.context, session, call) {
-                Ok(()) => {}
-                Err(Obstacle::MustWait) => return DispatchResult::MustWait,
-                Err(Obstacle::Refused(text)) => {
-                    env.context.own_shared_counters().calls.count_rejected(command.number);
-                    return refuse_and_fail_transaction(
-                        &mut self.connections,
-                        connection_id,
-                        &text,
-                    );
-                }
+        let Connection { outbox, session, .. } = match self.connections.get_mut(connection_id) {
+            Some(connection)
+                if connection.session.is_unrestricted() && env.context.skips_checks =>
+            {
+                connection
             }
-        }
+            _ => match (
+                self.check_and_show(slots, env, call),
+                self.connections.get_mut(connection_id),
+            ) {
+                (None, Some(connection)) => connection,
+                (result, _) => return result.unwrap_or(DispatchResult::Accepted),
+            },
+        };
         if env.context.is_loading_from_disk() && !command.flags.contains(Flags::LOADING) {
             let error = "LOADING this node is replaying its WAL or looking for its cluster";
             return refuse_and_fail_transaction(&mut self.connections, connection_id, error);
@@ -209,7 +210,7 @@ impl Clients {
         }
         let (listener_kind, database) =
             (session.listener_kind, session.database_for_next_command());
-        let is_queued = session.transaction.is_some() && !is_never_queued(command);
+        let is_queued = session.queues(command);
         if !env.context.members.all_support_databases()
             && databases::needs_databases_feature(command, &call.args)
         {
@@ -243,6 +244,38 @@ impl Clients {
             _ => self
                 .dispatch_messaging(slots, env, call, listener_kind)
                 .unwrap_or_else(|| self.route(slots, env, call, listener_kind, database)),
+        }
+    }
+
+    /// Checks the lease on the users and the permissions, and shows the command to MONITOR. Returns
+    /// a result if the command does not run now.
+    #[inline(never)]
+    fn check_and_show(
+        &mut self,
+        slots: &Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+    ) -> Option<DispatchResult> {
+        let session = self.connections.session(call.connection_id)?;
+        match check_command(&env.context, session, call) {
+            Ok(()) => {
+                if env.context.is_monitored {
+                    self.show_to_monitors(slots, env, call);
+                }
+                None
+            }
+            Err(Obstacle::MustWait) => {
+                // `Yes` refers to the previous command.
+                if session.shown == Shown::Yes {
+                    session.shown = Shown::No;
+                }
+                Some(DispatchResult::MustWait)
+            }
+            Err(Obstacle::Refused(text)) => {
+                session.shown = Shown::No;
+                env.context.own_shared_counters().calls.count_rejected(call.command.number);
+                Some(refuse_and_fail_transaction(&mut self.connections, call.connection_id, &text))
+            }
         }
     }
 
@@ -391,13 +424,4 @@ fn refuse_and_fail_transaction(
     }
     connections.send_error(connection_id, text);
     DispatchResult::Accepted
-}
-
-/// Commands that MULTI does not queue.
-fn is_never_queued(command: &Command) -> bool {
-    use SessionCommand as C;
-    matches!(
-        command.place,
-        Place::Session(C::Multi | C::Exec | C::Discard | C::Watch | C::Reset | C::Quit)
-    )
 }

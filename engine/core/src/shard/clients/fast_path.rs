@@ -36,7 +36,7 @@ pub(crate) fn run_fast_path(
 ) -> usize {
     let Some(connection) = connections.get_mut(connection_id) else { return items.len() };
     let Connection { inbox, outbox, session, turn_output_limit, .. } = connection;
-    if !session.allows_fast_path() || !env.context.users.is_confirmed {
+    if !session.allows_fast_path() || !env.context.skips_checks {
         return 0;
     }
     let user = session.login.user.as_deref();
@@ -122,7 +122,7 @@ impl Clients {
             || matches!(command.place, Place::Script(_))
             || ParsedCommand::has_long_command(std::slice::from_ref(item))
             || self.forwarder.would_overtake_here(slots, &session.replies, slot)
-            || !context.users.is_confirmed
+            || !context.skips_checks
             || session
                 .login
                 .user

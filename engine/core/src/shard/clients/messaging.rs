@@ -24,6 +24,7 @@ mod publisher;
 mod queries;
 mod receipts;
 pub(super) mod returns;
+mod save;
 mod subscriptions;
 pub(crate) mod tracking;
 
@@ -237,6 +238,7 @@ impl Messaging {
                 options.redirect.iter_mut().for_each(|to| to.shard = answer as u16 - 1);
                 self.tracking.enable(io, client, *options);
             }
+            Merged::Save(reply) => save::finish(io, client, &reply),
             merged => io.reply(client, &merged.reply()),
         }
     }

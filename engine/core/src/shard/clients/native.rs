@@ -6,6 +6,7 @@
 mod answer;
 mod fast_path;
 mod frames;
+mod monitors;
 mod permissions;
 mod replies;
 mod requests;

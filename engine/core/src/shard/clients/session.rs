@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use piccolo_command::ResolveError;
 use piccolo_command::number::CommandNumber;
 use piccolo_command::run::execabort_error;
+use piccolo_command::{Command, Place, ResolveError, SessionCommand};
 use piccolo_resp::parse::Parser;
 use piccolo_schema::database::Database;
 use piccolo_schema::kv::PREFACE;
@@ -15,6 +15,7 @@ use super::batch::{BATCH_COMMANDS_MAX, Rejection};
 use super::messaging::PushState;
 use super::messaging::returns::UnsentPops;
 use super::messaging::tracking::options::TrackingOptions;
+use super::monitors::Shown;
 use super::native::session::NativeSession;
 use super::reply_order::ReplyOrder;
 use super::users::login::Login;
@@ -87,6 +88,11 @@ pub(crate) struct ClientInfo {
     pub(crate) last_active_at: Moment,
     /// The name of the client's latest command; empty before the first.
     pub(crate) last_command: &'static str,
+    /// The flags for the modes that the client has turned on: `O` for MONITOR, `r` for READONLY,
+    /// `e` for CLIENT NO-EVICT and `T` for CLIENT NO-TOUCH.
+    pub(crate) mode_flags: BTreeSet<u8>,
+    /// The letters for the capabilities from CLIENT CAPA.
+    pub(crate) capabilities: &'static str,
 }
 
 /// The state of one client.
@@ -119,6 +125,7 @@ pub(crate) struct Session {
     /// The blocking pops whose replies are not sent yet, to be undone if the client disconnects.
     pub(super) unsent_pops: Option<Box<UnsentPops>>,
     pub(crate) pause: Pause,
+    pub(super) shown: Shown,
     /// Size of the server command that is running; zero if none is.
     pub(crate) running_server_command_bytes: usize,
     /// The number of the running command, until it is counted or moved to its pending reply.
@@ -145,6 +152,8 @@ impl Session {
             opened_at: now,
             last_active_at: now,
             last_command: "",
+            mode_flags: BTreeSet::new(),
+            capabilities: "",
         };
         Self {
             info,
@@ -165,6 +174,7 @@ impl Session {
             blocked: None,
             unsent_pops: None,
             pause: Pause::No,
+            shown: Shown::No,
             running_server_command_bytes: 0,
             running_command: None,
             last_result: CallResult::Ok,
@@ -225,13 +235,36 @@ impl Session {
             .unwrap_or(self.database)
     }
 
-    /// Clears the name, RESP3, transaction and watched keys. This is only part of RESET: the user,
-    /// the database and the reply mode are not touched here.
+    /// Clears the name, modes, RESP3, transaction and watched keys. This is only part of RESET: the
+    /// user, the database and the reply mode are not touched here.
     pub(crate) fn reset(&mut self) {
         self.info.name.clear();
+        self.info.mode_flags.clear();
         self.resp3 = false;
         self.transaction = None;
         self.watched = WatchList::default();
+    }
+
+    /// Turns one of [`ClientInfo::mode_flags`] on or off.
+    pub(crate) fn set_mode_flag(&mut self, flag: u8, is_on: bool) {
+        self.info.mode_flags.remove(&flag);
+        self.info.mode_flags.extend(is_on.then_some(flag));
+    }
+
+    pub(super) fn is_monitor(&self) -> bool {
+        self.info.mode_flags.contains(&b'O')
+    }
+
+    /// Whether the client is logged in as a default user that may do everything.
+    #[inline]
+    pub(super) fn is_unrestricted(&self) -> bool {
+        self.authenticated && self.login.user.is_none()
+    }
+
+    /// Whether the command would be queued for EXEC.
+    #[inline]
+    pub(super) fn queues(&self, command: &Command) -> bool {
+        self.transaction.is_some() && !is_never_queued(command)
     }
 
     /// Whether the keys that the client's current command reads are tracked.
@@ -343,4 +376,13 @@ impl Session {
 /// Whether a client name is valid. It must fit into a line of CLIENT LIST.
 pub(crate) fn is_valid_name(name: &[u8]) -> bool {
     name.iter().all(|byte| (b'!'..=b'~').contains(byte))
+}
+
+/// Commands that MULTI does not queue.
+fn is_never_queued(command: &Command) -> bool {
+    use SessionCommand as C;
+    matches!(
+        command.place,
+        Place::Session(C::Multi | C::Exec | C::Discard | C::Watch | C::Reset | C::Quit)
+    )
 }

@@ -26,9 +26,6 @@ const COMMAND_BYTES_MAX: usize = 256;
 /// The most words of a command, its name included, that an entry keeps.
 const LOGGED_WORDS_MAX: usize = 8;
 
-/// Shown in place of a password, as in Redis.
-const REDACTED: &[u8] = b"(redacted)";
-
 /// The name that the slow log shows for INFO, and the internal command that it stands for:
 /// INFO's query to other shards, which is not in the command table.
 const INFO_PUBLIC_AND_INTERNAL_NAMES: (&str, &str) = ("info", "SHARD.KEYSPACE");
@@ -263,18 +260,7 @@ fn redacted_words_of(command: &[u8]) -> Vec<Vec<u8>> {
     let words = unredacted_words_of(command);
     let Some(command) = words.first().and_then(|name| find(name)) else { return words };
     let command = words.get(1).and_then(|name| command.subcommand(name)).unwrap_or(command);
-    let mut redacted = words.clone();
-    for (keyword, count) in command.password_arguments() {
-        for at in (0..words.len()).filter(|at| words[*at].eq_ignore_ascii_case(keyword.as_bytes()))
-        {
-            redacted
-                .iter_mut()
-                .skip(at + 1)
-                .take(*count)
-                .for_each(|word| *word = REDACTED.to_vec());
-        }
-    }
-    redacted
+    command.redact(words.iter().map(Vec::as_slice)).map(<[u8]>::to_vec).collect()
 }
 
 /// The first `LOGGED_WORDS_MAX` words of a possibly truncated RESP or inline command.

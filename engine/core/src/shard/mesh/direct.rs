@@ -12,6 +12,7 @@
 //! | `PREFIX prefix` | [`READY`]; then for each change the writer and the key, or [`FLUSHED`] |
 //! | `CANCEL id` | none; drops a standing request |
 //! | `PING` | [`READY`] |
+//! | `FSYNC` | [`READY`] once the shard's earlier changes are durable, or an error |
 //! | `DELIVER seq tag channel payload leadership` | the number of receivers |
 //! | `MISSED [shard]` | [`READY`]; the shard closes its subscribers, or tells the named one to |
 //! | `MISSED-EVENTS` | [`READY`]; the shard closes its subscribers of keyspace notifications |

@@ -6,6 +6,7 @@ use piccolo_command::script::cache::ScriptSha;
 use piccolo_schema::time::Moment;
 use piccolo_schema::watch::Poll;
 
+use super::client_filter::ClientFilter;
 use crate::shard::context::settings::Setting;
 use crate::shard::transport::ConnectionId;
 use crate::stats::calls::CallResult;
@@ -14,12 +15,10 @@ use crate::stats::durations::HISTOGRAM_BUCKET_COUNT;
 /// A request to a shard itself, not to one of its slots.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ShardRequest {
-    /// Return the CLIENT LIST lines of all connections, or of those with these client ids.
-    ListClients(Option<Vec<u64>>),
-    /// Return the CLIENT LIST lines of the connections of this type.
-    ListClientsOfType(ClientType),
+    /// Return the CLIENT LIST lines of the matching connections.
+    ListClients(ClientFilter),
     /// Close the matching connections and return their number.
-    KillClients(KillFilter),
+    KillClients(ClientFilter),
     /// Pause all commands of clients, or only writes.
     PauseClients {
         /// End of the pause, by this node's clock.
@@ -33,6 +32,10 @@ pub(crate) enum ShardRequest {
     ChangeSettings(Vec<Setting>),
     /// Measure the node's memory and evict if it is short: the sender cannot free enough alone.
     Evict,
+    /// Return freed memory to the kernel.
+    PurgeMemory,
+    /// MONITOR has a new listener, or lines for this shard's listeners.
+    UpdateMonitors,
     /// CONFIG RESETSTAT: INFO subtracts this baseline from its counters.
     SetBaseline(ResettableStatsSnapshot),
     /// Return at most this many of the latest slow log entries.
@@ -49,29 +52,6 @@ pub(crate) enum ShardRequest {
     DropStandingRequests(u16, ConnectionId),
     /// Return the shard's events for a watcher, as a frame.
     Poll(Poll),
-}
-
-/// The type of a client, for CLIENT LIST and CLIENT KILL.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ClientType {
-    Normal,
-    PubSub,
-    /// Redis' master and replica. No client has this type.
-    Replication,
-}
-
-/// The filter of CLIENT KILL. A connection must match every given field.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct KillFilter {
-    pub(crate) id: Option<u64>,
-    /// ADDR: the client's address.
-    pub(crate) address: Option<String>,
-    /// LADDR: the address of this node that the client connected to.
-    pub(crate) local_address: Option<String>,
-    pub(crate) client_type: Option<ClientType>,
-    pub(crate) user: Option<Vec<u8>>,
-    /// The client id to skip (SKIPME).
-    pub(crate) skip_id: Option<u64>,
 }
 
 /// The values of INFO's counters at the last CONFIG RESETSTAT. The counters themselves are never

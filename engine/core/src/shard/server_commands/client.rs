@@ -10,7 +10,8 @@ use crate::shard::clients::backpressure::pause::PAUSE_MILLIS_MAX;
 use crate::shard::clients::client_list::own_client_list_line;
 use crate::shard::clients::session::{ReplyMode, is_valid_name};
 use crate::shard::context::Context;
-use crate::shard::mesh::shard_request::{ClientType, KillFilter, ShardRequest};
+use crate::shard::mesh::client_filter::{ClientFilter, FilterUse};
+use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::task::AnswerMergeFormat;
 
 pub(super) const INVALID_CLIENT_NAME_ERROR: &str =
@@ -38,29 +39,22 @@ enum ThisConnection {
     Info,
     /// CLIENT REPLY ON, OFF or SKIP.
     Reply(ReplyMode),
-    /// A subcommand that is accepted and has no effect.
-    FixedOk,
+    /// CLIENT NO-EVICT and NO-TOUCH, which change only a flag in CLIENT LIST.
+    SetFlag(u8, bool),
+    /// CLIENT CAPA. Unknown capabilities are ignored, as in Valkey.
+    Capabilities {
+        follows_redirects: bool,
+    },
 }
 
 impl ServerCommandCall<'_> {
     /// Runs a CLIENT subcommand, on all shards if it concerns other connections. Returns false if
     /// it must wait for earlier commands.
     pub(super) fn client(&mut self, args: &Args<'_>) -> bool {
-        match parse(args, &self.env.context) {
+        let Some(session) = self.session() else { return true };
+        match parse(args, &self.env.context, session.info.id) {
             Ok(ClientCommand::ThisConnection(own)) => self.run_connection_subcommand(own),
-            Ok(ClientCommand::AllShards(mut request, format)) => {
-                let own = self
-                    .clients
-                    .connections
-                    .session(self.connection_id)
-                    .map(|session| session.info.id);
-                if let (ShardRequest::KillClients(filter), AnswerMergeFormat::Count) =
-                    (&mut request, format)
-                {
-                    // Only the old form, with just an address, may close the caller's connection by
-                    // default.
-                    filter.skip_id = filter.skip_id.or(own);
-                }
+            Ok(ClientCommand::AllShards(request, format)) => {
                 let is_begun = self.broadcast(&request, format);
                 let event = match request {
                     ShardRequest::KillClients(_) if is_begun => "client-kill",
@@ -88,7 +82,16 @@ impl ServerCommandCall<'_> {
         let now = self.env.context.now.moment;
         let Some(session) = self.clients.connections.session(self.connection_id) else { return };
         match own {
-            ThisConnection::FixedOk => self.send_ok(),
+            ThisConnection::SetFlag(flag, is_on) => {
+                session.set_mode_flag(flag, is_on);
+                self.send_ok();
+            }
+            ThisConnection::Capabilities { follows_redirects } => {
+                if follows_redirects {
+                    session.info.capabilities = "r";
+                }
+                self.send_ok();
+            }
             ThisConnection::Id => {
                 let id = session.info.id;
                 self.send_reply(|reply| reply.integer(id as i64));
@@ -126,9 +129,14 @@ impl ServerCommandCall<'_> {
     }
 }
 
-fn parse(args: &Args<'_>, context: &Context) -> Result<ClientCommand, String> {
+fn parse(args: &Args<'_>, context: &Context, caller_id: u64) -> Result<ClientCommand, String> {
     let sub = args.get(1).to_ascii_lowercase();
     let value = |index: usize| args.get(index).to_vec();
+    let filter = |words: &mut dyn Iterator<Item = &[u8]>, purpose| {
+        ClientFilter::parse(words, (purpose, caller_id), |it| {
+            context.users.table.user(it).is_some()
+        })
+    };
     Ok(match (&sub[..], args.len()) {
         (b"id", 2) => ClientCommand::ThisConnection(ThisConnection::Id),
         (b"getname", 2) => ClientCommand::ThisConnection(ThisConnection::Name),
@@ -146,39 +154,31 @@ fn parse(args: &Args<'_>, context: &Context) -> Result<ClientCommand, String> {
                 _ => return Err("ERR syntax error".into()),
             },
         )),
-        (b"list", 2) => {
-            ClientCommand::AllShards(ShardRequest::ListClients(None), AnswerMergeFormat::Text)
-        }
-        (b"list", 4) if args.get(2).eq_ignore_ascii_case(b"type") => {
-            let request = ShardRequest::ListClientsOfType(parse_client_type(args.get(3))?);
-            ClientCommand::AllShards(request, AnswerMergeFormat::Text)
-        }
-        (b"list", 4..) if args.get(2).eq_ignore_ascii_case(b"id") => {
-            let ids = args.iter().skip(3).map(number::parse_i64);
-            // Redis accepts any number, and lists no client for ids below 1.
-            let ids = ids.map(|id| id.map(|id| u64::try_from(id).unwrap_or(0)));
-            let ids: Option<Vec<u64>> = ids.collect();
-            let ids = ids.ok_or("ERR Invalid client ID")?;
-            ClientCommand::AllShards(ShardRequest::ListClients(Some(ids)), AnswerMergeFormat::Text)
-        }
+        (b"list", 2 | 4..) => ClientCommand::AllShards(
+            ShardRequest::ListClients(filter(&mut args.iter().skip(2), FilterUse::List)?),
+            AnswerMergeFormat::Text,
+        ),
         (b"kill", 3) => {
-            let address = Some(String::from_utf8_lossy(args.get(2)).into_owned());
-            let filter = KillFilter { address, ..KillFilter::default() };
+            let options = [b"ADDR", args.get(2), b"SKIPME", b"no"];
             ClientCommand::AllShards(
-                ShardRequest::KillClients(filter),
+                ShardRequest::KillClients(filter(&mut options.into_iter(), FilterUse::Kill)?),
                 AnswerMergeFormat::OkIfAnyClient,
             )
         }
         (b"kill", 4..) => ClientCommand::AllShards(
-            ShardRequest::KillClients(filter(args, context)?),
+            ShardRequest::KillClients(filter(&mut args.iter().skip(2), FilterUse::Kill)?),
             AnswerMergeFormat::Count,
         ),
-        // Client eviction and NO-TOUCH do not exist here.
+        (b"capa", _) => ClientCommand::ThisConnection(ThisConnection::Capabilities {
+            follows_redirects: args.iter().skip(2).any(|it| it.eq_ignore_ascii_case(b"redirect")),
+        }),
         (b"no-evict" | b"no-touch", _) => {
-            if !matches!(&args.get(2).to_ascii_lowercase()[..], b"on" | b"off") {
+            let is_on = args.get(2).eq_ignore_ascii_case(b"on");
+            if !is_on && !args.get(2).eq_ignore_ascii_case(b"off") {
                 return Err("ERR syntax error".into());
             }
-            ClientCommand::ThisConnection(ThisConnection::FixedOk)
+            let flag = if sub == b"no-evict" { b'e' } else { b'T' };
+            ClientCommand::ThisConnection(ThisConnection::SetFlag(flag, is_on))
         }
         (b"pause", 5..) => return Err(wrong_arguments(args, "CLIENT")),
         (b"pause", _) => ClientCommand::AllShards(
@@ -198,15 +198,6 @@ pub(super) fn wrong_arguments(args: &Args<'_>, container: &str) -> String {
     format!(
         "ERR unknown subcommand or wrong number of arguments for '{given}'. Try {container} HELP."
     )
-}
-
-fn parse_client_type(name: &[u8]) -> Result<ClientType, String> {
-    match &name.to_ascii_lowercase()[..] {
-        b"normal" => Ok(ClientType::Normal),
-        b"pubsub" => Ok(ClientType::PubSub),
-        b"master" | b"replica" | b"slave" => Ok(ClientType::Replication),
-        _ => Err(format!("ERR Unknown client type '{}'", String::from_utf8_lossy(name))),
-    }
 }
 
 fn parse_client_pause(args: &Args<'_>, now: Moment) -> Result<ShardRequest, String> {
@@ -233,32 +224,4 @@ fn parse_set_info(option: &[u8], value: &[u8]) -> Result<ThisConnection, String>
         "lib-ver" => Ok(ThisConnection::SetLibrary(None, Some(value.to_vec()))),
         _ => Err(format!("ERR Unrecognized option '{option}'")),
     }
-}
-
-/// Parses the option-value pairs of CLIENT KILL.
-fn filter(args: &Args<'_>, context: &Context) -> Result<KillFilter, String> {
-    let mut filter = KillFilter::default();
-    let mut rest = args.iter().skip(2);
-    while let Some(option) = rest.next() {
-        let bytes = rest.next().ok_or("ERR syntax error")?;
-        let value = String::from_utf8_lossy(bytes).into_owned();
-        match &option.to_ascii_lowercase()[..] {
-            b"id" => {
-                let id = number::parse_i64(value.as_bytes()).and_then(|id| u64::try_from(id).ok());
-                let id = id.filter(|id| *id > 0);
-                filter.id = Some(id.ok_or("ERR client-id should be greater than 0")?);
-            }
-            b"addr" => filter.address = Some(value),
-            b"laddr" => filter.local_address = Some(value),
-            b"skipme" if value.eq_ignore_ascii_case("yes") => {}
-            b"skipme" if value.eq_ignore_ascii_case("no") => filter.skip_id = Some(0),
-            b"type" => filter.client_type = Some(parse_client_type(value.as_bytes())?),
-            b"user" if context.users.table.user(bytes).is_some() => {
-                filter.user = Some(bytes.to_vec());
-            }
-            b"user" => return Err(format!("ERR No such user '{value}'")),
-            _ => return Err("ERR syntax error".into()),
-        }
-    }
-    Ok(filter)
 }

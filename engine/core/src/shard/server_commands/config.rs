@@ -123,6 +123,7 @@ impl ServerCommandCall<'_> {
                 for shared in self.env.context.shared.iter() {
                     shared.info().errors.by_code().clear();
                 }
+                self.env.context.users.shared.audit.refused.reset();
                 Ok(ShardRequest::SetBaseline(info::snapshot_resettable_stats(&self.env.context)))
             }
             _ => Err(REWRITE_UNSUPPORTED_ERROR.to_owned()),

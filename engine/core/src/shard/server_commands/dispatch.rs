@@ -1,13 +1,14 @@
 //! Dispatches a server command to its handler.
 
 use piccolo_command::SessionCommand;
+use piccolo_command::server::ServerCommand;
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 
-use super::{ServerCommands, info};
+use super::{ServerCommands, info, memory, persistence};
 use crate::shard::clients::Clients;
 use crate::shard::clients::dispatch::select::{select_database, selectable_database};
-use crate::shard::clients::session::{ReplyMode, Session};
+use crate::shard::clients::session::{ListenerKind, ReplyMode, Session};
 use crate::shard::clients::task_runner::begin_task;
 use crate::shard::clients::users::login::Credentials;
 use crate::shard::env::ShardEnv;
@@ -36,6 +37,11 @@ impl ServerCommandCall<'_> {
             // A client with CLIENT REPLY OFF still expects the reply to RESET.
             SessionCommand::Reset if session.reply_mode == ReplyMode::Off => {
                 session.reply_mode = ReplyMode::On;
+            }
+            SessionCommand::Readonly | SessionCommand::Readwrite
+                if session.listener_kind == ListenerKind::Cluster =>
+            {
+                session.set_mode_flag(b'r', which == SessionCommand::Readonly);
             }
             _ => {}
         }
@@ -100,6 +106,52 @@ impl ServerCommandCall<'_> {
             }
         }
         true
+    }
+
+    /// Runs a command of [`piccolo_command::server`]. Returns false if it must wait for earlier
+    /// commands.
+    #[cold]
+    pub(crate) fn server(&mut self, which: ServerCommand, args: &Args<'_>) -> bool {
+        match which {
+            ServerCommand::Monitor => self.monitor(),
+            ServerCommand::Save => self.save("OK"),
+            ServerCommand::BgSave => self.background_save(args),
+            ServerCommand::ClusterScan => self.cluster_scan(args),
+            ServerCommand::MemoryPurge => {
+                self.broadcast(&ShardRequest::PurgeMemory, AnswerMergeFormat::Ok)
+            }
+            _ => {
+                let (mut bytes, resp3) = (Vec::new(), self.session().is_some_and(|it| it.resp3));
+                self.immediate_answer(which, &mut Reply::new(&mut bytes, resp3));
+                self.send_reply(|reply| reply.raw(&bytes));
+                true
+            }
+        }
+    }
+
+    /// Answers one of those commands that waits for nothing, and so may be in a transaction.
+    pub(super) fn immediate_answer(&self, which: ServerCommand, reply: &mut Reply<'_>) {
+        let context = &self.env.context;
+        match which {
+            ServerCommand::BgRewriteAof => persistence::request_rewrite(context, reply),
+            ServerCommand::ModuleList => reply.array(0),
+            ServerCommand::MemoryStats => memory::write_stats(context, reply),
+            ServerCommand::MemoryDoctor => {
+                let client_bytes_max = self.clients.connections.budget.bytes_max() as u64;
+                reply.verbatim(*b"txt", &memory::diagnose(context, client_bytes_max));
+            }
+            _ => reply.error("ERR Command not allowed inside a transaction"),
+        }
+    }
+
+    /// MONITOR replies once every shard knows of the listener, which then misses no command.
+    fn monitor(&mut self) -> bool {
+        let is_begun = self.broadcast(&ShardRequest::UpdateMonitors, AnswerMergeFormat::Ok);
+        if is_begun {
+            self.audit("monitor", b"");
+            self.clients.add_monitor(self.env, self.connection_id);
+        }
+        is_begun
     }
 
     /// SELECT: switches the connection to the database that `word` names, or replies with an error.

@@ -16,6 +16,7 @@ use piccolo_store::Policy;
 use piccolo_store::slot_set::SlotSet;
 
 use super::dispatch::ServerCommandCall;
+use super::memory::MemoryUsage;
 use crate::shard::clients::session::ListenerKind;
 use crate::shard::context::Context;
 use crate::shard::mesh::shard_request::ResettableStatsSnapshot;
@@ -45,7 +46,7 @@ struct InfoInput<'a> {
 type SectionWriter = fn(&InfoInput<'_>, &mut String);
 
 /// Title, whether the section is included by default, and its writer.
-const SECTIONS: [(&str, bool, SectionWriter); 12] = [
+const SECTIONS: [(&str, bool, SectionWriter); 13] = [
     ("Server", true, write_server_section),
     ("Clients", true, write_clients_section),
     ("Memory", true, write_memory_section),
@@ -55,6 +56,7 @@ const SECTIONS: [(&str, bool, SectionWriter); 12] = [
     ("CPU", true, write_cpu_section),
     ("Commandstats", false, write_commandstats_section),
     ("Errorstats", true, write_errorstats_section),
+    ("Refusedstats", false, write_refusedstats_section),
     ("Latencystats", false, write_latencystats_section),
     ("Cluster", true, write_cluster_section),
     // Last, since a `KeyspaceInfo` appends its lines.
@@ -172,7 +174,7 @@ pub(crate) fn snapshot_resettable_stats(context: &Context) -> ResettableStatsSna
 }
 
 /// Publishes this shard's current counters. Those of other shards lag a moment behind.
-fn publish_counters(context: &Context) {
+pub(super) fn publish_counters(context: &Context) {
     let shared = context.own_shared_counters();
     shared.publish(&context.counters);
     shared.publish_periodic_counters(&context.counters);
@@ -215,7 +217,7 @@ pub(crate) fn line(text: &mut String, line: std::fmt::Arguments<'_>) {
     text.push_str("\r\n");
 }
 
-fn sum_over_shards(context: &Context, field: impl Fn(&SharedCounters) -> u64) -> u64 {
+pub(super) fn sum_over_shards(context: &Context, field: impl Fn(&SharedCounters) -> u64) -> u64 {
     context.shared.iter().map(field).sum()
 }
 
@@ -278,10 +280,7 @@ fn write_memory_section(
     &InfoInput { context, is_database_evictable, .. }: &InfoInput<'_>,
     text: &mut String,
 ) {
-    let used = sum_over_shards(context, |shared| shared.bytes.get());
-    let peak = context.shared.iter().map(|shared| shared.info().peak_entry_memory_bytes.get());
-    let peak = peak.max().unwrap_or(0).max(used);
-    let resident = process_gauges(context).resident_bytes.get();
+    let usage @ MemoryUsage { used, peak, resident, .. } = MemoryUsage::of(context);
     let sizes = [
         ("used_memory", used),
         ("used_memory_rss", resident),
@@ -302,13 +301,12 @@ fn write_memory_section(
     );
     let policy = if is_database_evictable { context.memory.policy } else { Policy::Refuse };
     line(text, format_args!("maxmemory_policy:{policy}"));
-    // An empty Redis reports about a megabyte in use, and alerts are tuned to the resulting ratios.
-    let ratio = resident as f64 / used.max(1 << 20) as f64;
+    let ratio = usage.fragmentation_ratio();
     line(text, format_args!("mem_fragmentation_ratio:{ratio:.2}"));
 }
 
 /// Formats a size as in the `_human` fields of Redis: `1.50M`.
-fn human_bytes(bytes: u64) -> String {
+pub(super) fn human_bytes(bytes: u64) -> String {
     let units = [(1_u64 << 40, 'T'), (1 << 30, 'G'), (1 << 20, 'M'), (1 << 10, 'K')];
     match units.into_iter().find(|(unit, _)| bytes >= *unit) {
         Some((unit, letter)) => format!("{:.2}{letter}", bytes as f64 / unit as f64),
@@ -363,6 +361,14 @@ fn write_errorstats_section(&InfoInput { context, .. }: &InfoInput<'_>, text: &m
     }
     for (code, count) in totals {
         line(text, format_args!("errorstat_{code}:count={count}"));
+    }
+}
+
+fn write_refusedstats_section(&InfoInput { context, .. }: &InfoInput<'_>, text: &mut String) {
+    for (name, refusals) in context.users.shared.audit.refused.by_name() {
+        if refusals.since_reset > 0 {
+            line(text, format_args!("refusedstat_{name}:count={}", refusals.since_reset));
+        }
     }
 }
 

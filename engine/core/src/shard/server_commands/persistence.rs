@@ -1,15 +1,65 @@
-//! Reports durability to clients: INFO persistence, LASTSAVE and WAITAOF.
+//! The commands about durability: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE, WAITAOF and INFO
+//! persistence.
 
 use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::features::DATA_DIRECTORY;
 use piccolo_wal::SyncPolicy;
 use piccolo_wal::message::DiskFault;
 
+use super::dispatch::ServerCommandCall;
+use super::info::sum_over_shards;
 use crate::shard::context::Context;
+use crate::stats::counters::SharedCounters;
 
+const NO_DISK_ERROR: &str = "ERR nothing can be saved: this node has no --data-dir";
 const WAITAOF_NEEDS_DISK_ERROR: &str = "ERR WAITAOF cannot be used: this node has no --data-dir";
 const WAITAOF_NEEDS_SYNC_ALWAYS_ERROR: &str =
     "ERR WAITAOF cannot be used: it requires --sync always";
+
+impl ServerCommandCall<'_> {
+    /// Replies with `status` once the WALs are fsynced. Returns false if it must wait for earlier
+    /// commands.
+    pub(super) fn save(&mut self, status: &'static str) -> bool {
+        if self.env.context.settings.disk.is_none() {
+            return self.refuse(NO_DISK_ERROR);
+        }
+        let (messaging, mut io) = self.clients.messaging_with_io(self.slots, self.env);
+        messaging.save(&mut io, self.connection_id, status)
+    }
+
+    /// BGSAVE replies only after the fsync, so its caller sees a failure, and has nothing to poll.
+    pub(super) fn background_save(&mut self, args: &Args<'_>) -> bool {
+        match (args.len(), args.iter().nth(1).map(<[u8]>::to_ascii_lowercase).as_deref()) {
+            (1, _) | (2, Some(b"schedule")) => self.save("Background saving started"),
+            (2, Some(b"cancel")) => {
+                self.refuse("ERR Background saving is currently not in progress or scheduled")
+            }
+            _ => self.refuse("ERR syntax error"),
+        }
+    }
+}
+
+/// BGREWRITEAOF. The WAL writer sees the request at its next check of the free space.
+pub(super) fn request_rewrite(context: &Context, reply: &mut Reply<'_>) {
+    let saving = &context.shared[0].saving;
+    if context.settings.disk.is_none() {
+        reply.error(NO_DISK_ERROR);
+    } else if is_rewriting(context) {
+        reply.error("ERR Background append only file rewriting already in progress");
+    } else if SharedCounters::disk_fault(&context.shared) != 0 {
+        reply.error("MISCONF the disk of this node is stalled, full or failing: see its log");
+    } else {
+        saving.requested_rewrite.set(saving.finished_rewrites.get() + 1);
+        reply.status("Background append only file rewriting started");
+    }
+}
+
+/// Whether a WAL rewrite is requested or in progress.
+fn is_rewriting(context: &Context) -> bool {
+    let SharedCounters { saving, wal_writer, .. } = &context.shared[0];
+    saving.requested_rewrite.get() > saving.finished_rewrites.get()
+        || wal_writer.is_rewriting_wal.get() != 0
+}
 
 /// The fields of INFO persistence.
 pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
@@ -26,9 +76,17 @@ pub(super) fn fields(context: &Context) -> Vec<(&'static str, String)> {
         let fails = wal_buffers()
             .any(|wal_buffer| wal_buffer.fault_code.get() > DiskFault::Stalled.metric_value());
         let delays: u64 = wal_buffers().map(|wal_buffer| wal_buffer.backpressure_count.get()).sum();
+        let (saving, is_rewriting) = (&context.shared[0].saving, is_rewriting(context));
+        let status = |has_failed| if has_failed { "err" } else { "ok" }.to_owned();
+        let rewrites = saving.finished_rewrites.get() + u64::from(is_rewriting);
         fields.extend([
-            ("aof_rewrite_in_progress", wal.is_rewriting_wal.get().to_string()),
-            ("aof_last_write_status", if fails { "err" } else { "ok" }.into()),
+            ("rdb_saves", sum_over_shards(context, |it| it.saving.saves.get()).to_string()),
+            ("rdb_last_bgsave_status", status(saving.has_save_failed.get() != 0)),
+            ("aof_rewrite_in_progress", u8::from(is_rewriting).to_string()),
+            ("aof_rewrite_scheduled", "0".into()),
+            ("aof_rewrites", rewrites.to_string()),
+            ("aof_last_bgrewrite_status", status(is_rewriting && fails)),
+            ("aof_last_write_status", status(fails)),
             ("aof_current_size", wal.size_on_disk_bytes.get().to_string()),
             ("aof_delayed_fsync", delays.to_string()),
         ]);

@@ -1,16 +1,15 @@
 //! Executes one shard's part of a command that involves all shards.
 
-use std::net::SocketAddr;
-
 use piccolo_resp::Reply;
 use piccolo_schema::time::Moment;
+use piccolo_store::allocator;
 
 use super::ServerCommands;
 use crate::shard::clients::Clients;
-use crate::shard::clients::client_list::client_list_line;
-use crate::shard::clients::session::Session;
+use crate::shard::clients::client_list::{client_list_line, matches_filter};
 use crate::shard::env::ShardEnv;
-use crate::shard::mesh::shard_request::{ClientType, KillFilter, ShardRequest};
+use crate::shard::mesh::client_filter::ClientFilter;
+use crate::shard::mesh::shard_request::ShardRequest;
 use crate::shard::slots::Slots;
 
 impl ServerCommands {
@@ -25,14 +24,8 @@ impl ServerCommands {
         let mut answer = Vec::new();
         let (reply, context) = (&mut Reply::new(&mut answer, false), &mut env.context);
         match request {
-            ShardRequest::ListClients(ids) => {
-                let is_wanted =
-                    |it: &Session| ids.as_ref().is_none_or(|ids| ids.contains(&it.info.id));
-                reply.bulk(list(clients, context.now.moment, is_wanted).as_bytes());
-            }
-            ShardRequest::ListClientsOfType(wanted) => {
-                let is_wanted = |session: &Session| client_type(session) == *wanted;
-                reply.bulk(list(clients, context.now.moment, is_wanted).as_bytes());
+            ShardRequest::ListClients(filter) => {
+                reply.bulk(list(clients, context.now.moment, filter).as_bytes());
             }
             ShardRequest::DropStandingRequests(shard, link) => {
                 slots.drop_standing_requests_of_link(*shard, *link);
@@ -49,6 +42,8 @@ impl ServerCommands {
                 }
             }
             ShardRequest::Evict => _ = context.measure_memory(),
+            ShardRequest::PurgeMemory => allocator::release_free_memory(),
+            ShardRequest::UpdateMonitors => clients.update_monitors(env),
             ShardRequest::SetBaseline(baseline) => self.stats_baseline.clone_from(baseline),
             ShardRequest::Slowlog(count) => context.slowlog.write(*count, reply),
             ShardRequest::SlowlogLength => reply.integer(context.slowlog.len() as i64),
@@ -62,19 +57,17 @@ impl ServerCommands {
 }
 
 /// The lines of CLIENT LIST for this shard's wanted clients.
-fn list(clients: &Clients, now: Moment, is_wanted: impl Fn(&Session) -> bool) -> String {
-    let wanted = clients.connections.iter().filter(|client| is_wanted(&client.session));
+fn list(clients: &Clients, now: Moment, filter: &ClientFilter) -> String {
+    let wanted = clients.connections.iter().filter(|it| matches_filter(filter, &it.session, now));
     wanted.map(|client| client_list_line(client, now)).collect()
-}
-
-fn client_type(session: &Session) -> ClientType {
-    if session.is_subscribed() { ClientType::PubSub } else { ClientType::Normal }
 }
 
 /// Closes this shard's matching connections, the caller's only after its replies. Returns their
 /// number.
-fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &KillFilter) -> i64 {
-    let matching = clients.connections.iter().filter(|one| matches_filter(filter, &one.session));
+fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &ClientFilter) -> i64 {
+    let now = env.context.now.moment;
+    let matching =
+        clients.connections.iter().filter(|one| matches_filter(filter, &one.session, now));
     let killed: Vec<_> =
         matching.map(|one| (one.id, one.session.running_server_command_bytes > 0)).collect();
     for (connection_id, is_caller) in &killed {
@@ -86,17 +79,4 @@ fn kill(clients: &mut Clients, env: &mut ShardEnv, filter: &KillFilter) -> i64 {
         }
     }
     killed.len() as i64
-}
-
-fn matches_filter(filter: &KillFilter, session: &Session) -> bool {
-    let info = &session.info;
-    let is = |wanted: &Option<String>, address: SocketAddr| {
-        wanted.as_ref().is_none_or(|wanted| *wanted == address.to_string())
-    };
-    filter.client_type.is_none_or(|wanted| wanted == client_type(session))
-        && filter.id.is_none_or(|id| id == info.id)
-        && is(&filter.address, info.address)
-        && is(&filter.local_address, info.local_address)
-        && filter.user.as_ref().is_none_or(|user| user == session.login.user_name())
-        && filter.skip_id != Some(info.id)
 }

@@ -1,21 +1,29 @@
 //! SHUTDOWN: the node begins to leave, as on SIGTERM.
 
+use piccolo_gossip::State;
 use piccolo_resp::Args;
 
 use super::dispatch::ServerCommandCall;
+use super::info::sum_over_shards;
+use crate::shard::context::Context;
 use crate::shard::context::control::Action;
+use crate::stats::counters::SharedCounters;
 
 const SYNTAX_ERROR: &str = "ERR syntax error";
 const ABORT_UNSUPPORTED_ERROR: &str =
     "ERR SHUTDOWN ABORT is not supported: a shutdown cannot be canceled";
 const SAVE_NEEDS_DATA_DIR_ERROR: &str =
     "ERR SHUTDOWN SAVE is not supported without --data-dir: use SHUTDOWN NOSAVE";
+const ONLY_COPY_ERROR: &str = "ERR Errors trying to SHUTDOWN. The keys would be lost: this is the \
+    only node, and it has no working --data-dir. Add FORCE to stop it anyway";
+const DEGRADED_ERROR: &str = "ERR Errors trying to SHUTDOWN. A member is not alive, or slots lack \
+    replicas or are migrating: wait until `piccolo status` is OK, or add FORCE";
 
 impl ServerCommandCall<'_> {
     /// Asks the node to stop, and closes the connection without a reply. Invalid options get an
     /// error instead.
     pub(super) fn shutdown(&mut self, args: &Args<'_>) {
-        match check_options(args, self.env.context.settings.disk.is_some()) {
+        match check_options(args, &self.env.context) {
             Ok(()) => {
                 self.audit("shutdown", b"");
                 // No reply: as in Redis, the connection just closes.
@@ -27,16 +35,19 @@ impl ServerCommandCall<'_> {
     }
 }
 
-/// Validates the options. NOW and FORCE have no effect. Nor do SAVE and NOSAVE on a node with a
-/// WAL, which is always fsynced at shutdown.
-fn check_options(args: &Args<'_>, has_disk: bool) -> Result<(), &'static str> {
+/// Validates the options. NOW and FAILOVER have no effect: a node always transfers its leadership.
+/// Nor do SAVE and NOSAVE on a node with a WAL, which is always fsynced at shutdown.
+fn check_options(args: &Args<'_>, context: &Context) -> Result<(), &'static str> {
     let (mut save, mut no_save, mut abort) = (false, false, false);
+    let (mut safe, mut force) = (false, false);
     for word in args.iter().skip(1) {
         match word.to_ascii_lowercase().as_slice() {
             b"save" => save = true,
             b"nosave" => no_save = true,
             b"abort" => abort = true,
-            b"now" | b"force" => {}
+            b"safe" => safe = true,
+            b"force" => force = true,
+            b"now" | b"failover" => {}
             _ => return Err(SYNTAX_ERROR),
         }
     }
@@ -44,7 +55,24 @@ fn check_options(args: &Args<'_>, has_disk: bool) -> Result<(), &'static str> {
         (true, _, _) if args.len() > 2 => Err(SYNTAX_ERROR),
         (_, true, true) => Err(SYNTAX_ERROR),
         (true, ..) => Err(ABORT_UNSUPPORTED_ERROR),
-        (_, true, _) if !has_disk => Err(SAVE_NEEDS_DATA_DIR_ERROR),
+        (_, true, _) if context.settings.disk.is_none() => Err(SAVE_NEEDS_DATA_DIR_ERROR),
+        _ if safe && !force => check_safety(context),
         _ => Ok(()),
     }
+}
+
+/// SHUTDOWN SAFE: fails if, as far as this node knows, its stop may lose keys or a quorum.
+fn check_safety(context: &Context) -> Result<(), &'static str> {
+    let members = &context.members;
+    if members.nodes.len() <= 1 && !members.has_three {
+        let has_working_disk =
+            context.settings.disk.is_some() && SharedCounters::disk_fault(&context.shared) == 0;
+        return has_working_disk.then_some(()).ok_or(ONLY_COPY_ERROR);
+    }
+    let slots_at_risk = sum_over_shards(context, |it| {
+        it.slots_short.get() + it.slots_leaderless.get() + it.slots_moving.get()
+    });
+    let are_all_alive =
+        members.unlinked.is_empty() && members.nodes.iter().all(|it| it.state == State::Alive);
+    (are_all_alive && slots_at_risk == 0).then_some(()).ok_or(DEGRADED_ERROR)
 }

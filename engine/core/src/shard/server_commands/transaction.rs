@@ -219,9 +219,10 @@ impl ServerCommandCall<'_> {
             task::with_args(queued, |args| match queued.command.place {
                 _ if queued.command.flags.contains(Flags::PUBSUB) => {}
                 Place::Session(SessionCommand::Info) if info::requests_keyspace_section(args) => {}
-                Place::Session(command) => match queued.command.acl() {
-                    Some(which) => self.answer_acl_query(which, args, reply),
-                    None => self.stateless_answer(command, args, listener_kind, reply),
+                Place::Session(command) => match (queued.command.acl(), queued.command.server()) {
+                    (Some(which), _) => self.answer_acl_query(which, args, reply),
+                    (_, Some(which)) => self.immediate_answer(which, reply),
+                    _ => self.stateless_answer(command, args, listener_kind, reply),
                 },
                 Place::Container(_) => {
                     self.stateless_answer(SessionCommand::Command, args, listener_kind, reply);

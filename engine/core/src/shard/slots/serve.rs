@@ -300,13 +300,14 @@ impl Slots {
         context: &mut Context,
         text: &[u8],
         args: &Args<'_>,
-        only_reads: bool,
+        (database, only_reads): (Database, bool),
         reply: &mut Reply<'_>,
     ) -> Option<Slot> {
         let (mut empty_tables, limits) =
             (Tables::new(), ScriptLimits { slot: None, only_reads, oom_error: None });
         let mut keyspace =
             Keyspace::new(&mut empty_tables, context.hasher, context.now.wall, Version::ZERO, None);
+        keyspace.select(database);
         let slot = self.scripts.run(text, args, limits, &mut keyspace, reply);
         // Only a leader publishes for a script, so a script without keys runs again in some slot.
         let slot = slot.or(self.scripts.published.take().first().map(|it| slot_of(&it.channel)));

@@ -288,6 +288,7 @@ impl Slots {
         env.context.uses_messaging = true;
         direct::with_args(work.body, |args| match (args.get(0), args.len()) {
             (b"PING", _) => env.reply(requester, READY),
+            (b"FSYNC", 1) => self.request_fsync(env, requester),
             (b"CANCEL", 2) => {
                 if let Some(standing) = &mut self.feed.standing {
                     standing.remove((source.node, source.shard, number_at(args, 1)));

@@ -20,6 +20,7 @@ use piccolo_wal::replay::Replay;
 use piccolo_wal::wal_buffer::WalBuffer;
 
 use super::Slots;
+use super::fsync_requests::FsyncRequest;
 use super::local_slot::LocalSlot;
 use super::partition::SlotPartition;
 use crate::shard::context::Context;
@@ -45,6 +46,8 @@ pub(crate) struct WalState {
     commands_must_check_disk: bool,
     /// Messages to other nodes, each sent once the block with its sequence number is durable.
     messages_awaiting_fsync: VecDeque<(u64, NodeId, SlotMessage)>,
+    /// The saves that wait for the disk, oldest first.
+    pub(super) fsync_requests: VecDeque<FsyncRequest>,
 }
 
 impl WalState {
@@ -55,6 +58,7 @@ impl WalState {
             inactive_replicas: InactiveReplicas::default(),
             commands_must_check_disk: true,
             messages_awaiting_fsync: VecDeque::new(),
+            fsync_requests: VecDeque::new(),
         }
     }
 
@@ -244,6 +248,7 @@ impl Slots {
         let Some(disk) = &mut self.feed.disk else { return };
         let block_seq = disk.wal.on_disk_status(status);
         disk.send_durable_messages(&mut env.peers);
+        self.answer_fsync_requests(env);
         while let Some(slot) = self
             .feed
             .disk
@@ -311,7 +316,7 @@ mod tests {
     use piccolo_wal::message::DiskStatus;
 
     use super::*;
-    use crate::shard::testing::{connect, send_line, single_shard};
+    use crate::shard::testing::{connect, send_line, single_shard, wait};
     use crate::shard::{Control, Shard};
 
     /// A shard whose writes wait once a megabyte is not yet durable.
@@ -342,6 +347,29 @@ mod tests {
             [writer, reader].map(|client| send_line(&mut shard, client, "")),
             ["+OK\r\n", "$1\r\nv\r\n"]
         );
+    }
+
+    #[test]
+    fn a_save_succeeds_only_once_the_disk_has_the_earlier_writes() {
+        let outcomes = [
+            (true, None, "+OK", "status:ok"),
+            (false, Some(DiskFault::Failed), "-MISCONF", "status:err"),
+            (false, None, "-TRYAGAIN", "status:err"),
+        ];
+        for (is_synced, fault, reply, status) in outcomes {
+            let mut shard = shard(SyncPolicy::Never);
+            let client = connect(&mut shard);
+            shard.on_disk_status(DiskStatus::default());
+            assert_eq!(send_line(&mut shard, client, "SET k v\nSAVE"), "+OK\r\n");
+            let last_block = std::iter::from_fn(|| shard.take_block(false)).last().unwrap();
+            let synced = DiskStatus::synced_through(&last_block).synced - u64::from(!is_synced);
+            assert_eq!(send_line(&mut shard, client, ""), "");
+            shard.on_disk_status(DiskStatus { synced, rewrites: 0, fault });
+            wait(&mut shard, std::time::Duration::from_secs(30));
+            let output = send_line(&mut shard, client, "INFO persistence");
+            assert!(output.starts_with(reply), "{output}");
+            assert!(output.contains(&format!("rdb_last_bgsave_{status}")), "{output}");
+        }
     }
 
     #[test]

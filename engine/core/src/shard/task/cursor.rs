@@ -5,6 +5,7 @@
 //! slot and 48 bits of hash. Long cursors are always accepted, because a scan that starts during a
 //! rolling upgrade may outlast it.
 
+use piccolo_schema::ids::Slot;
 use piccolo_store::WALK_BITS;
 
 /// The lowest bits of a short cursor. A long cursor can match them only in the first 32 slots,
@@ -46,6 +47,11 @@ impl Cursor {
         }
         let slot = (number >> LONG_CURSOR_HASH_BITS) as u16;
         Self { slot, next_key_hash: number << (u64::BITS - LONG_CURSOR_HASH_BITS) }
+    }
+
+    /// Whether the cursor is inside `slot` or at its end.
+    pub(crate) fn continues(self, slot: Slot) -> bool {
+        self.slot == slot.number() || self == Self { slot: slot.number() + 1, next_key_hash: 0 }
     }
 
     /// Encodes the cursor for a client. Set `short` if every node can decode short cursors.

@@ -203,7 +203,7 @@ impl Clients {
                 &mut env.context,
                 text,
                 &call.args,
-                only_reads,
+                (database, only_reads),
                 reply,
             );
             if slots.scripts.must_restart() || slot.is_some() {

@@ -1,5 +1,5 @@
 //! Commands that ask many shards and merge their answers: PUBSUB, CLIENT UNBLOCK and others. A
-//! shard that cannot be reached is left out.
+//! shard that cannot be reached is left out, except by a save.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,7 @@ use slab::Slab;
 
 use super::io::MessagingIo;
 use super::owner::Purpose;
+use super::save::UNANSWERED_ERROR;
 use crate::shard::clients::forwarding::direct::Target;
 use crate::shard::clients::messaging::tracking::options::TrackingOptions;
 use crate::shard::clients::reply_order::ReplyTo;
@@ -28,6 +29,8 @@ pub(super) enum Merged {
     Sum(i64),
     /// The reply is OK, whatever the answers.
     Ok,
+    /// The reply to SAVE or BGSAVE. An error or a loss replaces it.
+    Save(Vec<u8>),
     /// CLIENT TRACKING searches the shards for the client that REDIRECT names. Holds 1 plus the
     /// index of that client's shard once it is found, and the options to apply.
     Redirect(i64, Box<TrackingOptions>),
@@ -47,7 +50,8 @@ impl Merged {
                 }
             }
             Self::Sum(sum) | Self::Redirect(sum, _) => *sum += value::integer(answer).unwrap_or(0),
-            Self::Ok => {}
+            Self::Save(reply) if answer.starts_with(b"-") => *reply = answer.to_vec(),
+            Self::Ok | Self::Save(_) => {}
         }
     }
 
@@ -69,6 +73,7 @@ impl Merged {
                     reply.integer(*count);
                 }
             }
+            Self::Save(encoded) => reply.raw(encoded),
             Self::Sum(sum) => reply.integer(*sum),
             Self::Ok | Self::Redirect(..) => reply.ok(),
         }
@@ -115,7 +120,8 @@ impl Queries {
         it: Option<&[u8]>,
     ) -> Option<(ReplyTo, Merged)> {
         let query = &mut self.0[index];
-        it.inspect(|answer| query.merged.add(answer));
+        let if_lost = matches!(query.merged, Merged::Save(_)).then_some(UNANSWERED_ERROR);
+        it.or(if_lost).inspect(|answer| query.merged.add(answer));
         query.unanswered_count -= 1;
         (query.unanswered_count == 0).then(|| self.0.remove(index)).map(|it| (it.client, it.merged))
     }

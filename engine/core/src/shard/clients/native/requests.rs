@@ -69,6 +69,9 @@ impl NativeInputHandler<'_> {
                 self.dispatch_key_request(request, value, AnswerKind::Written)
             }
         };
+        if self.env.context.is_monitored && taken {
+            self.show_to_monitors(request, value);
+        }
         self.env.context.counters.commands += u64::from(taken);
         taken
     }

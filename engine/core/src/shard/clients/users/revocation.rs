@@ -54,6 +54,7 @@ impl Clients {
         (view.generation, view.is_confirmed, view.is_active) = (generation, is_confirmed, true);
         let mut revoked: Vec<ConnectionId> = self.connections.iter().map(|it| it.id).collect();
         revoked.retain(|id| self.connections.session(*id).is_some_and(|it| !update(it, view)));
+        env.context.update_skips_checks();
         let (messaging, mut io) = self.messaging_with_io(slots, env);
         revoked.extend(messaging.check_permissions(&mut io));
         for client in revoked {

@@ -1,0 +1,60 @@
+//! The rows of MONITOR, MODULE, CLUSTERSCAN and the commands that save. The client's shard executes
+//! them.
+
+use piccolo_schema::features::EXTENDED_COMMANDS;
+
+use crate::help;
+use crate::pubsub::CLIENT_SHARD;
+use crate::row::{CONTAINER, Row, commands, tip};
+use crate::spec::{Place, SessionCommand};
+use ServerCommand::{BgRewriteAof, BgSave, ClusterScan, ModuleList, Monitor, Save};
+
+pub(crate) const ROWS: &[Row] = commands! {
+    "monitor" 1 [ADMIN NOSCRIPT LOADING STALE NOQUEUE] (0 0 0) Server "1.0.0" CLIENT_SHARD,
+        "Stream the commands of this node's clients",
+        server: Some(Monitor), note: "See [monitoring](monitoring.md#monitor).";
+    "save" 1 [ADMIN NOSCRIPT NO_MULTI] (0 0 0) Server "1.0.0" CLIENT_SHARD,
+        "Fsync the write-ahead log of every live node",
+        server: Some(Save), requires: EXTENDED_COMMANDS,
+        note: "Writes no RDB file. See [persistence](keeping-data.md#save-and-bgsave).";
+    "bgsave" -1 [ADMIN NOSCRIPT NOQUEUE] (0 0 0) Server "1.0.0" CLIENT_SHARD,
+        "Fsync the write-ahead log of every live node",
+        server: Some(BgSave), requires: EXTENDED_COMMANDS,
+        note: "Like `SAVE`, it replies after the fsync.";
+    "bgrewriteaof" 1 [ADMIN NOSCRIPT] (0 0 0) Server "1.0.0" CLIENT_SHARD,
+        "Start a rewrite of this node's write-ahead log",
+        server: Some(BgRewriteAof), note: "Refused without `--data-dir`.";
+    "module" -2 [] (0 0 0) Server "4.0.0" CONTAINER,
+        "A container for module commands",
+        subcommands: MODULE, help: help::MODULE;
+    "clusterscan" -2 [READONLY NOQUEUE] (1 1 1) Cluster "9.1.0" CLIENT_SHARD,
+        "Incrementally iterate the keys of the cluster or of one slot",
+        server: Some(ClusterScan), key_flags: &["not_key"], categories: "@keyspace @read @slow",
+        tips: &[tip::NONDETERMINISTIC, tip::SPECIAL_REQUEST, tip::SPECIAL_RESPONSE],
+        note: "Cluster port. A Valkey command. Every node accepts every cursor. Not in scripts.";
+};
+
+const MODULE: &[Row] = commands! {
+    "module|help" 2 [LOADING STALE UNLISTED] (0 0 0) Server "5.0.0"
+        Place::Session(SessionCommand::Help),
+        "Show helpful text about the subcommands";
+    "module|list" 2 [ADMIN NOSCRIPT] (0 0 0) Server "4.0.0" CLIENT_SHARD,
+        "List the loaded modules",
+        server: Some(ModuleList), tips: &[tip::UNORDERED], note: "Always empty.";
+};
+
+/// A command of this module, or a subcommand of MEMORY that has no key.
+#[expect(missing_docs, reason = "each is the command of the same name")]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum ServerCommand {
+    Monitor,
+    Save,
+    BgSave,
+    BgRewriteAof,
+    ModuleList,
+    MemoryStats,
+    MemoryDoctor,
+    MemoryPurge,
+    ClusterScan,
+}

@@ -1,0 +1,58 @@
+//! SAVE and BGSAVE: asks the shards to fsync their WAL. No node has all of a client's writes, so a
+//! save at the client port covers every live node.
+
+use super::Messaging;
+use super::io::MessagingIo;
+use super::queries::Merged;
+use crate::shard::clients::reply_order::ReplyTo;
+use crate::shard::clients::session::ListenerKind;
+use crate::shard::transport::ConnectionId;
+
+const NO_MAJORITY_ERROR: &str = "CLUSTERDOWN nothing was saved: this node does not reach a \
+    majority of the members; see `piccolo status`";
+
+/// Stands for the answer of a shard whose request was lost.
+pub(super) const UNANSWERED_ERROR: &[u8] =
+    b"-TRYAGAIN the save is incomplete: a node has not answered; see `piccolo status`\r\n";
+
+impl Messaging {
+    /// Starts a save that replies with `status`. Returns false if it must wait for the client's
+    /// earlier commands.
+    pub(crate) fn save(
+        &mut self,
+        io: &mut MessagingIo<'_>,
+        client: ConnectionId,
+        status: &str,
+    ) -> bool {
+        if !io.is_answered_or_pause(client) {
+            return false;
+        }
+        let (members, mut shards) = (&io.env.context.members, io.own_shards());
+        // Cluster clients send the command to each node themselves.
+        if io
+            .connections
+            .get(client)
+            .is_some_and(|it| it.session.listener_kind == ListenerKind::Client)
+        {
+            if !members.majority && members.nodes.len() > 1 {
+                io.connections.send_error(client, NO_MAJORITY_ERROR);
+                return true;
+            }
+            shards
+                .extend(io.peer_shards(|id| members.node(id).is_some_and(|it| it.state.is_live())));
+        }
+        io.env.context.uses_messaging = true;
+        let merged = Merged::Save(format!("+{status}\r\n").into_bytes());
+        self.queries.begin(io, client, &shards, &[b"FSYNC"], merged);
+        true
+    }
+}
+
+/// Records the outcome of a save for INFO, and replies.
+pub(super) fn finish(io: &mut MessagingIo<'_>, client: ReplyTo, reply: &[u8]) {
+    let (context, has_failed) = (&io.env.context, reply.starts_with(b"-"));
+    let saves = &context.own_shared_counters().saving.saves;
+    saves.set(saves.get() + u64::from(!has_failed));
+    context.shared[0].saving.has_save_failed.set(has_failed.into());
+    io.reply(client, reply);
+}
