@@ -2,6 +2,7 @@
 //! reads pages with a [`PageCursor`], and writes each [`Chunk`] separately.
 
 mod chunk;
+mod field_expiry;
 mod page_cursor;
 
 pub use crate::deprecated::collection::*;

@@ -9,6 +9,7 @@ mod collection;
 mod connection;
 mod digest;
 mod error;
+mod field_expiry;
 mod file;
 mod info;
 mod progress;

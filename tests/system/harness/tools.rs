@@ -68,9 +68,20 @@ impl RedisServer {
     /// Starts it with more `flags`, which are separated by spaces.
     #[track_caller]
     pub(crate) fn start(flags: &str) -> Self {
+        Self::start_program("redis-server", flags)
+    }
+
+    /// Starts the server whose path is in an environment variable, such as `PICCOLO_VALKEY`.
+    #[track_caller]
+    pub(crate) fn start_from(variable: &str) -> Self {
+        Self::start_program(&env::var(variable).expect(variable), "")
+    }
+
+    #[track_caller]
+    fn start_program(program: &str, flags: &str) -> Self {
         let (address, folder) =
             (SocketAddr::from(([127, 0, 0, 1], ports::free())), folder("redis"));
-        let mut command = Command::new("redis-server");
+        let mut command = Command::new(program);
         command.args(["--port", &address.port().to_string(), "--bind", "127.0.0.1", "--save", ""]);
         command.args(["--enable-debug-command", "yes"]).args(flags.split_whitespace());
         command.current_dir(&folder);

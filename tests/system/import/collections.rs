@@ -80,6 +80,36 @@ fn expired_hash_fields_are_skipped_and_field_ttls_are_reported() {
     assert_eq!(node.connect().call(&["HKEYS", "h"]), left);
 }
 
+#[test]
+#[ignore = "needs Valkey and Redis 8"]
+fn hash_fields_keep_their_expiry_times() {
+    for variable in ["PICCOLO_VALKEY", "PICCOLO_REDIS_8"] {
+        let (mut redis, node) = (RedisServer::start_from(variable), node(&[]));
+        let hashes = [("hash0", 4), ("hash1", 1300)];
+        for (key, field) in hashes.iter().flat_map(|it| (0..it.1).map(|field| (it.0, field))) {
+            let at = FAR_FUTURE_MILLIS + field % 100;
+            let expiry = if field % 3 == 0 { "KEEPTTL".into() } else { format!("PXAT {at}") };
+            redis.run_commands(&format!("HSETEX {key} {expiry} FIELDS 1 {field} v{field}"));
+        }
+        redis.run_commands(
+            "HSET plain a 1; SADD set a; ACL SETUSER few on >p ~* +@all -hpexpiretime",
+        );
+        let mut ours = node.connect();
+        for source in [redis.save(), redis.url()] {
+            assert_output(&mut import(&source, &node), 0, "2 hashes have fields with a TTL");
+            for (key, count) in hashes {
+                let mut read = ["HPEXPIRETIME", key, "FIELDS"].map(String::from).to_vec();
+                read.extend([count].into_iter().chain(0..count).map(|it| it.to_string()));
+                assert_eq!(ours.call(&read), redis.client.call(&read), "{variable} {source}");
+                assert_eq!(contents(&mut ours, key), contents(&mut redis.client, key));
+                assert_eq!(ours.call(&["DEL", key]), Reply::Integer(1));
+            }
+        }
+        let restricted = format!("redis://few:p@{}", redis.address);
+        assert_output(&mut import(&restricted, &node), 1, "hpexpiretime");
+    }
+}
+
 /// Creates a collection of each kind from `strings`. They have a TTL if `number` is odd.
 fn fill(redis: &mut RedisServer, number: usize, strings: &[Vec<u8>]) -> [String; 4] {
     let keys = ["hash", "list", "set", "zset"].map(|kind| format!("{kind}{number}"));

@@ -12,6 +12,9 @@ use super::target::Target;
 /// Maximum size of an element (a field with its value): a transaction's 64 MiB, less overhead.
 const ELEMENT_BYTES_MAX: usize = 63 << 20;
 
+/// How far the target's clock may be ahead when it lets imported fields expire.
+const CLOCK_SKEW_MILLIS_MAX: u64 = 1000;
+
 /// Buffers the elements of one collection, and writes them to the target in chunks.
 /// A collection that fits one chunk is batched with other keys. For a larger one each chunk waits
 /// for the reply to the previous chunk, since retries could reorder them.
@@ -20,6 +23,11 @@ pub(super) struct CollectionWriter<'a> {
     /// The key, type, expiry and element offset of the next chunk; not its elements.
     chunk: Chunk<'a>,
     buffered_element_strings: Vec<Vec<u8>>,
+    /// The expiry time of each buffered element, which only a hash field can have.
+    buffered_expiries: Vec<Option<u64>>,
+    /// When all written elements have expired; `u64::MAX` if one never does.
+    written_last_expiry: u64,
+    has_field_ttl: bool,
     /// The total length of the buffered strings.
     bytes: usize,
     skip_reason: Option<SkipReason>,
@@ -33,13 +41,26 @@ impl<'a> CollectionWriter<'a> {
         expiry: Option<i64>,
     ) -> Self {
         let chunk = Chunk { key, kind, offset: 0, expires_at_ms: expiry.map(|at| at as u64) };
-        Self { target, chunk, buffered_element_strings: Vec::new(), bytes: 0, skip_reason: None }
+        Self {
+            target,
+            chunk,
+            buffered_element_strings: Vec::new(),
+            buffered_expiries: Vec::new(),
+            written_last_expiry: 0,
+            has_field_ttl: false,
+            bytes: 0,
+            skip_reason: None,
+        }
     }
 
     /// Buffers the next element, given as its strings, after writing the chunk if it is full. An
     /// element that is too long marks the whole collection as skipped; then nothing more is
-    /// buffered.
-    pub(super) fn add(&mut self, element: &[impl AsRef<[u8]>]) -> Result<(), ImportError> {
+    /// buffered. `expiry` is that of a hash field, in Unix milliseconds.
+    pub(super) fn add(
+        &mut self,
+        element: &[impl AsRef<[u8]>],
+        expiry: Option<i64>,
+    ) -> Result<(), ImportError> {
         let lengths = || element.iter().map(|string| string.as_ref().len());
         let bytes: usize = lengths().sum();
         if bytes > ELEMENT_BYTES_MAX || lengths().any(|one| one > self.target.string_bytes_max) {
@@ -54,6 +75,8 @@ impl<'a> CollectionWriter<'a> {
             self.buffered_element_strings
                 .extend(element.iter().map(|string| string.as_ref().to_vec()));
             self.bytes += bytes;
+            self.buffered_expiries.push(expiry.map(|at| at as u64));
+            self.has_field_ttl |= expiry.is_some();
         }
         Ok(())
     }
@@ -80,6 +103,7 @@ impl<'a> CollectionWriter<'a> {
         }
         if self.is_not_skipped() {
             if self.chunk.offset == 0 {
+                self.target.summary.hashes_with_field_ttl += usize::from(self.has_field_ttl);
                 return self.target.queue_key_write(
                     self.request(),
                     key.len() + self.bytes,
@@ -90,6 +114,7 @@ impl<'a> CollectionWriter<'a> {
         }
         let Some(reason) = self.skip_reason else {
             self.target.summary.keys_imported += 1;
+            self.target.summary.hashes_with_field_ttl += usize::from(self.has_field_ttl);
             self.target.summary.keys_with_ttl += usize::from(expires);
             return Ok(());
         };
@@ -108,6 +133,7 @@ impl<'a> CollectionWriter<'a> {
         if self.chunk.has_expired(unix_millis() as u64) {
             self.skip(SkipReason::Expired);
         } else if !self.target.is_dry_run
+            && self.written_last_expiry > unix_millis() as u64 + CLOCK_SKEW_MILLIS_MAX
             && !self.chunk.has_earlier_chunks(found.unwrap_or(0) as u64)
         {
             self.skip(SkipReason::LostByTarget);
@@ -115,13 +141,16 @@ impl<'a> CollectionWriter<'a> {
         self.chunk.offset += self.buffered_element_count() as u64;
         self.target.summary.bytes += std::mem::take(&mut self.bytes) as u64;
         self.buffered_element_strings.clear();
+        let expiries = self.buffered_expiries.drain(..).map(|at| at.unwrap_or(u64::MAX));
+        self.written_last_expiry = expiries.fold(self.written_last_expiry, u64::max);
         Ok(())
     }
 
     /// The transaction that writes the buffered elements as one chunk.
     fn request(&self) -> Request {
         let mut request = Request::default();
-        self.chunk.write(&self.buffered_element_strings, |words| request.push(words));
+        let (strings, expiries) = (&self.buffered_element_strings, &self.buffered_expiries);
+        self.chunk.write_with_field_expiry(strings, expiries, |words| request.push(words));
         request
     }
 

@@ -130,10 +130,7 @@ impl RdbReadPass<'_> {
             }
             Content::String(key, value) => return target.queue_string(&key, &value, entry.expiry),
             Content::Collection(key, kind) => {
-                let has_field_ttl =
-                    self.copy_elements(CollectionWriter::new(target, &key, kind, entry.expiry))?;
-                target.summary.hashes_with_field_ttl += usize::from(has_field_ttl);
-                return Ok(());
+                return self.copy_elements(CollectionWriter::new(target, &key, kind, entry.expiry));
             }
             Content::TooLong => SkipReason::TooLong(target.string_bytes_max),
             Content::Other(name) => SkipReason::Type(name.to_owned()),
@@ -143,21 +140,19 @@ impl RdbReadPass<'_> {
     }
 
     /// Copies a collection's unexpired elements and finishes it; an element that is too long skips
-    /// the whole key. Returns whether it has an unexpired field with a TTL.
-    fn copy_elements(&mut self, mut collection: CollectionWriter<'_>) -> Result<bool, ImportError> {
-        let mut has_field_ttl = false;
+    /// the whole key.
+    fn copy_elements(&mut self, mut collection: CollectionWriter<'_>) -> Result<(), ImportError> {
         while let Some(element) = self.element()? {
             match element {
                 Element::TooLong => collection.skip_as_too_long(),
                 Element::Whole { expiry: Some(at), .. } if at <= unix_millis() => {}
-                Element::Whole { name, value: None, .. } => collection.add(&[name])?,
+                Element::Whole { name, value: None, .. } => collection.add(&[name], None)?,
                 Element::Whole { name, value: Some(value), expiry } => {
-                    has_field_ttl |= expiry.is_some();
-                    collection.add(&[name, value])?;
+                    collection.add(&[name, value], expiry)?;
                 }
             }
         }
-        collection.finish().map(|()| has_field_ttl)
+        collection.finish()
     }
 }
 

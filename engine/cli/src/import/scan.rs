@@ -8,6 +8,8 @@ use super::collection::CollectionWriter;
 use super::connection::RetryingConnection;
 use super::digest::{KeyspaceChecksum, hash};
 use super::error::ImportError;
+use super::field_expiry;
+use super::info::Info;
 use super::progress::{Progress, unix_millis};
 use super::socket::{Request, encode_command, error_code, status_or_error_text};
 use super::summary::SkipReason;
@@ -15,9 +17,9 @@ use super::target::{BATCH_BYTES_TARGET, Target};
 
 /// The `COUNT` of `SCAN`: low enough that the source's other clients hardly wait.
 const SCAN_COUNT_ARGUMENT: &[u8] = b"1000";
-/// The reply of `PTTL` and `PEXPIRETIME` for a key without a TTL.
+/// The reply of `PTTL` and `PEXPIRETIME` for a key without a TTL; likewise for a field.
 const TTL_NONE: i64 = -1;
-/// The reply of `PTTL` and `PEXPIRETIME` for a missing key.
+/// The reply of `PTTL` and `PEXPIRETIME` for a missing key; likewise for a field.
 const TTL_KEY_MISSING: i64 = -2;
 /// The assumed size of a collection if the server does not support `MEMORY USAGE`.
 const COLLECTION_BYTES_GUESS: usize = 64 << 10;
@@ -33,18 +35,21 @@ pub(super) struct SourceScan<'a> {
     digest: &'a mut KeyspaceChecksum,
     /// Whether the source has `PEXPIRETIME`, which came with Redis 7.0.
     has_pexpiretime: bool,
+    reads_field_expiry: bool,
 }
 
 impl<'a> SourceScan<'a> {
-    /// Sends the source a `PEXPIRETIME`, to find out whether it supports that command.
+    /// Finds out which commands for expiry times the source supports.
     pub(super) fn new(
         source: &'a mut RetryingConnection,
+        info: &Info,
         target: &'a mut Target,
         digest: &'a mut KeyspaceChecksum,
     ) -> Result<Self, ImportError> {
         let reply = source.call(&[b"PEXPIRETIME", b"any"])?;
         let has_pexpiretime = !matches!(error_code(&reply), Some("ERR" | "NOPERM"));
-        Ok(Self { source, target, digest, has_pexpiretime })
+        let reads_field_expiry = field_expiry::is_needed(source, info)?;
+        Ok(Self { source, target, digest, has_pexpiretime, reads_field_expiry })
     }
 
     /// Scans the source's selected database to its end, copying each page of keys to the target.
@@ -159,9 +164,15 @@ impl<'a> SourceScan<'a> {
     fn copy_collections(&mut self, all: &[(&[u8], Kind, PageCursor)]) -> Result<(), ImportError> {
         let reads =
             all.iter().map(|&(key, _, walk)| (key, walk.next_page_command(key, encode_command)));
-        for (&one, timed) in all.iter().zip(self.read_with_expiry(reads)?) {
+        let firsts = self.read_with_expiry(reads)?;
+        let pages = all.iter().zip(&firsts).map(|(&(key, kind, _), timed)| {
+            let page = timed.as_ref().filter(|_| self.reads_field_expiry);
+            (key, page.map_or(Vec::new(), |(reply, _)| hash_strings(kind, reply)))
+        });
+        let field_times = field_expiry::read(self.source, &pages.collect::<Vec<_>>())?;
+        for ((&one, timed), times) in all.iter().zip(firsts).zip(field_times) {
             match timed {
-                Some((first, expiry)) => self.copy_collection(one, first, expiry)?,
+                Some((first, expiry)) => self.copy_collection(one, (first, times), expiry)?,
                 None => self.target.count_skipped_key(SkipReason::Expired),
             }
         }
@@ -173,13 +184,16 @@ impl<'a> SourceScan<'a> {
     fn copy_collection(
         &mut self,
         (key, kind, mut walk): (&[u8], Kind, PageCursor),
-        mut reply: Vec<u8>,
+        (mut reply, mut field_times): (Vec<u8>, Option<Vec<i64>>),
         expiry: Option<i64>,
     ) -> Result<(), ImportError> {
         let identity = (self.identity(key, expiry), kind as u8);
         let (mut content, mut position) = (0_u64, 0_usize);
         let mut collection = CollectionWriter::new(self.target, key, kind, expiry);
-        while collection.is_not_skipped() && error_code(&reply) != Some("WRONGTYPE") {
+        while collection.is_not_skipped()
+            && error_code(&reply) != Some("WRONGTYPE")
+            && let Some(times) = &field_times
+        {
             let (cursor, strings) = parse_collection_page(kind, &reply)
                 .ok_or_else(|| self.source.unexpected_reply_error(&reply))?;
             // A key that is deleted during the scan looks like one with no more elements.
@@ -188,19 +202,34 @@ impl<'a> SourceScan<'a> {
             {
                 break;
             }
-            for element in strings.chunks(kind.width()) {
-                collection.add(element)?;
-                // Only a list has the same order in every pass.
-                position += usize::from(kind == Kind::List);
-                content = content.wrapping_add(hash((position, element)));
+            for (index, element) in strings.chunks(kind.width()).enumerate() {
+                match times.get(index).copied() {
+                    None | Some(TTL_NONE) => {
+                        collection.add(element, None)?;
+                        // Only a list has the same order in every pass.
+                        position += usize::from(kind == Kind::List);
+                        content = content.wrapping_add(hash((position, element)));
+                    }
+                    Some(TTL_KEY_MISSING) => {}
+                    Some(at) => {
+                        collection.add(element, Some(at))?;
+                        // Summed like a key of its own, since it may expire between two passes.
+                        self.digest
+                            .add((identity, element, at), Some(at.min(expiry.unwrap_or(at))));
+                    }
+                }
             }
             let Some(next) = walk.advance(cursor, &strings) else {
-                if collection.is_not_skipped() {
+                if collection.is_not_skipped() && content != 0 {
                     self.digest.add((identity, content), expiry);
                 }
                 return collection.finish();
             };
             (walk, reply) = (next, next.next_page_command(key, |words| self.source.call(words))?);
+            if self.reads_field_expiry {
+                let page = [(key, hash_strings(kind, &reply))];
+                field_times = field_expiry::read(self.source, &page)?.pop().flatten();
+            }
         }
         collection.skip(SkipReason::Expired);
         collection.finish()
@@ -257,6 +286,11 @@ fn parse_collection_page(kind: Kind, reply: &[u8]) -> Option<(Option<u64>, Vec<&
         Kind::List => Some((None, parse_bulk_string_array(reply)?)),
         _ => parse_scan_reply(reply).map(|(cursor, strings)| (Some(cursor), strings)),
     }
+}
+
+/// The fields and values in a page of a hash; nothing for another type, or for an error.
+fn hash_strings(kind: Kind, reply: &[u8]) -> Vec<&[u8]> {
+    (kind == Kind::Hash).then(|| parse_scan_reply(reply)).flatten().unwrap_or_default().1
 }
 
 /// The next cursor and the strings in a reply to a scan.

@@ -84,10 +84,7 @@ impl SourceDeployment {
         }
         let key_counts = self.key_counts()?;
         for (&database, &keys) in &key_counts {
-            if target.target_database(database).is_some() {
-                let timed = self.nodes.iter().map(|(_, info)| info.hashes_with_field_ttl(database));
-                target.summary.hashes_with_field_ttl += timed.sum::<usize>();
-            } else if keys > 0 {
+            if target.target_database(database).is_none() && keys > 0 {
                 target.summary.count_skipped_keys(SkipReason::Database(database), keys);
             }
         }
@@ -150,9 +147,9 @@ impl SourceDeployment {
         let mut digest = KeyspaceChecksum::new(start);
         for (&database, _) in taken {
             target.select_source_database(database)?;
-            for (connection, _) in &mut self.nodes {
+            for (connection, info) in &mut self.nodes {
                 connection.select(database);
-                SourceScan::new(connection, target, &mut digest)?.run(&mut progress)?;
+                SourceScan::new(connection, info, target, &mut digest)?.run(&mut progress)?;
             }
         }
         Ok(digest)

@@ -80,10 +80,7 @@ impl fmt::Display for Summary {
         }
         if self.hashes_with_field_ttl > 0 {
             let hashes = count_phrase(self.hashes_with_field_ttl, "hash has", "hashes have");
-            writeln!(
-                out,
-                "note: {hashes} fields with a TTL: the imported fields expire only with their key"
-            )?;
+            writeln!(out, "{hashes} fields with a TTL")?;
         }
         self.notes.iter().try_for_each(|note| writeln!(out, "note: {note}"))
     }

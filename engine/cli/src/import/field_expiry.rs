@@ -1,0 +1,44 @@
+//! Reads the expiry times of hash fields from a running server.
+
+use piccolo_resp::value;
+
+use super::connection::RetryingConnection;
+use super::error::ImportError;
+use super::info::Info;
+use super::socket::{encode_command, error_code};
+
+/// Whether the selected database of the source must be asked for them. If it has such fields but
+/// refuses the command, the import thus fails instead of making them permanent.
+pub(super) fn is_needed(source: &mut RetryingConnection, info: &Info) -> Result<bool, ImportError> {
+    let reply = source.call(&[b"HPEXPIRETIME", b"any", b"FIELDS", b"1", b"any"])?;
+    Ok(!matches!(error_code(&reply), Some("ERR" | "NOPERM"))
+        || info.hashes_with_field_ttl(source.database()) > 0)
+}
+
+/// For each page, given as its key and its fields with their values, the numbers that
+/// `HPEXPIRETIME` returns. `None` if the key has changed its type.
+pub(super) fn read(
+    source: &mut RetryingConnection,
+    pages: &[(&[u8], Vec<&[u8]>)],
+) -> Result<Vec<Option<Vec<i64>>>, ImportError> {
+    let requests = pages.iter().filter(|(_, strings)| !strings.is_empty()).map(|(key, strings)| {
+        let count = (strings.len() / 2).to_string();
+        let mut words = vec![&b"HPEXPIRETIME"[..], key, b"FIELDS", count.as_bytes()];
+        words.extend(strings.iter().step_by(2));
+        encode_command(&words)
+    });
+    let mut replies = source.call_all(&requests.collect::<Vec<_>>())?.into_iter();
+    let times = pages.iter().map(|(_, strings)| {
+        if strings.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+        let reply = replies.next().unwrap_or_default();
+        let items = value::array_items(&reply).into_iter().flatten();
+        match items.filter_map(value::integer).collect::<Vec<_>>() {
+            times if 2 * times.len() == strings.len() => Ok(Some(times)),
+            _ if error_code(&reply) == Some("WRONGTYPE") => Ok(None),
+            _ => Err(source.unexpected_reply_error(&reply)),
+        }
+    });
+    times.collect()
+}
