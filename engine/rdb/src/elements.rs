@@ -12,7 +12,7 @@ use super::packed::CompactEncoding::{self, Intset, Listpack, Ziplist, Zipmap};
 use super::packed::{Corrupt, PackedCollectionReader};
 
 /// Maximum size of a packed collection: the longest element fits, together with others.
-const PACKED_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+pub(super) const PACKED_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 const CORRUPT_PACKED_MESSAGE: &str = "a packed collection is malformed";
 
 /// An element of a collection.
@@ -218,7 +218,7 @@ impl CollectionReader {
     }
 }
 
-fn parse_number<T: std::str::FromStr>(digits: &[u8]) -> Result<T, Corrupt> {
+pub(super) fn parse_number<T: std::str::FromStr>(digits: &[u8]) -> Result<T, Corrupt> {
     str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).ok_or(Corrupt)
 }
 

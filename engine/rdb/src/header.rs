@@ -4,7 +4,7 @@ use super::error::RdbError;
 
 pub(super) const HEADER_BYTES: usize = 9;
 const REDIS_VERSION_MAX: u16 = 14;
-const VALKEY_VERSION: u16 = 80;
+pub(super) const VALKEY_VERSION: u16 = 80;
 
 /// The magic bytes of compression formats that are common for backups.
 const COMPRESSION_MAGICS: [(&[u8], &str); 6] = [

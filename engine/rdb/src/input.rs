@@ -12,11 +12,17 @@ pub(super) struct Input<R> {
     position: u64,
     /// The CRC-64 of all bytes read so far.
     checksum: u64,
+    /// Compressed strings beyond this total length count as too long.
+    decompressed_bytes_left: u64,
 }
 
 impl<R: BufRead> Input<R> {
     pub(super) fn new(source: R) -> Self {
-        Self { source, position: 0, checksum: 0 }
+        Self { source, position: 0, checksum: 0, decompressed_bytes_left: u64::MAX }
+    }
+
+    pub(super) fn with_decompressed_bytes_max(self, bytes_max: u64) -> Self {
+        Self { decompressed_bytes_left: bytes_max, ..self }
     }
 
     pub(super) fn position(&self) -> u64 {
@@ -88,10 +94,11 @@ impl<R: BufRead> Input<R> {
         if compressed / 2 > uncompressed {
             return Err(self.corruption_error("a compressed string is too long"));
         }
-        let Some(compressed) = self.read_or_skip(uncompressed <= bytes_max as u64, compressed)?
-        else {
+        let fits = uncompressed <= self.decompressed_bytes_left.min(bytes_max as u64);
+        let Some(compressed) = self.read_or_skip(fits, compressed)? else {
             return Ok(None);
         };
+        self.decompressed_bytes_left -= uncompressed;
         let uncompressed = lzf::decompress(&compressed, uncompressed as usize);
         uncompressed
             .map(Some)

@@ -4,9 +4,14 @@
 //! [`Reader`] yields the records. `header` detects the format, `input` reads lengths and strings,
 //! `elements` and `packed` decode collections, and `layout` knows enough about the other types to
 //! skip them. Nothing here opens a file.
+//!
+//! [`encode`] writes single values, and [`payload`] builds and decodes the payloads of DUMP.
 #![forbid(unsafe_code)]
 
+pub mod encode;
 pub mod footer;
+pub mod payload;
+pub mod stream;
 
 mod crc64;
 mod elements;
@@ -14,6 +19,7 @@ mod error;
 mod header;
 mod input;
 mod layout;
+mod listpack;
 mod lzf;
 mod packed;
 mod reader;

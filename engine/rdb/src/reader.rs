@@ -12,7 +12,7 @@ use super::input::Input;
 use super::layout::FieldLayout::{self, Bytes, Module, Numbers, Repeated, Text};
 use super::layout::{layout_of_type, skip};
 
-const TYPE_STRING: u8 = 0;
+pub(super) const TYPE_STRING: u8 = 0;
 const OPCODE_VALKEY_SLOT_IMPORT: u8 = 243;
 /// Redis 8.6: metadata that modules have attached to the next key.
 const OPCODE_KEY_METADATA: u8 = 243;

@@ -1,0 +1,180 @@
+//! The payload of DUMP and RESTORE: a type byte, one value, and a [footer](super::footer).
+
+use piccolo_schema::collection::Kind;
+
+use super::elements::{CollectionReader, Element};
+use super::encode::ValueType;
+use super::error::RdbError;
+use super::footer;
+use super::header::RdbDialect;
+use super::input::Input;
+use super::layout::layout_of_type;
+use super::packed::Corrupt;
+use super::reader::TYPE_STRING;
+
+pub use super::stream::read::StreamReader;
+
+/// What each string counts toward [`Limits::total_bytes_max`] besides its length.
+const STRING_OVERHEAD_BYTES: usize = 32;
+
+/// Why a payload cannot be decoded. The first two messages are those of Redis.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PayloadError {
+    /// The footer is missing or wrong.
+    #[error("DUMP payload version or checksum are wrong")]
+    Footer,
+    /// No server writes such a value.
+    #[error("Bad data format")]
+    Damaged,
+    /// The value exceeds the [`Limits`].
+    #[error("the value or one of its elements is too large to dump or restore: copy it in parts")]
+    TooLarge,
+    /// The value has the named type.
+    #[error("Bad data format: {0} values are not supported, so skip this key")]
+    UnsupportedType(&'static str),
+    /// Piccolo and Redis keep different hashes of idempotent ids.
+    #[error(
+        "the idempotent ids of a stream cannot be dumped or restored: let them expire at the \
+         source, or clear them by changing a setting with XCFGSET"
+    )]
+    IdempotentIds,
+}
+
+impl From<RdbError> for PayloadError {
+    fn from(_: RdbError) -> Self {
+        Self::Damaged
+    }
+}
+
+impl From<Corrupt> for PayloadError {
+    fn from(_: Corrupt) -> Self {
+        Self::Damaged
+    }
+}
+
+/// Limits for the decoded value, which can be far larger than its payload.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// The length of a string or an element.
+    pub string_bytes_max: usize,
+    /// The total of all lengths, plus 32 bytes for each string.
+    pub total_bytes_max: usize,
+}
+
+/// The value in a payload. Collections and streams are validated while they are read.
+#[derive(Debug)]
+pub enum Value<'a> {
+    /// A string.
+    String(Vec<u8>),
+    /// A hash, list, set or sorted set.
+    Collection(Elements<'a>),
+    /// A stream.
+    Stream(StreamReader<'a>),
+}
+
+/// The payload of the value that `write` appends with a function of [`encode`](super::encode).
+pub fn build(write: impl FnOnce(&mut Vec<u8>) -> ValueType) -> Vec<u8> {
+    let mut payload = vec![0];
+    let ValueType { code, version } = write(&mut payload);
+    payload[0] = code;
+    footer::append(&mut payload, version);
+    payload
+}
+
+/// Verifies the footer, and starts to read the value.
+///
+/// # Errors
+///
+/// See [`PayloadError`].
+pub fn decode(payload: &[u8], limits: Limits) -> Result<Value<'_>, PayloadError> {
+    let (body, version) = footer::verify(payload).ok_or(PayloadError::Footer)?;
+    let format = RdbDialect::of_version(version).ok_or(PayloadError::Footer)?;
+    let input = Input::new(body).with_decompressed_bytes_max(limits.total_bytes_max as u64);
+    let mut source = Source { input, remaining: limits };
+    let code = source.input.read_byte()?;
+    if code == TYPE_STRING {
+        return source.string().map(Value::String);
+    }
+    if let Some(mut reader) = CollectionReader::for_rdb_type(code, format) {
+        reader.read_collection_header(&mut source.input)?;
+        return Ok(Value::Collection(Elements { source, reader }));
+    }
+    StreamReader::for_rdb_type(code, format, source).map(Value::Stream).ok_or_else(|| {
+        let name = layout_of_type(code, format).map(|(name, _)| name);
+        name.map_or(PayloadError::Damaged, PayloadError::UnsupportedType)
+    })
+}
+
+/// Reads the collection in a payload.
+#[derive(Debug)]
+pub struct Elements<'a> {
+    source: Source<'a>,
+    reader: CollectionReader,
+}
+
+impl Elements<'_> {
+    /// The collection's type.
+    pub fn kind(&self) -> Kind {
+        self.reader.kind
+    }
+
+    /// Passes the name, value and expiry of each [element](Element::Whole) to `visit`.
+    ///
+    /// # Errors
+    ///
+    /// If the collection is damaged, empty or too large, or if `visit` fails.
+    pub fn read(
+        mut self,
+        mut visit: impl FnMut(&[u8], &[u8], Option<i64>) -> Result<(), PayloadError>,
+    ) -> Result<(), PayloadError> {
+        let mut has_elements = false;
+        while let Some(element) = self.reader.read(&mut self.source.input)? {
+            let Element::Whole { name, value, expiry } = element else {
+                return Err(PayloadError::TooLarge);
+            };
+            value.iter().chain([&name]).try_for_each(|string| self.source.admit(string))?;
+            visit(&name, &value.unwrap_or_default(), expiry)?;
+            has_elements = true;
+        }
+        ensure(has_elements)
+    }
+}
+
+/// Checks something that holds for every valid payload.
+///
+/// # Errors
+///
+/// [`PayloadError::Damaged`], unless `is_valid`.
+pub fn ensure(is_valid: bool) -> Result<(), PayloadError> {
+    is_valid.then_some(()).ok_or(PayloadError::Damaged)
+}
+
+/// The unread part of a payload, and what is left of the limits.
+#[derive(Debug)]
+pub(super) struct Source<'a> {
+    pub(super) input: Input<&'a [u8]>,
+    remaining: Limits,
+}
+
+impl Source<'_> {
+    pub(super) fn string(&mut self) -> Result<Vec<u8>, PayloadError> {
+        let string = self.input.read_string(self.remaining.string_bytes_max)?;
+        let string = string.ok_or(PayloadError::TooLarge)?;
+        self.admit(&string).map(|()| string)
+    }
+
+    /// Checks a decoded string against both limits.
+    pub(super) fn admit(&mut self, string: &[u8]) -> Result<(), PayloadError> {
+        if string.len() > self.remaining.string_bytes_max {
+            return Err(PayloadError::TooLarge);
+        }
+        self.charge(string.len() + STRING_OVERHEAD_BYTES)
+    }
+
+    pub(super) fn charge(&mut self, bytes: usize) -> Result<(), PayloadError> {
+        let left = &mut self.remaining.total_bytes_max;
+        *left = left.checked_sub(bytes).ok_or(PayloadError::TooLarge)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,101 @@
+//! Streams: their entries in listpacks ("nodes"), and then their [`State`].
+//!
+//! An id has its milliseconds in the upper half, and its sequence number in the lower. Times are in
+//! milliseconds since 1970.
+
+pub(super) mod read;
+pub(super) mod write;
+
+/// Stands for an unknown count or time.
+pub const UNKNOWN: i64 = -1;
+
+// Each type adds to the previous one.
+const TYPE_ORIGINAL: u8 = 15;
+const TYPE_WITH_COUNTERS: u8 = 19;
+const TYPE_WITH_ACTIVE_TIMES: u8 = 21;
+const TYPE_WITH_IDEMPOTENCE: u8 = 26;
+const TYPE_WITH_RELEASED: u8 = 27;
+
+const DELETED_FLAG: i64 = 1;
+/// The entry has the field names that its node lists at its start.
+const SAME_FIELDS_FLAG: i64 = 2;
+
+/// Starts the trailer that [`State::append_active_times`] writes.
+const ACTIVE_TIMES_TAG: [u8; 4] = *b"PICA";
+
+/// Everything of a stream but its entries.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct State {
+    /// The last generated id.
+    pub last_id: u128,
+    /// The greatest id that XDEL has deleted.
+    pub max_deleted_id: u128,
+    /// The number of entries ever added.
+    pub entries_added: i64,
+    /// The consumer groups.
+    pub groups: Vec<Group>,
+    /// The settings and counters of idempotent XADD.
+    pub idempotence: Idempotence,
+}
+
+/// A consumer group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Group {
+    /// The group's name.
+    pub name: Vec<u8>,
+    /// The id up to which the group has read.
+    pub last_delivered: u128,
+    /// How many entries had been added up to that id, or [`UNKNOWN`].
+    pub entries_read: i64,
+    /// The group's consumers.
+    pub consumers: Vec<Consumer>,
+    /// The pending entries that XNACK has released, in the order of their release.
+    pub released: Vec<Pending>,
+}
+
+/// A member of a consumer group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Consumer {
+    /// The consumer's name.
+    pub name: Vec<u8>,
+    /// When it last tried to get entries.
+    pub seen_at_ms: i64,
+    /// When it last got entries, or [`UNKNOWN`].
+    pub active_at_ms: i64,
+    /// The pending entries that it owns.
+    pub pending: Vec<Pending>,
+}
+
+/// An entry that was delivered and not acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Pending {
+    /// The entry's id.
+    pub id: u128,
+    /// When it was last delivered; 0 if it is released.
+    pub delivered_at_ms: i64,
+    /// How often it was delivered.
+    pub delivery_count: i64,
+}
+
+/// The settings and counters of idempotent XADD. The default is that of a new stream.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Idempotence {
+    /// IDMP-DURATION and IDMP-MAXSIZE.
+    pub settings: [i64; 2],
+    /// The numbers of added and of duplicate messages.
+    pub counters: [i64; 2],
+}
+
+impl Default for Idempotence {
+    fn default() -> Self {
+        Self { settings: [100; 2], counters: [0; 2] }
+    }
+}
+
+fn id_from_halves([millis, sequence]: [u64; 2]) -> u128 {
+    u128::from(millis) << u64::BITS | u128::from(sequence)
+}
+
+fn halves_of_id(id: u128) -> [u64; 2] {
+    [(id >> u64::BITS) as u64, id as u64]
+}
