@@ -43,14 +43,14 @@ fn redis_cli_shows_errors_as_with_redis() {
     let cluster = Cluster::start("redis-cli-refusals", 1, &[]);
     let node = &cluster.nodes[0];
     let cli = |args: &[&str]| cli(node, "-2", args);
-    assert!(cli(&["PFADD", "counter", "x"]).starts_with("ERR unknown command"));
+    assert!(cli(&["VADD", "vectors", "x"]).starts_with("ERR unknown command"));
     assert!(cli(&["GET"]).starts_with("ERR wrong number of arguments for 'get' command"));
     assert_eq!(cli(&["SET", "k", "v"]), "OK");
     assert_eq!(cli(&["INCR", "k"]), "ERR value is not an integer or out of range");
     assert_eq!(cli(&["SELECT", "32"]), "ERR DB index is out of range");
     // With -e, redis-cli exits with a failure on any error reply.
     let mut command = tool("redis-cli", node.client);
-    let status = command.args(["-e", "PFADD", "counter", "x"]).status().unwrap();
+    let status = command.args(["-e", "VADD", "vectors", "x"]).status().unwrap();
     assert!(!status.success());
 }
 

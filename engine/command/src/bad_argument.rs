@@ -203,6 +203,12 @@ pub(super) enum BadArgument {
          the keys the same {{hashtag}}, or use a single-slot database (16 to 31)"
     )]
     TransferTooLarge,
+
+    #[error("WRONGTYPE Key is not a valid HyperLogLog string value.")]
+    NotAHyperLogLog,
+    #[error("INVALIDOBJ Corrupted HLL object detected")]
+    CorruptHyperLogLog,
+
     /// An internal request that no correct shard sends.
     #[error("ERR malformed request")]
     Malformed,

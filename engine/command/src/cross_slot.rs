@@ -36,7 +36,7 @@ pub enum CrossSlotPlan {
     SetIfNoneExist,
     /// MSETEX: EXISTS if it has a condition, then an MSETEX without it in each slot.
     SetMany,
-    /// LCS: runs on [`Copies`] of its keys.
+    /// LCS and PFCOUNT: run on [`Copies`] of their keys.
     ReadCopies,
     /// LMPOP and ZMPOP: a pop of one key after another.
     FirstNonEmpty,
@@ -44,6 +44,8 @@ pub enum CrossSlotPlan {
     ReadStreams,
     /// BITOP: runs on [`Copies`] of its sources.
     Bitop,
+    /// PFMERGE: runs on [`Copies`] of its sources and its destination.
+    MergeHyperLogLogs,
     /// SORT: runs on [`Copies`] of the collection and of the keys that its patterns name.
     Sort,
 }
@@ -135,6 +137,7 @@ pub(crate) fn put_value(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mu
     let restore = |keyspace: &mut Keyspace<'_>| keyspace.restore(key, args.get(2));
     let stored = match args.get(3) {
         b"set" => events::store_and_notify(keyspace, key, (b'$', "set"), restore),
+        b"pfadd" => events::store_and_notify(keyspace, key, (b'$', "pfadd"), restore),
         b"sortstore" => events::store_and_notify(keyspace, key, (b'l', "sortstore"), restore),
         b"rename_from" => {
             restore(keyspace).map(|()| events::notify(keyspace, b'g', "rename_from", key))

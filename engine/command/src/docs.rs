@@ -5,7 +5,7 @@ use piccolo_resp::{Args, Reply};
 use super::acl::key_access;
 use super::key_spec::{KeySpec, Movable};
 use super::lookup::{all, all_with_subcommands, find, find_full};
-use super::row::tip;
+use super::row::{AddedGroup, tip};
 use super::spec::{Command, Flags, Group, Merge, Place};
 use super::{bad_argument::BadArgument, glob};
 
@@ -181,7 +181,7 @@ fn categories(command: &Command) -> Vec<&'static str> {
         Group::Server | Group::Cluster | Group::Internal => None,
     };
     let categories = [
-        group,
+        command.row().added_group.map(AddedGroup::category).or(group),
         flagged(Flags::READONLY, "@read").filter(|_| command.group != Group::Scripting),
         flagged(Flags::WRITE, "@write"),
         flagged(Flags::FAST, "@fast").or(Some("@slow")),

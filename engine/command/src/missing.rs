@@ -40,10 +40,6 @@ pub(super) const ABSENT: &[Absent] = &[
             search engine",
     },
     Absent {
-        names: "pfadd pfcount pfmerge",
-        hint: "It is not implemented: COMMAND LIST shows the supported commands",
-    },
-    Absent {
         names: "ts.* timeseries.*",
         hint: "There is no time series type: use a stream, or a sorted set with times as scores",
     },

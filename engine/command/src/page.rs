@@ -55,6 +55,7 @@ pub fn page() -> String {
         ("Sets", Group::Set.name()),
         ("Sorted sets", Group::SortedSet.name()),
         ("Streams", Group::Stream.name()),
+        ("HyperLogLog", "hyperloglog"),
         ("Pub/Sub", "pubsub"),
         ("Keys", Group::Generic.name()),
         ("Transactions", Group::Transactions.name()),

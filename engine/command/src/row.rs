@@ -28,6 +28,8 @@ pub(super) struct Row {
     pub(super) has_extended_option: fn(&Args<'_>) -> bool,
     /// The subcommands of a container.
     pub(super) subcommands: &'static [Row],
+    /// The group that clients see. The positional group then names the type of the stored value.
+    pub(super) added_group: Option<AddedGroup>,
     /// The lines of a container's HELP.
     pub(super) help: &'static [&'static str],
     /// Executes the command on sources that may have been gathered from several slots.
@@ -74,6 +76,7 @@ impl Row {
             requires,
             has_extended_option: |_| false,
             subcommands: &[],
+            added_group: None,
             help: &[],
             combiner: None,
             cross_slot: None,
@@ -91,6 +94,24 @@ impl Row {
             part_of: "",
             native_op: "",
             note: "",
+        }
+    }
+}
+
+/// The command groups that [`Group`](super::spec::Group) lacks. Programs can match that enum
+/// exhaustively, so it cannot grow.
+#[derive(Clone, Copy)]
+pub(super) enum AddedGroup {
+    HyperLogLog,
+    Geo,
+}
+
+impl AddedGroup {
+    /// The ACL category: `@` and the group's name.
+    pub(super) fn category(self) -> &'static str {
+        match self {
+            Self::HyperLogLog => "@hyperloglog",
+            Self::Geo => "@geo",
         }
     }
 }

@@ -46,6 +46,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     sorted_sets::ROWS,
     combine::ROWS,
     streams::ROWS,
+    super::hyperloglog::ROWS,
     blocking::ROWS,
     pubsub::ROWS,
     sentinel::ROWS,
@@ -137,7 +138,11 @@ impl Command {
 
     /// The name of the command's group, as `COMMAND DOCS` reports it.
     pub(crate) fn group_name(&self) -> &'static str {
-        if self.flags.contains(Flags::PUBSUB) { "pubsub" } else { self.group.name() }
+        match self.row().added_group {
+            Some(group) => &group.category()[1..],
+            None if self.flags.contains(Flags::PUBSUB) => "pubsub",
+            None => self.group.name(),
+        }
     }
 
     /// The arguments that are passwords: each keyword, and how many of them follow it.

@@ -84,7 +84,7 @@ def watched(one, other):
 
 
 def refusals(one, _):
-    for wrong in (lambda: one.pfadd("counter", 1), lambda: one.execute_command("NOSUCH")):
+    for wrong in (lambda: one.execute_command("VADD"), lambda: one.execute_command("NOSUCH")):
         try:
             wrong()
             raise SystemExit("a command that is not supported was answered")

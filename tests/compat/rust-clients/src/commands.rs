@@ -19,7 +19,7 @@ pub(crate) fn check(nodes: &[&str]) {
         let mut keys: Vec<String> = next.scan().unwrap().map(|key| key.unwrap()).collect();
         keys.sort();
         assert_eq!(keys, ["count", "key", "x", "y", "z", "{tag}one", "{tag}two"]);
-        let refusal = one.pfadd::<_, _, i64>("counter", 1).unwrap_err();
+        let refusal = redis::cmd("VADD").query::<i64>(&mut one).unwrap_err();
         assert!(refusal.to_string().contains("unknown command"), "{refusal}");
         assert_eq!(one.del::<_, i64>(&["x", "y", "z", "none"]).unwrap(), 3);
     }

@@ -129,7 +129,10 @@ impl Call<'_, '_> {
             (_, Some(CrossSlotPlan::SetMany)) => self.set_many().await,
             (_, Some(CrossSlotPlan::ReadCopies)) => self.read_copies().await,
             (_, Some(CrossSlotPlan::ReadStreams)) => self.read_streams().await,
-            (_, Some(CrossSlotPlan::Bitop)) => self.bitop().await,
+            (_, Some(CrossSlotPlan::Bitop)) => self.combine_strings(3, 2, b"set").await,
+            (_, Some(CrossSlotPlan::MergeHyperLogLogs)) => {
+                self.combine_strings(1, 1, b"pfadd").await
+            }
             _ if has_pattern_in_other_slot => self.sort().await,
             _ => {
                 let Some(how) = CrossSlotStrategy::of(command) else {
@@ -320,13 +323,19 @@ impl Call<'_, '_> {
         Ok(merge_streams(&answers, &names, format.resp3))
     }
 
-    /// Runs BITOP on local copies of its source keys, and stores the result.
-    async fn bitop(&mut self) -> Outcome {
+    /// Runs BITOP or PFMERGE on local copies of its source keys, and stores the result. The keys
+    /// are given by their argument indices.
+    async fn combine_strings(
+        &mut self,
+        first_source: usize,
+        destination: usize,
+        event: &[u8],
+    ) -> Outcome {
         let args = self.args;
-        let sources: Vec<&[u8]> = args.iter().skip(3).collect();
+        let sources: Vec<&[u8]> = args.iter().skip(first_source).collect();
         let mut copies = self.empty_copies();
         self.fetch_into_copies(&mut copies, &sources).await?;
-        self.run_and_store(copies, Some((args.get(2), b"set"))).await
+        self.run_and_store(copies, Some((args.get(destination), event))).await
     }
 
     /// Runs SORT on local copies of its key and of the keys that BY and GET name in other slots.
