@@ -1,5 +1,6 @@
 //! Error replies for invalid command arguments, with the error texts of Redis.
 
+pub(super) mod geo;
 pub(super) mod streams;
 
 use piccolo_resp::{Reply, number};
@@ -14,6 +15,8 @@ pub(super) enum BadArgument {
     Collection(#[from] CollectionError),
     #[error(transparent)]
     Stream(Box<BadStreamArgument>),
+    #[error(transparent)]
+    Geo(Box<geo::BadGeoArgument>),
     #[error("ERR syntax error")]
     Syntax,
     #[error("ERR value is not an integer or out of range")]

@@ -9,7 +9,7 @@ pub(super) mod reply_format;
 pub(super) mod score;
 pub(super) mod sets;
 pub(super) mod sorted_sets;
+pub(super) mod zadd;
 pub(super) mod zrange;
 
 mod random;
-mod zadd;

@@ -8,11 +8,11 @@ pub mod gathering;
 pub mod packed;
 
 mod algebra;
-mod operands;
+pub(crate) mod operands;
 pub(crate) mod pops;
 mod sets;
 pub(crate) mod sort;
-mod sorted_sets;
+pub(crate) mod sorted_sets;
 
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::features::COLLECTIONS;
@@ -38,6 +38,7 @@ macro_rules! combiner {
         Some(|operands, reply| $function($($given,)* operands, reply))
     };
 }
+pub(crate) use combiner;
 
 pub(super) const ROWS: &[Row] = commands! {
     requires COLLECTIONS;
@@ -119,7 +120,7 @@ pub(super) const ROWS: &[Row] = commands! {
 };
 
 /// The handler of every command with a combiner, when its keys are in one slot.
-fn run_in_slot(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+pub(crate) fn run_in_slot(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     run_or_write_error(reply, |reply| run(Operands::new(*args, keyspace), reply));
 }
 

@@ -82,6 +82,7 @@ fn write_simple_string_set(names: impl Iterator<Item = &'static str>, reply: &mu
 }
 
 /// The `begin_search` or `find_keys` step of a key specification: its type and its numeric fields.
+/// The type `keyword` is followed by a space and the keyword.
 type KeySpecSearchStep = (&'static str, Vec<(&'static str, i64)>);
 
 /// Writes the key specifications of Redis 7: for each run of keys, how to find its start
@@ -95,6 +96,7 @@ fn write_key_specs(command: &Command, reply: &mut Reply<'_>) {
         reply.bulk(b"flags");
         write_simple_string_set(flags.split(' '), reply);
         for (step, (kind, numbers)) in ["begin_search", "find_keys"].into_iter().zip(run) {
+            let (kind, keyword) = kind.split_once(' ').unwrap_or((kind, ""));
             reply.bulk(step.as_bytes());
             reply.map(2);
             reply.bulk(b"type");
@@ -102,9 +104,8 @@ fn write_key_specs(command: &Command, reply: &mut Reply<'_>) {
             reply.bulk(b"spec");
             reply.map(numbers.len() + usize::from(kind == "keyword"));
             if kind == "keyword" {
-                // STREAMS is the only keyword that a specification searches for.
                 reply.bulk(b"keyword");
-                reply.bulk(b"STREAMS");
+                reply.bulk(keyword.as_bytes());
             }
             for (name, number) in numbers {
                 reply.bulk(name.as_bytes());
@@ -131,6 +132,14 @@ fn key_spec_search_steps(command: &Command, count: usize) -> Vec<[KeySpecSearchS
         }
         _ => vec![range(first, last)],
     };
+    if command.keys == KeySpec::ONE_AND_STORE && command.group == Group::SortedSet {
+        // The options of GEORADIUS follow its required arguments.
+        for search in ["keyword STORE", "keyword STOREDIST"] {
+            let [_, one_key] = range(1, 1);
+            runs.push([(search, vec![("startfrom", -i64::from(command.arity))]), one_key]);
+        }
+        return runs;
+    }
     let unknown = || [("unknown", Vec::new()), ("unknown", Vec::new())];
     let declared = matches!(command.place, Place::Script(_)).then_some(Movable::Count(2));
     let movable = command.keys.movable.or(declared).map(|movable| match movable {
@@ -139,7 +148,7 @@ fn key_spec_search_steps(command: &Command, count: usize) -> Vec<[KeySpecSearchS
             [index(at), ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", step)])]
         }
         Movable::Streams => [
-            ("keyword", vec![("startfrom", if command.is_write() { 4 } else { 1 })]),
+            ("keyword STREAMS", vec![("startfrom", if command.is_write() { 4 } else { 1 })]),
             ("range", vec![("lastkey", -1), ("keystep", 1), ("limit", 2)]),
         ],
         Movable::Store => unknown(),

@@ -280,9 +280,10 @@ pub(crate) fn store_and_notify<E>(
 
 /// The class and name of the event of a command that stores a combination of collections.
 pub(crate) fn store_event(command: &Command) -> (u8, &'static str) {
-    match command.group {
-        Group::Generic => (b'l', "sortstore"),
-        group => (class_of(group), command.name),
+    match (command.group, command.row().event) {
+        (Group::Generic, _) => (b'l', "sortstore"),
+        (group, Event::Edit(name)) => (class_of(group), name),
+        (group, _) => (class_of(group), command.name),
     }
 }
 

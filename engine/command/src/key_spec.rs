@@ -23,7 +23,7 @@ pub struct KeySpec {
 pub enum Movable {
     /// The argument at this index is `numkeys`, and the keys follow it.
     Count(u8),
-    /// The key follows the last STORE option of SORT.
+    /// The key follows the last STORE option of SORT, or STORE or STOREDIST of GEORADIUS.
     Store,
     /// The keys are the first half of the arguments after the keyword STREAMS.
     Streams,
@@ -99,7 +99,7 @@ impl Movable {
     pub(super) fn key_indices(self, args: &Args<'_>) -> Option<Range<usize>> {
         match self {
             Self::Count(at) => keys_after_count(args, at.into()),
-            Self::Store => Some(sort_store_key(args)),
+            Self::Store => Some(store_key(args)),
             Self::Streams => stream_keys(args),
         }
     }
@@ -111,16 +111,18 @@ pub fn keys_after_count(args: &Args<'_>, at: usize) -> Option<Range<usize>> {
     (1..args.len() - at).contains(&count).then(|| at + 1..at + 1 + count)
 }
 
-/// The argument index of the key after SORT's last STORE, as a range; empty without STORE.
-fn sort_store_key(args: &Args<'_>) -> Range<usize> {
-    let (mut at, mut found) = (2, 0..0);
+/// The argument index of the key after the last STORE or STOREDIST, as a range, which may be empty.
+fn store_key(args: &Args<'_>) -> Range<usize> {
+    let is_geo = !args.get(0).eq_ignore_ascii_case(b"sort");
+    let (mut at, mut found) = (if is_geo { 5 } else { 2 }, 0..0);
     while at + 1 < args.len() {
         let is = |word: &[u8]| args.get(at).eq_ignore_ascii_case(word);
-        if is(b"store") {
+        let stores = is(b"store") || is_geo && is(b"storedist");
+        if stores {
             found = at + 1..at + 2;
         }
         // Skip the operand: a key or a pattern may look like an option.
-        at += 1 + usize::from(is(b"store") || is(b"by") || is(b"get"));
+        at += 1 + usize::from(stores || is(b"by") || is(b"get"));
     }
     found
 }
@@ -186,5 +188,7 @@ mod tests {
         assert_eq!(keys("sort store store"), [1]);
         assert_eq!(keys("sort a by store get store alpha"), [1]);
         assert_eq!(keys("sort a store b limit 0 1 STORE store desc"), [1, 8]);
+        assert_eq!(keys("georadiusbymember a store 1 m"), [1]);
+        assert_eq!(keys("georadius a 0 0 1 m store b storedist store asc"), [1, 9]);
     }
 }

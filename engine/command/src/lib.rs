@@ -32,6 +32,7 @@ mod deprecated;
 mod error_kind;
 mod events;
 mod expiry;
+mod geo;
 mod hyperloglog;
 mod in_slot;
 mod long_double;

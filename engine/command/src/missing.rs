@@ -25,11 +25,6 @@ pub(super) const ABSENT: &[Absent] = &[
         hint: "There is no vector set type: keep vectors in a vector database",
     },
     Absent {
-        names: "geoadd geodist geohash geopos georadius georadius_ro georadiusbymember \
-            georadiusbymember_ro geosearch geosearchstore",
-        hint: "It is not implemented: COMMAND LIST shows the supported commands",
-    },
-    Absent {
         names: "json.*",
         hint: "There is no JSON type: store the text with SET, or the fields with HSET; scripts \
             have cjson",

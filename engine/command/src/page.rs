@@ -56,6 +56,7 @@ pub fn page() -> String {
         ("Sorted sets", Group::SortedSet.name()),
         ("Streams", Group::Stream.name()),
         ("HyperLogLog", "hyperloglog"),
+        ("Geo indexes", "geo"),
         ("Pub/Sub", "pubsub"),
         ("Keys", Group::Generic.name()),
         ("Transactions", Group::Transactions.name()),

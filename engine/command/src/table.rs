@@ -47,6 +47,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     combine::ROWS,
     streams::ROWS,
     super::hyperloglog::ROWS,
+    super::geo::ROWS,
     blocking::ROWS,
     pubsub::ROWS,
     sentinel::ROWS,

@@ -49,7 +49,7 @@ fn add_members(call: &mut Call<'_, '_, '_>, mut flags: ZaddOptions) -> HandlerRe
 
 /// The options of ZADD.
 #[derive(Clone, Copy, Default)]
-struct ZaddOptions {
+pub(crate) struct ZaddOptions {
     only_new: bool,
     only_present: bool,
     only_greater: bool,
@@ -61,7 +61,7 @@ struct ZaddOptions {
 
 impl ZaddOptions {
     /// Sets the option that `word` names. Returns false if `word` is not an option.
-    fn parse_option(&mut self, word: &[u8]) -> bool {
+    pub(crate) fn parse_option(&mut self, word: &[u8]) -> bool {
         let options = [
             ("nx", &mut self.only_new),
             ("xx", &mut self.only_present),
@@ -75,7 +75,7 @@ impl ZaddOptions {
 
     /// Checks that the options are compatible with each other and with the number of arguments that
     /// follow them.
-    fn check(self, argument_count: usize) -> HandlerResult {
+    pub(crate) fn check(self, argument_count: usize) -> HandlerResult {
         if argument_count == 0 || !argument_count.is_multiple_of(2) {
             Err(BadArgument::Syntax)
         } else if self.only_new && self.only_present {
@@ -101,7 +101,7 @@ impl ZaddOptions {
 
     /// Sets the member's score if the options allow it. Returns whether it counts in the reply: the
     /// member is new or, with CH, its score changed.
-    fn set_score(self, set: &mut Editor<'_>, (score, member): (f64, &[u8])) -> bool {
+    pub(crate) fn set_score(self, set: &mut Editor<'_>, (score, member): (f64, &[u8])) -> bool {
         let has_conditions =
             self.only_new || self.only_present || self.only_greater || self.only_less;
         if has_conditions && !self.allows(set.read().score(member), score) {

@@ -18,7 +18,7 @@ pub(super) const SET_KINDS: &[Kind] = &[Kind::Set, Kind::SortedSet];
 
 /// A command's arguments, its slot's keyspace, and the sources fetched from other slots.
 pub(crate) struct Operands<'a, 'k> {
-    pub(super) args: Args<'a>,
+    pub(crate) args: Args<'a>,
     pub(super) keyspace: &'a mut Keyspace<'k>,
     /// The sources fetched from other slots, by key.
     pub(super) fetched_sources: BTreeMap<&'a [u8], PackedCollection<'a>>,
@@ -58,7 +58,7 @@ impl<'a, 'k> Operands<'a, 'k> {
 
     /// Like [`Self::sources`], for one key of this slot. A command with a single source always
     /// executes in that source's slot.
-    pub(super) fn local_source(
+    pub(crate) fn local_source(
         &mut self,
         index: usize,
         kinds: &[Kind],
@@ -70,7 +70,7 @@ impl<'a, 'k> Operands<'a, 'k> {
     }
 
     /// Maximum number of elements in a stored result. Commands check it before doing the work.
-    pub(super) fn stored_elements_max(&self) -> usize {
+    pub(crate) fn stored_elements_max(&self) -> usize {
         self.result_size_limit.map_or(usize::MAX, |result_budget| result_budget.elements)
     }
 
@@ -87,7 +87,7 @@ impl<'a, 'k> Operands<'a, 'k> {
     /// Replaces the destination's value with `result` and replies with its length. If the
     /// destination is in another slot, replies with the packed result instead: after the command's
     /// name while keyspace notifications are on, since the event is named after the command.
-    pub(super) fn store(
+    pub(crate) fn store(
         &mut self,
         destination: &[u8],
         result: OwnedCollection,

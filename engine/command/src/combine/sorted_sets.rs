@@ -123,7 +123,7 @@ fn combine<'a, 'w>(
     Ok(members)
 }
 
-fn build_sorted_set<'a>(
+pub(crate) fn build_sorted_set<'a>(
     members: impl Iterator<Item = Member<'a>>,
     keyspace: &Keyspace<'_>,
 ) -> OwnedCollection {

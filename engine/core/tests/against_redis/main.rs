@@ -8,6 +8,7 @@ mod command_table;
 mod events;
 mod exact;
 mod generate;
+mod geo;
 mod grammar;
 mod hyperloglog;
 mod lua;

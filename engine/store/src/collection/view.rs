@@ -143,6 +143,20 @@ impl<'a> Collection<'a> {
         }
     }
 
+    /// The elements from the [partition point](Self::partition_point) on, without the cost of
+    /// computing its index. Not for hashes.
+    #[inline]
+    pub fn iter_from(
+        self,
+        is_before: impl Fn(Element<'_>) -> bool,
+    ) -> impl Iterator<Item = Element<'a>> {
+        if let Some(sequence) = self.large.map(LargeCollection::indexing_sequence) {
+            return sequence.elements_from(sequence.partition_point(is_before));
+        }
+        let (start, _) = PackedElements(self.packed).find_with_offset(|it| !is_before(it));
+        Elements { packed: PackedElements(&self.packed[start..]), ..Elements::default() }
+    }
+
     /// The element at `index`.
     pub fn at(self, index: usize) -> Option<Element<'a>> {
         self.range(index..self.len).next()

@@ -47,7 +47,8 @@ fn prefetch_for_commands(slots: &Slots, input: &[u8], items: &[ParsedCommand], s
         } else {
             2
         };
-        let names_element = command.flags.contains(Flags::FAST) && args.len() > 2;
+        let names_element =
+            command.flags.contains(Flags::FAST) && args.len() > 2 || command.name == "geoadd";
         Some((collection, names_element.then(|| args.get(at))))
     }));
 }
