@@ -212,6 +212,14 @@ pub(super) enum BadArgument {
     #[error("INVALIDOBJ Corrupted HLL object detected")]
     CorruptHyperLogLog,
 
+    #[error("ERR {0}")]
+    Payload(#[from] piccolo_rdb::payload::PayloadError),
+    #[error("BUSYKEY Target key name already exists.")]
+    BusyKey,
+    /// An argument of RESTORE is out of range.
+    #[error("ERR Invalid {0}")]
+    InvalidRestoreValue(&'static str),
+
     /// An internal request that no correct shard sends.
     #[error("ERR malformed request")]
     Malformed,

@@ -29,6 +29,7 @@ pub mod combine;
 mod containers;
 pub mod databases;
 mod deprecated;
+mod dump;
 mod error_kind;
 mod events;
 mod expiry;

@@ -16,10 +16,6 @@ pub(super) const ABSENT: &[Absent] = &[
         hint: "There is no array type: use a list, or a hash with the indices as fields",
     },
     Absent {
-        names: "dump restore",
-        hint: "It is not implemented: COMMAND LIST shows the supported commands",
-    },
-    Absent {
         names: "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem \
             vsetattr vsim",
         hint: "There is no vector set type: keep vectors in a vector database",

@@ -4,6 +4,7 @@
 
 mod claim;
 mod delete;
+pub(crate) mod dump;
 mod entries;
 mod groups;
 mod id;

@@ -31,8 +31,8 @@ use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
 use super::spec::{Command, Flags};
 use super::strings::{increx, lcs, msetex};
 use super::{
-    bits, containers, expiry, help, multi_key, native, object, options, rename, streams, strings,
-    sweep, transaction,
+    bits, containers, dump, expiry, geo, help, hyperloglog, multi_key, native, object, options,
+    rename, streams, strings, sweep, transaction,
 };
 
 /// The rows of each data type are defined next to its handlers.
@@ -46,8 +46,9 @@ const COMMAND_TABLES: &[&[Row]] = &[
     sorted_sets::ROWS,
     combine::ROWS,
     streams::ROWS,
-    super::hyperloglog::ROWS,
-    super::geo::ROWS,
+    hyperloglog::ROWS,
+    geo::ROWS,
+    dump::ROWS,
     blocking::ROWS,
     pubsub::ROWS,
     sentinel::ROWS,

@@ -24,7 +24,7 @@ const INITIAL_STATE: IdempotenceState = IdempotenceState {
 };
 
 /// The name, maximum and unit of each setting of XCFGSET (source: redis).
-const SETTINGS: [(&str, i64, &str); 2] =
+pub(super) const SETTINGS: [(&str, i64, &str); 2] =
     [("IDMP-DURATION", 86_400, "seconds"), ("IDMP-MAXSIZE", 10_000, "entries")];
 
 /// How many expired records one XADD removes. It adds only one, so they cannot accumulate.
@@ -167,7 +167,7 @@ fn parse_settings(args: &Args<'_>) -> Result<[Option<i64>; 2], BadArgument> {
 }
 
 /// The records of entries with a smaller id have expired.
-fn first_live_id(state: IdempotenceState, now: UnixMillis) -> Id {
+pub(super) fn first_live_id(state: IdempotenceState, now: UnixMillis) -> Id {
     Id::new(now.0.saturating_sub((state.duration_seconds as u64).saturating_mul(1000)), 0)
 }
 

@@ -282,7 +282,7 @@ impl<'a> Stream<'a> {
 }
 
 /// Changes a stream, and keeps the group's and the consumers' pending entries lists consistent.
-pub(super) struct StreamEditor<'a, 'e>(&'a mut Editor<'e>);
+pub(super) struct StreamEditor<'a, 'e>(pub(super) &'a mut Editor<'e>);
 
 /// Runs `edit` on the stream at `key`. For a new stream, `edit` must set the metadata.
 pub(super) fn edit_stream<R>(

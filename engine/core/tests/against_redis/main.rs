@@ -5,6 +5,7 @@
 mod bits;
 mod collections;
 mod command_table;
+mod dump;
 mod events;
 mod exact;
 mod generate;

@@ -1,0 +1,195 @@
+//! DUMP and RESTORE, with the payloads of Redis and Valkey.
+
+use piccolo_rdb::encode;
+use piccolo_rdb::payload::{self, Elements, Limits, PayloadError, Value, ensure};
+use piccolo_resp::Args;
+use piccolo_schema::features::{EXTENDED_COMMANDS, FIELD_EXPIRY};
+use piccolo_schema::limits::{COMMAND_BYTES_MAX, VALUE_BYTES_MAX};
+use piccolo_schema::time::UnixMillis;
+use piccolo_store::collection::{Collection, Editor, Kind, OwnedCollection};
+use piccolo_store::keyspace::Keyspace;
+
+use crate::arguments::is_keyword;
+use crate::bad_argument::{BadArgument, parse_integer};
+use crate::call::{Call, HandlerResult, slot};
+use crate::collections::reply_format::count_if_all_fit_reply;
+use crate::collections::score;
+use crate::events::{self, Event};
+use crate::row::{Row, commands, tip};
+use crate::streams;
+
+/// The limit for a value outside of its payload, which bounds the time and memory of a command.
+const DECODED_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 4 * VALUE_BYTES_MAX };
+
+pub(super) const ROWS: &[Row] = commands! {
+    requires EXTENDED_COMMANDS;
+    "dump" 2 [READONLY MAY_TAKE_LONG] (1 1 1) Generic "2.6.0" slot!(dump),
+        "Serialize the value of a key",
+        tips: &[tip::NONDETERMINISTIC],
+        note: "See [DUMP and RESTORE](moving-from-redis.md#dump-and-restore).";
+    "restore" -4 [WRITE DENYOOM DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "2.6.0" slot!(restore),
+        "Create a key from a serialized value",
+        requires: EXTENDED_COMMANDS | FIELD_EXPIRY,
+        key_flags: &["OW update"], event: Event::ByHandler,
+        note: "`IDLETIME` and `FREQ` have no effect.";
+};
+
+fn dump(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let Call { key, ref mut keyspace, ref mut reply, .. } = *call;
+    keyspace.get(key);
+    let payload = if let Some(string) = keyspace.peek_string(key) {
+        payload::build(|to| encode::string(string, to))
+    } else if let Some(collection) = keyspace.peek(key)?.filter(|it| !it.is_empty()) {
+        dump_collection(collection, keyspace.now())?
+    } else {
+        reply.null();
+        return Ok(());
+    };
+    // No longer payload fits into a RESTORE, or into a frame between nodes.
+    if payload.len() > COMMAND_BYTES_MAX {
+        return Err(PayloadError::TooLarge.into());
+    }
+    count_if_all_fit_reply(std::iter::once(payload.len()), reply)?;
+    reply.bulk(&payload);
+    Ok(())
+}
+
+fn dump_collection(collection: Collection<'_>, now: UnixMillis) -> Result<Vec<u8>, PayloadError> {
+    if collection.bytes() > DECODED_BYTES_MAX {
+        return Err(PayloadError::TooLarge);
+    }
+    let (count, all) = (collection.len(), collection.iter());
+    Ok(match collection.kind() {
+        Kind::List => payload::build(|to| encode::list(count, all.map(|it| it.name), to)),
+        Kind::Set => payload::build(|to| encode::set(count, all.map(|it| it.name), to)),
+        Kind::SortedSet => {
+            payload::build(|to| encode::sorted_set(count, all.map(|it| (it.name, it.score())), to))
+        }
+        Kind::Hash if collection.has_expiring_fields() => {
+            let fields = collection.iter_with_expiry();
+            let fields = fields.map(|(it, at)| ([it.name, it.value], at.map(|at| at.0 as i64)));
+            payload::build(|to| encode::hash_with_expiry(count, fields, to))
+        }
+        Kind::Hash => {
+            payload::build(|to| encode::hash(count, all.map(|it| [it.name, it.value]), to))
+        }
+        Kind::Stream => streams::dump::to_payload(collection, now)?,
+    })
+}
+
+/// `key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds | FREQ frequency]`
+fn restore(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    let Call { args, key, ref mut keyspace, ref mut reply } = *call;
+    let (options, now) = (RestoreOptions::parse(args)?, keyspace.now());
+    if keyspace.inspect(key).is_some() && !options.replaces {
+        return Err(BadArgument::BusyKey);
+    }
+    let expires = options.parse_expiry(args.get(2), now)?;
+    let value = decode(args.get(3), keyspace)?;
+    reply.ok();
+    let has_no_live_field = matches!(&value, Decoded::Collection(it) if it.read().is_empty());
+    if has_no_live_field || expires.is_some_and(|at| at <= now) {
+        if keyspace.remove(key) {
+            events::notify(keyspace, b'g', "del", key);
+        }
+        return Ok(());
+    }
+    match value {
+        Decoded::String(string) => keyspace.put(key, &string, expires),
+        Decoded::Collection(collection) => keyspace.put_collection(key, collection, expires),
+    }
+    // Valkey deletes an existing key first, so the key is always new.
+    events::notify(keyspace, b'n', "new", key);
+    events::notify(keyspace, b'g', "restore", key);
+    Ok(())
+}
+
+#[derive(Default)]
+struct RestoreOptions {
+    replaces: bool,
+    is_ttl_absolute: bool,
+}
+
+impl RestoreOptions {
+    fn parse(args: &Args<'_>) -> Result<Self, BadArgument> {
+        const EVICTION_HINTS: [(&str, i64, &str); 2] = [
+            ("IDLETIME", i64::MAX, "IDLETIME value, must be >= 0"),
+            ("FREQ", 255, "FREQ value, must be >= 0 and <= 255"),
+        ];
+        let (mut options, mut words, mut given_hint) = (Self::default(), args.iter().skip(4), None);
+        while let Some(word) = words.next() {
+            if is_keyword(word, "replace") {
+                options.replaces = true;
+            } else if is_keyword(word, "absttl") {
+                options.is_ttl_absolute = true;
+            } else {
+                let hint = EVICTION_HINTS.into_iter().find(|(name, ..)| is_keyword(word, name));
+                let hint = hint.filter(|hint| given_hint.get_or_insert(*hint) == hint);
+                let ((_, max, error), value) = hint.zip(words.next()).ok_or(BadArgument::Syntax)?;
+                if !(0..=max).contains(&parse_integer(value)?) {
+                    return Err(BadArgument::InvalidRestoreValue(error));
+                }
+            }
+        }
+        Ok(options)
+    }
+
+    fn parse_expiry(&self, ttl: &[u8], now: UnixMillis) -> Result<Option<UnixMillis>, BadArgument> {
+        let at = match parse_integer(ttl)? {
+            ..0 => return Err(BadArgument::InvalidRestoreValue("TTL value, must be >= 0")),
+            0 => return Ok(None),
+            at if self.is_ttl_absolute => at,
+            ttl => {
+                ttl.checked_add_unsigned(now.0).ok_or(BadArgument::InvalidExpireTime("restore"))?
+            }
+        };
+        Ok(Some(UnixMillis(at as u64)))
+    }
+}
+
+/// A value that is not stored yet.
+enum Decoded {
+    String(Vec<u8>),
+    Collection(OwnedCollection),
+}
+
+fn decode(payload: &[u8], keyspace: &Keyspace<'_>) -> Result<Decoded, PayloadError> {
+    let limits =
+        Limits { string_bytes_max: keyspace.value_bytes_max(), total_bytes_max: DECODED_BYTES_MAX };
+    let (collection, result) = match payload::decode(payload, limits)? {
+        Value::String(string) => return Ok(Decoded::String(string)),
+        Value::Collection(elements) => {
+            keyspace.build(elements.kind(), |editor| add_all(elements, keyspace.now(), editor))
+        }
+        Value::Stream(reader) => {
+            keyspace.build(Kind::Stream, |editor| streams::dump::restore(reader, editor))
+        }
+    };
+    result.map(|()| Decoded::Collection(collection))
+}
+
+/// Skips hash fields that have expired. A repeated field or member is an error.
+fn add_all(
+    elements: Elements<'_>,
+    now: UnixMillis,
+    to: &mut Editor<'_>,
+) -> Result<(), PayloadError> {
+    let kind = elements.kind();
+    elements.read(|name, value, expiry| match kind {
+        Kind::List => {
+            to.insert(to.read().len(), name);
+            Ok(())
+        }
+        Kind::Set => ensure(to.add(name)),
+        Kind::SortedSet => {
+            ensure(score::parse(value).is_some_and(|score| to.set_score(name, score).is_none()))
+        }
+        Kind::Hash | Kind::Stream => match expiry.map(|at| UnixMillis(at.max(0) as u64)) {
+            Some(at) if at <= now => Ok(()),
+            at => ensure(to.set_with_expiry(name, value, at)),
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests;

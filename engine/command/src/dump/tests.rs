@@ -1,0 +1,147 @@
+//! What the comparison with other servers cannot show: limits, times and damaged payloads.
+
+use piccolo_rdb::{footer, stream};
+use piccolo_resp::{Reply, value};
+
+use super::*;
+use crate::call::run_handler;
+use crate::tests::fixture::{Slot, slot, with_args};
+
+const STREAM: &str = "XADD k 1 f v|XADD k 2 f w|XADD k 3 g x|XGROUP CREATE k g 0|\
+    XREADGROUP GROUP g c COUNT 2 STREAMS k >|XGROUP CREATECONSUMER k g d";
+
+fn slot_after(lines: &str) -> Slot {
+    let mut slot = Slot { value_bytes_max: 100_000, ..slot() };
+    for line in lines.split('|') {
+        assert!(!slot.run(line).starts_with('-'), "{line}");
+    }
+    slot
+}
+
+fn payload_of(slot: &mut Slot) -> Vec<u8> {
+    let mut reply = Vec::new();
+    with_args(b"DUMP k\n", |args| {
+        slot.keyspace(|it| run_handler(args, it, &mut Reply::new(&mut reply, false), dump));
+    });
+    value::bulk(&reply).unwrap().to_vec()
+}
+
+/// Also checks that an error has changed nothing.
+fn replace(slot: &mut Slot, payload: &[u8]) -> String {
+    let mut command = b"*5\r\n".to_vec();
+    for word in [b"RESTORE", &b"k"[..], b"0", payload, b"REPLACE"] {
+        Reply::new(&mut command, false).bulk(word);
+    }
+    slot.changes.clear();
+    let reply = with_args(&command, |args| slot.execute(args));
+    assert!(reply == "+OK" || slot.changes.records.is_empty());
+    reply
+}
+
+fn with_footer(body: &[u8], version: u16) -> Vec<u8> {
+    let mut payload = body.to_vec();
+    footer::append(&mut payload, version);
+    payload
+}
+
+#[test]
+fn a_stream_keeps_the_active_times_of_its_consumers() {
+    let (mut source, mut target) = (slot_after(STREAM), slot());
+    replace(&mut target, &payload_of(&mut source));
+    assert!(target.run("XINFO CONSUMERS k g").ends_with("inactive :-1"));
+    assert_eq!(target.run("XINFO STREAM k FULL"), source.run("XINFO STREAM k FULL"));
+}
+
+#[test]
+fn a_stream_cannot_be_dumped_until_its_idempotent_ids_expire() {
+    let mut slot = slot_after("XADD k IDMP p 1 * f v");
+    assert!(slot.run("DUMP k").starts_with("-ERR the idempotent ids"));
+    slot.now.0 += 101_000;
+    assert!(slot.run("DUMP k").starts_with('$'));
+}
+
+#[test]
+fn fields_that_have_expired_since_the_dump_are_not_restored() {
+    let mut slot = slot_after("HSETEX k PX 5 FIELDS 1 a 1|HSETEX k PX 15 FIELDS 1 b 2");
+    let payload = payload_of(&mut slot);
+    for (line, reply) in [("HPTTL k FIELDS 2 a b", "*2 :-2 :5"), ("EXISTS k", ":0")] {
+        slot.now.0 += 10;
+        slot.run("SET k old");
+        assert_eq!(replace(&mut slot, &payload), "+OK");
+        assert_eq!(slot.run(line), reply);
+    }
+}
+
+#[test]
+fn invalid_values_are_refused() {
+    for body in [
+        &b""[..],
+        b"\x63",
+        b"\x07module",
+        b"\x01\x00",
+        b"\x02\x02\x01a\x01a",
+        b"\x04\x02\x01a\x01b\x01a\x01c",
+        b"\x03\x02\x01a\x011\x01a\x012",
+        b"\x03\x01\x01a\xfd",
+        b"\x01\x81\xff\xff\xff\xff\xff\xff\xff\xff\x01a",
+        b"\x0f\0\x01\0\0\0",
+        b"\x0f\0\0\0\0\x02\x01g\0\0\0\0\x01g\0\0\0\0",
+    ] {
+        let reply = replace(&mut slot(), &with_footer(body, 10));
+        assert!(reply.starts_with("-ERR Bad data format"), "{}: {reply}", body.escape_ascii());
+    }
+}
+
+#[test]
+fn a_stream_of_redis_5_is_restored() {
+    let mut slot = slot();
+    replace(&mut slot, &with_footer(b"\x0f\0\0\x07\0\x01\x01g\x07\0\0\0", 9));
+    assert!(slot.run("XINFO GROUPS k").ends_with("7-0 $12 entries-read $-1 $3 lag :0"));
+}
+
+#[test]
+fn a_short_payload_cannot_expand_beyond_the_limit() {
+    let name = vec![0; 20_000];
+    let entries = (1..=100).map(|id| (id, std::iter::once([&name[..], b""])));
+    let state = stream::State { last_id: 100, ..stream::State::default() };
+    let shared_names = payload::build(|to| encode::stream(100, entries, &state, to));
+    // 4096 elements of 265 bytes.
+    let list = [&b"\x01\x50\x00"[..], &b"\xc3\x05\x41\x09\x00a\xe0\xff\x00".repeat(4096)].concat();
+    for payload in [shared_names, with_footer(&list, 10)] {
+        assert!(payload.len() < DECODED_BYTES_MAX / 20);
+        assert!(replace(&mut slot_after("SET k v"), &payload).contains("too large"));
+    }
+}
+
+#[test]
+fn values_beyond_the_size_limits_are_refused() {
+    let push = format!("RPUSH k {}", "x".repeat(60_000));
+    let mut source = slot_after(&push);
+    assert!(replace(&mut slot(), &payload_of(&mut source)).contains("too large"));
+    (0..20).for_each(|_| _ = source.run(&push));
+    assert!(source.run("DUMP k").contains("too large"));
+}
+
+#[test]
+fn a_payload_with_any_changed_byte_is_refused_or_gives_a_usable_value() {
+    let stream_reads = "XINFO STREAM k FULL|XINFO CONSUMERS k g|XPENDING k g - + 9|\
+        XAUTOCLAIM k g d 0 0|XADD k * f v|XREADGROUP GROUP g c STREAMS k >";
+    for (lines, reads) in [
+        (STREAM, stream_reads),
+        (&format!("{STREAM}|XNACK k g FAIL IDS 1 2"), stream_reads),
+        ("HSET k a 1 b 2|HEXPIRE k 9 FIELDS 1 a", "HGETALL k|HTTL k FIELDS 2 a b"),
+        ("ZADD k 1 a inf b", "GEOPOS k a b|GEOHASH k a b|GEORADIUSBYMEMBER k a 1 km"),
+    ] {
+        let mut slot = slot_after(lines);
+        let payload = payload_of(&mut slot);
+        let (body, version) = footer::verify(&payload).unwrap();
+        for (at, byte) in (0..body.len()).flat_map(|at| [0, 0x7f, 0x81].map(|byte| (at, byte))) {
+            let damaged = [&body[..at], &[byte], &body[at + 1..]].concat();
+            if replace(&mut slot, &with_footer(&damaged, version)) == "+OK" {
+                let again = payload_of(&mut slot);
+                assert_eq!(replace(&mut slot, &again), "+OK");
+                reads.split('|').for_each(|line| _ = slot.run(line));
+            }
+        }
+    }
+}
