@@ -148,6 +148,53 @@ pub struct Page {
 }
 
 impl Outcome {
+    pub(crate) fn into_entry(self) -> Result<Option<Entry>, Error> {
+        match self {
+            Self::Entry(entry) => Ok(Some(entry)),
+            Self::Absent => Ok(None),
+            other => Err(other.mismatch()),
+        }
+    }
+
+    pub(crate) fn into_version(self) -> Result<u64, Error> {
+        match self {
+            Self::Written { version, .. } => Ok(version),
+            other => Err(other.mismatch()),
+        }
+    }
+
+    pub(crate) fn into_existed(self) -> Result<bool, Error> {
+        match self {
+            Self::Written { .. } => Ok(true),
+            Self::Absent => Ok(false),
+            other => Err(other.mismatch()),
+        }
+    }
+
+    pub(crate) fn into_number(self) -> Result<i64, Error> {
+        match self {
+            Self::Number { value, .. } => Ok(value),
+            other => Err(other.mismatch()),
+        }
+    }
+
+    pub(crate) fn into_page(self) -> Result<Page, Error> {
+        match self {
+            Self::Page(page) => Ok(page),
+            other => Err(other.mismatch()),
+        }
+    }
+
+    pub(crate) fn into_length(self) -> Result<usize, Error> {
+        self.into_number().map(|length| length as usize)
+    }
+
+    /// The error for a reply of another kind than the request calls for.
+    fn mismatch(&self) -> Error {
+        let detail = format!("a reply that does not match the request: {self:?}");
+        Error::Misbehaved { address: "the node".to_owned(), detail }
+    }
+
     /// Converts an answer into an outcome or an error.
     pub(crate) fn from_answer(answer: Answer<'_>) -> Result<Self, Error> {
         Ok(match answer {

@@ -1,86 +1,22 @@
 //! The blocking client: routing, pipelining and retries.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use piccolo_schema::database::Database;
 use piccolo_schema::kv::{Condition, Expiry};
 
+use crate::attempts::Attempts;
 use crate::call::{Call, Entry, Outcome, Page, SetHow};
+use crate::command::{Connection, Pipeline, Value};
 use crate::conversation::{Event, Unasked};
 use crate::error::Error;
-use crate::greeting::Greeting;
 use crate::link::{Link, LinkError};
 use crate::pubsub::{Publisher, Subscription, Topic};
 use crate::ring::Ring;
+use crate::routing::Routing;
 use crate::security::Security;
-use crate::transport::{Stream, Transport};
+use crate::settings::{Options, Settings};
 use crate::watch::{Watch, Watcher};
-
-/// The number of calls between refreshes of the ring. Slot migrations are rare, and a stale ring
-/// only costs an extra hop per call.
-const RING_REFRESH_CALLS: u64 = 10_000;
-
-/// The number of calls until the ring is refreshed after a node was unreachable. That node is not
-/// tried again before the refresh.
-const RING_REFRESH_CALLS_AFTER_FAILURE: u64 = 1000;
-
-/// How a client connects and for how long it tries.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Options {
-    /// The cluster's password, or that of the [user](Security::user); empty for none.
-    pub password: Vec<u8>,
-    /// The name shown in a node's list of clients: visible ASCII, at most 64 bytes.
-    pub name: String,
-    /// The timeout for connecting, and for each reply. Keep it above the 5 s that a node waits for
-    /// another node, or more writes end with an unknown outcome.
-    pub timeout: Duration,
-    /// The maximum number of attempts of a call that is safe to retry. At least 1.
-    pub attempts: u32,
-}
-
-/// Leaves out the password, which must not reach a log.
-impl std::fmt::Debug for Options {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { password: _, name, timeout, attempts } = self;
-        f.debug_struct("Options")
-            .field("name", name)
-            .field("timeout", timeout)
-            .field("attempts", attempts)
-            .finish_non_exhaustive()
-    }
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            password: Vec::new(),
-            name: "piccolo-client".to_owned(),
-            timeout: Duration::from_secs(10),
-            attempts: 3,
-        }
-    }
-}
-
-/// All that opening a connection needs.
-#[derive(Clone, Debug)]
-pub(crate) struct Settings {
-    pub(crate) options: Options,
-    /// Empty for the default user.
-    pub(crate) user: Vec<u8>,
-    transport: Transport,
-}
-
-impl Settings {
-    pub(crate) fn connect(&self, address: &str) -> std::io::Result<Stream> {
-        self.transport.connect(address, self.options.timeout)
-    }
-
-    pub(crate) fn greeting(&self) -> Greeting {
-        let Options { password, name, .. } = self.options.clone();
-        Greeting { password, name, pieces: false }
-    }
-}
 
 /// A blocking client. It keeps one connection to each node that it needs, and sends each call to
 /// the leader of its key.
@@ -105,20 +41,16 @@ impl Settings {
 pub struct Client {
     settings: Settings,
     database: Database,
-    seeds: Vec<String>,
+    routing: Routing,
     /// The open connections, by node address.
     links: BTreeMap<String, Link>,
     /// The separate connection for `PUBLISH`.
     publisher: Publisher,
-    /// The members and the leader of each slot, as last fetched.
-    ring: Ring,
+    /// The idle connection for Redis commands.
+    command_connection: Option<Connection>,
     /// The node that gets this attempt's calls without a reachable leader. It is a single node, so
     /// that calls on one key stay in order.
     fallback_address: Option<String>,
-    /// The addresses that were unreachable since the last refresh of the ring.
-    unreachable_addresses: BTreeSet<String>,
-    /// The number of calls until the next refresh of the ring.
-    calls_until_ring_refresh: u64,
 }
 
 /// The calls that go to one node.
@@ -159,13 +91,11 @@ impl Client {
         let mut client = Self {
             settings,
             database: Database::FIRST,
-            seeds,
+            routing: Routing::new(seeds),
             links: BTreeMap::new(),
             publisher: Publisher::default(),
-            ring: Ring::default(),
+            command_connection: None,
             fallback_address: None,
-            unreachable_addresses: BTreeSet::new(),
-            calls_until_ring_refresh: RING_REFRESH_CALLS,
         };
         client.connect_to_any_node()?;
         client.refresh_ring();
@@ -183,11 +113,7 @@ impl Client {
     ///
     /// See [`Error`]; nothing is changed by a read.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Entry>, Error> {
-        match self.call(Call::get(key))? {
-            Outcome::Entry(entry) => Ok(Some(entry)),
-            Outcome::Absent => Ok(None),
-            other => Err(unexpected_outcome_error(&other)),
-        }
+        self.call(Call::get(key))?.into_entry()
     }
 
     /// Writes a value unconditionally, and returns its version.
@@ -196,10 +122,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub fn set(&mut self, key: &[u8], value: &[u8]) -> Result<u64, Error> {
-        match self.set_with(key, value, SetHow::default())? {
-            Outcome::Written { version, .. } => Ok(version),
-            other => Err(unexpected_outcome_error(&other)),
-        }
+        self.set_with(key, value, SetHow::default())?.into_version()
     }
 
     /// Writes a value: [`Outcome::Written`], or [`Outcome::Unmet`] if the condition does not hold.
@@ -234,11 +157,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub fn delete(&mut self, key: &[u8]) -> Result<bool, Error> {
-        match self.call(Call::delete(key, Condition::Always))? {
-            Outcome::Written { .. } => Ok(true),
-            Outcome::Absent => Ok(false),
-            other => Err(unexpected_outcome_error(&other)),
-        }
+        self.call(Call::delete(key, Condition::Always))?.into_existed()
     }
 
     /// Adds to an integer and returns the sum. A missing key counts as 0.
@@ -247,10 +166,7 @@ impl Client {
     ///
     /// See [`Error`]. A value that is not an integer is refused.
     pub fn increment(&mut self, key: &[u8], by: i64) -> Result<i64, Error> {
-        match self.call(Call::increment(key, by))? {
-            Outcome::Number { value, .. } => Ok(value),
-            other => Err(unexpected_outcome_error(&other)),
-        }
+        self.call(Call::increment(key, by))?.into_number()
     }
 
     /// Appends bytes to a value and returns its length. A missing key counts as empty.
@@ -259,10 +175,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub fn append(&mut self, key: &[u8], bytes: &[u8]) -> Result<usize, Error> {
-        match self.call(Call::append(key, bytes))? {
-            Outcome::Number { value, .. } => Ok(value as usize),
-            other => Err(unexpected_outcome_error(&other)),
-        }
+        self.call(Call::append(key, bytes))?.into_length()
     }
 
     /// Sets an entry's expiry. Returns whether the entry exists.
@@ -271,11 +184,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub fn expire(&mut self, key: &[u8], expiry: Expiry) -> Result<bool, Error> {
-        match self.call(Call::expire(key, expiry, Condition::Always))? {
-            Outcome::Written { .. } => Ok(true),
-            Outcome::Absent => Ok(false),
-            other => Err(unexpected_outcome_error(&other)),
-        }
+        self.call(Call::expire(key, expiry, Condition::Always))?.into_existed()
     }
 
     /// Lists about `count` keys of the whole cluster that begin with `prefix`, starting at `cursor`
@@ -285,17 +194,14 @@ impl Client {
     ///
     /// See [`Error`].
     pub fn scan(&mut self, cursor: u64, count: u32, prefix: &[u8]) -> Result<Page, Error> {
-        match self.call(Call::scan(cursor, count, prefix))? {
-            Outcome::Page(page) => Ok(page),
-            other => Err(unexpected_outcome_error(&other)),
-        }
+        self.call(Call::scan(cursor, count, prefix))?.into_page()
     }
 
     /// Watches the keys that begin with `prefix`, over separate connections.
     pub fn watch(&self, prefix: &[u8]) -> Watch {
         let watcher = Watcher::for_user(
             &self.settings.user,
-            &self.seed_and_member_addresses(),
+            &self.routing.addresses(),
             self.settings.greeting(),
             self.database,
             prefix,
@@ -310,11 +216,7 @@ impl Client {
     ///
     /// See [`Error`]. After [`Error::Unknown`], subscribers may have received the message.
     pub fn publish(&mut self, channel: &[u8], payload: &[u8]) -> Result<u64, Error> {
-        let mut publisher = std::mem::take(&mut self.publisher);
-        let addresses = || self.seed_and_member_addresses();
-        let receivers = publisher.publish(addresses, &self.settings, channel, payload);
-        self.publisher = publisher;
-        receivers
+        self.publisher.publish(|| self.routing.addresses(), &self.settings, channel, payload)
     }
 
     /// Subscribes to channels and patterns, over a separate connection. The subscription gets
@@ -324,12 +226,12 @@ impl Client {
     ///
     /// A name is too long, or no node accepts the subscription.
     pub fn subscribe(&self, topics: &[Topic]) -> Result<Subscription, Error> {
-        Subscription::start(self.seed_and_member_addresses(), self.settings.clone(), topics)
+        Subscription::start(self.routing.addresses(), self.settings.clone(), topics)
     }
 
     /// The slot leaders, as last fetched.
     pub fn ring(&self) -> &Ring {
-        &self.ring
+        self.routing.ring()
     }
 
     /// Executes one call.
@@ -338,8 +240,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub fn call(&mut self, call: Call<'_>) -> Result<Outcome, Error> {
-        let lost = Error::Unreachable { detail: "no request was sent".to_owned() };
-        self.batch(&[call]).pop().unwrap_or(Err(lost))
+        self.batch(&[call]).remove(0)
     }
 
     /// Pipelines many calls to all their nodes at once, and returns the results in order. Calls on
@@ -348,29 +249,70 @@ impl Client {
     /// on its key are not retried, since they might overtake it.
     #[must_use = "each call may have failed"]
     pub fn batch(&mut self, calls: &[Call<'_>]) -> Vec<Result<Outcome, Error>> {
-        let mut results: Vec<Option<Result<Outcome, Error>>> = vec![None; calls.len()];
-        let mut todo: Vec<usize> = (0..calls.len()).collect();
-        let mut last = Error::Unreachable { detail: "no attempt was made".to_owned() };
-        for _ in 0..self.settings.options.attempts.max(1) {
-            if todo.is_empty() {
-                break;
+        let mut attempts = Attempts::new(calls, self.settings.options.attempts);
+        while attempts.advance() {
+            if let Some(error) = self.attempt_calls(calls, &attempts.todo, &mut attempts.results) {
+                attempts.failure = Some(error);
+                self.refresh_ring();
             }
-            match self.attempt_calls(calls, &todo, &mut results) {
-                None => {}
-                Some(error) => {
-                    last = error;
-                    self.refresh_ring();
-                }
-            }
-            fail_calls_after_unknown_write(calls, &todo, &mut results);
-            todo.retain(|index| results[*index].is_none());
         }
-        self.calls_until_ring_refresh =
-            self.calls_until_ring_refresh.saturating_sub(calls.len() as u64);
-        if self.calls_until_ring_refresh == 0 {
+        self.count_calls(calls.len());
+        attempts.into_results()
+    }
+
+    /// Sends a Redis command to any node, at most once.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Reply`] for an error reply, and those of [`Self::pipeline`].
+    pub fn command(&mut self, command: &[impl AsRef<[u8]>]) -> Result<Value, Error> {
+        self.pipeline(&[command])?.remove(0)
+    }
+
+    /// Sends Redis commands together, each at most once, and returns their replies in order. They
+    /// are not a transaction.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Usage`] if a command needs a [connection of its own](Self::connection). After
+    /// [`Error::Unknown`], any of the commands may have been executed.
+    pub fn pipeline<A: AsRef<[u8]>>(
+        &mut self,
+        commands: &[impl AsRef<[A]>],
+    ) -> Result<Vec<Result<Value, Error>>, Error> {
+        let pipeline = Pipeline::for_shared_connection(commands)?;
+        if self.command_connection.take_if(|connection| !connection.is_reusable()).is_some() {
+            self.routing.mark_stale();
+        }
+        self.count_calls(commands.len());
+        let connection = self.command_connection.take().map_or_else(|| self.connection(), Ok)?;
+        let connection = self.command_connection.insert(connection);
+        connection.select(self.database)?;
+        connection.exchange(&pipeline)
+    }
+
+    /// Opens a separate connection in the selected database, for Redis commands that block or
+    /// change the state of their connection.
+    ///
+    /// # Errors
+    ///
+    /// No node accepts the connection.
+    pub fn connection(&mut self) -> Result<Connection, Error> {
+        let mut last = Error::no_address();
+        for address in self.routing.rotate_addresses() {
+            match Connection::open(&address, &self.settings) {
+                Ok(mut connection) => return connection.select(self.database).map(|()| connection),
+                Err(error) => last = error,
+            }
+            self.routing.mark_unreachable(address);
+        }
+        Err(last)
+    }
+
+    fn count_calls(&mut self, calls: usize) {
+        if self.routing.count_calls(calls) {
             self.refresh_ring();
         }
-        results.into_iter().map(|result| result.unwrap_or_else(|| Err(last.clone()))).collect()
     }
 
     /// Sends the calls at the indexes `todo` to their nodes, and waits for the replies. Calls that
@@ -428,16 +370,11 @@ impl Client {
     /// The address of an open link to the leader of the key of `call`, or else to any node. An
     /// unreachable leader is skipped until the next ring refresh, which is brought forward.
     fn connect_to_node_for(&mut self, call: &Call<'_>) -> Result<String, Error> {
-        let index = self.ring.owner_at(self.database.home(call.key)).filter(|_| call.is_keyed());
-        let owner = index.map(|index| self.ring.nodes()[index].client.clone());
-        if let Some(address) = owner.filter(|address| !self.unreachable_addresses.contains(address))
-        {
+        if let Some(address) = self.routing.leader_address(self.database, call).map(str::to_owned) {
             if self.ensure_link(&address).is_ok() {
                 return Ok(address);
             }
-            self.calls_until_ring_refresh =
-                self.calls_until_ring_refresh.min(RING_REFRESH_CALLS_AFTER_FAILURE);
-            self.unreachable_addresses.insert(address);
+            self.routing.mark_unreachable(address);
         }
         // Any node forwards the call to the leader.
         if let Some(address) = self
@@ -460,19 +397,14 @@ impl Client {
                 return Ok(address);
             }
         }
-        let mut last = Error::Unreachable { detail: "no address was given".to_owned() };
-        for address in self.seed_and_member_addresses() {
+        let mut last = Error::no_address();
+        for address in self.routing.addresses() {
             match self.ensure_link(&address) {
                 Ok(()) => return Ok(address),
                 Err(error) => last = error,
             }
         }
         Err(last)
-    }
-
-    fn seed_and_member_addresses(&self) -> Vec<String> {
-        let nodes = self.ring.nodes().iter().map(|node| &node.client);
-        self.seeds.iter().chain(nodes).cloned().collect()
     }
 
     /// Ensures that there is a link to `address` which the node has not closed. Also selects the
@@ -491,18 +423,11 @@ impl Client {
         Ok(())
     }
 
-    /// Fetches the slot leaders from any node. Keeps the old ring if that fails. Either way,
-    /// restarts the refresh countdown and forgets which addresses were unreachable.
+    /// Fetches the slot leaders from any node.
     fn refresh_ring(&mut self) {
-        self.calls_until_ring_refresh = RING_REFRESH_CALLS;
-        self.unreachable_addresses.clear();
         let mut results = [None];
         self.attempt_calls(&[Call::topology()], &[0], &mut results);
-        if let [Some(Ok(Outcome::Topology(topology)))] = results
-            && !topology.nodes.is_empty()
-        {
-            self.ring.learn(&topology);
-        }
+        self.routing.finish_refresh(results[0].take().and_then(Result::ok));
     }
 }
 
@@ -560,12 +485,7 @@ impl NodeCalls {
         calls: &[Call<'_>],
         results: &mut [Option<Result<Outcome, Error>>],
     ) -> Error {
-        let error = match link_error {
-            LinkError::Socket(error) => {
-                Error::Unreachable { detail: format!("{}: {error}", link.address()) }
-            }
-            LinkError::Protocol(broken) => Error::from_connection_error(link.address(), broken),
-        };
+        let error = link_error.into_error(link.address());
         for (id, executed) in link.unanswered_after_failure() {
             if let Some(index) = self.call_index_by_request_id.remove(&id)
                 && executed
@@ -576,27 +496,4 @@ impl NodeCalls {
         }
         error
     }
-}
-
-/// Fails the calls whose retry might overtake a write on the same key with an unknown outcome.
-fn fail_calls_after_unknown_write(
-    calls: &[Call<'_>],
-    todo: &[usize],
-    results: &mut [Option<Result<Outcome, Error>>],
-) {
-    let unknown = |index: &&usize| matches!(results[**index], Some(Err(Error::Unknown { .. })));
-    let keys: BTreeSet<&[u8]> = todo.iter().filter(unknown).map(|at| calls[*at].key).collect();
-    for index in todo {
-        let call = &calls[*index];
-        if results[*index].is_none() && call.is_keyed() && keys.contains(call.key) {
-            let detail = "the outcome of another write on this key in the batch is unknown";
-            results[*index] = Some(Err(Error::Unreachable { detail: detail.to_owned() }));
-        }
-    }
-}
-
-/// The `Misbehaved` error for a reply of another kind than the request calls for.
-fn unexpected_outcome_error(outcome: &Outcome) -> Error {
-    let detail = format!("a reply that does not match the request: {outcome:?}");
-    Error::Misbehaved { address: "the node".to_owned(), detail }
 }

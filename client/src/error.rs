@@ -53,9 +53,34 @@ pub enum Error {
         /// The limit.
         max: usize,
     },
+    /// A Redis command got an error reply. As in Redis, a script may have written before it failed.
+    #[error("{message}")]
+    Reply {
+        /// The reply, which starts with a code such as `WRONGTYPE`.
+        message: String,
+    },
+    /// A Redis command cannot be sent in this way. Nothing was sent.
+    #[error("{detail}")]
+    Usage {
+        /// What to do instead.
+        detail: String,
+    },
 }
 
 impl Error {
+    pub(crate) fn no_address() -> Self {
+        Self::Unreachable { detail: "no address was given".to_owned() }
+    }
+
+    pub(crate) fn unreachable(address: &str, error: &std::io::Error) -> Self {
+        Self::Unreachable { detail: format!("{address}: {error}") }
+    }
+
+    pub(crate) fn only_first_database(address: &str) -> Self {
+        let detail = format!("{address} runs a version that supports only database 0");
+        Self::Refused { reason: Reason::Malformed, detail }
+    }
+
     /// The error for calls that the node at `address` cannot have executed when its connection
     /// failed.
     pub(crate) fn from_connection_error(address: &str, broken: Broken) -> Self {
@@ -66,4 +91,18 @@ impl Error {
             }
         }
     }
+}
+
+/// Maps a RESP error by its code: `UNKNOWN` to an unknown outcome, any other to a refusal.
+pub(crate) fn error_from_reply(why: &[u8]) -> Error {
+    let detail = String::from_utf8_lossy(why).into_owned();
+    let reason = match detail.split(' ').next() {
+        Some("UNKNOWN") => return Error::Unknown { detail },
+        Some("CLUSTERDOWN" | "LOADING") => Reason::NotServed,
+        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => Reason::Unauthorised,
+        Some("OOM") => Reason::OutOfMemory,
+        Some("BUSY" | "MISCONF") => Reason::Busy,
+        _ => Reason::Malformed,
+    };
+    Error::Refused { reason, detail }
 }

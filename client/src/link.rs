@@ -3,23 +3,22 @@
 use std::io::{self, Read, Write};
 
 use piccolo_schema::database::Database;
-use piccolo_schema::kv::Reason;
 
 use crate::call::Call;
-use crate::client::Settings;
 use crate::conversation::{Broken, Conversation, Event, Unasked};
 use crate::error::Error;
+use crate::settings::Settings;
 use crate::transport::{Stream, is_idle_and_open};
 
 /// Bytes read at once.
-const READ_BUFFER_BYTES: usize = 64 << 10;
+pub(crate) const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// The maximum bytes of requests in flight. A node keeps reading this much even while its replies
 /// are blocked, so the two sides cannot deadlock.
-const IN_FLIGHT_BYTES_MAX: usize = 512 << 10;
+pub(crate) const IN_FLIGHT_BYTES_MAX: usize = 512 << 10;
 
 /// The maximum number of requests in flight.
-const IN_FLIGHT_REQUESTS_MAX: usize = 1024;
+pub(crate) const IN_FLIGHT_REQUESTS_MAX: usize = 1024;
 
 /// A fatal error of a link.
 #[derive(Debug)]
@@ -27,6 +26,16 @@ pub(crate) enum LinkError {
     Socket(io::Error),
     /// The node refused the connection, or sent something invalid.
     Protocol(Broken),
+}
+
+impl LinkError {
+    /// The error for the calls that the node at `address` has not executed.
+    pub(crate) fn into_error(self, address: &str) -> Error {
+        match self {
+            Self::Socket(error) => Error::unreachable(address, &error),
+            Self::Protocol(broken) => Error::from_connection_error(address, broken),
+        }
+    }
 }
 
 impl From<io::Error> for LinkError {
@@ -58,9 +67,8 @@ pub(crate) struct Link {
 impl Link {
     /// Connects to a node and completes the handshake.
     pub(crate) fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
-        let unreachable =
-            |error: &io::Error| Error::Unreachable { detail: format!("{address}: {error}") };
-        let stream = settings.connect(address).map_err(|error| unreachable(&error))?;
+        let stream =
+            settings.connect(address).map_err(|error| Error::unreachable(address, &error))?;
         let mut link = Self {
             address: address.to_owned(),
             stream,
@@ -70,13 +78,9 @@ impl Link {
             is_known_open: true,
         };
         while link.conversation.host().is_none() {
-            match link.send().and_then(|()| link.receive(|_| ())) {
-                Ok(()) => {}
-                Err(LinkError::Socket(error)) => return Err(unreachable(&error)),
-                Err(LinkError::Protocol(broken)) => {
-                    return Err(Error::from_connection_error(address, broken));
-                }
-            }
+            link.send()
+                .and_then(|()| link.receive(|_| ()))
+                .map_err(|error| error.into_error(address))?;
         }
         Ok(link)
     }
@@ -86,8 +90,7 @@ impl Link {
         if self.conversation.select(database) {
             return Ok(());
         }
-        let detail = format!("{} runs a version that supports only database 0", self.address);
-        Err(Error::Refused { reason: Reason::Malformed, detail })
+        Err(Error::only_first_database(&self.address))
     }
 
     /// The node's address, as it was given.

@@ -15,3 +15,9 @@ pub fn load_for_seeds(files: &Files, seeds: &[String]) -> Result<ClientTls, Erro
         Ok(credentials.cluster_client_config(seeds.iter().map(|seed| host_of(seed))))
     })
 }
+
+/// Reads the files again. A change counts once two polls have seen it.
+pub(crate) fn reload(tls: &ClientTls) {
+    tls.poll();
+    tls.poll();
+}

@@ -29,9 +29,7 @@ impl Transport {
             Self::Clear => Ok(Stream::Clear(socket)),
             #[cfg(feature = "tls")]
             Self::Tls(tls) => {
-                // A change of the files counts once two polls have seen it.
-                tls.poll();
-                tls.poll();
+                crate::tls::reload(tls);
                 Stream::connect(socket, tls.current(), piccolo_tls::host_of(address), timeout)
             }
         }
@@ -50,6 +48,25 @@ pub(crate) fn read_without_waiting(stream: &mut Stream, buffer: &mut [u8]) -> io
     socket(stream).set_nonblocking(true)?;
     let read = stream.read(buffer);
     socket(stream).set_nonblocking(false).and(read)
+}
+
+/// Fails with `WouldBlock` or `TimedOut` if nothing arrives within `limit`.
+pub(crate) fn read_with_timeout(
+    stream: &mut Stream,
+    buffer: &mut [u8],
+    limit: Duration,
+) -> io::Result<usize> {
+    // A socket does not accept a timeout of zero.
+    if limit.is_zero() {
+        return read_without_waiting(stream, buffer);
+    }
+    socket(stream).set_read_timeout(Some(limit))?;
+    loop {
+        match stream.read(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            read => return read,
+        }
+    }
 }
 
 /// Whether the peer has neither closed `stream` nor sent unread bytes. Otherwise, drop it.

@@ -38,6 +38,8 @@ mod membership;
 mod memory_limits;
 mod messaging;
 mod native;
+mod native_async;
+mod native_commands;
 mod native_pubsub;
 mod native_security;
 mod open_files;

@@ -3,11 +3,12 @@
 use piccolo_client::kv::Reason;
 use piccolo_client::pubsub::{self, Topic};
 use piccolo_client::tls::Files;
-use piccolo_client::{Client, Error, Options, Security, watch};
+use piccolo_client::{Client, Error, Options, Security, asynchronous, watch};
 use piccolo_tls::authority::Authority;
 
 use crate::harness::process::folder;
 use crate::harness::{HANG_TIMEOUT, Node};
+use crate::native_async::runtime;
 
 #[test]
 fn tls_reaches_a_node_whose_certificate_lacks_its_advertised_address() {
@@ -25,6 +26,10 @@ fn tls_reaches_a_node_whose_certificate_lacks_its_advertised_address() {
         Client::connect_with(&[seed], patient(""), Security::default().tls(files.clone()))
     };
     use_every_kind_of_connection(&mut connect("localhost", &files).unwrap());
+    let seed = format!("rediss://localhost:{}", node.client.port());
+    use_async_client(&seed, "", Security::default().tls(files.clone())).unwrap();
+    let error = use_async_client(&seed, "", Security::default()).unwrap_err();
+    assert!(error.to_string().contains("unknown authority"), "{error}");
     for (host, files, cause) in [
         ("127.0.0.1", &files, "not for 127.0.0.1"),
         ("localhost", &Files::default(), "unknown authority"),
@@ -48,7 +53,13 @@ fn calls_watches_and_messages_run_as_the_user() {
         )
     };
     let mut client = connect("hush").unwrap();
+    let use_async = |password| {
+        use_async_client(&node.client.to_string(), password, Security::default().user("ada"))
+    };
+    use_async("hush").unwrap();
+    assert!(client.command(&["GET", "other"]).unwrap_err().to_string().starts_with("NOPERM"));
     for error in [
+        use_async("wrong").err(),
         connect("wrong").err(),
         client.get(b"other").err(),
         client.delete(b"own").err(),
@@ -62,9 +73,35 @@ fn calls_watches_and_messages_run_as_the_user() {
         );
     }
     use_every_kind_of_connection(&mut client);
+    client.select(piccolo_client::Database::new(1).unwrap());
+    assert!(matches!(client.command(&["SET", "own1", "v"]), Err(Error::Refused { .. })));
+    client.select(piccolo_client::Database::FIRST);
+    assert_eq!(client.get(b"own1"), Ok(None), "a command ran behind a refused SELECT");
 }
 
-fn patient(password: &str) -> Options {
+#[test]
+fn every_connection_logs_in_with_the_password() {
+    let node = Node::start_single("native-password", &[]);
+    node.connect().call(&["CONFIG", "SET", "requirepass", "hush"]);
+    let seed = node.client.to_string();
+    use_every_kind_of_connection(&mut Client::connect(&[&seed], patient("hush")).unwrap());
+    use_async_client(&seed, "hush", Security::default()).unwrap();
+}
+
+fn use_async_client(seed: &str, password: &str, security: Security) -> Result<(), Error> {
+    runtime().block_on(async {
+        let client =
+            asynchronous::Client::connect_with(&[seed], patient(password), security).await?;
+        let value = vec![b'v'; 300_000];
+        client.set(b"own", &value).await?;
+        let old = client.command(&[b"SET", &b"own"[..], &value[1..], b"GET"]).await?;
+        assert!(old.as_bytes().is_some_and(|old| old == value));
+        assert!(client.get(b"own").await?.is_some_and(|entry| entry.value == value[1..]));
+        Ok(())
+    })
+}
+
+pub(crate) fn patient(password: &str) -> Options {
     Options { password: password.into(), timeout: HANG_TIMEOUT, ..Options::default() }
 }
 
@@ -76,6 +113,9 @@ fn use_every_kind_of_connection(client: &mut Client) {
     client.set(b"own", &value).expect("written");
     assert!(client.get(b"own").expect("read").is_some_and(|entry| entry.value == value));
     assert!(matches!(changes.wait_for(HANG_TIMEOUT), Ok(Some(watch::Notice::Change(_)))));
+    assert!(
+        client.command(&["GET", "own"]).expect("read").as_bytes().is_some_and(|read| read == value)
+    );
     let mut messages = client.subscribe(&[Topic::Channel(b"own".into())]).expect("subscribed");
     assert_eq!(client.publish(b"own", &value), Ok(1));
     let notice = messages.wait_for(HANG_TIMEOUT).expect("a subscription");

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use hyper::StatusCode;
 use hyper::header::HeaderMap;
+use piccolo_client::command::Restriction;
 use serde_json::value::RawValue;
 
 use super::base64;
@@ -20,22 +21,9 @@ const ARGS_MAX: usize = 1_000_000;
 
 const EXAMPLE_COMMAND: &str = r#"["SET","k","v"]"#;
 
-/// Rejected: they change the state of a pooled connection, which the next request would inherit.
-const REJECTED_CONNECTION_COMMANDS: &str = "AUTH CLIENT DISCARD EXEC HELLO MONITOR MULTI \
-    PSUBSCRIBE PSYNC PUNSUBSCRIBE QUIT RESET SELECT SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE SYNC \
-    UNSUBSCRIBE UNWATCH WATCH";
-
 /// Rejected operator commands: the token grants access to keys, not to nodes or their password.
 const REJECTED_ADMIN_COMMANDS: &str =
     "ACL BGREWRITEAOF BGSAVE CLUSTER CONFIG DEBUG SAVE SENTINEL SHUTDOWN SLOWLOG";
-
-/// Rejected: a waiting command holds a permit that other requests need, and an element that it pops
-/// is lost if the request has timed out.
-const REJECTED_BLOCKING_COMMANDS: &str =
-    "BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN";
-
-/// The commands that wait only if they have the option `BLOCK`.
-const STREAM_READ_COMMANDS: &str = "XREAD XREADGROUP";
 
 /// What a request body holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -218,40 +206,21 @@ fn arg(raw: &RawValue) -> Result<Cow<'_, [u8]>, Problem> {
 }
 
 /// The error for a blocking, connection or admin command, which REST forbids; else `None`.
+///
+/// A blocked command would hold a permit that other requests need, and the next request would
+/// inherit the state of a pooled connection.
 fn command_rejection_message(name: &[u8], args: &[Cow<'_, [u8]>]) -> Option<String> {
-    let find_in = |names: &'static str| {
-        names.split(' ').find(|listed| listed.as_bytes().eq_ignore_ascii_case(name))
+    let is_in =
+        |names: &str| names.split(' ').any(|listed| listed.as_bytes().eq_ignore_ascii_case(name));
+    let (option, advice) = match Restriction::of(name, args) {
+        Some(Restriction::Blocks) => ("", "use a non-blocking command or"),
+        Some(Restriction::HasBlockOption) => (" with BLOCK", "omit BLOCK or use"),
+        Some(_) if is_in("SUBSCRIBE PSUBSCRIBE") => ("", "use GET /v1/channels or"),
+        None if !is_in(REJECTED_ADMIN_COMMANDS) => return None,
+        _ => ("", "use"),
     };
-    if let Some(name) = find_in(REJECTED_BLOCKING_COMMANDS) {
-        return Some(format!(
-            "ERR {name} is not allowed over REST: use a non-blocking command or a Redis client"
-        ));
-    }
-    if let Some(name) = find_in(STREAM_READ_COMMANDS).filter(|_| has_block_option(args)) {
-        return Some(format!(
-            "ERR {name} with BLOCK is not allowed over REST: omit BLOCK or use a Redis client"
-        ));
-    }
-    let name =
-        find_in(REJECTED_CONNECTION_COMMANDS).or_else(|| find_in(REJECTED_ADMIN_COMMANDS))?;
-    let is_subscription = matches!(name, "SUBSCRIBE" | "PSUBSCRIBE");
-    let or = if is_subscription { "GET /v1/channels or " } else { "" };
-    Some(format!("ERR {name} is not allowed over REST: use {or}a Redis client"))
-}
-
-/// Whether the arguments of `XREAD` or `XREADGROUP` have the option `BLOCK`. A group, a consumer or
-/// a stream may have the name of an option.
-fn has_block_option(args: &[Cow<'_, [u8]>]) -> bool {
-    let mut args = args.iter();
-    while let Some(option) = args.next().filter(|arg| !arg.eq_ignore_ascii_case(b"STREAMS")) {
-        if option.eq_ignore_ascii_case(b"BLOCK") {
-            return true;
-        }
-        if option.eq_ignore_ascii_case(b"GROUP") {
-            args.nth(1);
-        }
-    }
-    false
+    let name = String::from_utf8_lossy(name).to_ascii_uppercase();
+    Some(format!("ERR {name}{option} is not allowed over REST: {advice} a Redis client"))
 }
 
 /// Why a transaction was aborted, from the first token of each reply from MULTI to EXEC.

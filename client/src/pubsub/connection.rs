@@ -1,17 +1,14 @@
 //! A blocking RESP connection.
 
 use std::collections::BTreeSet;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
 
-use piccolo_resp::Reply;
-use piccolo_schema::kv::Reason;
-
 use super::incoming::Incoming;
-use crate::client::Settings;
-use crate::error::Error;
-use crate::greeting::is_named_user;
-use crate::transport::{Stream, is_idle_and_open, read_without_waiting, socket};
+use crate::command;
+use crate::error::{Error, error_from_reply};
+use crate::settings::Settings;
+use crate::transport::{Stream, is_idle_and_open, read_with_timeout};
 
 /// Bytes read at once.
 const READ_BUFFER_BYTES: usize = 64 << 10;
@@ -30,40 +27,13 @@ pub(super) struct Connection {
 impl Connection {
     /// Connects, authenticates, and names the connection.
     pub(super) fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
-        let Settings { options, user, .. } = settings;
-        let stream = settings
-            .connect(address)
-            .map_err(|error| Error::Unreachable { detail: format!("{address}: {error}") })?;
-        let mut connection = Self {
+        Ok(Self {
             address: address.to_owned(),
-            stream,
-            reply_timeout: options.timeout,
+            stream: command::Connection::open(address, settings)?.into_stream(),
+            reply_timeout: settings.options.timeout,
             input: Vec::new(),
             consumed_bytes: 0,
-        };
-        if is_named_user(user) {
-            // Unlike CLIENT and PING, HELLO needs no permission.
-            let name = &settings.greeting().visible_name();
-            connection.call(&[
-                b"HELLO",
-                b"2",
-                b"AUTH",
-                user,
-                &options.password,
-                b"SETNAME",
-                name.as_bytes(),
-            ])??;
-            return Ok(connection);
-        }
-        if !options.password.is_empty() {
-            // The reply to PING decides: a node without a password rejects AUTH but still serves.
-            drop(connection.call(&[b"AUTH", &options.password])?);
-        }
-        drop(connection.call(&[b"CLIENT", b"SETNAME", options.name.as_bytes()])?);
-        match connection.call(&[b"PING"])? {
-            Err(Error::Refused { detail, .. }) if detail.starts_with("NOPERM") => Ok(connection),
-            pong => pong.map(|_| connection),
-        }
+        })
     }
 
     pub(super) fn address(&self) -> &str {
@@ -87,11 +57,8 @@ impl Connection {
         commands: impl IntoIterator<Item = impl AsRef<[&'a [u8]]>>,
     ) -> Result<(), Error> {
         let mut bytes = Vec::new();
-        // A command has the encoding of an array reply.
-        let mut writer = Reply::new(&mut bytes, false);
         for command in commands {
-            writer.array(command.as_ref().len());
-            command.as_ref().iter().for_each(|arg| writer.bulk(arg));
+            command::encode(command.as_ref(), &mut bytes);
         }
         self.stream
             .write_all(&bytes)
@@ -148,7 +115,7 @@ impl Connection {
 
     /// Converts an I/O error of this connection to [`Error::Unreachable`].
     pub(super) fn unreachable(&self, error: &io::Error) -> Error {
-        Error::Unreachable { detail: format!("{}: {error}", self.address) }
+        Error::unreachable(&self.address, error)
     }
 }
 
@@ -162,7 +129,7 @@ pub(super) fn try_each_address<T>(
     let mut addresses: Vec<&String> = addresses.iter().collect();
     addresses.sort_by_key(|address| *address == last_address);
     let mut tried = BTreeSet::new();
-    let mut last_error = Error::Unreachable { detail: "no address was given".to_owned() };
+    let mut last_error = Error::no_address();
     for address in addresses.into_iter().filter(|address| tried.insert(*address)) {
         match attempt(address) {
             Ok(done) => {
@@ -173,32 +140,4 @@ pub(super) fn try_each_address<T>(
         }
     }
     Err(last_error)
-}
-
-fn read_with_timeout(stream: &mut Stream, buffer: &mut [u8], limit: Duration) -> io::Result<usize> {
-    // A socket does not accept a timeout of zero.
-    if limit.is_zero() {
-        return read_without_waiting(stream, buffer);
-    }
-    socket(stream).set_read_timeout(Some(limit))?;
-    loop {
-        match stream.read(buffer) {
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            read => return read,
-        }
-    }
-}
-
-/// Maps a RESP error by its code: `UNKNOWN` to an unknown outcome, any other to a refusal.
-fn error_from_reply(why: &[u8]) -> Error {
-    let detail = String::from_utf8_lossy(why).into_owned();
-    let reason = match detail.split(' ').next() {
-        Some("UNKNOWN") => return Error::Unknown { detail },
-        Some("CLUSTERDOWN" | "LOADING") => Reason::NotServed,
-        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => Reason::Unauthorised,
-        Some("OOM") => Reason::OutOfMemory,
-        Some("BUSY" | "MISCONF") => Reason::Busy,
-        _ => Reason::Malformed,
-    };
-    Error::Refused { reason, detail }
 }

@@ -2,8 +2,8 @@
 
 use super::connection::{Connection, try_each_address};
 use super::{MESSAGE_BYTES_MAX, NAME_BYTES_MAX, check_length};
-use crate::client::Settings;
 use crate::error::Error;
+use crate::settings::Settings;
 
 /// A client's connection for `PUBLISH`, which is opened on demand.
 #[derive(Debug, Default)]

@@ -7,8 +7,9 @@ use super::connection::{Connection, try_each_address};
 use super::incoming::Incoming;
 use super::topic::Topic;
 use super::{NAME_BYTES_MAX, PATTERN_BYTES_MAX, check_length};
-use crate::client::{Client, Settings};
+use crate::client::Client;
 use crate::error::Error;
+use crate::settings::Settings;
 
 /// The silence after which the node is pinged. A frozen machine does not close its connections.
 const PING_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,0 +1,128 @@
+//! An async RESP connection: a `Session` over a stream.
+
+use std::io;
+use std::net::Shutdown;
+use std::time::Duration;
+
+use piccolo_schema::database::Database;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::transport::{Stream, connect, is_idle_and_open, socket, within};
+use crate::command::{Pipeline, Session, Value};
+use crate::error::Error;
+use crate::link::IN_FLIGHT_BYTES_MAX;
+use crate::settings::Settings;
+
+/// The async form of [`command::Connection`](crate::command::Connection). Canceling any call but
+/// [`Self::receive`] closes the connection, and later calls fail.
+#[derive(Debug)]
+pub struct Connection {
+    stream: Stream,
+    session: Session,
+    timeout: Duration,
+}
+
+#[expect(clippy::missing_errors_doc, reason = "each method links to its blocking form")]
+impl Connection {
+    /// The node's address.
+    pub fn address(&self) -> &str {
+        self.session.address()
+    }
+
+    /// Sets [how long to wait](crate::command::Connection::set_timeout) for the node.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
+    /// [Sends a command](crate::command::Connection::command), and returns its reply.
+    pub async fn command(&mut self, command: &[impl AsRef<[u8]>]) -> Result<Value, Error> {
+        let pipeline = Pipeline::for_own_connection(&[command])?;
+        self.exchange(&pipeline).await?.remove(0)
+    }
+
+    /// [Sends commands together](crate::command::Connection::pipeline).
+    pub async fn pipeline<A: AsRef<[u8]>>(
+        &mut self,
+        commands: &[impl AsRef<[A]>],
+    ) -> Result<Vec<Result<Value, Error>>, Error> {
+        self.exchange(&Pipeline::for_own_connection(commands)?).await
+    }
+
+    /// [Sends a command without waiting](crate::command::Connection::send) for a reply.
+    pub async fn send(&mut self, command: &[impl AsRef<[u8]>]) -> Result<(), Error> {
+        self.exchange(&Pipeline::without_replies(command)?).await.map(drop)
+    }
+
+    /// [The next reply or message](crate::command::Connection::receive). Canceling loses nothing.
+    pub async fn receive(&mut self) -> Result<Option<Value>, Error> {
+        self.session.check_usable()?;
+        let value = self.read_value().await;
+        self.session.finish_receive(value)
+    }
+
+    /// Connects and logs in.
+    pub(super) async fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
+        let stream = connect(address, settings)
+            .await
+            .map_err(|error| Error::unreachable(address, &error))?;
+        let mut connection =
+            Self { stream, session: Session::new(address), timeout: settings.options.timeout };
+        Session::finish_login(connection.exchange(&Pipeline::login(settings)).await)?;
+        Ok(connection)
+    }
+
+    pub(super) fn is_reusable(&self) -> bool {
+        self.session.is_reusable() && is_idle_and_open(&self.stream)
+    }
+
+    pub(super) async fn select(&mut self, database: Database) -> Result<(), Error> {
+        let Some(select) = self.session.select_command(database) else { return Ok(()) };
+        let replies = self.exchange(&select).await;
+        self.session.finish_select(database, replies)
+    }
+
+    pub(super) async fn exchange(
+        &mut self,
+        pipeline: &Pipeline,
+    ) -> Result<Vec<Result<Value, Error>>, Error> {
+        self.session.begin(pipeline)?;
+        let guard = CloseUnlessFinished(self);
+        let transfer = guard.0.transfer(pipeline).await;
+        guard.0.session.finish(transfer)
+    }
+
+    async fn transfer(&mut self, pipeline: &Pipeline) -> io::Result<()> {
+        for window in &pipeline.windows {
+            for chunk in window.bytes.chunks(IN_FLIGHT_BYTES_MAX) {
+                within(self.timeout, self.stream.write_all(chunk)).await?;
+            }
+            within(self.timeout, self.stream.flush()).await?;
+            for _ in 0..window.replies {
+                let value = self.read_value().await?;
+                self.session.add_reply(value);
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_value(&mut self) -> io::Result<Value> {
+        loop {
+            if let Some(value) = self.session.next_value()? {
+                return Ok(value);
+            }
+            let bytes = within(self.timeout, self.stream.read(self.session.read_buffer())).await?;
+            self.session.received(bytes)?;
+        }
+    }
+}
+
+/// A command that stayed blocked after its cancellation would pop an element that nobody reads.
+struct CloseUnlessFinished<'a>(&'a mut Connection);
+
+impl Drop for CloseUnlessFinished<'_> {
+    fn drop(&mut self) {
+        if self.0.session.check_usable().is_err() {
+            drop(socket(&self.0.stream).shutdown(Shutdown::Both));
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Which calls of a batch are tried again. No I/O.
+
+use std::collections::BTreeSet;
+
+use crate::call::{Call, Outcome};
+use crate::error::Error;
+
+/// The progress of one batch.
+pub(crate) struct Attempts<'a> {
+    calls: &'a [Call<'a>],
+    /// The indexes of the calls that the current attempt sends.
+    pub(crate) todo: Vec<usize>,
+    /// An attempt leaves `None` for the calls that may be retried.
+    pub(crate) results: Vec<Option<Result<Outcome, Error>>>,
+    /// The last connection error, which the calls without a result get in the end.
+    pub(crate) failure: Option<Error>,
+    remaining: u32,
+}
+
+impl<'a> Attempts<'a> {
+    pub(crate) fn new(calls: &'a [Call<'a>], attempts_max: u32) -> Self {
+        let (todo, results) = ((0..calls.len()).collect(), vec![None; calls.len()]);
+        Self { calls, todo, results, failure: None, remaining: attempts_max.max(1) }
+    }
+
+    /// Selects the calls of the next attempt. Returns whether there is one.
+    pub(crate) fn advance(&mut self) -> bool {
+        fail_calls_after_unknown_write(self.calls, &self.todo, &mut self.results);
+        self.todo.retain(|index| self.results[*index].is_none());
+        let has_next = self.remaining > 0 && !self.todo.is_empty();
+        self.remaining -= u32::from(has_next);
+        has_next
+    }
+
+    pub(crate) fn into_results(self) -> Vec<Result<Outcome, Error>> {
+        let failure = || Err(self.failure.clone().unwrap_or_else(Error::no_address));
+        self.results.into_iter().map(|result| result.unwrap_or_else(failure)).collect()
+    }
+}
+
+/// Fails the calls whose retry might overtake a write on the same key with an unknown outcome.
+fn fail_calls_after_unknown_write(
+    calls: &[Call<'_>],
+    todo: &[usize],
+    results: &mut [Option<Result<Outcome, Error>>],
+) {
+    let unknown = |index: &&usize| matches!(results[**index], Some(Err(Error::Unknown { .. })));
+    let keys: BTreeSet<&[u8]> = todo.iter().filter(unknown).map(|at| calls[*at].key).collect();
+    for index in todo {
+        let call = &calls[*index];
+        if results[*index].is_none() && call.is_keyed() && keys.contains(call.key) {
+            let detail = "the outcome of another write on this key in the batch is unknown";
+            results[*index] = Some(Err(Error::Unreachable { detail: detail.to_owned() }));
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Any Redis command, over RESP2.
+//!
+//! * [`Value`]: a reply, as from [`Client::command`](crate::Client::command).
+//! * [`Connection`]: a separate connection, for commands that have a [`Restriction`].
+
+mod connection;
+mod pipeline;
+mod restriction;
+mod session;
+mod value;
+
+pub use connection::Connection;
+pub(crate) use pipeline::{Pipeline, encode};
+pub use restriction::Restriction;
+pub(crate) use session::Session;
+pub use value::Value;

@@ -1,0 +1,137 @@
+//! A blocking RESP connection: a `Session` over a stream.
+
+use std::io::{self, Write};
+use std::net::Shutdown;
+use std::time::Duration;
+
+use piccolo_schema::database::Database;
+
+use super::{Pipeline, Session, Value};
+use crate::error::Error;
+use crate::settings::Settings;
+use crate::transport::{Stream, is_idle_and_open, read_with_timeout, socket};
+
+/// A connection to one node, from [`Client::connection`](crate::Client::connection). It never
+/// reconnects, which would lose state such as a `WATCH`: after a failure, open another.
+#[derive(Debug)]
+pub struct Connection {
+    stream: Stream,
+    session: Session,
+    timeout: Duration,
+}
+
+impl Connection {
+    /// The node's address.
+    pub fn address(&self) -> &str {
+        self.session.address()
+    }
+
+    /// Sets how long to wait for a reply. It must exceed the timeout of a blocking command;
+    /// [`Duration::MAX`] waits forever.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
+    /// Sends a command, and returns its reply.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Reply`] for an error reply, and those of [`Self::pipeline`].
+    pub fn command(&mut self, command: &[impl AsRef<[u8]>]) -> Result<Value, Error> {
+        self.pipeline(&[command])?.remove(0)
+    }
+
+    /// Sends commands together, and returns their replies in order.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Usage`] if a command needs [`Self::send`]. After [`Error::Unknown`], any of the
+    /// commands may have been executed.
+    pub fn pipeline<A: AsRef<[u8]>>(
+        &mut self,
+        commands: &[impl AsRef<[A]>],
+    ) -> Result<Vec<Result<Value, Error>>, Error> {
+        self.exchange(&Pipeline::for_own_connection(commands)?)
+    }
+
+    /// Sends a command such as `MONITOR`, without waiting for a reply. From then on, only
+    /// [`Self::receive`] returns replies.
+    ///
+    /// # Errors
+    ///
+    /// The command is invalid, or the connection has failed.
+    pub fn send(&mut self, command: &[impl AsRef<[u8]>]) -> Result<(), Error> {
+        self.exchange(&Pipeline::without_replies(command)?).map(drop)
+    }
+
+    /// The next reply or message; `None` if the node is silent for the timeout.
+    ///
+    /// # Errors
+    ///
+    /// The reply is an error, or the connection has failed.
+    pub fn receive(&mut self) -> Result<Option<Value>, Error> {
+        self.session.check_usable()?;
+        let value = self.read_value();
+        self.session.finish_receive(value)
+    }
+
+    /// Connects and logs in.
+    pub(crate) fn open(address: &str, settings: &Settings) -> Result<Self, Error> {
+        let stream =
+            settings.connect(address).map_err(|error| Error::unreachable(address, &error))?;
+        let mut connection =
+            Self { stream, session: Session::new(address), timeout: settings.options.timeout };
+        Session::finish_login(connection.exchange(&Pipeline::login(settings)))?;
+        Ok(connection)
+    }
+
+    pub(crate) fn into_stream(self) -> Stream {
+        self.stream
+    }
+
+    pub(crate) fn is_reusable(&mut self) -> bool {
+        self.session.is_reusable() && is_idle_and_open(&mut self.stream)
+    }
+
+    pub(crate) fn select(&mut self, database: Database) -> Result<(), Error> {
+        let Some(select) = self.session.select_command(database) else { return Ok(()) };
+        let replies = self.exchange(&select);
+        self.session.finish_select(database, replies)
+    }
+
+    pub(crate) fn exchange(
+        &mut self,
+        pipeline: &Pipeline,
+    ) -> Result<Vec<Result<Value, Error>>, Error> {
+        self.session.begin(pipeline)?;
+        let transfer = self.transfer(pipeline);
+        if transfer.is_err() {
+            // A command that stayed blocked would pop an element that nobody reads.
+            drop(socket(&self.stream).shutdown(Shutdown::Both));
+        }
+        self.session.finish(transfer)
+    }
+
+    fn transfer(&mut self, pipeline: &Pipeline) -> io::Result<()> {
+        for window in &pipeline.windows {
+            self.stream.write_all(&window.bytes)?;
+            self.stream.flush()?;
+            for _ in 0..window.replies {
+                let value = self.read_value()?;
+                self.session.add_reply(value);
+            }
+        }
+        Ok(())
+    }
+
+    fn read_value(&mut self) -> io::Result<Value> {
+        loop {
+            if let Some(value) = self.session.next_value()? {
+                return Ok(value);
+            }
+            let bytes =
+                read_with_timeout(&mut self.stream, self.session.read_buffer(), self.timeout)?;
+            self.session.received(bytes)?;
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! The state of a RESP connection, for both clients. No I/O.
+
+use std::io;
+
+use piccolo_schema::database::Database;
+
+use super::Pipeline;
+use super::value::{Decoder, Value};
+use crate::error::{Error, error_from_reply};
+use crate::link::READ_BUFFER_BYTES;
+
+/// After these errors, the node may be partitioned, or closes the connection.
+const CONNECTION_ERRORS: [&str; 5] =
+    ["UNKNOWN ", "CLUSTERDOWN ", "LOADING ", "NOAUTH ", "ERR Protocol error"];
+
+type Replies = Vec<Result<Value, Error>>;
+
+/// Makes sure that no command gets the reply to another.
+pub(crate) struct Session {
+    address: String,
+    /// Only a shared connection relies on this, and there the caller cannot send `SELECT`.
+    database: Database,
+    read_buffer: Box<[u8]>,
+    decoder: Decoder,
+    /// The replies of the current exchange.
+    replies: Replies,
+    /// Stays set if an exchange fails or is canceled.
+    is_exchanging: bool,
+    has_unpaired_replies: bool,
+    has_connection_error: bool,
+}
+
+/// Omits the buffers, which hold values.
+impl std::fmt::Debug for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Session").field("address", &self.address).finish_non_exhaustive()
+    }
+}
+
+impl Session {
+    pub(crate) fn new(address: &str) -> Self {
+        Self {
+            address: address.to_owned(),
+            database: Database::FIRST,
+            read_buffer: vec![0; READ_BUFFER_BYTES].into(),
+            decoder: Decoder::default(),
+            replies: Vec::new(),
+            is_exchanging: false,
+            has_unpaired_replies: false,
+            has_connection_error: false,
+        }
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        &self.address
+    }
+
+    pub(crate) fn is_reusable(&self) -> bool {
+        !self.is_exchanging && !self.has_connection_error && self.decoder.is_empty()
+    }
+
+    /// Fails if an exchange has not ended.
+    pub(crate) fn check_usable(&self) -> Result<(), Error> {
+        let why = "an earlier call failed or was canceled: open another connection";
+        if self.is_exchanging { Err(self.unreachable(&io::Error::other(why))) } else { Ok(()) }
+    }
+
+    /// Must succeed before the first byte of `pipeline` is written.
+    pub(crate) fn begin(&mut self, pipeline: &Pipeline) -> Result<(), Error> {
+        self.check_usable()?;
+        let is_unpaired = pipeline.windows.iter().any(|window| window.replies == 0);
+        if self.has_unpaired_replies && !is_unpaired {
+            return Err(Error::Usage {
+                detail: "after Connection::send, use only send and receive".to_owned(),
+            });
+        }
+        (self.is_exchanging, self.has_unpaired_replies) = (true, is_unpaired);
+        Ok(())
+    }
+
+    pub(crate) fn read_buffer(&mut self) -> &mut [u8] {
+        &mut self.read_buffer
+    }
+
+    /// Takes the result of a read into [`Self::read_buffer`].
+    pub(crate) fn received(&mut self, bytes: usize) -> io::Result<()> {
+        self.decoder.push(&self.read_buffer[..bytes]);
+        if bytes == 0 { Err(io::Error::other("the node closed the connection")) } else { Ok(()) }
+    }
+
+    pub(crate) fn next_value(&mut self) -> io::Result<Option<Value>> {
+        self.decoder.next_value()
+    }
+
+    pub(crate) fn add_reply(&mut self, value: Value) {
+        if let Value::Error(message) = &value {
+            self.has_connection_error |=
+                CONNECTION_ERRORS.iter().any(|start| message.starts_with(start));
+        }
+        self.replies.push(value.into_result());
+    }
+
+    /// Ends an exchange whose reads and writes had this result.
+    pub(crate) fn finish(&mut self, transfer: io::Result<()>) -> Result<Replies, Error> {
+        let replies = std::mem::take(&mut self.replies);
+        self.is_exchanging = transfer.is_err();
+        let Err(error) = transfer else { return Ok(replies) };
+        let error = if is_timeout(&error) { io::ErrorKind::TimedOut.into() } else { error };
+        let detail = match replies.last() {
+            // A node says why it closes a connection.
+            Some(Err(last)) => format!("{}: {error}, after the reply: {last}", self.address),
+            _ => format!("{}: {error}", self.address),
+        };
+        Err(Error::Unknown { detail })
+    }
+
+    /// Converts the result of waiting for a value outside an exchange; a timeout is `None`.
+    pub(crate) fn finish_receive(&self, value: io::Result<Value>) -> Result<Option<Value>, Error> {
+        match value {
+            Ok(value) => value.into_result().map(Some),
+            Err(error) if is_timeout(&error) => Ok(None),
+            Err(error) => Err(Error::Unknown { detail: format!("{}: {error}", self.address) }),
+        }
+    }
+
+    /// Checks the replies to [`Pipeline::login`]. The default user may lack `PING`.
+    pub(crate) fn finish_login(replies: Result<Replies, Error>) -> Result<(), Error> {
+        match check_setup(replies) {
+            Err(Error::Refused { detail, .. }) if detail.starts_with("NOPERM") => Ok(()),
+            result => result,
+        }
+    }
+
+    /// The `SELECT` for `database`, if one is needed. It takes an exchange of its own, since
+    /// commands behind a refused `SELECT` would run in the wrong database.
+    pub(crate) fn select_command(&self, database: Database) -> Option<Pipeline> {
+        (database != self.database).then(|| {
+            let mut pipeline = Pipeline::default();
+            pipeline.push(&["SELECT", &database.to_string()]);
+            pipeline
+        })
+    }
+
+    pub(crate) fn finish_select(
+        &mut self,
+        database: Database,
+        replies: Result<Replies, Error>,
+    ) -> Result<(), Error> {
+        check_setup(replies).map(|()| self.database = database)
+    }
+
+    fn unreachable(&self, error: &io::Error) -> Error {
+        Error::unreachable(&self.address, error)
+    }
+}
+
+/// Checks the last reply to commands that change no data, and so have no unknown outcome.
+fn check_setup(replies: Result<Replies, Error>) -> Result<(), Error> {
+    match replies.and_then(|mut replies| replies.pop().transpose()) {
+        Err(Error::Unknown { detail }) => Err(Error::Unreachable { detail }),
+        Err(Error::Reply { message }) => Err(error_from_reply(message.as_bytes())),
+        result => result.map(drop),
+    }
+}
+
+fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+}

@@ -1,0 +1,63 @@
+//! The settings with which a client opens connections.
+
+use std::time::Duration;
+
+use crate::greeting::Greeting;
+use crate::transport::{Stream, Transport};
+
+/// How a client connects and for how long it tries.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Options {
+    /// The cluster's password, or that of the [user](Security::user); empty for none.
+    pub password: Vec<u8>,
+    /// The name shown in a node's list of clients: visible ASCII, at most 64 bytes.
+    pub name: String,
+    /// The timeout for connecting, and for each reply. Keep it above the 5 s that a node waits for
+    /// another node, or more writes end with an unknown outcome.
+    pub timeout: Duration,
+    /// The maximum number of attempts of a call that is safe to retry. At least 1.
+    pub attempts: u32,
+}
+
+/// Leaves out the password, which must not reach a log.
+impl std::fmt::Debug for Options {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { password: _, name, timeout, attempts } = self;
+        f.debug_struct("Options")
+            .field("name", name)
+            .field("timeout", timeout)
+            .field("attempts", attempts)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            password: Vec::new(),
+            name: "piccolo-client".to_owned(),
+            timeout: Duration::from_secs(10),
+            attempts: 3,
+        }
+    }
+}
+
+/// All that opening a connection needs.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub(crate) options: Options,
+    /// Empty for the default user.
+    pub(crate) user: Vec<u8>,
+    pub(crate) transport: Transport,
+}
+
+impl Settings {
+    pub(crate) fn connect(&self, address: &str) -> std::io::Result<Stream> {
+        self.transport.connect(address, self.options.timeout)
+    }
+
+    pub(crate) fn greeting(&self) -> Greeting {
+        let Options { password, name, .. } = self.options.clone();
+        Greeting { password, name, pieces: false }
+    }
+}
