@@ -6,8 +6,8 @@
 //! * [`service`]: dispatches requests to their handlers.
 //! * `access`, `admission`: which requests are allowed, and how many may run at once.
 //! * `users`: the sessions in which requests run as ACL users.
-//! * `read`, `write`, `listing`, `batch`, `import`, `export`, `commands`, `watch`, `channels`: the
-//!   handlers.
+//! * `read`, `write`, `listing`, `batch`, `import`, `export`, `commands`, `watch`, `channels`,
+//!   `collections`: the handlers.
 //! * `event_stream`: the responses of `watch` and `channels`.
 //! * `audit`: failed logins and refusals in the audit log.
 //! * `errors`: the problem that a client gets for each error of a node.
@@ -20,6 +20,7 @@ mod audit;
 mod batch;
 mod body;
 mod channels;
+mod collections;
 mod commands;
 mod connection;
 mod descriptors;

@@ -2,7 +2,7 @@
 //! responses.
 //!
 //! * [`route`]: routing, and the key in a path.
-//! * [`resource`]: the routes, and the paths of channels.
+//! * [`resource`]: the routes, and the paths of channels and collections.
 //! * [`percent`]: the percent-encoding of URLs.
 //! * [`query`]: query parameters.
 //! * [`ttl`]: times to live, such as `60s`.
@@ -22,7 +22,8 @@
 //! * [`json`]: parsing of JSON request bodies.
 //! * [`operation`]: one operation on one key.
 //! * [`item`]: operations in JSON.
-//! * [`collection`]: hashes, lists and sets in JSON.
+//! * [`collection`]: collections in an export or import.
+//! * `collection_request`, `elements`: requests for one collection, and its JSON.
 //! * [`long_value`]: a value in JSON that is decoded in chunks.
 //! * [`upstash`]: Redis commands in JSON.
 //! * [`event`]: changes as server-sent events.
@@ -34,8 +35,10 @@ pub mod base64;
 pub mod bearer;
 pub(crate) mod channel;
 pub mod collection;
+pub(crate) mod collection_request;
 pub mod condition;
 pub mod cors;
+pub(crate) mod elements;
 pub mod envelope;
 pub mod event;
 pub mod head;

@@ -85,6 +85,18 @@ impl Progress {
     }
 }
 
+/// The bulk strings among `replies`, at any depth.
+pub(crate) fn bulk_strings(replies: &[u8]) -> impl Iterator<Item = &[u8]> {
+    tokens(replies)
+        .filter_map(|token| if let Token::Bulk(string) = token { Some(string) } else { None })
+}
+
+/// The integers among `replies`, at any depth.
+pub(crate) fn integers(replies: &[u8]) -> impl Iterator<Item = i64> {
+    tokens(replies)
+        .filter_map(|token| if let Token::Integer(number) = token { Some(number) } else { None })
+}
+
 /// Parses a decimal number.
 ///
 /// # Errors

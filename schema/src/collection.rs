@@ -57,6 +57,32 @@ impl Kind {
         }
     }
 
+    /// The command that counts the elements of `key`, for a type in [`Self::PLAIN`].
+    pub fn count_command(self, key: &[u8]) -> [&[u8]; 2] {
+        [self.count_and_add_commands().0, key]
+    }
+
+    /// The command that adds `strings`, [`Self::width`] per element, for a type in [`Self::PLAIN`].
+    pub fn add_command<'a>(self, key: &'a [u8], strings: &'a [impl AsRef<[u8]>]) -> Vec<&'a [u8]> {
+        let mut args = vec![self.count_and_add_commands().1, key];
+        args.extend(strings.iter().map(AsRef::as_ref));
+        if self == Self::SortedSet {
+            args[2..].chunks_mut(2).for_each(<[_]>::reverse);
+        }
+        args
+    }
+
+    /// The commands that count and add elements of this type.
+    fn count_and_add_commands(self) -> (&'static [u8], &'static [u8]) {
+        match self {
+            Self::Hash => (b"HLEN", b"HSET"),
+            Self::List => (b"LLEN", b"RPUSH"),
+            Self::Set => (b"SCARD", b"SADD"),
+            Self::SortedSet => (b"ZCARD", b"ZADD"),
+            Self::Stream => unreachable!("a stream is not in `Kind::PLAIN`"),
+        }
+    }
+
     /// The name that `TYPE` returns.
     pub fn name(self) -> &'static str {
         match self {

@@ -15,6 +15,8 @@ from tests.harness.waiting import PATIENCE, until
 
 IS_FULL = "PICCOLO_FULL" in os.environ
 MIB = 1 << 20
+# A body for each type of collection.
+COLLECTIONS = {"hash": {"f": "v"}, "list": ["a"], "set": ["a"], "zset": [["a", 1]]}
 
 
 def cluster(count, *flags):

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import jsonschema_rs
 
 from tests.harness.waiting import PATIENCE, until
-from tests.rest.gateway import IS_FULL, MIB, Gateway, cluster, op
+from tests.rest.gateway import COLLECTIONS, IS_FULL, MIB, Gateway, cluster, op
 
 KEY = "/v1/kv/{key}"
 KEY_IN_DATABASE = "/v1/db/{database}/kv/{key}"
@@ -22,6 +22,11 @@ BODIES = {
     ("POST", "/"): ["PING"],
     ("POST", "/pipeline"): [["PING"], ["GET"]],
     ("POST", "/multi-exec"): [["PING"]],
+}
+BODIES |= {
+    (method, f"/v1/{kind}/{{key}}"): body
+    for kind, body in COLLECTIONS.items()
+    for method in ("PUT", "POST")
 }
 BODIES |= {
     (method, "/v1/db/{database}" + path.removeprefix("/v1").rstrip("/")): body
@@ -50,8 +55,9 @@ class Contract:
         }
         self.unseen = {(*at, status) for at, all_ in self.responses.items() for status in all_}
 
-    def ask(self, rest, method, path, key="k", query=None, **more):
-        query = query or ("op=append" if method == "POST" and "{key}" in path else "")
+    def ask(self, rest, method, path, key=None, query=None, **more):
+        key = key or next((f"my-{kind}" for kind in COLLECTIONS if f"/{kind}/" in path), "k")
+        query = query or ("op=append" if method == "POST" and "/kv/" in path else "")
         query = query or ("for=1ms" if path.endswith("/watch") else "")
         query = query or ("for=1ms&name=c" if path.endswith("/channels") else "")
         more.setdefault("body", BODIES.get((method, path)))
@@ -101,6 +107,20 @@ def walk_keys(contract, rest, path):
         contract.ask(rest, "POST", path, key, f"op={name}", body="")
 
 
+def walk_collection(contract, rest, path):
+    rest.put("text", "v")
+    for method in ("DELETE", "DELETE", "GET", "HEAD", "PUT", "PUT", "POST"):
+        contract.ask(rest, method, path)
+    for method in ("GET", "HEAD"):
+        for query in ("", "limit=1", "encoding=json"):
+            contract.ask(rest, method, path, query=query)
+    for method in ("GET", "HEAD", "POST"):
+        contract.ask(rest, method, path, "text")
+    for method in ("PUT", "DELETE"):
+        contract.ask(rest, method, path, If_None_Match="*")
+    contract.ask(rest, "DELETE", path)
+
+
 def walk_bad_requests(contract, rest):
     contract.ask_all(rest, Host="no host")
     contract.ask_all(rest, Authorization="")
@@ -142,8 +162,8 @@ def walk_stopped_node(contract, rest, node):
     redis = node.connect()
     redis.call("CLIENT", "PAUSE", 300)
     redis.close()
-    with ThreadPoolExecutor(8) as pool:
-        list(pool.map(lambda _: rest.ask("POST", "/", ["KEYS", "*"]), range(16)))
+    with ThreadPoolExecutor(56) as pool:
+        list(pool.map(lambda _: rest.ask("POST", "/", ["KEYS", "*"]), range(56)))
     contract.ask_all(rest)
     node.process.send_signal(signal.SIGSTOP)
     contract.ask_all(rest)
@@ -174,6 +194,9 @@ def test_every_path_and_status_is_as_described():
         contract.ask_all(rest)
         for path in (KEY, KEY_IN_DATABASE):
             walk_keys(contract, rest, path)
+            for kind in COLLECTIONS:
+                walk_collection(contract, rest, path.replace("kv", kind))
+        contract.ask(rest, "POST", "/v1/batch", query="encoding=json")
         walk_bad_requests(contract, rest)
         walk_limits(contract, node)
         walk_troubled_nodes(contract, node)

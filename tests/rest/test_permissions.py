@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.rest.gateway import MIB, op
+from tests.rest.gateway import COLLECTIONS, MIB, op
 from tests.rest.users import add_user, basic, bearer
 
 LONG = "7" * (MIB // 8)
@@ -25,6 +25,9 @@ REQUESTS = {
     "pipeline": [{"body": [["INCR", "k"], ["GET", "k"]]}],
     "transaction": [{"body": [["INCR", "k"], ["GET", "k"]]}],
 }
+for kind, title in zip(COLLECTIONS, ("Hash", "List", "Set", "SortedSet"), strict=True):
+    REQUESTS[f"get{title}"] = [{"key": kind}, {"key": kind, "query": "limit=1"}]
+    REQUESTS[f"put{title}"] = REQUESTS[f"addTo{title}"] = [{"key": kind, "body": COLLECTIONS[kind]}]
 TOPOLOGY = {"listMembers", "discover"}
 # Each restricted user's rules, and the operations that they allow. SCAN and INFO take no key.
 RESTRICTED = {
@@ -60,6 +63,7 @@ def fill(client):
     for database in (1, 0):
         strings = ["MSET", "k", "7", "long", LONG]
         client.call_all([["SELECT", database], strings, ["HSET", "hash", "f", "v"]])
+        client.call_all([["RPUSH", "list", "a"], ["SADD", "set", "a"], ["ZADD", "zset", 1, "a"]])
 
 
 def contents(rest):

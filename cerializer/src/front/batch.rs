@@ -42,6 +42,8 @@ struct BatchResponseBuilder<'a> {
     /// The part of the shared memory budget that covers `json_body`.
     reservation: MemoryReservation<'a>,
     has_forbidden_operation: bool,
+    /// Whether values that are JSON are embedded as JSON (`?encoding=json`).
+    has_json_values: bool,
 }
 
 impl Service {
@@ -53,13 +55,20 @@ impl Service {
         mut request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
         let database = route::database(request.uri().path())?;
-        let [] = query::parse(request.uri().query(), []).map_err(Problem::bad_request)?;
+        let [encoding] =
+            query::parse(request.uri().query(), ["encoding"]).map_err(Problem::bad_request)?;
+        let has_json_values = match encoding.as_deref() {
+            None => false,
+            Some(b"json") => true,
+            Some(_) => return Err(Problem::bad_request("encoding: write json, or omit it")),
+        };
         let body = self.buffer_body(request.body_mut(), BATCH_JSON_BYTES_MAX).await?;
-        let operations = item::batch(database, &body)?;
+        let operations = item::batch_with(database, &body, has_json_values)?;
         let mut results = BatchResponseBuilder {
             json_body: br#"{"results":["#.to_vec(),
             reservation: self.admission.empty_memory_reservation(),
             has_forbidden_operation: false,
+            has_json_values,
         };
         let deadline = stopwatch() + self.body_timeout;
         let mut remaining = operations.as_slice();
@@ -91,6 +100,7 @@ impl Service {
             json_body: Vec::new(),
             reservation: self.admission.empty_memory_reservation(),
             has_forbidden_operation: false,
+            has_json_values: false,
         };
         let version = self.complete_operation(&operation, answer, &mut results).await?;
         let mut reply = results.into_reply();
@@ -168,7 +178,11 @@ impl BatchResponseBuilder<'_> {
 
     fn add_read_result(&mut self, key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>) {
         self.json_body.extend_from_slice(br#"{"status":200,"#);
-        envelope::append_fields(key, value, entry_meta, &mut self.json_body);
+        if self.has_json_values {
+            envelope::append_fields_embedding_json(key, value, entry_meta, &mut self.json_body);
+        } else {
+            envelope::append_fields(key, value, entry_meta, &mut self.json_body);
+        }
         self.json_body.push(b'}');
     }
 

@@ -60,6 +60,26 @@ impl Service {
         Ok(replies)
     }
 
+    /// As [`Self::execute_resp_commands`], for commands that change nothing. They are sent again if
+    /// the connection breaks, as when a node leaves.
+    pub(super) async fn execute_resp_reads(
+        &self,
+        key: Key<'_>,
+        commands: &Commands,
+        reservation: &mut MemoryReservation<'_>,
+    ) -> Result<Vec<u8>, Problem> {
+        let _permit = self.admission.acquire_body_permit().await?;
+        let mut may_retry = true;
+        loop {
+            let connection = self.resp_connection_for(key).await?;
+            match self.try_exchange(&connection, commands, reservation).await {
+                Ok(replies) => return replies.inspect(|_| self.cluster.idle.put_back(connection)),
+                Err(Failure::Lost { .. }) if may_retry => may_retry = false,
+                Err(failure) => return Err(problem_from_failure(&failure, false)),
+            }
+        }
+    }
+
     /// Executes `transaction` only if `key` does not exist, using WATCH. Returns whether it was
     /// executed; fails with `Busy` if a concurrent write aborts it.
     pub(super) async fn execute_if_absent(
@@ -124,25 +144,45 @@ impl Service {
         Ok(replies)
     }
 
-    /// Sends `commands` and reads their replies within the node timeout, growing `reservation` to
-    /// hold them. Every failure is reported as an unknown outcome; a timeout or I/O error is also
-    /// counted.
+    /// As [`Self::try_exchange`], for commands that may write: every failure is an unknown outcome.
     async fn exchange(
         &self,
         connection: &Connection,
         commands: &Commands,
         reservation: &mut MemoryReservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
-        let fits = |bytes| bytes <= BATCH_JSON_BYTES_MAX && reservation.grow_to(bytes).is_ok();
+        let replies = self.try_exchange(connection, commands, reservation).await;
+        replies
+            .map_err(|failure| problem_from_failure(&failure, true))?
+            .map_err(|_| replies_too_large_problem())
+    }
+
+    /// Sends `commands` and reads their replies within the node timeout, growing `reservation` to
+    /// hold them. The outer error, which is counted, is a timeout or an I/O error. The inner one
+    /// says why the replies do not fit.
+    async fn try_exchange(
+        &self,
+        connection: &Connection,
+        commands: &Commands,
+        reservation: &mut MemoryReservation<'_>,
+    ) -> Result<Result<Vec<u8>, Problem>, Failure> {
+        let mut shortage = None;
+        let fits = |bytes| {
+            shortage = reservation.grow_to(bytes).err();
+            bytes <= BATCH_JSON_BYTES_MAX && shortage.is_none()
+        };
         let replies = tokio::time::timeout(self.node_timeout, connection.exchange(commands, fits));
         let failure = match replies.await {
-            Ok(Ok(Some(replies))) => return Ok(replies),
-            Ok(Ok(None)) => return Err(replies_too_large_problem()),
+            Ok(Ok(Some(replies))) => return Ok(Ok(replies)),
+            Ok(Ok(None)) => {
+                let too_long = Problem::new(Kind::NotAcceptable, "the replies exceed 16 MiB");
+                return Ok(Err(shortage.unwrap_or(too_long)));
+            }
             Ok(Err(error)) => Failure::Lost { sent: true, why: error.to_string() },
             Err(_) => Failure::Timeout,
         };
         self.cluster.record_failure(&failure);
-        Err(problem_from_failure(&failure, true))
+        Err(failure)
     }
 }
 

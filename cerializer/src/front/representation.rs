@@ -18,7 +18,7 @@ use crate::http::tag::{Form, Tag};
 use crate::upstream::answer::Entry;
 
 /// Milliseconds until the entry expires; absent if it does not expire.
-const TTL_HEADER: HeaderName = HeaderName::from_static("piccolo-ttl-ms");
+pub(super) const TTL_HEADER: HeaderName = HeaderName::from_static("piccolo-ttl-ms");
 
 /// Initial header capacity of a response with a value.
 const INITIAL_HEADER_MAP_CAPACITY: usize = 8;

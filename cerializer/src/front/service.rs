@@ -18,6 +18,7 @@ use super::errors::fail_on_error_reply;
 use super::metrics::Metrics;
 use super::users::sessions::Sessions;
 use super::watch::feeds::Feeds;
+use super::write::WriteRequest;
 use crate::clock::stopwatch;
 use crate::config::{Config, UsersMode};
 use crate::credentials::Credentials;
@@ -201,7 +202,10 @@ impl Service {
         request: Request<Inbound>,
     ) -> Result<Reply, Problem> {
         let Resource::Route(route) = resource else {
-            return Box::pin(self.dispatch_channels(resource, request)).await;
+            return match resource.collection_kind() {
+                Some(kind) => Box::pin(self.dispatch_collection(kind, request)).await,
+                None => Box::pin(self.dispatch_channels(resource, request)).await,
+            };
         };
         let method = request.method().clone();
         match (route, method) {
@@ -212,7 +216,9 @@ impl Service {
             }
             (Route::Kv, Method::GET | Method::HEAD) => self.handle_get_or_head(&request).await,
             (Route::Kv, Method::PUT) => self.put(request).await,
-            (Route::Kv, Method::DELETE) => self.handle_delete(&request).await,
+            (Route::Kv, Method::DELETE) => {
+                self.handle_delete(WriteRequest::parse(&request)?, request.uri().query()).await
+            }
             (route, Method::POST) => Box::pin(self.dispatch_post(route, request)).await,
             (Route::Bulk, Method::GET | Method::HEAD) => Box::pin(self.export(&request)).await,
             (Route::Watch, Method::GET | Method::HEAD) => {

@@ -27,15 +27,18 @@ use crate::upstream::body_connection::BodyConnection;
 const PRECONDITION_ATTEMPTS_MAX: usize = 4;
 
 /// The key and preconditions of a PUT or DELETE request.
-struct WriteRequest {
+pub(super) struct WriteRequest {
     key: OwnedKey,
     conditions: Conditions,
 }
 
 impl WriteRequest {
-    fn parse<B>(request: &Request<B>) -> Result<Self, Problem> {
+    pub(super) fn parse<B>(request: &Request<B>) -> Result<Self, Problem> {
         let key = route::key(request.uri().path());
-        let key = key.map_err(|error| Problem::new(Kind::BadKey, error))?;
+        Self::for_key(key.map_err(|error| Problem::new(Kind::BadKey, error))?, request)
+    }
+
+    pub(super) fn for_key<B>(key: OwnedKey, request: &Request<B>) -> Result<Self, Problem> {
         let conditions = Conditions::of(request.headers())
             .map_err(|(name, error)| Problem::new(Kind::BadRequest, format!("{name}: {error}")))?;
         Ok(Self { key, conditions })
@@ -98,10 +101,13 @@ impl Service {
 
     /// Handles DELETE of a key, under its preconditions: 204, or 404 for a missing key unless
     /// `?missing=ok` is given.
-    pub(super) async fn handle_delete<B>(&self, request: &Request<B>) -> Result<Reply, Problem> {
+    pub(super) async fn handle_delete(
+        &self,
+        write_request: WriteRequest,
+        query: Option<&str>,
+    ) -> Result<Reply, Problem> {
         let bad = |error: BadQuery| Problem::new(Kind::BadRequest, error);
-        let write_request = WriteRequest::parse(request)?;
-        let [missing] = query::parse(request.uri().query(), ["missing"]).map_err(bad)?;
+        let [missing] = query::parse(query, ["missing"]).map_err(bad)?;
         if let Some(other) = missing.as_deref().filter(|given| *given != b"ok") {
             let (name, given) = ("missing", query::shown(other));
             return Err(bad(BadQuery::Value { name, given, wanted: "write ok, or omit it" }));

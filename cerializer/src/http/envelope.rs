@@ -73,6 +73,23 @@ pub fn append_fields(key: &[u8], value: &[u8], entry_meta: &EntryMeta<'_>, to: &
     append_entry_meta(entry_meta, to);
 }
 
+/// As [`append_fields`], but embeds a value that is JSON as it is.
+pub(crate) fn append_fields_embedding_json(
+    key: &[u8],
+    value: &[u8],
+    entry_meta: &EntryMeta<'_>,
+    to: &mut Vec<u8>,
+) {
+    if !super::json::is_value(value) {
+        return append_fields(key, value, entry_meta, to);
+    }
+    append_text_field(r#""key":"#, key, to);
+    for part in [br#","value":"#, value, br#","encoding":"json""#] {
+        to.extend_from_slice(part);
+    }
+    append_entry_meta(entry_meta, to);
+}
+
 /// The text before and after the base64 value in an envelope, for streaming a long value.
 pub fn around_base64(key: &[u8], entry_meta: &EntryMeta<'_>) -> (Vec<u8>, Vec<u8>) {
     let (mut before, mut after) = (Vec::new(), br#"","encoding":"base64""#.to_vec());
@@ -130,7 +147,7 @@ pub fn bytes_worst(key: &[u8], value: &[u8], meta: &[u8]) -> usize {
 }
 
 /// The length of `bytes` as a JSON string, or in base64 if they are not UTF-8.
-fn json_encoded_length(bytes: &[u8]) -> usize {
+pub(super) fn json_encoded_length(bytes: &[u8]) -> usize {
     if std::str::from_utf8(bytes).is_err() {
         return bytes.len().div_ceil(3) * 4;
     }

@@ -40,8 +40,12 @@ pub fn check<B>(request: &Request<B>) -> Result<(), Problem> {
         return Err(Problem::new(Kind::BadRequest, detail));
     }
     // PUT stores the content coding with the value, but the body of a POST must be parsed.
-    let is_coded = || headers.get_all(CONTENT_ENCODING).iter().any(|coding| coding != "identity");
-    if request.method() == Method::POST && is_coded() {
+    if request.method() == Method::POST { check_uncompressed(request) } else { Ok(()) }
+}
+
+/// Refuses a content coding, for a body that must be parsed.
+pub(super) fn check_uncompressed<B>(request: &Request<B>) -> Result<(), Problem> {
+    if request.headers().get_all(CONTENT_ENCODING).iter().any(|coding| coding != "identity") {
         return Err(Problem::new(
             Kind::EncodedBody,
             "Content-Encoding: send the body uncompressed",

@@ -27,6 +27,15 @@ const CHUNKED_DECODE_THRESHOLD_BYTES: usize = 1 << 20;
 ///
 /// Names the first invalid item.
 pub fn batch(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Problem> {
+    batch_with(database, text, false)
+}
+
+/// As [`batch`]. With `has_json_values`, a `put` that names no other encoding stores JSON text.
+pub(crate) fn batch_with(
+    database: Database,
+    text: &[u8],
+    has_json_values: bool,
+) -> Result<Vec<Operation<'_>>, Problem> {
     if json::is_array(text) {
         return Err(Problem::bad_request(r#"put the array into an object: {"ops":[...]}"#));
     }
@@ -34,7 +43,7 @@ pub fn batch(database: Database, text: &[u8]) -> Result<Vec<Operation<'_>>, Prob
     let mut operations = Vec::with_capacity(batch.ops.0.len());
     for (at, item) in batch.ops.0.into_iter().enumerate() {
         let bad = |why| Problem::bad_request(format!("ops[{at}]: {why}"));
-        operations.push(item.into_operation(database).map_err(bad)?);
+        operations.push(item.into_operation(database, has_json_values).map_err(bad)?);
     }
     Ok(operations)
 }
@@ -74,7 +83,7 @@ pub fn line(
         if_version: None,
         if_exists: keep_existing.then_some(false),
     };
-    item.into_operation(database).map_err(Problem::bad_request)
+    item.into_operation(database, false).map_err(Problem::bad_request)
 }
 
 pub(super) fn check_key_length(key: &[u8]) -> Result<(), String> {
@@ -131,6 +140,7 @@ struct UnvalidatedOperation<'a> {
     op: Option<OperationName>,
     #[serde(borrow)]
     key: Binary<'a>,
+    #[serde(default, deserialize_with = "json::keep_null")]
     value: Option<&'a RawValue>,
     encoding: Option<ValueEncoding>,
     content_type: Option<Binary<'a>>,
@@ -160,19 +170,35 @@ enum OperationName {
     Getdel,
 }
 
-/// The `encoding` field of an item: whether a value is written as text or as Base64.
+/// The `encoding` field of an item: how its value is written.
 #[derive(Clone, Copy, Deserialize)]
 enum ValueEncoding {
     #[serde(rename = "utf-8")]
     Utf8,
     #[serde(rename = "base64")]
     Base64,
+    #[serde(rename = "json")]
+    Json,
 }
 
 impl<'a> UnvalidatedOperation<'a> {
-    fn into_operation(mut self, database: Database) -> Result<Operation<'a>, String> {
+    fn into_operation(
+        mut self,
+        database: Database,
+        has_json_values: bool,
+    ) -> Result<Operation<'a>, String> {
         check_key_length(&self.key.0)?;
+        let takes_json = has_json_values && matches!(self.op, Some(OperationName::Put));
+        let is_json = match self.encoding {
+            Some(ValueEncoding::Json) if !takes_json => {
+                return Err("encoding: json is only for put in /v1/batch?encoding=json".to_owned());
+            }
+            Some(ValueEncoding::Json) | None => takes_json,
+            Some(_) => false,
+        };
+        self.value.take_if(|value| !is_json && value.get() == "null");
         let action = match self.op.ok_or("op is missing")? {
+            OperationName::Put if is_json => self.take_json_put()?,
             OperationName::Get => Action::Get,
             OperationName::Getdel => Action::GetDelete(self.take_condition()?),
             OperationName::Put
@@ -200,6 +226,14 @@ impl<'a> UnvalidatedOperation<'a> {
             Some(name) => Err(format!("this operation takes no {name}")),
             None => Ok(Operation { database, key: self.key.0, action }),
         }
+    }
+
+    /// The value is stored as it was written, so that numbers keep their digits.
+    fn take_json_put(&mut self) -> Result<Action<'a>, String> {
+        let value = self.value.take().ok_or("value is missing")?.get().as_bytes();
+        self.encoding = None;
+        self.content_type.get_or_insert(Binary(b"application/json".into()));
+        Ok(Action::Put(value.into(), self.take_put_options()?, self.take_condition()?))
     }
 
     /// Takes the fields `value` and `encoding`, and returns the decoded bytes.

@@ -76,6 +76,18 @@ pub fn is_array(text: &[u8]) -> bool {
     text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text).trim_ascii_start().starts_with(b"[")
 }
 
+/// Whether `text` is exactly one JSON value.
+pub(crate) fn is_value(text: &[u8]) -> bool {
+    str::from_utf8(text).is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())
+}
+
+/// Deserializes a field in which `null` differs from absence.
+pub(super) fn keep_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(from).map(Some)
+}
+
 /// A string that is copied only if it has escapes; serde would copy each one inside an `Option`.
 #[derive(Debug, Deserialize)]
 pub struct Str<'a>(#[serde(borrow)] pub Cow<'a, str>);

@@ -13,10 +13,13 @@ use serde_json::{Map, Value, json};
 use super::envelope;
 use super::problem::Kind;
 use super::reply::{Reply, whole};
+use super::resource::Resource;
 use super::route::{self, Route};
 
 const SPEC_TOML: &str =
     concat!(include_str!("../../api/paths.toml"), include_str!("../../api/components.toml"));
+
+const COLLECTION_TOML: &str = include_str!("../../api/collection.toml");
 
 const DOCS_PAGE_HTML: &str = include_str!("../../api/docs.html");
 
@@ -44,14 +47,26 @@ pub fn page() -> Reply {
     reply
 }
 
-/// Parses the TOML source, and adds the version, the `/v1/db/N` paths, the error responses and the
-/// HEAD operations.
+/// Parses the TOML source, and adds the version, the paths of collections and of databases, the
+/// error responses and the HEAD operations.
 fn build_spec() -> Value {
     let mut spec: Value = toml::from_str(SPEC_TOML).expect("a test parses this constant");
     spec["info"]["version"] = env!("CARGO_PKG_VERSION").into();
     for route in Route::OF_DATABASES {
         let path = route::in_database(route);
         spec["paths"][path] = with_database_parameter(spec["paths"][route.template()].clone());
+    }
+    for (resource, kind) in Resource::COLLECTIONS {
+        let source =
+            COLLECTION_TOML.replace("$Type", &format!("{kind:?}")).replace("$type", kind.name());
+        let mut path: Value = toml::from_str(&source).expect("a test parses this constant");
+        let example = &spec["components"]["schemas"][format!("{kind:?}")]["examples"][0];
+        for method in ["put", "post"] {
+            path[method]["requestBody"]["content"]["application/json"]["example"] = example.clone();
+        }
+        spec["paths"][route::template_in_database(resource.template())] =
+            with_database_parameter(path.clone());
+        spec["paths"][resource.template()] = path;
     }
     let command = json!({ "post": spec["paths"][Route::Root.template()]["post"] });
     spec["paths"][Route::Command.template()] = with_database_parameter(command);
@@ -125,7 +140,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::http::resource::Resource;
 
     #[test]
     fn every_route_is_described_with_its_methods() {
@@ -133,6 +147,7 @@ mod tests {
         let resources = paths.as_object().unwrap().keys().map(|path| Resource::of(path));
         let routes = Route::ALL.into_iter().filter(|route| *route != Route::None);
         let served = routes.map(Resource::from).chain([Resource::Channels, Resource::Channel]);
+        let served = served.chain(Resource::COLLECTIONS.map(|(resource, _)| resource));
         assert_eq!(resources.collect::<BTreeSet<_>>(), served.collect());
         for (path, item) in paths.as_object().unwrap() {
             let route = Resource::of(path);

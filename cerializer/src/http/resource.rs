@@ -1,7 +1,9 @@
 //! All paths that are served. [`Route`] is an exhaustive enum of a released API, so the paths that
 //! it lacks are added here.
 
-use super::route::Route;
+use piccolo_schema::collection::Kind;
+
+use super::route::{Route, split_collection_path};
 
 /// The path of a channel, without the channel's name.
 pub(super) const CHANNEL_PREFIX: &str = "/v1/channels/";
@@ -10,22 +12,53 @@ pub(super) const CHANNEL_PREFIX: &str = "/v1/channels/";
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[non_exhaustive]
 pub enum Resource {
-    /// Any path other than those of Pub/Sub, including an unknown one.
+    /// Any path other than those below, including an unknown one.
     Route(Route),
     /// `/v1/channels`: subscribes, and streams the messages as server-sent events.
     Channels,
     /// `/v1/channels/{name}`: publishes a message to one channel.
     Channel,
+    /// `/v1/hash/{key}`
+    Hash,
+    /// `/v1/list/{key}`
+    List,
+    /// `/v1/set/{key}`
+    Set,
+    /// `/v1/zset/{key}`
+    SortedSet,
 }
 
 impl Resource {
+    /// The resource of each type of collection.
+    pub(super) const COLLECTIONS: [(Self, Kind); 4] = [
+        (Self::Hash, Kind::Hash),
+        (Self::List, Kind::List),
+        (Self::Set, Kind::Set),
+        (Self::SortedSet, Kind::SortedSet),
+    ];
+
     /// The resource of `path`.
     pub fn of(path: &str) -> Self {
         match Route::of(path) {
             Route::None if path == Self::Channels.template() => Self::Channels,
             Route::None if path.starts_with(CHANNEL_PREFIX) => Self::Channel,
+            Route::None => Self::of_collection(path).unwrap_or(Self::Route(Route::None)),
             route => Self::Route(route),
         }
+    }
+
+    fn of_collection(path: &str) -> Option<Self> {
+        let (named, ..) = split_collection_path(path)?;
+        Self::COLLECTIONS
+            .into_iter()
+            .find_map(|(resource, kind)| (kind == named).then_some(resource))
+    }
+
+    /// The type of collection that it serves, if any.
+    pub(crate) fn collection_kind(self) -> Option<Kind> {
+        Self::COLLECTIONS
+            .into_iter()
+            .find_map(|(resource, kind)| (resource == self).then_some(kind))
     }
 
     /// The path with placeholders, which is also the metric label.
@@ -34,6 +67,10 @@ impl Resource {
             Self::Route(route) => route.template(),
             Self::Channels => "/v1/channels",
             Self::Channel => "/v1/channels/{name}",
+            Self::Hash => "/v1/hash/{key}",
+            Self::List => "/v1/list/{key}",
+            Self::Set => "/v1/set/{key}",
+            Self::SortedSet => "/v1/zset/{key}",
         }
     }
 
@@ -43,6 +80,7 @@ impl Resource {
             Self::Route(route) => route.allow(),
             Self::Channels => "GET, HEAD",
             Self::Channel => "POST",
+            Self::Hash | Self::List | Self::Set | Self::SortedSet => Route::Kv.allow(),
         }
     }
 

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use hyper::Method;
+use piccolo_schema::collection::Kind;
 use piccolo_schema::database::Database;
 use piccolo_schema::limits::KEY_BYTES_MAX;
 
 use super::percent::{self, BadPercent};
-use super::problem::Problem;
+use super::problem::{self, Problem};
 use crate::key::OwnedKey;
 
 /// A path that is served.
@@ -190,7 +191,11 @@ fn parse_database(database: &str) -> Result<Database, BadKey> {
 
 /// The template of one of [`Route::OF_DATABASES`], with a database in it.
 pub fn in_database(route: Route) -> String {
-    format!("{}{}", Route::Command.template(), route.template().trim_start_matches("/v1"))
+    template_in_database(route.template())
+}
+
+pub(super) fn template_in_database(template: &str) -> String {
+    format!("{}{}", Route::Command.template(), template.trim_start_matches("/v1"))
 }
 
 /// The database that `path` names, or else database 0.
@@ -210,6 +215,25 @@ fn split_kv_path(path: &str) -> Option<(&str, &str)> {
     Some((database, if rest == "kv" { "" } else { rest.strip_prefix("kv/")? }))
 }
 
+/// The type, and the undecoded database and key, of a path such as `/v1/hash/KEY`.
+pub(super) fn split_collection_path(path: &str) -> Option<(Kind, &str, &str)> {
+    let (database, rest) = split_database_from_path(path)?;
+    let (kind, key) = rest.split_once('/').unwrap_or((rest, ""));
+    Some((Kind::plain_named(kind.as_bytes())?, database, key))
+}
+
+/// As [`key`], for the path of a collection.
+pub(crate) fn collection_key(kind: Kind, path: &str) -> Result<OwnedKey, Problem> {
+    let (_, database, text) = split_collection_path(path).unwrap_or((kind, "0", ""));
+    decode_key(database, text).map_err(|error| {
+        let detail = match error {
+            BadKey::Empty => format!("the key is empty: write /v1/{}/KEY", kind.name()),
+            other => other.to_string(),
+        };
+        Problem::new(problem::Kind::BadKey, detail)
+    })
+}
+
 /// The key of a [`Route::Kv`] path: everything after `/kv/`, percent-decoded.
 ///
 /// # Errors
@@ -218,6 +242,10 @@ fn split_kv_path(path: &str) -> Option<(&str, &str)> {
 /// does not exist.
 pub fn key(path: &str) -> Result<OwnedKey, BadKey> {
     let (database, text) = split_kv_path(path).ok_or(BadKey::Empty)?;
+    decode_key(database, text)
+}
+
+fn decode_key(database: &str, text: &str) -> Result<OwnedKey, BadKey> {
     let database = parse_database(database)?;
     let key = percent::decode(text.as_bytes())?;
     match key.len() {

@@ -21,18 +21,13 @@ impl Chunk<'_> {
     /// Passes to `send` each command of the transaction that writes `strings`, [`Kind::width`] per
     /// element. The transaction's first result is the input of [`Self::has_earlier_chunks`].
     pub fn write(&self, strings: &[impl AsRef<[u8]>], mut send: impl FnMut(&[&[u8]])) {
-        let (count, add) = self.count_and_add_commands();
+        let [count, _] = self.kind.count_command(self.key);
         send(&[b"MULTI"]);
         send(&[if self.offset == 0 { b"DEL" } else { count }, self.key]);
         if let (Kind::List, Some(last)) = (self.kind, self.offset.checked_sub(1)) {
             send(&[b"LTRIM", self.key, b"0", last.to_string().as_bytes()]);
         }
-        let mut args = vec![add, self.key];
-        args.extend(strings.iter().map(AsRef::as_ref));
-        if self.kind == Kind::SortedSet {
-            args[2..].chunks_mut(2).for_each(<[_]>::reverse);
-        }
-        send(&args);
+        send(&self.kind.add_command(self.key, strings));
         if let Some(at) = self.expires_at_ms {
             send(&[b"PEXPIREAT", self.key, at.to_string().as_bytes()]);
         }
@@ -42,19 +37,8 @@ impl Chunk<'_> {
     /// As [`Self::write`] for a later chunk, with the same first result, but writes nothing.
     pub fn count_only(&self, mut send: impl FnMut(&[&[u8]])) {
         send(&[b"MULTI"]);
-        send(&[self.count_and_add_commands().0, self.key]);
+        send(&self.kind.count_command(self.key));
         send(&[b"EXEC"]);
-    }
-
-    /// The commands that count and add elements of this type.
-    fn count_and_add_commands(&self) -> (&'static [u8], &'static [u8]) {
-        match self.kind {
-            Kind::Hash => (b"HLEN", b"HSET"),
-            Kind::List => (b"LLEN", b"RPUSH"),
-            Kind::Set => (b"SCARD", b"SADD"),
-            Kind::SortedSet => (b"ZCARD", b"ZADD"),
-            Kind::Stream => unreachable!("a stream is not in `Kind::PLAIN`"),
-        }
     }
 
     /// Whether the earlier chunks were present, given that this chunk `found` that many elements. A

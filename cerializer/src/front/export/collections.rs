@@ -101,10 +101,7 @@ impl Export {
 
 /// Parses a page into its cursor, which a list does not have, and its strings.
 fn parse_page(kind: collection::Kind, reply: &[u8]) -> (Option<u64>, Vec<&[u8]>) {
-    let mut strings = resp::tokens(reply).filter_map(|token| match token {
-        Token::Bulk(string) => Some(string),
-        _ => None,
-    });
+    let mut strings = resp::bulk_strings(reply);
     let cursor = (kind != collection::Kind::List).then(|| resp::number(strings.next()?).ok());
     (cursor.flatten(), strings.collect())
 }
