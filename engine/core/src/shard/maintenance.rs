@@ -63,7 +63,7 @@ impl Maintenance {
             route_digest_sender: RouteDigestSender::new(now),
             census: Census::default(),
             slot_counter: SlotCounter::default(),
-            expiry: Expiry::default(),
+            expiry: Expiry::new(),
             directory_sweep: DirectorySweep::default(),
             defrag: Defrag::new(),
         }
@@ -154,7 +154,7 @@ impl Maintenance {
         self.recovery.poll_next_slot_range(slots, env);
         self.route_digest_sender.send_if_due(slots, env);
         self.directory_sweep.tick(slots, env);
-        (self.elections.has_more_work, self.expiry.has_more_work) = (true, true);
+        (self.elections.has_more_work, self.expiry.next_sweep_at) = (true, env.context.now.moment);
     }
 
     /// Continues every job that is due.
@@ -167,7 +167,7 @@ impl Maintenance {
         if now >= self.census.deadline() {
             self.continue_census(slots, env);
         }
-        if self.expiry.has_more_work {
+        if now >= self.expiry.next_sweep_at {
             self.expiry.sweep(slots, env);
         }
         if env.context.memory.policy.evicts() {
@@ -231,9 +231,7 @@ impl Maintenance {
     /// When a job next needs a turn.
     pub(crate) fn deadline(&self, slots: &Slots, context: &Context) -> Moment {
         let now = context.now.moment;
-        let has_more_work = self.elections.has_more_work
-            || self.expiry.has_more_work
-            || slots.eviction.has_more_work;
+        let has_more_work = self.elections.has_more_work || slots.eviction.has_more_work;
         if has_more_work
             || !slots.pending_checks.needs_recount.is_empty()
             || slots.has_dropped_tables()
@@ -241,6 +239,7 @@ impl Maintenance {
             return now;
         }
         let migrations = self.migrations.deadline(slots, context, self.retransmits.deadline(now));
-        migrations.min(self.defrag.next_step_at).min(self.census.deadline())
+        let next_step_at = self.defrag.next_step_at.min(self.expiry.next_sweep_at);
+        migrations.min(next_step_at).min(self.census.deadline())
     }
 }

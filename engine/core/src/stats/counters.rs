@@ -51,7 +51,7 @@ impl Proto {
 #[derive(Debug, Default)]
 pub(crate) struct ExpiredCounts {
     keys: u64,
-    fields: u64,
+    pub(crate) fields: u64,
 }
 
 impl ExpiredCounts {

@@ -1,6 +1,8 @@
-//! Active expiry: the background sweep that deletes expired entries.
+//! Active expiry: the background sweep that deletes expired entries and hash fields.
 
-use piccolo_schema::time::UnixMillis;
+use std::time::Duration;
+
+use piccolo_schema::time::{Moment, UnixMillis};
 
 use crate::shard::env::ShardEnv;
 use crate::shard::slots::Slots;
@@ -12,13 +14,17 @@ const SWEEP_ENTRIES_MAX: usize = 2048;
 /// (source: redis, which makes an extra effort while more than 10 % are expired).
 const EXPIRED_RATIO_DIVISOR: usize = 10;
 
+/// The time between sweeps that find many expired hash fields. Without a pause, their deletions
+/// could queue up on the links to followers, ahead of the writes of clients.
+const FIELD_SWEEP_INTERVAL: Duration = Duration::from_millis(2);
+
 /// The state of a shard's expiry sweep.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Expiry {
     /// The index of the next slot to sweep.
     slot_index: usize,
-    /// The next sweep is due at once, for example because the last found many expired entries.
-    pub(crate) has_more_work: bool,
+    /// Set by each tick, and by a sweep that has found many expired entries.
+    pub(crate) next_sweep_at: Moment,
     /// Until when sweeps are skipped, because the last one found nothing to do.
     sweep_skip_period: Option<SweepSkipPeriod>,
 }
@@ -32,18 +38,23 @@ struct SweepSkipPeriod {
 }
 
 impl Expiry {
+    pub(crate) fn new() -> Self {
+        Self { slot_index: 0, next_sweep_at: Moment::NEVER, sweep_skip_period: None }
+    }
+
     /// Deletes expired entries as changes of their slots, visiting a bounded number of slots and
     /// entries.
     pub(crate) fn sweep(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
         let (wall, table_change_count) =
             (env.context.now.wall, env.context.counters.entry_and_byte_totals.change_count());
+        self.next_sweep_at = Moment::NEVER;
         if self.sweep_skip_period.is_some_and(|idle| {
             idle.table_change_count == table_change_count && wall < idle.no_expiry_before
         }) {
-            self.has_more_work = false;
             return;
         }
         let (mut left, mut expired) = (SWEEP_ENTRIES_MAX, 0);
+        let fields_before = env.context.counters.expired.fields;
         let mut first = UnixMillis(u64::MAX);
         for _ in 0..slots.local_slots.len() {
             let slot_index = self.slot_index;
@@ -58,7 +69,11 @@ impl Expiry {
                 break;
             }
         }
-        self.has_more_work = left == 0 && expired * EXPIRED_RATIO_DIVISOR >= SWEEP_ENTRIES_MAX;
+        if left == 0 && expired * EXPIRED_RATIO_DIVISOR >= SWEEP_ENTRIES_MAX {
+            let fields = (env.context.counters.expired.fields - fields_before) as usize;
+            let pause = if 2 * fields > expired { FIELD_SWEEP_INTERVAL } else { Duration::ZERO };
+            self.next_sweep_at = env.context.now.moment + pause;
+        }
         self.sweep_skip_period = (wall < first)
             .then_some(SweepSkipPeriod { table_change_count, no_expiry_before: first });
     }
@@ -88,10 +103,9 @@ fn expire_in_slot(
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use piccolo_schema::key_slot::slot_of;
-    use piccolo_schema::time::{Moment, Now};
+    use piccolo_schema::time::Now;
+    use piccolo_store::collection::Kind;
 
     use super::*;
     use crate::shard::Shard;
@@ -156,6 +170,31 @@ mod tests {
                 (0, 20_000 / SWEEP_ENTRIES_MAX),
                 "{key}"
             );
+        }
+    }
+
+    #[test]
+    fn expired_fields_are_deleted_in_even_steps_in_one_hash_or_in_many() {
+        for hashes in [1, 250] {
+            let mut shard = shard();
+            let at = UnixMillis(shard.env.context.now.wall.0 + 100);
+            let slot_index = shard.slots.slot_index(slot_of(b"one"));
+            shard.slots.mutate_and_replicate(&mut shard.env, slot_index, |keyspace, _| {
+                for i in 0..=3000_u32 {
+                    let (key, field) = (format!("{{one}}{}", i % hashes), i.to_le_bytes());
+                    let key = keyspace.key(key.as_bytes());
+                    let at = (i > 0).then_some(at);
+                    keyspace
+                        .alter(key, Kind::Hash, |it| it.set_with_expiry(&field, b"", at))
+                        .unwrap();
+                }
+            });
+            wait(&mut shard, Duration::from_millis(100));
+            turns_at_once(&mut shard);
+            assert!((900..1500).contains(&shard.env.context.counters.expired.fields), "{hashes}");
+            (0..3).for_each(|_| wait(&mut shard, FIELD_SWEEP_INTERVAL));
+            let counters = &shard.env.context.counters;
+            assert_eq!((counters.expired.fields, counters.entry_and_byte_totals.led()), (3000, 1));
         }
     }
 
