@@ -188,14 +188,28 @@ fn a_released_node_that_joins_gets_the_slots_that_it_can_hold() {
 fn collections_survive_when_their_holder_stops_beside_a_released_node() {
     let flags = ["--replicas", "1"];
     let mut cluster = Cluster::start("upgrade-passed", 2, &flags);
-    let models = write_collections(&mut cluster.nodes[0].connect(), &SIZES);
+    let mut client = cluster.nodes[0].connect();
+    let models = write_collections(&mut client, &SIZES);
+    for key in 0..100 {
+        let set = format!("HSETEX expiring{key} EXAT 4102444800 FIELDS 1 f v");
+        assert_eq!(call_line(&mut client, &set), Reply::Integer(1));
+    }
     join_released(&mut cluster, "c");
     until(HANG_TIMEOUT, "it leads a slot", || {
         let leads = cluster.nodes[0].admin.leaders()?.iter().any(|leader| leader == "c");
         leads.then_some(()).ok_or("none".to_owned())
     });
     cluster.nodes[0].stop();
-    assert_matches_models(&mut cluster.nodes[1].connect(), &models);
+    let mut client = cluster.nodes[1].connect();
+    assert_matches_models(&mut client, &models);
+    for key in 0..100 {
+        assert_eq!(
+            client.call_retrying(&["HGET", &format!("expiring{key}"), "f"]),
+            Reply::bulk(b"v")
+        );
+    }
+    let printed = cluster.nodes[2].running().printed();
+    assert!(!printed.contains("cannot be read"), "{printed}");
 }
 
 /// Released nodes cannot decrypt gossip, and would warn of a wrong key if they were sent any.

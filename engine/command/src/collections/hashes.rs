@@ -6,7 +6,7 @@ use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::Hash;
 use smallvec::SmallVec;
 
-use super::common::{contains, get_all, len, remove, scan};
+use super::common::{contains, get_all, len, remove, scan, scans_only_names};
 use super::random::random_elements;
 use super::reply_format::{ReplyFormat, count_if_all_fit_reply};
 use crate::bad_argument::{BadArgument, parse_integer};
@@ -61,6 +61,7 @@ pub(crate) const ROWS: &[Row] = commands! {
         note: "The count must be at least -1000000.";
     "hscan" -3 [READONLY] (1 1 1) Hash "2.8.0" slot!(scan, Hash, ReplyFormat::FIELDS_FLAT),
         "Iterate over the fields of a hash",
+        has_extended_option: |args| scans_only_names(args, Hash),
         tips: &[tip::NONDETERMINISTIC];
 };
 

@@ -3,7 +3,7 @@
 use piccolo_schema::features::COLLECTIONS;
 use piccolo_store::collection::Kind::SortedSet;
 
-use super::common::{self, len, remove, scan};
+use super::common::{self, len, remove, scan, scans_only_names};
 use super::random::random_elements;
 use super::reply_format::ReplyFormat;
 use super::zadd::{zadd, zadd_event_name, zincrby};
@@ -77,6 +77,7 @@ pub(crate) const ROWS: &[Row] = commands! {
     "zscan" -3 [READONLY] (1 1 1) SortedSet "2.8.0"
         slot!(scan, SortedSet, ReplyFormat::SCORED_AS_TEXT),
         "Iterate over the members of a sorted set",
+        has_extended_option: |args| scans_only_names(args, SortedSet),
         tips: &[tip::NONDETERMINISTIC];
 };
 

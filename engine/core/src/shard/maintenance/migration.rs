@@ -238,14 +238,13 @@ impl Migrations {
             Step::Learn(node) if slots.awaits_vote_transfer(env, slot, node) => true,
             Step::Learn(node) | Step::Resync(node) | Step::Promote(node) | Step::Transfer(node) => {
                 env.node_availability(node) == Presence::Away
-                    || slots.has_data_unsupported_by(&env.context, slot, node)
+                    || slots.has_data_unsupported_by(env, slot, node)
                     || slots.has_transactions_unsupported_by(env, slot, node)
-                    || slots.has_field_expiry_unsupported_by(env, slot, node)
             }
             // The slot stops serving with this step, so wait for a follower that is only slow.
             Step::Reserve { informs: true, .. } => {
                 let Context { members, me, .. } = &env.context;
-                let owners = slots.target_replica_nodes(&env.context, slot);
+                let owners = slots.target_replica_nodes(env, slot);
                 owners.iter().any(|owner| owner != me && !members.is_down(*owner))
             }
             Step::Settled | Step::Wait | Step::Remove(_) | Step::Reserve { .. } => false,
@@ -280,5 +279,5 @@ fn is_urgent(slots: &Slots, env: &ShardEnv, slot: Slot) -> bool {
     let is_reachable = |node| env.node_availability(node) == Presence::Here;
     let group = slots.group(slot);
     let replicas = group.map_or(0, |group| group.reachable_replicas(&is_reachable));
-    env.context.target.leaving || replicas < slots.target_replica_nodes(&env.context, slot).len()
+    env.context.target.leaving || replicas < slots.target_replica_nodes(env, slot).len()
 }

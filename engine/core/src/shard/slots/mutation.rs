@@ -6,7 +6,7 @@ use std::ops::Range;
 use piccolo_command::script::ScriptingState;
 use piccolo_ring::group::{ANY_RING, Group};
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::{Era, NodeId, Slot, Version};
+use piccolo_schema::ids::{Era, NodeId, Version};
 use piccolo_schema::limits::FRAME_BYTES_TARGET;
 use piccolo_schema::slot_message::{Body, Change, ChangeKind, Records, SlotMessage};
 use piccolo_store::apply::apply;
@@ -284,18 +284,6 @@ impl Slots {
             self.pending_checks.slots_to_check_for_migration.insert(message.slot);
         }
         withholds
-    }
-
-    /// Whether a slot has hash fields with an expiry time, and `node` cannot decode them.
-    pub(crate) fn has_field_expiry_unsupported_by(
-        &self,
-        env: &ShardEnv,
-        slot: Slot,
-        node: NodeId,
-    ) -> bool {
-        let tables = &self.local_slots[self.slot_index(slot)].table;
-        env.peers.without_rename_support.contains(&node)
-            && tables.iter().any(|(_, table)| table.hashes_with_field_ttl() > 0)
     }
 }
 

@@ -186,9 +186,11 @@ impl Slots {
     pub(crate) fn next_migration_step(&self, env: &ShardEnv, slot: Slot) -> Option<Step> {
         let local_slot = &self.local_slots[self.slot_index(slot)];
         let group = local_slot.group.as_ref().filter(|group| group.is_leader())?;
-        Some(group.next_step(&self.target_replica_nodes(&env.context, slot), &|node| {
-            env.node_availability(node)
-        }))
+        Some(
+            group.next_step(&self.target_replica_nodes(env, slot), &|node| {
+                env.node_availability(node)
+            }),
+        )
     }
 
     /// Marks slots after the target placement has changed: all for a recount, those led here for a
@@ -260,11 +262,12 @@ impl Slots {
     /// entries is replaced by another, and every node picks the same replacement.
     pub(crate) fn target_replica_nodes<'a>(
         &self,
-        context: &'a Context,
+        env: &'a ShardEnv,
         slot: Slot,
     ) -> Cow<'a, [NodeId]> {
+        let context = &env.context;
         let (members, target_owners) = (&context.members, context.target.placement.owners(slot));
-        if !target_owners.iter().any(|node| self.has_data_unsupported_by(context, slot, *node)) {
+        if !target_owners.iter().any(|node| self.has_data_unsupported_by(env, slot, *node)) {
             return target_owners.into();
         }
         let rotated = members.nodes.iter().cycle().skip(slot.index() % members.nodes.len());
@@ -275,19 +278,27 @@ impl Slots {
                 && !target_owners.contains(&node.id)
         });
         let all = target_owners.iter().copied().chain(others.map(|node| node.id));
-        all.filter(|node| !members.old.contains(node)).take(target_owners.len()).collect()
+        let is_old = |node| {
+            members.old.contains(&node) || self.has_unsupported_field_expiry(env, slot, node)
+        };
+        all.filter(|node| !is_old(*node)).take(target_owners.len()).collect()
     }
 
     /// Whether a slot holds data that an older node may not support, and would lose.
-    pub(crate) fn has_data_unsupported_by(
-        &self,
-        Context { members, hasher, .. }: &Context,
-        slot: Slot,
-        node: NodeId,
-    ) -> bool {
+    pub(crate) fn has_data_unsupported_by(&self, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
+        let Context { members, hasher, .. } = &env.context;
         let tables = &self.local_slots[self.slot_index(slot)].table;
         members.old.contains(&node)
             && (!members.all_support_databases() && tables.first_database_from(1).is_some()
                 || tables.has_collections(hasher))
+            || self.has_unsupported_field_expiry(env, slot, node)
+    }
+
+    /// Whether a slot has hash fields with an expiry time, which `node` cannot decode. The releases
+    /// without them are those without rename records.
+    fn has_unsupported_field_expiry(&self, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
+        let tables = &self.local_slots[self.slot_index(slot)].table;
+        env.peers.without_rename_support.contains(&node)
+            && tables.iter().any(|(_, table)| table.hashes_with_field_ttl() > 0)
     }
 }

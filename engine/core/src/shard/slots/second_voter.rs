@@ -89,7 +89,7 @@ impl Slots {
     /// checks gossip as well as the links: a node that froze before its first heartbeat never
     /// counts as silent.
     fn may_get_second_voter(&self, env: &ShardEnv, slot: Slot) -> bool {
-        let owners = self.target_replica_nodes(&env.context, slot);
+        let owners = self.target_replica_nodes(env, slot);
         env.context.members.nodes.iter().any(|node| {
             let is_owner = node.state == State::Alive && owners.contains(&node.id);
             (is_owner || node.state == State::Joining)

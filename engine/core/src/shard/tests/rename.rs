@@ -70,8 +70,10 @@ fn the_value_is_sent_while_a_member_lacks_the_feature() {
 
 /// The feature check ignores a member that seems dead, and the backlog outlives that check.
 #[test]
-fn a_follower_without_the_feature_gets_a_snapshot_and_no_rename_from_the_backlog() {
-    for features in [SUPPORTED, SUPPORTED & !RENAMES] {
+fn a_follower_without_the_feature_gets_a_snapshot_and_no_new_record_from_the_backlog() {
+    let commands = ["RENAME {k}a {k}b", "HSETEX {k}h EX 100 FIELDS 1 f v"];
+    let cases = commands.map(|it| [(SUPPORTED, it), (SUPPORTED & !RENAMES, it)]);
+    for (features, command) in cases.concat() {
         let mut cluster = Cluster::with_paused(&[replies(C, A)]);
         cluster.resume_with_features(replies(C, A), features);
         cluster.add_learner(C, 2);
@@ -81,7 +83,7 @@ fn a_follower_without_the_feature_gets_a_snapshot_and_no_rename_from_the_backlog
         // Until the follower answers, its changes only go into the backlog.
         cluster.pause(requests(C, A));
         cluster.act(A, |group, _, out| group.link_renewed(C, out));
-        sent_for(&mut cluster, client, "RENAME {k}a {k}b");
+        sent_for(&mut cluster, client, command);
         cluster.pause(requests(A, C).bulk());
         cluster.resume(requests(C, A));
         let snapshots = cluster.group(A).followers_needing_snapshot().count()
