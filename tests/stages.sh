@@ -233,7 +233,8 @@ stage_tls_switch() { run_test system --ignored --nocapture switches_to_tls; }
 
 stage large-collections full nodes "collections of a million elements through joins and crashes"
 stage_large_collections() {
-  PICCOLO_ELEMENTS=1000000 run_test system --include-ignored --nocapture collections::troubles
+  PICCOLO_ELEMENTS=1000000 run_test system --include-ignored --nocapture collections::troubles \
+    collections::field_expiry
 }
 
 stage import full nodes "a million keys from redis-server and from its RDB file"

@@ -372,3 +372,34 @@ fn format_4_finishes_the_transactions_in_its_intents_and_decisions() {
         }
     }
 }
+
+/// In both hashes of the fixture, field `gone` expired after the node had stopped, and field 0 lost
+/// its expiry time. It never changes.
+#[test]
+#[ignore = "needs tar"]
+fn format_5_loads_with_the_expiry_times_of_fields() {
+    let mut node = node_on(&unpack_fixture("format-5").join("data"), "everysec");
+    let mut client = start(&mut node);
+    for (key, count) in [("small", 4), ("large", 1000)] {
+        assert_eq!(client.call(&["HLEN", key]), Reply::Integer(count));
+        let times = [-2, -1, 4_102_444_800_001, 32_503_680_000_000, 4_102_444_800_003];
+        let read = call_line(&mut client, &format!("HPEXPIRETIME {key} FIELDS 5 gone 0 1 2 3"));
+        assert_eq!(read, Reply::Array(times.map(Reply::Integer).into()));
+        assert_eq!(client.call(&["HGET", key, "2"]), Reply::bulk(b"v2"));
+    }
+}
+
+#[test]
+fn a_directory_gets_format_5_with_the_first_expiry_time_of_a_field() {
+    let data = folder("format-5-first").join("data");
+    let mut node = node_on(&data, "always");
+    let mut client = start(&mut node);
+    for (command, format) in [
+        ("HSETEX h FIELDS 2 a 1 b 2", 3),
+        ("HEXPIRE h 0 FIELDS 1 a", 3),
+        ("HEXPIRE h 999 FIELDS 1 b", 5),
+    ] {
+        assert_eq!(call_line(&mut client, command).error(), None);
+        assert_eq!(fs::read(data.join("node")).unwrap()[8], format, "{command}");
+    }
+}

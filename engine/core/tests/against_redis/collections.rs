@@ -38,9 +38,10 @@ fn random_commands_on_collections_give_the_replies_of_redis() {
 
 #[test]
 fn the_grammar_covers_every_collection_command() {
+    let rules = [RULES, crate::field_expiry::RULES].concat().replace('~', " ");
     let groups = [Group::Hash, Group::List, Group::Set, Group::SortedSet];
     for command in command::all().iter().filter(|command| groups.contains(&command.group)) {
-        assert!(RULES.contains(&format!(" {} ", command.name.to_uppercase())), "{}", command.name);
+        assert!(rules.contains(&format!(" {} ", command.name.to_uppercase())), "{}", command.name);
     }
 }
 
@@ -72,7 +73,7 @@ pub(crate) fn commands(seed: u64) -> Vec<Words> {
     commands
 }
 
-fn expand_line(line: &str, random: &mut Random) -> Words {
+pub(crate) fn expand_line(line: &str, random: &mut Random) -> Words {
     let mut many = |form: &str| {
         let count = [10, 10, 125, 300][random.below(4)];
         let one = |_| {

@@ -8,6 +8,7 @@ mod command_table;
 mod dump;
 mod events;
 mod exact;
+mod field_expiry;
 mod generate;
 mod geo;
 mod grammar;

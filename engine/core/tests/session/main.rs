@@ -2,6 +2,7 @@
 
 mod blocking;
 mod databases;
+mod field_expiry;
 mod gathering;
 mod monitor;
 mod pubsub;
