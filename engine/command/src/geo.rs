@@ -1,6 +1,6 @@
 //! The geo commands. A geo index is a sorted set whose scores are 52-bit geohashes.
 //!
-//! Floating-point operations have the same order as in Valkey, so that replies have the same digits.
+//! Floating-point operations have the same order as in Valkey, so replies have the same digits.
 
 mod area;
 mod cell;

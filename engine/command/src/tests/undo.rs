@@ -248,6 +248,34 @@ fn scripts_aborted_at_every_call_leave_an_equal_digest_also_under_a_snapshot() {
 }
 
 #[test]
+fn writes_of_hyperloglogs_geo_indexes_and_restore_are_undone_and_replicated() {
+    let mut group = Group::new(16);
+    let elements: Vec<_> = (0..2500).map(|it| it.to_string()).collect();
+    let fill = encode(["pfadd", "dense"].into_iter().chain(elements.iter().map(String::as_str)));
+    group.execute(RequestKind::Command, &fill);
+    for arguments in [
+        "'pfcount', 'dense'",
+        "'pfadd', 'dense', 'a', 'b', 'c'",
+        "'pfadd', 'sparse', 'd'",
+        "'pfmerge', 'sparse', 'dense'",
+        "'geoadd', '{k}z2', 1, 1, 7",
+        "'georadius', '{k}z2', 1, 1, 9, 'km', 'store', '{k}l2'",
+        "'restore', '{k}h2', 9, redis.call('dump', '{k}x2'), 'replace'",
+    ] {
+        let before = group.leader.digest(&HASHER);
+        for end in [ABORTS[0], ""] {
+            group.execute(
+                RequestKind::Command,
+                &eval(&[], &format!("redis.call({arguments}) {end}")),
+            );
+            let after = group.leader.digest(&HASHER);
+            assert_eq!(after != before, end.is_empty(), "{arguments}");
+            assert_eq!(group.follower.digest(&HASHER), after, "{arguments}");
+        }
+    }
+}
+
+#[test]
 fn undo_log_size_depends_on_the_writes_and_not_on_value_sizes() {
     let mut group = Group::new(16);
     let version = group.version.next();

@@ -64,12 +64,13 @@ fn values_are_exchanged_with_valkey() {
 #[test]
 #[ignore = "needs Valkey and Redis 8"]
 fn field_expiry_is_restored_from_both_and_only_valkey_accepts_ours() {
+    const EXPIRE: &str = "HEXPIREAT a 33177117420 FIELDS 1 f|HEXPIRE a 9999 FIELDS 1 h";
     for (server, accepts) in
         [(Redis::valkey("dump-ttl"), true), (Redis::redis_8("dump-ttl-8"), false)]
     {
         let mut pair = Pair::new(server);
         for value in ["short", &"long".repeat(2000)] {
-            pair.create(&format!("HSET a f {value} g 2 h 3|HEXPIREAT a 33177117420 FIELDS 1 f|HEXPIRE a 9999 FIELDS 1 h"));
+            pair.create(&format!("HSET a f {value} g 2 h 3|{EXPIRE}"));
             let read = words("HPEXPIRETIME a FIELDS 3 f g h".split(' '));
             let expected = pair.theirs.send(&read);
             assert_eq!((pair.copy_to_piccolo(), pair.copy_to_server() == OK), (OK.into(), accepts));
@@ -83,7 +84,8 @@ fn field_expiry_is_restored_from_both_and_only_valkey_accepts_ours() {
 fn stream_state_of_redis_8_is_exchanged_or_refused() {
     let mut pair = Pair::new(Redis::redis_8("dump-stream-8"));
     pair.create(
-        "XADD a 1 f v|XADD a 2 f v|XADD a 3 f v|XGROUP CREATE a g 0|XREADGROUP GROUP g c STREAMS a >|\
+        "XADD a 1 f v|XADD a 2 f v|XADD a 3 f v|XGROUP CREATE a g 0|\
+         XREADGROUP GROUP g c STREAMS a >|\
          XNACK a g FAIL IDS 1 3|XNACK a g FATAL IDS 1 1|XCFGSET a IDMP-MAXSIZE 7",
     );
     let before = pair.theirs.send_line("DUMP a");
