@@ -54,7 +54,9 @@ impl Keyspace<'_> {
         }
         let Some(hash) = table.expiring_hash(|| key.hash, &entry) else { return 0 };
         let (mut count, len) = (hash.expired_field_count(self.now), hash.len());
-        if count == 0 {
+        // Callers rely on a second lookup changing nothing: a rename does not record it.
+        let stays_hidden = hash.is_large() && version == self.version && count < len;
+        if count == 0 || stays_hidden {
             return 0;
         }
         // The event has the class `x` in Valkey, and `h` in Redis.

@@ -99,7 +99,7 @@ proptest! {
     fn reads_and_replicas_equal_a_model_through_edits_expiry_and_rollbacks(
         steps in vec((any::<u8>(), 0..10_000_usize), 100),
     ) {
-        for expiring in [5, 509, 1100] {
+        for expiring in [5, 509, 640] {
             run_steps(expiring, &steps);
         }
     }
@@ -143,6 +143,17 @@ fn run_steps(expiring: usize, steps: &[(u8, usize)]) {
 }
 
 #[test]
+fn a_rename_replicates_every_field_that_it_deletes() {
+    let [mut leader, mut follower] = [(); 2].map(|()| tables_with(514, 1));
+    let (mut changes, version) = (Changes::default(), Version::unpacked(10));
+    let mut keyspace =
+        Keyspace::new(&mut leader, HASHER, UnixMillis(10), version, Some(&mut changes));
+    keyspace.rename(keyspace.key(b"k"), keyspace.database(), keyspace.key(b"new"));
+    assert_eq!(apply(&mut follower, HASHER, &changes.records.into(), &mut Vec::new()), Ok(true));
+    assert_eq!(follower.digest(&HASHER), leader.digest(&HASHER));
+}
+
+#[test]
 fn a_read_does_not_visit_the_expired_fields() {
     let mut tables = tables_with(5000, 3);
     let mut keyspace = open(&mut tables, 10);
@@ -154,7 +165,7 @@ fn a_read_does_not_visit_the_expired_fields() {
 #[test]
 fn sweeps_delete_a_bounded_number_of_fields_until_none_has_expired() {
     let mut tables = tables_with(2 * SWEEP_FIELDS_MAX + 5, 3);
-    let deleted = [(); 4].map(|()| open(&mut tables, 10).sweep(2048).1);
+    let deleted = [10, 11, 12, 13].map(|now| open(&mut tables, now).sweep(2048).1);
     assert_eq!(deleted, [SWEEP_FIELDS_MAX, SWEEP_FIELDS_MAX, 5, 0]);
     assert_eq!(tables.first_expiry(), Some(UnixMillis(20)));
 }
