@@ -113,7 +113,9 @@ pub(super) fn clear(_: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply
 fn remove_script_texts(keyspace: &mut Keyspace<'_>) {
     let mut names = Vec::new();
     keyspace.walk(0, usize::MAX, |entry| {
-        names.extend(ScriptSha::parse(entry.key));
+        names.extend(
+            ScriptSha::parse(entry.key).filter(|sha| sha.0.iter().all(u8::is_ascii_hexdigit)),
+        );
         true
     });
     for name in names {
