@@ -1,4 +1,4 @@
-//! The shebang line of a script (`#!lua flags=...`).
+//! The shebang line of a script (`#!lua flags=...`), and the flags of a function.
 
 /// A shebang flag of Upstash that is accepted and has no effect. Allows scripts on other keys to
 /// run concurrently, which scripts on other shards do anyway.
@@ -44,5 +44,27 @@ impl Header {
             }
         }
         Ok((header, code))
+    }
+}
+
+/// The flags with which a library has registered a function. The bits are stored on disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FunctionFlags(pub u8);
+
+impl FunctionFlags {
+    /// The name of each bit, from the lowest.
+    const NAMES: [&str; 5] =
+        ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+
+    /// The names of the flags that are set.
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        (0..)
+            .zip(Self::NAMES)
+            .filter_map(move |(bit, name)| (self.0 >> bit & 1 != 0).then_some(name))
+    }
+
+    /// The header of a script with the same flags.
+    pub(crate) fn header(self) -> Header {
+        Header { is_stated: true, only_reads: self.0 & 1 != 0, ignores_memory: self.0 & 2 != 0 }
     }
 }

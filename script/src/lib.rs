@@ -16,10 +16,14 @@ mod run;
 mod tests;
 
 pub use crate::deprecated::root::*;
-pub use header::Header;
+pub use header::{FunctionFlags, Header};
 pub use luau::MEMORY_BYTES_MAX;
-pub use machine::{Input, Machine, ResumableRun, STACK_BYTES, Script, TEXT_BYTES_MAX};
+pub use machine::{
+    Code, FunctionCode, Input, Machine, Registration, ResumableRun, STACK_BYTES, Script,
+    TEXT_BYTES_MAX,
+};
 pub use preprocess::calls::{DeclaredKeyCall, declared_key_calls};
+pub use preprocess::functions::FunctionLiterals;
 pub use run::Host;
 
 /// A script's SHA-1 in lowercase hexadecimal, as `EVALSHA` takes it.

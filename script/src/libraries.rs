@@ -77,6 +77,21 @@ const NATIVE_FUNCTIONS: &[(&str, NativeFunction)] = &[
     ("bit.tohex", |stack, _| bit::tohex(stack)),
 ];
 
+/// Returns the Lua function that runs the top level of a function library. Call before [`install`].
+pub(crate) fn install_library_loader(state: &mut State) -> RegistryRef {
+    run_own_code(state, include_bytes!("libraries/registration.lua"));
+    let loader = state.stack().pop_into_registry();
+    state.stack().truncate(0);
+    loader
+}
+
+/// Leaves the error handler and the result of `code` on the stack.
+fn run_own_code(state: &mut State, code: &[u8]) {
+    state.push_native_function(0);
+    let compiled = state.stack().compile_and_push_function(None, code, true);
+    assert!(compiled.is_ok() && state.call(None), "built-in Lua code fails: {compiled:?}");
+}
+
 /// Installs the globals in a new state, and makes them read-only. Returns the error handler.
 pub(crate) fn install(state: &mut State) -> RegistryRef {
     crate::reply::push_single_field_table(state.stack(), "cjson.null", Value::Null);
@@ -89,13 +104,7 @@ pub(crate) fn install(state: &mut State) -> RegistryRef {
     for (number, (library, name, _)) in (NATIVE_FUNCTIONS.len()..).zip(ADAPTERS) {
         state.wrap_with_adapter(library, name, number);
     }
-    state.push_native_function(0);
-    let compiled = state.stack().compile_and_push_function(
-        None,
-        include_bytes!("libraries/prelude.lua"),
-        true,
-    );
-    assert!(compiled.is_ok() && state.call(None), "the prelude fails: {compiled:?}");
+    run_own_code(state, include_bytes!("libraries/prelude.lua"));
     state.make_globals_read_only();
     state.stack().truncate(1);
     state.stack().pop_into_registry()
@@ -108,10 +117,10 @@ impl Embedder for ScriptRun<'_> {
             let (.., adapt) = ADAPTERS[function - NATIVE_FUNCTIONS.len()];
             return adapt(stack, self)
                 .map(|()| 0)
-                .map_err(|error| push_error(stack, "", error))
+                .map_err(|error| push_error(stack, self.chunk_name, "", error))
                 .ok();
         };
-        function(stack, self).map_err(|error| push_error(stack, path, error)).ok()
+        function(stack, self).map_err(|error| push_error(stack, self.chunk_name, path, error)).ok()
     }
 
     fn must_abort(&mut self) -> bool {
@@ -127,7 +136,7 @@ impl Embedder for ScriptRun<'_> {
 /// Leaves the value to raise on top of the stack: nil for an abort, an error table for a reply, or
 /// a message with the caller's line. `path` names the function in an argument error.
 #[cold]
-fn push_error(stack: &mut Stack, path: &str, error: NativeError) {
+fn push_error(stack: &mut Stack, chunk_name: &str, path: &str, error: NativeError) {
     let line = stack.caller_line(1);
     let text = match error {
         NativeError::TopOfStack | NativeError::Suspend => return,
@@ -139,6 +148,6 @@ fn push_error(stack: &mut Stack, path: &str, error: NativeError) {
             format!("bad argument #{position} to '{name}' ({why})")
         }
     };
-    let position = line.map(|line| format!("user_script:{line}: ")).unwrap_or_default();
+    let position = line.map(|line| format!("{chunk_name}:{line}: ")).unwrap_or_default();
     stack.push(Value::Text((position + &text).as_bytes()));
 }

@@ -1,5 +1,6 @@
 //! The script VM: compiles, caches and runs scripts.
 
+mod functions;
 mod resumable;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use crate::reply::{ReplyWriter, write_line};
 use crate::run::{Host, OUT_OF_MEMORY, ScriptRun};
 
 pub use crate::libraries::TEXT_BYTES_MAX;
+pub use functions::{FunctionCode, Registration};
 pub use resumable::ResumableRun;
 
 /// Bytes of stack that a thread needs to run any script, in any build profile.
@@ -30,6 +32,38 @@ const SCRIPT_OVERHEAD_BYTES: usize = 512;
 const LEFTOVER_HEAP_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
 /// The stack index of a run's result, above the error handler.
 const RESULT_STACK_INDEX: usize = 2;
+const FUNCTION_CHUNK_NAME: &str = "user_function";
+
+/// What a client runs.
+#[derive(Clone, Copy, Debug)]
+pub enum Code<'a> {
+    /// The source of a script.
+    Script(&'a [u8]),
+    /// A function of a library.
+    Function(FunctionCode<'a>),
+}
+
+/// How error replies name the code that has failed.
+#[derive(Clone, Copy, Debug)]
+struct Label<'a> {
+    /// A function's name, or a script's source, which is named by its SHA-1.
+    text: &'a [u8],
+    is_function: bool,
+}
+
+impl Label<'_> {
+    fn chunk_name(self) -> &'static str {
+        if self.is_function { FUNCTION_CHUNK_NAME } else { "user_script" }
+    }
+
+    fn name(self) -> String {
+        if self.is_function {
+            self.text.escape_ascii().to_string()
+        } else {
+            crate::sha1_hex(self.text)
+        }
+    }
+}
 
 /// A Luau VM with its cache of compiled scripts. It runs the scripts of one thread, one at a time.
 #[derive(Debug)]
@@ -39,6 +73,13 @@ pub struct Machine {
     error_handler: RegistryRef,
     /// The script cache: the compiled function and the shebang flags, by source text.
     compiled: BTreeMap<Box<[u8]>, (RegistryRef, Header)>,
+    /// The Lua function that runs the top level of a function library.
+    library_loader: RegistryRef,
+    /// The functions of each loaded library, by its id and their names. Those of a deleted library
+    /// stay until the VM is recreated.
+    function_libraries: BTreeMap<u64, BTreeMap<Vec<u8>, (RegistryRef, Header)>>,
+    /// Whether the globals `KEYS` and `ARGV` are set.
+    has_script_input: bool,
     /// The source length of all cached scripts together, with a fixed overhead for each.
     cached_script_bytes: usize,
     /// The state of `math.random`, which carries over from one run to the next.
@@ -50,8 +91,7 @@ pub struct Machine {
 pub struct Script<'a> {
     /// The flags from its shebang.
     pub header: Header,
-    /// The source, whose SHA-1 names the script in error replies.
-    text: &'a [u8],
+    label: Label<'a>,
     function: RegistryRef,
     machine: &'a mut Machine,
 }
@@ -71,11 +111,15 @@ impl Machine {
     /// Creates a VM whose `math.random` starts from `seed`.
     pub fn new(seed: u64) -> Self {
         let mut state = State::new();
+        let library_loader = libraries::install_library_loader(&mut state);
         let error_handler = libraries::install(&mut state);
         Self {
             state,
             error_handler,
             compiled: BTreeMap::new(),
+            library_loader,
+            function_libraries: BTreeMap::new(),
+            has_script_input: false,
             cached_script_bytes: 0,
             random_state: seed,
         }
@@ -94,21 +138,51 @@ impl Machine {
     pub fn load<'a>(&'a mut self, text: &'a [u8]) -> Result<Script<'a>, String> {
         let known = self.compiled.get(text).copied();
         let (function, header) = known.map_or_else(|| self.compile(text), Ok)?;
-        Ok(Script { header, text, function, machine: self })
+        Ok(Script { header, label: Label { text, is_function: false }, function, machine: self })
     }
 
-    /// Parses the shebang, compiles the code and caches it. First recreates the VM, which drops all
-    /// cached scripts, if the cache or the heap has grown too large.
-    fn compile(&mut self, text: &[u8]) -> Result<(RegistryRef, Header), String> {
-        let (header, code) = Header::parse_shebang(text)?;
+    /// As [`Self::load`], for a script or a function. `has_timed_out` limits a library's top level.
+    ///
+    /// # Errors
+    ///
+    /// The error message for the client.
+    pub fn load_code<'a>(
+        &'a mut self,
+        code: Code<'a>,
+        has_timed_out: &mut dyn FnMut() -> bool,
+    ) -> Result<Script<'a>, String> {
+        match code {
+            Code::Script(text) => self.load(text),
+            Code::Function(code) => {
+                let (function, header) = self.load_function(code, has_timed_out)?;
+                let label = Label { text: code.name, is_function: true };
+                Ok(Script { header, label, function, machine: self })
+            }
+        }
+    }
+
+    /// Recreates the VM, which drops all compiled code, if its cache or heap has grown too large.
+    fn prepare_to_compile(&mut self) {
         if self.cached_script_bytes > CACHE_BYTES_MAX || self.bytes() > LEFTOVER_HEAP_BYTES_MAX {
             *self = Self::new(self.random_state);
         }
         // Luau binds a global's current value when it loads the code, unless the value is nil.
-        for name in [c"KEYS", c"ARGV"] {
-            self.state.stack().push(Value::Nil);
-            self.state.stack().set_global(name);
+        self.clear_script_input();
+    }
+
+    fn clear_script_input(&mut self) {
+        if std::mem::take(&mut self.has_script_input) {
+            for name in [c"KEYS", c"ARGV"] {
+                self.state.stack().push(Value::Nil);
+                self.state.stack().set_global(name);
+            }
         }
+    }
+
+    /// Parses the shebang, compiles the code and caches it.
+    fn compile(&mut self, text: &[u8]) -> Result<(RegistryRef, Header), String> {
+        let (header, code) = Header::parse_shebang(text)?;
+        self.prepare_to_compile();
         libraries::compile(self.state.stack(), c"@user_script", code)
             .map_err(|why| format!("ERR Error compiling script (new function): {why}"))?;
         let compiled = (self.state.stack().pop_into_registry(), header);
@@ -128,14 +202,14 @@ impl Script<'_> {
         out: &mut Vec<u8>,
     ) -> bool {
         let resp3 = input.resp3;
-        if self.machine.push_call(self.function, input).is_err() {
+        if self.machine.push_call(self.function, self.label.is_function, input).is_err() {
             write_line(b'-', OUT_OF_MEMORY.as_bytes(), out);
             return true;
         }
         let Machine { state, random_state, .. } = self.machine;
-        let mut run = ScriptRun::new(host, random_state);
+        let mut run = ScriptRun::new(host, random_state, self.label.chunk_name());
         let error = (!state.call(Some(&mut run))).then_some(RESULT_STACK_INDEX);
-        let is_aborted = write_outcome(state, run, error, (self.text, resp3), out);
+        let is_aborted = write_outcome(state, run, error, (self.label, resp3), out);
         self.machine.clean_up_after_run();
         is_aborted
     }
@@ -145,24 +219,32 @@ impl Script<'_> {
 struct InputTooLarge;
 
 impl Machine {
-    /// Sets `KEYS` and `ARGV`, and pushes the error handler and the script's function.
+    /// Pushes the error handler and the compiled code. A library's function gets the input as
+    /// arguments, and a script in `KEYS` and `ARGV`.
     #[inline]
     fn push_call<'w>(
         &mut self,
         function: RegistryRef,
+        is_function: bool,
         input: Input<impl ExactSizeIterator<Item = &'w [u8]>>,
     ) -> Result<(), InputTooLarge> {
-        let stack = self.state.stack();
-        for (name, words) in [(c"KEYS", input.keys), (c"ARGV", input.arguments)] {
-            // An empty string takes a value's 16 bytes, and a short one four times that.
-            if words.len() > MEMORY_BYTES_MAX / 64 {
-                return Err(InputTooLarge);
-            }
-            stack.push_list(words);
-            stack.set_global(name);
+        // An empty string takes a value's 16 bytes, and a short one four times that.
+        if input.keys.len().max(input.arguments.len()) > MEMORY_BYTES_MAX / 64 {
+            return Err(InputTooLarge);
         }
+        if is_function {
+            self.clear_script_input();
+        }
+        self.has_script_input = !is_function;
+        let stack = self.state.stack();
         stack.push_from_registry(self.error_handler);
         stack.push_from_registry(function);
+        for (name, words) in [(c"KEYS", input.keys), (c"ARGV", input.arguments)] {
+            stack.push_list(words);
+            if !is_function {
+                stack.set_global(name);
+            }
+        }
         Ok(())
     }
 
@@ -176,14 +258,14 @@ impl Machine {
     }
 }
 
-/// Appends the result of the script `text`, or an error with its SHA-1 and line. `error` is the
+/// Appends the result of a script or function, or an error with its name and line. `error` is the
 /// stack index of the value that it has raised. Returns whether it was aborted.
 #[inline]
 fn write_outcome(
     state: &mut State,
     mut run: ScriptRun<'_>,
     error: Option<usize>,
-    (text, resp3): (&[u8], bool),
+    (label, resp3): (Label<'_>, bool),
     out: &mut Vec<u8>,
 ) -> bool {
     if state.is_out_of_memory() {
@@ -199,8 +281,8 @@ fn write_outcome(
         let index = error.unwrap_or(RESULT_STACK_INDEX);
         let mut error =
             run.abort_reason.map_or_else(|| error_text(stack, index), String::into_bytes);
-        let (name, line) = (sha1_smol::Sha1::from(text).digest(), run.error_line.unwrap_or(1));
-        error.extend(format!(" script: {name}, on @user_script:{line}.").bytes());
+        let (name, line) = (label.name(), run.error_line.unwrap_or(1));
+        error.extend(format!(" script: {name}, on @{}:{line}.", run.chunk_name).bytes());
         out.truncate(start);
         write_line(b'-', &error, out);
     }

@@ -2,5 +2,6 @@
 
 pub(crate) mod calls;
 pub(crate) mod dialect;
+pub(crate) mod functions;
 mod lexer;
 pub(crate) mod nesting;

@@ -93,6 +93,8 @@ pub(crate) const TABLE_NESTING_DEPTH_MAX: usize = 1000;
 /// why it is aborted.
 pub(crate) struct ScriptRun<'a> {
     pub(crate) host: &'a mut dyn Host,
+    /// What error messages call the running code, in front of a line number.
+    pub(crate) chunk_name: &'static str,
     /// Whether commands reply to the script in RESP3.
     pub(crate) resp3: bool,
     pub(crate) cjson_settings: JsonSettings,
@@ -110,10 +112,15 @@ pub(crate) struct ScriptRun<'a> {
 }
 
 impl<'a> ScriptRun<'a> {
-    pub(crate) fn new(host: &'a mut dyn Host, random_state: &'a mut u64) -> Self {
+    pub(crate) fn new(
+        host: &'a mut dyn Host,
+        random_state: &'a mut u64,
+        chunk_name: &'static str,
+    ) -> Self {
         let cjson_settings = JsonSettings::default();
         Self {
             host,
+            chunk_name,
             resp3: false,
             cjson_settings,
             random_state,

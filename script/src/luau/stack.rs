@@ -259,6 +259,22 @@ impl Stack {
         }
     }
 
+    /// Lets the code with this environment use the globals that Luau has bound when loading it.
+    pub(crate) fn allow_bound_globals(&mut self, environment: usize) {
+        // SAFETY: it is a table.
+        unsafe { ffi::lua_setsafeenv(self.0, self.assert_table_index(environment), 1) }
+    }
+
+    /// Whether the value at an index is a function that uses local variables from outside.
+    pub(crate) fn has_upvalues(&mut self, stack_index: usize) -> bool {
+        let Some(index) = self.checked_index(stack_index) else { return false };
+        let top_index = self.top_index();
+        // SAFETY: the index is valid, and the call checks the value's type.
+        let name = unsafe { ffi::lua_getupvalue(self.0, index, 1) };
+        self.truncate(top_index);
+        !name.is_null()
+    }
+
     /// Pops the top value into the registry.
     pub(crate) fn pop_into_registry(&mut self) -> RegistryRef {
         assert!(self.top_index() > 0, "no value");

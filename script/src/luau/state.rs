@@ -185,31 +185,33 @@ impl State {
         unsafe { ffi::luaL_sandbox_(self.stack.thread()) }
     }
 
-    /// Calls the function at index 2, with the error handler at index 1. The result replaces the
-    /// function. On an error this returns false, and the handler's result is there instead.
+    /// Calls the function at index 2 with the values above it, and the error handler at index 1.
+    /// The result replaces the function; after an error, which returns false, the handler's does.
     pub(crate) fn call(&mut self, mut embedder: Option<&mut dyn Embedder>) -> bool {
-        assert_eq!(self.stack.top_index(), 2, "expected an error handler and a function");
+        let arguments = self.argument_count();
         let control = self.callback_context();
         control.is_out_of_memory.set(false);
         control.steps_until_abort_check.set(STEPS_PER_ABORT_CHECK);
         control.embedder.set(embedder.as_mut().map(|embedder| NonNull::from(embedder).cast()));
-        // SAFETY: both values are there, errors are caught here, and the embedder outlives the
-        // call.
-        let status = unsafe { ffi::lua_pcall(self.stack.thread(), 0, 1, 1) };
+        // SAFETY: the values are there, errors are caught here, and the embedder outlives the call.
+        let status = unsafe { ffi::lua_pcall(self.stack.thread(), arguments, 1, 1) };
         control.embedder.set(None);
         status == ffi::LUA_OK
     }
 
-    /// Starts the function on top of the stack, or continues it. Returns `None` if it is suspended,
+    /// Starts a function like [`Self::call`], or continues it. Returns `None` if it is suspended,
     /// and else whether it has returned. After an error the state must be [reset](Self::reset).
     pub(crate) fn resume(&mut self, mut embedder: &mut dyn Embedder) -> Option<bool> {
+        // SAFETY: the state is alive.
+        let is_suspended = unsafe { ffi::lua_status(self.stack.thread()) } == ffi::LUA_YIELD;
+        let arguments = if is_suspended { 0 } else { self.argument_count() };
         let control = self.callback_context();
         control.is_out_of_memory.set(false);
         control.steps_until_abort_check.set(STEPS_PER_ABORT_CHECK);
         control.embedder.set(Some(NonNull::from(&mut embedder).cast()));
         // SAFETY: errors are caught here, also that of a thread with nothing to run, and the
         // embedder outlives the call.
-        let status = unsafe { ffi::lua_resume_(self.stack.thread(), ptr::null_mut(), 0) };
+        let status = unsafe { ffi::lua_resume_(self.stack.thread(), ptr::null_mut(), arguments) };
         control.embedder.set(None);
         (status != ffi::LUA_YIELD).then_some(status == ffi::LUA_OK)
     }
@@ -228,6 +230,13 @@ impl State {
     /// Bytes that the state has allocated.
     pub(crate) fn allocated_bytes(&self) -> usize {
         self.callback_context().allocated_bytes.get()
+    }
+
+    /// The number of values above the error handler and the function.
+    fn argument_count(&self) -> c_int {
+        let values = self.stack.top_index();
+        assert!(values >= 2, "expected an error handler and a function");
+        (values - 2) as c_int
     }
 
     fn callback_context(&self) -> &CallbackContext {

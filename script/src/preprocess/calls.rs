@@ -23,13 +23,18 @@ pub struct DeclaredKeyCall<'a> {
 pub fn declared_key_calls(mut text: &[u8]) -> Option<Vec<DeclaredKeyCall<'_>>> {
     let tokens: Vec<&[u8]> =
         std::iter::from_fn(|| next_token(&mut text, false)).map(|(_, text)| text).collect();
-    let (mut calls, mut rest) = (Vec::new(), &tokens[..]);
+    calls_in_tokens(&tokens)
+}
+
+/// As [`declared_key_calls`], for the tokens of some code.
+pub(super) fn calls_in_tokens<'a>(tokens: &[&'a [u8]]) -> Option<Vec<DeclaredKeyCall<'a>>> {
+    let (mut calls, mut rest) = (Vec::new(), tokens);
     let (mut key_variables, mut passed, mut other_uses) =
         (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     loop {
         rest = match rest {
             [] => break,
-            [b"redis", b".", b"call" | b"pcall", b"(", name, arguments @ ..] => {
+            [b"redis" | b"server", b".", b"call" | b"pcall", b"(", name, arguments @ ..] => {
                 let [b'"' | b'\'', command @ .., _] = name else { return None };
                 let (has_declared_key, after) = match arguments {
                     [b",", b"KEYS", b"[", _, b"]", after @ ..] if ends_argument(after) => {
@@ -46,13 +51,14 @@ pub fn declared_key_calls(mut text: &[u8]) -> Option<Vec<DeclaredKeyCall<'_>>> {
                 calls.push(DeclaredKeyCall { command, has_declared_key, has_other_arguments });
                 after
             }
-            [b"redis", b".", b"call" | b"pcall", ..] | [b"KEYS", b"[", _, b"]", b"=", ..] => {
+            [b"redis" | b"server", b".", b"call" | b"pcall", ..]
+            | [b"KEYS", b"[", _, b"]", b"=", ..] => {
                 return None;
             }
-            [b"redis", b".", after @ ..]
+            [b"redis" | b"server", b".", after @ ..]
             | [b"#", b"KEYS", after @ ..]
             | [b"KEYS", b"[", after @ ..] => after,
-            [b"redis" | b"KEYS" | b"loadstring" | b"load" | b"_G", ..] => return None,
+            [b"redis" | b"server" | b"KEYS" | b"loadstring" | b"load" | b"_G", ..] => return None,
             [b"local", name, b"=", b"KEYS", b"[", _, b"]", after @ ..]
                 if after.first().is_none_or(|next| ends_statement(next)) =>
             {
@@ -103,6 +109,7 @@ mod tests {
         }
         for text in [
             "redis.call('get', 'a')",
+            "server.call('get', 'a')",
             "redis.call('get', ARGV[1])",
             "redis.call('get', KEYS[1] .. ':a')",
             "local key = KEYS[1] .. ':a' redis.call('get', key)",

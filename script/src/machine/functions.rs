@@ -1,0 +1,156 @@
+//! Compiles function libraries, and runs their top level, which registers the functions.
+
+use super::{FUNCTION_CHUNK_NAME, Machine, RESULT_STACK_INDEX, error_text};
+use crate::header::{FunctionFlags, Header};
+use crate::libraries;
+use crate::luau::{RegistryRef, Stack, Value};
+use crate::run::{Host, OUT_OF_MEMORY, ScriptRun};
+
+/// The most functions in one library.
+const FUNCTIONS_MAX: usize = 10_000;
+/// The most bytes of names and descriptions in one library.
+const REGISTERED_BYTES_MAX: usize = 1 << 20;
+
+/// A function, with what a VM needs to load its library.
+#[derive(Clone, Copy, Debug)]
+pub struct FunctionCode<'a> {
+    /// Tells the library from every other library, and from its other versions.
+    pub library_id: u64,
+    /// The library's source, without its shebang.
+    pub library_code: &'a [u8],
+    /// The name as it was registered.
+    pub name: &'a [u8],
+}
+
+/// A call of `redis.register_function`.
+#[derive(Debug)]
+pub struct Registration {
+    /// The function's name, which is not validated.
+    pub name: Vec<u8>,
+    /// The function's description.
+    pub description: Option<Vec<u8>>,
+    /// The function's flags.
+    pub flags: FunctionFlags,
+    /// The line on which the function starts, unless it uses local variables of its library.
+    pub self_contained_at_line: Option<usize>,
+}
+
+/// The host of a library's top level, which has no way to call a command.
+struct TopLevelHost<'a> {
+    has_timed_out: &'a mut dyn FnMut() -> bool,
+}
+
+impl Host for TopLevelHost<'_> {
+    fn call(&mut self, _: &mut dyn Iterator<Item = &[u8]>, _: bool) -> &[u8] {
+        b"-ERR a library cannot call commands while it is loaded\r\n"
+    }
+
+    fn knows(&self, _: &[u8]) -> bool {
+        false
+    }
+
+    fn end(&mut self) -> Option<String> {
+        (self.has_timed_out)().then(|| "ERR FUNCTION LOAD timeout".to_owned())
+    }
+}
+
+impl Machine {
+    /// Runs the top level of a library, and returns what it registers. The VM keeps nothing.
+    ///
+    /// # Errors
+    ///
+    /// The error message for the client.
+    pub fn inspect_library(
+        &mut self,
+        code: &[u8],
+        has_timed_out: &mut dyn FnMut() -> bool,
+    ) -> Result<Vec<Registration>, String> {
+        let registered = self.run_library(code, has_timed_out, |_, registration| registration);
+        self.clean_up_after_run();
+        registered
+    }
+
+    /// Looks up a function, and first loads its library if necessary.
+    pub(super) fn load_function(
+        &mut self,
+        code: FunctionCode<'_>,
+        has_timed_out: &mut dyn FnMut() -> bool,
+    ) -> Result<(RegistryRef, Header), String> {
+        if let Some(functions) = self.function_libraries.get(&code.library_id) {
+            return functions
+                .get(code.name)
+                .copied()
+                .ok_or_else(|| "ERR Function not found".into());
+        }
+        let loaded = self.run_library(code.library_code, has_timed_out, |stack, it| {
+            (it.name, (stack.pop_into_registry(), it.flags.header()))
+        });
+        self.state.stack().truncate(0);
+        self.function_libraries.insert(code.library_id, loaded?.into_iter().collect());
+        self.load_function(code, has_timed_out)
+    }
+
+    /// Runs a library's top level. Calls `take` for each function, which is on top of the stack.
+    /// The caller empties the stack.
+    fn run_library<T>(
+        &mut self,
+        code: &[u8],
+        has_timed_out: &mut dyn FnMut() -> bool,
+        take: impl Fn(&mut Stack, Registration) -> T,
+    ) -> Result<Vec<T>, String> {
+        self.prepare_to_compile();
+        let Self { state, random_state, .. } = self;
+        state.stack().push_from_registry(self.error_handler);
+        state.stack().push_from_registry(self.library_loader);
+        libraries::compile(state.stack(), c"@user_function", code)
+            .map_err(|why| format!("ERR Error compiling function: {why}"))?;
+        let mut host = TopLevelHost { has_timed_out };
+        let mut run = ScriptRun::new(&mut host, random_state, FUNCTION_CHUNK_NAME);
+        if !state.call(Some(&mut run)) {
+            let limit = state.is_out_of_memory().then(|| OUT_OF_MEMORY.into()).or(run.abort_reason);
+            let raised = error_text(state.stack(), RESULT_STACK_INDEX);
+            let why = limit.unwrap_or_else(|| String::from_utf8_lossy(&raised).into());
+            return Err(format!("ERR Error registering functions: {why}"));
+        }
+        let stack = state.stack();
+        stack.push_table_field(RESULT_STACK_INDEX, c"environment");
+        stack.allow_bound_globals(RESULT_STACK_INDEX + 1);
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        for number in 1..=stack.table_length(RESULT_STACK_INDEX) {
+            stack.truncate(RESULT_STACK_INDEX);
+            stack.push_table_element(RESULT_STACK_INDEX, number);
+            let it = read_registration(stack, RESULT_STACK_INDEX + 1);
+            bytes += it.name.len() + it.description.as_ref().map_or(0, Vec::len);
+            if number > FUNCTIONS_MAX || bytes > REGISTERED_BYTES_MAX {
+                return Err(format!(
+                    "LIMIT a library may have at most {FUNCTIONS_MAX} functions, and 1 MiB of \
+                     names and descriptions: split it"
+                ));
+            }
+            taken.push(take(stack, it));
+        }
+        Ok(taken)
+    }
+}
+
+/// Reads a table that `registration.lua` has built, and leaves its function on top of the stack.
+fn read_registration(stack: &mut Stack, table: usize) -> Registration {
+    let [name, description] = [c"function_name", c"description"].map(|field| {
+        match stack.push_table_field(table, field) {
+            Value::Text(text) => Some(text.to_vec()),
+            _ => None,
+        }
+    });
+    let [flags, line] =
+        [c"flags", c"line"].map(|field| match stack.push_table_field(table, field) {
+            Value::Number(number) => number as usize,
+            _ => 0,
+        });
+    stack.push_table_field(table, c"callback");
+    Registration {
+        name: name.unwrap_or_default(),
+        description,
+        flags: FunctionFlags(flags as u8),
+        self_contained_at_line: (!stack.has_upvalues(stack.top_index())).then_some(line),
+    }
+}
