@@ -10,6 +10,7 @@
 
 pub mod encode;
 pub mod footer;
+pub mod functions;
 pub mod payload;
 pub mod stream;
 

@@ -17,7 +17,7 @@ const OPCODE_VALKEY_SLOT_IMPORT: u8 = 243;
 /// Redis 8.6: metadata that modules have attached to the next key.
 const OPCODE_KEY_METADATA: u8 = 243;
 const OPCODE_SLOT_INFO: u8 = 244;
-const OPCODE_FUNCTION_LIBRARY: u8 = 245;
+pub(super) const OPCODE_FUNCTION_LIBRARY: u8 = 245;
 const OPCODE_MODULE_DATA: u8 = 247;
 const OPCODE_LRU_IDLE_TIME: u8 = 248;
 const OPCODE_LFU_FREQUENCY: u8 = 249;
@@ -44,6 +44,8 @@ pub struct Reader<R> {
     string_bytes_max: usize,
     /// The elements of the most recent record, if that is a collection.
     elements: Option<CollectionReader>,
+    /// The source of the most recent library, until it is taken.
+    library: Option<Vec<u8>>,
 }
 
 /// A record of an RDB file.
@@ -51,7 +53,7 @@ pub struct Reader<R> {
 pub enum Record {
     /// A key with its database, expiry and value.
     Entry(Entry),
-    /// A library of Redis functions, whose code is skipped.
+    /// A library of Redis functions. [`Reader::take_library`] yields its source.
     Functions,
     /// The file comes from one node of a Redis Cluster. Files before Redis 7.4 do not show that.
     OfCluster,
@@ -97,7 +99,7 @@ impl<R: BufRead> Reader<R> {
     pub fn new(source: R, string_bytes_max: usize) -> Result<Self, RdbError> {
         let mut input = Input::new(source);
         let format = RdbDialect::of(&input.read_up_to(HEADER_BYTES)?)?;
-        Ok(Self { input, format, database: 0, string_bytes_max, elements: None })
+        Ok(Self { input, format, database: 0, string_bytes_max, elements: None, library: None })
     }
 
     /// Bytes read so far.
@@ -129,7 +131,10 @@ impl<R: BufRead> Reader<R> {
                 }
                 OPCODE_KEY_METADATA => self.skip(&[Repeated(&[Bytes(4), Module])])?,
                 OPCODE_SLOT_INFO => return self.skip(&[Numbers(3)]).map(|()| Record::OfCluster),
-                OPCODE_FUNCTION_LIBRARY => return self.skip(&[Text]).map(|()| Record::Functions),
+                OPCODE_FUNCTION_LIBRARY => {
+                    self.library = self.input.read_string(self.string_bytes_max)?;
+                    return Ok(Record::Functions);
+                }
                 OPCODE_AUX_FIELD => {
                     if let Some(record) = self.read_aux_field()? {
                         return Ok(record);
@@ -142,6 +147,11 @@ impl<R: BufRead> Reader<R> {
                 }
             }
         }
+    }
+
+    /// The source of the last [`Record::Functions`]; `None` if it exceeds the length limit.
+    pub fn take_library(&mut self) -> Option<Vec<u8>> {
+        self.library.take()
     }
 
     /// Reads the next element of the current record. Elements left unread are still validated.
