@@ -314,4 +314,7 @@ pub(super) const SCRIPT: &[Row] = commands! {
         "Load a script into the script cache on every node",
         requires: SCRIPT_FEATURES, tips: &[tip::ALL_NODES, tip::ALL_SUCCEEDED],
         note: "Inside MULTI, or if memory or disk is full, loads it only on this node.";
+    "script|show" 3 [NOSCRIPT STALE] (0 0 0) Scripting "8.0.0" Texts(Exists),
+        "Return the source of a script in the script cache",
+        requires: SCRIPT_FEATURES;
 };

@@ -190,6 +190,8 @@ pub(super) const SCRIPT: &[&str] = &[
     "    Abort the scripts running on this node's other shards, and roll back their writes.",
     "LOAD <script>",
     "    Load a script into the script cache on every node, and return its SHA-1.",
+    "SHOW <sha1>",
+    "    Return the source of a script in the script cache.",
 ];
 
 pub(super) const SENTINEL: &[&str] = &[

@@ -6,6 +6,7 @@ pub mod blocking;
 pub mod cross_slot;
 pub mod docs;
 pub mod footprint;
+pub mod function;
 pub mod glob;
 pub mod help;
 pub mod key_spec;

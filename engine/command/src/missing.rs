@@ -35,16 +35,8 @@ pub(super) const ABSENT: &[Absent] = &[
         hint: "There is no time series type: use a stream, or a sorted set with times as scores",
     },
     Absent {
-        names: "fcall fcall_ro function",
-        hint: "Functions are not supported: use EVAL or SCRIPT LOAD",
-    },
-    Absent {
         names: "bf.* cf.*",
         hint: "There are no Bloom or cuckoo filters: use a set, or build a filter with BITFIELD",
-    },
-    Absent {
-        names: "script|show",
-        hint: "It is not implemented: COMMAND LIST shows the supported commands",
     },
     Absent {
         names: "cms.* tdigest.* topk.*",

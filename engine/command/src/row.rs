@@ -8,6 +8,7 @@ use super::blocking::Syntax;
 use super::combine::Combiner;
 use super::cross_slot::CrossSlotPlan;
 use super::events::Event;
+use super::function::FunctionCommand;
 use super::pubsub::MessagingCommand;
 use super::sentinel::SentinelCommand;
 use super::server::ServerCommand;
@@ -51,6 +52,8 @@ pub(super) struct Row {
     pub(super) server: Option<ServerCommand>,
     /// Which subcommand of ACL the client's shard executes.
     pub(super) acl: Option<AclCommand>,
+    /// Which subcommand of FUNCTION the client's shard executes.
+    pub(super) function: Option<FunctionCommand>,
     /// The flags of each of Redis' key specifications, separated by spaces. The default is
     /// `RW access update` for a write, and otherwise `RO access`.
     pub(super) key_flags: &'static [&'static str],
@@ -87,6 +90,7 @@ impl Row {
             sentinel: None,
             server: None,
             acl: None,
+            function: None,
             key_flags: &[],
             tips: &[],
             categories: "",

@@ -1,4 +1,5 @@
-//! Lua scripts (EVAL). A script runs as one command on one slot, and its writes form one change.
+//! Lua scripts (EVAL) and functions (FCALL). Either runs as one command on one slot, and its writes
+//! form one change.
 //!
 //! A script that a limit or SCRIPT KILL stops is *aborted*: its execution is rolled back.
 
@@ -20,23 +21,27 @@ use piccolo_resp::{Args, Reply, number};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Slot;
 use piccolo_schema::time::{Moment, UnixMillis};
-use piccolo_script::{Input, Machine};
+use piccolo_script::{Code, Input, Machine};
 use piccolo_store::keyspace::Keyspace;
 use piccolo_text::log_limiter::LogLimiter;
 
 use super::acl::audit::Audit;
+use super::function::{
+    self, FUNCTION_NOT_FOUND_ERROR, Function, NO_LEASE_ERROR, NoLease, SharedCatalog,
+};
 use super::pubsub::UncommittedMessages;
 use super::time::TimeSource;
 use cache::{ScriptCache, ScriptSha};
 use caller::{CallerCache, split_key_count};
-use calls::{BUFFER_BYTES_KEPT, CallBuffers, SCRIPT_KILLED_ERROR, ScriptHost, ScriptRun};
+use calls::{BUFFER_BYTES_KEPT, CallBuffers, ScriptHost, ScriptRun};
 use execution::{Restart, ScriptExecution};
-use gauges::ScriptGauges;
+use gauges::{ScriptGauges, ScriptKind};
 use timer::Timer;
 
 pub use caller::Caller;
 pub use calls::ScriptLimits;
 pub use cross_slot::{CrossSlotScript, CrossSlotScripts, ScriptCall, ScriptProgress};
+pub(crate) use locality::uses_only_declared_keys;
 pub use locality::{Localities, Locality, ScriptReads};
 
 const SCRIPTS_DISABLED: &str =
@@ -47,6 +52,10 @@ const SCRIPTS_DISABLED: &str =
 pub struct ScriptingState {
     /// The sources of scripts, by SHA-1.
     pub cache: ScriptCache,
+    /// The function libraries.
+    pub libraries: SharedCatalog,
+    /// The time at which the lease on `libraries` must be valid. Set it before each execution.
+    pub now: Moment,
     /// Which scripts keep to one slot.
     pub localities: Localities,
     /// Measures how long the current execution's scripts have run, against the time limit.
@@ -154,6 +163,8 @@ impl ScriptingState {
 
     /// Whether a script was aborted since [`Self::allow_restart`] because it needs another slot.
     /// Its execution has changed nothing, and must run again as a transaction across slots.
+    ///
+    /// Also true, even if no restart was allowed, if a function must wait for the shard's lease.
     #[inline]
     pub fn must_restart(&mut self) -> bool {
         std::mem::take(&mut self.execution.restart) == Restart::Needed
@@ -186,6 +197,7 @@ impl ScriptingState {
 
     /// Runs the script `text` with the keys and arguments of an EVAL, and writes the reply. A trial
     /// run (without a slot in `limits`) instead stops at the first key and returns that key's slot.
+    /// For FCALL, `text` is the name of the function.
     pub fn run(
         &mut self,
         text: &[u8],
@@ -199,9 +211,15 @@ impl ScriptingState {
             self.execution.begin(keyspace);
         }
         self.execution.has_run = true;
-        self.gauges.set_running(true);
-        let outcome = self.write_reply(text, args, limits, keyspace, reply.resp3());
-        self.gauges.set_running(false);
+        self.gauges.set_running(ScriptKind::of(args));
+        let outcome = if function::is_call(args) {
+            self.find_function(text)
+                .and_then(|it| self.write_reply(it.code(), args, limits, keyspace, reply.resp3()))
+        } else {
+            self.write_reply(Code::Script(text), args, limits, keyspace, reply.resp3())
+        };
+        self.local_caller = None;
+        self.gauges.set_idle(self.timer.elapsed());
         self.gauges.set_bytes(self.vm.as_ref().map_or(0, Machine::bytes));
         keyspace.select(database);
         if self.execution.is_aborted {
@@ -221,35 +239,40 @@ impl ScriptingState {
         outcome.ok().flatten()
     }
 
+    /// Looks up the current version of a function. Aborts the execution if that is unknown.
+    fn find_function(&mut self, name: &[u8]) -> Result<Arc<Function>, String> {
+        match self.libraries.lock().current(self.now) {
+            Ok(catalog) => Ok(catalog.function(name).ok_or(FUNCTION_NOT_FOUND_ERROR)?.clone()),
+            Err(why) => {
+                self.execution.is_aborted = true;
+                if why == NoLease::Pending {
+                    self.execution.restart = Restart::Needed;
+                }
+                Err(NO_LEASE_ERROR.into())
+            }
+        }
+    }
+
     /// Compiles and runs the script, leaving its reply in `reply_buffer`. Marks the execution as
     /// aborted if the script was killed or hit a limit. Returns the slot that a trial run found.
     fn write_reply(
         &mut self,
-        text: &[u8],
+        code: Code<'_>,
         args: &Args<'_>,
         limits: ScriptLimits,
         keyspace: &mut Keyspace<'_>,
         resp3: bool,
     ) -> Result<Option<Slot>, String> {
-        let Self {
-            timer,
-            time,
-            next_random_seed,
-            vm,
-            gauges,
-            buffers,
-            execution,
-            reply_buffer,
-            published,
-            ..
-        } = self;
+        let Self { timer, next_random_seed, vm, gauges, buffers, execution, reply_buffer, .. } =
+            self;
         let (key_count, encoded_caller) = split_key_count(args.get(2));
         let caller = match (self.local_caller.take(), encoded_caller) {
             (None, Some(encoded)) => self.callers.decode(encoded)?,
             (local, _) => local.unwrap_or_default(),
         };
         let keys = declared_keys(key_count, args.len())?;
-        let script = get_or_start_vm(vm, next_random_seed, timer)?.load(text)?;
+        let script = get_or_start_vm(vm, next_random_seed, timer)?
+            .load_code(code, &mut || timer.has_expired())?;
         let (limits, word) = (limits.with_header(script.header)?, |index| args.get(index));
         let has_key_in_slot = !keys.is_empty();
         let input =
@@ -257,14 +280,15 @@ impl ScriptingState {
         let mut script_run = ScriptRun {
             keyspace,
             caller: &caller,
+            function_call: matches!(code, Code::Function(_)).then_some(args),
             audit: &self.audit,
             limits,
             timer,
-            time,
+            time: &self.time,
             lastsave_reply: self.lastsave_reply,
             next_random_seed,
             gauges,
-            published,
+            published: &mut self.published,
             slot_bytes_before_writes: &mut execution.slot_bytes_before_writes,
             restart: &mut execution.restart,
             has_written: false,
@@ -281,27 +305,30 @@ impl ScriptingState {
         execution.is_aborted = was_stopped || script_run.has_failed_at_limit(reply_buffer);
         let ScriptRun { has_written, first_key_slot, .. } = script_run;
         buffers.end_run(&self.audit, || {
-            let needs_leader = first_key_slot.is_some() || !published.is_empty();
+            let needs_leader = first_key_slot.is_some() || !self.published.is_empty();
             limits.slot.is_none() && needs_leader || execution.restart == Restart::Needed
         });
         if has_written && !execution.is_aborted && !gauges.finish_unless_killed() {
             execution.is_aborted = true;
-            return Err(SCRIPT_KILLED_ERROR.to_owned());
+            return Err(ScriptKind::of(args).killed_error().to_owned());
         }
         let restarts = execution.restart == Restart::Needed;
         if has_written && execution.is_aborted && !gauges.is_killed() && !restarts {
-            self.abort_warning = Some(abort_warning_text(text, keyspace.database()));
+            self.abort_warning = Some(abort_warning_text(code, keyspace.database()));
         }
         Ok(first_key_slot)
     }
 }
 
 #[cold]
-fn abort_warning_text(text: &[u8], database: Database) -> String {
+fn abort_warning_text(code: Code<'_>, database: Database) -> String {
+    let name = match code {
+        Code::Script(text) => format!("script {}", piccolo_script::sha1_hex(text)),
+        Code::Function(function) => format!("function {}", function.name.escape_ascii()),
+    };
     format!(
-        "script {} in database {database} hit a limit, and its writes were rolled back: time \
-         (--script-time-max), memory, reply length, or a key in another slot",
-        piccolo_script::sha1_hex(text)
+        "{name} in database {database} hit a limit, and its writes were rolled back: time \
+         (--script-time-max), memory, reply length, or a key in another slot"
     )
 }
 

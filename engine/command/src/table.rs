@@ -16,6 +16,7 @@ use super::combine::{self, gathering};
 use super::cross_slot::{self, CrossSlotPlan};
 use super::databases::SCRIPT_FEATURES;
 use super::events::Event;
+use super::function::{self, stored::compare_and_swap};
 use super::pubsub::{self, MessagingCommand, directory};
 use super::row::{self, CONTAINER, Row, commands, tip};
 use super::sentinel::{self, SentinelCommand};
@@ -51,6 +52,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     dump::ROWS,
     blocking::ROWS,
     pubsub::ROWS,
+    function::ROWS,
     sentinel::ROWS,
     server::ROWS,
     acl::ROWS,
@@ -548,6 +550,12 @@ const INTERNAL_ROWS: &[Row] = commands! {
     "directory.find" -3 [READONLY] (0 0 0) Internal "0.3.0" Slot(directory::find),
         "The shards that have subscribers for channels",
         requires: MESSAGING;
+    "library.store" -4 [WRITE DENYOOM] (0 0 0) Internal "0.3.0" Slot(compare_and_swap),
+        "Change the function libraries, if they have a certain version",
+        requires: FUNCTIONS;
+    "library.delete" -4 [WRITE ONLY_DELETES] (0 0 0) Internal "0.3.0" Slot(compare_and_swap),
+        "Delete function libraries, if they have a certain version",
+        requires: FUNCTIONS;
     "n.get" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(native::get),
         "An entry, with or without its value",
         native_op: "get";

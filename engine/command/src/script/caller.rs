@@ -34,11 +34,16 @@ impl Caller {
     }
 
     /// Encodes an EVAL or `EVAL_RO` of the script `text`, with the keys and arguments in `args`.
+    /// For FCALL, `text` is the name of the function.
     pub fn encode_eval(&self, command: &Command, text: &[u8], args: &Args<'_>) -> Vec<u8> {
         let mut body = Vec::with_capacity(text.len() + 256);
         let mut words = Reply::new(&mut body, false);
         words.array(args.len());
-        words.bulk(if command.is_write() { b"EVAL" } else { b"EVAL_RO" });
+        words.bulk(match (command.calls_function(), command.is_write()) {
+            (true, _) => args.get(0),
+            (_, true) => b"EVAL",
+            _ => b"EVAL_RO",
+        });
         words.bulk(text);
         match self.user.as_ref().zip(self.address) {
             Some((user, address)) => {

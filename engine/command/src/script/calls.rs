@@ -20,7 +20,7 @@ use crate::bad_argument::BadArgument;
 use crate::in_slot;
 use crate::monitor::{Lines, Origin};
 use crate::pubsub::{MessagingCommand, UncommittedMessages};
-use crate::script::gauges::ScriptGauges;
+use crate::script::gauges::{ScriptGauges, ScriptKind};
 use crate::spec::{Command, Flags, Group, Merge, Place, ResolveError, SessionCommand};
 use crate::time::TimeSource;
 use crate::{MEMBER_TOO_OLD_ERROR, databases, docs, help, lookup, missing};
@@ -46,7 +46,6 @@ const LIMIT_ERROR_CODES: [&[u8]; 2] = [b"LIMIT ", b"CROSSSLOT "];
 const REPLY_TOO_LONG_PREFIX: &[u8] = b"-ERR the reply is longer";
 
 const READ_ONLY_ERROR: &str = "ERR Write commands are not allowed from read-only scripts.";
-pub(super) const SCRIPT_KILLED_ERROR: &str = "ERR Script killed by user with SCRIPT KILL...";
 const CROSS_SLOT_ERROR: &str = "CROSSSLOT Script attempted to access keys that do not hash to the \
      same slot: give them the same {hashtag}, or use a single-slot database (16 to 31)";
 const NONDETERMINISTIC_KEY_ERROR: &str = "CROSSSLOT Script declares no keys, and its first key \
@@ -131,6 +130,8 @@ impl CallBuffers {
 pub(super) struct ScriptRun<'a, 'k> {
     pub(super) keyspace: &'a mut Keyspace<'k>,
     pub(super) caller: &'a Caller,
+    /// The client's command, if the script is a function.
+    pub(super) function_call: Option<&'a Args<'a>>,
     pub(super) audit: &'a Audit,
     pub(super) limits: ScriptLimits,
     pub(super) timer: &'a mut Timer,
@@ -227,6 +228,10 @@ impl ScriptRun<'_, '_> {
         lines.push(Origin { time, database, client: "lua" }, command, args);
     }
 
+    fn killed_error(&self) -> &'static str {
+        self.function_call.map_or(ScriptKind::Eval, |_| ScriptKind::Function).killed_error()
+    }
+
     /// Whether the script's reply passes on a limit error, possibly wrapped in its own text.
     pub(super) fn has_failed_at_limit(&self, reply: &[u8]) -> bool {
         let contains_code = |code: &&[u8]| reply.windows(code.len()).any(|part| part == *code);
@@ -237,10 +242,13 @@ impl ScriptRun<'_, '_> {
     /// or it exceeded a size or time limit. Counts a timeout in the gauges.
     fn abort_reason(&mut self) -> Option<String> {
         if self.first_key_slot.is_some() || self.gauges.is_killed() {
-            return Some(SCRIPT_KILLED_ERROR.to_owned());
+            return Some(self.killed_error().to_owned());
         }
         if let Some(text) = self.limit_error {
             return Some(text.to_owned());
+        }
+        if let Some(args) = self.function_call {
+            self.gauges.on_function_progress(args, self.timer.elapsed());
         }
         self.timer.has_expired().then(|| {
             self.gauges.count_timeout();
@@ -264,7 +272,7 @@ impl ScriptRun<'_, '_> {
         match (command.place, args.len()) {
             // Check the time limit first: after a slow command, the next check would come too late.
             _ if may_take_long(command) && self.timer.has_expired() => {
-                return Err(SCRIPT_KILLED_ERROR.into());
+                return Err(self.killed_error().into());
             }
             (Place::Slot(_) | Place::Split(..) | Place::Across(_) | Place::Sweep(_), _) => {
                 self.check_keys(command, args)?;

@@ -9,23 +9,26 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::lender::Lender;
 use piccolo_schema::time::UnixMillis;
-use piccolo_script::{Host, Input, Machine, ResumableRun};
+use piccolo_script::{Code, Host, Input, Machine, Registration, ResumableRun};
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{KeyHasher, Tables};
 
 use super::caller::Caller;
-use super::calls::{CallBuffers, SCRIPT_KILLED_ERROR, ScriptHost, ScriptRun};
+use super::calls::{CallBuffers, ScriptHost, ScriptRun};
 use super::execution::Restart;
-use super::gauges::{Killable, ScriptGauges};
+use super::gauges::{Killable, ScriptGauges, ScriptKind};
 use super::timer::{ScriptTime, Timer};
 use super::{SCRIPTS_DISABLED, ScriptLimits, ScriptingState, forwarded_keys};
 use crate::acl::audit::Audit;
+use crate::function::{FUNCTION_NOT_FOUND_ERROR, SharedCatalog};
 use crate::pubsub::{Message, UncommittedMessages};
 use crate::time::TimeSource;
 use crate::{Command, Place, lookup};
 
 /// The most idle VMs that a shard keeps. Each takes about 400 KiB, and a millisecond to create.
 const SPARE_MACHINES_MAX: usize = 32;
+/// The time limit for the top level of a library (source: redis).
+const LIBRARY_LOAD_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Idle VMs, shared by the transactions of one shard.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +43,8 @@ impl SpareMachines {
 /// What a transaction needs of its shard to run scripts.
 #[derive(Clone, Debug)]
 pub struct CrossSlotScripts {
+    /// The shard's function libraries. The transaction must check their lease.
+    pub libraries: SharedCatalog,
     caller: Caller,
     audit: Arc<Audit>,
     spare_machines: SpareMachines,
@@ -55,6 +60,26 @@ pub struct CrossSlotScripts {
     value_bytes_max: usize,
 }
 
+impl CrossSlotScripts {
+    /// Runs the top level of a library, and returns what it registers.
+    pub(crate) fn inspect_library(&self, code: &[u8]) -> Result<Vec<Registration>, String> {
+        let mut machine = self.take_machine()?;
+        let max = self.time_limit.max.min(LIBRARY_LOAD_TIME_MAX);
+        let mut timer = Timer::new(ScriptTime { max, ..self.time_limit });
+        let registered = machine.inspect_library(code, &mut || timer.has_expired());
+        self.spare_machines.lock().push(machine);
+        registered
+    }
+
+    /// A spare VM, or a new one. Fails if scripts are turned off.
+    fn take_machine(&self) -> Result<Machine, &'static str> {
+        if self.time_limit.max.is_zero() {
+            return Err(SCRIPTS_DISABLED);
+        }
+        Ok(self.spare_machines.lock().pop().unwrap_or_else(|| Machine::new(self.seed)))
+    }
+}
+
 impl ScriptingState {
     /// The settings for the scripts of one transaction across slots.
     pub fn for_transaction(
@@ -65,6 +90,7 @@ impl ScriptingState {
     ) -> CrossSlotScripts {
         self.next_random_seed = self.next_random_seed.wrapping_add(1);
         CrossSlotScripts {
+            libraries: self.libraries.clone(),
             caller,
             audit: self.audit.clone(),
             spare_machines: self.spare_machines.clone(),
@@ -112,6 +138,9 @@ pub struct CrossSlotScript {
     settings: CrossSlotScripts,
     /// The Lua VM with the running script, which can be suspended at a call.
     run: ResumableRun,
+    kind: ScriptKind,
+    /// The client's command, if the script is a function.
+    function_call: Option<OwnedArgs>,
     limits: ScriptLimits,
     /// Its commands run even if memory is full: the script allows that, or has already written.
     ignores_memory: bool,
@@ -128,7 +157,7 @@ pub struct CrossSlotScript {
 }
 
 impl CrossSlotScript {
-    /// Prepares the EVAL or `EVAL_RO` in `args`.
+    /// Prepares the script or function in `args`.
     ///
     /// # Errors
     ///
@@ -140,26 +169,29 @@ impl CrossSlotScript {
         database: Database,
         resp3: bool,
     ) -> Result<Self, String> {
-        if settings.time_limit.max.is_zero() {
-            return Err(SCRIPTS_DISABLED.to_owned());
-        }
+        let kind = ScriptKind::of(args);
+        let find = || settings.libraries.lock().last_known().function(args.get(1)).cloned();
+        let function = (kind == ScriptKind::Function)
+            .then(|| find().ok_or(FUNCTION_NOT_FOUND_ERROR))
+            .transpose()?;
+        let code = function.as_ref().map_or(Code::Script(args.get(1)), |it| it.code());
         let keys = forwarded_keys(args)?;
         let word = |index| args.get(index);
         let input =
             Input { arguments: (keys.end..args.len()).map(word), keys: keys.map(word), resp3 };
-        let spare = settings.spare_machines.lock().pop();
-        let machine = spare.unwrap_or_else(|| Machine::new(settings.seed));
-        let run = ResumableRun::new(machine, args.get(1), input)?;
+        let (machine, mut timer) = (settings.take_machine()?, Timer::new(settings.time_limit));
+        let run = ResumableRun::of_code(machine, code, &mut || timer.has_expired(), input)?;
         let limits = ScriptLimits { slot: None, only_reads: !command.is_write(), oom_error: None };
-        let (mut tables, mut timer, mut time) =
-            (Tables::new(), Timer::default(), TimeSource::default());
+        let (mut tables, mut time) = (Tables::new(), TimeSource::default());
         tables.select(database);
-        (timer.time_limit, time.clock) = (settings.time_limit, settings.wall_clock);
+        time.clock = settings.wall_clock;
         Ok(Self {
             settings: settings.clone(),
             limits: limits.with_header(run.header)?,
             ignores_memory: run.header.ignores_memory,
             killable: None,
+            kind,
+            function_call: function.map(|_| args.owned(&Lender::default())),
             run,
             tables,
             timer,
@@ -172,7 +204,9 @@ impl CrossSlotScript {
     /// Starts the script, or continues it with the `reply` to its last call.
     pub fn resume(&mut self, reply: Option<&[u8]>, now: UnixMillis) -> ScriptProgress {
         if self.killable.as_ref().is_some_and(Killable::is_killed) {
-            return ScriptProgress::Aborted(format!("-{SCRIPT_KILLED_ERROR}\r\n").into_bytes());
+            return ScriptProgress::Aborted(
+                format!("-{}\r\n", self.kind.killed_error()).into_bytes(),
+            );
         }
         let Self {
             settings,
@@ -190,9 +224,11 @@ impl CrossSlotScript {
         let now = time.clock.map_or(now, |clock| UnixMillis(clock().as_millis() as u64));
         let keyspace = &mut Keyspace::new(tables, settings.hasher, now, Version::ZERO, None)
             .with_value_bytes_max(settings.value_bytes_max);
+        let function_call = self.function_call.as_ref().map(OwnedArgs::args);
         let mut script_run = ScriptRun {
             keyspace,
             caller: &settings.caller,
+            function_call: function_call.as_ref(),
             audit: &settings.audit,
             limits: *limits,
             timer,
@@ -212,15 +248,15 @@ impl CrossSlotScript {
         let local = ScriptHost { script_run: &mut script_run, buffers };
         let mut host = SuspendingHost { local, reply, refusal: Vec::new(), call: None };
         let mut out = Vec::new();
-        settings.gauges.set_running(true);
+        settings.gauges.set_running(self.kind);
         let is_aborted = run.resume(&mut host, &mut out);
-        settings.gauges.set_running(false);
         let call = host.call;
         if is_aborted.is_some() {
             buffers.end_run(&settings.audit, || false);
         }
         // The time limit counts only the time in which the script runs.
         let used = timer.restart();
+        settings.gauges.set_idle(used);
         timer.time_limit.max = timer.time_limit.max.saturating_sub(used);
         match (is_aborted, call) {
             (None, Some(mut call)) => {
@@ -235,7 +271,7 @@ impl CrossSlotScript {
 
     /// From now on SCRIPT KILL stops the script, also while it is suspended.
     pub fn allow_kill(&mut self) {
-        self.killable.get_or_insert_with(|| Killable::new(self.settings.gauges.clone()));
+        self.killable.get_or_insert_with(|| Killable::new(self.settings.gauges.clone(), self.kind));
     }
 
     /// Ends the run, and keeps its VM for the next script.

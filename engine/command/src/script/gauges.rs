@@ -1,11 +1,57 @@
 //! The script metrics of a shard, and the flag by which other threads kill a running script.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use piccolo_resp::Args;
+
+use super::caller::split_key_count;
+use crate::function;
 
 const IDLE: u8 = 0;
-const RUNNING: u8 = 1;
-const KILLED: u8 = 2;
+/// Set in addition to [`ScriptKind::state`].
+const KILLED: u8 = 4;
+
+/// How many arguments of a call FUNCTION STATS shows, and how many bytes of each.
+const SHOWN_WORDS_MAX: usize = 32;
+const SHOWN_WORD_BYTES_MAX: usize = 128;
+/// Shorter calls are not worth describing to other threads.
+const SHOWN_DURATION_MIN: Duration = Duration::from_millis(1);
+
+/// How Lua code was started, which decides the command that kills it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ScriptKind {
+    /// By EVAL or one of its variants.
+    Eval,
+    /// By FCALL or `FCALL_RO`.
+    Function,
+}
+
+impl ScriptKind {
+    pub(super) fn of(args: &Args<'_>) -> Self {
+        if function::is_call(args) { Self::Function } else { Self::Eval }
+    }
+
+    pub(super) fn killed_error(self) -> &'static str {
+        match self {
+            Self::Eval => "ERR Script killed by user with SCRIPT KILL...",
+            Self::Function => "ERR Script killed by user with FUNCTION KILL.",
+        }
+    }
+
+    fn state(self) -> u8 {
+        self as u8 + 1
+    }
+}
+
+/// A function that keeps its shard busy.
+#[derive(Clone, Debug)]
+pub struct RunningFunction {
+    /// The start of its command.
+    pub(crate) words: Vec<Vec<u8>>,
+    pub(crate) duration: Duration,
+}
 
 /// A shard's script metrics, and the flag by which SCRIPT KILL stops its script. The shard that
 /// runs the scripts writes the metrics; any thread may read them, or kill.
@@ -15,12 +61,13 @@ pub struct ScriptGauges {
     bytes: AtomicU64,
     cached_scripts: AtomicU64,
     timeout_count: AtomicU64,
-    /// Whether the shard runs a script, and whether that was killed: `IDLE`, `RUNNING` or `KILLED`.
+    /// `IDLE`, or the kind of the running script and whether it was `KILLED`.
     state: AtomicU8,
     /// Scripts across slots that have taken long enough to be killed while they are suspended.
-    slow_script_count: AtomicU64,
-    /// The number of SCRIPT KILL commands so far. A suspended script stops if it changes.
-    kill_count: AtomicU64,
+    slow_script_count_by_kind: [AtomicU64; 2],
+    /// The number of KILL commands so far. A suspended script stops if it changes.
+    kill_count_by_kind: [AtomicU64; 2],
+    running_function: Mutex<Option<RunningFunction>>,
 }
 
 impl ScriptGauges {
@@ -52,27 +99,61 @@ impl ScriptGauges {
         self.timeout_count.fetch_add(1, Relaxed);
     }
 
-    /// Marks a script as running, or the shard as idle. Either clears an earlier kill.
-    pub(crate) fn set_running(&self, is_running: bool) {
-        self.state.store(if is_running { RUNNING } else { IDLE }, Relaxed);
+    /// Marks a script as running, which clears an earlier kill.
+    pub(super) fn set_running(&self, kind: ScriptKind) {
+        self.state.store(kind.state(), Relaxed);
+    }
+
+    /// Marks the shard as idle, after its scripts have run for `duration`.
+    pub(super) fn set_idle(&self, duration: Duration) {
+        self.state.store(IDLE, Relaxed);
+        if duration >= SHOWN_DURATION_MIN {
+            *self.running_function() = None;
+        }
+    }
+
+    /// Reports that the call of a function has run for `duration`.
+    pub(super) fn on_function_progress(&self, args: &Args<'_>, duration: Duration) {
+        let describe = || {
+            let words = args.iter().take(SHOWN_WORDS_MAX);
+            let mut words: Vec<_> =
+                words.map(|word| word[..word.len().min(SHOWN_WORD_BYTES_MAX)].to_vec()).collect();
+            words[2] = split_key_count(&words[2]).0.to_vec();
+            RunningFunction { words, duration }
+        };
+        if duration >= SHOWN_DURATION_MIN {
+            self.running_function().get_or_insert_with(describe).duration = duration;
+        }
+    }
+
+    /// The function that the shard is running, unless it has only just started.
+    pub fn running_function(&self) -> MutexGuard<'_, Option<RunningFunction>> {
+        self.running_function.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Marks the script as finished, so that it cannot be killed. Returns false if it had been
     /// killed.
     pub(crate) fn finish_unless_killed(&self) -> bool {
-        self.state.swap(IDLE, Relaxed) != KILLED
+        self.state.swap(IDLE, Relaxed) & KILLED == 0
     }
 
     pub(crate) fn is_killed(&self) -> bool {
-        self.state.load(Relaxed) == KILLED
+        self.state.load(Relaxed) & KILLED != 0
     }
 
     /// Flags the running script as killed; it aborts at its next check. Returns whether one is
     /// running.
     pub fn kill(&self) -> bool {
-        self.kill_count.fetch_add(1, Relaxed);
-        self.state.compare_exchange(RUNNING, KILLED, Relaxed, Relaxed) != Err(IDLE)
-            || self.slow_script_count.load(Relaxed) > 0
+        self.kill_kind(ScriptKind::Eval)
+    }
+
+    /// As [`Self::kill`], for either scripts or functions.
+    pub fn kill_kind(&self, kind: ScriptKind) -> bool {
+        self.kill_count_by_kind[kind as usize].fetch_add(1, Relaxed);
+        let (Ok(state) | Err(state)) =
+            self.state.compare_exchange(kind.state(), kind.state() | KILLED, Relaxed, Relaxed);
+        state & !KILLED == kind.state()
+            || self.slow_script_count_by_kind[kind as usize].load(Relaxed) > 0
     }
 }
 
@@ -80,24 +161,25 @@ impl ScriptGauges {
 #[derive(Debug)]
 pub(super) struct Killable {
     gauges: Arc<ScriptGauges>,
-    /// The number of SCRIPT KILL commands before the script became killable.
+    kind: ScriptKind,
+    /// The number of KILL commands before the script became killable.
     earlier_kill_count: u64,
 }
 
 impl Killable {
-    pub(super) fn new(gauges: Arc<ScriptGauges>) -> Self {
-        let earlier_kill_count = gauges.kill_count.load(Relaxed);
-        gauges.slow_script_count.fetch_add(1, Relaxed);
-        Self { gauges, earlier_kill_count }
+    pub(super) fn new(gauges: Arc<ScriptGauges>, kind: ScriptKind) -> Self {
+        let earlier_kill_count = gauges.kill_count_by_kind[kind as usize].load(Relaxed);
+        gauges.slow_script_count_by_kind[kind as usize].fetch_add(1, Relaxed);
+        Self { gauges, kind, earlier_kill_count }
     }
 
     pub(super) fn is_killed(&self) -> bool {
-        self.gauges.kill_count.load(Relaxed) != self.earlier_kill_count
+        self.gauges.kill_count_by_kind[self.kind as usize].load(Relaxed) != self.earlier_kill_count
     }
 }
 
 impl Drop for Killable {
     fn drop(&mut self) {
-        self.gauges.slow_script_count.fetch_sub(1, Relaxed);
+        self.gauges.slow_script_count_by_kind[self.kind as usize].fetch_sub(1, Relaxed);
     }
 }

@@ -4,11 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use piccolo_resp::Args;
 use piccolo_script::{DeclaredKeyCall, declared_key_calls};
 use piccolo_store::KeyHasher;
 
+use super::ScriptingState;
 use crate::spec::Flags;
-use crate::{Command, Place, SessionCommand, lookup};
+use crate::{Command, Place, SessionCommand, function, lookup};
 
 /// Beyond this many scripts, all are forgotten.
 const SCRIPTS_MAX: usize = 10_000;
@@ -65,6 +67,39 @@ impl Localities {
     }
 }
 
+/// The same for scripts and functions. `text` is the source or the name of what `args` run.
+impl ScriptingState {
+    /// What is known about the slots of a script or function.
+    pub fn locality(&mut self, hasher: &KeyHasher, text: &[u8], args: &Args<'_>) -> Locality {
+        if !function::is_call(args) {
+            return self.localities.of(hasher, text);
+        }
+        self.libraries
+            .lock()
+            .last_known()
+            .function(text)
+            .map_or(Locality::Unknown, |it| it.locality())
+    }
+
+    /// Which keys a script or function can read. A function may be replaced before it runs.
+    pub fn reads(&mut self, hasher: &KeyHasher, text: &[u8], args: &Args<'_>) -> ScriptReads {
+        if function::is_call(args) {
+            ScriptReads::AnyKeys
+        } else {
+            self.localities.reads_of(hasher, text)
+        }
+    }
+
+    /// Records that a script or function has needed another slot.
+    pub fn on_left_slot(&mut self, hasher: &KeyHasher, text: &[u8], args: &Args<'_>) {
+        if !function::is_call(args) {
+            self.localities.on_left_slot(hasher, text);
+        } else if let Some(function) = self.libraries.lock().last_known().function(text) {
+            function.on_left_slot();
+        }
+    }
+}
+
 /// Derives from a script's source whether it keeps to its declared keys, and what it reads.
 fn check_source(text: &[u8]) -> (Locality, ScriptReads) {
     let commands: Option<Vec<_>> = declared_key_calls(text)
@@ -79,6 +114,11 @@ fn check_source(text: &[u8]) -> (Locality, ScriptReads) {
         ScriptReads::DeclaredKeys
     };
     (Locality::DeclaredKeysOnly, reads)
+}
+
+/// Whether calls use no keys but declared ones.
+pub(crate) fn uses_only_declared_keys(calls: &[DeclaredKeyCall<'_>]) -> bool {
+    calls.iter().all(|call| command_if_keys_are_declared(call).is_some())
 }
 
 /// The command of a call that uses no key but a declared one.

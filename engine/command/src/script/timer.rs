@@ -33,6 +33,15 @@ pub struct Timer {
 }
 
 impl Timer {
+    pub(super) fn new(time_limit: ScriptTime) -> Self {
+        Self { time_limit, ..Self::default() }
+    }
+
+    /// How long scripts had run at the last check.
+    pub(super) fn elapsed(&self) -> Duration {
+        self.elapsed
+    }
+
     /// Updates the elapsed time, and returns whether it exceeds the limit. The first call starts
     /// the clock; without a clock, each call counts as `SIMULATED_TIME_PER_CHECK`.
     pub(super) fn has_expired(&mut self) -> bool {

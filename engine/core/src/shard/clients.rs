@@ -16,6 +16,7 @@ mod delivery;
 pub(crate) mod dispatch;
 pub(crate) mod fast_path;
 mod forwarding;
+mod library_lease;
 mod memory_release;
 pub(crate) mod messaging;
 mod monitors;
@@ -376,6 +377,9 @@ impl Clients {
     /// Does the work of messaging, and disconnects the clients that cannot get further pushes.
     #[inline(never)]
     pub(crate) fn run_messaging(&mut self, slots: &mut Slots, env: &mut ShardEnv) {
+        if env.context.uses_functions {
+            self.exchange_library_messages(slots, env);
+        }
         if self.users.pushes_held_until.is_some() {
             return;
         }
@@ -441,6 +445,9 @@ impl Clients {
 
     /// When messaging needs a turn.
     pub(crate) fn messaging_deadline(&self, slots: &Slots, now: Moment) -> Moment {
+        if !slots.library_leases.inbox.is_empty() {
+            return now;
+        }
         if self.users.pushes_held_until.is_some() {
             return Moment::NEVER;
         }

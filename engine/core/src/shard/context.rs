@@ -68,6 +68,8 @@ pub(crate) struct Context {
     pub(crate) actions: VecDeque<Action>,
     /// Set for good when messaging is first used. Until then a turn skips it.
     pub(crate) uses_messaging: bool,
+    /// The same for the lease on function libraries. It implies `uses_messaging`.
+    pub(crate) uses_functions: bool,
     /// When the node, having left the cluster, began to close its clients; `None` until then.
     pub(crate) shutdown_began_at: Option<Moment>,
     /// Since when blocking commands pop nothing, because the node is about to stop.
@@ -113,6 +115,7 @@ impl Context {
             shared,
             actions: VecDeque::new(),
             uses_messaging: false,
+            uses_functions: false,
             shutdown_began_at: None,
             pops_paused_at: None,
             attempt_ids: AttemptIds::new(me, index),
@@ -198,6 +201,12 @@ impl Context {
     #[inline]
     pub(crate) fn own_shared_counters(&self) -> &SharedCounters {
         &self.shared[usize::from(self.index)]
+    }
+
+    /// From now on, each turn handles the lease on the function libraries.
+    #[inline]
+    pub(crate) fn start_using_functions(&mut self) {
+        (self.uses_functions, self.uses_messaging) = (true, true);
     }
 
     /// Queues a warning for the server log.

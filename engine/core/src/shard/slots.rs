@@ -15,6 +15,7 @@ mod held_requests;
 mod history;
 mod key_counts;
 mod lazy_free;
+mod library_leases;
 pub(crate) mod local_slot;
 mod mutation;
 mod participant;
@@ -86,6 +87,7 @@ pub(crate) struct Slots {
     pub(crate) clients_requests: VecDeque<ClientsRequest>,
     /// The direct requests about users, which the clients layer answers.
     pub(crate) user_requests: Vec<ClientsRequest>,
+    pub(crate) library_leases: Box<library_leases::LibraryLeases>,
     /// The replies that are held back until their change is committed, and durable if required.
     pending_replies: PendingReplies,
     /// Which slots resume their waiting requests next. The requests are queued in the slots.
@@ -132,6 +134,7 @@ impl Slots {
             )),
             publications: Publications::default(),
             user_requests: Vec::new(),
+            library_leases: Box::default(),
             clients_requests: VecDeque::new(),
             pending_replies: PendingReplies::default(),
             held_requests: HeldRequests::default(),

@@ -12,6 +12,7 @@ mod empty_slots;
 mod exec;
 mod gather;
 mod keyspace_info;
+pub(crate) mod libraries;
 mod multi_pop;
 mod per_slot;
 mod script_texts;

@@ -90,6 +90,7 @@ impl Shard {
         self.dispatch_events();
         let Self { server_commands, clients, maintenance, slots, env, .. } = self;
         clients.tick(slots, env);
+        clients.tick_library_lease(slots, env);
         let liveness_changes = env.peers.check_liveness(&env.context);
         for node in &liveness_changes.newly_silent_or_removed {
             clients.forwarder.retry_reads_sent_to(&mut clients.connections, env, *node);

@@ -1,6 +1,7 @@
 //! Dispatches the commands that cannot take the fast path: to the MULTI queue, one slot, several
 //! slots, or the server commands.
 
+mod functions;
 pub(crate) mod moved;
 mod multi;
 mod scripts;

@@ -508,8 +508,8 @@ fn on_script_left_slot(
     if let Some(Step::Try(commands)) = Step::decode(body)
         && commands.kind == RequestKind::Command
     {
-        let (localities, hasher) = (&mut slots.scripts.localities, &env.context.hasher);
-        with_args(commands.body, |args| localities.on_left_slot(hasher, args.get(1)));
+        let (scripts, hasher) = (&mut slots.scripts, &env.context.hasher);
+        with_args(commands.body, |args| scripts.on_left_slot(hasher, args.get(1), args));
     }
     let session = connections.session(reply_to.connection_id);
     let pending = session.and_then(|session| session.replies.pending(reply_to.reply_seq));

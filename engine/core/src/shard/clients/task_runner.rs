@@ -130,8 +130,10 @@ impl TaskRunner {
             coroutine.set_now(env.context.now);
         }
         let requests = task.poll();
-        let (spawned, keys_to_track) = match task {
-            Task::Coroutine(it) => (it.take_spawned(), it.take_keys_to_track()),
+        let (spawned, keys_to_track, awaits_libraries) = match task {
+            Task::Coroutine(it) => {
+                (it.take_spawned(), it.take_keys_to_track(), it.take_awaits_libraries())
+            }
             _ => Default::default(),
         };
         let (needs_next_turn, done) = (task.needs_next_turn(), task.is_done());
@@ -143,8 +145,11 @@ impl TaskRunner {
         for coroutine in spawned {
             connections.task_queue.spawn(coroutine, None);
         }
+        let task = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
+        if awaits_libraries {
+            connections.task_queue.library_waiters.push(task);
+        }
         if !keys_to_track.is_empty() {
-            let task = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
             connections.task_queue.keys_to_track.push((task, keys_to_track));
         }
         if needs_next_turn {

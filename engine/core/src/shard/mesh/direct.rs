@@ -22,6 +22,7 @@
 //! | `INVALIDATE client keys` | 1 if the shard has the client, else 0 |
 //! | `EVENTS time node classes` | [`READY`]; sets `notify-keyspace-events` |
 //! | `USERS node promised version durable table` | the receiver's own `USERS` message |
+//! | `LIBRARIES kind ...` | none; a [message](piccolo_command::function::Message) about a lease |
 //! | `ACTIVITY [report]` | none; without a report, asks the node to send its own |
 //!
 //! A *writer* is the id of the request that changed the key, if the same shard sent it, and else 0.

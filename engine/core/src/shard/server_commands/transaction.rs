@@ -99,7 +99,7 @@ impl ServerCommandCall<'_> {
         let is_atomic = transactions::are_available(context, listener_kind)
             && transactions::exec_needs_coordinator(
                 context,
-                &mut self.slots.scripts.localities,
+                &mut self.slots.scripts,
                 &queue,
                 &watched,
             );

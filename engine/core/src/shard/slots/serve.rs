@@ -26,7 +26,7 @@ use crate::shard::mesh::direct::DIRECT_REQUEST_BIT;
 use crate::shard::mesh::error::ClusterError;
 use crate::shard::mesh::too_long;
 use crate::shard::mesh::work::{Requester, RequestingShard, SlotRequestHeader, SlotWorkRequest};
-use crate::shard::task::step::{NEEDS_OTHER_SLOTS, Step};
+use crate::shard::task::step::Step;
 use crate::shard::task::{KeyCounts, SweepAccess};
 use crate::stats::transactions::increment;
 
@@ -77,6 +77,9 @@ impl Slots {
             }
             // The queue is full. Drain it rather than refuse a request only to keep the turn short.
             while serves && self.resume_oldest_held_request(env, slot_index, true) {}
+            if self.local_slots[slot_index].check_fence(work) {
+                return self.redirect(env, slot_index, work, requester);
+            }
             let local_slot = &self.local_slots[slot_index];
             let is_blocked = local_slot.admission(work) == Admission::Blocked;
             if !serves || awaits_voter || is_blocked || local_slot.has_held_requests() {
@@ -140,7 +143,7 @@ impl Slots {
         let awaited = self.run_request_commands(env, slot_index, database, request, writer);
         self.set_writer(None);
         if self.scripts.must_restart() {
-            env.reply(requester, NEEDS_OTHER_SLOTS);
+            self.answer_restart(env, slot_index, work, requester);
         } else if let (Some(chunk), None) = (chunks.first(), awaited) {
             // Only a reply of one value has a chunk: GET, GETDEL and similar commands.
             env.answer(requester, Answer::Value(&chunk.value));
@@ -253,6 +256,7 @@ impl Slots {
             standing.on_internal_command(slot, database, body);
         }
         env.context.sample_request(database, kind, body);
+        self.scripts.now = env.context.now.moment;
         let cluster_supports_databases = env.context.members.all_support_databases();
         let mut spans = std::mem::take(&mut self.scratch.argument_spans);
         let awaited = self.mutate_and_replicate(env, slot_index, |keyspace, scripts| {

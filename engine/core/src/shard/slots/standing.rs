@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use piccolo_command::blocking::Awaited;
+use piccolo_command::function;
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{NodeId, Slot};
@@ -289,6 +290,9 @@ impl Slots {
         direct::with_args(work.body, |args| match (args.get(0), args.len()) {
             (b"PING", _) => env.reply(requester, READY),
             (b"FSYNC", 1) => self.request_fsync(env, requester),
+            (function::Message::NAME, _) => {
+                self.library_leases.on_message(&mut env.context, source, args);
+            }
             (b"CANCEL", 2) => {
                 if let Some(standing) = &mut self.feed.standing {
                     standing.remove((source.node, source.shard, number_at(args, 1)));

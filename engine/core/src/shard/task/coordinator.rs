@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use piccolo_command::cross_slot::CrossSlotPlan;
+use piccolo_command::function::Catalog;
 use piccolo_command::run::execabort_error;
 use piccolo_command::script::CrossSlotScripts;
 use piccolo_command::spec::Flags;
@@ -223,6 +224,7 @@ impl Coordinator {
         contended_slots: &BTreeSet<Slot>,
         program: &Program<'_>,
     ) -> Result<Executed, Failure> {
+        let libraries = self.version_of_libraries(attempt.io, program).await?;
         attempt.wait_for_slots(contended_slots).await?;
         let mut executed = Executed::default();
         let (mut rest, mut watched) = (&program.commands[..], program.watched);
@@ -246,10 +248,27 @@ impl Coordinator {
             let reply = self.run_script_or_multi_slot(attempt, queued, slot, &mut executed).await?;
             executed.add(reply);
         }
+        // The transaction takes effect while it has all its locks, so its code must be current now.
+        if self.version_of_libraries(attempt.io, program).await? != libraries {
+            return Err(Failure::Lost);
+        }
         // The keys are still locked, so none can change before its TRACK arrives.
         attempt.io.track(std::mem::take(&mut executed.read_keys)).await;
         attempt.commit(self.awaits_apply).await?;
         Ok(executed)
+    }
+
+    /// The current version of the function libraries, if the program calls a function.
+    async fn version_of_libraries(
+        &self,
+        io: &Io,
+        program: &Program<'_>,
+    ) -> Result<Option<u64>, Failure> {
+        if !program.commands.iter().any(|queued| queued.command.calls_function()) {
+            return Ok(None);
+        }
+        let version = io.with_libraries(&self.scripts.libraries, Catalog::version).await;
+        version.map(Some).map_err(|text| Failure::Refused(error_reply(text)))
     }
 
     /// Runs a script, or a command on several slots. A script is first tried as a whole in `slot`.
@@ -339,12 +358,12 @@ fn split_array(array: &[u8]) -> Option<Vec<Vec<u8>>> {
 }
 
 /// Returns the bytes that `write` encodes as a reply.
-fn write_reply(resp3: bool, write: impl FnOnce(&mut Reply<'_>)) -> Vec<u8> {
+pub(super) fn write_reply(resp3: bool, write: impl FnOnce(&mut Reply<'_>)) -> Vec<u8> {
     let mut bytes = Vec::new();
     write(&mut Reply::new(&mut bytes, resp3));
     bytes
 }
 
-fn error_reply(text: &str) -> Vec<u8> {
+pub(super) fn error_reply(text: &str) -> Vec<u8> {
     write_reply(false, |reply| reply.error(text))
 }

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use piccolo_command::function::{Catalog, NO_LEASE_ERROR, NoLease, SharedCatalog};
 use piccolo_schema::database::Database;
 use piccolo_schema::time::Now;
 
@@ -37,6 +38,8 @@ struct Mailbox {
     spawned: Vec<Coroutine>,
     /// Keys that the shard is to track for the client.
     keys_to_track: ReadKeys,
+    /// The coroutine waits for the shard's lease on the function libraries.
+    awaits_libraries: bool,
 }
 
 /// A coroutine's access to its shard. Only that shard's thread uses it: the mutex merely lets a
@@ -83,9 +86,31 @@ impl Io {
         if keys.is_empty() {
             return;
         }
+        self.mailbox().keys_to_track = keys;
+        self.wait_for_shard().await;
+    }
+
+    /// Waits until the shard has a lease on its function libraries, and reads them.
+    pub(super) async fn with_libraries<R>(
+        &self,
+        libraries: &SharedCatalog,
+        read: impl FnOnce(&Catalog) -> R,
+    ) -> Result<R, &'static str> {
+        loop {
+            match libraries.lock().current(self.now().moment) {
+                Ok(catalog) => return Ok(read(catalog)),
+                Err(NoLease::TimedOut) => return Err(NO_LEASE_ERROR),
+                Err(NoLease::Pending) => self.mailbox().awaits_libraries = true,
+            }
+            self.wait_for_shard().await;
+        }
+    }
+
+    /// Waits for an empty answer to part 0.
+    async fn wait_for_shard(&self) {
         {
             let mailbox = &mut *self.mailbox();
-            (mailbox.keys_to_track, mailbox.unanswered_count) = (keys, 1);
+            mailbox.unanswered_count = 1;
             mailbox.answers.push(Vec::new());
         }
         suspend().await;
@@ -200,6 +225,11 @@ impl Coroutine {
     /// The keys that it wants tracked. It continues after an answer to its part 0.
     pub(crate) fn take_keys_to_track(&mut self) -> ReadKeys {
         std::mem::take(&mut self.io.mailbox().keys_to_track)
+    }
+
+    /// Whether it has begun to wait for the lease. It continues after an answer to its part 0.
+    pub(crate) fn take_awaits_libraries(&mut self) -> bool {
+        std::mem::take(&mut self.io.mailbox().awaits_libraries)
     }
 
     pub(super) fn is_done(&self) -> bool {

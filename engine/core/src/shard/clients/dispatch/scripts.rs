@@ -5,12 +5,14 @@
 //! overtake.
 
 use std::sync::Arc;
+use std::task::Poll;
 
 use piccolo_command::databases::CROSS_SLOT_ERROR;
 use piccolo_command::script::cache::ScriptSha;
+use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::script::{Locality, ScriptLimits, ScriptReads, declared_keys};
 use piccolo_command::sweep::check_flush_mode;
-use piccolo_command::{Place, ScriptCommand, ScriptGivenBy};
+use piccolo_command::{Place, ScriptCommand, ScriptGivenBy, function};
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::key_slot::hashtag;
@@ -37,7 +39,7 @@ use crate::shard::task::{ScriptSourceOperation, ScriptSourceTask, Sweep, SweepKi
 const NO_SCRIPT_ERROR: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
 impl Clients {
-    /// Dispatches EVAL, EVALSHA and their read-only variants.
+    /// Dispatches EVAL, EVALSHA, FCALL and their read-only variants.
     pub(super) fn dispatch_script(
         &mut self,
         slots: &mut Slots,
@@ -45,6 +47,7 @@ impl Clients {
         call: &Invocation<'_>,
         given: ScriptGivenBy,
     ) -> DispatchResult {
+        slots.scripts.now = env.context.now.moment;
         if self.try_fast_script(slots, env, call, given).is_some() {
             return DispatchResult::Accepted;
         }
@@ -54,9 +57,14 @@ impl Clients {
         }
         let (word, call) = (call.args.get(1), &Invocation { slot: None, ..*call });
         let taken = match given {
+            _ if function::is_call(&call.args) => self.route_function_call(slots, env, call),
             ScriptGivenBy::Text => cache_script(slots, env, word)
                 .and_then(|()| self.route_as_eval(slots, env, call, word)),
-            ScriptGivenBy::Name => self.dispatch_evalsha(slots, env, call),
+            ScriptGivenBy::Name => match self.look_up_script(slots, env, call, word) {
+                Poll::Ready(Some(text)) => self.route_as_eval(slots, env, call, &text),
+                Poll::Ready(None) => Err(NO_SCRIPT_ERROR.to_owned()),
+                Poll::Pending => Ok(DispatchResult::MustWait),
+            },
         };
         taken.unwrap_or_else(|text| {
             reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
@@ -81,10 +89,12 @@ impl Clients {
             .filter(|session| session.allows_fast_path())?;
         let slot = call.slot.filter(|_| !context.is_full() && !slots.is_turn_budget_exhausted())?;
         let (database, word, texts) = (session.database, call.args.get(1), &slots.scripts.cache);
-        let text = match given {
-            ScriptGivenBy::Text => texts.get_by_source(word)?.clone(),
-            ScriptGivenBy::Name => texts.get(&ScriptSha::parse(word)?)?.clone(),
+        let cached = match given {
+            _ if function::is_call(&call.args) => None,
+            ScriptGivenBy::Text => Some(texts.get_by_source(word)?.clone()),
+            ScriptGivenBy::Name => Some(texts.get(&ScriptSha::parse(word)?)?.clone()),
         };
+        let text = cached.as_deref().unwrap_or(word);
         let slot_index = slots.slot_index_if_fast_path(context, slot, database, true)?;
         session.has_looked_up_script = false;
         slots.scripts.local_caller = Some(session.script_caller());
@@ -100,13 +110,17 @@ impl Clients {
         let (mut held_reply, mut must_restart) = (None, false);
         self.connections.send_reply(call.connection_id, |reply| {
             let start = reply.written();
-            slots.run_fast_path_script(env, slot_index, &text, &call.args, terms, reply);
+            slots.run_fast_path_script(env, slot_index, text, &call.args, terms, reply);
             must_restart = slots.scripts.must_restart();
             let is_held = must_restart || !slots.scripts.published.is_empty();
             held_reply = is_held.then(|| reply.split_off(start));
         });
         if must_restart {
-            slots.scripts.localities.on_left_slot(&env.context.hasher, &text);
+            // A function also starts again if the shard has no lease on its libraries.
+            if cached.is_some() || slots.scripts.libraries.lock().current(slots.scripts.now).is_ok()
+            {
+                slots.scripts.on_left_slot(&env.context.hasher, text, &call.args);
+            }
             return None;
         }
         if let Some(reply) = held_reply {
@@ -118,24 +132,24 @@ impl Clients {
         Some(())
     }
 
-    /// Routes a cached script as an EVAL. On a cache miss the command waits while a task fetches
-    /// the text from the cluster; a second miss is the NOSCRIPT error.
-    fn dispatch_evalsha(
+    /// The source of the script with this SHA-1. On a cache miss the command waits while a task
+    /// fetches the text from the cluster; a second miss is final.
+    fn look_up_script(
         &mut self,
-        slots: &mut Slots,
+        slots: &Slots,
         env: &mut ShardEnv,
         call: &Invocation<'_>,
-    ) -> Result<DispatchResult, String> {
-        let name = ScriptSha::parse(call.args.get(1)).ok_or(NO_SCRIPT_ERROR)?;
-        let Some(session) = self.connections.session(call.connection_id) else {
-            return Ok(DispatchResult::Accepted);
+        sha: &[u8],
+    ) -> Poll<Option<Arc<[u8]>>> {
+        let Some((name, session)) =
+            ScriptSha::parse(sha).zip(self.connections.session(call.connection_id))
+        else {
+            return Poll::Ready(None);
         };
         let was_looked_up = std::mem::take(&mut session.has_looked_up_script);
-        if let Some(text) = slots.scripts.cache.get(&name).cloned() {
-            return self.route_as_eval(slots, env, call, &text);
-        }
-        if was_looked_up {
-            return Err(NO_SCRIPT_ERROR.to_owned());
+        let text = slots.scripts.cache.get(&name).cloned();
+        if text.is_some() || was_looked_up {
+            return Poll::Ready(text);
         }
         // The command is counted when it is parsed again.
         (session.running_command, session.has_looked_up_script) =
@@ -143,12 +157,12 @@ impl Clients {
         let fetch =
             || Task::ScriptTexts(ScriptSourceTask::new(ScriptSourceOperation::Fetch(name, None)));
         begin_task(&mut self.connections, &mut env.context, call.connection_id, fetch);
-        Ok(DispatchResult::MustWait)
+        Poll::Pending
     }
 
     /// Routes a script as an EVAL that has its text and its caller. A queued script gets its caller
     /// at EXEC, with the permissions of that time.
-    fn route_as_eval(
+    pub(super) fn route_as_eval(
         &mut self,
         slots: &mut Slots,
         env: &mut ShardEnv,
@@ -189,6 +203,8 @@ impl Clients {
                 let is_cluster_port = listener_kind == ListenerKind::Cluster;
                 return Err(if is_cluster_port { CROSS_SLOT } else { CROSS_SLOT_ERROR }.to_owned());
             }
+        } else if may_span_slots && session.transaction.is_some() && function::is_call(&call.args) {
+            // The function may be replaced before EXEC, so a coordinator finds its keys then.
         } else if slot.is_none() && slots.is_turn_budget_exhausted() {
             self.connections.mark_ready(call.connection_id);
             return Ok(DispatchResult::MustWait);
@@ -214,7 +230,7 @@ impl Clients {
             listener_kind = ListenerKind::Client;
         }
         let has_unknown_reads = session.tracks_reads()
-            && slots.scripts.localities.reads_of(&env.context.hasher, text) == ScriptReads::AnyKeys
+            && slots.scripts.reads(&env.context.hasher, text, &call.args) == ScriptReads::AnyKeys
             && transactions::are_available(&env.context, session.listener_kind);
         let call = &Invocation { slot, ..*call };
         Ok(if !answer.is_empty() || session.transaction.is_some() {
@@ -253,7 +269,7 @@ impl Clients {
             !keys.is_empty()
                 && keys.map(|at| args.get(at)).all(|key| hashtag(key).len() < key.len())
         };
-        match (call.slot, slots.scripts.localities.of(&env.context.hasher, text)) {
+        match (call.slot, slots.scripts.locality(&env.context.hasher, text, &args)) {
             (Some(_), Locality::DeclaredKeysOnly) => {
                 self.route(slots, env, call, ListenerKind::Client, database)
             }
@@ -281,13 +297,13 @@ impl Clients {
         which: ScriptCommand,
     ) -> DispatchResult {
         let Invocation { connection_id, args, .. } = *call;
+        if let Some(which) = call.command.function() {
+            return self.dispatch_function_command(slots, env, call, which);
+        }
         let operation = match which {
+            _ if call.command.name == "script|show" => return self.show_script(slots, env, call),
             ScriptCommand::Flush => return self.flush_scripts(slots, env, call),
-            ScriptCommand::Kill => {
-                return reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| {
-                    kill_running_scripts(&env.context, reply);
-                });
-            }
+            ScriptCommand::Kill => return self.kill_scripts(&env.context, call, ScriptKind::Eval),
             ScriptCommand::Load => cache_script(slots, env, args.get(2)).map(|()| {
                 ScriptSourceOperation::Load(ScriptSha::of(args.get(2)), args.get(2).into())
             }),
@@ -321,6 +337,37 @@ impl Clients {
                 || Task::ScriptTexts(ScriptSourceTask::new(operation)),
             )),
         }
+    }
+
+    /// SCRIPT SHOW.
+    fn show_script(
+        &mut self,
+        slots: &Slots,
+        env: &mut ShardEnv,
+        call: &Invocation<'_>,
+    ) -> DispatchResult {
+        let Poll::Ready(text) = self.look_up_script(slots, env, call, call.args.get(2)) else {
+            return DispatchResult::MustWait;
+        };
+        reply_or_queue(&mut self.connections, slots, &env.context, call, |reply| match text {
+            Some(text) => reply.bulk(&text),
+            None => reply.error("NOSCRIPT No matching script."),
+        })
+    }
+
+    /// SCRIPT KILL or FUNCTION KILL for all shards of this node.
+    pub(super) fn kill_scripts(
+        &mut self,
+        context: &Context,
+        call: &Invocation<'_>,
+        kind: ScriptKind,
+    ) -> DispatchResult {
+        let killed = context.shared.iter().filter(|shared| shared.scripts.kill_kind(kind)).count();
+        self.connections.send_reply(call.connection_id, |reply| match killed {
+            0 => reply.error("NOTBUSY No scripts in execution right now."),
+            _ => reply.ok(),
+        });
+        DispatchResult::Accepted
     }
 
     /// SCRIPT FLUSH. The shards of other nodes clear their caches when they empty a slot.
@@ -364,13 +411,4 @@ fn cache_script(slots: &mut Slots, env: &mut ShardEnv, text: &[u8]) -> Result<()
         env.mesh.broadcast(&ShardRequest::CacheScript(name, text));
     }
     Ok(())
-}
-
-/// SCRIPT KILL for all shards of this node. Replies OK, or NOTBUSY if no script was killed.
-fn kill_running_scripts(context: &Context, reply: &mut Reply<'_>) {
-    if context.shared.iter().filter(|shared| shared.scripts.kill()).count() > 0 {
-        reply.ok();
-    } else {
-        reply.error("NOTBUSY No scripts in execution right now.");
-    }
 }

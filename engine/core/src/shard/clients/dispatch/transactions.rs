@@ -1,6 +1,6 @@
 //! Decides which commands run as transactions across slots, and starts their coordinators.
 
-use piccolo_command::script::{Localities, Locality};
+use piccolo_command::script::{Locality, ScriptingState};
 use piccolo_command::{Command, Place, cross_slot};
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
@@ -47,13 +47,13 @@ pub(super) fn command_needs_coordinator(
 /// Whether an EXEC needs a coordinator.
 pub(crate) fn exec_needs_coordinator(
     context: &Context,
-    localities: &mut Localities,
+    scripts: &mut ScriptingState,
     queue: &[QueuedCommand],
     watched: &[WatchedKey],
 ) -> bool {
     let mut may_leave_slot = |script: &QueuedCommand| {
         script.database.slot().is_none()
-            && with_args(script, |args| localities.of(&context.hasher, args.get(1)))
+            && with_args(script, |args| scripts.locality(&context.hasher, args.get(1), args))
                 != Locality::DeclaredKeysOnly
     };
     let mut with_keys = queue.iter().filter(|queued| {

@@ -231,7 +231,7 @@ fn request_id(generation: u32, index: usize) -> u64 {
 }
 
 /// The presumed leader of a slot; `NodeId::NONE` if none is known.
-fn leader_of(slots: &Slots, context: &Context, slot: Slot) -> NodeId {
+pub(crate) fn leader_of(slots: &Slots, context: &Context, slot: Slot) -> NodeId {
     match slots.destination(context, slot, 0) {
         Destination::Here | Destination::Sibling(_) => context.me,
         Destination::Peer(node, _) => node,

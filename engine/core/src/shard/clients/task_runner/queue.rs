@@ -24,6 +24,8 @@ pub(crate) struct TaskQueue {
     pub(crate) messaging_answers: Answers,
     /// Tasks that wait until messaging tracks the keys that their scripts have read.
     pub(crate) keys_to_track: Vec<(ReplyTo, ReadKeys)>,
+    /// Tasks that wait for the shard's lease on the function libraries.
+    pub(super) library_waiters: Vec<ReplyTo>,
     /// The number of tasks that were started without a client.
     spawned_count: u64,
     /// Who gets the replies of such tasks, by their number.
@@ -72,6 +74,13 @@ impl TaskQueue {
     pub(crate) fn is_orphan(&self, to: ReplyTo) -> bool {
         to.connection_id.is_internal()
             || self.tasks_of_closed_clients.contains_key(&(to.connection_id, to.reply_seq))
+    }
+
+    /// Lets the tasks that wait for the lease on the function libraries check it again.
+    pub(crate) fn wake_library_waiters(&mut self) {
+        for task in std::mem::take(&mut self.library_waiters) {
+            self.push_answer(task, b"");
+        }
     }
 
     /// Queues an answer for its task.

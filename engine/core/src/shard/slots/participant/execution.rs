@@ -152,6 +152,7 @@ impl Slots {
         }
         let mut reply = std::mem::take(&mut self.scratch.reply);
         self.scripts.allow_restart();
+        self.scripts.now = env.context.now.moment;
         self.scratch.changes.is_tentative = true;
         let change = self.run_tentatively(env, slot_index, database, (run, &footprint), &mut reply);
         self.scratch.changes.is_tentative = false;

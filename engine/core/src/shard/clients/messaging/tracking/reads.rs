@@ -88,8 +88,8 @@ impl Tracking {
     /// Returns true for a script whose keys only a coordinator can find.
     fn track_command(&mut self, io: &mut MessagingIo<'_>, read: &Read<'_>) -> bool {
         let Read { client, database, command, args, script, request_bytes } = *read;
-        let (context, localities) = (&io.env.context, &mut io.slots.scripts.localities);
-        let keys: Vec<usize> = match script.map(|text| localities.reads_of(&context.hasher, text)) {
+        let (context, scripts) = (&io.env.context, &mut io.slots.scripts);
+        let keys: Vec<usize> = match script.map(|text| scripts.reads(&context.hasher, text, args)) {
             None if command.flags.contains(Flags::READONLY) => command.keys(args).collect(),
             None | Some(ScriptReads::Nothing) => return false,
             Some(ScriptReads::DeclaredKeys) => {

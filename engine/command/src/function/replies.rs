@@ -1,0 +1,90 @@
+//! FUNCTION LIST, DUMP and STATS.
+
+use piccolo_resp::{Args, Reply};
+
+use super::catalog::Catalog;
+use super::excerpt;
+use super::library::Library;
+use crate::glob;
+use crate::script::gauges::RunningFunction;
+
+const ENGINE: &[u8] = b"LUA";
+
+/// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`. The pattern ignores case.
+pub fn write_list(catalog: &Catalog, args: &Args<'_>, reply: &mut Reply<'_>) {
+    let (mut with_code, mut pattern, mut words) = (false, None, args.iter().skip(2));
+    while let Some(word) = words.next() {
+        if !with_code && word.eq_ignore_ascii_case(b"withcode") {
+            with_code = true;
+        } else if pattern.is_some() || !word.eq_ignore_ascii_case(b"libraryname") {
+            return reply.error(&format!("ERR Unknown argument {}", excerpt(word)));
+        } else if let Some(given) = words.next() {
+            pattern = Some(given.to_ascii_lowercase());
+        } else {
+            return reply.error("ERR library name argument was not given");
+        }
+    }
+    let is_listed = |library: &&Library| {
+        pattern.as_ref().is_none_or(|it| glob::matches(it, &library.name.to_ascii_lowercase()))
+    };
+    let listed: Vec<_> = catalog.libraries.values().filter(is_listed).collect();
+    reply.array(listed.len());
+    for library in listed {
+        write_library(library, with_code, reply);
+    }
+}
+
+fn write_library(library: &Library, with_code: bool, reply: &mut Reply<'_>) {
+    reply.map(3 + usize::from(with_code));
+    for word in [b"library_name", &library.name[..], b"engine", ENGINE, b"functions"] {
+        reply.bulk(word);
+    }
+    reply.array(library.functions.len());
+    for function in &library.functions {
+        reply.map(3);
+        reply.bulk(b"name");
+        reply.bulk(&function.name);
+        reply.bulk(b"description");
+        reply.bulk_or_null(function.description.as_deref());
+        reply.bulk(b"flags");
+        reply.set(function.flags.names().count());
+        function.flags.names().for_each(|name| reply.status(name));
+    }
+    if with_code {
+        reply.bulk(b"library_code");
+        reply.bulk(&library.source);
+    }
+}
+
+/// `FUNCTION DUMP`.
+pub fn write_dump(catalog: &Catalog, reply: &mut Reply<'_>) {
+    reply.bulk(&piccolo_rdb::functions::encode(catalog.libraries.values().map(|it| &*it.source)));
+}
+
+/// `FUNCTION STATS`.
+pub fn write_stats(catalog: &Catalog, running: Option<&RunningFunction>, reply: &mut Reply<'_>) {
+    reply.map(2);
+    reply.bulk(b"running_script");
+    if let Some(RunningFunction { words, duration }) = running {
+        reply.map(3);
+        reply.bulk(b"name");
+        reply.bulk(&words[1]);
+        reply.bulk(b"command");
+        reply.array(words.len());
+        for word in words {
+            reply.bulk(word);
+        }
+        reply.bulk(b"duration_ms");
+        reply.integer(duration.as_millis() as i64);
+    } else {
+        reply.null();
+    }
+    reply.bulk(b"engines");
+    reply.map(1);
+    reply.bulk(ENGINE);
+    reply.map(2);
+    reply.bulk(b"libraries_count");
+    reply.count(catalog.libraries.len());
+    reply.bulk(b"functions_count");
+    reply.count(catalog.functions.len());
+}

@@ -1,0 +1,86 @@
+//! The tasks that change the function libraries, and that wait for a lease on them.
+
+use std::time::Duration;
+
+use piccolo_command::ReplyErrorKind;
+use piccolo_command::function::{Change, SharedCatalog, stored};
+use piccolo_command::script::CrossSlotScripts;
+use piccolo_resp::value;
+use piccolo_schema::database::Database;
+use piccolo_schema::link::RequestKind;
+
+use super::Task;
+use super::coordinator::{error_reply, write_reply};
+use super::coroutine::{Coroutine, Io};
+use super::slot_request::{SlotRequest, encode_command};
+
+/// How long a change is repeated while other changes come first.
+const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
+
+const CONTENDED_ERROR: &str =
+    "TRYAGAIN other clients keep changing the function libraries. Nothing was changed.";
+const UNCONFIRMED_ERROR: &str = "UNKNOWN the change of the function libraries was stored, but may \
+    not be in effect yet: check with FUNCTION LIST.";
+
+/// Ends without a reply once the shard has a lease, or has waited too long.
+pub(crate) fn await_lease(libraries: SharedCatalog) -> Task {
+    Task::Coroutine(Coroutine::new(|io| async move {
+        io.with_libraries(&libraries, |_| Vec::new()).await.unwrap_or_default()
+    }))
+}
+
+/// Makes a change, and replies once no shard can run the old code.
+pub(crate) fn change(mut change: Change, scripts: CrossSlotScripts) -> Task {
+    Task::Coroutine(Coroutine::new(|io| async move {
+        match check_and_store(&io, &mut change, &scripts).await {
+            Ok(()) => write_reply(false, |reply| change.write_reply(reply)),
+            Err(reply) => reply,
+        }
+    }))
+}
+
+/// An error is the reply for the client.
+async fn check_and_store(
+    io: &Io,
+    change: &mut Change,
+    scripts: &CrossSlotScripts,
+) -> Result<(), Vec<u8>> {
+    while change.check_next_library(scripts).map_err(|text| error_reply(&text))? {
+        io.yield_turn().await;
+    }
+    let (libraries, started_at) = (&scripts.libraries, io.now().moment);
+    while io.now().moment.since(started_at) < RETRY_TIME_MAX {
+        // A stored change whose client got UNKNOWN must not take effect after this one.
+        libraries.lock().release();
+        let checked = io.with_libraries(libraries, |catalog| change.to_request(catalog)).await;
+        let body = match checked.map_err(error_reply)? {
+            Ok(Some(body)) => body,
+            Ok(None) => return Ok(()),
+            Err(_) if was_just_deleted(io, change).await? => return Ok(()),
+            Err(text) => return Err(error_reply(&text)),
+        };
+        let answer = io.send(request(RequestKind::Sweep, true, body)).await;
+        if value::integer(&answer).ok_or(answer)? == 1 {
+            libraries.lock().release();
+            let settled = io.with_libraries(libraries, |_| ()).await;
+            return settled.map_err(|_| error_reply(UNCONFIRMED_ERROR));
+        }
+    }
+    Err(error_reply(CONTENDED_ERROR))
+}
+
+/// Whether a cluster client deletes a library that is gone, presumably by its call to another node.
+async fn was_just_deleted(io: &Io, change: &Change) -> Result<bool, Vec<u8>> {
+    let Some(key) = change.tombstone_key() else { return Ok(false) };
+    let answer =
+        io.send(request(RequestKind::Command, false, encode_command(&[b"EXISTS", &key]))).await;
+    if ReplyErrorKind::of(&answer).is_some_and(ReplyErrorKind::is_refusal) {
+        return Err(answer);
+    }
+    Ok(value::integer(&answer) == Some(1))
+}
+
+fn request(kind: RequestKind, is_write: bool, body: Vec<u8>) -> SlotRequest<'static> {
+    let (slot, database) = (stored::slot(), Database::SYSTEM);
+    SlotRequest { task_part_id: 0, slot, database, kind, is_write, body: body.into() }
+}
