@@ -42,6 +42,28 @@ fn every_string_arrives_with_its_time_to_live_and_the_rest_is_counted() {
 
 #[test]
 #[ignore = "needs redis-server"]
+fn function_libraries_are_imported_or_reported_as_skipped() {
+    let (mut redis, node) = (RedisServer::start(""), node(&[]));
+    let library = |name| {
+        format!("#!lua name={name}\nredis.register_function('f', function() return '{name}' end)")
+    };
+    assert_eq!(redis.client.call(&["FUNCTION", "LOAD", &library("theirs")]).text(), "theirs");
+    let mut client = node.connect();
+    for source in [redis.save(), redis.url()] {
+        assert_eq!(client.call(&["FUNCTION", "LOAD", &library("ours")]).text(), "ours");
+        assert_output(&mut import(&source, &node), 1, "theirs`: ERR Function f already exists");
+        assert_output(import(&source, &node).arg("--partial"), 0, "skipped the function library");
+        assert_eq!(client.call(&["FUNCTION", "FLUSH"]), Reply::ok());
+        assert_output(&mut import(&source, &node), 0, "imported 1 function library");
+        assert_eq!(client.call(&["FCALL", "f", "0"]).text(), "theirs");
+        assert_eq!(client.call(&["FUNCTION", "FLUSH"]), Reply::ok());
+    }
+    redis.run_commands("ACL SETUSER default -function");
+    assert_output(&mut import(&redis.url(), &node), 0, "libraries are not copied: NOPERM");
+}
+
+#[test]
+#[ignore = "needs redis-server"]
 fn skipping_expired_keys_and_unselected_databases_is_no_failure() {
     let (mut redis, node) = (RedisServer::start(""), node(&[]));
     redis.run_commands(

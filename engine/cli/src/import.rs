@@ -12,6 +12,7 @@ mod error;
 mod field_expiry;
 mod file;
 mod info;
+mod libraries;
 mod progress;
 mod scan;
 mod server;
@@ -113,6 +114,10 @@ pub fn run_with_tls(
     write!(out, "{summary}").unwrap_or_default();
     match summary.missed(database.is_some()) {
         keys @ 1.. if !flags.partial => Err(ImportError::LeftOut(keys)),
+        _ if summary.skipped_library_count > 0 && !flags.partial => {
+            let why = "not all function libraries were loaded (--partial accepts that)";
+            Err(ImportError::Refused("the target".into(), why.into()))
+        }
         _ => Ok(()),
     }
 }

@@ -9,6 +9,7 @@ use piccolo_rdb::{Content, Element, Entry, RdbError, Reader, Record};
 
 use super::collection::CollectionWriter;
 use super::error::ImportError;
+use super::libraries;
 use super::progress::{Progress, unix_millis};
 use super::summary::SkipReason;
 use super::target::Target;
@@ -104,13 +105,15 @@ impl RdbReadPass<'_> {
         Ok(element)
     }
 
-    /// Imports a key. Any other record at most adds a note to the summary.
+    /// Imports a key or a library. Any other record at most adds a note to the summary.
     fn import_record(&mut self, record: Record, target: &mut Target) -> Result<(), ImportError> {
         let note = match record {
             Record::Entry(entry) => return self.import_entry(entry, target),
             Record::End { verified: true } => return Ok(()),
             Record::End { verified: false } => "the file has no checksum: damage may go undetected",
-            Record::Functions => "the file's functions are skipped: Piccolo has no FCALL",
+            Record::Functions => {
+                return libraries::load(self.reader.take_library().as_deref(), target);
+            }
             Record::OfCluster => {
                 "the file is from one node of a cluster: import each master's file"
             }

@@ -12,6 +12,7 @@ use super::connection::RetryingConnection;
 use super::digest::KeyspaceChecksum;
 use super::error::{ImportError, writes};
 use super::info::Info;
+use super::libraries;
 use super::progress::{Progress, print_line, unix_millis};
 use super::scan::SourceScan;
 use super::summary::SkipReason;
@@ -87,6 +88,9 @@ impl SourceDeployment {
             if target.target_database(database).is_none() && keys > 0 {
                 target.summary.count_skipped_keys(SkipReason::Database(database), keys);
             }
+        }
+        for (connection, _) in &mut self.nodes {
+            libraries::copy_from(connection, target)?;
         }
         let start = unix_millis();
         let copied = self.scan_all_databases("importing", &key_counts, target, start)?;

@@ -22,6 +22,9 @@ pub(super) struct Summary {
     /// The size of the keys and values written.
     pub(super) bytes: u64,
     pub(super) duration_seconds: u32,
+    /// The target's replies with the names of the loaded function libraries.
+    pub(super) imported_libraries: BTreeSet<Vec<u8>>,
+    pub(super) skipped_library_count: usize,
     /// Warnings for the user, each printed once as a `note:` line after the counts.
     pub(super) notes: BTreeSet<String>,
     skipped_keys_by_reason: BTreeMap<SkipReason, usize>,
@@ -75,6 +78,10 @@ impl fmt::Display for Summary {
         let (bytes, time) =
             (output::bytes(self.bytes), output::format_duration(self.duration_seconds));
         writeln!(out, "imported {keys} ({bytes}) in {time}, {} with a TTL", self.keys_with_ttl)?;
+        if let count @ 1.. = self.imported_libraries.len() {
+            let libraries = count_phrase(count, "function library", "function libraries");
+            writeln!(out, "imported {libraries}")?;
+        }
         for (reason, keys) in &self.skipped_keys_by_reason {
             writeln!(out, "skipped {} {reason}", count_phrase(*keys, "key", "keys"))?;
         }
