@@ -21,6 +21,7 @@ mod dev;
 mod disk;
 mod evict;
 mod first_hour;
+mod functions;
 mod gathering;
 mod guide;
 mod guide_in_rust;

@@ -3,6 +3,7 @@
 mod blocking;
 mod databases;
 mod field_expiry;
+mod functions;
 mod gathering;
 mod monitor;
 mod pubsub;

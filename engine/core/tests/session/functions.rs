@@ -1,0 +1,114 @@
+//! Functions, where Piccolo has rules or limits of its own.
+
+use piccolo_core::shard::ListenerKind;
+
+use crate::Node;
+
+/// Loads the library `name`, with one function of the same name.
+fn load(name: &str, body: &str) -> String {
+    let code = format!("redis.register_function('{name}', function(keys, args) {body} end)");
+    format!("FUNCTION LOAD REPLACE \"#!lua name={name}\\n{code}\"")
+}
+
+fn node_with(body: &str) -> Node {
+    let mut node = Node::new(None);
+    assert_eq!(node.call(node.client, &load("f", body)), "$1 f");
+    node
+}
+
+#[track_caller]
+fn assert_reply(node: &mut Node, lines: &str, part: &str) {
+    let reply = node.call(node.client, lines);
+    assert!(reply.contains(part), "{reply}");
+}
+
+#[test]
+fn a_cluster_client_can_repeat_a_change_at_every_node() {
+    let mut node = Node::new(None);
+    node.client = node.shard.accept_client(([127, 0, 0, 1], 2).into(), ListenerKind::Cluster);
+    let [one, other] = ["return 1", "return 2"].map(|it| load("f", it).replace("REPLACE ", ""));
+    assert_reply(&mut node, &format!("{one}\n{one}\n{other}"), "$1 f $1 f -ERR Library 'f' al");
+    let deletes = "FUNCTION DELETE f\nFUNCTION DELETE f\nFUNCTION DELETE g";
+    assert_reply(&mut node, deletes, "+OK +OK -ERR Library not found");
+}
+
+#[test]
+fn a_queued_call_runs_the_code_of_the_time_of_exec() {
+    let mut node = node_with("return 1");
+    node.call(node.client, "MULTI\nFCALL f 0\nFCALL f 1 a\nFCALL g 2 a b\nFCALL h 0");
+    let other = node.connect();
+    node.call(other, &[load("f", "return 2"), load("g", "return 3")].join("\n"));
+    assert_reply(&mut node, "EXEC", "*4 :2 :2 :3 -ERR Function not found");
+    assert_reply(&mut node, "MULTI\nFUNCTION FLUSH", "not allowed inside a transaction");
+}
+
+#[test]
+fn a_function_has_the_permissions_of_its_caller() {
+    let mut node = node_with("return redis.call('incr', args[1])");
+    node.call(node.client, "ACL SETUSER u on nopass +@all ~a ~b\nAUTH u any");
+    for keys in ["0", "1 a", "2 a b"] {
+        for call in [format!("FCALL f {keys} KEY"), format!("MULTI\nFCALL f {keys} KEY\nEXEC")] {
+            assert_reply(&mut node, &call.replace("KEY", "{a}x"), "ACL failure in script");
+            node.call(node.client, &call.replace("KEY", "a"));
+        }
+    }
+    assert_reply(&mut node, "GET a\nFCALL f 1 c a", "$1 6 -NOPERM");
+    assert_reply(&mut node, "FCALL f \"1 127.0.0.1:1 x\" a c", "Bad number of keys");
+}
+
+#[test]
+fn an_aborted_function_is_rolled_back() {
+    let mut node = node_with("redis.call('set', 'a', 1) while true do end");
+    for call in ["FCALL f 1 a", "FCALL f 2 a b"] {
+        assert_reply(&mut node, call, "-LIMIT Script aborted");
+        assert_reply(&mut node, "EXISTS a", ":0");
+    }
+}
+
+#[test]
+fn the_keys_that_a_function_reads_are_tracked() {
+    let mut node = node_with("return redis.call('get', 'a')");
+    node.call(node.client, "HELLO 3\nCLIENT TRACKING ON\nFCALL f 1 b");
+    assert_reply(&mut node, "SET a 1", "invalidate *1 $1 a");
+}
+
+#[test]
+fn a_function_does_not_see_the_input_of_an_earlier_script() {
+    let lines = "FCALL f 0\nEVAL \"return 1\" 0 secret\nFCALL f 0";
+    assert_reply(&mut node_with("return ARGV"), lines, ":1 -ERR user_function:2: Script attempted");
+}
+
+#[test]
+fn script_flush_keeps_a_library_whose_key_is_as_long_as_a_sha() {
+    let (mut node, name) = (Node::new(None), "n".repeat(32));
+    node.call(node.client, &load(&name, "return 1"));
+    let memory = |node: &mut Node| {
+        let info = node.call(node.client, "INFO memory");
+        info.split(' ').find(|it| it.starts_with("used_memory:")).unwrap().to_owned()
+    };
+    let before = memory(&mut node);
+    assert_reply(&mut node, "SCRIPT FLUSH", "+OK");
+    assert_eq!(memory(&mut node), before);
+    assert_reply(&mut node, &format!("FCALL {name} 0"), ":1");
+}
+
+#[test]
+fn a_library_beyond_a_limit_is_refused() {
+    let mut node = Node::new(None);
+    let library = |name, code: &str| format!("FUNCTION LOAD \"#!lua name=l{name}\\n{code}\"");
+    let register = "redis.register_function";
+    for (code, error) in [
+        ("while true do end".into(), "FUNCTION LOAD timeout"),
+        ("local text = ('x'):rep(2^29)".into(), "more than 64 MiB"),
+        (format!("{register}(('x'):rep(2^21), function() end)"), "-LIMIT a library may have"),
+        (format!("{register}('a', function() end) {register}('A', function() end)"), "exists"),
+    ] {
+        assert_reply(&mut node, &library(0, &code), error);
+    }
+    assert_reply(&mut node, &load(&"n".repeat(1024), ""), "-LIMIT a library's first line");
+    for number in 0..17 {
+        let rest = "callback=function() end, description=('x'):rep(1e6)";
+        let code = format!("{register}{{function_name='f{number}', {rest}}}");
+        assert_reply(&mut node, &library(number, &code), if number < 16 { "$" } else { "16 MiB" });
+    }
+}
