@@ -43,28 +43,6 @@ pub enum Code<'a> {
     Function(FunctionCode<'a>),
 }
 
-/// How error replies name the code that has failed.
-#[derive(Clone, Copy, Debug)]
-struct Label<'a> {
-    /// A function's name, or a script's source, which is named by its SHA-1.
-    text: &'a [u8],
-    is_function: bool,
-}
-
-impl Label<'_> {
-    fn chunk_name(self) -> &'static str {
-        if self.is_function { FUNCTION_CHUNK_NAME } else { "user_script" }
-    }
-
-    fn name(self) -> String {
-        if self.is_function {
-            self.text.escape_ascii().to_string()
-        } else {
-            crate::sha1_hex(self.text)
-        }
-    }
-}
-
 /// A Luau VM with its cache of compiled scripts. It runs the scripts of one thread, one at a time.
 #[derive(Debug)]
 pub struct Machine {
@@ -91,7 +69,8 @@ pub struct Machine {
 pub struct Script<'a> {
     /// The flags from its shebang.
     pub header: Header,
-    label: Label<'a>,
+    /// The source, whose SHA-1 names the script in error replies; `None` for a function.
+    text: Option<&'a [u8]>,
     function: RegistryRef,
     machine: &'a mut Machine,
 }
@@ -138,7 +117,7 @@ impl Machine {
     pub fn load<'a>(&'a mut self, text: &'a [u8]) -> Result<Script<'a>, String> {
         let known = self.compiled.get(text).copied();
         let (function, header) = known.map_or_else(|| self.compile(text), Ok)?;
-        Ok(Script { header, label: Label { text, is_function: false }, function, machine: self })
+        Ok(Script { header, text: Some(text), function, machine: self })
     }
 
     /// As [`Self::load`], for a script or a function. `has_timed_out` limits a library's top level.
@@ -155,8 +134,7 @@ impl Machine {
             Code::Script(text) => self.load(text),
             Code::Function(code) => {
                 let (function, header) = self.load_function(code, has_timed_out)?;
-                let label = Label { text: code.name, is_function: true };
-                Ok(Script { header, label, function, machine: self })
+                Ok(Script { header, text: None, function, machine: self })
             }
         }
     }
@@ -202,14 +180,14 @@ impl Script<'_> {
         out: &mut Vec<u8>,
     ) -> bool {
         let resp3 = input.resp3;
-        if self.machine.push_call(self.function, self.label.is_function, input).is_err() {
+        if self.machine.push_call(self.function, self.text.is_none(), input).is_err() {
             write_line(b'-', OUT_OF_MEMORY.as_bytes(), out);
             return true;
         }
         let Machine { state, random_state, .. } = self.machine;
-        let mut run = ScriptRun::new(host, random_state, self.label.chunk_name());
+        let mut run = ScriptRun::new(host, random_state, chunk_name(self.text));
         let error = (!state.call(Some(&mut run))).then_some(RESULT_STACK_INDEX);
-        let is_aborted = write_outcome(state, run, error, (self.label, resp3), out);
+        let is_aborted = write_outcome(state, run, error, (self.text, resp3), out);
         self.machine.clean_up_after_run();
         is_aborted
     }
@@ -258,14 +236,19 @@ impl Machine {
     }
 }
 
-/// Appends the result of a script or function, or an error with its name and line. `error` is the
-/// stack index of the value that it has raised. Returns whether it was aborted.
+/// What errors call the script `text`, or a function.
+fn chunk_name(text: Option<&[u8]>) -> &'static str {
+    text.map_or(FUNCTION_CHUNK_NAME, |_| "user_script")
+}
+
+/// Appends the result of the script `text` or of a function, or an error with its line. `error` is
+/// the stack index of the value that it has raised. Returns whether it was aborted.
 #[inline]
 fn write_outcome(
     state: &mut State,
     mut run: ScriptRun<'_>,
     error: Option<usize>,
-    (label, resp3): (Label<'_>, bool),
+    (text, resp3): (Option<&[u8]>, bool),
     out: &mut Vec<u8>,
 ) -> bool {
     if state.is_out_of_memory() {
@@ -281,8 +264,9 @@ fn write_outcome(
         let index = error.unwrap_or(RESULT_STACK_INDEX);
         let mut error =
             run.abort_reason.map_or_else(|| error_text(stack, index), String::into_bytes);
-        let (name, line) = (label.name(), run.error_line.unwrap_or(1));
-        error.extend(format!(" script: {name}, on @{}:{line}.", run.chunk_name).bytes());
+        let name = text.map(|text| crate::sha1_hex(text) + ", ").unwrap_or_default();
+        let line = run.error_line.unwrap_or(1);
+        error.extend(format!(" script: {name}on @{}:{line}.", run.chunk_name).bytes());
         out.truncate(start);
         write_line(b'-', &error, out);
     }

@@ -1,6 +1,6 @@
 //! A run that is suspended while its host fetches the reply to a command.
 
-use super::{Code, Input, Label, Machine, write_outcome};
+use super::{Code, Input, Machine, chunk_name, write_outcome};
 use crate::header::Header;
 use crate::luau::Value;
 use crate::run::{Host, JsonSettings, OUT_OF_MEMORY, ScriptRun};
@@ -12,9 +12,8 @@ pub struct ResumableRun {
     /// The flags from the script's shebang.
     pub header: Header,
     machine: Machine,
-    /// The text of its [`Label`].
-    text: Box<[u8]>,
-    is_function: bool,
+    /// The source, whose SHA-1 names the script in error replies; `None` for a function.
+    text: Option<Box<[u8]>>,
     /// Whether the client wants the script's result in RESP3.
     is_reply_resp3: bool,
     /// Whether the script has chosen RESP3 for the replies of its commands (`redis.setresp`).
@@ -51,13 +50,12 @@ impl ResumableRun {
     ) -> Result<Self, String> {
         let (script, is_reply_resp3) = (machine.load_code(code, has_timed_out)?, input.resp3);
         let (header, function) = (script.header, script.function);
-        let (text, is_function) = (script.label.text.into(), script.label.is_function);
-        machine.push_call(function, is_function, input).map_err(|_| OUT_OF_MEMORY)?;
+        let text = script.text.map(Box::from);
+        machine.push_call(function, text.is_none(), input).map_err(|_| OUT_OF_MEMORY)?;
         Ok(Self {
             header,
             machine,
             text,
-            is_function,
             is_reply_resp3,
             resp3: false,
             cjson_settings: JsonSettings::default(),
@@ -69,8 +67,8 @@ impl ResumableRun {
     /// Otherwise appends its reply to `out`, and returns whether it was aborted.
     pub fn resume(&mut self, host: &mut dyn Host, out: &mut Vec<u8>) -> Option<bool> {
         let Machine { state, random_state, .. } = &mut self.machine;
-        let label = Label { text: &self.text, is_function: self.is_function };
-        let mut run = ScriptRun::new(host, random_state, label.chunk_name());
+        let text = self.text.as_deref();
+        let mut run = ScriptRun::new(host, random_state, chunk_name(text));
         (run.resp3, run.cjson_settings, run.lines_logged, run.awaits_reply) =
             (self.resp3, self.cjson_settings, self.lines_logged, Some(false));
         let outcome = state.resume(&mut run);
@@ -86,7 +84,7 @@ impl ResumableRun {
         // The stack is not unwound after an error.
         let error = (outcome != Some(true)).then(|| stack.top_index());
         run.error_line = (0..8).find_map(|level| stack.caller_line(level));
-        Some(write_outcome(state, run, error, (label, self.is_reply_resp3), out))
+        Some(write_outcome(state, run, error, (text, self.is_reply_resp3), out))
     }
 
     /// Ends the run, wherever it is, and returns the VM for further runs.
