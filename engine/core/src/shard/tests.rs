@@ -1,6 +1,7 @@
 //! Tests that script several shards together.
 
 mod cluster;
+mod functions;
 mod keyspace;
 mod leader_change;
 mod memory;

@@ -49,6 +49,19 @@ fn scripts_across_slots_get_the_results_of_lua_5_1() {
 }
 
 #[test]
+#[ignore = "needs more time than `cargo test` has"]
+fn functions_get_the_results_of_lua_5_1() {
+    let mut node = Node::start(UnixMillis(1));
+    check_all("", |eval| {
+        let code = String::from_utf8_lossy(&eval[1]);
+        let library =
+            format!("#!lua name=l\nredis.register_function('f', function(KEYS, ARGV) {code} end)");
+        let loaded = node.send(&words(["FUNCTION", "LOAD", "REPLACE", &library]));
+        if loaded.starts_with(b"-") { loaded } else { node.send(&words(["FCALL", "f", "0"])) }
+    });
+}
+
+#[test]
 #[ignore = "needs redis-server"]
 fn the_expected_results_are_those_of_redis() {
     let redis = Redis::start("lua");

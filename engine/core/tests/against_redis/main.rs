@@ -9,6 +9,7 @@ mod dump;
 mod events;
 mod exact;
 mod field_expiry;
+mod functions;
 mod generate;
 mod geo;
 mod grammar;
