@@ -65,7 +65,7 @@ pub(crate) fn translate_lua51_to_luau(code: &[u8]) -> TranslatedSource<'_> {
         match (token, text) {
             (Token::Open | Token::Interpolation, _) => brackets.push(token != Token::Open),
             (Token::Close, _) => _ = brackets.pop(),
-            (Token::String, [b'"' | b'\'', ..]) => rewriter.remove_luau_only_escapes(at, text),
+            (Token::String, [b'"' | b'\'', ..]) => rewriter.adapt_escapes(at, text),
             // Lua 5.1 ignores `__len` of tables. `^` takes the same operand as `#`.
             (Token::Operator, b"#") if mentions_len => rewriter.edit(at, 1, " __length^"),
             _ => {}
@@ -89,11 +89,14 @@ impl Rewriter {
     }
 
     /// Removes the backslash of `\u`, `\x` and `\z`, which stand for their letters in Lua 5.1.
-    fn remove_luau_only_escapes(&mut self, at: usize, string: &[u8]) {
+    /// Escapes NUL bytes, at which Luau would stop reading.
+    fn adapt_escapes(&mut self, at: usize, string: &[u8]) {
         let mut bytes = (at..).zip(string);
-        while let Some((backslash, _)) = bytes.find(|(_, byte)| **byte == b'\\') {
-            if let Some((_, b'u' | b'x' | b'z')) = bytes.next() {
-                self.edit(backslash, 1, "");
+        while let Some((at, byte)) = bytes.find(|(_, byte)| matches!(byte, b'\\' | 0)) {
+            if *byte == 0 {
+                self.edit(at, 1, r"\000");
+            } else if let Some((_, b'u' | b'x' | b'z')) = bytes.next() {
+                self.edit(at, 1, "");
             }
         }
     }
