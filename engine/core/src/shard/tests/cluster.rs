@@ -347,11 +347,6 @@ impl Cluster {
         self.run();
     }
 
-    /// The nodes see the new time at the next [`Self::wait`].
-    pub(super) fn advance_wall_clock(&mut self, millis: u64) {
-        self.now.wall.0 += millis;
-    }
-
     pub(super) fn client(&mut self, node: NodeId) -> Connection {
         Connection { node, connection_id: connect(self.shard(node)) }
     }
