@@ -3,7 +3,8 @@
 
 use std::io::{BufRead, BufReader};
 
-use piccolo_rdb::{Content, Entry, Reader, Record};
+use piccolo_rdb::payload::{self, Limits, PayloadError, Value};
+use piccolo_rdb::{Content, Entry, Reader, Record, footer};
 
 const STRING_BYTES_MAX: usize = 1000;
 
@@ -18,6 +19,28 @@ pub(crate) fn check(bytes: &[u8]) {
     let (file, step) = ([header, rest].concat(), usize::from(cut / 4) + 1);
     let in_chunks = BufReader::with_capacity(step, &file[..]);
     assert_eq!(records(&file[..]), records(in_chunks), "cut every {step} bytes");
+    _ = check_payload(rest.to_vec(), if cut % 2 == 0 { 14 } else { 80 });
+}
+
+/// Decodes the bytes as the value in a payload of DUMP, whose checksum is right.
+fn check_payload(mut bytes: Vec<u8>, version: u16) -> Result<(), PayloadError> {
+    footer::append(&mut bytes, version);
+    let limits = Limits { string_bytes_max: STRING_BYTES_MAX, total_bytes_max: 1 << 16 };
+    let mut total_bytes = 0;
+    let mut count = |string: &[u8]| {
+        total_bytes += string.len();
+        assert!(string.len() <= STRING_BYTES_MAX && total_bytes <= limits.total_bytes_max);
+        Ok(())
+    };
+    match payload::decode(&bytes, limits)? {
+        Value::String(string) => count(&string),
+        Value::Collection(elements) => {
+            elements.read(|name, value, _| count(name).and(count(value)))
+        }
+        Value::Stream(stream) => {
+            stream.read(|_, fields| fields.iter().flatten().try_for_each(|it| count(it))).map(drop)
+        }
+    }
 }
 
 pub(crate) fn records(file: impl BufRead) -> Result<Vec<Record>, String> {
