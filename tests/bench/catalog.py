@@ -39,6 +39,9 @@ BENCHMARKS = {
         (NODE, FLOOR_SERVER, *REDIS),
     ),
     "commands": Benchmark("CPU of each common command", python("bench.commands"), (NODE, *REDIS)),
+    "more-commands": Benchmark(
+        "CPU of PFADD, GEOADD, HEXPIRE, FCALL", python("bench.more_commands"), (NODE, *REDIS)
+    ),
     "tail-latency": Benchmark(
         "p99 of each common command", python("bench.tail_latency"), (NODE, LOADGEN, *REDIS)
     ),

@@ -71,9 +71,14 @@ def create_data(servers: Sequence[Server], workloads: Iterable[Workload], keys: 
     for setup, count in {it.setup: it.key_count(keys) for it in workloads if it.setup}.items():
         parts = encode(*setup.split()).split(RANDOM.encode())
         commands = b"".join((b"%012d" % number).join(parts) for number in range(count))
-        for server in servers:
-            pipe = ["redis-cli", "-p", str(server.port), "--pipe"]
-            subprocess.run(pipe, input=commands, check=True, capture_output=True)
+        pipe(servers, commands)
+
+
+def pipe(servers: Sequence[Server], commands: bytes) -> None:
+    """Sends encoded commands to each server. Fails at an error reply."""
+    for server in servers:
+        client = ["redis-cli", "-p", str(server.port), "--pipe"]
+        subprocess.run(client, input=commands, check=True, capture_output=True)
 
 
 def cpu_us(
