@@ -1,7 +1,4 @@
-"""pottery: containers, a queue, a Bloom filter, and ids and a lock that threads compete for.
-
-Not its HyperLogLog, whose commands Piccolo lacks.
-"""
+"""pottery: containers, a queue, a Bloom filter, HyperLogLogs, and contended ids and a lock."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -27,6 +24,8 @@ odd, small = pottery.RedisSet({1, 3, 5}, redis=writer), pottery.RedisSet({1, 2, 
 expect(odd.intersection(small), {1, 3})
 seen = pottery.BloomFilter(NUMBERS, num_elements=100, false_positives=0.001, redis=writer)
 expect([number in seen for number in (0, 19, 20)], [True, True, False])
+visitors = pottery.HyperLogLog({1, 2, 3}, redis=writer)
+expect(len(visitors.union(pottery.HyperLogLog({3, 4}, redis=writer), redis=writer)), 4)
 
 with ThreadPoolExecutor(4) as pool:
     taken = pool.submit(pottery.RedisSimpleQueue(redis=reader, key="queue").get, timeout=60)
