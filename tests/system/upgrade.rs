@@ -52,6 +52,9 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
         let refusals = ["upgrade every node first", "There are no channels here"];
         assert!(refusals.iter().any(|words| reply.text().contains(words)), "{reply:?}");
     }
+    for reply in try_extended_commands(&cluster.nodes[0]) {
+        assert!(reply.text().contains("upgrade every node first"), "{reply:?}");
+    }
     // Node b crashes, and restarts with the new version.
     cluster.nodes[1].kill();
     restart_as(&mut cluster, 1, &piccolo());
@@ -69,6 +72,9 @@ fn nodes_are_replaced_one_by_one_and_nothing_is_lost() {
         let mut replies = cluster.nodes.iter().flat_map(try_messaging);
         replies.find(|reply| reply.error().is_some()).map_or(Ok(()), |error| Err(error.text()))
     });
+    for reply in cluster.nodes.iter().flat_map(try_extended_commands) {
+        assert!(reply.error().is_none(), "{reply:?}");
+    }
     assert_eq!(call_line(&mut cluster.nodes[1].connect(), SET_USER), Reply::ok());
     // The node has no directory, and gets the user from the others.
     restart_as(&mut cluster, 1, &piccolo());
@@ -288,6 +294,22 @@ fn try_messaging(node: &Node) -> [Reply; 7] {
         &["CONFIG", "SET", "notify-keyspace-events", ""],
     ];
     commands.map(|command| node.connect().call(command))
+}
+
+/// The replies to commands that no release has, on enough keys to reach every leader.
+fn try_extended_commands(node: &Node) -> Vec<Reply> {
+    let templates = [
+        "PFADD visitors:# a",
+        "PFCOUNT visitors:# visitors:0",
+        "GEOADD places:# 1 2 a",
+        "HSETEX session:# EX 100 FIELDS 1 a b",
+        "LCS first:# second:#",
+        "DUMP visitors:#",
+        "FUNCTION LIST",
+    ];
+    let mut client = node.connect();
+    let lines = (0..16).flat_map(|at| templates.map(|line| line.replace('#', &at.to_string())));
+    lines.map(|line| call_line(&mut client, &line)).collect()
 }
 
 /// Stops the node if it is running, and restarts it with `program`.
