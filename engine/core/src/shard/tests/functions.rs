@@ -18,7 +18,13 @@ fn load(cluster: &mut Cluster, letter: char) -> Connection {
     );
     let client = cluster.client(C);
     cluster.send(client, &["FUNCTION", "LOAD", "REPLACE", &code]);
+    take_turns(cluster);
     client
+}
+
+/// Also finishes the work that sends no packet, at which [`Cluster::run`] stops.
+fn take_turns(cluster: &mut Cluster) {
+    (0..8).for_each(|_| cluster.run());
 }
 
 fn wait_seconds(cluster: &mut Cluster, seconds: u32) {
@@ -55,6 +61,7 @@ fn a_call_that_waits_for_its_leaders_lease_is_not_overtaken() {
     cluster.pause(requests(C, A));
     cluster.pause(requests(B, A));
     cluster.send(client, CALL);
+    take_turns(&mut cluster);
     cluster.send(client, &["APPEND", KEY, "x"]);
     // The leader holds both commands before it tries the first.
     cluster.shard(A).slots.charge_turn(usize::MAX / 2);

@@ -489,7 +489,7 @@ fn a_blocked_claim_gets_an_entry_when_it_is_idle_or_released_also_at_a_new_leade
     assert_eq!(call(&mut cluster, clients[0], line), "");
     cluster.transfer(A, B);
     for (millis, expected) in [(499, String::new()), (1, entry(":500 :1"))] {
-        cluster.advance_wall_clock(millis);
+        cluster.advance_wall_clock(Duration::from_millis(millis));
         (0..3).for_each(|_| cluster.wait(TICK));
         assert_eq!(read(&mut cluster, clients[0]), expected);
     }
