@@ -303,6 +303,27 @@ fn a_stream_in_format_3_loads_with_its_consumer_group() {
     assert!(call_line(&mut client, "XADD jobs 300-0 n again").text().contains("equal or smaller"));
 }
 
+/// The fixture's entries have ids in the far future, so its idempotent ids have not expired.
+#[test]
+#[ignore = "needs tar"]
+fn a_stream_in_format_3_loads_with_its_idempotent_ids_and_released_entry() {
+    let mut node = node_on(&unpack_fixture("format-3-producers").join("data"), "everysec");
+    let mut client = start(&mut node);
+    let id = |sequence: u32| Reply::bulk(format!("9000000000000-{sequence}").as_bytes());
+    // The stream keeps 200 ids per producer, so the third command evicts 101.
+    for (rest, sequence) in [
+        ("IDMPAUTO q * b 2 a 1", 301),
+        ("IDMP p 101 * n x", 101),
+        ("IDMP p 100 * n x", 302),
+        ("IDMP p 101 * n x", 303),
+    ] {
+        assert_eq!(call_line(&mut client, &format!("XADD jobs {rest}")), id(sequence), "{rest}");
+    }
+    let released = vec![id(1), Reply::bulk(b""), Reply::Integer(-1), Reply::Integer(1)];
+    let pending = call_line(&mut client, "XPENDING jobs g 9000000000000-1 + 9");
+    assert_eq!(pending, Reply::Array(vec![Reply::Array(released)]));
+}
+
 /// The fixture has collections of each kind and encoding, in checkpoints and in later changes. It
 /// never changes: every later version must load all of it.
 #[test]

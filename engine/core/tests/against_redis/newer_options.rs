@@ -64,7 +64,7 @@ delete: XDELEX <any> <ids> | XDELEX <any> <policy> <ids> | XACKDEL <any> <group>
     | XACKDEL <key> <group> <ids> <policy> | XTRIM <any> <trim> <policy>
     | XTRIM <key> <policy> <trim>
 read: XREADGROUP GROUP <group> c COUNT <digit> STREAMS <key> > | XREAD STREAMS <any> <key> + +
-    | XREADGROUP GROUP g d STREAMS a b > 0 | XREADGROUP GROUP g c STREAMS <key> +
+    | XREADGROUP GROUP g d STREAMS <key> 0 | XREADGROUP GROUP g c STREAMS <key> +
 nack: XNACK <any> <group> <mode> <ids> | XNACK <key> g <mode> <ids> <nacking>
     | XNACK <key> g <mode> <nacking> <ids> | XAUTOCLAIM <key> g d 9000000 0 COUNT 2
 mode: SILENT | fail | FATAL | SILENT | x
