@@ -98,6 +98,15 @@ def test_commands_that_would_wait_or_subscribe_are_refused(rest: Gateway) -> Non
         assert "not allowed over REST" in refusal["error"] and last == {"result": "PONG"}
 
 
+def test_no_administrative_command_reaches_a_node(rest, node):
+    names = {name.decode() for name in node.connect().call("ACL", "CAT", "admin")}
+    assert {"monitor", "bgsave"} < names
+    statistics = ("latency|", "lastsave", "role", "module|list")
+    names = {name for name in names if not name.startswith(statistics)}
+    answers = {name: rest.ask("POST", "/", name.split("|")).body for name in names}
+    assert not [name for name, body in answers.items() if b"not allowed over REST" not in body]
+
+
 def test_a_stream_a_group_and_a_consumer_may_be_named_block(rest: Gateway) -> None:
     lines = ["XGROUP CREATE BLOCK BLOCK $ MKSTREAM", "XREAD STREAMS BLOCK 0"]
     lines += ["XREADGROUP GROUP BLOCK BLOCK STREAMS BLOCK >"]

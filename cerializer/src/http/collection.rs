@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use piccolo_schema::collection::{Chunk, Kind};
 use piccolo_schema::kv::Expiry;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::envelope::{Text, append};
@@ -30,6 +30,8 @@ const EXAMPLE_LINE: &str = r#"{"key":"k","type":"hash","elements":[["field","val
 pub struct Line<'a> {
     /// The elements, flattened: [`Kind::width`] strings per element.
     pub strings: Vec<Cow<'a, [u8]>>,
+    /// For each element, its expiry as Unix time in milliseconds. Only a hash field can have one.
+    pub(crate) field_expiries: Vec<Option<u64>>,
     key: Cow<'a, [u8]>,
     kind: Kind,
     /// The number of the collection's elements that precede this chunk.
@@ -85,10 +87,19 @@ impl<'a> Line<'a> {
         item::check_key_length(&fields.key.0)?;
         let kind = Kind::plain_named(fields.r#type.as_bytes());
         let kind = kind.ok_or("type: write hash, list, set or zset")?;
-        let mut strings = Vec::new();
+        let (mut strings, mut field_expiries) = (Vec::new(), Vec::new());
         for (at, element) in fields.elements.0.into_iter().enumerate() {
             let bad = || format!("elements[{at}]: write {}", element_syntax_hint(kind));
-            parse_element_into(kind, element.get(), &mut strings).ok_or_else(bad)?;
+            let mut at_ms = None;
+            if parse_element_into(kind, element.get(), &mut strings).is_none() {
+                let expiring =
+                    serde_json::from_str(element.get()).ok().filter(|_| kind == Kind::Hash);
+                let (Binary(field), Binary(value), expiry) = expiring.ok_or_else(bad)?;
+                item::expiry(expiry, None).map_err(|why| format!("elements[{at}]: {why}"))?;
+                strings.extend([field, value]);
+                at_ms = expiry.map(i64::unsigned_abs);
+            }
+            field_expiries.push(at_ms);
         }
         if strings.is_empty() {
             return Err("elements: must not be empty".to_owned());
@@ -99,12 +110,37 @@ impl<'a> Line<'a> {
             _ => None,
         };
         let first_element_index = fields.offset.unwrap_or(0).into();
-        Ok(Self { strings, key: fields.key.0, kind, first_element_index, expires_at_ms })
+        Ok(Self {
+            strings,
+            field_expiries,
+            key: fields.key.0,
+            kind,
+            first_element_index,
+            expires_at_ms,
+        })
     }
 }
 
 /// Appends the export line of a chunk.
 pub fn append_line(chunk: &Chunk<'_>, strings: &[&[u8]], now_ms: u64, to: &mut Vec<u8>) {
+    append_line_with_field_expiry(chunk, strings, &[], now_ms, to);
+}
+
+/// As [`append_line`]. A hash field that has a time in `expiries` gets it as a third item.
+pub(crate) fn append_line_with_field_expiry(
+    chunk: &Chunk<'_>,
+    strings: &[&[u8]],
+    expiries: &[Option<u64>],
+    now_ms: u64,
+    to: &mut Vec<u8>,
+) {
+    #[derive(Serialize)]
+    struct Pair<'a>(
+        &'a Text<'a>,
+        &'a Text<'a>,
+        #[serde(skip_serializing_if = "Option::is_none")] Option<u64>,
+    );
+
     let is_long = strings.iter().map(|string| string.len()).sum::<usize>() > BASE64_THRESHOLD_BYTES;
     let text = |(at, string)| match (chunk.kind, at % 2) {
         (Kind::SortedSet, 1) => Text::of(string),
@@ -116,9 +152,12 @@ pub fn append_line(chunk: &Chunk<'_>, strings: &[&[u8]], now_ms: u64, to: &mut V
     append(&Text::of(chunk.key), to);
     append_type_and_expiry(chunk.kind, chunk.expires_at_ms, now_ms, to);
     to.extend(format!(r#","offset":{},"elements":"#, chunk.offset).bytes());
-    match chunk.kind.width() {
-        1 => append(&texts, to),
-        _ => append(&texts.as_chunks::<2>().0, to),
+    if chunk.kind.width() == 1 {
+        append(&texts, to);
+    } else {
+        let expiries = expiries.iter().copied().chain(std::iter::repeat(None));
+        let pairs = texts.as_chunks().0.iter().zip(expiries);
+        append(&pairs.map(|([name, value], at)| Pair(name, value, at)).collect::<Vec<_>>(), to);
     }
     to.extend_from_slice(b"}\n");
 }
@@ -172,7 +211,7 @@ fn parse_element_into<'a>(kind: Kind, json: &'a str, to: &mut Vec<Cow<'a, [u8]>>
 fn element_syntax_hint(kind: Kind) -> &'static str {
     match kind {
         Kind::List | Kind::Set => r#"a string or {"base64":"..."}"#,
-        Kind::Hash => r#"["field","value"]"#,
+        Kind::Hash => r#"["field","value"] or ["field","value",expires_at_ms]"#,
         Kind::SortedSet => r#"["member",1.5]"#,
         Kind::Stream => "none: streams are not imported",
     }

@@ -6,7 +6,7 @@ use super::Export;
 use crate::clock::wall_ms;
 use crate::front::admission::MemoryReservation;
 use crate::front::errors::fail_on_error_reply;
-use crate::http::collection::{append_left_out, append_line};
+use crate::http::collection::{append_left_out, append_line_with_field_expiry};
 use crate::http::problem::{Kind, Problem};
 use crate::http::query;
 use crate::key::Key;
@@ -38,12 +38,23 @@ impl Export {
             let (cursor, strings) = parse_page(chunk.kind, &reply);
             // The reply, its base64, and the line.
             reservation.grow_to(4 * reply.len())?;
+            let next = walk.advance(cursor, &strings);
+            let (strings, expiries) = match chunk.kind {
+                collection::Kind::Hash => self.with_field_expiries(key, strings).await?,
+                _ => (strings, Vec::new()),
+            };
             if !strings.is_empty() {
-                append_line(&chunk, &strings, wall_ms(), &mut self.text);
+                append_line_with_field_expiry(
+                    &chunk,
+                    &strings,
+                    &expiries,
+                    wall_ms(),
+                    &mut self.text,
+                );
                 self.buffer_output(b"").await?;
             }
             chunk.offset += (strings.len() / chunk.kind.width()) as u64;
-            let Some(next) = walk.advance(cursor, &strings) else { return Ok(()) };
+            let Some(next) = next else { return Ok(()) };
             walk = next;
         }
     }
@@ -80,22 +91,37 @@ impl Export {
         Ok(Some((chunk, PageCursor::new(kind, bytes as usize))))
     }
 
-    /// Runs read commands; an error reply is a problem. Retries once, in case a node just left.
+    /// Runs read commands; an error reply is a problem.
     async fn run_read_commands(
         &self,
         name: &[u8],
         commands: &Commands,
         reservation: &mut MemoryReservation<'_>,
     ) -> Result<Vec<u8>, Problem> {
+        let replies = self.read_with_retry(name, commands, reservation).await;
+        replies.and_then(fail_on_error_reply).map_err(|problem| with_key(name, problem))
+    }
+
+    /// Retries once after any failure, even a timeout, since an abort costs the whole export.
+    pub(super) async fn read_with_retry(
+        &self,
+        name: &[u8],
+        commands: &Commands,
+        reservation: &mut MemoryReservation<'_>,
+    ) -> Result<Vec<u8>, Problem> {
         let key = Key { database: self.database, name };
-        let replies = match self.service.execute_resp_commands(key, commands, reservation).await {
+        match self.service.execute_resp_commands(key, commands, reservation).await {
             Err(_) => self.service.execute_resp_commands(key, commands, reservation).await,
             replies => replies,
-        };
-        replies.and_then(fail_on_error_reply).map_err(|problem| match problem.kind {
-            Kind::Forbidden => problem,
-            _ => unreadable_key_problem(name, &problem.detail),
-        })
+        }
+    }
+}
+
+/// Names the key for the log. A missing permission stays as it is, for the audit log.
+pub(super) fn with_key(key: &[u8], problem: Problem) -> Problem {
+    match problem.kind {
+        Kind::Forbidden => problem,
+        _ => unreadable_key_problem(key, &problem.detail),
     }
 }
 

@@ -11,10 +11,15 @@ use crate::http::problem::{Kind, Problem};
 use crate::key::Key;
 use crate::resp::{self, Commands, Token};
 
+/// How far a node's clock may be ahead when it lets imported fields expire.
+const CLOCK_SKEW_MILLIS_MAX: u64 = 1000;
+
 /// The collection whose first chunk was seen most recently.
 pub(super) struct CurrentCollection {
     key: Vec<u8>,
     is_skipped_as_existing: bool,
+    /// When all elements stored so far have expired; `u64::MAX` if one never does.
+    empty_at_ms: u64,
 }
 
 impl Import<'_> {
@@ -32,11 +37,20 @@ impl Import<'_> {
             .iter()
             .try_for_each(|string| check_value_bytes(string.len() as u64, bytes_max))?;
         let (chunk, mut transaction) = (line.piece(), Commands::default());
-        chunk.write(&line.strings, |args| transaction.push(args));
+        chunk.write_with_field_expiry(&line.strings, &line.field_expiries, |args| {
+            transaction.push(args);
+        });
         match chunk.offset {
-            0 => self.store_first_chunk(&chunk, &transaction).await,
-            _ => self.store_later_chunk(&chunk, &transaction).await,
+            0 => self.store_first_chunk(&chunk, &transaction).await?,
+            _ => self.store_later_chunk(&chunk, &transaction).await?,
         }
+        if let Some(current) =
+            self.current_collection.as_mut().filter(|current| current.key == chunk.key)
+        {
+            let expiries = line.field_expiries.iter().map(|at| at.unwrap_or(u64::MAX));
+            current.empty_at_ms = expiries.fold(current.empty_at_ms, u64::max);
+        }
+        Ok(())
     }
 
     /// Replaces the key with this chunk, unless it exists and `keep_existing` is set. Counts the
@@ -57,13 +71,16 @@ impl Import<'_> {
         } else {
             self.counts.count_imported_key(chunk.has_expired(wall_ms()));
         }
-        self.current_collection =
-            Some(CurrentCollection { key: chunk.key.to_vec(), is_skipped_as_existing });
+        self.current_collection = Some(CurrentCollection {
+            key: chunk.key.to_vec(),
+            is_skipped_as_existing,
+            empty_at_ms: 0,
+        });
         Ok(())
     }
 
     /// Appends a chunk, or skips it if its collection was kept. Fails if the earlier chunks are
-    /// missing and the key has not expired, or if `keep_existing` is set and it is not the current
+    /// missing and have not expired, or if `keep_existing` is set and it is not the current
     /// collection.
     async fn store_later_chunk(
         &self,
@@ -74,10 +91,11 @@ impl Import<'_> {
             match self.current_collection.as_ref().filter(|current| current.key == chunk.key) {
                 Some(current) if current.is_skipped_as_existing => true,
                 None if self.keep_existing => false,
-                _ => {
-                    self.append_if_contiguous(chunk, transaction).await?
-                        || chunk.has_expired(wall_ms())
+                _ if self.append_if_contiguous(chunk, transaction).await? => true,
+                Some(current) if current.empty_at_ms <= wall_ms() + CLOCK_SKEW_MILLIS_MAX => {
+                    self.run_transaction(chunk, transaction).await.map(|_| true)?
                 }
+                _ => chunk.has_expired(wall_ms()),
             };
         let detail = "the elements before this offset are missing: resend the key from offset 0";
         is_contiguous.then_some(()).ok_or_else(|| Problem::bad_request(detail))
