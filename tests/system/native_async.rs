@@ -11,7 +11,7 @@ use std::time::Duration;
 use piccolo_client::asynchronous::Client;
 use piccolo_client::command::Value;
 use piccolo_client::{Call, Database, Error, Options, Outcome, SetHow};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::{JoinSet, yield_now};
 
 use crate::harness::{Cluster, HANG_TIMEOUT, Node, Reply, until};
@@ -63,6 +63,23 @@ fn tasks_get_their_own_replies_while_other_calls_are_canceled() {
             });
         }
         tasks.join_all().await;
+    });
+}
+
+#[test]
+fn threads_share_one_client() {
+    let node = Node::start_single("async-threads", &[]);
+    runtime().block_on(async {
+        let (client, mut threads) = (connect(&node).await, JoinSet::new());
+        for key in 0..4 {
+            let (client, runtime) = (client.clone(), Handle::current());
+            threads.spawn_blocking(move || {
+                for count in 1..=200 {
+                    assert_eq!(runtime.block_on(client.increment(&[key], 1)), Ok(count));
+                }
+            });
+        }
+        threads.join_all().await;
     });
 }
 
@@ -170,6 +187,11 @@ fn a_frozen_leader_makes_a_write_unknown_and_reads_move_to_another_node() {
             .filter(|key| ring.owner(key.as_bytes()).is_some_and(|node| node.client == seed));
         let [written, read] = [(); 2].map(|()| keys.next().unwrap());
         cluster.nodes[0].running().signal("STOP");
+        let stat = format!("/proc/{}/stat", cluster.nodes[0].running().pid());
+        until(HANG_TIMEOUT, "the node to stop", || {
+            let stat = std::fs::read_to_string(&stat).unwrap();
+            if stat.contains(") T ") { Ok(()) } else { Err(stat) }
+        });
         let results = client
             .batch(&[Call::increment(written.as_bytes(), 1), Call::get(read.as_bytes())])
             .await;
