@@ -115,6 +115,7 @@ fn scope_note(command: &Command) -> Option<&'static str> {
         Place::Slot(_) | Place::Across(_) => Some("Keys must share a slot."),
         Place::Sweep(_) => Some("Every slot."),
         Place::Session(SessionCommand::Config | SessionCommand::Configure) => Some("This node."),
+        Place::Session(SessionCommand::Readonly | SessionCommand::Readwrite) => None,
         Place::Session(_) if command.group == Group::Cluster => Some("Cluster port."),
         _ => None,
     }

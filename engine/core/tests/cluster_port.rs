@@ -154,7 +154,7 @@ fn keys_of_several_slots_are_refused_as_by_a_cluster() {
 #[test]
 fn only_the_cluster_port_reports_cluster_mode() {
     let disabled = "-ERR This instance has cluster support disabled\n";
-    for line in ["CLUSTER SLOTS\n", "READONLY\n", "ASKING\n", "CLUSTER KEYSLOT a\n"] {
+    for line in ["CLUSTER SLOTS\n", "ASKING\n", "CLUSTER KEYSLOT a\n"] {
         assert_eq!(send(ListenerKind::Client, line), disabled, "{line}");
     }
     assert_eq!(send_to_cluster_port("READONLY\nREADWRITE\nASKING\n"), "+OK\n+OK\n+OK\n");

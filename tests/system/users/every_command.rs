@@ -30,7 +30,9 @@ const USERS: [TestUser; 4] = [
 ];
 
 fn has_keys(command: &Command) -> bool {
-    command.keys.first > 0 && !command.flags.contains(Flags::PUBSUB)
+    command.keys.first > 0
+        && !command.flags.contains(Flags::PUBSUB)
+        && command.name != "clusterscan"
         || matches!(command.place, Place::Script(_))
 }
 

@@ -46,13 +46,14 @@ fn random_filters_select_the_same_clients() {
     const CLIENTS: [&str; 4] = [
         "CLIENT SETNAME a|CLIENT SETINFO LIB-NAME l|CLIENT CAPA x redirect|SELECT 1",
         "CLIENT SETNAME b|CLIENT SETINFO LIB-VER 1|CLIENT NO-EVICT on|MULTI",
-        "CLIENT SETNAME c|CLIENT CAPA x|CLIENT NO-TOUCH on|SUBSCRIBE s",
+        "CLIENT SETNAME c|READONLY|CLIENT CAPA x|CLIENT NO-TOUCH on|SUBSCRIBE s",
         "CLIENT SETNAME d|ACL SETUSER u on >p +@all|AUTH u p|CLIENT NO-EVICT on",
     ];
     const OPTIONS: &str = "TYPE normal|type PUBSUB|TYPE primary|TYPE x|USER u|USER default|USER x|\
         NAME a|NAME |LIB-NAME l|LIB-VER 1|DB 0|DB 1|DB 32|DB x|FLAGS e|FLAGS xe|FLAGS TP|\
-        FLAGS Q|FLAGS |CAPA r|CAPA x|IP 10.0.0.1|ADDR x|LADDR x|ID 999 998|ID x|ID|MAXAGE 9999|\
-        MAXAGE 0|MAXAGE x|IDLE 9999|IDLE -1|IDLE x|SKIPME yes|SKIPME no|SKIPME x|NAME|X y";
+        FLAGS r|FLAGS Q|FLAGS |CAPA r|CAPA x|IP 10.0.0.1|ADDR x|LADDR x|ID 999 998|ID x|ID|\
+        MAXAGE 9999|MAXAGE 0|MAXAGE x|IDLE 9999|IDLE -1|IDLE x|SKIPME yes|SKIPME no|SKIPME x|\
+        NAME|X y";
     let (valkey, mut node) = (Redis::valkey("filters"), Node::start(UnixMillis(0)));
     let mut theirs = valkey.connect();
     let _open = CLIENTS.map(|lines| {

@@ -57,6 +57,7 @@ pub(crate) fn write_config_get_reply(
     let patterns: Vec<Vec<u8>> = args.iter().skip(2).map(<[u8]>::to_ascii_lowercase).collect();
     let mut found = all(context, listener_kind);
     found.retain(|(name, _)| patterns.iter().any(|p| glob::matches(p, name.as_bytes())));
+    found.sort_unstable();
     reply.map(found.len());
     for (name, value) in found {
         reply.bulk(name.as_bytes());

@@ -8,7 +8,7 @@ use piccolo_schema::database::Database;
 use super::{ServerCommands, info, memory, persistence};
 use crate::shard::clients::Clients;
 use crate::shard::clients::dispatch::select::{select_database, selectable_database};
-use crate::shard::clients::session::{ListenerKind, ReplyMode, Session};
+use crate::shard::clients::session::{ReplyMode, Session};
 use crate::shard::clients::task_runner::begin_task;
 use crate::shard::clients::users::login::Credentials;
 use crate::shard::env::ShardEnv;
@@ -38,9 +38,7 @@ impl ServerCommandCall<'_> {
             SessionCommand::Reset if session.reply_mode == ReplyMode::Off => {
                 session.reply_mode = ReplyMode::On;
             }
-            SessionCommand::Readonly | SessionCommand::Readwrite
-                if session.listener_kind == ListenerKind::Cluster =>
-            {
+            SessionCommand::Readonly | SessionCommand::Readwrite => {
                 session.set_mode_flag(b'r', which == SessionCommand::Readonly);
             }
             _ => {}

@@ -60,11 +60,11 @@ impl ServerCommandCall<'_> {
                 reply.integer(persistence::last_save_unix_seconds(&self.env.context) as i64);
             }
             // No client is ever sent here by ASK, and only leaders answer commands.
+            SessionCommand::Asking if listener_kind == ListenerKind::Client => {
+                reply.error(CLUSTER_DISABLED_ERROR);
+            }
             SessionCommand::Readonly | SessionCommand::Readwrite | SessionCommand::Asking => {
-                match listener_kind {
-                    ListenerKind::Cluster => reply.ok(),
-                    ListenerKind::Client => reply.error(CLUSTER_DISABLED_ERROR),
-                }
+                reply.ok();
             }
             SessionCommand::Time => {
                 self.slots.scripts.time.write(self.env.context.now.wall, reply);
