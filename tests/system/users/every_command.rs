@@ -23,9 +23,10 @@ const USERS: [TestUser; 4] = [
     ("elsewhere", "+@all ~own:* &own:*", |it| {
         has_keys(it) || matches!(it.messaging(), Some(Publish(_) | Subscribe(_)))
     }),
-    // As in Redis, these three need only read access here.
+    // As in Redis, these need only read access here.
     ("reader", "+@all ~own:* %R~*", |it| {
-        has_keys(it) && it.is_write() && !["sort", "bitfield", "xreadgroup"].contains(&it.name)
+        let reads = ["sort", "bitfield", "xreadgroup", "georadius", "georadiusbymember", "pfcount"];
+        has_keys(it) && it.is_write() && !reads.contains(&it.name)
     }),
 ];
 
