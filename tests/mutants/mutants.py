@@ -204,6 +204,9 @@ ORDERING = [
            ordering("a_new_leader_executes_held_requests_before_a_later_one")),
     Mutant("a request overtakes a full queue of held requests", SHARD + "slots/serve.rs",
            "while serves && self.resume_oldest_held_request(env, slot_index, true) {}\n"
+           "            if self.local_slots[slot_index].check_fence(work) {\n"
+           "                return self.redirect(env, slot_index, work, requester);\n"
+           "            }\n"
            "            let local_slot = &self.local_slots[slot_index];",
            "let local_slot = &super::local_slot::LocalSlot::default();",
            ordering("a_full_queue_is_executed_before_the_request_that_does_not_fit")),
