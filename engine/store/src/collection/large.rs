@@ -250,8 +250,8 @@ impl LargeCollection {
         removals[section] += count as u64;
     }
 
-    /// Gives a field an expiry time, and also `value` if there is one. Without a value, an absent field
-    /// stays absent.
+    /// Gives a field an expiry time, and also `value` if there is one. Without a value, an absent
+    /// field stays absent.
     #[inline(never)]
     fn make_expiring(&mut self, name: &[u8], value: Option<&[u8]>, at: UnixMillis) {
         if value.is_none() && self.expiring.as_mut().is_some_and(|it| it.set_time(name, at)) {
