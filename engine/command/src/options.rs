@@ -1,4 +1,4 @@
-//! Parsing of the options of SET, MSETEX and GETEX, and of the expire times that they and SETEX take.
+//! Parses the options of SET, MSETEX and GETEX, and the expire times that they and SETEX take.
 
 use piccolo_resp::Args;
 use piccolo_schema::time::UnixMillis;

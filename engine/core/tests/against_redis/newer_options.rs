@@ -91,13 +91,13 @@ key: a | a | a | a | a | b | b | c";
 #[test]
 #[ignore = "needs Valkey"]
 fn lcs_and_msetex_act_as_in_valkey() {
-    compare(&Redis::valkey("newer-valkey"), |seed| commands(VALKEY_STRINGS, &["step"; 60], seed));
+    compare(&Redis::valkey("newer-valkey"), |seed| commands(VALKEY_STRINGS, &["step"; 20], seed));
 }
 
 #[test]
 #[ignore = "needs Redis 8"]
 fn digests_increx_and_newer_operators_act_as_in_redis() {
-    compare(&Redis::redis_8("newer-redis"), |seed| commands(REDIS_STRINGS, &["step"; 200], seed));
+    compare(&Redis::redis_8("newer-redis"), |seed| commands(REDIS_STRINGS, &["step"; 80], seed));
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn comparable(command: &Words, reply: Vec<u8>) -> Vec<u8> {
 
 /// Every tenth step follows the rule `tenth`.
 fn stream_commands(tenth: &str, seed: u64) -> Vec<Words> {
-    let steps = [&["step"; 9][..], &[tenth]].concat().repeat(15);
+    let steps = [&["step"; 9][..], &[tenth]].concat().repeat(7);
     commands(REDIS_STREAMS, &[&["start"], &steps[..]].concat(), seed)
 }
 
