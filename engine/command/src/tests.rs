@@ -601,7 +601,7 @@ fn command_describes_the_command_table() {
         ),
     ]);
     let help = slot().run("MEMORY HELP");
-    assert!(help.starts_with("*5 +MEMORY <subcommand>"), "{help}");
+    assert!(help.starts_with("*11 +MEMORY <subcommand>"), "{help}");
     let every = slot().run("COMMAND");
     assert!(
         every.starts_with(&format!("*{} *10 $3 get :2 *2 +readonly +fast :1 :1 :1 ", all().len()))
