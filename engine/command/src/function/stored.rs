@@ -2,9 +2,11 @@
 //! and migrated like any other data.
 
 use piccolo_resp::{Args, Reply, number};
+use piccolo_schema::database::Database;
 use piccolo_schema::ids::{Slot, Version};
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Keyspace;
+use piccolo_store::{KeyHasher, Tables};
 use rapidhash::v3::rapidhash_v3;
 
 use super::message::Update;
@@ -40,6 +42,12 @@ fn head<'a>(keyspace: &'a Keyspace<'_>) -> Option<Head<'a>> {
     let (previous, changed_names) = rest.split_first_chunk()?;
     let [version, previous_version] = [*version, *previous].map(u64::from_le_bytes);
     Some(Head { version, previous_version, changed_names })
+}
+
+/// Whether a library was ever stored in these tables.
+pub fn has_libraries(tables: &Tables, hasher: &KeyHasher) -> bool {
+    let mut system = tables.iter().filter(|(database, _)| *database == Database::SYSTEM);
+    system.any(|(_, table)| table.get(hasher.hash(HEAD_KEY), HEAD_KEY).is_some())
 }
 
 /// The version of the stored libraries.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use piccolo_command::function::stored;
 use piccolo_gossip::State;
 use piccolo_ring::group::{Effect, Group, Lane, Step};
 use piccolo_schema::ids::{Era, NodeId, Slot, Term};
@@ -278,9 +279,8 @@ impl Slots {
                 && !target_owners.contains(&node.id)
         });
         let all = target_owners.iter().copied().chain(others.map(|node| node.id));
-        let is_old = |node| {
-            members.old.contains(&node) || self.has_unsupported_field_expiry(env, slot, node)
-        };
+        let is_old =
+            |node| members.old.contains(&node) || self.has_data_newer_than(env, slot, node);
         all.filter(|node| !is_old(*node)).take(target_owners.len()).collect()
     }
 
@@ -291,14 +291,15 @@ impl Slots {
         members.old.contains(&node)
             && (!members.all_support_databases() && tables.first_database_from(1).is_some()
                 || tables.has_collections(hasher))
-            || self.has_unsupported_field_expiry(env, slot, node)
+            || self.has_data_newer_than(env, slot, node)
     }
 
-    /// Whether a slot has hash fields with an expiry time, which `node` cannot decode. The releases
-    /// without them are those without rename records.
-    fn has_unsupported_field_expiry(&self, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
+    /// Whether a slot has hash fields with an expiry time, which `node` cannot decode, or function
+    /// libraries, which its SCRIPT FLUSH would delete. Such a node also lacks rename records.
+    fn has_data_newer_than(&self, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
         let tables = &self.local_slots[self.slot_index(slot)].table;
         env.peers.without_rename_support.contains(&node)
-            && tables.iter().any(|(_, table)| table.hashes_with_field_ttl() > 0)
+            && (tables.iter().any(|(_, table)| table.hashes_with_field_ttl() > 0)
+                || slot == stored::slot() && stored::has_libraries(tables, &env.context.hasher))
     }
 }
