@@ -123,9 +123,9 @@ fn run_steps(expiring: usize, steps: &[(u8, usize)]) {
         let mut edited = model.clone();
         keyspace.alter(key, Hash, |hash| edit(hash, &mut edited, now, step)).unwrap();
         if step.0 < 64 {
-            keyspace.undo()
+            keyspace.undo();
         } else {
-            model = edited
+            model = edited;
         }
         receive(&mut staged, changes.records_behind_cursor(&leader, &HASHER, cursor));
         receive(&mut follower, changes.records);
