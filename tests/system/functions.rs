@@ -103,3 +103,14 @@ fn a_busy_function_is_shown_and_killed_from_another_shard() {
     assert!(busy.receive().unwrap().error().unwrap().contains("FUNCTION KILL"));
     assert_eq!(running(&mut operator), Reply::Null);
 }
+
+#[test]
+fn waitaof_in_a_function_counts_the_disk_with_sync_always() {
+    let data = folder("functions-waitaof-data").join("data").display().to_string();
+    let node = Node::start_single("functions-waitaof", &["--data-dir", &data, "--sync", "always"]);
+    let (mut client, code) = (node.connect(), library("return redis.call('waitaof', 1, 0, 0)[1]"));
+    assert_eq!(client.call_retrying(&["FUNCTION", "LOAD", &code]).text(), "shop");
+    for call in [&["FCALL", "f", "1", "a"][..], &["FCALL", "f", "2", "a", "b"]] {
+        assert_eq!(client.call_retrying(call), Reply::Integer(1));
+    }
+}

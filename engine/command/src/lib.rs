@@ -5,6 +5,7 @@ pub mod acl;
 pub mod blocking;
 pub mod cross_slot;
 pub mod docs;
+pub mod durability;
 pub mod footprint;
 pub mod function;
 pub mod glob;

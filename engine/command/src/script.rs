@@ -26,6 +26,7 @@ use piccolo_store::keyspace::Keyspace;
 use piccolo_text::log_limiter::LogLimiter;
 
 use super::acl::audit::Audit;
+use super::durability::Durability;
 use super::function::{
     self, FUNCTION_NOT_FOUND_ERROR, Function, NO_LEASE_ERROR, NoLease, SharedCatalog,
 };
@@ -64,6 +65,8 @@ pub struct ScriptingState {
     pub time: TimeSource,
     /// The reply to LASTSAVE. The shard updates it 20 times a second.
     pub lastsave_reply: u64,
+    /// What WAIT and WAITAOF report. The shard updates it with `lastsave_reply`.
+    pub durability: Durability,
     /// What the scripts or the transaction of the current execution have published.
     pub published: UncommittedMessages,
     /// Records the refused calls and the flushes of scripts.
@@ -286,6 +289,7 @@ impl ScriptingState {
             timer,
             time: &self.time,
             lastsave_reply: self.lastsave_reply,
+            durability: self.durability,
             next_random_seed,
             gauges,
             published: &mut self.published,

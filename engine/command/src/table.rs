@@ -323,12 +323,12 @@ const BASIC: &[Row] = commands! {
     "object" -2 [] (0 0 0) Generic "2.2.3" CONTAINER,
         "A container for object introspection commands",
         subcommands: containers::OBJECT, help: help::OBJECT;
-    "wait" 3 [NOSCRIPT] (0 0 0) Generic "3.0.0" Session(Wait),
+    "wait" 3 [] (0 0 0) Generic "3.0.0" Session(Wait),
         "Wait for the synchronous replication of all writes of the connection",
         tips: &[tip::ALL_SHARDS, tip::AGG_MIN], categories: "@connection @slow",
         note: "Returns immediately: 1 with three replicas, because a majority has every \
             acknowledged write.";
-    "waitaof" 4 [NOSCRIPT] (0 0 0) Generic "7.2.0" Session(WaitAof),
+    "waitaof" 4 [] (0 0 0) Generic "7.2.0" Session(WaitAof),
         "Wait for all writes of the connection to be on disk",
         tips: &[tip::ALL_SHARDS, tip::AGG_MIN], categories: "@connection @slow",
         note: "Returns immediately with `--sync always`, and is refused otherwise.";

@@ -17,6 +17,7 @@ use super::info;
 use super::timer::Timer;
 use crate::acl::audit::Audit;
 use crate::bad_argument::BadArgument;
+use crate::durability::Durability;
 use crate::in_slot;
 use crate::monitor::{Lines, Origin};
 use crate::pubsub::{MessagingCommand, UncommittedMessages};
@@ -138,6 +139,7 @@ pub(super) struct ScriptRun<'a, 'k> {
     /// The clock that TIME reads.
     pub(super) time: &'a TimeSource,
     pub(super) lastsave_reply: u64,
+    pub(super) durability: Durability,
     pub(super) next_random_seed: &'a mut u64,
     pub(super) gauges: &'a ScriptGauges,
     /// The Pub/Sub messages that the script has published so far.
@@ -288,6 +290,8 @@ impl ScriptRun<'_, '_> {
             (Place::Session(C::Ping | C::Echo), 2) => reply.bulk(args.get(1)),
             (Place::Session(C::Time), _) => self.time.write(self.keyspace.now(), reply),
             (Place::Session(C::LastSave), _) => reply.integer(self.lastsave_reply as i64),
+            (Place::Session(C::Wait), _) => self.durability.wait(args, reply),
+            (Place::Session(C::WaitAof), _) => self.durability.write_synced_counts(args, reply),
             (Place::Session(C::Info), _) => info::write(args, reply)?,
             // COMMAND is the only container that resolves without a subcommand.
             (Place::Session(C::Command) | Place::Container(_), _) => docs::command(args, reply),

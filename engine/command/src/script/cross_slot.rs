@@ -20,6 +20,7 @@ use super::gauges::{Killable, ScriptGauges, ScriptKind};
 use super::timer::{ScriptTime, Timer};
 use super::{SCRIPTS_DISABLED, ScriptLimits, ScriptingState, forwarded_keys};
 use crate::acl::audit::Audit;
+use crate::durability::Durability;
 use crate::function::{FUNCTION_NOT_FOUND_ERROR, SharedCatalog};
 use crate::pubsub::{Message, UncommittedMessages};
 use crate::time::TimeSource;
@@ -54,6 +55,7 @@ pub struct CrossSlotScripts {
     wall_clock: Option<fn() -> Duration>,
     /// What LASTSAVE returns inside a script.
     lastsave_reply: u64,
+    durability: Durability,
     /// Seeds `math.random` and commands such as SRANDMEMBER.
     seed: u64,
     hasher: KeyHasher,
@@ -98,6 +100,7 @@ impl ScriptingState {
             time_limit: self.timer.time_limit,
             wall_clock: self.time.clock,
             lastsave_reply: self.lastsave_reply,
+            durability: self.durability,
             seed: hasher.hash(&self.next_random_seed.to_le_bytes()),
             hasher,
             value_bytes_max,
@@ -234,6 +237,7 @@ impl CrossSlotScript {
             timer,
             time,
             lastsave_reply: settings.lastsave_reply,
+            durability: settings.durability,
             next_random_seed: &mut settings.seed,
             gauges: &settings.gauges,
             published,

@@ -21,7 +21,7 @@ mod transaction;
 
 use crate::shard::mesh::shard_request::ResettableStatsSnapshot;
 use cluster::TopologyCache;
-pub(crate) use persistence::last_save_unix_seconds;
+pub(crate) use persistence::{durability, last_save_unix_seconds};
 use sentinel::SentinelEvents;
 
 /// A shard's state for these commands.

@@ -106,6 +106,7 @@ impl Shard {
         clients.resolve_transactions(slots.tick_transactions(env));
         slots.drop_idle_history(env.context.now.moment);
         slots.scripts.lastsave_reply = super::server_commands::last_save_unix_seconds(&env.context);
+        slots.scripts.durability = super::server_commands::durability(&env.context);
         if let Some(warning) = slots.scripts.take_warning(env.context.now.moment) {
             env.context.warn(warning);
         }

@@ -344,7 +344,7 @@ fn command_info_is_that_of_redis() {
 
 /// Redis 7.2 allows blocking commands in scripts, and Pub/Sub needs a node that has joined.
 fn lacks_flag(command: &command::Command, flag: &str) -> bool {
-    command.flags.contains(Flags::BLOCKING) && flag.contains("noscript")
+    (command.flags.contains(Flags::BLOCKING) || command.name == "wait") && flag.contains("noscript")
         || command.flags.contains(Flags::PUBSUB) && flag.contains("loading")
 }
 

@@ -112,3 +112,19 @@ fn a_library_beyond_a_limit_is_refused() {
         assert_reply(&mut node, &library(number, &code), if number < 16 { "$" } else { "16 MiB" });
     }
 }
+
+#[test]
+fn wait_and_waitaof_return_at_once() {
+    let mut node = node_with("return redis.pcall(unpack(args))");
+    for call in ["FCALL f 0", "FCALL f 2 a b", "EVAL \"return redis.pcall(unpack(ARGV))\" 1 a"] {
+        for (command, reply) in [
+            ("WAIT 1 0", ":0"),
+            ("WAIT 1 -1", "-ERR timeout is negative"),
+            ("WAITAOF 0 1 0", "*2 :0 :0"),
+            ("WAITAOF 0 x 0", "-ERR value is not an integer"),
+            ("WAITAOF 1 0 0", "no --data-dir"),
+        ] {
+            assert_reply(&mut node, &format!("{call} {command}"), reply);
+        }
+    }
+}

@@ -1,7 +1,8 @@
 //! The commands about durability: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE, WAITAOF and INFO
 //! persistence.
 
-use piccolo_resp::{Args, Reply, number};
+use piccolo_command::durability::Durability;
+use piccolo_resp::{Args, Reply};
 use piccolo_schema::features::DATA_DIRECTORY;
 use piccolo_wal::SyncPolicy;
 use piccolo_wal::message::DiskFault;
@@ -12,9 +13,6 @@ use crate::shard::context::Context;
 use crate::stats::counters::SharedCounters;
 
 const NO_DISK_ERROR: &str = "ERR nothing can be saved: this node has no --data-dir";
-const WAITAOF_NEEDS_DISK_ERROR: &str = "ERR WAITAOF cannot be used: this node has no --data-dir";
-const WAITAOF_NEEDS_SYNC_ALWAYS_ERROR: &str =
-    "ERR WAITAOF cannot be used: it requires --sync always";
 
 impl ServerCommandCall<'_> {
     /// Replies with `status` once the WALs are fsynced. Returns false if it must wait for earlier
@@ -114,23 +112,11 @@ pub(crate) fn last_save_unix_seconds(context: &Context) -> u64 {
     saved.min().unwrap_or(0).max(context.started_at_wall.0) / 1000
 }
 
-/// WAITAOF answers at once: with `--sync always`, every acknowledged write is durable.
-pub(super) fn wait_aof(context: &Context, args: &Args<'_>, reply: &mut Reply<'_>) {
-    let is_count = |word| number::parse_i64(word).is_some_and(|count| count >= 0);
-    match context.settings.disk.as_ref().map(|disk| disk.sync) {
-        None => reply.error(WAITAOF_NEEDS_DISK_ERROR),
-        Some(SyncPolicy::EverySecond | SyncPolicy::Never) => {
-            reply.error(WAITAOF_NEEDS_SYNC_ALWAYS_ERROR);
-        }
-        Some(SyncPolicy::Always) if args.iter().skip(1).all(is_count) => {
-            reply.array(2);
-            reply.integer(1);
-            reply.integer(if context.members.features & DATA_DIRECTORY == 0 {
-                0
-            } else {
-                context.acknowledging_followers() as i64
-            });
-        }
-        Some(SyncPolicy::Always) => reply.error("ERR value is not an integer or out of range"),
-    }
+/// What WAIT and WAITAOF report. With `--sync always`, every acknowledged write is durable.
+pub(crate) fn durability(context: &Context) -> Durability {
+    let followers = context.acknowledging_followers() as u8;
+    let sync = context.settings.disk.as_ref().map(|disk| disk.sync);
+    let with_disk = if context.members.features & DATA_DIRECTORY == 0 { 0 } else { followers };
+    let synced_followers = (sync == Some(SyncPolicy::Always)).then_some(with_disk);
+    Durability { followers, has_disk: sync.is_some(), synced_followers }
 }

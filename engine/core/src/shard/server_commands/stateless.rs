@@ -2,7 +2,7 @@
 
 use piccolo_command as command;
 use piccolo_command::SessionCommand;
-use piccolo_resp::{Args, Reply, number};
+use piccolo_resp::{Args, Reply};
 
 use super::cluster::CLUSTER_DISABLED_ERROR;
 use super::dispatch::ServerCommandCall;
@@ -52,10 +52,10 @@ impl ServerCommandCall<'_> {
             SessionCommand::Info => reply.verbatim(*b"txt", &self.info_text(args, listener_kind)),
             SessionCommand::Help => command::help::write(args, reply),
             SessionCommand::Latency => latency(args, reply),
-            SessionCommand::Wait => {
-                wait(args, self.env.context.acknowledging_followers(), reply);
+            SessionCommand::Wait => persistence::durability(&self.env.context).wait(args, reply),
+            SessionCommand::WaitAof => {
+                persistence::durability(&self.env.context).wait_aof(args, reply);
             }
-            SessionCommand::WaitAof => persistence::wait_aof(&self.env.context, args, reply),
             SessionCommand::LastSave => {
                 reply.integer(persistence::last_save_unix_seconds(&self.env.context) as i64);
             }
@@ -71,20 +71,6 @@ impl ServerCommandCall<'_> {
             }
             _ => reply.error("ERR Command not allowed inside a transaction"),
         }
-    }
-}
-
-/// WAIT answers at once, whatever its arguments: every acknowledged write is on `followers` nodes
-/// besides the leader.
-fn wait(args: &Args<'_>, followers: usize, reply: &mut Reply<'_>) {
-    let millis = number::parse_i64(args.get(2));
-    if number::parse_i64(args.get(1)).is_none() {
-        return reply.error("ERR value is not an integer or out of range");
-    }
-    match millis {
-        None => reply.error("ERR timeout is not an integer or out of range"),
-        Some(..0) => reply.error("ERR timeout is negative"),
-        Some(_) => reply.integer(followers as i64),
     }
 }
 
