@@ -114,3 +114,16 @@ fn waitaof_in_a_function_counts_the_disk_with_sync_always() {
         assert_eq!(client.call_retrying(call), Reply::Integer(1));
     }
 }
+
+#[test]
+fn the_time_limit_is_a_read_only_setting_under_the_names_of_redis() {
+    let node = Node::start_single("functions-config", &["--script-time-max", "1234"]);
+    let mut client = node.connect();
+    for name in ["busy-reply-threshold", "lua-time-limit"] {
+        let pair = [name, "1234"].map(|word| Reply::bulk(word.as_bytes()));
+        assert_eq!(client.call(&["CONFIG", "GET", name]), Reply::Array(pair.into()));
+        assert_eq!(client.call(&["CONFIG", "SET", name, "1234"]), Reply::ok());
+        let refusal = client.call(&["CONFIG", "SET", name, "10"]);
+        assert!(refusal.error().unwrap().contains("--script-time-max"));
+    }
+}

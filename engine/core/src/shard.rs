@@ -161,6 +161,7 @@ impl Shard {
     /// Sets the time limit of scripts and their clock. The default is [`ScriptTime::default`].
     pub fn set_script_time(&mut self, time: ScriptTime) {
         self.slots.scripts.timer.time_limit = time;
+        self.env.context.settings.script_time_max = time.max;
     }
 
     /// Gives TIME a clock that returns the time since 1970. Without one, TIME counts microseconds

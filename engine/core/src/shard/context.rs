@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use piccolo_command::Command;
+use piccolo_command::script::timer::ScriptTime;
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::{ClusterId, NodeId, Slot};
@@ -103,6 +104,7 @@ impl Context {
                 disk: None,
                 event_classes: EventClasses::default(),
                 sentinel_names: [DEFAULT_SENTINEL_NAME.to_owned()].into(),
+                script_time_max: ScriptTime::default().max,
                 tracking_keys_max: 250_000,
             },
             users: UserView::new(shared[0].users().clone()),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use piccolo_resp::parse::Limits;
 use piccolo_store::Policy;
@@ -32,6 +33,8 @@ pub(crate) struct Settings {
     pub(crate) sentinel_names: BTreeSet<String>,
     /// `tracking-table-max-keys`, for each shard; 0 for no limit.
     pub(crate) tracking_keys_max: usize,
+    /// The time limit of scripts, for CONFIG GET.
+    pub(crate) script_time_max: Duration,
 }
 
 /// A run-time change of one setting.

@@ -25,6 +25,12 @@ const REWRITE_UNSUPPORTED_ERROR: &str = "ERR Rewriting config file: not supporte
 
 const NOT_AN_INTEGER_ERROR: &str = "argument couldn't be parsed into an integer";
 
+/// Redis' names for how long a script can keep other clients waiting. They are read-only: Redis
+/// lets the script continue after that time, so a value that suits Redis would abort scripts here.
+const SCRIPT_TIME_SETTINGS: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
+const SCRIPT_TIME_IMMUTABLE_ERROR: &str = "a slow script is rolled back instead of causing BUSY \
+     replies; set that limit with --script-time-max";
+
 /// Redis' settings for the compact encoding of collections (listpack, ziplist, intset). Here the
 /// limits are fixed. No reply about elements depends on them, so CONFIG SET accepts any number to
 /// keep tuning tools working; CONFIG GET reports the actual limits.
@@ -97,6 +103,8 @@ fn all(context: &Context, listener_kind: ListenerKind) -> Vec<(&'static str, Vec
         ("tracking-table-max-keys", text(&settings.tracking_keys_max.to_string())),
     ];
     all.extend(COMPACT_ENCODING_SETTINGS.map(|(name, limit)| (name, text(&limit.to_string()))));
+    let script_millis = settings.script_time_max.as_millis().to_string();
+    all.extend(SCRIPT_TIME_SETTINGS.map(|name| (name, text(&script_millis))));
     if let Some(disk) = &settings.disk {
         all.push(("appendfsync", text(disk.sync.redis_name())));
         all.push(("dir", disk.path.as_os_str().as_encoded_bytes().to_vec()));
@@ -222,6 +230,9 @@ fn settings(
                 match all(context, listener_kind).iter().find(|(known, _)| known.as_bytes() == name)
                 {
                     Some((_, same)) if same == value => {}
+                    Some((known, _)) if SCRIPT_TIME_SETTINGS.contains(known) => {
+                        return Err(failed(SCRIPT_TIME_IMMUTABLE_ERROR));
+                    }
                     Some(_) => return Err(failed("can't set immutable config")),
                     None => {
                         let what = "Unknown option or number of arguments for CONFIG SET";
