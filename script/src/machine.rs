@@ -56,6 +56,7 @@ pub struct Machine {
     /// The functions of each loaded library, by its id and their names. Those of a deleted library
     /// stay until the VM is recreated.
     function_libraries: BTreeMap<u64, BTreeMap<Vec<u8>, (RegistryRef, Header)>>,
+    has_compiled_library: bool,
     /// Whether the globals `KEYS` and `ARGV` are set.
     has_script_input: bool,
     /// The source length of all cached scripts together, with a fixed overhead for each.
@@ -98,6 +99,7 @@ impl Machine {
             compiled: BTreeMap::new(),
             library_loader,
             function_libraries: BTreeMap::new(),
+            has_compiled_library: false,
             has_script_input: false,
             cached_script_bytes: 0,
             random_state: seed,

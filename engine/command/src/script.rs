@@ -36,7 +36,7 @@ use cache::{ScriptCache, ScriptSha};
 use caller::{CallerCache, split_key_count};
 use calls::{BUFFER_BYTES_KEPT, CallBuffers, ScriptHost, ScriptRun};
 use execution::{Restart, ScriptExecution};
-use gauges::{ScriptGauges, ScriptKind};
+use gauges::{ScriptGauges, ScriptKind, ScriptMemory};
 use timer::Timer;
 
 pub use caller::Caller;
@@ -155,6 +155,26 @@ impl ScriptingState {
         (self.cache, self.vm) = (ScriptCache::default(), None);
         self.gauges.set_cached_scripts(0);
         self.gauges.set_bytes(0);
+    }
+
+    /// Frees the VMs that have compiled libraries, if no library is left.
+    pub fn free_deleted_libraries(&mut self) {
+        if self.libraries.lock().last_known().bytes == 0 {
+            self.spare_machines.lock().retain(|vm| !vm.has_compiled_library());
+            if self.vm.take_if(|vm| vm.has_compiled_library()).is_some() {
+                self.gauges.set_bytes(0);
+            }
+        }
+    }
+
+    /// Updates [`ScriptGauges::memory_by_kind`].
+    pub fn publish_memory(&self) {
+        let mut by_kind = [self.cache.bytes(), self.libraries.lock().last_known().bytes]
+            .map(|bytes| ScriptMemory { vm_bytes: 0, source_bytes: bytes as u64 });
+        for vm in self.spare_machines.lock().iter().chain(&self.vm) {
+            by_kind[usize::from(vm.has_compiled_library())].vm_bytes += vm.bytes() as u64;
+        }
+        *self.gauges.memory_by_kind() = by_kind;
     }
 
     /// Until [`Self::must_restart`], a script that needs another slot is aborted, whether or not it

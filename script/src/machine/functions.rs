@@ -55,6 +55,11 @@ impl Host for TopLevelHost<'_> {
 }
 
 impl Machine {
+    /// Whether the heap may hold code of a function library, if only as garbage.
+    pub fn has_compiled_library(&self) -> bool {
+        self.has_compiled_library
+    }
+
     /// Runs the top level of a library, and returns what it registers. The VM keeps nothing.
     ///
     /// # Errors
@@ -99,6 +104,7 @@ impl Machine {
         take: impl Fn(&mut Stack, Registration) -> T,
     ) -> Result<Vec<T>, String> {
         self.prepare_to_compile();
+        self.has_compiled_library = true;
         let Self { state, random_state, .. } = self;
         state.stack().push_from_registry(self.error_handler);
         state.stack().push_from_registry(self.library_loader);

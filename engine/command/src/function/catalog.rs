@@ -17,7 +17,7 @@ pub struct Catalog {
     /// By their names in lowercase.
     pub(super) functions: BTreeMap<Vec<u8>, Arc<Function>>,
     /// The sum of the libraries' sizes.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     last_library_id: u64,
 }
 

@@ -50,6 +50,10 @@ impl ScriptCache {
         self.sources.get(text)
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(super) fn len(&self) -> usize {
         self.sources.len()
     }

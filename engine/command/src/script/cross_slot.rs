@@ -36,7 +36,7 @@ const LIBRARY_LOAD_TIME_MAX: Duration = Duration::from_millis(500);
 pub(super) struct SpareMachines(Arc<Mutex<Vec<Machine>>>);
 
 impl SpareMachines {
-    fn lock(&self) -> MutexGuard<'_, Vec<Machine>> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Vec<Machine>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -53,6 +53,15 @@ pub struct RunningFunction {
     pub(crate) duration: Duration,
 }
 
+/// The memory of either scripts or functions.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ScriptMemory {
+    /// Idle VMs. One that has compiled a library counts for functions, even if it runs scripts too.
+    pub vm_bytes: u64,
+    /// The script cache, or the catalog.
+    pub source_bytes: u64,
+}
+
 /// A shard's script metrics, and the flag by which SCRIPT KILL stops its script. The shard that
 /// runs the scripts writes the metrics; any thread may read them, or kill.
 #[derive(Debug, Default)]
@@ -68,12 +77,18 @@ pub struct ScriptGauges {
     /// The number of KILL commands so far. A suspended script stops if it changes.
     kill_count_by_kind: [AtomicU64; 2],
     running_function: Mutex<Option<RunningFunction>>,
+    memory_by_kind: Mutex<[ScriptMemory; 2]>,
 }
 
 impl ScriptGauges {
     /// Memory used by the Lua VM.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed)
+    }
+
+    /// The memory of scripts and of functions, as of the shard's last tick.
+    pub fn memory_by_kind(&self) -> MutexGuard<'_, [ScriptMemory; 2]> {
+        self.memory_by_kind.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The number of cached scripts.

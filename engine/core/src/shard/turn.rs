@@ -107,6 +107,7 @@ impl Shard {
         slots.drop_idle_history(env.context.now.moment);
         slots.scripts.lastsave_reply = super::server_commands::last_save_unix_seconds(&env.context);
         slots.scripts.durability = super::server_commands::durability(&env.context);
+        slots.scripts.publish_memory();
         if let Some(warning) = slots.scripts.take_warning(env.context.now.moment) {
             env.context.warn(warning);
         }

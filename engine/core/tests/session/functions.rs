@@ -128,3 +128,20 @@ fn wait_and_waitaof_return_at_once() {
         }
     }
 }
+
+#[test]
+fn info_reports_the_memory_of_functions_and_scripts_until_they_are_flushed() {
+    let mut node = node_with("return 1");
+    for (lines, expected) in [
+        ("FCALL f 0", [true, true, false, false]),
+        ("FUNCTION FLUSH", [false; 4]),
+        ("EVAL \"return 1\" 0", [false, false, true, true]),
+        ("SCRIPT FLUSH", [false; 4]),
+    ] {
+        node.call(node.client, lines);
+        let info = node.call(node.client, "INFO memory");
+        let is_used = ["vm_functions", "functions", "vm_eval", "scripts_eval"]
+            .map(|name| !info.contains(&format!("used_memory_{name}:0")));
+        assert_eq!(is_used, expected, "{lines}: {info}");
+    }
+}

@@ -50,6 +50,7 @@ impl Clients {
                 }
                 Message::Grant(poll, update) => {
                     slots.scripts.libraries.lock().on_grant(poll, &update, now);
+                    slots.scripts.free_deleted_libraries();
                     self.connections.task_queue.wake_library_waiters();
                 }
                 Message::Revoke(epoch) => slots.scripts.libraries.lock().on_revoke(epoch, now),

@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 
 use piccolo_command::acl::DenialReason;
 use piccolo_command::number::{CommandNumber, OTHER};
+use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::{self as command, REDIS_VERSION};
 use piccolo_resp::Args;
 use piccolo_schema::features::KEY_COUNTS;
@@ -97,6 +98,7 @@ const RESETTABLE_COUNTERS: [(&str, CounterReader); 23] = [
 impl ServerCommandCall<'_> {
     /// The text of INFO, up to the title of the keyspace section.
     pub(super) fn info_text(&self, args: &Args<'_>, listener_kind: ListenerKind) -> String {
+        self.slots.scripts.publish_memory();
         let (context, baseline) = (&self.env.context, &self.server_commands.stats_baseline);
         let client = self.clients.connections.get(self.connection_id);
         let is_database_evictable = client.is_none_or(|client| client.session.database.is_cache());
@@ -281,10 +283,14 @@ fn write_memory_section(
     text: &mut String,
 ) {
     let usage @ MemoryUsage { used, peak, resident, .. } = MemoryUsage::of(context);
+    let [(eval_vms, scripts), (function_vms, libraries)] =
+        [ScriptKind::Eval, ScriptKind::Function].map(|kind| script_memory(context, kind));
     let sizes = [
         ("used_memory", used),
         ("used_memory_rss", resident),
         ("used_memory_peak", peak),
+        ("used_memory_vm_total", eval_vms + function_vms),
+        ("used_memory_scripts", scripts + libraries),
         ("maxmemory", context.memory.node_bytes_max as u64),
     ];
     for (name, bytes) in sizes {
@@ -292,6 +298,10 @@ fn write_memory_section(
         line(text, format_args!("{name}_human:{}", human_bytes(bytes)));
     }
     line(text, format_args!("used_memory_lua:{}", sum_over_shards(context, |s| s.scripts.bytes())));
+    line(text, format_args!("used_memory_vm_eval:{eval_vms}"));
+    line(text, format_args!("used_memory_vm_functions:{function_vms}"));
+    line(text, format_args!("used_memory_scripts_eval:{scripts}"));
+    line(text, format_args!("used_memory_functions:{libraries}"));
     line(
         text,
         format_args!(
@@ -303,6 +313,12 @@ fn write_memory_section(
     line(text, format_args!("maxmemory_policy:{policy}"));
     let ratio = usage.fragmentation_ratio();
     line(text, format_args!("mem_fragmentation_ratio:{ratio:.2}"));
+}
+
+/// The bytes of the VMs and of the sources, over all shards.
+fn script_memory(context: &Context, kind: ScriptKind) -> (u64, u64) {
+    let shards = context.shared.iter().map(|it| it.scripts.memory_by_kind()[kind as usize]);
+    shards.fold((0, 0), |(vms, sources), it| (vms + it.vm_bytes, sources + it.source_bytes))
 }
 
 /// Formats a size as in the `_human` fields of Redis: `1.50M`.
