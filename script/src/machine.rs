@@ -163,7 +163,7 @@ impl Machine {
     fn compile(&mut self, text: &[u8]) -> Result<(RegistryRef, Header), String> {
         let (header, code) = Header::parse_shebang(text)?;
         self.prepare_to_compile();
-        libraries::compile(self.state.stack(), c"@user_script", code)
+        libraries::compile(self.state.stack(), c"@user_script", code, true)
             .map_err(|why| format!("ERR Error compiling script (new function): {why}"))?;
         let compiled = (self.state.stack().pop_into_registry(), header);
         self.compiled.insert(text.into(), compiled);

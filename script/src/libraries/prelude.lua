@@ -30,9 +30,14 @@ keep_only(numbers, [[abs acos asin atan atan2 ceil cos cosh deg exp floor fmod f
 keep_only(coroutine, "create resume running status wrap yield")
 keep_only(os, "clock")
 
--- What preprocess/dialect.rs writes in place of `arg` and `#`.
+-- What preprocess/dialect.rs writes in place of `arg`, `#` and some called fields.
 globals.__pack = pack
 globals.__length = setmetatable({}, freeze({ __pow = function(_, value) return length(value) end }))
+function globals.__field(library, name)
+    local value = library[name]
+    if value ~= nil then return value end
+    return function() error("attempt to call field '" .. name .. "' (a nil value)", 2) end
+end
 
 for name, value in pairs({
     LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,

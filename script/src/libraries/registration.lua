@@ -82,7 +82,9 @@ return function(top_level)
     end
     strict(api)
     local fallback = {
-        __index = strict({ redis = api, server = api, __pack = __pack, __length = __length }),
+        __index = strict({
+            redis = api, server = api, __pack = __pack, __length = __length, __field = __field,
+        }),
     }
     registered.environment = freeze(setmetatable({}, fallback))
     set_environment(top_level, registered.environment)()

@@ -70,7 +70,13 @@ impl Machine {
         code: &[u8],
         has_timed_out: &mut dyn FnMut() -> bool,
     ) -> Result<Vec<Registration>, String> {
-        let registered = self.run_library(code, has_timed_out, |_, registration| registration);
+        let mut registered = self.run_library(code, true, has_timed_out, |_, it| it);
+        // Optimized code looks up a built-in function after its arguments, and so may report
+        // another missing global than Lua 5.1 does.
+        if registered.as_ref().is_err_and(|why| why.contains("nonexistent global")) {
+            self.clean_up_after_run();
+            registered = self.run_library(code, false, has_timed_out, |_, it| it).and(registered);
+        }
         self.clean_up_after_run();
         registered
     }
@@ -87,7 +93,7 @@ impl Machine {
                 .copied()
                 .ok_or_else(|| "ERR Function not found".into());
         }
-        let loaded = self.run_library(code.library_code, has_timed_out, |stack, it| {
+        let loaded = self.run_library(code.library_code, true, has_timed_out, |stack, it| {
             (it.name, (stack.pop_into_registry(), it.flags.header()))
         });
         self.state.stack().truncate(0);
@@ -100,6 +106,7 @@ impl Machine {
     fn run_library<T>(
         &mut self,
         code: &[u8],
+        may_optimize: bool,
         has_timed_out: &mut dyn FnMut() -> bool,
         take: impl Fn(&mut Stack, Registration) -> T,
     ) -> Result<Vec<T>, String> {
@@ -108,7 +115,7 @@ impl Machine {
         let Self { state, random_state, .. } = self;
         state.stack().push_from_registry(self.error_handler);
         state.stack().push_from_registry(self.library_loader);
-        libraries::compile(state.stack(), c"@user_function", code)
+        libraries::compile(state.stack(), c"@user_function", code, may_optimize)
             .map_err(|why| format!("ERR Error compiling function: {why}"))?;
         let mut host = TopLevelHost { has_timed_out };
         let mut run = ScriptRun::new(&mut host, random_state, FUNCTION_CHUNK_NAME);

@@ -68,6 +68,11 @@ pub(crate) fn translate_lua51_to_luau(code: &[u8]) -> TranslatedSource<'_> {
             (Token::String, [b'"' | b'\'', ..]) => rewriter.adapt_escapes(at, text),
             // Lua 5.1 ignores `__len` of tables. `^` takes the same operand as `#`.
             (Token::Operator, b"#") if mentions_len => rewriter.edit(at, 1, " __length^"),
+            (Token::Word, b"os" | b"redis" | b"server")
+                if !matches!(previous, b"." | b":" | b"::" | b"function") =>
+            {
+                rewriter.name_unavailable_function(text, at, rest);
+            }
             _ => {}
         }
         rewriter.track_functions(text, at, rest);
@@ -98,6 +103,27 @@ impl Rewriter {
             } else if let Some((_, b'u' | b'x' | b'z')) = bytes.next() {
                 self.edit(at, 1, "");
             }
+        }
+    }
+
+    /// Rewrites a call such as `os.time()` to `__field(os,'time')()`, if the sandbox may lack the
+    /// function. Luau's error would not name it, and it must stay nil for code that tests for it.
+    fn name_unavailable_function(&mut self, library: &[u8], at: usize, rest: &[u8]) {
+        let Some(mut rest @ [b'a'..=b'z', ..]) = rest.strip_prefix(b".") else { return };
+        let Some((_, name)) = next_token(&mut rest, false) else { return };
+        let may_be_nil =
+            if library == b"os" { name != b"clock" } else { name == b"register_function" };
+        if may_be_nil && matches!(next_token(&mut rest, false), Some((_, b"(" | b"{"))) {
+            let dot = at + library.len();
+            self.edit(dot, 1, ",'");
+            self.edit(dot + 1 + name.len(), 0, "')");
+            // A replacement sorts after an insertion of `local arg` at the same offset.
+            let call = match library {
+                b"os" => "__field(os",
+                b"redis" => "__field(redis",
+                _ => "__field(server",
+            };
+            self.edit(at, library.len(), call);
         }
     }
 

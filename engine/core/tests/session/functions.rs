@@ -10,6 +10,11 @@ fn load(name: &str, body: &str) -> String {
     format!("FUNCTION LOAD REPLACE \"#!lua name={name}\\n{code}\"")
 }
 
+/// Loads the function `f`, after a line of other code.
+fn load_after(top_level: &str, body: &str) -> String {
+    load("f", body).replacen("\\n", &format!("\\n{top_level}\\n"), 1)
+}
+
 fn node_with(body: &str) -> Node {
     let mut node = Node::new(None);
     assert_eq!(node.call(node.client, &load("f", body)), "$1 f");
@@ -143,5 +148,28 @@ fn info_reports_the_memory_of_functions_and_scripts_until_they_are_flushed() {
         let is_used = ["vm_functions", "functions", "vm_eval", "scripts_eval"]
             .map(|name| !info.contains(&format!("used_memory_{name}:0")));
         assert_eq!(is_used, expected, "{lines}: {info}");
+    }
+}
+
+#[test]
+fn a_call_of_an_unavailable_function_names_it() {
+    let mut node = Node::new(None);
+    for (body, reply) in [
+        ("server.register_function{}", ":2: attempt to call field 'register_function' (a nil"),
+        ("return (function(...)os.time(arg) end)()", "attempt to call field 'time' (a nil value)"),
+        ("return type(redis.register_function)", "$3 nil"),
+        ("local os = {} function os.f(x) return x end return os.f(3) + ({os=os}).os.f(4)", ":7"),
+    ] {
+        assert_reply(&mut node, &format!("{}\nFCALL f 0", load("f", body)), reply);
+    }
+}
+
+#[test]
+fn the_top_level_fails_at_its_first_missing_global() {
+    let mut node = Node::new(None);
+    for (code, name) in [("getmetatable(_G)", "getmetatable"), ("type(math)", "type"), ("_G", "_G")]
+    {
+        let error = format!("nonexistent global variable '{name}'");
+        assert_reply(&mut node, &load_after(&format!("local x = {code}"), ""), &error);
     }
 }
