@@ -173,3 +173,40 @@ fn the_top_level_fails_at_its_first_missing_global() {
         assert_reply(&mut node, &load_after(&format!("local x = {code}"), ""), &error);
     }
 }
+
+#[test]
+fn a_counter_in_a_variable_of_the_library_is_refused() {
+    let mut node = Node::new(None);
+    for body in [
+        "n = n + 1; return n",
+        "n = n - args[1] return {keys[1], n}",
+        "if args[1] then error('x') end n = n + 1 return 'id:' .. tostring(n)",
+        "n = n + 1 redis.call('set', keys[1], n)",
+    ] {
+        let error = "-LIMIT the function on line 3 counts in the library's variable 'n'";
+        assert_reply(&mut node, &load_after("local n = 0", body), error);
+    }
+}
+
+#[test]
+fn caches_and_scratch_variables_are_not_taken_for_counters() {
+    let mut node = Node::new(None);
+    for (helpers, body) in [
+        ("", "if not t.x then t.x = 1 n = n + 1 end return n"),
+        ("", "if t.x then return n end t.x = 1 n = n + 1 return n"),
+        ("", "n = n + 1 t[n] = 1 return t[n]"),
+        ("", "n = 0 n = n + 1 return n"),
+        ("", "n = n + 2 local r = redis.call('echo', n) n = n - 2 return r - 1"),
+        ("", "local n = n + 1 return n"),
+        ("", "local n = #t n = n + 1 return n"),
+        ("", "t.n = n + 1 return t.n, n"),
+        ("local args", "args = #t args = args + 1 return args"),
+        ("local function reset() n, t[1] = 0, 0 end", "reset() n = n + 1 return n"),
+        ("local function get(at) t.used = at return 1 end", "n = n + 1 return get(n)"),
+        ("local function id() n = n + 1 return n end t.x = id()", "return t.x"),
+    ] {
+        let load = load_after(&format!("local n, t = 0, {{}} {helpers}"), body);
+        let replies = node.call(node.client, &format!("{load}\nFCALL f 0\nFCALL f 0"));
+        assert_eq!(replies, "$1 f :1 :1", "{body}");
+    }
+}
