@@ -58,8 +58,11 @@ fn function_libraries_are_imported_or_reported_as_skipped() {
         assert_eq!(client.call(&["FCALL", "f", "0"]).text(), "theirs");
         assert_eq!(client.call(&["FUNCTION", "FLUSH"]), Reply::ok());
     }
-    redis.run_commands("ACL SETUSER default -function");
-    assert_output(&mut import(&redis.url(), &node), 0, "libraries are not copied: NOPERM");
+    redis.run_commands("ACL SETUSER default -function|list");
+    assert_output(&mut import(&redis.url(), &node), 1, "allow +function|list");
+    assert_output(import(&redis.url(), &node).arg("--partial"), 0, "1 function library: NOPERM");
+    redis.run_commands("FUNCTION FLUSH");
+    assert_output(&mut import(&redis.url(), &node), 0, "imported 0 keys");
 }
 
 #[test]

@@ -114,6 +114,11 @@ pub fn run_with_tls(
     write!(out, "{summary}").unwrap_or_default();
     match summary.missed(database.is_some()) {
         keys @ 1.. if !flags.partial => Err(ImportError::LeftOut(keys)),
+        _ if summary.has_unreadable_libraries && !flags.partial => {
+            let why = "its function libraries cannot be read: allow +function|list (--partial \
+                       skips them)";
+            Err(ImportError::Refused("the source".into(), why.into()))
+        }
         _ if summary.skipped_library_count > 0 && !flags.partial => {
             let why = "not all function libraries were loaded (--partial accepts that)";
             Err(ImportError::Refused("the target".into(), why.into()))

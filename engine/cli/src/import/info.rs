@@ -56,6 +56,11 @@ impl Info {
         (!has_saved && (writes > 0 || !self.is_replica())).then_some(writes)
     }
 
+    /// The number of function libraries, if the server reports it.
+    pub(super) fn library_count(&self) -> Option<usize> {
+        self.field("number_of_libraries")?.parse().ok()
+    }
+
     pub(super) fn evicted_key_count(&self) -> Option<&str> {
         self.field("evicted_keys")
     }

@@ -1,9 +1,11 @@
 //! Imports function libraries. Like a key, a library replaces one of the same name.
 
 use piccolo_resp::value;
+use piccolo_text::plural::count_phrase;
 
 use super::connection::RetryingConnection;
 use super::error::ImportError;
+use super::info::Info;
 use super::socket::{encode_command, error_code, status_or_error_text};
 use super::target::Target;
 
@@ -15,12 +17,23 @@ const QUOTED_BYTES_MAX: usize = 80;
 /// Copies the libraries of a server. A server before Redis 7 has none.
 pub(super) fn copy_from(
     source: &mut RetryingConnection,
+    info: &Info,
     target: &mut Target,
 ) -> Result<(), ImportError> {
     let reply = source.call(&[b"FUNCTION", b"LIST", b"WITHCODE"])?;
-    if error_code(&reply).is_some() && !reply.starts_with(b"-ERR unknown command") {
-        let why = status_or_error_text(&reply);
-        target.summary.notes.insert(format!("any function libraries are not copied: {why}"));
+    if error_code(&reply).is_some() {
+        let (why, summary) = (status_or_error_text(&reply), &mut target.summary);
+        match info.library_count() {
+            Some(count @ 1..) => {
+                let libraries = count_phrase(count, "function library", "function libraries");
+                summary.notes.insert(format!("skipped {libraries}: {why}"));
+                summary.has_unreadable_libraries = true;
+            }
+            None if !reply.starts_with(b"-ERR unknown command") => {
+                summary.notes.insert(format!("any function libraries are not copied: {why}"));
+            }
+            _ => {}
+        }
     }
     for library in value::array_items(&reply).into_iter().flatten() {
         let fields: Vec<_> =

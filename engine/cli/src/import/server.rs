@@ -89,8 +89,8 @@ impl SourceDeployment {
                 target.summary.count_skipped_keys(SkipReason::Database(database), keys);
             }
         }
-        for (connection, _) in &mut self.nodes {
-            libraries::copy_from(connection, target)?;
+        for (connection, info) in &mut self.nodes {
+            libraries::copy_from(connection, info, target)?;
         }
         let start = unix_millis();
         let copied = self.scan_all_databases("importing", &key_counts, target, start)?;

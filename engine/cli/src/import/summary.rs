@@ -25,6 +25,8 @@ pub(super) struct Summary {
     /// The target's replies with the names of the loaded function libraries.
     pub(super) imported_libraries: BTreeSet<Vec<u8>>,
     pub(super) skipped_library_count: usize,
+    /// Whether the source has libraries, but refuses to list them.
+    pub(super) has_unreadable_libraries: bool,
     /// Warnings for the user, each printed once as a `note:` line after the counts.
     pub(super) notes: BTreeSet<String>,
     skipped_keys_by_reason: BTreeMap<SkipReason, usize>,
