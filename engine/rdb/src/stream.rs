@@ -77,18 +77,27 @@ pub struct Pending {
     pub delivery_count: i64,
 }
 
-/// The settings and counters of idempotent XADD. The default is that of a new stream.
+/// The settings and counters of idempotent XADD. The default is that of a new stream in Redis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Idempotence {
-    /// IDMP-DURATION and IDMP-MAXSIZE.
-    pub settings: [i64; 2],
-    /// The numbers of added and of duplicate messages.
-    pub counters: [i64; 2],
+    /// IDMP-DURATION.
+    pub duration_seconds: i64,
+    /// IDMP-MAXSIZE.
+    pub ids_per_producer_max: i64,
+    /// The number of messages that were added.
+    pub added_count: i64,
+    /// The number of messages that were duplicates.
+    pub duplicate_count: i64,
 }
 
 impl Default for Idempotence {
     fn default() -> Self {
-        Self { settings: [100; 2], counters: [0; 2] }
+        Self {
+            duration_seconds: 100,
+            ids_per_producer_max: 100,
+            added_count: 0,
+            duplicate_count: 0,
+        }
     }
 }
 

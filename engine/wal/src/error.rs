@@ -5,8 +5,12 @@ use std::path::PathBuf;
 
 use super::directory::is_unreadable;
 
+/// The first format with the intents and decisions of transactions, and with rename records.
+pub(super) const TRANSACTIONS_FORMAT: u16 = 4;
+/// The first format with the expiry times of hash fields.
+pub(super) const FIELD_EXPIRY_FORMAT: u16 = 5;
 /// The newest format version of a data directory that this build reads.
-pub(super) const FORMAT: u16 = 5;
+pub(super) const FORMAT: u16 = FIELD_EXPIRY_FORMAT;
 
 const RECOVERY_ADVICE: &str = "start the node on a backup, or on the output of `piccolo backup \
     --up-to-damage` for this directory, or on an empty directory if other nodes have replicas";

@@ -13,6 +13,7 @@ use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::slot_set::SlotSet;
 use piccolo_store::{KeyHasher, Tables};
 
+use super::error::{FIELD_EXPIRY_FORMAT, TRANSACTIONS_FORMAT};
 use super::item::WalItem;
 use super::message::{Block, DiskFault, DiskStatus};
 use super::policy::SyncPolicy;
@@ -238,18 +239,18 @@ impl WalBuffer {
         }
     }
 
-    /// Upgrades the directory to format 4 before anything more is written to it. Call this before
-    /// an intent or a decision is logged: release 0.2.0 would ignore it.
-    pub fn require_format_4(&mut self) {
-        self.open_block.format_min = self.open_block.format_min.max(4);
+    /// Upgrades the directory's format before anything more is written to it. Call this before
+    /// an intent, a decision or a rename is logged: release 0.2.0 would not apply it.
+    pub fn require_transactions_format(&mut self) {
+        self.open_block.format_min = self.open_block.format_min.max(TRANSACTIONS_FORMAT);
     }
 
-    /// Upgrades the directory to format 5 if the records of these tables may have expiry times of
+    /// Upgrades the directory's format if the records of these tables may have expiry times of
     /// hash fields. Call this before they are logged.
     #[inline]
     pub fn require_format_for(&mut self, tables: &Tables) {
         if tables.had_field_expiry() {
-            self.open_block.format_min = 5;
+            self.open_block.format_min = FIELD_EXPIRY_FORMAT;
         }
     }
 

@@ -8,7 +8,6 @@ use piccolo_store::collection::{Collection, Editor, Element};
 
 use super::id::Id;
 use super::idempotence::{SETTINGS, first_live_id};
-use super::layout::producers::IdempotenceState;
 use super::layout::{
     Consumer, Group, NAME_BYTES_MAX, PendingEntry, Stream, StreamEditor, StreamMetadata,
 };
@@ -48,14 +47,9 @@ pub(crate) fn restore(reader: StreamReader<'_>, to: &mut Editor<'_>) -> Result<(
         entries_added: state.entries_added,
     });
     if state.idempotence != rdb::Idempotence::default() {
-        let rdb::Idempotence { settings, counters } = state.idempotence;
+        let settings = [state.idempotence.duration_seconds, state.idempotence.ids_per_producer_max];
         ensure(settings.iter().zip(SETTINGS).all(|(it, (_, max, _))| (1..=max).contains(it)))?;
-        to.set_idempotence_state(IdempotenceState {
-            duration_seconds: settings[0],
-            ids_per_producer_max: settings[1],
-            added_count: counters[0],
-            duplicate_count: counters[1],
-        });
+        to.set_idempotence_state(state.idempotence);
     }
     state.groups.iter().try_for_each(|group| restore_group(group, to))
 }
@@ -65,10 +59,7 @@ fn dump_idempotence(stream: Stream<'_>, now: UnixMillis) -> Result<rdb::Idempote
     if stream.message_record_counts(first_live_id(state, now)).any(|count| count > 0) {
         return Err(PayloadError::IdempotentIds);
     }
-    Ok(rdb::Idempotence {
-        settings: [state.duration_seconds, state.ids_per_producer_max],
-        counters: [state.added_count, state.duplicate_count],
-    })
+    Ok(state)
 }
 
 fn dump_group(stream: Stream<'_>, group: Group<'_>) -> rdb::Group {

@@ -1,5 +1,6 @@
 //! The options IDMP and IDMPAUTO of XADD, with which a producer can repeat it safely, and XCFGSET.
 
+use piccolo_rdb::stream::Idempotence;
 use piccolo_resp::Args;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::collection::Element;
@@ -8,20 +9,12 @@ use ring::digest;
 use smallvec::SmallVec;
 
 use super::id::Id;
-use super::layout::producers::{Fingerprint, IdempotenceState, MessageRecord};
+use super::layout::producers::{Fingerprint, MessageRecord};
 use super::layout::{Stream, StreamEditor, edit_groups};
 use crate::arguments::is_keyword;
 use crate::bad_argument::streams::BadStreamArgument;
 use crate::bad_argument::{BadArgument, parse_integer};
 use crate::call::{Call, HandlerResult};
-
-/// The state of a stream that has none stored (source: redis).
-const INITIAL_STATE: IdempotenceState = IdempotenceState {
-    duration_seconds: 100,
-    ids_per_producer_max: 100,
-    added_count: 0,
-    duplicate_count: 0,
-};
 
 /// The name, maximum and unit of each setting of XCFGSET (source: redis).
 pub(super) const SETTINGS: [(&str, i64, &str); 2] =
@@ -96,7 +89,7 @@ pub(super) fn record_message(
     id: Id,
     now: UnixMillis,
 ) {
-    let mut state = stream.as_stream().idempotence_state().unwrap_or(INITIAL_STATE);
+    let mut state = stream.as_stream().idempotence_state().unwrap_or_default();
     for _ in 0..EXPIRED_REMOVALS_MAX {
         let oldest = stream.as_stream().oldest_message_record();
         let Some(expired) = oldest.filter(|it| it.id < first_live_id(state, now)) else { break };
@@ -135,8 +128,8 @@ pub(super) fn xcfgset(call: &mut Call<'_, '_, '_>) -> HandlerResult {
             return Err(BadArgument::NoSuchKey);
         }
         let [duration, size] = parse_settings(call.args)?;
-        let old = stream.as_stream().idempotence_state().unwrap_or(INITIAL_STATE);
-        let new = IdempotenceState {
+        let old = stream.as_stream().idempotence_state().unwrap_or_default();
+        let new = Idempotence {
             duration_seconds: duration.unwrap_or(old.duration_seconds),
             ids_per_producer_max: size.unwrap_or(old.ids_per_producer_max),
             ..old
@@ -167,7 +160,7 @@ fn parse_settings(args: &Args<'_>) -> Result<[Option<i64>; 2], BadArgument> {
 }
 
 /// The records of entries with a smaller id have expired.
-pub(super) fn first_live_id(state: IdempotenceState, now: UnixMillis) -> Id {
+pub(super) fn first_live_id(state: Idempotence, now: UnixMillis) -> Id {
     Id::new(now.0.saturating_sub((state.duration_seconds as u64).saturating_mul(1000)), 0)
 }
 

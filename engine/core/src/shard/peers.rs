@@ -39,8 +39,9 @@ const CONGESTED_BYTES: usize = 32 << 10;
 pub(crate) struct Peers {
     /// The other nodes, each with the state of this shard's two outbound links to it.
     nodes: Vec<Peer>,
-    /// Peers whose welcome lacked the feature bit for renames.
-    pub(crate) without_rename_support: BTreeSet<NodeId>,
+    /// Peers of release 0.2.0 or older, whose welcome lacked the feature bit for renames. They also
+    /// lack transactions across slots, the expiry of hash fields, and functions.
+    pub(crate) on_old_release: BTreeSet<NodeId>,
     /// All of this shard's connections with other nodes, inbound and outbound.
     links: ConnectionTable<Link>,
     /// The cluster keys and protocol versions that the handshakes of all links use.
@@ -73,7 +74,7 @@ impl Peers {
     pub(crate) fn new() -> Self {
         Self {
             nodes: Vec::new(),
-            without_rename_support: BTreeSet::new(),
+            on_old_release: BTreeSet::new(),
             links: ConnectionTable::new(ClientOrPeer::Peer),
             handshake: Handshake::default(),
             unauthenticated: UnauthenticatedLinks::default(),

@@ -130,14 +130,15 @@ impl<'a> StreamReader<'a> {
     }
 
     fn idempotence(&mut self) -> Result<Idempotence> {
-        let settings = [self.count()?, self.count()?];
+        let (duration_seconds, ids_per_producer_max) = (self.count()?, self.count()?);
         for _ in 0..self.count()? {
             let _producer = self.source.string()?;
             if self.count()? > 0 {
                 return Err(PayloadError::IdempotentIds);
             }
         }
-        Ok(Idempotence { settings, counters: [self.count()?, self.count()?] })
+        let (added_count, duplicate_count) = (self.count()?, self.count()?);
+        Ok(Idempotence { duration_seconds, ids_per_producer_max, added_count, duplicate_count })
     }
 
     /// Reads a count, and that many items.

@@ -37,10 +37,12 @@ pub fn stream<'a>(
     if is_portable {
         return ValueType::portable(TYPE_WITH_COUNTERS);
     }
+    let Idempotence { duration_seconds, ids_per_producer_max, added_count, duplicate_count } =
+        state.idempotence;
     let producer_count = 0;
-    write_numbers(&state.idempotence.settings.map(i64::cast_unsigned), to);
+    write_numbers(&[duration_seconds, ids_per_producer_max].map(i64::cast_unsigned), to);
     write_length(producer_count, to);
-    write_numbers(&state.idempotence.counters.map(i64::cast_unsigned), to);
+    write_numbers(&[added_count, duplicate_count].map(i64::cast_unsigned), to);
     REDIS_8_8_TYPE
 }
 

@@ -53,7 +53,7 @@ impl Keyspace<'_> {
             return 1;
         }
         let Some(hash) = table.expiring_hash(|| key.hash, &entry) else { return 0 };
-        let (mut count, len) = (hash.expired_field_count(self.now), hash.len());
+        let (mut count, len) = (hash.overdue_field_count(self.now), hash.len());
         // Callers rely on a second lookup changing nothing: a rename does not record it.
         let stays_hidden = hash.is_large() && version == self.version && count < len;
         if count == 0 || stays_hidden {

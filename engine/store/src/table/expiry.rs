@@ -37,7 +37,7 @@ impl SlotTable {
         entry.expires.is_some_and(|at| at <= now)
             || self
                 .expiring_hash(|| hash, entry)
-                .is_some_and(|it| it.expired_field_count(now) == it.len())
+                .is_some_and(|it| it.overdue_field_count(now) == it.len())
     }
 
     /// The fields of one of its entries, if any of them has an expiry time.
@@ -138,7 +138,7 @@ impl SlotTable {
                 sweep.first_expiry = sweep.first_expiry.min(expiry.0);
                 if expiry <= now {
                     take(hasher.hash(entry.key), entry.key);
-                    let expired = fields.map_or(0, |fields| fields.expired_field_count(now));
+                    let expired = fields.map_or(0, |fields| fields.overdue_field_count(now));
                     *left = left.saturating_sub(ENTRIES_PER_FIELD * expired);
                     is_unfinished |= expired > SWEEP_FIELDS_MAX;
                 }

@@ -89,14 +89,14 @@ impl WalBuffer {
         self.require_format_for(table);
         let Some(cursor) = self.checkpoint_cursor(slot) else {
             if !self.is_unlogged(slot) {
-                self.require_format_4();
+                self.require_transactions_format();
             }
             return self.log_change(slot, position.last, records);
         };
         let Some(behind) = table.records_behind_cursor(&self.hasher, records, cursor) else {
             return self.log_change_as_checkpoint(state);
         };
-        self.require_format_4();
+        self.require_transactions_format();
         if self.is_unlogged(slot) {
             return self.append_to_checkpoint(slot, cursor.below, &behind);
         }

@@ -12,6 +12,7 @@
 //! Tag 7 finds a duplicate, tag 8 a producer's oldest record, and tag 9 the expired records.
 //! Versions without these tags never read or remove them, and no other element depends on them.
 
+use piccolo_rdb::stream::Idempotence;
 use piccolo_store::collection::Element;
 
 use super::{ElementDecoder, ElementEncoder, Stream, StreamEditor};
@@ -24,15 +25,6 @@ const BY_AGE_TAG: u8 = 9;
 
 /// A hash that stands for a producer's name or an idempotent id, so records have a fixed size.
 pub(in crate::streams) type Fingerprint = [u8; 16];
-
-/// A stream's settings and counters for idempotent XADD.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::streams) struct IdempotenceState {
-    pub duration_seconds: i64,
-    pub ids_per_producer_max: i64,
-    pub added_count: i64,
-    pub duplicate_count: i64,
-}
 
 /// Says that a producer's message was added as the entry `id`.
 #[derive(Clone, Copy, Debug)]
@@ -67,9 +59,9 @@ impl MessageRecord {
 
 impl Stream<'_> {
     /// `None` until the first idempotent XADD or XCFGSET.
-    pub(in crate::streams) fn idempotence_state(self) -> Option<IdempotenceState> {
+    pub(in crate::streams) fn idempotence_state(self) -> Option<Idempotence> {
         let mut value = ElementDecoder(self.0.get(&[STATE_TAG])?);
-        Some(IdempotenceState {
+        Some(Idempotence {
             duration_seconds: value.read_i64(),
             ids_per_producer_max: value.read_i64(),
             added_count: value.read_i64(),
@@ -116,7 +108,7 @@ impl Stream<'_> {
 }
 
 impl StreamEditor<'_, '_> {
-    pub(in crate::streams) fn set_idempotence_state(&mut self, state: IdempotenceState) {
+    pub(in crate::streams) fn set_idempotence_state(&mut self, state: Idempotence) {
         let numbers = [
             state.duration_seconds,
             state.ids_per_producer_max,

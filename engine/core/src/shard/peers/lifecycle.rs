@@ -40,7 +40,7 @@ impl Peers {
         {
             self.disconnect(context, connection_id);
         }
-        self.without_rename_support.retain(|id| self.nodes.iter().any(|peer| peer.id == *id));
+        self.on_old_release.retain(|id| self.nodes.iter().any(|peer| peer.id == *id));
         for view in views {
             if !self.contains(view.id) {
                 self.nodes.push(Peer::new(view.id, view.address));
@@ -126,7 +126,7 @@ impl Peers {
                 end.is_open = true;
             }
             if matches!(item, Item::Welcome(welcome) if welcome.features & RENAMES == 0) {
-                self.without_rename_support.insert(node);
+                self.on_old_release.insert(node);
             }
             self.events.push_back(LinkEvent::Opened(node, lane));
         }

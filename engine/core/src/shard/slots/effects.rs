@@ -175,9 +175,7 @@ impl Slots {
         lane: Lane,
         message: SlotMessage,
     ) {
-        if !env.peers.without_rename_support.is_empty()
-            && self.withhold_undecodable(env, to, &message)
-        {
+        if !env.peers.on_old_release.is_empty() && self.withhold_undecodable(env, to, &message) {
             return;
         }
         match message.body {
@@ -263,7 +261,7 @@ impl Slots {
                 .extend(disk.inactive_replicas.take(slot).map(|inactive| inactive.table));
             disk.on_follower_snapshot(slot, &staged);
             if stored::has_intent_or_decision(&staged, &context.hasher) {
-                disk.wal.require_format_4();
+                disk.wal.require_transactions_format();
             }
         }
         self.replace_table(context, slot_index, version, staged);

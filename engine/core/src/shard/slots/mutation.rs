@@ -163,7 +163,7 @@ impl Slots {
             if local_slot.table.database() == Database::SYSTEM
                 && stored::stores_intent_or_decision(records)
             {
-                disk.wal.require_format_4();
+                disk.wal.require_transactions_format();
             }
         }
         if local_slot.table.database() == Database::SYSTEM && local_slot.table.selected.is_empty() {
@@ -269,7 +269,7 @@ impl Slots {
             ChangeKind::Data(records) => is_new(records),
             ChangeKind::Empty | ChangeKind::Config(_) => false,
         };
-        let withholds = env.peers.without_rename_support.contains(&to)
+        let withholds = env.peers.on_old_release.contains(&to)
             && match &message.body {
                 Body::Append { changes, .. } => changes.iter().any(has_new_records),
                 Body::Piece { records, .. } => is_new(records),

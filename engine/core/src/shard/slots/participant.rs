@@ -210,7 +210,7 @@ impl Slots {
         }
         (holder.decision_slot, holder.active_at) = (Some(decision_slot), env.context.now.moment);
         let intent = stored::encode_intent(decision_slot, &holder.writes.records);
-        self.feed.disk.iter_mut().for_each(|disk| disk.wal.require_format_4());
+        self.feed.disk.iter_mut().for_each(|disk| disk.wal.require_transactions_format());
         self.mutate_and_replicate(env, slot_index, |it, _| stored::put_intent(it, id, &intent));
         true
     }
@@ -228,7 +228,7 @@ impl Slots {
             self.apply_writes(env, slot_index, holder, |_| {});
             return Durability::Committed;
         }
-        self.feed.disk.iter_mut().for_each(|disk| disk.wal.require_format_4());
+        self.feed.disk.iter_mut().for_each(|disk| disk.wal.require_transactions_format());
         self.apply_writes(env, slot_index, holder, |it| stored::put_decision(it, id, &prepared));
         self.locks_mut(slot_index).decisions.push(Decision { id, prepared, active_at });
         Durability::Synced

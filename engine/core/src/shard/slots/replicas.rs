@@ -298,7 +298,7 @@ impl Slots {
     /// libraries, which its SCRIPT FLUSH would delete. Such a node also lacks rename records.
     fn has_data_newer_than(&self, env: &ShardEnv, slot: Slot, node: NodeId) -> bool {
         let tables = &self.local_slots[self.slot_index(slot)].table;
-        env.peers.without_rename_support.contains(&node)
+        env.peers.on_old_release.contains(&node)
             && (tables.iter().any(|(_, table)| table.hashes_with_field_ttl() > 0)
                 || slot == stored::slot() && stored::has_libraries(tables, &env.context.hasher))
     }

@@ -59,8 +59,8 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// The number of stored fields that have expired by `now`.
-    pub(crate) fn expired_field_count(self, now: UnixMillis) -> usize {
+    /// The number of fields that have expired by `now`, and are not deleted yet.
+    pub(crate) fn overdue_field_count(self, now: UnixMillis) -> usize {
         let packed = self.packed_expiries.iter().copied().filter_map(decode_expiry);
         let large = self.expiring().map_or(0, |fields| fields.expired_count(now));
         packed.filter(|at| *at <= now).count() + large

@@ -159,7 +159,7 @@ impl Slots {
     ) -> bool {
         let transition = self.local_slots[self.slot_index(slot)].transition_state.as_ref();
         transition.is_some_and(|transition| !transition.locks.is_empty())
-            && env.peers.without_rename_support.contains(&node)
+            && env.peers.on_old_release.contains(&node)
     }
 
     /// For a new leader: locks the keys of the slot's intents, and takes over its decisions. Locks
