@@ -218,6 +218,31 @@ fn collections_survive_when_their_holder_stops_beside_a_released_node() {
     assert!(!printed.contains("cannot be read"), "{printed}");
 }
 
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn a_released_node_gets_a_slot_once_its_expiring_fields_are_gone() {
+    let mut cluster = Cluster::start("upgrade-expired", 1, &[]);
+    let (mut client, admin) = (cluster.nodes[0].connect(), cluster.nodes[0].admin);
+    let keys: Vec<_> = (0..40).map(|at| format!("expiring{at}")).collect();
+    let slots: Vec<_> = keys.iter().map(|key| slot_of(key.as_bytes()).index()).collect();
+    for key in &keys {
+        let set = format!("HSETEX {key} EX 3600 FIELDS 1 f v");
+        assert_eq!(call_line(&mut client, &set), Reply::Integer(1));
+    }
+    join_released(&mut cluster, "old");
+    until(HANG_TIMEOUT, "it has the other slots", || {
+        let (leaders, targets) = (admin.leaders()?, admin.target_leaders()?);
+        let mut misplaced = (0..leaders.len()).filter(|at| leaders[*at] != targets[*at]);
+        let is_done = leaders != targets && misplaced.all(|slot| slots.contains(&slot));
+        is_done.then_some(()).ok_or("slots are migrating".to_owned())
+    });
+    // HPEXPIRE is refused beside a released node.
+    for key in &keys {
+        assert_eq!(client.call_retrying(&["PEXPIRE", key, "1"]), Reply::Integer(1));
+    }
+    cluster.settle();
+}
+
 /// Released nodes cannot decrypt gossip, and would warn of a wrong key if they were sent any.
 #[test]
 #[ignore = "needs a released node in PICCOLO_RELEASED"]

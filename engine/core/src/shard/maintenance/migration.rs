@@ -26,6 +26,9 @@ use snapshots::SnapshotSender;
 /// Limit on the slots that one turn checks for migration: a few tenths of a millisecond.
 const CHECKS_PER_TURN_MAX: usize = 256;
 
+/// The slots that each tick checks while a peer runs an old release. A round takes up to 3.2 s.
+const WITHHELD_CHECKS_PER_TICK: usize = 256;
+
 /// The interval at which migrating slots take their steps. Batching lets many slots share turns,
 /// frames and system calls, which saves a third of the work per key. A longer interval saves no
 /// more, and makes clients wait longer.
@@ -39,6 +42,8 @@ pub(crate) struct Migrations {
     expedited: SlotSet,
     /// The slot number at which the round-robin search for the next slot to expedite starts.
     next_to_expedite: usize,
+    /// The slot index at which [`Self::recheck_withheld_slots`] continues.
+    next_to_recheck: usize,
     pub(crate) queue: MigrationQueue,
     snapshots: SnapshotSender,
     /// When the migrating slots take their next steps.
@@ -68,6 +73,25 @@ impl Migrations {
         if is_misplaced && !self.in_progress.contains(&slot) {
             slots.pending_checks.slots_to_check_for_migration.insert(slot);
         }
+    }
+
+    /// Checks the next few slots that are withheld from a node of an old release. No event reports
+    /// that the last data which that node cannot hold has expired or been deleted.
+    pub(super) fn recheck_withheld_slots(&mut self, slots: &mut Slots, env: &ShardEnv) {
+        let old_nodes = &env.peers.on_old_release;
+        if old_nodes.is_empty() || !env.context.target.settled {
+            return;
+        }
+        let end = slots.local_slots.len().min(self.next_to_recheck + WITHHELD_CHECKS_PER_TICK);
+        for slot_index in self.next_to_recheck..end {
+            let slot = slots.slot_at(slot_index);
+            let Some(group) = slots.group(slot) else { continue };
+            let mut owners = env.context.target.placement.owners(slot).iter();
+            if owners.any(|node| old_nodes.contains(node) && !group.config().has(*node)) {
+                self.mark_if_misplaced(slots, env, slot);
+            }
+        }
+        self.next_to_recheck = end % slots.local_slots.len();
     }
 
     /// Queues the slots marked for migration, and takes the steps that are due. Returns whether a
