@@ -154,6 +154,7 @@ enum Decoded {
 }
 
 fn decode(payload: &[u8], keyspace: &Keyspace<'_>) -> Result<Decoded, PayloadError> {
+    // Compression must not take a node further beyond its memory limit than other commands can.
     let limits =
         Limits { string_bytes_max: keyspace.value_bytes_max(), total_bytes_max: DECODED_BYTES_MAX };
     let (collection, result) = match payload::decode(payload, limits)? {

@@ -17,6 +17,9 @@ pub use super::stream::read::StreamReader;
 /// What each string counts toward [`Limits::total_bytes_max`] besides its length.
 const STRING_OVERHEAD_BYTES: usize = 32;
 
+/// No score needs a longer text.
+const SCORE_TEXT_BYTES_MAX: usize = 32;
+
 /// Why a payload cannot be decoded. The first two messages are those of Redis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -28,7 +31,7 @@ pub enum PayloadError {
     #[error("Bad data format")]
     Damaged,
     /// The value exceeds the [`Limits`].
-    #[error("the value or one of its elements is too large to dump or restore: copy it in parts")]
+    #[error("the uncompressed value is too large to dump or restore: copy it in parts")]
     TooLarge,
     /// The value has the named type.
     #[error("Bad data format: {0} values are not supported, so skip this key")]
@@ -56,7 +59,8 @@ impl From<Corrupt> for PayloadError {
 /// Limits for the decoded value, which can be far larger than its payload.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// The length of a string or an element.
+    /// The total length of all strings, in which a score has at most 8 bytes. Also the total output
+    /// of decompression.
     pub string_bytes_max: usize,
     /// The total of all lengths, plus 32 bytes for each string.
     pub total_bytes_max: usize,
@@ -90,7 +94,7 @@ pub fn build(write: impl FnOnce(&mut Vec<u8>) -> ValueType) -> Vec<u8> {
 pub fn decode(payload: &[u8], limits: Limits) -> Result<Value<'_>, PayloadError> {
     let (body, version) = footer::verify(payload).ok_or(PayloadError::Footer)?;
     let format = RdbDialect::of_version(version).ok_or(PayloadError::Footer)?;
-    let input = Input::new(body).with_decompressed_bytes_max(limits.total_bytes_max as u64);
+    let input = Input::new(body).with_decompressed_bytes_max(limits.string_bytes_max as u64);
     let mut source = Source { input, remaining: limits };
     let code = source.input.read_byte()?;
     if code == TYPE_STRING {
@@ -133,7 +137,14 @@ impl Elements<'_> {
             let Element::Whole { name, value, expiry } = element else {
                 return Err(PayloadError::TooLarge);
             };
-            value.iter().chain([&name]).try_for_each(|string| self.source.admit(string))?;
+            self.source.admit(&name)?;
+            if let Some(value) = &value {
+                // A score is stored as a number, not as this text.
+                let is_score =
+                    self.kind() == Kind::SortedSet && value.len() <= SCORE_TEXT_BYTES_MAX;
+                let number = value.get(..size_of::<f64>()).filter(|_| is_score);
+                self.source.admit(number.unwrap_or(value))?;
+            }
             visit(&name, &value.unwrap_or_default(), expiry)?;
             has_elements = true;
         }
@@ -166,9 +177,8 @@ impl Source<'_> {
 
     /// Checks a decoded string against both limits.
     pub(super) fn admit(&mut self, string: &[u8]) -> Result<(), PayloadError> {
-        if string.len() > self.remaining.string_bytes_max {
-            return Err(PayloadError::TooLarge);
-        }
+        let left = &mut self.remaining.string_bytes_max;
+        *left = left.checked_sub(string.len()).ok_or(PayloadError::TooLarge)?;
         self.charge(string.len() + STRING_OVERHEAD_BYTES)
     }
 

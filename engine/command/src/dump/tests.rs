@@ -100,16 +100,38 @@ fn a_stream_of_redis_5_is_restored() {
 }
 
 #[test]
-fn a_short_payload_cannot_expand_beyond_the_limit() {
-    let name = vec![0; 20_000];
-    let entries = (1..=100).map(|id| (id, std::iter::once([&name[..], b""])));
-    let state = stream::State { last_id: 100, ..stream::State::default() };
-    let shared_names = payload::build(|to| encode::stream(100, entries, &state, to));
-    // 4096 elements of 265 bytes.
-    let list = [&b"\x01\x50\x00"[..], &b"\xc3\x05\x41\x09\x00a\xe0\xff\x00".repeat(4096)].concat();
-    for payload in [shared_names, with_footer(&list, 10)] {
-        assert!(payload.len() < DECODED_BYTES_MAX / 20);
-        assert!(replace(&mut slot_after("SET k v"), &payload).contains("too large"));
+fn a_short_payload_cannot_expand_beyond_the_size_of_a_value() {
+    for (count, reply) in [(8, "+OK"), (11, "too large")] {
+        let name = vec![0; 10_000];
+        let entries = (1..=count).map(|id| (id as u128, std::iter::once([&name[..], b""])));
+        let state = stream::State { last_id: 100, ..stream::State::default() };
+        let shared_names = payload::build(|to| encode::stream(count, entries, &state, to));
+        // Each element has 265 bytes.
+        let elements = b"\xc3\x05\x41\x09\x00a\xe0\xff\x00".repeat(40 * count);
+        let list = [&b"\x01\x81"[..], &(40 * count as u64).to_be_bytes(), &elements].concat();
+        for payload in [shared_names, with_footer(&list, 10)] {
+            assert!(payload.len() < 20_000);
+            assert!(replace(&mut slot_after("SET k v"), &payload).contains(reply), "{count}");
+        }
+    }
+}
+
+#[test]
+fn the_number_of_restored_elements_is_limited() {
+    let count = DECODED_BYTES_MAX / 32 + 1;
+    let payload =
+        payload::build(|to| encode::list(count, std::iter::repeat_n(&b""[..], count), to));
+    assert!(replace(&mut slot_after("SET k v"), &payload).contains("too large"));
+}
+
+#[test]
+fn an_uncompressed_payload_of_the_maximum_size_is_restored() {
+    let entry = format!("XADD k 1 f {}", "v".repeat(500));
+    for line in ["ZADD k 0.1234567890123456 a 0.2345678901234567 b", &entry] {
+        let mut slot = slot_after(line);
+        let payload = payload_of(&mut slot);
+        slot.value_bytes_max = payload.len();
+        assert_eq!(replace(&mut slot, &payload), "+OK");
     }
 }
 
