@@ -58,7 +58,7 @@ pub(super) fn persist(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut 
 }
 
 /// The NX, XX, GT and LT options of EXPIRE.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Conditions {
     nx: bool,
     xx: bool,

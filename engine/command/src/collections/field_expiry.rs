@@ -125,6 +125,12 @@ fn hexpire(call: &mut Call<'_, '_, '_>, unit: ExpiryUnit, command: &'static str)
     call.reply.array(fields.names().len());
     call.keyspace.alter(call.key, Hash, |hash| {
         for name in fields.names() {
+            if conditions == Conditions::default() && update != Update::Delete {
+                let exists = hash.set_expiry_if_exists(name, at);
+                count += usize::from(exists);
+                call.reply.integer(if exists { UPDATED } else { NO_SUCH_FIELD });
+                continue;
+            }
             call.reply.integer(match hash.read().get_with_expiry(name) {
                 Some((_, old)) if conditions.allow(old.map(|old| old.0 as i64), at.0 as i64) => {
                     count += usize::from(update.apply(hash, name, old));

@@ -9,7 +9,7 @@ use super::element::{Element, PackedElements, PackedScore};
 use super::inverse::InverseOperations;
 use super::kind::Kind;
 use super::operation::{FIELD_EXPIRY_MAX, Operation};
-use super::owned::OwnedCollection;
+use super::owned::{OwnedCollection, SmallOrLarge};
 use super::view::Collection;
 use crate::hash::KeyHasher;
 
@@ -98,6 +98,25 @@ impl<'a> Editor<'a> {
         let operation = Operation::SetExpiry(field, at.map(storable));
         self.record(operation);
         self.apply_within_bounds(operation);
+    }
+
+    /// Sets the expiry time of a hash field, if it exists. Returns whether it does.
+    pub fn set_expiry_if_exists(&mut self, field: &[u8], at: UnixMillis) -> bool {
+        // The edit's own search suffices, unless the field may be hidden or its old time is needed.
+        if let (SmallOrLarge::Large(large), None) = (&mut self.collection.0, &self.undo_log)
+            && large.expiring.as_ref().is_none_or(|it| it.first_expiry() > Some(self.now))
+        {
+            let exists = large.make_expiring(field, None, storable(at));
+            if exists {
+                self.record(Operation::SetExpiry(field, Some(storable(at))));
+            }
+            return exists;
+        }
+        let exists = self.read().get_with_expiry(field).is_some();
+        if exists {
+            self.set_expiry(field, Some(at));
+        }
+        exists
     }
 
     /// Deletes up to `count_max` expired fields of a hash.

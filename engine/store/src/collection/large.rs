@@ -194,7 +194,7 @@ impl LargeCollection {
             Operation::SetExpiring(Element { name, value }, at) => {
                 self.make_expiring(name, Some(value), at);
             }
-            Operation::SetExpiry(name, Some(at)) => self.make_expiring(name, None, at),
+            Operation::SetExpiry(name, Some(at)) => _ = self.make_expiring(name, None, at),
             Operation::SetExpiry(name, None) => self.make_persistent(name),
             Operation::Remove(name) => self.put_or_remove(name, None),
             Operation::Insert(index, name) => {
@@ -251,19 +251,25 @@ impl LargeCollection {
     }
 
     /// Gives a field an expiry time, and also `value` if there is one. Without a value, an absent
-    /// field stays absent.
+    /// field stays absent. Returns whether the field exists now.
     #[inline(never)]
-    fn make_expiring(&mut self, name: &[u8], value: Option<&[u8]>, at: UnixMillis) {
+    pub(super) fn make_expiring(
+        &mut self,
+        name: &[u8],
+        value: Option<&[u8]>,
+        at: UnixMillis,
+    ) -> bool {
         if value.is_none() && self.expiring.as_mut().is_some_and(|it| it.set_time(name, at)) {
-            return;
+            return true;
         }
         let (location, old) = self.elements.find_existing(Element::without_value(name));
-        let Some(value) = value.or(old.map(|old| old.value)) else { return };
+        let Some(value) = value.or(old.map(|old| old.value)) else { return false };
         let empty = || Box::new(ExpiringFields::new(self.elements.order));
         self.expiring.get_or_insert_with(empty).set(Element { name, value }, at);
         if old.is_some() {
             self.elements.remove_within_page(location, 1);
         }
+        true
     }
 
     /// Removes the expiry time of a field, if it has one.

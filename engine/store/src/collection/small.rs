@@ -8,7 +8,6 @@
 
 use piccolo_schema::limits::PACKED_ELEMENTS_MAX;
 use piccolo_schema::time::UnixMillis;
-use smallvec::SmallVec;
 
 use super::element::{Element, PackedElements};
 use super::kind::Kind;
@@ -84,11 +83,12 @@ pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_
             return true;
         }
         Operation::SetExpiring(element, at) => {
-            return edit_field(packed, element.name, Operation::Set(element), Some(at));
+            return edit_field(packed, element.name, Some((element, Some(at))));
         }
-        Operation::Set(Element { name, .. }) | Operation::Remove(name) if !expiries.is_empty() => {
-            return edit_field(packed, name, operation, None);
+        Operation::Set(element) if !expiries.is_empty() => {
+            return edit_field(packed, element.name, Some((element, None)));
         }
+        Operation::Remove(name) if !expiries.is_empty() => return edit_field(packed, name, None),
         Operation::Set(element) => (named(element.name), Some(element)),
         Operation::Remove(name) => (named(name), None),
         Operation::Insert(index, name) => ((at(index), 0), Some(Element::without_value(name))),
@@ -105,14 +105,10 @@ pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_
     let removed = start..start + PackedElements(&packed[start..]).bytes_of_first(count);
     let len = len - count + usize::from(new.is_some());
     let bytes = packed.len() - removed.len() + new.map_or(0, Element::packed_bytes);
-    let is_short = |new: Element<'_>| new.name.len().max(new.value.len()) <= FIELD_BYTES_MAX;
-    let is_small = len <= PACKED_ELEMENTS_MAX && bytes <= PACKED_BYTES_MAX
-        || kind == Kind::Hash && len <= PACKED_FIELDS_MAX && new.is_none_or(is_short);
-    if !is_small {
+    if !is_small(kind, len, bytes, new) {
         return false;
     }
-    let header = (len as u16) << KIND_BITS | kind as u16;
-    packed[..HEADER_BYTES].copy_from_slice(&header.to_le_bytes());
+    write_header(packed, kind, len);
     packed.drain(removed);
     if let Some(new) = new {
         let start = HEADER_BYTES
@@ -121,6 +117,22 @@ pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_
         new.splice_into(start..start, packed);
     }
     true
+}
+
+/// Whether a collection stays small with this length and size, which include the element `new` but
+/// no expiry times.
+#[inline]
+fn is_small(kind: Kind, len: usize, bytes: usize, new: Option<Element<'_>>) -> bool {
+    let is_short = |new: Element<'_>| new.name.len().max(new.value.len()) <= FIELD_BYTES_MAX;
+    len <= PACKED_ELEMENTS_MAX && bytes <= PACKED_BYTES_MAX
+        || kind == Kind::Hash && len <= PACKED_FIELDS_MAX && new.is_none_or(is_short)
+}
+
+/// Clears [`EXPIRING_FIELDS_FLAG`].
+#[inline]
+fn write_header(packed: &mut [u8], kind: Kind, len: usize) {
+    let header = (len as u16) << KIND_BITS | kind as u16;
+    packed[..HEADER_BYTES].copy_from_slice(&header.to_le_bytes());
 }
 
 /// Sets or removes the expiry time of a field, if it exists.
@@ -134,33 +146,39 @@ fn set_expiry(packed: &mut Vec<u8>, name: &[u8], at: Option<UnixMillis>) {
     flag_or_drop_expiries(packed, start);
 }
 
-/// As [`apply_if_stays_small`], for an operation that removes the field `name`, or sets it to
-/// expire `at`.
+/// As [`apply_if_stays_small`]: sets the field `name` with its expiry time, or removes it.
 #[inline(never)]
 fn edit_field(
     packed: &mut Vec<u8>,
     name: &[u8],
-    operation: Operation<'_>,
-    at: Option<UnixMillis>,
+    new: Option<(Element<'_>, Option<UnixMillis>)>,
 ) -> bool {
-    let (_, len, mut elements, expiries) = decode_packed(packed);
-    let mut expiries = SmallVec::<[_; 32]>::from_slice(expiries);
-    expiries.resize(len, encode_expiry(None));
-    let end = HEADER_BYTES + elements.0.len();
-    let index = elements.position(|element| element.has_name(name));
-    packed.truncate(end);
-    packed[0] &= !EXPIRING_FIELDS_FLAG;
-    let stays_small = apply_if_stays_small(packed, operation);
-    match (stays_small, operation, index) {
-        (false, ..) | (_, Operation::Remove(_), None) => {}
-        (_, Operation::Remove(_), Some(index)) => _ = expiries.remove(index),
-        (.., Some(index)) => expiries[index] = encode_expiry(at),
-        (.., None) => expiries.push(encode_expiry(at)),
+    let (kind, old_len, elements, _) = decode_packed(packed);
+    let (old_end, (new, at), mut index) = (HEADER_BYTES + elements.0.len(), new.unzip(), 0);
+    let (offset, old) = elements.find_with_offset(|element| {
+        let is_match = element.has_name(name);
+        index += usize::from(!is_match);
+        is_match
+    });
+    let (start, count) = (HEADER_BYTES + offset, usize::from(old.is_some()));
+    let removed = start..start + old.map_or(0, Element::packed_bytes);
+    let len = old_len - count + usize::from(new.is_some());
+    let end = old_end - removed.len() + new.map_or(0, Element::packed_bytes);
+    if !is_small(kind, len, end, new) {
+        return false;
     }
-    let start = packed.len();
-    packed.extend_from_slice(expiries.as_flattened());
-    flag_or_drop_expiries(packed, start);
-    stays_small
+    let expiry_offset = |index| old_end + index * size_of::<PackedExpiry>();
+    packed.resize(expiry_offset(old_len.max(len)), 0);
+    if let Some(new) = new {
+        packed[old_end..].as_chunks_mut().0[index] = encode_expiry(at.flatten());
+        new.splice_into(removed, packed);
+    } else {
+        packed.drain(expiry_offset(index)..expiry_offset(index + count));
+        packed.drain(removed);
+    }
+    write_header(packed, kind, len);
+    flag_or_drop_expiries(packed, end);
+    true
 }
 
 /// Keeps the expiry times from offset `start` on only if a field has one.

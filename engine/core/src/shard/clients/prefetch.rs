@@ -43,7 +43,7 @@ fn prefetch_for_commands(slots: &Slots, input: &[u8], items: &[ParsedCommand], s
         let collection = table.collection(key.hash, args.get(1)).ok()??;
         // Options and scores come before the members, and `FIELDS count` before the fields.
         let at = if command.group == Group::SortedSet || command.arity < -4 {
-            args.len() - 1
+            args.len() - 1 - usize::from(command.name == "hsetex")
         } else {
             2
         };

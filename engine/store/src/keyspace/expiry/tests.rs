@@ -53,6 +53,12 @@ fn edit(hash: &mut Editor<'_>, model: &mut Model, now: u64, (action, number): (u
     let at = times[number % times.len()].map(UnixMillis);
     match (action % 4, model.get_mut(&field)) {
         (0, _) => assert_eq!(hash.remove(&field), model.remove(&field).is_some()),
+        (1, old) if at.is_some() => {
+            assert_eq!(hash.set_expiry_if_exists(&field, at.unwrap()), old.is_some());
+            if let Some(old) = old {
+                old.1 = at;
+            }
+        }
         (1 | 2, Some(old)) => {
             hash.set_expiry(&field, at);
             old.1 = at;
