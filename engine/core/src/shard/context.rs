@@ -124,6 +124,8 @@ impl Context {
         };
         context.counters.entry_and_byte_totals.databases =
             context.own_shared_counters().databases.clone();
+        context.counters.expired.fields =
+            context.own_shared_counters().info().expired_fields.clone();
         context.update_memory_limit();
         context.update_node_password();
         context

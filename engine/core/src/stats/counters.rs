@@ -51,7 +51,8 @@ impl Proto {
 #[derive(Debug, Default)]
 pub(crate) struct ExpiredCounts {
     keys: u64,
-    pub(crate) fields: u64,
+    /// Shared with INFO, so that no turn or borrowed sibling has to publish it.
+    pub(crate) fields: Arc<Gauge>,
 }
 
 impl ExpiredCounts {
@@ -60,7 +61,7 @@ impl ExpiredCounts {
     pub(crate) fn add(&mut self, keyspace: &Keyspace<'_>) {
         if keyspace.has_deleted_expired() {
             self.keys += u64::from(keyspace.expired_key_count());
-            self.fields += u64::from(keyspace.expired_field_count());
+            self.fields.set(self.fields.get() + u64::from(keyspace.expired_field_count()));
         }
     }
 }
@@ -356,7 +357,6 @@ impl SharedCounters {
         self.hits.set(counters.key_hits_and_misses.hits);
         self.misses.set(counters.key_hits_and_misses.misses);
         self.evicted.set(counters.evicted_keys);
-        self.info.expired_fields.set(counters.expired.fields);
         let first_database = counters.entry_and_byte_totals.led_in_first_database();
         self.first_database_entries.set(first_database.entries as u64);
         self.first_database_bytes.set(first_database.bytes as u64);

@@ -19,7 +19,7 @@ pub(crate) struct InfoGauges {
     /// Rejected connections.
     pub(crate) rejected_connections: Gauge,
     /// Hash fields that have expired in slots led here.
-    pub(crate) expired_fields: Gauge,
+    pub(crate) expired_fields: Arc<Gauge>,
     pub(crate) process: ProcessGauges,
     /// The node's client port and cluster port, as clients see them.
     pub(crate) client_and_cluster_ports: [Gauge; 2],

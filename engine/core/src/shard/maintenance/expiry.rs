@@ -54,7 +54,7 @@ impl Expiry {
             return;
         }
         let (mut left, mut expired) = (SWEEP_ENTRIES_MAX, 0);
-        let fields_before = env.context.counters.expired.fields;
+        let fields_before = env.context.counters.expired.fields.get();
         let mut first = UnixMillis(u64::MAX);
         for _ in 0..slots.local_slots.len() {
             let slot_index = self.slot_index;
@@ -70,7 +70,7 @@ impl Expiry {
             }
         }
         if left == 0 && expired * EXPIRED_RATIO_DIVISOR >= SWEEP_ENTRIES_MAX {
-            let fields = (env.context.counters.expired.fields - fields_before) as usize;
+            let fields = (env.context.counters.expired.fields.get() - fields_before) as usize;
             let pause = if 2 * fields > expired { FIELD_SWEEP_INTERVAL } else { Duration::ZERO };
             self.next_sweep_at = env.context.now.moment + pause;
         }
@@ -191,10 +191,16 @@ mod tests {
             });
             wait(&mut shard, Duration::from_millis(100));
             turns_at_once(&mut shard);
-            assert!((900..1500).contains(&shard.env.context.counters.expired.fields), "{hashes}");
+            assert!(
+                (900..1500).contains(&shard.env.context.counters.expired.fields.get()),
+                "{hashes}"
+            );
             (0..3).for_each(|_| wait(&mut shard, FIELD_SWEEP_INTERVAL));
             let counters = &shard.env.context.counters;
-            assert_eq!((counters.expired.fields, counters.entry_and_byte_totals.led()), (3000, 1));
+            assert_eq!(
+                (counters.expired.fields.get(), counters.entry_and_byte_totals.led()),
+                (3000, 1)
+            );
         }
     }
 

@@ -4,7 +4,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::time::Now;
 use proptest::prelude::*;
 
-use crate::shard::testing::{SecondShard, connect, exchange, leader, pair, wait};
+use crate::shard::testing::{SecondShard, connect, exchange, leader, pair, send_line, wait};
 use crate::shard::transport::ConnectionId;
 use crate::shard::{Shard, task};
 use crate::stats::counters::SharedCounters;
@@ -132,4 +132,17 @@ fn a_tick_publishes_the_size_of_database_0() {
     let size = SharedCounters::size_led(&shard.env.context.shared, Database::FIRST);
     assert_eq!(size.entries, 2);
     assert!((1..shard.env.context.counters.entry_and_byte_totals.bytes()).contains(&size.bytes));
+}
+
+#[test]
+fn info_counts_the_fields_that_have_just_expired_in_a_sibling() {
+    let [mut first, mut second] = pair(Now::default());
+    let client = connect(&mut first);
+    for key in ["k", "k1"] {
+        let lines = format!("HSET {key} f v\r\nHEXPIRE {key} 0 FIELDS 1 f\r\n");
+        first.received(client, lines.as_bytes());
+        first.turn_with_siblings(&mut SecondShard::new(&mut second));
+    }
+    let replies = send_line(&mut first, client, "INFO stats");
+    assert!(replies.contains("expired_fields:2"), "{replies}");
 }
