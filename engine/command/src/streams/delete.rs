@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use piccolo_resp::Args;
+use smallvec::SmallVec;
 
 use super::id::Id;
-use super::layout::{Stream, edit_groups, edit_stream};
+use super::layout::{Stream, StreamEditor, edit_groups, edit_stream};
 use super::references::{self, ReferencePolicy};
 use crate::arguments::{is_keyword, parse_non_negative};
 use crate::bad_argument::BadArgument;
@@ -40,26 +41,22 @@ fn delete(call: &mut Call<'_, '_, '_>, group: Option<&[u8]>) -> HandlerResult {
         indices.for_each(|_| call.reply.integer(Outcome::NotFound as i64));
         return Ok(());
     }
-    let mut ids = Id::parse_all(indices.map(|at| call.args.get(at)))?;
+    let ids = Id::parse_all(indices.map(|at| call.args.get(at)))?;
     let mut deleted = BTreeSet::new();
     // The entries are removed in a second edit, because only that one counts for WATCH.
     edit_groups(call.keyspace, call.key, |stream| {
-        ids.retain(|&id| {
-            let is_selected = group.is_none_or(|group| stream.remove_pending(group, id));
-            let stream = stream.as_stream();
-            let outcome = match policy {
-                _ if !is_selected => Outcome::NotFound,
-                ReferencePolicy::OnlyAcknowledged if references::is_referenced(stream, id) => {
-                    Outcome::StillReferenced
-                }
-                _ if stream.entry(id).is_some() && deleted.insert(id) => Outcome::Deleted,
-                _ => group.map_or(Outcome::NotFound, |_| Outcome::Deleted),
+        let select = |&id| group.is_none_or(|group| stream.remove_pending(group, id)).then_some(id);
+        let selected: SmallVec<[_; 4]> = ids.iter().map(select).collect();
+        let referenced = apply_policy(stream, policy, selected.iter().flatten().copied());
+        let stream = stream.as_stream();
+        for id in selected {
+            let outcome = match id {
+                None => Outcome::NotFound,
+                Some(id) if referenced.contains(&id) => Outcome::StillReferenced,
+                Some(id) if stream.entry(id).is_some() && deleted.insert(id) => Outcome::Deleted,
+                Some(_) => group.map_or(Outcome::NotFound, |_| Outcome::Deleted),
             };
             call.reply.integer(outcome as i64);
-            is_selected
-        });
-        if policy == ReferencePolicy::Delete {
-            references::remove_from_groups(stream, |_, _| ids.clone());
         }
     })?;
     if let Some(&greatest) = deleted.last() {
@@ -70,6 +67,25 @@ fn delete(call: &mut Call<'_, '_, '_>, group: Option<&[u8]>) -> HandlerResult {
         events::notify(call.keyspace, b't', "xdel", call.key);
     }
     Ok(())
+}
+
+/// Deals with the groups' references to `ids`. Returns the ids whose entries must stay.
+fn apply_policy(
+    stream: &mut StreamEditor<'_, '_>,
+    policy: ReferencePolicy,
+    ids: impl Iterator<Item = Id>,
+) -> BTreeSet<Id> {
+    if policy == ReferencePolicy::Keep {
+        return BTreeSet::new();
+    }
+    let mut ids: SmallVec<[_; 4]> = ids.collect();
+    ids.sort_unstable();
+    ids.dedup();
+    if policy == ReferencePolicy::OnlyAcknowledged {
+        return references::referenced_among(stream.as_stream(), &ids);
+    }
+    references::remove_from_groups(stream, |stream, group| stream.pending_among(group, &ids));
+    BTreeSet::new()
 }
 
 /// Returns the policy, and the argument indices of the ids.

@@ -235,6 +235,24 @@ impl<'a> Stream<'a> {
         })
     }
 
+    /// Those of the ascending `ids` that are pending in the group. Iterates over the shorter of the
+    /// two lists, and searches the other.
+    pub(super) fn pending_among(self, group: &[u8], ids: &[Id]) -> Vec<Id> {
+        if let [first, .., last] = *ids
+            && let range =
+                self.id_range(ElementEncoder::pending_list_prefix(group, None), first..=last)
+            && range.len() <= ids.len()
+        {
+            return self
+                .0
+                .range(range)
+                .map(id_of)
+                .filter(|id| ids.binary_search(id).is_ok())
+                .collect();
+        }
+        ids.iter().copied().filter(|id| self.pending(group, *id).is_some()).collect()
+    }
+
     pub(super) fn pending_count(self, group: &[u8], consumer: Option<&[u8]>) -> usize {
         self.prefix_range(&ElementEncoder::pending_list_prefix(group, consumer).0).len()
     }

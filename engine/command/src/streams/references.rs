@@ -1,5 +1,7 @@
 //! What the removal of an entry does about the consumer groups that still refer to it.
 
+use std::collections::BTreeSet;
+
 use super::id::Id;
 use super::layout::{Stream, StreamEditor};
 use crate::arguments::match_keyword;
@@ -24,9 +26,14 @@ impl ReferencePolicy {
     }
 }
 
-/// Whether some group has yet to read or to acknowledge the entry.
-pub(super) fn is_referenced(stream: Stream<'_>, id: Id) -> bool {
-    stream.groups().any(|it| it.last_delivered < id || stream.pending(it.name, id).is_some())
+/// Those of the ascending `ids` that some group has yet to read or to acknowledge.
+pub(super) fn referenced_among(stream: Stream<'_>, ids: &[Id]) -> BTreeSet<Id> {
+    let last_read = stream.groups().map(|group| group.last_delivered).min();
+    let (read, unread) =
+        ids.split_at(ids.partition_point(|id| last_read.is_none_or(|it| *id <= it)));
+    let mut referenced: BTreeSet<_> = unread.iter().copied().collect();
+    referenced.extend(stream.groups().flat_map(|group| stream.pending_among(group.name, read)));
+    referenced
 }
 
 /// Removes the pending entries that `select` gives for each group.
@@ -42,7 +49,7 @@ pub(super) fn remove_from_groups(
     }
 }
 
-/// The ids of the entries that are not [referenced](is_referenced), in ascending order, up to
+/// The ids of the entries that are not [referenced](referenced_among), in ascending order, up to
 /// `last`.
 pub(super) fn unreferenced_ids(stream: Stream<'_>, last: Id) -> impl Iterator<Item = Id> {
     let ids = Id::ZERO..=stream.groups().map(|group| group.last_delivered).fold(last, Id::min);

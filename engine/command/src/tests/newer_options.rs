@@ -1,6 +1,7 @@
 //! What a comparison with Redis cannot show of the newer options: time, limits and feature bits.
 
 use piccolo_schema::features::EXTENDED_COMMANDS;
+use piccolo_store::collection::testing::steps_of;
 
 use super::fixture::{Slot, slot, with_args};
 
@@ -101,4 +102,48 @@ fn the_records_of_producers_that_have_gone_do_not_accumulate() {
         slot.table.bytes()
     });
     assert!(sizes[1] < 2 * sizes[0], "{sizes:?}");
+}
+
+#[test]
+fn deleting_ids_does_not_search_each_group_for_each_id() {
+    let ids: Vec<_> = (1..=200).rev().map(|id| format!("1-{id}")).collect();
+    for command in ["XDELEX s DELREF", "XDELEX s ACKED", "XACKDEL s g DELREF", "XACKDEL s g ACKED"]
+    {
+        let mut slot = slot();
+        slot.run("XGROUP CREATE s g 0 MKSTREAM");
+        (0..=200).for_each(|_| _ = slot.run("XADD s 1-* f v"));
+        slot.run("XREADGROUP GROUP g c STREAMS s >");
+        (0..200).for_each(|group| _ = slot.run(&format!("XGROUP CREATE s {group} $")));
+        let (_, steps) = steps_of(|| slot.run(&format!("{command} IDS 200 {}", ids.join(" "))));
+        assert!((200..4000).contains(&steps), "{command}: {steps}");
+    }
+}
+
+#[test]
+fn pending_ids_are_found_among_fewer_or_more_pending_entries() {
+    for count in [3, 300] {
+        let mut slot = slot();
+        slot.run("XGROUP CREATE s g 0 MKSTREAM");
+        (1..=count).for_each(|id| _ = slot.run(&format!("XADD s {id} f v")));
+        slot.run("XREADGROUP GROUP g c STREAMS s >");
+        slot.assert_replies(&[
+            ("XACK s g 2", ":1"),
+            (&format!("XDELEX s ACKED IDS 4 {count} 2 1 2"), "*4 :2 :1 :2 :-1"),
+            (&format!("XDELEX s DELREF IDS 3 {count} 999 1"), "*3 :1 :-1 :1"),
+        ]);
+        assert!(slot.run("XPENDING s g").starts_with(&format!("*4 :{} ", count - 3)));
+    }
+}
+
+#[test]
+fn hexpire_without_a_condition_saves_the_lookup_of_the_old_time() {
+    let [plain, conditional] = ["", "LT "].map(|condition| {
+        let mut slot = slot();
+        (0..600).for_each(|field| _ = slot.run(&format!("HSET h {field} v")));
+        [9, 8].map(|ttl| {
+            let line = format!("HEXPIRE h {ttl} {condition}FIELDS 2 7 absent");
+            steps_of(|| slot.assert_replies(&[(&line, "*2 :1 :-2")])).1
+        })
+    });
+    assert!(plain[0] < conditional[0] && plain[1] < conditional[1], "{plain:?} {conditional:?}");
 }
