@@ -1,7 +1,6 @@
 //! The passes over a script's source before Luau compiles it.
 
 pub(crate) mod calls;
-mod counters;
 pub(crate) mod dialect;
 pub(crate) mod functions;
 mod lexer;

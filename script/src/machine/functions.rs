@@ -31,10 +31,8 @@ pub struct Registration {
     pub description: Option<Vec<u8>>,
     /// The function's flags.
     pub flags: FunctionFlags,
-    /// The line on which the function starts.
-    pub line: usize,
-    /// Whether the function uses local variables of its library.
-    pub has_upvalues: bool,
+    /// The line on which the function starts, unless it uses local variables of its library.
+    pub self_contained_at_line: Option<usize>,
 }
 
 /// The host of a library's top level, which has no way to call a command.
@@ -166,7 +164,6 @@ fn read_registration(stack: &mut Stack, table: usize) -> Registration {
         name: name.unwrap_or_default(),
         description,
         flags: FunctionFlags(flags as u8),
-        line,
-        has_upvalues: stack.has_upvalues(stack.top_index()),
+        self_contained_at_line: (!stack.has_upvalues(stack.top_index())).then_some(line),
     }
 }

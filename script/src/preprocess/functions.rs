@@ -1,17 +1,15 @@
-//! Finds the source of a library's functions, to check which keys and variables they use.
+//! Finds the source of a library's functions, to check which keys they use.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::calls::{DeclaredKeyCall, calls_in_tokens};
-use super::counters::Assignments;
 use super::lexer::next_token;
 
 /// The outermost function definitions in a library's source.
 #[derive(Debug)]
 pub struct FunctionLiterals<'a> {
     tokens: Vec<&'a [u8]>,
-    assignments: Assignments<'a>,
     /// The tokens of each definition, by its first line. `None` if several start on that line.
     by_line: BTreeMap<usize, Option<Range<usize>>>,
 }
@@ -46,12 +44,7 @@ impl<'a> FunctionLiterals<'a> {
             }
             tokens.push(token);
         }
-        Self { assignments: Assignments::new(&tokens), tokens, by_line }
-    }
-
-    /// A variable of the library in which the registered function on `line` keeps a counter.
-    pub fn counter(&self, line: usize) -> Option<&'a [u8]> {
-        self.assignments.counter(&self.tokens, self.by_line.get(&line)?.clone()?)
+        Self { tokens, by_line }
     }
 
     /// The [calls](super::calls::declared_key_calls) of the function that starts on `line`, whose

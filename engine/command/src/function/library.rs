@@ -74,19 +74,21 @@ impl Library {
         }
         let (mut record, mut names) = (Vec::new(), BTreeSet::new());
         let (literals, mut checked_lines) = (FunctionLiterals::new(code), BTreeMap::new());
-        refuse_counters(&registered, &literals)?;
         let mut items = Reply::new(&mut record, false);
         items.array(2 + 4 * registered.len());
         items.bulk(name);
         items.bulk(source);
-        for Registration { name, description, flags, line, has_upvalues } in registered {
+        for Registration { name, description, flags, self_contained_at_line } in registered {
             check_name("Function", &name)?;
             if !names.insert(name.to_ascii_lowercase()) {
                 return Err("ERR Function already exists in the library".into());
             }
-            let check =
-                || literals.declared_key_calls(line).is_some_and(|it| uses_only_declared_keys(&it));
-            let is_local = !has_upvalues && *checked_lines.entry(line).or_insert_with(check);
+            let is_local = self_contained_at_line.is_some_and(|line| {
+                let check = || {
+                    literals.declared_key_calls(line).is_some_and(|it| uses_only_declared_keys(&it))
+                };
+                *checked_lines.entry(line).or_insert_with(check)
+            });
             items.bulk(&name);
             items.bulk_or_null(description.as_deref());
             items.integer(flags.0.into());
@@ -116,18 +118,6 @@ impl Library {
         }
         let bytes = record.len() + (1 + functions.len()) * OVERHEAD_BYTES;
         Some(Self { name, source, functions, bytes })
-    }
-}
-
-/// Fails if a function counts in a variable of its library, of which each VM has its own copy.
-fn refuse_counters(all: &[Registration], literals: &FunctionLiterals<'_>) -> Result<(), String> {
-    let lines: BTreeSet<_> = all.iter().filter(|it| it.has_upvalues).map(|it| it.line).collect();
-    match lines.into_iter().find_map(|line| Some((line, excerpt(literals.counter(line)?)))) {
-        Some((line, name)) => Err(format!(
-            "LIMIT the function on line {line} counts in the library's variable '{name}'. Each \
-             shard has its own copy, so values would repeat: keep the counter in a key, with INCR"
-        )),
-        None => Ok(()),
     }
 }
 
