@@ -20,7 +20,7 @@ pub use header::{FunctionFlags, Header};
 pub use luau::MEMORY_BYTES_MAX;
 pub use machine::{
     Code, FunctionCode, Input, Machine, Registration, ResumableRun, STACK_BYTES, Script,
-    TEXT_BYTES_MAX,
+    SharedBytecode, TEXT_BYTES_MAX,
 };
 pub use preprocess::calls::{DeclaredKeyCall, declared_key_calls};
 pub use preprocess::functions::FunctionLiterals;

@@ -10,9 +10,9 @@ mod redis;
 mod structs;
 
 pub use base::TEXT_BYTES_MAX;
-pub(crate) use base::compile;
+pub(crate) use base::{compile, compile_to_bytecode};
 
-use crate::luau::{Embedder, RegistryRef, Stack, State, Value};
+use crate::luau::{Bytecode, Embedder, RegistryRef, Stack, State, Value};
 use crate::run::{NativeError, ScriptRun};
 use adapters::ADAPTERS;
 use arguments::ResultCount;
@@ -88,7 +88,7 @@ pub(crate) fn install_library_loader(state: &mut State) -> RegistryRef {
 /// Leaves the error handler and the result of `code` on the stack.
 fn run_own_code(state: &mut State, code: &[u8]) {
     state.push_native_function(0);
-    let compiled = state.stack().compile_and_push_function(None, code, true);
+    let compiled = state.stack().push_function(c"=", &Bytecode::compile(code, false, true));
     assert!(compiled.is_ok() && state.call(None), "built-in Lua code fails: {compiled:?}");
 }
 

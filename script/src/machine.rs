@@ -1,7 +1,10 @@
 //! The script VM: compiles, caches and runs scripts.
 
 mod functions;
+mod library_state;
 mod resumable;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
@@ -11,9 +14,11 @@ use crate::luau::{MEMORY_BYTES_MAX, RegistryRef, Stack, State, Value};
 use crate::number::format_like_printf_g;
 use crate::reply::{ReplyWriter, write_line};
 use crate::run::{Host, OUT_OF_MEMORY, ScriptRun};
+use functions::LoadedLibrary;
+use library_state::{Builtins, LibraryState};
 
 pub use crate::libraries::TEXT_BYTES_MAX;
-pub use functions::{FunctionCode, Registration};
+pub use functions::{FunctionCode, Registration, SharedBytecode};
 pub use resumable::ResumableRun;
 
 /// Bytes of stack that a thread needs to run any script, in any build profile.
@@ -28,11 +33,13 @@ const CACHE_BYTES_MAX: usize = 4 << 20;
 /// The overhead that each cached script counts in addition to its source.
 const SCRIPT_OVERHEAD_BYTES: usize = 512;
 /// Heap bytes that a run may leave behind, which count against the next run's limit. Beyond that
-/// the VM is recreated.
+/// the VM is recreated. Function libraries do not count.
 const LEFTOVER_HEAP_BYTES_MAX: usize = MEMORY_BYTES_MAX / 4;
 /// The stack index of a run's result, above the error handler.
 const RESULT_STACK_INDEX: usize = 2;
 const FUNCTION_CHUNK_NAME: &str = "user_function";
+/// How Luau's error for a write to a frozen table ends.
+const READ_ONLY_ERROR: &[u8] = b"attempt to modify a readonly table";
 
 /// What a client runs.
 #[derive(Clone, Copy, Debug)]
@@ -53,9 +60,9 @@ pub struct Machine {
     compiled: BTreeMap<Box<[u8]>, (RegistryRef, Header)>,
     /// The Lua function that runs the top level of a function library.
     library_loader: RegistryRef,
-    /// The functions of each loaded library, by its id and their names. Those of a deleted library
-    /// stay until the VM is recreated.
-    function_libraries: BTreeMap<u64, BTreeMap<Vec<u8>, (RegistryRef, Header)>>,
+    /// The loaded function libraries, by id.
+    function_libraries: BTreeMap<u64, LoadedLibrary>,
+    builtins: Builtins,
     has_compiled_library: bool,
     /// Whether the globals `KEYS` and `ARGV` are set.
     has_script_input: bool,
@@ -73,6 +80,7 @@ pub struct Script<'a> {
     /// The source, whose SHA-1 names the script in error replies; `None` for a function.
     text: Option<&'a [u8]>,
     function: RegistryRef,
+    library_state: LibraryState,
     machine: &'a mut Machine,
 }
 
@@ -100,6 +108,7 @@ impl Machine {
             library_loader,
             function_libraries: BTreeMap::new(),
             has_compiled_library: false,
+            builtins: Builtins::default(),
             has_script_input: false,
             cached_script_bytes: 0,
             random_state: seed,
@@ -119,7 +128,8 @@ impl Machine {
     pub fn load<'a>(&'a mut self, text: &'a [u8]) -> Result<Script<'a>, String> {
         let known = self.compiled.get(text).copied();
         let (function, header) = known.map_or_else(|| self.compile(text), Ok)?;
-        Ok(Script { header, text: Some(text), function, machine: self })
+        let library_state = LibraryState::default();
+        Ok(Script { header, text: Some(text), function, library_state, machine: self })
     }
 
     /// As [`Self::load`], for a script or a function. `has_timed_out` limits a library's top level.
@@ -135,19 +145,39 @@ impl Machine {
         match code {
             Code::Script(text) => self.load(text),
             Code::Function(code) => {
-                let (function, header) = self.load_function(code, has_timed_out)?;
-                Ok(Script { header, text: None, function, machine: self })
+                let (function, header, library_state) = self.load_function(code, has_timed_out)?;
+                Ok(Script { header, text: None, function, library_state, machine: self })
             }
         }
     }
 
     /// Recreates the VM, which drops all compiled code, if its cache or heap has grown too large.
     fn prepare_to_compile(&mut self) {
-        if self.cached_script_bytes > CACHE_BYTES_MAX || self.bytes() > LEFTOVER_HEAP_BYTES_MAX {
+        if self.cached_script_bytes > CACHE_BYTES_MAX || self.has_excess_heap() {
             *self = Self::new(self.random_state);
         }
         // Luau binds a global's current value when it loads the code, unless the value is nil.
         self.clear_script_input();
+    }
+
+    /// Whether the heap is too large to keep.
+    #[inline]
+    fn has_excess_heap(&mut self) -> bool {
+        self.state.counted_bytes() > LEFTOVER_HEAP_BYTES_MAX && !self.shrink_heap()
+    }
+
+    /// Collects garbage if a new VM would have to load libraries. Returns whether that has freed
+    /// enough for the next collection not to follow at once.
+    #[cold]
+    fn shrink_heap(&mut self) -> bool {
+        self.unload_deleted_libraries();
+        if self.function_libraries.is_empty() {
+            return false;
+        }
+        self.clear_script_input();
+        self.state.stack().collect_garbage();
+        self.state.exempt_libraries();
+        self.state.counted_bytes() <= LEFTOVER_HEAP_BYTES_MAX / 4 * 3
     }
 
     fn clear_script_input(&mut self) {
@@ -163,7 +193,7 @@ impl Machine {
     fn compile(&mut self, text: &[u8]) -> Result<(RegistryRef, Header), String> {
         let (header, code) = Header::parse_shebang(text)?;
         self.prepare_to_compile();
-        libraries::compile(self.state.stack(), c"@user_script", code, true)
+        libraries::compile(self.state.stack(), c"@user_script", code)
             .map_err(|why| format!("ERR Error compiling script (new function): {why}"))?;
         let compiled = (self.state.stack().pop_into_registry(), header);
         self.compiled.insert(text.into(), compiled);
@@ -174,7 +204,7 @@ impl Machine {
 
 impl Script<'_> {
     /// Runs the script, and appends its RESP reply to `out`. Returns whether the script was
-    /// aborted, by its host or by the memory limit.
+    /// aborted, by its host, by the memory limit, or for changing its library's state.
     pub fn run<'w>(
         self,
         input: Input<impl ExactSizeIterator<Item = &'w [u8]>>,
@@ -186,10 +216,11 @@ impl Script<'_> {
             write_line(b'-', OUT_OF_MEMORY.as_bytes(), out);
             return true;
         }
-        let Machine { state, random_state, .. } = self.machine;
+        let Machine { state, random_state, builtins, .. } = self.machine;
         let mut run = ScriptRun::new(host, random_state, chunk_name(self.text));
         let error = (!state.call(Some(&mut run))).then_some(RESULT_STACK_INDEX);
-        let is_aborted = write_outcome(state, run, error, (self.text, resp3), out);
+        let refusal = self.library_state.end_call(state.stack(), builtins, error);
+        let is_aborted = write_outcome(state, run, error, refusal, (self.text, resp3), out);
         self.machine.clean_up_after_run();
         is_aborted
     }
@@ -232,7 +263,7 @@ impl Machine {
     #[inline]
     fn clean_up_after_run(&mut self) {
         self.state.stack().truncate(0);
-        if self.bytes() > LEFTOVER_HEAP_BYTES_MAX {
+        if self.has_excess_heap() {
             *self = Self::new(self.random_state);
         }
     }
@@ -244,20 +275,26 @@ fn chunk_name(text: Option<&[u8]>) -> &'static str {
 }
 
 /// Appends the result of the script `text` or of a function, or an error with its line. `error` is
-/// the stack index of the value that it has raised. Returns whether it was aborted.
+/// the stack index of the value that it has raised, and `refusal` a reason to abort it although it
+/// has ended. Returns whether it was aborted.
 #[inline]
 fn write_outcome(
     state: &mut State,
     mut run: ScriptRun<'_>,
     error: Option<usize>,
+    refusal: Option<&str>,
     (text, resp3): (Option<&[u8]>, bool),
     out: &mut Vec<u8>,
 ) -> bool {
     if state.is_out_of_memory() {
         run.abort_reason = Some(OUT_OF_MEMORY.to_owned());
     }
+    if let Some(refusal) = refusal {
+        run.abort_reason.get_or_insert_with(|| refusal.to_owned());
+    }
     let (stack, start) = (state.stack(), out.len());
     let has_failed = error.is_some()
+        || refusal.is_some()
         || (ReplyWriter { run: &mut run, resp3, out })
             .write_value(stack, RESULT_STACK_INDEX, 0)
             .is_err();
@@ -282,7 +319,7 @@ fn error_text(stack: &mut Stack, index: usize) -> Vec<u8> {
             Value::Text(text) => return text.to_vec(),
             _ => "unknown error".to_owned(),
         },
-        Value::Text(text) => match text.strip_suffix(b"attempt to modify a readonly table") {
+        Value::Text(text) => match text.strip_suffix(READ_ONLY_ERROR) {
             // Use Redis' capitalization, which is what users search for.
             Some(location) => {
                 return [b"ERR ", location, b"Attempt to modify a readonly table"].concat();

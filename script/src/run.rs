@@ -153,7 +153,8 @@ impl<'a> ScriptRun<'a> {
     /// Counts one iteration of a native loop, and checks the time and memory limits. `bytes` is the
     /// size of the loop's own buffer.
     pub(crate) fn check_limits(&mut self, stack: &Stack, bytes: usize) -> Result<(), NativeError> {
-        if bytes > MEMORY_BYTES_MAX || stack.memory_bytes() > HEAP_BYTES_MAX {
+        let excess = stack.memory_bytes().checked_sub(HEAP_BYTES_MAX);
+        if bytes > MEMORY_BYTES_MAX || excess.is_some_and(|it| it > stack.library_bytes()) {
             self.abort_reason = Some(OUT_OF_MEMORY.to_owned());
         }
         if self.count_step() { Err(NativeError::Abort) } else { Ok(()) }

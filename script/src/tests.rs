@@ -8,7 +8,7 @@ use crate::{Host, Input, Machine, STACK_BYTES};
 
 const TOO_DEEP: &str = "nests more than 3000 operators";
 
-struct NoCommands;
+pub(crate) struct NoCommands;
 
 impl Host for NoCommands {
     fn call(&mut self, _: &mut dyn Iterator<Item = &[u8]>, _: bool) -> &[u8] {

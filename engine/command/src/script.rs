@@ -352,7 +352,8 @@ fn abort_warning_text(code: Code<'_>, database: Database) -> String {
     };
     format!(
         "{name} in database {database} hit a limit, and its writes were rolled back: time \
-         (--script-time-max), memory, reply length, or a key in another slot"
+         (--script-time-max), memory, reply length, a key in another slot, or a change to its \
+         library's state"
     )
 }
 

@@ -3,21 +3,21 @@
 use std::ffi::CStr;
 
 use super::arguments::{ResultCount, check_argument, integer_argument, return_one_value, text};
-use crate::luau::{Stack, Value};
+use crate::luau::{Bytecode, Stack, Value};
 use crate::preprocess::{dialect, nesting};
 use crate::run::{NativeError, ScriptRun};
 
 /// Maximum size of a script: nothing else limits the compiler's time and memory.
 pub const TEXT_BYTES_MAX: usize = 1 << 20;
 
-/// Translates Lua 5.1 code to Luau, compiles it, and pushes it as a function. Returns the error if
-/// it is too long, in UTF-16, nested too deeply, or does not compile.
-pub(crate) fn compile(
-    stack: &mut Stack,
-    name: &CStr,
-    code: &[u8],
-    may_optimize: bool,
-) -> Result<(), String> {
+/// Compiles Lua 5.1 code and pushes it as a function, or returns why it does not compile.
+pub(crate) fn compile(stack: &mut Stack, name: &CStr, code: &[u8]) -> Result<(), String> {
+    stack.push_function(name, &compile_to_bytecode(code, true)?)
+}
+
+/// Translates Lua 5.1 code to Luau, and compiles it. Returns the error if it is too long, in
+/// UTF-16, or nested too deeply.
+pub(crate) fn compile_to_bytecode(code: &[u8], may_optimize: bool) -> Result<Bytecode, String> {
     if code.len() > TEXT_BYTES_MAX {
         return Err(format!(
             "a script of {} bytes exceeds the limit of {TEXT_BYTES_MAX}",
@@ -33,7 +33,7 @@ pub(crate) fn compile(
         return Err("the script has too many uses of `#` or `arg`: split it".to_owned());
     }
     nesting::check_syntax_tree_depth(&source.code)?;
-    stack.compile_and_push_function(Some(name), &source.code, may_optimize && source.may_optimize)
+    Ok(Bytecode::compile(&source.code, true, may_optimize && source.may_optimize))
 }
 
 /// The error handler: records the line of an uncaught error before the stack unwinds.
@@ -49,7 +49,7 @@ pub(super) fn loadstring(stack: &mut Stack, run: &mut ScriptRun<'_>) -> ResultCo
     let code = text(stack, 1)?.into_owned();
     run.poll_abort();
     run.check_limits(stack, 0)?;
-    let Err(why) = compile(stack, c"=(loadstring)", &code, true) else { return Ok(1) };
+    let Err(why) = compile(stack, c"=(loadstring)", &code) else { return Ok(1) };
     stack.push(Value::Nil);
     stack.push(Value::Text(why.as_bytes()));
     Ok(2)

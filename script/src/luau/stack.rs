@@ -3,7 +3,7 @@
 #![expect(unsafe_code, reason = "Luau is a library in C++")]
 
 use std::ffi::{CStr, c_int};
-use std::ptr;
+use std::{fmt, ptr};
 
 use mlua_sys as ffi;
 
@@ -32,6 +32,8 @@ const DISABLED_BUILTINS: [&CStr; 13] = [
 const SOURCE_PREAMBLE: &[u8] = b"if false then setfenv() end ";
 /// Maximum length of a string that is converted to a number: one call may convert very many.
 const NUMERIC_STRING_BYTES_MAX: usize = 512;
+/// The category under which Luau counts the memory of function libraries. The default is 0.
+const LIBRARY_MEMORY_CATEGORY: c_int = 1;
 
 /// The stack of a Luau thread.
 ///
@@ -55,9 +57,35 @@ pub(crate) enum Value<'a> {
     Other(&'static str),
 }
 
-/// A reference to a value in the Lua registry, which lives as long as its state.
+/// A reference to a value in the Lua registry, which keeps the value alive.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RegistryRef(c_int);
+
+/// The compiler's output, which any state can load. It may stand for a syntax error.
+pub(crate) struct Bytecode(Vec<u8>);
+
+impl Bytecode {
+    pub(crate) fn compile(code: &[u8], has_line_numbers: bool, optimizes: bool) -> Self {
+        let [mutable_globals, disabled_builtins] =
+            [&MUTABLE_GLOBALS[..], &DISABLED_BUILTINS].map(|names| {
+                names.iter().map(|name| name.as_ptr()).chain([ptr::null()]).collect::<Vec<_>>()
+            });
+        let mut options = ffi::lua_CompileOptions::default();
+        options.mutableGlobals = mutable_globals.as_ptr();
+        options.disabledBuiltins = disabled_builtins.as_ptr();
+        (options.optimizationLevel, options.debugLevel) =
+            (optimizes.into(), has_line_numbers.into());
+        let code = &[SOURCE_PREAMBLE, code].concat();
+        // SAFETY: the lists are null-terminated and outlive the call, which catches its errors.
+        Self(unsafe { ffi::luau_compile(code, options) })
+    }
+}
+
+impl fmt::Debug for Bytecode {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Bytecode({} bytes)", self.0.len())
+    }
+}
 
 impl Value<'_> {
     pub(crate) fn type_name(self) -> &'static str {
@@ -210,6 +238,29 @@ impl Stack {
         }
     }
 
+    /// Sets `table[number]` to the value at an index, unless the table is read-only.
+    pub(crate) fn set_table_element(&mut self, table: usize, number: usize, value: usize) {
+        let (table, value) = (self.assert_table_index(table), self.assert_index(value));
+        // SAFETY: it is a table, and is written only if it is not read-only.
+        unsafe {
+            if ffi::lua_getreadonly(self.0, table) == 0 {
+                ffi::lua_pushvalue(self.0, value);
+                ffi::lua_rawseti_(self.0, table, number as c_int);
+            }
+        }
+    }
+
+    /// Makes a table read-only. Returns whether it was writable.
+    pub(crate) fn freeze_table(&mut self, table: usize) -> bool {
+        let index = self.assert_table_index(table);
+        // SAFETY: it is a table.
+        unsafe {
+            let was_writable = ffi::lua_getreadonly(self.0, index) == 0;
+            ffi::lua_setreadonly(self.0, index, 1);
+            was_writable
+        }
+    }
+
     /// Calls `visit` with the stack index of each key of a table. The value is at the next index.
     /// Pops whatever `visit` pushed after each call, and stops at its first error.
     pub(crate) fn for_pairs<E>(
@@ -267,12 +318,58 @@ impl Stack {
 
     /// Whether the value at an index is a function that uses local variables from outside.
     pub(crate) fn has_upvalues(&mut self, stack_index: usize) -> bool {
-        let Some(index) = self.checked_index(stack_index) else { return false };
         let top_index = self.top_index();
-        // SAFETY: the index is valid, and the call checks the value's type.
-        let name = unsafe { ffi::lua_getupvalue(self.0, index, 1) };
+        let has_upvalues = self.push_upvalue(stack_index, 1);
         self.truncate(top_index);
-        !name.is_null()
+        has_upvalues
+    }
+
+    /// Pushes a function's upvalue, counted from 1. Returns whether it exists.
+    pub(crate) fn push_upvalue(&mut self, function: usize, number: usize) -> bool {
+        let index = self.assert_index(function);
+        // SAFETY: the index is valid, and the call checks the value's type and the number.
+        !unsafe { ffi::lua_getupvalue(self.0, index, number as c_int) }.is_null()
+    }
+
+    /// Pops the top value into a function's upvalue, if that exists. Luau's write barrier misses a
+    /// shared upvalue, so the value must also be reachable in another way.
+    pub(crate) fn pop_into_upvalue(&mut self, function: usize, number: usize) {
+        // SAFETY: the index is valid, and the call checks the value's type and the number.
+        unsafe { ffi::lua_setupvalue(self.0, self.assert_index(function), number as c_int) };
+    }
+
+    /// Pushes a copy of a function that is written in Lua. Returns false for any other value.
+    pub(crate) fn push_function_clone(&mut self, function: usize) -> bool {
+        let index = self.assert_index(function);
+        // SAFETY: the index is valid, and only a Lua function is cloned.
+        unsafe {
+            let is_lua_function = ffi::lua_isLfunction(self.0, index) != 0;
+            if is_lua_function {
+                ffi::lua_clonefunction(self.0, index);
+            }
+            is_lua_function
+        }
+    }
+
+    pub(crate) fn push_globals(&mut self) {
+        // SAFETY: the type's invariants.
+        unsafe { ffi::lua_pushvalue(self.0, ffi::LUA_GLOBALSINDEX) }
+    }
+
+    /// The address of a table or function, which identifies it while it is alive.
+    pub(crate) fn address(&self, stack_index: usize) -> Option<usize> {
+        matches!(self.at(stack_index), Value::Table | Value::Other("function"))
+            // SAFETY: the index is valid.
+            .then(|| unsafe { ffi::lua_topointer(self.0, stack_index as c_int) }.addr())
+    }
+
+    /// Like `rawequal`, except that NaN equals NaN.
+    pub(crate) fn are_identical(&self, one: usize, other: usize) -> bool {
+        let is_nan = |index| matches!(self.at(index), Value::Number(number) if number.is_nan());
+        // SAFETY: the indices are valid.
+        let equal =
+            unsafe { ffi::lua_rawequal(self.0, self.assert_index(one), self.assert_index(other)) };
+        equal != 0 || is_nan(one) && is_nan(other)
     }
 
     /// Pops the top value into the registry.
@@ -289,28 +386,17 @@ impl Stack {
         unsafe { ffi::lua_rawgeti_(self.0, ffi::LUA_REGISTRYINDEX, number) };
     }
 
-    /// Compiles code and pushes it as a function. Without a name, its errors have no line numbers.
-    pub(crate) fn compile_and_push_function(
-        &mut self,
-        name: Option<&CStr>,
-        code: &[u8],
-        optimizes: bool,
-    ) -> Result<(), String> {
-        let [mutable_globals, disabled_builtins] =
-            [&MUTABLE_GLOBALS[..], &DISABLED_BUILTINS].map(|names| {
-                names.iter().map(|name| name.as_ptr()).chain([ptr::null()]).collect::<Vec<_>>()
-            });
-        let mut options = ffi::lua_CompileOptions::default();
-        options.mutableGlobals = mutable_globals.as_ptr();
-        options.disabledBuiltins = disabled_builtins.as_ptr();
-        (options.optimizationLevel, options.debugLevel) = (optimizes.into(), name.is_some().into());
-        let code = &[SOURCE_PREAMBLE, code].concat();
-        // SAFETY: the lists are null-terminated and outlive the call. Only the compiler's own
-        // output is loaded, and both functions catch their own errors.
+    /// Releases a reference, which must not be used or released again.
+    pub(crate) fn remove_from_registry(&mut self, RegistryRef(number): RegistryRef) {
+        // SAFETY: `lua_ref` has returned the number.
+        unsafe { ffi::lua_unref(self.0, number) };
+    }
+
+    /// Pushes compiled code as a function, or returns its syntax error. Errors call it `name`.
+    pub(crate) fn push_function(&mut self, name: &CStr, code: &Bytecode) -> Result<(), String> {
+        // SAFETY: this is the compiler's own output, and the loader catches its errors.
         let status = unsafe {
-            let bytecode = ffi::luau_compile(code, options);
-            let name = name.unwrap_or(c"=").as_ptr();
-            ffi::luau_load(self.0, name, bytecode.as_ptr().cast(), bytecode.len(), 0)
+            ffi::luau_load(self.0, name.as_ptr(), code.0.as_ptr().cast(), code.0.len(), 0)
         };
         if status == ffi::LUA_OK {
             return Ok(());
@@ -345,6 +431,18 @@ impl Stack {
         unsafe { ffi::lua_totalbytes(self.0, -1) }
     }
 
+    /// Sets whether new objects count toward [`Self::library_bytes`].
+    pub(crate) fn allocate_for_library(&mut self, is_library: bool) {
+        // SAFETY: both categories exist.
+        unsafe { ffi::lua_setmemcat(self.0, if is_library { LIBRARY_MEMORY_CATEGORY } else { 0 }) }
+    }
+
+    /// The part of [`Self::memory_bytes`] that belongs to function libraries.
+    pub(crate) fn library_bytes(&self) -> usize {
+        // SAFETY: the category exists.
+        unsafe { ffi::lua_totalbytes(self.0, LIBRARY_MEMORY_CATEGORY) }
+    }
+
     /// Runs a full garbage collection.
     pub(crate) fn collect_garbage(&mut self) {
         // SAFETY: the type's invariants; Luau runs no script code during a collection.
@@ -354,6 +452,12 @@ impl Stack {
     /// The index for the C API, or `None` if it is outside the stack.
     fn checked_index(&self, stack_index: usize) -> Option<c_int> {
         (1..=self.top_index()).contains(&stack_index).then_some(stack_index as c_int)
+    }
+
+    /// Returns the index for the C API. Panics if it is outside the stack.
+    fn assert_index(&self, stack_index: usize) -> c_int {
+        assert!(self.checked_index(stack_index).is_some(), "no value at {stack_index}");
+        stack_index as c_int
     }
 
     /// Returns the index for the C API. Panics unless a table is there.

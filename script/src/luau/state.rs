@@ -17,6 +17,9 @@ pub const MEMORY_BYTES_MAX: usize = piccolo_resp::reply::SCRIPT_REPLY_BYTES_MAX;
 const GC_THRESHOLD_BYTES: usize = MEMORY_BYTES_MAX / 4 * 5;
 /// Hard limit of the heap including garbage: Luau cannot collect during an allocation.
 pub(crate) const HEAP_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
+/// The most heap of function libraries that the limits above do not count. Compiled code takes
+/// about five times the size of its source.
+const EXEMPT_BYTES_MAX: usize = 128 << 20;
 /// While a larger allocation exists, every instruction counts as a step: one instruction on a long
 /// string takes milliseconds.
 const SMALL_ALLOCATION_BYTES_MAX: usize = 128 << 10;
@@ -82,6 +85,8 @@ struct CallbackContext {
     /// Points to a `&mut dyn Embedder` while Lua code runs. Taken out while a callback runs.
     embedder: Cell<Option<NonNull<c_void>>>,
     allocated_bytes: Cell<usize>,
+    /// The part of `allocated_bytes` that the memory limits do not count.
+    exempt_bytes: Cell<usize>,
     /// Set when the heap exceeds a memory limit; cleared when the next call starts.
     is_out_of_memory: Cell<bool>,
     /// The number of live allocations above `SMALL_ALLOCATION_BYTES_MAX`.
@@ -91,6 +96,10 @@ struct CallbackContext {
 }
 
 impl CallbackContext {
+    fn counted_bytes(&self) -> usize {
+        self.allocated_bytes.get().saturating_sub(self.exempt_bytes.get())
+    }
+
     /// Tracks large allocations, and enables single-stepping while there is one.
     fn track_large_allocations(&self, old_bytes: usize, new_bytes: usize) {
         let [old, new] =
@@ -115,6 +124,7 @@ impl State {
             steps_until_abort_check,
             embedder,
             allocated_bytes,
+            exempt_bytes,
             is_out_of_memory,
             large_allocation_count,
             callbacks,
@@ -126,6 +136,7 @@ impl State {
             steps_until_abort_check,
             embedder,
             allocated_bytes,
+            exempt_bytes,
             is_out_of_memory,
             large_allocation_count,
             callbacks,
@@ -232,6 +243,18 @@ impl State {
         self.callback_context().allocated_bytes.get()
     }
 
+    /// The allocated bytes that count toward the memory limits.
+    pub(crate) fn counted_bytes(&self) -> usize {
+        self.callback_context().counted_bytes()
+    }
+
+    /// Exempts the memory that function libraries now take from the limits.
+    pub(crate) fn exempt_libraries(&mut self) {
+        // Luau's count omits the unused parts of its blocks and pages.
+        let bytes = self.stack.library_bytes() / 4 * 5;
+        self.callback_context().exempt_bytes.set(bytes.min(EXEMPT_BYTES_MAX));
+    }
+
     /// The number of values above the error handler and the function.
     fn argument_count(&self) -> c_int {
         let values = self.stack.top_index();
@@ -310,16 +333,16 @@ unsafe extern "C" fn adapted(thread: *mut ffi::lua_State) -> Option<ffi::lua_CFu
 /// collects garbage if the heap is large and `may_collect`. Also schedules the next check.
 unsafe extern "C" fn must_end(thread: *mut ffi::lua_State, may_collect: c_int) -> c_int {
     let check = |embedder: &mut dyn Embedder, control: &CallbackContext| {
-        if control.allocated_bytes.get() > GC_THRESHOLD_BYTES
+        if control.counted_bytes() > GC_THRESHOLD_BYTES
             && may_collect != 0
             && !control.is_out_of_memory.get()
         {
             // SAFETY: the thread is blocked in this call, and the embedder is taken out.
             unsafe { Stack::of(thread) }.collect_garbage();
-            control.is_out_of_memory.set(control.allocated_bytes.get() > MEMORY_BYTES_MAX);
+            control.is_out_of_memory.set(control.counted_bytes() > MEMORY_BYTES_MAX);
         }
         let must_end = control.is_out_of_memory.get() || embedder.must_abort();
-        let is_urgent = must_end || control.allocated_bytes.get() > GC_THRESHOLD_BYTES;
+        let is_urgent = must_end || control.counted_bytes() > GC_THRESHOLD_BYTES;
         control.steps_until_abort_check.set(if is_urgent { 0 } else { STEPS_PER_ABORT_CHECK });
         must_end
     };
@@ -340,10 +363,11 @@ unsafe extern "C" fn allocate(
     let layout = |bytes| Layout::from_size_align(bytes, ALIGNMENT);
     let (Ok(old), Ok(new)) = (layout(old_bytes), layout(new_bytes)) else { return ptr::null_mut() };
     let bytes = control.allocated_bytes.get() - old_bytes + new_bytes;
-    if bytes > GC_THRESHOLD_BYTES {
+    let counted_bytes = bytes.saturating_sub(control.exempt_bytes.get());
+    if counted_bytes > GC_THRESHOLD_BYTES {
         control.steps_until_abort_check.set(0);
     }
-    if bytes > HEAP_BYTES_MAX && new_bytes > old_bytes {
+    if counted_bytes > HEAP_BYTES_MAX && new_bytes > old_bytes {
         control.is_out_of_memory.set(true);
         if control.embedder.get().is_some() {
             return ptr::null_mut();

@@ -1,9 +1,12 @@
 //! Compiles function libraries, and runs their top level, which registers the functions.
 
-use super::{FUNCTION_CHUNK_NAME, Machine, RESULT_STACK_INDEX, error_text};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
+
+use super::{FUNCTION_CHUNK_NAME, LibraryState, Machine, RESULT_STACK_INDEX, error_text};
 use crate::header::{FunctionFlags, Header};
 use crate::libraries;
-use crate::luau::{RegistryRef, Stack, Value};
+use crate::luau::{Bytecode, RegistryRef, Stack, Value};
 use crate::run::{Host, OUT_OF_MEMORY, ScriptRun};
 
 /// The most functions in one library.
@@ -18,8 +21,24 @@ pub struct FunctionCode<'a> {
     pub library_id: u64,
     /// The library's source, without its shebang.
     pub library_code: &'a [u8],
+    /// The compiled form of `library_code`.
+    pub library_bytecode: &'a Arc<SharedBytecode>,
     /// The name as it was registered.
     pub name: &'a [u8],
+}
+
+/// A library's bytecode, which the first VM that needs it compiles for all. Once it is dropped, VMs
+/// may unload the library.
+#[derive(Debug, Default)]
+pub struct SharedBytecode(OnceLock<Result<Bytecode, String>>);
+
+/// A library's instance in one VM.
+#[derive(Debug)]
+pub(super) struct LoadedLibrary {
+    functions: BTreeMap<Vec<u8>, (RegistryRef, Header)>,
+    state: LibraryState,
+    /// Gone once the library is deleted or replaced.
+    bytecode: Weak<SharedBytecode>,
 }
 
 /// A call of `redis.register_function`.
@@ -70,15 +89,19 @@ impl Machine {
         code: &[u8],
         has_timed_out: &mut dyn FnMut() -> bool,
     ) -> Result<Vec<Registration>, String> {
-        let mut registered = self.run_library(code, true, has_timed_out, |_, it| it);
-        // Optimized code looks up a built-in function after its arguments, and so may report
-        // another missing global than Lua 5.1 does.
-        if registered.as_ref().is_err_and(|why| why.contains("nonexistent global")) {
+        let mut inspect = |may_optimize| {
+            self.prepare_to_compile();
+            let bytecode = libraries::compile_to_bytecode(code, may_optimize);
+            let registered = self.run_library(&bytecode, has_timed_out, |_, it| it);
             self.clean_up_after_run();
-            registered = self.run_library(code, false, has_timed_out, |_, it| it).and(registered);
+            registered
+        };
+        match inspect(true) {
+            // Optimized code looks up a built-in function after its arguments, and so may report
+            // another missing global than Lua 5.1 does.
+            Err(why) if why.contains("nonexistent global") => inspect(false).and(Err(why)),
+            registered => registered,
         }
-        self.clean_up_after_run();
-        registered
     }
 
     /// Looks up a function, and first loads its library if necessary.
@@ -86,36 +109,78 @@ impl Machine {
         &mut self,
         code: FunctionCode<'_>,
         has_timed_out: &mut dyn FnMut() -> bool,
-    ) -> Result<(RegistryRef, Header), String> {
-        if let Some(functions) = self.function_libraries.get(&code.library_id) {
-            return functions
-                .get(code.name)
-                .copied()
-                .ok_or_else(|| "ERR Function not found".into());
+    ) -> Result<(RegistryRef, Header, LibraryState), String> {
+        if let Some(library) = self.function_libraries.get(&code.library_id) {
+            let &(function, header) =
+                library.functions.get(code.name).ok_or("ERR Function not found")?;
+            return Ok((function, header, library.state));
         }
-        let loaded = self.run_library(code.library_code, true, has_timed_out, |stack, it| {
+        self.load_library(code, has_timed_out)?;
+        self.load_function(code, has_timed_out)
+    }
+
+    /// Lets the garbage collector free the libraries that can no longer be called.
+    pub(super) fn unload_deleted_libraries(&mut self) {
+        let stack = self.state.stack();
+        self.function_libraries.retain(|_, library| {
+            let is_deleted = library.bytecode.strong_count() == 0;
+            if is_deleted {
+                library.state.release(stack);
+                for (function, _) in library.functions.values() {
+                    stack.remove_from_registry(*function);
+                }
+            }
+            !is_deleted
+        });
+    }
+
+    #[cold]
+    fn load_library(
+        &mut self,
+        code: FunctionCode<'_>,
+        has_timed_out: &mut dyn FnMut() -> bool,
+    ) -> Result<(), String> {
+        let FunctionCode { library_id, library_code, library_bytecode, .. } = code;
+        self.unload_deleted_libraries();
+        self.prepare_to_compile();
+        let bytecode =
+            library_bytecode.0.get_or_init(|| libraries::compile_to_bytecode(library_code, true));
+        self.state.stack().allocate_for_library(true);
+        let functions = self.run_library(bytecode, has_timed_out, |stack, it| {
             (it.name, (stack.pop_into_registry(), it.flags.header()))
         });
-        self.state.stack().truncate(0);
-        self.function_libraries.insert(code.library_id, loaded?.into_iter().collect());
-        self.load_function(code, has_timed_out)
+        let stack = self.state.stack();
+        stack.truncate(0);
+        let library = functions.map(|functions| LoadedLibrary {
+            state: LibraryState::freeze(
+                stack,
+                functions.iter().map(|(_, (function, _))| *function),
+            ),
+            functions: functions.into_iter().collect(),
+            bytecode: Arc::downgrade(library_bytecode),
+        });
+        stack.allocate_for_library(false);
+        self.function_libraries.insert(library_id, library?);
+        self.state.exempt_libraries();
+        Ok(())
     }
 
     /// Runs a library's top level. Calls `take` for each function, which is on top of the stack.
     /// The caller empties the stack.
     fn run_library<T>(
         &mut self,
-        code: &[u8],
-        may_optimize: bool,
+        bytecode: &Result<Bytecode, String>,
         has_timed_out: &mut dyn FnMut() -> bool,
         take: impl Fn(&mut Stack, Registration) -> T,
     ) -> Result<Vec<T>, String> {
-        self.prepare_to_compile();
         self.has_compiled_library = true;
         let Self { state, random_state, .. } = self;
         state.stack().push_from_registry(self.error_handler);
         state.stack().push_from_registry(self.library_loader);
-        libraries::compile(state.stack(), c"@user_function", code, may_optimize)
+        bytecode
+            .as_ref()
+            .map_err(String::clone)
+            .and_then(|it| state.stack().push_function(c"@user_function", it))
             .map_err(|why| format!("ERR Error compiling function: {why}"))?;
         let mut host = TopLevelHost { has_timed_out };
         let mut run = ScriptRun::new(&mut host, random_state, FUNCTION_CHUNK_NAME);

@@ -1,6 +1,6 @@
 //! A run that is suspended while its host fetches the reply to a command.
 
-use super::{Code, Input, Machine, chunk_name, write_outcome};
+use super::{Code, Input, LibraryState, Machine, Script, chunk_name, write_outcome};
 use crate::header::Header;
 use crate::luau::Value;
 use crate::run::{Host, JsonSettings, OUT_OF_MEMORY, ScriptRun};
@@ -12,6 +12,7 @@ pub struct ResumableRun {
     /// The flags from the script's shebang.
     pub header: Header,
     machine: Machine,
+    library_state: LibraryState,
     /// The source, whose SHA-1 names the script in error replies; `None` for a function.
     text: Option<Box<[u8]>>,
     /// Whether the client wants the script's result in RESP3.
@@ -49,12 +50,13 @@ impl ResumableRun {
         input: Input<impl ExactSizeIterator<Item = &'w [u8]>>,
     ) -> Result<Self, String> {
         let (script, is_reply_resp3) = (machine.load_code(code, has_timed_out)?, input.resp3);
-        let (header, function) = (script.header, script.function);
+        let Script { header, function, library_state, .. } = script;
         let text = script.text.map(Box::from);
         machine.push_call(function, text.is_none(), input).map_err(|_| OUT_OF_MEMORY)?;
         Ok(Self {
             header,
             machine,
+            library_state,
             text,
             is_reply_resp3,
             resp3: false,
@@ -66,7 +68,7 @@ impl ResumableRun {
     /// Runs the script until its host is not [ready](Host::is_ready), and then returns `None`.
     /// Otherwise appends its reply to `out`, and returns whether it was aborted.
     pub fn resume(&mut self, host: &mut dyn Host, out: &mut Vec<u8>) -> Option<bool> {
-        let Machine { state, random_state, .. } = &mut self.machine;
+        let Machine { state, random_state, builtins, .. } = &mut self.machine;
         let text = self.text.as_deref();
         let mut run = ScriptRun::new(host, random_state, chunk_name(text));
         (run.resp3, run.cjson_settings, run.lines_logged, run.awaits_reply) =
@@ -84,12 +86,14 @@ impl ResumableRun {
         // The stack is not unwound after an error.
         let error = (outcome != Some(true)).then(|| stack.top_index());
         run.error_line = (0..8).find_map(|level| stack.caller_line(level));
-        Some(write_outcome(state, run, error, (text, self.is_reply_resp3), out))
+        let refusal = self.library_state.end_call(stack, builtins, error);
+        Some(write_outcome(state, run, error, refusal, (text, self.is_reply_resp3), out))
     }
 
     /// Ends the run, wherever it is, and returns the VM for further runs.
     pub fn into_machine(mut self) -> Machine {
         self.machine.state.reset();
+        self.library_state.restore(self.machine.state.stack(), |_, _| {});
         self.machine.clean_up_after_run();
         self.machine
     }

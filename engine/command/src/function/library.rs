@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use piccolo_resp::{Reply, value};
-use piccolo_script::{Code, FunctionCode, FunctionFlags, FunctionLiterals, Registration};
+use piccolo_script::{
+    Code, FunctionCode, FunctionFlags, FunctionLiterals, Registration, SharedBytecode,
+};
 
 use super::excerpt;
 use crate::script::{Locality, uses_only_declared_keys};
@@ -29,13 +31,19 @@ pub struct Function {
     /// See [`FunctionCode::library_id`].
     library_id: u64,
     library_source: Arc<[u8]>,
+    library_bytecode: Arc<SharedBytecode>,
     shebang_bytes: usize,
 }
 
 impl Function {
     pub(crate) fn code(&self) -> Code<'_> {
         let library_code = &self.library_source[self.shebang_bytes..];
-        Code::Function(FunctionCode { library_id: self.library_id, library_code, name: &self.name })
+        Code::Function(FunctionCode {
+            library_id: self.library_id,
+            library_code,
+            library_bytecode: &self.library_bytecode,
+            name: &self.name,
+        })
     }
 
     pub(crate) fn locality(&self) -> Locality {
@@ -103,7 +111,7 @@ impl Library {
         let name = value::bulk(items.next()?)?.to_vec();
         let source: Arc<[u8]> = value::bulk(items.next()?)?.into();
         let shebang_bytes = source.iter().position(|byte| *byte == b'\n')?;
-        let mut functions = Vec::new();
+        let (mut functions, bytecode) = (Vec::new(), Arc::default());
         while let Some(name) = items.next() {
             functions.push(Arc::new(Function {
                 name: value::bulk(name)?.to_vec(),
@@ -113,6 +121,7 @@ impl Library {
                 has_left_slot: AtomicBool::new(false),
                 library_id: id,
                 library_source: source.clone(),
+                library_bytecode: Arc::clone(&bytecode),
                 shebang_bytes,
             }));
         }

@@ -28,6 +28,8 @@ use crate::{Command, Place, lookup};
 
 /// The most idle VMs that a shard keeps. Each takes about 400 KiB, and a millisecond to create.
 const SPARE_MACHINES_MAX: usize = 32;
+/// The most memory in a shard's idle VMs, each of which has its own instances of libraries.
+const SPARE_MACHINES_BYTES_MAX: usize = 256 << 20;
 /// The time limit for the top level of a library (source: redis).
 const LIBRARY_LOAD_TIME_MAX: Duration = Duration::from_millis(500);
 
@@ -38,6 +40,15 @@ pub(super) struct SpareMachines(Arc<Mutex<Vec<Machine>>>);
 impl SpareMachines {
     pub(super) fn lock(&self) -> MutexGuard<'_, Vec<Machine>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps a VM if the limits allow that.
+    fn keep(&self, machine: Machine) {
+        let mut machines = self.lock();
+        let bytes = machine.bytes() + machines.iter().map(Machine::bytes).sum::<usize>();
+        if machines.len() < SPARE_MACHINES_MAX && bytes <= SPARE_MACHINES_BYTES_MAX {
+            machines.push(machine);
+        }
     }
 }
 
@@ -69,7 +80,7 @@ impl CrossSlotScripts {
         let max = self.time_limit.max.min(LIBRARY_LOAD_TIME_MAX);
         let mut timer = Timer::new(ScriptTime { max, ..self.time_limit });
         let registered = machine.inspect_library(code, &mut || timer.has_expired());
-        self.spare_machines.lock().push(machine);
+        self.spare_machines.keep(machine);
         registered
     }
 
@@ -280,10 +291,7 @@ impl CrossSlotScript {
 
     /// Ends the run, and keeps its VM for the next script.
     pub fn recycle(self) {
-        let mut spare_machines = self.settings.spare_machines.lock();
-        if spare_machines.len() < SPARE_MACHINES_MAX {
-            spare_machines.push(self.run.into_machine());
-        }
+        self.settings.spare_machines.keep(self.run.into_machine());
     }
 }
 

@@ -173,3 +173,64 @@ fn the_top_level_fails_at_its_first_missing_global() {
         assert_reply(&mut node, &load_after(&format!("local x = {code}"), ""), &error);
     }
 }
+
+#[test]
+fn a_call_that_changes_its_library_fails_and_is_rolled_back() {
+    let mut node = Node::new(None);
+    for (top_level, change) in [
+        ("local seen = {}", "if not seen.x then seen.x = true redis.call('sadd', 'i', 1) end"),
+        ("local t = {{list = {}}} t.t = t", "table.insert(t[1].list, 1)"),
+        ("local t = {[{}] = 1}", "rawset(next(t), 1, 1)"),
+        ("local t = {2, 1}", "table.sort(t)"),
+        ("local t = {}", "setmetatable(t, {})"),
+        ("local n = 0", "n = n + 1"),
+        ("local n = 0", "pcall(function() n = 1 error('x') end)"),
+        ("local n = 0", "n = 1 error('x')"),
+        ("local done", "if not done then done = true redis.call('set', 'i', 1) end"),
+        ("local cache", "cache = cache or {}"),
+        ("local t, chosen = {}", "chosen = t"),
+        ("local m = {} do local n = 0 function m.add() n = n + 1 end end", "m.add()"),
+        ("local letters = ('abc'):gmatch('.')", "letters()"),
+    ] {
+        let load = load_after(top_level, &format!("redis.call('incr', 'a') {change} return 1"));
+        assert_reply(&mut node, &load, "$1 f");
+        for call in ["FCALL f 0", "FCALL f 1 a", "FCALL f 2 a b", "MULTI\nFCALL f 1 a\nEXEC"] {
+            let reply = node.call(node.client, call);
+            assert!(reply.contains("Keep state in keys"), "{change}: {call}: {reply}");
+            assert_eq!(node.call(node.client, "DBSIZE"), ":0", "{change}: {call}");
+        }
+    }
+}
+
+#[test]
+fn a_change_to_a_library_does_not_outlive_its_call() {
+    let mut node = Node::new(None);
+    let body = "pcall(table.insert, t, 1) n = n + #args return n + #t";
+    node.call(node.client, &load_after("local n, t = 7, {}", body));
+    for call in ["FCALL f 1 a", "FCALL f 2 a b"] {
+        assert_reply(&mut node, &format!("{call} x"), "-ERR A function cannot change");
+        assert_eq!(node.call(node.client, call), ":7");
+    }
+}
+
+#[test]
+fn a_library_can_have_constants_and_helpers() {
+    let mut node = Node::new(None);
+    for (top_level, body) in [
+        ("local t, n = {}, 0 local function add() n = n + 1 t[n] = n end add()", "return t[n]"),
+        ("local g local function f() return g() end function g() return 1 end", "return g() * f()"),
+        (
+            "local function new() local n = 0 return function() n = n + 1 return n end end",
+            "return new()()",
+        ),
+        ("local class = {x = 1} class.__index = class", "return setmetatable({}, class).x"),
+        ("local json", "json = json or cjson return json.decode('1')"),
+        ("local call, kind", "if not call then call, kind = redis.call, type end return 1"),
+        ("local nan nan = 0/0", "return nan ~= nan"),
+        ("local n = 0", "n = n + 1 redis.call('get', 'c') n = n - 1 return n + 1"),
+        ("local t = {} for i = 1, 20000 do t = {t} end", "return #t"),
+    ] {
+        let lines = load_after(top_level, body) + "\nFCALL f 0\nFCALL f 1 a\nFCALL f 2 a b";
+        assert_eq!(node.call(node.client, &lines), "$1 f :1 :1 :1", "{body}");
+    }
+}

@@ -1,0 +1,223 @@
+//! Keeps a library's state as its top level has left it. Each VM has its own instance of a library,
+//! and a call may be rolled back and repeated, so state that outlived a call would be wrong.
+//!
+//! Tables are frozen. Luau cannot freeze a variable, so the variables that are assigned anywhere
+//! after their declaration are compared and restored after each call.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+
+use super::READ_ONLY_ERROR;
+use crate::luau::{RegistryRef, Stack, Value};
+
+const TABLE_CHANGED: &str = "ERR Attempt to modify a readonly table: a function cannot change \
+    globals or the tables of its library. Keep state in keys.";
+const VARIABLE_CHANGED: &str =
+    "ERR A function cannot change the local variables of its library. Keep state in keys.";
+/// Stands in for a variable's value during [`LibraryState::freeze`]. A top level cannot obtain it.
+const MARKER: Value<'_> = Value::Null;
+/// The upvalue that holds the position of a `gmatch` iterator. No other native function has three.
+const ITERATOR_POSITION_UPVALUE: usize = 3;
+
+/// What the functions of a library can reach from its top level. The default is that of a script.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LibraryState {
+    has_tables: bool,
+    /// A table with three elements for each assignable variable: a function, the number of its
+    /// upvalue, and the initial value.
+    variables: Option<RegistryRef>,
+}
+
+impl LibraryState {
+    /// Freezes the tables that `functions` can reach, and records the variables.
+    pub(super) fn freeze(stack: &mut Stack, functions: impl Iterator<Item = RegistryRef>) -> Self {
+        let top = stack.top_index();
+        let (variables, pending) = (List::new(stack), List::new(stack));
+        let mut walk = Walk { variables, pending, seen_functions: BTreeSet::new() };
+        let (value, mut has_tables) = (top + 3, false);
+        for function in functions {
+            stack.push_from_registry(function);
+            walk.discover(stack, value);
+            stack.truncate(value - 1);
+        }
+        while walk.pending.pop(stack) {
+            if stack.at(value) == Value::Table {
+                has_tables = true;
+                for_each_key(stack, value, |stack, key| {
+                    walk.discover(stack, key);
+                    walk.discover(stack, key + 1);
+                });
+            } else {
+                walk.visit_upvalues(stack, value);
+            }
+            stack.truncate(value - 1);
+        }
+        stack.truncate(walk.variables.table);
+        let variables = (walk.variables.length > 0).then(|| stack.pop_into_registry());
+        stack.truncate(top);
+        let state = Self { has_tables, variables };
+        state.restore(stack, |_, _| {});
+        state
+    }
+
+    /// Restores the variables after a call. Returns the error with which to abort the call, if it
+    /// has tried to change the state. `error` is the stack index of the value that it has raised.
+    #[inline]
+    pub(super) fn end_call(
+        self,
+        stack: &mut Stack,
+        builtins: &mut Builtins,
+        error: Option<usize>,
+    ) -> Option<&'static str> {
+        let is_read_only_error =
+            |index| matches!(stack.at(index), Value::Text(text) if text.ends_with(READ_ONLY_ERROR));
+        let mut refusal =
+            (self.has_tables && error.is_some_and(is_read_only_error)).then_some(TABLE_CHANGED);
+        self.restore(stack, |stack, assigned| {
+            // The top level cannot see the built-ins, so libraries bind them on first use.
+            let was_unset = matches!(stack.top_value(), Value::Nil | Value::Boolean(false));
+            if !(was_unset && builtins.contains(stack, assigned)) {
+                refusal = Some(VARIABLE_CHANGED);
+            }
+        });
+        refusal
+    }
+
+    /// Restores the variables. For each changed one, first calls `on_change` with the stack index
+    /// of its value, and its initial value on top of the stack.
+    #[inline]
+    pub(super) fn restore(self, stack: &mut Stack, mut on_change: impl FnMut(&mut Stack, usize)) {
+        let Some(variables) = self.variables else { return };
+        stack.push_from_registry(variables);
+        let table = stack.top_index();
+        let (function, current, initial) = (table + 2, table + 3, table + 4);
+        let mut element = 1;
+        while let Value::Number(upvalue) = stack.push_table_element(table, element + 1) {
+            stack.push_table_element(table, element);
+            stack.push_upvalue(function, upvalue as usize);
+            stack.push_table_element(table, element + 2);
+            if !stack.are_identical(current, initial) {
+                on_change(stack, current);
+                stack.pop_into_upvalue(function, upvalue as usize);
+            }
+            stack.truncate(table);
+            element += 3;
+        }
+        stack.truncate(table - 1);
+    }
+
+    /// Lets the garbage collector free the state.
+    pub(super) fn release(self, stack: &mut Stack) {
+        if let Some(variables) = self.variables {
+            stack.remove_from_registry(variables);
+        }
+    }
+}
+
+/// The addresses of a VM's built-in libraries and functions, collected on first use.
+#[derive(Debug, Default)]
+pub(super) struct Builtins(BTreeSet<usize>);
+
+impl Builtins {
+    fn contains(&mut self, stack: &mut Stack, value: usize) -> bool {
+        if self.0.is_empty() {
+            stack.push_globals();
+            let globals = stack.top_index();
+            // `_G` is one of the libraries, so this covers the globals themselves.
+            for_each_key(stack, globals, |stack, name| {
+                if stack.at(name + 1) == Value::Table {
+                    for_each_key(stack, name + 1, |stack, key| {
+                        self.0.extend(stack.address(key + 1));
+                    });
+                }
+            });
+            stack.truncate(globals - 1);
+        }
+        stack.address(value).is_some_and(|address| self.0.contains(&address))
+    }
+}
+
+/// A traversal of tables and functions. It is iterative, since they can nest to any depth. A top
+/// level has no way to create metatables or coroutines.
+struct Walk {
+    /// See [`LibraryState::variables`].
+    variables: List,
+    pending: List,
+    seen_functions: BTreeSet<usize>,
+}
+
+impl Walk {
+    /// Queues a table or function, unless it has been seen. Built-in tables are frozen already.
+    fn discover(&mut self, stack: &mut Stack, value: usize) {
+        let is_new = match stack.at(value) {
+            Value::Table => stack.freeze_table(value),
+            _ => stack.address(value).is_some_and(|address| self.seen_functions.insert(address)),
+        };
+        if is_new {
+            self.pending.append(stack, value);
+        }
+    }
+
+    /// Records the assignable variables of the function on top of the stack, and leaves [`MARKER`]
+    /// in them, so that a variable which functions share is recorded once.
+    fn visit_upvalues(&mut self, stack: &mut Stack, function: usize) {
+        let is_native = !stack.push_function_clone(function);
+        let (clone, mut upvalue) = (stack.top_index(), 1);
+        let value = clone + 1;
+        while stack.push_upvalue(function, upvalue) {
+            self.discover(stack, value);
+            let is_assignable = if is_native {
+                upvalue == ITERATOR_POSITION_UPVALUE
+            } else {
+                // Luau captures a variable by value unless the code assigns it. So only an
+                // assignable variable is shared with the clone.
+                stack.push(MARKER);
+                stack.pop_into_upvalue(clone, upvalue);
+                stack.push_upvalue(function, upvalue);
+                stack.top_value() == MARKER
+            };
+            if is_assignable && stack.at(value) != MARKER {
+                stack.push(Value::Number(upvalue as f64));
+                for element in [function, stack.top_index(), value] {
+                    self.variables.append(stack, element);
+                }
+            }
+            stack.truncate(clone);
+            upvalue += 1;
+        }
+    }
+}
+
+/// A list of Lua values, which may be nil, in a table on the stack.
+struct List {
+    table: usize,
+    length: usize,
+}
+
+impl List {
+    fn new(stack: &mut Stack) -> Self {
+        stack.push(Value::Table);
+        Self { table: stack.top_index(), length: 0 }
+    }
+
+    fn append(&mut self, stack: &mut Stack, value: usize) {
+        self.length += 1;
+        stack.set_table_element(self.table, self.length, value);
+    }
+
+    /// Moves the last element onto the stack. Returns whether there was one.
+    fn pop(&mut self, stack: &mut Stack) -> bool {
+        let Some(rest) = self.length.checked_sub(1) else { return false };
+        stack.push_table_element(self.table, self.length);
+        self.length = rest;
+        true
+    }
+}
+
+/// As [`Stack::for_pairs`], for a visitor that cannot fail.
+fn for_each_key(stack: &mut Stack, table: usize, mut visit: impl FnMut(&mut Stack, usize)) {
+    let Ok(()) = stack.for_pairs::<Infallible>(table, |stack, key| {
+        visit(stack, key);
+        Ok(())
+    });
+}
