@@ -42,7 +42,7 @@ end
 for name, value in pairs({
     LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
     REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
-    REDIS_VERSION = "7.2.4", REDIS_VERSION_NUM = 0x070204,
+    REDIS_VERSION = "7.2.4", REDIS_VERSION_NUM = 0x070204, SERVER_NAME = "piccolo",
     replicate_commands = function() return true end,
     breakpoint = function() return false end,
     debug = function() end,

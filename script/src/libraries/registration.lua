@@ -70,7 +70,9 @@ end
 return function(top_level)
     local registered, is_loading, api = {}, true, {}
     for name, value in pairs(globals.redis) do
-        if name:find("^LOG_") or name:find("_VERSION") or name == "log" then api[name] = value end
+        if name:find("^LOG_") or name:find("_VERSION") or name:find("_NAME") or name == "log" then
+            api[name] = value
+        end
     end
     function api.register_function(...)
         check(is_loading, API .. " can only be called on FUNCTION LOAD command")

@@ -234,3 +234,9 @@ fn a_library_can_have_constants_and_helpers() {
         assert_eq!(node.call(node.client, &lines), "$1 f :1 :1 :1", "{body}");
     }
 }
+
+#[test]
+fn lua_code_sees_the_name_of_the_server() {
+    let load = load_after("local name = server.SERVER_NAME", "return {name, server.SERVER_NAME}");
+    assert_reply(&mut Node::new(None), &(load + "\nFCALL f 0"), "*2 $7 piccolo $7 piccolo");
+}
