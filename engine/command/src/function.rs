@@ -36,12 +36,6 @@ pub(crate) use rows::ROWS;
 /// The reply to FCALL with an unknown name.
 pub const FUNCTION_NOT_FOUND_ERROR: &str = "ERR Function not found";
 
-/// Whether a command that runs a [script](crate::Place::Script) is FCALL or `FCALL_RO`.
-#[inline]
-pub fn is_call(args: &Args<'_>) -> bool {
-    matches!(args.get(0), [b'f' | b'F', ..])
-}
-
 /// Checks that the `numkeys` of FCALL is a number.
 ///
 /// # Errors

@@ -27,9 +27,7 @@ use piccolo_text::log_limiter::LogLimiter;
 
 use super::acl::audit::Audit;
 use super::durability::Durability;
-use super::function::{
-    self, FUNCTION_NOT_FOUND_ERROR, Function, NO_LEASE_ERROR, NoLease, SharedCatalog,
-};
+use super::function::{FUNCTION_NOT_FOUND_ERROR, Function, NO_LEASE_ERROR, NoLease, SharedCatalog};
 use super::pubsub::UncommittedMessages;
 use super::time::TimeSource;
 use cache::{ScriptCache, ScriptSha};
@@ -234,8 +232,9 @@ impl ScriptingState {
             self.execution.begin(keyspace);
         }
         self.execution.has_run = true;
-        self.gauges.set_running(ScriptKind::of(args));
-        let outcome = if function::is_call(args) {
+        let kind = ScriptKind::of(args);
+        self.gauges.set_running(kind);
+        let outcome = if kind == ScriptKind::Function {
             self.find_function(text)
                 .and_then(|it| self.write_reply(it.code(), args, limits, keyspace, reply.resp3()))
         } else {

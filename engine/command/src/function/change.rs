@@ -35,8 +35,8 @@ pub struct Change {
     policy: Policy,
     /// The library's name, for FUNCTION LOAD.
     loaded_name: Option<Vec<u8>>,
-    /// The client sends its change to every node, so a change that was just made is no conflict.
-    is_repeated: bool,
+    /// A cluster client sends its change to every node, so one that was just made is no conflict.
+    is_from_cluster_port: bool,
     unchecked_sources: VecDeque<Vec<u8>>,
     /// The new libraries with their records, by name.
     added: BTreeMap<Vec<u8>, (Library, Vec<u8>)>,
@@ -44,7 +44,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// Parses a subcommand that writes. `is_repeated` is set for a cluster client.
+    /// Parses a subcommand that writes.
     ///
     /// # Errors
     ///
@@ -52,7 +52,7 @@ impl Change {
     pub fn parse(
         which: FunctionCommand,
         args: &Args<'_>,
-        is_repeated: bool,
+        is_from_cluster_port: bool,
     ) -> Result<Self, String> {
         let mut loaded_name = None;
         let (policy, sources) = match (which, args.len()) {
@@ -81,7 +81,14 @@ impl Change {
             }
         };
         let (unchecked_sources, added) = (sources.into(), BTreeMap::new());
-        Ok(Self { policy, loaded_name, is_repeated, unchecked_sources, added, added_bytes: 0 })
+        Ok(Self {
+            policy,
+            loaded_name,
+            is_from_cluster_port,
+            unchecked_sources,
+            added,
+            added_bytes: 0,
+        })
     }
 
     /// Compiles one new library, and runs its top level. Returns whether there are more.
@@ -137,7 +144,7 @@ impl Change {
     /// For a cluster client's DELETE: the key that exists if the library has just been deleted.
     pub fn tombstone_key(&self) -> Option<Vec<u8>> {
         match &self.policy {
-            Policy::Delete(name) if self.is_repeated => Some(stored::tombstone_key(name)),
+            Policy::Delete(name) if self.is_from_cluster_port => Some(stored::tombstone_key(name)),
             _ => None,
         }
     }
@@ -153,8 +160,9 @@ impl Change {
     /// The loaded libraries that the change deletes or replaces.
     fn removed_libraries<'a>(&self, catalog: &'a Catalog) -> Result<Vec<&'a Library>, String> {
         let replaced = self.added.keys().filter_map(|name| catalog.libraries.get(name));
-        let is_conflict =
-            |old: &&Library| !self.is_repeated || old.source != self.added[&old.name].0.source;
+        let is_conflict = |old: &&Library| {
+            !self.is_from_cluster_port || old.source != self.added[&old.name].0.source
+        };
         match &self.policy {
             Policy::Flush => Ok(catalog.libraries.values().collect()),
             Policy::Delete(name) => {

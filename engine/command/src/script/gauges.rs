@@ -7,7 +7,6 @@ use std::time::Duration;
 use piccolo_resp::Args;
 
 use super::caller::split_key_count;
-use crate::function;
 
 const IDLE: u8 = 0;
 /// Set in addition to [`ScriptKind::state`].
@@ -29,8 +28,10 @@ pub enum ScriptKind {
 }
 
 impl ScriptKind {
+    /// Stands in for [`crate::Command::calls_function`] where only the arguments are at hand.
+    #[inline]
     pub(super) fn of(args: &Args<'_>) -> Self {
-        if function::is_call(args) { Self::Function } else { Self::Eval }
+        if matches!(args.get(0), [b'f' | b'F', ..]) { Self::Function } else { Self::Eval }
     }
 
     pub(super) fn killed_error(self) -> &'static str {

@@ -8,9 +8,9 @@ use piccolo_resp::Args;
 use piccolo_script::{DeclaredKeyCall, declared_key_calls};
 use piccolo_store::KeyHasher;
 
-use super::ScriptingState;
+use super::{ScriptKind, ScriptingState};
 use crate::spec::Flags;
-use crate::{Command, Place, SessionCommand, function, lookup};
+use crate::{Command, Place, SessionCommand, lookup};
 
 /// Beyond this many scripts, all are forgotten.
 const SCRIPTS_MAX: usize = 10_000;
@@ -71,7 +71,7 @@ impl Localities {
 impl ScriptingState {
     /// What is known about the slots of a script or function.
     pub fn locality(&mut self, hasher: &KeyHasher, text: &[u8], args: &Args<'_>) -> Locality {
-        if !function::is_call(args) {
+        if ScriptKind::of(args) == ScriptKind::Eval {
             return self.localities.of(hasher, text);
         }
         self.libraries
@@ -83,7 +83,7 @@ impl ScriptingState {
 
     /// Which keys a script or function can read. A function may be replaced before it runs.
     pub fn reads(&mut self, hasher: &KeyHasher, text: &[u8], args: &Args<'_>) -> ScriptReads {
-        if function::is_call(args) {
+        if ScriptKind::of(args) == ScriptKind::Function {
             ScriptReads::AnyKeys
         } else {
             self.localities.reads_of(hasher, text)
@@ -92,7 +92,7 @@ impl ScriptingState {
 
     /// Records that a script or function has needed another slot.
     pub fn on_left_slot(&mut self, hasher: &KeyHasher, text: &[u8], args: &Args<'_>) {
-        if !function::is_call(args) {
+        if ScriptKind::of(args) == ScriptKind::Eval {
             self.localities.on_left_slot(hasher, text);
         } else if let Some(function) = self.libraries.lock().last_known().function(text) {
             function.on_left_slot();

@@ -90,8 +90,8 @@ impl Clients {
             session.pause_until_answered();
             return DispatchResult::MustWait;
         }
-        let is_repeated = session.listener_kind == ListenerKind::Cluster;
-        let change = match Change::parse(which, &call.args, is_repeated) {
+        let is_from_cluster_port = session.listener_kind == ListenerKind::Cluster;
+        let change = match Change::parse(which, &call.args, is_from_cluster_port) {
             Ok(change) => change,
             Err(text) => return refuse_and_fail_transaction(&mut self.connections, client, &text),
         };

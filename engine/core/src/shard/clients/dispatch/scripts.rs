@@ -12,7 +12,7 @@ use piccolo_command::script::cache::ScriptSha;
 use piccolo_command::script::gauges::ScriptKind;
 use piccolo_command::script::{Locality, ScriptLimits, ScriptReads, declared_keys};
 use piccolo_command::sweep::check_flush_mode;
-use piccolo_command::{Place, ScriptCommand, ScriptGivenBy, function};
+use piccolo_command::{Place, ScriptCommand, ScriptGivenBy};
 use piccolo_resp::Reply;
 use piccolo_schema::database::Database;
 use piccolo_schema::key_slot::hashtag;
@@ -57,7 +57,7 @@ impl Clients {
         }
         let (word, call) = (call.args.get(1), &Invocation { slot: None, ..*call });
         let taken = match given {
-            _ if function::is_call(&call.args) => self.route_function_call(slots, env, call),
+            _ if call.command.calls_function() => self.route_function_call(slots, env, call),
             ScriptGivenBy::Text => cache_script(slots, env, word)
                 .and_then(|()| self.route_as_eval(slots, env, call, word)),
             ScriptGivenBy::Name => match self.look_up_script(slots, env, call, word) {
@@ -90,7 +90,7 @@ impl Clients {
         let slot = call.slot.filter(|_| !context.is_full() && !slots.is_turn_budget_exhausted())?;
         let (database, word, texts) = (session.database, call.args.get(1), &slots.scripts.cache);
         let cached = match given {
-            _ if function::is_call(&call.args) => None,
+            _ if call.command.calls_function() => None,
             ScriptGivenBy::Text => Some(texts.get_by_source(word)?.clone()),
             ScriptGivenBy::Name => Some(texts.get(&ScriptSha::parse(word)?)?.clone()),
         };
@@ -203,7 +203,7 @@ impl Clients {
                 let is_cluster_port = listener_kind == ListenerKind::Cluster;
                 return Err(if is_cluster_port { CROSS_SLOT } else { CROSS_SLOT_ERROR }.to_owned());
             }
-        } else if may_span_slots && session.transaction.is_some() && function::is_call(&call.args) {
+        } else if may_span_slots && session.transaction.is_some() && call.command.calls_function() {
             // The function may be replaced before EXEC, so a coordinator finds its keys then.
         } else if slot.is_none() && slots.is_turn_budget_exhausted() {
             self.connections.mark_ready(call.connection_id);
