@@ -19,8 +19,12 @@ const COUNTERS: [&str; 8] = ["k", "k1", "k2", "k3", "k4", "k5", "k6", "k7"];
 /// Keys that are written once, most of them in different slots.
 pub(crate) const PRELOADED_KEYS: usize = 2000;
 
-/// Starts a settled cluster whose command lines differ only in name, ports and data directory.
 fn started(names: &[&str], sync: &str, folder: PathBuf) -> Cluster {
+    started_with(names, &["--sync", sync], folder)
+}
+
+/// Starts a settled cluster whose command lines differ only in name, ports and data directory.
+pub(crate) fn started_with(names: &[&str], flags: &[&str], folder: PathBuf) -> Cluster {
     let nodes: Vec<Node> = names.iter().map(|name| Node::new(name, &folder)).collect();
     let seeds: Vec<String> = nodes.iter().map(|node| node.peer.to_string()).collect();
     let (seeds, expect) = (seeds.join(","), names.len().to_string());
@@ -28,12 +32,7 @@ fn started(names: &[&str], sync: &str, folder: PathBuf) -> Cluster {
         if names.len() == 1 { &["--create"][..] } else { &["--join", &seeds, "--expect", &expect] };
     let nodes = nodes.into_iter().map(|node| {
         let data = folder.join(&node.name);
-        node.paced().flags(start.iter().copied()).flags([
-            "--data-dir",
-            data.to_str().unwrap(),
-            "--sync",
-            sync,
-        ])
+        node.paced().flags([start, flags, &["--data-dir", data.to_str().unwrap()]].concat())
     });
     let mut cluster = Cluster { nodes: nodes.collect(), folder };
     cluster.nodes.iter_mut().for_each(Node::start);

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::harness::process::folder;
 use crate::harness::{Client, Cluster, HANG_TIMEOUT, Reply, until};
-use crate::outage::{PRELOADED_KEYS, start_preloaded};
+use crate::outage::{PRELOADED_KEYS, start_preloaded, started_with};
 
 /// All keys that CLUSTERSCAN returns, if each call goes to the next node.
 fn scan(cluster: &Cluster, options: &[&str]) -> BTreeSet<String> {
@@ -66,4 +67,18 @@ fn shutdown_safe_stops_one_of_three_nodes_but_not_a_second() {
     });
     let reply = cluster.nodes[1].connect().call(&["SHUTDOWN", "SAFE"]);
     assert!(reply.error().is_some_and(|it| it.contains("add FORCE")), "{reply:?}");
+}
+
+#[test]
+#[ignore = "needs an optimized build"]
+fn a_save_fails_while_the_only_replica_of_a_slot_is_down() {
+    let mut cluster = started_with(&["a", "b", "c"], &["--replicas", "1"], folder("save"));
+    let mut client = cluster.nodes[0].connect();
+    assert_eq!(client.call_retrying(&["SAVE"]), Reply::ok());
+    cluster.nodes[2].kill();
+    until(HANG_TIMEOUT, "the node is known to be down", || {
+        let reply = client.call(&["SAVE"]);
+        assert_ne!(reply, Reply::ok());
+        reply.text().contains("no live leader").then_some(()).ok_or(reply.text())
+    });
 }

@@ -1,6 +1,10 @@
 //! SAVE and BGSAVE: asks the shards to fsync their WAL. No node has all of a client's writes, so a
 //! save at the client port covers every live node.
 
+use std::collections::BTreeSet;
+
+use piccolo_schema::ids::Slot;
+
 use super::Messaging;
 use super::io::MessagingIo;
 use super::queries::Merged;
@@ -10,6 +14,9 @@ use crate::shard::transport::ConnectionId;
 
 const NO_MAJORITY_ERROR: &str = "CLUSTERDOWN nothing was saved: this node does not reach a \
     majority of the members; see `piccolo status`";
+
+const NO_LEADER_ERROR: &str =
+    "CLUSTERDOWN nothing was saved: a slot has no live leader; see `piccolo status`";
 
 /// Stands for the answer of a shard whose request was lost.
 pub(super) const UNANSWERED_ERROR: &[u8] =
@@ -40,6 +47,11 @@ impl Messaging {
             }
             shards
                 .extend(io.peer_shards(|id| members.node(id).is_some_and(|it| it.state.is_live())));
+            let asked: BTreeSet<_> = shards.iter().map(|shard| shard.node).collect();
+            if Slot::all().any(|slot| !asked.contains(&io.slots.routes.get(slot).leader)) {
+                io.connections.send_error(client, NO_LEADER_ERROR);
+                return true;
+            }
         }
         io.env.context.uses_messaging = true;
         let merged = Merged::Save(format!("+{status}\r\n").into_bytes());
