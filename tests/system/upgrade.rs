@@ -243,6 +243,25 @@ fn a_released_node_gets_a_slot_once_its_expiring_fields_are_gone() {
     cluster.settle();
 }
 
+/// The SCRIPT FLUSH of a released leader would delete the libraries.
+#[test]
+#[ignore = "needs a released node in PICCOLO_RELEASED"]
+fn a_released_node_does_not_lead_the_slot_of_the_libraries() {
+    let mut cluster = Cluster::start("upgrade-libraries", 3, &[]);
+    let library = "#!lua name=l\nredis.register_function('f', function() return 7 end)";
+    let loaded = cluster.nodes[0].connect().call_retrying(&["FUNCTION", "LOAD", library]);
+    assert_eq!(loaded, Reply::bulk(b"l"));
+    let leaders = cluster.nodes[0].admin.leaders().unwrap();
+    let at = cluster.nodes.iter().position(|node| node.name == leaders[0]).unwrap();
+    cluster.nodes.remove(at).stop();
+    join_released(&mut cluster, &leaders[0]);
+    until(HANG_TIMEOUT, "all other slots have their leaders again", || {
+        let now = cluster.nodes[0].admin.leaders()?;
+        (now[1..] == leaders[1..]).then_some(()).ok_or("not yet".to_owned())
+    });
+    assert_ne!(cluster.nodes[0].admin.leaders().unwrap()[0], leaders[0]);
+}
+
 /// Released nodes cannot decrypt gossip, and would warn of a wrong key if they were sent any.
 #[test]
 #[ignore = "needs a released node in PICCOLO_RELEASED"]
@@ -330,6 +349,7 @@ fn try_extended_commands(node: &Node) -> Vec<Reply> {
         "HSETEX session:# EX 100 FIELDS 1 a b",
         "LCS first:# second:#",
         "DUMP visitors:#",
+        "HSCAN session:# 0 NOVALUES",
         "FUNCTION LIST",
     ];
     let mut client = node.connect();

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use piccolo_command::Command;
 use piccolo_command::databases::SCRIPT_FEATURES;
 use piccolo_gossip::State;
+use piccolo_resp::Args;
 use piccolo_ring::group::is_placeholder;
 use piccolo_ring::placement::Placement;
 use piccolo_schema::features::{EMPTY_SLOTS, MESSAGING, RENAMES, SUPPORTED, TRANSACTIONS};
@@ -125,10 +126,10 @@ impl Members {
         self.peers.is_empty() || !self.features & SCRIPT_FEATURES == 0
     }
 
-    /// Whether some member lacks a feature that `command` requires.
+    /// Whether some member lacks a feature that `command` requires with these arguments.
     #[inline]
-    pub(crate) fn lacks_feature_for(&self, command: &Command) -> bool {
-        self.lacking_features() != 0 && self.lacking_features() & command.requires() != 0
+    pub(crate) fn lacks_feature_for(&self, command: &Command, args: &Args<'_>) -> bool {
+        self.lacking_features() != 0 && self.lacking_features() & command.requires_with(args) != 0
     }
 
     /// Whether all members support blocking commands, Pub/Sub and client tracking.

@@ -84,7 +84,7 @@ impl Slots {
         let version = group.next_version();
         let full = context.may_be_full() && call.command.needs_memory() && context.is_full();
         let Context { hasher, memory, counters, members, .. } = context;
-        if full || members.lacks_feature_for(call.command) {
+        if full || members.lacks_feature_for(call.command, &call.args) {
             // Only the slow path can evict or refuse the command.
             return false;
         }
