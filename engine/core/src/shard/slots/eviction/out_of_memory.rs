@@ -54,7 +54,9 @@ impl Slots {
         if !database.is_cache() {
             let is_refused = self.is_full_of_unevictable(&env.context, slot_index)
                 || self.evict_or_refuse(env, slot_index, bytes);
-            return is_refused.then_some(OOM_UNEVICTABLE_DATABASES);
+            let is_system = database == Database::SYSTEM;
+            let error = if is_system { OUT_OF_MEMORY } else { OOM_UNEVICTABLE_DATABASES };
+            return is_refused.then_some(error);
         }
         if env.context.memory.policy.evicts()
             && bytes > env.context.memory.smallest_node_limit_bytes
