@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use piccolo_resp::{Args, Reply};
 use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
+use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
 use piccolo_store::keyspace::Keyspace;
 use piccolo_store::{KeyHasher, Tables};
@@ -67,12 +68,17 @@ pub fn copy_options(args: &Args<'_>, database: Database) -> Result<(Database, bo
     rename::parse_copy_options(args, database)
 }
 
-/// Copies of keys from any slots, on which a command runs as if they shared one. None expires.
+/// Copies of keys from any slots, on which a command runs as if they shared one.
 #[derive(Debug)]
 pub struct Copies {
     /// A private scratch store that holds the copied keys.
     tables: Tables,
     hasher: KeyHasher,
+    /// Zero, at which no key expires, unless a transaction has begun.
+    now: UnixMillis,
+    /// The version of the next write. Inserted keys have [`Version::ZERO`].
+    version: Version,
+    value_bytes_max: usize,
 }
 
 impl Copies {
@@ -80,11 +86,25 @@ impl Copies {
     pub fn new(hasher: KeyHasher) -> Self {
         let mut tables = Tables::new();
         tables.select(Database::whole().next().unwrap_or_default());
-        Self { tables, hasher }
+        let (now, version) = (UnixMillis(0), Version::ZERO);
+        Self { tables, hasher, now, version, value_bytes_max: VALUE_BYTES_MAX }
+    }
+
+    /// Prepares for any commands on the inserted keys, which run at the time `now`.
+    pub fn begin_transaction(&mut self, now: UnixMillis, value_bytes_max: usize) {
+        (self.now, self.version, self.value_bytes_max) =
+            (now, Version::unpacked(1), value_bytes_max);
+    }
+
+    /// Whether the transaction has written a key, or has deleted one that `existed` before.
+    pub fn has_changed(&mut self, key: &[u8], existed: bool) -> bool {
+        let mut keyspace = self.keyspace();
+        keyspace.get(keyspace.key(key)).map_or(existed, |entry| entry.version != Version::ZERO)
     }
 
     fn keyspace(&mut self) -> Keyspace<'_> {
-        Keyspace::new(&mut self.tables, self.hasher, UnixMillis(0), Version::ZERO, None)
+        Keyspace::new(&mut self.tables, self.hasher, self.now, self.version, None)
+            .with_value_bytes_max(self.value_bytes_max)
     }
 
     /// Adds a key with a value from `VALUE.GET`. A malformed value counts as absent.

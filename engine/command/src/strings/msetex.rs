@@ -11,7 +11,7 @@ use crate::bad_argument::BadArgument;
 use crate::call::{Call, HandlerResult};
 use crate::key_at;
 use crate::key_spec::KeySpec;
-use crate::options::{Condition, Expiry, Options, parse_condition};
+use crate::options::{Condition, Expiry, Options};
 
 /// The parsed arguments of MSETEX.
 #[derive(Debug)]
@@ -33,11 +33,13 @@ impl MultiSet {
         Self::parse(args, now).map_err(|error| error.to_string())
     }
 
-    /// The words of the expiry option; of the last one if it is repeated.
-    pub fn expiry_option<'a>(&self, args: &Args<'a>) -> Vec<&'a [u8]> {
-        let options = args.iter().skip(self.pairs.end);
-        let mut words: Vec<_> = options.filter(|it| parse_condition(it, None).is_none()).collect();
-        words.split_off(words.len().saturating_sub(2))
+    /// The words of the expiry option. The time is absolute, so that all slots use the same.
+    pub fn expiry_option(&self) -> Vec<String> {
+        match self.expiry {
+            Expiry::At(time) => vec!["PXAT".into(), time.0.to_string()],
+            Expiry::Keep => vec!["KEEPTTL".into()],
+            Expiry::Unspecified | Expiry::Never => Vec::new(),
+        }
     }
 
     fn parse(args: &Args<'_>, now: UnixMillis) -> Result<Self, BadArgument> {

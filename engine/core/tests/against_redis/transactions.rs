@@ -92,6 +92,46 @@ fn random_scripts_across_slots_act_as_in_redis() {
     }
 }
 
+/// Such transactions run on copies at the coordinator.
+#[test]
+#[ignore = "needs redis-server"]
+fn transactions_that_transfer_few_keys_many_times_act_as_in_redis() {
+    const TRANSFERS: [&str; 5] =
+        ["COPY a b", "COPY b a REPLACE", "RENAMENX b c", "RENAME c a", "BITOP XOR c a b"];
+    const OTHERS: [&str; 10] = [
+        "SET # 1",
+        "APPEND # 2",
+        "SETBIT # 40 1",
+        "UNLINK #",
+        "MGET # a",
+        "PEXPIREAT # 4102444800000",
+        "PEXPIREAT # 1",
+        "PERSIST #",
+        "PTTL #",
+        "TYPE #",
+    ];
+    let redis = Redis::start("repeated-transfers");
+    for seed in seeds() {
+        let (mut servers, random) = (Servers::start(&redis, seed), &mut Random(seed));
+        servers.run(&words(["CONFIG", "SET", "notify-keyspace-events", ""]));
+        for _ in 0..40 {
+            servers.run(&words(["RPUSH", random.pick(&["a", "b", "c"]), "x"]));
+            let is_read = random.below(2) == 0;
+            let command = |at: usize| {
+                let line = match at % 8 {
+                    0 => random.pick(&OTHERS).replace('#', random.pick(&["a", "b", "c"])),
+                    _ if is_read => random.pick(&["LCS a b LEN", "LCS b c LEN"]).to_owned(),
+                    _ => random.pick(&TRANSFERS).to_owned(),
+                };
+                words(line.split(' '))
+            };
+            let batch: Vec<_> = (0..24).map(command).collect();
+            servers.run_in_multi(&batch, random);
+        }
+        servers.compare_contents();
+    }
+}
+
 /// The seed selects how the commands are sent.
 pub(crate) fn compare_commands(redis: &Redis, generate: fn(u64) -> Vec<Words>) {
     for seed in seeds() {

@@ -6,12 +6,16 @@
 //! | [`attempt`] | the locks and the commit of one attempt |
 //! | [`commands`] | splits a command or a script into commands on single slots |
 //! | [`executed`] | the replies and the Pub/Sub messages of an attempt |
+//! | [`on_copies`] | runs many commands on few keys at the coordinator |
+//! | [`values`] | fetches whole values |
 //! | [`resolution`] | finishes an attempt after its commit point, also without its coordinator |
 
 mod attempt;
 mod commands;
 mod executed;
+mod on_copies;
 pub(super) mod resolution;
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -82,6 +86,9 @@ pub(crate) struct Coordinator {
     pub(crate) hasher: KeyHasher,
     /// The limit for the reply to one command.
     pub(crate) reply_bytes_max: usize,
+    pub(crate) value_bytes_max: usize,
+    /// Keyspace events are on. Only a command that runs in its slot causes them.
+    pub(crate) publishes_events: bool,
     pub(crate) resp3: bool,
     /// The keys that scripts read are tracked for the client.
     pub(crate) tracks_reads: bool,
@@ -216,8 +223,7 @@ impl Coordinator {
         }
     }
 
-    /// Executes and commits the program. Consecutive commands on single slots are sent at once, and
-    /// the watched keys are checked with the first of them.
+    /// Executes and commits the program.
     async fn make_attempt(
         &self,
         attempt: &mut Attempt<'_>,
@@ -226,6 +232,42 @@ impl Coordinator {
     ) -> Result<Executed, Failure> {
         let libraries = self.version_of_libraries(attempt.io, program).await?;
         attempt.wait_for_slots(contended_slots).await?;
+        let mut executed = self.run_program(attempt, program).await?;
+        // The transaction takes effect while it has all its locks, so its code must be current now.
+        if self.version_of_libraries(attempt.io, program).await? != libraries {
+            return Err(Failure::Lost);
+        }
+        // The keys are still locked, so none can change before its TRACK arrives.
+        attempt.io.track(std::mem::take(&mut executed.read_keys)).await;
+        attempt.commit(self.awaits_apply).await?;
+        Ok(executed)
+    }
+
+    /// Executes the program, on copies of its keys if that is faster.
+    async fn run_program(
+        &self,
+        attempt: &mut Attempt<'_>,
+        program: &Program<'_>,
+    ) -> Result<Executed, Failure> {
+        if !self.publishes_events
+            && let Some(plan) = on_copies::Plan::of(&program.commands)
+        {
+            let only_watched = Program { commands: Vec::new(), watched: program.watched };
+            self.run_in_slots(attempt, &only_watched).await?;
+            if let Some(executed) = plan.run(self, attempt).await? {
+                return Ok(executed);
+            }
+        }
+        self.run_in_slots(attempt, program).await
+    }
+
+    /// Executes the program in its slots. Consecutive commands on single slots are sent at once,
+    /// and the watched keys are checked with the first of them.
+    async fn run_in_slots(
+        &self,
+        attempt: &mut Attempt<'_>,
+        program: &Program<'_>,
+    ) -> Result<Executed, Failure> {
         let mut executed = Executed::default();
         let (mut rest, mut watched) = (&program.commands[..], program.watched);
         let format = ReplyFormat { resp3: self.resp3, is_for_script: false };
@@ -248,13 +290,6 @@ impl Coordinator {
             let reply = self.run_script_or_multi_slot(attempt, queued, slot, &mut executed).await?;
             executed.add(reply);
         }
-        // The transaction takes effect while it has all its locks, so its code must be current now.
-        if self.version_of_libraries(attempt.io, program).await? != libraries {
-            return Err(Failure::Lost);
-        }
-        // The keys are still locked, so none can change before its TRACK arrives.
-        attempt.io.track(std::mem::take(&mut executed.read_keys)).await;
-        attempt.commit(self.awaits_apply).await?;
         Ok(executed)
     }
 

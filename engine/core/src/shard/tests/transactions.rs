@@ -302,3 +302,32 @@ fn a_pipelined_script_with_a_hashtag_gets_tryagain_only_when_it_first_leaves_its
         assert!(reply.starts_with(expected), "{reply}");
     }
 }
+
+#[test]
+fn many_copies_between_two_keys_take_as_few_rounds_as_one() {
+    let mut cluster = cluster();
+    let client = cluster.client(B);
+    for line in
+        [&["SET a v", "MULTI"][..], &["UNLINK k", "COPY a k", "APPEND k w"].repeat(50)].concat()
+    {
+        call(&mut cluster, client, line);
+    }
+    submit(&mut cluster, client, "EXEC");
+    (0..ROUNDS).for_each(|_| _ = cluster.run_round());
+    assert_eq!(read(&mut cluster, client), format!("*150 :0 :1 :2{}", " :1 :1 :2".repeat(49)));
+    assert_eq!(call_at(&mut cluster, C, "GET k"), "$2 vw");
+}
+
+#[test]
+fn msetex_gives_the_keys_of_all_slots_one_expiry_time() {
+    let mut cluster = cluster();
+    let client = cluster.client(A);
+    submit(&mut cluster, client, "MSETEX 2 k 1 a 2 EX 100");
+    while cluster.run_round() {
+        cluster.advance_wall_clock(TICK);
+    }
+    assert_eq!(read(&mut cluster, client), ":1");
+    let [one, other] =
+        ["k", "a"].map(|key| call_at(&mut cluster, A, &format!("PEXPIRETIME {key}")));
+    assert_eq!(one, other);
+}

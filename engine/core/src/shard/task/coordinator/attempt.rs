@@ -99,11 +99,7 @@ impl<'a> Attempt<'a> {
         mode: RunMode,
         format: ReplyFormat,
     ) -> Result<Vec<Vec<u8>>, Failure> {
-        self.round_count += 1;
-        if self.round_count.is_multiple_of(ROUNDS_PER_TURN) {
-            self.io.yield_turn().await;
-        }
-        self.renew_locks_if_due().await?;
+        self.begin_round().await?;
         let (slots, mut steps) =
             (requests.iter().map(|it| it.slot).collect::<Vec<_>>(), Vec::new());
         for SlotRequest { slot, database, kind, body, .. } in requests {
@@ -135,6 +131,15 @@ impl<'a> Attempt<'a> {
         }
         let conflict = (!conflicts.is_empty()).then_some(Failure::Conflict(conflicts));
         failure.or(conflict).map_or(Ok(replies), Err)
+    }
+
+    /// Lets the shard serve other clients, and renews the locks, if either is due.
+    pub(super) async fn begin_round(&mut self) -> Result<(), Failure> {
+        self.round_count += 1;
+        if self.round_count.is_multiple_of(ROUNDS_PER_TURN) {
+            self.io.yield_turn().await;
+        }
+        self.renew_locks_if_due().await
     }
 
     async fn renew_locks_if_due(&mut self) -> Result<(), Failure> {

@@ -22,7 +22,7 @@ use piccolo_schema::link::RequestKind;
 
 use super::attempt::{Attempt, Failure};
 use super::executed::Executed;
-use super::{Coordinator, error_reply, run_task, write_reply};
+use super::{Coordinator, error_reply, run_task, values, write_reply};
 use crate::shard::task::slot_request::{SlotRequest, encode_command, is_error};
 use crate::shard::task::step::{ReplyFormat, RunMode};
 use crate::shard::task::{CrossSlot, Split, Sweep, Task};
@@ -241,8 +241,9 @@ impl Call<'_, '_> {
     /// How many of the command's keys exist. A repeated key counts again.
     async fn count_existing_keys(&mut self) -> Result<usize, Failure> {
         let keys = self.command.keys(&self.args).map(|index| self.args.get(index));
-        let requests = self.request_per_slot(RequestKind::Command, b"EXISTS", keys);
-        let replies = self.run_all(requests.into_iter().map(|(_, it)| it).collect()).await?;
+        let exists = |keys: Vec<&[u8]>| self.command(&[&[&b"EXISTS"[..]], &keys[..]].concat());
+        let requests = values::group_by_slot(self.database, keys).into_iter().map(exists).collect();
+        let replies = self.run_all(requests).await?;
         let count = |reply: Vec<u8>| {
             value::integer(&reply).map(|it| it as usize).ok_or(Failure::Refused(reply))
         };
@@ -266,7 +267,8 @@ impl Call<'_, '_> {
             let pairs = by_slot.entry(self.database.home(args.get(at))).or_default();
             pairs.extend([args.get(at), args.get(at + 1)]);
         }
-        let expiry = set.expiry_option(&args);
+        let expiry = set.expiry_option();
+        let expiry: Vec<&[u8]> = expiry.iter().map(String::as_bytes).collect();
         let request = |(slot, pairs): (Slot, Vec<&[u8]>)| {
             let count = (pairs.len() / 2).to_string();
             let words = [&[b"MSETEX", count.as_bytes()], &pairs[..], &expiry].concat();
@@ -389,42 +391,7 @@ impl Call<'_, '_> {
 
     /// Each key with its dump, which is empty if the key is absent.
     async fn fetch<'k>(&mut self, keys: &[&'k [u8]]) -> Result<Vec<(&'k [u8], Vec<u8>)>, Failure> {
-        /// Each slot may answer with as much as all of them together may transfer.
-        const SLOTS_AT_ONCE: usize = 32;
-        let mut requests =
-            self.request_per_slot(RequestKind::Sweep, b"VALUE.GET", keys.iter().copied());
-        let (mut dumps, mut bytes) = (Vec::new(), 0);
-        while !requests.is_empty() {
-            let next = requests.split_off(requests.len().saturating_sub(SLOTS_AT_ONCE));
-            let (keys, next): (Vec<_>, Vec<_>) = next.into_iter().unzip();
-            for (keys, answer) in keys.into_iter().zip(self.run_all(next).await?) {
-                let items = value::array_items(&answer).ok_or_else(too_large)?;
-                for (key, dump) in keys.into_iter().zip(items.filter_map(value::bulk)) {
-                    bytes += dump.len();
-                    dumps.push((key, dump.to_vec()));
-                }
-            }
-            if bytes > TransferSize::MAX.bytes {
-                return Err(too_large());
-            }
-        }
-        Ok(dumps)
-    }
-
-    /// For each slot, its keys and the command `name` with those keys.
-    fn request_per_slot<'k>(
-        &self,
-        kind: RequestKind,
-        name: &[u8],
-        keys: impl Iterator<Item = &'k [u8]>,
-    ) -> Vec<(Vec<&'k [u8]>, SlotRequest<'static>)> {
-        let mut by_slot = BTreeMap::<Slot, Vec<&[u8]>>::new();
-        keys.for_each(|key| by_slot.entry(self.database.home(key)).or_default().push(key));
-        let request = |(slot, keys): (Slot, Vec<&'k [u8]>)| {
-            let body = encode_command(&[&[name][..], &keys].concat());
-            (keys, self.request(slot, kind, body))
-        };
-        by_slot.into_iter().map(request).collect()
+        values::fetch(self.attempt, self.database, keys).await?.ok_or_else(too_large)
     }
 
     /// Runs commands whose first argument is their only key, in one round.
@@ -448,14 +415,14 @@ impl Call<'_, '_> {
         error.map_or(Ok(()), |error| Err(Failure::Refused(error)))
     }
 
-    /// The request for a command whose first argument is its only key.
+    /// The request for a command, in the slot of its first argument.
     fn command(&self, words: &[&[u8]]) -> SlotRequest<'static> {
         SlotRequest { kind: RequestKind::Command, ..self.internal(words) }
     }
 
     /// The request for an internal command whose first argument is its only key.
     fn internal(&self, words: &[&[u8]]) -> SlotRequest<'static> {
-        self.request(self.database.home(words[1]), RequestKind::Sweep, encode_command(words))
+        values::internal_request(self.database, words)
     }
 
     fn request(&self, slot: Slot, kind: RequestKind, body: Vec<u8>) -> SlotRequest<'static> {

@@ -1,0 +1,108 @@
+//! Runs a transaction at its coordinator, on copies of its keys, if it would otherwise transfer the
+//! same few values between slots many times. That takes two rounds, not several for each command.
+
+use std::collections::BTreeSet;
+
+use piccolo_command::Place;
+use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan};
+use piccolo_command::spec::{Flags, Group};
+use piccolo_schema::database::Database;
+
+use super::attempt::{Attempt, Failure};
+use super::executed::Executed;
+use super::values::{self, FORMAT};
+use super::{Coordinator, REPLIES_TOO_LONG_ERROR, error_reply, write_reply};
+use crate::shard::task::slot_request::is_error;
+use crate::shard::task::step::RunMode;
+use crate::shard::task::{QueuedCommand, with_args};
+
+/// Copies are used from this many commands that transfer values, for each key.
+const TRANSFERS_PER_KEY_MIN: usize = 4;
+
+/// Commands that can run on copies, and all their keys.
+pub(super) struct Plan<'a> {
+    commands: &'a [&'a QueuedCommand],
+    database: Database,
+    keys: BTreeSet<Vec<u8>>,
+}
+
+impl<'a> Plan<'a> {
+    /// `None` unless the commands use only keys whose values they transfer anyway, and often.
+    pub(super) fn of(commands: &'a [&'a QueuedCommand]) -> Option<Self> {
+        let database = commands.first()?.database;
+        let transfers = commands.iter().copied().filter(|it| transfers_values(it));
+        let keys: BTreeSet<_> = transfers.clone().flat_map(keys_of).collect();
+        let fits = |it: &&QueuedCommand| {
+            can_run_on_copies(it, database) && keys_of(it).iter().all(|key| keys.contains(key))
+        };
+        let is_worthwhile = transfers.count() >= TRANSFERS_PER_KEY_MIN * keys.len().max(1);
+        (is_worthwhile && commands.iter().all(fits)).then_some(Self { commands, database, keys })
+    }
+
+    /// Locks and fetches the keys, runs the commands, and writes the keys that have changed.
+    /// Returns the replies; or `None`, before any write, if the values are too large to transfer.
+    pub(super) async fn run(
+        &self,
+        coordinator: &Coordinator,
+        attempt: &mut Attempt<'_>,
+    ) -> Result<Option<Executed>, Failure> {
+        let keys: Vec<&[u8]> = self.keys.iter().map(Vec::as_slice).collect();
+        let Some(dumps) = values::fetch(attempt, self.database, &keys).await? else {
+            return Ok(None);
+        };
+        let mut copies = Copies::new(coordinator.hasher);
+        for (key, dump) in &dumps {
+            copies.insert(key, dump);
+        }
+        copies.begin_transaction(attempt.io.now().wall, coordinator.value_bytes_max);
+        let mut executed = Executed::default();
+        for queued in self.commands {
+            attempt.begin_round().await?;
+            executed.add(write_reply(coordinator.resp3, |reply| {
+                with_args(queued, |args| copies.run(queued.command, args, reply));
+            }));
+            if executed.reply_bytes > coordinator.reply_bytes_max {
+                return Err(Failure::Refused(error_reply(REPLIES_TOO_LONG_ERROR)));
+            }
+        }
+        let needs_memory = self.commands.iter().any(|it| it.command.needs_memory());
+        let name: &[u8] = if needs_memory { b"VALUE.PUT" } else { b"VALUE.MOVE" };
+        let mut writes = Vec::new();
+        for (key, before) in dumps {
+            if copies.has_changed(key, !before.is_empty()) {
+                let Some(dump) = copies.dump(key) else { return Ok(None) };
+                writes.push(values::internal_request(self.database, &[name, key, &dump, b"set"]));
+            }
+        }
+        let replies = attempt.run(writes, RunMode::Keep, FORMAT).await?;
+        let error = replies.into_iter().find(|reply| is_error(reply));
+        error.map_or(Ok(Some(executed)), |error| Err(Failure::Refused(error)))
+    }
+}
+
+/// Whether the command sends whole values from one slot to another.
+fn transfers_values(queued: &QueuedCommand) -> bool {
+    use CrossSlotPlan::{Bitop, Copy, MergeHyperLogLogs, ReadCopies, Rename};
+    let plan = queued.command.cross_slot().filter(|_| queued.slot.is_none());
+    matches!(plan, Some(Rename { .. } | Copy | ReadCopies | Bitop | MergeHyperLogLogs))
+}
+
+/// Whether the command needs nothing but the values of the keys that it names, in `database`.
+fn can_run_on_copies(queued: &QueuedCommand, database: Database) -> bool {
+    let command = queued.command;
+    let stays_in_database = || {
+        let options = with_args(queued, |args| cross_slot::copy_options(args, database));
+        command.cross_slot() == Some(CrossSlotPlan::Copy)
+            && options.is_ok_and(|(target, _)| target == database)
+    };
+    // OBJECT reads use counts, which a copy lacks.
+    queued.database == database
+        && !command.name.contains('|')
+        && !command.flags.contains(Flags::MOVABLEKEYS)
+        && matches!(command.group, Group::Generic | Group::String | Group::Bitmap)
+        && (matches!(command.place, Place::Slot(_) | Place::Split(..)) || stays_in_database())
+}
+
+fn keys_of(queued: &QueuedCommand) -> Vec<Vec<u8>> {
+    with_args(queued, |args| queued.command.keys(args).map(|at| args.get(at).to_vec()).collect())
+}
