@@ -13,7 +13,8 @@ pub(super) fn problem_from_answer(answer: Answer) -> Problem {
         Answer::Absent => Problem::no_such_key(),
         Answer::Unknown(why) => Problem::new(Kind::OutcomeUnknown, why),
         Answer::Refused { detail, .. } if detail.starts_with("WRONGTYPE") => {
-            let detail = "the key holds a hash, list, set, sorted set or stream: POST a command \
+            let detail = "the key holds a hash, list, set, sorted set or stream: use \
+                          /v1/hash, /v1/list, /v1/set or /v1/zset, or POST a command \
                           to / or /v1/db/N, such as [\"TYPE\",KEY] or [\"HGETALL\",KEY]";
             Problem::new(Kind::WrongType, detail)
         }
