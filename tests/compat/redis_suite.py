@@ -28,8 +28,13 @@ GUIDE = "".join(
     (ROOT / f"docs/guide/{page}.md").read_text()
     for page in ("commands", "clients", "collections", "messaging", "scripts", "streams")
 )
-UNSUPPORTED = GUIDE.split("## Not supported")[1].split("Unsupported subcommands")[0]
-ABSENT = set(re.findall(r"[A-Z][A-Z_-]+", UNSUPPORTED))
+UNSUPPORTED = GUIDE.split("## Not supported")[1].split("\n# ")[0]
+# The first column of the table, without subcommands.
+ABSENT = {
+    name
+    for cell in re.findall(r"(?m)^\| (.*?) \|", UNSUPPORTED)
+    for name in re.findall(r"`([A-Z_-]+)`", cell)
+}
 # The other units test only unsupported commands, or start their own servers.
 UNITS = (
     *("type/string", "type/incr", "keyspace", "expire", "scan", "multi", "protocol", "quit"),
@@ -37,6 +42,7 @@ UNITS = (
     *("latency-monitor", "lazyfree", "querybuf", "scripting", "bitops", "bitfield"),
     *("type/hash", "type/list", "type/list-2", "type/list-3", "type/set", "type/zset", "sort"),
     *("type/stream", "type/stream-cgroups", "pubsub", "pubsubshard", "tracking", "acl", "acl-v2"),
+    *("hyperloglog", "geo"),
 )
 OPTIONS = ("--singledb", "--ignore-encoding", "--ignore-digest", "--durable", "--timeout", "120")
 LEFT_OUT = "-needs:repl -needs:debug -needs:save"
@@ -45,8 +51,6 @@ LEFT_OUT = "-needs:repl -needs:debug -needs:save"
 HANGING_TEST = "Tracking only occurs for scripts when a command calls a read-only command"
 # For each of these units, a text and what replaces its first occurrence.
 EDITS = {
-    # The suite also runs each script as a function, and one of those runs would hang.
-    "scripting": ("is_eval {0 1}", "is_eval {1}"),
     # Only the later parts of these units need servers of their own.
     "pubsubshard": (" external:skip", ""),
     "acl": (" external:skip", ""),
@@ -54,8 +58,8 @@ EDITS = {
 }
 # Patterns in the ACL units, and their replacements.
 ACL_EDITS = {
-    # Six tests use unsupported commands as examples. Without those lines, the rest of them runs.
-    r".*(MIGRATE|GEORADIUS|PFCOUNT|FCALL_RO \"\"|function\|list|r MEMORY (DOCTOR|STATS)).*": "",
+    # One test uses MIGRATE as an example. Without those lines, the rest of it runs.
+    r".*MIGRATE.*": "",
     # This test needs DEBUG, but lacks the tag.
     r"\{\*NOPERM\*debug\*\}": r"\g<0> {needs:debug}",
     # The texts of Redis 7.2, whose version Piccolo reports.
@@ -72,7 +76,6 @@ REFUSALS = {
     ),
     "Not inside MULTI": "not allowed inside a transaction",
     "Refused: access times are not tracked": "idle time not tracked",
-    "`COMMAND GETKEYSANDFLAGS`": "unknown subcommand 'getkeysandflags'",
 }
 # Quotes from the guide, and the names of the tests that expect different behavior.
 DIFFERENCES = {
@@ -82,7 +85,7 @@ DIFFERENCES = {
     "replicas and lazy freeing": (
         "FLUSHDB ASYNC can reclaim|lazy free a stream|Tracking invalidation message of eviction"
     ),
-    "`FUNCTION`, `FCALL` and the debugger": "COMMAND LIST FILTERBY ACLCAT - list all",
+    "`SCRIPT DEBUG`": "COMMAND LIST FILTERBY ACLCAT - list all",
     "counts neither the commands inside": "Consistent eval error|LUA redis.error_reply API",
     # An empty node is not full. The second test finds what the first has written.
     "`--max-memory` counts entries alone": "Script - disallow write on OOM|.*metatable that call",

@@ -29,7 +29,7 @@ wrap send_data_packet {fd status data args} {
     plain_send_data_packet $fd $status $data {*}$args
 }
 
-# Between tests the suite sets things up, such as functions: those may be refused.
+# Between tests the suite sets things up, such as settings: those may be refused.
 set ::hello ""
 wrap r {args} {
     if {[string equal -nocase [lindex $args 0] hello] && [llength $args] == 2} {

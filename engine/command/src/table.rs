@@ -141,7 +141,7 @@ impl Command {
     }
 
     /// The name of the command's group, as `COMMAND DOCS` reports it.
-    pub(crate) fn group_name(&self) -> &'static str {
+    pub fn group_name(&self) -> &'static str {
         match self.row().added_group {
             Some(group) => &group.category()[1..],
             None if self.flags.contains(Flags::PUBSUB) => "pubsub",

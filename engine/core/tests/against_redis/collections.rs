@@ -39,8 +39,8 @@ fn random_commands_on_collections_give_the_replies_of_redis() {
 #[test]
 fn the_grammar_covers_every_collection_command() {
     let rules = [RULES, crate::field_expiry::RULES].concat().replace('~', " ");
-    let groups = [Group::Hash, Group::List, Group::Set, Group::SortedSet];
-    for command in command::all().iter().filter(|command| groups.contains(&command.group)) {
+    let groups = [Group::Hash, Group::List, Group::Set, Group::SortedSet].map(Group::name);
+    for command in command::all().iter().filter(|command| groups.contains(&command.group_name())) {
         assert!(rules.contains(&format!(" {} ", command.name.to_uppercase())), "{}", command.name);
     }
 }
