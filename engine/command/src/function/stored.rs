@@ -44,10 +44,16 @@ fn head<'a>(keyspace: &'a Keyspace<'_>) -> Option<Head<'a>> {
     Some(Head { version, previous_version, changed_names })
 }
 
-/// Whether a library was ever stored in these tables.
+/// Whether these tables hold a library.
 pub fn has_libraries(tables: &Tables, hasher: &KeyHasher) -> bool {
-    let mut system = tables.iter().filter(|(database, _)| *database == Database::SYSTEM);
-    system.any(|(_, table)| table.get(hasher.hash(HEAD_KEY), HEAD_KEY).is_some())
+    let mut is_found = false;
+    for (_, table) in tables.iter().filter(|(database, _)| *database == Database::SYSTEM) {
+        table.walk(hasher, 0, |_, entry| {
+            is_found |= entry.key.starts_with(LIBRARY_PREFIX);
+            !is_found
+        });
+    }
+    is_found
 }
 
 /// The version of the stored libraries.
