@@ -102,13 +102,16 @@ fn lifeguard_spares_healthy_nodes_and_most_pausing_ones() {
     let no_lifeguard = Setting { config: Config::default().without_lifeguard(), ..slow.clone() };
     let minute = |seed, setting| scenarios::quiet(seed, setting, seconds(0), seconds(60));
     let (mut with, mut without) = (0, 0);
-    for_seeds("lifeguard_spares_healthy_nodes_and_most_pausing_ones", 0..SEEDS, |seed| {
+    let name = "lifeguard_spares_healthy_nodes_and_most_pausing_ones";
+    let ran_all_seeds = for_seeds(name, 0..SEEDS, |seed| {
         let quiet = minute(seed, &slow);
         assert_eq!(quiet.deaths_of_healthy, 0, "{quiet:?}");
         with += quiet.deaths_of_slow;
         without += minute(seed, &no_lifeguard).deaths_of_slow;
     });
-    assert!(with * 5 <= without, "{with} with Lifeguard, {without} without");
+    // The ratio of a few seeds varies more.
+    let factor = if ran_all_seeds { 5 } else { 3 };
+    assert!(with * factor <= without, "{with} with Lifeguard, {without} without");
 }
 
 #[test]
