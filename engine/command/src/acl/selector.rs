@@ -34,15 +34,17 @@ pub(super) struct Selector {
 pub(super) struct PrefixGrant {
     commands: CommandSet,
     prefix: Vec<u8>,
-    /// The prefix as a little-endian number and its mask, if it has at most eight bytes.
-    short_prefix: Option<(u64, u64)>,
+    /// The prefix as a little-endian number and its mask, if it has at most eight bytes. Otherwise
+    /// a pair that matches no key, which saves the fast path a test.
+    short_prefix: (u64, u64),
 }
 
 impl PrefixGrant {
     fn new(commands: CommandSet, prefix: &[u8]) -> Self {
         let push =
             |(word, mask): (u64, u64), byte: &u8| (word << 8 | u64::from(*byte), mask << 8 | 0xff);
-        let short_prefix = (prefix.len() <= 8).then(|| prefix.iter().rfold((0, 0), push));
+        let short_prefix =
+            if prefix.len() <= 8 { prefix.iter().rfold((0, 0), push) } else { (1, 0) };
         Self { commands, prefix: prefix.to_vec(), short_prefix }
     }
 
@@ -54,7 +56,7 @@ impl PrefixGrant {
     /// As [`Self::allows`], but false unless one comparison of eight bytes decides.
     #[inline]
     pub(super) fn allows_quickly(&self, command: &Command, key: &[u8]) -> bool {
-        let (Some((prefix, mask)), Some(start)) = (self.short_prefix, key.first_chunk()) else {
+        let ((prefix, mask), Some(start)) = (self.short_prefix, key.first_chunk()) else {
             return false;
         };
         u64::from_le_bytes(*start) & mask == prefix && self.commands.contains(command)
