@@ -17,6 +17,7 @@ use mio::{Events, Poll};
 use piccolo_core::shard::{Action, MeshBatch, NewClient};
 use piccolo_schema::slot_message::Route;
 use piccolo_schema::time::Moment;
+use piccolo_store::collection::free_dropped_pages;
 
 use super::clock::Clock;
 use super::handoff::{ReactorToShardMessage, ShardQueues};
@@ -132,9 +133,9 @@ impl Worker {
     }
 
     /// Unlocks the shard for its siblings, and polls until an event or the shard's deadline. Does
-    /// not block if a queue or a connection has work.
+    /// not block if a queue or a connection has work, or if pages remain to be freed.
     fn wait(&mut self, events: &mut Events) {
-        let timeout = self.next_poll_timeout();
+        let timeout = if free_dropped_pages() { Duration::ZERO } else { self.next_poll_timeout() };
         self.queues.own_waker.announce_sleep();
         let timeout = if self.queues.is_idle() { timeout } else { Duration::ZERO };
         self.shard.unlock();

@@ -44,6 +44,12 @@ pub(super) struct Location {
     offset_in_page: usize,
 }
 
+impl Drop for Sequence {
+    fn drop(&mut self) {
+        super::lazy_free::defer(&mut self.blocks);
+    }
+}
+
 impl Sequence {
     pub(super) fn new(order: Order) -> Self {
         Self { order, blocks: Vec::new(), len: 0, stored_bytes: 0 }
