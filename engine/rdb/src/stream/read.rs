@@ -44,8 +44,12 @@ impl<'a> StreamReader<'a> {
         mut self,
         mut visit: impl FnMut(u128, &[[Vec<u8>; 2]]) -> Result<()>,
     ) -> Result<State> {
+        let mut first_id = u128::MAX;
         for _ in 0..self.count()? {
-            self.node(&mut visit)?;
+            self.node(&mut |id, fields| {
+                first_id = first_id.min(id);
+                visit(id, fields)
+            })?;
         }
         ensure(self.count()? == self.entry_count)?;
         let mut state =
@@ -56,6 +60,16 @@ impl<'a> StreamReader<'a> {
             (state.max_deleted_id, state.entries_added) = (self.id()?, self.count()?);
         }
         state.groups = self.repeated(Self::group)?;
+        if self.code < TYPE_WITH_COUNTERS {
+            // The counter is known for a group at either end of the stream.
+            for group in &mut state.groups {
+                group.entries_read = match group.last_delivered {
+                    id if id == state.last_id => self.entry_count,
+                    id if id <= first_id => (id == first_id).into(),
+                    _ => UNKNOWN,
+                };
+            }
+        }
         if self.code >= TYPE_WITH_IDEMPOTENCE {
             state.idempotence = self.idempotence()?;
         }
