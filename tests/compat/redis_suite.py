@@ -74,6 +74,7 @@ REFUSALS = {
     "This node. `atomicity`, `maxmemory`, `maxmemory-policy`, `requirepass`": (
         r"CONFIG SET [^']*'(?!(maxmemory|maxmemory-policy|requirepass|slowlog-.*)')"
     ),
+    "At most an hour": "exceeds the limit of 3600000",
     "Not inside MULTI": "not allowed inside a transaction",
     "Refused: access times are not tracked": "idle time not tracked",
 }
@@ -86,7 +87,13 @@ DIFFERENCES = {
         "FLUSHDB ASYNC can reclaim|lazy free a stream|Tracking invalidation message of eviction"
     ),
     "`SCRIPT DEBUG`": "COMMAND LIST FILTERBY ACLCAT - list all",
-    "counts neither the commands inside": "Consistent eval error|LUA redis.error_reply API",
+    "counts neither the commands inside": (
+        "Consistent eval error|LUA redis.error_reply API|command stats for scripts"
+    ),
+    "As in Valkey, the end is optional": "BITCOUNT syntax error #1",
+    # These two expect the wording of an error in Redis 7.0.
+    "With Valkey's `BYPOLYGON`": "GEOSEARCH BYRADIUS and BYBOX one must exist",
+    "With all filters of Valkey 9.1": "CLIENT KILL with illegal arguments",
     # An empty node is not full. The second test finds what the first has written.
     "`--max-memory` counts entries alone": "Script - disallow write on OOM|.*metatable that call",
     "`string.dump` fails": "Binary code loading failed",

@@ -25,7 +25,7 @@ pub(super) const ROWS: &[Row] = commands! {
         note: "The offset must be below 2^29.";
     "bitcount" -2 [READONLY] (1 1 1) Bitmap "2.6.0" slot!(bitcount),
         "Count the bits that are set",
-        has_extended_option: |args| args.len() == 3;
+        has_extended_option: |args| args.len() == 3, note: "As in Valkey, the end is optional.";
     "bitpos" -3 [READONLY] (1 1 1) Bitmap "2.8.7" slot!(bitpos),
         "Find the first set or clear bit";
     "bitfield" -2 [WRITE DENYOOM] (1 1 1) Bitmap "3.2.0" slot!(bitfield, true),
