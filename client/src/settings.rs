@@ -8,7 +8,7 @@ use crate::transport::{Stream, Transport};
 /// How a client connects and for how long it tries.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Options {
-    /// The cluster's password, or that of the [user](Security::user); empty for none.
+    /// The cluster's password, or that of the [user](crate::Security::user); empty for none.
     pub password: Vec<u8>,
     /// The name shown in a node's list of clients: visible ASCII, at most 64 bytes.
     pub name: String,
