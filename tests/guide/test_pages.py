@@ -119,9 +119,8 @@ def test_the_last_node_goes_on_after_recover(reader):
 
 
 def test_collections_and_streams_answer_as_their_pages_show(reader):
-    def replies(page):
-        (block,) = examples(page)
-        commands = re.split(r"\n|  +", block)
+    def replies(page, number=0):
+        commands = re.split(r"\n|  +", examples(page)[number])
         return [reader.types(f"echo '{one}' | redis-cli -p 7379").split() for one in commands]
 
     reader.starts("piccolo serve --create")
@@ -131,3 +130,10 @@ def test_collections_and_streams_answer_as_their_pages_show(reader):
     assert (created, read) == (["OK"], ["jobs", added, "mail", "ada@example.org"])
     # The id in the page differs from the real one, and nothing has been pending for a minute.
     assert rest == [["0"], ["0-0"]]
+    [second], configured = replies("streams.md", 1)
+    assert re.fullmatch(r"\d+-\d+", second) and configured == ["OK"]
+    stored, shortened, [seconds], persisted = replies("collections.md", 1)
+    assert (stored, shortened, persisted) == (["1"], ["0"], ["1"]) and 60 < int(seconds) <= 900
+    assert replies("hyperloglog-and-geo.md") == [["1"], ["2"], ["1"], ["OK"]]
+    located, found, inside = replies("hyperloglog-and-geo.md", 1)
+    assert (located, found[::2], inside) == (["2"], ["berlin", "potsdam"], ["1"])
