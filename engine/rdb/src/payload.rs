@@ -1,4 +1,4 @@
-//! The payload of DUMP and RESTORE: a type byte, one value, and a [footer](super::footer).
+//! The payload of DUMP and RESTORE: a type byte, one value, and a [footer].
 
 use piccolo_schema::collection::Kind;
 
