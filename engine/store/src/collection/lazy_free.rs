@@ -10,8 +10,8 @@ use super::block::Block;
 /// The blocks that one step frees: about 50 us. A sequence with no more is freed at once.
 const STEP_BLOCKS: usize = 4;
 
-/// While this many blocks wait, which have at most about 100 MB, further ones are freed at once.
-const BACKLOG_BLOCKS_MAX: usize = 256;
+/// While this many blocks wait, which have at most about 400 MB, further ones are freed at once.
+const BACKLOG_BLOCKS_MAX: usize = if cfg!(test) { 256 } else { 1024 };
 
 thread_local! {
     /// `None` in a thread that does not call [`free_dropped_pages`].
