@@ -96,7 +96,7 @@ fn invalid_values_are_refused() {
 fn a_stream_of_redis_5_is_restored() {
     let mut slot = slot();
     replace(&mut slot, &with_footer(b"\x0f\0\0\x07\0\x01\x01g\x07\0\0\0", 9));
-    assert!(slot.run("XINFO GROUPS k").ends_with("7-0 $12 entries-read $-1 $3 lag :0"));
+    assert!(slot.run("XINFO GROUPS k").ends_with("7-0 $12 entries-read :0 $3 lag :0"));
 }
 
 #[test]
