@@ -10,7 +10,7 @@ use piccolo_schema::time::Moment;
 
 use super::resolution;
 use crate::shard::task::coroutine::{Coroutine, Io};
-use crate::shard::task::slot_request::SlotRequest;
+use crate::shard::task::slot_request::{SlotRequest, is_error};
 use crate::shard::task::step::{
     AttemptId, CONFLICT, Commands, DONE, LOST, READ_PREFIX, RUNNING, ReplyFormat, Run, RunMode,
     Step, WROTE_PREFIX,
@@ -131,6 +131,17 @@ impl<'a> Attempt<'a> {
         }
         let conflict = (!conflicts.is_empty()).then_some(Failure::Conflict(conflicts));
         failure.or(conflict).map_or(Ok(replies), Err)
+    }
+
+    /// Runs writes that earlier checks have allowed. Should one fail, the attempt fails.
+    pub(super) async fn write_all(
+        &mut self,
+        requests: Vec<SlotRequest<'_>>,
+        format: ReplyFormat,
+    ) -> Result<(), Failure> {
+        let replies = self.run(requests, RunMode::Keep, format).await?;
+        let error = replies.into_iter().find(|reply| is_error(reply));
+        error.map_or(Ok(()), |error| Err(Failure::Refused(error)))
     }
 
     /// Lets the shard serve other clients, and renews the locks, if either is due.

@@ -409,10 +409,8 @@ impl Call<'_, '_> {
         self.attempt.run(requests, RunMode::Keep, self.format).await
     }
 
-    /// Runs writes that the earlier checks have allowed. Should one fail, the attempt fails.
     async fn write_all(&mut self, requests: Vec<SlotRequest<'_>>) -> Result<(), Failure> {
-        let error = self.run_all(requests).await?.into_iter().find(|reply| is_error(reply));
-        error.map_or(Ok(()), |error| Err(Failure::Refused(error)))
+        self.attempt.write_all(requests, self.format).await
     }
 
     /// The request for a command, in the slot of its first argument.

@@ -12,8 +12,6 @@ use super::attempt::{Attempt, Failure};
 use super::executed::Executed;
 use super::values::{self, FORMAT};
 use super::{Coordinator, REPLIES_TOO_LONG_ERROR, error_reply, write_reply};
-use crate::shard::task::slot_request::is_error;
-use crate::shard::task::step::RunMode;
 use crate::shard::task::{QueuedCommand, with_args};
 
 /// Copies are used from this many commands that transfer values, for each key.
@@ -31,11 +29,15 @@ impl<'a> Plan<'a> {
     pub(super) fn of(commands: &'a [&'a QueuedCommand]) -> Option<Self> {
         let database = commands.first()?.database;
         let transfers = commands.iter().copied().filter(|it| transfers_values(it));
-        let keys: BTreeSet<_> = transfers.clone().flat_map(keys_of).collect();
+        let keys_max = transfers.clone().count() / TRANSFERS_PER_KEY_MIN;
+        if keys_max == 0 {
+            return None;
+        }
+        let keys: BTreeSet<_> = transfers.flat_map(keys_of).collect();
         let fits = |it: &&QueuedCommand| {
             can_run_on_copies(it, database) && keys_of(it).iter().all(|key| keys.contains(key))
         };
-        let is_worthwhile = transfers.count() >= TRANSFERS_PER_KEY_MIN * keys.len().max(1);
+        let is_worthwhile = keys.len() <= keys_max;
         (is_worthwhile && commands.iter().all(fits)).then_some(Self { commands, database, keys })
     }
 
@@ -74,9 +76,8 @@ impl<'a> Plan<'a> {
                 writes.push(values::internal_request(self.database, &[name, key, &dump, b"set"]));
             }
         }
-        let replies = attempt.run(writes, RunMode::Keep, FORMAT).await?;
-        let error = replies.into_iter().find(|reply| is_error(reply));
-        error.map_or(Ok(Some(executed)), |error| Err(Failure::Refused(error)))
+        attempt.write_all(writes, FORMAT).await?;
+        Ok(Some(executed))
     }
 }
 
