@@ -179,13 +179,6 @@ impl Tables {
     /// Whether any key holds a collection. May scan all entries if the slot has ever held one.
     pub fn has_collections(&self, hasher: &KeyHasher) -> bool {
         self.had_collections
-            && self.iter().any(|(_, table)| {
-                let mut is_found = false;
-                table.walk(hasher, 0, |_, entry| {
-                    is_found |= entry.is_collection;
-                    !is_found
-                });
-                is_found
-            })
+            && self.iter().any(|(_, table)| table.any_entry(hasher, |entry| entry.is_collection))
     }
 }

@@ -46,14 +46,10 @@ fn head<'a>(keyspace: &'a Keyspace<'_>) -> Option<Head<'a>> {
 
 /// Whether these tables hold a library.
 pub fn has_libraries(tables: &Tables, hasher: &KeyHasher) -> bool {
-    let mut is_found = false;
-    for (_, table) in tables.iter().filter(|(database, _)| *database == Database::SYSTEM) {
-        table.walk(hasher, 0, |_, entry| {
-            is_found |= entry.key.starts_with(LIBRARY_PREFIX);
-            !is_found
-        });
-    }
-    is_found
+    tables.iter().any(|(database, table)| {
+        database == Database::SYSTEM
+            && table.any_entry(hasher, |entry| entry.key.starts_with(LIBRARY_PREFIX))
+    })
 }
 
 /// The version of the stored libraries.

@@ -28,6 +28,16 @@ impl SlotTable {
         self.walk_with_mask(u64::MAX, hasher, from, visit)
     }
 
+    /// Whether any entry, expired or not, satisfies `predicate`.
+    pub fn any_entry(&self, hasher: &KeyHasher, predicate: impl Fn(Entry<'_>) -> bool) -> bool {
+        let mut is_found = false;
+        self.walk(hasher, 0, |_, entry| {
+            is_found |= predicate(entry);
+            !is_found
+        });
+        is_found
+    }
+
     /// A [`Self::walk`] whose result fits into a cursor: entries that share the top [`WALK_BITS`]
     /// of their hash are visited together, and no other bits of the result are set.
     pub fn walk_in_steps(
