@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use piccolo_tls::rustls::ServerConfig;
 use piccolo_tls::rustls::server::NoServerSessionStorage;
+use piccolo_tls::rustls::{ClientConfig, ServerConfig};
 use piccolo_tls::{AuthClients, CertificateUser, Error, LinkConfigs, Mode, Reloadable};
 
 use crate::config::TlsSettings;
@@ -30,6 +30,8 @@ pub(crate) struct Configs {
     pub(crate) clients: Arc<ServerConfig>,
     pub(crate) admin: Arc<ServerConfig>,
     pub(crate) links: LinkConfigs,
+    /// For the targets of MIGRATE.
+    pub(crate) migrate: Arc<ClientConfig>,
 }
 
 impl NodeTls {
@@ -52,6 +54,7 @@ impl NodeTls {
                 clients: Arc::new(clients),
                 admin: Arc::new(credentials.server_config(auth_admin, &[])?),
                 links: LinkConfigs::new(credentials, &peer_names)?,
+                migrate: Arc::new(credentials.client_config()),
             };
             // Open links would hide a wrong renewal until a peer restarts. A single node needs no
             // links, so it may start with such a certificate.

@@ -58,8 +58,6 @@ EDITS = {
 }
 # Patterns in the ACL units, and their replacements.
 ACL_EDITS = {
-    # One test uses MIGRATE as an example. Without those lines, the rest of it runs.
-    r".*MIGRATE.*": "",
     # This test needs DEBUG, but lacks the tag.
     r"\{\*NOPERM\*debug\*\}": r"\g<0> {needs:debug}",
     # The texts of Redis 7.2, whose version Piccolo reports.

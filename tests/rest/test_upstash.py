@@ -102,7 +102,7 @@ def test_no_administrative_command_reaches_a_node(rest, node):
     names = {name.decode() for name in node.connect().call("ACL", "CAT", "admin")}
     assert {"monitor", "bgsave"} < names
     statistics = ("latency|", "lastsave", "role", "module|list")
-    names = {name for name in names if not name.startswith(statistics)}
+    names = {name for name in names if not name.startswith(statistics)} | {"migrate"}
     answers = {name: rest.ask("POST", "/", name.split("|")).body for name in names}
     assert not [name for name, body in answers.items() if b"not allowed over REST" not in body]
 

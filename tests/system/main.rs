@@ -38,6 +38,7 @@ mod long_values;
 mod membership;
 mod memory_limits;
 mod messaging;
+mod migrate;
 mod native;
 mod native_async;
 mod native_commands;

@@ -31,6 +31,7 @@ use self::address::Address;
 pub use self::error::ImportError;
 use self::file::RdbFile;
 use self::server::SourceDeployment;
+pub use self::socket::RespSocket;
 use self::target::Target;
 pub use self::tls::ImportTlsFlags;
 

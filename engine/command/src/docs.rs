@@ -147,6 +147,10 @@ fn key_spec_search_steps(command: &Command, count: usize) -> Vec<[KeySpecSearchS
             let step = command.keys.step.max(1).into();
             [index(at), ("keynum", vec![("keynumidx", 0), ("firstkey", 1), ("keystep", step)])]
         }
+        Movable::Streams if command.keys == KeySpec::MIGRATE => {
+            let [_, all_keys] = range(first, -1);
+            [("keyword KEYS", vec![("startfrom", -2)]), all_keys]
+        }
         Movable::Streams => [
             ("keyword STREAMS", vec![("startfrom", if command.is_write() { 4 } else { 1 })]),
             ("range", vec![("lastkey", -1), ("keystep", 1), ("limit", 2)]),
@@ -301,7 +305,8 @@ fn get_keys(args: &Args<'_>, reply: &mut Reply<'_>) {
         } else {
             reply.array(2);
             reply.bulk(inner_args.get(index));
-            write_simple_string_set(flags.split(' ').filter(|it| *it != "variable_flags"), reply);
+            let is_of_key = |flag: &&str| !matches!(*flag, "variable_flags" | "incomplete");
+            write_simple_string_set(flags.split(' ').filter(is_of_key), reply);
         }
     }
 }

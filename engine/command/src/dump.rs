@@ -20,6 +20,8 @@ use crate::streams;
 
 /// The limit for a value outside of its payload, which bounds the time and memory of a command.
 const DECODED_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 4 * VALUE_BYTES_MAX };
+/// Entries store no access time: a lower IDLETIME counts as one use, and any other as none.
+const RECENT_USE_SECONDS: i64 = 60;
 
 pub(super) const ROWS: &[Row] = commands! {
     requires EXTENDED_COMMANDS;
@@ -31,12 +33,22 @@ pub(super) const ROWS: &[Row] = commands! {
         "Create a key from a serialized value",
         requires: EXTENDED_COMMANDS | FIELD_EXPIRY,
         key_flags: &["OW update"], event: Event::ByHandler,
-        note: "`IDLETIME` and `FREQ` have no effect.";
+        note: "`IDLETIME` and `FREQ` set the key's use count for eviction.";
+    "restore-asking" -4 [WRITE DENYOOM ASKING DANGEROUS MAY_TAKE_LONG] (1 1 1) Generic "3.0.0"
+        slot!(restore),
+        "RESTORE, as the MIGRATE of a Redis Cluster node sends it",
+        requires: EXTENDED_COMMANDS | FIELD_EXPIRY,
+        key_flags: &["OW update"], event: Event::ByHandler;
 };
 
 fn dump(call: &mut Call<'_, '_, '_>) -> HandlerResult {
+    call.keyspace.get(call.key);
+    write_payload(call)
+}
+
+/// Writes the payload of a key that was just looked up, or null.
+pub(crate) fn write_payload(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     let Call { key, ref mut keyspace, ref mut reply, .. } = *call;
-    keyspace.get(key);
     let payload = if let Some(string) = keyspace.peek_string(key) {
         payload::build(|to| encode::string(string, to))
     } else if let Some(collection) = keyspace.peek(key)?.filter(|it| !it.is_empty()) {
@@ -98,6 +110,9 @@ fn restore(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         Decoded::String(string) => keyspace.put(key, &string, expires),
         Decoded::Collection(collection) => keyspace.put_collection(key, collection, expires),
     }
+    if let Some(count) = options.use_count {
+        keyspace.set_use_count(key, count);
+    }
     // Valkey deletes an existing key first, so the key is always new.
     events::notify(keyspace, b'n', "new", key);
     events::notify(keyspace, b'g', "restore", key);
@@ -108,6 +123,8 @@ fn restore(call: &mut Call<'_, '_, '_>) -> HandlerResult {
 struct RestoreOptions {
     replaces: bool,
     is_ttl_absolute: bool,
+    /// From IDLETIME or FREQ.
+    use_count: Option<u8>,
 }
 
 impl RestoreOptions {
@@ -125,10 +142,15 @@ impl RestoreOptions {
             } else {
                 let hint = EVICTION_HINTS.into_iter().find(|(name, ..)| is_keyword(word, name));
                 let hint = hint.filter(|hint| given_hint.get_or_insert(*hint) == hint);
-                let ((_, max, error), value) = hint.zip(words.next()).ok_or(BadArgument::Syntax)?;
-                if !(0..=max).contains(&parse_integer(value)?) {
+                let ((name, max, error), value) =
+                    hint.zip(words.next()).ok_or(BadArgument::Syntax)?;
+                let value = parse_integer(value)?;
+                if !(0..=max).contains(&value) {
                     return Err(BadArgument::InvalidRestoreValue(error));
                 }
+                let is_recent = value < RECENT_USE_SECONDS;
+                options.use_count =
+                    Some(if name == "FREQ" { value as u8 } else { is_recent.into() });
             }
         }
         Ok(options)

@@ -4,6 +4,8 @@ use std::ops::Range;
 
 use piccolo_resp::{Args, number};
 
+use crate::migrate;
+
 /// The keys are every `step`th argument from `first` to `last`, unless they are `movable`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeySpec {
@@ -25,7 +27,8 @@ pub enum Movable {
     Count(u8),
     /// The key follows the last STORE option of SORT, or STORE or STOREDIST of GEORADIUS.
     Store,
-    /// The keys are the first half of the arguments after the keyword STREAMS.
+    /// The keys are the first half of the arguments after the keyword STREAMS. This enum cannot
+    /// grow, so the variant also stands for the keys of MIGRATE.
     Streams,
 }
 
@@ -42,6 +45,8 @@ impl KeySpec {
     pub const ONE_AND_STORE: Self = Self::with_movable(1, Movable::Store);
     /// As in `XREAD COUNT 1 STREAMS a b 0 0`.
     pub const STREAMS: Self = Self::with_movable(2, Movable::Streams);
+    /// As in `MIGRATE host port a 0 1000`, or `MIGRATE host port "" 0 1000 KEYS a b`.
+    pub const MIGRATE: Self = Self::with_movable(3, Movable::Streams);
 
     pub(super) const fn fixed(first: u8, last: i8, step: u8) -> Self {
         Self { first, last, step, movable: None }
@@ -62,6 +67,7 @@ impl KeySpec {
         match self.movable {
             None => self,
             Some(_) if self.first == 1 => Self::fixed(1, 1, 1),
+            Some(_) if self == Self::MIGRATE => Self::fixed(3, 3, 1),
             Some(_) => Self::fixed(0, 0, 0),
         }
     }
@@ -100,6 +106,9 @@ impl Movable {
         match self {
             Self::Count(at) => keys_after_count(args, at.into()),
             Self::Store => Some(store_key(args)),
+            Self::Streams if args.get(0).eq_ignore_ascii_case(b"migrate") => {
+                migrate::key_indices(args)
+            }
             Self::Streams => stream_keys(args),
         }
     }

@@ -12,6 +12,7 @@ pub mod glob;
 pub mod help;
 pub mod key_spec;
 pub mod lookup;
+pub mod migrate;
 pub mod monitor;
 pub mod native;
 pub mod number;

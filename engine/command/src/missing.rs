@@ -45,11 +45,6 @@ pub(super) const ABSENT: &[Absent] = &[
     },
     Absent { names: "xidmprecord", hint: "Redis uses it only to replay its own AOF: use XADD" },
     Absent {
-        names: "migrate",
-        hint: "A node connects only to its own cluster: use DUMP and RESTORE, or `piccolo \
-            import`",
-    },
-    Absent {
         names: "psync replconf sync",
         hint: "Nodes do not use Redis' replication protocol: copy the data with `piccolo \
             backup`, or with SCAN and DUMP",
@@ -65,7 +60,7 @@ pub(super) const ABSENT: &[Absent] = &[
             the other nodes",
     },
     Absent {
-        names: "restore-asking trimslots cluster|cancelslotmigrations cluster|getslotmigrations \
+        names: "trimslots cluster|cancelslotmigrations cluster|getslotmigrations \
             cluster|migrateslots cluster|migration cluster|syncslots",
         hint: "Slots migrate automatically: see `piccolo status` and `piccolo moves`",
     },

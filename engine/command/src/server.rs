@@ -43,7 +43,7 @@ const MODULE: &[Row] = commands! {
         server: Some(ModuleList), tips: &[tip::UNORDERED], note: "Always empty.";
 };
 
-/// A command of this module, or a subcommand of MEMORY that has no key.
+/// A command of this module, MIGRATE, or a subcommand of MEMORY that has no key.
 #[expect(missing_docs, reason = "each is the command of the same name")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -57,4 +57,5 @@ pub enum ServerCommand {
     MemoryDoctor,
     MemoryPurge,
     ClusterScan,
+    Migrate,
 }

@@ -204,6 +204,8 @@ bitflags::bitflags! {
         const BLOCKING = 1 << 21;
         /// A Pub/Sub command. Its group is `pubsub`, whatever [`Group`] it has.
         const PUBSUB = 1 << 22;
+        /// Implies ASKING in Redis Cluster. It has no effect here.
+        const ASKING = 1 << 23;
     }
 }
 
@@ -219,6 +221,7 @@ impl Flags {
             (Flags::BLOCKING, "blocking"),
             (Flags::LOADING, "loading"),
             (Flags::STALE, "stale"),
+            (Flags::ASKING, "asking"),
             (Flags::FAST, "fast"),
             (Flags::NO_AUTH, "no_auth"),
             (Flags::ADMIN, "admin"),

@@ -32,8 +32,8 @@ use super::spec::Sweep::{DbSize, FlushAll, FlushDb, Keys, RandomKey, Scan};
 use super::spec::{Command, Flags};
 use super::strings::{increx, lcs, msetex};
 use super::{
-    bits, containers, dump, expiry, geo, help, hyperloglog, multi_key, native, object, options,
-    rename, streams, strings, sweep, transaction,
+    bits, containers, dump, expiry, geo, help, hyperloglog, migrate, multi_key, native, object,
+    options, rename, streams, strings, sweep, transaction,
 };
 
 /// The rows of each data type are defined next to its handlers.
@@ -50,6 +50,7 @@ const COMMAND_TABLES: &[&[Row]] = &[
     hyperloglog::ROWS,
     geo::ROWS,
     dump::ROWS,
+    migrate::ROWS,
     blocking::ROWS,
     pubsub::ROWS,
     function::ROWS,
@@ -556,6 +557,12 @@ const INTERNAL_ROWS: &[Row] = commands! {
     "library.delete" -4 [WRITE ONLY_DELETES] (0 0 0) Internal "0.3.0" Slot(compare_and_swap),
         "Delete function libraries, if they have a certain version",
         requires: FUNCTIONS;
+    "migrate.read" 3 [READONLY MAY_TAKE_LONG] (1 1 1) Internal "0.3.0" slot!(migrate::read),
+        "Serialize a key, with its version and expiry",
+        requires: EXTENDED_COMMANDS;
+    "migrate.delete" 3 [WRITE ONLY_DELETES] (1 1 1) Internal "0.3.0" slot!(migrate::delete),
+        "Delete a key if it has this version",
+        requires: EXTENDED_COMMANDS, event: Event::ByHandler;
     "n.get" 3 [READONLY FAST] (1 1 1) Internal "0.1.0" Slot(native::get),
         "An entry, with or without its value",
         native_op: "get";

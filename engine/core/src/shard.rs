@@ -54,6 +54,7 @@ pub use probe::{Probe, SlotProbe};
 pub use slots::change_feed::{ChangeListener, Delta, SlotChange};
 pub(crate) use slots::eviction::STAYS_FULL_ABOVE_PERCENT;
 pub use slots::fast_path::{NoSiblings, Sibling, Siblings};
+pub use task::migrate::target::{TARGET_CONNECTIONS_MAX, TargetRequest};
 pub use transport::ConnectionId;
 
 use std::net::SocketAddr;
@@ -318,6 +319,28 @@ impl Shard {
             self.slots.seal_wal_for_shutdown();
         }
         self.slots.feed.disk.as_mut()?.wal.take_block()
+    }
+}
+
+/// The connections to the targets of MIGRATE.
+impl Shard {
+    /// Allows MIGRATE. The caller must then answer each [`Self::next_target_request`] once.
+    pub fn enable_migrate(&mut self) {
+        self.clients.connections.task_queue.targets.is_enabled = true;
+    }
+
+    /// Returns a request, and the index of its connection, which has one request at a time.
+    #[inline]
+    pub fn next_target_request(&mut self) -> Option<(usize, TargetRequest)> {
+        self.clients.connections.task_queue.targets.requests.pop()
+    }
+
+    /// Passes in the answer to the request of a connection.
+    pub fn on_target_answer(&mut self, connection_index: usize, answer: &[u8]) {
+        let queue = &mut self.clients.connections.task_queue;
+        if let Some(task) = queue.targets.task_by_connection[connection_index] {
+            queue.push_answer(task, answer);
+        }
     }
 }
 

@@ -71,6 +71,7 @@ impl ShardFactory<'_> {
             clients_max: config.clients_max,
             open: config.is_open(),
         });
+        shard.enable_migrate();
         shard.set_leader_wait(config.leader_wait);
         shard.set_migration_budget(config.moves);
         shard.set_secure_random(clock::random_u128);

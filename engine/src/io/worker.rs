@@ -3,6 +3,7 @@
 mod connections;
 mod handshakes;
 mod lingering;
+mod migrate;
 mod process_stats;
 mod socket;
 mod tcp;
@@ -25,6 +26,7 @@ use super::shards::ThreadShardHandle;
 use crate::admin::AdminRequest;
 use crate::tls::NodeTls;
 use connections::Connections;
+use migrate::MigrateThreads;
 use process_stats::ProcessSampler;
 use socket::Socket;
 
@@ -39,6 +41,7 @@ const QUEUE_FULL_RETRY_DELAY: Duration = Duration::from_millis(1);
 pub(super) struct Worker {
     shard: ThreadShardHandle,
     connections: Connections,
+    migrate: MigrateThreads,
     /// The queues to and from the reactor, the sibling shards and the WAL thread.
     queues: ShardQueues,
     clock: Clock,
@@ -65,6 +68,7 @@ impl Worker {
         let unsent_batch_by_sibling = queues.to_siblings.iter().map(|_| None).collect();
         Self {
             shard,
+            migrate: MigrateThreads::new(queues.own_waker.clone(), tls.clone()),
             connections: Connections::new(poll, clock, tls),
             queues,
             clock,
@@ -90,6 +94,7 @@ impl Worker {
             self.connections.handle_events(self.shard.lock(), &events);
             self.receive_from_reactor();
             self.receive_from_siblings();
+            self.migrate.deliver_answers(self.shard.lock());
             if let Some(wal) = &self.queues.wal {
                 wal.deliver_replay_and_disk_status(self.shard.lock());
             }
@@ -107,6 +112,7 @@ impl Worker {
             self.connections.flush(self.shard.lock());
             self.connections.close_finished();
             self.send_to_siblings();
+            self.migrate.send_requests(self.shard.lock());
             if let Some(deadline) = self.exit_at {
                 break deadline;
             }
@@ -137,7 +143,8 @@ impl Worker {
     fn wait(&mut self, events: &mut Events) {
         let timeout = if free_dropped_pages() { Duration::ZERO } else { self.next_poll_timeout() };
         self.queues.own_waker.announce_sleep();
-        let timeout = if self.queues.is_idle() { timeout } else { Duration::ZERO };
+        let timeout =
+            if self.queues.is_idle() && self.migrate.is_idle() { timeout } else { Duration::ZERO };
         self.shard.unlock();
         self.connections.poll(events, timeout);
         self.queues.own_waker.mark_awake();

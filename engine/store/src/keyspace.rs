@@ -234,6 +234,13 @@ impl<'a> Keyspace<'a> {
         self.tables.selected.use_count(key.hash, key.bytes)
     }
 
+    /// Sets the use count of `key` on this replica, to at most 3, if the policy counts uses.
+    pub fn set_use_count(&mut self, key: Key<'_>, count: u8) {
+        if self.policy.counts_uses() {
+            self.tables.selected.set_use_count(key.hash, key.bytes, count);
+        }
+    }
+
     /// The live entry under `key`. Counts a use of it. An expired entry is deleted, as a change.
     #[inline]
     pub fn get(&mut self, key: Key<'_>) -> Option<Entry<'_>> {

@@ -19,6 +19,7 @@ use super::out_of_line::OutOfLine;
 use super::part::{ENTRIES_MAX, Part, VacantBucket};
 use super::raw::EntryHandle;
 use super::record::Patch;
+use super::use_count::USES_MAX;
 use expiry::Sweep;
 
 pub(crate) use expiry::SWEEP_FIELDS_MAX;
@@ -314,6 +315,12 @@ impl SlotTable {
     pub fn count_use(&mut self, hash: u64, key: &[u8]) {
         if let Ok(handle) = self.parts.part_mut(hash).find(hash, key) {
             handle.count_use();
+        }
+    }
+
+    pub(crate) fn set_use_count(&mut self, hash: u64, key: &[u8], count: u8) {
+        if let Ok(handle) = self.parts.part_mut(hash).find(hash, key) {
+            handle.set_use_count(count.min(USES_MAX));
         }
     }
 

@@ -1,8 +1,10 @@
 //! A blocking RESP client socket: sends commands, and receives whole replies.
 
 use std::borrow::Cow;
+use std::fmt;
 use std::io::{self, BufWriter, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::Duration;
 
 use piccolo_resp::Reply;
@@ -10,6 +12,7 @@ use piccolo_resp::value::{self, NotAReply, Token};
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_tls::blocking::Stream;
 use piccolo_tls::host_of;
+use piccolo_tls::rustls::ClientConfig;
 
 use super::address::Address;
 
@@ -24,29 +27,69 @@ const REPLY_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 /// A blocking connection that sends commands and returns whole replies. An error of the kind
 /// `InvalidData` means that the other side does not speak RESP.
-pub(super) struct RespSocket {
+pub struct RespSocket {
     stream: Stream,
     received: Vec<u8>,
     /// Bytes of `received` that were already returned as replies.
     consumed_bytes: usize,
+    reply_bytes_max: usize,
+}
+
+impl fmt::Debug for RespSocket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RespSocket").finish_non_exhaustive()
+    }
 }
 
 impl RespSocket {
-    /// Connects to the first resolved address that accepts, and sets the read and write timeouts.
+    /// Connects with the timeouts and the limit of an import.
     pub(super) fn connect(Address { host_and_port, tls, .. }: &Address) -> io::Result<Self> {
+        let socket = Self::open(host_and_port, tls.clone(), CONNECT_TIMEOUT, REPLY_BYTES_MAX)?;
+        socket.set_timeout(IO_TIMEOUT).map(|()| socket)
+    }
+
+    /// Connects to the first resolved address that accepts within `timeout`.
+    ///
+    /// # Errors
+    ///
+    /// If none does, or the TLS handshake fails.
+    pub fn open(
+        host_and_port: &str,
+        tls: Option<Arc<ClientConfig>>,
+        timeout: Duration,
+        reply_bytes_max: usize,
+    ) -> io::Result<Self> {
         let mut stream = Err(io::ErrorKind::AddrNotAvailable.into());
         for address in host_and_port.to_socket_addrs()? {
-            stream = stream.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
+            stream = stream.or_else(|_| TcpStream::connect_timeout(&address, timeout));
         }
         let stream = stream?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(IO_TIMEOUT))?;
-        stream.set_write_timeout(Some(IO_TIMEOUT))?;
-        let stream = match tls.clone() {
-            Some(tls) => Stream::connect(stream, tls, host_of(host_and_port), CONNECT_TIMEOUT)?,
+        let stream = match tls {
+            Some(tls) => Stream::connect(stream, tls, host_of(host_and_port), timeout)?,
             None => Stream::Clear(stream),
         };
-        Ok(Self { stream, received: Vec::new(), consumed_bytes: 0 })
+        Ok(Self { stream, received: Vec::new(), consumed_bytes: 0, reply_bytes_max })
+    }
+
+    /// Sets the timeout of each read and write.
+    ///
+    /// # Errors
+    ///
+    /// If it is zero.
+    pub fn set_timeout(&self, timeout: Duration) -> io::Result<()> {
+        self.stream.socket().set_read_timeout(Some(timeout))?;
+        self.stream.socket().set_write_timeout(Some(timeout))
+    }
+
+    /// Sends encoded commands.
+    ///
+    /// # Errors
+    ///
+    /// Those of the socket.
+    pub fn send_bytes(&mut self, commands: &[u8]) -> io::Result<()> {
+        self.stream.write_all(commands)?;
+        self.stream.flush()
     }
 
     pub(super) fn send<'a>(
@@ -72,16 +115,20 @@ impl RespSocket {
     }
 
     /// Blocks until the next whole reply has arrived, and returns its raw bytes.
-    pub(super) fn receive(&mut self) -> io::Result<&[u8]> {
+    ///
+    /// # Errors
+    ///
+    /// Those of the socket, and `InvalidData` for a reply that is malformed or too long.
+    pub fn receive(&mut self) -> io::Result<&[u8]> {
         let mut scanner = ReplyScanner::default();
         loop {
             let start = self.consumed_bytes;
             match scanner.reply_length(&self.received[start..]) {
-                Ok(Some(bytes)) => {
+                Ok(Some(bytes)) if bytes <= self.reply_bytes_max => {
                     self.consumed_bytes += bytes;
                     return Ok(&self.received[start..self.consumed_bytes]);
                 }
-                Ok(None) if self.received.len() - start < REPLY_BYTES_MAX => self.read()?,
+                Ok(None) if self.received.len() - start < self.reply_bytes_max => self.read()?,
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             }
         }

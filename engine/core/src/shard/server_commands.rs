@@ -11,6 +11,7 @@ pub(crate) mod dispatch;
 mod hello;
 mod info;
 mod memory;
+mod migrate;
 mod persistence;
 mod sentinel;
 mod shard_requests;

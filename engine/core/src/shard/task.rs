@@ -13,6 +13,7 @@ mod exec;
 mod gather;
 mod keyspace_info;
 pub(crate) mod libraries;
+pub(crate) mod migrate;
 mod multi_pop;
 mod per_slot;
 mod script_texts;

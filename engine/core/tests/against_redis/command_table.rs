@@ -11,10 +11,8 @@ use crate::redis::{Redis, words};
 
 /// The absent commands that Valkey counts as commands on data.
 const ABSENT_ON_DATA: &[&str] = &[
-    // Move keys between Redis servers, or clean up after that.
+    // Cleans up after a slot migration between Valkey servers.
     "cluster|flushslot",
-    "migrate",
-    "restore-asking",
     // Tests Valkey's own implementation.
     "pfdebug",
     // In `@read`, but reads no key.

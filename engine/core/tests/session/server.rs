@@ -35,9 +35,9 @@ fn made_up_names_are_bounded_and_displace_no_command_of_redis() {
         let lines: Vec<_> = ('a'..='t').map(|second| format!("z{first}{second} k\n")).collect();
         node.send(&lines.concat());
     }
-    node.send("zaa k\nMIGRATE h\nTS.ADD k\n");
+    node.send("zaa k\nFAILOVER h\nTS.ADD k\n");
     let names = refused(&mut node);
-    assert_eq!(names[..4], ["migrate=1", "other=72", "ts.*=1", "zaa=2"]);
+    assert_eq!(names[..4], ["failover=1", "other=72", "ts.*=1", "zaa=2"]);
     assert_eq!(names.len(), 128 + 3);
 }
 

@@ -151,7 +151,7 @@ pub(crate) struct Connections {
     /// Native connections with batched replies that are not written yet.
     pub(super) with_unwritten_native_replies: Vec<ConnectionId>,
     /// The answers for the tasks in the connections' reply orders.
-    pub(super) task_queue: TaskQueue,
+    pub(crate) task_queue: TaskQueue,
     /// The clients that use CLIENT TRACKING NOLOOP, and their latest writes.
     pub(super) noloop: Noloop,
     /// Counts the error replies sent to clients, for INFO.

@@ -2,6 +2,7 @@
 //! them answers, and delivers their replies.
 
 pub(super) mod queue;
+mod targets;
 
 use piccolo_resp::value;
 use slab::Slab;
@@ -130,10 +131,13 @@ impl TaskRunner {
             coroutine.set_now(env.context.now);
         }
         let requests = task.poll();
-        let (spawned, keys_to_track, awaits_libraries) = match task {
-            Task::Coroutine(it) => {
-                (it.take_spawned(), it.take_keys_to_track(), it.take_awaits_libraries())
-            }
+        let (spawned, keys_to_track, awaits_libraries, target_call) = match task {
+            Task::Coroutine(it) => (
+                it.take_spawned(),
+                it.take_keys_to_track(),
+                it.take_awaits_libraries(),
+                it.take_target_call(),
+            ),
             _ => Default::default(),
         };
         let (needs_next_turn, done) = (task.needs_next_turn(), task.is_done());
@@ -148,6 +152,9 @@ impl TaskRunner {
         let task = ReplyTo { connection_id, reply_seq, task_part_index: 0 };
         if awaits_libraries {
             connections.task_queue.library_waiters.push(task);
+        }
+        if let Some(call) = target_call {
+            connections.task_queue.call_target(task, *call);
         }
         if !keys_to_track.is_empty() {
             connections.task_queue.keys_to_track.push((task, keys_to_track));

@@ -115,6 +115,7 @@ impl ServerCommandCall<'_> {
             ServerCommand::Save => self.save("OK"),
             ServerCommand::BgSave => self.background_save(args),
             ServerCommand::ClusterScan => self.cluster_scan(args),
+            ServerCommand::Migrate => self.migrate(args),
             ServerCommand::MemoryPurge => {
                 self.broadcast(&ShardRequest::PurgeMemory, AnswerMergeFormat::Ok)
             }

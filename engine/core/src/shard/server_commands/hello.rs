@@ -8,6 +8,7 @@ use super::dispatch::ServerCommandCall;
 use crate::shard::clients::session::{ListenerKind, is_valid_name};
 use crate::shard::clients::users::checks::Hold;
 use crate::shard::clients::users::login::{Credentials, LoginError};
+use crate::shard::task::migrate;
 
 /// The version in the reply to HELLO. It is above that of INFO, because redis-py refuses to cache
 /// with an older server.
@@ -41,6 +42,10 @@ impl ServerCommandCall<'_> {
             Ok(options) => options,
             Err(text) => return self.refuse(&text),
         };
+        let source = options.name.and_then(migrate::source_node);
+        if source.is_some_and(|id| id == context.me || context.members.node(id).is_some()) {
+            return self.refuse(migrate::SAME_CLUSTER_ERROR);
+        }
         let is_undecided =
             !session.authenticated && session.login.may_become_authenticated(&context.users);
         let credentials = options.credentials.or(is_undecided.then_some(Credentials::Implicit));

@@ -14,6 +14,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::time::Now;
 
 use super::Task;
+use super::migrate::target::TargetCall;
 use super::slot_request::SlotRequest;
 
 /// The most requests in flight at once, so that the slots' other clients are served in between.
@@ -40,6 +41,7 @@ struct Mailbox {
     keys_to_track: ReadKeys,
     /// The coroutine waits for the shard's lease on the function libraries.
     awaits_libraries: bool,
+    target_call: Option<Box<TargetCall>>,
 }
 
 /// A coroutine's access to its shard. Only that shard's thread uses it: the mutex merely lets a
@@ -106,15 +108,21 @@ impl Io {
         }
     }
 
-    /// Waits for an empty answer to part 0.
-    async fn wait_for_shard(&self) {
+    /// Uses one of the shard's connections for MIGRATE, and returns the target's replies, if any.
+    pub(super) async fn call_target(&self, call: TargetCall) -> Vec<u8> {
+        self.mailbox().target_call = Some(Box::new(call));
+        self.wait_for_shard().await
+    }
+
+    /// Waits for an answer to part 0.
+    async fn wait_for_shard(&self) -> Vec<u8> {
         {
             let mailbox = &mut *self.mailbox();
             mailbox.unanswered_count = 1;
             mailbox.answers.push(Vec::new());
         }
         suspend().await;
-        self.mailbox().answers.clear();
+        self.mailbox().answers.pop().unwrap_or_default()
     }
 
     /// Lets the shard serve other clients, and read its clock.
@@ -230,6 +238,11 @@ impl Coroutine {
     /// Whether it has begun to wait for the lease. It continues after an answer to its part 0.
     pub(crate) fn take_awaits_libraries(&mut self) -> bool {
         std::mem::take(&mut self.io.mailbox().awaits_libraries)
+    }
+
+    /// Its new use of a connection for MIGRATE. It continues after an answer to its part 0.
+    pub(crate) fn take_target_call(&mut self) -> Option<Box<TargetCall>> {
+        self.io.mailbox().target_call.take()
     }
 
     pub(super) fn is_done(&self) -> bool {

@@ -3,8 +3,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::targets::TargetConnections;
 use crate::shard::clients::messaging::owner::{Answered, Answers, Owner};
 use crate::shard::clients::reply_order::{ReplyOrder, ReplyState, ReplyTo};
+use crate::shard::task::migrate::target::TargetCall;
 use crate::shard::task::{Coroutine, ReadKeys, Task};
 use crate::shard::transport::ConnectionId;
 
@@ -26,6 +28,8 @@ pub(crate) struct TaskQueue {
     pub(crate) keys_to_track: Vec<(ReplyTo, ReadKeys)>,
     /// Tasks that wait for the shard's lease on the function libraries.
     pub(super) library_waiters: Vec<ReplyTo>,
+    /// The connections of MIGRATE.
+    pub(crate) targets: Box<TargetConnections>,
     /// The number of tasks that were started without a client.
     spawned_count: u64,
     /// Who gets the replies of such tasks, by their number.
@@ -43,6 +47,7 @@ impl TaskQueue {
         for (reply_seq, state) in replies.take_pending() {
             if let ReplyState::Task(mut task) = state
                 && task.writes()
+                && !self.targets.cancel_wait(connection_id)
             {
                 task.on_client_closed();
                 self.tasks_of_closed_clients.insert((connection_id, reply_seq), task);
@@ -80,6 +85,13 @@ impl TaskQueue {
     pub(crate) fn wake_library_waiters(&mut self) {
         for task in std::mem::take(&mut self.library_waiters) {
             self.push_answer(task, b"");
+        }
+    }
+
+    /// Handles a task's use of a connection for MIGRATE.
+    pub(super) fn call_target(&mut self, task: ReplyTo, call: TargetCall) {
+        for ready in self.targets.on_call(task, call).into_iter().flatten() {
+            self.push_answer(ready, b"");
         }
     }
 
