@@ -6,7 +6,7 @@ use piccolo_store::collection::Element;
 
 use super::id::{Id, IdSpec};
 use super::idempotence::{self, IdempotentId};
-use super::layout::{Stream, StreamMetadata, edit_stream};
+use super::layout::{Stream, StreamMetadata, edit_groups, edit_stream};
 use super::reply_budget::{ReplyBudget, fields_bytes};
 use super::trim::Trim;
 use crate::arguments::{End, is_keyword};
@@ -181,7 +181,7 @@ pub(super) fn xsetid(call: &mut Call<'_, '_, '_>) -> HandlerResult {
         max_deleted_id,
         entries_added: added.unwrap_or(old.entries_added),
     };
-    edit_stream(call.keyspace, call.key, |stream| stream.set_metadata(metadata))?;
+    edit_groups(call.keyspace, call.key, |stream| stream.set_metadata(metadata))?;
     call.reply.ok();
     Ok(())
 }

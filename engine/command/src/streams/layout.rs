@@ -23,7 +23,7 @@ pub(super) mod producers;
 use std::ops::Range;
 
 use piccolo_store::collection::{
-    Collection, CollectionError, Editor, Element, Kind, PackedElements,
+    Collection, CollectionError, Editor, Element, Kind, PackedElements, STREAM_ENTRY_TAG,
 };
 use piccolo_store::keyspace::{Key, Keyspace};
 use smallvec::{SmallVec, smallvec};
@@ -44,7 +44,7 @@ const ENTRY_BYTES_TYPICAL: usize = 512;
 const RELEASE_TIME_OFFSET_MS: i64 = -(1 << 52);
 
 const METADATA_TAG: u8 = 0;
-const ENTRY_TAG: u8 = 1;
+const ENTRY_TAG: u8 = STREAM_ENTRY_TAG;
 const GROUP_TAG: u8 = 2;
 const CONSUMER_TAG: u8 = 3;
 /// Starts the name of an element of a group's pending entries list.
@@ -311,7 +311,7 @@ pub(super) fn edit_stream<R>(
     keyspace.alter(key, Kind::Stream, |editor| edit(&mut StreamEditor(editor)))
 }
 
-/// Like [`edit_stream`], for changes to consumer groups: as in Redis, WATCH ignores them.
+/// Like [`edit_stream`], for changes to anything but entries: as in Redis, WATCH ignores them.
 pub(super) fn edit_groups<R>(
     keyspace: &mut Keyspace<'_>,
     key: Key<'_>,

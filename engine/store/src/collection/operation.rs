@@ -16,6 +16,9 @@ const TAG_REMOVE_RANGE: u8 = 5;
 const TAG_SET_EXPIRING: u8 = 6;
 const TAG_SET_EXPIRY: u8 = 7;
 
+/// The first byte of the names of a stream's entries, as opposed to its metadata and groups.
+pub const STREAM_ENTRY_TAG: u8 = 1;
+
 /// The latest expiry time of a field: the greatest that a command can give.
 pub(super) const FIELD_EXPIRY_MAX: UnixMillis = UnixMillis(i64::MAX as u64);
 
@@ -114,6 +117,17 @@ pub(crate) fn sets_field_expiry(operations: &[u8]) -> bool {
     let mut rest = PackedElements(operations);
     std::iter::from_fn(|| Operation::read(Kind::Hash, &mut rest))
         .any(|operation| matches!(operation, Operation::SetExpiring(..) | Operation::SetExpiry(..)))
+}
+
+/// Whether there are encoded operations on a stream, and none of them adds or removes an entry.
+pub(crate) fn edits_stream_but_no_entry(operations: &[u8]) -> bool {
+    let mut rest = PackedElements(operations);
+    let edits_entry = |operation| {
+        matches!(operation, Operation::Set(Element { name, .. }) | Operation::Remove(name)
+            if name.first() == Some(&STREAM_ENTRY_TAG))
+    };
+    !operations.is_empty()
+        && !std::iter::from_fn(|| Operation::read(Kind::Stream, &mut rest)).any(edits_entry)
 }
 
 fn write_timed(tag: u8, at: Option<UnixMillis>, element: Element<'_>, to: &mut Vec<u8>) {

@@ -5,6 +5,7 @@ use piccolo_schema::time::UnixMillis;
 
 use super::{Key, KeyEvent, Keyspace, UndoLog};
 use crate::LONG_VALUE_BYTES_MIN;
+use crate::collection::{Editor, Kind, edits_stream_but_no_entry};
 use crate::entry::Entry;
 use crate::record::{self, Alter, NotARecord, Patch, Record, Rename};
 
@@ -136,7 +137,13 @@ impl Keyspace<'_> {
                 self.set_expires_if_different(key, expires);
             }
             Record::Alter(Alter { kind, operations, expires, .. }) => {
-                let replayed = self.alter(key, kind, |it| it.replay_and_record(operations));
+                let replay = |editor: &mut Editor<'_>| editor.replay_and_record(operations);
+                // A record without operations sets the expiry, which WATCH does count.
+                let replayed = if kind == Kind::Stream && edits_stream_but_no_entry(operations) {
+                    self.edit_unwatched(key, kind, replay)
+                } else {
+                    self.alter(key, kind, replay)
+                };
                 replayed.ok().flatten().ok_or(NotARecord)?;
                 self.set_expires_if_different(key, expires);
             }

@@ -54,6 +54,7 @@ fn an_absent_key_that_was_created_and_deleted_aborts() {
         "EVAL \"redis.call('SET', KEYS[1], 1) redis.call('DEL', KEYS[1])\" 1 k",
         "SET k 1; DEL k; WATCH k; UNWATCH",
         "XGROUP CREATE k g 0 MKSTREAM",
+        "MULTI; SET k2 1; XGROUP CREATE k g 0 MKSTREAM; EXEC",
     ];
     Node::new().assert_commits("", &cases, false);
 }
@@ -92,6 +93,10 @@ fn the_work_of_consumer_groups_does_not_modify_a_stream() {
         "XCLAIM k g d 0 1; XAUTOCLAIM k g e 0 0",
         "XGROUP CREATE k h 0; XGROUP SETID k h 1; XGROUP DESTROY k h",
         "XGROUP CREATECONSUMER k g d; XGROUP DELCONSUMER k g c",
+        "XSETID k 9",
+        "DEL k2; XGROUP CREATE k2 g 0 MKSTREAM; XREADGROUP GROUP g c STREAMS k k2 > >",
+        "MULTI; SET k2 1; XCLAIM k g d 0 1; XACK k g 1; XSETID k 9; XGROUP DESTROY k g; EXEC",
+        "EVAL \"redis.call('SET', 'k2', 1) redis.call('XACK', 'k', 'g', 1)\" 2 k k2",
     ];
     Node::new().assert_commits(STREAM, &cases, true);
 }
@@ -107,6 +112,11 @@ fn other_writes_modify_a_stream_whatever_its_groups_do() {
         "EXPIRE k 100; XACK k g 1",
         "DEL k; XGROUP CREATE k g 0 MKSTREAM",
         "FLUSHDB",
+        "MULTI; SET k2 1; XACK k g 1; XADD k 3 a 3; EXEC",
+        "MULTI; SET k2 1; XACKDEL k g IDS 1 1; EXEC",
+        "MULTI; SET k2 1; XTRIM k MAXLEN 1; EXEC",
+        "MULTI; SET k2 1; EXPIRE k 100; EXEC",
+        "DEL k2; XGROUP CREATE k2 g 0 MKSTREAM; RENAME k2 k",
     ];
     Node::new().assert_commits(STREAM, &cases, false);
 }
