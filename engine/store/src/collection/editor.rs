@@ -88,6 +88,7 @@ impl<'a> Editor<'a> {
 
     /// As [`Self::set`], with the time at which the field expires, if any. Only for hashes.
     pub fn set_with_expiry(&mut self, field: &[u8], value: &[u8], at: Option<UnixMillis>) -> bool {
+        self.clear_watermark_if_it_covers(at);
         let operation = Operation::to_set(Element { name: field, value }, at.map(storable));
         self.record(operation);
         self.apply(operation)
@@ -95,6 +96,7 @@ impl<'a> Editor<'a> {
 
     /// Sets or removes the expiry time of a hash field, which [`Self::read`] must show.
     pub fn set_expiry(&mut self, field: &[u8], at: Option<UnixMillis>) {
+        self.clear_watermark_if_it_covers(at);
         let operation = Operation::SetExpiry(field, at.map(storable));
         self.record(operation);
         self.apply_within_bounds(operation);
@@ -104,7 +106,10 @@ impl<'a> Editor<'a> {
     pub fn set_expiry_if_exists(&mut self, field: &[u8], at: UnixMillis) -> bool {
         // The edit's own search suffices, unless the field may be hidden or its old time is needed.
         if let (SmallOrLarge::Large(large), None) = (&mut self.collection.0, &self.undo_log)
-            && large.expiring.as_ref().is_none_or(|it| it.first_expiry() > Some(self.now))
+            && large
+                .expiring
+                .as_ref()
+                .is_none_or(|it| it.watermark.is_none() && it.first_expiry() > Some(self.now))
         {
             let exists = large.make_expiring(field, None, storable(at));
             if exists {
@@ -119,7 +124,7 @@ impl<'a> Editor<'a> {
         exists
     }
 
-    /// Deletes up to `count_max` expired fields of a hash.
+    /// Deletes up to `count_max` expired fields of a hash, and moves its watermark past the rest.
     pub(crate) fn remove_expired(&mut self, count_max: usize) {
         let mut names = Vec::new();
         for name in self.collection.read().expired_names(self.now).take(count_max) {
@@ -128,6 +133,22 @@ impl<'a> Editor<'a> {
         for operation in PackedElements(&names).map(|it| Operation::Remove(it.name)) {
             self.record(operation);
             self.apply_within_bounds(operation);
+        }
+        let hash = self.collection.read();
+        let has_more = hash.is_large() && hash.overdue_field_count(self.now) > 0;
+        let watermark = has_more.then(|| hash.expired_through(self.now));
+        if watermark != hash.watermark() {
+            self.record(Operation::SetWatermark(watermark));
+            self.apply_within_bounds(Operation::SetWatermark(watermark));
+        }
+    }
+
+    /// Keeps the watermark of a faster clock from hiding a field that is about to get the time
+    /// `at`. That takes the deletion of all hidden fields.
+    #[inline]
+    fn clear_watermark_if_it_covers(&mut self, at: Option<UnixMillis>) {
+        if at > Some(self.now) && at <= self.collection.read().watermark() {
+            self.remove_expired(usize::MAX);
         }
     }
 

@@ -24,11 +24,18 @@ pub(super) struct ExpiringFields {
     pub(super) by_name: Sequence,
     /// In the order of the values, which are time keys.
     by_time: Sequence,
+    /// The fields with a time up to this one have expired, whatever the clock says. It is
+    /// replicated, so that a leader with a slower clock does not show them again.
+    pub(super) watermark: Option<UnixMillis>,
 }
 
 impl ExpiringFields {
     pub(super) fn new(name_order: Order) -> Self {
-        Self { by_name: Sequence::new(name_order), by_time: Sequence::new(Order::Value) }
+        Self {
+            by_name: Sequence::new(name_order),
+            by_time: Sequence::new(Order::Value),
+            watermark: None,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -40,8 +47,11 @@ impl ExpiringFields {
         size_of::<Self>() + self.by_name.stored_bytes() + self.by_time.stored_bytes()
     }
 
+    /// The earliest time of a field; or a time in the past of every clock, if the watermark has
+    /// reached that field.
     pub(super) fn first_expiry(&self) -> Option<UnixMillis> {
-        self.by_time.first_sort_key().map(time_of)
+        let first = time_of(self.by_time.first_sort_key()?);
+        Some(if Some(first) <= self.watermark { UnixMillis(1) } else { first })
     }
 
     pub(super) fn expired_count(&self, now: UnixMillis) -> usize {

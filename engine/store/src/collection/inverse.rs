@@ -1,6 +1,8 @@
 //! Undo operations for a large collection. Their cost is proportional to the edits, not to its
 //! size.
 
+use piccolo_schema::time::UnixMillis;
+
 use super::element::{Element, PackedElements};
 use super::kind::Kind;
 use super::large::{LargeCollection, ScanCursorCounters};
@@ -16,6 +18,8 @@ pub(crate) struct InverseOperations {
     /// The scan cursor counters from before the edits, which an undo restores: a snapshot's cursor
     /// depends on them, and the snapshot never learns of undone edits.
     saved_cursor_counters: ScanCursorCounters,
+    /// A hash's watermark, which the removal of its last expiring field also drops.
+    saved_watermark: Option<UnixMillis>,
     /// The encoded undo operations, each followed by its 4-byte length, since they are applied in
     /// reverse order.
     operations: Vec<u8>,
@@ -30,6 +34,7 @@ impl InverseOperations {
         Some(Self {
             kind: collection.kind(),
             saved_cursor_counters,
+            saved_watermark: collection.watermark(),
             operations: Vec::new(),
             collection_before_clear: None,
         })
@@ -60,6 +65,7 @@ impl InverseOperations {
                 None if matches!(operation, Operation::Remove(_)) => {}
                 None => self.push(Operation::Remove(name)),
             },
+            Operation::SetWatermark(_) => {}
             Operation::Insert(index, _) => self.push(Operation::Cut { index, count: 1 }),
             Operation::Replace(index, _) => self.push(match collection.at(index) {
                 Some(old) => Operation::Replace(index, old.name),
@@ -98,6 +104,7 @@ impl InverseOperations {
             );
             rest = front;
         }
+        large.apply(Operation::SetWatermark(self.saved_watermark));
         large.set_cursor_counters(self.saved_cursor_counters);
         OwnedCollection(SmallOrLarge::Large(large))
     }

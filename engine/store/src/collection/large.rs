@@ -196,6 +196,9 @@ impl LargeCollection {
             }
             Operation::SetExpiry(name, Some(at)) => _ = self.make_expiring(name, None, at),
             Operation::SetExpiry(name, None) => self.make_persistent(name),
+            Operation::SetWatermark(at) => {
+                self.expiring.iter_mut().for_each(|it| it.watermark = at);
+            }
             Operation::Remove(name) => self.put_or_remove(name, None),
             Operation::Insert(index, name) => {
                 self.list_head_cursor -= u64::from(index == 0);

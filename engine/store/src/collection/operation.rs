@@ -4,7 +4,7 @@ use piccolo_schema::time::UnixMillis;
 
 use super::element::{Element, PackedElements, write_varint};
 use super::kind::Kind;
-use super::small::{decode_expiry, encode_expiry};
+use super::small::{PackedExpiry, decode_expiry, encode_expiry};
 
 /// The first byte of an encoded `Operation::Set`, which puts one element; not the set type.
 const TAG_SET: u8 = 1;
@@ -15,6 +15,7 @@ const TAG_LIST_REPLACE: u8 = 4;
 const TAG_REMOVE_RANGE: u8 = 5;
 const TAG_SET_EXPIRING: u8 = 6;
 const TAG_SET_EXPIRY: u8 = 7;
+const TAG_SET_WATERMARK: u8 = 8;
 
 /// The first byte of the names of a stream's entries, as opposed to its metadata and groups.
 pub const STREAM_ENTRY_TAG: u8 = 1;
@@ -35,6 +36,8 @@ pub(super) enum Operation<'a> {
     SetExpiring(Element<'a>, UnixMillis),
     /// Sets or removes the expiry time of the hash field with this name, if any.
     SetExpiry(&'a [u8], Option<UnixMillis>),
+    /// Sets or removes the [watermark](super::expiring::ExpiringFields::watermark) of a hash.
+    SetWatermark(Option<UnixMillis>),
     /// Removes the element with this name, if any.
     Remove(&'a [u8]),
     /// Inserts a string into a list before this index.
@@ -68,6 +71,10 @@ impl<'a> Operation<'a> {
             Self::SetExpiry(name, at) => {
                 return write_timed(TAG_SET_EXPIRY, at, Element::without_value(name), to);
             }
+            Self::SetWatermark(at) => {
+                to.push(TAG_SET_WATERMARK);
+                return to.extend(encode_expiry(at));
+            }
             Self::Remove(name) => (TAG_REMOVE, &[][..], Some(Element::without_value(name))),
             Self::Insert(index, name) => {
                 (TAG_LIST_INSERT, &[index][..], Some(Element::without_value(name)))
@@ -99,13 +106,16 @@ impl<'a> Operation<'a> {
                 Self::Cut { index: from.read_varint()?, count: from.read_varint()? }
             }
             (tag @ (TAG_SET_EXPIRING | TAG_SET_EXPIRY), _) if kind == Kind::Hash => {
-                let at = decode_expiry(from.0.split_off(..size_of::<u64>())?.try_into().ok()?);
+                let at = decode_expiry(read_time(from)?);
                 let element = from.next().filter(|_| at <= Some(FIELD_EXPIRY_MAX))?;
                 if tag == TAG_SET_EXPIRY {
                     Self::SetExpiry(element.name, at)
                 } else {
                     Self::SetExpiring(element, at?)
                 }
+            }
+            (TAG_SET_WATERMARK, _) if kind == Kind::Hash => {
+                Self::SetWatermark(decode_expiry(read_time(from)?))
             }
             _ => return None,
         })
@@ -116,7 +126,7 @@ impl<'a> Operation<'a> {
 pub(crate) fn sets_field_expiry(operations: &[u8]) -> bool {
     let mut rest = PackedElements(operations);
     std::iter::from_fn(|| Operation::read(Kind::Hash, &mut rest))
-        .any(|operation| matches!(operation, Operation::SetExpiring(..) | Operation::SetExpiry(..)))
+        .any(|operation| !matches!(operation, Operation::Set(_) | Operation::Remove(_)))
 }
 
 /// Whether there are encoded operations on a stream, and none of them adds or removes an entry.
@@ -128,6 +138,10 @@ pub(crate) fn edits_stream_but_no_entry(operations: &[u8]) -> bool {
     };
     !operations.is_empty()
         && !std::iter::from_fn(|| Operation::read(Kind::Stream, &mut rest)).any(edits_entry)
+}
+
+fn read_time(from: &mut PackedElements<'_>) -> Option<PackedExpiry> {
+    from.0.split_off(..size_of::<PackedExpiry>())?.try_into().ok()
 }
 
 fn write_timed(tag: u8, at: Option<UnixMillis>, element: Element<'_>, to: &mut Vec<u8>) {

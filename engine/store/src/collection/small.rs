@@ -82,6 +82,7 @@ pub(super) fn apply_if_stays_small(packed: &mut Vec<u8>, operation: Operation<'_
             set_expiry(packed, name, at);
             return true;
         }
+        Operation::SetWatermark(at) => return at.is_none(),
         Operation::SetExpiring(element, at) => {
             return edit_field(packed, element.name, Some((element, Some(at))));
         }

@@ -261,6 +261,11 @@ impl<'a> Collection<'a> {
                 None => Operation::to_recreate_element(self.kind, index, element),
             });
         }
-        self.large?.walk(from, visit)
+        let next = self.large?.walk(from, &mut visit);
+        // The watermark comes last, because only a hash with expiring fields keeps one.
+        if let (None, at @ Some(_)) = (next, self.watermark()) {
+            visit(Operation::SetWatermark(at));
+        }
+        next
     }
 }

@@ -6,10 +6,6 @@ use super::{Key, Keyspace};
 use crate::Entry;
 use crate::collection::PACKED_FIELDS_MAX;
 
-/// How many expired fields a lookup deletes if a hash has more than a small hash can have. The rest
-/// stay hidden until a sweep deletes them. Deleting some gives the key a new version, for WATCH.
-const LOOKUP_BACKLOG_FIELDS: usize = 2;
-
 impl Keyspace<'_> {
     /// Whether this execution has deleted an expired key or hash field.
     #[inline]
@@ -32,15 +28,15 @@ impl Keyspace<'_> {
         self.expired_counts = self.expired_counts.wrapping_add((count as u64) << u32::BITS);
     }
 
-    /// Lazy expiry: [`Self::remove_expired`] for a lookup.
+    /// Lazy expiry: [`Self::remove_expired`] for a lookup, which leaves a backlog to the sweeps.
     #[inline(never)]
     pub(super) fn remove_if_expired(&mut self, key: Key<'_>) {
-        self.remove_expired(key, LOOKUP_BACKLOG_FIELDS);
+        self.remove_expired(key, 0);
     }
 
     /// Deletes the entry, as a change, if it has expired or all its fields have. Otherwise deletes
-    /// its expired fields, or `backlog_fields` of them if they are many. Returns the number of
-    /// deleted fields, or 1 for an expired key.
+    /// its expired fields, or `backlog_fields` of them if they are many, and marks the rest as
+    /// expired. Returns the number of deleted fields, or 1 for an expired key.
     pub(super) fn remove_expired(&mut self, key: Key<'_>, backlog_fields: usize) -> usize {
         let (table, database) = (&self.tables.selected, self.database());
         let Some(entry @ Entry { expires, version, .. }) = table.get(key.hash, key.bytes) else {
@@ -55,8 +51,8 @@ impl Keyspace<'_> {
         let Some(hash) = table.expiring_hash(|| key.hash, &entry) else { return 0 };
         let (mut count, len) = (hash.overdue_field_count(self.now), hash.len());
         // Callers rely on a second lookup changing nothing: a rename does not record it.
-        let stays_hidden = hash.is_large() && version == self.version && count < len;
-        if count == 0 || stays_hidden {
+        let only_marks = backlog_fields == 0 && count > PACKED_FIELDS_MAX && count < len;
+        if count == 0 || only_marks && count == hash.field_count_below_watermark() {
             return 0;
         }
         // The event has the class `x` in Valkey, and `h` in Redis.

@@ -45,7 +45,10 @@ impl<'a> Collection<'a> {
     #[inline]
     pub(crate) fn live_at(self, now: UnixMillis) -> Self {
         match self.expiring() {
-            Some(fields) => Self { len: self.len - fields.expired_count(now), now, ..self },
+            Some(fields) => {
+                let now = self.expired_through(now);
+                Self { len: self.len - fields.expired_count(now), now, ..self }
+            }
             None => self,
         }
     }
@@ -61,6 +64,7 @@ impl<'a> Collection<'a> {
 
     /// The number of fields that have expired by `now`, and are not deleted yet.
     pub(crate) fn overdue_field_count(self, now: UnixMillis) -> usize {
+        let now = self.expired_through(now);
         let packed = self.packed_expiries.iter().copied().filter_map(decode_expiry);
         let large = self.expiring().map_or(0, |fields| fields.expired_count(now));
         packed.filter(|at| *at <= now).count() + large
@@ -68,11 +72,28 @@ impl<'a> Collection<'a> {
 
     /// The names of the stored fields that have expired by `now`.
     pub(crate) fn expired_names(self, now: UnixMillis) -> impl Iterator<Item = &'a [u8]> {
+        let now = self.expired_through(now);
         let packed = PackedElements(self.packed).zip(self.packed_expiries);
         let packed = packed
             .filter_map(move |(element, at)| (decode_expiry(*at)? <= now).then_some(element.name));
         let large = self.expiring().map(|it| it.names_by_time().take(it.expired_count(now)));
         packed.chain(large.into_iter().flatten())
+    }
+
+    /// The number of stored fields that have expired by any clock.
+    pub(crate) fn field_count_below_watermark(self) -> usize {
+        self.watermark().map_or(0, |at| self.overdue_field_count(at))
+    }
+
+    #[inline]
+    pub(in crate::collection) fn watermark(self) -> Option<UnixMillis> {
+        self.expiring()?.watermark
+    }
+
+    /// The time up to which fields have expired, if the clock shows `now`.
+    #[inline]
+    pub(in crate::collection) fn expired_through(self, now: UnixMillis) -> UnixMillis {
+        self.watermark().map_or(now, |at| at.max(now))
     }
 
     #[inline]

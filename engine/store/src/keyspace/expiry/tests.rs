@@ -193,3 +193,43 @@ fn volatile_eviction_neither_takes_the_hash_nor_forgets_that_its_fields_expire()
     ClockHand::default().advance(Policy::VolatileTtl, &HASHER, table, (&mut 9, 9), &mut victims);
     assert!(victims.is_empty() && tables.first_expiry() == Some(UnixMillis(10)));
 }
+
+/// A leader that has hidden 2000 fields at time 10, its follower, and a snapshot of it.
+fn replicas_after_a_read() -> [Tables; 3] {
+    let [mut leader, mut follower] = [(); 2].map(|()| tables_with(2000, 3));
+    let (mut changes, version) = (Changes::default(), Version::unpacked(10));
+    let mut keyspace =
+        Keyspace::new(&mut leader, HASHER, UnixMillis(10), version, Some(&mut changes));
+    assert_eq!(live_count(&mut keyspace), 3);
+    apply(&mut follower, HASHER, &changes.records.into(), &mut Vec::new()).unwrap();
+    let (mut snapshot, mut chunks, mut next) = (Tables::new(), Vec::new(), Some(Cursor::START));
+    while let Some(cursor) = next {
+        next = leader.write_chunk(&HASHER, cursor, chunks.len() + 1000, &mut chunks);
+    }
+    apply(&mut snapshot, HASHER, &chunks.into(), &mut Vec::new()).unwrap();
+    [leader, follower, snapshot]
+}
+
+fn live_count(keyspace: &mut Keyspace<'_>) -> usize {
+    keyspace.collection(keyspace.key(b"k"), Hash).unwrap().len()
+}
+
+#[test]
+fn hidden_fields_stay_hidden_and_are_swept_under_a_slower_clock() {
+    for mut tables in replicas_after_a_read() {
+        assert_eq!(live_count(&mut open(&mut tables, 5)), 3);
+        assert_eq!(open(&mut tables, 6).sweep(2048).1 + open(&mut tables, 7).sweep(2048).1, 2000);
+    }
+}
+
+#[test]
+fn a_field_written_under_a_slower_clock_is_live_and_its_rollback_reveals_none() {
+    let [_, mut tables, _] = replicas_after_a_read();
+    let mut keyspace = open(&mut tables, 5);
+    keyspace.begin_undo_log(None);
+    let write = |hash: &mut Editor<'_>| hash.set_with_expiry(b"0", b"v", Some(UnixMillis(8)));
+    assert_eq!(keyspace.alter(keyspace.key(b"k"), Hash, write), Ok(true));
+    assert_eq!(live_count(&mut keyspace), 4);
+    keyspace.undo();
+    assert_eq!(live_count(&mut keyspace), 3);
+}
