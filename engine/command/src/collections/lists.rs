@@ -140,7 +140,8 @@ fn ltrim(call: &mut Call<'_, '_, '_>) -> HandlerResult {
     call.keyspace.alter(call.key, List, |list| {
         let len = list.read().len();
         let kept = indices.to_range(len);
-        // As in Redis, WATCH sees a modification even if no element is removed.
+        // As in Redis, WATCH sees a modification even if no element is removed. Valkey does not,
+        // but a needless abort costs only a retry.
         list.touch();
         list.cut(kept.end..len);
         list.cut(0..kept.start);

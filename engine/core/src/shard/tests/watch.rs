@@ -122,6 +122,12 @@ fn other_writes_modify_a_stream_whatever_its_groups_do() {
 }
 
 #[test]
+fn an_ltrim_that_removes_nothing_aborts() {
+    let cases = ["LTRIM k 0 -1", "MULTI; SET k2 1; LTRIM k 0 -1; EXEC"];
+    Node::new().assert_commits("RPUSH k 1", &cases, false);
+}
+
+#[test]
 fn records_are_bounded_and_a_key_without_its_record_still_aborts() {
     let mut node = Node::new();
     node.call(0, "WATCH k");
