@@ -8,7 +8,7 @@ use piccolo_schema::database::Database;
 use piccolo_schema::ids::Version;
 use piccolo_schema::limits::VALUE_BYTES_MAX;
 use piccolo_schema::time::UnixMillis;
-use piccolo_store::keyspace::Keyspace;
+use piccolo_store::keyspace::{Changes, EventClasses, KeyEvent, Keyspace, Lookups};
 use piccolo_store::{KeyHasher, Tables};
 
 use crate::bad_argument::BadArgument;
@@ -79,6 +79,8 @@ pub struct Copies {
     /// The version of the next write. Inserted keys have [`Version::ZERO`].
     version: Version,
     value_bytes_max: usize,
+    /// What the commands' keyspace events need, if they are collected.
+    event_state: Option<Box<(Changes, Lookups)>>,
 }
 
 impl Copies {
@@ -87,13 +89,27 @@ impl Copies {
         let mut tables = Tables::new();
         tables.select(Database::whole().next().unwrap_or_default());
         let (now, version) = (UnixMillis(0), Version::ZERO);
-        Self { tables, hasher, now, version, value_bytes_max: VALUE_BYTES_MAX }
+        Self { tables, hasher, now, version, value_bytes_max: VALUE_BYTES_MAX, event_state: None }
     }
 
     /// Prepares for any commands on the inserted keys, which run at the time `now`.
     pub fn begin_transaction(&mut self, now: UnixMillis, value_bytes_max: usize) {
         (self.now, self.version, self.value_bytes_max) =
             (now, Version::unpacked(1), value_bytes_max);
+    }
+
+    /// Collects the keyspace events of these classes from now on.
+    pub fn collect_events(&mut self, classes: EventClasses) {
+        let (changes, _) = &mut **self.event_state.get_or_insert_default();
+        // A change that is too long keeps no records, and none are needed.
+        (changes.too_long, changes.events.classes) = (true, Some(classes));
+    }
+
+    /// Removes the collected events; `None` if they were too many to keep.
+    pub fn take_events(&mut self) -> Option<Vec<KeyEvent>> {
+        let taken = self.event_state.as_mut().map(|state| state.0.events.take());
+        let (events, has_dropped) = taken.unwrap_or_default();
+        (!has_dropped).then_some(events)
     }
 
     /// Whether the transaction has written a key, or has deleted one that `existed` before.
@@ -103,7 +119,9 @@ impl Copies {
     }
 
     fn keyspace(&mut self) -> Keyspace<'_> {
-        Keyspace::new(&mut self.tables, self.hasher, self.now, self.version, None)
+        let (changes, lookups) = self.event_state.as_mut().map(|it| (&mut it.0, &mut it.1)).unzip();
+        Keyspace::new(&mut self.tables, self.hasher, self.now, self.version, changes)
+            .with_lookups(lookups)
             .with_value_bytes_max(self.value_bytes_max)
     }
 
@@ -152,10 +170,16 @@ pub(crate) fn get_values(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &m
 }
 
 /// `VALUE.PUT key dump event`: replaces the key's value, and reports the event of that name.
+/// Without a name it reports nothing, and is a change even if the key stays absent.
 pub(crate) fn put_value(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
     let key = key_at(args, keyspace, 1);
     let restore = |keyspace: &mut Keyspace<'_>| keyspace.restore(key, args.get(2));
     let stored = match args.get(3) {
+        b"" if args.get(2).is_empty() => {
+            keyspace.force_remove(key);
+            Ok(())
+        }
+        b"" => restore(keyspace),
         b"set" => events::store_and_notify(keyspace, key, (b'$', "set"), restore),
         b"pfadd" => events::store_and_notify(keyspace, key, (b'$', "pfadd"), restore),
         b"sortstore" => events::store_and_notify(keyspace, key, (b'l', "sortstore"), restore),
@@ -173,4 +197,17 @@ pub(crate) fn put_value(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mu
         Ok(()) => reply.ok(),
         Err(_) => BadArgument::Malformed.write(reply),
     }
+}
+
+/// `VALUE.NOTIFY key event [key event ...]`: reports events that [`Copies`] has collected.
+pub(crate) fn report_events(args: &Args<'_>, keyspace: &mut Keyspace<'_>, reply: &mut Reply<'_>) {
+    let database = keyspace.database();
+    let event = |at| {
+        let name = String::from_utf8_lossy(args.get(at)).into_owned().into();
+        KeyEvent { name, database, key: args.get(at - 1).to_vec() }
+    };
+    if keyspace.collects_events() {
+        keyspace.report_again((2..args.len()).step_by(2).map(event).collect());
+    }
+    reply.ok();
 }

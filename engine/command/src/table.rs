@@ -536,6 +536,9 @@ const INTERNAL_ROWS: &[Row] = commands! {
     "value.move" 4 [WRITE] (1 1 1) Internal "0.3.0" Slot(cross_slot::put_value),
         "Store or delete a value that is renamed",
         requires: TRANSACTIONS, event: Event::ByHandler;
+    "value.notify" -3 [READONLY] (1 -1 2) Internal "0.3.0" Slot(cross_slot::report_events),
+        "Report the events of commands that ran on copies",
+        requires: TRANSACTIONS, keymiss: false;
     "txn.step" -3 [READONLY] (0 0 0) Internal "0.3.0" Slot(needs_shard),
         "A step of a transaction that is never refused for a disk fault",
         requires: TRANSACTIONS;

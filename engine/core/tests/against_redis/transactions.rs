@@ -113,7 +113,9 @@ fn transactions_that_transfer_few_keys_many_times_act_as_in_redis() {
     let redis = Redis::start("repeated-transfers");
     for seed in seeds() {
         let (mut servers, random) = (Servers::start(&redis, seed), &mut Random(seed));
-        servers.run(&words(["CONFIG", "SET", "notify-keyspace-events", ""]));
+        if seed.is_multiple_of(3) {
+            servers.run(&words(["CONFIG", "SET", "notify-keyspace-events", ""]));
+        }
         for _ in 0..40 {
             servers.run(&words(["RPUSH", random.pick(&["a", "b", "c"]), "x"]));
             let is_read = random.below(2) == 0;

@@ -1,5 +1,6 @@
 //! Keyspace events: what an execution reports for Redis' keyspace notifications.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use piccolo_schema::database::Database;
@@ -57,7 +58,7 @@ impl fmt::Display for EventClasses {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyEvent {
     /// Redis' name of the event, such as `lpush` or `expired`.
-    pub name: &'static str,
+    pub name: Cow<'static, str>,
     /// The key's database.
     pub database: Database,
     /// The key.
@@ -119,7 +120,8 @@ impl Keyspace<'_> {
         {
             changes.events.reported_bytes += size_of::<KeyEvent>() + key.len();
             if changes.events.reported_bytes <= Events::BYTES_MAX {
-                changes.events.collected.push(KeyEvent { name, database, key: key.to_vec() });
+                let event = KeyEvent { name: name.into(), database, key: key.to_vec() };
+                changes.events.collected.push(event);
             }
         }
     }

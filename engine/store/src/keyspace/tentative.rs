@@ -150,7 +150,11 @@ impl Keyspace<'_> {
             Record::Rename(Rename { database, target, .. }) => {
                 self.rename(key, database, self.key(target));
             }
-            Record::Delete(_) => self.force_remove(key),
+            Record::Delete(_) => {
+                self.force_remove(key);
+                // If the key is absent, the execution has created it and deleted it again.
+                self.invalidate_watch(key.hash);
+            }
             Record::Clear => self.clear_and_keep(),
         }
         Ok(())

@@ -33,6 +33,7 @@ use piccolo_schema::ids::{NodeId, Slot};
 use piccolo_schema::lender::Lender;
 use piccolo_schema::link::RequestKind;
 use piccolo_store::KeyHasher;
+use piccolo_store::keyspace::EventClasses;
 
 use super::coroutine::{Coroutine, Io};
 use super::exec::{QueueIndexAndReply, unit_request, with_args};
@@ -87,8 +88,8 @@ pub(crate) struct Coordinator {
     /// The limit for the reply to one command.
     pub(crate) reply_bytes_max: usize,
     pub(crate) value_bytes_max: usize,
-    /// Keyspace events are on. Only a command that runs in its slot causes them.
-    pub(crate) publishes_events: bool,
+    /// The keyspace events that are on.
+    pub(crate) event_classes: EventClasses,
     pub(crate) resp3: bool,
     /// The keys that scripts read are tracked for the client.
     pub(crate) tracks_reads: bool,
@@ -249,9 +250,7 @@ impl Coordinator {
         attempt: &mut Attempt<'_>,
         program: &Program<'_>,
     ) -> Result<Executed, Failure> {
-        if !self.publishes_events
-            && let Some(plan) = on_copies::Plan::of(&program.commands)
-        {
+        if let Some(plan) = on_copies::Plan::of(&program.commands) {
             let only_watched = Program { commands: Vec::new(), watched: program.watched };
             self.run_in_slots(attempt, &only_watched).await?;
             if let Some(executed) = plan.run(self, attempt).await? {

@@ -305,17 +305,21 @@ fn a_pipelined_script_with_a_hashtag_gets_tryagain_only_when_it_first_leaves_its
 
 #[test]
 fn many_copies_between_two_keys_take_as_few_rounds_as_one() {
-    let mut cluster = cluster();
-    let client = cluster.client(B);
-    for line in
-        [&["SET a v", "MULTI"][..], &["UNLINK k", "COPY a k", "APPEND k w"].repeat(50)].concat()
-    {
-        call(&mut cluster, client, line);
+    for classes in ["K", "KEA"] {
+        let mut cluster = cluster();
+        let client = cluster.client(B);
+        let configure = format!("CONFIG SET notify-keyspace-events {classes}");
+        assert_eq!(call(&mut cluster, client, &configure), "+OK");
+        for line in
+            [&["SET a v", "MULTI"][..], &["UNLINK k", "COPY a k", "APPEND k w"].repeat(50)].concat()
+        {
+            call(&mut cluster, client, line);
+        }
+        submit(&mut cluster, client, "EXEC");
+        (0..ROUNDS).for_each(|_| _ = cluster.run_round());
+        assert_eq!(read(&mut cluster, client), format!("*150 :0 :1 :2{}", " :1 :1 :2".repeat(49)));
+        assert_eq!(call_at(&mut cluster, C, "GET k"), "$2 vw");
     }
-    submit(&mut cluster, client, "EXEC");
-    (0..ROUNDS).for_each(|_| _ = cluster.run_round());
-    assert_eq!(read(&mut cluster, client), format!("*150 :0 :1 :2{}", " :1 :1 :2".repeat(49)));
-    assert_eq!(call_at(&mut cluster, C, "GET k"), "$2 vw");
 }
 
 #[test]

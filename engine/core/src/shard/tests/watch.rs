@@ -55,6 +55,7 @@ fn an_absent_key_that_was_created_and_deleted_aborts() {
         "SET k 1; DEL k; WATCH k; UNWATCH",
         "XGROUP CREATE k g 0 MKSTREAM",
         "MULTI; SET k2 1; XGROUP CREATE k g 0 MKSTREAM; EXEC",
+        &format!("SET k2 1; MULTI; {}EXEC", "COPY k2 k; DEL k; ".repeat(8)),
     ];
     Node::new().assert_commits("", &cases, false);
 }

@@ -136,7 +136,7 @@ pub(crate) fn coordinator(
         hasher: context.hasher,
         reply_bytes_max: connections.budget.bytes_max(),
         value_bytes_max: context.memory.value_bytes_max,
-        publishes_events: context.settings.event_classes.publishes(),
+        event_classes: context.settings.event_classes,
         resp3: session.is_some_and(|session| session.resp3),
         tracks_reads: session.is_some_and(|session| session.tracks_reads()),
         awaits_apply: session.is_some_and(|session| session.pushes.is_some()),

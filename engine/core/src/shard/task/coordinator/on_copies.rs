@@ -1,18 +1,19 @@
 //! Runs a transaction at its coordinator, on copies of its keys, if it would otherwise transfer the
 //! same few values between slots many times. That takes two rounds, not several for each command.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_command::Place;
 use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan};
 use piccolo_command::spec::{Flags, Group};
 use piccolo_schema::database::Database;
+use piccolo_store::keyspace::KeyEvent;
 
 use super::attempt::{Attempt, Failure};
 use super::executed::Executed;
 use super::values::{self, FORMAT};
 use super::{Coordinator, REPLIES_TOO_LONG_ERROR, error_reply, write_reply};
-use crate::shard::task::{QueuedCommand, with_args};
+use crate::shard::task::{QueuedCommand, SlotRequest, with_args};
 
 /// Copies are used from this many commands that transfer values, for each key.
 const TRANSFERS_PER_KEY_MIN: usize = 4;
@@ -42,7 +43,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Locks and fetches the keys, runs the commands, and writes the keys that have changed.
-    /// Returns the replies; or `None`, before any write, if the values are too large to transfer.
+    /// Returns the replies; or `None`, before any write, if values or events are too large.
     pub(super) async fn run(
         &self,
         coordinator: &Coordinator,
@@ -57,12 +58,17 @@ impl<'a> Plan<'a> {
             copies.insert(key, dump);
         }
         copies.begin_transaction(attempt.io.now().wall, coordinator.value_bytes_max);
-        let mut executed = Executed::default();
+        if coordinator.event_classes.publishes() {
+            copies.collect_events(coordinator.event_classes);
+        }
+        let (mut executed, mut written) = (Executed::default(), BTreeSet::new());
         for queued in self.commands {
             attempt.begin_round().await?;
             executed.add(write_reply(coordinator.resp3, |reply| {
                 with_args(queued, |args| copies.run(queued.command, args, reply));
             }));
+            // A key that is created and deleted again counts as modified, for WATCH and tracking.
+            written.extend(keys_of(queued).into_iter().filter(|it| copies.has_changed(it, false)));
             if executed.reply_bytes > coordinator.reply_bytes_max {
                 return Err(Failure::Refused(error_reply(REPLIES_TOO_LONG_ERROR)));
             }
@@ -71,13 +77,25 @@ impl<'a> Plan<'a> {
         let name: &[u8] = if needs_memory { b"VALUE.PUT" } else { b"VALUE.MOVE" };
         let mut writes = Vec::new();
         for (key, before) in dumps {
-            if copies.has_changed(key, !before.is_empty()) {
+            if written.contains(key) || copies.has_changed(key, !before.is_empty()) {
                 let Some(dump) = copies.dump(key) else { return Ok(None) };
-                writes.push(values::internal_request(self.database, &[name, key, &dump, b"set"]));
+                writes.push(values::internal_request(self.database, &[name, key, &dump, b""]));
             }
         }
+        let Some(events) = copies.take_events() else { return Ok(None) };
+        writes.extend(self.requests_to_report(&events));
         attempt.write_all(writes, FORMAT).await?;
         Ok(Some(executed))
+    }
+
+    /// One request for each slot with events, which publishes them in order when it commits.
+    fn requests_to_report(&self, events: &[KeyEvent]) -> Vec<SlotRequest<'static>> {
+        let mut by_slot = BTreeMap::<_, Vec<&[u8]>>::new();
+        for KeyEvent { name, key, .. } in events {
+            let words = by_slot.entry(self.database.home(key));
+            words.or_insert_with(|| vec![b"VALUE.NOTIFY"]).extend([key, name.as_bytes()]);
+        }
+        by_slot.values().map(|words| values::internal_request(self.database, words)).collect()
     }
 }
 
