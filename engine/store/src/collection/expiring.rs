@@ -23,7 +23,7 @@ pub(super) struct ExpiringFields {
     /// In the order of the names' hashes. A value is the time key, then the field's value.
     pub(super) by_name: Sequence,
     /// In the order of the values, which are time keys.
-    by_time: Sequence,
+    pub(super) by_time: Sequence,
     /// The fields with a time up to this one have expired, whatever the clock says. It is
     /// replicated, so that a leader with a slower clock does not show them again.
     pub(super) watermark: Option<UnixMillis>,

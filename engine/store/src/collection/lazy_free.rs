@@ -6,37 +6,62 @@
 use std::cell::RefCell;
 
 use super::block::Block;
+use super::large::LargeCollection;
 
 /// The blocks that one step frees: about 50 us. A sequence with no more is freed at once.
 const STEP_BLOCKS: usize = 4;
 
-/// While this many blocks wait, which have at most about 400 MB, further ones are freed at once.
-const BACKLOG_BLOCKS_MAX: usize = if cfg!(test) { 256 } else { 1024 };
+/// Once a backlog has taken this many bytes, further collections are freed at once. It is small,
+/// because the memory limit does not count it.
+const BACKLOG_BYTES_MAX: usize = 8 << 20;
 
 thread_local! {
     /// `None` in a thread that does not call [`free_dropped_pages`].
-    static DROPPED_BLOCKS: RefCell<Option<Vec<Block>>> = const { RefCell::new(None) };
+    static BACKLOG: RefCell<Option<Backlog>> = const { RefCell::new(None) };
 }
 
 /// Frees some pages of the collections that this thread has dropped, and returns whether more
 /// remain. Until its first call, a thread frees collections at once.
 #[inline]
 pub fn free_dropped_pages() -> bool {
-    DROPPED_BLOCKS.with_borrow_mut(|dropped| {
-        let dropped = dropped.get_or_insert_default();
-        dropped.truncate(dropped.len().saturating_sub(STEP_BLOCKS));
-        !dropped.is_empty()
+    BACKLOG.with_borrow_mut(|backlog| {
+        let blocks = &mut backlog.get_or_insert_default().blocks;
+        blocks.truncate(blocks.len().saturating_sub(STEP_BLOCKS));
+        !blocks.is_empty()
     })
 }
 
-/// Takes the blocks of a dropped sequence, if they are to be freed later.
-pub(super) fn defer(blocks: &mut Vec<Block>) {
-    if blocks.len() > STEP_BLOCKS {
+impl Drop for LargeCollection {
+    fn drop(&mut self) {
         // Fails only while the thread exits.
-        _ = DROPPED_BLOCKS.try_with(|dropped| match &mut *dropped.borrow_mut() {
-            Some(dropped) if dropped.len() < BACKLOG_BLOCKS_MAX => dropped.append(blocks),
-            _ => {}
-        });
+        _ = BACKLOG.try_with(|backlog| backlog.borrow_mut().as_mut().map(|it| it.add(self)));
+    }
+}
+
+/// The blocks that wait to be freed.
+#[derive(Default)]
+struct Backlog {
+    blocks: Vec<Block>,
+    /// The size of all that was added since `blocks` was last empty.
+    added_bytes: usize,
+}
+
+impl Backlog {
+    /// Takes the blocks of a dropped collection, if they are to be freed later.
+    fn add(&mut self, collection: &mut LargeCollection) {
+        if self.blocks.is_empty() {
+            self.added_bytes = 0;
+        } else if self.added_bytes >= BACKLOG_BYTES_MAX {
+            return;
+        }
+        let LargeCollection { elements, by_score, expiring, .. } = collection;
+        let expiring = expiring.iter_mut().flat_map(|it| [&mut it.by_name, &mut it.by_time]);
+        for sequence in expiring.chain(by_score).chain([elements]) {
+            if sequence.blocks.len() > STEP_BLOCKS {
+                self.added_bytes += sequence.stored_bytes();
+                self.blocks.append(&mut sequence.blocks);
+            }
+        }
     }
 }
 
@@ -62,6 +87,8 @@ mod tests {
         assert_eq!(steps_after_dropping(1), 0, "the thread had taken no step");
         let steps = steps_after_dropping(1);
         assert!(steps > 1, "{steps}");
-        assert!(steps_after_dropping(40) <= BACKLOG_BLOCKS_MAX / STEP_BLOCKS + steps);
+        let waiting_lists = BACKLOG_BYTES_MAX.div_ceil(3_000_000);
+        assert_eq!(steps_after_dropping(10), steps_after_dropping(waiting_lists));
+        assert!(steps_after_dropping(waiting_lists) > steps_after_dropping(waiting_lists - 1));
     }
 }

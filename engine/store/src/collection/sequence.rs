@@ -27,7 +27,7 @@ const MERGE_FILL_DIVISOR: usize = 2;
 #[derive(Clone, Debug)]
 pub(super) struct Sequence {
     pub(super) order: Order,
-    blocks: Vec<Block>,
+    pub(super) blocks: Vec<Block>,
     /// The number of elements in all blocks.
     len: usize,
     /// The size of the elements and of the page headers.
@@ -42,12 +42,6 @@ pub(super) struct Location {
     page_index: usize,
     /// A byte offset into the page's packed elements.
     offset_in_page: usize,
-}
-
-impl Drop for Sequence {
-    fn drop(&mut self) {
-        super::lazy_free::defer(&mut self.blocks);
-    }
 }
 
 impl Sequence {
