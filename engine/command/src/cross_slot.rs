@@ -118,6 +118,12 @@ impl Copies {
         keyspace.get(keyspace.key(key)).map_or(existed, |entry| entry.version != Version::ZERO)
     }
 
+    /// The memory that a key takes; 0 if it is absent.
+    pub fn entry_bytes(&mut self, key: &[u8]) -> usize {
+        let mut keyspace = self.keyspace();
+        keyspace.entry_bytes(keyspace.key(key)).unwrap_or(0)
+    }
+
     fn keyspace(&mut self) -> Keyspace<'_> {
         let (changes, lookups) = self.event_state.as_mut().map(|it| (&mut it.0, &mut it.1)).unzip();
         Keyspace::new(&mut self.tables, self.hasher, self.now, self.version, changes)

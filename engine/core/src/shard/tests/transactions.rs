@@ -323,6 +323,34 @@ fn many_copies_between_two_keys_take_as_few_rounds_as_one() {
 }
 
 #[test]
+fn repeated_copies_may_name_the_current_database() {
+    let mut cluster = cluster();
+    let client = cluster.client(B);
+    for line in [&["SET a v", "MULTI"][..], &["COPY a k DB 0 REPLACE"; 8]].concat() {
+        call(&mut cluster, client, line);
+    }
+    assert_eq!(call(&mut cluster, client, "EXEC"), format!("*8{}", " :1".repeat(8)));
+}
+
+#[test]
+fn commands_on_large_copies_take_a_turn_each() {
+    let [small, large] = ["SET a v", "SETRANGE a 70000 v"].map(|set| {
+        let mut cluster = cluster();
+        let client = cluster.client(B);
+        for line in [&[set, "MULTI"][..], &["COPY a k REPLACE"; 60]].concat() {
+            call(&mut cluster, client, line);
+        }
+        submit(&mut cluster, client, "EXEC");
+        let is_answered = |_: &usize| {
+            cluster.run_round();
+            !read(&mut cluster, client).is_empty()
+        };
+        (0..1000).find(is_answered).unwrap()
+    });
+    assert!(large >= small + 20, "{small} and {large} rounds");
+}
+
+#[test]
 fn msetex_gives_the_keys_of_all_slots_one_expiry_time() {
     let mut cluster = cluster();
     let client = cluster.client(A);

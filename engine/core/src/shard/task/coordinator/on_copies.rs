@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use piccolo_command::Place;
-use piccolo_command::cross_slot::{self, Copies, CrossSlotPlan};
+use piccolo_command::cross_slot::{Copies, CrossSlotPlan};
 use piccolo_command::spec::{Flags, Group};
 use piccolo_schema::database::Database;
 use piccolo_store::keyspace::KeyEvent;
@@ -17,6 +17,9 @@ use crate::shard::task::{QueuedCommand, SlotRequest, with_args};
 
 /// Copies are used from this many commands that transfer values, for each key.
 const TRANSFERS_PER_KEY_MIN: usize = 4;
+
+/// The shard serves other clients after commands on values of this total size.
+const TURN_BYTES_MAX: usize = 64 << 10;
 
 /// Commands that can run on copies, and all their keys.
 pub(super) struct Plan<'a> {
@@ -62,13 +65,20 @@ impl<'a> Plan<'a> {
             copies.collect_events(coordinator.event_classes);
         }
         let (mut executed, mut written) = (Executed::default(), BTreeSet::new());
+        let mut turn_bytes = 0;
         for queued in self.commands {
             attempt.begin_round().await?;
             executed.add(write_reply(coordinator.resp3, |reply| {
                 with_args(queued, |args| copies.run(queued.command, args, reply));
             }));
+            let keys = keys_of(queued);
+            turn_bytes += keys.iter().map(|key| copies.entry_bytes(key)).sum::<usize>();
+            if turn_bytes >= TURN_BYTES_MAX {
+                turn_bytes = 0;
+                attempt.io.yield_turn().await;
+            }
             // A key that is created and deleted again counts as modified, for WATCH and tracking.
-            written.extend(keys_of(queued).into_iter().filter(|it| copies.has_changed(it, false)));
+            written.extend(keys.into_iter().filter(|it| copies.has_changed(it, false)));
             if executed.reply_bytes > coordinator.reply_bytes_max {
                 return Err(Failure::Refused(error_reply(REPLIES_TOO_LONG_ERROR)));
             }
@@ -110,9 +120,10 @@ fn transfers_values(queued: &QueuedCommand) -> bool {
 fn can_run_on_copies(queued: &QueuedCommand, database: Database) -> bool {
     let command = queued.command;
     let stays_in_database = || {
-        let options = with_args(queued, |args| cross_slot::copy_options(args, database));
+        // The copies are in a database of their own, so even the current one cannot be named.
+        let is_option = |word: &[u8]| word.eq_ignore_ascii_case(b"db");
         command.cross_slot() == Some(CrossSlotPlan::Copy)
-            && options.is_ok_and(|(target, _)| target == database)
+            && !with_args(queued, |args| args.iter().skip(3).any(is_option))
     };
     // OBJECT reads use counts, which a copy lacks.
     queued.database == database
