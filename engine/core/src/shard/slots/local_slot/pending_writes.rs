@@ -15,6 +15,11 @@ use piccolo_store::record::{self, Record};
 /// No key is copied before this many bytes of records were applied again.
 const REAPPLIED_BYTES_MIN: usize = 4 << 10;
 
+/// The records of a deleted key are dropped if they have this size, and this share of all records,
+/// which have to be indexed again.
+const SUPERSEDED_BYTES_MIN: usize = 64 << 10;
+const SUPERSEDED_SHARE_DIVISOR: usize = 16;
+
 /// The uncommitted writes of one attempt of a transaction in one slot.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWrites {
@@ -35,6 +40,45 @@ pub(crate) struct PendingWrites {
 }
 
 impl PendingWrites {
+    /// Adds the records of a step.
+    pub(crate) fn append(&mut self, records: Vec<u8>) {
+        if let Ok(Some((database, Record::Delete(key)))) = record::take_next(&mut &records[..]) {
+            self.drop_superseded(database, key);
+        }
+        if self.records.is_empty() {
+            self.records = records;
+        } else {
+            self.records.extend(records);
+        }
+    }
+
+    /// Drops the records of a key that is deleted next, so that the commit does not build a large
+    /// value once for each time that it was replaced.
+    fn drop_superseded(&mut self, database: Database, key: &[u8]) {
+        self.index_new_records();
+        let bytes_min = SUPERSEDED_BYTES_MIN.max(self.records.len() / SUPERSEDED_SHARE_DIVISOR);
+        let Some(ranges) = self.ranges_by_key.get(key) else { return };
+        // Only those since the last deletion, or a key that is often deleted costs quadratic time.
+        let is_superseded = |range: &&Range<usize>| {
+            matches!(record::take_next(&mut &self.records[range.start..]),
+                Ok(Some((of, record))) if of == database && !matches!(record, Record::Delete(_)))
+        };
+        let ranges =
+            &ranges[ranges.len() - ranges.iter().rev().take_while(is_superseded).count()..];
+        if self.has_record_of_several_keys
+            || ranges.iter().map(Range::len).sum::<usize>() < bytes_min
+        {
+            return;
+        }
+        let (mut kept, mut start) = (Vec::new(), 0);
+        for range in ranges {
+            kept.extend_from_slice(&self.records[start..range.start]);
+            start = range.end;
+        }
+        kept.extend_from_slice(&self.records[start..]);
+        (self.records, self.ranges_by_key, self.indexed_bytes) = (kept, BTreeMap::new(), 0);
+    }
+
     /// The records that commands with this footprint have to see.
     pub(crate) fn records_for(&mut self, footprint: &Footprint<'_>) -> Vec<u8> {
         self.index_new_records();
@@ -83,5 +127,35 @@ impl PendingWrites {
             Footprint::Keys(keys) => keys.iter().for_each(|key| _ = self.copied_keys.remove(*key)),
             Footprint::WholeSlot => self.copied_keys.clear(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use piccolo_schema::ids::Version;
+    use piccolo_store::record::Patch;
+
+    use super::*;
+
+    #[test]
+    fn a_deletion_drops_the_large_writes_of_its_key_and_database() {
+        let (bytes, version) = (&vec![0; SUPERSEDED_BYTES_MIN], Version::ZERO);
+        let write = |key| Record::Patch(Patch { key, offset: 0, bytes, expires: None, version });
+        let (mut writes, mut expected) = (PendingWrites::default(), Vec::<u8>::new());
+        for (database, record, stays) in [
+            (1, write(b"k"), true),
+            (0, write(b"k"), false),
+            (0, write(b"other"), true),
+            (0, write(b"k"), false),
+            (0, Record::Delete(b"k"), true),
+            (0, write(b"k"), false),
+            (0, Record::Delete(b"k"), true),
+        ] {
+            let mut encoded = Vec::new();
+            record.write_in(Database::of_node(database).unwrap(), &mut encoded);
+            expected.extend(encoded.iter().filter(|_| stays));
+            writes.append(encoded);
+        }
+        assert!(writes.records == expected);
     }
 }

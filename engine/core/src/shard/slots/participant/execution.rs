@@ -201,11 +201,7 @@ impl Slots {
             return Err(SCRIPT_WRITES_ERROR);
         }
         holder.events.get_or_insert_default().extend(change.events);
-        if holder.writes.records.is_empty() {
-            holder.writes.records = records;
-        } else {
-            holder.writes.records.extend(records);
-        }
+        holder.writes.append(records);
         Ok(if bytes == 0 { READ_PREFIX } else { WROTE_PREFIX })
     }
 
