@@ -9,6 +9,8 @@ use super::directory::is_unreadable;
 pub(super) const TRANSACTIONS_FORMAT: u16 = 4;
 /// The first format with the expiry times of hash fields.
 pub(super) const FIELD_EXPIRY_FORMAT: u16 = 5;
+/// The first format with function libraries.
+pub(super) const LIBRARIES_FORMAT: u16 = 5;
 /// The newest format version of a data directory that this build reads.
 pub(super) const FORMAT: u16 = FIELD_EXPIRY_FORMAT;
 

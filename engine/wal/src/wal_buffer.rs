@@ -13,7 +13,7 @@ use piccolo_schema::time::{Moment, Now, UnixMillis};
 use piccolo_store::slot_set::SlotSet;
 use piccolo_store::{KeyHasher, Tables};
 
-use super::error::{FIELD_EXPIRY_FORMAT, TRANSACTIONS_FORMAT};
+use super::error::{FIELD_EXPIRY_FORMAT, LIBRARIES_FORMAT, TRANSACTIONS_FORMAT};
 use super::item::WalItem;
 use super::message::{Block, DiskFault, DiskStatus};
 use super::policy::SyncPolicy;
@@ -243,6 +243,11 @@ impl WalBuffer {
     /// an intent, a decision or a rename is logged: release 0.2.0 would not apply it.
     pub fn require_transactions_format(&mut self) {
         self.open_block.format_min = self.open_block.format_min.max(TRANSACTIONS_FORMAT);
+    }
+
+    /// Likewise before a function library is logged: SCRIPT FLUSH of release 0.2.0 would delete it.
+    pub fn require_libraries_format(&mut self) {
+        self.open_block.format_min = self.open_block.format_min.max(LIBRARIES_FORMAT);
     }
 
     /// Upgrades the directory's format if the records of these tables may have expiry times of

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use piccolo_command::function::stored as libraries;
 use piccolo_ring::group::{Effect, Group, Lane, LeaseGrants};
 use piccolo_schema::ids::{NodeId, Slot, Version};
 use piccolo_schema::link::Outcome;
@@ -262,6 +263,9 @@ impl Slots {
             disk.on_follower_snapshot(slot, &staged);
             if stored::has_intent_or_decision(&staged, &context.hasher) {
                 disk.wal.require_transactions_format();
+            }
+            if slot == libraries::slot() && libraries::has_libraries(&staged, &context.hasher) {
+                disk.wal.require_libraries_format();
             }
         }
         self.replace_table(context, slot_index, version, staged);

@@ -9,7 +9,9 @@ use piccolo_command::pubsub::directory::ShardAddress;
 use piccolo_command::run::any_command;
 use piccolo_resp::Args;
 use piccolo_schema::database::Database;
-use piccolo_schema::ids::{Era, Term};
+use piccolo_schema::features::FUNCTIONS;
+use piccolo_schema::ids::{Era, Slot, Term};
+use piccolo_schema::link::RequestKind;
 
 use super::Slots;
 use crate::shard::context::Context;
@@ -77,6 +79,18 @@ impl Slots {
             self.library_leases.grantor = Some((term, grantor));
         }
         messages
+    }
+
+    /// Upgrades the data directory's format if this internal command stores a library.
+    #[inline(never)]
+    pub(super) fn raise_format_if_storing_library(&mut self, slot: Slot, body: &[u8]) {
+        let stores_library = |it: &Command| it.requires() & FUNCTIONS != 0 && it.needs_memory();
+        if let Some(disk) = &mut self.feed.disk
+            && slot == stored::slot()
+            && any_command(RequestKind::Sweep, body, stores_library)
+        {
+            disk.wal.require_libraries_format();
+        }
     }
 
     /// Answers a request that was rolled back in order to start again: as a transaction, or once

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use piccolo_command::function::stored as libraries;
 use piccolo_command::script::ScriptingState;
 use piccolo_ring::group::{ANY_RING, Group};
 use piccolo_schema::database::Database;
@@ -159,11 +160,14 @@ impl Slots {
         local_slot.update_group_size();
         if let Some(disk) = &mut self.feed.disk {
             disk.on_follower_change(slot, &local_slot.table, records);
-            // An intent or a decision is the last record of its change.
-            if local_slot.table.database() == Database::SYSTEM
-                && stored::stores_intent_or_decision(records)
-            {
-                disk.wal.require_transactions_format();
+            // A change with an intent, a decision or a library ends in the system database.
+            if local_slot.table.database() == Database::SYSTEM {
+                if stored::stores_intent_or_decision(records) {
+                    disk.wal.require_transactions_format();
+                }
+                if slot == libraries::slot() && libraries::changes_libraries(records) {
+                    disk.wal.require_libraries_format();
+                }
             }
         }
         if local_slot.table.database() == Database::SYSTEM && local_slot.table.selected.is_empty() {

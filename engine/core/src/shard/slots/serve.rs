@@ -251,6 +251,9 @@ impl Slots {
         }
         if kind == RequestKind::Sweep && database == Database::SYSTEM {
             self.charge_pattern_matching(&env.context, slot_index, body.len());
+            if oom_error.is_none() {
+                self.raise_format_if_storing_library(slot, body);
+            }
         }
         if let Some(standing) = self.feed.standing.as_mut().filter(|_| kind == RequestKind::Sweep) {
             standing.on_internal_command(slot, database, body);

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use piccolo_command::function::stored;
 use piccolo_gossip::Roster;
 use piccolo_ring::group::ANY_RING;
 use piccolo_schema::database::Database;
@@ -41,6 +42,8 @@ fn slot() -> Slot {
 
 struct Follower {
     shard: Shard,
+    /// The slot that receives the messages.
+    slot: Slot,
     disk: Disk,
     writer: Writer<Disk>,
     /// Blocks queued for the writer, which takes `bytes_per_tick` of them.
@@ -67,6 +70,7 @@ impl Follower {
         writer.push_roster(1, Roster { cluster: CLUSTER, members: Vec::new() });
         let mut follower = Self {
             shard,
+            slot: slot(),
             disk,
             writer,
             queue: VecDeque::new(),
@@ -82,7 +86,7 @@ impl Follower {
     }
 
     fn deliver(&mut self, body: Body) {
-        let message = SlotMessage { slot: slot(), era: Era::FIRST, term: TERM, body };
+        let message = SlotMessage { slot: self.slot, era: Era::FIRST, term: TERM, body };
         self.shard.slots.receive_message(&mut self.shard.env, LEADER, message);
     }
 
@@ -98,8 +102,12 @@ impl Follower {
     }
 
     fn install(&mut self, keys: usize) {
-        let records = self.records(keys, VALUE_BYTES).into();
-        let (last, snapshot) = (self.last, self.last.seq);
+        let records = self.records(keys, VALUE_BYTES);
+        self.install_records(records);
+    }
+
+    fn install_records(&mut self, records: Vec<u8>) {
+        let (last, snapshot, records) = (self.last, self.last.seq, records.into());
         let config = Config { version: 1, voters: vec![LEADER, ME], learners: Vec::new() };
         self.deliver(Body::Open { snapshot, ring: ANY_RING });
         self.deliver(Body::Piece { snapshot, records });
@@ -114,8 +122,13 @@ impl Follower {
     }
 
     fn apply(&mut self, record: &Record<'_>) {
-        let (prev, mut records) = (self.last, Vec::new());
+        let mut records = Vec::new();
         record.write(&mut records);
+        self.apply_records(records);
+    }
+
+    fn apply_records(&mut self, records: Vec<u8>) {
+        let prev = self.last;
         self.last = prev.next();
         let kind = ChangeKind::Data(records.into());
         let changes = Changes::from_iter([Change { version: self.last, kind }]);
@@ -365,6 +378,26 @@ fn the_format_rises_with_the_first_rename_which_logs_no_value() {
     assert_eq!((before, follower.formats()), ([3; 2], [4; 2]));
     assert!(follower.writer.stats.change_bytes - logged < 200);
     assert_eq!((follower.checkpoints(), follower.on_disk()), (1, follower.in_memory()));
+}
+
+#[test]
+fn the_format_rises_with_a_library_in_a_change_or_a_snapshot() {
+    for receive in [Follower::apply_records, Follower::install_records] {
+        let mut follower = Follower::new(SyncPolicy::EverySecond);
+        follower.slot = stored::slot();
+        follower.install(0);
+        for (keys, format) in [(["a", "b"], 3), (["library:l", "libraries"], 5)] {
+            follower.change(0, 0);
+            let mut records = Vec::new();
+            for key in keys {
+                Record::Put(Entry::new(key.as_bytes(), b"", follower.last))
+                    .write_in(Database::SYSTEM, &mut records);
+            }
+            receive(&mut follower, records);
+            follower.settle();
+            assert_eq!(follower.formats(), [format; 2]);
+        }
+    }
 }
 
 #[test]
