@@ -316,5 +316,5 @@ pub(super) const SCRIPT: &[Row] = commands! {
         note: "Inside MULTI, or if memory or disk is full, loads it only on this node.";
     "script|show" 3 [NOSCRIPT STALE] (0 0 0) Scripting "8.0.0" Texts(Exists),
         "Return the source of a script in the script cache",
-        requires: SCRIPT_FEATURES;
+        requires: SCRIPT_FEATURES, shows_script: true;
 };

@@ -54,6 +54,8 @@ pub(super) struct Row {
     pub(super) acl: Option<AclCommand>,
     /// Which subcommand of FUNCTION the client's shard executes.
     pub(super) function: Option<FunctionCommand>,
+    /// Whether this is SCRIPT SHOW, which the exhaustive `ScriptCommand` cannot name.
+    pub(super) shows_script: bool,
     /// The flags of each of Redis' key specifications, separated by spaces. The default is
     /// `RW access update` for a write, and otherwise `RO access`.
     pub(super) key_flags: &'static [&'static str],
@@ -91,6 +93,7 @@ impl Row {
             server: None,
             acl: None,
             function: None,
+            shows_script: false,
             key_flags: &[],
             tips: &[],
             categories: "",

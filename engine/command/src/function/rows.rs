@@ -100,6 +100,11 @@ impl Command {
         self.row().function
     }
 
+    /// Whether this is SCRIPT SHOW. It takes precedence over the command's [`Place`].
+    pub fn shows_script(&self) -> bool {
+        self.row().shows_script
+    }
+
     /// Whether this is FCALL or `FCALL_RO`.
     pub fn calls_function(&self) -> bool {
         matches!(self.place, Script(_)) && self.requires() & FUNCTIONS != 0

@@ -301,7 +301,7 @@ impl Clients {
             return self.dispatch_function_command(slots, env, call, which);
         }
         let operation = match which {
-            _ if call.command.name == "script|show" => return self.show_script(slots, env, call),
+            _ if call.command.shows_script() => return self.show_script(slots, env, call),
             ScriptCommand::Flush => return self.flush_scripts(slots, env, call),
             ScriptCommand::Kill => return self.kill_scripts(&env.context, call, ScriptKind::Eval),
             ScriptCommand::Load => cache_script(slots, env, args.get(2)).map(|()| {
